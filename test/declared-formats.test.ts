@@ -23,7 +23,7 @@ import { peerProgressCodec } from '../src/replication/repair/peer-progress.ts'
 import { rollbackCodec } from '../src/replication/repair/rollback-messages.ts'
 import { runsCodec } from '../src/replication/repair/run-history.ts'
 import { transfersCodec } from '../src/replication/repair/transfers.ts'
-import { created, goldenTopology } from './cluster/topology/topology-rig.ts'
+import { created, goldenTopology } from './cluster/topology/topology-fixture.ts'
 import { fuzz } from './fuzz/fuzzing.ts'
 
 type Format<Value> = { encode(value: Value): Uint8Array; decode(bytes: Uint8Array): unknown }

@@ -14,7 +14,7 @@ import { until } from '../support/wait.ts'
 import { FakeServer, type Interceptor } from './fake-server.ts'
 
 /** Fake servers with shared values, and a client that is connected to them. */
-class Rig implements AsyncDisposable {
+class Fixture implements AsyncDisposable {
   readonly servers: readonly FakeServer[]
   readonly client: Client
 
@@ -29,8 +29,8 @@ class Rig implements AsyncDisposable {
     this.client = connect({ endpoints: servers.map(({ origin }) => origin), ...usual, ...options })
   }
 
-  static async start(count: number, options: Partial<ConnectOptions> = {}): Promise<Rig> {
-    return new Rig(await Promise.all(Array.from({ length: count }, () => FakeServer.start())), options)
+  static async start(count: number, options: Partial<ConnectOptions> = {}): Promise<Fixture> {
+    return new Fixture(await Promise.all(Array.from({ length: count }, () => FakeServer.start())), options)
   }
 
   get requests(): number {
@@ -69,8 +69,8 @@ class Rig implements AsyncDisposable {
 }
 
 test('Client gets, puts, deletes, lists and batches', async () => {
-  await using rig = await Rig.start(2)
-  const { client } = rig
+  await using fixture = await Fixture.start(2)
+  const { client } = fixture
   assert.equal(await client.get('a'), undefined)
   const { etag } = await client.put('a', 'one', { contentType: 'text/plain', ttlMs: Number.POSITIVE_INFINITY })
   const entry = (await client.get(Buffer.from('a')))!
@@ -88,7 +88,7 @@ test('Client gets, puts, deletes, lists and batches', async () => {
   assert.deepEqual(listed, ['a=two', 'c=three'])
   await client.delete('a')
   assert.equal(await client.get('a'), undefined)
-  rig.set('s', 'left', 'right')
+  fixture.set('s', 'left', 'right')
   const siblings = (await client.get('s'))!
   assert.deepEqual(
     siblings.values.map(({ value }) => textOf(value)),
@@ -97,25 +97,25 @@ test('Client gets, puts, deletes, lists and batches', async () => {
 })
 
 test('Client returns the receipt of each response, or an empty one if a proxy removed it', async () => {
-  await using rig = await Rig.start(1)
+  await using fixture = await Fixture.start(1)
   const receipt = { acks: 2, replicas: 3, sloppy: false, durable: true, epoch: 4, nodes: [{ node: 'a' }] }
   let hasReceipt = true
-  rig.intercept((request, response) => {
+  fixture.intercept((request, response) => {
     assert.equal(request.query.get('receipt'), '1')
     response.writeHead(204, hasReceipt ? { 'sunwise-receipt': JSON.stringify(receipt) } : {}).end()
     return true
   })
-  assert.deepEqual((await rig.client.put('k', 'v')).receipt, receipt)
+  assert.deepEqual((await fixture.client.put('k', 'v')).receipt, receipt)
   hasReceipt = false
-  const { acks, durable } = (await rig.client.put('k', 'v')).receipt
+  const { acks, durable } = (await fixture.client.put('k', 'v')).receipt
   assert.deepEqual([acks, durable], [0, false])
 })
 
 test('Client calls settle by their deadline with the correct outcome', async () => {
-  await using rig = await Rig.start(2, { timeoutMs: 150 })
-  const { client } = rig
+  await using fixture = await Fixture.start(2, { timeoutMs: 150 })
+  const { client } = fixture
   await client.put('k', 'v', { timeoutMs: 20_000 })
-  rig.intercept(() => true)
+  fixture.intercept(() => true)
   const startedAt = performance.now()
   await Promise.all([
     rejectsWith(client.get('k'), 'TIMEOUT', 'none'),
@@ -129,12 +129,12 @@ test('Client calls settle by their deadline with the correct outcome', async () 
     ),
   ])
   assert.ok(performance.now() - startedAt < 5_000)
-  rig.intercept(undefined)
+  fixture.intercept(undefined)
   await client.put('warm', 'v', { timeoutMs: 20_000 })
-  rig.intercept(() => true)
+  fixture.intercept(() => true)
   const error = await client.put('k', 'v').catch((thrown: unknown) => thrown)
   assert.ok(error instanceof SunwiseError && error.code === 'TIMEOUT')
-  rig.intercept(undefined)
+  fixture.intercept(undefined)
   await rejectsWith(
     client.update('k', () => new Promise(() => {})),
     'TIMEOUT',
@@ -144,99 +144,100 @@ test('Client calls settle by their deadline with the correct outcome', async () 
 })
 
 test('An aborted client call rejects at once', async () => {
-  await using rig = await Rig.start(2)
+  await using fixture = await Fixture.start(2)
   const controller = new AbortController()
   const { signal } = controller
-  rig.intercept(() => {
+  fixture.intercept(() => {
     controller.abort()
     return true
   })
-  await rejectsWith(rig.client.get('k', { signal }), 'ABORTED', 'none')
-  rig.intercept(undefined)
-  await rejectsWith(rig.client.put('k', 'v', { signal }), 'ABORTED', 'none')
+  await rejectsWith(fixture.client.get('k', { signal }), 'ABORTED', 'none')
+  fixture.intercept(undefined)
+  await rejectsWith(fixture.client.put('k', 'v', { signal }), 'ABORTED', 'none')
   await rejectsWith(
-    rig.client.update('k', () => new Promise(() => {}), { signal }),
+    fixture.client.update('k', () => new Promise(() => {}), { signal }),
     'ABORTED',
     'none',
   )
-  assert.equal(rig.servers[0]!.values.size, 0)
+  assert.equal(fixture.servers[0]!.values.size, 0)
 })
 
 test('Client retries a request that surely had no effect on another server', async () => {
-  await using rig = await Rig.start(3)
-  const { client } = rig
+  await using fixture = await Fixture.start(3)
+  const { client } = fixture
   for (const code of ['OVERLOADED', 'NOT_READY', 'WRONG_EPOCH', 'SHARD_UNAVAILABLE', 'DISK_FULL'] as const) {
-    rig.failNext(2, code)
+    fixture.failNext(2, code)
     await client.put('k', code)
-    assert.equal(rig.requests, 3, code)
-    for (const { requests } of rig.servers) assert.equal(requests.length, 1, `${code}: each server was queried once`)
+    assert.equal(fixture.requests, 3, code)
+    for (const { requests } of fixture.servers)
+      assert.equal(requests.length, 1, `${code}: each server was queried once`)
   }
-  rig.failNext(1, 'QUORUM_NOT_MET', { outcome: 'none' })
+  fixture.failNext(1, 'QUORUM_NOT_MET', { outcome: 'none' })
   await client.put('k', 'v')
-  rig.failNext(2, 'QUORUM_NOT_MET')
+  fixture.failNext(2, 'QUORUM_NOT_MET')
   assert.equal(textOf((await client.get('k'))?.value), 'v')
-  assert.equal(rig.requests, 3, 'a read is repeated')
-  rig.failNext(1000, 'STORE_FULL')
+  assert.equal(fixture.requests, 3, 'a read is repeated')
+  fixture.failNext(1000, 'STORE_FULL')
   await rejectsWith(client.put('k', 'w'), 'STORE_FULL', 'none')
-  assert.equal(rig.requests, 1, 'a permanent failure is not retried')
+  assert.equal(fixture.requests, 1, 'a permanent failure is not retried')
 })
 
 test('Client never repeats a write whose outcome is unknown', async () => {
   // The hedge of a slow read would consume the failure that is meant for the write.
-  await using rig = await Rig.start(3, { hedges: false })
-  const { client } = rig
+  await using fixture = await Fixture.start(3, { hedges: false })
+  const { client } = fixture
   await client.get('k')
   for (const code of ['QUORUM_NOT_MET', 'TIMEOUT', 'INTERNAL'] as const) {
-    rig.failNext(1, code)
+    fixture.failNext(1, code)
     await rejectsWith(client.put('k', 'v'), code, 'unknown')
-    assert.equal(rig.requests, 1, code)
+    assert.equal(fixture.requests, 1, code)
   }
-  rig.intercept((_, response) => {
+  fixture.intercept((_, response) => {
     response.socket!.destroy()
     return true
   })
   await rejectsWith(client.delete('k'), 'NOT_READY', 'unknown')
-  assert.equal(rig.requests, 1)
-  rig.intercept((_, response) => {
+  assert.equal(fixture.requests, 1)
+  fixture.intercept((_, response) => {
     response.socket!.destroy()
     return true
   })
   const failures = await Promise.allSettled([client.put('x', 'v'), client.put('y', 'v')])
-  assert.equal(rig.requests, 1, 'a batch with such writes is not retried')
+  assert.equal(fixture.requests, 1, 'a batch with such writes is not retried')
   for (const failure of failures) assert.equal(failure.status === 'rejected' && failure.reason.outcome, 'unknown')
 })
 
 test('Client retries a write with an etag precondition, and reports a failed retry as unknown', async () => {
-  await using rig = await Rig.start(2)
-  const { client } = rig
+  await using fixture = await Fixture.start(2)
+  const { client } = fixture
   const { etag: first } = await client.put('k', 'u')
-  rig.failNext(1, 'QUORUM_NOT_MET')
+  fixture.failNext(1, 'QUORUM_NOT_MET')
   const { etag } = await client.put('k', 'v', { ifMatch: first! })
-  assert.equal(rig.requests, 2)
+  assert.equal(fixture.requests, 2)
   /** Applies the next request, but drops its response. */
   const loseNext = (): void => {
     let left = 1
-    rig.intercept((request, response) => {
+    fixture.intercept((request, response) => {
       if (left-- <= 0) return false
-      rig.set('k', request.body.toString())
+      fixture.set('k', request.body.toString())
       response.socket!.destroy()
       return true
     })
   }
   loseNext()
   await rejectsWith(client.put('k', 'w', { ifMatch: etag! }), 'PRECONDITION_FAILED', 'unknown')
-  assert.equal(rig.requests, 2)
+  assert.equal(fixture.requests, 2)
   loseNext()
   await rejectsWith(client.put('k', 'w', { ifMatch: '*' }), 'NOT_READY', 'unknown')
-  assert.equal(rig.requests, 1, 'a write with "If-Match: *" is not retried')
+  assert.equal(fixture.requests, 1, 'a write with "If-Match: *" is not retried')
   loseNext()
   await rejectsWith(client.put('k', 'w', { ifNoneMatch: '*' }), 'NOT_READY', 'unknown')
-  assert.equal(rig.requests, 1, 'a create is not retried: another client may have deleted its first attempt')
+  assert.equal(fixture.requests, 1, 'a create is not retried: another client may have deleted its first attempt')
 })
 
 test('Client avoids a server that is not ready, and returns to it later', async () => {
-  await using rig = await Rig.start(3, { timeoutMs: 30_000 })
-  const { client, servers } = rig
+  await using fixture = await Fixture.start(3, { timeoutMs: 30_000 })
+  const { client, servers } = fixture
   const gone = servers[0]!
   gone.isReady = false
   gone.intercept = (_, response) => {
@@ -256,33 +257,33 @@ test('Client avoids a server that is not ready, and returns to it later', async 
 })
 
 test('Client leaves a server that closes connections, and returns when it is ready', async () => {
-  await using rig = await Rig.start(2)
-  const [first, second] = rig.servers
-  for (let index = 0; index < 8; index++) await rig.client.get(`a ${index}`)
+  await using fixture = await Fixture.start(2)
+  const [first, second] = fixture.servers
+  for (let index = 0; index < 8; index++) await fixture.client.get(`a ${index}`)
   first!.isReady = false
-  rig.intercept((_, response) => {
+  fixture.intercept((_, response) => {
     if (!first!.isReady) response.setHeader('connection', 'close')
     return false
   })
   second!.intercept = undefined
-  for (let index = 0; index < 20; index++) await rig.client.get(`b ${index}`)
+  for (let index = 0; index < 20; index++) await fixture.client.get(`b ${index}`)
   assert.equal(first!.requests.length, 1, 'One response was enough')
   first!.isReady = true
   await until('the server is queried again', async () => {
-    await rig.client.get('c')
+    await fixture.client.get('c')
     return first!.requests.length >= 3
   })
 })
 
 test('Client avoids a server that closes connections, despite other responses in flight', async () => {
-  await using rig = await Rig.start(2, { batchMax: 1 })
-  const { client, servers } = rig
+  await using fixture = await Fixture.start(2, { batchMax: 1 })
+  const { client, servers } = fixture
   const [first] = servers
   const putEight = (): Promise<unknown> =>
     Promise.all(Array.from({ length: 8 }, (_, index) => client.put(`key ${index}`, 'value')))
   await putEight()
   first!.isReady = false
-  rig.intercept((_, response) => {
+  fixture.intercept((_, response) => {
     if (!first!.isReady) response.setHeader('connection', 'close')
     return false
   })
@@ -306,8 +307,8 @@ test('Client skips a server that does not listen', async () => {
 })
 
 test('Client sends a slow read to a second server as well', async () => {
-  await using rig = await Rig.start(2, { timeoutMs: 60_000, hedges: true, batchMax: 1 })
-  const { client, servers } = rig
+  await using fixture = await Fixture.start(2, { timeoutMs: 60_000, hedges: true, batchMax: 1 })
+  const { client, servers } = fixture
   await client.put('k', 'v')
   const silent = servers[0]!
   silent.intercept = () => true
@@ -318,9 +319,9 @@ test('Client sends a slow read to a second server as well', async () => {
 })
 
 test('A server that stops responding delays few reads, and each only briefly', async () => {
-  await using rig = await Rig.start(2, { timeoutMs: 8_000, hedges: true, batchMax: 1 })
-  const { client, servers } = rig
-  rig.set('k', 'v')
+  await using fixture = await Fixture.start(2, { timeoutMs: 8_000, hedges: true, batchMax: 1 })
+  const { client, servers } = fixture
+  fixture.set('k', 'v')
   for (let index = 0; index < 300; index++) await client.get('k')
   servers[0]!.requests.length = 0
   servers[0]!.intercept = () => true
@@ -338,43 +339,43 @@ test('A server that stops responding delays few reads, and each only briefly', a
 })
 
 test('Client limits the number of hedged reads', async () => {
-  await using rig = await Rig.start(2, { hedges: true, batchMax: 1, connectionsMax: 200 })
-  const { client } = rig
+  await using fixture = await Fixture.start(2, { hedges: true, batchMax: 1, connectionsMax: 200 })
+  const { client } = fixture
   const waiting: (() => void)[] = []
   let isOver = false
-  rig.intercept((_, response: ServerResponse) => {
+  fixture.intercept((_, response: ServerResponse) => {
     if (isOver) return false
     waiting.push(() => FakeServer.problem(response, 'NOT_FOUND'))
     return true
   })
   const reads = Promise.all(Array.from({ length: 60 }, () => client.get('k')))
-  await until('ten reads are hedged', () => rig.requests >= 70)
+  await until('ten reads are hedged', () => fixture.requests >= 70)
   await delay(200)
-  assert.equal(rig.requests, 70, 'the retry budget held ten retries')
+  assert.equal(fixture.requests, 70, 'the retry budget held ten retries')
   isOver = true
   for (const respond of waiting) respond()
   await reads
 })
 
 test('Without hedges, a read still has time for a second server if the first is silent', async () => {
-  await using rig = await Rig.start(2, { timeoutMs: 1_000, batchMax: 1 })
-  rig.set('k', 'v')
-  rig.servers[0]!.intercept = () => true
-  for (let index = 0; index < 2; index++) assert.equal(textOf((await rig.client.get('k'))?.value), 'v')
+  await using fixture = await Fixture.start(2, { timeoutMs: 1_000, batchMax: 1 })
+  fixture.set('k', 'v')
+  fixture.servers[0]!.intercept = () => true
+  for (let index = 0; index < 2; index++) assert.equal(textOf((await fixture.client.get('k'))?.value), 'v')
   // The first server is chosen at random. The silent one received the first read, the second or
   // both.
-  const requested = rig.servers[0]!.requests.length
+  const requested = fixture.servers[0]!.requests.length
   assert.ok(requested === 1 || requested === 2, `The silent server got ${requested} requests`)
 })
 
 test('Client batches the operations of one iteration, with separate batches for reads and writes', async () => {
-  await using rig = await Rig.start(1, { batchMax: 100 })
-  const { client } = rig
+  await using fixture = await Fixture.start(1, { batchMax: 100 })
+  const { client } = fixture
   const keys = Array.from({ length: 250 }, (_, index) => `k${index}`)
   const [puts, gets] = [keys.map((key) => client.put(key, `v ${key}`)), keys.map((key) => client.get(key))]
   await Promise.all([...puts, ...gets])
-  assert.equal(rig.requests, 6)
-  for (const { path, body } of rig.servers[0]!.requests) {
+  assert.equal(fixture.requests, 6)
+  for (const { path, body } of fixture.servers[0]!.requests) {
     assert.equal(path, '/v1/batch/default')
     const operations = JSON.parse(body.toString()) as { op: string }[]
     assert.ok(operations.length <= 100)
@@ -385,33 +386,33 @@ test('Client batches the operations of one iteration, with separate batches for 
     entries.map((entry) => entry?.text()),
     keys.map((key) => `v ${key}`),
   )
-  rig.intercept(undefined)
+  fixture.intercept(undefined)
   await client.get('k1')
-  assert.equal(rig.servers[0]!.requests[0]!.path, '/v1/kv/default/k1', 'a single call is not sent as a batch')
-  rig.intercept(undefined)
+  assert.equal(fixture.servers[0]!.requests[0]!.path, '/v1/kv/default/k1', 'a single call is not sent as a batch')
+  fixture.intercept(undefined)
   await Promise.all([client.put('a', new Uint8Array(1.5e6)), client.put('b', new Uint8Array(1.5e6))])
-  assert.equal(rig.requests, 2, 'a batch is also limited in bytes')
+  assert.equal(fixture.requests, 2, 'a batch is also limited in bytes')
 })
 
 test('put() and get() return the same result alone and in a batch', async () => {
-  await using rig = await Rig.start(1)
-  const { client } = rig
+  await using fixture = await Fixture.start(1)
+  const { client } = fixture
   const put = await client.put('k', 'v')
   const got = (await client.get('k'))!
-  rig.intercept(undefined)
+  fixture.intercept(undefined)
   const puts = await Promise.all([client.put('k', 'v'), client.put('l', 'v')])
   const gets = await Promise.all([client.get('k'), client.get('l')])
-  assert.equal(rig.requests, 2)
+  assert.equal(fixture.requests, 2)
   assert.equal(got.receipt.acks, 1)
   for (const { receipt, siblings } of puts) assert.deepEqual([receipt, siblings], [put.receipt, put.siblings])
   for (const entry of gets) assert.deepEqual([entry!.receipt, entry!.text()], [got.receipt, 'v'])
 })
 
 test('Operations of a batch fail individually, and only retryable ones are retried', async () => {
-  await using rig = await Rig.start(1)
-  const { client } = rig
+  await using fixture = await Fixture.start(1)
+  const { client } = fixture
   const problems = ['OVERLOADED', 'QUORUM_NOT_MET', 'STORE_FULL', undefined] as const
-  rig.intercept((request, response) => {
+  fixture.intercept((request, response) => {
     if (!request.path.startsWith('/v1/batch')) return false
     const rows = problems.map((code) =>
       code === undefined ? { status: 204 } : { status: 503, problem: FakeServer.problemOf(code) },
@@ -423,24 +424,24 @@ test('Operations of a batch fail individually, and only retryable ones are retri
   const results = await Promise.allSettled(problems.map((_, index) => client.put(`k${index}`, 'v')))
   const codes = results.map((result) => (result.status === 'rejected' ? result.reason.code : undefined))
   assert.deepEqual(codes, [undefined, 'QUORUM_NOT_MET', 'STORE_FULL', undefined])
-  assert.deepEqual([...rig.servers[0]!.values.keys()], ['k0'])
+  assert.deepEqual([...fixture.servers[0]!.values.keys()], ['k0'])
   await rejectsWith(client.get(''), 'BAD_KEY', 'none')
 })
 
 test('Client limits its pending operations and connections', async () => {
-  await using rig = await Rig.start(1, { operationsMax: 20, connectionsMax: 3, batchMax: 1 })
-  const { client } = rig
+  await using fixture = await Fixture.start(1, { operationsMax: 20, connectionsMax: 3, batchMax: 1 })
+  const { client } = fixture
   const results = await Promise.allSettled(Array.from({ length: 30 }, (_, index) => client.put(`k${index}`, 'v')))
   const refused = results.filter(({ status }) => status === 'rejected') as PromiseRejectedResult[]
   assert.equal(refused.length, 10)
   for (const { reason } of refused) assert.deepEqual([reason.code, reason.outcome], ['OVERLOADED', 'none'])
-  assert.ok(rig.servers[0]!.concurrencyMax <= 3)
+  assert.ok(fixture.servers[0]!.concurrencyMax <= 3)
   await client.put('again', 'v')
 })
 
 test('Client sends a key to its replica, and reloads the ring when the epoch changes', async () => {
-  await using rig = await Rig.start(3, { batchMax: 1 })
-  const { client, servers } = rig
+  await using fixture = await Fixture.start(3, { batchMax: 1 })
+  const { client, servers } = fixture
   const ids = ['a', 'b', 'c']
   const publish = (epoch: number, offset: number): void => {
     const partitions = Array.from({ length: 1024 }, (_, partition) => [ids[(partition + offset) % 3]!])
@@ -454,7 +455,7 @@ test('Client sends a key to its replica, and reloads the ring when the epoch cha
     })
   /** Reads each key. Returns how many reads reached the node that `offset` assigns. */
   const requested = async (offset: number): Promise<number> => {
-    rig.intercept(rig.servers[0]!.intercept)
+    fixture.intercept(fixture.servers[0]!.intercept)
     for (const key of keys) await client.get(key)
     return keys.filter((key) => {
       const server = servers[(partitionOfKey(Buffer.from(key)) + offset) % 3]!
@@ -467,7 +468,7 @@ test('Client sends a key to its replica, and reloads the ring when the epoch cha
   publish(8, 1)
   assert.equal(await requested(0), keys.length, 'the client does not know the new topology yet')
   const receipt = { acks: 1, replicas: 1, sloppy: false, durable: true, epoch: 8 }
-  rig.intercept((_, response) => {
+  fixture.intercept((_, response) => {
     response.setHeader('sunwise-receipt', JSON.stringify(receipt))
     return false
   })
@@ -476,17 +477,17 @@ test('Client sends a key to its replica, and reloads the ring when the epoch cha
 })
 
 test('Client.update() merges siblings and writes with their context and etag', async () => {
-  await using rig = await Rig.start(2)
-  const { client } = rig
+  await using fixture = await Fixture.start(2)
+  const { client } = fixture
   const union = (values: readonly { readonly value: Uint8Array }[], added: string): string =>
     [...new Set([...values.flatMap(({ value }) => textOf(value)!.split(' ')), added])].sort().join(' ')
   const foreignPromise = (value: string) => runInNewContext('Promise.resolve(value)', { value }) as Promise<string>
   const made = await client.update('new', (values) => foreignPromise(union(values, 'x')))
   assert.equal(textOf(made?.value), 'x')
-  rig.set('cart', 'a b', 'b c')
+  fixture.set('cart', 'a b', 'b c')
   const entry = await client.update('cart', (values) => union(values, 'd'))
   assert.equal(textOf(entry?.value), 'a b c d')
-  const sent = rig.servers
+  const sent = fixture.servers
     .flatMap(({ requests }) => requests)
     .find(({ path, method }) => path.endsWith('/cart') && method === 'PUT')!
   assert.deepEqual([sent.headers['if-match'], sent.headers['sunwise-context']], ['"a b,b c"', 'ctx-a b,b c'])
@@ -502,8 +503,8 @@ test('Client.update() merges siblings and writes with their context and etag', a
 })
 
 test('Client.update() retries after conflicting writes until its deadline', async () => {
-  await using rig = await Rig.start(2)
-  const { client } = rig
+  await using fixture = await Fixture.start(2)
+  const { client } = fixture
   await client.put('counter', '0')
   const increments = Array.from({ length: 8 }, () =>
     client.update('counter', ([held]) => String(Number(textOf(held?.value)) + 1)),
@@ -515,7 +516,7 @@ test('Client.update() retries after conflicting writes until its deadline', asyn
     client.update(
       'counter',
       async () => {
-        if (merges < times) rig.set('counter', `other ${++merges}`)
+        if (merges < times) fixture.set('counter', `other ${++merges}`)
         return 'mine'
       },
       { timeoutMs },
@@ -531,8 +532,8 @@ test('Client.update() retries after conflicting writes until its deadline', asyn
 })
 
 test('Hundreds of concurrent updates of one key all succeed with few retries', async () => {
-  await using rig = await Rig.start(2)
-  const { client } = rig
+  await using fixture = await Fixture.start(2)
+  const { client } = fixture
   const count = 300
   let merges = 0
   const updates = Array.from({ length: count }, () =>
@@ -547,30 +548,30 @@ test('Hundreds of concurrent updates of one key all succeed with few retries', a
 })
 
 test('Concurrent updates of one key by many clients all succeed on a saturated server', async () => {
-  await using rig = await Rig.start(1)
+  await using fixture = await Fixture.start(1)
   // The server handles one request at a time.
   let queue: Promise<unknown> = Promise.resolve()
-  rig.intercept(async () => {
+  fixture.intercept(async () => {
     queue = queue.then(() => delay(5))
     await queue
     return false
   })
   const [clients, updates] = [30, 3]
-  const options = { endpoints: [rig.servers[0]!.origin], timeoutMs: 60_000, hedges: false }
+  const options = { endpoints: [fixture.servers[0]!.origin], timeoutMs: 60_000, hedges: false }
   const increment = async (): Promise<void> => {
     await using client = connect(options)
     const each = () => client.update('counter', ([held]) => String(Number(textOf(held?.value) ?? 0) + 1))
     await Promise.all(Array.from({ length: updates }, each))
   }
   await Promise.all(Array.from({ length: clients }, increment))
-  assert.equal(textOf(rig.servers[0]!.values.get('counter')![0]!.value), String(clients * updates))
+  assert.equal(textOf(fixture.servers[0]!.values.get('counter')![0]!.value), String(clients * updates))
   // Each update needs two requests.
-  assert.ok(rig.requests < 10 * clients * updates, `${rig.requests} requests`)
+  assert.ok(fixture.requests < 10 * clients * updates, `${fixture.requests} requests`)
 })
 
 test('An update whose merge never ends times out and does not block later updates', async () => {
-  await using rig = await Rig.start(1)
-  const { client } = rig
+  await using fixture = await Fixture.start(1)
+  const { client } = fixture
   let depth = 0
   const outer = client.update('k', async () => {
     if (depth++ === 0) await client.update('k', () => 'inner')
@@ -586,16 +587,16 @@ test('An update whose merge never ends times out and does not block later update
 })
 
 test('Client.update() does not retry a write whose outcome is unknown', async () => {
-  await using rig = await Rig.start(2)
-  rig.set('counter', '1')
+  await using fixture = await Fixture.start(2)
+  fixture.set('counter', '1')
   let merges = 0
-  rig.intercept((request, response) => {
+  fixture.intercept((request, response) => {
     if (request.method !== 'PUT') return false
     response.socket!.destroy()
     return true
   })
   await rejectsWith(
-    rig.client.update('counter', () => `${++merges}`),
+    fixture.client.update('counter', () => `${++merges}`),
     'NOT_READY',
     'unknown',
   )
@@ -603,10 +604,10 @@ test('Client.update() does not retry a write whose outcome is unknown', async ()
 })
 
 test('Client.close() rejects pending and later calls', async () => {
-  await using rig = await Rig.start(2)
-  const { client } = rig
+  await using fixture = await Fixture.start(2)
+  const { client } = fixture
   const arrived = Promise.withResolvers<void>()
-  rig.intercept(() => {
+  fixture.intercept(() => {
     arrived.resolve()
     return true
   })
@@ -648,8 +649,8 @@ test('The client imports only Node modules and no server code', () => {
 })
 
 test('An invalid request rejects only its own call', async () => {
-  await using rig = await Rig.start(1, { timeoutMs: 200 })
-  const { client } = rig
+  await using fixture = await Fixture.start(1, { timeoutMs: 200 })
+  const { client } = fixture
   const good = client.put('good', 'value')
   await rejectsWith(client.put('bad', undefined as never), 'BAD_REQUEST', 'none')
   await rejectsWith(client.put('bad', Number.NaN), 'BAD_REQUEST', 'none')
@@ -672,8 +673,8 @@ test('An invalid request rejects only its own call', async () => {
 })
 
 test('Client sends typed arrays, views and buffers as the bytes that they cover', async () => {
-  await using rig = await Rig.start(2)
-  const { client } = rig
+  await using fixture = await Fixture.start(2)
+  const { client } = fixture
   const floats = new Float32Array([0.25, -1.5, 3.75])
   const wanted = Buffer.from(floats.buffer.slice(0))
   const forms = [floats, new Uint16Array(floats.buffer), new DataView(floats.buffer), floats.buffer]
@@ -702,8 +703,8 @@ test('Client sends typed arrays, views and buffers as the bytes that they cover'
 })
 
 test('The caller may reuse the buffer of a key as soon as a client call has returned', async () => {
-  await using rig = await Rig.start(1)
-  const { client } = rig
+  await using fixture = await Fixture.start(1)
+  const { client } = fixture
   const key = Buffer.from('key 0')
   const puts = [0, 1, 2].map((index) => {
     key[4] = 0x30 + index
@@ -736,8 +737,8 @@ test('Client prepends the path of the endpoint to every request', async () => {
 })
 
 test('Client accepts fractional timeouts and TTLs', async () => {
-  await using rig = await Rig.start(1, { timeoutMs: 20_000.5 })
-  const { client } = rig
+  await using fixture = await Fixture.start(1, { timeoutMs: 20_000.5 })
+  const { client } = fixture
   for (const timeoutMs of [1.1 * 3000, 599_999.7, undefined]) {
     const options = timeoutMs === undefined ? {} : { timeoutMs }
     await client.put('k', 'v', { ...options, ttlMs: 3_600_000 / 7 })
@@ -747,7 +748,7 @@ test('Client accepts fractional timeouts and TTLs', async () => {
     await client.update('k', () => 'w', options)
     await client.delete('k', options)
   }
-  for (const { path } of rig.servers.flatMap(({ requests }) => requests)) assert.doesNotMatch(path, /=\d*\.\d/)
+  for (const { path } of fixture.servers.flatMap(({ requests }) => requests)) assert.doesNotMatch(path, /=\d*\.\d/)
   for (const wrong of [0, -3, Number.NaN, 600_001, '5000']) {
     const options = { timeoutMs: wrong as number }
     await rejectsWith(client.get('k', { ...options, r: 'one' }), 'BAD_TIMEOUT', 'none')
@@ -761,16 +762,16 @@ test('Client accepts fractional timeouts and TTLs', async () => {
 })
 
 test('Client refuses an unknown option, suggests the right name and sends nothing', async () => {
-  await using rig = await Rig.start(1)
+  await using fixture = await Fixture.start(1)
   const unknown = (options: object): object => options
   const refused = (promise: Promise<unknown>, message: RegExp) =>
     assert.rejects(promise, { code: 'BAD_REQUEST', outcome: 'none', message })
-  await refused(rig.client.put('k', 'v', unknown({ ttl: 1 })), /'ttl'; use 'ttlMs' instead/)
-  await refused(rig.client.get('k', unknown({ deadline: 1 })), /'deadline'; use 'timeoutMs' instead/)
-  await refused(rig.client.delete('k', unknown({ ifmatch: '*' })), /did you mean 'ifMatch'/)
+  await refused(fixture.client.put('k', 'v', unknown({ ttl: 1 })), /'ttl'; use 'ttlMs' instead/)
+  await refused(fixture.client.get('k', unknown({ deadline: 1 })), /'deadline'; use 'timeoutMs' instead/)
+  await refused(fixture.client.delete('k', unknown({ ifmatch: '*' })), /did you mean 'ifMatch'/)
   assert.throws(() => connect({ endpoints: [], ...unknown({ timeoutMz: 5 }) }), {
     code: 'BAD_CONFIG',
     message: /did you mean 'timeoutMs'/,
   })
-  assert.equal(rig.requests, 0)
+  assert.equal(fixture.requests, 0)
 })

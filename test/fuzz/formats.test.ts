@@ -37,9 +37,9 @@ import { DotSet } from '../../src/versions/dot-set.ts'
 import { decodeSession, encodeSession } from '../../src/versions/session-token.ts'
 import type { Vector, VectorEntry } from '../../src/versions/version-set.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
-import { readLog, StoreRig } from '../storage/store-rig.ts'
 import { bytesOf } from '../support/bytes.ts'
 import { logDirectory, seal } from '../support/sim-store.ts'
+import { readLog, StoreFixture } from '../support/store-fixture.ts'
 import { fuzz } from './fuzzing.ts'
 
 const siphash = new SipHash(Uint8Array.from({ length: 16 }, (_, index) => index * 3))
@@ -240,12 +240,12 @@ fuzz('control records of any bytes are decoded within their bounds, or not', () 
 fuzz('a log of any bytes gives records that were written, in their order, or LOG_CORRUPT', () => {
   const source = new SimDisk()
   source.makeDirectoryNow(logDirectory)
-  const rig = new StoreRig(source).open()
+  const fixture = new StoreFixture(source).open()
   for (let write = 0; write < 24; write++) {
-    rig.put(`key${write % 5}`, bytesOf(`value ${write}`), { sync: write % 3 === 0 })
-    if (write % 2 === 0) rig.store.flush()
+    fixture.put(`key${write % 5}`, bytesOf(`value ${write}`), { sync: write % 3 === 0 })
+    if (write % 2 === 0) fixture.store.flush()
   }
-  rig.close()
+  fixture.close()
   const [name] = source.listNow(logDirectory)
   const original = source.openNow(`${logDirectory}/${name}`)
   const whole = new Uint8Array(original.sizeNow())

@@ -16,7 +16,7 @@ import { encodeRow, encodeStats, rowKey, statsKey } from '../../src/storage/tabl
 import { indexBytesMax, indexBytesOf } from '../../src/storage/tables/table-memory.ts'
 import { SimCatalog } from '../sim/sim-catalog.ts'
 import { defaultStats } from '../storage/tables/default-stats.ts'
-import { valueSet, writeTable } from '../storage/tables/table-rig.ts'
+import { valueSet, writeTable } from '../storage/tables/table-fixture.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 const MiB = 2 ** 20

@@ -17,9 +17,9 @@ import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { SimJobs } from '../sim/sim-jobs.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
+import { bucketOf, type Result, ShardFixture, send } from '../support/shard-fixture.ts'
 import { tableJobs } from '../support/sim-store.ts'
 import { scale } from '../tier.ts'
-import { bucketOf, type Result, ShardRig, send } from './shard-rig.ts'
 
 const segmentBytes = 16384
 
@@ -60,7 +60,7 @@ class BlockWatch {
 class Run {
   readonly random: SeededRandom
   readonly disk: SimDisk
-  readonly rig: ShardRig
+  readonly fixture: ShardFixture
   readonly jobs: SimJobs
   /** Expected values by key. */
   readonly model = new Map<string, string>()
@@ -89,7 +89,7 @@ class Run {
       },
     })
     const readPolicy = { mayWait: () => !this.random.chance(this.slowPercent, 100), begin: () => 0, end: () => false }
-    this.rig = new ShardRig({
+    this.fixture = new ShardFixture({
       disk: this.disk,
       clock: new SimClock(),
       preallocate: true,
@@ -101,13 +101,13 @@ class Run {
   }
 
   step(): void {
-    this.rig.iterate()
+    this.fixture.iterate()
     if (this.random.chance(1, this.jobsEvery)) this.jobs.runNext(this.random)
     for (let left = this.random.below(4); left > 0 && this.disk.step(this.random); left--);
-    this.rig.deliverResponses()
+    this.fixture.deliverResponses()
     if (this.random.chance(1, 10)) {
-      this.rig.options.clock.advance(20)
-      this.rig.tick()
+      this.fixture.options.clock.advance(20)
+      this.fixture.tick()
     }
     for (const [key, { result, operations }] of this.busy) {
       if (result.calls === 0) continue
@@ -142,7 +142,7 @@ class Run {
 
   batch(key: string, operations: CoordinatorOperation[]): void {
     const result = send<readonly CoordinatorResult[]>((done) =>
-      this.rig.coordinator.batch(bucketOf(), operations, { timeoutMs: 600_000 }, done),
+      this.fixture.coordinator.batch(bucketOf(), operations, { timeoutMs: 600_000 }, done),
     )
     this.busy.set(key, { result, operations })
   }
@@ -180,8 +180,8 @@ test('Shard: commands on a cold key stay in their order, while those on other ke
         assert.ok(round < 20_000, 'Every batch completes eventually')
         run.step()
       }
-      run.rig.settle()
-      for (let round = 0; !run.rig.shards.every((shard) => shard.isIdle); round++) {
+      run.fixture.settle()
+      for (let round = 0; !run.fixture.shards.every((shard) => shard.isIdle); round++) {
         assert.ok(round < 20_000, 'The shard becomes idle')
         run.step()
       }
@@ -190,7 +190,7 @@ test('Shard: commands on a cold key stay in their order, while those on other ke
     }
     tally.verified += run.verified
     tally.refused += run.refused
-    for (const { store } of run.rig.shards) {
+    for (const { store } of run.fixture.shards) {
       tally.loads += store.tables.reads.loads
       tally.flushes += store.tables.flushes
     }
@@ -200,7 +200,7 @@ test('Shard: commands on a cold key stay in their order, while those on other ke
 
 test('Shard: keeps a table block while a command needs it, then reuses its buffer', () => {
   const run = new Run(1)
-  const watch = new BlockWatch(run.rig.store.tables)
+  const watch = new BlockWatch(run.fixture.store.tables)
   run.slowPercent = 90
   for (let round = 0; round < 2000; round++) {
     const key = `{${run.random.below(29)}}key${run.random.below(10)}`
@@ -218,7 +218,7 @@ test('Shard: keeps a table block while a command needs it, then reuses its buffe
 
 test('Shard: damage found by the slow read of a write starts a check of the table', () => {
   const run = new Run(7)
-  const { store } = run.rig
+  const { store } = run.fixture
   const tables = store.tables
   run.slowPercent = 100
   run.mayCompact = false

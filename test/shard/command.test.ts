@@ -21,12 +21,12 @@ import {
 import { Shard } from '../../src/shard/shard.ts'
 import { ReadResult } from '../../src/storage/memory/memtable-reader.ts'
 import { digestOfDot } from '../../src/versions/version-set.ts'
-import { CoordinatorRig, type SentFrame } from '../replication/coordinator/coordinator-rig.ts'
+import { CoordinatorFixture, type SentFrame } from '../replication/coordinator/coordinator-fixture.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { bytesOf } from '../support/bytes.ts'
+import { bucketOf } from '../support/shard-fixture.ts'
 import { recoverStore, storeOptions } from '../support/sim-store.ts'
-import { bucketOf } from './shard-rig.ts'
 
 const bucket = bucketOf({ id: 0x8000_0007 as BucketId, valueBytesMax: 0x20_0000 })
 const key = bytesOf('key-1')
@@ -90,24 +90,24 @@ test('Command: joinHalves() restores a number from its halves', () => {
 })
 
 test('Command: a put with all options has a fixed encoding', () => {
-  const rig = new CoordinatorRig()
+  const fixture = new CoordinatorFixture()
   // The context of a first write, as its response shows it.
   let context: Uint8Array | undefined
-  rig.coordinator.put(bucket, key, bytesOf('v'), {}, (_, response) => {
+  fixture.coordinator.put(bucket, key, bytesOf('v'), {}, (_, response) => {
     context = response!.context
   })
-  rig.respondToWrite(rig.sent[0]!)
-  rig.clock.jumpEpoch(0x0000_0200_0000_1000 - rig.clock.epochMs())
-  rig.coordinator.put(
+  fixture.respondToWrite(fixture.sent[0]!)
+  fixture.clock.jumpEpoch(0x0000_0200_0000_1000 - fixture.clock.epochMs())
+  fixture.coordinator.put(
     bucket,
     key,
     bytesOf('value'),
     { context, ttlMs: 0x100, contentType: 'x/own', durability: 'interval', ifMatch: ['0123456789abcdef', 'no digest'] },
     ignored,
   )
-  assertFrame(rig.sent[1]!, [
+  assertFrame(fixture.sent[1]!, [
     `01 11 ${u16(slot)}`, // put; context and if-match
-    u32(rig.sent[1]!.i32[1]!), // request id
+    u32(fixture.sent[1]!.i32[1]!), // request id
     '07000080', // bucket
     u32(hashOf(key)),
     '00008000', // greatest version set
@@ -116,15 +116,15 @@ test('Command: a put with all options has a fixed encoding', () => {
     '01 05 01 01', // content type spelled out, its bytes; durability; digests
     '00110000 00020000', // expiry
     '00000000 00000000', // timestamp
-    u32(rig.clock.monotonicMs() + 5000), // deadline
+    u32(fixture.clock.monotonicMs() + 5000), // deadline
     '6b65792d31', // key
-    padding(rig.sent[1]!, 57, 3),
+    padding(fixture.sent[1]!, 57, 3),
     '01000000 02000000 09000000 00000000', // context: actor (1, 2) up to 9
     'efcdab89 67452301', // digest
     '782f6f776e', // content type
-    padding(rig.sent[1]!, 89, 3),
+    padding(fixture.sent[1]!, 89, 3),
     '76616c7565', // value
-    padding(rig.sent[1]!, 97, 3),
+    padding(fixture.sent[1]!, 97, 3),
   ])
 })
 
@@ -136,11 +136,16 @@ function padding(frame: SentFrame, at: number, bytes: number): string {
 }
 
 test('Command: deletes, reads and lists have a fixed encoding', () => {
-  const rig = new CoordinatorRig()
-  rig.coordinator.delete(bucketOf({ ...bucket, conflict: 'lww' }), key, { durability: 'os', ifNoneMatch: '*' }, ignored)
-  assertFrame(rig.sent[0]!, [
+  const fixture = new CoordinatorFixture()
+  fixture.coordinator.delete(
+    bucketOf({ ...bucket, conflict: 'lww' }),
+    key,
+    { durability: 'os', ifNoneMatch: '*' },
+    ignored,
+  )
+  assertFrame(fixture.sent[0]!, [
     `02 0c ${u16(slot)}`, // delete; if-none-match, last write wins
-    u32(rig.sent[0]!.i32[1]!),
+    u32(fixture.sent[0]!.i32[1]!),
     '07000080',
     u32(hashOf(key)),
     '00008000',
@@ -148,36 +153,36 @@ test('Command: deletes, reads and lists have a fixed encoding', () => {
     '00000000',
     '00 00 00 00',
     '00000000 00000000',
-    u32(rig.sent[0]!.i32[10]!) + u32(rig.sent[0]!.i32[11]!),
-    u32(rig.clock.monotonicMs() + 5000),
+    u32(fixture.sent[0]!.i32[10]!) + u32(fixture.sent[0]!.i32[11]!),
+    u32(fixture.clock.monotonicMs() + 5000),
     '6b65792d31',
-    padding(rig.sent[0]!, 57, 3),
+    padding(fixture.sent[0]!, 57, 3),
   ])
-  rig.readResult = ReadResult.contended
-  rig.coordinator.get(bucket, key, {}, ignored)
-  assertFrame(rig.sent[1]!, [
+  fixture.readResult = ReadResult.contended
+  fixture.coordinator.get(bucket, key, {}, ignored)
+  assertFrame(fixture.sent[1]!, [
     `03 00 ${u16(slot)}`,
-    u32(rig.sent[1]!.i32[1]!),
+    u32(fixture.sent[1]!.i32[1]!),
     '07000080',
     u32(hashOf(key)),
     '00000000',
     '0500 0000',
     '00'.repeat(28),
     '6b65792d31',
-    padding(rig.sent[1]!, 57, 3),
+    padding(fixture.sent[1]!, 57, 3),
   ])
-  rig.clock.jumpEpoch(0x0000_0200_0000_1000 - rig.clock.epochMs())
-  rig.coordinator.list(bucket, { limit: 77, values: true, prefix: bytesOf('ke') }, ignored)
-  assertFrame(rig.sent[2]!, [
+  fixture.clock.jumpEpoch(0x0000_0200_0000_1000 - fixture.clock.epochMs())
+  fixture.coordinator.list(bucket, { limit: 77, values: true, prefix: bytesOf('ke') }, ignored)
+  assertFrame(fixture.sent[2]!, [
     '04 09 4000', // list; with values, as version sets; 64 partitions
-    u32(rig.sent[2]!.i32[1]!),
+    u32(fixture.sent[2]!.i32[1]!),
     '07000080',
     '4d000000', // limit
     '00004000', // greatest response
     '0200 0000', // bytes of the prefix, of the key before
     '00100000 00020000', // now
     '6b65',
-    padding(rig.sent[2]!, 34, 2),
+    padding(fixture.sent[2]!, 34, 2),
     ...Array.from({ length: 64 }, (_, partition) => u16(partition)),
   ])
 })
@@ -218,19 +223,19 @@ function report(shard: Shard, frame: SentFrame): void {
 }
 
 test('Command: responses of a shard have a fixed encoding', () => {
-  const rig = new CoordinatorRig(1)
+  const fixture = new CoordinatorFixture(1)
   const { shard, responses, clock } = openShard()
-  const id = (index: number): string => u32(rig.sent[index]!.i32[1]!)
+  const id = (index: number): string => u32(fixture.sent[index]!.i32[1]!)
   const dot = (counter: string): string => `11111111 22222292 ${counter} 00000000`
   const expiresAt = u32(clock.epochMs() + 1000) + u32(Math.floor((clock.epochMs() + 1000) / 2 ** 32))
-  rig.coordinator.put(bucket, key, bytesOf('value'), {}, ignored)
-  rig.coordinator.put(bucket, key, bytesOf('soon'), { ttlMs: 1000 }, ignored)
-  rig.coordinator.put(bucket, key, bytesOf('never'), { ifNoneMatch: '*' }, ignored)
-  rig.coordinator.delete(bucket, key, {}, ignored)
-  rig.coordinator.delete(bucket, bytesOf('absent'), {}, ignored)
-  rig.readResult = ReadResult.contended
-  rig.coordinator.get(bucket, bytesOf('absent'), {}, ignored)
-  for (const frame of rig.sent) report(shard, frame)
+  fixture.coordinator.put(bucket, key, bytesOf('value'), {}, ignored)
+  fixture.coordinator.put(bucket, key, bytesOf('soon'), { ttlMs: 1000 }, ignored)
+  fixture.coordinator.put(bucket, key, bytesOf('never'), { ifNoneMatch: '*' }, ignored)
+  fixture.coordinator.delete(bucket, key, {}, ignored)
+  fixture.coordinator.delete(bucket, bytesOf('absent'), {}, ignored)
+  fixture.readResult = ReadResult.contended
+  fixture.coordinator.get(bucket, bytesOf('absent'), {}, ignored)
+  for (const frame of fixture.sent) report(shard, frame)
   const failed = u16(errorNumberOf.get('PRECONDITION_FAILED')!)
   const tombstone = digestOfDot(0x1111_1111, 0x9222_2222, 3, true)
   const digestOfTombstone = u32(tombstone.low) + u32(tombstone.high)
@@ -251,13 +256,13 @@ test('Command: responses of a shard have a fixed encoding', () => {
 })
 
 test('Command: a write that reaches its shard after the deadline changes nothing', () => {
-  const rig = new CoordinatorRig(1)
+  const fixture = new CoordinatorFixture(1)
   const { shard, responses, clock } = openShard()
-  rig.coordinator.put(bucket, key, bytesOf('late'), { timeoutMs: 1000 }, ignored)
-  rig.coordinator.delete(bucket, key, { timeoutMs: 1000 }, ignored)
-  rig.coordinator.put(bucket, key, bytesOf('in time'), { timeoutMs: 2000 }, ignored)
+  fixture.coordinator.put(bucket, key, bytesOf('late'), { timeoutMs: 1000 }, ignored)
+  fixture.coordinator.delete(bucket, key, { timeoutMs: 1000 }, ignored)
+  fixture.coordinator.put(bucket, key, bytesOf('in time'), { timeoutMs: 2000 }, ignored)
   clock.advance(1001)
-  for (const frame of rig.sent) report(shard, frame)
+  for (const frame of fixture.sent) report(shard, frame)
   const late = `8100${u16(errorNumberOf.get('TIMEOUT')!)}`
   assert.deepEqual(
     responses.map(({ hex }) => hex.slice(0, 8)),
@@ -275,16 +280,16 @@ function tagInPartitionBelow(partition: number): string {
 }
 
 test('Command: a list response contains version sets and the cursor to continue', () => {
-  const rig = new CoordinatorRig(1)
+  const fixture = new CoordinatorFixture(1)
   const { shard, responses } = openShard()
   const tag = tagInPartitionBelow(64)
   const names = [`${tag}a`, `${tag}b`, `${tag}c`]
-  for (const name of names) rig.coordinator.put(bucket, bytesOf(name), bytesOf('val'), {}, ignored)
-  rig.coordinator.list(bucket, { limit: 2, values: false }, ignored)
-  rig.coordinator.list(bucket, { limit: 1, values: true }, ignored)
-  rig.coordinator.list(bucket, { limit: 9, values: false, prefix: bytesOf('none') }, ignored)
-  rig.coordinator.list(bucket, { limit: 9, values: false, prefix: bytesOf('{none}') }, ignored)
-  for (const frame of rig.sent) report(shard, frame)
+  for (const name of names) fixture.coordinator.put(bucket, bytesOf(name), bytesOf('val'), {}, ignored)
+  fixture.coordinator.list(bucket, { limit: 2, values: false }, ignored)
+  fixture.coordinator.list(bucket, { limit: 1, values: true }, ignored)
+  fixture.coordinator.list(bucket, { limit: 9, values: false, prefix: bytesOf('none') }, ignored)
+  fixture.coordinator.list(bucket, { limit: 9, values: false, prefix: bytesOf('{none}') }, ignored)
+  for (const frame of fixture.sent) report(shard, frame)
   const of = (text: string): number => slotOfKey(bytesOf(text), 0, text.length)
   const partition = partitionOfSlot(of(tag))
   const entry = (text: string, counter: number, value: string): string =>
@@ -298,7 +303,7 @@ test('Command: a list response contains version sets and the cursor to continue'
     ].join('')
   const bare = (text: string): string => `${u16(text.length)} ${u32(0)} ${bytesOf(text).toHex()}`
   const end = (text: string): string => `${u32(text.length)} ${bytesOf(text).toHex()} a5a5a5`
-  const id = (index: number): string => u32(rig.sent[index]!.i32[1]!)
+  const id = (index: number): string => u32(fixture.sent[index]!.i32[1]!)
   const head = (index: number, bytes: number, next: number): string =>
     `82 00 0000 ${id(index)} ${u32(bytes)} ${u32(next)}`
   const more = (partition + 1) | (2 << 16)
@@ -317,9 +322,9 @@ test('Command: a list response contains version sets and the cursor to continue'
 })
 
 test('Command: commands on hints have a fixed encoding', () => {
-  const rig = new CoordinatorRig()
-  const hints = new LocalHints(rig.replica, rig.clock)
-  rig.clock.jumpEpoch(0x0000_0200_0000_1000 - rig.clock.epochMs())
+  const fixture = new CoordinatorFixture()
+  const hints = new LocalHints(fixture.replica, fixture.clock)
+  fixture.clock.jumpEpoch(0x0000_0200_0000_1000 - fixture.clock.epochMs())
   const about = { target: 'n2', bucketId: bucket.id, key }
   const hash = new KeyHash({ low: 5, high: 6 })
   const hintKey = '026e32' + '80000007' + '6b65792d31' // target, bucket, key
@@ -334,8 +339,8 @@ test('Command: commands on hints have a fixed encoding', () => {
   ]
   const set = emptySet
   hints.keep(about, set, 'sync', 1000, ignored)
-  assertFrame(rig.sent[0]!, [
-    ...head('08 00', rig.sent[0]!),
+  assertFrame(fixture.sent[0]!, [
+    ...head('08 00', fixture.sent[0]!),
     u32(set.length),
     '00 00 02 00', // durability
     '00000000 00000000',
@@ -345,8 +350,8 @@ test('Command: commands on hints have a fixed encoding', () => {
     set.toHex(),
   ])
   hints.drop(about, 1000, ignored)
-  assertFrame(rig.sent[1]!, [
-    ...head('09 00', rig.sent[1]!),
+  assertFrame(fixture.sent[1]!, [
+    ...head('09 00', fixture.sent[1]!),
     '00000000',
     '00 00 00 00',
     '00000000 00000000',
@@ -356,11 +361,11 @@ test('Command: commands on hints have a fixed encoding', () => {
   ])
   hints.read(about, 1000, ignored)
   // Ordered after the earlier changes.
-  assertFrame(rig.sent[2]!, [...head('03 01', rig.sent[2]!), '00000000'.repeat(7), hintKey])
+  assertFrame(fixture.sent[2]!, [...head('03 01', fixture.sent[2]!), '00000000'.repeat(7), hintKey])
   hints.list({ partition: 7, after: Uint8Array.of(1, 2, 3, 4) }, true, 0x1000, 1000, ignored)
-  assertFrame(rig.sent[3]!, [
+  assertFrame(fixture.sent[3]!, [
     '04 07 0700', // with values, behind a key, this partition alone
-    u32(rig.sent[3]!.i32[1]!),
+    u32(fixture.sent[3]!.i32[1]!),
     'feffffff',
     '00010000', // hints of a page
     '00100000', // bytes of a page

@@ -15,8 +15,8 @@ import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { SimJobs } from '../sim/sim-jobs.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
+import { bucketOf, directoryOf, ShardFixture, type ShardFixtureOptions, send } from '../support/shard-fixture.ts'
 import { seal, tableJobs } from '../support/sim-store.ts'
-import { bucketOf, directoryOf, ShardRig, type ShardRigOptions, send } from './shard-rig.ts'
 
 const key = bytesOf('key')
 const partition = partitionOfSlot(slotOfKey(key, 0, key.length))
@@ -45,34 +45,34 @@ function valuesOf(set: Uint8Array): string[] {
 
 type Durable = { readonly isDurable: boolean }
 
-function keep(rig: ShardRig, hint = about, set?: Uint8Array, durability: 'sync' | 'os' = 'sync'): boolean {
-  const { error, response } = rig.wait<Durable>((done) => rig.hints.keep(hint, set, durability, 1000, done))
+function keep(fixture: ShardFixture, hint = about, set?: Uint8Array, durability: 'sync' | 'os' = 'sync'): boolean {
+  const { error, response } = fixture.wait<Durable>((done) => fixture.hints.keep(hint, set, durability, 1000, done))
   if (error !== undefined) throw error
   return response!.isDurable
 }
 
-function drop(rig: ShardRig, hint = about): void {
-  const { error } = rig.wait<true>((done) =>
-    rig.hints.drop(hint, 1000, (failure) => done(failure, failure ? undefined : true)),
+function drop(fixture: ShardFixture, hint = about): void {
+  const { error } = fixture.wait<true>((done) =>
+    fixture.hints.drop(hint, 1000, (failure) => done(failure, failure ? undefined : true)),
   )
   if (error !== undefined) throw error
 }
 
-function read(rig: ShardRig, hint = about): StoredHint | undefined {
-  const { error, response } = rig.wait<{ readonly hint: StoredHint | undefined }>((done) =>
-    rig.hints.read(hint, 1000, done),
+function read(fixture: ShardFixture, hint = about): StoredHint | undefined {
+  const { error, response } = fixture.wait<{ readonly hint: StoredHint | undefined }>((done) =>
+    fixture.hints.read(hint, 1000, done),
   )
   if (error !== undefined) throw error
   return response!.hint
 }
 
 /** Returns all hints, read in small pages. */
-function listed(rig: ShardRig): ListedHint[] {
+function listed(fixture: ShardFixture): ListedHint[] {
   const hints: ListedHint[] = []
   let cursor: HintCursor | undefined = { partition: 0, after: undefined }
   while (cursor !== undefined) {
     const from: HintCursor = cursor
-    const { error, response } = rig.wait<HintPage>((done) => rig.hints.list(from, false, 200, 1000, done))
+    const { error, response } = fixture.wait<HintPage>((done) => fixture.hints.list(from, false, 200, 1000, done))
     if (error !== undefined) throw error
     hints.push(...response!.hints)
     cursor = response!.next
@@ -80,8 +80,8 @@ function listed(rig: ShardRig): ListedHint[] {
   return hints
 }
 
-function rigOf(disk: SimDisk, options: Partial<ShardRigOptions> = {}): ShardRig {
-  return new ShardRig({ disk, clock: new SimClock(), ...options }).open()
+function fixtureOf(disk: SimDisk, options: Partial<ShardFixtureOptions> = {}): ShardFixture {
+  return new ShardFixture({ disk, clock: new SimClock(), ...options }).open()
 }
 
 const diskOf = (seed: string): SimDisk => new SimDisk({ random: new SeededRandom(seed) })
@@ -113,33 +113,33 @@ test('Hint values: merging keeps all versions, and reuses the bytes when nothing
 test('Shard: hints survive a power cut, merge later versions, and can be dropped', () => {
   const disk = diskOf('hints survive')
   const random = new SeededRandom('power')
-  let rig = rigOf(disk)
-  assert.equal(keep(rig), true)
-  assert.deepEqual(read(rig), { set: undefined })
-  assert.equal(keep(rig, about, setOf('a', 1)), true)
-  keep(rig, { ...about, target: 'n2' })
+  let fixture = fixtureOf(disk)
+  assert.equal(keep(fixture), true)
+  assert.deepEqual(read(fixture), { set: undefined })
+  assert.equal(keep(fixture, about, setOf('a', 1)), true)
+  keep(fixture, { ...about, target: 'n2' })
   disk.crash(random)
-  rig = rigOf(disk)
-  keep(rig, about, setOf('b', 2))
-  keep(rig)
-  assert.deepEqual(valuesOf(read(rig)!.set!), ['a', 'b'])
+  fixture = fixtureOf(disk)
+  keep(fixture, about, setOf('b', 2))
+  keep(fixture)
+  assert.deepEqual(valuesOf(read(fixture)!.set!), ['a', 'b'])
   assert.deepEqual(
-    listed(rig).map(({ target }) => target),
+    listed(fixture).map(({ target }) => target),
     ['n1', 'n2'],
   )
-  drop(rig)
-  drop(rig)
-  assert.equal(read(rig), undefined)
+  drop(fixture)
+  drop(fixture)
+  assert.equal(read(fixture), undefined)
   assert.deepEqual(
-    listed(rig).map(({ target }) => target),
+    listed(fixture).map(({ target }) => target),
     ['n2'],
   )
-  keep(rig)
-  assert.deepEqual(read(rig), { set: undefined }, 'A dropped hint leaves no versions')
+  keep(fixture)
+  assert.deepEqual(read(fixture), { set: undefined }, 'A dropped hint leaves no versions')
   disk.kill(random)
-  rig = rigOf(disk)
+  fixture = fixtureOf(disk)
   assert.deepEqual(
-    listed(rig).map(({ target, set }) => [target, set.length]),
+    listed(fixture).map(({ target, set }) => [target, set.length]),
     [
       ['n1', 0],
       ['n2', 0],
@@ -149,95 +149,99 @@ test('Shard: hints survive a power cut, merge later versions, and can be dropped
 
 test('Shard: a hint reports correctly whether it is durable', () => {
   const disk = diskOf('hints durable')
-  const rig = rigOf(disk, { unsyncedNoted: true })
-  const syncs = rig.store.log.syncs
-  assert.equal(keep(rig, about, undefined, 'os'), false)
-  assert.equal(rig.store.log.syncs, syncs)
-  assert.equal(keep(rig, about, undefined, 'sync'), true)
-  assert.equal(rig.store.log.syncs, syncs + 1)
-  drop(rig)
-  assert.equal(rig.store.log.syncs, syncs + 1, 'Dropping a hint needs no sync')
+  const fixture = fixtureOf(disk, { unsyncedNoted: true })
+  const syncs = fixture.store.log.syncs
+  assert.equal(keep(fixture, about, undefined, 'os'), false)
+  assert.equal(fixture.store.log.syncs, syncs)
+  assert.equal(keep(fixture, about, undefined, 'sync'), true)
+  assert.equal(fixture.store.log.syncs, syncs + 1)
+  drop(fixture)
+  assert.equal(fixture.store.log.syncs, syncs + 1, 'Dropping a hint needs no sync')
   disk.crash(new SeededRandom('late'))
-  assert.ok(listed(rigOf(disk)).length <= 1)
+  assert.ok(listed(fixtureOf(disk)).length <= 1)
 })
 
 test('Shard: a hint and the write after it share one log group and one sync', () => {
-  const rig = rigOf(diskOf('hints group'))
-  rig.wait((done) => rig.replica.track([partition], true, 1000, (error) => done(error, error ? undefined : true)))
-  const { groups, syncs } = rig.store.log
-  const hint = send<Durable>((done) => rig.hints.keep(about, undefined, 'sync', 1000, done))
-  assert.equal(rig.put(key, bytesOf('value')).error, undefined)
+  const fixture = fixtureOf(diskOf('hints group'))
+  fixture.wait((done) =>
+    fixture.replica.track([partition], true, 1000, (error) => done(error, error ? undefined : true)),
+  )
+  const { groups, syncs } = fixture.store.log
+  const hint = send<Durable>((done) => fixture.hints.keep(about, undefined, 'sync', 1000, done))
+  assert.equal(fixture.put(key, bytesOf('value')).error, undefined)
   assert.equal(hint.response?.isDurable, true)
-  assert.equal(rig.store.log.groups, groups + 1)
-  assert.equal(rig.store.log.syncs, syncs + 1)
+  assert.equal(fixture.store.log.groups, groups + 1)
+  assert.equal(fixture.store.log.syncs, syncs + 1)
 })
 
 test('Shard: storing a hint does not change the counter or the dot set of its partition', () => {
   const disk = diskOf('hints dots')
-  let rig = rigOf(disk)
+  let fixture = fixtureOf(disk)
   const track = (): void => {
-    rig.wait((done) => rig.replica.track([partition], false, 1000, (error) => done(error, error ? undefined : true)))
+    fixture.wait((done) =>
+      fixture.replica.track([partition], false, 1000, (error) => done(error, error ? undefined : true)),
+    )
   }
   track()
-  rig.put(key, bytesOf('value'))
+  fixture.put(key, bytesOf('value'))
   const statsOf = (): unknown => {
-    const { store } = rig
+    const { store } = fixture
     const dotSet = store
       .dotSetOf(partition)!
       .encode({ lowOf: (index) => store.actors.lowOf(index), highOf: (index) => store.actors.highOf(index) })
-    return [store.nextCounter(partition), dotSet.toHex(), rig.get(key)]
+    return [store.nextCounter(partition), dotSet.toHex(), fixture.get(key)]
   }
   const before = statsOf()
-  keep(rig)
-  keep(rig, { ...about, target: 'n2' }, setOf('a', 1))
-  drop(rig)
+  keep(fixture)
+  keep(fixture, { ...about, target: 'n2' }, setOf('a', 1))
+  drop(fixture)
   assert.deepEqual(statsOf(), before)
   disk.kill(new SeededRandom('kill'))
-  rig = rigOf(disk)
+  fixture = fixtureOf(disk)
   track()
   assert.deepEqual(statsOf(), before)
-  assert.equal(listed(rig).length, 1)
+  assert.equal(listed(fixture).length, 1)
 })
 
 test('Shard: lists omit hints, and a hint with an invalid version set is refused', () => {
-  const rig = rigOf(diskOf('hints lists'))
-  rig.put(key, bytesOf('value'))
-  keep(rig)
-  const { response } = rig.wait<{ readonly keys: readonly unknown[] }>((done) =>
-    rig.coordinator.list(bucketOf(), { limit: 10, values: false }, done),
+  const fixture = fixtureOf(diskOf('hints lists'))
+  fixture.put(key, bytesOf('value'))
+  keep(fixture)
+  const { response } = fixture.wait<{ readonly keys: readonly unknown[] }>((done) =>
+    fixture.coordinator.list(bucketOf(), { limit: 10, values: false }, done),
   )
   assert.equal(response!.keys.length, 1)
-  assert.throws(() => keep(rig, about, bytesOf('nonsense')), { code: 'UNPROCESSABLE' })
-  assert.deepEqual(read(rig), { set: undefined })
+  assert.throws(() => keep(fixture, about, bytesOf('nonsense')), { code: 'UNPROCESSABLE' })
+  assert.deepEqual(read(fixture), { set: undefined })
 })
 
 test('Shard: a hint that would grow too large is refused, and keeps its earlier versions', () => {
-  const rig = rigOf(diskOf('hints large'))
-  const value = 'v'.repeat(0.6 * rig.store.recordBytesMax)
-  keep(rig, about, setOf(`1${value}`, 1))
-  assert.throws(() => keep(rig, about, setOf(`2${value}`, 2)), { code: 'VERSION_SET_TOO_LARGE', outcome: 'none' })
-  assert.deepEqual(valuesOf(read(rig)!.set!), [`1${value}`])
+  const fixture = fixtureOf(diskOf('hints large'))
+  const value = 'v'.repeat(0.6 * fixture.store.recordBytesMax)
+  keep(fixture, about, setOf(`1${value}`, 1))
+  assert.throws(() => keep(fixture, about, setOf(`2${value}`, 2)), { code: 'VERSION_SET_TOO_LARGE', outcome: 'none' })
+  assert.deepEqual(valuesOf(read(fixture)!.set!), [`1${value}`])
 })
 
 test('Shard: memory and log reclaim the space of dropped hints', () => {
   const disk = diskOf('hints go')
-  const rig = rigOf(disk, { segmentBytes: 16384, segments: 48, budgetBytes: 16 * 16384 })
+  const fixture = fixtureOf(disk, { segmentBytes: 16384, segments: 48, budgetBytes: 16 * 16384 })
   const all = Array.from({ length: Limits.partitions }, (_, index) => index)
-  rig.wait((done) => rig.replica.track(all, true, 1000, (error) => done(error, error ? undefined : true)))
+  fixture.wait((done) => fixture.replica.track(all, true, 1000, (error) => done(error, error ? undefined : true)))
   const set = setOf('v'.repeat(400), 1)
   for (let index = 0; index < 4000; index++) {
     const hint = { ...about, key: bytesOf(`key ${index}`) }
-    keep(rig, hint, set)
-    drop(rig, hint)
+    keep(fixture, hint, set)
+    drop(fixture, hint)
     if (index % 20 === 0) {
-      rig.options.clock.advance(100)
-      rig.tick()
+      fixture.options.clock.advance(100)
+      fixture.tick()
     }
   }
-  const { store } = rig
+  const { store } = fixture
   assert.ok(store.recycler.segments > 20, `${store.recycler.segments} segments were recycled`)
   assert.ok(store.index.entries < 3000, `${store.index.entries} tombstones are left of 4000`)
-  assert.deepEqual(listed(rig), [])
+  assert.deepEqual(listed(fixture), [])
 })
 
 test('Shard: hints are flushed to tables and read from them, and merges remove dropped hints (slow)', () => {
@@ -246,20 +250,20 @@ test('Shard: hints are flushed to tables and read from them, and merges remove d
   const catalog = new SimCatalog({ random: random.fork('catalog'), completions: 'immediate' })
   const jobs = new SimJobs(disk, tableJobs)
   const segmentBytes = 32768
-  const rig = rigOf(disk, {
+  const fixture = fixtureOf(disk, {
     segmentBytes,
     segments: 48,
     budgetBytes: 16 * segmentBytes,
     tables: { catalog, jobs, random: random.fork('tables') },
   })
-  const go = <Response>(start: Parameters<typeof rig.wait<Response>>[0]): Response => {
+  const go = <Response>(start: Parameters<typeof fixture.wait<Response>>[0]): Response => {
     const result = send<Response>(start)
     for (let round = 0; result.calls === 0; round++) {
       assert.ok(round < 5000)
-      rig.iterate()
+      fixture.iterate()
       jobs.runNext(random)
-      rig.options.clock.advance(20)
-      rig.tick()
+      fixture.options.clock.advance(20)
+      fixture.tick()
     }
     if (result.error !== undefined) throw result.error
     return result.response!
@@ -272,9 +276,9 @@ test('Shard: hints are flushed to tables and read from them, and merges remove d
   })
   const count = 600
   for (let index = 0; index < count; index++) {
-    go((done) => rig.hints.keep(hintOf(index), setOf(`value ${index}`, 1), 'sync', 1000, done))
+    go((done) => fixture.hints.keep(hintOf(index), setOf(`value ${index}`, 1), 'sync', 1000, done))
   }
-  const { tables, index: inMemory } = rig.store
+  const { tables, index: inMemory } = fixture.store
   assert.ok(tables!.flushes > 0)
   assert.ok(inMemory.entries < count)
   const list = (): number => {
@@ -282,7 +286,7 @@ test('Shard: hints are flushed to tables and read from them, and merges remove d
     let cursor: HintCursor | undefined = { partition: 0, after: undefined }
     while (cursor !== undefined) {
       const from: HintCursor = cursor
-      const page: HintPage = go((done) => rig.hints.list(from, false, 64 * 1024, 1000, done))
+      const page: HintPage = go((done) => fixture.hints.list(from, false, 64 * 1024, 1000, done))
       found += page.hints.length
       cursor = page.next
     }
@@ -291,15 +295,17 @@ test('Shard: hints are flushed to tables and read from them, and merges remove d
   assert.equal(list(), count)
   const fullBytes = tables!.fileBytes
   for (let index = 0; index < count; index++) {
-    go((done) => rig.hints.keep(hintOf(index), setOf(`more ${index}`, 2), 'sync', 1000, done))
-    const { hint } = go<{ readonly hint: StoredHint | undefined }>((done) => rig.hints.read(hintOf(index), 1000, done))
+    go((done) => fixture.hints.keep(hintOf(index), setOf(`more ${index}`, 2), 'sync', 1000, done))
+    const { hint } = go<{ readonly hint: StoredHint | undefined }>((done) =>
+      fixture.hints.read(hintOf(index), 1000, done),
+    )
     assert.deepEqual(valuesOf(hint!.set!), [`more ${index}`, `value ${index}`])
-    go((done) => rig.hints.drop(hintOf(index), 1000, (error) => done(error, error ? undefined : true)))
+    go((done) => fixture.hints.drop(hintOf(index), 1000, (error) => done(error, error ? undefined : true)))
   }
   assert.equal(list(), 0)
   // Other data makes the shard flush and merge.
   for (let index = 0; index < 1500; index++) {
-    go((done) => rig.coordinator.put(bucketOf(), bytesOf(`other ${index % 50}`), new Uint8Array(1000), {}, done))
+    go((done) => fixture.coordinator.put(bucketOf(), bytesOf(`other ${index % 50}`), new Uint8Array(1000), {}, done))
   }
   assert.ok(tables!.fileBytes < fullBytes / 4, `${tables!.fileBytes} of ${fullBytes} bytes are left`)
   assert.equal(list(), 0)
@@ -308,11 +314,11 @@ test('Shard: hints are flushed to tables and read from them, and merges remove d
 
 test('Shard: changing the number of shards moves each hint with its key', () => {
   const disk = diskOf('hints dealt')
-  const rig = rigOf(disk)
+  const fixture = fixtureOf(disk)
   const keys = Array.from({ length: 60 }, (_, index) => `key ${index}`)
-  for (const text of keys) keep(rig, { ...about, key: bytesOf(text) }, setOf(text, 1))
-  for (const text of keys.slice(0, 10)) drop(rig, { ...about, key: bytesOf(text) })
-  rig.close()
+  for (const text of keys) keep(fixture, { ...about, key: bytesOf(text) }, setOf(text, 1))
+  for (const text of keys.slice(0, 10)) drop(fixture, { ...about, key: bytesOf(text) })
+  fixture.close()
   const newDirectories = [0, 1, 2].map((shard) => directoryOf(shard, 1))
   for (const directory of newDirectories) disk.makeDirectoryNow(directory)
   let failure: unknown = 'not dealt'
@@ -335,7 +341,7 @@ test('Shard: changing the number of shards moves each hint with its key', () => 
     },
   )
   assert.equal(failure, undefined)
-  const dealt = rigOf(disk, { shards: 3, generation: 1 })
+  const dealt = fixtureOf(disk, { shards: 3, generation: 1 })
   const found = listed(dealt).map(({ key: of }) => textOf(of))
   assert.deepEqual(found.sort(), keys.slice(10).sort())
   for (const text of keys.slice(10)) {

@@ -3,18 +3,18 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { BatchOperation, BatchResult, ListPage } from '../../src/replication/requests.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
-import { ListRig } from './list-rig.ts'
-import { bucketOf, send } from './shard-rig.ts'
+import { bucketOf, send } from '../support/shard-fixture.ts'
+import { ListFixture } from './list-fixture.ts'
 
 const deadKeys = 110_000
 const liveEvery = 11
 
 test('A list over many deleted keys ends pages early, and its cursor leads to all live keys (slow)', () => {
   // Compactions fail in this fixture. They would remove the deleted keys.
-  const lists = new ListRig({ seed: 1, segments: 60 })
-  const { rig } = lists
+  const lists = new ListFixture({ seed: 1, segments: 60 })
+  const { fixture } = lists
   const run = (operations: readonly BatchOperation[]): void => {
-    const result = send<readonly BatchResult[]>((done) => rig.coordinator.batch(bucketOf(), operations, {}, done))
+    const result = send<readonly BatchResult[]>((done) => fixture.coordinator.batch(bucketOf(), operations, {}, done))
     for (let round = 0; result.calls === 0; round++) {
       assert.ok(round < 5000)
       lists.step()
@@ -31,7 +31,7 @@ test('A list over many deleted keys ends pages early, and its cursor leads to al
   }
   ofAll((index) => ({ op: 'put', key: keyOf(index), value: bytesOf('v') }))
   const isLive = (index: number): boolean => index === deadKeys - 1 || index % liveEvery === liveEvery - 1
-  const { tables } = rig.store
+  const { tables } = fixture.store
   assert.ok(tables!.flushes > 2, `${tables!.flushes} flushes`)
   ofAll((index) => (isLive(index) ? undefined : { op: 'delete', key: keyOf(index) }))
 
@@ -42,9 +42,9 @@ test('A list over many deleted keys ends pages early, and its cursor leads to al
   do {
     const from = cursor
     const result = send<ListPage>((done) =>
-      rig.coordinator.list(bucketOf(), { limit: 10_000, values: false, cursor: from, timeoutMs: 600_000 }, done),
+      fixture.coordinator.list(bucketOf(), { limit: 10_000, values: false, cursor: from, timeoutMs: 600_000 }, done),
     )
-    rig.settle()
+    fixture.settle()
     assert.equal(result.error, undefined)
     const { response } = result
     for (const { key } of response!.keys) found.push(textOf(key))

@@ -5,7 +5,7 @@ import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { partitionOfKey } from '../../src/cluster/slots.ts'
 import { bytesOf } from '../support/bytes.ts'
 import { scale } from '../tier.ts'
-import { ListRig } from './list-rig.ts'
+import { ListFixture } from './list-fixture.ts'
 
 /**
  * Maximum number of records in memory that an iteration may visit: those of a page, of the last
@@ -21,8 +21,8 @@ const namesOf = (tag: string, count: number): string[] =>
 class Visits {
   most = 0
 
-  constructor(rig: ListRig) {
-    const { index } = rig.store
+  constructor(fixture: ListFixture) {
+    const { index } = fixture.store
     let visits = 0
     const visitChunk = index.visitChunk.bind(index)
     index.visitChunk = (partition, position, visit) =>
@@ -35,8 +35,8 @@ class Visits {
       visits++
       visitHash(partition, hash, visit)
     }
-    const step = rig.step.bind(rig)
-    rig.step = () => {
+    const step = fixture.step.bind(fixture)
+    fixture.step = () => {
       visits = 0
       step()
       this.most = Math.max(this.most, visits)
@@ -47,32 +47,32 @@ class Visits {
 test('Lists: each iteration visits a bounded number of records, even for a hash tag with many keys', () => {
   const names = namesOf('one', 40_000 * scale)
   for (const hasTables of [false, true]) {
-    const rig = new ListRig({ seed: 1, segments: 80 * scale, hasTables })
-    rig.put(names)
-    assert.ok(rig.store.index.entries > 30_000 * scale, 'Most of it is in memory')
-    const visits = new Visits(rig)
-    const first = rig.page('{one}', 1000, undefined)
+    const fixture = new ListFixture({ seed: 1, segments: 80 * scale, hasTables })
+    fixture.put(names)
+    assert.ok(fixture.store.index.entries > 30_000 * scale, 'Most of it is in memory')
+    const visits = new Visits(fixture)
+    const first = fixture.page('{one}', 1000, undefined)
     assert.deepEqual(first.keys, names.slice(0, 1000))
-    const second = rig.page('{one}', 1000, first.cursor)
+    const second = fixture.page('{one}', 1000, first.cursor)
     assert.deepEqual(second.keys, names.slice(1000, 2000))
     assert.ok(second.iterations <= 2, `The next page took ${second.iterations} iterations`)
     // New keys between the listed ones appear at once.
     const fresh = names.slice(1200, 1300).map((name) => `${name}+`)
-    rig.put(fresh)
-    assert.deepEqual(rig.list('{one}00012', 7), [...names.slice(1200, 1300), ...fresh].sort())
+    fixture.put(fresh)
+    assert.deepEqual(fixture.list('{one}00012', 7), [...names.slice(1200, 1300), ...fresh].sort())
     assert.ok(visits.most < visitsPerIterationMax, `${visits.most} of ${names.length} entries in one iteration`)
   }
 })
 
 test('Lists with a prefix that matches no key visit a bounded number of records per iteration', () => {
-  const rig = new ListRig({ seed: 2, segments: 40 })
+  const fixture = new ListFixture({ seed: 2, segments: 40 })
   // All keys are in partitions that one command may scan.
   const tags = Array.from({ length: 1000 }, (_, tag) => `{${tag}}`).filter((tag) => partitionOfKey(bytesOf(tag)) < 64)
   const names = tags.slice(0, 40).flatMap((tag) => Array.from({ length: 600 }, (_, index) => `${tag}${index}`))
-  rig.put(names, 40)
-  assert.ok(rig.store.tables.flushes > 0 && rig.store.index.entries > 1.5 * visitsPerIterationMax)
-  const visits = new Visits(rig)
-  assert.deepEqual(rig.list('none', 1000), [])
+  fixture.put(names, 40)
+  assert.ok(fixture.store.tables.flushes > 0 && fixture.store.index.entries > 1.5 * visitsPerIterationMax)
+  const visits = new Visits(fixture)
+  assert.deepEqual(fixture.list('none', 1000), [])
   assert.ok(visits.most > 0 && visits.most < visitsPerIterationMax, `${visits.most} entries in one iteration`)
 })
 
@@ -81,17 +81,17 @@ test('Lists of large hash tags miss no key and invent none while keys are writte
   let flushes = 0
   for (let seed = 1; seed <= 2 * scale; seed++) {
     const random = new SeededRandom(seed)
-    const rig = new ListRig({ seed, segments: random.pick([40, 60, 80]), mayCompact: random.chance(1, 2) })
+    const fixture = new ListFixture({ seed, segments: random.pick([40, 60, 80]), mayCompact: random.chance(1, 2) })
     const present = new Set<string>()
     const change = (count: number): void => {
       const names = Array.from({ length: count }, () =>
         nameOf(random.pick(['one', 'one', 'two']), random.below(30_000)),
       )
       if (random.chance(1, 3)) {
-        rig.delete(names)
+        fixture.delete(names)
         for (const name of names) present.delete(name)
       } else {
-        rig.put(names)
+        fixture.put(names)
         for (const name of names) present.add(name)
       }
     }
@@ -104,7 +104,7 @@ test('Lists of large hash tags miss no key and invent none while keys are writte
       const found: string[] = []
       let cursor: Uint8Array | undefined
       do {
-        const page = rig.page(prefix, limit, cursor, () => {
+        const page = fixture.page(prefix, limit, cursor, () => {
           if (!random.chance(1, 20)) return
           change(50)
           for (const name of throughout) if (!present.has(name)) throughout.delete(name)
@@ -122,8 +122,8 @@ test('Lists of large hash tags miss no key and invent none while keys are writte
       assert.deepEqual([...names.difference(ever)], [], `${where}: keys were not there`)
       change(2000)
     }
-    assert.ok(rig.store.budget.listBytes > 0, `Seed ${seed}: a page took the order of a partition`)
-    flushes += rig.store.tables.flushes
+    assert.ok(fixture.store.budget.listBytes > 0, `Seed ${seed}: a page took the order of a partition`)
+    flushes += fixture.store.tables.flushes
   }
   assert.ok(iterations > 5 && flushes > 3, `${iterations} iterations for one page, ${flushes} flushes`)
 })
@@ -131,25 +131,25 @@ test('Lists of large hash tags miss no key and invent none while keys are writte
 test('Lists do not block on reads of a slow disk', () => {
   let isSlow = false
   const readPolicy = { mayWait: () => !isSlow, begin: () => 0, end: () => false }
-  const rig = new ListRig({ seed: 4, segments: 12, readPolicy })
+  const fixture = new ListFixture({ seed: 4, segments: 12, readPolicy })
   const small = namesOf('one', 20_000)
-  rig.put(small)
+  fixture.put(small)
   const large = namesOf('two', 40)
-  rig.put(large, 30_000)
+  fixture.put(large, 30_000)
   const tail = namesOf('three', 4000)
-  rig.put(tail)
-  rig.delete(small.filter((_, index) => index % 3 === 0))
+  fixture.put(tail)
+  fixture.delete(small.filter((_, index) => index % 3 === 0))
   const left = small.filter((_, index) => index % 3 !== 0)
-  for (let round = 0; round < 200; round++) rig.step()
-  assert.ok(rig.store.tables.tableCount > 2)
+  for (let round = 0; round < 200; round++) fixture.step()
+  assert.ok(fixture.store.tables.tableCount > 2)
   for (const slow of [false, true]) {
     isSlow = slow
-    const readsBefore = rig.disk.readsNow
-    assert.deepEqual(rig.list('{one}', 1000), left)
-    assert.deepEqual(rig.list('{one}', 10_000), left)
-    assert.deepEqual(rig.list('{two}', 7), large)
-    assert.deepEqual(rig.list('', 10_000).sort(), [...left, ...large, ...tail].sort())
-    assert.equal(rig.disk.readsNow > readsBefore, !isSlow, `${rig.disk.readsNow - readsBefore} reads`)
+    const readsBefore = fixture.disk.readsNow
+    assert.deepEqual(fixture.list('{one}', 1000), left)
+    assert.deepEqual(fixture.list('{one}', 10_000), left)
+    assert.deepEqual(fixture.list('{two}', 7), large)
+    assert.deepEqual(fixture.list('', 10_000).sort(), [...left, ...large, ...tail].sort())
+    assert.equal(fixture.disk.readsNow > readsBefore, !isSlow, `${fixture.disk.readsNow - readsBefore} reads`)
   }
 })
 
@@ -158,17 +158,17 @@ test('Lists are complete when some disk reads are slow', () => {
     const random = new SeededRandom(seed)
     const percent = random.below(101)
     const readPolicy = { mayWait: () => !random.chance(percent, 100), begin: () => 0, end: () => false }
-    const rig = new ListRig({ seed, segments: 12, readPolicy, mayCompact: true })
+    const fixture = new ListFixture({ seed, segments: 12, readPolicy, mayCompact: true })
     const names = new Set<string>()
     for (let round = 0; round < 20; round++) {
       const some = Array.from({ length: 500 }, () => nameOf(`${random.below(3)}`, random.below(9000)))
-      rig.put(some, random.below(300))
+      fixture.put(some, random.below(300))
       for (const name of some) names.add(name)
     }
     const sorted = [...names].sort()
     for (const tag of ['0', '1', '2'])
       assert.deepEqual(
-        rig.list(`{${tag}}`, random.between(50, 3000)),
+        fixture.list(`{${tag}}`, random.between(50, 3000)),
         sorted.filter((name) => name.startsWith(`{${tag}}`)),
         `Seed ${seed}, slow for ${percent} of 100 reads`,
       )

@@ -4,7 +4,7 @@ import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
-import { bucketOf, ShardRig } from './shard-rig.ts'
+import { bucketOf, ShardFixture } from '../support/shard-fixture.ts'
 
 type Page = {
   readonly keys: readonly { readonly key: Uint8Array }[]
@@ -13,7 +13,12 @@ type Page = {
 
 test('A list whose prefix contains a whole hash tag returns all matches from one partition', () => {
   const random = new SeededRandom('tagged lists')
-  const rig = new ShardRig({ disk: new SimDisk(), clock: new SimClock(), shards: 2, segmentBytes: 65536 }).open()
+  const fixture = new ShardFixture({
+    disk: new SimDisk(),
+    clock: new SimClock(),
+    shards: 2,
+    segmentBytes: 65536,
+  }).open()
   const names = new Set<string>()
   for (let index = 0; index < 600; index++) {
     const tag = `{${random.below(12)}}`
@@ -25,15 +30,15 @@ test('A list whose prefix contains a whole hash tag returns all matches from one
       `{${index}`,
     ])
     names.add(name)
-    assert.equal(rig.put(bytesOf(name), bytesOf('v')).error, undefined)
+    assert.equal(fixture.put(bytesOf(name), bytesOf('v')).error, undefined)
   }
   let frames = 0
   const listed = (prefix: string, limit: number): string[] => {
     const found: string[] = []
     let cursor: Uint8Array | undefined
     do {
-      const { error, response } = rig.wait<Page>((done) => {
-        rig.coordinator.list(bucketOf(), { prefix: bytesOf(prefix), limit, values: false, cursor }, done)
+      const { error, response } = fixture.wait<Page>((done) => {
+        fixture.coordinator.list(bucketOf(), { prefix: bytesOf(prefix), limit, values: false, cursor }, done)
       })
       assert.equal(error, undefined)
       frames++
@@ -50,18 +55,23 @@ test('A list whose prefix contains a whole hash tag returns all matches from one
   }
   // The whole list takes one request. A list without a hash tag needs at least one per shard.
   frames = 0
-  const before = rig.shards.map(({ store }) => store.index.entries)
+  const before = fixture.shards.map(({ store }) => store.index.entries)
   assert.equal(listed('{3}', 1000).length, [...names].filter((name) => name.startsWith('{3}')).length)
   assert.equal(frames, 1)
   assert.deepEqual(
-    rig.shards.map(({ store }) => store.index.entries),
+    fixture.shards.map(({ store }) => store.index.entries),
     before,
   )
   // The cursor of another list is refused.
-  const first = rig.wait<Page>((done) => rig.coordinator.list(bucketOf(), { limit: 5, values: false }, done)).response!
-  const rest = rig.wait<Page>((done) => {
-    rig.coordinator.list(bucketOf(), { prefix: bytesOf('{3}'), limit: 1000, values: false, cursor: first.cursor }, done)
+  const first = fixture.wait<Page>((done) => fixture.coordinator.list(bucketOf(), { limit: 5, values: false }, done))
+    .response!
+  const rest = fixture.wait<Page>((done) => {
+    fixture.coordinator.list(
+      bucketOf(),
+      { prefix: bytesOf('{3}'), limit: 1000, values: false, cursor: first.cursor },
+      done,
+    )
   })
   assert.equal(rest.error?.code, 'BAD_CURSOR')
-  rig.close()
+  fixture.close()
 })

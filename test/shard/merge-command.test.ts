@@ -17,7 +17,7 @@ import { ClusterSim } from '../sim/cluster/cluster-sim.ts'
 import type { SimNode } from '../sim/cluster/sim-node.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
-import { ShardRig } from './shard-rig.ts'
+import { ShardFixture } from '../support/shard-fixture.ts'
 
 const key = Buffer.from('{tag}key')
 const partition = partitionOfSlot(slotOfKey(key, 0, key.length))
@@ -332,22 +332,24 @@ test('Shard: the maximum siblings of all replicas fit into one record of the sma
   const valueBytesMax = Limits.valueBytesDefault
   const replicas = Limits.replicasMax
   const segmentBytes = 2 * versionSetBytesMax(valueBytesMax)
-  const rig = new ShardRig({ disk: new SimDisk(), clock: new SimClock(), segmentBytes, segments: 12 }).open()
-  rig.wait((done) => rig.replica.track([partition], true, 1000, (error) => done(error, error ? undefined : true)))
+  const fixture = new ShardFixture({ disk: new SimDisk(), clock: new SimClock(), segmentBytes, segments: 12 }).open()
+  fixture.wait((done) =>
+    fixture.replica.track([partition], true, 1000, (error) => done(error, error ? undefined : true)),
+  )
   for (let actor = 0; actor < replicas; actor++) {
     const share = versionSetBytesMax(valueBytesMax, replicas) - Limits.keyBytesMax
     const value = 'x'.repeat(Math.floor(share / Limits.siblingsMax) - 64)
     const dots = Array.from({ length: Limits.siblingsMax }, (_, at) => [actor, at + 1, value] as const)
     const set = setOf(dots, [{ actor, counter: Limits.siblingsMax }])
-    const { error } = rig.wait((done) => rig.replica.merge(1, key, set, false, 'os', 1000, done))
+    const { error } = fixture.wait((done) => fixture.replica.merge(1, key, set, false, 'os', 1000, done))
     assert.equal(error, undefined)
   }
-  assert.equal(rig.get(key).values.length, replicas * Limits.siblingsMax)
+  assert.equal(fixture.get(key).values.length, replicas * Limits.siblingsMax)
 })
 
 test('Shard: a blind write that would reuse a counter is refused, and requests a new actor', () => {
   const clock = new SimClock()
-  const rig = new ShardRig({ disk: new SimDisk(), clock }).open()
+  const fixture = new ShardFixture({ disk: new SimDisk(), clock }).open()
   const about = {
     isDelete: false,
     bucketId: 1,
@@ -359,15 +361,15 @@ test('Shard: a blind write that would reuse a counter is refused, and requests a
   const rest = { context: undefined, ifMatch: undefined, contentType: '', expiresAtMs: 0, durability: 'sync' } as const
   const write = (text: string): string | undefined => {
     let said: string | undefined
-    rig.replica.write({ ...about, ...rest, value: Buffer.from(text) }, 1000, (error) => {
+    fixture.replica.write({ ...about, ...rest, value: Buffer.from(text) }, 1000, (error) => {
       said = error?.code ?? 'ok'
     })
-    rig.iterate()
+    fixture.iterate()
     return said
   }
   assert.deepEqual([write('first'), write('second')], ['ok', 'ok'])
   // Simulates a shard that forgot its own counters.
-  rig.store.nextCounter = () => 2
+  fixture.store.nextCounter = () => 2
   assert.equal(write('lost'), 'NOT_READY')
-  assert.equal(rig.actorIsStale, 1)
+  assert.equal(fixture.actorIsStale, 1)
 })

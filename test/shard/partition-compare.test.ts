@@ -14,7 +14,7 @@ import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { visitPartition } from '../storage/partitions/partition-scan.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
-import { type Result, ShardRig, send } from './shard-rig.ts'
+import { type Result, ShardFixture, send } from '../support/shard-fixture.ts'
 
 const partition = partitionOfSlot(slotOfKey(bytesOf('{tag}'), 0, 5))
 const hashSeed = { low: 5, high: 6 }
@@ -22,30 +22,30 @@ const keyCount = 5000
 /** Size of a slice in partition-passes.ts. Chunks of the hash table are always visited whole. */
 const sliceRecordsMax = 1500
 
-function write(rig: ShardRig, name: string, isDelete = false): void {
+function write(fixture: ShardFixture, name: string, isDelete = false): void {
   const key = bytesOf(`{tag}${name}`)
   const write = { isDelete, bucketId: 1, versionSetBytesMax: 1024, lastWriteWins: false, key, value: bytesOf('value') }
   const rest = { context: undefined, ifMatch: undefined, ifNoneMatch: false, contentType: 'text/plain', expiresAtMs: 0 }
-  rig.replica.write({ ...write, ...rest, durability: 'os' }, 1000, (error) => assert.equal(error, undefined))
+  fixture.replica.write({ ...write, ...rest, durability: 'os' }, 1000, (error) => assert.equal(error, undefined))
 }
 
-function rigWithKeys(): ShardRig {
+function fixtureWithKeys(): ShardFixture {
   const options = { segmentBytes: 65536, segments: 24, unsyncedNoted: true }
-  const rig = new ShardRig({ disk: new SimDisk(), clock: new SimClock(), ...options }).open()
-  rig.wait((done) => rig.replica.track([partition], false, 1000, (error) => done(error, true)))
+  const fixture = new ShardFixture({ disk: new SimDisk(), clock: new SimClock(), ...options }).open()
+  fixture.wait((done) => fixture.replica.track([partition], false, 1000, (error) => done(error, true)))
   for (let index = 0; index < keyCount; index++) {
-    write(rig, `key${index}`)
-    if (index % 500 === 0) rig.settle()
+    write(fixture, `key${index}`)
+    if (index % 500 === 0) fixture.settle()
   }
-  rig.settle()
-  return rig
+  fixture.settle()
+  return fixture
 }
 
 const numbers = (first: number, count: number): Uint8Array =>
   new Uint8Array(Uint16Array.from({ length: count }, (_, index) => first + index).buffer)
 
-const query = (rig: ShardRig, verb: number, payload: Uint8Array): Result<Uint8Array> =>
-  send((done) => rig.replica.compare(verb, partition, payload, 60_000, done))
+const query = (fixture: ShardFixture, verb: number, payload: Uint8Array): Result<Uint8Array> =>
+  send((done) => fixture.replica.compare(verb, partition, payload, 60_000, done))
 
 /** Decodes the keys of a response. */
 function keysOf(response: Uint8Array): string[] {
@@ -63,8 +63,8 @@ function keysOf(response: Uint8Array): string[] {
 }
 
 /** Returns the keys that the store has in these leaves. */
-function keysInLeaves(rig: ShardRig, first: number, count: number): string[] {
-  const { store } = rig
+function keysInLeaves(fixture: ShardFixture, first: number, count: number): string[] {
+  const { store } = fixture
   const keys: string[] = []
   visitPartition(store, hashSeed, partition, (u8, i32, at) => {
     const leaf = store.recordHasher.leafOf(u8, i32, at)
@@ -75,59 +75,59 @@ function keysInLeaves(rig: ShardRig, first: number, count: number): string[] {
 }
 
 test('PartitionCompare: writes are served while a hash tree is built in slices', () => {
-  const rig = rigWithKeys()
-  const requested = query(rig, CompareVerb.children, numbers(0, 1))
+  const fixture = fixtureWithKeys()
+  const requested = query(fixture, CompareVerb.children, numbers(0, 1))
   let iterations = 0
   while (requested.calls === 0) {
-    write(rig, `new${iterations++}`)
-    rig.iterate()
-    assert.equal(rig.replica.pendingCount, requested.calls === 0 ? 1 : 0, 'The write got a response without delay')
+    write(fixture, `new${iterations++}`)
+    fixture.iterate()
+    assert.equal(fixture.replica.pendingCount, requested.calls === 0 ? 1 : 0, 'The write got a response without delay')
   }
   assert.equal(requested.error, undefined)
   assert.ok(iterations >= keyCount / sliceRecordsMax, `${iterations} iterations`)
 })
 
 test('PartitionCompare: the keys of leaves are a consistent snapshot despite concurrent writes', () => {
-  const rig = rigWithKeys()
-  const requested = query(rig, CompareVerb.leafKeys, numbers(100, 400))
+  const fixture = fixtureWithKeys()
+  const requested = query(fixture, CompareVerb.leafKeys, numbers(100, 400))
   for (let iteration = 0; requested.calls === 0; iteration++) {
     for (let index = 0; index < 200; index++) {
-      write(rig, `new${iteration * 200 + index}`)
-      write(rig, `key${(iteration * 997 + index * 13) % keyCount}`, true)
+      write(fixture, `new${iteration * 200 + index}`)
+      write(fixture, `key${(iteration * 997 + index * 13) % keyCount}`, true)
     }
-    rig.iterate()
+    fixture.iterate()
   }
   const reported = keysOf(requested.response!)
   assert.ok(reported.length > 300)
-  assert.deepEqual(reported, keysInLeaves(rig, 100, 400))
+  assert.deepEqual(reported, keysInLeaves(fixture, 100, 400))
 })
 
 test('PartitionCompare: a repeated request gets a response at once and includes newer writes', () => {
-  const rig = rigWithKeys()
-  const late = query(rig, CompareVerb.leafKeys, numbers(0, 300))
-  rig.settle()
+  const fixture = fixtureWithKeys()
+  const late = query(fixture, CompareVerb.leafKeys, numbers(0, 300))
+  fixture.settle()
   assert.equal(late.calls, 1)
-  for (let index = 0; index < 400; index++) write(rig, `later${index}`)
-  rig.settle()
-  const again = query(rig, CompareVerb.leafKeys, numbers(0, 300))
-  rig.iterate()
+  for (let index = 0; index < 400; index++) write(fixture, `later${index}`)
+  fixture.settle()
+  const again = query(fixture, CompareVerb.leafKeys, numbers(0, 300))
+  fixture.iterate()
   assert.equal(again.calls, 1, 'The second comparison needs no scan')
   assert.notDeepEqual(keysOf(again.response!), keysOf(late.response!))
-  assert.deepEqual(keysOf(again.response!), keysInLeaves(rig, 0, 300))
+  assert.deepEqual(keysOf(again.response!), keysInLeaves(fixture, 0, 300))
 })
 
 test('PartitionCompare: a request beyond the queue limit is refused and can be retried', () => {
-  const rig = rigWithKeys()
+  const fixture = fixtureWithKeys()
   const requested = Array.from({ length: Limits.shardComparesPendingMax + 1 }, (_, index) =>
-    query(rig, CompareVerb.leafKeys, numbers(index, 1)),
+    query(fixture, CompareVerb.leafKeys, numbers(index, 1)),
   )
-  rig.settle()
+  fixture.settle()
   const codes = requested.map(({ error }: { readonly error: SunwiseError | undefined }) => error?.code)
   assert.deepEqual(
     [codes.filter((code) => code === undefined).length, codes.at(-1)],
     [requested.length - 1, 'OVERLOADED'],
   )
-  const again = query(rig, CompareVerb.leafKeys, numbers(4000, 1))
-  rig.settle()
+  const again = query(fixture, CompareVerb.leafKeys, numbers(4000, 1))
+  fixture.settle()
   assert.equal(again.error, undefined)
 })

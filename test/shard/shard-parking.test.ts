@@ -6,7 +6,7 @@ import type { ReadResponse, WriteResponse } from '../../src/replication/requests
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
-import { bucketOf, ShardRig, send } from './shard-rig.ts'
+import { bucketOf, ShardFixture, send } from '../support/shard-fixture.ts'
 
 const value = (index: number): Uint8Array => bytesOf(String(index).padEnd(1000, '.'))
 const numberOf = (response: ReadResponse): number => Number.parseInt(textOf(response.values[0]!.value), 10)
@@ -15,54 +15,54 @@ const numberOf = (response: ReadResponse): number => Number.parseInt(textOf(resp
  * Opens a node whose disk completes operations only between iterations. The next segment is then
  * never ready at once.
  */
-function openRig(): { readonly rig: ShardRig; readonly disk: SimDisk; readonly settle: () => void } {
+function openFixture(): { readonly fixture: ShardFixture; readonly disk: SimDisk; readonly settle: () => void } {
   const disk = new SimDisk({ completions: 'queued' })
   const random = new SeededRandom(1)
-  const rig = new ShardRig({ disk, clock: new SimClock() }).open(() => disk.drain(random))
+  const fixture = new ShardFixture({ disk, clock: new SimClock() }).open(() => disk.drain(random))
   const settle = (): void => {
-    for (let round = 0; rig.front.pendingCount > 0; round++) {
+    for (let round = 0; fixture.front.pendingCount > 0; round++) {
       assert.ok(round < 1000, 'Every command completes eventually')
       disk.drain(random)
-      rig.iterate()
+      fixture.iterate()
     }
   }
   disk.drain(random)
-  return { rig, disk, settle }
+  return { fixture, disk, settle }
 }
 
 test('Shard.receive() keeps all commands of a batch when one of them waits for a segment', () => {
-  const { rig, settle } = openRig()
+  const { fixture, settle } = openFixture()
   // These need several segments. The first command that waits is in the middle of a batch.
   const results = Array.from({ length: 60 }, (_, index) =>
-    send<WriteResponse>((done) => rig.coordinator.put(bucketOf(), bytesOf(`key-${index}`), value(index), {}, done)),
+    send<WriteResponse>((done) => fixture.coordinator.put(bucketOf(), bytesOf(`key-${index}`), value(index), {}, done)),
   )
   settle()
   for (const [index, { error, calls }] of results.entries()) {
     assert.equal(error, undefined)
     assert.equal(calls, 1)
-    assert.equal(numberOf(rig.get(bytesOf(`key-${index}`))), index)
+    assert.equal(numberOf(fixture.get(bytesOf(`key-${index}`))), index)
   }
 })
 
 test('Shard.receive() applies commands on one key in order while they wait for a segment', () => {
-  const { rig, settle } = openRig()
+  const { fixture, settle } = openFixture()
   const key = bytesOf('key')
   const results = Array.from({ length: 60 }, (_, index) =>
     index % 7 === 2
-      ? send<WriteResponse>((done) => rig.coordinator.delete(bucketOf(), key, {}, done))
-      : send<WriteResponse>((done) => rig.coordinator.put(bucketOf(), key, value(index), {}, done)),
+      ? send<WriteResponse>((done) => fixture.coordinator.delete(bucketOf(), key, {}, done))
+      : send<WriteResponse>((done) => fixture.coordinator.put(bucketOf(), key, value(index), {}, done)),
   )
   settle()
   assert.ok(results.every(({ error, calls }) => error === undefined && calls === 1))
-  assert.equal(numberOf(rig.get(key)), 59)
-  assert.equal(rig.get(key).values.length, 1)
+  assert.equal(numberOf(fixture.get(key)), 59)
+  assert.equal(fixture.get(key).values.length, 1)
 })
 
 test('Shard.receive() refuses each waiting command exactly once when the disk is full', () => {
-  const { rig, disk, settle } = openRig()
+  const { fixture, disk, settle } = openFixture()
   disk.fail({ kind: 'create', error: 'ENOSPC', times: Number.POSITIVE_INFINITY })
   const results = Array.from({ length: 60 }, (_, index) =>
-    send<WriteResponse>((done) => rig.coordinator.put(bucketOf(), bytesOf(`key-${index}`), value(index), {}, done)),
+    send<WriteResponse>((done) => fixture.coordinator.put(bucketOf(), bytesOf(`key-${index}`), value(index), {}, done)),
   )
   settle()
   const refused = results.filter(({ error }) => error !== undefined)
@@ -72,6 +72,6 @@ test('Shard.receive() refuses each waiting command exactly once when the disk is
     assert.equal(error?.outcome, 'none')
   }
   for (const [index, { error }] of results.entries()) {
-    assert.equal(rig.get(bytesOf(`key-${index}`)).values.length, error === undefined ? 1 : 0)
+    assert.equal(fixture.get(bytesOf(`key-${index}`)).values.length, error === undefined ? 1 : 0)
   }
 })

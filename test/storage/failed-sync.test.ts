@@ -6,10 +6,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
-import { ShardRig } from '../shard/shard-rig.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
+import { ShardFixture } from '../support/shard-fixture.ts'
 import { scale } from '../tier.ts'
 import { FaultRun } from './fault-run.ts'
 
@@ -17,14 +17,14 @@ test('Store: a value read as durable after a failed sync and a restart survives 
   for (let seed = 0; seed < 16 * scale; seed++) {
     const disk = new SimDisk({ random: new SeededRandom(seed) })
     const clock = new SimClock()
-    const rig = new ShardRig({ disk, clock }).open()
-    assert.equal(rig.put(bytesOf('early'), bytesOf('value')).error, undefined)
+    const fixture = new ShardFixture({ disk, clock }).open()
+    assert.equal(fixture.put(bytesOf('early'), bytesOf('value')).error, undefined)
     disk.fail({ kind: 'sync', error: 'EIO' })
-    const { error } = rig.put(bytesOf('key'), bytesOf('in doubt'))
+    const { error } = fixture.put(bytesOf('key'), bytesOf('in doubt'))
     assert.equal(error?.outcome, 'unknown')
     disk.kill(new SeededRandom(seed))
 
-    const next = new ShardRig({ disk, clock, actor: { low: 2, high: 2 } }).open()
+    const next = new ShardFixture({ disk, clock, actor: { low: 2, high: 2 } }).open()
     const read = next.get(bytesOf('key'))
     assert.ok(read.receipt.durable)
     const seen = read.values.map(({ value }) => textOf(value))
@@ -33,7 +33,7 @@ test('Store: a value read as durable after a failed sync and a restart survives 
     }
     disk.crash(new SeededRandom(seed))
 
-    const last = new ShardRig({ disk, clock, actor: { low: 3, high: 3 } }).open()
+    const last = new ShardFixture({ disk, clock, actor: { low: 3, high: 3 } }).open()
     const values = (key: string): string[] => last.get(bytesOf(key)).values.map(({ value }) => textOf(value))
     assert.deepEqual(values('early'), ['value'])
     for (let write = 0; write < 5; write++) assert.deepEqual(values(`later ${write}`), ['value'], `later ${write}`)

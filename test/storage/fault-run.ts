@@ -13,10 +13,10 @@ import type { ErrorCode } from '../../src/base/errors.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { type Durability, Limits } from '../../src/config.ts'
 import type { ReadResponse, WriteOptions, WriteResponse } from '../../src/replication/requests.ts'
-import { bucketOf, type Result, ShardRig, send } from '../shard/shard-rig.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { type DiskCallKind, SimCrash, SimDisk } from '../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
+import { bucketOf, type Result, ShardFixture, send } from '../support/shard-fixture.ts'
 import { closeStore } from '../support/sim-store.ts'
 
 /** One write of a key. `text` undefined: a delete. */
@@ -74,7 +74,7 @@ export class FaultRun {
   readonly clock = new SimClock()
   readonly #random: SeededRandom
   readonly #keys = new Map<string, KeyModel>()
-  #rig: ShardRig | undefined
+  #fixture: ShardFixture | undefined
   #actor = 1
   #writes = 0
   #sent: Sent[] = []
@@ -94,9 +94,9 @@ export class FaultRun {
     this.#planCrash()
   }
 
-  get rig(): ShardRig {
-    assert.ok(this.#rig !== undefined, 'The node has started')
-    return this.#rig
+  get fixture(): ShardFixture {
+    assert.ok(this.#fixture !== undefined, 'The node has started')
+    return this.#fixture
   }
 
   /** Runs the whole workload. Throws `SimCrash` at a planned power cut: then call `powerCut`. */
@@ -128,11 +128,11 @@ export class FaultRun {
       this.tick()
     }
     this.work(4)
-    const rig = this.rig
+    const fixture = this.fixture
     for (const key of this.#keys.keys()) {
       const write = this.#next(key, 'x'.repeat(this.#random.below(100)))
       const result = send<WriteResponse>((done) =>
-        rig.coordinator.put(bucketOf(), bytesOf(key), bytesOf(write.text!), { durability: 'sync' }, done),
+        fixture.coordinator.put(bucketOf(), bytesOf(key), bytesOf(write.text!), { durability: 'sync' }, done),
       )
       this.#sent.push({ key, write, result })
       this.#settle()
@@ -147,19 +147,19 @@ export class FaultRun {
 
   tick(): void {
     this.clock.advance(20)
-    this.rig.tick()
+    this.fixture.tick()
     this.#collect()
   }
 
   /** Stops cleanly, if the disk allows it, and restarts. */
   stop(): void {
-    const rig = this.rig
-    for (let round = 0; !rig.shards.every((shard) => shard.isIdle) && rig.failures.length === 0; round++) {
+    const fixture = this.fixture
+    for (let round = 0; !fixture.shards.every((shard) => shard.isIdle) && fixture.failures.length === 0; round++) {
       assert.ok(round < 3000, 'The shard becomes idle')
       this.#carry()
     }
-    if (rig.failures.length > 0) return this.#restart()
-    const error = closeStore(rig.store, () => this.disk.drain(this.#random))
+    if (fixture.failures.length > 0) return this.#restart()
+    const error = closeStore(fixture.store, () => this.disk.drain(this.#random))
     this.#countRecycled()
     if (error !== undefined) {
       this.#expectCode(error)
@@ -210,7 +210,7 @@ export class FaultRun {
     for (let attempt = 0; ; attempt++) {
       assert.ok(attempt < 20, 'The node starts eventually')
       const { segmentBytes = 8192 } = this.options
-      const rig = new ShardRig({
+      const fixture = new ShardFixture({
         disk: this.disk,
         clock: this.clock,
         preallocate: this.options.preallocate,
@@ -220,9 +220,9 @@ export class FaultRun {
         actor: { low: this.#actor, high: 7 },
         unsyncedNoted: this.options.durabilities.some((durability) => durability !== 'sync'),
       })
-      this.#rig = rig
+      this.#fixture = fixture
       try {
-        rig.open(() => this.disk.drain(this.#random))
+        fixture.open(() => this.disk.drain(this.#random))
         break
       } catch (error) {
         // `SimCrash` has no code and is rethrown. After other errors, the start is retried.
@@ -246,7 +246,7 @@ export class FaultRun {
 
   /** Returns the allowed write that the key shows now. Fails if there is none. */
   #seen(key: string, allowed: readonly Write[], when = 'Now'): Write {
-    const result = send<ReadResponse>((done) => this.rig.coordinator.get(bucketOf(), bytesOf(key), {}, done))
+    const result = send<ReadResponse>((done) => this.fixture.coordinator.get(bucketOf(), bytesOf(key), {}, done))
     assert.equal(result.calls, 1, 'A read of memory gets a response at once')
     if (result.error !== undefined) throw result.error
     const { values, receipt } = result.response!
@@ -279,7 +279,7 @@ export class FaultRun {
     this.#readOne()
     this.tick()
     this.#settle()
-    if (this.rig.failures.length > 0) this.#restart()
+    if (this.fixture.failures.length > 0) this.#restart()
   }
 
   #send(): void {
@@ -290,7 +290,7 @@ export class FaultRun {
     // Zeros look like a file that was never written.
     const write = this.#next(key, isDelete ? undefined : (random.chance(1, 4) ? '\0' : 'v').repeat(length))
     const options: WriteOptions = { durability: random.pick(this.options.durabilities), timeoutMs: Limits.timeoutMsMax }
-    const { coordinator } = this.rig
+    const { coordinator } = this.fixture
     const result = send<WriteResponse>((done) =>
       isDelete
         ? coordinator.delete(bucketOf(), bytesOf(key), options, done)
@@ -311,16 +311,16 @@ export class FaultRun {
 
   /** Runs one iteration of the shard, and some disk operations if they are queued. */
   #carry(): void {
-    this.rig.iterate()
+    this.fixture.iterate()
     if (this.options.completions === 'queued') {
       for (let left = this.#random.below(4); left > 0 && this.disk.step(this.#random); left--);
-      this.rig.deliverResponses()
+      this.fixture.deliverResponses()
     }
     this.#collect()
   }
 
   #settle(): void {
-    for (let round = 0; this.rig.front.pendingCount > 0; round++) {
+    for (let round = 0; this.fixture.front.pendingCount > 0; round++) {
       assert.ok(round < 3000, 'Every request completes eventually')
       this.#carry()
       if (round % 8 === 7) this.tick()
@@ -377,6 +377,6 @@ export class FaultRun {
   }
 
   #countRecycled(): void {
-    for (const shard of this.#rig?.shards ?? []) this.tally.recycled += shard.store.recycler.segments
+    for (const shard of this.#fixture?.shards ?? []) this.tally.recycled += shard.store.recycler.segments
   }
 }

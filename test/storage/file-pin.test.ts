@@ -11,13 +11,13 @@ import type { WriteResponse } from '../../src/replication/requests.ts'
 import { type PinnedShard, pinnedRows } from '../../src/storage/file-pin.ts'
 import { segmentFileName } from '../../src/storage/log/commit-log.ts'
 import { tableFileName } from '../../src/storage/tables/table-catalog.ts'
-import { bucketOf, directoryOf, type Result, ShardRig, send } from '../shard/shard-rig.ts'
 import { SimCatalog } from '../sim/sim-catalog.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { SimJobs } from '../sim/sim-jobs.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
 import { fc } from '../support/property.ts'
+import { bucketOf, directoryOf, type Result, ShardFixture, send } from '../support/shard-fixture.ts'
 import { tableJobs } from '../support/sim-store.ts'
 import { scale } from '../tier.ts'
 
@@ -46,7 +46,7 @@ class PinRun {
   readonly disk: SimDisk
   readonly catalog: SimCatalog
   readonly jobs: SimJobs
-  readonly rig: ShardRig
+  readonly fixture: ShardFixture
   readonly keys: readonly Key[]
   readonly tally: Tally
   writes = 0
@@ -65,11 +65,11 @@ class PinRun {
       context: undefined,
       pending: undefined,
     }))
-    this.rig = this.open(this.disk, this.catalog, this.jobs, 1)
+    this.fixture = this.open(this.disk, this.catalog, this.jobs, 1)
   }
 
-  open(disk: SimDisk, catalog: SimCatalog, jobs: SimJobs, actor: number): ShardRig {
-    const rig = new ShardRig({
+  open(disk: SimDisk, catalog: SimCatalog, jobs: SimJobs, actor: number): ShardFixture {
+    const fixture = new ShardFixture({
       disk,
       clock: this.clock,
       shards: this.shards,
@@ -80,7 +80,7 @@ class PinRun {
       unsyncedNoted: true,
       tables: { catalog, jobs, random: this.random.fork('tables') },
     })
-    return rig.open(() => disk.drain(this.random))
+    return fixture.open(() => disk.drain(this.random))
   }
 
   /** Runs some writes, shard iterations and table jobs. */
@@ -88,18 +88,18 @@ class PinRun {
     const { random } = this
     for (let step = 0; step < steps; step++) {
       if (random.chance(2, 3)) this.write()
-      if (random.chance(1, 3)) this.rig.iterate()
+      if (random.chance(1, 3)) this.fixture.iterate()
       if (random.chance(1, 20)) this.jobs.runNext(random)
       if (random.chance(1, 20)) {
         this.clock.advance(random.pick([1, 20, 1000]))
-        this.rig.tick()
+        this.fixture.tick()
       }
       if (random.chance(1, 4)) this.disk.step(random)
       if (random.chance(1, 4)) this.catalog.step()
-      this.rig.deliverResponses()
+      this.fixture.deliverResponses()
       this.collect()
     }
-    assert.deepEqual([...this.rig.failures, ...this.rig.reports], [])
+    assert.deepEqual([...this.fixture.failures, ...this.fixture.reports], [])
   }
 
   write(): void {
@@ -112,8 +112,8 @@ class PinRun {
     const options = { durability, timeoutMs: Limits.timeoutMsMax, context: key.context }
     const result = send<WriteResponse>((done) =>
       isDelete
-        ? this.rig.coordinator.delete(bucketOf(), key.name, options, done)
-        : this.rig.coordinator.put(bucketOf(), key.name, bytesOf(next), options, done),
+        ? this.fixture.coordinator.delete(bucketOf(), key.name, options, done)
+        : this.fixture.coordinator.put(bucketOf(), key.name, bytesOf(next), options, done),
     )
     key.pending = { result, next }
     this.collect()
@@ -134,7 +134,7 @@ class PinRun {
   }
 
   holdAll(): PinnedShard[] {
-    const responses = this.rig.shards.map(({ store }) => {
+    const responses = this.fixture.shards.map(({ store }) => {
       const response: { pinned: PinnedShard | undefined } = { pinned: undefined }
       store.pin.begin((error, pinned) => {
         assert.equal(error, undefined)
@@ -146,7 +146,7 @@ class PinRun {
       assert.ok(round < 3000, 'The pin is granted')
       this.live(1)
       this.clock.advance(20)
-      this.rig.tick()
+      this.fixture.tick()
     }
     return responses.map(({ pinned }) => pinned!)
   }
@@ -160,13 +160,13 @@ class PinRun {
   /** Tries to pin while a segment is being retired. */
   pinInRetirement(): readonly PinnedShard[] {
     const isRetiring = (): boolean =>
-      this.rig.shards.some(({ store }) => store.log.retiring && !store.log.isRetirementDeferred)
+      this.fixture.shards.some(({ store }) => store.log.retiring && !store.log.isRetirementDeferred)
     for (let tries = 0; ; tries++) {
       for (let step = 0; step < 1000 && !isRetiring(); step++) this.live(1)
       const pinned = this.pinTwice()
       if (isRetiring()) this.tally.inRetirement++
       if (isRetiring() || tries === 20) return pinned
-      for (const { store } of this.rig.shards) store.pin.end()
+      for (const { store } of this.fixture.shards) store.pin.end()
     }
   }
 
@@ -186,8 +186,8 @@ class PinRun {
         if (head === undefined) tally.segments++
       }
     }
-    if (this.rig.shards.some(({ store }) => store.log.isRetirementDeferred)) tally.retirementsDeferred++
-    for (const { store } of this.rig.shards) store.pin.releaseLog()
+    if (this.fixture.shards.some(({ store }) => store.log.isRetirementDeferred)) tally.retirementsDeferred++
+    for (const { store } of this.fixture.shards) store.pin.releaseLog()
     const ids = [...new Set(pinned.flatMap(({ stats }) => stats.map(({ tableId }) => tableId)))]
     this.live(300)
     for (const tableId of random.shuffle(ids)) {
@@ -196,8 +196,8 @@ class PinRun {
       put(image, path, disk.bytesOf(path))
       tally.tables++
     }
-    if (this.rig.shards.some(({ store }) => store.tables.removalsDeferred > 0)) tally.removalsDeferred++
-    for (const { store } of this.rig.shards) store.pin.end()
+    if (this.fixture.shards.some(({ store }) => store.tables.removalsDeferred > 0)) tally.removalsDeferred++
+    for (const { store } of this.fixture.shards) store.pin.end()
     this.live(20)
     image.syncDirectoryNow('tables')
     const catalog = new SimCatalog({ random: this.random.fork('copied') })
@@ -213,7 +213,7 @@ class PinRun {
     tally.backups++
   }
 
-  compare(restored: ShardRig, before: readonly number[]): void {
+  compare(restored: ShardFixture, before: readonly number[]): void {
     for (const [index, { name, states, pending }] of this.keys.entries()) {
       const seen = restored.get(name).values.map(({ value }) => textOf(value))
       // A pending write may have reached the log.
@@ -271,8 +271,8 @@ for (const [shards, completions] of [
 }
 
 test('Store.pin(): fails with NOT_READY before recovery, and releasing is harmless', () => {
-  const rig = new ShardRig({ disk: new SimDisk(), clock: new SimClock() })
-  const { store } = rig
+  const fixture = new ShardFixture({ disk: new SimDisk(), clock: new SimClock() })
+  const { store } = fixture
   let responded = 0
   store.pin.begin((error, pinned) => {
     responded++
@@ -282,6 +282,6 @@ test('Store.pin(): fails with NOT_READY before recovery, and releasing is harmle
   store.pin.releaseLog()
   store.pin.end()
   assert.equal(responded, 1)
-  rig.open()
-  rig.close()
+  fixture.open()
+  fixture.close()
 })

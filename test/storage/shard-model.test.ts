@@ -16,13 +16,13 @@ import type { ReadResponse, WriteOptions, WriteResponse } from '../../src/replic
 import { reshardLogs } from '../../src/storage/log/log-resharder.ts'
 import { ControlWord } from '../../src/storage/shard-memory.ts'
 import { reshardTables } from '../../src/storage/tables/table-catalog.ts'
-import { bucketOf, directoryOf, type Result, ShardRig, send } from '../shard/shard-rig.ts'
 import { SimCatalog } from '../sim/sim-catalog.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimCrash, SimDisk } from '../sim/sim-disk.ts'
 import { SimJobs } from '../sim/sim-jobs.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
 import { fc } from '../support/property.ts'
+import { bucketOf, directoryOf, type Result, ShardFixture, send } from '../support/shard-fixture.ts'
 import { closeStore, seal, tableJobs } from '../support/sim-store.ts'
 import { scale } from '../tier.ts'
 
@@ -109,7 +109,7 @@ class ModelRun {
   readonly keys: { readonly name: Uint8Array; readonly model: ModelKey }[]
   readonly catalog: SimCatalog
   jobs: SimJobs
-  rig: ShardRig
+  fixture: ShardFixture
   actor = 1
   shards: number
   generation = 0
@@ -149,10 +149,10 @@ class ModelRun {
       name: bytesOf(options.exceedsMemory === true ? `{${index % 29}}key${index}` : `{${'abc'[index % 3]}}key${index}`),
       model: new ModelKey(),
     }))
-    this.rig = this.start()
+    this.fixture = this.start()
   }
 
-  start(): ShardRig {
+  start(): ShardFixture {
     const { changesShards, preallocate } = this.options
     if (changesShards === true && this.random.chance(1, 2)) this.deal(this.random.between(1, this.options.shards))
     // Jobs end with their process.
@@ -169,7 +169,7 @@ class ModelRun {
       // Many small compactions of parts of tables, as in a large store.
       sliceBytesMin: this.options.completions === 'immediate' ? 0 : 8192,
     }
-    const rig = new ShardRig({
+    const fixture = new ShardFixture({
       disk: this.disk,
       clock: this.clock,
       shards: this.shards,
@@ -183,7 +183,7 @@ class ModelRun {
       tables,
     })
     this.isDiskFull = false
-    return rig.open(() => this.disk.drain(this.random))
+    return fixture.open(() => this.disk.drain(this.random))
   }
 
   /** Returns the memory budget of one shard. All shards share the memory of the node. */
@@ -238,17 +238,17 @@ class ModelRun {
 
   /** Runs messages and some disk operations. With `whole`, runs all of them. */
   iterate(whole: boolean): void {
-    this.rig.iterate()
-    if (this.rig.runningCompactions > this.shards) this.tally.compactionsAtOnce++
+    this.fixture.iterate()
+    if (this.fixture.runningCompactions > this.shards) this.tally.compactionsAtOnce++
     if (this.random.chance(1, whole ? 2 : 6)) this.jobs.runNext(this.random)
     if (this.options.completions === 'immediate') return
     for (let left = whole ? 1000 : this.random.below(3); left > 0 && this.disk.step(this.random); left--);
     for (let left = whole ? 1000 : this.random.below(3); left > 0 && this.catalog.step(); left--);
-    this.rig.deliverResponses()
+    this.fixture.deliverResponses()
   }
 
   settle(): void {
-    for (let round = 0; this.rig.front.pendingCount > 0; round++) {
+    for (let round = 0; this.fixture.front.pendingCount > 0; round++) {
       assert.ok(round < 3000, 'Every request completes eventually')
       this.iterate(true)
       if (round % 8 === 7) this.tick(20)
@@ -258,12 +258,12 @@ class ModelRun {
 
   tick(durationMs: number): void {
     this.clock.advance(durationMs)
-    this.rig.tick()
+    this.fixture.tick()
     this.collect()
   }
 
   countRecycled(): void {
-    for (const { store } of this.rig.shards) {
+    for (const { store } of this.fixture.shards) {
       this.tally.recycled += store.recycler.segments
       this.tally.flushes += store.tables.flushes
       this.tally.compactions += store.tables.compactions
@@ -352,8 +352,8 @@ class ModelRun {
     if (live(next, nowMs).length > 1) this.tally.siblings++
     const result = send<WriteResponse>((done) =>
       isDelete
-        ? this.rig.coordinator.delete(bucketOf(), name, options, done)
-        : this.rig.coordinator.put(bucketOf(), name, bytesOf(text), options, done),
+        ? this.fixture.coordinator.delete(bucketOf(), name, options, done)
+        : this.fixture.coordinator.put(bucketOf(), name, bytesOf(text), options, done),
     )
     model.pending = { result, next, durability }
     if (random.chance(1, 3)) this.iterate(false)
@@ -380,7 +380,7 @@ class ModelRun {
     if (kind === 'etag' && state.versions.some(({ expiresAtMs }) => expiresAtMs > 0)) return
     const options: WriteOptions = kind === 'none' ? { ifNoneMatch: '*' } : { ifMatch: kind === 'any' ? '*' : etags }
     const result = send<WriteResponse>((done) =>
-      this.rig.coordinator.put(bucketOf(), name, bytesOf(text), { ...options, durability: 'sync' }, done),
+      this.fixture.coordinator.put(bucketOf(), name, bytesOf(text), { ...options, durability: 'sync' }, done),
     )
     this.settle()
     this.tally.preconditions++
@@ -418,7 +418,7 @@ class ModelRun {
 
   readNow(name: Uint8Array): ReadResponse {
     this.tally.reads++
-    const result = send<ReadResponse>((done) => this.rig.coordinator.get(bucketOf(), name, {}, done))
+    const result = send<ReadResponse>((done) => this.fixture.coordinator.get(bucketOf(), name, {}, done))
     assert.ok(result.calls === 1 || this.options.exceedsMemory === true, 'A read of memory gets a response at once')
     for (let round = 0; result.calls === 0; round++) {
       assert.ok(round < 3000, 'Every read completes eventually')
@@ -438,7 +438,7 @@ class ModelRun {
     let cursor: Uint8Array | undefined
     do {
       const result = send<ListResponse>((done) =>
-        this.rig.coordinator.list(bucketOf(), { limit: this.random.between(1, 9), values: true, cursor }, done),
+        this.fixture.coordinator.list(bucketOf(), { limit: this.random.between(1, 9), values: true, cursor }, done),
       )
       this.settle()
       const { error, response } = result
@@ -465,11 +465,11 @@ class ModelRun {
 
   stop(): void {
     this.settle()
-    for (let round = 0; !this.rig.shards.every((shard) => shard.isIdle); round++) {
+    for (let round = 0; !this.fixture.shards.every((shard) => shard.isIdle); round++) {
       assert.ok(round < 3000, 'The shard becomes idle')
       this.iterate(true)
     }
-    for (const shard of this.rig.shards) {
+    for (const shard of this.fixture.shards) {
       const error = closeStore(shard.store, () => {
         // Jobs may end at any time, even during the last sync of the log.
         if (this.random.chance(1, 2)) this.jobs.runNext(this.random)
@@ -481,7 +481,7 @@ class ModelRun {
     this.countRecycled()
     // A clean stop syncs everything.
     for (const { model } of this.keys) model.states.splice(0, model.states.length - 1)
-    this.rig = this.start()
+    this.fixture = this.start()
     this.verify('exact')
   }
 
@@ -498,19 +498,19 @@ class ModelRun {
       'syncDirectory',
     ] as const)
     const error = kind === 'write' && this.random.chance(1, 2) ? 'ENOSPC' : 'EIO'
-    const before = this.rig.reports.length
+    const before = this.fixture.reports.length
     this.disk.fail({ kind, error, path: 'tables', nth: this.random.between(1, 6), times: this.random.pick([1, 3]) })
     this.jobs.runNext(this.random)
     for (let iterations = 0; iterations < 4; iterations++) {
-      this.rig.iterate()
+      this.fixture.iterate()
       this.disk.drain(this.random)
       while (this.catalog.step());
-      this.rig.deliverResponses()
+      this.fixture.deliverResponses()
     }
     this.disk.heal()
     this.tally.faultsInJobs++
     // A table that could not be read twice counts as damaged.
-    for (const { code } of this.rig.reports.splice(before))
+    for (const { code } of this.fixture.reports.splice(before))
       assert.match(code, /^(DISK_FAILED|DISK_FULL|TABLE_CORRUPT)$/)
     this.collect()
   }
@@ -538,7 +538,7 @@ class ModelRun {
     const isFull = !this.isDiskFull
     this.isDiskFull = isFull
     if (isFull) this.tally.fullDisks++
-    for (const { control } of this.rig.memories) {
+    for (const { control } of this.fixture.memories) {
       const words = new Int32Array(control)
       Atomics.store(words, ControlWord.diskFreeKiB, 1 << 20)
       Atomics.store(words, ControlWord.diskFull, isFull ? 1 : 0)
@@ -555,7 +555,7 @@ class ModelRun {
     if (kind === 'power') this.tally.powerCuts++
     else this.tally.kills++
     if (this.options.durabilities.some((durability) => durability !== 'sync')) this.actor++
-    this.rig = this.start()
+    this.fixture = this.start()
     this.verify(kind)
   }
 
@@ -605,7 +605,7 @@ class ModelRun {
       else this.settle()
       this.collect()
       assert.deepEqual(
-        [...this.rig.failures, ...this.rig.reports].map(({ message }) => message),
+        [...this.fixture.failures, ...this.fixture.reports].map(({ message }) => message),
         [],
       )
     }

@@ -10,7 +10,7 @@ import { createShardMemory } from '../../src/storage/shard-memory.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { bytesOf } from '../support/bytes.ts'
 import { logDirectory } from '../support/sim-store.ts'
-import { StoreRig } from './store-rig.ts'
+import { StoreFixture } from '../support/store-fixture.ts'
 
 const newDisk = (): SimDisk => {
   const disk = new SimDisk()
@@ -20,17 +20,17 @@ const newDisk = (): SimDisk => {
 
 test('Store.actorIndex() logs an actor again if the group that defined it was dropped', () => {
   const disk = newDisk()
-  const rig = new StoreRig(disk).open()
-  rig.put('first', bytesOf('value'))
-  rig.store.flush()
-  const foreign = rig.store.actors.indexOf(7, 8)
+  const fixture = new StoreFixture(disk).open()
+  fixture.put('first', bytesOf('value'))
+  fixture.store.flush()
+  const foreign = fixture.store.actors.indexOf(7, 8)
   disk.fail({ kind: 'write', error: 'ENOSPC' })
-  assert.equal(typeof rig.put('dropped', bytesOf('value')), 'number')
-  rig.store.flush()
-  assert.equal(rig.failures.length, 1)
+  assert.equal(typeof fixture.put('dropped', bytesOf('value')), 'number')
+  fixture.store.flush()
+  assert.equal(fixture.failures.length, 1)
   // The next group refers to the actor, too, so the log must define it again.
-  const own = rig.store.actor
-  const counter = rig.store.nextCounter(rig.partitionOf('kept'))
+  const own = fixture.store.actor
+  const counter = fixture.store.nextCounter(fixture.partitionOf('kept'))
   const version = {
     actor: own,
     counter,
@@ -44,12 +44,12 @@ test('Store.actorIndex() logs an actor again if the group that defined it was dr
     { actor: own, counter },
     { actor: foreign, counter: 3 },
   ]
-  assert.equal(typeof rig.putSet('kept', { versions: [version], vector }), 'number')
-  rig.store.flush()
-  assert.equal(rig.value('kept'), 'value')
+  assert.equal(typeof fixture.putSet('kept', { versions: [version], vector }), 'number')
+  fixture.store.flush()
+  assert.equal(fixture.value('kept'), 'value')
   disk.kill(new SeededRandom(1))
 
-  const next = new StoreRig(disk, { actor: { low: 5, high: 5 } }).open()
+  const next = new StoreFixture(disk, { actor: { low: 5, high: 5 } }).open()
   const named = next
     .get('kept')!
     .vector.map(({ actor }) => [next.store.actors.lowOf(actor), next.store.actors.highOf(actor)])
@@ -62,22 +62,22 @@ test('Store.actorIndex() logs an actor again if the group that defined it was dr
 
 test('Store.changeActor() works with a full log, and the next record uses the new actor', () => {
   const disk = newDisk()
-  const rig = new StoreRig(disk, { segments: 8 }).open()
-  rig.put('old', bytesOf('value'))
-  rig.store.flush()
+  const fixture = new StoreFixture(disk, { segments: 8 }).open()
+  fixture.put('old', bytesOf('value'))
+  fixture.store.flush()
   disk.fail({ kind: 'create', error: 'ENOSPC', times: Number.POSITIVE_INFINITY })
   let filled = 0
   for (const bytes of [500, 1]) {
-    while (typeof rig.put(`fill-${filled}`, new Uint8Array(bytes)) === 'number') filled++
+    while (typeof fixture.put(`fill-${filled}`, new Uint8Array(bytes)) === 'number') filled++
   }
-  rig.store.flush()
+  fixture.store.flush()
   assert.ok(filled > 0)
-  rig.store.changeActor({ low: 9, high: 9 })
+  fixture.store.changeActor({ low: 9, high: 9 })
   disk.heal()
-  rig.store.step(1_000, 1_000)
-  assert.equal(typeof rig.put('new', bytesOf('value')), 'number')
-  rig.close()
-  const next = new StoreRig(disk, { actor: { low: 9, high: 9 } }).open()
+  fixture.store.step(1_000, 1_000)
+  assert.equal(typeof fixture.put('new', bytesOf('value')), 'number')
+  fixture.close()
+  const next = new StoreFixture(disk, { actor: { low: 9, high: 9 } }).open()
   const idOf = (key: string): number => next.store.actors.lowOf(next.get(key)!.versions[0]!.actor)
   assert.equal(idOf('old'), 1)
   assert.equal(idOf('new'), 9)

@@ -2,21 +2,21 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
-import { ShardRig } from '../shard/shard-rig.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
+import { ShardFixture } from '../support/shard-fixture.ts'
 import { logDirectory } from '../support/sim-store.ts'
-import { StoreRig } from './store-rig.ts'
+import { StoreFixture } from '../support/store-fixture.ts'
 
 const segmentBytes = 16 * 1024
 const value = 'x'.repeat(150)
 
 /** Advances the clock, so that the recycler works. */
-function pass(rig: ShardRig): void {
+function pass(fixture: ShardFixture): void {
   for (let ticks = 0; ticks < 40; ticks++) {
-    rig.options.clock.advance(20)
-    rig.tick()
+    fixture.options.clock.advance(20)
+    fixture.tick()
   }
 }
 
@@ -24,14 +24,14 @@ for (const segmentsThatFit of [6, 9, 14]) {
   test(`Store: after deletes a disk that was full takes writes again, with space for ${segmentsThatFit} segments`, () => {
     const disk = new SimDisk({ capacityBytes: (segmentsThatFit + 0.5) * segmentBytes })
     const options = { segmentBytes, segments: 48, disk, clock: new SimClock() }
-    const rig = new ShardRig(options).open()
+    const fixture = new ShardFixture(options).open()
     const held = new Set<string>()
     let refusal: string | undefined
     for (let index = 0; refusal === undefined; index++) {
       assert.ok(index < 5000, 'The disk fills up')
-      const { error } = rig.put(bytesOf(`{one}key ${index}`), bytesOf(value))
+      const { error } = fixture.put(bytesOf(`{one}key ${index}`), bytesOf(value))
       if (error === undefined) held.add(`{one}key ${index}`)
-      else if (error.code === 'OVERLOADED') pass(rig)
+      else if (error.code === 'OVERLOADED') pass(fixture)
       else {
         assert.equal(error.outcome, 'none')
         refusal = error.code
@@ -39,24 +39,24 @@ for (const segmentsThatFit of [6, 9, 14]) {
     }
     assert.equal(refusal, 'DISK_FULL')
     for (let index = 0; index < held.size; index += 2) {
-      const { error } = rig.delete(bytesOf(`{one}key ${index}`))
+      const { error } = fixture.delete(bytesOf(`{one}key ${index}`))
       assert.equal(error, undefined, `Delete ${index} of ${held.size} has space`)
       held.delete(`{one}key ${index}`)
-      if (index % 16 === 0) pass(rig)
+      if (index % 16 === 0) pass(fixture)
     }
-    for (let index = held.size; index > 0; index--) pass(rig)
+    for (let index = held.size; index > 0; index--) pass(fixture)
     const wanted = Math.floor(held.size / 4)
     for (let index = 0; index < wanted; index++) {
-      const { error } = rig.put(bytesOf(`{one}new ${index}`), bytesOf(value))
-      if (error?.code === 'OVERLOADED') pass(rig)
+      const { error } = fixture.put(bytesOf(`{one}new ${index}`), bytesOf(value))
+      if (error?.code === 'OVERLOADED') pass(fixture)
       else {
         assert.equal(error, undefined, `Put ${index} of ${wanted} has space`)
         held.add(`{one}new ${index}`)
       }
     }
     assert.ok([...held].filter((key) => key.startsWith('{one}new')).length > wanted / 2)
-    rig.close()
-    const again = new ShardRig(options).open()
+    fixture.close()
+    const again = new ShardFixture(options).open()
     for (const key of held) assert.equal(textOf(again.get(bytesOf(key)).values[0]!.value), value, key)
   })
 }
@@ -66,21 +66,21 @@ test('Store: a write that a full disk refused with outcome none stays absent whe
   for (let change = 1; change <= 12; change++) {
     const disk = new SimDisk({ capacityBytes: 64 * 1024 })
     disk.makeDirectoryNow(logDirectory)
-    const rig = new StoreRig(disk, options).open()
-    rig.put('first', bytesOf(value))
-    rig.store.flush()
-    rig.put('zeros', new Uint8Array(100 * 1024))
-    rig.store.flush()
-    const { code, outcome } = rig.failures[0]!.error
+    const fixture = new StoreFixture(disk, options).open()
+    fixture.put('first', bytesOf(value))
+    fixture.store.flush()
+    fixture.put('zeros', new Uint8Array(100 * 1024))
+    fixture.store.flush()
+    const { code, outcome } = fixture.failures[0]!.error
     assert.equal(code, 'DISK_FULL')
     // The next group extends the file with zeros before it overwrites the refused one.
     disk.capacityBytes = Number.POSITIVE_INFINITY
-    rig.store.log.retrySpace()
-    rig.put('next', new Uint8Array(300 * 1024).fill(1))
+    fixture.store.log.retrySpace()
+    fixture.put('next', new Uint8Array(300 * 1024).fill(1))
     disk.crashAtChange(change)
-    rig.store.flush()
+    fixture.store.flush()
     disk.kill(new SeededRandom(change))
-    const isStored = new StoreRig(disk, options).open().get('zeros') !== undefined
+    const isStored = new StoreFixture(disk, options).open().get('zeros') !== undefined
     assert.ok(outcome === 'unknown' || !isStored, `Killed at change ${change}`)
   }
 })

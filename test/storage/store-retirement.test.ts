@@ -17,19 +17,19 @@ import { Arena, createArenaMemory, slabWordMask, wordsPerSlabBits } from '../../
 import { SimDisk, sectorBytes } from '../sim/sim-disk.ts'
 import { bytesOf } from '../support/bytes.ts'
 import { logDirectory, seal } from '../support/sim-store.ts'
-import { readLog, StoreRig } from './store-rig.ts'
+import { readLog, StoreFixture } from '../support/store-fixture.ts'
 
 const keys = ['a', 'b', 'c', 'd']
 const options = { segments: 12, budgetBytes: 15 * 8192 }
 
-function put(rig: StoreRig, key: string, version: number, sync: boolean, bytes = 600): void {
-  const ordinal = rig.put(key, bytesOf(`${version}:${'x'.repeat(bytes)}`), { sync })
+function put(fixture: StoreFixture, key: string, version: number, sync: boolean, bytes = 600): void {
+  const ordinal = fixture.put(key, bytesOf(`${version}:${'x'.repeat(bytes)}`), { sync })
   assert.equal(typeof ordinal, 'number', `Version ${version} of ${key} is staged`)
-  rig.store.flush()
-  assert.equal(rig.published, (ordinal as number) + 1, 'The record is published at once')
+  fixture.store.flush()
+  assert.equal(fixture.published, (ordinal as number) + 1, 'The record is published at once')
 }
 
-const versionOf = (rig: StoreRig, key: string): number => Number(rig.value(key)?.split(':')[0] ?? -1)
+const versionOf = (fixture: StoreFixture, key: string): number => Number(fixture.value(key)?.split(':')[0] ?? -1)
 
 for (const copies of [0, 1]) {
   const what = copies === 0 ? 'all of whose records were overwritten' : 'with a record that is still live'
@@ -39,24 +39,24 @@ for (const copies of [0, 1]) {
       const random = new SeededRandom(seed)
       const disk = new SimDisk({ random: random.fork('disk') })
       disk.makeDirectoryNow(logDirectory)
-      const rig = new StoreRig(disk, options).open()
-      for (let index = 0; index < copies; index++) put(rig, `live${index}`, 1, true)
-      for (const key of keys) put(rig, key, 1, true)
+      const fixture = new StoreFixture(disk, options).open()
+      for (let index = 0; index < copies; index++) put(fixture, `live${index}`, 1, true)
+      for (const key of keys) put(fixture, key, 1, true)
       // Keys are overwritten again and again without a sync, because the clock stands still.
       let version = 1
       // To retire some segments, the head of a newer one must be synced, with all that was written
       // before.
       const wanted = random.between(1, 30)
-      while (rig.store.recycler.segments < wanted) {
+      while (fixture.store.recycler.segments < wanted) {
         version++
         assert.ok(version < 400, 'Memory is recycled')
-        for (const key of keys) put(rig, key, version, false, random.between(100, 1500))
-        rig.store.step(0, 1)
-        if (random.chance(1, 2)) rig.store.flush()
+        for (const key of keys) put(fixture, key, version, false, random.between(100, 1500))
+        fixture.store.step(0, 1)
+        if (random.chance(1, 2)) fixture.store.flush()
       }
-      recycled += rig.store.recycler.segments
+      recycled += fixture.store.recycler.segments
       disk.crash(random)
-      const after = new StoreRig(disk, options).open()
+      const after = new StoreFixture(disk, options).open()
       for (const key of keys) {
         const found = versionOf(after, key)
         assert.ok(found >= 1 && found <= version, `Seed ${seed}: ${key} holds version ${found} after a power cut`)
@@ -98,12 +98,12 @@ function diskOf(images: ReadonlyMap<string, Uint8Array>): SimDisk {
 test('Store: detects lost copies of live records by the marker of their retired segment', () => {
   const disk = new SimDisk({ random: new SeededRandom(7) })
   disk.makeDirectoryNow(logDirectory)
-  const rig = new StoreRig(disk, options).open()
-  put(rig, 'live', 1, true)
-  for (let version = 1; rig.store.recycler.segments === 0; version++) {
+  const fixture = new StoreFixture(disk, options).open()
+  put(fixture, 'live', 1, true)
+  for (let version = 1; fixture.store.recycler.segments === 0; version++) {
     assert.ok(version < 100, 'Memory is recycled')
-    for (const key of keys) put(rig, key, version, false)
-    rig.store.step(0, 1)
+    for (const key of keys) put(fixture, key, version, false)
+    fixture.store.step(0, 1)
   }
   const images = imagesOf(disk)
   assert.equal(readLog(diskOf(images)).error, undefined)
@@ -120,12 +120,12 @@ test('Store: detects lost copies of live records by the marker of their retired 
 test('CommitLog: the last retirement marker stays until newer data is synced', () => {
   const disk = new SimDisk({ random: new SeededRandom(3) })
   disk.makeDirectoryNow(logDirectory)
-  const rig = new StoreRig(disk, options).open()
-  for (let version = 0; rig.store.log.segmentsUsed < 3; version++) {
-    put(rig, `key${version}`, version, true)
-    rig.store.recycler.step(1)
+  const fixture = new StoreFixture(disk, options).open()
+  for (let version = 0; fixture.store.log.segmentsUsed < 3; version++) {
+    put(fixture, `key${version}`, version, true)
+    fixture.store.recycler.step(1)
   }
-  rig.close()
+  fixture.close()
   // Retires all segments before the first write, as a flush of the whole log does.
   const segmentBytes = 8192
   const arena = new Arena(createArenaMemory(segmentBytes, 8))
@@ -197,7 +197,7 @@ test('CommitLog: the last retirement marker stays until newer data is synced', (
 test('Store: a log opens after a power cut tears the first groups in a reused segment file (slow)', () => {
   const disk = new SimDisk({ random: new SeededRandom(5) })
   disk.makeDirectoryNow(logDirectory)
-  let rig = new StoreRig(disk, options).open()
+  let fixture = new StoreFixture(disk, options).open()
   const hasMarker = (image: Uint8Array | undefined): boolean => image?.subarray(0, 4).toHex() === '53575231'
   const synced = new Map<string, number>()
   const syncEvery = 9
@@ -207,9 +207,9 @@ test('Store: a log opens after a power cut tears the first groups in a reused se
     const key = keys[version % keys.length]!
     const before = imagesOf(disk)
     const sync = version % syncEvery === 0
-    const ordinal = rig.put(key, bytesOf(`${version}:${'y'.repeat(version % 3 === 0 ? 600 : 60)}`), { sync })
+    const ordinal = fixture.put(key, bytesOf(`${version}:${'y'.repeat(version % 3 === 0 ? 600 : 60)}`), { sync })
     assert.equal(typeof ordinal, 'number')
-    rig.store.flush()
+    fixture.store.flush()
     if (sync) synced.set(key, version)
     return { before, after: imagesOf(disk) }
   }
@@ -218,23 +218,23 @@ test('Store: a log opens after a power cut tears the first groups in a reused se
   for (let taken = 0; taken < 6; ) {
     assert.ok(version < 2000, 'Retired files are reused')
     if (version % 5 === 0) {
-      const { segments } = rig.store.recycler
-      rig.store.step(0, 1)
+      const { segments } = fixture.store.recycler
+      fixture.store.step(0, 1)
       // A restart chooses the next file again, and no newer segment says yet that this one is
       // retired.
-      if (rig.store.recycler.segments > segments && version % 2 === 0) {
+      if (fixture.store.recycler.segments > segments && version % 2 === 0) {
         disk.kill(new SeededRandom(version))
-        rig = new StoreRig(disk, options).open()
+        fixture = new StoreFixture(disk, options).open()
       }
     }
-    const { syncs } = rig.store.log
+    const { syncs } = fixture.store.log
     const kept = new Map(synced)
     const { before, after } = putNext()
     const path = [...before.keys()].find((name) => hasMarker(before.get(name)) && !hasMarker(after.get(name)))
-    if (path === undefined || rig.store.log.syncs > syncs) continue
+    if (path === undefined || fixture.store.log.syncs > syncs) continue
     taken++
     const later = [after]
-    for (let next = putNext().after; rig.store.log.syncs === syncs; next = putNext().after) later.push(next)
+    for (let next = putNext().after; fixture.store.log.syncs === syncs; next = putNext().after) later.push(next)
     const groupEnd = after.get(path)!.findLastIndex((byte, index) => byte !== before.get(path)![index]) + 1
     for (const behind of [before, ...later]) {
       if (!hasMarker(behind.get(path)!.subarray(sectorBytes))) withoutMarker++
@@ -242,7 +242,7 @@ test('Store: a log opens after a power cut tears the first groups in a reused se
         const image = behind.get(path)!.slice()
         image.set(before.get(path)!.subarray(0, sectorBytes))
         image.set(after.get(path)!.subarray(0, cut))
-        const torn = new StoreRig(diskOf(new Map([...before, [path, image]])), options).open()
+        const torn = new StoreFixture(diskOf(new Map([...before, [path, image]])), options).open()
         for (const [key, least] of kept) assert.ok(versionOf(torn, key) >= least, `${path} torn at ${cut}: ${key}`)
         cuts++
       }
@@ -256,10 +256,10 @@ test('Store: the segment of the last clean stop may be retired, but not missing'
   for (const hasBothMarkers of [false, true]) {
     const disk = new SimDisk({ random: new SeededRandom(6) })
     disk.makeDirectoryNow(logDirectory)
-    const rig = new StoreRig(disk, options).open()
-    put(rig, 'a', 1, true)
+    const fixture = new StoreFixture(disk, options).open()
+    put(fixture, 'a', 1, true)
     let end: LogPosition | undefined
-    rig.store.close((error, position) => {
+    fixture.store.close((error, position) => {
       assert.equal(error, undefined)
       end = position
     })
@@ -278,23 +278,23 @@ test('Store: the segment of the last clean stop may be retired, but not missing'
 test('Store: segments are retired oldest first, so a restart loses no value and revives none', () => {
   const disk = new SimDisk()
   disk.makeDirectoryNow(logDirectory)
-  const rig = new StoreRig(disk, options).open()
-  const { log, recycler } = rig.store
+  const fixture = new StoreFixture(disk, options).open()
+  const { log, recycler } = fixture.store
   const overwriteUntil = (isDone: () => boolean): void => {
     for (let version = 0; !isDone(); version++) {
       assert.ok(version < 1000, 'Segments fill up and are recycled')
-      put(rig, '{one}other', version, true)
+      put(fixture, '{one}other', version, true)
       recycler.step(1)
-      rig.store.flush()
+      fixture.store.flush()
     }
   }
   overwriteUntil(() => log.segmentsUsed === 2)
-  for (const key of ['{one}kept', '{one}deleted']) put(rig, key, 1, true)
+  for (const key of ['{one}kept', '{one}deleted']) put(fixture, key, 1, true)
   overwriteUntil(() => log.segmentsUsed === 3)
-  assert.equal(typeof rig.put('{one}deleted', bytesOf(''), { sync: true, tombstone: true }), 'number')
+  assert.equal(typeof fixture.put('{one}deleted', bytesOf(''), { sync: true, tombstone: true }), 'number')
   overwriteUntil(() => recycler.segments === 3)
-  assert.equal(rig.get('{one}deleted'), undefined, 'The tombstone was dropped')
-  rig.close()
-  const next = new StoreRig(disk, options).open()
+  assert.equal(fixture.get('{one}deleted'), undefined, 'The tombstone was dropped')
+  fixture.close()
+  const next = new StoreFixture(disk, options).open()
   assert.deepEqual([versionOf(next, '{one}kept'), versionOf(next, '{one}deleted')], [1, -1])
 })

@@ -21,7 +21,7 @@ import { Limits } from '../../../src/config.ts'
 import { putBucket } from './bucket-changes.ts'
 import { movedReplicas } from './moved-replicas.ts'
 import { isAtRest } from './step-invariants.ts'
-import { clusterOf, created, idOf, joinOf, memberOf, nextMove, settled, stepped, walk } from './topology-rig.ts'
+import { clusterOf, created, idOf, joinOf, memberOf, nextMove, settled, stepped, walk } from './topology-fixture.ts'
 
 const leave = (node: number): StageableChange => ({ type: 'leave', nodeId: idOf(node) })
 const isUp = (): boolean => true

@@ -13,7 +13,7 @@ import { changeMembers, forceRemove } from '../../../src/cluster/topology/transi
 import { Limits } from '../../../src/config.ts'
 import { putBucket } from './bucket-changes.ts'
 import { isAtRest } from './step-invariants.ts'
-import { clusterOf, idOf, joinOf, stepped } from './topology-rig.ts'
+import { clusterOf, idOf, joinOf, stepped } from './topology-fixture.ts'
 
 /** The drivers of all members. Messages arrive and changes are decided immediately. */
 class Drivers {

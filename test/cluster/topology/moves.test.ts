@@ -14,7 +14,7 @@ import {
 } from '../../../src/cluster/topology/moves.ts'
 import type { PartitionState, Stage, Topology } from '../../../src/cluster/topology/topology.ts'
 import { changeMembers } from '../../../src/cluster/topology/transitions.ts'
-import { clusterOf, idOf, joinOf, nextMove, settled, stepped } from './topology-rig.ts'
+import { clusterOf, idOf, joinOf, nextMove, settled, stepped } from './topology-fixture.ts'
 
 function movingAt(stage: Stage): Topology {
   const planned = stepped(clusterOf(3), (before) => changeMembers(before, [joinOf(3)]))

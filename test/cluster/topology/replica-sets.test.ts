@@ -9,7 +9,7 @@ import { beginMoves } from '../../../src/cluster/topology/moves.ts'
 import { ackGroups, checkEpochs, epochsAt, readSet, replicasOf } from '../../../src/cluster/topology/replica-sets.ts'
 import { type PartitionState, type Stage, stages, type Topology } from '../../../src/cluster/topology/topology.ts'
 import { changeMembers } from '../../../src/cluster/topology/transitions.ts'
-import { clusterOf, joinOf, nextMove, stepped, walk } from './topology-rig.ts'
+import { clusterOf, joinOf, nextMove, stepped, walk } from './topology-fixture.ts'
 
 const at = (stage: Stage, old: string, added: string): PartitionState => ({
   stage,

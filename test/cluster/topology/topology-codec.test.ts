@@ -27,7 +27,7 @@ import { Limits } from '../../../src/config.ts'
 import { fuzz } from '../../fuzz/fuzzing.ts'
 import { scale } from '../../tier.ts'
 import { putBucket } from './bucket-changes.ts'
-import { clusterOf, created, given, goldenTopology, idOf, joinOf, settled, stepped, walk } from './topology-rig.ts'
+import { clusterOf, created, given, goldenTopology, idOf, joinOf, settled, stepped, walk } from './topology-fixture.ts'
 
 const deltaOf = (before: Topology, after: Topology): Uint8Array =>
   encodeDelta(before, digestOf(before), after, digestOf(after))

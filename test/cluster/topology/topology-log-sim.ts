@@ -30,7 +30,7 @@ import {
 } from '../../../src/cluster/topology/topology-log-store.ts'
 import { putBucket } from './bucket-changes.ts'
 import { stepInvariantsOf } from './step-invariants.ts'
-import { acceptorOf, addressOf, type Change, clusterOf, created, idOf, withAcceptors } from './topology-rig.ts'
+import { acceptorOf, addressOf, type Change, clusterOf, created, idOf, withAcceptors } from './topology-fixture.ts'
 
 const tickMs = 50
 

@@ -14,8 +14,8 @@ import { Limits } from '../../../src/config.ts'
 import { scale, seed } from '../../tier.ts'
 import { putBucket } from './bucket-changes.ts'
 import { isAtRest } from './step-invariants.ts'
+import { addressOf, clusterId, clusterOf, drawnChange, idOf, joinOf, nextMove, stepped } from './topology-fixture.ts'
 import { noFaults, type SimNode, TopologyLogSim } from './topology-log-sim.ts'
-import { addressOf, clusterId, clusterOf, drawnChange, idOf, joinOf, nextMove, stepped } from './topology-rig.ts'
 
 const seconds = 1000
 

@@ -43,7 +43,7 @@ import {
   settled,
   stepped,
   walk,
-} from './topology-rig.ts'
+} from './topology-fixture.ts'
 
 const codeOf = (outcome: Topology | Refusal): string => (isRefusal(outcome) ? outcome.refused : 'accepted')
 const changed = (topology: Topology, ...changes: MemberChange[]): Topology =>

@@ -4,7 +4,7 @@ import { Limits } from '../../../src/config.ts'
 import { BackupLease } from '../../../src/host/backup/backup-lease.ts'
 import type { LogRow } from '../../../src/host/directory/node-record.ts'
 
-function rig(): {
+function fixture(): {
   lease: BackupLease
   node: { problem: string | undefined; crashes: number; fails: boolean; response: Promise<void>; logBytes: number }
   released: string[]
@@ -40,7 +40,7 @@ function rig(): {
 test('BackupLease: a log that is pinned for too long is released, and the backup fails', async () => {
   mock.timers.enable({ apis: ['setTimeout'] })
   try {
-    const { lease, released } = rig()
+    const { lease, released } = fixture()
     const slow = await lease.pin()
     mock.timers.tick(999)
     slow.check()
@@ -69,7 +69,7 @@ test('BackupLease: a log that is pinned for too long is released, and the backup
 test('BackupLease: the time limit grows with the size of the logs', async () => {
   mock.timers.enable({ apis: ['setTimeout'] })
   try {
-    const { lease, node, released } = rig()
+    const { lease, node, released } = fixture()
     node.logBytes = 10 * Limits.backupLogBytesPerSecond
     const pin = await lease.pin()
     mock.timers.tick(9_999)
@@ -85,7 +85,7 @@ test('BackupLease: the time limit grows with the size of the logs', async () => 
 test('BackupLease: a pin that takes too long to start is released on all shards', async () => {
   mock.timers.enable({ apis: ['setTimeout'] })
   try {
-    const { lease, node, released } = rig()
+    const { lease, node, released } = fixture()
     let respond = (): void => {}
     node.response = new Promise((resolve) => {
       respond = resolve
@@ -103,7 +103,7 @@ test('BackupLease: a pin that takes too long to start is released on all shards'
 })
 
 test('BackupLease: a shard crash breaks a pin, and a node that is not ready refuses one', async () => {
-  const { lease, node, released } = rig()
+  const { lease, node, released } = fixture()
   const pin = await lease.pin()
   node.crashes++
   assert.throws(() => pin.check(), { code: 'SHARD_UNAVAILABLE' })
@@ -124,7 +124,7 @@ test('BackupLease: a shard crash breaks a pin, and a node that is not ready refu
 test('BackupLease: tables are released if the backup goes silent or the disk is full', async () => {
   mock.timers.enable({ apis: ['setTimeout'] })
   try {
-    const { lease, released } = rig()
+    const { lease, released } = fixture()
     const silent = await lease.pin()
     silent.release('log')
     mock.timers.tick(4999)

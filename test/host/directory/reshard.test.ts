@@ -8,10 +8,10 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import type { CatalogEdit } from '../../../src/env.ts'
 import { type LogRow, NodeRecord } from '../../../src/host/directory/node-record.ts'
 import { logDirectoryOf, reshard } from '../../../src/host/directory/reshard.ts'
-import { ShardRig } from '../../shard/shard-rig.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
+import { ShardFixture } from '../../support/shard-fixture.ts'
 import { logSecret } from '../../support/sim-store.ts'
 
 const segmentBytes = 8192
@@ -37,9 +37,9 @@ class Node {
   readonly catalog = new MortalCatalog()
   readonly record = new NodeRecord(this.catalog)
 
-  open({ generation, shards }: LogRow): ShardRig {
+  open({ generation, shards }: LogRow): ShardFixture {
     const logDirectory = (shard: number): string => logDirectoryOf(generation, shard)
-    return new ShardRig({ disk: this.disk, clock: this.clock, shards, segmentBytes, logDirectory }).open()
+    return new ShardFixture({ disk: this.disk, clock: this.clock, shards, segmentBytes, logDirectory }).open()
   }
 
   /** Redistributes the log, as a start does before any shard runs. */
@@ -49,13 +49,13 @@ class Node {
   }
 
   check(row: LogRow, where: string): void {
-    const rig = this.open(row)
+    const fixture = this.open(row)
     for (const key of keys) {
-      const [value] = rig.get(key).values
+      const [value] = fixture.get(key).values
       assert.deepEqual(value === undefined ? undefined : Buffer.from(value.value), valueFor(key), `${key} ${where}`)
     }
-    assert.equal(rig.get(Buffer.from('deleted')).values.length, 0, where)
-    rig.close()
+    assert.equal(fixture.get(Buffer.from('deleted')).values.length, 0, where)
+    fixture.close()
   }
 }
 
@@ -65,11 +65,11 @@ test('Another number of shards: a crash at any disk change or commit loses nothi
   for (const path of ['log', 'log/1']) disk.makeDirectoryNow(path)
   const first: LogRow = { generation: 1, shards: 3, segmentBytes, secret: logSecret, retired: [] }
   await record.putLog(first)
-  const rig = node.open(first)
-  for (const key of keys) rig.put(key, valueFor(key))
-  rig.put(Buffer.from('deleted'), Buffer.from('x'))
-  rig.delete(Buffer.from('deleted'))
-  rig.close()
+  const fixture = node.open(first)
+  for (const key of keys) fixture.put(key, valueFor(key))
+  fixture.put(Buffer.from('deleted'), Buffer.from('x'))
+  fixture.delete(Buffer.from('deleted'))
+  fixture.close()
   const [files, rows] = [disk.snapshot(), catalog.snapshot()]
   const random = new SeededRandom('reshard')
   const begin = (): void => {

@@ -4,19 +4,24 @@ import { test } from 'node:test'
 import { Channel } from '../../../src/replication/replica/peer-network.ts'
 import { problemOf } from '../../process/server-process.ts'
 import { until } from '../../support/wait.ts'
-import { MemberRig } from './member-rig.ts'
+import { MemberFixture } from './member-fixture.ts'
 
 const names = ['a', 'b', 'c']
 
 test('Every member acts on a change of buckets once it has returned (slow)', async (context) => {
-  await using rig = new MemberRig()
+  await using fixture = new MemberFixture()
   // With two shards, the workers serve HTTP.
   const twoShards = { shards: 2, memoryBytes: 192 * 2 ** 20 }
-  await rig.found(names, { c: twoShards })
-  await until('all vote', async () => (await rig.read<{ voters: [] }>('a', '/v1/cluster')).voters.length > 2)
-  rig.peers.delayMsOf = (to, bytes) => (to === 'c:1' && bytes[0] === Channel.topologyLog ? 150 : 0)
+  await fixture.found(names, { c: twoShards })
+  await until('all vote', async () => (await fixture.read<{ voters: [] }>('a', '/v1/cluster')).voters.length > 2)
+  fixture.peers.delayMsOf = (to, bytes) => (to === 'c:1' && bytes[0] === Channel.topologyLog ? 150 : 0)
   const change = async (method: string, bucket: string, properties?: object): Promise<void> => {
-    const response = await rig.request('a', method, `/v1/buckets/${bucket}`, properties && JSON.stringify(properties))
+    const response = await fixture.request(
+      'a',
+      method,
+      `/v1/buckets/${bucket}`,
+      properties && JSON.stringify(properties),
+    )
     assert.ok(response.status < 300, response.body.toString())
   }
   let keys = 0
@@ -25,12 +30,12 @@ test('Every member acts on a change of buckets once it has returned (slow)', asy
     const paths = Array.from({ length: 12 }, () => `/v1/kv/${bucket}/key${keys++}`)
     const put = (path: string): Promise<void> =>
       until('the write is accepted', async () => {
-        const response = await rig.request('c', 'PUT', path, 'value')
+        const response = await fixture.request('c', 'PUT', path, 'value')
         assert.ok(response.status === 204 || response.status === 503, response.body.toString())
         return response.status === 204
       })
     await Promise.all(paths.map(put))
-    const responses = await Promise.all(paths.map((path) => rig.request('a', 'GET', path)))
+    const responses = await Promise.all(paths.map((path) => fixture.request('a', 'GET', path)))
     return responses.filter(({ headers }) => headers['sunwise-expires'] !== undefined).length
   }
 
@@ -40,35 +45,35 @@ test('Every member acts on a change of buckets once it has returned (slow)', asy
     await change('PUT', 'one', { ttl: '1h' })
     assert.equal(await expiring('one'), 12)
     await change('DELETE', 'one')
-    assert.notEqual((await rig.request('c', 'GET', '/v1/buckets/one')).status, 200)
+    assert.notEqual((await fixture.request('c', 'GET', '/v1/buckets/one')).status, 200)
     await change('PUT', 'one')
-    assert.equal(problemOf(await rig.request('c', 'GET', '/v1/kv/one/key0?r=one')).code, 'NOT_FOUND')
+    assert.equal(problemOf(await fixture.request('c', 'GET', '/v1/kv/one/key0?r=one')).code, 'NOT_FOUND')
   })
 
   await context.test('a second caller, whose change is already made', async () => {
     const first = change('PUT', 'two')
-    await until('it is decided', async () => (await rig.request('a', 'GET', '/v1/buckets/two')).status === 200)
+    await until('it is decided', async () => (await fixture.request('a', 'GET', '/v1/buckets/two')).status === 200)
     await change('PUT', 'two')
-    assert.equal((await rig.request('c', 'GET', '/v1/buckets/two')).status, 200)
+    assert.equal((await fixture.request('c', 'GET', '/v1/buckets/two')).status, 200)
     await first
   })
 
   await context.test('a member that is cut off', async () => {
-    rig.peers.cut.add('c:1')
+    fixture.peers.cut.add('c:1')
     await change('PUT', 'three')
     await change('PUT', 'one', { ttl: '1h' })
-    assert.ok(rig.log.some((line) => line.endsWith(`once they respond again: ${rig.server('c').nodeId}`)))
-    const codeAtC = async (): Promise<string> => problemOf(await rig.request('c', 'GET', '/v1/kv/three/key')).code
+    assert.ok(fixture.log.some((line) => line.endsWith(`once they respond again: ${fixture.server('c').nodeId}`)))
+    const codeAtC = async (): Promise<string> => problemOf(await fixture.request('c', 'GET', '/v1/kv/three/key')).code
     await until('it notices the cut', async () => (await codeAtC()) === 'NOT_READY')
-    rig.peers.cut.clear()
+    fixture.peers.cut.clear()
     assert.equal(await expiring('one'), 12)
   })
 
   await context.test('a member that restarts', async () => {
-    await rig.stop('c')
+    await fixture.stop('c')
     await change('PUT', 'one', { ttl: null })
     await change('PUT', 'four')
-    await rig.start('c', names, twoShards)
+    await fixture.start('c', names, twoShards)
     assert.deepEqual(await Promise.all([expiring('one'), expiring('four')]), [0, 0])
   })
 })

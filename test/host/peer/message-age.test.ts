@@ -9,7 +9,7 @@ import type { Clock } from '../../../src/env.ts'
 import { PeerClock } from '../../../src/host/peer/peer-clock.ts'
 import type { PeerTransportOptions } from '../../../src/host/peer/peer-transport.ts'
 import { until } from '../../support/wait.ts'
-import { idOf, listening, openPeer, type PeerRig, textOf } from './peer-rig.ts'
+import { idOf, listening, openPeer, type PeerFixture, textOf } from './peer-fixture.ts'
 
 type Arrived = { readonly text: string; readonly ageMs: number }
 
@@ -38,7 +38,7 @@ async function relayed(t: TestContext, options: readonly Partial<PeerTransportOp
     lost: (_, hasEnded) => lost.push(hasEnded),
     ...options[0],
   })
-  const to: PeerRig = await openPeer({
+  const to: PeerFixture = await openPeer({
     nodeId: idOf(2),
     clock: clocks[1],
     receive: (_, message, ageMs) => arrived.push({ text: Buffer.from(message).toString(), ageMs }),

@@ -5,7 +5,7 @@ import { syncBuiltinESMExports } from 'node:module'
 import { after, test } from 'node:test'
 import type { Lane } from '../../../src/env.ts'
 import { until } from '../../support/wait.ts'
-import { idOf, openPeer, pair, textOf } from './peer-rig.ts'
+import { idOf, openPeer, pair, textOf } from './peer-fixture.ts'
 
 /** The records of the fake DNS. A name without an entry cannot be resolved. */
 const zone = new Map<string, readonly string[]>()

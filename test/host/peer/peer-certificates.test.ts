@@ -15,15 +15,15 @@ import { SimClock } from '../../sim/sim-clock.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { until } from '../../support/wait.ts'
 import { Authority, writeCertificates } from './certificates.ts'
-import { clusterId, idOf, listening, openPeer, type PeerRig, textOf } from './peer-rig.ts'
+import { clusterId, idOf, listening, openPeer, type PeerFixture, textOf } from './peer-fixture.ts'
 
 const cluster = new Authority('cluster')
 const untrusted = new Authority('untrusted')
 
-async function open(t: TestContext, node: number, options: Partial<PeerTransportOptions>): Promise<PeerRig> {
-  const rig = await openPeer({ nodeId: idOf(node), ...options })
-  t.after(() => rig.transport.close(0))
-  return rig
+async function open(t: TestContext, node: number, options: Partial<PeerTransportOptions>): Promise<PeerFixture> {
+  const fixture = await openPeer({ nodeId: idOf(node), ...options })
+  t.after(() => fixture.transport.close(0))
+  return fixture
 }
 
 /** Starts a node that presents the certificate of another node. */
@@ -101,13 +101,16 @@ test('PeerTransport: only nodes with a certificate of the cluster are heard, eac
   const member = writeCertificates(join(directory, 'member'), cluster.issue([idOf(1)]), [cluster])
   const a = await open(t, 1, { certificates: member })
   const { address, counters } = a.transport
-  const hasNoWay = async (options: Partial<PeerTransportOptions>, trouble: 'tls' | 'certificate'): Promise<PeerRig> => {
+  const hasNoWay = async (
+    options: Partial<PeerTransportOptions>,
+    trouble: 'tls' | 'certificate',
+  ): Promise<PeerFixture> => {
     const before = counters.problems('in', trouble)
-    const rig = await open(t, 2, options)
-    for (const lane of ['bulk', 'probe'] as const) rig.transport.send(address, textOf('let me in'), lane)
+    const fixture = await open(t, 2, options)
+    for (const lane of ['bulk', 'probe'] as const) fixture.transport.send(address, textOf('let me in'), lane)
     await until(`it is turned away: ${trouble}`, () => counters.problems('in', trouble) > before)
-    await until('it hears of it', () => rig.warnings.length > 0)
-    return rig
+    await until('it hears of it', () => fixture.warnings.length > 0)
+    return fixture
   }
   await hasNoWay({ certificates: certify(untrusted) }, 'tls')
   await hasNoWay({ certificates: certify(cluster, [], [], Date.now() - 86_400_000) }, 'tls')

@@ -12,7 +12,7 @@ import { encodeFrame, FrameType, protocolVersions } from '../../../src/host/peer
 import { encodeWelcome } from '../../../src/host/peer/handshake.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { until } from '../../support/wait.ts'
-import { clusterId, helloFrame, idOf, listening, pair, rawConnection, textOf, ways } from './peer-rig.ts'
+import { clusterId, helloFrame, idOf, listening, pair, rawConnection, textOf, ways } from './peer-fixture.ts'
 
 for (const [way, optionsOf] of ways) {
   test(`PeerTransport ${way}: who is alive is heard past all that waits to be sent`, async (t) => {

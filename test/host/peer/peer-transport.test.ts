@@ -5,27 +5,37 @@ import { encodeFrame, FrameType, protocolVersions, responseBytesMax } from '../.
 import { networkSuite } from '../../conformance/network-suite.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { until } from '../../support/wait.ts'
-import { clusterId, helloFrame, idOf, openPeer, type PeerRig, pair, rawConnection, textOf, ways } from './peer-rig.ts'
+import {
+  clusterId,
+  helloFrame,
+  idOf,
+  openPeer,
+  type PeerFixture,
+  pair,
+  rawConnection,
+  textOf,
+  ways,
+} from './peer-fixture.ts'
 
 for (const [way, optionsOf] of ways) {
   networkSuite(`PeerTransport ${way}`, async (t) => {
-    const rigs: PeerRig[] = []
-    for (const node of [1, 2, 3]) rigs.push(await openPeer({ nodeId: idOf(node), ...optionsOf(node) }))
-    t.after(() => Promise.all(rigs.map(({ transport }) => transport.close(0))))
-    const ports = rigs.map(({ transport }) => transport.port)
+    const fixtures: PeerFixture[] = []
+    for (const node of [1, 2, 3]) fixtures.push(await openPeer({ nodeId: idOf(node), ...optionsOf(node) }))
+    t.after(() => Promise.all(fixtures.map(({ transport }) => transport.close(0))))
+    const ports = fixtures.map(({ transport }) => transport.port)
     const underTest = (node: number) => ({
-      address: rigs[node]!.transport.address,
+      address: fixtures[node]!.transport.address,
       network: {
-        send: (...args: Parameters<PeerRig['transport']['send']>) => rigs[node]!.transport.send(...args),
+        send: (...args: Parameters<PeerFixture['transport']['send']>) => fixtures[node]!.transport.send(...args),
       },
-      take: () => rigs[node]!.come.splice(0),
+      take: () => fixtures[node]!.come.splice(0),
     })
     return {
       nodes: [underTest(0), underTest(1), underTest(2)],
       until,
-      takeDown: (node) => rigs[node]!.transport.close(0),
+      takeDown: (node) => fixtures[node]!.transport.close(0),
       bringUp: async (node) => {
-        rigs[node] = await openPeer({ nodeId: idOf(node + 1), ...optionsOf(node + 1), port: ports[node]! })
+        fixtures[node] = await openPeer({ nodeId: idOf(node + 1), ...optionsOf(node + 1), port: ports[node]! })
       },
       tooManyBytes: 2 * Limits.peerQueueBytesMax,
     }
@@ -173,8 +183,8 @@ test('PeerTransport: nodes with overlapping version ranges agree on the highest,
     [speaks(1, 2), speaks(1, 2), 2],
     [speaks(1, 2), speaks(2, 3), 2],
   ] as const) {
-    const rigs = await pair(t, [one, other])
-    for (const [from, to] of [rigs, rigs.toReversed()] as [PeerRig, PeerRig][]) {
+    const fixtures = await pair(t, [one, other])
+    for (const [from, to] of [fixtures, fixtures.toReversed()] as [PeerFixture, PeerFixture][]) {
       const { address } = to.transport
       for (const lane of ['bulk', 'probe'] as const) from.transport.send(address, textOf('hello'), lane)
       await until('both messages have arrived', () => to.come.length === 2)

@@ -7,12 +7,12 @@ import { Limits } from '../../../src/config.ts'
 import { encodeFrame, FrameType, protocolVersions } from '../../../src/host/peer/frame.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { until } from '../../support/wait.ts'
-import { helloFrame, idOf, listening, type PeerRig, pair, rawConnection, textOf, ways } from './peer-rig.ts'
+import { helloFrame, idOf, listening, type PeerFixture, pair, rawConnection, textOf, ways } from './peer-fixture.ts'
 
 const { probeTimeoutMs } = membershipDefaults
 
 /** Starts a proxy to a transport. A frozen connection passes no data, as after a partition. */
-async function proxyTo(t: TestContext, { transport }: PeerRig) {
+async function proxyTo(t: TestContext, { transport }: PeerFixture) {
   const proxy = { address: '', accepted: 0, open: new Set<Socket>(), frozen: new Set<Socket>(), freezesNew: false }
   const server = createServer(async (socket) => {
     proxy.accepted++
@@ -30,14 +30,14 @@ async function proxyTo(t: TestContext, { transport }: PeerRig) {
 }
 
 /** Sends a probe from `a`, and waits until `b` has it and `a` has the pong that follows it. */
-async function probe(a: PeerRig, b: PeerRig, address: string): Promise<void> {
+async function probe(a: PeerFixture, b: PeerFixture, address: string): Promise<void> {
   const arrived = b.come.length
   assert.ok(a.transport.send(address, textOf('ping'), 'probe'))
   await until('the probe has arrived', () => b.come.length > arrived)
   await settled(a, b)
 }
 
-function settled(a: PeerRig, b: PeerRig): Promise<void> {
+function settled(a: PeerFixture, b: PeerFixture): Promise<void> {
   const [one, other] = [a.transport.counters, b.transport.counters]
   return until(
     'no frame is in transit',

@@ -10,7 +10,7 @@ import { JobPool } from '../../../src/host/threads/job-pool.ts'
 import type { CompactionInput, CompactionOutput } from '../../../src/storage/tables/compaction.ts'
 import { tableIdText } from '../../../src/storage/tables/sstable.ts'
 import { TableWriter } from '../../../src/storage/tables/sstable-writer.ts'
-import { actors, recordOf, valueSet } from '../../storage/tables/table-rig.ts'
+import { actors, recordOf, valueSet } from '../../storage/tables/table-fixture.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 
 const directory = temporaryDirectory()

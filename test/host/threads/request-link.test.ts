@@ -11,7 +11,7 @@ import type { Callback, WriteOptions } from '../../../src/replication/requests.t
 import { fc } from '../../support/property.ts'
 
 /** Both ends of a link. A frame is overwritten once it was read, as in a ring buffer. */
-class Rig {
+class Fixture {
   /** Close to where the send time of a frame wraps around. */
   nowMs = 2 ** 32 - 100.5
   isFull = false
@@ -71,60 +71,60 @@ const { data } = fc.letrec((tie) => ({
 }))
 
 test('RequestLink carries any plain data, and each side owns its copy', () => {
-  const rig = new Rig()
+  const fixture = new Fixture()
   fc.assert(
     fc.property(data, data, (option, response) => {
       const request = put({ ttlMs: option as number })
-      rig.request(request)
-      const requested = rig.requested.pop()!
+      fixture.request(request)
+      const requested = fixture.requested.pop()!
       assert.deepEqual(requested.request, request)
       requested.done(undefined, response)
-      assert.deepEqual(rig.responses.splice(0), [response])
+      assert.deepEqual(fixture.responses.splice(0), [response])
     }),
   )
 })
 
 test('RequestLink carries errors, also within the results of a batch', () => {
-  const rig = new Rig()
+  const fixture = new Fixture()
   const error = new SunwiseError('QUORUM_NOT_MET', 'Too few', { outcome: 'partial', extra: { needed: 2 } })
-  rig.request(put({}))
-  rig.requested.pop()!.done(error, undefined)
-  rig.request(put({}))
-  rig.requested.pop()!.done(undefined, [{ op: 'get', error }, { toJSON: () => ({ etag: 'computed' }) }])
-  assert.deepEqual(rig.responses, [error, [{ op: 'get', error }, { etag: 'computed' }]])
+  fixture.request(put({}))
+  fixture.requested.pop()!.done(error, undefined)
+  fixture.request(put({}))
+  fixture.requested.pop()!.done(undefined, [{ op: 'get', error }, { toJSON: () => ({ etag: 'computed' }) }])
+  assert.deepEqual(fixture.responses, [error, [{ op: 'get', error }, { etag: 'computed' }]])
 })
 
 test('RequestLink settles each request exactly once, even when the response is lost or late', () => {
-  const rig = new Rig()
-  rig.isFull = true
-  rig.request(put({}))
-  assert.deepEqual(rig.takeErrors(), ['OVERLOADED none'])
-  rig.isFull = false
-  rig.request(put({ timeoutMs: 100 }))
-  rig.request({ op: 'get', bucketId: 7, key, options: { timeoutMs: 100 } })
-  rig.nowMs += 100
-  rig.link.tick()
-  assert.deepEqual(rig.takeErrors(), [], 'A response may still be on its way')
-  rig.nowMs += 5000
-  rig.link.tick()
-  assert.deepEqual(rig.takeErrors(), ['TIMEOUT unknown', 'TIMEOUT none'])
-  rig.request(put({}))
-  rig.link.close()
-  for (const { done } of rig.requested) done(undefined, {})
-  assert.deepEqual(rig.takeErrors(), ['CLOSED unknown'])
-  assert.equal(rig.link.pendingCount, 0)
+  const fixture = new Fixture()
+  fixture.isFull = true
+  fixture.request(put({}))
+  assert.deepEqual(fixture.takeErrors(), ['OVERLOADED none'])
+  fixture.isFull = false
+  fixture.request(put({ timeoutMs: 100 }))
+  fixture.request({ op: 'get', bucketId: 7, key, options: { timeoutMs: 100 } })
+  fixture.nowMs += 100
+  fixture.link.tick()
+  assert.deepEqual(fixture.takeErrors(), [], 'A response may still be on its way')
+  fixture.nowMs += 5000
+  fixture.link.tick()
+  assert.deepEqual(fixture.takeErrors(), ['TIMEOUT unknown', 'TIMEOUT none'])
+  fixture.request(put({}))
+  fixture.link.close()
+  for (const { done } of fixture.requested) done(undefined, {})
+  assert.deepEqual(fixture.takeErrors(), ['CLOSED unknown'])
+  assert.equal(fixture.link.pendingCount, 0)
 })
 
 test('RequestLink refuses a request that is too large for a ring buffer', () => {
-  const rig = new Rig()
+  const fixture = new Fixture()
   const operation = { op: 'put', key, value: new Uint8Array(Limits.ringMessageBytesMax / 2) } as const
-  rig.request({ op: 'batch', bucketId: 7, operations: [operation, operation], options: {} })
-  assert.deepEqual(rig.takeErrors(), ['REQUEST_TOO_LARGE none'])
-  assert.deepEqual([rig.requested.length, rig.link.pendingCount], [0, 0])
+  fixture.request({ op: 'batch', bucketId: 7, operations: [operation, operation], options: {} })
+  assert.deepEqual(fixture.takeErrors(), ['REQUEST_TOO_LARGE none'])
+  assert.deepEqual([fixture.requested.length, fixture.link.pendingCount], [0, 0])
 })
 
 test('RequestLink: the time that a request waited in its ring buffer counts towards its deadline', () => {
-  const rig = new Rig()
+  const fixture = new Fixture()
   for (const [timeoutMs, waitMs] of [
     [3000, 0],
     [3000, 1000],
@@ -132,14 +132,14 @@ test('RequestLink: the time that a request waited in its ring buffer counts towa
     [3000, 3000],
     [undefined, 12_000],
   ]) {
-    rig.waitMs = waitMs!
-    rig.request(put({ timeoutMs }))
+    fixture.waitMs = waitMs!
+    fixture.request(put({ timeoutMs }))
   }
   assert.deepEqual(
-    rig.requested.map(({ request }) => 'options' in request && request.options.timeoutMs),
+    fixture.requested.map(({ request }) => 'options' in request && request.options.timeoutMs),
     [3000, 2000, 4000],
   )
-  assert.deepEqual(rig.takeErrors(), ['TIMEOUT none', 'TIMEOUT none'])
+  assert.deepEqual(fixture.takeErrors(), ['TIMEOUT none', 'TIMEOUT none'])
 })
 
 test('endingOnBugs: an error without a code ends the process after the caller has caught it', () => {

@@ -11,7 +11,7 @@ import { FrameKind } from '../../../src/shard/command.ts'
 import { until } from '../../support/wait.ts'
 
 /** A worker driven by a ThreadLoop, and a front end driven by the test. */
-class Rig implements Disposable {
+class Fixture implements Disposable {
   readonly frontBell = new Doorbell()
   readonly workerBell = new Doorbell()
   readonly front: ThreadLinks
@@ -77,98 +77,98 @@ class Rig implements Disposable {
 }
 
 test('ThreadLoop sleeps without work and wakes for a message', async () => {
-  using rig = new Rig()
-  rig.loop.schedule()
-  await rig.asleep()
-  const iterations = rig.loop.iterations
+  using fixture = new Fixture()
+  fixture.loop.schedule()
+  await fixture.asleep()
+  const iterations = fixture.loop.iterations
   assert.ok(iterations >= 1)
-  rig.send()
-  assert.equal(rig.frontBell.bellsRung, 1, 'A sleeping loop is woken')
-  await until('the message wakes the loop', () => rig.commands === 1)
-  assert.ok(rig.loop.iterations > iterations)
-  await rig.asleep()
-  rig.send()
-  assert.equal(rig.frontBell.bellsRung, 2)
-  await until('the next message wakes it, too', () => rig.commands === 2)
+  fixture.send()
+  assert.equal(fixture.frontBell.bellsRung, 1, 'A sleeping loop is woken')
+  await until('the message wakes the loop', () => fixture.commands === 1)
+  assert.ok(fixture.loop.iterations > iterations)
+  await fixture.asleep()
+  fixture.send()
+  assert.equal(fixture.frontBell.bellsRung, 2)
+  await until('the next message wakes it, too', () => fixture.commands === 2)
 })
 
 test('ThreadLoop keeps running without a bell while there is work', async () => {
-  using rig = new Rig()
-  rig.busyIterations = 100
-  rig.loop.schedule()
-  rig.loop.schedule()
-  await until('the work is done', () => rig.busyIterations === 0)
-  assert.ok(rig.loop.iterations >= 100)
-  assert.equal(rig.workerBell.bellsHeard, 0)
-  assert.ok(rig.loop.longestIterationMs >= 0)
+  using fixture = new Fixture()
+  fixture.busyIterations = 100
+  fixture.loop.schedule()
+  fixture.loop.schedule()
+  await until('the work is done', () => fixture.busyIterations === 0)
+  assert.ok(fixture.loop.iterations >= 100)
+  assert.equal(fixture.workerBell.bellsHeard, 0)
+  assert.ok(fixture.loop.longestIterationMs >= 0)
 })
 
 test('ThreadLoop loses no message that arrives while it falls asleep', async () => {
-  using rig = new Rig()
-  rig.loop.schedule()
+  using fixture = new Fixture()
+  fixture.loop.schedule()
   for (let sent = 1; sent <= 2000; sent++) {
-    rig.send()
+    fixture.send()
     // Wait for 0 to 4 iterations of the event loop, to send before and after the loop falls asleep.
     for (let wait = sent % 5; wait > 0; wait--) await nextIteration()
   }
-  await rig.asleep()
-  assert.equal(rig.commands, 2000)
+  await fixture.asleep()
+  assert.equal(fixture.commands, 2000)
 })
 
 test('ThreadLoop stays awake for a message that arrives after the drain of an idle iteration', {
   timeout: 60_000,
 }, async () => {
-  using rig = new Rig()
-  rig.behindDrain = () => {
-    rig.behindDrain = () => {}
-    rig.send()
+  using fixture = new Fixture()
+  fixture.behindDrain = () => {
+    fixture.behindDrain = () => {}
+    fixture.send()
   }
-  rig.loop.schedule()
-  await rig.asleep()
-  assert.equal(rig.commands, 1)
-  assert.equal(rig.frontBell.bellsRung, 0)
+  fixture.loop.schedule()
+  await fixture.asleep()
+  assert.equal(fixture.commands, 1)
+  assert.equal(fixture.frontBell.bellsRung, 0)
 })
 
 test('ThreadLoop.stop() ends all iterations, even after a pending bell', async () => {
-  using rig = new Rig()
-  rig.loop.schedule()
-  await rig.asleep()
-  rig.send()
-  rig.loop.stop()
-  const { iterations } = rig.loop
+  using fixture = new Fixture()
+  fixture.loop.schedule()
+  await fixture.asleep()
+  fixture.send()
+  fixture.loop.stop()
+  const { iterations } = fixture.loop
   for (let round = 0; round < 50; round++) await nextIteration()
-  rig.loop.schedule()
+  fixture.loop.schedule()
   await nextIteration()
-  assert.equal(rig.loop.iterations, iterations)
-  assert.equal(rig.commands, 0)
+  assert.equal(fixture.loop.iterations, iterations)
+  assert.equal(fixture.commands, 0)
 })
 
 test('ThreadLoop yields while it is held up, retries shortly and then takes waiting messages', async () => {
-  using rig = new Rig()
-  rig.isBlocked = true
-  rig.loop.schedule()
+  using fixture = new Fixture()
+  fixture.isBlocked = true
+  fixture.loop.schedule()
   await nextIteration()
-  rig.send()
-  const before = rig.loop.iterations
+  fixture.send()
+  const before = fixture.loop.iterations
   const startMs = performance.now()
   const passedMs = (): number => performance.now() - startMs
   // A busy machine gets fewer iterations done.
-  while (passedMs() < 30 || (rig.loop.iterations - before < 5 && passedMs() < 10_000)) await nextIteration()
-  const iterations = rig.loop.iterations - before
+  while (passedMs() < 30 || (fixture.loop.iterations - before < 5 && passedMs() < 10_000)) await nextIteration()
+  const iterations = fixture.loop.iterations - before
   assert.ok(iterations >= 5 && iterations <= passedMs() + 10, `${iterations} iterations in ${passedMs()} ms`)
-  assert.equal(rig.commands, 0)
-  rig.isBlocked = false
-  for (let waits = 0; rig.commands === 0; waits++) {
+  assert.equal(fixture.commands, 0)
+  fixture.isBlocked = false
+  for (let waits = 0; fixture.commands === 0; waits++) {
     assert.ok(waits < 1e6, 'The waiting messages are processed')
     await nextIteration()
   }
-  await rig.asleep()
+  await fixture.asleep()
   // A scheduled iteration does not wait for the retry delay.
-  rig.isBlocked = true
-  rig.loop.schedule()
+  fixture.isBlocked = true
+  fixture.loop.schedule()
   await nextIteration()
-  const held = rig.loop.iterations
-  rig.loop.schedule()
+  const held = fixture.loop.iterations
+  fixture.loop.schedule()
   await nextIteration()
-  assert.ok(rig.loop.iterations > held)
+  assert.ok(fixture.loop.iterations > held)
 })

@@ -17,79 +17,79 @@ import type {
 } from '../../../src/replication/requests.ts'
 import { FrameKind } from '../../../src/shard/command.ts'
 import { ReadResult } from '../../../src/storage/memory/memtable-reader.ts'
-import { bucketOf, type Result, ShardRig, send } from '../../shard/shard-rig.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
 import { fc } from '../../support/property.ts'
+import { bucketOf, type Result, ShardFixture, send } from '../../support/shard-fixture.ts'
 import { scale } from '../../tier.ts'
-import { CoordinatorRig } from './coordinator-rig.ts'
+import { CoordinatorFixture } from './coordinator-fixture.ts'
 
 const key = bytesOf('key')
 const value = bytesOf('value')
 const bucket = bucketOf()
 
-const put = (rig: CoordinatorRig, options: WriteOptions = {}, of = key): Result<WriteResponse> =>
-  send((done) => rig.coordinator.put(bucket, of, value, options, done))
-const list = (rig: CoordinatorRig, options: Partial<ListOptions> = {}): Result<ListPage> =>
-  send((done) => rig.coordinator.list(bucket, { limit: 10, values: false, ...options }, done))
+const put = (fixture: CoordinatorFixture, options: WriteOptions = {}, of = key): Result<WriteResponse> =>
+  send((done) => fixture.coordinator.put(bucket, of, value, options, done))
+const list = (fixture: CoordinatorFixture, options: Partial<ListOptions> = {}): Result<ListPage> =>
+  send((done) => fixture.coordinator.list(bucket, { limit: 10, values: false, ...options }, done))
 /** Starts a read that has to query the shard. */
-const contendedGet = (rig: CoordinatorRig, timeoutMs?: number): Result<ReadResponse> => {
-  rig.readResult = ReadResult.contended
-  return send((done) => rig.coordinator.get(bucket, key, { timeoutMs }, done))
+const contendedGet = (fixture: CoordinatorFixture, timeoutMs?: number): Result<ReadResponse> => {
+  fixture.readResult = ReadResult.contended
+  return send((done) => fixture.coordinator.get(bucket, key, { timeoutMs }, done))
 }
 const failureOf = ({ error, calls }: Result<unknown>): string | undefined =>
   calls === 0 ? 'none yet' : error === undefined ? undefined : `${error.code} ${error.outcome}`
 
 test('Coordinator: tick() times out writes with outcome unknown and reads with outcome none', () => {
-  const rig = new CoordinatorRig()
+  const fixture = new CoordinatorFixture()
   const requests = [
-    { result: put(rig, { timeoutMs: 100 }), atMs: 100, failure: 'TIMEOUT unknown' },
-    { result: contendedGet(rig, 150), atMs: 150, failure: 'TIMEOUT none' },
-    { result: list(rig, { timeoutMs: 200 }), atMs: 200, failure: 'TIMEOUT none' },
-    { result: put(rig), atMs: Limits.timeoutMsDefault, failure: 'TIMEOUT unknown' },
-    { result: put(rig, { timeoutMs: 30_000 }), atMs: 30_000, failure: 'TIMEOUT unknown' },
+    { result: put(fixture, { timeoutMs: 100 }), atMs: 100, failure: 'TIMEOUT unknown' },
+    { result: contendedGet(fixture, 150), atMs: 150, failure: 'TIMEOUT none' },
+    { result: list(fixture, { timeoutMs: 200 }), atMs: 200, failure: 'TIMEOUT none' },
+    { result: put(fixture), atMs: Limits.timeoutMsDefault, failure: 'TIMEOUT unknown' },
+    { result: put(fixture, { timeoutMs: 30_000 }), atMs: 30_000, failure: 'TIMEOUT unknown' },
   ]
-  assert.equal(rig.front.pendingCount, requests.length)
+  assert.equal(fixture.front.pendingCount, requests.length)
   for (const { result, atMs, failure } of requests) {
-    rig.pass(atMs - 1 - rig.clock.monotonicMs())
+    fixture.pass(atMs - 1 - fixture.clock.monotonicMs())
     assert.equal(result.calls, 0, 'The request does not time out early')
-    rig.pass(1)
+    fixture.pass(1)
     assert.equal(failureOf(result), failure)
   }
-  assert.equal(rig.front.pendingCount, 0)
+  assert.equal(fixture.front.pendingCount, 0)
 })
 
 test('Coordinator.put() copies the value before it returns', () => {
   const disk = new SimDisk()
-  const rig = new ShardRig({ disk, clock: new SimClock() }).open()
+  const fixture = new ShardFixture({ disk, clock: new SimClock() }).open()
   const own = bytesOf('own value')
-  const result = send<WriteResponse>((done) => rig.coordinator.put(bucket, key, own, {}, done))
+  const result = send<WriteResponse>((done) => fixture.coordinator.put(bucket, key, own, {}, done))
   own.fill(0)
-  for (let iterations = 0; result.calls === 0 && iterations < 100; iterations++) rig.iterate()
+  for (let iterations = 0; result.calls === 0 && iterations < 100; iterations++) fixture.iterate()
   assert.equal(result.error, undefined)
-  assert.equal(textOf(rig.get(key).values[0]!.value), 'own value')
+  assert.equal(textOf(fixture.get(key).values[0]!.value), 'own value')
 })
 
 test('Coordinator: receive() ignores late, duplicate and unknown responses', () => {
-  const rig = new CoordinatorRig()
-  const late = put(rig, { timeoutMs: 100 })
-  rig.pass(100)
+  const fixture = new CoordinatorFixture()
+  const late = put(fixture, { timeoutMs: 100 })
+  fixture.pass(100)
   assert.equal(failureOf(late), 'TIMEOUT unknown')
   // The next request takes the same slot of the table.
-  const next = put(rig)
-  rig.respondToWrite(rig.sent[0]!)
+  const next = put(fixture)
+  fixture.respondToWrite(fixture.sent[0]!)
   assert.equal(next.calls, 0, 'A late response does not complete another request')
-  rig.respondToWrite(rig.sent[1]!)
+  fixture.respondToWrite(fixture.sent[1]!)
   assert.equal(failureOf(next), undefined)
-  rig.respondToWrite(rig.sent[1]!)
-  const forged = { ...rig.sent[1]!, i32: Int32Array.of(0, -1) }
-  rig.respondToWrite(forged)
-  assert.equal(rig.front.pendingCount, 0)
+  fixture.respondToWrite(fixture.sent[1]!)
+  const forged = { ...fixture.sent[1]!, i32: Int32Array.of(0, -1) }
+  fixture.respondToWrite(forged)
+  assert.equal(fixture.front.pendingCount, 0)
 })
 
 test('Coordinator: shardDown() fails only the requests that wait for that shard', () => {
-  const rig = new CoordinatorRig(2)
+  const fixture = new CoordinatorFixture(2)
   const keyOf = (shard: number): Uint8Array => {
     for (let index = 0; ; index++) {
       const candidate = bytesOf(`key${index}`)
@@ -97,72 +97,72 @@ test('Coordinator: shardDown() fails only the requests that wait for that shard'
       if (partitionOfSlot(slot) >>> 9 === shard) return candidate
     }
   }
-  const first = put(rig, {}, keyOf(0))
-  const second = put(rig, {}, keyOf(1))
-  const page = list(rig)
+  const first = put(fixture, {}, keyOf(0))
+  const second = put(fixture, {}, keyOf(1))
+  const page = list(fixture)
   assert.deepEqual(
-    rig.sent.map(({ shard }) => shard),
+    fixture.sent.map(({ shard }) => shard),
     [0, 1, 0],
   )
-  rig.down.add(0)
-  rig.front.shardDown(0)
+  fixture.down.add(0)
+  fixture.front.shardDown(0)
   assert.equal(failureOf(first), 'SHARD_UNAVAILABLE unknown')
   assert.equal(failureOf(page), 'SHARD_UNAVAILABLE none')
   assert.equal(second.calls, 0)
   // Nothing more is sent to it.
-  const refused = put(rig, {}, keyOf(0))
+  const refused = put(fixture, {}, keyOf(0))
   assert.equal(failureOf(refused), 'SHARD_UNAVAILABLE none')
-  assert.equal(failureOf(list(rig)), 'SHARD_UNAVAILABLE none')
-  assert.equal(rig.sent.length, 3)
-  rig.respondToWrite(rig.sent[1]!)
+  assert.equal(failureOf(list(fixture)), 'SHARD_UNAVAILABLE none')
+  assert.equal(fixture.sent.length, 3)
+  fixture.respondToWrite(fixture.sent[1]!)
   assert.equal(failureOf(second), undefined)
 })
 
 test('Coordinator: close() fails all pending requests with CLOSED', () => {
-  const rig = new CoordinatorRig()
-  const results = [put(rig), contendedGet(rig), list(rig)]
-  rig.front.close()
+  const fixture = new CoordinatorFixture()
+  const results = [put(fixture), contendedGet(fixture), list(fixture)]
+  fixture.front.close()
   assert.deepEqual(results.map(failureOf), ['CLOSED unknown', 'CLOSED none', 'CLOSED none'])
-  assert.equal(rig.front.pendingCount, 0)
+  assert.equal(fixture.front.pendingCount, 0)
 })
 
 test('Coordinator: refuses requests with OVERLOADED when its queue or request table is full', () => {
-  const rig = new CoordinatorRig()
-  rig.isQueueFull = true
-  assert.equal(failureOf(put(rig)), 'OVERLOADED none')
-  assert.equal(failureOf(list(rig)), 'OVERLOADED none')
-  assert.equal(failureOf(contendedGet(rig)), 'OVERLOADED none')
-  assert.equal(rig.front.pendingCount, 0)
-  rig.isQueueFull = false
-  const taken = Array.from({ length: Limits.pendingRequestsMax }, () => put(rig))
-  assert.equal(failureOf(put(rig)), 'OVERLOADED none')
-  assert.equal(failureOf(list(rig)), 'OVERLOADED none')
-  assert.equal(failureOf(contendedGet(rig)), 'OVERLOADED none')
-  assert.equal(rig.sent.length, Limits.pendingRequestsMax)
-  rig.respondToWrite(rig.sent[5]!)
+  const fixture = new CoordinatorFixture()
+  fixture.isQueueFull = true
+  assert.equal(failureOf(put(fixture)), 'OVERLOADED none')
+  assert.equal(failureOf(list(fixture)), 'OVERLOADED none')
+  assert.equal(failureOf(contendedGet(fixture)), 'OVERLOADED none')
+  assert.equal(fixture.front.pendingCount, 0)
+  fixture.isQueueFull = false
+  const taken = Array.from({ length: Limits.pendingRequestsMax }, () => put(fixture))
+  assert.equal(failureOf(put(fixture)), 'OVERLOADED none')
+  assert.equal(failureOf(list(fixture)), 'OVERLOADED none')
+  assert.equal(failureOf(contendedGet(fixture)), 'OVERLOADED none')
+  assert.equal(fixture.sent.length, Limits.pendingRequestsMax)
+  fixture.respondToWrite(fixture.sent[5]!)
   assert.equal(taken[5]!.calls, 1)
-  assert.equal(put(rig).calls, 0, 'There is capacity again')
+  assert.equal(put(fixture).calls, 0, 'There is capacity again')
 })
 
 test('Coordinator.get() fails while the shard recovers, and queries the shard for contended keys', () => {
-  const rig = new CoordinatorRig()
-  rig.readResult = ReadResult.unavailable
-  rig.down.add(0).add(1)
-  const refused = send<ReadResponse>((done) => rig.coordinator.get(bucket, key, {}, done))
+  const fixture = new CoordinatorFixture()
+  fixture.readResult = ReadResult.unavailable
+  fixture.down.add(0).add(1)
+  const refused = send<ReadResponse>((done) => fixture.coordinator.get(bucket, key, {}, done))
   assert.equal(failureOf(refused), 'SHARD_UNAVAILABLE none')
-  rig.down.clear()
-  const requested = contendedGet(rig)
+  fixture.down.clear()
+  const requested = contendedGet(fixture)
   assert.equal(requested.calls, 0)
-  assert.equal(rig.sent.at(-1)!.u8[0], FrameKind.get)
-  rig.respondToRead(rig.sent.at(-1)!)
+  assert.equal(fixture.sent.at(-1)!.u8[0], FrameKind.get)
+  fixture.respondToRead(fixture.sent.at(-1)!)
   assert.deepEqual(requested.response?.values, [])
-  const failed = contendedGet(rig)
-  rig.respondToRead(rig.sent.at(-1)!, 'DISK_FAILED')
+  const failed = contendedGet(fixture)
+  fixture.respondToRead(fixture.sent.at(-1)!, 'DISK_FAILED')
   assert.equal(failureOf(failed), 'DISK_FAILED none')
 })
 
 test('Coordinator forwards the errors of a shard with their outcome', () => {
-  const rig = new CoordinatorRig()
+  const fixture = new CoordinatorFixture()
   for (const [error, outcome] of [
     ['STORE_FULL', 'none'],
     ['DISK_FULL', 'unknown'],
@@ -171,23 +171,23 @@ test('Coordinator forwards the errors of a shard with their outcome', () => {
     ['DISK_FAILED', 'none'],
     ['TOO_MANY_SIBLINGS', 'none'],
   ] as const) {
-    const result = put(rig)
-    rig.respondToWrite(rig.sent.at(-1)!, { error, outcome, isPresent: false })
+    const result = put(fixture)
+    fixture.respondToWrite(fixture.sent.at(-1)!, { error, outcome, isPresent: false })
     assert.equal(failureOf(result), `${error} ${outcome}`)
     assert.equal(result.error!.extra, undefined)
   }
-  const failed = put(rig, { ifMatch: '*' })
-  rig.respondToWrite(rig.sent.at(-1)!, { error: 'PRECONDITION_FAILED' })
+  const failed = put(fixture, { ifMatch: '*' })
+  fixture.respondToWrite(fixture.sent.at(-1)!, { error: 'PRECONDITION_FAILED' })
   assert.equal(failureOf(failed), 'PRECONDITION_FAILED none')
   assert.match(String(failed.error!.extra?.['etag']), /^[0-9a-f]{16}$/)
   assert.equal(failed.error!.extra?.['context'], undefined, 'An error without values carries no context')
 })
 
 test('Coordinator: the receipt of a write says whether it is on stable storage', () => {
-  const rig = new CoordinatorRig()
+  const fixture = new CoordinatorFixture()
   for (const isDurable of [true, false]) {
-    const result = put(rig)
-    rig.respondToWrite(rig.sent.at(-1)!, { isDurable })
+    const result = put(fixture)
+    fixture.respondToWrite(fixture.sent.at(-1)!, { isDurable })
     const { siblings } = result.response!
     const receipt = { acks: 1, replicas: 1, sloppy: false, durable: isDurable, epoch: 1, siblings }
     assert.deepEqual(result.response!.receipt, receipt)
@@ -296,23 +296,25 @@ const refusals: readonly Refused[] = [
 ]
 
 test('Coordinator refuses invalid requests before it sends anything', () => {
-  const rig = new CoordinatorRig()
+  const fixture = new CoordinatorFixture()
   for (const [what, code, request] of refusals) {
-    assert.equal(failureOf(request(rig.coordinator)), `${code} none`, what)
-    assert.equal(rig.front.pendingCount, 0, what)
-    assert.equal(rig.sent.length, 0, what)
+    assert.equal(failureOf(request(fixture.coordinator)), `${code} none`, what)
+    assert.equal(fixture.front.pendingCount, 0, what)
+    assert.equal(fixture.sent.length, 0, what)
   }
 })
 
 test('Coordinator accepts requests that are exactly at the limits', () => {
-  const rig = new CoordinatorRig()
+  const fixture = new CoordinatorFixture()
   const longest = new Uint8Array(Limits.keyBytesMax)
   const requests = [
-    send<WriteResponse>((done) => rig.coordinator.put(bucket, longest, new Uint8Array(bucket.valueBytesMax), {}, done)),
-    put(rig, { ttlMs: Limits.ttlMsMax, timeoutMs: Limits.timeoutMsMax, w: 1 }),
-    put(rig, { ttlMs: Number.POSITIVE_INFINITY, w: 'all', contentType: 'x'.repeat(Limits.contentTypeBytesMax) }),
-    list(rig, { limit: Limits.listLimitMax, prefix: longest }),
-    put(rig, { ifMatch: etags(Limits.ifMatchETagsMax) }),
+    send<WriteResponse>((done) =>
+      fixture.coordinator.put(bucket, longest, new Uint8Array(bucket.valueBytesMax), {}, done),
+    ),
+    put(fixture, { ttlMs: Limits.ttlMsMax, timeoutMs: Limits.timeoutMsMax, w: 1 }),
+    put(fixture, { ttlMs: Number.POSITIVE_INFINITY, w: 'all', contentType: 'x'.repeat(Limits.contentTypeBytesMax) }),
+    list(fixture, { limit: Limits.listLimitMax, prefix: longest }),
+    put(fixture, { ifMatch: etags(Limits.ifMatchETagsMax) }),
   ]
   assert.deepEqual(
     requests.map(failureOf),
@@ -321,28 +323,28 @@ test('Coordinator accepts requests that are exactly at the limits', () => {
 })
 
 test('Coordinator: a context is valid only for its own key and bucket', () => {
-  const rig = new CoordinatorRig()
-  const first = put(rig)
-  rig.respondToWrite(rig.sent[0]!)
+  const fixture = new CoordinatorFixture()
+  const first = put(fixture)
+  fixture.respondToWrite(fixture.sent[0]!)
   const context = first.response!.context!
-  assert.equal(put(rig, { context }).calls, 0)
+  assert.equal(put(fixture, { context }).calls, 0)
   const other = bytesOf('other')
-  assert.equal(failureOf(put(rig, { context }, other)), 'BAD_CONTEXT none')
+  assert.equal(failureOf(put(fixture, { context }, other)), 'BAD_CONTEXT none')
   const inBucket = send<WriteResponse>((done) =>
-    rig.coordinator.put(bucketOf({ id: 2 as never }), key, value, { context }, done),
+    fixture.coordinator.put(bucketOf({ id: 2 as never }), key, value, { context }, done),
   )
   assert.equal(failureOf(inBucket), 'BAD_CONTEXT none')
   for (let byte = 0; byte < context.length; byte++) {
     const changed = context.slice()
     changed[byte]! ^= 1 << (byte % 8)
-    assert.equal(failureOf(put(rig, { context: changed })), 'BAD_CONTEXT none', `byte ${byte}`)
+    assert.equal(failureOf(put(fixture, { context: changed })), 'BAD_CONTEXT none', `byte ${byte}`)
   }
 })
 
 // Batches.
 
 test('Coordinator.batch() returns one result per operation after all have ended', () => {
-  const rig = new CoordinatorRig()
+  const fixture = new CoordinatorFixture()
   const operations: BatchOperation[] = [
     { op: 'put', key, value },
     { op: 'put', key: new Uint8Array(0), value },
@@ -351,13 +353,13 @@ test('Coordinator.batch() returns one result per operation after all have ended'
     { op: 'put', key, value, options: { timeoutMs: 50 } },
   ]
   const batch = send<readonly BatchResult[]>((done) =>
-    rig.coordinator.batch(bucket, operations, { timeoutMs: 200 }, done),
+    fixture.coordinator.batch(bucket, operations, { timeoutMs: 200 }, done),
   )
-  assert.equal(rig.sent.length, 3)
-  rig.respondToWrite(rig.sent[1]!, { error: 'STORE_FULL', isPresent: false })
-  rig.pass(50)
+  assert.equal(fixture.sent.length, 3)
+  fixture.respondToWrite(fixture.sent[1]!, { error: 'STORE_FULL', isPresent: false })
+  fixture.pass(50)
   assert.equal(batch.calls, 0)
-  rig.pass(150)
+  fixture.pass(150)
   const outcomes = batch.response!.map((result) =>
     'error' in result ? `${result.error.code} ${result.error.outcome}` : 'ok',
   )
@@ -369,30 +371,30 @@ test('Coordinator.batch() returns one result per operation after all have ended'
 })
 
 test('Coordinator.batch(): a full queue fails operations with OVERLOADED and outcome none', () => {
-  const rig = new CoordinatorRig()
-  rig.isQueueFull = true
+  const fixture = new CoordinatorFixture()
+  fixture.isQueueFull = true
   const operations: BatchOperation[] = [
     { op: 'put', key, value },
     { op: 'delete', key },
   ]
-  const batch = send<readonly BatchResult[]>((done) => rig.coordinator.batch(bucket, operations, {}, done))
+  const batch = send<readonly BatchResult[]>((done) => fixture.coordinator.batch(bucket, operations, {}, done))
   assert.deepEqual(
     batch.response!.map((result) => 'error' in result && `${result.error.code} ${result.error.outcome}`),
     ['OVERLOADED none', 'OVERLOADED none'],
   )
-  const empty = send<readonly BatchResult[]>((done) => rig.coordinator.batch(bucket, [], {}, done))
+  const empty = send<readonly BatchResult[]>((done) => fixture.coordinator.batch(bucket, [], {}, done))
   assert.deepEqual(empty.response, [])
 })
 
 test('Coordinator.batch(): a read after a write of its key is refused if its level needs more replicas', () => {
-  const rig = new ShardRig({ disk: new SimDisk(), clock: new SimClock() }).open()
+  const fixture = new ShardFixture({ disk: new SimDisk(), clock: new SimClock() }).open()
   const key = bytesOf('key')
   const operations = [
     { op: 'put', key, value: bytesOf('value') },
     { op: 'get', key },
   ] as const
-  const { response } = rig.wait<readonly BatchResult[]>((done) =>
-    rig.coordinator.batch({ ...bucketOf(), n: 3 }, operations, { r: 2 }, done),
+  const { response } = fixture.wait<readonly BatchResult[]>((done) =>
+    fixture.coordinator.batch({ ...bucketOf(), n: 3 }, operations, { r: 2 }, done),
   )
   assert.deepEqual(
     response!.map((result) => ('error' in result ? result.error.code : result.op)),
@@ -411,7 +413,7 @@ test('Coordinator.batch(): operations on the same key take effect in batch order
       fc.array(fc.array(operation, { maxLength: 60 }), { maxLength: 6 }),
       fc.constantFrom(1, 3),
       (batches, shards) => {
-        const rig = new ShardRig({ disk: new SimDisk(), clock: new SimClock(), shards }).open()
+        const fixture = new ShardFixture({ disk: new SimDisk(), clock: new SimClock(), shards }).open()
         const model = new Map<string, string>()
         let writes = 0
         for (const drawn of batches) {
@@ -420,8 +422,8 @@ test('Coordinator.batch(): operations on the same key take effect in batch order
             if (op === 'put') return { op, key: of, value: bytesOf(`${++writes} ${'v'.repeat(size)}`) }
             return { op: op as 'get' | 'delete', key: of }
           })
-          const { response } = rig.wait<readonly BatchResult[]>((done) =>
-            rig.coordinator.batch(bucket, operations, {}, done),
+          const { response } = fixture.wait<readonly BatchResult[]>((done) =>
+            fixture.coordinator.batch(bucket, operations, {}, done),
           )
           for (const [index, result] of response!.entries()) {
             const current = operations[index]!
@@ -466,8 +468,8 @@ const keyText = fc.oneof(
   fc.string({ unit: fc.constantFrom('a', 'b', 'ü', '{', '}'), minLength: 1, maxLength: 6 }),
 )
 
-function pageOf(rig: ShardRig, options: ListOptions, of = bucket): ListPage {
-  const { error, response } = rig.wait<ListPage>((done) => rig.coordinator.list(of, options, done))
+function pageOf(fixture: ShardFixture, options: ListOptions, of = bucket): ListPage {
+  const { error, response } = fixture.wait<ListPage>((done) => fixture.coordinator.list(of, options, done))
   if (error !== undefined) throw error
   return response!
 }
@@ -483,20 +485,20 @@ test('Coordinator.list() lists keys in order for any page size, prefix and numbe
       fc.boolean(),
       (present, gone, prefix, limit, shards, values) => {
         const clock = new SimClock()
-        const rig = new ShardRig({ disk: new SimDisk(), clock, shards }).open()
+        const fixture = new ShardFixture({ disk: new SimDisk(), clock, shards }).open()
         const other = bucketOf({ id: 9 as never })
-        for (const text of present) rig.put(bytesOf(text), bytesOf(`value of ${text}`))
+        for (const text of present) fixture.put(bytesOf(text), bytesOf(`value of ${text}`))
         for (const [index, text] of gone.entries()) {
-          if (index % 2 === 0) rig.delete(bytesOf(text))
-          else rig.put(bytesOf(text), value, { ttlMs: 10 })
-          rig.put(bytesOf(text), value, {}, other)
+          if (index % 2 === 0) fixture.delete(bytesOf(text))
+          else fixture.put(bytesOf(text), value, { ttlMs: 10 })
+          fixture.put(bytesOf(text), value, {}, other)
         }
         clock.advance(20)
         const wanted = inListOrder(new Set(present).difference(new Set(gone))).filter((text) => text.startsWith(prefix))
         const found: string[] = []
         let cursor: Uint8Array | undefined
         for (let pages = 0; pages === 0 || cursor !== undefined; pages++) {
-          const page = pageOf(rig, { limit, values, prefix: bytesOf(prefix), cursor })
+          const page = pageOf(fixture, { limit, values, prefix: bytesOf(prefix), cursor })
           assert.ok(page.keys.length <= limit)
           assert.ok(
             page.keys.length > 0 || page.cursor === undefined || pages <= wanted.length,
@@ -521,12 +523,12 @@ test('Coordinator.list(): writes and deletes between pages neither skip nor repe
   fc.assert(
     fc.property(fc.integer(), fc.integer({ min: 1, max: 20 }), (seed, limit) => {
       const random = new SeededRandom(seed)
-      const rig = new ShardRig({ disk: new SimDisk(), clock: new SimClock(), shards: 2 }).open()
+      const fixture = new ShardFixture({ disk: new SimDisk(), clock: new SimClock(), shards: 2 }).open()
       const stays = new Set<string>()
       const everThere = new Set<string>()
       const textAt = (index: number): string => `${index % 2 === 0 ? '{one}' : 'k'}${index}`
       for (let index = 0; index < 100; index++) {
-        rig.put(bytesOf(textAt(index)), value)
+        fixture.put(bytesOf(textAt(index)), value)
         everThere.add(textAt(index))
         if (index % 3 === 0) stays.add(textAt(index))
       }
@@ -534,21 +536,21 @@ test('Coordinator.list(): writes and deletes between pages neither skip nor repe
       const values = random.chance(1, 2)
       let cursor: Uint8Array | undefined
       do {
-        const page = pageOf(rig, { limit, values, cursor })
+        const page = pageOf(fixture, { limit, values, cursor })
         found.push(...page.keys.map((listed) => textOf(listed.key)))
         cursor = page.cursor
         for (let left = random.below(10); left > 0; left--) {
           const index = random.below(140)
-          if (stays.has(textAt(index))) rig.put(bytesOf(textAt(index)), bytesOf('changed'))
-          else if (random.chance(1, 2)) rig.delete(bytesOf(textAt(index)))
+          if (stays.has(textAt(index))) fixture.put(bytesOf(textAt(index)), bytesOf('changed'))
+          else if (random.chance(1, 2)) fixture.delete(bytesOf(textAt(index)))
           else {
-            rig.put(bytesOf(textAt(index)), value)
+            fixture.put(bytesOf(textAt(index)), value)
             everThere.add(textAt(index))
           }
         }
         // The last key of a page may be deleted, too.
         const last = found.at(-1)
-        if (last !== undefined && !stays.has(last)) rig.delete(bytesOf(last))
+        if (last !== undefined && !stays.has(last)) fixture.delete(bytesOf(last))
       } while (cursor !== undefined)
       assert.deepEqual(found, inListOrder(new Set(found)), 'Keys are listed in order, each once')
       assert.ok(new Set(found).isSubsetOf(everThere))
@@ -559,39 +561,39 @@ test('Coordinator.list(): writes and deletes between pages neither skip nor repe
 })
 
 test('Coordinator.list() continues only the list that made the cursor, with any page size', () => {
-  const rig = new ShardRig({ disk: new SimDisk(), clock: new SimClock() }).open()
+  const fixture = new ShardFixture({ disk: new SimDisk(), clock: new SimClock() }).open()
   for (let index = 0; index < 10; index++)
-    for (const name of ['tmp', 'user']) rig.put(bytesOf(`${name}:${index}`), value)
+    for (const name of ['tmp', 'user']) fixture.put(bytesOf(`${name}:${index}`), value)
   const first = { prefix: bytesOf('tmp:'), limit: 2, values: false }
-  const { cursor } = pageOf(rig, first)
-  assert.equal(pageOf(rig, { ...first, cursor, limit: 100 }).keys.length, 8)
+  const { cursor } = pageOf(fixture, first)
+  assert.equal(pageOf(fixture, { ...first, cursor, limit: 100 }).keys.length, 8)
   for (const change of [{ prefix: undefined }, { prefix: bytesOf('user:') }, { values: true }, { r: 'all' }] as const) {
-    assert.throws(() => pageOf(rig, { ...first, cursor, ...change }), { code: 'BAD_CURSOR' })
+    assert.throws(() => pageOf(fixture, { ...first, cursor, ...change }), { code: 'BAD_CURSOR' })
   }
 })
 
 test('Coordinator.list() refuses modified cursors and cursors of other buckets', () => {
-  const rig = new ShardRig({ disk: new SimDisk(), clock: new SimClock() }).open()
-  for (let index = 0; index < 10; index++) rig.put(bytesOf(`{one}${index}`), value)
-  const { cursor } = pageOf(rig, { limit: 3, values: false })
+  const fixture = new ShardFixture({ disk: new SimDisk(), clock: new SimClock() }).open()
+  for (let index = 0; index < 10; index++) fixture.put(bytesOf(`{one}${index}`), value)
+  const { cursor } = pageOf(fixture, { limit: 3, values: false })
   assert.ok(cursor !== undefined)
-  assert.throws(() => pageOf(rig, { limit: 3, values: false, cursor }, bucketOf({ id: 2 as never })), {
+  assert.throws(() => pageOf(fixture, { limit: 3, values: false, cursor }, bucketOf({ id: 2 as never })), {
     code: 'BAD_CURSOR',
   })
   for (let byte = 0; byte < cursor.length; byte++) {
     const changed = cursor.slice()
     changed[byte]! ^= 0x10
-    assert.throws(() => pageOf(rig, { limit: 3, values: false, cursor: changed }), { code: 'BAD_CURSOR' })
+    assert.throws(() => pageOf(fixture, { limit: 3, values: false, cursor: changed }), { code: 'BAD_CURSOR' })
   }
 })
 
 test('Coordinator.list() applies one deadline to all requests for a page', () => {
-  const rig = new CoordinatorRig()
-  const page = list(rig, { timeoutMs: 100 })
-  rig.pass(40)
+  const fixture = new CoordinatorFixture()
+  const page = list(fixture, { timeoutMs: 100 })
+  fixture.pass(40)
   // The shard found nothing in its first partitions, so the coordinator continues after them.
-  rig.respondToRead(rig.sent[0]!, undefined, 64)
-  assert.equal(rig.sent.length, 2)
-  rig.pass(60)
+  fixture.respondToRead(fixture.sent[0]!, undefined, 64)
+  assert.equal(fixture.sent.length, 2)
+  fixture.pass(60)
   assert.equal(failureOf(page), 'TIMEOUT none')
 })

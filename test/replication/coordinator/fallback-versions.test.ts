@@ -15,7 +15,7 @@ const seen = [{ low: 1, high: 2, counter: 3 }]
 const valuesOf = ({ versions }: VersionSet): string[] =>
   versions.map(({ value }) => Buffer.from(value).toString()).sort()
 
-function rig() {
+function fixture() {
   const actors = new ActorRegistry()
   const fallbacks = new FallbackVersions(new SimClock(), new SeededRandom('stand-in'), actors)
   const make = (value: string | Buffer, context: typeof seen | undefined, of = key, parts: Partial<Bucket> = {}) => {
@@ -37,7 +37,7 @@ function rig() {
 }
 
 test('FallbackVersions: concurrent writes are siblings in whatever order a replica receives them', () => {
-  const { write } = rig()
+  const { write } = fixture()
   const first = write('first', seen)
   const second = write('second', seen)
   assert.deepEqual(valuesOf(sync(first, second)), ['first', 'second'])
@@ -46,13 +46,13 @@ test('FallbackVersions: concurrent writes are siblings in whatever order a repli
 })
 
 test('FallbackVersions: the last write wins in buckets with conflict=lww', () => {
-  const { write } = rig()
+  const { write } = fixture()
   const first = write('first', seen, key, { conflict: 'lww' })
   assert.deepEqual(valuesOf(sync(first, write('second', seen, key, { conflict: 'lww' }))), ['second'])
 })
 
 test('FallbackVersions: a write does not replace an earlier write that was evicted', () => {
-  const { write } = rig()
+  const { write } = fixture()
   const first = write('first', seen)
   const large = Buffer.alloc(1024 * 1024)
   for (let index = 0; index < 20; index++) write(large, undefined, Buffer.from(`other ${index}`))
@@ -60,7 +60,7 @@ test('FallbackVersions: a write does not replace an earlier write that was evict
 })
 
 test('FallbackVersions: a write that no node accepted is removed unless a later one includes it', () => {
-  const { made, takeBack } = rig()
+  const { made, takeBack } = fixture()
   const kept = made('kept', seen)
   const refused = made('refused', seen)
   assert.ok(takeBack(refused))
@@ -75,7 +75,7 @@ test('FallbackVersions: a write that no node accepted is removed unless a later 
 })
 
 test('FallbackVersions: limits the number and size of siblings like a replica', () => {
-  const { make } = rig()
+  const { make } = fixture()
   const codeOf = (result: ReturnType<typeof make>): string => (result instanceof SunwiseError ? result.code : 'made')
   const large = Buffer.alloc(Limits.valueBytesDefault)
   assert.equal(codeOf(make(large, seen)), 'made')
@@ -88,7 +88,7 @@ test('FallbackVersions: limits the number and size of siblings like a replica', 
 })
 
 test('FallbackVersions: evicts small deletes before they use much memory', () => {
-  const { write } = rig()
+  const { write } = fixture()
   const first = write('', seen)
   const actorOf = ({ versions }: VersionSet): number => versions.at(-1)!.actor
   let count = 0

@@ -29,7 +29,7 @@ function topologyOf(epoch: number, replicas: readonly string[]): Topology {
   return { ...alone, epoch, partitions: alone.partitions.map((state) => ({ ...state, old: replicas })) }
 }
 
-class Rig {
+class Fixture {
   readonly sharedRouting = new SharedRouting(new SharedArrayBuffer(SharedRouting.bytes))
   readonly reader = {
     isUp: true,
@@ -83,7 +83,7 @@ class Rig {
 }
 
 test('A worker responds r=one reads with a receipt of epoch, replicas and durability', () => {
-  const rig = new Rig()
+  const fixture = new Fixture()
   const receipt = {
     acks: 1,
     replicas: 3,
@@ -94,82 +94,85 @@ test('A worker responds r=one reads with a receipt of epoch, replicas and durabi
     repaired: 0,
     siblings: 0,
   }
-  assert.deepEqual(rig.read()?.receipt, receipt)
-  assert.deepEqual(rig.read({ r: 'one', timeoutMs: 5 })?.receipt, receipt)
-  assert.deepEqual(rig.read({}, bucketOf({ n: 3, r: 'one' }))?.receipt, receipt)
-  assert.equal(rig.read()?.receipt, rig.read()?.receipt, 'The receipt object is reused')
-  rig.reader.mayHoldUnsynced = false
-  assert.equal(rig.read()?.receipt.durable, true)
-  rig.publish(8, [self])
+  assert.deepEqual(fixture.read()?.receipt, receipt)
+  assert.deepEqual(fixture.read({ r: 'one', timeoutMs: 5 })?.receipt, receipt)
+  assert.deepEqual(fixture.read({}, bucketOf({ n: 3, r: 'one' }))?.receipt, receipt)
+  assert.equal(fixture.read()?.receipt, fixture.read()?.receipt, 'The receipt object is reused')
+  fixture.reader.mayHoldUnsynced = false
+  assert.equal(fixture.read()?.receipt.durable, true)
+  fixture.publish(8, [self])
   for (const r of ['one', 'quorum', 'all', 1] as const) {
-    const { epoch, replicas } = rig.read({ r })!.receipt
+    const { epoch, replicas } = fixture.read({ r })!.receipt
     assert.deepEqual([epoch, replicas], [8, 1])
   }
 })
 
 test('A worker leaves reads that need other replicas to the node thread', () => {
-  const rig = new Rig()
+  const fixture = new Fixture()
   const others: ReadOptions[] = [{}, { r: 2 }, { r: 'quorum' }, { r: 'all' }, { r: 1, session: [] }]
   const invalid: ReadOptions[] = [{ r: 0 }, { r: 1, timeoutMs: -1 }]
-  for (const options of [...others, ...invalid]) assert.equal(rig.read(options), undefined)
+  for (const options of [...others, ...invalid]) assert.equal(fixture.read(options), undefined)
   assert.deepEqual(
-    rig.sent.map(({ options }) => options),
+    fixture.sent.map(({ options }) => options),
     others,
   )
   assert.equal(
-    rig.read({ r: 1 }, bucketOf({ n: 1 })),
+    fixture.read({ r: 1 }, bucketOf({ n: 1 })),
     undefined,
     'The second replica is not read when the bucket has n = 1',
   )
-  assert.equal(rig.read({ r: 1 }, bucketOf({ n: 2 }))?.receipt.replicas, 2)
+  assert.equal(fixture.read({ r: 1 }, bucketOf({ n: 2 }))?.receipt.replicas, 2)
   for (const result of [ReadResult.contended, ReadResult.notResident, ReadResult.unavailable]) {
-    rig.result = result
-    assert.equal(rig.read(), undefined)
+    fixture.result = result
+    assert.equal(fixture.read(), undefined)
   }
 })
 
 test('A worker does not respond from partitions that are incomplete, moved away or being dropped', () => {
-  const rig = new Rig()
-  rig.isResyncing = true
-  assert.equal(rig.read(), undefined)
-  rig.isResyncing = false
-  assert.ok(rig.read())
-  rig.publish(8, [second, third])
-  assert.equal(rig.read(), undefined, 'A partition that moved away is not read locally')
-  rig.publish(9, [self, second, third])
-  const { reads } = rig
-  rig.whileReading = () => rig.sharedRouting.clear()
-  assert.equal(rig.read(), undefined, 'A partition that may have been dropped during the read gives no result')
-  assert.equal(rig.reads, reads + 1)
-  rig.whileReading = () => {}
-  assert.equal(rig.read(), undefined)
-  const shown = rig.sharedRouting.publish(topologyOf(10, [self]), self, (each) => each !== partition)
+  const fixture = new Fixture()
+  fixture.isResyncing = true
+  assert.equal(fixture.read(), undefined)
+  fixture.isResyncing = false
+  assert.ok(fixture.read())
+  fixture.publish(8, [second, third])
+  assert.equal(fixture.read(), undefined, 'A partition that moved away is not read locally')
+  fixture.publish(9, [self, second, third])
+  const { reads } = fixture
+  fixture.whileReading = () => fixture.sharedRouting.clear()
+  assert.equal(fixture.read(), undefined, 'A partition that may have been dropped during the read gives no result')
+  assert.equal(fixture.reads, reads + 1)
+  fixture.whileReading = () => {}
+  assert.equal(fixture.read(), undefined)
+  const shown = fixture.sharedRouting.publish(topologyOf(10, [self]), self, (each) => each !== partition)
   assert.equal(shown, false)
-  assert.equal(rig.read(), undefined, 'A replica that may lack writes is not read locally')
-  assert.notEqual(rig.sharedRouting.at(partition ^ 1), 0)
+  assert.equal(fixture.read(), undefined, 'A replica that may lack writes is not read locally')
+  assert.notEqual(fixture.sharedRouting.at(partition ^ 1), 0)
 })
 
 test('A worker sends a batch whole to the node thread, unless this replica can respond to all of it', () => {
-  const rig = new Rig()
+  const fixture = new Fixture()
   const one = bucketOf({ n: 3, r: 'one' })
   const get = { op: 'get', key } as const
   const isHere = (bucket: Bucket, operations: readonly BatchOperation[], options: ReadOptions): boolean => {
     let hasResponse = false
-    rig.coordinator.batch(bucket, operations, options, (_, results) => {
+    fixture.coordinator.batch(bucket, operations, options, (_, results) => {
       hasResponse = results!.every((result) => 'response' in result)
     })
-    assert.deepEqual(rig.sent.splice(0), hasResponse ? [] : [{ op: 'batch', bucketId: bucket.id, operations, options }])
+    assert.deepEqual(
+      fixture.sent.splice(0),
+      hasResponse ? [] : [{ op: 'batch', bucketId: bucket.id, operations, options }],
+    )
     return hasResponse
   }
   assert.equal(isHere(one, [get, get], { timeoutMs: 5 }), true)
   assert.equal(isHere(one, [get, { op: 'delete', key }], {}), false)
   assert.equal(isHere(bucketOf({ n: 3 }), [get], {}), false)
-  rig.sharedRouting.clear()
+  fixture.sharedRouting.clear()
   assert.equal(isHere(one, [get], {}), false)
 })
 
 test('SharedRouting publishes epochs up to the largest that fits, and nothing beyond', () => {
-  const { sharedRouting } = new Rig()
+  const { sharedRouting } = new Fixture()
   const last = 2 ** 25 - 1
   sharedRouting.publish(topologyOf(last, [second, third, self]), self, () => true)
   assert.deepEqual(

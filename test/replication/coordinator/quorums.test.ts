@@ -27,7 +27,7 @@ const bucket = bucketOf({ name: 'some' })
 const key = Buffer.from('key')
 type Written = Parameters<LocalShards['write']>[2]
 
-function rig(self: string, replicas: readonly string[] = ['a', 'b', 'c'], pendingBytesMax = 10_000) {
+function fixture(self: string, replicas: readonly string[] = ['a', 'b', 'c'], pendingBytesMax = 10_000) {
   const clock = new SimClock()
   const writes: Written[] = []
   const sent: Uint8Array[] = []
@@ -83,7 +83,7 @@ function rig(self: string, replicas: readonly string[] = ['a', 'b', 'c'], pendin
 }
 
 test('Quorums: limits the bytes of pending writes and releases them afterwards', () => {
-  const { quorums, writes, failures, put } = rig('a')
+  const { quorums, writes, failures, put } = fixture('a')
   put(20_000)
   assert.equal(writes.length, 1, 'A write of any size is admitted when none is pending')
   writes.shift()!(new SunwiseError('TIMEOUT', 'No response'), undefined)
@@ -103,7 +103,7 @@ test('Quorums: limits the bytes of pending writes and releases them afterwards',
 })
 
 test('Quorums copies the key and value before put() returns', () => {
-  const { coordinator, writes, sent, failures } = rig('a')
+  const { coordinator, writes, sent, failures } = fixture('a')
   const actors = new ActorRegistry()
   const version = { actor: actors.indexOf(1, 2), counter: 1, tombstone: false, expiresAtMs: 0, timestamp: 0 }
   const set = update(emptyVersionSet, undefined, { ...version, contentType: 'text/plain', value: Buffer.from('value') })
@@ -131,7 +131,7 @@ test('Quorums: writes that wait for a hung replica retain only their own memory'
   const collect = runInNewContext('gc') as () => void
   const actors = new ActorRegistry()
   const actor = actors.indexOf(1, 2)
-  const { calls, coordinator, quorums, writes, sent, targets } = rig('a', ['a', 'b', 'c'], 1 << 20)
+  const { calls, coordinator, quorums, writes, sent, targets } = fixture('a', ['a', 'b', 'c'], 1 << 20)
   const version = { actor, tombstone: false, expiresAtMs: 0, timestamp: 0, contentType: '' }
   const bytesQueued = (): number => {
     // The first pass finds unused memory, the second one has released it.
@@ -170,7 +170,7 @@ test('Quorums: writes that wait for a hung replica retain only their own memory'
 })
 
 test('Quorums: forwarded requests count as pending until the response or the deadline', () => {
-  const { clock, calls, coordinator, quorums, sent, failures, put } = rig('elsewhere')
+  const { clock, calls, coordinator, quorums, sent, failures, put } = fixture('elsewhere')
   put(6_000)
   put(6_000)
   assert.deepEqual(
@@ -199,7 +199,7 @@ test('Quorums: refuses writes with more ETags than the limit', () => {
     Array.from({ length: count }, (_, index) => index.toString(16).padStart(16, '0'))
   for (const self of ['a', 'elsewhere']) {
     // With more replicas, it would first query the others for their versions.
-    const { coordinator, sent, writes, failures } = rig(self, ['a'])
+    const { coordinator, sent, writes, failures } = fixture(self, ['a'])
     const put = (count: number): void =>
       coordinator.put(bucket, key, new Uint8Array(1), { ifMatch: etags(count) }, (error) => failures.push(error))
     put(Limits.ifMatchETagsMax + 1)
@@ -229,7 +229,7 @@ test('Quorums: a late, stale replica counts for a read only after it was repaire
   const older = update(emptyVersionSet, undefined, { ...version, counter: 1 })
   const newer = update(older, undefined, { ...version, counter: 2 })
   for (const isRepaired of [true, false]) {
-    const { clock, calls, coordinator, quorums, sent, targets } = rig('elsewhere')
+    const { clock, calls, coordinator, quorums, sent, targets } = fixture('elsewhere')
     let failure: SunwiseError | undefined
     let receipt: Receipt | undefined
     coordinator.get(bucket, key, {}, (error, response) => {

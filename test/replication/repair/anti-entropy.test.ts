@@ -18,7 +18,7 @@ import { treeArity } from '../../../src/versions/hash-tree.ts'
 import { encodeAttested, encodeStable, nothingStable } from '../../../src/versions/stability.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { replicasOf } from '../replicas-double.ts'
-import { ReplicaRig } from './replica-rig.ts'
+import { ReplicaFixture } from './replica-fixture.ts'
 
 const actors = new ActorRegistry()
 const noDotSet = new DotSet().encode(actors)
@@ -33,13 +33,13 @@ function respondTo(verb: number): Uint8Array {
 
 let boots = 0
 
-class Rig {
+class Fixture {
   readonly clock = new SimClock()
   /** Ids of all requests to peers. */
   readonly requestIds = new Set<number>()
   readonly tracker = new RepairTracker(this.clock)
   /** The replica of partition 2, the only one that loses data. */
-  readonly own = new ReplicaRig()
+  readonly own = new ReplicaFixture()
   readonly alive = this.own.alive
   readonly failing = new Set<string>()
   held: ComparedPartition[] = [1, 2, 3].map((partition) => ({
@@ -155,7 +155,7 @@ class Rig {
 }
 
 test('AntiEntropy: request ids are not reused after a restart', () => {
-  const [before, after] = [new Rig(), new Rig()]
+  const [before, after] = [new Fixture(), new Fixture()]
   before.pass(60_000)
   after.pass(60_000)
   assert.ok(before.requestIds.size > 50 && after.requestIds.size > 50)
@@ -166,156 +166,156 @@ test('AntiEntropy: request ids are not reused after a restart', () => {
 })
 
 test('AntiEntropy: compares partitions that may have data in turn, at intervals, with live peers', () => {
-  const rig = new Rig()
-  assert.deepEqual(rig.pass(450), [], 'No exchange begins right after a start')
-  const round = rig.pass(2600)
+  const fixture = new Fixture()
+  assert.deepEqual(fixture.pass(450), [], 'No exchange begins right after a start')
+  const round = fixture.pass(2600)
   assert.deepEqual(round.slice(0, 5), ['1 n1', '1 n2', '3 n1', '3 n2', '1 n1'])
   assert.ok(round.length <= 6)
-  rig.alive.delete('n1')
-  assert.deepEqual([...new Set(rig.pass(3000))].sort(), ['1 n2', '3 n2'])
+  fixture.alive.delete('n1')
+  assert.deepEqual([...new Set(fixture.pass(3000))].sort(), ['1 n2', '3 n2'])
 })
 
 test('AntiEntropy: retries a dirty pair until it succeeds without blocking the others', () => {
-  const rig = new Rig()
-  rig.pass(500)
-  rig.failing.add('3 n2')
-  rig.tracker.markDirty(3, 'n2')
-  const begun = rig.pass(10_000)
+  const fixture = new Fixture()
+  fixture.pass(500)
+  fixture.failing.add('3 n2')
+  fixture.tracker.markDirty(3, 'n2')
+  const begun = fixture.pass(10_000)
   const dirty = begun.filter((name) => name === '3 n2').length
   assert.ok(dirty >= 7 && dirty <= 16, `${dirty} tries`)
   assert.ok(begun.filter((name) => name === '1 n1').length >= 3, 'A silent peer does not delay other exchanges')
-  assert.equal(rig.tracker.statusOf(3, 'n2').state, 'dirty')
-  rig.failing.clear()
-  rig.pass(2000)
-  assert.equal(rig.tracker.statusOf(3, 'n2').state, 'equal')
-  rig.tracker.markDirty(9, 'n1')
-  rig.pass(500)
-  assert.equal(rig.tracker.dirtyCount, 0, 'Partitions of other nodes are not compared')
+  assert.equal(fixture.tracker.statusOf(3, 'n2').state, 'dirty')
+  fixture.failing.clear()
+  fixture.pass(2000)
+  assert.equal(fixture.tracker.statusOf(3, 'n2').state, 'equal')
+  fixture.tracker.markDirty(9, 'n1')
+  fixture.pass(500)
+  assert.equal(fixture.tracker.dirtyCount, 0, 'Partitions of other nodes are not compared')
 })
 
 test('AntiEntropy: pairs for moves, dirty pairs and all others take turns', () => {
-  const rig = new Rig()
-  rig.pass(500)
-  rig.epoch = 5
+  const fixture = new Fixture()
+  fixture.pass(500)
+  fixture.epoch = 5
   const many = 400
   const partitions = (first: number): number[] => Array.from({ length: many }, (_, index) => first + index)
-  rig.wanted = partitions(100).map((partition) => ({
+  fixture.wanted = partitions(100).map((partition) => ({
     partition,
     work: [{ others: ['n1'], needed: 1 }],
     since: 5,
     isHandingOver: false,
   }))
-  rig.held.push(...partitions(600).map((partition) => ({ partition, others: ['n2'] })))
-  for (const partition of partitions(600)) rig.tracker.markDirty(partition, 'n2')
-  const begun = rig.pass(60_000)
+  fixture.held.push(...partitions(600).map((partition) => ({ partition, others: ['n2'] })))
+  for (const partition of partitions(600)) fixture.tracker.markDirty(partition, 'n2')
+  const begun = fixture.pass(60_000)
   const count = (least: number, end: number): number =>
     begun.slice(0, 2 * many).filter((name) => Number.parseInt(name, 10) >= least && Number.parseInt(name, 10) < end)
       .length
   assert.ok(count(100, 600) >= many / 3, `${count(100, 600)} of moves`)
   assert.ok(count(600, 1000) >= many / 3, `${count(600, 1000)} dirty`)
   assert.ok(count(0, 100) >= 2, `${count(0, 100)} in turn`)
-  for (const { partition } of rig.wanted) assert.equal(rig.tracker.statusOf(partition, 'n1').epoch, 5)
-  assert.ok(!rig.pass(1000).some((name) => name.startsWith('10')), 'Once is enough')
+  for (const { partition } of fixture.wanted) assert.equal(fixture.tracker.statusOf(partition, 'n1').epoch, 5)
+  assert.ok(!fixture.pass(1000).some((name) => name.startsWith('10')), 'Once is enough')
 })
 
 test('AntiEntropy: runs several exchanges for moves at a time, but only one per partition', () => {
-  const rig = new Rig()
-  rig.pass(500)
-  rig.epoch = 5
+  const fixture = new Fixture()
+  fixture.pass(500)
+  fixture.epoch = 5
   const partitions = Array.from({ length: 100 }, (_, index) => 100 + index)
-  rig.wanted = partitions.map((partition) => ({
+  fixture.wanted = partitions.map((partition) => ({
     partition,
     work: [{ others: ['n1', 'n2'], needed: 2 }],
     since: 5,
     isHandingOver: false,
   }))
-  rig.clock.advance(200)
-  rig.exchanges.tick()
-  const { underWay } = rig
+  fixture.clock.advance(200)
+  fixture.exchanges.tick()
+  const { underWay } = fixture
   assert.ok(underWay.length >= 8 && underWay.length <= 32, `${underWay.length} at a time`)
-  for (const partition of underWay) assert.match(rig.exchanges.comparedWith(partition) ?? '', /^n[12]$/)
+  for (const partition of underWay) assert.match(fixture.exchanges.comparedWith(partition) ?? '', /^n[12]$/)
   const cut = [...underWay]
-  rig.exchanges.cut()
-  assert.ok(cut.every((partition) => rig.exchanges.comparedWith(partition) === undefined))
-  rig.respond()
+  fixture.exchanges.cut()
+  assert.ok(cut.every((partition) => fixture.exchanges.comparedWith(partition) === undefined))
+  fixture.respond()
   const epochsOf = (partition: number): number[] =>
-    ['n1', 'n2'].map((peer) => rig.tracker.statusOf(partition, peer).epoch)
+    ['n1', 'n2'].map((peer) => fixture.tracker.statusOf(partition, peer).epoch)
   assert.ok(cut.every((partition) => epochsOf(partition).every((epoch) => epoch === 0)))
-  rig.pass(5000)
+  fixture.pass(5000)
   assert.ok(partitions.every((partition) => epochsOf(partition).every((epoch) => epoch === 5)))
-  assert.ok(rig.exchanges.isIdle)
+  assert.ok(fixture.exchanges.isIdle)
 })
 
 test('AntiEntropy: routine comparisons run one at a time', () => {
-  const rig = new Rig()
-  rig.pass(20_000)
-  assert.equal(rig.mostUnderWay, 1)
+  const fixture = new Fixture()
+  fixture.pass(20_000)
+  assert.equal(fixture.mostUnderWay, 1)
 })
 
 test('AntiEntropy: compares for a move only after this node has adopted its epoch', () => {
-  const rig = new Rig()
-  rig.held = []
-  rig.wanted = [{ partition: 7, work: [{ others: ['n1'], needed: 1 }], since: 2, isHandingOver: false }]
-  assert.deepEqual(rig.pass(5000), [])
-  rig.epoch = 2
-  assert.deepEqual(rig.pass(5000), ['7 n1'])
+  const fixture = new Fixture()
+  fixture.held = []
+  fixture.wanted = [{ partition: 7, work: [{ others: ['n1'], needed: 1 }], since: 2, isHandingOver: false }]
+  assert.deepEqual(fixture.pass(5000), [])
+  fixture.epoch = 2
+  assert.deepEqual(fixture.pass(5000), ['7 n1'])
 })
 
 test('AntiEntropy: a replica that lost data is complete after comparison with all current replicas', () => {
-  const rig = new Rig()
+  const fixture = new Fixture()
   const untouched = 2
   const hold = (others: readonly string[]): void => {
-    rig.held = [{ partition: untouched, others }]
-    rig.own.assign(['n0', ...others])
+    fixture.held = [{ partition: untouched, others }]
+    fixture.own.assign(['n0', ...others])
   }
   /** Peers request the missing data until this node has it. */
   const passUntilRequested = (): string[] =>
     Array.from({ length: 10 }, () => {
-      if (rig.resyncs.has(untouched)) rig.exchanges.repairFirst(untouched)
-      return rig.pass(200)
+      if (fixture.resyncs.has(untouched)) fixture.exchanges.repairFirst(untouched)
+      return fixture.pass(200)
     }).flat()
-  rig.alive.add('n3')
-  rig.resyncs.set(untouched, 7)
-  rig.alive.delete('n2')
+  fixture.alive.add('n3')
+  fixture.resyncs.set(untouched, 7)
+  fixture.alive.delete('n2')
   hold(['n1', 'n2'])
   assert.deepEqual(passUntilRequested(), ['2 n1'])
   hold(['n1', 'n2', 'n3'])
-  rig.alive.add('n2')
+  fixture.alive.add('n2')
   assert.deepEqual(passUntilRequested().sort(), ['2 n2', '2 n3'])
-  assert.equal(rig.resyncs.size, 0)
+  assert.equal(fixture.resyncs.size, 0)
 
   // The node that was not compared yet is no longer a replica.
-  rig.resyncs.set(untouched, 8)
-  rig.alive.delete('n3')
+  fixture.resyncs.set(untouched, 8)
+  fixture.alive.delete('n3')
   assert.deepEqual(passUntilRequested().sort(), ['2 n1', '2 n2'])
-  assert.equal(rig.resyncs.size, 1)
+  assert.equal(fixture.resyncs.size, 1)
   hold(['n1', 'n2'])
   assert.deepEqual(passUntilRequested(), [])
-  assert.equal(rig.resyncs.size, 0)
+  assert.equal(fixture.resyncs.size, 0)
 
   // A lost node is being replaced, which needs this replica to be complete.
-  rig.resyncs.set(untouched, 9)
+  fixture.resyncs.set(untouched, 9)
   hold(['n1', 'n2', 'n3'])
   assert.deepEqual(passUntilRequested().sort(), ['2 n1', '2 n2'])
-  assert.equal(rig.resyncs.size, 1)
-  rig.own.remove('n3')
+  assert.equal(fixture.resyncs.size, 1)
+  fixture.own.remove('n3')
   assert.deepEqual(passUntilRequested(), [])
-  assert.equal(rig.resyncs.size, 0)
+  assert.equal(fixture.resyncs.size, 0)
 })
 
 test('AntiEntropy: compares for a move with as many peers as needed, and skips failing ones', () => {
-  const rig = new Rig()
-  rig.held = []
-  rig.epoch = 2
-  rig.alive.add('n3')
+  const fixture = new Fixture()
+  fixture.held = []
+  fixture.epoch = 2
+  fixture.alive.add('n3')
   const work = [{ others: ['n1', 'n2', 'n3'], needed: 2 }]
-  rig.wanted = [7, 8, 9].map((partition) => ({ partition, work, since: 2, isHandingOver: false }))
-  const begun = rig.pass(5000)
+  fixture.wanted = [7, 8, 9].map((partition) => ({ partition, work, since: 2, isHandingOver: false }))
+  const begun = fixture.pass(5000)
   assert.equal(begun.length, 6)
   assert.equal(new Set(begun).size, 6)
-  rig.epoch = 3
-  rig.wanted = [{ partition: 7, work, since: 3, isHandingOver: false }]
-  rig.failing.add('7 n1')
-  const compared = rig.pass(10_000).filter((name) => !rig.failing.has(name))
+  fixture.epoch = 3
+  fixture.wanted = [{ partition: 7, work, since: 3, isHandingOver: false }]
+  fixture.failing.add('7 n1')
+  const compared = fixture.pass(10_000).filter((name) => !fixture.failing.has(name))
   assert.deepEqual(compared.sort(), ['7 n2', '7 n3'])
 })

@@ -58,7 +58,7 @@ const shards: Pick<LocalShards, 'isResyncing' | 'compare' | 'read' | 'merge'> = 
 }
 const gone = new SunwiseError('QUORUM_NOT_MET', 'Cannot reach n1')
 
-class Rig {
+class Fixture {
   /** Pending reads, with their partitions. */
   readonly reads: { readonly partition: number; readonly respond: () => void }[] = []
   readonly ended: ReplicaExchange[] = []
@@ -107,35 +107,37 @@ class Rig {
 }
 
 test('Exchange: exchanges share a limit of concurrent key repairs, and none blocks the others', () => {
-  const rig = new Rig()
-  const exchanges = [1, 2, 3, 4].map((partition) => rig.begin(partition))
-  assert.equal(rig.reads.length, 19, 'Sixteen reads for the first leaf, and one for each other')
+  const fixture = new Fixture()
+  const exchanges = [1, 2, 3, 4].map((partition) => fixture.begin(partition))
+  assert.equal(fixture.reads.length, 19, 'Sixteen reads for the first leaf, and one for each other')
   // The first exchange gets no responses. The others continue.
   for (let rounds = 0; rounds < 3 * keysEach; rounds++) {
-    const at = rig.reads.findIndex(({ partition }) => partition > 1)
-    const [read] = rig.reads.splice(at, 1)
+    const at = fixture.reads.findIndex(({ partition }) => partition > 1)
+    const [read] = fixture.reads.splice(at, 1)
     read!.respond()
   }
-  assert.deepEqual(rig.ended, exchanges.slice(1))
-  while (rig.reads.length > 0) rig.reads.shift()!.respond()
-  assert.ok(rig.ended.length === 4 && rig.ended.every(({ repaired, isPartial }) => repaired === keysEach && !isPartial))
-  assert.ok(rig.mostReads < 20, `${rig.mostReads} keys at a time`)
+  assert.deepEqual(fixture.ended, exchanges.slice(1))
+  while (fixture.reads.length > 0) fixture.reads.shift()!.respond()
+  assert.ok(
+    fixture.ended.length === 4 && fixture.ended.every(({ repaired, isPartial }) => repaired === keysEach && !isPartial),
+  )
+  assert.ok(fixture.mostReads < 20, `${fixture.mostReads} keys at a time`)
 })
 
 test('Exchange: an exchange that is cut ends exactly once, as partial', () => {
-  const rig = new Rig()
-  const exchange = rig.begin(1)
+  const fixture = new Fixture()
+  const exchange = fixture.begin(1)
   exchange.cut()
-  assert.deepEqual(rig.ended, [exchange])
-  while (rig.reads.length > 0) rig.reads.shift()!.respond()
-  assert.ok(rig.ended.length === 1 && exchange.isPartial && exchange.repaired < keysEach)
+  assert.deepEqual(fixture.ended, [exchange])
+  while (fixture.reads.length > 0) fixture.reads.shift()!.respond()
+  assert.ok(fixture.ended.length === 1 && exchange.isPartial && exchange.repaired < keysEach)
 })
 
 test('Exchange: losing the peer fails thousands of keys without deep recursion', () => {
-  const rig = new Rig()
-  rig.keys = 50_000
-  rig.isGone = true
-  const exchange = rig.begin(1)
-  assert.deepEqual(rig.ended, [exchange])
+  const fixture = new Fixture()
+  fixture.keys = 50_000
+  fixture.isGone = true
+  const exchange = fixture.begin(1)
+  assert.deepEqual(fixture.ended, [exchange])
   assert.ok(exchange.isPartial && exchange.repaired === 0)
 })

@@ -16,10 +16,10 @@ import { decodePeerMessage, type WriteMessage } from '../../../src/replication/r
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { decodeSet, encodeSet } from '../../../src/versions/set-codec.ts'
 import { emptyVersionSet, update } from '../../../src/versions/version-set.ts'
-import { bucketOf, ShardRig } from '../../shard/shard-rig.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
+import { bucketOf, ShardFixture } from '../../support/shard-fixture.ts'
 import { replicasOf } from '../replicas-double.ts'
 
 const bucketId = 1
@@ -51,7 +51,7 @@ type Sent = { readonly to: string; readonly message: WriteMessage }
 let starts = 0
 
 /** The node n0. Its disk and clock survive a restart. */
-class HintRig {
+class HintFixture {
   readonly disk: SimDisk
   readonly clock = new SimClock()
   readonly random: SeededRandom
@@ -67,14 +67,14 @@ class HintRig {
   tracker = new RepairTracker(this.clock)
   budget = new RepairBudget(this.clock, this.bytesPerSecond)
   sent: Sent[] = []
-  rig: ShardRig
+  fixture: ShardFixture
   calls: PeerCalls
   hints: HintStore
 
   constructor(seed: string) {
     this.random = new SeededRandom(seed)
     this.disk = new SimDisk({ random: this.random.fork('disk') })
-    this.rig = this.#open()
+    this.fixture = this.#open()
     this.calls = this.#newCalls()
     this.hints = this.#begin()
   }
@@ -89,21 +89,21 @@ class HintRig {
     return new PeerCalls({ clock: this.clock, random: new SeededRandom(`start ${starts++}`), send })
   }
 
-  #open(): ShardRig {
-    return new ShardRig({ disk: this.disk, clock: this.clock, unsyncedNoted: true, segmentBytes: 65536 }).open()
+  #open(): ShardFixture {
+    return new ShardFixture({ disk: this.disk, clock: this.clock, unsyncedNoted: true, segmentBytes: 65536 }).open()
   }
 
   #begin(): HintStore {
-    const { rig } = this
+    const { fixture } = this
     this.tracker = new RepairTracker(this.clock)
     this.budget = new RepairBudget(this.clock, this.bytesPerSecond)
-    rig.replica.track(all, false, 1000, (error) => assert.equal(error, undefined))
-    rig.settle()
+    fixture.replica.track(all, false, 1000, (error) => assert.equal(error, undefined))
+    fixture.settle()
     return new HintStore({
       self: 'n0',
       clock: this.clock,
-      replicas: replicasOf('n0', rig.replica, this.calls, () => this.epoch),
-      localHints: rig.hints,
+      replicas: replicasOf('n0', fixture.replica, this.calls, () => this.epoch),
+      localHints: fixture.hints,
       routing: () => ({
         epoch: this.epoch,
         readersOf: () => this.writers,
@@ -132,7 +132,7 @@ class HintRig {
     else this.disk.crash(this.random)
     this.sent = []
     this.clock.advance(1000)
-    this.rig = this.#open()
+    this.fixture = this.#open()
     this.calls = this.#newCalls()
     this.hints = this.#begin()
   }
@@ -141,11 +141,11 @@ class HintRig {
   pass(ticks = 1, stepMs = 50): void {
     for (let tick = 0; tick < ticks; tick++) {
       this.clock.advance(stepMs)
-      this.rig.tick()
+      this.fixture.tick()
       this.budget.tick()
       this.calls.tick()
       this.hints.tick()
-      this.rig.settle()
+      this.fixture.settle()
     }
   }
 
@@ -154,14 +154,14 @@ class HintRig {
     this.hints.keep(target, bucketId, bytesOf(key), set, durability, (error, isDurable) => {
       said = error ?? isDurable
     })
-    this.rig.settle()
+    this.fixture.settle()
     assert.ok(said !== undefined)
     return said
   }
 
   missed(target: string, key: string): void {
     this.hints.missed(target, bucketId, bytesOf(key))
-    this.rig.settle()
+    this.fixture.settle()
   }
 
   /** Handles a hint as its target. */
@@ -177,7 +177,7 @@ class HintRig {
       credit: this.credit,
       hasOthers: false,
     })
-    this.rig.settle()
+    this.fixture.settle()
   }
 
   /** Lets targets accept hints until none are left. Returns the target, key and values of each. */
@@ -195,21 +195,21 @@ class HintRig {
 
   records(): number {
     let count = 0
-    let cursor: Parameters<typeof this.rig.hints.list>[0] | undefined = { partition: 0, after: undefined }
+    let cursor: Parameters<typeof this.fixture.hints.list>[0] | undefined = { partition: 0, after: undefined }
     while (cursor !== undefined) {
-      this.rig.hints.list(cursor, false, 1 << 20, 1000, (error, page) => {
+      this.fixture.hints.list(cursor, false, 1 << 20, 1000, (error, page) => {
         assert.equal(error, undefined)
         count += page!.hints.length
         cursor = page!.next
       })
-      this.rig.settle()
+      this.fixture.settle()
     }
     return count
   }
 }
 
 test('HintStore: a fallback acknowledges with the requested durability and survives a power cut', () => {
-  const node = new HintRig('fallback')
+  const node = new HintFixture('fallback')
   node.alive.delete('n1')
   let hasResponse = false
   node.hints.keep('n1', bucketId, bytesOf('a'), setOf('one', 1), 'os', (error, isDurable) => {
@@ -218,7 +218,7 @@ test('HintStore: a fallback acknowledges with the requested durability and survi
     hasResponse = true
   })
   assert.equal(hasResponse, false, 'The hint is not acknowledged before it is written')
-  node.rig.settle()
+  node.fixture.settle()
   assert.ok(hasResponse)
   assert.equal(node.keep('n1', 'a', setOf('two', 2)), true)
   assert.equal(node.keep('n1', 'b', setOf('three', 3)), true)
@@ -239,7 +239,7 @@ test('HintStore: a fallback acknowledges with the requested durability and survi
 })
 
 test('HintStore: merges new hints with stored ones that are not loaded yet', () => {
-  const node = new HintRig('merged')
+  const node = new HintFixture('merged')
   node.alive.delete('n1')
   node.keep('n1', 'a', setOf('one', 1))
   node.restart()
@@ -249,22 +249,22 @@ test('HintStore: merges new hints with stored ones that are not loaded yet', () 
 })
 
 test('HintStore: a replica stores only the key of a hint and sends the current versions', () => {
-  const node = new HintRig('own')
+  const node = new HintFixture('own')
   node.alive.delete('n2')
-  node.rig.put(bytesOf('a'), bytesOf('first'))
+  node.fixture.put(bytesOf('a'), bytesOf('first'))
   node.missed('n2', 'a')
-  const writes = node.rig.store.log.groups
+  const writes = node.fixture.store.log.groups
   node.missed('n2', 'a')
-  assert.equal(node.rig.store.log.groups, writes, 'Further writes of a key add no hint')
+  assert.equal(node.fixture.store.log.groups, writes, 'Further writes of a key add no hint')
   node.restart()
-  node.rig.put(bytesOf('a'), bytesOf('second'))
+  node.fixture.put(bytesOf('a'), bytesOf('second'))
   node.alive.add('n2')
   assert.deepEqual(node.drain(), ['n2 a second'])
   assert.equal(node.records(), 0)
 })
 
 test('HintStore: keeps a write that arrives while an earlier hint for its key is delivered', () => {
-  const node = new HintRig('meanwhile')
+  const node = new HintFixture('meanwhile')
   node.keep('n1', 'a', setOf('one', 1))
   node.pass()
   const [first] = node.sent.splice(0)
@@ -289,7 +289,7 @@ test('HintStore: keeps a write that arrives while an earlier hint for its key is
   } as const
   node.calls.receive('n1', { ...written, requestId: message.requestId })
   node.hints.missed('n1', bucketId, bytesOf('b'))
-  node.rig.settle()
+  node.fixture.settle()
   assert.equal(node.hints.count, 1)
   assert.equal(node.records(), 1)
   node.restart()
@@ -298,7 +298,7 @@ test('HintStore: keeps a write that arrives while an earlier hint for its key is
 })
 
 test('HintStore: retries hints that were refused or unacknowledged while others continue', () => {
-  const node = new HintRig('again')
+  const node = new HintFixture('again')
   for (let index = 0; index < 40; index++) node.keep('n1', `k${index}`, setOf('v', 1))
   node.pass()
   assert.equal(node.sent.length, 1, 'Only one hint is sent before the peer grants credit')
@@ -318,7 +318,7 @@ test('HintStore: retries hints that were refused or unacknowledged while others 
 })
 
 test('HintStore: a lost response does not raise the limit of hints in flight', () => {
-  const node = new HintRig('lost answer')
+  const node = new HintFixture('lost answer')
   node.credit = 1
   for (let index = 0; index < 10; index++) node.keep('n1', `k${index}`, setOf('v', 1))
   node.pass()
@@ -330,7 +330,7 @@ test('HintStore: a lost response does not raise the limit of hints in flight', (
 })
 
 test("HintStore: beyond its bytes a replica's hint is dropped and counted, a fallback's refused", () => {
-  const node = new HintRig('full')
+  const node = new HintFixture('full')
   node.options = { bytesMax: 1000 }
   node.restart()
   node.alive.delete('n1')
@@ -351,12 +351,12 @@ test("HintStore: beyond its bytes a replica's hint is dropped and counted, a fal
 })
 
 test('HintStore: loads more hints from disk as it delivers those in memory', () => {
-  const node = new HintRig('many')
+  const node = new HintFixture('many')
   node.alive.delete('n1')
   const keys = Array.from({ length: 700 }, (_, index) => `k${index}`)
   for (const key of keys)
     node.hints.keep('n1', bucketId, bytesOf(key), setOf(key, 1), 'os', (error) => assert.equal(error, undefined))
-  node.rig.settle()
+  node.fixture.settle()
   node.options = { bytesMax: 60_000 }
   node.restart('kill')
   node.pass(50)
@@ -370,7 +370,7 @@ test('HintStore: loads more hints from disk as it delivers those in memory', () 
 })
 
 test('HintStore: drops and counts hints that are too old, also after a restart', () => {
-  const node = new HintRig('old')
+  const node = new HintFixture('old')
   node.options = { ageMsMax: 60_000 }
   node.restart()
   node.alive.delete('n1')
@@ -389,7 +389,7 @@ test('HintStore: drops and counts hints that are too old, also after a restart',
 })
 
 test('HintStore: keeps an old hint that only a fallback has until one replica accepts it', () => {
-  const node = new HintRig('alone')
+  const node = new HintFixture('alone')
   node.options = { ageMsMax: 60_000 }
   node.writers = ['n1', 'n2']
   node.restart()
@@ -410,7 +410,7 @@ test('HintStore: keeps an old hint that only a fallback has until one replica ac
 })
 
 test('HintStore: keeps the only copy of a write when its key is missed again after a restart', () => {
-  const node = new HintRig('missed before')
+  const node = new HintFixture('missed before')
   node.options = { ageMsMax: 60_000 }
   node.writers = ['n1', 'n2']
   for (const replica of node.writers) node.alive.delete(replica)
@@ -424,13 +424,13 @@ test('HintStore: keeps the only copy of a write when its key is missed again aft
 })
 
 test('HintStore: keeps hints of a deleted bucket if the shard refuses, without deep recursion', () => {
-  const node = new HintRig('refused')
+  const node = new HintFixture('refused')
   node.alive.delete('n1')
   for (let index = 0; index < 5000; index++) node.hints.missed('n1', bucketId, bytesOf(`${index}`))
-  node.rig.settle()
+  node.fixture.settle()
   node.isBucketKnown = false
   node.isBucketRetired = true
-  node.rig.hints.drop = (_hint, _timeoutMs, done) =>
+  node.fixture.hints.drop = (_hint, _timeoutMs, done) =>
     done(new SunwiseError('SHARD_UNAVAILABLE', 'Refused by the test', { outcome: 'none' }))
   node.alive.add('n1')
   node.pass(3)
@@ -438,7 +438,7 @@ test('HintStore: keeps hints of a deleted bucket if the shard refuses, without d
 })
 
 test('HintStore: delivery stays within the repair budget', () => {
-  const node = new HintRig('budget')
+  const node = new HintFixture('budget')
   node.bytesPerSecond = 2000
   node.restart()
   for (let index = 0; index < 60; index++) node.keep('n1', `k${index}`, setOf('x'.repeat(100), 1))
@@ -456,10 +456,10 @@ test('HintStore: delivery stays within the repair budget', () => {
 })
 
 test('HintStore: hints for a former replica go to the current replicas', () => {
-  const node = new HintRig('moved')
+  const node = new HintFixture('moved')
   node.alive.delete('n1')
   node.keep('n1', 'a', setOf('one', 1))
-  node.rig.put(bytesOf('b'), bytesOf('own'))
+  node.fixture.put(bytesOf('b'), bytesOf('own'))
   node.missed('n1', 'b')
   node.epoch = 2
   node.writers = ['n0', 'n2', 'n3']
@@ -467,14 +467,14 @@ test('HintStore: hints for a former replica go to the current replicas', () => {
   assert.deepEqual(node.drain(), ['n2 a one', 'n2 b own', 'n3 a one', 'n3 b own'])
   assert.equal(node.records(), 0)
   let own: Uint8Array | undefined
-  node.rig.replica.read(bucketId, bytesOf('a'), 1000, (_, held) => {
+  node.fixture.replica.read(bucketId, bytesOf('a'), 1000, (_, held) => {
     own = held?.set
   })
   assert.deepEqual(valuesOf(own!), ['one'], 'This node owns the key, too')
 })
 
 test('HintStore: keeps hints of unknown buckets', () => {
-  const node = new HintRig('bucket')
+  const node = new HintFixture('bucket')
   node.keep('n1', 'a', setOf('one', 1))
   node.isBucketKnown = false
   node.pass(20)
@@ -484,7 +484,7 @@ test('HintStore: keeps hints of unknown buckets', () => {
 })
 
 test('HintStore: drops hints of deleted buckets, whether their target is up or not', () => {
-  const node = new HintRig('deleted bucket')
+  const node = new HintFixture('deleted bucket')
   node.alive.delete('n1')
   node.keep('n1', 'a', setOf('one', 1))
   node.missed('n2', 'b')
@@ -499,7 +499,7 @@ test('HintStore: drops hints of deleted buckets, whether their target is up or n
 })
 
 test('HintStore: ignores responses to requests from before a restart', () => {
-  const node = new HintRig('stale')
+  const node = new HintFixture('stale')
   node.keep('n1', 'a', setOf('one', 1))
   node.pass()
   const [stale] = node.sent.splice(0)

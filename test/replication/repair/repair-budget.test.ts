@@ -5,7 +5,7 @@ import { SimClock } from '../../sim/sim-clock.ts'
 
 const bytesPerSecond = 100_000
 
-class Rig {
+class Fixture {
   readonly clock = new SimClock()
   readonly budget = new RepairBudget(this.clock, bytesPerSecond)
   /** Bytes that were granted to each kind. */
@@ -33,62 +33,65 @@ class Rig {
 }
 
 test('RepairBudget: all kinds of repair together stay within the rate', () => {
-  const rig = new Rig()
-  for (let count = 0; count < 2000; count++) for (const kind of repairKinds) rig.request(kind, 1000)
-  assert.ok(rig.budget.waiting > 5900)
-  rig.pass(10_000)
+  const fixture = new Fixture()
+  for (let count = 0; count < 2000; count++) for (const kind of repairKinds) fixture.request(kind, 1000)
+  assert.ok(fixture.budget.waiting > 5900)
+  fixture.pass(10_000)
   // The initial contents of the bucket come on top, and the last request may exceed the limit.
-  assert.ok(rig.total <= 10 * bytesPerSecond + 0.2 * bytesPerSecond + 1000, `${rig.total} bytes`)
-  assert.ok(rig.total >= 10 * bytesPerSecond)
-  assert.equal(rig.budget.used.hints + rig.budget.used.moves + rig.budget.used.exchanges, rig.total)
+  assert.ok(fixture.total <= 10 * bytesPerSecond + 0.2 * bytesPerSecond + 1000, `${fixture.total} bytes`)
+  assert.ok(fixture.total >= 10 * bytesPerSecond)
+  assert.equal(fixture.budget.used.hints + fixture.budget.used.moves + fixture.budget.used.exchanges, fixture.total)
 })
 
 test('RepairBudget: waiting kinds get equal shares, whatever the size and order of their requests', () => {
-  const rig = new Rig()
-  for (let count = 0; count < 200; count++) rig.request('moves', 20_000)
-  for (let count = 0; count < 4000; count++) rig.request('hints', 300)
-  for (let count = 0; count < 4000; count++) rig.request('exchanges', 700)
-  rig.pass(12_000)
+  const fixture = new Fixture()
+  for (let count = 0; count < 200; count++) fixture.request('moves', 20_000)
+  for (let count = 0; count < 4000; count++) fixture.request('hints', 300)
+  for (let count = 0; count < 4000; count++) fixture.request('exchanges', 700)
+  fixture.pass(12_000)
   for (const kind of repairKinds) {
-    assert.ok(Math.abs(rig.gone[kind] - rig.total / 3) < 25_000, `${kind}: ${rig.gone[kind]} of ${rig.total}`)
+    assert.ok(
+      Math.abs(fixture.gone[kind] - fixture.total / 3) < 25_000,
+      `${kind}: ${fixture.gone[kind]} of ${fixture.total}`,
+    )
   }
 })
 
 test('RepairBudget: past use of the whole rate gives no kind an advantage or a debt', () => {
-  const rig = new Rig()
+  const fixture = new Fixture()
   let isHinting = true
   const each = (): void => {
-    while (isHinting && rig.budget.waiting < 20) rig.request('hints', 1000)
+    while (isHinting && fixture.budget.waiting < 20) fixture.request('hints', 1000)
   }
-  rig.pass(60_000, each)
-  const hints = rig.gone.hints
+  fixture.pass(60_000, each)
+  const hints = fixture.gone.hints
   assert.ok(hints > 59 * bytesPerSecond, 'A single user gets the whole budget')
-  for (let count = 0; count < 2000; count++) rig.request('moves', 1000)
+  for (let count = 0; count < 2000; count++) fixture.request('moves', 1000)
   isHinting = false
-  for (let count = 0; count < 2000; count++) rig.request('hints', 1000)
-  rig.pass(10_000)
-  assert.ok(rig.gone.moves > 4 * bytesPerSecond, `${rig.gone.moves}`)
-  assert.ok(rig.gone.hints - hints > 4 * bytesPerSecond, `${rig.gone.hints - hints}`)
+  for (let count = 0; count < 2000; count++) fixture.request('hints', 1000)
+  fixture.pass(10_000)
+  assert.ok(fixture.gone.moves > 4 * bytesPerSecond, `${fixture.gone.moves}`)
+  assert.ok(fixture.gone.hints - hints > 4 * bytesPerSecond, `${fixture.gone.hints - hints}`)
 })
 
 test('RepairBudget: a request larger than the bucket passes, and delays those after it', () => {
-  const rig = new Rig()
-  rig.request('moves', 10)
-  rig.request('moves', 1_000_000)
-  rig.request('hints', 1000)
-  assert.deepEqual(rig.order, ['moves', 'moves'])
-  rig.pass(9000)
-  assert.equal(rig.budget.waiting, 1, 'The sender waits until its debt is paid')
-  rig.pass(2000)
-  assert.deepEqual(rig.order, ['moves', 'moves', 'hints'])
+  const fixture = new Fixture()
+  fixture.request('moves', 10)
+  fixture.request('moves', 1_000_000)
+  fixture.request('hints', 1000)
+  assert.deepEqual(fixture.order, ['moves', 'moves'])
+  fixture.pass(9000)
+  assert.equal(fixture.budget.waiting, 1, 'The sender waits until its debt is paid')
+  fixture.pass(2000)
+  assert.deepEqual(fixture.order, ['moves', 'moves', 'hints'])
 })
 
 test('RepairBudget: received responses are charged to the budget', () => {
-  const rig = new Rig()
-  rig.budget.charge('exchanges', 5 * bytesPerSecond)
-  rig.request('hints', 1)
-  rig.pass(4000)
-  assert.equal(rig.gone.hints, 0)
-  rig.pass(1000)
-  assert.equal(rig.gone.hints, 1)
+  const fixture = new Fixture()
+  fixture.budget.charge('exchanges', 5 * bytesPerSecond)
+  fixture.request('hints', 1)
+  fixture.pass(4000)
+  assert.equal(fixture.gone.hints, 0)
+  fixture.pass(1000)
+  assert.equal(fixture.gone.hints, 1)
 })

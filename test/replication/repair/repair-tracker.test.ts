@@ -6,14 +6,14 @@ import { SimClock } from '../../sim/sim-clock.ts'
 const partition = 7
 const peer = 'n1'
 
-function rig(): { readonly clock: SimClock; readonly tracker: RepairTracker; readonly state: () => string } {
+function fixture(): { readonly clock: SimClock; readonly tracker: RepairTracker; readonly state: () => string } {
   const clock = new SimClock()
   const tracker = new RepairTracker(clock)
   return { clock, tracker, state: () => tracker.statusOf(partition, peer).state }
 }
 
 test('RepairTracker: records equality with the start time and epoch of the exchange', () => {
-  const { clock, tracker, state } = rig()
+  const { clock, tracker, state } = fixture()
   assert.equal(state(), 'unknown')
   clock.advance(1000)
   const beganMs = clock.epochMs()
@@ -30,7 +30,7 @@ test('RepairTracker: records equality with the start time and epoch of the excha
 })
 
 test('RepairTracker: a peer that missed a write is behind until a later exchange succeeds', () => {
-  const { clock, tracker, state } = rig()
+  const { clock, tracker, state } = fixture()
   tracker.equal(tracker.begin(partition, peer, 1), 0)
   const asOfMs = tracker.statusOf(partition, peer).equalAsOfMs
   tracker.missed(partition, peer)
@@ -46,7 +46,7 @@ test('RepairTracker: a peer that missed a write is behind until a later exchange
 })
 
 test('RepairTracker: a write missed during the first exchange still counts after it', () => {
-  const { tracker, state } = rig()
+  const { tracker, state } = fixture()
   const begun = tracker.begin(partition, peer, 1)
   tracker.missed(partition, peer)
   tracker.equal(begun, 0)
@@ -54,7 +54,7 @@ test('RepairTracker: a write missed during the first exchange still counts after
 })
 
 test('RepairTracker: a dirty flag survives exchanges that fail or started before it', () => {
-  const { tracker, state } = rig()
+  const { tracker, state } = fixture()
   const before = tracker.begin(partition, peer, 1)
   tracker.markDirty(partition, peer)
   tracker.markDirty(8, peer)
@@ -78,7 +78,7 @@ test('RepairTracker: a dirty flag survives exchanges that fail or started before
 })
 
 test('RepairTracker: peersThatMissed() leaves out pairs that are dirty without a missed write', () => {
-  const { tracker } = rig()
+  const { tracker } = fixture()
   tracker.markDirty(partition, peer)
   assert.deepEqual([...tracker.peersThatMissed()], [])
   tracker.missed(partition, peer)
@@ -89,7 +89,7 @@ test('RepairTracker: peersThatMissed() leaves out pairs that are dirty without a
 })
 
 test('RepairTracker: hasReceivedSince() uses the monotonic clock', () => {
-  const { clock, tracker } = rig()
+  const { clock, tracker } = fixture()
   const isSince = (sinceMs: number): boolean => tracker.hasReceivedSince(partition, peer, sinceMs)
   assert.equal(isSince(0), false)
   clock.advance(1000)

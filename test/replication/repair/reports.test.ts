@@ -14,7 +14,7 @@ import { SimClock } from '../../sim/sim-clock.ts'
 const nodes = ['00000000000000aa', '00000000000000bb', '00000000000000cc'] as const
 const empty = repairReportOf([], undefined, () => true)
 
-class Rig {
+class Fixture {
   readonly clock = new SimClock()
   readonly calls = new PeerCalls({ clock: this.clock, random: new SeededRandom('reports'), send: () => false })
   readonly away = new Set<string>()
@@ -55,35 +55,35 @@ class Rig {
 }
 
 test('Reports: gathers the reports of all nodes, and starts repairs on all nodes', () => {
-  const rig = new Rig()
-  assert.deepEqual(rig.request().reported, [nodes])
-  assert.deepEqual(rig.repaired, [])
-  assert.deepEqual(rig.request('repair').reported, [nodes])
-  assert.deepEqual(rig.repaired.toSorted(), nodes)
+  const fixture = new Fixture()
+  assert.deepEqual(fixture.request().reported, [nodes])
+  assert.deepEqual(fixture.repaired, [])
+  assert.deepEqual(fixture.request('repair').reported, [nodes])
+  assert.deepEqual(fixture.repaired.toSorted(), nodes)
 })
 
 test('Reports: leaves out nodes that do not respond within 1 s, and shares one round of requests', () => {
-  const rig = new Rig()
-  rig.away.add(nodes[2])
-  const requested = Array.from({ length: 100 }, () => rig.request())
-  assert.ok(rig.sent <= 4, `${rig.sent} messages`)
-  rig.clock.advance(999)
-  rig.calls.tick()
+  const fixture = new Fixture()
+  fixture.away.add(nodes[2])
+  const requested = Array.from({ length: 100 }, () => fixture.request())
+  assert.ok(fixture.sent <= 4, `${fixture.sent} messages`)
+  fixture.clock.advance(999)
+  fixture.calls.tick()
   assert.ok(requested.every(({ reported }) => reported.length === 0))
-  rig.clock.advance(1)
-  rig.calls.tick()
+  fixture.clock.advance(1)
+  fixture.calls.tick()
   for (const { reported } of requested) assert.deepEqual(reported, [nodes.slice(0, 2)])
   // Late responses are ignored.
-  rig.away.clear()
-  assert.deepEqual(rig.request().reported, [nodes])
+  fixture.away.clear()
+  assert.deepEqual(fixture.request().reported, [nodes])
 })
 
 test('Reports: callers that request different nodes at the same time each get their own', () => {
-  const rig = new Rig()
-  rig.away.add(nodes[2])
-  const all = rig.request()
+  const fixture = new Fixture()
+  fixture.away.add(nodes[2])
+  const all = fixture.request()
   const reported: (readonly string[])[] = []
-  rig.members.get(nodes[0])!.gather(nodes.slice(1, 2), 'know', (reports) => reported.push([...reports.keys()]))
+  fixture.members.get(nodes[0])!.gather(nodes.slice(1, 2), 'know', (reports) => reported.push([...reports.keys()]))
   assert.deepEqual(reported, [nodes.slice(1, 2)])
   assert.deepEqual(all.reported, [])
 })

@@ -29,7 +29,7 @@ function topologyAt(stage: Stage, since: number): Topology {
   return { partitions, epoch: since } as unknown as Topology
 }
 
-class Rig {
+class Fixture {
   readonly clock: SimClock
   readonly catalog: SimCatalog
   readonly alive = new Set(replicaNodes)
@@ -44,7 +44,7 @@ class Rig {
   readonly transfers: Transfers
   #responses: (() => void)[] = []
 
-  constructor(before?: Rig) {
+  constructor(before?: Fixture) {
     this.clock = before?.clock ?? new SimClock()
     this.catalog = before?.catalog ?? new SimCatalog()
     this.calls = new PeerCalls({
@@ -133,99 +133,99 @@ class Rig {
 }
 
 test('Transfers: fills a new partition bucket by bucket from the replicas of each bucket', () => {
-  const rig = new Rig()
-  rig.transfers.adopt(topologyAt('writeBothReadOld', 4))
-  assert.equal(rig.pass(1000).requested.length, 0, 'No transfer begins before all writes reach the new replica')
-  assert.equal(rig.transfers.progress.partitionsLeft, 1)
-  assert.equal(rig.transfers.isCopying(partition), false)
-  rig.transfers.adopt(topologyAt('streaming', 5))
-  assert.ok(rig.transfers.isCopying(partition))
-  rig.transfers.tick(false)
-  assert.equal(rig.requested.length, 0, 'No transfer begins before the shard has the partition')
-  rig.pass(1000)
-  assert.equal(rig.transfers.isCopying(partition), false)
-  assert.deepEqual(rig.merged, [...keys.map((key) => `1 ${key}`), ...keys.map((key) => `4 ${key}`)])
+  const fixture = new Fixture()
+  fixture.transfers.adopt(topologyAt('writeBothReadOld', 4))
+  assert.equal(fixture.pass(1000).requested.length, 0, 'No transfer begins before all writes reach the new replica')
+  assert.equal(fixture.transfers.progress.partitionsLeft, 1)
+  assert.equal(fixture.transfers.isCopying(partition), false)
+  fixture.transfers.adopt(topologyAt('streaming', 5))
+  assert.ok(fixture.transfers.isCopying(partition))
+  fixture.transfers.tick(false)
+  assert.equal(fixture.requested.length, 0, 'No transfer begins before the shard has the partition')
+  fixture.pass(1000)
+  assert.equal(fixture.transfers.isCopying(partition), false)
+  assert.deepEqual(fixture.merged, [...keys.map((key) => `1 ${key}`), ...keys.map((key) => `4 ${key}`)])
   assert.deepEqual(
-    rig.requested.map(({ to, bucketId }) => `${bucketId} ${to}`),
+    fixture.requested.map(({ to, bucketId }) => `${bucketId} ${to}`),
     [...Array(4).fill('1 n0'), ...Array(4).fill('4 n1')],
   )
-  const { bytesDone, ...progress } = rig.transfers.progress
+  const { bytesDone, ...progress } = fixture.transfers.progress
   assert.deepEqual(progress, { partitionsDone: 1, keysDone: 2000, partitionsLeft: 0, bytesLeft: 0 })
   assert.ok(bytesDone > 2000 * set.length)
   // Neither the same stage again nor the next stage repeats the transfer.
-  rig.transfers.adopt(topologyAt('streaming', 5))
-  rig.transfers.adopt(topologyAt('writeBothReadNew', 6))
-  assert.equal(rig.pass(1000).requested.length, 8)
+  fixture.transfers.adopt(topologyAt('streaming', 5))
+  fixture.transfers.adopt(topologyAt('writeBothReadNew', 6))
+  assert.equal(fixture.pass(1000).requested.length, 8)
 })
 
 test('Transfers: an interrupted transfer continues after its last key with another replica', () => {
-  const rig = new Rig()
-  rig.transfers.adopt(topologyAt('streaming', 5))
-  rig.pass(50, 2)
-  assert.equal(rig.merged.length, 512)
-  rig.silence('n0')
-  rig.pass(4000)
-  assert.equal(rig.merged.length, 512, 'The transfer waits for the next page')
-  rig.pass(4000)
-  assert.equal(new Set(rig.merged).size, rig.merged.length, 'No page is applied twice')
-  assert.equal(rig.merged.length, 2000)
-  assert.deepEqual(rig.requested.slice(2, 4), [
+  const fixture = new Fixture()
+  fixture.transfers.adopt(topologyAt('streaming', 5))
+  fixture.pass(50, 2)
+  assert.equal(fixture.merged.length, 512)
+  fixture.silence('n0')
+  fixture.pass(4000)
+  assert.equal(fixture.merged.length, 512, 'The transfer waits for the next page')
+  fixture.pass(4000)
+  assert.equal(new Set(fixture.merged).size, fixture.merged.length, 'No page is applied twice')
+  assert.equal(fixture.merged.length, 2000)
+  assert.deepEqual(fixture.requested.slice(2, 4), [
     { to: 'n0', bucketId: 1, after: keys[511] },
     { to: 'n1', bucketId: 1, after: keys[511] },
   ])
 })
 
 test('Transfers: a restarted node continues a transfer, but starts a later move from the beginning', () => {
-  const rig = new Rig()
-  rig.transfers.adopt(topologyAt('streaming', 5))
-  rig.pass(50, 2)
+  const fixture = new Fixture()
+  fixture.transfers.adopt(topologyAt('streaming', 5))
+  fixture.pass(50, 2)
   // The place in the catalog may be up to a second old.
-  rig.silence('n0')
-  rig.pass(1500)
-  const next = new Rig(rig)
+  fixture.silence('n0')
+  fixture.pass(1500)
+  const next = new Fixture(fixture)
   next.transfers.adopt(topologyAt('streaming', 5))
   next.pass(2000)
   assert.equal(next.requested[0]!.after, keys[511])
   assert.equal(next.merged.length, 1488)
-  const done = new Rig(next)
+  const done = new Fixture(next)
   done.transfers.adopt(topologyAt('streaming', 5))
   assert.equal(done.transfers.isCopying(partition), false)
   assert.equal(done.pass(1000).requested.length, 0, 'A finished transfer requests nothing')
-  const again = new Rig(next)
+  const again = new Fixture(next)
   again.transfers.adopt(topologyAt('streaming', 9))
   assert.equal(again.pass(1000).requested[0]!.after, '')
 })
 
 test('Transfers: retries refused pages, and leaves the rest to exchanges if all replicas fail', () => {
-  const rig = new Rig()
-  rig.transfers.adopt(topologyAt('streaming', 5))
-  rig.refusesMerges = true
-  rig.pass(1000)
-  assert.ok(rig.requested.length >= 2 && rig.requested.every(({ after }) => after === ''))
-  rig.refusesMerges = false
-  rig.pass(2000)
-  assert.equal(rig.merged.length, 2000)
-  rig.transfers.adopt(topologyAt('streaming', 9))
-  for (const replica of replicaNodes) rig.failing.add(replica)
-  rig.pass(3000)
-  assert.ok(rig.transfers.isCopying(partition))
-  rig.pass(10_000)
-  assert.equal(rig.transfers.isCopying(partition), false)
+  const fixture = new Fixture()
+  fixture.transfers.adopt(topologyAt('streaming', 5))
+  fixture.refusesMerges = true
+  fixture.pass(1000)
+  assert.ok(fixture.requested.length >= 2 && fixture.requested.every(({ after }) => after === ''))
+  fixture.refusesMerges = false
+  fixture.pass(2000)
+  assert.equal(fixture.merged.length, 2000)
+  fixture.transfers.adopt(topologyAt('streaming', 9))
+  for (const replica of replicaNodes) fixture.failing.add(replica)
+  fixture.pass(3000)
+  assert.ok(fixture.transfers.isCopying(partition))
+  fixture.pass(10_000)
+  assert.equal(fixture.transfers.isCopying(partition), false)
   // If all replicas are down, the transfer waits, because no exchange could run either.
-  rig.alive.clear()
-  rig.transfers.adopt(topologyAt('streaming', 12))
-  rig.pass(60_000)
-  assert.ok(rig.transfers.isCopying(partition))
+  fixture.alive.clear()
+  fixture.transfers.adopt(topologyAt('streaming', 12))
+  fixture.pass(60_000)
+  assert.ok(fixture.transfers.isCopying(partition))
 })
 
 test('Transfers: an unreachable bucket that this node will not hold does not block the transfer', () => {
-  const rig = new Rig()
-  rig.alive.delete('n1')
-  rig.transfers.adopt(topologyAt('streaming', 5))
-  rig.pass(1000)
-  assert.equal(rig.transfers.isCopying(partition), false)
+  const fixture = new Fixture()
+  fixture.alive.delete('n1')
+  fixture.transfers.adopt(topologyAt('streaming', 5))
+  fixture.pass(1000)
+  assert.equal(fixture.transfers.isCopying(partition), false)
   assert.deepEqual(
-    rig.merged,
+    fixture.merged,
     keys.map((key) => `1 ${key}`),
   )
 })

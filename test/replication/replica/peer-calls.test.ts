@@ -28,7 +28,7 @@ const forward = {
   level: undefined,
 } as const
 
-class Rig {
+class Fixture {
   readonly clock = new SimClock()
   readonly sent: PeerMessage[] = []
   readonly responses: string[] = []
@@ -58,70 +58,70 @@ class Rig {
 }
 
 test('PeerCalls: a request ends once, with the response of the node that was queried', () => {
-  const rig = new Rig()
-  rig.request(read)
-  assert.equal(rig.respond('c'), false)
-  assert.deepEqual(rig.responses, [])
-  assert.equal(rig.respond('b'), true)
-  assert.equal(rig.respond('b'), false)
-  rig.clock.advance(1000)
-  rig.calls.tick()
-  assert.deepEqual(rig.responses, ['readResponse'])
-  assert.equal(rig.calls.pendingCount, 0)
+  const fixture = new Fixture()
+  fixture.request(read)
+  assert.equal(fixture.respond('c'), false)
+  assert.deepEqual(fixture.responses, [])
+  assert.equal(fixture.respond('b'), true)
+  assert.equal(fixture.respond('b'), false)
+  fixture.clock.advance(1000)
+  fixture.calls.tick()
+  assert.deepEqual(fixture.responses, ['readResponse'])
+  assert.equal(fixture.calls.pendingCount, 0)
 })
 
 test('PeerCalls: a response to another kind of request is ignored', () => {
-  const rig = new Rig()
-  rig.request(forward)
-  assert.equal(rig.respond('b'), false)
-  assert.equal(rig.calls.pendingCount, 1)
+  const fixture = new Fixture()
+  fixture.request(forward)
+  assert.equal(fixture.respond('b'), false)
+  assert.equal(fixture.calls.pendingCount, 1)
 })
 
 test('PeerCalls: a request without a response ends at its deadline', () => {
-  const rig = new Rig()
-  rig.request(read)
-  rig.clock.advance(99)
-  rig.calls.tick()
-  assert.deepEqual(rig.responses, [])
-  rig.clock.advance(1)
-  rig.calls.tick()
-  assert.deepEqual(rig.responses, ['timeout'])
+  const fixture = new Fixture()
+  fixture.request(read)
+  fixture.clock.advance(99)
+  fixture.calls.tick()
+  assert.deepEqual(fixture.responses, [])
+  fixture.clock.advance(1)
+  fixture.calls.tick()
+  assert.deepEqual(fixture.responses, ['timeout'])
 })
 
 test('PeerCalls: a lost connection ends reads, but forwarded writes only if the process has ended', () => {
-  const rig = new Rig()
-  rig.request(read)
-  rig.request(forward)
-  rig.calls.lost('c', true)
-  assert.deepEqual(rig.responses, [])
-  rig.calls.lost('b', false)
-  assert.deepEqual(rig.responses, ['lost'])
-  rig.calls.lost('b', true)
-  assert.deepEqual(rig.responses, ['lost', 'lost'])
+  const fixture = new Fixture()
+  fixture.request(read)
+  fixture.request(forward)
+  fixture.calls.lost('c', true)
+  assert.deepEqual(fixture.responses, [])
+  fixture.calls.lost('b', false)
+  assert.deepEqual(fixture.responses, ['lost'])
+  fixture.calls.lost('b', true)
+  assert.deepEqual(fixture.responses, ['lost', 'lost'])
 })
 
 test('PeerCalls: a request that cannot be sent fails at once, and only once', () => {
-  const rig = new Rig()
-  rig.isReachable = false
-  rig.request(read)
-  assert.deepEqual(rig.responses, ['unreachable'])
-  rig.clock.advance(1000)
-  rig.calls.tick()
-  assert.deepEqual(rig.responses, ['unreachable'])
+  const fixture = new Fixture()
+  fixture.isReachable = false
+  fixture.request(read)
+  assert.deepEqual(fixture.responses, ['unreachable'])
+  fixture.clock.advance(1000)
+  fixture.calls.tick()
+  assert.deepEqual(fixture.responses, ['unreachable'])
 })
 
 test('PeerCalls: the receiver learns the purpose', () => {
-  const rig = new Rig()
-  rig.request(read)
-  rig.request(read, 'repair')
+  const fixture = new Fixture()
+  fixture.request(read)
+  fixture.request(read, 'repair')
   assert.deepEqual(
-    rig.sent.map(({ purpose }) => purpose),
+    fixture.sent.map(({ purpose }) => purpose),
     [undefined, 'repair'],
   )
 })
 
 test('PeerCalls: only the channel that started a side call can respond to it', () => {
-  const { calls } = new Rig()
+  const { calls } = new Fixture()
   const [side, other] = [calls.side<string>(), calls.side<string>()]
   const ids: number[] = []
   const results: unknown[] = []
@@ -142,18 +142,18 @@ test('PeerCalls: only the channel that started a side call can respond to it', (
 })
 
 test('PeerCalls: the timeout of a throttled request starts when it is sent', () => {
-  const rig = new Rig()
+  const fixture = new Fixture()
   const waiting: (() => void)[] = []
   const charged: number[] = []
   const throttle: Throttle = { admit: (_bytes, send) => waiting.push(send), charge: (bytes) => charged.push(bytes) }
-  rig.calls.request('b', read, { purpose: 'repair', timeoutMs: 100, throttle }, (error) =>
+  fixture.calls.request('b', read, { purpose: 'repair', timeoutMs: 100, throttle }, (error) =>
     assert.equal(error, undefined),
   )
-  rig.clock.advance(1000)
-  assert.deepEqual(rig.sent, [])
+  fixture.clock.advance(1000)
+  assert.deepEqual(fixture.sent, [])
   waiting[0]!()
-  rig.calls.tick()
-  assert.ok(rig.respond('b'))
+  fixture.calls.tick()
+  assert.ok(fixture.respond('b'))
   assert.equal(charged.length, 1)
 })
 

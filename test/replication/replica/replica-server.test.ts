@@ -10,7 +10,7 @@ import { ReplicaServer, type ReplicaServerOptions } from '../../../src/replicati
 import type { Routing } from '../../../src/replication/replica/routing.ts'
 import { replicasOf } from '../replicas-double.ts'
 
-class Rig {
+class Fixture {
   drops = 0
   bootId = 1
   /** Pending requests to the shard. */
@@ -45,14 +45,18 @@ class Rig {
 }
 
 test('ReplicaServer responds to a comparison after a second check with the shard', () => {
-  const rig = new Rig()
-  rig.request()
-  assert.equal(rig.queries.length, 4, 'All requests go to the shard at once')
-  for (let responses = 0; responses < 4; responses++) rig.queries.shift()!()
-  assert.deepEqual([rig.queries.length, rig.said.length], [1, 0], 'The shard is queried again before the response')
-  rig.respondToAll()
+  const fixture = new Fixture()
+  fixture.request()
+  assert.equal(fixture.queries.length, 4, 'All requests go to the shard at once')
+  for (let responses = 0; responses < 4; responses++) fixture.queries.shift()!()
   assert.deepEqual(
-    rig.said.map(({ failure }) => failure),
+    [fixture.queries.length, fixture.said.length],
+    [1, 0],
+    'The shard is queried again before the response',
+  )
+  fixture.respondToAll()
+  assert.deepEqual(
+    fixture.said.map(({ failure }) => failure),
     [undefined],
   )
 })
@@ -61,13 +65,13 @@ test('ReplicaServer fails a comparison if its partition is dropped or its shard 
   // Otherwise, the peer would treat missing keys as deleted.
   for (const change of ['drops', 'bootId'] as const) {
     for (let responses = 0; responses < 5; responses++) {
-      const rig = new Rig()
-      rig.request()
-      for (let index = 0; index < responses; index++) rig.queries.shift()!()
-      rig[change]++
-      rig.respondToAll()
+      const fixture = new Fixture()
+      fixture.request()
+      for (let index = 0; index < responses; index++) fixture.queries.shift()!()
+      fixture[change]++
+      fixture.respondToAll()
       assert.deepEqual(
-        rig.said.map(({ failure }) => failure?.code),
+        fixture.said.map(({ failure }) => failure?.code),
         ['NOT_READY'],
         `${change} after ${responses} responses`,
       )

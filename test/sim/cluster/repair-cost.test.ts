@@ -1,16 +1,16 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { RepairCostRig } from './repair-cost.ts'
+import { RepairCostFixture } from './repair-cost.ts'
 
 test('AntiEntropy: repair traffic grows with the number of differing keys, not with the data size', (t) => {
-  const rig = new RepairCostRig()
+  const fixture = new RepairCostFixture()
   for (const [differing, perKeyMax] of [
     [1, 2500],
     [10, 2000],
     [100, 1500],
     [1000, 1200],
   ] as const) {
-    const cost = rig.measure(differing)
+    const cost = fixture.measure(differing)
     t.diagnostic(
       `${differing} of 10000 keys differ: ${cost.repairBytes} bytes, ${cost.bytesPerKey.toFixed(0)} a key; ${cost.idleBytes} where none does`,
     )

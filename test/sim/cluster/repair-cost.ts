@@ -36,7 +36,7 @@ const valueBytes = 24
 const batch = 1000
 const roundMsMax = 600_000
 
-export class RepairCostRig {
+export class RepairCostFixture {
   readonly #sim: ClusterSim
   readonly #keys = Array.from({ length: keyCount }, (_, index) => Buffer.from(`{tag${index % tags}}key${index}`))
   /** The last counter of each partition and actor. */
@@ -139,8 +139,8 @@ export class RepairCostRig {
 
 if (import.meta.main) {
   const { commit, isModified } = sourceUnderTest()
-  const rig = new RepairCostRig()
-  const costs = [1, 10, 100, 1000].map((differing) => rig.measure(differing))
+  const fixture = new RepairCostFixture()
+  const costs = [1, 10, 100, 1000].map((differing) => fixture.measure(differing))
   const at = new Date().toISOString()
   const evidence: RepairEvidence = { at, commit, isModified, keys: keyCount, valueBytes, partitions: tags, costs }
   const path = join(import.meta.dirname, '..', '..', '..', 'docs', 'evidence', 'repair.json')

@@ -17,13 +17,13 @@ function sendAll(network: SimNetwork, events: EventQueue, count: number): Arriva
   return arrived
 }
 
-function rig(): { readonly network: SimNetwork; readonly events: EventQueue } {
+function fixture(): { readonly network: SimNetwork; readonly events: EventQueue } {
   const events = new EventQueue()
   return { events, network: new SimNetwork(events, new SeededRandom('network')) }
 }
 
 networkSuite('SimNetwork', async () => {
-  const { network, events } = rig()
+  const { network, events } = fixture()
   const names = ['a', 'b', 'c'] as const
   const down = new Set<string>()
   const come = new Map(names.map((name) => [name as string, [] as { from: string; bytes: Uint8Array }[]]))
@@ -51,7 +51,7 @@ networkSuite('SimNetwork', async () => {
 })
 
 test('SimNetwork: checksums reject messages with flipped bits, and all others arrive intact', () => {
-  const { network, events } = rig()
+  const { network, events } = fixture()
   network.faults.flipOneIn = 3
   const arrived = sendAll(network, events, 3000)
   assert.ok(network.flipped > 800 && network.flipped < 1200, `${network.flipped} were flipped`)
@@ -61,20 +61,20 @@ test('SimNetwork: checksums reject messages with flipped bits, and all others ar
 })
 
 test('SimNetwork: messages are lost, duplicated and reordered independently', () => {
-  const lossy = rig()
+  const lossy = fixture()
   lossy.network.faults.lossOneIn = 2
   const left = sendAll(lossy.network, lossy.events, 2000).length
   assert.equal(left, 2000 - lossy.network.lost)
   assert.ok(left > 850 && left < 1150, `${left} arrived`)
 
-  const repeating = rig()
+  const repeating = fixture()
   repeating.network.faults.repeatOneIn = 2
   const all = sendAll(repeating.network, repeating.events, 2000)
   assert.equal(all.length, 2000 + repeating.network.repeated)
   assert.ok(repeating.network.repeated > 850)
   assert.equal(new Set(all.map(({ text }) => text)).size, 2000)
 
-  const late = rig()
+  const late = fixture()
   late.network.faults.delayMsMax = 50
   const order = sendAll(late.network, late.events, 100).map(({ text }) => Number(text.split(' ')[1]))
   assert.equal(order.length, 100)
@@ -85,7 +85,7 @@ test('SimNetwork: messages are lost, duplicated and reordered independently', ()
 })
 
 test('SimNetwork: a cut blocks one direction of a link, and a clog delays its messages', () => {
-  const { network, events } = rig()
+  const { network, events } = fixture()
   network.cut('a', 'b')
   assert.deepEqual(sendAll(network, events, 10), [])
   assert.ok(!network.isCut('b', 'a'))

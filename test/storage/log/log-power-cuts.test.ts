@@ -9,8 +9,8 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { SimCrash, SimDisk } from '../../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
 import { logDirectory } from '../../support/sim-store.ts'
+import { decodeLogged, readLog, StoreFixture } from '../../support/store-fixture.ts'
 import { seed as firstSeed, scale } from '../../tier.ts'
-import { decodeLogged, readLog, StoreRig } from '../store-rig.ts'
 
 type Write = { readonly number: number; readonly sequence: number }
 
@@ -41,23 +41,23 @@ class LogHistory {
   /** Starts a store and writes until several segments are unsynced. */
   run(): void {
     const random = this.#random
-    const rig = new StoreRig(this.#disk, { segments: 64, preallocate: this.#preallocate }).open()
-    const { log } = rig.store
+    const fixture = new StoreFixture(this.#disk, { segments: 64, preallocate: this.#preallocate }).open()
+    const { log } = fixture.store
     for (let rounds = random.below(3); rounds > 0; rounds--) {
       const segments = log.segmentsUsed + random.below(4)
       const syncsEach = random.chance(1, 2)
-      while (log.segmentsUsed < segments) this.#write(rig, syncsEach)
-      this.#write(rig, true)
-      if (log.hasSuccessor && random.chance(1, 5)) return this.#interruptRetirement(rig)
-      this.#retire(rig, random.pick([0, 1, 2, log.segmentsUsed, log.segmentsUsed]))
+      while (log.segmentsUsed < segments) this.#write(fixture, syncsEach)
+      this.#write(fixture, true)
+      if (log.hasSuccessor && random.chance(1, 5)) return this.#interruptRetirement(fixture)
+      this.#retire(fixture, random.pick([0, 1, 2, log.segmentsUsed, log.segmentsUsed]))
     }
     const unsynced = random.between(1, 7)
     const retiresLate = random.chance(1, 4)
     while (log.unsyncedSegments < unsynced) {
-      this.#write(rig, false)
-      if (retiresLate && random.chance(1, 5)) this.#retire(rig, 1)
+      this.#write(fixture, false)
+      if (retiresLate && random.chance(1, 5)) this.#retire(fixture, 1)
     }
-    if (random.chance(1, 2)) this.#write(rig, false)
+    if (random.chance(1, 2)) this.#write(fixture, false)
   }
 
   /** Checks `cuts` different power cuts of the same state, and goes on from the last one. */
@@ -73,16 +73,16 @@ class LogHistory {
     this.#retiring = 0
   }
 
-  #write(rig: StoreRig, sync: boolean): void {
+  #write(fixture: StoreFixture, sync: boolean): void {
     const number = ++this.#number
     const value = bytesOf(`${number} ${'x'.repeat(this.#random.between(this.#valueBytes >> 1, this.#valueBytes))}`)
-    assert.equal(typeof rig.put(`{one}${number}`, value, { sync }), 'number')
-    rig.store.flush()
-    this.#writes.push({ number, sequence: rig.store.log.writtenEnd.sequence })
+    assert.equal(typeof fixture.put(`{one}${number}`, value, { sync }), 'number')
+    fixture.store.flush()
+    this.#writes.push({ number, sequence: fixture.store.log.writtenEnd.sequence })
     if (sync) this.#synced = this.#writes.length
   }
 
-  #retire({ store: { log } }: StoreRig, segments: number): void {
+  #retire({ store: { log } }: StoreFixture, segments: number): void {
     for (let left = segments; left > 0 && log.oldest !== undefined && log.hasSuccessor; left--) {
       const { sequence } = log.oldest
       log.retireOldest(assert.ifError)
@@ -92,7 +92,7 @@ class LogHistory {
     }
   }
 
-  #interruptRetirement({ store: { log } }: StoreRig): void {
+  #interruptRetirement({ store: { log } }: StoreFixture): void {
     this.#retiring = log.oldest!.sequence
     // A retirement writes and syncs two markers.
     this.#disk.crashAtChange(this.#random.between(1, 4))

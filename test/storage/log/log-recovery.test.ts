@@ -8,8 +8,8 @@ import { SimDisk, type SimDiskImage } from '../../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
 import { fc } from '../../support/property.ts'
 import { logDirectory, seal } from '../../support/sim-store.ts'
+import { decodeLogged, type LogReading, readLog, StoreFixture } from '../../support/store-fixture.ts'
 import { scale } from '../../tier.ts'
-import { decodeLogged, type LogReading, readLog, StoreRig } from '../store-rig.ts'
 
 /**
  * One group of an undamaged log. It is parsed as log-group.ts describes it, without the code under
@@ -82,18 +82,18 @@ function sampleLog(sync: 'each' | 'sometimes' | 'never', preallocate = false): S
   const disk = new SimDisk()
   disk.makeDirectoryNow(logDirectory)
   const random = new SeededRandom(`sample ${sync}`)
-  const rig = new StoreRig(disk, { preallocate, segments: 24 }).open()
+  const fixture = new StoreFixture(disk, { preallocate, segments: 24 }).open()
   const written: string[] = []
-  for (let group = 0; rig.store.log.segmentsUsed < 3 || written.length < 90 * scale; group++) {
+  for (let group = 0; fixture.store.log.segmentsUsed < 3 || written.length < 90 * scale; group++) {
     const isSynced = sync === 'each' || (sync === 'sometimes' && group % 7 === 3)
     for (let left = random.between(1, 6); left > 0; left--) {
       const length = group % 3 === 0 ? bulkBytes : random.below(60)
       const value = `value ${written.length} ${'v'.repeat(length)}`
       const key = `{one}${random.below(60)}`
-      assert.equal(typeof rig.put(key, bytesOf(value), { sync: isSynced }), 'number')
+      assert.equal(typeof fixture.put(key, bytesOf(value), { sync: isSynced }), 'number')
       written.push(`${key}=${value}`)
     }
-    rig.store.flush()
+    fixture.store.flush()
   }
   const groups = groupsOf(disk)
   assert.ok(new Set(groups.map(({ path }) => path)).size >= 3, 'The log has several segments')
@@ -342,17 +342,17 @@ test('Log recovery: records dropped after a torn group stay dropped across resta
     disk.flipBit(torn.path, torn.start + 40, 0)
     let expected = sample.written.slice(0, torn.firstRecord)
     for (let start = 0; start < 4; start++) {
-      const rig = new StoreRig(disk, { segments: 24 }).open()
-      if (start === 0) assert.ok(rig.recovered!.droppedBytes > 0, 'Recovery drops the torn tail and reports it')
-      else if (writes > 0) assert.equal(rig.recovered!.droppedBytes, 0, 'The second recovery drops nothing')
+      const fixture = new StoreFixture(disk, { segments: 24 }).open()
+      if (start === 0) assert.ok(fixture.recovered!.droppedBytes > 0, 'Recovery drops the torn tail and reports it')
+      else if (writes > 0) assert.equal(fixture.recovered!.droppedBytes, 0, 'The second recovery drops nothing')
       for (let write = 0; write < writes; write++) {
         const key = `{one}${write}`
         const value = `start ${start} ${'w'.repeat(200)}`
-        assert.equal(typeof rig.put(key, bytesOf(value), { sync: write % 3 === 0 }), 'number')
-        rig.store.flush()
+        assert.equal(typeof fixture.put(key, bytesOf(value), { sync: write % 3 === 0 }), 'number')
+        fixture.store.flush()
         expected = [...expected, `${key}=${value}`]
       }
-      rig.close()
+      fixture.close()
       assert.deepEqual(valuesOf(readLog(disk)), expected, `start ${start}, ${writes} writes each`)
     }
   }
@@ -362,21 +362,21 @@ test('Log recovery: old groups in a recycled file are ignored', () => {
   const disk = new SimDisk()
   disk.makeDirectoryNow(logDirectory)
   const options = { segments: 12, budgetBytes: 15 * 8192, preallocate: true }
-  const rig = new StoreRig(disk, options).open()
+  const fixture = new StoreFixture(disk, options).open()
   let iteration = 0
   const write = (): void => {
     iteration++
     assert.equal(
-      typeof rig.put(`{one}${iteration % 4}`, bytesOf(`iteration ${iteration} ${'x'.repeat(iteration % 300)}`), {
+      typeof fixture.put(`{one}${iteration % 4}`, bytesOf(`iteration ${iteration} ${'x'.repeat(iteration % 300)}`), {
         sync: true,
       }),
       'number',
     )
-    rig.store.flush()
-    rig.store.step(iteration * 1000, 0)
-    rig.store.flush()
+    fixture.store.flush()
+    fixture.store.step(iteration * 1000, 0)
+    fixture.store.flush()
   }
-  while (rig.store.recycler.segments < 30) write()
+  while (fixture.store.recycler.segments < 30) write()
   // The file of the newest segment still has complete groups of its previous segment.
   for (let left = 120; left > 0; left--) {
     write()
@@ -400,20 +400,20 @@ for (const { files, recycled } of [
   test(`Log recovery: a power cut with several unsynced segments in ${files} files leaves a prefix`, () => {
     const disk = new SimDisk()
     disk.makeDirectoryNow(logDirectory)
-    const rig = new StoreRig(disk, { segments: 12, budgetBytes: 15 * 8192, preallocate: true }).open()
-    const { log, recycler } = rig.store
+    const fixture = new StoreFixture(disk, { segments: 12, budgetBytes: 15 * 8192, preallocate: true }).open()
+    const { log, recycler } = fixture.store
     let iteration = 0
     const write = (sync: boolean): void => {
       iteration++
       assert.equal(
-        typeof rig.put(`{one}${iteration % 4}`, bytesOf(`${iteration} ${'x'.repeat(700)}`), { sync }),
+        typeof fixture.put(`{one}${iteration % 4}`, bytesOf(`${iteration} ${'x'.repeat(700)}`), { sync }),
         'number',
       )
-      rig.store.flush()
+      fixture.store.flush()
     }
     while (recycler.segments < recycled) {
       write(true)
-      rig.store.step(iteration * 1000, 0)
+      fixture.store.step(iteration * 1000, 0)
     }
     for (let left = 4; left > 0; left--) write(true)
     // Retire all full segments. The head of the active one still names them.
@@ -444,12 +444,12 @@ function partlySyncedLog({ segments, syncedUntil }: { segments: number; syncedUn
 } {
   const disk = new SimDisk()
   disk.makeDirectoryNow(logDirectory)
-  const rig = new StoreRig(disk, { segments: 12 }).open()
-  const { log } = rig.store
+  const fixture = new StoreFixture(disk, { segments: 12 }).open()
+  const { log } = fixture.store
   for (let iteration = 0; log.segmentsUsed < segments; iteration++) {
     assert.ok(iteration < 1000, `The log must grow to ${segments} segments`)
-    rig.put(`{one}${iteration}`, new Uint8Array(700), { sync: log.segmentsUsed < syncedUntil })
-    rig.store.flush()
+    fixture.put(`{one}${iteration}`, new Uint8Array(700), { sync: log.segmentsUsed < syncedUntil })
+    fixture.store.flush()
   }
   return { disk, paths: new Map(groupsOf(disk).map(({ sequence, path }) => [sequence, path])) }
 }
@@ -479,10 +479,10 @@ test('Log recovery: a retirement marker that was not synced before a kill surviv
 function logWithTornSegment(): { disk: SimDisk; torn: Group; intact: number; complete: () => void } {
   const disk = new SimDisk()
   disk.makeDirectoryNow(logDirectory)
-  const rig = new StoreRig(disk, { segments: 12 }).open()
-  for (let iteration = 0; rig.store.log.segmentsUsed < 2; iteration++) {
-    rig.put(`{one}${iteration}`, new Uint8Array(700), { sync: true })
-    rig.store.flush()
+  const fixture = new StoreFixture(disk, { segments: 12 }).open()
+  for (let iteration = 0; fixture.store.log.segmentsUsed < 2; iteration++) {
+    fixture.put(`{one}${iteration}`, new Uint8Array(700), { sync: true })
+    fixture.store.flush()
   }
   const torn = groupsOf(disk).at(-1)!
   assert.equal(torn.start, 0)
@@ -570,15 +570,15 @@ test('Log recovery: a torn marker, and then a torn first group in the same file,
 test('Commit log: if the first segment cannot be synced when it is full, the log fails', () => {
   const disk = new SimDisk()
   disk.makeDirectoryNow(logDirectory)
-  const rig = new StoreRig(disk, { segments: 12 }).open()
+  const fixture = new StoreFixture(disk, { segments: 12 }).open()
   disk.fail({ kind: 'sync', error: 'EIO' })
-  assert.equal(typeof rig.put('{one}written', new Uint8Array(3000)), 'number')
-  rig.store.flush()
-  assert.equal(typeof rig.put('{one}staged', new Uint8Array(3000)), 'number')
-  assert.equal((rig.put('{one}refused', new Uint8Array(3000)) as SunwiseError).code, 'DISK_FAILED')
-  assert.equal(rig.store.log.failure?.code, 'DISK_FAILED')
+  assert.equal(typeof fixture.put('{one}written', new Uint8Array(3000)), 'number')
+  fixture.store.flush()
+  assert.equal(typeof fixture.put('{one}staged', new Uint8Array(3000)), 'number')
+  assert.equal((fixture.put('{one}refused', new Uint8Array(3000)) as SunwiseError).code, 'DISK_FAILED')
+  assert.equal(fixture.store.log.failure?.code, 'DISK_FAILED')
   assert.deepEqual(
-    rig.failures.map(({ error }) => error.outcome),
+    fixture.failures.map(({ error }) => error.outcome),
     ['unknown'],
     'The staged record is in the file',
   )
@@ -629,16 +629,16 @@ for (const { who, secret, code } of [
       sealGroup(value, words, at, 32, at / 32 + 1, 1, 0x7fff_ffff, 0, forged)
     const disk = new SimDisk({ random: new SeededRandom(1) })
     disk.makeDirectoryNow(logDirectory)
-    const rig = new StoreRig(disk, { segments: 12, budgetBytes: 15 * 8192, preallocate: true }).open()
-    for (let iteration = 0; rig.store.recycler.segments < 12; iteration++) {
+    const fixture = new StoreFixture(disk, { segments: 12, budgetBytes: 15 * 8192, preallocate: true }).open()
+    for (let iteration = 0; fixture.store.recycler.segments < 12; iteration++) {
       assert.ok(iteration < 100, 'Files are used again')
-      rig.put('planted', value, { sync: true })
-      rig.store.flush()
-      rig.store.step(iteration * 20, 1)
+      fixture.put('planted', value, { sync: true })
+      fixture.store.flush()
+      fixture.store.step(iteration * 20, 1)
     }
     for (const key of ['a', 'b', 'c']) {
-      rig.put(key, bytesOf('small'), { sync: true })
-      rig.store.flush()
+      fixture.put(key, bytesOf('small'), { sync: true })
+      fixture.store.flush()
     }
     disk.kill(new SeededRandom(2))
     assert.equal(readLog(disk).error?.code, code)

@@ -12,11 +12,11 @@ import type { ReadResponse } from '../../../src/replication/requests.ts'
 import { type ActorId, counterEntriesMax } from '../../../src/storage/log/log-control.ts'
 import type { LogDamage } from '../../../src/storage/log/log-recovery.ts'
 import { reshardLogs } from '../../../src/storage/log/log-resharder.ts'
-import { bucketOf, directoryOf, ShardRig } from '../../shard/shard-rig.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimCrash, SimDisk } from '../../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
 import { fc } from '../../support/property.ts'
+import { bucketOf, directoryOf, ShardFixture } from '../../support/shard-fixture.ts'
 import { seal } from '../../support/sim-store.ts'
 import { scale } from '../../tier.ts'
 
@@ -26,38 +26,38 @@ const keys = Array.from({ length: 60 }, (_, index) => `key${index}`)
 
 const actorOf = (low: number): ActorId => ({ low, high: 0x8000_0000 })
 
-function openRig(disk: SimDisk, shape: Shape, actor: number, clock = new SimClock()): ShardRig {
+function openFixture(disk: SimDisk, shape: Shape, actor: number, clock = new SimClock()): ShardFixture {
   const options = { ...shape, segments: 64, actor: actorOf(actor) }
-  return new ShardRig({ disk, clock, ...options, preallocate: false }).open()
+  return new ShardFixture({ disk, clock, ...options, preallocate: false }).open()
 }
 
 /**
  * Writes siblings, deletes, expiring values, content types and versions of several actors. Each run
  * of the node writes a part of the data.
  */
-function write(rig: ShardRig, random: SeededRandom, writes: number): void {
+function write(fixture: ShardFixture, random: SeededRandom, writes: number): void {
   const bucket = [bucketOf(), bucketOf({ id: 7 as never, conflict: 'siblings' })]
   for (let left = writes; left > 0; left--) {
     const key = bytesOf(random.pick(keys))
     // An actor of another node makes the actor tables of the shards differ.
     if (left % 16 === 0) {
-      const other = openRig(new SimDisk(), { shards: 1, segmentBytes: 8192 }, random.between(50, 60))
+      const other = openFixture(new SimDisk(), { shards: 1, segmentBytes: 8192 }, random.between(50, 60))
       const { context } = other.put(key, bytesOf('elsewhere')).response!
-      assert.equal(rig.put(key, bytesOf('here'), { context }).error, undefined)
+      assert.equal(fixture.put(key, bytesOf('here'), { context }).error, undefined)
       continue
     }
     const draw = random.below(10)
     const of = random.pick(bucket)
-    if (draw < 2) assert.equal(rig.delete(key, {}, of).error, undefined)
+    if (draw < 2) assert.equal(fixture.delete(key, {}, of).error, undefined)
     else if (draw < 4) {
       // Two writes with the same context become siblings.
-      const { context } = rig.get(key, of)
+      const { context } = fixture.get(key, of)
       for (const text of ['one', 'two']) {
-        rig.put(key, bytesOf(`${text} ${left}`), context === undefined ? {} : { context }, of)
+        fixture.put(key, bytesOf(`${text} ${left}`), context === undefined ? {} : { context }, of)
       }
     } else {
       const options = { ttlMs: draw === 4 ? 1e9 : undefined, contentType: draw === 5 ? 'text/x-own; a=b' : undefined }
-      const { error } = rig.put(
+      const { error } = fixture.put(
         key,
         random.chance(1, 5) ? new Uint8Array(0) : bytesOf('v'.repeat(random.below(900))),
         options,
@@ -69,11 +69,11 @@ function write(rig: ShardRig, random: SeededRandom, writes: number): void {
 }
 
 /** Returns everything that clients can see: values, etags, contexts, expiry and content types. */
-function stateOf(rig: ShardRig): Map<string, unknown> {
+function stateOf(fixture: ShardFixture): Map<string, unknown> {
   const state = new Map<string, unknown>()
   for (const bucket of [bucketOf(), bucketOf({ id: 7 as never })]) {
     for (const key of keys) {
-      const { values, etag, context }: ReadResponse = rig.get(bytesOf(key), bucket)
+      const { values, etag, context }: ReadResponse = fixture.get(bytesOf(key), bucket)
       const seen = values.map(({ value, contentType, expiresAtMs }) => [textOf(value), contentType, expiresAtMs])
       state.set(`${bucket.id} ${key}`, { seen, etag, context: context?.toHex() })
     }
@@ -82,9 +82,9 @@ function stateOf(rig: ShardRig): Map<string, unknown> {
 }
 
 /** Returns the next counter of the current actor in every partition. */
-function countersOf(rig: ShardRig): number[] {
+function countersOf(fixture: ShardFixture): number[] {
   return Array.from({ length: Limits.partitions }, (_, partition) =>
-    rig.shards[shardOfPartition(partition, rig.shards.length)]!.store.nextCounter(partition),
+    fixture.shards[shardOfPartition(partition, fixture.shards.length)]!.store.nextCounter(partition),
   )
 }
 
@@ -127,7 +127,7 @@ function deal(
   return { ...outcome, skipped }
 }
 
-const positionOf = ({ shards }: ShardRig): number =>
+const positionOf = ({ shards }: ShardFixture): number =>
   shards.reduce((sum, { store }) => sum + store.log.syncedPosition, 0)
 
 /** Replaces the old logs with the new ones. In a node, a commit of the catalog does this. */
@@ -152,9 +152,9 @@ function sample(shape: Shape, seed: number, writes = 120): { readonly disk: SimD
   const disk = new SimDisk({ random: random.fork('disk') })
   const clock = new SimClock()
   for (const actor of [1, 2, 3]) {
-    const rig = openRig(disk, shape, actor, clock)
-    write(rig, random, writes / 3)
-    rig.close()
+    const fixture = openFixture(disk, shape, actor, clock)
+    write(fixture, random, writes / 3)
+    fixture.close()
   }
   return { disk, clock }
 }
@@ -168,7 +168,7 @@ test('reshardLogs() preserves all records and counters for any number of shards 
   fc.assert(
     fc.property(fc.integer(), shapes, shapes, shapes, (seed, first, second, third) => {
       const { disk, clock } = sample(first, seed)
-      const before = openRig(disk, first, 3, clock)
+      const before = openFixture(disk, first, 3, clock)
       const state = stateOf(before)
       const counters = countersOf(before)
       const position = positionOf(before)
@@ -184,7 +184,7 @@ test('reshardLogs() preserves all records and counters for any number of shards 
         // The new logs are on stable storage.
         disk.crash(new SeededRandom(seed))
         adopt(disk)
-        const after = openRig(disk, to, 3, clock)
+        const after = openFixture(disk, to, 3, clock)
         assert.deepEqual(stateOf(after), state, `From ${from.shards} to ${to.shards} shards`)
         assert.deepEqual(countersOf(after), counters, 'No counter goes back')
         assert.equal(positionOf(after) + offset, position, 'The log position continues')
@@ -192,20 +192,20 @@ test('reshardLogs() preserves all records and counters for any number of shards 
         from = to
       }
       // The result is an ordinary log: it accepts writes, and overwritten values stay overwritten.
-      const rig = openRig(disk, first, 4, clock)
-      write(rig, new SeededRandom(seed + 1), 60)
-      const last = stateOf(rig)
-      rig.close()
-      assert.deepEqual(stateOf(openRig(disk, first, 5, clock)), last)
+      const fixture = openFixture(disk, first, 4, clock)
+      write(fixture, new SeededRandom(seed + 1), 60)
+      const last = stateOf(fixture)
+      fixture.close()
+      assert.deepEqual(stateOf(openFixture(disk, first, 5, clock)), last)
     }),
     { numRuns: 25 * scale },
   )
 })
 
 /** Puts and deletes a key, then recycles its tombstone. Only its counter remains. */
-function leaveOnlyCounters(disk: SimDisk, shape: Shape, actor: number, clock: SimClock): ShardRig {
+function leaveOnlyCounters(disk: SimDisk, shape: Shape, actor: number, clock: SimClock): ShardFixture {
   const { segmentBytes } = shape
-  const rig = new ShardRig({
+  const fixture = new ShardFixture({
     disk,
     clock,
     ...shape,
@@ -213,36 +213,36 @@ function leaveOnlyCounters(disk: SimDisk, shape: Shape, actor: number, clock: Si
     budgetBytes: 7 * segmentBytes,
     actor: actorOf(actor),
   })
-  const { store } = rig.open().shards[0]!
-  assert.equal(rig.put(bytesOf('gone'), bytesOf('value')).error, undefined)
-  assert.equal(rig.delete(bytesOf('gone')).error, undefined)
+  const { store } = fixture.open().shards[0]!
+  assert.equal(fixture.put(bytesOf('gone'), bytesOf('value')).error, undefined)
+  assert.equal(fixture.delete(bytesOf('gone')).error, undefined)
   for (let write = 0; store.recycler.segments < 6; write++) {
-    assert.equal(rig.put(bytesOf(`{one}${write % 8}`), new Uint8Array(800)).error, undefined)
+    assert.equal(fixture.put(bytesOf(`{one}${write % 8}`), new Uint8Array(800)).error, undefined)
     clock.advance(20)
-    rig.tick()
+    fixture.tick()
   }
-  assert.equal(rig.get(bytesOf('gone')).etag, undefined)
-  return rig
+  assert.equal(fixture.get(bytesOf('gone')).etag, undefined)
+  return fixture
 }
 
 test('reshardLogs() preserves counters whose records no longer exist', () => {
   const shape = { shards: 1, segmentBytes: 16384 }
   const disk = new SimDisk()
   const clock = new SimClock()
-  const rig = leaveOnlyCounters(disk, shape, 1, clock)
-  const counters = countersOf(rig)
-  rig.close()
+  const fixture = leaveOnlyCounters(disk, shape, 1, clock)
+  const counters = countersOf(fixture)
+  fixture.close()
   const to = { shards: 3, segmentBytes: 32768 }
   assert.equal(deal(disk, shape, to).error, undefined)
   adopt(disk)
-  assert.deepEqual(countersOf(openRig(disk, to, 1, clock)), counters)
+  assert.deepEqual(countersOf(openFixture(disk, to, 1, clock)), counters)
 })
 
 test('reshardLogs() preserves the counters of the current actor when others exceed the limit', () => {
   const shape = { shards: 1, segmentBytes: 16384 }
   const disk = new SimDisk()
   const clock = new SimClock()
-  const others = openRig(disk, shape, 100, clock)
+  const others = openFixture(disk, shape, 100, clock)
   for (let actor = 100; actor < 180; actor++) {
     others.store.changeActor(actorOf(actor))
     for (const key of keys.slice(0, 30)) assert.equal(others.put(bytesOf(key), bytesOf('value')).error, undefined)
@@ -259,14 +259,14 @@ test('reshardLogs() preserves the counters of the current actor when others exce
   own.close()
   assert.equal(deal(disk, { ...shape, shards: 2 }, shape, false, actorOf(7)).error, undefined)
   adopt(disk)
-  assert.deepEqual(countersOf(openRig(disk, shape, 7, clock)), counters)
+  assert.deepEqual(countersOf(openFixture(disk, shape, 7, clock)), counters)
 })
 
 test('reshardLogs(): after a power cut or disk error, the old logs are intact and a retry succeeds (slow)', () => {
   const from = { shards: 2, segmentBytes: 16384 }
   const to = { shards: 3, segmentBytes: 32768 }
   const { disk, clock } = sample(from, 5, 60)
-  const state = stateOf(openRig(disk, from, 3, clock))
+  const state = stateOf(openFixture(disk, from, 3, clock))
   disk.kill(new SeededRandom(0))
   const image = disk.snapshot()
   const before = { ...disk.calls }
@@ -276,14 +276,14 @@ test('reshardLogs(): after a power cut or disk error, the old logs are intact an
   assert.ok(changeCount > 10)
 
   const goesOn = (what: string): void => {
-    const rig = openRig(disk, from, 3, clock)
-    assert.deepEqual(stateOf(rig), state, what)
+    const fixture = openFixture(disk, from, 3, clock)
+    assert.deepEqual(stateOf(fixture), state, what)
     disk.kill(new SeededRandom(0))
     for (const path of disk.paths()) if (path.startsWith('next/')) disk.remove(path, assert.ifError)
     assert.equal(deal(disk, from, to).error, undefined, what)
     adopt(disk)
     disk.crash(new SeededRandom(what))
-    assert.deepEqual(stateOf(openRig(disk, to, 3, clock)), state, what)
+    assert.deepEqual(stateOf(openFixture(disk, to, 3, clock)), state, what)
   }
   for (let change = 1; change <= changeCount; change++) {
     disk.restore(image)
@@ -335,8 +335,8 @@ test('reshardLogs() refuses a damaged log; with salvage it skips the damage and 
   assert.equal(salvaged.skipped[0]!.path, path)
   assert.ok(salvaged.skipped[0]!.from <= 3000 && salvaged.skipped[0]!.to > 3000)
   adopt(disk)
-  const rig = openRig(disk, to, 9)
-  assert.ok(keys.filter((key) => rig.get(bytesOf(key)).etag !== undefined).length > 20)
+  const fixture = openFixture(disk, to, 9)
+  assert.ok(keys.filter((key) => fixture.get(bytesOf(key)).etag !== undefined).length > 20)
 })
 
 test('reshardLogs() does not change the old logs, not even a torn start', () => {
@@ -353,14 +353,14 @@ test('reshardLogs() does not change the old logs, not even a torn start', () => 
 test('reshardLogs() fails with BAD_CONFIG if a record does not fit into the new segments', () => {
   const from = { shards: 1, segmentBytes: 65536 }
   const disk = new SimDisk()
-  const rig = openRig(disk, from, 1)
+  const fixture = openFixture(disk, from, 1)
   // It is smaller than a new segment, but a shard with such segments would refuse it.
-  assert.equal(rig.put(bytesOf('large'), new Uint8Array(10_000)).error, undefined)
-  rig.close()
+  assert.equal(fixture.put(bytesOf('large'), new Uint8Array(10_000)).error, undefined)
+  fixture.close()
   const { error } = deal(disk, from, { shards: 1, segmentBytes: 16384 })
   assert.equal(error?.code, 'BAD_CONFIG')
   assert.match(error.message, /--value-max/)
-  assert.equal(openRig(disk, from, 1).get(bytesOf('large')).values[0]!.value.length, 10_000)
+  assert.equal(openFixture(disk, from, 1).get(bytesOf('large')).values[0]!.value.length, 10_000)
 })
 
 test('reshardLogs() creates no files for empty logs', () => {
@@ -377,12 +377,12 @@ test('reshardLogs() keeps timestamps increasing in every new shard, even if the 
   const from = { shards: 2, segmentBytes: 8192 }
   const to = { shards: 3, segmentBytes: 16384 }
   const bucket = bucketOf({ conflict: 'lww' })
-  const rig = openRig(disk, from, 1)
-  rig.put(bytesOf('key'), bytesOf('value'), {}, bucket)
-  const given = Math.max(...rig.shards.map(({ store }) => store.times.next(0, 0, 0)))
+  const fixture = openFixture(disk, from, 1)
+  fixture.put(bytesOf('key'), bytesOf('value'), {}, bucket)
+  const given = Math.max(...fixture.shards.map(({ store }) => store.times.next(0, 0, 0)))
   assert.ok(given > 1e12)
   disk.kill(new SeededRandom(1))
   assert.equal(deal(disk, from, to).error, undefined)
   adopt(disk)
-  for (const { store } of openRig(disk, to, 2).shards) assert.ok(store.times.next(0, 0, 0) > given)
+  for (const { store } of openFixture(disk, to, 2).shards) assert.ok(store.times.next(0, 0, 0) > given)
 })

@@ -6,26 +6,26 @@ import { segmentFileName } from '../../../src/storage/log/commit-log.ts'
 import { SimDisk, sectorBytes } from '../../sim/sim-disk.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { logDirectory } from '../../support/sim-store.ts'
-import { readLog, StoreRig } from '../store-rig.ts'
+import { readLog, StoreFixture } from '../../support/store-fixture.ts'
 
 const pathOf = (segment: number): string => `${logDirectory}/${segmentFileName(segment)}`
 
 /** Writes one group. */
-function write(rig: StoreRig, key: string, value: string, sync = false): void {
-  assert.equal(typeof rig.put(key, bytesOf(value), { sync }), 'number')
-  rig.store.flush()
+function write(fixture: StoreFixture, key: string, value: string, sync = false): void {
+  assert.equal(typeof fixture.put(key, bytesOf(value), { sync }), 'number')
+  fixture.store.flush()
 }
 
 /**
  * Runs `work`, which must not sync, and cuts the power. Of all that it wrote, only the bytes from
  * `from` to `to` of the active file survive. Returns the path of that file.
  */
-function cutPower(disk: SimDisk, rig: StoreRig, work: () => void, from: number, to?: number): string {
+function cutPower(disk: SimDisk, fixture: StoreFixture, work: () => void, from: number, to?: number): string {
   const image = disk.snapshot()
-  const { syncs } = rig.store.log
+  const { syncs } = fixture.store.log
   work()
-  assert.equal(rig.store.log.syncs, syncs, 'Setup: nothing was synced')
-  const path = pathOf(rig.store.log.activeSegment)
+  assert.equal(fixture.store.log.syncs, syncs, 'Setup: nothing was synced')
+  const path = pathOf(fixture.store.log.activeSegment)
   const bytes = disk.bytesOf(path)
   disk.restore(image)
   disk.crash(new SeededRandom(1))
@@ -39,7 +39,7 @@ function cutPower(disk: SimDisk, rig: StoreRig, work: () => void, from: number, 
 test('Log recovery: a dropped group that lost only its magic does not come back', () => {
   const disk = new SimDisk()
   disk.makeDirectoryNow(logDirectory)
-  const base = new StoreRig(disk).open()
+  const base = new StoreFixture(disk).open()
   write(base, '{one}key', 'base', true)
   base.close()
 
@@ -50,20 +50,20 @@ test('Log recovery: a dropped group that lost only its magic does not come back'
   do {
     length += 4
     assert.ok(length <= 2 * sectorBytes, 'Setup: there is such a value')
-    const probe = new StoreRig(disk).open()
+    const probe = new StoreFixture(disk).open()
     write(probe, '{one}key', 'a'.repeat(length))
     boundary = probe.store.log.writtenEnd.bytes + 4
     disk.restore(image)
   } while (boundary % sectorBytes !== 0)
 
-  const first = new StoreRig(disk).open()
+  const first = new StoreFixture(disk).open()
   const lost = (): void => {
     write(first, '{one}key', 'a'.repeat(length))
     write(first, '{one}key', 'dropped')
   }
   const path = cutPower(disk, first, lost, boundary)
 
-  const second = new StoreRig(disk).open()
+  const second = new StoreFixture(disk).open()
   assert.equal(second.value('{one}key'), 'base', 'Setup: both writes were dropped')
   const synced = 's'.repeat(length)
   write(second, '{one}key', synced, true)
@@ -71,14 +71,14 @@ test('Log recovery: a dropped group that lost only its magic does not come back'
   const reused = cutPower(disk, second, () => write(second, '{one}other', 'unsynced'), 0, boundary)
   assert.equal(reused, path, 'Setup: the same file')
 
-  assert.equal(new StoreRig(disk).open().value('{one}key'), synced)
+  assert.equal(new StoreFixture(disk).open().value('{one}key'), synced)
 })
 
 test('Log recovery: a header torn within its sequence, over a cancelled one, is not damage', () => {
   const disk = new SimDisk()
   disk.makeDirectoryNow(logDirectory)
   const value = 'x'.repeat(3000)
-  const base = new StoreRig(disk).open()
+  const base = new StoreFixture(disk).open()
   const { log } = base.store
   let retiredPath = ''
   while (log.writtenEnd.sequence < 254) {
@@ -96,14 +96,14 @@ test('Log recovery: a header torn within its sequence, over a cancelled one, is 
     { sequence: 255, keptBytes: 2 * sectorBytes },
     { sequence: 256, keptBytes: 9 },
   ]) {
-    const rig = new StoreRig(disk).open()
-    const path = cutPower(disk, rig, () => write(rig, '{one}key', 'y'.repeat(3000)), 0, keptBytes)
-    assert.equal(rig.store.log.writtenEnd.sequence, sequence, 'Setup: the sequence')
+    const fixture = new StoreFixture(disk).open()
+    const path = cutPower(disk, fixture, () => write(fixture, '{one}key', 'y'.repeat(3000)), 0, keptBytes)
+    assert.equal(fixture.store.log.writtenEnd.sequence, sequence, 'Setup: the sequence')
     assert.equal(path, retiredPath, 'Setup: the file of segment 253 is reused')
   }
 
   assert.equal(readLog(disk).error?.message, undefined)
-  const last = new StoreRig(disk).open()
+  const last = new StoreFixture(disk).open()
   assert.equal(last.value('{one}key'), value)
   write(last, '{one}key', 'next')
   assert.ok(last.store.log.writtenEnd.sequence > 255, 'The sequence of the cancelled segment is not used again')

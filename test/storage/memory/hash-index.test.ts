@@ -29,7 +29,7 @@ const equalHashesMax = (probeReachMax + 1) * entriesPerBucket
 
 type Entry = { readonly key: string; readonly partition: number; readonly hash: number; address: number }
 
-class Rig {
+class Fixture {
   readonly memory: ShardMemory
   readonly arena: Arena
   readonly index: HashIndex
@@ -164,15 +164,15 @@ test('HashIndex matches a Map for every distribution of hashes', () => {
     fc.assert(
       fc.property(fc.integer(), fc.integer({ min: 10, max: 3000 }), (seed, steps) => {
         const random = new SeededRandom(seed)
-        const rig = new Rig()
+        const fixture = new Fixture()
         const perHash = new Map<number, number>()
         for (let step = 0; step < steps; step++) {
-          const known = [...rig.entries.values()]
+          const known = [...fixture.entries.values()]
           if (known.length > 0 && random.chance(1, 4)) {
             const entry = random.pick(known)
-            if (random.chance(1, 2)) rig.replace(entry)
+            if (random.chance(1, 2)) fixture.replace(entry)
             else {
-              rig.remove(entry)
+              fixture.remove(entry)
               perHash.set(entry.hash, perHash.get(entry.hash)! - 1)
             }
           } else {
@@ -180,18 +180,18 @@ test('HashIndex matches a Map for every distribution of hashes', () => {
             const partition = random.below(2)
             const count = perHash.get(hash) ?? 0
             if (count >= equalHashesMax / 2) continue
-            assert.ok(rig.insert(`key ${step}`, partition, hash), 'There is space')
+            assert.ok(fixture.insert(`key ${step}`, partition, hash), 'There is space')
             perHash.set(hash, count + 1)
           }
-          if (step % 500 === 0) rig.check()
-          if (random.chance(1, 100)) rig.index.shrink(random.below(2))
+          if (step % 500 === 0) fixture.check()
+          if (random.chance(1, 100)) fixture.index.shrink(random.below(2))
         }
-        rig.check()
-        for (const entry of [...rig.entries.values()]) if (random.chance(19, 20)) rig.remove(entry)
-        for (const partition of [0, 1]) rig.index.shrink(partition)
-        rig.check()
-        for (const entry of [...rig.entries.values()]) rig.remove(entry)
-        rig.check()
+        fixture.check()
+        for (const entry of [...fixture.entries.values()]) if (random.chance(19, 20)) fixture.remove(entry)
+        for (const partition of [0, 1]) fixture.index.shrink(partition)
+        fixture.check()
+        for (const entry of [...fixture.entries.values()]) fixture.remove(entry)
+        fixture.check()
       }),
       { numRuns: Math.ceil(6 * scale) },
     )
@@ -200,63 +200,63 @@ test('HashIndex matches a Map for every distribution of hashes', () => {
 })
 
 test('HashIndex.shrink(): partitions that grow in turn reuse the same memory', (t) => {
-  const rig = new Rig(4096, 600)
+  const fixture = new Fixture(4096, 600)
   const random = new SeededRandom('in turn')
   const used: number[] = []
   for (let iteration = 0; iteration < 12; iteration++) {
     const partition = iteration * 5
     for (let key = 0; key < 6000; key++)
-      assert.ok(rig.insert(`${iteration} ${key}`, partition, random.u32()), 'There is space')
+      assert.ok(fixture.insert(`${iteration} ${key}`, partition, random.u32()), 'There is space')
     // Most entries of the previous iteration are removed now, and the rest of them later.
-    for (const entry of [...rig.entries.values()]) {
+    for (const entry of [...fixture.entries.values()]) {
       const age = iteration - entry.partition / 5
-      if (age > 2 || (age === 1 && random.chance(19, 20))) rig.remove(entry)
+      if (age > 2 || (age === 1 && random.chance(19, 20))) fixture.remove(entry)
     }
-    for (let each = 0; each < Limits.partitions; each++) rig.index.shrink(each)
-    if (iteration % 4 === 3) rig.check()
-    used.push(rig.index.bytesUsed)
+    for (let each = 0; each < Limits.partitions; each++) fixture.index.shrink(each)
+    if (iteration % 4 === 3) fixture.check()
+    used.push(fixture.index.bytesUsed)
   }
   t.diagnostic(used.map((bytes) => `${bytes >> 10} KiB`).join(', '))
   assert.ok(used.at(-1)! < 1.2 * used[3]!, `${used}`)
-  for (const entry of [...rig.entries.values()]) rig.remove(entry)
-  for (let each = 0; each < Limits.partitions; each++) rig.index.shrink(each)
-  rig.check()
-  assert.ok(rig.insert('one more', 3, 7))
-  rig.check()
+  for (const entry of [...fixture.entries.values()]) fixture.remove(entry)
+  for (let each = 0; each < Limits.partitions; each++) fixture.index.shrink(each)
+  fixture.check()
+  assert.ok(fixture.insert('one more', 3, 7))
+  fixture.check()
 })
 
 test('HashIndex.shrink(): keeps the index intact if there is no space for a new table', () => {
-  const rig = new Rig(70)
+  const fixture = new Fixture(70)
   const random = new SeededRandom('no room')
-  for (let key = 0; rig.insert(`key ${key}`, 1, random.u32()); key++);
-  for (const entry of [...rig.entries.values()].slice(40)) rig.remove(entry)
-  for (let key = 0; rig.insert(`other ${key}`, 100 + key, 1); key++);
-  const { bytesUsed } = rig.index
-  rig.index.shrink(1)
-  rig.check()
-  assert.ok(rig.index.bytesUsed <= bytesUsed)
+  for (let key = 0; fixture.insert(`key ${key}`, 1, random.u32()); key++);
+  for (const entry of [...fixture.entries.values()].slice(40)) fixture.remove(entry)
+  for (let key = 0; fixture.insert(`other ${key}`, 100 + key, 1); key++);
+  const { bytesUsed } = fixture.index
+  fixture.index.shrink(1)
+  fixture.check()
+  assert.ok(fixture.index.bytesUsed <= bytesUsed)
 })
 
 test('HashIndex.find() distinguishes keys with equal hashes, and buckets and partitions', () => {
-  const rig = new Rig()
-  for (let index = 0; index < equalHashesMax; index++) assert.ok(rig.insert(`key ${index}`, 7, 0x1234_5678))
-  rig.check()
-  assert.equal(rig.find(7, 0x1234_5678, 'key 28'), 0)
-  assert.equal(rig.find(7, 0x1234_5678, 'key 1', 2), 0)
-  assert.equal(rig.find(7, 0x1234_5678 ^ 64, 'key 1'), 0)
-  assert.equal(rig.find(8, 0x1234_5678, 'key 1'), 0)
-  assert.equal(rig.read(7, 0x1234_5678, 'key 28'), ReadResult.absent)
-  assert.equal(rig.read(8, 0x1234_5678, 'key 1'), ReadResult.absent)
+  const fixture = new Fixture()
+  for (let index = 0; index < equalHashesMax; index++) assert.ok(fixture.insert(`key ${index}`, 7, 0x1234_5678))
+  fixture.check()
+  assert.equal(fixture.find(7, 0x1234_5678, 'key 28'), 0)
+  assert.equal(fixture.find(7, 0x1234_5678, 'key 1', 2), 0)
+  assert.equal(fixture.find(7, 0x1234_5678 ^ 64, 'key 1'), 0)
+  assert.equal(fixture.find(8, 0x1234_5678, 'key 1'), 0)
+  assert.equal(fixture.read(7, 0x1234_5678, 'key 28'), ReadResult.absent)
+  assert.equal(fixture.read(8, 0x1234_5678, 'key 1'), ReadResult.absent)
 })
 
 test('HashIndex: splits double the directory and keep every key visible to readers', () => {
-  const rig = new Rig()
+  const fixture = new Fixture()
   const random = new SeededRandom('splits')
   const sizes = new Set<number>()
   for (let index = 0; index < 20_000; index++) {
-    assert.ok(rig.insert(`key ${index}`, 3, random.u32()))
-    const size = rig.index.directorySize(3)
-    if (!sizes.has(size)) rig.check()
+    assert.ok(fixture.insert(`key ${index}`, 3, random.u32()))
+    const size = fixture.index.directorySize(3)
+    if (!sizes.has(size)) fixture.check()
     sizes.add(size)
   }
   assert.deepEqual(
@@ -265,103 +265,103 @@ test('HashIndex: splits double the directory and keep every key visible to reade
   )
   assert.ok(sizes.size >= 6 && sizes.has(1), `Directories of ${[...sizes]} chunks`)
   for (const size of sizes) assert.equal(Math.log2(size) % 1, 0)
-  rig.check()
-  const chunks = rig.index.bytesUsed / chunkBytes
+  fixture.check()
+  const chunks = fixture.index.bytesUsed / chunkBytes
   const filled = 20_000 / (chunks * bucketsPerChunk * entriesPerBucket)
   assert.ok(filled > 0.4, `Chunks are ${(filled * 100).toFixed(0)}% full`)
 })
 
 test('HashIndex.replaceAt() replaces an entry in place, and returns false if it has moved', () => {
-  const rig = new Rig()
+  const fixture = new Fixture()
   const random = new SeededRandom('places')
-  for (let index = 0; index < 300; index++) rig.insert(`key ${index}`, 0, random.u32())
+  for (let index = 0; index < 300; index++) fixture.insert(`key ${index}`, 0, random.u32())
   let moved = 0
-  const locations = [...rig.entries.values()].map((entry) => {
-    rig.find(entry.partition, entry.hash, entry.key)
-    return { entry, slab: rig.index.foundSlab, word: rig.index.foundWord, from: entry.address }
+  const locations = [...fixture.entries.values()].map((entry) => {
+    fixture.find(entry.partition, entry.hash, entry.key)
+    return { entry, slab: fixture.index.foundSlab, word: fixture.index.foundWord, from: entry.address }
   })
   // Splits move about half of them.
-  for (let index = 300; index < 2000; index++) rig.insert(`key ${index}`, 0, random.u32())
+  for (let index = 300; index < 2000; index++) fixture.insert(`key ${index}`, 0, random.u32())
   for (const { entry, slab, word, from } of locations) {
-    const to = rig.record(entry.key)
-    if (rig.index.replaceAt(slab, word, from, to)) entry.address = to
+    const to = fixture.record(entry.key)
+    if (fixture.index.replaceAt(slab, word, from, to)) entry.address = to
     else moved++
-    assert.equal(rig.index.replaceAt(slab, word, from, to), false, 'The entry was replaced meanwhile')
+    assert.equal(fixture.index.replaceAt(slab, word, from, to), false, 'The entry was replaced meanwhile')
   }
   assert.ok(moved > 30 && moved < 270, `${moved} moved`)
-  rig.check()
+  fixture.check()
 })
 
 test('HashIndex: removing frees the place for another key', () => {
-  const rig = new Rig()
+  const fixture = new Fixture()
   const random = new SeededRandom('churn')
   for (let round = 0; round < 20_000; round++) {
     const key = `key ${round % 200}`
-    const present = rig.entries.get(key)
-    if (present !== undefined) rig.remove(present)
-    assert.ok(rig.insert(key, 5, random.u32()))
-    if (round === 2000) assert.ok(rig.index.bytesUsed < 8 * chunkBytes)
+    const present = fixture.entries.get(key)
+    if (present !== undefined) fixture.remove(present)
+    assert.ok(fixture.insert(key, 5, random.u32()))
+    if (round === 2000) assert.ok(fixture.index.bytesUsed < 8 * chunkBytes)
   }
-  assert.ok(rig.index.bytesUsed < 8 * chunkBytes, 'No more chunks than the keys need')
-  rig.check()
+  assert.ok(fixture.index.bytesUsed < 8 * chunkBytes, 'No more chunks than the keys need')
+  fixture.check()
 })
 
 test('HashIndex.hasCapacity(): guarantees space for a key in each partition; a full index stays intact (slow)', () => {
   // The index reserves two chunks for every partition.
-  const rig = new Rig(2 * Limits.partitions + 40, 1024)
+  const fixture = new Fixture(2 * Limits.partitions + 40, 1024)
   const random = new SeededRandom('room')
   let index = 0
-  while (rig.index.hasCapacity()) assert.ok(rig.insert(`key ${index++}`, random.below(4), random.u32()))
+  while (fixture.index.hasCapacity()) assert.ok(fixture.insert(`key ${index++}`, random.below(4), random.u32()))
   assert.ok(index > 40 * 100, `${index} keys`)
   // After the last check, a key may still be staged in each partition.
   for (let partition = 0; partition < Limits.partitions; partition++) {
-    assert.ok(rig.insert(`key ${index++}`, partition, random.u32()), `A key in partition ${partition}`)
+    assert.ok(fixture.insert(`key ${index++}`, partition, random.u32()), `A key in partition ${partition}`)
   }
-  rig.check()
+  fixture.check()
   let refused = 0
   while (refused < 100) {
-    if (rig.insert(`key ${index++}`, random.below(4), random.u32())) continue
+    if (fixture.insert(`key ${index++}`, random.below(4), random.u32())) continue
     refused++
   }
-  rig.check()
+  fixture.check()
   // Free places are still used, and existing entries can be replaced and removed.
-  for (const entry of [...rig.entries.values()].slice(0, 100)) rig.replace(entry)
-  const gone = [...rig.entries.values()].slice(200, 300)
-  for (const entry of gone) rig.remove(entry)
-  for (const { key, partition, hash } of gone) assert.ok(rig.insert(key, partition, hash))
-  rig.check()
+  for (const entry of [...fixture.entries.values()].slice(0, 100)) fixture.replace(entry)
+  const gone = [...fixture.entries.values()].slice(200, 300)
+  for (const entry of gone) fixture.remove(entry)
+  for (const { key, partition, hash } of gone) assert.ok(fixture.insert(key, partition, hash))
+  fixture.check()
 })
 
 test('HashIndex.hasCapacity(): directories never run out before chunks, not even with all keys in one partition', () => {
-  const rig = new Rig(2 * Limits.partitions + 600, 1024)
+  const fixture = new Fixture(2 * Limits.partitions + 600, 1024)
   const random = new SeededRandom('one partition')
   let index = 0
-  while (rig.index.hasCapacity()) assert.ok(rig.insert(`key ${index++}`, 1023, random.u32()), `Key ${index}`)
+  while (fixture.index.hasCapacity()) assert.ok(fixture.insert(`key ${index++}`, 1023, random.u32()), `Key ${index}`)
   assert.ok(index > 600 * 150, `${index} keys`)
-  rig.check()
+  fixture.check()
 })
 
 test('HashIndex.insert() refuses more equal hashes than a chunk holds, and stays intact', () => {
-  const rig = new Rig(8192)
-  for (let index = 0; index < equalHashesMax; index++) assert.ok(rig.insert(`key ${index}`, 0, 0xdead_beef))
-  assert.equal(rig.insert('one more', 0, 0xdead_beef), false)
-  rig.check()
+  const fixture = new Fixture(8192)
+  for (let index = 0; index < equalHashesMax; index++) assert.ok(fixture.insert(`key ${index}`, 0, 0xdead_beef))
+  assert.equal(fixture.insert('one more', 0, 0xdead_beef), false)
+  fixture.check()
   for (let index = 0; index < 500; index++)
-    assert.ok(rig.insert(`other ${index}`, 1, Math.imul(index, 0x9e37_79b1) >>> 0))
-  rig.check()
+    assert.ok(fixture.insert(`other ${index}`, 1, Math.imul(index, 0x9e37_79b1) >>> 0))
+  fixture.check()
 })
 
 test('HashIndex: an untouched partition is empty, and a walk of it visits nothing', () => {
-  const rig = new Rig()
-  assert.equal(rig.index.directorySize(9), 0)
-  assert.equal(rig.index.entriesOf(9), 0)
+  const fixture = new Fixture()
+  assert.equal(fixture.index.directorySize(9), 0)
+  assert.equal(fixture.index.entriesOf(9), 0)
   assert.equal(
-    rig.index.visitChunk(9, 0, () => assert.fail('Nothing is there')),
+    fixture.index.visitChunk(9, 0, () => assert.fail('Nothing is there')),
     0,
   )
-  rig.insert('key', 9, 1)
+  fixture.insert('key', 9, 1)
   assert.equal(
-    rig.index.visitChunk(9, 1, () => assert.fail('Nothing is there')),
+    fixture.index.visitChunk(9, 1, () => assert.fail('Nothing is there')),
     1,
   )
 })

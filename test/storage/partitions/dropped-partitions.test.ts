@@ -11,12 +11,12 @@ import type { StoredHint } from '../../../src/replication/repair/local-hints.ts'
 import type { WriteResponse } from '../../../src/replication/requests.ts'
 import { recordBucket } from '../../../src/storage/record.ts'
 import type { Store } from '../../../src/storage/store.ts'
-import { bucketOf, ShardRig, send } from '../../shard/shard-rig.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimCrash, SimDisk } from '../../sim/sim-disk.ts'
 import { SimJobs } from '../../sim/sim-jobs.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
+import { bucketOf, ShardFixture, send } from '../../support/shard-fixture.ts'
 import { hashSeed, tableJobs } from '../../support/sim-store.ts'
 import { scale } from '../../tier.ts'
 import { treeFromScratch, visitPartition } from './partition-scan.ts'
@@ -34,7 +34,7 @@ class DropRun {
   /** Acknowledged values of the dropped partition, and of the others. */
   readonly gone = new Map<string, string>()
   readonly kept = new Map<string, string>()
-  rig!: ShardRig
+  fixture!: ShardFixture
   #jobs!: SimJobs
   #actor = 1
   #starts = 0
@@ -55,13 +55,13 @@ class DropRun {
   }
 
   get store(): Store {
-    return this.rig.store
+    return this.fixture.store
   }
 
   start(): void {
     this.#jobs = new SimJobs(this.disk, tableJobs)
     const random = this.random.fork(`tables ${++this.#starts}`)
-    this.rig = new ShardRig({
+    this.fixture = new ShardFixture({
       disk: this.disk,
       clock: this.clock,
       segmentBytes,
@@ -82,11 +82,11 @@ class DropRun {
   rest(seconds: number): void {
     for (let left = seconds * 10; left > 0; left--) {
       this.clock.advance(100)
-      this.rig.tick()
+      this.fixture.tick()
       this.#jobs.runNext(this.random)
       this.#checkPower()
-      if (this.rig.actorIsStale === 0) continue
-      this.rig.actorIsStale = 0
+      if (this.fixture.actorIsStale === 0) continue
+      this.fixture.actorIsStale = 0
       this.store.changeActor({ low: ++this.#actor, high: 9 })
     }
   }
@@ -106,10 +106,10 @@ class DropRun {
 
   put(name: string, value: string, values: Map<string, string>): void {
     const result = send<WriteResponse>((done) =>
-      this.rig.coordinator.put(bucketOf(), bytesOf(name), bytesOf(value), {}, done),
+      this.fixture.coordinator.put(bucketOf(), bytesOf(name), bytesOf(value), {}, done),
     )
     // If memory is full, the write waits for a flush.
-    for (this.rig.iterate(); result.calls === 0; this.rig.iterate()) this.rest(0.1)
+    for (this.fixture.iterate(); result.calls === 0; this.fixture.iterate()) this.rest(0.1)
     this.#checkPower()
     assert.equal(result.error, undefined)
     values.set(name, value)
@@ -128,19 +128,19 @@ class DropRun {
   }
 
   keepHint(index: number): void {
-    const { error } = this.rig.wait((done) => this.rig.hints.keep(hintOf(index), undefined, 'sync', 1000, done))
+    const { error } = this.fixture.wait((done) => this.fixture.hints.keep(hintOf(index), undefined, 'sync', 1000, done))
     assert.equal(error, undefined)
   }
 
   hasHint(index: number): boolean {
-    const { response } = this.rig.wait<{ readonly hint: StoredHint | undefined }>((done) =>
-      this.rig.hints.read(hintOf(index), 1000, done),
+    const { response } = this.fixture.wait<{ readonly hint: StoredHint | undefined }>((done) =>
+      this.fixture.hints.read(hintOf(index), 1000, done),
     )
     return response!.hint !== undefined
   }
 
   valueOf(name: string): string | undefined {
-    const { values } = this.rig.get(bytesOf(name))
+    const { values } = this.fixture.get(bytesOf(name))
     assert.ok(values.length <= 1)
     return values[0] === undefined ? undefined : textOf(values[0].value)
   }
@@ -229,8 +229,8 @@ test('Store: a dropped partition accepts writes again once its old data is gone'
   const run = new DropRun('alone')
   run.fill(400)
   run.until('dropped', () => run.store.partitions.drop([moved]))
-  assert.equal(run.rig.put(bytesOf('{given}1'), bytesOf('early')).error?.code, 'NOT_READY')
-  run.until('taken', () => run.rig.put(bytesOf('{given}1'), bytesOf('late')).error === undefined)
+  assert.equal(run.fixture.put(bytesOf('{given}1'), bytesOf('early')).error?.code, 'NOT_READY')
+  run.until('taken', () => run.fixture.put(bytesOf('{given}1'), bytesOf('late')).error === undefined)
   assert.equal(run.recordsLeft(), 1)
   run.crash()
   assert.equal(run.valueOf('{given}1'), 'late')
@@ -244,7 +244,7 @@ test('Store.drop(): changes nothing if the disk is full', () => {
   run.disk.capacityBytes = 0
   run.disk.fail({ kind: 'write', error: 'ENOSPC' })
   run.store.partitions.drop([moved])
-  run.rig.iterate()
+  run.fixture.iterate()
   assert.equal(run.store.dotSetOf(moved), dotSet)
   assert.equal(run.store.partitions.isDropped(moved), false)
   run.disk.capacityBytes = Number.POSITIVE_INFINITY
@@ -263,7 +263,7 @@ test('Store.drop(): after a power cut, an unsynced drop is complete or undone', 
   // The clock stands still, so the ticks do not sync.
   for (let tick = 0; tick < 20; tick++) {
     assert.equal(run.store.partitions.drop([moved]), false)
-    run.rig.tick()
+    run.fixture.tick()
   }
   assert.equal(run.store.log.syncs, syncs)
   assert.equal(run.recordsLeft(), records, 'The records stay until the drop is synced')
@@ -299,7 +299,7 @@ test('Store.drop(): a power cut at any moment leaves the whole partition or none
   for (let index = 0; index < 20; index++) filled.keepHint(index)
   // Writes more, so that some of the hints go to tables.
   filled.fill(300)
-  filled.rig.close()
+  filled.fixture.close()
   const whole = new DropRun('sweep', true, filled)
   const first = whole.disk.changesTotal
   const all = nothingReached()

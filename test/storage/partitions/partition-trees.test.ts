@@ -14,12 +14,12 @@ import { RecordTree } from '../../../src/storage/partitions/record-tree.ts'
 import type { Store } from '../../../src/storage/store.ts'
 import { encodeSet } from '../../../src/versions/set-codec.ts'
 import type { Version } from '../../../src/versions/version-set.ts'
-import { ShardRig } from '../../shard/shard-rig.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { SimJobs } from '../../sim/sim-jobs.ts'
 import { bytesOf } from '../../support/bytes.ts'
+import { ShardFixture } from '../../support/shard-fixture.ts'
 import { closeStore, tableJobs } from '../../support/sim-store.ts'
 import { scale, seed } from '../../tier.ts'
 import { treeFromScratch } from './partition-scan.ts'
@@ -45,7 +45,7 @@ class Run {
   readonly partition: number
   readonly keys: readonly Uint8Array[]
   jobs!: SimJobs
-  rig!: ShardRig
+  fixture!: ShardFixture
   /** Passes that this test advances by a few records at a time. */
   sides: Side[] = []
   theirCounter = 0
@@ -72,13 +72,13 @@ class Run {
   }
 
   get store(): Store {
-    return this.rig.store
+    return this.fixture.store
   }
 
   start(): void {
     this.jobs = new SimJobs(this.disk, tableJobs)
     const policyRandom = this.random.fork('pace')
-    this.rig = new ShardRig({
+    this.fixture = new ShardFixture({
       disk: this.disk,
       clock: this.clock,
       actor: { low: ++this.tally.starts, high: 9 },
@@ -95,7 +95,7 @@ class Run {
         sliceBytesMin: 0,
       },
     }).open(() => this.disk.drain(this.random))
-    this.rig.replica.track([this.partition], false, 60_000, (error) => assert.equal(error, undefined))
+    this.fixture.replica.track([this.partition], false, 60_000, (error) => assert.equal(error, undefined))
     this.settle()
     this.sides = []
   }
@@ -123,11 +123,11 @@ class Run {
     else if (draw < 78) this.merge()
     else if (draw < 82) this.growStable()
     else if (draw < 84) this.query()
-    else if (draw < 95) this.rig.iterate()
+    else if (draw < 95) this.fixture.iterate()
     else {
       this.jobs.runNext(random)
       this.clock.advance(20)
-      this.rig.tick()
+      this.fixture.tick()
     }
     // Writes may wait for their sync while other work continues.
     for (let left = random.below(3); left > 0 && this.disk.step(random); left--);
@@ -142,7 +142,7 @@ class Run {
     const { random, clock } = this
     const kind = random.below(10)
     const expiresAtMs = kind < 3 ? clock.epochMs() + random.between(1, 600_000) : 0
-    this.rig.replica.write(
+    this.fixture.replica.write(
       {
         isDelete: kind >= 7,
         bucketId: 1,
@@ -180,7 +180,7 @@ class Run {
     const vector = [{ actor, counter }, ...(actor < 2 && random.chance(1, 2) ? [{ actor: 2, counter: 1 }] : [])]
     const set = encodeSet({ versions: [version], vector }, others)
     this.tally.merges++
-    this.rig.replica.merge(1, random.pick(this.keys), set, false, 'os', 60_000, okOrRefused)
+    this.fixture.replica.merge(1, random.pick(this.keys), set, false, 'os', 60_000, okOrRefused)
   }
 
   growStable(): void {
@@ -210,17 +210,17 @@ class Run {
       assert.equal(error, undefined)
       this.tally.requested++
     }
-    this.rig.replica.compare(CompareVerb.children, this.partition, Uint8Array.of(0, 0), 600_000, responded)
+    this.fixture.replica.compare(CompareVerb.children, this.partition, Uint8Array.of(0, 0), 600_000, responded)
   }
 
   /** Waits until all pending work is done. */
   settle(): void {
-    for (let round = 0; this.rig.replica.pendingCount > 0 || !this.rig.shards[0]!.isIdle; round++) {
+    for (let round = 0; this.fixture.replica.pendingCount > 0 || !this.fixture.shards[0]!.isIdle; round++) {
       assert.ok(round < 2000, 'All work ends')
       this.jobs.runNext(this.random)
       this.disk.drain(this.random)
       this.clock.advance(20)
-      this.rig.tick()
+      this.fixture.tick()
     }
   }
 
@@ -296,11 +296,11 @@ test('PartitionTrees: the check finds, reports and replaces a tree that does not
   for (let ticks = 0; trees.checks < 3; ticks++) {
     assert.ok(ticks < 5000, 'The trees are checked repeatedly')
     run.clock.advance(20)
-    run.rig.tick()
+    run.fixture.tick()
   }
   assert.equal(trees.differences, 1)
-  assert.equal(run.rig.reports.length, 1)
-  assert.match(run.rig.reports[0]!.message, /hash tree of partition/)
+  assert.equal(run.fixture.reports.length, 1)
+  assert.match(run.fixture.reports[0]!.message, /hash tree of partition/)
   run.verify(trees.treeOf(partition)!, 'that took its place')
   for (let step = 0; step < 300; step++) run.write()
   run.settle()

@@ -13,7 +13,7 @@ import { SimDisk } from '../../sim/sim-disk.ts'
 import { SimJobs } from '../../sim/sim-jobs.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
 import { logDirectory, recoverStore, storeOptions, tableJobs, tablesOptions } from '../../support/sim-store.ts'
-import { valueSet } from './table-rig.ts'
+import { valueSet } from './table-fixture.ts'
 
 const segmentBytes = 16_384
 /** Space for 12 segments besides the memory of tables. */

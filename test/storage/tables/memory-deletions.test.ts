@@ -12,40 +12,45 @@ import { MemoryDeletions } from '../../../src/storage/tables/memory-deletions.ts
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
 import { crc32, logDirectory } from '../../support/sim-store.ts'
-import { StoreRig } from '../store-rig.ts'
-import { actors, compareEntries, type Entry, readAll, tableId, valueSet, writeTable } from './table-rig.ts'
+import { StoreFixture } from '../../support/store-fixture.ts'
+import { actors, compareEntries, type Entry, readAll, tableId, valueSet, writeTable } from './table-fixture.ts'
 
 const keys = Array.from({ length: 18_000 }, (_, index) => `key${index}`)
 const isDeleted = (index: number): boolean => index % 3 === 0
 const isOverwritten = (index: number): boolean => index % 3 === 1
 
 /** Returns a store in whose memory a third of the keys is deleted, and a third overwritten. */
-function storeOfKeys(): StoreRig {
+function storeOfKeys(): StoreFixture {
   const disk = new SimDisk()
   disk.makeDirectoryNow(logDirectory)
-  const rig = new StoreRig(disk, { segmentBytes: 1 << 17 }).open()
-  Atomics.store(new Int32Array(rig.memory.control), ControlWord.state, ShardState.up)
+  const fixture = new StoreFixture(disk, { segmentBytes: 1 << 17 }).open()
+  Atomics.store(new Int32Array(fixture.memory.control), ControlWord.state, ShardState.up)
   for (const [index, key] of keys.entries()) {
     if (!isDeleted(index) && !isOverwritten(index)) continue
-    const ordinal = rig.put(key, bytesOf('new'), { tombstone: isDeleted(index) })
+    const ordinal = fixture.put(key, bytesOf('new'), { tombstone: isDeleted(index) })
     assert.equal(typeof ordinal, 'number', String(ordinal))
-    if (index % 100 === 0) rig.store.flush()
+    if (index % 100 === 0) fixture.store.flush()
   }
-  rig.store.flush()
-  return rig
+  fixture.store.flush()
+  return fixture
 }
 
 /** Returns all keys as entries of a table. */
-const entriesOf = (rig: StoreRig): Entry[] =>
+const entriesOf = (fixture: StoreFixture): Entry[] =>
   keys
-    .map((key) => ({ partition: rig.partitionOf(key), bucketId: 1, key: bytesOf(key), set: valueSet(bytesOf('old')) }))
+    .map((key) => ({
+      partition: fixture.partitionOf(key),
+      bucketId: 1,
+      key: bytesOf(key),
+      set: valueSet(bytesOf('old')),
+    }))
     .sort(compareEntries)
 
 test('compact() drops exactly the keys that are deleted in memory', () => {
-  const rig = storeOfKeys()
+  const fixture = storeOfKeys()
   const disk = new SimDisk()
   disk.makeDirectoryNow('tables')
-  const table = writeTable(entriesOf(rig), { disk, path: 'tables/old' })
+  const table = writeTable(entriesOf(fixture), { disk, path: 'tables/old' })
   const compactWith = (deletions: CompactionInput['deletions']): string[] => {
     const input: CompactionInput = {
       runs: [
@@ -73,16 +78,16 @@ test('compact() drops exactly the keys that are deleted in memory', () => {
   assert.deepEqual(compactWith(undefined).sort(), [...keys].sort())
   table.disk.removeNow('tables/new')
   const kept = keys.filter((_, index) => !isDeleted(index)).sort()
-  assert.deepEqual(compactWith({ memory: rig.memory, hashSeed: { low: 11, high: 22 } }).sort(), kept)
+  assert.deepEqual(compactWith({ memory: fixture.memory, hashSeed: { low: 11, high: 22 } }).sort(), kept)
 })
 
 test('MemoryDeletions counts table keys deleted in memory in steps, and recounts after changes', () => {
-  const rig = storeOfKeys()
+  const fixture = storeOfKeys()
   const inTables = new Set(keys.filter((_, index) => index % 2 === 0))
   let tombstones = 1000
   const deletions = new MemoryDeletions({
-    arena: rig.store.arena,
-    index: rig.store.index,
+    arena: fixture.store.arena,
+    index: fixture.store.index,
     live: {
       get tombstones() {
         return tombstones
@@ -98,7 +103,7 @@ test('MemoryDeletions counts table keys deleted in memory in steps, and recounts
   }
   const wanted = new Uint32Array(Limits.partitions)
   for (const [index, key] of keys.entries()) {
-    if (isDeleted(index) && inTables.has(key)) wanted[rig.partitionOf(key)]!++
+    if (isDeleted(index) && inTables.has(key)) wanted[fixture.partitionOf(key)]!++
   }
   const counted = (): Uint32Array => Uint32Array.from(wanted, (_, partition) => deletions.of(partition))
   const sumOf = (counts: Uint32Array): number => counts.reduce((sum, count) => sum + count, 0)

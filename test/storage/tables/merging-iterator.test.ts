@@ -10,7 +10,7 @@ import { descends, expire, sync, type Vector, type VersionSet } from '../../../s
 import { bytesOf } from '../../support/bytes.ts'
 import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
-import { compareEntries, type Entry, entryAt, recordOf, valueSet } from './table-rig.ts'
+import { compareEntries, type Entry, entryAt, recordOf, valueSet } from './table-fixture.ts'
 
 const nowMs = 1_800_000_000_000
 const graceMs = 60_000

@@ -10,12 +10,12 @@ import { type TestContext, test } from 'node:test'
 import { bucketIdOf } from '../../../src/base/ids.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { Limits } from '../../../src/config.ts'
-import { bucketOf, ShardRig } from '../../shard/shard-rig.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { SimJobs } from '../../sim/sim-jobs.ts'
 import { bytesOf } from '../../support/bytes.ts'
+import { bucketOf, ShardFixture } from '../../support/shard-fixture.ts'
 import { tableJobs } from '../../support/sim-store.ts'
 import { scale } from '../../tier.ts'
 
@@ -37,7 +37,7 @@ class SpaceRun {
   readonly catalog = new SimCatalog({ random: new SeededRandom('catalog') })
   readonly jobs: SimJobs
   readonly retiredBuckets = new Set<number>()
-  readonly rig: ShardRig
+  readonly fixture: ShardFixture
   /** Record size of each live key, in bytes. */
   readonly live = new Map<string, number>()
   diskBytesMost = 0
@@ -45,7 +45,7 @@ class SpaceRun {
 
   constructor() {
     this.jobs = new SimJobs(this.disk, tableJobs)
-    this.rig = new ShardRig({
+    this.fixture = new ShardFixture({
       disk: this.disk,
       clock: this.clock,
       durability: 'os',
@@ -71,7 +71,7 @@ class SpaceRun {
   }
 
   get figures(): string {
-    const { tables } = this.rig.store
+    const { tables } = this.fixture.store
     const flushes = tables!.flushes
     const kinds = `${flushes} flushes of ${mebi(tables!.bytesFlushed)}, ${tables!.compactions} compactions that wrote ${mebi(tables!.bytesCompacted)}`
     return `${kinds}; tables ${mebi(this.tableBytes)} for ${mebi(this.liveBytes)} live, at most ${mebi(this.diskBytesMost)}`
@@ -80,12 +80,12 @@ class SpaceRun {
   put(key: string, ttlMs?: number, bucket = bucketOf()): void {
     const value = new Uint8Array(valueBytes)
     this.random.fill(value)
-    this.#until(() => this.rig.put(bytesOf(key), value, ttlMs === undefined ? {} : { ttlMs }, bucket))
+    this.#until(() => this.fixture.put(bytesOf(key), value, ttlMs === undefined ? {} : { ttlMs }, bucket))
     this.live.set(key, ttlMs === undefined ? recordBytes : 0)
   }
 
   delete(key: string): void {
-    this.#until(() => this.rig.delete(bytesOf(key)))
+    this.#until(() => this.fixture.delete(bytesOf(key)))
     this.live.delete(key)
   }
 
@@ -105,13 +105,13 @@ class SpaceRun {
   /** Advances the clock, and runs at most one job. */
   work(ms: number): void {
     this.clock.advance(ms)
-    this.rig.tick()
+    this.fixture.tick()
     if (this.jobs.runNext(this.random)) this.measure()
   }
 
   measure(): void {
     this.diskBytesMost = Math.max(this.diskBytesMost, this.tableBytes)
-    this.memoryBytesMost = Math.max(this.memoryBytesMost, this.rig.store.tables.bytesUsed)
+    this.memoryBytesMost = Math.max(this.memoryBytesMost, this.fixture.store.tables.bytesUsed)
   }
 
   /** Runs compactions until there is nothing to do for a minute. */
@@ -119,9 +119,9 @@ class SpaceRun {
     for (let quiet = 0, round = 0; quiet < 60; round++) {
       assert.ok(round < 20_000, 'A store without writes becomes idle')
       this.clock.advance(1000)
-      this.rig.tick()
+      this.fixture.tick()
       quiet = this.jobs.waitingCount === 0 ? quiet + 1 : 0
-      while (this.jobs.runNext(this.random)) this.rig.tick()
+      while (this.jobs.runNext(this.random)) this.fixture.tick()
     }
   }
 }
@@ -137,8 +137,8 @@ function spaceTest(name: string, body: (run: SpaceRun, t: TestContext) => void):
     body(run, t)
     run.settle()
     t.diagnostic(run.figures)
-    assert.deepEqual(run.rig.reports, [])
-    const { flushes, compactions } = run.rig.store.tables
+    assert.deepEqual(run.fixture.reports, [])
+    const { flushes, compactions } = run.fixture.store.tables
     assert.ok(
       flushes > 3 && compactions <= 4 * flushes,
       `A small shard does not run many tiny compactions: ${run.figures}`,

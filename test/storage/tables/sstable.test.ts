@@ -23,7 +23,7 @@ import {
   valueSet,
   writeTable,
   zstd,
-} from './table-rig.ts'
+} from './table-fixture.ts'
 
 const textBytes = (text: string): Uint8Array => new TextEncoder().encode(text)
 

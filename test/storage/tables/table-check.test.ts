@@ -5,7 +5,7 @@ import { MetaWord } from '../../../src/storage/tables/sstable.ts'
 import { blockOffset, readTableFoot, readTableMeta } from '../../../src/storage/tables/sstable-meta.ts'
 import { checkTable, type TableCheck } from '../../../src/storage/tables/table-check.ts'
 import { scale } from '../../tier.ts'
-import { type Entry, type Table, tableId, valueSet, writeTable, zstd } from './table-rig.ts'
+import { type Entry, type Table, tableId, valueSet, writeTable, zstd } from './table-fixture.ts'
 
 /** Partitions 0 to 4, with several blocks each. */
 const entries: readonly Entry[] = Array.from({ length: 60 }, (_, index) => ({

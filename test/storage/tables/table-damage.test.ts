@@ -13,12 +13,12 @@ import { firstPartitionOfShard } from '../../../src/cluster/slots.ts'
 import { runsMax } from '../../../src/storage/tables/compaction-policy.ts'
 import { reshardTables } from '../../../src/storage/tables/table-catalog.ts'
 import { damageEdit, damageOf, TableHealth } from '../../../src/storage/tables/table-health.ts'
-import { bucketOf, ShardRig } from '../../shard/shard-rig.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { SimJobs } from '../../sim/sim-jobs.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
+import { bucketOf, ShardFixture } from '../../support/shard-fixture.ts'
 import { tableJobs } from '../../support/sim-store.ts'
 import { scale } from '../../tier.ts'
 
@@ -32,7 +32,7 @@ class DamageRun {
   readonly options: Options
   readonly values = new Map<string, string>()
   jobs!: SimJobs
-  rig!: ShardRig
+  fixture!: ShardFixture
   starts = 0
   writes = 0
   shards = 1
@@ -47,7 +47,7 @@ class DamageRun {
 
   start(): void {
     this.jobs = new SimJobs(this.disk, tableJobs)
-    this.rig = new ShardRig({
+    this.fixture = new ShardFixture({
       disk: this.disk,
       clock: this.clock,
       segmentBytes: 16384,
@@ -67,13 +67,13 @@ class DamageRun {
   }
 
   restart(): void {
-    this.rig.close()
+    this.fixture.close()
     this.start()
   }
 
   /** Restarts with `shards` shards. Only the tables survive, not the logs. */
   reshard(shards: number): void {
-    this.rig.close()
+    this.fixture.close()
     const ranges = Array.from({ length: shards }, (_, shard) => ({
       firstPartition: firstPartitionOfShard(shard, shards),
       endPartition: firstPartitionOfShard(shard + 1, shards),
@@ -86,14 +86,14 @@ class DamageRun {
 
   /** Returns per shard whether it knows of a damaged table: in memory, and in the catalog. */
   known(): (readonly [boolean, boolean])[] {
-    return this.rig.shards.map(({ store }, shard) => [
+    return this.fixture.shards.map(({ store }, shard) => [
       store.tables.damagedTables > 0,
       this.catalog.scan(`damaged/${shard}/`).length > 0,
     ])
   }
 
   get tables() {
-    return this.rig.store.tables
+    return this.fixture.store.tables
   }
 
   get paths(): string[] {
@@ -108,7 +108,7 @@ class DamageRun {
   write(index: number): boolean {
     const name = this.nameOf(index)
     const value = `${++this.writes} ${'v'.repeat(this.random.between(100, 400))}`
-    const { error } = this.rig.put(bytesOf(name), bytesOf(value), { durability: 'os' })
+    const { error } = this.fixture.put(bytesOf(name), bytesOf(value), { durability: 'os' })
     this.pass()
     if (error !== undefined) {
       assert.equal(error.code, 'TABLE_CORRUPT', error.message)
@@ -122,7 +122,7 @@ class DamageRun {
   pass(rounds = 1): void {
     for (let round = 0; round < rounds; round++) {
       this.clock.advance(20)
-      this.rig.tick()
+      this.fixture.tick()
       this.jobs.runNext(this.random)
     }
   }
@@ -131,7 +131,7 @@ class DamageRun {
   rest(seconds: number): void {
     for (let left = seconds * 5; left > 0; left--) {
       this.clock.advance(200)
-      this.rig.tick()
+      this.fixture.tick()
       this.jobs.runNext(this.random)
     }
   }
@@ -155,7 +155,7 @@ class DamageRun {
     const damaged: string[] = []
     for (const [name, value] of this.values) {
       try {
-        const { values } = this.rig.get(bytesOf(name))
+        const { values } = this.fixture.get(bytesOf(name))
         const seen = values.map((version) => textOf(version.value))
         assert.ok(seen.includes(value), `${name} shows ${seen.map((text) => text.slice(0, 10))}`)
       } catch (error) {
@@ -167,7 +167,7 @@ class DamageRun {
   }
 
   reports(): string[] {
-    return this.rig.reports.splice(0).map(({ code, message }) => `${code}: ${message}`)
+    return this.fixture.reports.splice(0).map(({ code, message }) => `${code}: ${message}`)
   }
 }
 
@@ -236,8 +236,8 @@ test('Tables: damage found by a list request triggers a table check', () => {
   run.fill(300)
   run.damage(1 / 3)
   run.restart()
-  const listed = run.rig.wait<unknown>((done) => {
-    run.rig.coordinator.list(bucketOf(), { limit: 10_000, values: false }, done)
+  const listed = run.fixture.wait<unknown>((done) => {
+    run.fixture.coordinator.list(bucketOf(), { limit: 10_000, values: false }, done)
   })
   assert.equal(listed.error?.code, 'TABLE_CORRUPT')
   run.rest(5)
@@ -278,7 +278,7 @@ test('Tables: a table that was missing at start is not used or compacted before 
   run.restart()
   run.readAll()
   run.rest(5)
-  run.rig.close()
+  run.fixture.close()
   run.disk.removeNow(path)
   run.start()
   run.rest(2)
@@ -309,7 +309,7 @@ test('Tables: a store with a missing or truncated table starts, reports it and s
     run.fill(400)
     for (let index = 400; index < 700; index++) run.write(index)
     run.rest(1)
-    run.rig.close()
+    run.fixture.close()
     const path = run.paths[0]!
     if (harm === 'missing') run.disk.removeNow(path)
     else run.disk.truncate(path, harm === 'cut' ? 2000 : 0)
@@ -321,14 +321,14 @@ test('Tables: a store with a missing or truncated table starts, reports it and s
     const damaged = run.readAll()
     assert.ok(damaged.length > 0 && damaged.length < run.values.size)
     // A list would be incomplete, so it fails.
-    const listed = run.rig.wait<unknown>((done) => {
-      run.rig.coordinator.list(bucketOf(), { limit: 10_000, values: false }, done)
+    const listed = run.fixture.wait<unknown>((done) => {
+      run.fixture.coordinator.list(bucketOf(), { limit: 10_000, values: false }, done)
     })
     assert.equal(listed.error?.code, 'TABLE_CORRUPT')
     run.rest(20)
     run.restart()
     assert.deepEqual(run.readAll(), damaged)
-    run.rig.close()
+    run.fixture.close()
   }
 })
 
@@ -342,7 +342,7 @@ test('Tables: a table with read errors is retried, and marked as damaged only if
     // Writes enough new data to trigger a compaction, which then fails.
     run.disk.fail({ kind: 'read', error: 'EIO', path, nth: 1, times: isLasting ? 1_000_000 : 2 })
     for (let index = 0; index < 300; index++) {
-      const { error } = run.rig.put(bytesOf(`{${index % 40}}other ${index}`), bytesOf('x'.repeat(300)), {
+      const { error } = run.fixture.put(bytesOf(`{${index % 40}}other ${index}`), bytesOf('x'.repeat(300)), {
         durability: 'os',
       })
       if (error !== undefined) assert.equal(error.code, 'DISK_FAILED', error.message)
@@ -431,12 +431,12 @@ test('Tables: a shard records damage of a shared table only for its own partitio
   const whole = run.disk.bytesOf(run.paths[0]!).slice()
   const scrub = (): void => {
     run.restart()
-    for (const { store } of run.rig.shards) {
+    for (const { store } of run.fixture.shards) {
       const hasRow = [...store.tables.snapshot.rows].some(({ tableId }) => run.paths[0]!.includes(tableId))
       assert.ok(hasRow, 'Both shards use the table')
     }
     for (const name of run.values.keys())
-      run.rig.wait((done) => run.rig.coordinator.get(bucketOf(), bytesOf(name), {}, done))
+      run.fixture.wait((done) => run.fixture.coordinator.get(bucketOf(), bytesOf(name), {}, done))
     run.rest(5)
   }
   run.damage(1 / 8)

@@ -7,12 +7,12 @@ import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import type { CompactionInput } from '../../../src/storage/tables/compaction.ts'
-import { ShardRig } from '../../shard/shard-rig.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { SimJobs } from '../../sim/sim-jobs.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
+import { ShardFixture } from '../../support/shard-fixture.ts'
 import { tableJobs } from '../../support/sim-store.ts'
 
 const dayMs = 24 * 3_600_000
@@ -38,7 +38,7 @@ class LimitRun {
       }
     },
   })
-  readonly rig = new ShardRig({
+  readonly fixture = new ShardFixture({
     disk: this.disk,
     clock: this.clock,
     segmentBytes: 16_384,
@@ -48,7 +48,7 @@ class LimitRun {
   }).open()
 
   get tables() {
-    return this.rig.store.tables
+    return this.fixture.store.tables
   }
 
   /** Writes keys of one partition until `times` more flushes have completed. */
@@ -56,7 +56,7 @@ class LimitRun {
     for (const { flushes } = this.tables; this.tables.flushes < flushes + times; ) {
       const name = `{one}key ${this.values.size}`
       const value = `${name} ${'v'.repeat(this.random.between(200, 600))}`
-      const { error } = this.rig.put(bytesOf(name), bytesOf(value), { durability: 'os' })
+      const { error } = this.fixture.put(bytesOf(name), bytesOf(value), { durability: 'os' })
       if (error === undefined) this.values.set(name, value)
       else assert.match(error.code, /^(STORE_FULL|OVERLOADED)$/)
       this.pass(20)
@@ -65,7 +65,7 @@ class LimitRun {
 
   pass(ms: number): void {
     this.clock.advance(ms)
-    this.rig.tick()
+    this.fixture.tick()
     this.jobs.runNext(this.random)
   }
 
@@ -76,7 +76,7 @@ class LimitRun {
 
   check(): void {
     for (const [name, value] of this.values) {
-      assert.equal(textOf(this.rig.get(bytesOf(name)).values[0]!.value), value, name)
+      assert.equal(textOf(this.fixture.get(bytesOf(name)).values[0]!.value), value, name)
     }
     const files = this.disk.paths().filter((path) => path.endsWith('.sst'))
     assert.equal(files.length, this.tables.tableCount, 'The outputs of the refused compaction are deleted')
@@ -90,7 +90,7 @@ test('Tables: a compaction over the table size limit is reported once and retrie
   assert.ok(run.refused.length >= 1, 'The limit was reached')
   assert.equal(new Set(run.refused).size, run.refused.length, 'No compaction was tried twice')
   assert.equal(run.tables.compactionsOverLimit, run.refused.length)
-  const reports = run.rig.reports.splice(0)
+  const reports = run.fixture.reports.splice(0)
   assert.deepEqual(
     reports.map(({ code }) => code),
     run.refused.map(() => 'TABLE_TOO_LARGE'),

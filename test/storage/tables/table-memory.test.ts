@@ -7,12 +7,12 @@ import { test } from 'node:test'
 import type { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { indexBytesMax, indexBytesOf, liveIndex, memoryMiBFor } from '../../../src/storage/tables/table-memory.ts'
-import { ShardRig } from '../../shard/shard-rig.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { SimJobs } from '../../sim/sim-jobs.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
+import { ShardFixture } from '../../support/shard-fixture.ts'
 import { tableJobs } from '../../support/sim-store.ts'
 import { defaultStats } from './default-stats.ts'
 
@@ -25,7 +25,7 @@ class MemoryRun {
   readonly segmentBytes: number
   readonly #budgetBytes: number
   jobs!: SimJobs
-  rig!: ShardRig
+  fixture!: ShardFixture
 
   constructor({ segments, segmentBytes }: { segments: number; segmentBytes: number }, indexBytesMax?: number) {
     this.segmentBytes = segmentBytes
@@ -37,7 +37,7 @@ class MemoryRun {
     const { budgetBytes = this.#budgetBytes, indexBytesMax } = options
     const { disk, clock, catalog, segmentBytes } = this
     this.jobs = new SimJobs(disk, tableJobs)
-    this.rig = new ShardRig({
+    this.fixture = new ShardFixture({
       disk,
       clock,
       segmentBytes,
@@ -51,7 +51,7 @@ class MemoryRun {
   }
 
   get store() {
-    return this.rig.store
+    return this.fixture.store
   }
 
   get tables() {
@@ -60,7 +60,7 @@ class MemoryRun {
 
   pass(ms: number): void {
     this.clock.advance(ms)
-    this.rig.tick()
+    this.fixture.tick()
     this.jobs.runNext(this.random)
   }
 
@@ -72,7 +72,7 @@ class MemoryRun {
   /** Writes a value, retrying on OVERLOADED. Returns any other error. */
   put(name: string, value: string): SunwiseError | undefined {
     for (let attempt = 0; ; attempt++) {
-      const { error } = this.rig.put(bytesOf(name), bytesOf(value))
+      const { error } = this.fixture.put(bytesOf(name), bytesOf(value))
       this.pass(20)
       if (error === undefined) this.values.set(name, value)
       if (error?.code !== 'OVERLOADED') return error
@@ -91,7 +91,7 @@ class MemoryRun {
 
   check(): void {
     for (const [name, value] of this.values) {
-      assert.equal(textOf(this.rig.get(bytesOf(name)).values[0]!.value), value, name)
+      assert.equal(textOf(this.fixture.get(bytesOf(name)).values[0]!.value), value, name)
     }
   }
 }
@@ -113,14 +113,14 @@ test('Store: writes fail with STORE_FULL when index memory is used up, until key
   }
   assert.equal(run.put('{one}one more', 'v')?.code, 'STORE_FULL')
   assert.equal(run.store.budget.writeRefusal, 'memory')
-  const [report, ...others] = run.rig.reports.splice(0)
+  const [report, ...others] = run.fixture.reports.splice(0)
   assert.match(report?.message ?? '', /table filters and indexes .* --memory \d+mb/)
   assert.ok(others.length < 10, 'Each episode is reported once')
   run.check()
 
   const names = [...run.values.keys()]
   for (const name of names.slice(0, names.length / 2)) {
-    assert.equal(run.rig.delete(bytesOf(name)).error, undefined, 'A delete is always admitted')
+    assert.equal(run.fixture.delete(bytesOf(name)).error, undefined, 'A delete is always admitted')
     run.values.delete(name)
     run.pass(20)
   }
@@ -129,7 +129,7 @@ test('Store: writes fail with STORE_FULL when index memory is used up, until key
   assert.ok(run.values.size > names.length * 0.7, `${run.values.size} keys after ${names.length}`)
   run.check()
 
-  run.rig.close()
+  run.fixture.close()
   run.start({ indexBytesMax: 8_000 })
   assert.equal(run.put('{one}after', 'v'), undefined, 'With more memory, writes succeed again')
   run.check()
@@ -141,15 +141,15 @@ test('Store: table caches leave enough space for filters and indexes to double',
   const nameOf = (index: number): string => `{${index % 2}}key ${index}`
   for (let index = 0; index < 2_500; index++) assert.equal(run.put(nameOf(index), 'v'.repeat(60)), undefined)
   run.rest()
-  run.rig.close()
+  run.fixture.close()
   for (let budgetBytes = 40_000; budgetBytes < 60_000; budgetBytes += 1_000) {
     run.start({ budgetBytes })
-    for (let index = 0; index < 50; index++) run.rig.get(bytesOf(nameOf(index)))
+    for (let index = 0; index < 50; index++) run.fixture.get(bytesOf(nameOf(index)))
     run.pass(600)
     const { bytesUsed, cacheBytes } = run.tables
     const wanted = run.store.budget.bytesUsed + bytesUsed - cacheBytes
     if (cacheBytes > 0) assert.ok(wanted <= budgetBytes, `${wanted} bytes of ${budgetBytes}`)
-    run.rig.close()
+    run.fixture.close()
   }
   assert.ok(run.tables.cacheBytes > 0, 'The caches grow when memory is free')
 })

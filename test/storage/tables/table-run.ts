@@ -10,12 +10,12 @@ import type { ErrorCode } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import type { CatalogEdit, Done } from '../../../src/env.ts'
 import type { ReadResponse, WriteResponse } from '../../../src/replication/requests.ts'
-import { bucketOf, type Result, ShardRig, send } from '../../shard/shard-rig.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { type DiskCallKind, SimCrash, SimDisk } from '../../sim/sim-disk.ts'
 import { SimJobs } from '../../sim/sim-jobs.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
+import { bucketOf, type Result, ShardFixture, send } from '../../support/shard-fixture.ts'
 import { closeStore, tableJobs } from '../../support/sim-store.ts'
 import { Witness } from '../../support/witness.ts'
 
@@ -73,7 +73,7 @@ export class TableRun {
   readonly tally = { flushes: 0, compactions: 0, compactionsAtOnce: 0, errors: 0, starts: 0 }
   #phase: Phase = 'start'
   #jobs: SimJobs | undefined
-  #rig: ShardRig | undefined
+  #fixture: ShardFixture | undefined
   #sent: { readonly key: string; readonly text: string | undefined; readonly result: Result<WriteResponse> }[] = []
   #writes = 0
 
@@ -87,9 +87,9 @@ export class TableRun {
     }
   }
 
-  get rig(): ShardRig {
-    assert.ok(this.#rig !== undefined, 'The node has started')
-    return this.#rig
+  get fixture(): ShardFixture {
+    assert.ok(this.#fixture !== undefined, 'The node has started')
+    return this.#fixture
   }
 
   /** Runs the whole workload. Throws SimCrash at a planned crash. */
@@ -164,7 +164,7 @@ export class TableRun {
     const present = new Map<string, string>()
     for (let index = 0; index < keyCount; index++) {
       const key = nameOf(index)
-      const result = send<ReadResponse>((done) => this.rig.coordinator.get(bucketOf(), bytesOf(key), {}, done))
+      const result = send<ReadResponse>((done) => this.fixture.coordinator.get(bucketOf(), bytesOf(key), {}, done))
       this.#settle()
       if (result.error !== undefined) {
         this.#allow(result.error)
@@ -188,7 +188,7 @@ export class TableRun {
       for (let left = 8; left > 0; left--) this.#send()
       this.#settle()
       this.#tick(20)
-      if (this.rig.failures.length > 0) this.#replace()
+      if (this.fixture.failures.length > 0) this.#replace()
     }
   }
 
@@ -198,18 +198,22 @@ export class TableRun {
       this.#tick(600)
       this.#carry()
     }
-    if (this.rig.failures.length > 0) this.#replace()
+    if (this.fixture.failures.length > 0) this.#replace()
   }
 
   stop(): void {
     this.#settle()
-    for (let round = 0; !this.rig.shards.every((shard) => shard.isIdle) && this.rig.failures.length === 0; round++) {
+    for (
+      let round = 0;
+      !this.fixture.shards.every((shard) => shard.isIdle) && this.fixture.failures.length === 0;
+      round++
+    ) {
       assert.ok(round < 3000, 'The shard becomes idle')
       this.#tick(20)
     }
-    if (this.rig.failures.length > 0) return this.#replace()
+    if (this.fixture.failures.length > 0) return this.#replace()
     this.#phase = 'stop'
-    for (const { store } of this.rig.shards) {
+    for (const { store } of this.fixture.shards) {
       this.#countTables()
       const error = closeStore(store)
       if (error !== undefined) this.#allow(error)
@@ -235,7 +239,7 @@ export class TableRun {
       compact: (input: never, world) => during('compact', () => tableJobs.compact(input, world)),
       check: (input: never, world) => during('check', () => tableJobs.check(input, world)),
     })
-    this.#rig = new ShardRig({
+    this.#fixture = new ShardFixture({
       disk: this.disk,
       clock: this.clock,
       segmentBytes,
@@ -250,7 +254,7 @@ export class TableRun {
         compactionThreads: 2,
       },
     })
-    this.#rig.open()
+    this.#fixture.open()
   }
 
   #send(): void {
@@ -260,14 +264,14 @@ export class TableRun {
     const text = random.chance(1, 4) ? undefined : `${number} ${'v'.repeat(random.between(150, 900))}`
     const result = send<WriteResponse>((done) =>
       text === undefined
-        ? this.rig.coordinator.delete(bucketOf(), bytesOf(key), {}, done)
-        : this.rig.coordinator.put(bucketOf(), bytesOf(key), bytesOf(text), {}, done),
+        ? this.fixture.coordinator.delete(bucketOf(), bytesOf(key), {}, done)
+        : this.fixture.coordinator.put(bucketOf(), bytesOf(key), bytesOf(text), {}, done),
     )
     this.#sent.push({ key, text, result })
   }
 
   #settle(): void {
-    for (let round = 0; this.rig.front.pendingCount > 0; round++) {
+    for (let round = 0; this.fixture.front.pendingCount > 0; round++) {
       assert.ok(round < 3000, 'Every request completes eventually')
       this.#carry()
       if (round % 8 === 7) this.#tick(20)
@@ -288,23 +292,23 @@ export class TableRun {
   }
 
   #carry(): void {
-    this.rig.iterate()
-    if (this.rig.runningCompactions > 1) this.tally.compactionsAtOnce++
+    this.fixture.iterate()
+    if (this.fixture.runningCompactions > 1) this.tally.compactionsAtOnce++
     this.#jobs!.runNext(this.random)
-    for (const error of this.rig.reports.splice(0)) this.#allow(error)
+    for (const error of this.fixture.reports.splice(0)) this.#allow(error)
     // A dead process sends no responses.
     if (this.disk.hasCrashed) throw new SimCrash('The process has ended')
   }
 
   #tick(durationMs: number): void {
     this.clock.advance(durationMs)
-    this.rig.tick()
+    this.fixture.tick()
     this.#carry()
   }
 
   /** Replaces a shard that failed permanently. */
   #replace(): void {
-    for (const error of this.rig.failures) this.#allow(error)
+    for (const error of this.fixture.failures) this.#allow(error)
     this.#countTables()
     this.crash('process')
   }
@@ -314,7 +318,7 @@ export class TableRun {
     let cursor: Uint8Array | undefined
     do {
       const result = send<ListResponse>((done) =>
-        this.rig.coordinator.list(bucketOf(), { limit: 100, values: true, cursor }, done),
+        this.fixture.coordinator.list(bucketOf(), { limit: 100, values: true, cursor }, done),
       )
       this.#settle()
       if (result.error !== undefined) {
@@ -340,7 +344,7 @@ export class TableRun {
   }
 
   #countTables(): void {
-    for (const { store } of this.rig.shards) {
+    for (const { store } of this.fixture.shards) {
       this.tally.flushes += store.tables.flushes
       this.tally.compactions += store.tables.compactions
     }

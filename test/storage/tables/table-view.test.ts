@@ -24,8 +24,8 @@ import {
 import { hasCode } from '../../support/errors.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { scale } from '../../tier.ts'
+import { actors, recordOf, valueSet } from './table-fixture.ts'
 import { keysOfTable, partitionOfTables, type ReaderReport, type ReaderThreadInit } from './table-reader-thread.ts'
-import { actors, recordOf, valueSet } from './table-rig.ts'
 
 const directory = temporaryDirectory()
 const disk = new HostDisk(directory)

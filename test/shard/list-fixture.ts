@@ -10,8 +10,8 @@ import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { SimJobs } from '../sim/sim-jobs.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
+import { bucketOf, ShardFixture, send } from '../support/shard-fixture.ts'
 import { tableJobs } from '../support/sim-store.ts'
-import { bucketOf, ShardRig, send } from './shard-rig.ts'
 
 const segmentBytes = 65536
 
@@ -31,7 +31,7 @@ class WatchedDisk extends SimDisk {
   }
 }
 
-export type ListRigOptions = {
+export type ListFixtureOptions = {
   readonly seed: number
   /** Memory for data, in segments of 64 KiB. */
   readonly segments: number
@@ -40,14 +40,14 @@ export type ListRigOptions = {
   readonly readPolicy?: ReadPolicy | undefined
 }
 
-export class ListRig {
+export class ListFixture {
   readonly random: SeededRandom
   readonly disk: WatchedDisk
-  readonly rig: ShardRig
+  readonly fixture: ShardFixture
   readonly #jobs: SimJobs
   #rounds = 0
 
-  constructor({ seed, segments, hasTables = true, mayCompact = false, readPolicy }: ListRigOptions) {
+  constructor({ seed, segments, hasTables = true, mayCompact = false, readPolicy }: ListFixtureOptions) {
     this.random = new SeededRandom(seed)
     this.disk = new WatchedDisk({ random: this.random.fork('disk') })
     const catalog = new SimCatalog({ random: this.random.fork('catalog'), completions: 'immediate' })
@@ -58,7 +58,7 @@ export class ListRig {
         return tableJobs.compact(input, world)
       },
     })
-    this.rig = new ShardRig({
+    this.fixture = new ShardFixture({
       disk: this.disk,
       clock: new SimClock(),
       preallocate: false,
@@ -69,17 +69,17 @@ export class ListRig {
     }).open()
   }
 
-  get store(): ShardRig['shards'][number]['store'] {
-    return this.rig.store
+  get store(): ShardFixture['shards'][number]['store'] {
+    return this.fixture.store
   }
 
   /** Runs an iteration and the next job, and a tick on every eighth call. */
   step(): void {
-    this.rig.iterate()
+    this.fixture.iterate()
     this.#jobs.runNext(this.random)
     if (this.#rounds++ % 8 !== 7) return
-    this.rig.options.clock.advance(20)
-    this.rig.tick()
+    this.fixture.options.clock.advance(20)
+    this.fixture.tick()
   }
 
   /** Applies operations in batches of 1000. Retries those that were refused as overloaded. */
@@ -89,7 +89,7 @@ export class ListRig {
       assert.ok(rounds < 5000, 'Writes are admitted eventually')
       const some = left.slice(0, 1000)
       const result = send<readonly BatchResult[]>((done) =>
-        this.rig.coordinator.batch(bucketOf(), some, { timeoutMs: 600_000 }, done),
+        this.fixture.coordinator.batch(bucketOf(), some, { timeoutMs: 600_000 }, done),
       )
       for (let round = 0; result.calls === 0; round++) {
         assert.ok(round < 5000, 'Writes get responses')
@@ -121,7 +121,7 @@ export class ListRig {
     meanwhile: () => void = () => {},
   ): { readonly keys: readonly string[]; readonly cursor: Uint8Array | undefined; readonly iterations: number } {
     const options = { prefix: bytesOf(prefix), limit, values: false, cursor, timeoutMs: 600_000 }
-    const result = send<ListPage>((done) => this.rig.coordinator.list(bucketOf(), options, done))
+    const result = send<ListPage>((done) => this.fixture.coordinator.list(bucketOf(), options, done))
     let iterations = 0
     for (; result.calls === 0; iterations++) {
       assert.ok(iterations < 20_000, 'A list gets a response')

@@ -16,7 +16,7 @@ import { Authority, writeCertificates } from './certificates.ts'
 
 export type Come = { readonly from: string; readonly nodeId: string; readonly bytes: Uint8Array }
 
-export type PeerRig = {
+export type PeerFixture = {
   readonly transport: PeerTransport
   readonly come: Come[]
   readonly warnings: string[]
@@ -30,7 +30,7 @@ export function idOf(node: number): string {
   return (0xa000 + node).toString(16).padStart(16, '0')
 }
 
-export async function openPeer(options: Partial<PeerTransportOptions> = {}): Promise<PeerRig> {
+export async function openPeer(options: Partial<PeerTransportOptions> = {}): Promise<PeerFixture> {
   const come: Come[] = []
   const warnings: string[] = []
   const transport = await PeerTransport.listen({
@@ -52,7 +52,7 @@ export async function openPeer(options: Partial<PeerTransportOptions> = {}): Pro
 export async function pair(
   t: TestContext,
   options: readonly Partial<PeerTransportOptions>[] = [],
-): Promise<[PeerRig, PeerRig]> {
+): Promise<[PeerFixture, PeerFixture]> {
   const a = await openPeer({ nodeId: idOf(1), ...options[0] })
   const b = await openPeer({ nodeId: idOf(2), ...options[1] })
   t.after(() => Promise.all([a.transport.close(0), b.transport.close(0)]))

@@ -1,7 +1,7 @@
 /**
  * A whole node without threads: shards and one coordinator over a simulated disk and clock. Frames
  * are queued until the next iteration, so a test decides which writes share a group. After a crash
- * of the disk, open a new rig over it.
+ * of the disk, open a new fixture over it.
  */
 import assert from 'node:assert/strict'
 import type { SunwiseError } from '../../src/base/errors.ts'
@@ -29,7 +29,7 @@ import { SimCatalog } from '../sim/sim-catalog.ts'
 import type { SimClock } from '../sim/sim-clock.ts'
 import type { SimDisk } from '../sim/sim-disk.ts'
 import { SimJobs } from '../sim/sim-jobs.ts'
-import { bucketOf as anyBucketOf } from '../support/bucket.ts'
+import { bucketOf as anyBucketOf } from './bucket.ts'
 import {
   closeStore,
   crc32,
@@ -39,12 +39,12 @@ import {
   tableJobs,
   tablesDirectory,
   tablesOptions,
-} from '../support/sim-store.ts'
+} from './sim-store.ts'
 
 /** A bucket with one replica. */
 export const bucketOf = (parts: Partial<Bucket> = {}): Bucket => anyBucketOf({ n: 1, ...parts })
 
-export type ShardRigOptions = {
+export type ShardFixtureOptions = {
   readonly disk: SimDisk
   readonly clock: SimClock
   readonly actor?: ActorId
@@ -68,7 +68,7 @@ export type ShardRigOptions = {
    */
   readonly unsyncedNoted?: boolean
   /**
-   * Without it, the rig has a catalog for each disk, and runs the waiting jobs before each turn.
+   * Default: a catalog for each disk, and waiting jobs run before each iteration.
    */
   readonly tables?:
     | {
@@ -100,15 +100,15 @@ export const directoryOf = (shard: number, generation = 0): string =>
 const catalogs = new WeakMap<SimDisk, SimCatalog>()
 
 /** A later run on the same disk gets the same catalog. */
-function defaultTables(disk: SimDisk): NonNullable<ShardRigOptions['tables']> {
+function defaultTables(disk: SimDisk): NonNullable<ShardFixtureOptions['tables']> {
   const catalog = catalogs.get(disk) ?? new SimCatalog()
   catalogs.set(disk, catalog)
   return { catalog, jobs: new SimJobs(disk, tableJobs), random: new SeededRandom(`tables ${catalog.commits}`) }
 }
 
 /** One run of a node. */
-export class ShardRig {
-  readonly options: ShardRigOptions
+export class ShardFixture {
+  readonly options: ShardFixtureOptions
   readonly shards: Shard[] = []
   readonly memories: ShardMemory[] = []
   readonly front: SingleNode
@@ -120,7 +120,7 @@ export class ShardRig {
   /** Errors that tables reported outside of requests. */
   readonly reports: SunwiseError[] = []
   actorIsStale = 0
-  readonly #tableParts: NonNullable<ShardRigOptions['tables']>
+  readonly #tableParts: NonNullable<ShardFixtureOptions['tables']>
   readonly #inboxes: Frame[][] = []
   readonly #queuedBytes: number[] = []
   #responses: Frame[] = []
@@ -128,7 +128,7 @@ export class ShardRig {
   #responseReserved: Frame | undefined
   #isDown = new Set<number>()
 
-  constructor(options: ShardRigOptions) {
+  constructor(options: ShardFixtureOptions) {
     this.options = options
     const { disk, clock } = options
     const count = options.shards ?? 1
@@ -221,7 +221,7 @@ export class ShardRig {
   #tables(shard: number, shards: number): TablesOptions {
     const { disk } = this.options
     const { catalog, compactionThreads = 1, ...parts } = this.#tableParts
-    // Tests that fail every call of the disk in turn expect the faults to hit the store, not the rig.
+    // Tests that fail every call of the disk in turn expect the faults to hit the store, not the fixture.
     if (this.options.tables !== undefined) {
       for (const name of strayFiles(catalog, disk, tablesDirectory)) disk.removeNow(`${tablesDirectory}/${name}`)
     }

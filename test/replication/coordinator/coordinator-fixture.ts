@@ -11,7 +11,7 @@ import { SingleNode } from './single-node.ts'
 
 export type SentFrame = { readonly shard: number; readonly u8: Uint8Array; readonly i32: Int32Array }
 
-export class CoordinatorRig {
+export class CoordinatorFixture {
   readonly clock = new SimClock()
   readonly coordinator: Coordinator
   readonly front: SingleNode

@@ -1,7 +1,7 @@
 /**
  * A store on a simulated disk, controlled by the test. It writes single records, reports what was
  * published and what failed, and reads logs back. For tests of the store itself: requests go
- * through test/shard/shard-rig.ts.
+ * through test/support/shard-fixture.ts.
  */
 import type { SunwiseError } from '../../src/base/errors.ts'
 import { KeyHash } from '../../src/base/key-hash.ts'
@@ -23,7 +23,7 @@ import type { ShardMemory } from '../../src/storage/shard-memory.ts'
 import type { AllocationKind } from '../../src/storage/space/memory-budget.ts'
 import { Store } from '../../src/storage/store.ts'
 import type { VersionSet } from '../../src/versions/version-set.ts'
-import { bytesOf, textOf } from '../support/bytes.ts'
+import { bytesOf, textOf } from './bytes.ts'
 import {
   closeStore,
   logDirectory,
@@ -32,14 +32,14 @@ import {
   type StoreOverrides,
   seal,
   storeOptions,
-} from '../support/sim-store.ts'
+} from './sim-store.ts'
 
 const hashSeed = { low: 11, high: 22 }
 
-export type StoreRigOptions = StoreOverrides & { readonly retiredBuckets?: ReadonlySet<number> }
+export type StoreFixtureOptions = StoreOverrides & { readonly retiredBuckets?: ReadonlySet<number> }
 
 /** One run of a store. After a crash or restart, create a new one on the same disk. */
-export class StoreRig {
+export class StoreFixture {
   readonly store: Store
   readonly memory: ShardMemory
   readonly #hash = new KeyHash(hashSeed)
@@ -47,7 +47,7 @@ export class StoreRig {
   readonly failures: { readonly from: number; readonly error: SunwiseError }[] = []
   recovered: RecoveredLog | undefined
 
-  constructor(disk: Disk, options: StoreRigOptions = {}) {
+  constructor(disk: Disk, options: StoreFixtureOptions = {}) {
     const { retiredBuckets, segmentBytes = 8192, segments = 64, ...overrides } = options
     const all = storeOptions(disk, {
       segmentBytes,

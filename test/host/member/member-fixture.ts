@@ -8,7 +8,7 @@ import { PeersDouble } from '../peers-double.ts'
 
 const MiB = 1024 * 1024
 
-export class MemberRig implements AsyncDisposable {
+export class MemberFixture implements AsyncDisposable {
   readonly root = temporaryDirectory()
   readonly peers = new PeersDouble()
   /** Lines of all members, each after the member's name. */

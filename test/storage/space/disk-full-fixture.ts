@@ -9,12 +9,12 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import type { WriteOptions, WriteResponse } from '../../../src/replication/requests.ts'
 import { ControlWord } from '../../../src/storage/shard-memory.ts'
 import { DiskReserve, writeDiskState } from '../../../src/storage/space/disk-reserve.ts'
-import { bucketOf, ShardRig, send } from '../../shard/shard-rig.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimCrash, SimDisk } from '../../sim/sim-disk.ts'
 import { SimJobs } from '../../sim/sim-jobs.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
+import { bucketOf, ShardFixture, send } from '../../support/shard-fixture.ts'
 import { tableJobs } from '../../support/sim-store.ts'
 
 const KiB = 1024
@@ -45,14 +45,14 @@ class KeptJobs extends SimJobs {
   }
 }
 
-export class DiskFullRig {
+export class DiskFullFixture {
   readonly options: DiskFullOptions
   readonly random: SeededRandom
   readonly disk: SimDisk
   readonly clock = new SimClock()
   readonly catalog: SimCatalog
   readonly held = new Map<string, string>()
-  rig!: ShardRig
+  fixture!: ShardFixture
   reserve!: DiskReserve
   #jobs!: KeptJobs
   #pollAtMs = 0
@@ -77,7 +77,7 @@ export class DiskFullRig {
 
   open(): void {
     const jobs = new KeptJobs(this.disk, tableJobs)
-    const rig = new ShardRig({
+    const fixture = new ShardFixture({
       disk: this.disk,
       clock: this.clock,
       shards: this.options.shards ?? 1,
@@ -87,15 +87,15 @@ export class DiskFullRig {
       tables: { catalog: this.catalog, jobs, random: this.random.fork('tables') },
     })
     this.#jobs = jobs
-    this.rig = rig
-    this.#met = rig.shards.map(() => 0)
+    this.fixture = fixture
+    this.#met = fixture.shards.map(() => 0)
     const reserve = new DiskReserve(
       {
         disk: this.disk,
         reserveBytes: this.options.reserveBytes ?? 128 * KiB,
         dataBytes: () => Number.POSITIVE_INFINITY,
         changed: (changed) => {
-          for (const { control } of rig.memories) writeDiskState(new Int32Array(control), changed)
+          for (const { control } of fixture.memories) writeDiskState(new Int32Array(control), changed)
         },
         report: (error) => {
           if (!(error instanceof SimCrash)) assert.fail(error)
@@ -112,7 +112,7 @@ export class DiskFullRig {
       reserve.tick(this.clock.monotonicMs())
     }
     this.#pollAtMs = this.clock.monotonicMs()
-    rig.open()
+    fixture.open()
   }
 
   /** Free bytes of the disk. */
@@ -121,15 +121,15 @@ export class DiskFullRig {
   }
 
   get bytesOfTables(): number {
-    return this.rig.shards.reduce((sum, { store }) => sum + store.tables.fileBytes, 0)
+    return this.fixture.shards.reduce((sum, { store }) => sum + store.tables.fileBytes, 0)
   }
 
   /** Advances the clock, and runs ticks and jobs. Checks the disk twice a second. */
   pass(durationMs: number): void {
     for (let passedMs = 0; passedMs < durationMs; passedMs += tickMs) {
       this.clock.advance(tickMs)
-      this.rig.tick()
-      for (let jobs = 0; jobs < this.jobsPerTick && this.#jobs.runNext(this.random); jobs++) this.rig.tick()
+      this.fixture.tick()
+      for (let jobs = 0; jobs < this.jobsPerTick && this.#jobs.runNext(this.random); jobs++) this.fixture.tick()
       if (this.clock.monotonicMs() < this.#pollAtMs) continue
       this.#pollAtMs = this.clock.monotonicMs() + pollIntervalMs
       this.#poll()
@@ -138,7 +138,7 @@ export class DiskFullRig {
 
   #poll(): void {
     let hasMet = false
-    for (const [index, { control }] of this.rig.memories.entries()) {
+    for (const [index, { control }] of this.fixture.memories.entries()) {
       const met = new Int32Array(control)[ControlWord.diskFullErrors]!
       if (met !== this.#met[index]) hasMet = true
       this.#met[index] = met
@@ -150,12 +150,14 @@ export class DiskFullRig {
   /** Writes, and retries while the node is overloaded. Returns the code of a final refusal. */
   put(key: string, value: string): string | undefined {
     return this.#write(key, value, (done) =>
-      this.rig.coordinator.put(bucketOf(), bytesOf(key), bytesOf(value), {}, done),
+      this.fixture.coordinator.put(bucketOf(), bytesOf(key), bytesOf(value), {}, done),
     )
   }
 
   delete(key: string, options: WriteOptions = {}): string | undefined {
-    return this.#write(key, undefined, (done) => this.rig.coordinator.delete(bucketOf(), bytesOf(key), options, done))
+    return this.#write(key, undefined, (done) =>
+      this.fixture.coordinator.delete(bucketOf(), bytesOf(key), options, done),
+    )
   }
 
   #write(key: string, value: string | undefined, start: (done: WriteDone) => void): string | undefined {
@@ -178,7 +180,7 @@ export class DiskFullRig {
       // Jobs continue, because the request may wait for them.
       for (let rounds = 0; result.calls === 0; rounds++) {
         assert.ok(rounds < 2000, 'Every request completes eventually')
-        this.rig.iterate()
+        this.fixture.iterate()
         if (rounds % 4 === 3) this.pass(tickMs)
       }
       // Responses from before the crash count.
@@ -202,7 +204,7 @@ export class DiskFullRig {
   }
 
   read(key: string): string | undefined {
-    const value = this.rig.get(bytesOf(key)).values[0]?.value
+    const value = this.fixture.get(bytesOf(key)).values[0]?.value
     return value === undefined ? undefined : textOf(value)
   }
 

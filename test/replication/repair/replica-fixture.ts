@@ -4,7 +4,7 @@ import { PartitionReplica, type TopologySummary } from '../../../src/replication
 type Member = TopologySummary['members'][number]
 
 /** The replica of partition 2 on node n0, with inputs that a test sets. */
-export class ReplicaRig {
+export class ReplicaFixture {
   readonly alive = new Set(['n1', 'n2'])
   /** Epoch of the last exchange that gave each peer all data. */
   readonly sent = new Map<string, number>()
