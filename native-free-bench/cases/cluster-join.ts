@@ -13,8 +13,9 @@ export const clusterJoin: Case = {
     inChild('sunwise-client', 'joiningNode', {
       directory: settings.directory,
       keys: scaled(200_000, settings),
-      perSecond: 1000,
-      phaseMs: 2 * settings.roundMs,
+      // The join takes many steps even without data. A light load keeps a smoke run short.
+      perSecond: settings.isSmoke ? 10 : 1000,
+      phaseMs: 1000,
     }),
   baselines: [
     {
