@@ -81,7 +81,7 @@ type Found = { readonly partitions: number; readonly entries: readonly Uint8Arra
 type ListStop = {
   /** Index in `partitions` where the list continues. */
   readonly index: number
-  readonly goesOn: number
+  readonly continues: number
   readonly stoppedAt: Uint8Array | undefined
   /** The response must be sent now, not continued in a later iteration. */
   readonly isFinal: boolean
@@ -231,13 +231,13 @@ export class Lists {
       }
       if (chosen.length - before < page.records.length) {
         // Continue after the last key taken from this partition, or at its start if none fit.
-        const goesOn = chosen.length > before ? ListEnd.afterLastRecord : ListEnd.atPartition
-        return this.#respond(wanted, chosen, bytes, visited, { index, goesOn, stoppedAt: undefined, isFinal: true })
+        const continues = chosen.length > before ? ListEnd.afterLastRecord : ListEnd.atPartition
+        return this.#respond(wanted, chosen, bytes, visited, { index, continues, stoppedAt: undefined, isFinal: true })
       }
       const { stoppedAt } = page
       if (stoppedAt !== undefined) {
         const isFinal = chosen.length >= limit
-        return this.#respond(wanted, chosen, bytes, visited, { index, goesOn: ListEnd.afterKey, stoppedAt, isFinal })
+        return this.#respond(wanted, chosen, bytes, visited, { index, continues: ListEnd.afterKey, stoppedAt, isFinal })
       }
       after = undefined
       index++
@@ -245,7 +245,7 @@ export class Lists {
     const isFinal = index === partitions.length || chosen.length >= limit
     return this.#respond(wanted, chosen, bytes, visited, {
       index,
-      goesOn: ListEnd.atPartition,
+      continues: ListEnd.atPartition,
       stoppedAt: undefined,
       isFinal,
     })
@@ -294,11 +294,11 @@ export class Lists {
     chosen: readonly ListedRecord[],
     bytes: number,
     visited: number,
-    { index, goesOn, stoppedAt, isFinal }: ListStop,
+    { index, continues, stoppedAt, isFinal }: ListStop,
   ): void {
     const { partitions, found } = wanted
     const entries = this.#entriesOf(chosen, wanted)
-    const end = goesOn === ListEnd.afterLastRecord ? keyOf(chosen.at(-1)!) : stoppedAt
+    const end = continues === ListEnd.afterLastRecord ? keyOf(chosen.at(-1)!) : stoppedAt
     const visits = found.visits + visited
     const covered = found.partitions + index
     // A response must be a snapshot, unless it will be merged with those of other replicas.
@@ -376,7 +376,7 @@ export class Lists {
     { thread, requestId, partitions }: ListCommand,
     chosen: readonly ListedRecord[],
     bytes: number,
-    { index, goesOn, stoppedAt }: ListStop,
+    { index, continues, stoppedAt }: ListStop,
   ): void {
     const { beginResponse, commitResponse } = this.#options
     const keyBytes = stoppedAt === undefined ? 0 : 4 + pad4(stoppedAt.length)
@@ -386,7 +386,7 @@ export class Lists {
     target.i32[word] = FrameKind.recordsResponse
     target.i32[word + 1] = requestId
     target.i32[word + 2] = bytes
-    target.i32[word + 3] = (partitions[index] ?? partitions.at(-1)! + 1) | (goesOn << 16)
+    target.i32[word + 3] = (partitions[index] ?? partitions.at(-1)! + 1) | (continues << 16)
     word += 4
     for (const record of chosen) {
       const size = recordBytesAt(record.i32, record.at)
@@ -407,8 +407,8 @@ function hasFound({ found }: ListCommand): boolean {
 }
 
 function stopAtStart({ after }: ListCommand): ListStop {
-  const goesOn = after === undefined ? ListEnd.atPartition : ListEnd.afterKey
-  return { index: 0, goesOn, stoppedAt: after, isFinal: true }
+  const continues = after === undefined ? ListEnd.atPartition : ListEnd.afterKey
+  return { index: 0, continues, stoppedAt: after, isFinal: true }
 }
 
 /** Returns the partitions that a command names. */

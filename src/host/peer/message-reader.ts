@@ -40,18 +40,18 @@ export class MessageReader {
     while (at < end && !this.#isEnded) {
       if (end - at < entryHeaderBytes) return 'content'
       const head = readU32(bytes, at)
-      const goesOn = head >= continuationBit
-      const length = goesOn ? head - continuationBit : head
+      const continues = head >= continuationBit
+      const length = continues ? head - continuationBit : head
       at += entryHeaderBytes
       if (length > end - at) return 'content'
       const entry = bytes.subarray(at, at + length)
       at += length
-      if (!goesOn && this.#piecesBytes === 0) deliver(entry)
+      if (!continues && this.#piecesBytes === 0) deliver(entry)
       else {
-        if (goesOn && length < pieceBytesMin) return 'content'
+        if (continues && length < pieceBytesMin) return 'content'
         const fault = this.#keep(entry)
         if (fault !== undefined) return fault
-        if (!goesOn) deliver(this.#joined())
+        if (!continues) deliver(this.#joined())
       }
     }
     return undefined

@@ -157,12 +157,12 @@ export class SendQueue {
     this.#budget.release(end - entriesStart)
   }
 
-  #append(message: Uint8Array, start: number, end: number, goesOn: boolean, nowMs: number): void {
+  #append(message: Uint8Array, start: number, end: number, continues: boolean, nowMs: number): void {
     const bytes = entryHeaderBytes + end - start
     if (this.#end + bytes > this.#limits.frameBytesMax) this.#close()
     if (this.#open === undefined) this.#openSinceMs = nowMs
     const open = this.#bufferFor(bytes)
-    writeU32(open, this.#end, goesOn ? end - start + continuationBit : end - start)
+    writeU32(open, this.#end, continues ? end - start + continuationBit : end - start)
     open.set(
       start === 0 && end === message.length ? message : message.subarray(start, end),
       this.#end + entryHeaderBytes,

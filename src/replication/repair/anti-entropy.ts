@@ -359,9 +359,9 @@ export class AntiEntropy {
       if (exchange.hasSucceeded) return this.#beginSome(nowMs)
     }
     // Continue after a cut. The repaired keys no longer differ.
-    const goesOn = isCut && repaired > 0
-    if (goesOn || (isPartial && generation > 0)) tracker.markDirty(partition, peer)
-    if (goesOn) this.#options.onLargeDiff(partition)
+    const continues = isCut && repaired > 0
+    if (continues || (isPartial && generation > 0)) tracker.markDirty(partition, peer)
+    if (continues) this.#options.onLargeDiff(partition)
     else this.#nextUrgentMs = nowMs + (isPartial ? failedPauseMs : urgentPauseMs)
   }
 }

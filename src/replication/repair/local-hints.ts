@@ -149,8 +149,8 @@ function pageIn(u8: Uint8Array, i32: Int32Array, start: number): HintPage {
     if (key !== undefined) hints.push({ ...key, storedAtMs: simpleTimestamp(u8, i32, at), set })
   }
   const partition = i32[word + 3]! & 0xffff
-  const goesOn = (i32[word + 3]! >>> 16) & 0xff
-  let after = goesOn === ListEnd.afterLastRecord ? last : undefined
-  if (goesOn === ListEnd.afterKey) after = u8.slice(end + 4, end + 4 + i32[end >>> 2]!)
+  const continues = (i32[word + 3]! >>> 16) & 0xff
+  let after = continues === ListEnd.afterLastRecord ? last : undefined
+  if (continues === ListEnd.afterKey) after = u8.slice(end + 4, end + 4 + i32[end >>> 2]!)
   return { hints, next: partition >= Limits.partitions ? undefined : { partition, after } }
 }

@@ -556,9 +556,9 @@ export class LocalShards {
     assert(u8[start] === FrameKind.recordsResponse, 'A list must get a records response')
     const at = start + recordsResponseBytes
     const bytes = i32[(start >>> 2) + 2]!
-    const goesOn = (i32[(start >>> 2) + 3]! >>> 16) & 0xff
+    const continues = (i32[(start >>> 2) + 3]! >>> 16) & 0xff
     let end: Uint8Array | undefined
-    if (goesOn === ListEnd.afterKey) {
+    if (continues === ListEnd.afterKey) {
       const key = at + pad4(bytes)
       end = u8.slice(key + 4, key + 4 + i32[key >>> 2]!)
     }

@@ -275,7 +275,7 @@ test('reshardLogs(): after a power cut or disk error, the old logs are intact an
   const changeCount = changes.reduce((sum, kind) => sum + disk.calls[kind] - before[kind], 0)
   assert.ok(changeCount > 10)
 
-  const goesOn = (what: string): void => {
+  const continues = (what: string): void => {
     const fixture = openFixture(disk, from, 3, clock)
     assert.deepEqual(stateOf(fixture), state, what)
     disk.kill(new SeededRandom(0))
@@ -291,7 +291,7 @@ test('reshardLogs(): after a power cut or disk error, the old logs are intact an
     disk.crashAtChange(change)
     assert.throws(() => deal(disk, from, to), SimCrash, `change ${change}`)
     disk.crash(new SeededRandom(change))
-    goesOn(`power cut in change ${change}`)
+    continues(`power cut in change ${change}`)
   }
   for (const kind of ['open', 'size', 'read', 'list', 'create', 'write', 'sync', 'syncDirectory'] as const) {
     for (const error of kind === 'create' || kind === 'write' ? (['EIO', 'ENOSPC'] as const) : (['EIO'] as const)) {
@@ -312,7 +312,7 @@ test('reshardLogs(): after a power cut or disk error, the old logs are intact an
         if (disk.calls[kind] - seen < nth) break
         assert.ok(outcome?.code === 'DISK_FAILED' || outcome?.code === 'DISK_FULL', `${error} at ${kind} ${nth}`)
         disk.kill(new SeededRandom(nth))
-        if (kind !== 'sync') goesOn(`${error} at ${kind} ${nth}`)
+        if (kind !== 'sync') continues(`${error} at ${kind} ${nth}`)
       }
     }
   }
