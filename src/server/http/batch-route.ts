@@ -13,7 +13,7 @@ import { checkQuorum } from '../../replication/quorum.ts'
 import type { BatchOperation, BatchResult } from '../../replication/requests.ts'
 import { batchOperationOf } from './batch-operation.ts'
 import type { Front } from './front.ts'
-import { type HttpRequest, unreadDetail } from './http-request.ts'
+import { type HttpRequest, slowClientsDetail } from './http-request.ts'
 import { JsonElements } from './json-elements.ts'
 import { findBucket } from './key-routes.ts'
 import { problemOf, problemOfError } from './problem.ts'
@@ -138,7 +138,7 @@ export function handleBatch(front: Front, request: HttpRequest, bucketSegment: s
       }
       const { timeoutMs, r, w, sloppy, durability } = query
       const options = { timeoutMs, r, w, sloppy, durability, session }
-      request.whenCapacity(bytesExpected(front, plan.operations), timeoutMs, (ended) =>
+      request.whenMemoryIsFree(bytesExpected(front, plan.operations), timeoutMs, (ended) =>
         front.coordinator.batch(bucket, plan.operations, options, (failure, results) => {
           try {
             if (results === undefined) request.crash(failure)
@@ -187,7 +187,7 @@ const bytesRead = (result: BatchResult): number =>
 function withinBudget(request: HttpRequest, results: readonly BatchResult[]): readonly BatchResult[] {
   const bytes = results.reduce((sum, result) => sum + bytesRead(result), 0)
   if (request.reserveResponse(Math.min(bytes, Limits.responseBytesMax))) return results
-  const error = new SunwiseError('OVERLOADED', unreadDetail)
+  const error = new SunwiseError('OVERLOADED', slowClientsDetail)
   return results.map((result) => (bytesRead(result) > 0 ? { op: 'get', error } : result))
 }
 

@@ -37,7 +37,7 @@ const dumpBytesMax = 64 * 1024
 const joinedBytesMax = 4096
 
 /** The error message of a read that is refused for lack of memory for its response. */
-export const unreadDetail = 'Too many responses are waiting for slow clients; try again'
+export const slowClientsDetail = 'Too many responses are waiting for slow clients; try again'
 
 /** What a request needs from its connection. */
 export type RequestConnection = {
@@ -169,7 +169,7 @@ export class HttpRequest {
    * release the memory. Responds with an error if `act` throws, or if no memory becomes free within
    * half of the request's timeout.
    */
-  whenCapacity(bytes: number, timeoutMs: number | undefined, act: (ended: () => void) => void): void {
+  whenMemoryIsFree(bytes: number, timeoutMs: number | undefined, act: (ended: () => void) => void): void {
     const { budgetQueue } = this.front
     let isReserved = true
     // Runs twice if `act` throws after it has ended.
@@ -202,8 +202,8 @@ export class HttpRequest {
   }
 
   /** Refuses a read because there is no capacity for its response. */
-  failUnread(): void {
-    this.failWith('OVERLOADED', unreadDetail, 'none')
+  failOverloaded(): void {
+    this.failWith('OVERLOADED', slowClientsDetail, 'none')
   }
 
   /**

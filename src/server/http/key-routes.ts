@@ -274,11 +274,11 @@ function respondToRead(
   if (siblings === 'all' || (count > 1 && siblings !== 'winner')) {
     pushReceipt(headers, response.receipt, isWhole)
     // The values are sent as base64.
-    if (!request.reserveResponse(Math.ceil((valueBytesOf(response) * 4) / 3))) return request.failUnread()
+    if (!request.reserveResponse(Math.ceil((valueBytesOf(response) * 4) / 3))) return request.failOverloaded()
     request.respondJson(siblings === 'all' ? 200 : 300, headers, siblingsJson(response.values))
     return
   }
-  if (!request.reserveResponse(winner.value.length)) return request.failUnread()
+  if (!request.reserveResponse(winner.value.length)) return request.failOverloaded()
   if (winner.expiresAtMs !== undefined) headers.push('Sunwise-Expires', String(winner.expiresAtMs))
   pushContentType(headers, winner.contentType)
   pushReceipt(headers, response.receipt, isWhole)

@@ -11,7 +11,7 @@ import { checkQuorum } from '../../replication/quorum.ts'
 import type { Bucket, Callback, ListedKey, ListOptions, ListPage } from '../../replication/requests.ts'
 import { encodeBase64Url } from './base64.ts'
 import type { Front } from './front.ts'
-import { type HttpRequest, unreadDetail } from './http-request.ts'
+import { type HttpRequest, slowClientsDetail } from './http-request.ts'
 import { findBucket } from './key-routes.ts'
 import { errorOf, problemOfError } from './problem.ts'
 import { parseQuery, type Query } from './query.ts'
@@ -50,7 +50,7 @@ function bytesOf(page: ListPage): number {
  * Returns the maximum memory that a page needs while it is built. Keys and values count twice,
  * because they are copied once.
  */
-function bytesAtMost({ limit, values }: ListOptions): number {
+function pageBytesMax({ limit, values }: ListOptions): number {
   const { listResponseBytesMax, keyBytesMax } = Limits
   return values
     ? limit * readObjectBytes + 2 * listResponseBytesMax
@@ -61,7 +61,7 @@ function bytesAtMost({ limit, values }: ListOptions): number {
  * Requests a page when there is memory for it. `done` has to reserve memory for the finished page.
  */
 function requestPage(request: HttpRequest, bucket: Bucket, options: ListOptions, done: Callback<ListPage>): void {
-  request.whenCapacity(bytesAtMost(options), options.timeoutMs, (ended) =>
+  request.whenMemoryIsFree(pageBytesMax(options), options.timeoutMs, (ended) =>
     request.front.coordinator.list(bucket, options, (error, page) => {
       done(error, page)
       ended()
@@ -92,7 +92,7 @@ function respondWithPage(request: HttpRequest, bucket: Bucket, query: Readonly<Q
         request.crash(error)
         return
       }
-      if (!request.reserveResponse(bytesOf(page))) return request.failUnread()
+      if (!request.reserveResponse(bytesOf(page))) return request.failOverloaded()
       const headers = ['Content-Type', 'application/json']
       if (page.receipt !== undefined) pushReceipt(headers, page.receipt)
       const stream = new ResponseStream(request, 200, headers)
@@ -131,7 +131,7 @@ function streamKeys(request: HttpRequest, bucket: Bucket, query: Readonly<Query>
         // At most one part of the previous page is still unsent.
         request.releaseResponse()
         if (page === undefined || !request.reserveResponse(bytesOf(page))) {
-          const coded = page === undefined ? errorOf(error) : new SunwiseError('OVERLOADED', unreadDetail)
+          const coded = page === undefined ? errorOf(error) : new SunwiseError('OVERLOADED', slowClientsDetail)
           if (stream.started) stream.breakOff(`{"problem":${JSON.stringify(problemOfError(coded))}}\n`)
           else request.crash(coded)
           return
