@@ -176,7 +176,7 @@ export class Connection implements RequestConnection {
    * Calls `act` if the connection closes before the request has ended, or at once if it is closed
    * already.
    */
-  onceCut(request: HttpRequest, act: () => void): void {
+  onDisconnect(request: HttpRequest, act: () => void): void {
     if (this.#isClosed) act()
     else this.#streams.set(request, act)
   }

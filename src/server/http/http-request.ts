@@ -54,7 +54,7 @@ export type RequestConnection = {
    */
   reserveResponse(budget: ByteBudget, bytes: number): boolean
   releaseResponse(bytes: number): void
-  onceCut(request: HttpRequest, act: () => void): void
+  onDisconnect(request: HttpRequest, act: () => void): void
   /** Called once when the request has ended, with the size of the response's body. */
   settled(request: HttpRequest, bytesOut: number): void
 }
@@ -309,8 +309,8 @@ export class HttpRequest {
    * Calls `act` if the connection closes before the request has ended. Node emits no event for a
    * response that is queued behind others.
    */
-  onceCut(act: () => void): void {
-    this.#connection.onceCut(this, act)
+  onDisconnect(act: () => void): void {
+    this.#connection.onDisconnect(this, act)
   }
 
   /**

@@ -132,7 +132,7 @@ function streamKeys(request: HttpRequest, bucket: Bucket, query: Readonly<Query>
         request.releaseResponse()
         if (page === undefined || !request.reserveResponse(bytesOf(page))) {
           const coded = page === undefined ? errorOf(error) : new SunwiseError('OVERLOADED', slowClientsDetail)
-          if (stream.started) stream.breakOff(`{"problem":${JSON.stringify(problemOfError(coded))}}\n`)
+          if (stream.started) stream.abort(`{"problem":${JSON.stringify(problemOfError(coded))}}\n`)
           else request.crash(coded)
           return
         }

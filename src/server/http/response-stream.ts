@@ -4,7 +4,7 @@
  * response occupies the thread. A response that fits into one part is sent with its length, like
  * any other.
  *
- * After the first part a failure can no longer change the status. `breakOff` then closes the
+ * After the first part a failure can no longer change the status. `abort` then closes the
  * connection in the middle of the response, so that the client does not mistake it for a complete
  * one.
  */
@@ -28,7 +28,7 @@ export class ResponseStream {
     this.#status = status
     this.#headers = headers
     // Ends the request when the client disconnects, even if nothing is written any more.
-    request.onceCut(() => this.#finish())
+    request.onDisconnect(() => this.#finish())
   }
 
   /** Whether the client disconnected or the response has ended. Nothing more may be written. */
@@ -95,7 +95,7 @@ export class ResponseStream {
    * Sends `lastText` and closes the connection in the middle of the response. Only allowed after
    * `started`.
    */
-  breakOff(lastText: string): void {
+  abort(lastText: string): void {
     if (this.over) return
     this.#pending += lastText
     this.flush()
