@@ -112,7 +112,7 @@ export function sessionHashOf(siphash: SipHash, bucketId: number, key: Uint8Arra
   return { low: siphash.low, high: siphash.high }
 }
 
-export function needOf({ dropped, keys }: Session, hash: Digest): SessionNeed {
+export function requirementOf({ dropped, keys }: Session, hash: Digest): SessionNeed {
   const known = keys.find((each) => isSame(each.hash, hash))
   const isAll = dropped === 'nothing' || known?.mayBeMore === false
   return { dots: known?.dots ?? [], level: isAll ? 'one' : dropped === 'onMajority' ? 'quorum' : 'all' }

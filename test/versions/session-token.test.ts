@@ -9,7 +9,7 @@ import {
   dotsPerKeyMax,
   encodeSession,
   joinSessions,
-  needOf,
+  requirementOf,
   newSession,
   type SeenKey,
   type Session,
@@ -94,7 +94,7 @@ test('decodeSession() restores the session, and dropped keys are read from more 
       assert.equal(back.epoch, session.epoch)
       for (const key of session.keys) {
         const kept = back.keys.find(({ hash: { low, high } }) => low === key.hash.low && high === key.hash.high)
-        const need = needOf(back, key.hash)
+        const need = requirementOf(back, key.hash)
         if (kept !== undefined) assert.deepEqual([need.dots, need.level], [key.dots, 'one'])
         else assert.ok(need.level === 'all' || (need.level === 'quorum' && key.isOnMajority))
       }
@@ -121,41 +121,41 @@ test('decodeSession() rejects damaged tokens and tokens of another cluster', () 
 
 test('afterWrite() keeps earlier dots that the new write does not replace', () => {
   let session = afterWrite(newSession(1), hash, writtenBy([0, 5]), actors, true)
-  assert.deepEqual(needOf(session, hash), { dots: [dotOf(0, 5)], level: 'one' })
+  assert.deepEqual(requirementOf(session, hash), { dots: [dotOf(0, 5)], level: 'one' })
   // This replica had missed the first write.
   session = afterWrite(session, hash, writtenBy([1, 3]), actors, true)
-  assert.deepEqual(needOf(session, hash).dots, [dotOf(1, 3), dotOf(0, 5)])
+  assert.deepEqual(requirementOf(session, hash).dots, [dotOf(1, 3), dotOf(0, 5)])
   const both = sync(writtenBy([0, 5]), writtenBy([1, 3]))
-  assert.deepEqual(needOf(afterRead(session, hash, both, actors, true), hash).dots, [dotOf(0, 5), dotOf(1, 3)])
+  assert.deepEqual(requirementOf(afterRead(session, hash, both, actors, true), hash).dots, [dotOf(0, 5), dotOf(1, 3)])
   // A write that replaced both is enough.
   const after = writtenBy([0, 5], [1, 3], [2, 1])
-  assert.deepEqual(needOf(afterWrite(session, hash, after, actors, true), hash).dots, [dotOf(2, 1)])
+  assert.deepEqual(requirementOf(afterWrite(session, hash, after, actors, true), hash).dots, [dotOf(2, 1)])
   assert.deepEqual(afterRead(session, hash, emptyVersionSet, actors, true).keys, [])
 })
 
 test('After a write, a key dropped from the token still needs all replicas until the next read', () => {
   const long: Session = { epoch: 1, dropped: 'onFew', keys: [] }
   const written = afterWrite(long, hash, writtenBy([0, 5]), actors, true)
-  assert.deepEqual(needOf(written, hash), { dots: [dotOf(0, 5)], level: 'all' })
-  assert.equal(needOf(afterRead(written, hash, writtenBy([0, 5]), actors, false), hash).level, 'one')
+  assert.deepEqual(requirementOf(written, hash), { dots: [dotOf(0, 5)], level: 'all' })
+  assert.equal(requirementOf(afterRead(written, hash, writtenBy([0, 5]), actors, false), hash).level, 'one')
 })
 
 test('joinSessions() covers everything that either session saw, including dropped keys', () => {
   const one = afterRead(newSession(4), hash, writtenBy([0, 5]), actors, true)
   const other = afterRead(newSession(2), hash, writtenBy([0, 4], [1, 1]), actors, false)
   const joined = joinSessions(one, other)
-  assert.deepEqual(needOf(joined, hash), { dots: [dotOf(0, 5), dotOf(1, 1)], level: 'one' })
+  assert.deepEqual(requirementOf(joined, hash), { dots: [dotOf(0, 5), dotOf(1, 1)], level: 'one' })
   assert.deepEqual([joined.epoch, joined.keys.length, joined.keys[0]!.isOnMajority], [2, 1, false])
   const long: Session = { epoch: 1, dropped: 'onMajority', keys: [] }
   for (const both of [joinSessions(long, one), joinSessions(one, long)]) {
-    assert.deepEqual(needOf(both, hash), { dots: [dotOf(0, 5)], level: 'quorum' })
+    assert.deepEqual(requirementOf(both, hash), { dots: [dotOf(0, 5)], level: 'quorum' })
   }
 })
 
 test('A key with more siblings than a session token can hold is read from all replicas', () => {
   const set = Array.from({ length: dotsPerKeyMax + 1 }, (_, actor) => writtenBy([actor, 1])).reduce(sync)
   const session = decoded(encodeSession(siphash, afterRead(newSession(1), hash, set, actors, false)))
-  const { dots, level } = needOf(session, hash)
+  const { dots, level } = requirementOf(session, hash)
   assert.deepEqual([dots.length, level], [dotsPerKeyMax, 'all'])
 })
 

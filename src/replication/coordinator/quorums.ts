@@ -191,7 +191,7 @@ export class Quorums {
     done: Callback<Found>,
   ): void {
     const hash = session.hashOf(bucket, key)
-    const need = session.needOf(bucket, key, hash, level)
+    const need = session.requirementOf(bucket, key, hash, level)
     if (need instanceof SunwiseError) return done(need, undefined)
     const read: Callback<WriteResult> = (error, found) => {
       if (found !== undefined) {

@@ -14,7 +14,7 @@ import {
   decodeSession,
   encodeSession,
   joinSessions,
-  needOf,
+  requirementOf,
   newSession,
   type Session,
   sessionHashOf,
@@ -83,8 +83,8 @@ export class OpenSession {
    * SESSION_NOT_MET if no level can guarantee them. That happens if the token no longer lists the
    * key, the writes may be on only a minority, and the replicas have changed since.
    */
-  needOf(bucket: Bucket, key: Uint8Array, hash: Digest, level: QuorumLevel): SessionRead | SunwiseError {
-    const need = needOf(this.#session, hash)
+  requirementOf(bucket: Bucket, key: Uint8Array, hash: Digest, level: QuorumLevel): SessionRead | SunwiseError {
+    const need = requirementOf(this.#session, hash)
     const { dots } = need
     if (need.level === 'one') return { dots, level }
     const routing = this.#options.routing()

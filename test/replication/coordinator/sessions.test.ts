@@ -32,7 +32,7 @@ function opened(
 }
 
 function levelOf(session: OpenSession, level: QuorumLevel): QuorumLevel | string {
-  const need = session.needOf(bucket, key, session.hashOf(bucket, key), level)
+  const need = session.requirementOf(bucket, key, session.hashOf(bucket, key), level)
   return need instanceof SunwiseError ? need.code : need.level
 }
 
