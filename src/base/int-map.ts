@@ -9,12 +9,12 @@
  *   heads   by the low bits of a key: the first slot of that chain, or -1
  *   nexts   by slot: the next slot of the same chain, or the next free slot
  */
-const slotsFirst = 16
+const initialSlots = 16
 
 export class IntMap<Value> {
-  #keys = new Int32Array(slotsFirst)
-  #nexts = new Int32Array(slotsFirst)
-  #heads = new Int32Array(slotsFirst)
+  #keys = new Int32Array(initialSlots)
+  #nexts = new Int32Array(initialSlots)
+  #heads = new Int32Array(initialSlots)
   readonly #values: (Value | undefined)[] = []
   #free = -1
   #size = 0
