@@ -119,7 +119,7 @@ export class Coordinator implements DataRequests {
     const ownKey = pooledCopyOf(key)
     quorums.write(op, bucket, ownKey, value, options, (error, written) => {
       if (written === undefined) return done(error, undefined)
-      session?.hasWritten(bucket, ownKey, session.hashOf(bucket, ownKey), written)
+      session?.recordWrite(bucket, ownKey, session.hashOf(bucket, ownKey), written)
       done(undefined, this.#responses.ofWritten(bucket.id, ownKey, written, quorums.actors))
     })
   }

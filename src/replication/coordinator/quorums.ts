@@ -195,7 +195,7 @@ export class Quorums {
     if (need instanceof SunwiseError) return done(need, undefined)
     const read: Callback<WriteResult> = (error, found) => {
       if (found !== undefined) {
-        session.hasRead(bucket, key, hash, found)
+        session.recordRead(bucket, key, hash, found)
         return done(undefined, found)
       }
       const isForSession = need.level !== level && error?.code === 'QUORUM_NOT_MET'

@@ -14,8 +14,8 @@ import {
   decodeSession,
   encodeSession,
   joinSessions,
-  requirementOf,
   newSession,
+  requirementOf,
   type Session,
   sessionHashOf,
 } from '../../versions/session-token.ts'
@@ -100,12 +100,12 @@ export class OpenSession {
   }
 
   /** Adds the result of a read to the session. */
-  hasRead(bucket: Bucket, key: Uint8Array, hash: Digest, { set, receipt }: Outcome): void {
+  recordRead(bucket: Bucket, key: Uint8Array, hash: Digest, { set, receipt }: Outcome): void {
     this.#session = afterRead(this.#session, hash, set, this.#options.actors, this.#isOnMajority(bucket, key, receipt))
   }
 
   /** Adds the result of an acknowledged write to the session. */
-  hasWritten(bucket: Bucket, key: Uint8Array, hash: Digest, { set, receipt }: Outcome): void {
+  recordWrite(bucket: Bucket, key: Uint8Array, hash: Digest, { set, receipt }: Outcome): void {
     this.#session = afterWrite(this.#session, hash, set, this.#options.actors, this.#isOnMajority(bucket, key, receipt))
   }
 

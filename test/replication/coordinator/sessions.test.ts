@@ -68,7 +68,7 @@ test('OpenSession refuses a key seen on too few replicas after its replicas have
 test('OpenSession needs majorities of the old and the new replicas, and ignores fallbacks', () => {
   const isOnMajority = (groups: readonly (readonly string[])[], ...nodes: readonly string[]): boolean => {
     const session = opened(newSession(1), groups)
-    session.hasWritten(bucket, key, session.hashOf(bucket, key), { set, receipt: receiptOf(...nodes) })
+    session.recordWrite(bucket, key, session.hashOf(bucket, key), { set, receipt: receiptOf(...nodes) })
     const reported = sessionOf(siphash, [session.token], 1)
     assert.ok(!(reported instanceof SunwiseError))
     return reported.keys[0]!.isOnMajority
