@@ -164,3 +164,22 @@ test('A batch reserves response memory according to the size of recent reads', a
   coordinator.held.shift()!()
   assert.deepEqual(await within('the responses', Promise.all([first, second])), [200, 200])
 })
+
+test('Overlapping batches release exactly the memory that they reserved', async () => {
+  await using harness = await Harness.start()
+  const { coordinator } = harness
+  // Values of different sizes make the average size of a read a fraction.
+  for (let key = 0; key < 7; key++) await harness.call('PUT', `/v1/kv/default/${key}`, { body: 'x'.repeat(key ** 3) })
+  const read = async (keys: number): Promise<number> => {
+    const body = JSON.stringify(Array.from({ length: keys }, (_, key) => ({ op: 'get', key: String(key) })))
+    const headers = { 'Content-Type': 'application/json' }
+    return (await harness.call('POST', '/v1/batch/default', { headers, body })).status
+  }
+  coordinator.holding = true
+  for (let round = 0; round < 20; round++) {
+    const statuses = Promise.all([read(3), read(6), read(7)])
+    await until('three batches are under way', () => coordinator.held.length === 3)
+    for (const finish of coordinator.held.splice(0)) finish()
+    assert.deepEqual(await statuses, [200, 200, 200])
+  }
+})
