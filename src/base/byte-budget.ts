@@ -38,12 +38,13 @@ export class ByteBudget {
    */
   tryReserve(bytes: number, heldBytes: number): boolean {
     if (!this.fits(heldBytes + bytes)) return false
-    this.#bytes += bytes
+    this.reserve(bytes)
     return true
   }
 
   /** Reserves bytes, even beyond the limit. */
   reserve(bytes: number): void {
+    assert(Number.isInteger(bytes), 'A budget counts whole bytes, since sums of fractions do not return to zero')
     this.#bytes += bytes
   }
 

@@ -163,7 +163,6 @@ const readObjectBytes = 1200
 function bytesExpected({ batchReadBytes }: Front, operations: readonly BatchOperation[]): number {
   let reads = 0
   for (const { op } of operations) if (op === 'get') reads++
-  // A budget must count whole bytes: sums of fractions do not return to exactly zero.
   return Math.min(Limits.responseBytesMax, Math.ceil(reads * batchReadBytes)) + reads * readObjectBytes
 }
 

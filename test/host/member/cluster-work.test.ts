@@ -12,7 +12,7 @@ const memberOf = (digit: string) => ({
   address: `10.0.0.${digit}:7071`,
   zone: '',
   weight: 1,
-  acceptor: '07',
+  acceptor: '0000000000000007',
 })
 
 test('Tasks refer to a node by name, or by id if it has no name', () => {

@@ -16,7 +16,7 @@ const memberOf = (nodeId: string, address: string): NewMember => ({
   address,
   zone: '',
   weight: 1,
-  acceptor: '07',
+  acceptor: '0000000000000007',
 })
 
 const founded = create({
@@ -63,7 +63,7 @@ function joining(
     found.changes++
     if (refusal !== undefined) done({ type: 'refused', refusal })
   }
-  const node = { topology, topologyLog: { acceptor: '07' }, isAlive: () => false, change }
+  const node = { topology, topologyLog: { acceptor: '0000000000000007' }, isAlive: () => false, change }
   const ticksMs = refusal === undefined ? [20_000] : [20_000, 22_000, 24_000]
   for (const nowMs of ticksMs) lifecycle.tick(node as unknown as Node, nowMs)
   return found
@@ -86,7 +86,7 @@ test('A node suggests founding a cluster only after a listed node responded and 
   lifecycle.tick(undefined, 5_000)
   hasResponse = true
   lifecycle.tick(undefined, 15_000)
-  const node = { topology: founded, topologyLog: { acceptor: '07' }, change: () => {} }
+  const node = { topology: founded, topologyLog: { acceptor: '0000000000000007' }, change: () => {} }
   lifecycle.tick(node as unknown as Node, 25_000)
   assert.equal(said.length, 3, said.join('\n'))
   assert.match(said[0]!, /^waiting for a cluster of 10\.0\.0\.1:7071: no other node responds yet/)
