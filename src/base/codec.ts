@@ -20,6 +20,10 @@ import type { Infer } from './shape.ts'
 export const valuesMax = 2 ** 17
 /** Maximum nesting of arrays and maps. */
 export const depthMax = 16
+/** Maximum number of fields in one object. A field's name has at most 31 bytes. */
+export const fieldsMax = 64
+/** Maximum size of one message: four times that of the largest topology. */
+export const messageBytesMax = 8 * 1024 * 1024
 
 const encoder = new Encoder({ sortKeys: true, ignoreUndefined: true })
 const abortEarly = { abortEarly: true }
@@ -44,7 +48,7 @@ export class Codec<Shape extends v.GenericSchema> {
   /** Returns undefined for bytes of another version or shape. Takes any bytes and never throws. */
   decode(bytes: Uint8Array): Infer<Shape> | undefined {
     const body = bytes.subarray(1)
-    if (bytes[0] !== this.#version || !isBounded(body)) return undefined
+    if (bytes[0] !== this.#version || bytes.length > messageBytesMax || !isBounded(body)) return undefined
     const { success, output } = v.safeParse(this.#shape, unpack(body), abortEarly)
     return success && isSameBytes(this.#bytesOf(output), bytes) ? (output as Infer<Shape>) : undefined
   }
@@ -70,15 +74,16 @@ function unpack(body: Uint8Array): unknown {
     // A decoder that is kept would keep its last input alive.
     return new Decoder().decode(body)
   } catch {
-    // A key is not a text, or is `__proto__`.
+    // A key is `__proto__`.
     return undefined
   }
 }
 
 /**
- * Returns whether the bytes are one complete value within `valuesMax` and `depthMax`, without
- * extension types. The library allocates each array at its declared length and has no limit for
- * nesting, so a few KiB of array headers could otherwise exhaust the heap.
+ * Returns whether the bytes are one complete value within the limits above, without extension
+ * types. The library allocates each array at its declared length and has no limit for nesting, so a
+ * few KiB of array headers could otherwise exhaust the heap. An object with many long keys takes
+ * quadratic time to build.
  */
 function isBounded(body: Uint8Array): boolean {
   const reader = new ByteReader(body)
@@ -94,13 +99,22 @@ function isBounded(body: Uint8Array): boolean {
     for (let left = count; left > 0; left--) if (!skipValue(depth)) return false
     return true
   }
+  const skipFields = (count: number, depth: number): boolean => {
+    values += count
+    if (count > fieldsMax) return false
+    for (let left = count; left > 0; left--) {
+      const nameTag = reader.u8()
+      if (nameTag < 0xa0 || nameTag >= 0xc0 || !reader.skip(nameTag - 0xa0) || !skipValues(1, depth)) return false
+    }
+    return true
+  }
   const skipValue = (depth: number): boolean => {
     const tag = reader.u8()
     if (tag < 0x80 || tag >= 0xe0 || tag === 0xc2 || tag === 0xc3) return !reader.failed // small integer, boolean
-    if (tag < 0x90) return skipValues(2 * (tag - 0x80), depth + 1) // short map
+    if (tag < 0x90) return skipFields(tag - 0x80, depth + 1) // short map
     if (tag < 0xa0) return skipValues(tag - 0x90, depth + 1) // short array
     if (tag < 0xc0) return reader.skip(tag - 0xa0) // short text
-    if (tag >= 0xde) return skipValues(2 * readLength(2 << (tag - 0xde)), depth + 1) // map
+    if (tag >= 0xde) return skipFields(readLength(2 << (tag - 0xde)), depth + 1) // map
     if (tag >= 0xdc) return skipValues(readLength(2 << (tag - 0xdc)), depth + 1) // array
     if (tag >= 0xd9) return reader.skip(readLength(1 << (tag - 0xd9))) // text
     if (tag >= 0xc4 && tag <= 0xc6) return reader.skip(readLength(1 << (tag - 0xc4))) // bytes

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Decoder, ExtData, encode } from '@msgpack/msgpack'
 import * as v from 'valibot'
-import { Codec, depthMax, valuesMax } from '../../src/base/codec.ts'
+import { Codec, depthMax, fieldsMax, messageBytesMax, valuesMax } from '../../src/base/codec.ts'
 import { bytes, flag, hexId, integer, list, maybe, problemOf, text, uint } from '../../src/base/shape.ts'
 
 const fields = { count: integer(1, 300), name: text(1, 4), ids: list(hexId, 2), data: maybe(bytes(0, 3)), isOn: flag }
@@ -56,7 +56,7 @@ test('Codec: values of every MessagePack width are accepted', () => {
     'x'.repeat(length),
     new Uint8Array(length),
     Array(length).fill(true),
-    Object.fromEntries(Array.from({ length: Math.min(length, 300) }, (_, index) => [`k${index}`, false])),
+    Object.fromEntries(Array.from({ length: Math.min(length, fieldsMax) }, (_, index) => [`k${index}`, false])),
   ])
   for (const each of [...numbers, ...sized]) assert.deepEqual(any.decode(any.encode(each)), each)
 })
@@ -126,6 +126,9 @@ test('Codec: huge lengths and deep nesting are refused before the library alloca
     'very deep arrays': nested(100_000),
     'one level too deep': nested(depthMax + 1),
     'one value too many': zeros(valuesMax),
+    'one field too many': packed(Object.fromEntries(Array.from({ length: fieldsMax + 1 }, (_, at) => [`f${at}`, 0]))),
+    'a long field name': packed({ ['f'.repeat(32)]: 0 }),
+    'too many bytes': packed(new Uint8Array(messageBytesMax)),
   }
   for (const [what, input] of Object.entries(wrong)) assert.equal(any.decode(input), undefined, what)
   assert.equal(decodes.mock.callCount(), 0)
