@@ -14,18 +14,24 @@ import type { Random } from '../../env.ts'
 
 type Resolved = (error: NodeJS.ErrnoException | null) => void
 
+export type DnsEvents = {
+  /** A name cannot be resolved. */
+  failed(name: string, why: string): void
+  /** A name has lost one of its addresses. Another node may have that address now. */
+  moved(name: string): void
+}
+
 export class DnsResolver {
   readonly #random: Random
-  readonly #failed: (name: string, why: string) => void
+  readonly #events: DnsEvents
   /** Last known addresses. The least recently resolved name comes first. */
   readonly #found = new Map<string, readonly LookupAddress[]>()
   /** Callbacks of running lookups. Lookups block threads, so each name has at most one. */
   readonly #pending = new Map<string, Resolved[]>()
 
-  /** `failed` is called with each name that cannot be resolved, and the reason. */
-  constructor(random: Random, failed: (name: string, why: string) => void = () => {}) {
+  constructor(random: Random, events: DnsEvents) {
     this.#random = random
-    this.#failed = failed
+    this.#events = events
   }
 
   /** Has the signature that `node:net` expects. */
@@ -49,8 +55,8 @@ export class DnsResolver {
     this.#pending.set(key, callbacks)
     lookup(name, { ...options, all: true }, (error, addresses) => {
       this.#pending.delete(key)
-      if (error === null) this.#keep(key, addresses)
-      else this.#failed(name, error.code ?? error.message)
+      if (error === null) this.#keep(name, key, addresses)
+      else this.#events.failed(name, error.code ?? error.message)
       for (const callback of callbacks) callback(error)
     })
     return callbacks
@@ -64,10 +70,13 @@ export class DnsResolver {
     else done(null, order[0]!.address, order[0]!.family)
   }
 
-  #keep(key: string, addresses: readonly LookupAddress[]): void {
+  #keep(name: string, key: string, addresses: readonly LookupAddress[]): void {
+    const isKept = (old: LookupAddress): boolean => addresses.some(({ address }) => address === old.address)
+    const hasMoved = this.#found.get(key)?.every(isKept) === false
     this.#found.delete(key)
     this.#found.set(key, addresses)
     if (this.#found.size > Limits.peerAddressesMax) this.#found.delete(this.#found.keys().next().value!)
+    if (hasMoved) this.#events.moved(name)
   }
 
   #shuffled(addresses: readonly LookupAddress[]): LookupAddress[] {

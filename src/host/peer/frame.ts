@@ -14,7 +14,7 @@
  *                      any number of entries: u32 length, then the bytes; if bit 31 of the length
  *                      is set, the message continues in the next entry
  *        ping, pong    u32 sequence number
- *        response        a short message from the dialed node, in response to one on this connection
+ *        response      a short message from the dialed node, in response to one on this connection
  *        clock         u64 monotonic clock of the dialed node, sent after its welcome and after
  *                      each pong
  *

@@ -121,9 +121,12 @@ export class PeerTransport implements Network {
     this.#clusterId = options.clusterId
     this.#certificates = certificates
     const { clock, random, receive, nodeId, versions = protocolVersions } = options
-    const names = new DnsResolver(random, (name, why) =>
-      this.#warnings.say(`Cannot look up the name "${name}" of a node (${why}); trying again`),
-    )
+    const names = new DnsResolver(random, {
+      failed: (name, why) => this.#warnings.say(`Cannot look up the name "${name}" of a node (${why}); trying again`),
+      moved: (name) => {
+        for (const [address, link] of this.#links.probe) if (parsePeerAddress(address)?.host === name) link.renew()
+      },
+    })
     this.#warnings = new PeerWarnings(clock, options.warn)
     this.#sockets = new PeerSockets({
       certificates,

@@ -5,7 +5,7 @@ import type { PeerProblem } from './peer-counters.ts'
 const intervalMsDefault = 60_000
 const textsMax = 256
 const versionAdvice =
-  'Run the same release on both, or move the data to a new cluster with "sunwise export" and "sunwise import"'
+  'Run the same version on both, or move the data to a new cluster with "sunwise export" and "sunwise import"'
 
 export class PeerWarnings {
   readonly #clock: Clock

@@ -121,3 +121,22 @@ test('PeerTransport: when a name moves to another node, messages go to the new n
     return c.come.length > 0
   })
 })
+
+test('PeerTransport: probes follow a name although another node has taken its old address', async (t) => {
+  const a = await openPeer()
+  const before = await openPeer({ nodeId: idOf(2), host: '127.0.0.2' })
+  const { port } = before.transport
+  const address = `reused.test:${port}`
+  zone.set('reused.test', ['127.0.0.2'])
+  a.transport.send(address, textOf('x'), 'probe')
+  await until('the first probe arrives', () => before.come.length === 1)
+  await before.transport.close(0)
+  const other = await openPeer({ nodeId: idOf(3), host: '127.0.0.2', port })
+  const after = await openPeer({ nodeId: idOf(2), host: '127.0.0.3', port, advertised: address })
+  t.after(() => Promise.all([a, other, after].map(({ transport }) => transport.close(0))))
+  zone.set('reused.test', ['127.0.0.3'])
+  await until('a probe reaches the new address', () => {
+    a.transport.send(address, textOf('y'), 'probe')
+    return after.come.length > 0
+  })
+})
