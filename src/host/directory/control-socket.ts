@@ -343,7 +343,7 @@ export class ControlClient {
       readonly error?: ErrorMessage
     }
     if (protocol !== protocolVersion) {
-      const message = `The node in "${this.#directory}" runs another version of Sunwise; use the program of that version`
+      const message = `The node in "${this.#directory}" runs another version of Sunwise; use the program of that version, or move the data with "sunwise export" and "sunwise import"`
       throw new SunwiseError('DIRECTORY_LOCKED', message)
     }
     if (format !== directoryFormatVersion) {

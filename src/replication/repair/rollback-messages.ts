@@ -9,10 +9,13 @@ import { runProgressShape } from './run-history.ts'
 const countersShape = list(v.tuple([integer(0, Limits.partitions - 1), uint]), Limits.partitions)
 export type Counters = Infer<typeof countersShape>
 
+/** Far below the limit of the stored generation, which grows from the one that a peer reports. */
+const generationShape = integer(0, 2 ** 48 - 1)
+
 const announcementShape = v.object({
   run: u32,
   /** 0 if none is stored yet. */
-  generation: uint,
+  generation: generationShape,
   /** Whether the sender has checked what the receiver had seen of it. */
   isChecked: flag,
 })
@@ -23,7 +26,11 @@ const messageShape = v.variant('type', [
   v.object({ type: v.literal('response'), requestId: u32, counters: countersShape }),
   v.object({ type: v.literal('announce'), ...announcementShape.entries }),
   // What the sender has seen of the receiver. `run` is that of the announcement.
-  v.object({ type: v.literal('seen'), run: u32, progress: runProgressShape }),
+  v.object({
+    type: v.literal('seen'),
+    run: u32,
+    progress: v.object({ ...runProgressShape.entries, generation: generationShape }),
+  }),
 ])
 
 export const rollbackCodec = new Codec(3, messageShape)

@@ -40,7 +40,7 @@ function reversed<Value>(value: Value): Value {
   return Object.fromEntries(fields.reverse()) as Value
 }
 
-test('Topology bytes: the digest does not depend on the order of fields in objects', () => {
+test('Topology codec: the digest does not depend on the order of fields in objects', () => {
   const topology = goldenTopology()
   const other = reversed(topology)
   assert.notEqual(JSON.stringify(other), JSON.stringify(topology))
@@ -49,7 +49,7 @@ test('Topology bytes: the digest does not depend on the order of fields in objec
   assert.deepEqual(deltaOf(reversed(created(2)), other), deltaOf(created(2), topology))
 })
 
-test('Topology bytes: the digest does not depend on the order of fields in declarations', (t) => {
+test('Topology codec: the digest does not depend on the order of fields in declarations', (t) => {
   const expected = digestOf(goldenTopology())
   const fieldsOf = (): string[] => Object.keys(v.parse(bucketShape, goldenTopology().buckets[0]))
   const fields = fieldsOf()
@@ -61,7 +61,7 @@ test('Topology bytes: the digest does not depend on the order of fields in decla
   assert.equal(digestOf(goldenTopology()), expected)
 })
 
-test('Topology bytes: fields in another order on the wire are refused, so they give no second digest', () => {
+test('Topology codec: fields in another order on the wire are refused, so they give no second digest', () => {
   const bytes = encodeTopology(goldenTopology())
   const content = decode(bytes.subarray(1))
   const framed = (value: unknown): Uint8Array => Uint8Array.of(bytes[0]!, ...encode(value))
@@ -69,7 +69,7 @@ test('Topology bytes: fields in another order on the wire are refused, so they g
   assert.equal(decodeTopology(framed(reversed(content))), undefined)
 })
 
-test('Topology bytes: one declared field of a bucket is checked, compared, encoded and part of the digest', (t) => {
+test('Topology codec: one declared field of a bucket is checked, compared, encoded and part of the digest', (t) => {
   const entries = { ...bucketShape.entries, quota: maybe(integer(1, 9)) }
   t.mock.property(bucketShape as { entries: object }, 'entries', entries)
   const withQuota = (topology: Topology, quota: number) => putBucket(topology, 'default', { quota } as object)
@@ -82,7 +82,7 @@ test('Topology bytes: one declared field of a bucket is checked, compared, encod
   assert.partialDeepStrictEqual(withQuota(after, 10), { refused: 'BAD_BUCKET' })
 })
 
-test('Topology bytes: the longest lists and texts fit the limits of the codec', () => {
+test('Topology codec: the longest lists and texts fit the limits of the codec', () => {
   const base = created(2)
   const longest = { address: 'a'.repeat(Limits.memberAddressBytesMax), zone: 'z'.repeat(Limits.zoneBytesMax) }
   const nodeOf = (node: number) => ({ ...longest, nodeId: idOf(node), weight: 0.01, acceptor: idOf(node) })
@@ -109,7 +109,7 @@ test('Topology bytes: the longest lists and texts fit the limits of the codec', 
   assert.ok(largest < Limits.topologyBytesMax, `The largest topology takes ${largest} bytes`)
 })
 
-test('Topology bytes: topologies and deltas survive encoding and decoding', (t) => {
+test('Topology codec: topologies and deltas survive encoding and decoding', (t) => {
   const random = new SeededRandom('topology bytes')
   let wholeBytes = 0
   let deltaBytes = 0
@@ -146,7 +146,7 @@ function settledAtOnce(nodes: number, partitions: number): Topology {
   return given(finish({ ...planned, partitions: moved }))
 }
 
-test('Topology bytes: large partition tables survive encoding and decoding (slow)', (t) => {
+test('Topology codec: large partition tables survive encoding and decoding (slow)', (t) => {
   for (const [nodes, partitions] of [
     [1, 1024],
     [3, 1024],
@@ -169,7 +169,7 @@ test('Topology bytes: large partition tables survive encoding and decoding (slow
   }
 })
 
-test('Topology bytes: more than 256 members are encoded with two-byte indexes (slow)', () => {
+test('Topology codec: more than 256 members are encoded with two-byte indexes (slow)', () => {
   const topology = settledAtOnce(300, 1024)
   assert.equal(topology.members.length, 300)
   assert.deepEqual(decodeTopology(encodeTopology(topology)), topology)

@@ -5,6 +5,7 @@ import { Limits } from '../../../src/config.ts'
 import { HintedCounters } from '../../../src/replication/repair/hinted-counters.ts'
 import { peerProgressCodec } from '../../../src/replication/repair/peer-progress.ts'
 import { RollbackCheck, type RollbackVerdict } from '../../../src/replication/repair/rollback-check.ts'
+import { rollbackCodec } from '../../../src/replication/repair/rollback-messages.ts'
 import { runsCodec } from '../../../src/replication/repair/run-history.ts'
 import { PeerCalls } from '../../../src/replication/replica/peer-calls.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
@@ -301,4 +302,11 @@ test('RollbackCheck: writes of a new actor do not make the files look old to a l
   members.start(b, filesWith(3))
   members.pass(2000)
   assert.deepEqual(members.verdicts, ['unknown', 'current'])
+})
+
+test('A peer cannot report a generation so high that the next one could not be stored', () => {
+  const decoded = (generation: number): unknown =>
+    rollbackCodec.decode(rollbackCodec.encode({ type: 'seen', run: 1, progress: { run: 1, generation, position: 0 } }))
+  assert.notEqual(decoded(2 ** 32), undefined)
+  assert.equal(decoded(Number.MAX_SAFE_INTEGER), undefined)
 })
