@@ -25,7 +25,7 @@ test('Errors: docs/errors.md lists exactly the codes of the program', () => {
     assert.deepEqual([statusText, outcomeText, exitText], [String(status), outcome, String(exit)], code)
     assert.equal(retryText, retryable ? 'yes' : 'no', code)
     assert.ok(meaning!.startsWith(title), code)
-    assert.equal(meaning!.endsWith('(reserved: nothing gives it yet)'), reservedErrorCodes().includes(code), code)
+    assert.equal(meaning!.endsWith('(reserved: never returned yet)'), reservedErrorCodes().includes(code), code)
   }
   for (const code of documented.keys()) assert.ok(Object.hasOwn(ErrorTable, code), `${code} is only in docs/errors.md`)
   assert.equal(
