@@ -1,9 +1,10 @@
 /**
- * Builds `dist/`: the program, the library with the client, and each worker thread as a few files, so that a process loads
- * few files and starts sooner. All lie in one folder, since threads are found beside the file that starts them. Types have one
- * file per source file.
+ * Builds `dist/`: the program, the library with the client, and each worker thread as a few
+ * files, so that a process starts sooner.
+ * All are in one folder, because a thread is loaded from beside the file that starts it. Types have
+ * one file per source file.
  *
- * With `--program` it builds only what the program needs, and only if the sources have changed since.
+ * With `--program` it builds only what the program needs, and only if the sources have changed.
  */
 import { spawnSync } from 'node:child_process'
 import { chmodSync, existsSync, globSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'

@@ -1,4 +1,5 @@
-# Three nodes on one machine, to try a cluster in containers; for several machines see docs/operations/deploy.md.
+# Three nodes on one machine, to try a cluster in containers.
+# For several machines, see docs/operations/deploy.md.
 #
 #   docker build -f deploy/Dockerfile -t sunwise:0.1.0 .
 #   docker compose -f deploy/compose.yaml up -d
@@ -7,13 +8,13 @@
 #   curl -X PUT -d hello http://localhost:7070/v1/kv/default/greeting
 #   curl http://localhost:7072/v1/kv/default/greeting
 #
-# "cluster init" is needed once. Each node keeps its identity in its volume, so containers may be made anew. HTTP is
-# published on loopback only; the nodes talk to each other in the network of this file.
+# "cluster init" is needed once. Each node keeps its identity in its volume, so you can recreate the
+# containers. HTTP is published on loopback only. The nodes talk over the network of this project.
 name: sunwise
 
 x-node: &node
   image: sunwise:0.1.0
-  # It was built here, and is published nowhere.
+  # The image is built locally, and is not in a registry.
   pull_policy: never
   restart: unless-stopped
   # More than SUNWISE_DRAIN_TIMEOUT: after the drain, the node writes to disk.

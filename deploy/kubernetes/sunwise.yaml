@@ -1,4 +1,4 @@
-# A cluster of three nodes. Build the image of ../Dockerfile, push it to where your cluster pulls from, and name it below.
+# A cluster of three nodes. Build ../Dockerfile, push the image to your registry, and name it below.
 #
 #   kubectl apply -f deploy/kubernetes/sunwise.yaml
 #   kubectl exec sunwise-0 -- sunwise cluster init     # once, when the three pods run
@@ -13,7 +13,8 @@
 #   (`kubectl delete pvc data-sunwise-N`), because a member that left does not join again.
 # - A pod that lost its volume joins as a new member. Remove the old one with `cluster remove`.
 
-# The names of the pods, for peers. A node that is not ready yet must be found, too: it becomes ready by talking to the others.
+# DNS names of the pods, for peers. It includes pods that are not ready, because a node becomes
+# ready by talking to the others.
 apiVersion: v1
 kind: Service
 metadata:
@@ -46,8 +47,9 @@ spec:
       targetPort: http
       protocol: TCP
 ---
-# Nothing is encrypted or authenticated, so peers hear from peers only, and clients are pods of this namespace. Of other
-# namespaces only Prometheus gets in. Its pods reach the data, too: change the labels to those of yours.
+# Nothing is encrypted or authenticated, so only peers may reach the peer port. Pods of this
+# namespace and Prometheus may reach the HTTP port, and thus the data. Change the labels to those of
+# your Prometheus.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -156,8 +158,8 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.namespace
-            # Kubernetes gives pods this label of their machine from 1.35 on, where it is not switched off. Without it the zone is empty, and
-            # replicas are spread over nodes alone. It counts when the node joins.
+            # Kubernetes 1.35 and later copies this label from the machine to the pod, by default.
+            # Without it the zone is empty. The zone applies only when the node joins.
             - name: SUNWISE_ZONE
               valueFrom:
                 fieldRef:
@@ -185,7 +187,7 @@ spec:
             - name: peer
               containerPort: 7071
               protocol: TCP
-          # HTTP responds only after the node has read its logs. This probe allows 15 minutes for that.
+          # The node serves HTTP only after it has read its logs. This probe allows 15 minutes.
           startupProbe:
             httpGet:
               path: /healthz
@@ -193,7 +195,7 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 450
-          # A node that waits for a cluster lives, and is not ready.
+          # A node that waits for a cluster is live, but not ready.
           livenessProbe:
             httpGet:
               path: /healthz
