@@ -1,8 +1,7 @@
 /**
  * Builds `dist/`: the program, the library with the client, and each worker thread as a few
- * files, so that a process starts sooner.
- * All are in one folder, because a thread is loaded from beside the file that starts it. Types have
- * one file per source file.
+ * files, so that a process starts sooner. All are in one folder, because a thread is loaded from
+ * beside the file that starts it. Types have one file per source file.
  *
  * With `--program` it builds only what the program needs, and only if the sources have changed.
  */
