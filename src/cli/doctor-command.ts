@@ -16,6 +16,7 @@ import { accessError, checkAccess } from '../host/directory/directory-access.ts'
 import { holderOf } from '../host/directory/directory-lock.ts'
 import { NodeRecord } from '../host/directory/node-record.ts'
 import { isNodeTooOld, nodeVersionMin } from '../host/node-version.ts'
+import { segmentBytesOf } from '../host/memory-plan.ts'
 import { machineMemoryBytes } from '../host/os/machine-memory.ts'
 import { existingParent } from '../host/os/make-directory.ts'
 import type { CommandContext } from './command-context.ts'
@@ -228,9 +229,20 @@ function checkOpenFiles(): Verdict {
   }
 }
 
+/** The settings that `doctor` checks. */
+type Examined = {
+  readonly dataDir: string
+  readonly http: Address
+  readonly memory: number
+  readonly shards: number
+  readonly valueMax: number
+}
+
 /** A running node already has its memory, so free memory says nothing about it. */
-function checkMemory(budgetBytes: number, shards: number, isRunning: boolean): Verdict {
+function checkMemory({ memory: budgetBytes, shards, valueMax }: Examined, isRunning: boolean): Verdict {
   const check = 'memory'
+  // Throws if `start` would refuse the budget as too small.
+  segmentBytesOf({ segmentBytes: 0, memoryBytes: budgetBytes, shards: Math.max(1, shards), valueBytesMax: valueMax })
   const total = machineMemoryBytes()
   const threads = shards === 0 ? availableParallelism() : shards
   // Large request bodies in flight need memory beyond the budget.
@@ -270,7 +282,7 @@ async function verdictOf(check: string, run: () => Verdict | Promise<Verdict>): 
  * Runs all checks. `deepCheck` runs last, and only if the directory exists and no process uses it.
  */
 export async function examine(
-  settings: { readonly dataDir: string; readonly http: Address; readonly memory: number; readonly shards: number },
+  settings: Examined,
   deepCheck: DeepCheck | undefined,
 ): Promise<readonly Verdict[]> {
   const { dataDir } = settings
@@ -284,7 +296,7 @@ export async function examine(
     await verdictOf('free space', () => checkSpace(dataDir)),
     await verdictOf('http address', () => checkAddress(settings.http)),
     await verdictOf('open files', () => checkOpenFiles()),
-    await verdictOf('memory', () => checkMemory(settings.memory, settings.shards, !isFree)),
+    await verdictOf('memory', () => checkMemory(settings, !isFree)),
     await verdictOf('threads', () => checkShards(settings.shards)),
   ]
   const isUsable = verdicts.every(

@@ -17,7 +17,7 @@ import { FakeTerminal } from './fake-terminal.ts'
 
 const folder = temporaryDirectory()
 
-const settings = { http: { host: '127.0.0.1', port: 0 }, memory: 64 * 1024 ** 2, shards: 1 }
+const settings = { http: { host: '127.0.0.1', port: 0 }, memory: 64 * 1024 ** 2, shards: 1, valueMax: 1024 ** 2 }
 
 /** Creates the parts of a server's data directory that doctor examines. */
 async function makeDirectory(name: string, format: number = directoryFormatVersion): Promise<string> {
@@ -44,6 +44,12 @@ test('doctor finds no problem in a healthy or a new directory', async () => {
   const fresh = await examine({ ...settings, dataDir: join(folder, 'not', 'yet') }, undefined)
   assert.match(verdictOf(fresh, 'data directory').detail, /does not exist yet/)
   assert.equal(verdictOf(fresh, 'content').state, 'ok')
+})
+
+test('doctor refuses a memory budget that is too small for the shards, as start does', async () => {
+  const memory = verdictOf(await examine({ ...settings, shards: 2, dataDir: folder }, undefined), 'memory')
+  assert.equal(memory.state, 'bad')
+  assert.match(memory.detail, /at least --memory 128mb/)
 })
 
 test('doctor recognizes a directory with several nodes and suggests one of them', async () => {
