@@ -44,8 +44,7 @@ export class WorkReporter {
   readonly #options: WorkReporterOptions
   readonly #backlog = new RepairProgress()
   #nextBacklogMs = 0
-  /** Wall-clock time of the latest request to compare everything held here. */
-  #repairBeganMs: number | undefined
+  #repairRun: RepairRun | undefined
 
   constructor(options: WorkReporterOptions) {
     this.#options = options
@@ -87,9 +86,9 @@ export class WorkReporter {
    */
   repairAll(): void {
     const { replicaManager, tracker } = this.#options
-    this.#repairBeganMs = this.#options.clock.epochMs()
-    for (const { partition, others } of replicaManager.held)
-      for (const peer of others) tracker.markDirty(partition, peer)
+    const pairs = replicaManager.held.flatMap(({ partition, others }) => others.map((peer) => ({ partition, peer })))
+    this.#repairRun = new RepairRun(this.#options.clock.epochMs(), pairs)
+    for (const { partition, peer } of pairs) tracker.markDirty(partition, peer)
   }
 
   report(): NodeReport {
@@ -110,7 +109,7 @@ export class WorkReporter {
       waits: reported.size === 0 ? [] : waitsOf(topology, reported, isAlive),
       transfers: transfersOf(topology, self, (partition, peer) => tracker.statusOf(partition, peer)),
       hints: [...this.#backlog.hints].map(([target, progress]) => ({ target, ...progress })),
-      repair: repairReportOf(this.repairStatus(), this.#repairBeganMs, isAlive),
+      repair: repairReportOf(this.repairStatus(), this.#repairRun, isAlive),
     }
   }
 }
@@ -160,10 +159,35 @@ export class RepairProgress {
 /** Order of pairs in a report, worst first. */
 const badness: Readonly<Record<RepairState, number>> = { dirty: 0, unknown: 1, behind: 2, equal: 3 }
 
-/** `beganMs`: wall-clock time when the last comparison of everything began. Undefined: never. */
+type PairId = Pick<RepairPair, 'partition' | 'peer'>
+const keyOf = ({ partition, peer }: PairId): string => `${partition} ${peer}`
+
+/**
+ * One request to compare everything. It covers the pairs that existed when it began, each once. So
+ * a later join or missed write does not make a finished run look unfinished.
+ */
+export class RepairRun {
+  /** Wall-clock time. */
+  readonly beganMs: number
+  readonly #pending: Set<string>
+
+  constructor(beganMs: number, pairs: readonly PairId[]) {
+    this.beganMs = beganMs
+    this.#pending = new Set(pairs.map(keyOf))
+  }
+
+  /** Takes the current state of a pair, and returns whether the run still waits for it. */
+  update(pair: RepairPair): boolean {
+    const { state, equalAsOfMs = -1 } = pair
+    if (equalAsOfMs >= this.beganMs && state !== 'dirty') this.#pending.delete(keyOf(pair))
+    return this.#pending.has(keyOf(pair))
+  }
+}
+
+/** `latestRun` is undefined if this node was never asked to compare everything. */
 export function repairReportOf(
   statuses: Iterable<RepairPair>,
-  beganMs: number | undefined,
+  latestRun: RepairRun | undefined,
   isAlive: (nodeId: string) => boolean,
 ): RepairReport {
   const pairs = { unknown: 0, equal: 0, behind: 0, dirty: 0 }
@@ -177,11 +201,11 @@ export function repairReportOf(
     count++
     pairs[state]++
     if (equalAsOfMs !== undefined) oldestEqualMs = Math.min(oldestEqualMs ?? equalAsOfMs, equalAsOfMs)
-    if (beganMs !== undefined && equalAsOfMs !== undefined && equalAsOfMs >= beganMs && state !== 'dirty') done++
+    if (latestRun?.update(status) === false) done++
     else if (!isAlive(peer)) blocked++
     if (state !== 'equal') worst.push(status)
   }
-  const run = beganMs === undefined ? undefined : { beganMs, pairs: count, done, blocked }
+  const run = latestRun && { beganMs: latestRun.beganMs, pairs: count, done, blocked }
   return { pairs, oldestEqualMs, run, worst: worstOf(worst) }
 }
 

@@ -7,7 +7,7 @@ import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import type { NodeReport } from '../../../src/replication/repair/node-report.ts'
 import { type GatheredReports, Reports } from '../../../src/replication/repair/reports.ts'
-import { nothingLeft, repairReportOf, worstOf } from '../../../src/replication/repair/work-report.ts'
+import { nothingLeft, RepairRun, repairReportOf, worstOf } from '../../../src/replication/repair/work-report.ts'
 import { PeerCalls } from '../../../src/replication/replica/peer-calls.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 
@@ -97,7 +97,8 @@ test('repairReportOf() counts pairs by state and lists the worst first', () => {
     { ...pair, state: 'dirty', equalAsOfMs: 80 },
     { ...pair, state: 'unknown', equalAsOfMs: undefined, peer: nodes[2] },
   ] as const
-  const { pairs, oldestEqualMs, run, worst } = repairReportOf(statuses, 45, (nodeId) => nodeId !== nodes[2])
+  const distinct = statuses.map((status, partition) => ({ ...status, partition }))
+  const { pairs, oldestEqualMs, run, worst } = repairReportOf(distinct, new RepairRun(45, distinct), (nodeId) => nodeId !== nodes[2])
   assert.deepEqual(pairs, { unknown: 1, equal: 1, behind: 2, dirty: 1 })
   assert.equal(oldestEqualMs, 40)
   assert.deepEqual(run, { beganMs: 45, pairs: 5, done: 2, blocked: 1 })
@@ -111,4 +112,17 @@ test('repairReportOf() counts pairs by state and lists the worst first', () => {
     ],
   )
   assert.equal(worstOf(statuses, 2).length, 2)
+})
+
+test('A finished repair stays finished when a node joins or a replica misses a write', () => {
+  const pair = { partition: 1, peer: nodes[1], isUnderWay: false }
+  const run = new RepairRun(45, [pair])
+  const leftOf = (...statuses: Parameters<RepairRun['update']>[0][]): number => {
+    const { pairs, done } = repairReportOf(statuses, run, () => true).run!
+    return pairs - done
+  }
+  assert.equal(leftOf({ ...pair, state: 'dirty', equalAsOfMs: 40 }), 1)
+  assert.equal(leftOf({ ...pair, state: 'equal', equalAsOfMs: 50 }), 0)
+  const joined = { ...pair, peer: nodes[2], state: 'unknown', equalAsOfMs: undefined } as const
+  assert.equal(leftOf({ ...pair, state: 'dirty', equalAsOfMs: 50 }, joined), 0)
 })
