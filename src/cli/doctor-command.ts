@@ -15,8 +15,8 @@ import { refuseBackups } from '../host/backup/backup-manifest.ts'
 import { accessError, checkAccess } from '../host/directory/directory-access.ts'
 import { holderOf } from '../host/directory/directory-lock.ts'
 import { NodeRecord } from '../host/directory/node-record.ts'
-import { isNodeTooOld, nodeVersionMin } from '../host/node-version.ts'
 import { segmentBytesOf } from '../host/memory-plan.ts'
+import { isNodeTooOld, nodeVersionMin } from '../host/node-version.ts'
 import { machineMemoryBytes } from '../host/os/machine-memory.ts'
 import { existingParent } from '../host/os/make-directory.ts'
 import type { CommandContext } from './command-context.ts'
@@ -281,10 +281,7 @@ async function verdictOf(check: string, run: () => Verdict | Promise<Verdict>): 
 /**
  * Runs all checks. `deepCheck` runs last, and only if the directory exists and no process uses it.
  */
-export async function examine(
-  settings: Examined,
-  deepCheck: DeepCheck | undefined,
-): Promise<readonly Verdict[]> {
+export async function examine(settings: Examined, deepCheck: DeepCheck | undefined): Promise<readonly Verdict[]> {
   const { dataDir } = settings
   const lock = await verdictOf('lock', () => checkLock(dataDir))
   const isFree = lock.detail === lockIsFree

@@ -32,7 +32,9 @@ export function shardBudgetOf({ memoryBytes, shards }: Memory, hasFrontEnd: bool
  * enough that the budget holds eight segments.
  * @throws BAD_CONFIG
  */
-export function segmentBytesOf(config: Pick<Config, 'segmentBytes' | 'memoryBytes' | 'shards' | 'valueBytesMax'>): number {
+export function segmentBytesOf(
+  config: Pick<Config, 'segmentBytes' | 'memoryBytes' | 'shards' | 'valueBytesMax'>,
+): number {
   if (config.segmentBytes > 0) return config.segmentBytes
   const least = leastSegmentBytes(config)
   const budget = config.memoryBytes / config.shards

@@ -99,7 +99,7 @@ export function quorumNotMet(
     const extra = { needed, acks, replicas, refusals }
     return new SunwiseError('QUORUM_NOT_MET', refusalsText(needed, replicas, refusals), { outcome, extra })
   }
-  const message = `Cannot reach ${needed} of the key's ${replicas} replicas: ${acks} ${acks === 1 ? 'responds' : 'respond'}`
+  const message = `Only ${acks} of the key's ${replicas} replicas responded, but the request needs ${needed}`
   return new SunwiseError('QUORUM_NOT_MET', message, { outcome, extra: { needed, acks, replicas } })
 }
 

@@ -98,7 +98,11 @@ test('repairReportOf() counts pairs by state and lists the worst first', () => {
     { ...pair, state: 'unknown', equalAsOfMs: undefined, peer: nodes[2] },
   ] as const
   const distinct = statuses.map((status, partition) => ({ ...status, partition }))
-  const { pairs, oldestEqualMs, run, worst } = repairReportOf(distinct, new RepairRun(45, distinct), (nodeId) => nodeId !== nodes[2])
+  const { pairs, oldestEqualMs, run, worst } = repairReportOf(
+    distinct,
+    new RepairRun(45, distinct),
+    (nodeId) => nodeId !== nodes[2],
+  )
   assert.deepEqual(pairs, { unknown: 1, equal: 1, behind: 2, dirty: 1 })
   assert.equal(oldestEqualMs, 40)
   assert.deepEqual(run, { beganMs: 45, pairs: 5, done: 2, blocked: 1 })
