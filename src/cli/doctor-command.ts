@@ -10,7 +10,7 @@ import { accessSync, constants, existsSync, readdirSync, readFileSync, statfsSyn
 import { createServer } from 'node:net'
 import { availableParallelism, freemem, totalmem } from 'node:os'
 import { join, resolve } from 'node:path'
-import { httpBytesMax, Limits, residentBytesMax } from '../config.ts'
+import { ConfigDefaults, httpBytesMax, Limits, residentBytesMax } from '../config.ts'
 import { refuseBackups } from '../host/backup/backup-manifest.ts'
 import { accessError, checkAccess } from '../host/directory/directory-access.ts'
 import { holderOf } from '../host/directory/directory-lock.ts'
@@ -235,11 +235,14 @@ type Examined = {
   readonly http: Address
   readonly memory: number
   readonly shards: number
-  readonly valueMax: number
+  readonly valueMax?: number
 }
 
 /** A running node already has its memory, so free memory says nothing about it. */
-function checkMemory({ memory: budgetBytes, shards, valueMax }: Examined, isRunning: boolean): Verdict {
+function checkMemory(
+  { memory: budgetBytes, shards, valueMax = ConfigDefaults.valueBytesMax }: Examined,
+  isRunning: boolean,
+): Verdict {
   const check = 'memory'
   // Throws if `start` would refuse the budget as too small.
   segmentBytesOf({ segmentBytes: 0, memoryBytes: budgetBytes, shards: Math.max(1, shards), valueBytesMax: valueMax })

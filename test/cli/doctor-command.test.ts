@@ -17,7 +17,7 @@ import { FakeTerminal } from './fake-terminal.ts'
 
 const folder = temporaryDirectory()
 
-const settings = { http: { host: '127.0.0.1', port: 0 }, memory: 64 * 1024 ** 2, shards: 1, valueMax: 1024 ** 2 }
+const settings = { http: { host: '127.0.0.1', port: 0 }, memory: 64 * 1024 ** 2, shards: 1 }
 
 /** Creates the parts of a server's data directory that doctor examines. */
 async function makeDirectory(name: string, format: number = directoryFormatVersion): Promise<string> {
