@@ -127,7 +127,7 @@ test('A pending putBucket() call keeps the process alive (slow)', {
     const { open } = await import(${module})
     const store = await open(${JSON.stringify(options())})
     // At rest the store does not hold the event loop: only then does it matter that the next call does.
-    await sleep(100)
+    await new Promise((resolve) => setTimeout(resolve, 100))
     await store.putBucket('made')
     await store.deleteBucket('made')
     console.log('done')
