@@ -13,9 +13,9 @@ import { checkQuorum } from '../../replication/quorum.ts'
 import type { BatchOperation, BatchResult } from '../../replication/requests.ts'
 import { batchOperationOf } from './batch-operation.ts'
 import type { Front } from './front.ts'
-import { type HttpRequest, slowClientsDetail } from './http-request.ts'
 import { JsonElements } from './json-elements.ts'
 import { findBucket } from './key-routes.ts'
+import { type NodeRequest, slowClientsDetail } from './node-request.ts'
 import { problemOf, problemOfError } from './problem.ts'
 import { parseQuery } from './query.ts'
 import { checkBodyEncoding, readBody } from './request-body.ts'
@@ -101,7 +101,7 @@ class BatchPlan {
 }
 
 /** Handles one batch. @throws SunwiseError that the caller sends as the response */
-export function handleBatch(front: Front, request: HttpRequest, bucketSegment: string): void {
+export function handleBatch(front: Front, request: NodeRequest, bucketSegment: string): void {
   const query = parseQuery(request.target, request.target.indexOf('?'), batchRoute.query)
   const bucket = findBucket(front, bucketSegment)
   checkQuorum('r', query.r, bucket)
@@ -183,14 +183,14 @@ const bytesRead = (result: BatchResult): number =>
 /**
  * If there is no capacity for the response, refuses only the reads. Writes were applied already.
  */
-function withinBudget(request: HttpRequest, results: readonly BatchResult[]): readonly BatchResult[] {
+function withinBudget(request: NodeRequest, results: readonly BatchResult[]): readonly BatchResult[] {
   const bytes = results.reduce((sum, result) => sum + bytesRead(result), 0)
   if (request.reserveResponse(Math.min(bytes, Limits.responseBytesMax))) return results
   const error = new SunwiseError('OVERLOADED', slowClientsDetail)
   return results.map((result) => (bytesRead(result) > 0 ? { op: 'get', error } : result))
 }
 
-function writeResults(request: HttpRequest, lines: boolean, withReceipts: boolean, all: readonly BatchResult[]): void {
+function writeResults(request: NodeRequest, lines: boolean, withReceipts: boolean, all: readonly BatchResult[]): void {
   const results = withinBudget(request, all)
   const headers = ['Content-Type', lines ? lineType : 'application/json']
   // Every result has the session token of the whole batch. If all operations failed, the client

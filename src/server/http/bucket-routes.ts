@@ -11,9 +11,9 @@ import { type Durability, Limits } from '../../config.ts'
 import type { Bucket, QuorumLevel } from '../../replication/requests.ts'
 import { ttlMsOf } from './batch-operation.ts'
 import type { Front } from './front.ts'
-import type { HttpRequest } from './http-request.ts'
 import { parseJson } from './json-elements.ts'
 import { findBucket } from './key-routes.ts'
+import type { NodeRequest } from './node-request.ts'
 import { parseQuery } from './query.ts'
 import { checkBodyEncoding, collectBody } from './request-body.ts'
 import { mediaTypeOf } from './request-fields.ts'
@@ -111,19 +111,19 @@ export function bucketPropertiesOf(value: unknown): BucketProperties {
 }
 
 /** Handles `GET /v1/buckets`. */
-export function handleBuckets(front: Front, request: HttpRequest): void {
+export function handleBuckets(front: Front, request: NodeRequest): void {
   parseQuery(request.target, request.target.indexOf('?'), [])
   request.respondJson(200, [], JSON.stringify({ buckets: front.buckets.all().map(bucketJson) }))
 }
 
 /** Handles `GET /v1/buckets/{bucket}`. */
-export function handleBucket(front: Front, request: HttpRequest, segment: string): void {
+export function handleBucket(front: Front, request: NodeRequest, segment: string): void {
   parseQuery(request.target, request.target.indexOf('?'), [])
   request.respondJson(200, [], JSON.stringify(bucketJson(findBucket(front, segment))))
 }
 
 /** Handles `PUT /v1/buckets/{bucket}`: 201 if the bucket was created, 200 if it was changed. */
-export function handleBucketPut(front: Front, request: HttpRequest, segment: string): void {
+export function handleBucketPut(front: Front, request: NodeRequest, segment: string): void {
   parseQuery(request.target, request.target.indexOf('?'), [])
   const name = bucketNameOf(segment)
   checkBodyEncoding(request)
@@ -153,7 +153,7 @@ export function handleBucketPut(front: Front, request: HttpRequest, segment: str
 }
 
 /** Handles `DELETE /v1/buckets/{bucket}`. */
-export function handleBucketDelete(front: Front, request: HttpRequest, segment: string): void {
+export function handleBucketDelete(front: Front, request: NodeRequest, segment: string): void {
   parseQuery(request.target, request.target.indexOf('?'), [])
   const bucket = findBucket(front, segment)
   front.buckets.delete(bucket.name, (error) => {

@@ -4,7 +4,7 @@
  * none is free, the request waits, and is refused after a time limit.
  *
  * Finished responses that a client has not received yet are counted elsewhere
- * (`HttpRequest.reserveResponse`), so a slow client blocks no request here.
+ * (`NodeRequest.reserveResponse`), so a slow client blocks no request here.
  */
 import type { ByteBudget } from '../../base/byte-budget.ts'
 import { SunwiseError } from '../../base/errors.ts'

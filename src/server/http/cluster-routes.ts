@@ -15,9 +15,9 @@ import { Limits } from '../../config.ts'
 import type { Callback } from '../../replication/requests.ts'
 import { type ClusterChangeName, clusterChangeOf } from './cluster-change.ts'
 import type { Front } from './front.ts'
-import type { HttpRequest } from './http-request.ts'
 import { parseJson } from './json-elements.ts'
 import { findBucket } from './key-routes.ts'
+import type { NodeRequest } from './node-request.ts'
 import { parseQuery } from './query.ts'
 import { checkBodyEncoding, collectBody } from './request-body.ts'
 import { mediaTypeOf } from './request-fields.ts'
@@ -35,7 +35,7 @@ function clusterOf({ cluster }: Front): ClusterRequests {
   throw new SunwiseError('CONFLICT', 'This node is not part of a cluster; start it with --peer')
 }
 
-function responding(request: HttpRequest): Callback<unknown> {
+function responding(request: NodeRequest): Callback<unknown> {
   return (error, response) => {
     try {
       if (error === undefined) request.respondJson(200, [], JSON.stringify(response))
@@ -50,13 +50,13 @@ function responding(request: HttpRequest): Callback<unknown> {
 export type ClusterSubject = Exclude<ClusterQuery['about'], 'key'>
 
 /** Handles a GET about the cluster as a whole. */
-export function handleClusterQuery(front: Front, request: HttpRequest, about: ClusterSubject): void {
+export function handleClusterQuery(front: Front, request: NodeRequest, about: ClusterSubject): void {
   parseQuery(request.target, request.target.indexOf('?'), [])
   clusterOf(front).query({ about }, responding(request))
 }
 
 /** Handles `GET /v1/explain/{bucket}/{key}`. */
-export function handleExplain(front: Front, request: HttpRequest): void {
+export function handleExplain(front: Front, request: NodeRequest): void {
   const { target } = request
   const questionMark = target.indexOf('?')
   const query = parseQuery(target, questionMark, ['key64'])
@@ -72,7 +72,7 @@ export function handleExplain(front: Front, request: HttpRequest): void {
  * Handles `POST /v1/cluster/...`. Sends 200 once the members have agreed on the change, before any
  * data moves. A preview returns the change's expected effects.
  */
-export function handleClusterChange(front: Front, request: HttpRequest, name: ClusterChangeName): void {
+export function handleClusterChange(front: Front, request: NodeRequest, name: ClusterChangeName): void {
   parseQuery(request.target, request.target.indexOf('?'), [])
   const member = clusterOf(front)
   checkBodyEncoding(request)
@@ -90,7 +90,7 @@ export function handleClusterChange(front: Front, request: HttpRequest, name: Cl
 }
 
 /** Handles `POST /v1/repair`, which starts a comparison of all replicas. */
-export function handleRepair(front: Front, request: HttpRequest): void {
+export function handleRepair(front: Front, request: NodeRequest): void {
   parseQuery(request.target, request.target.indexOf('?'), [])
   clusterOf(front).change({ type: 'repair' }, responding(request))
 }

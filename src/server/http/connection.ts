@@ -14,7 +14,7 @@
 import type { ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 import type { ByteBudget } from '../../base/byte-budget.ts'
-import type { HttpRequest, RequestConnection } from './http-request.ts'
+import type { NodeRequest, RequestConnection } from './node-request.ts'
 
 /**
  * If more response bytes than this may be unsent, no further request of the connection is started.
@@ -32,15 +32,15 @@ const readsTogetherMax = 32
 
 /** The server's state of one connection. */
 export class Connection implements RequestConnection {
-  readonly #start: (request: HttpRequest) => void
+  readonly #start: (request: NodeRequest) => void
   readonly socket: Socket
   pendingCount = 0
   /** The latest request, until it gets a response. */
-  latest: HttpRequest | undefined = undefined
+  latest: NodeRequest | undefined = undefined
   lingering = false
   /** The client was told that the connection closes. Later requests are not started. */
   isDismissed = false
-  #waiting: HttpRequest[] = []
+  #waiting: NodeRequest[] = []
   #running = 0
   #runningUnsafe = 0
   /** Bytes reserved for unsent responses. All are released when the connection closes. */
@@ -58,16 +58,16 @@ export class Connection implements RequestConnection {
   #untakenBytes = 0
   #awaitsTaking = false
   /** Callbacks that notify streamed responses when the connection closes. */
-  readonly #streams = new Map<HttpRequest, () => void>()
+  readonly #streams = new Map<NodeRequest, () => void>()
 
   /** `start` is called for each request when it is next in order. */
-  constructor(socket: Socket, start: (request: HttpRequest) => void) {
+  constructor(socket: Socket, start: (request: NodeRequest) => void) {
     this.socket = socket
     this.#start = start
   }
 
   /** Returns whether a request can start now. */
-  #mayStart(request: HttpRequest): boolean {
+  #mayStart(request: NodeRequest): boolean {
     if (this.#untakenBytes > untakenBytesMax && !this.#isTaken()) return false
     return request.safe ? this.#runningUnsafe === 0 && this.#running < readsTogetherMax : this.#running === 0
   }
@@ -96,7 +96,7 @@ export class Connection implements RequestConnection {
    * Accepts a new request and starts it now or when it is next in order. Returns false if it would
    * have to wait and too many requests wait already.
    */
-  arrive(request: HttpRequest): boolean {
+  arrive(request: NodeRequest): boolean {
     this.pendingCount++
     this.latest = request
     this.#lastResponse = request.response
@@ -109,7 +109,7 @@ export class Connection implements RequestConnection {
     return true
   }
 
-  #run(request: HttpRequest): void {
+  #run(request: NodeRequest): void {
     this.#running++
     if (!request.safe) this.#runningUnsafe++
     request.started = true
@@ -118,7 +118,7 @@ export class Connection implements RequestConnection {
   }
 
   /** Called when a request has ended. Starts the requests that waited for it. */
-  settled(request: HttpRequest, bytesOut: number): void {
+  settled(request: NodeRequest, bytesOut: number): void {
     this.pendingCount--
     this.#untakenBytes += responseHeadBytes + bytesOut
     if (this.#streams.size > 0) this.#streams.delete(request)
@@ -176,7 +176,7 @@ export class Connection implements RequestConnection {
    * Calls `act` if the connection closes before the request has ended, or at once if it is closed
    * already.
    */
-  onDisconnect(request: HttpRequest, act: () => void): void {
+  onDisconnect(request: NodeRequest, act: () => void): void {
     if (this.#isClosed) act()
     else this.#streams.set(request, act)
   }

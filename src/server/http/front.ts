@@ -8,6 +8,7 @@ import type { ClusterRequests } from '../../cluster/admin-requests.ts'
 import { type Config, httpBytesMax, Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import type { BucketAdmin, DataRequests } from '../../replication/requests.ts'
+import { HostList } from './address.ts'
 import { BudgetQueue } from './budget-queue.ts'
 import type { HttpCounters } from './counters.ts'
 import { PauseDetector } from './pause-detector.ts'
@@ -73,6 +74,13 @@ const bodyBytesPerMsMin = 64
 const bodyGraceMs = 1000
 
 export type FrontOptions = {
+  readonly health: HealthSource
+  /** Returns the text of `/metrics`. */
+  readonly metrics: () => string
+  readonly version: string
+  readonly nodeId: string
+  /** Names that requests may use for this node, in addition to localhost and the bound address. */
+  readonly allowedHosts: readonly string[]
   readonly coordinator: DataRequests
   readonly buckets: BucketAdmin
   /** Only on a cluster member. */
@@ -90,6 +98,11 @@ export type FrontOptions = {
 
 /** The shared state of one server's requests. */
 export class Front {
+  readonly health: HealthSource
+  readonly metrics: () => string
+  readonly version: string
+  readonly nodeId: string
+  readonly hosts: HostList
   readonly coordinator: DataRequests
   readonly buckets: BucketAdmin
   readonly cluster: ClusterRequests | undefined
@@ -115,6 +128,11 @@ export class Front {
   readonly arriving = new Set<ArrivingBody>()
 
   constructor(options: FrontOptions) {
+    this.health = options.health
+    this.metrics = options.metrics
+    this.version = options.version
+    this.nodeId = options.nodeId
+    this.hosts = new HostList(options.allowedHosts)
     this.coordinator = options.coordinator
     this.buckets = options.buckets
     this.cluster = options.cluster

@@ -10,7 +10,7 @@ import { checkQuorum } from '../../replication/quorum.ts'
 import type { Bucket, ReadOptions, ReadResponse, WriteOptions, WriteResponse } from '../../replication/requests.ts'
 import { freeBuffer } from './byte-accumulator.ts'
 import type { Front } from './front.ts'
-import type { HttpRequest } from './http-request.ts'
+import type { NodeRequest } from './node-request.ts'
 import { parseQuery, type Query } from './query.ts'
 import { checkBodyEncoding, collectBody } from './request-body.ts'
 import { checkContentType, parseContext, parseEntityTags, parseSession } from './request-fields.ts'
@@ -53,7 +53,7 @@ function readOptionsOf({ r, timeoutMs }: Readonly<Query>, session: string | unde
 }
 
 function writeOptionsOf(
-  request: HttpRequest,
+  request: NodeRequest,
   query: Readonly<Query>,
   contentType: string | undefined,
   ownsKey: boolean,
@@ -106,7 +106,7 @@ export class KeyRoutes {
    * that of the query, or -1.
    * @throws SunwiseError that the caller sends as the response. The coordinator was not called then
    */
-  handle(request: HttpRequest, slash: number, questionMark: number): void {
+  handle(request: NodeRequest, slash: number, questionMark: number): void {
     switch (request.method) {
       case 'GET':
       case 'HEAD':
@@ -129,18 +129,18 @@ export class KeyRoutes {
     }
   }
 
-  #bucket(request: HttpRequest, slash: number): Bucket {
+  #bucket(request: NodeRequest, slash: number): Bucket {
     return findBucket(this.#front, request.target.slice(keyPathStart.length, slash))
   }
 
   /** Returns the key of a request. It is valid until the next key is decoded. */
-  #key(request: HttpRequest, slash: number, questionMark: number, key64: boolean): Uint8Array {
+  #key(request: NodeRequest, slash: number, questionMark: number, key64: boolean): Uint8Array {
     const { target } = request
     const end = questionMark === -1 ? target.length : questionMark
     return key64 ? this.#keys.decode64(target, slash + 1, end) : this.#keys.decode(target, slash + 1, end)
   }
 
-  #get(request: HttpRequest, slash: number, questionMark: number): void {
+  #get(request: NodeRequest, slash: number, questionMark: number): void {
     const query = parseQuery(request.target, questionMark, getKeyRoute.query)
     const bucket = this.#bucket(request, slash)
     checkQuorum('r', query.r, bucket)
@@ -155,7 +155,7 @@ export class KeyRoutes {
     })
   }
 
-  #put(request: HttpRequest, slash: number, questionMark: number): void {
+  #put(request: NodeRequest, slash: number, questionMark: number): void {
     const query = parseQuery(request.target, questionMark, putKeyRoute.query)
     const bucket = this.#bucket(request, slash)
     checkQuorum('w', query.w, bucket)
@@ -197,7 +197,7 @@ export class KeyRoutes {
     })
   }
 
-  #delete(request: HttpRequest, slash: number, questionMark: number): void {
+  #delete(request: NodeRequest, slash: number, questionMark: number): void {
     const query = parseQuery(request.target, questionMark, deleteKeyRoute.query)
     const bucket = this.#bucket(request, slash)
     checkQuorum('w', query.w, bucket)
@@ -224,7 +224,7 @@ function writeHeaders(response: WriteResponse, isWhole: boolean): string[] {
 }
 
 /** Evaluates `If-Match` and `If-None-Match` of a read (RFC 9110 section 13.2.2). */
-function conditionOf(request: HttpRequest, response: ReadResponse): 'proceed' | 'unmodified' | 'failed' {
+function conditionOf(request: NodeRequest, response: ReadResponse): 'proceed' | 'unmodified' | 'failed' {
   const { ifMatch, ifNoneMatch } = request.fields
   if (ifMatch !== undefined) {
     const tags = parseEntityTags('If-Match', ifMatch)
@@ -238,7 +238,7 @@ function conditionOf(request: HttpRequest, response: ReadResponse): 'proceed' | 
 }
 
 function respondToRead(
-  request: HttpRequest,
+  request: NodeRequest,
   { siblings, receipt: isWhole }: Readonly<Query>,
   response: ReadResponse,
 ): void {

@@ -11,8 +11,8 @@ import { checkQuorum } from '../../replication/quorum.ts'
 import type { Bucket, Callback, ListedKey, ListOptions, ListPage } from '../../replication/requests.ts'
 import { encodeBase64Url } from './base64.ts'
 import type { Front } from './front.ts'
-import { type HttpRequest, slowClientsDetail } from './http-request.ts'
 import { findBucket } from './key-routes.ts'
+import { type NodeRequest, slowClientsDetail } from './node-request.ts'
 import { errorOf, problemOfError } from './problem.ts'
 import { parseQuery, type Query } from './query.ts'
 import { acceptsLines } from './request-fields.ts'
@@ -60,7 +60,7 @@ function pageBytesMax({ limit, values }: ListOptions): number {
 /**
  * Requests a page when there is memory for it. `done` has to reserve memory for the finished page.
  */
-function requestPage(request: HttpRequest, bucket: Bucket, options: ListOptions, done: Callback<ListPage>): void {
+function requestPage(request: NodeRequest, bucket: Bucket, options: ListOptions, done: Callback<ListPage>): void {
   request.whenMemoryIsFree(pageBytesMax(options), options.timeoutMs, (ended) =>
     request.front.coordinator.list(bucket, options, (error, page) => {
       done(error, page)
@@ -70,7 +70,7 @@ function requestPage(request: HttpRequest, bucket: Bucket, options: ListOptions,
 }
 
 /** Handles one list. @throws SunwiseError that the caller sends as the response */
-export function handleList(front: Front, request: HttpRequest, bucketSegment: string): void {
+export function handleList(front: Front, request: NodeRequest, bucketSegment: string): void {
   const query = parseQuery(request.target, request.target.indexOf('?'), listRoute.query)
   const bucket = findBucket(front, bucketSegment)
   checkQuorum('r', query.r, bucket)
@@ -84,7 +84,7 @@ function listOptionsOf(query: Readonly<Query>, limit: number, cursor: Uint8Array
   return { prefix: query.prefix, cursor, limit, values: query.values, r: query.r, timeoutMs: query.timeoutMs }
 }
 
-function respondWithPage(request: HttpRequest, bucket: Bucket, query: Readonly<Query>): void {
+function respondWithPage(request: NodeRequest, bucket: Bucket, query: Readonly<Query>): void {
   const options = listOptionsOf(query, query.limit ?? Limits.listLimitDefault, query.cursor)
   requestPage(request, bucket, options, (error, page) => {
     try {
@@ -119,7 +119,7 @@ function respondWithPage(request: HttpRequest, bucket: Bucket, query: Readonly<Q
   })
 }
 
-function streamKeys(request: HttpRequest, bucket: Bucket, query: Readonly<Query>): void {
+function streamKeys(request: NodeRequest, bucket: Bucket, query: Readonly<Query>): void {
   const stream = new ResponseStream(request, 200, ['Content-Type', 'application/x-ndjson'])
   const pageKeys = query.values ? streamPageValues : streamPageKeys
   let left = query.limit ?? Number.POSITIVE_INFINITY

@@ -4,7 +4,7 @@
  */
 import { Limits } from '../../config.ts'
 import type { Front } from './front.ts'
-import type { HttpRequest } from './http-request.ts'
+import type { NodeRequest } from './node-request.ts'
 import { openApiDocument } from './openapi.ts'
 import { parseQuery } from './query.ts'
 
@@ -12,7 +12,7 @@ import { parseQuery } from './query.ts'
  * Responds with the reasons why the node is not healthy: 200 if there are none, otherwise 503.
  * Warnings do not change the status.
  */
-export function handleHealth(request: HttpRequest, reasons: readonly string[], warnings: readonly string[] = []): void {
+export function handleHealth(request: NodeRequest, reasons: readonly string[], warnings: readonly string[] = []): void {
   const ok = reasons.length === 0
   request.respondJson(
     ok ? 200 : 503,
@@ -22,12 +22,12 @@ export function handleHealth(request: HttpRequest, reasons: readonly string[], w
 }
 
 /** Responds with all metrics as text. */
-export function handleMetrics(request: HttpRequest, metrics: string): void {
+export function handleMetrics(request: NodeRequest, metrics: string): void {
   request.respond(200, ['Content-Type', 'text/plain; version=0.0.4; charset=utf-8'], Buffer.from(metrics))
 }
 
 /** Responds with a JSON document that does not change while the node runs. */
-export function handleDocument(request: HttpRequest, document: string): void {
+export function handleDocument(request: NodeRequest, document: string): void {
   parseQuery(request.target, request.target.indexOf('?'), [])
   request.respondJson(200, [], document)
 }

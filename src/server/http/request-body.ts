@@ -11,7 +11,7 @@
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import { ByteAccumulator, capacityFor } from './byte-accumulator.ts'
 import type { ArrivingBody } from './front.ts'
-import type { HttpRequest } from './http-request.ts'
+import type { NodeRequest } from './node-request.ts'
 
 /**
  * Receives a body. Either `end` or `fault` is called once, or neither if the client disconnects.
@@ -25,7 +25,7 @@ export type BodySink = {
 }
 
 /** Returns the length announced by Content-Length, or -1 if the length is unknown. */
-function announcedBytesOf(request: HttpRequest): number {
+function announcedBytesOf(request: NodeRequest): number {
   const length = request.fields.contentLength
   return length === undefined || request.fields.transferEncoding !== undefined ? -1 : Number(length)
 }
@@ -34,7 +34,7 @@ function announcedBytesOf(request: HttpRequest): number {
  * Checks that the body is complete and not encoded, because values are stored as they are.
  * @throws SunwiseError `UNSUPPORTED_MEDIA_TYPE`, `BAD_REQUEST`
  */
-export function checkBodyEncoding(request: HttpRequest): void {
+export function checkBodyEncoding(request: NodeRequest): void {
   const encoding = request.fields.contentEncoding
   if (encoding !== undefined && encoding.trim().toLowerCase() !== 'identity') {
     throw new SunwiseError('UNSUPPORTED_MEDIA_TYPE', 'Content-Encoding is not supported: send the body unencoded')
@@ -48,7 +48,7 @@ export function checkBodyEncoding(request: HttpRequest): void {
  * Reads the body of a request into `sink`. Refuses it with `tooLarge` above `bytesMax`, and with
  * OVERLOADED if the server holds too many bodies.
  */
-export function readBody(request: HttpRequest, bytesMax: number, tooLarge: ErrorCode, sink: BodySink): void {
+export function readBody(request: NodeRequest, bytesMax: number, tooLarge: ErrorCode, sink: BodySink): void {
   const { incoming, front } = request
   const announced = announcedBytesOf(request)
   const refuseSize = (): SunwiseError =>
@@ -152,7 +152,7 @@ function ignore(): void {}
  * body is refused.
  */
 export function collectBody(
-  request: HttpRequest,
+  request: NodeRequest,
   bytesMax: number,
   tooLarge: ErrorCode,
   take: (body: Buffer) => void,

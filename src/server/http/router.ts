@@ -11,19 +11,19 @@ import { assert } from '../../base/assert.ts'
 import { type ErrorCode, ErrorTable } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { checkWriteFields } from './field-checks.ts'
-import type { HttpRequest } from './http-request.ts'
 import { keyPathStart } from './key-routes.ts'
+import type { NodeRequest } from './node-request.ts'
 import { allowedMethods, type OperationId, routes } from './route-table.ts'
 
-export type Handlers = Readonly<Record<OperationId, (request: HttpRequest) => void>>
-export type Router = (request: HttpRequest) => void
+export type Handlers = Readonly<Record<OperationId, (request: NodeRequest) => void>>
+export type Router = (request: NodeRequest) => void
 
 /**
- * Property that holds the `HttpRequest` while fastify has it. A `WeakMap` would keep all later
+ * Property that holds the `NodeRequest` while fastify has it. A `WeakMap` would keep all later
  * requests in memory until the next major collection.
  */
 const requestKey: unique symbol = Symbol('request')
-type KnownRequest = IncomingMessage & { [requestKey]?: HttpRequest }
+type KnownRequest = IncomingMessage & { [requestKey]?: NodeRequest }
 
 /** Returns the error code for a status that fastify itself sets. */
 function codeOfStatus(status: number | undefined): ErrorCode {
@@ -49,12 +49,12 @@ function compileNothing(): never {
   throw new Error('Route schemas are not supported')
 }
 
-/** Stops fastify from responding to the request, and returns its `HttpRequest`. */
-function requestOf(routed: FastifyRequest, reply: FastifyReply): HttpRequest {
+/** Stops fastify from responding to the request, and returns its `NodeRequest`. */
+function requestOf(routed: FastifyRequest, reply: FastifyReply): NodeRequest {
   reply.hijack()
   const known: KnownRequest = routed.raw
   const request = known[requestKey]
-  assert(request !== undefined, 'A request passed to fastify must have an HttpRequest')
+  assert(request !== undefined, 'A request passed to fastify must have an NodeRequest')
   return request
 }
 
@@ -67,7 +67,7 @@ function failWith(error: FastifyError, routed: FastifyRequest, reply: FastifyRep
     request.failWith(code, error.code === 'FST_ERR_BAD_URL' ? 'The path is not well encoded' : ErrorTable[code].title)
 }
 
-function failWithoutRoute(request: HttpRequest): void {
+function failWithoutRoute(request: NodeRequest): void {
   const questionMark = request.target.indexOf('?')
   const path = questionMark === -1 ? request.target : request.target.slice(0, questionMark)
   const allowed = allowedMethods(path)

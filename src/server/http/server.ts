@@ -15,29 +15,15 @@
 import type { IncomingMessage, Server, ServerResponse } from 'node:http'
 import { Server as NetServer, type Socket } from 'node:net'
 import { assert } from '../../base/assert.ts'
-import { type ErrorCode, ErrorTable, SunwiseError } from '../../base/errors.ts'
+import { type ErrorCode, ErrorTable } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
-import { badHost, bindErrorOf, checkBindAddress, HostList } from './address.ts'
-import { handleBatch } from './batch-route.ts'
-import { handleBucket, handleBucketDelete, handleBucketPut, handleBuckets } from './bucket-routes.ts'
-import { handleClusterChange, handleClusterQuery, handleExplain, handleRepair } from './cluster-routes.ts'
+import { bindErrorOf, checkBindAddress } from './address.ts'
+import type { App } from './app.ts'
 import { attachConnection, Connection, connectionOf } from './connection.ts'
-import { checkUnknownFields } from './field-checks.ts'
-import { Front, type FrontOptions, type HealthSource } from './front.ts'
-import { HttpRequest } from './http-request.ts'
-import { KeyRoutes, keyPathStart } from './key-routes.ts'
-import { handleList } from './list-route.ts'
-import {
-  handleDocument,
-  handleHealth,
-  handleMetrics,
-  limitsDocument,
-  openApiText,
-  versionDocument,
-} from './node-routes.ts'
+import { Front, type FrontOptions } from './front.ts'
+import { keyPathStart } from './key-routes.ts'
+import { NodeRequest } from './node-request.ts'
 import { problemOf, problemType } from './problem.ts'
-import { type OperationId, probes } from './route-table.ts'
-import type { Handlers, Router } from './router.ts'
 
 // An import of node:http would also load Node's `fetch`.
 const { createServer, STATUS_CODES } = process.getBuiltinModule('node:http')
@@ -73,13 +59,6 @@ export const HttpTimeoutDefaults = {
 } as const satisfies HttpTimeouts
 
 export type HttpServerOptions = FrontOptions & {
-  readonly health: HealthSource
-  /** Returns the text of `/metrics`. */
-  readonly metrics: () => string
-  readonly version: string
-  readonly nodeId: string
-  /** Names that requests may use for this node, in addition to localhost and the bound address. */
-  readonly allowedHosts: readonly string[]
   readonly timeouts?: Partial<HttpTimeouts> | undefined
   /** Returns whether a new connection would use a file descriptor that the store needs. */
   readonly descriptors: { isTooMany(socket: Socket): boolean }
@@ -105,12 +84,6 @@ export type ListenAddress = {
    * should listen.
    */
   readonly reusePort: boolean
-}
-
-/** Returns the operation of a health check or scrape. */
-function probeOf({ safe, method, target }: HttpRequest): OperationId | undefined {
-  if (target.startsWith('/v1/') || !(safe || method === 'OPTIONS')) return undefined
-  return probes.get(segmentAfter(target, ''))
 }
 
 /** Returns the code and detail for an error of Node's parser. */
@@ -139,22 +112,14 @@ function clientFaultOf(error: NodeJS.ErrnoException & { rawPacket?: Buffer }): {
   }
 }
 
-/** Returns the raw part of the target between `start` and the query. */
-function segmentAfter(target: string, start: string): string {
-  const questionMark = target.indexOf('?')
-  return target.slice(start.length, questionMark === -1 ? target.length : questionMark)
-}
-
 /** One HTTP server. Create it with `createHttpServer`. */
 export class HttpServer {
   readonly #front: Front
   readonly #options: HttpServerOptions
   readonly #timeouts: HttpTimeouts
-  readonly #hosts: HostList
-  readonly #keys: KeyRoutes
   readonly #server: Server
-  #knownHandlers: Handlers | undefined
-  #router: Promise<Router> | undefined
+  #app: App | undefined
+  #loading: Promise<App> | undefined
   /** Earliest time of the next log line about refused connections. */
   #nextRefusalLogMs = 0
   /** Number of connections and requests so far. */
@@ -166,8 +131,6 @@ export class HttpServer {
     this.#options = options
     this.#front = new Front(options)
     this.#timeouts = { ...HttpTimeoutDefaults, ...options.timeouts }
-    this.#hosts = new HostList(options.allowedHosts)
-    this.#keys = new KeyRoutes(this.#front)
     this.#server = this.#createNodeServer()
   }
 
@@ -264,7 +227,7 @@ export class HttpServer {
         server.on('error', (error) => this.#front.logger?.error('The HTTP listener reported an error', { error }))
         const address = server.address()
         const bound = typeof address === 'object' && address !== null ? address : { address: host, port }
-        this.#hosts.add(host)
+        this.#front.hosts.add(host)
         this.#front.pauses.start()
         // Load the router soon, because an upgrade may replace the files of a running node.
         setTimeout(() => {
@@ -356,147 +319,31 @@ export class HttpServer {
     // The connection has sent its last response, which the client reads as the response to this
     // request.
     if (connection.isDismissed) return
-    const request = new HttpRequest(this.#front, connection, incoming, response)
+    const request = new NodeRequest(this.#front, connection, incoming, response)
     if (!connection.arrive(request)) {
       request.failWith('OVERLOADED', 'Too many pipelined requests are waiting; try again', 'none')
     }
   }
 
-  #start(request: HttpRequest): void {
+  #start(request: NodeRequest): void {
     if (connectionOf(request.incoming.socket)?.isDismissed === true) request.abandon()
     else if (request.safe || !this.#front.pauses.isCatchingUp) this.#begin(request)
     else request.unlessAbandoned(() => this.#begin(request))
   }
 
-  #begin(request: HttpRequest): void {
-    try {
-      const probe = probeOf(request)
-      if (probe !== undefined) return this.#handlers[probe](request)
-      this.#admit(request)
-      const { target } = request
-      if (target.startsWith(keyPathStart)) {
-        const questionMark = target.indexOf('?')
-        const slash = target.indexOf('/', keyPathStart.length)
-        if (slash !== -1 && (questionMark === -1 || slash < questionMark)) {
-          this.#hasServedKeys = true
-          this.#keys.handle(request, slash, questionMark)
-          return
-        }
-      }
-      this.#route(request)
-    } catch (thrown) {
-      request.crash(thrown)
-    }
+  #begin(request: NodeRequest): void {
+    if (request.target.startsWith(keyPathStart)) this.#hasServedKeys = true
+    if (this.#app !== undefined) return this.#app(request)
+    this.#loadRouter().then(
+      (app) => app(request),
+      (thrown) => request.crash(thrown),
+    )
   }
 
-  async #route(request: HttpRequest): Promise<void> {
-    try {
-      const route = await this.#loadRouter()
-      route(request)
-    } catch (thrown) {
-      request.crash(thrown)
-    }
-  }
-
-  #loadRouter(): Promise<Router> {
-    this.#router ??= import('./router.ts').then(({ createRouter }) => createRouter(this.#handlers))
-    return this.#router
-  }
-
-  /**
-   * Checks that a request is acceptable for any route.
-   * @throws SunwiseError if not
-   */
-  #admit(request: HttpRequest): void {
-    const { fields, target } = request
-    if (target.length > Limits.targetCharactersMax) {
-      throw new SunwiseError(
-        'URI_TOO_LONG',
-        `The request target is longer than ${Limits.targetCharactersMax} characters`,
-      )
-    }
-    if (!target.startsWith('/')) {
-      throw new SunwiseError('BAD_REQUEST', 'The request target is not a path; this server is not a proxy')
-    }
-    if (fields.repeated !== undefined) {
-      throw new SunwiseError('BAD_REQUEST', `The header field ${fields.repeated} is given twice`)
-    }
-    // The field is optional in HTTP/1.0. Browsers always send it, so this allows no DNS rebinding.
-    const needsHost = fields.host !== undefined || request.incoming.httpVersionMinor !== 0
-    if (needsHost && !this.#hosts.allows(fields.host)) throw badHost(fields.host)
-    const { method } = request
-    if (fields.origin !== undefined && method !== 'GET' && method !== 'HEAD') {
-      const { origin, host } = fields
-      if (host === undefined || (origin !== `http://${host}` && origin !== `https://${host}`)) {
-        throw new SunwiseError('ORIGIN_REFUSED', 'Cross-origin requests may not change data')
-      }
-    }
-    if (fields.expect !== undefined && fields.expect.toLowerCase() !== '100-continue') {
-      throw new SunwiseError('BAD_REQUEST', 'The Expect header supports only 100-continue')
-    }
-    checkUnknownFields(fields, request.safe)
-  }
-
-  get #handlers(): Handlers {
-    this.#knownHandlers ??= this.#createHandlers()
-    return this.#knownHandlers
-  }
-
-  #createHandlers(): Handlers {
-    const front = this.#front
-    const { health, metrics, version, nodeId } = this.#options
-    const versionText = versionDocument(version, nodeId)
-    const limitsText = limitsDocument(front)
-    let openApi: string | undefined
-    const key = (request: HttpRequest): void => {
-      // Requests for single keys bypass the router.
-      request.failWith('ROUTE_NOT_FOUND', 'There is no such route')
-    }
-    return {
-      getKey: key,
-      headKey: key,
-      putKey: key,
-      deleteKey: key,
-      listKeys: (request) => handleList(front, request, segmentAfter(request.target, keyPathStart)),
-      batch: (request) => handleBatch(front, request, segmentAfter(request.target, '/v1/batch/')),
-      listBuckets: (request) => handleBuckets(front, request),
-      getBucket: (request) => handleBucket(front, request, segmentAfter(request.target, '/v1/buckets/')),
-      putBucket: (request) => handleBucketPut(front, request, segmentAfter(request.target, '/v1/buckets/')),
-      deleteBucket: (request) => handleBucketDelete(front, request, segmentAfter(request.target, '/v1/buckets/')),
-      getCluster: (request) => handleClusterQuery(front, request, 'cluster'),
-      getNodes: (request) => handleClusterQuery(front, request, 'nodes'),
-      getRing: (request) => handleClusterQuery(front, request, 'ring'),
-      explainKey: (request) => handleExplain(front, request),
-      getClusterPlan: (request) => handleClusterQuery(front, request, 'plan'),
-      foundCluster: (request) => handleClusterChange(front, request, 'init'),
-      joinCluster: (request) => handleClusterChange(front, request, 'join'),
-      leaveCluster: (request) => handleClusterChange(front, request, 'leave'),
-      stayInCluster: (request) => handleClusterChange(front, request, 'stay'),
-      replaceInCluster: (request) => handleClusterChange(front, request, 'replace'),
-      adjustInCluster: (request) => handleClusterChange(front, request, 'adjust'),
-      removeFromCluster: (request) => handleClusterChange(front, request, 'remove'),
-      recoverCluster: (request) => handleClusterChange(front, request, 'recover'),
-      commitClusterPlan: (request) => handleClusterChange(front, request, 'commit'),
-      clearClusterPlan: (request) => handleClusterChange(front, request, 'clear'),
-      getTasks: (request) => handleClusterQuery(front, request, 'tasks'),
-      getTransfers: (request) => handleClusterQuery(front, request, 'transfers'),
-      getRepair: (request) => handleClusterQuery(front, request, 'repair'),
-      repair: (request) => handleRepair(front, request),
-      getLiveness: (request) => handleHealth(request, health.liveProblems()),
-      getReadiness: (request) =>
-        handleHealth(
-          request,
-          front.draining ? ['The node is stopping', ...health.readyProblems()] : health.readyProblems(),
-          health.readyWarnings?.(),
-        ),
-      getMetrics: (request) => handleMetrics(request, metrics()),
-      getVersion: (request) => handleDocument(request, versionText),
-      getLimits: (request) => handleDocument(request, limitsText),
-      getOpenApi: (request) => {
-        openApi ??= openApiText(version)
-        handleDocument(request, openApi)
-      },
-    }
+  async #loadRouter(): Promise<App> {
+    this.#loading ??= import('./app.ts').then(({ createApp }) => createApp(this.#front))
+    this.#app = await this.#loading
+    return this.#app
   }
 
   /**

@@ -54,13 +54,13 @@ export type RequestConnection = {
    */
   reserveResponse(budget: ByteBudget, bytes: number): boolean
   releaseResponse(bytes: number): void
-  onDisconnect(request: HttpRequest, act: () => void): void
+  onDisconnect(request: NodeRequest, act: () => void): void
   /** Called once when the request has ended, with the size of the response's body. */
-  settled(request: HttpRequest, bytesOut: number): void
+  settled(request: NodeRequest, bytesOut: number): void
 }
 
 /** One request, its header fields and the methods to respond to it. */
-export class HttpRequest {
+export class NodeRequest {
   readonly front: Front
   readonly incoming: IncomingMessage
   readonly response: ServerResponse

@@ -1,0 +1,37 @@
+/** The checks that every request passes on both paths, except health checks and scrapes. */
+import { SunwiseError } from '../../base/errors.ts'
+import { Limits } from '../../config.ts'
+import { badHost } from './address.ts'
+import { checkUnknownFields } from './field-checks.ts'
+import type { NodeRequest } from './node-request.ts'
+
+/**
+ * Checks that a request is acceptable for any route.
+ * @throws SunwiseError if not
+ */
+export function checkRequest(request: NodeRequest): void {
+  const { fields, target } = request
+  if (target.length > Limits.targetCharactersMax) {
+    throw new SunwiseError('URI_TOO_LONG', `The request target is longer than ${Limits.targetCharactersMax} characters`)
+  }
+  if (!target.startsWith('/')) {
+    throw new SunwiseError('BAD_REQUEST', 'The request target is not a path; this server is not a proxy')
+  }
+  if (fields.repeated !== undefined) {
+    throw new SunwiseError('BAD_REQUEST', `The header field ${fields.repeated} is given twice`)
+  }
+  // The field is optional in HTTP/1.0. Browsers always send it, so this allows no DNS rebinding.
+  const needsHost = fields.host !== undefined || request.incoming.httpVersionMinor !== 0
+  if (needsHost && !request.front.hosts.allows(fields.host)) throw badHost(fields.host)
+  const { method } = request
+  if (fields.origin !== undefined && method !== 'GET' && method !== 'HEAD') {
+    const { origin, host } = fields
+    if (host === undefined || (origin !== `http://${host}` && origin !== `https://${host}`)) {
+      throw new SunwiseError('ORIGIN_REFUSED', 'Cross-origin requests may not change data')
+    }
+  }
+  if (fields.expect !== undefined && fields.expect.toLowerCase() !== '100-continue') {
+    throw new SunwiseError('BAD_REQUEST', 'The Expect header supports only 100-continue')
+  }
+  checkUnknownFields(fields, request.safe)
+}
