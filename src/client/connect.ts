@@ -7,8 +7,8 @@
  * await client.put('user:42', 'Ada')
  * ```
  *
- * Every promise settles by its deadline. Operations of one event loop iteration are sent in
- * batches, each to a server that holds the keys. If a server fails, the request goes to another one
+ * Every promise settles by its deadline. Each get, put and delete is one request, which goes to a
+ * server that holds the key. If a server fails, the request goes to another one
  * when a retry is safe (see http-sender.ts). Failures are SunwiseErrors with the codes of the
  * servers. Their `outcome` is reliable: `none` means that nothing was written.
  *
@@ -64,7 +64,6 @@ import { bytesOfKey, ownBytesOfKey } from '../base/to-bytes.ts'
 import { type Durability, Limits } from '../config.ts'
 import type { QuorumLevel, Receipt } from '../replication/requests.ts'
 import { type ClientBatchOperation, HttpClient } from './http-client.ts'
-import { TickBatcher } from './tick-batcher.ts'
 
 export type {
   BatchOperation,
@@ -100,11 +99,6 @@ export { SunwiseError }
 const OPERATIONS_MAX = 16_384
 /** Default maximum of connections per server. */
 const CONNECTIONS_MAX = 32
-/**
- * Default batch size. It is large enough to be efficient, and small enough that no operation waits
- * long.
- */
-const BATCH_MAX = 128
 /** Default maximum of attempts per request. With backoff, the deadline usually comes first. */
 const ATTEMPTS_MAX = 16
 
@@ -125,8 +119,6 @@ export type ConnectOptions = {
   readonly operationsMax?: number
   /** Maximum attempts per request within its deadline. Default 16. */
   readonly attemptsMax?: number
-  /** Maximum operations per batch. Default 128, at most 1,000. 1 turns batches off. */
-  readonly batchMax?: number
   /** Whether slow reads are also sent to a second server. Default true. */
   readonly hedges?: boolean
 }
@@ -138,7 +130,6 @@ const optionsOfConnect = new OptionValidator<ConnectOptions>(
     connectionsMax: true,
     operationsMax: true,
     attemptsMax: true,
-    batchMax: true,
     hedges: true,
   },
   { endpoint: 'endpoints', deadline: 'timeoutMs', timeout: 'timeoutMs' },
@@ -152,7 +143,7 @@ const optionsOfConnect = new OptionValidator<ConnectOptions>(
  */
 export function connect(options: ConnectOptions): Client {
   optionsOfConnect.check(options)
-  for (const name of ['connectionsMax', 'operationsMax', 'attemptsMax', 'batchMax'] as const) {
+  for (const name of ['connectionsMax', 'operationsMax', 'attemptsMax'] as const) {
     const value = options[name]
     if (value !== undefined && !(Number.isSafeInteger(value) && value >= 1)) {
       throw new SunwiseError('BAD_CONFIG', `${name} is ${value}; expected a positive integer`)
@@ -173,22 +164,20 @@ export function connect(options: ConnectOptions): Client {
     // `Connection` counts operations, and there are never more requests than operations.
     pendingMax: operationsMax,
   })
-  return new Client(new Connection(http, timeoutMs, operationsMax, options.batchMax ?? BATCH_MAX))
+  return new Client(new Connection(http, timeoutMs, operationsMax))
 }
 
 /** The state shared by all buckets and sessions of a client. */
 class Connection {
   readonly http: HttpClient
   readonly timeoutMs: number
-  readonly batchMax: number
   readonly updates = new Updates()
   readonly #operationsMax: number
   #operations = 0
 
-  constructor(http: HttpClient, timeoutMs: number, operationsMax: number, batchMax: number) {
+  constructor(http: HttpClient, timeoutMs: number, operationsMax: number) {
     this.http = http
     this.timeoutMs = timeoutMs
-    this.batchMax = batchMax
     this.#operationsMax = operationsMax
   }
 
@@ -209,15 +198,6 @@ class Connection {
   }
 }
 
-/**
- * Whether a call can be part of a batch. A write with a precondition is sent alone, so that it can
- * be retried.
- */
-function isPlain(options: object): boolean {
-  return Object.entries(options).every(([name, value]) => value === undefined || batched.has(name))
-}
-const batched: ReadonlySet<string> = new Set(['context', 'ttlMs', 'contentType'])
-
 /** Converts the options of a write to those of HttpClient. */
 function withTags<Options extends DeleteOptions>({ ifMatch, ...others }: Options) {
   const tags =
@@ -234,24 +214,19 @@ class ClientBucket implements Bucket {
   readonly name: string
   readonly #http: HttpClient
   readonly #connection: Connection
-  readonly #batcher: TickBatcher
 
   /** @internal Use `connect` and `bucket` instead. */
   constructor(connection: Connection, name: string, session?: SessionCarrier) {
     this.name = name
     this.#http = connection.http.view(name, session)
     this.#connection = connection
-    this.#batcher = new TickBatcher(this.#http, connection.timeoutMs, connection.batchMax)
   }
 
   get(key: Key, options: GetOptions = {}): Promise<Entry | undefined> {
     return this.#connection.counted(1, async () => {
       optionsOfGet.check(options)
       const own = ownBytesOfKey(key)
-      const found = isPlain(options)
-        ? await this.#batcher.add({ op: 'get', key: own })
-        : await this.#http.get(own, options)
-      return entryOf(own, found)
+      return entryOf(own, await this.#http.get(own, options))
     })
   }
 
@@ -266,10 +241,7 @@ class ClientBucket implements Bucket {
       const own = ownBytesOfKey(key)
       const bytes = encodeValue(value)
       const options = withType(value, putOptions)
-      const { context, ttlMs, contentType } = options
-      const written = isPlain(options)
-        ? await this.#batcher.add({ op: 'put', key: own, value: bytes, context, ttlMs, contentType })
-        : await this.#http.put(own, bytes, { ...withTags(options), isRepeatable: isRepeatable(options) })
+      const written = await this.#http.put(own, bytes, { ...withTags(options), isRepeatable: isRepeatable(options) })
       return new WrittenResult(written)
     })
   }
@@ -278,10 +250,7 @@ class ClientBucket implements Bucket {
     return this.#connection.counted(1, async () => {
       optionsOfDelete.check(options)
       const own = ownBytesOfKey(key)
-      const { context } = options
-      const written = isPlain(options)
-        ? await this.#batcher.add({ op: 'delete', key: own, context })
-        : await this.#http.delete(own, { ...withTags(options), isRepeatable: isRepeatable(options) })
+      const written = await this.#http.delete(own, { ...withTags(options), isRepeatable: isRepeatable(options) })
       return new WrittenResult(written)
     })
   }
@@ -379,10 +348,6 @@ export class Client extends ClientBucket implements Store {
     return this.#connection.http.ringEpoch
   }
 
-  /**
-   * Returns another bucket. Keep the object: operations of one event loop iteration are only
-   * batched if they use the same one.
-   */
   bucket(name: string): Bucket {
     return new ClientBucket(this.#connection, name)
   }

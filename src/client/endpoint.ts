@@ -34,6 +34,8 @@ export type Call = {
    * failure then has an unknown outcome.
    */
   readonly isRepeatable?: boolean | undefined
+  /** Marks a get, put or delete of one key. Only these may share a connection with others. */
+  readonly isPipelined?: boolean
   /** The key of the request, used to find a server that holds it. */
   readonly key?: Uint8Array
   /**

@@ -264,6 +264,7 @@ export class HttpClient {
       method: 'GET',
       path: this.#keyTarget('kv', key, { siblings: options.siblings, r: options.r, timeout, receipt: 1 }),
       isRead: true,
+      isPipelined: true,
       key: bytesOfKey(key),
       latencyClass: 'get',
       accepted: [200, 300, 404],
@@ -307,6 +308,7 @@ export class HttpClient {
       body: value,
       isRead: false,
       isRepeatable: options.isRepeatable,
+      isPipelined: true,
       key: bytesOfKey(key),
       accepted: [200, 201, 204],
       options,
@@ -324,6 +326,7 @@ export class HttpClient {
       headers: writeHeaders(options),
       isRead: false,
       isRepeatable: options.isRepeatable,
+      isPipelined: true,
       key: bytesOfKey(key),
       accepted: [200, 204],
       options,
@@ -534,11 +537,6 @@ export class HttpClient {
     return parseJson(
       (await this.#sender.call({ method: 'GET', path: '/version', isRead: true, accepted: [200], options })).body,
     )
-  }
-
-  /** Returns the index of the endpoint to which a request for `key` would go first. */
-  endpointOf(key: Uint8Array): number {
-    return this.#sender.indexOf(key)
   }
 
   /** Epoch of the ring by which requests are routed, or undefined if none is known. */

@@ -97,14 +97,6 @@ export class HttpSender {
     return this.#ring?.epoch
   }
 
-  /**
-   * Returns the index of the endpoint to which a request for `key` would go first. It is the same
-   * for equal keys in one tick.
-   */
-  indexOf(key: Uint8Array): number {
-    return this.#endpoints.indexOf(this.#inOrder(key)[0]!)
-  }
-
   /** Refreshes the ring soon if a response has a different epoch. */
   noteEpoch(epoch: number): void {
     if (this.#ring !== undefined && this.#ring.epoch !== epoch) this.#refreshRingSoon()

@@ -96,11 +96,6 @@ export const bugs: readonly Bug[] = [
     test: clientTest('Client retries a write with an etag precondition, and reports a failed retry as unknown'),
   },
   {
-    name: 'repeats batch operations that may have been applied',
-    hasSwitch: true,
-    test: clientTest('Operations of a batch fail individually, and only retryable ones are retried'),
-  },
-  {
     name: 'updates a key without a precondition',
     plant: () =>
       wrap(Updates, 'run', (original, bucket, ...rest) =>

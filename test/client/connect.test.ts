@@ -202,9 +202,9 @@ test('Client never repeats a write whose outcome is unknown', async () => {
     response.socket!.destroy()
     return true
   })
-  const failures = await Promise.allSettled([client.put('x', 'v'), client.put('y', 'v')])
+  const writes = ['x', 'y'].map((key) => ({ op: 'put', key, value: 'v' }) as const)
+  await rejectsWith(client.batch(writes), 'NOT_READY', 'unknown')
   assert.equal(fixture.requests, 1, 'a batch with such writes is not retried')
-  for (const failure of failures) assert.equal(failure.status === 'rejected' && failure.reason.outcome, 'unknown')
 })
 
 test('Client retries a write with an etag precondition, and reports a failed retry as unknown', async () => {
@@ -276,7 +276,7 @@ test('Client leaves a server that closes connections, and returns when it is rea
 })
 
 test('Client avoids a server that closes connections, despite other responses in flight', async () => {
-  await using fixture = await Fixture.start(2, { batchMax: 1 })
+  await using fixture = await Fixture.start(2)
   const { client, servers } = fixture
   const [first] = servers
   const putEight = (): Promise<unknown> =>
@@ -307,7 +307,7 @@ test('Client skips a server that does not listen', async () => {
 })
 
 test('Client sends a slow read to a second server as well', async () => {
-  await using fixture = await Fixture.start(2, { timeoutMs: 60_000, hedges: true, batchMax: 1 })
+  await using fixture = await Fixture.start(2, { timeoutMs: 60_000, hedges: true })
   const { client, servers } = fixture
   await client.put('k', 'v')
   const silent = servers[0]!
@@ -319,7 +319,7 @@ test('Client sends a slow read to a second server as well', async () => {
 })
 
 test('A server that stops responding delays few reads, and each only briefly', async () => {
-  await using fixture = await Fixture.start(2, { timeoutMs: 8_000, hedges: true, batchMax: 1 })
+  await using fixture = await Fixture.start(2, { timeoutMs: 8_000, hedges: true })
   const { client, servers } = fixture
   fixture.set('k', 'v')
   for (let index = 0; index < 300; index++) await client.get('k')
@@ -339,7 +339,7 @@ test('A server that stops responding delays few reads, and each only briefly', a
 })
 
 test('Client limits the number of hedged reads', async () => {
-  await using fixture = await Fixture.start(2, { hedges: true, batchMax: 1, connectionsMax: 200 })
+  await using fixture = await Fixture.start(2, { hedges: true, connectionsMax: 200 })
   const { client } = fixture
   const waiting: (() => void)[] = []
   let isOver = false
@@ -358,7 +358,7 @@ test('Client limits the number of hedged reads', async () => {
 })
 
 test('Without hedges, a read still has time for a second server if the first is silent', async () => {
-  await using fixture = await Fixture.start(2, { timeoutMs: 1_000, batchMax: 1 })
+  await using fixture = await Fixture.start(2, { timeoutMs: 1_000 })
   fixture.set('k', 'v')
   fixture.servers[0]!.intercept = () => true
   for (let index = 0; index < 2; index++) assert.equal(textOf((await fixture.client.get('k'))?.value), 'v')
@@ -368,30 +368,18 @@ test('Without hedges, a read still has time for a second server if the first is 
   assert.ok(requested === 1 || requested === 2, `The silent server got ${requested} requests`)
 })
 
-test('Client batches the operations of one iteration, with separate batches for reads and writes', async () => {
-  await using fixture = await Fixture.start(1, { batchMax: 100 })
+test('Client sends each call as one request, also if many start together', async () => {
+  await using fixture = await Fixture.start(1)
   const { client } = fixture
-  const keys = Array.from({ length: 250 }, (_, index) => `k${index}`)
-  const [puts, gets] = [keys.map((key) => client.put(key, `v ${key}`)), keys.map((key) => client.get(key))]
-  await Promise.all([...puts, ...gets])
-  assert.equal(fixture.requests, 6)
-  for (const { path, body } of fixture.servers[0]!.requests) {
-    assert.equal(path, '/v1/batch/default')
-    const operations = JSON.parse(body.toString()) as { op: string }[]
-    assert.ok(operations.length <= 100)
-    assert.equal(new Set(operations.map(({ op }) => op)).size, 1)
-  }
+  const keys = Array.from({ length: 20 }, (_, index) => `k${index}`)
+  await Promise.all(keys.map((key) => client.put(key, `v ${key}`)))
   const entries = await Promise.all(keys.map((key) => client.get(key)))
   assert.deepEqual(
     entries.map((entry) => entry?.text()),
     keys.map((key) => `v ${key}`),
   )
-  fixture.intercept(undefined)
-  await client.get('k1')
-  assert.equal(fixture.servers[0]!.requests[0]!.path, '/v1/kv/default/k1', 'a single call is not sent as a batch')
-  fixture.intercept(undefined)
-  await Promise.all([client.put('a', new Uint8Array(1.5e6)), client.put('b', new Uint8Array(1.5e6))])
-  assert.equal(fixture.requests, 2, 'a batch is also limited in bytes')
+  const paths = fixture.servers[0]!.requests.map(({ path }) => path)
+  assert.deepEqual(paths.sort(), [...keys, ...keys].map((key) => `/v1/kv/default/${key}`).sort())
 })
 
 test('put() and get() return the same result alone and in a batch', async () => {
@@ -399,37 +387,17 @@ test('put() and get() return the same result alone and in a batch', async () => 
   const { client } = fixture
   const put = await client.put('k', 'v')
   const got = (await client.get('k'))!
-  fixture.intercept(undefined)
-  const puts = await Promise.all([client.put('k', 'v'), client.put('l', 'v')])
-  const gets = await Promise.all([client.get('k'), client.get('l')])
-  assert.equal(fixture.requests, 2)
+  const [putInBatch, gotInBatch] = await client.batch([
+    { op: 'put', key: 'k', value: 'v' },
+    { op: 'get', key: 'k' },
+  ])
   assert.equal(got.receipt.acks, 1)
-  for (const { receipt, siblings } of puts) assert.deepEqual([receipt, siblings], [put.receipt, put.siblings])
-  for (const entry of gets) assert.deepEqual([entry!.receipt, entry!.text()], [got.receipt, 'v'])
-})
-
-test('Operations of a batch fail individually, and only retryable ones are retried', async () => {
-  await using fixture = await Fixture.start(1)
-  const { client } = fixture
-  const problems = ['OVERLOADED', 'QUORUM_NOT_MET', 'STORE_FULL', undefined] as const
-  fixture.intercept((request, response) => {
-    if (!request.path.startsWith('/v1/batch')) return false
-    const rows = problems.map((code) =>
-      code === undefined ? { status: 204 } : { status: 503, problem: FakeServer.problemOf(code) },
-    )
-    response.setHeader('content-type', 'application/json')
-    response.end(JSON.stringify(rows))
-    return true
-  })
-  const results = await Promise.allSettled(problems.map((_, index) => client.put(`k${index}`, 'v')))
-  const codes = results.map((result) => (result.status === 'rejected' ? result.reason.code : undefined))
-  assert.deepEqual(codes, [undefined, 'QUORUM_NOT_MET', 'STORE_FULL', undefined])
-  assert.deepEqual([...fixture.servers[0]!.values.keys()], ['k0'])
-  await rejectsWith(client.get(''), 'BAD_KEY', 'none')
+  assert.deepEqual([putInBatch!.written!.receipt, putInBatch!.written!.siblings], [put.receipt, put.siblings])
+  assert.deepEqual([gotInBatch!.entry!.receipt, gotInBatch!.entry!.text()], [got.receipt, 'v'])
 })
 
 test('Client limits its pending operations and connections', async () => {
-  await using fixture = await Fixture.start(1, { operationsMax: 20, connectionsMax: 3, batchMax: 1 })
+  await using fixture = await Fixture.start(1, { operationsMax: 20, connectionsMax: 3 })
   const { client } = fixture
   const results = await Promise.allSettled(Array.from({ length: 30 }, (_, index) => client.put(`k${index}`, 'v')))
   const refused = results.filter(({ status }) => status === 'rejected') as PromiseRejectedResult[]
@@ -440,7 +408,7 @@ test('Client limits its pending operations and connections', async () => {
 })
 
 test('Client sends a key to its replica, and reloads the ring when the epoch changes', async () => {
-  await using fixture = await Fixture.start(3, { batchMax: 1 })
+  await using fixture = await Fixture.start(3)
   const { client, servers } = fixture
   const ids = ['a', 'b', 'c']
   const publish = (epoch: number, offset: number): void => {
@@ -626,7 +594,7 @@ test('connect() refuses invalid options', () => {
     assert.throws(() => connect({ endpoints: [endpoint as string] }), { code: 'BAD_CONFIG' }, endpoint)
   }
   assert.throws(() => connect({ endpoints, timeoutMs: 0 }), { code: 'BAD_CONFIG' })
-  assert.throws(() => connect({ endpoints, batchMax: 0 }), { code: 'BAD_CONFIG' })
+  assert.throws(() => connect({ endpoints, attemptsMax: 0 }), { code: 'BAD_CONFIG' })
 })
 
 test('The client imports only Node modules and no server code', () => {
@@ -679,8 +647,6 @@ test('Client sends typed arrays, views and buffers as the bytes that they cover'
   const wanted = Buffer.from(floats.buffer.slice(0))
   const forms = [floats, new Uint16Array(floats.buffer), new DataView(floats.buffer), floats.buffer]
   for (const form of forms) {
-    // A single request, an automatic batch, an option that batches do not support, an explicit
-    // batch.
     await client.put('one', form)
     await Promise.all([client.put('two', form), client.put(form, 'by its bytes')])
     await client.put('three', form, { w: 'all' })
