@@ -121,6 +121,13 @@ export const Limits = {
   expiryGraceMs: 60_000,
   /** Buckets of a cluster. Creating one more is 409 TOO_MANY_BUCKETS. */
   bucketsMax: 1000,
+  /** Users of a cluster, and tokens of all users together. One more is 409 CONFLICT. */
+  usersMax: 200,
+  tokensMax: 500,
+  /** Buckets that one user can be limited to. */
+  userBucketsMax: 16,
+  userNameBytesMax: 64,
+  tokenDescriptionBytesMax: 100,
   bucketNameBytesMax: 128,
   /** Operations per batch. More are 413 REQUEST_TOO_LARGE. */
   batchOperationsMax: 1000,

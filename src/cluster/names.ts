@@ -17,3 +17,14 @@ export function isNodeId(text: string): boolean {
 export function isMemberName(text: string): boolean {
   return /^[A-Za-z0-9._-]+$/.test(text) && text.length <= Limits.memberNameBytesMax
 }
+
+/** The roles of users. Each one includes those before it. */
+export const roles = ['monitor', 'read', 'write', 'admin'] as const
+export type Role = (typeof roles)[number]
+
+export const userNameRule = `1 to ${Limits.userNameBytesMax} of A-Z a-z 0-9 . _ - @, without a dot at the end`
+
+/** A name is a segment of a URL path, and ends at the first colon of `Basic` credentials. */
+export function isUserName(name: string): boolean {
+  return name.length <= Limits.userNameBytesMax && /^[A-Za-z0-9._@-]*[A-Za-z0-9_@-]$/.test(name)
+}

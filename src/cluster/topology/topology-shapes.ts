@@ -4,9 +4,9 @@
  * that relate several records are in invariants.ts.
  */
 import * as v from 'valibot'
-import { flag, hex64, hexId, integer, list, maybe, oneOf, text, textWhere, u32 } from '../../base/shape.ts'
+import { flag, hex64, hexId, integer, list, maybe, oneOf, text, textWhere, u32, uint } from '../../base/shape.ts'
 import { Limits } from '../../config.ts'
-import { bucketNameRule, isBucketName, isMemberName } from '../names.ts'
+import { bucketNameRule, isBucketName, isMemberName, isUserName, roles, userNameRule } from '../names.ts'
 
 const isWeight = (weight: unknown): boolean =>
   typeof weight === 'number' && weight >= 0.01 && weight <= 100 && Math.round(weight * 100) / 100 === weight
@@ -73,10 +73,32 @@ export const bucketPropertiesShape = v.object({
   valueBytesMax: maybe(integer(1, Limits.valueBytesMax)),
 })
 
-export const bucketShape = v.object({
-  id: u32,
-  name: textWhere(isBucketName, `use ${bucketNameRule}`),
-  ...bucketPropertiesShape.entries,
+const bucketName = textWhere(isBucketName, `use ${bucketNameRule}`)
+
+export const bucketShape = v.object({ id: u32, name: bucketName, ...bucketPropertiesShape.entries })
+
+const userName = textWhere(isUserName, `use ${userNameRule}`)
+
+export const userShape = v.object({
+  name: userName,
+  role: oneOf(roles),
+  /** Names of the buckets that the role is limited to. They need not exist. Undefined: all. */
+  buckets: maybe(v.pipe(list(bucketName, Limits.userBucketsMax), v.minLength(1, 'it must name a bucket'))),
+  /** The scrypt hash with its salt and parameters, as one text. server/auth/ defines the format. */
+  passwordHash: text(1, 160),
+})
+
+/** A token has the rights of its user. */
+export const tokenShape = v.object({
+  /** Not secret: it names the token in lists, and to revoke it. */
+  id: hex64,
+  user: userName,
+  description: maybe(
+    v.pipe(text(1, Limits.tokenDescriptionBytesMax), v.regex(/^\P{Cc}*$/u, 'it must not have control characters')),
+  ),
+  createdAtMs: uint,
+  /** The SHA-256 hash of the secret, as text. server/auth/ defines the format. */
+  hash: text(1, 64),
 })
 
 /**

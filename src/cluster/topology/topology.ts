@@ -203,6 +203,13 @@ export type RefusalCode =
   | 'BUCKET_NEEDED'
   | 'BUCKET_UNKNOWN'
   | 'TOO_MANY_BUCKETS'
+  | 'BAD_USER'
+  | 'USER_UNKNOWN'
+  | 'TOKEN_UNKNOWN'
+  | 'TOO_MANY_USERS'
+  | 'TOO_MANY_TOKENS'
+  /** No admin of all buckets would be left. */
+  | 'ADMIN_NEEDED'
   | 'MOVES_UNDER_WAY'
   | 'NOTHING_TO_MOVE'
   | 'MOVES_LEFT'
@@ -225,10 +232,15 @@ export function errorOfRefusal({ refused, why }: Refusal): SunwiseError {
   const extra = { refused }
   switch (refused) {
     case 'BAD_BUCKET':
+    case 'BAD_USER':
     case 'TOO_MANY_BUCKETS':
       return new SunwiseError(refused, why)
     case 'BUCKET_UNKNOWN':
       return new SunwiseError('BUCKET_NOT_FOUND', why)
+    case 'USER_UNKNOWN':
+      return new SunwiseError('USER_NOT_FOUND', why)
+    case 'TOKEN_UNKNOWN':
+      return new SunwiseError('TOKEN_NOT_FOUND', why)
     default:
       return new SunwiseError('CONFLICT', why, { extra })
   }
