@@ -28,6 +28,7 @@ import { numberText } from '../native-free-bench/report/tables.ts'
 import { ErrorTable } from '../src/base/errors.ts'
 import { CONFIG_VARIABLE, resolveSettings, SettingTable } from '../src/cli/settings.ts'
 import { Client, connect } from '../src/client/connect.ts'
+import { SECRET_VARIABLES } from '../src/client/credentials.ts'
 import { Limits } from '../src/config.ts'
 import { LocalBucket, LocalStore, open } from '../src/index.ts'
 import { problemOf } from '../src/server/http/problem.ts'
@@ -298,6 +299,7 @@ test('Every command, script, flag, variable and metric that the pages name exist
   const variables = [
     ...Object.values(SettingTable).map(({ env }) => env),
     CONFIG_VARIABLE,
+    ...SECRET_VARIABLES,
     'SUNWISE_TEST_SEED',
     'SUNWISE_TEST_SCALE',
   ]

@@ -44,6 +44,8 @@ export const ErrorTable = {
   BAD_TTL: row(400, 'The time to live is not a positive duration within the limit', 'none', false, 2),
   BAD_TIMEOUT: row(400, 'The timeout is not a positive duration within the limit', 'none', false, 2),
   BAD_HOST: row(400, 'The Host header is missing or not one that this node serves', 'none', false, 2),
+  UNAUTHENTICATED: row(401, 'The credentials are missing or wrong', 'none', false, 2),
+  FORBIDDEN: row(403, 'The roles of the user do not allow the request', 'none', false, 2),
   NOT_FOUND: row(404, 'There is no such key', 'none', false, 3),
   BUCKET_NOT_FOUND: row(404, 'There is no such bucket', 'none', false, 3),
   USER_NOT_FOUND: row(404, 'There is no such user', 'none', false, 3),

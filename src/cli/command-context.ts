@@ -4,7 +4,7 @@ import { SunwiseError } from '../base/errors.ts'
 import { HttpClient } from '../client/http-client.ts'
 import type { Durability } from '../config.ts'
 import type { QuorumLevel } from '../replication/requests.ts'
-import type { OutputFormat, ResolvedSettings } from './settings.ts'
+import { type OutputFormat, type ResolvedSettings, SettingTable } from './settings.ts'
 import type { Terminal } from './terminal.ts'
 
 export type CommandContext = {
@@ -18,7 +18,19 @@ export type CommandContext = {
 /** Returns a client for the server in the settings. */
 export function clientOf(context: CommandContext, connectionsMax = 8): HttpClient {
   const { endpoint, bucket, timeout } = context.settings
-  return new HttpClient({ endpoint, bucket, timeoutMs: timeout, connectionsMax })
+  const { environment } = context.terminal
+  // The client reads the variables itself, so that `--user` overrides a token in the environment.
+  const given = (name: 'tokenFile' | 'user' | 'passwordFile' | 'ca'): string | undefined =>
+    context.options[name] === undefined && environment[SettingTable[name].env]
+      ? undefined
+      : context.settings[name] || undefined
+  const credentials = {
+    tokenFile: given('tokenFile'),
+    user: given('user'),
+    passwordFile: given('passwordFile'),
+    ca: given('ca'),
+  }
+  return new HttpClient({ endpoint, bucket, timeoutMs: timeout, connectionsMax, credentials, environment })
 }
 
 /** Returns the option `name` as text, or undefined if it was not given. */

@@ -49,7 +49,8 @@ const serverSettings = [
   'salvage',
   'drainTimeout',
 ] as const satisfies readonly SettingName[]
-const clientSettings = ['endpoint', 'bucket', 'timeout'] as const satisfies readonly SettingName[]
+const connectionSettings = ['endpoint', 'tokenFile', 'user', 'passwordFile', 'ca', 'timeout'] as const
+const clientSettings = [...connectionSettings, 'bucket'] as const satisfies readonly SettingName[]
 
 /** Default data directory of commands that work with the data of `dev`. */
 const devDirectory: Partial<Record<SettingName, string>> = { dataDir: './data/dev' }
@@ -109,7 +110,9 @@ function readConfig(path: string | undefined): { path: string; content: unknown 
   try {
     return { path, content: JSON.parse(text) }
   } catch (cause) {
-    throw new SunwiseError('BAD_CONFIG', `${path} is not JSON: ${(cause as Error).message}`, { cause })
+    // The parser quotes the text around the mistake, which may be a password in a URL.
+    const reason = (cause as Error).message.replace(/, (\.\.\.)?".*/s, '')
+    throw new SunwiseError('BAD_CONFIG', `${path} is not JSON: ${reason}`)
   }
 }
 
@@ -128,6 +131,9 @@ function contextOf(
   const file = readConfig(typeof configPath === 'string' ? configPath : undefined)
   const { values, warnings } = resolveSettings({ flags: options, environment: terminal.environment, file, fallbacks })
   for (const warning of warnings) note(terminal, `warning: ${warning}`)
+  if (options['endpoint'] !== undefined && values.endpoint.some(({ password }) => password !== '')) {
+    note(terminal, 'warning: other users can see a password in --endpoint; use --user with --password-file')
+  }
   return { terminal, settings: values, output: values.output, options }
 }
 
@@ -142,6 +148,8 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     .configureOutput({
       writeOut: (text) => terminal.stdout.write(text),
       writeErr: (text) => terminal.stderr.write(text),
+      // The value of an unknown option, such as --token=..., may be a secret.
+      outputError: (text, write) => write(text.replace(/(unknown option '[^=']*)=.*'/, "$1'")),
       getOutHasColors: () => false,
       getErrHasColors: () => false,
     })
@@ -277,12 +285,11 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
   )
   const bucket = program.command('bucket').description('list, create, change and delete buckets')
   bucket.showHelpAfterError('(use --help to see all commands and options)')
-  const ofServer = ['endpoint', 'timeout'] as const satisfies readonly SettingName[]
-  add('list', 'list the buckets and their properties', ofServer, {}, ofBuckets('bucketListCommand'), bucket)
+  add('list', 'list the buckets and their properties', connectionSettings, {}, ofBuckets('bucketListCommand'), bucket)
   add(
     'create <name>',
     'create a bucket, or change its properties',
-    ofServer,
+    connectionSettings,
     {},
     ofBuckets('bucketCreateCommand'),
     bucket,
@@ -297,7 +304,14 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     .option('--durability <level>', 'when a write is acknowledged: sync, interval or os')
     .option('--ttl <duration>', 'default time to live of values, or none')
     .option('--value-max <size>', 'maximum size of a value')
-  add('delete <name>', 'delete a bucket with all its keys', ofServer, {}, ofBuckets('bucketDeleteCommand'), bucket)
+  add(
+    'delete <name>',
+    'delete a bucket with all its keys',
+    connectionSettings,
+    {},
+    ofBuckets('bucketDeleteCommand'),
+    bucket,
+  )
     .alias('remove')
     .option('--yes', 'do not ask for confirmation')
   const cluster = program.command('cluster').description('show a cluster, and change its members')
@@ -319,7 +333,7 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
   add(
     'init',
     'found a cluster. Run this once, at one of the waiting nodes',
-    ['endpoint', 'timeout', 'dataDir'],
+    [...connectionSettings, 'dataDir'],
     {},
     ofChanges('clusterInitCommand'),
     cluster,
@@ -327,7 +341,7 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
   add(
     'recover',
     'give barred voters their votes back while another member is down. Keeps all members',
-    ['endpoint', 'timeout', 'dataDir'],
+    [...connectionSettings, 'dataDir'],
     {},
     ofChanges('clusterRecoverCommand'),
     cluster,

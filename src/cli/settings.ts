@@ -11,6 +11,7 @@
 import { durationExpected, parseDurationMs } from '../base/duration.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { suggestionFor } from '../base/suggestion.ts'
+import { SECRET_VARIABLES, withoutSecrets } from '../client/credentials.ts'
 import { bucketNameRule, isBucketName, isMemberName } from '../cluster/names.ts'
 import type { Compression, Durability } from '../config.ts'
 import { ConfigDefaults, Limits } from '../config.ts'
@@ -49,6 +50,10 @@ export type SettingValues = {
   readonly salvage: boolean
   readonly drainTimeout: number
   readonly endpoint: readonly URL[]
+  readonly tokenFile: string
+  readonly user: string
+  readonly passwordFile: string
+  readonly ca: string
   readonly bucket: string
   readonly timeout: number
   readonly output: OutputFormat
@@ -119,8 +124,7 @@ function parseFile(text: string): string | undefined {
 
 function parseEndpoint(text: string): URL | undefined {
   const url = URL.parse(/^https?:\/\//.test(text) ? text : `http://${text}`)
-  if (url === null || url.search !== '' || url.hash !== '' || url.username !== '' || url.password !== '')
-    return undefined
+  if (url === null || url.search !== '' || url.hash !== '') return undefined
   return url.hostname === '' ? undefined : url
 }
 
@@ -367,6 +371,42 @@ export const SettingTable: { readonly [Name in SettingName]: Setting<SettingValu
     parse: parseEndpoints,
     isList: true,
   },
+  tokenFile: {
+    flag: '--token-file',
+    argument: '<file>',
+    env: 'SUNWISE_TOKEN_FILE',
+    help: 'file that holds a token. SUNWISE_TOKEN takes the token itself',
+    expected: 'the path of a file',
+    fallback: '',
+    parse: parseFile,
+  },
+  user: {
+    flag: '--user',
+    argument: '<name>',
+    env: 'SUNWISE_USER',
+    help: 'user to log in as, with --password-file or SUNWISE_PASSWORD',
+    expected: 'the name of a user',
+    fallback: '',
+    parse: (text) => text,
+  },
+  passwordFile: {
+    flag: '--password-file',
+    argument: '<file>',
+    env: 'SUNWISE_PASSWORD_FILE',
+    help: 'file that holds the password of --user',
+    expected: 'the path of a file',
+    fallback: '',
+    parse: parseFile,
+  },
+  ca: {
+    flag: '--ca',
+    argument: '<file>',
+    env: 'SUNWISE_CA',
+    help: 'PEM file of the authority that signed the certificates of https endpoints',
+    expected: 'the path of a file',
+    fallback: '',
+    parse: parseFile,
+  },
   bucket: {
     flag: '--bucket',
     short: '-b',
@@ -412,7 +452,7 @@ const foreignVariables = [
   /^SUNWISE_(\w+_)?(SERVICE_(HOST|PORT)(_\w+)?|PORT_\d+_(TCP|UDP|SCTP)\w*|ENV_\w+)=/,
   /^SUNWISE_(\w+_)?(PORT=(tcp|udp|sctp):\/\/|NAME=\/)/,
   // Dockerfiles and install scripts describe the package with these.
-  /^SUNWISE_(VERSION|RELEASE|TAG|IMAGE|HOME|USER|GROUP|UID|GID|SHA\d*|CHECKSUM|DOWNLOAD_\w+)=/,
+  /^SUNWISE_(VERSION|RELEASE|TAG|IMAGE|HOME|GROUP|UID|GID|SHA\d*|CHECKSUM|DOWNLOAD_\w+)=/,
   /^SUNWISE_TEST_/,
 ]
 
@@ -456,7 +496,7 @@ function ownVariablesOf(environment: SettingSources['environment']): {
   readonly variables: Readonly<Record<string, string>>
   readonly warnings: readonly string[]
 } {
-  const known: string[] = [CONFIG_VARIABLE, ...settingNames.map((name) => SettingTable[name].env)]
+  const known: string[] = [CONFIG_VARIABLE, ...SECRET_VARIABLES, ...settingNames.map((name) => SettingTable[name].env)]
   const variables: Record<string, string> = {}
   const warnings: string[] = []
   for (const [name, raw = ''] of Object.entries(environment)) {
@@ -515,7 +555,8 @@ export function resolveSettings(sources: SettingSources): ResolvedSettings {
     const value = text === undefined ? undefined : setting.parse(text)
     if (value === undefined) {
       const expected = typeof setting.expected === 'string' ? setting.expected : setting.expected(text ?? '')
-      throw new SunwiseError('BAD_CONFIG', `${found[1]} is ${quoted(found[2])}; expected ${expected}`)
+      const shown = name === 'endpoint' ? withoutSecrets(text ?? JSON.stringify(found[2])) : found[2]
+      throw new SunwiseError('BAD_CONFIG', `${found[1]} is ${quoted(shown)}; expected ${expected}`)
     }
     values[name] = value
   }

@@ -63,6 +63,7 @@ import { roundMs } from '../base/round-ms.ts'
 import { bytesOfKey, ownBytesOfKey } from '../base/to-bytes.ts'
 import { type Durability, Limits } from '../config.ts'
 import type { QuorumLevel, Receipt } from '../replication/requests.ts'
+import type { Credentials } from './credentials.ts'
 import { type ClientBatchOperation, HttpClient } from './http-client.ts'
 
 export type {
@@ -102,7 +103,7 @@ const CONNECTIONS_MAX = 32
 /** Default maximum of attempts per request. With backoff, the deadline usually comes first. */
 const ATTEMPTS_MAX = 16
 
-export type ConnectOptions = {
+export type ConnectOptions = Credentials & {
   /**
    * Origins of servers of one cluster, such as `http://10.0.0.1:7070`. With more of them, the
    * client survives more failures.
@@ -126,13 +127,19 @@ export type ConnectOptions = {
 const optionsOfConnect = new OptionValidator<ConnectOptions>(
   {
     endpoints: true,
+    token: true,
+    tokenFile: true,
+    user: true,
+    password: true,
+    passwordFile: true,
+    ca: true,
     timeoutMs: true,
     connectionsMax: true,
     operationsMax: true,
     attemptsMax: true,
     hedges: true,
   },
-  { endpoint: 'endpoints', deadline: 'timeoutMs', timeout: 'timeoutMs' },
+  { endpoint: 'endpoints', username: 'user', deadline: 'timeoutMs', timeout: 'timeoutMs' },
   'BAD_CONFIG',
 )
 
@@ -161,6 +168,7 @@ export function connect(options: ConnectOptions): Client {
     connectionsMax,
     attemptsMax,
     hedges,
+    credentials: options,
     // `Connection` counts operations, and there are never more requests than operations.
     pendingMax: operationsMax,
   })

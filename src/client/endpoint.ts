@@ -9,6 +9,7 @@ import { IntMap } from '../base/int-map.ts'
 import { keyJsonBytesMax } from '../config.ts'
 import { LatencyEstimate } from '../replication/coordinator/latency-estimate.ts'
 import { Circuit } from './circuit.ts'
+import { authorityOf, authorizationOf, type Credentials, type Environment, withoutSecrets } from './credentials.ts'
 import type { HttpResponse } from './http-response.ts'
 
 /** Largest response that is read into memory. A larger one fails with RESPONSE_LIMIT. */
@@ -82,6 +83,7 @@ export class Endpoint {
    */
   keepsConnections = false
   readonly #url: URL
+  readonly #headers: OutgoingHttpHeaders
   /** Path prefix if a proxy serves the API below a path. Without a trailing slash. */
   readonly #pathPrefix: string
   readonly #agent: Agent
@@ -95,19 +97,28 @@ export class Endpoint {
    * @throws SunwiseError `BAD_CONFIG` if `address` is not an http or https URL, or has a query or a
    *   fragment
    */
-  constructor(address: string | URL, connectionsMax: number) {
+  constructor(address: string | URL, connectionsMax: number, credentials: Credentials, environment: Environment) {
     const url = URL.parse(String(address))
     if (url === null || !/^https?:$/.test(url.protocol)) {
-      throw new SunwiseError('BAD_CONFIG', `The endpoint ${String(address)} is not an http or https URL`)
+      throw new SunwiseError(
+        'BAD_CONFIG',
+        `The endpoint ${withoutSecrets(String(address))} is not an http or https URL`,
+      )
     }
     if (url.search !== '' || url.hash !== '') {
-      throw new SunwiseError('BAD_CONFIG', `The endpoint ${String(address)} has a query or a fragment; leave it out`)
+      throw new SunwiseError(
+        'BAD_CONFIG',
+        `The endpoint ${withoutSecrets(String(address))} has a query or a fragment; leave it out`,
+      )
     }
-    this.#url = url
+    const authorization = authorizationOf(url, credentials, environment)
+    this.#headers = authorization === undefined ? {} : { authorization }
+    const ca = authorityOf(url, credentials, environment)
+    this.#url = new URL(url.origin)
     this.#pathPrefix = url.pathname.replace(/\/+$/, '')
     this.origin = url.origin + this.#pathPrefix
     const isSecure = url.protocol === 'https:'
-    const agentOptions = { keepAlive: true, maxSockets: connectionsMax, maxFreeSockets: connectionsMax }
+    const agentOptions = { keepAlive: true, maxSockets: connectionsMax, maxFreeSockets: connectionsMax, ca }
     // An import of `node:http` would also load `fetch`, and one of `node:https` would load TLS.
     const http = isSecure ? process.getBuiltinModule('node:https') : process.getBuiltinModule('node:http')
     this.#agent = new http.Agent(agentOptions)
@@ -172,7 +183,7 @@ export class Endpoint {
         method: call.method,
         path: this.#pathPrefix + call.path,
         agent: this.#agent,
-        headers: { ...call.headers, 'content-length': call.body?.length ?? 0 },
+        headers: { ...this.#headers, ...call.headers, 'content-length': call.body?.length ?? 0 },
       })
       request = sent
       sent.on('error', onError)

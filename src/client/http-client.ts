@@ -24,6 +24,7 @@ import { type Durability, Limits } from '../config.ts'
 import type { QuorumLevel, Receipt } from '../replication/requests.ts'
 import type { ClusterChangeName } from '../server/http/cluster-change.ts'
 import type { ClusterSubject } from '../server/http/cluster-routes.ts'
+import type { Credentials, Environment } from './credentials.ts'
 import {
   bytesIn,
   type ClientEntry,
@@ -71,6 +72,9 @@ export type HttpClientOptions = {
   readonly pendingMax?: number
   /** Whether slow reads are also sent to a second server. Default true. */
   readonly hedges?: boolean
+  readonly credentials?: Credentials
+  /** The source of credentials that were not given. Default: that of the process. */
+  readonly environment?: Environment
 }
 
 export type GetOptions = CallOptions & {
@@ -233,6 +237,8 @@ export class HttpClient {
       attemptsMax: options.attemptsMax ?? ATTEMPTS_MAX,
       pendingMax: options.pendingMax ?? PENDING_MAX,
       hedges: options.hedges ?? true,
+      credentials: options.credentials,
+      environment: options.environment,
     })
   }
 

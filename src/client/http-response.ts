@@ -129,22 +129,21 @@ export function errorOfProblem(problem: Json, status: number, isRead: boolean): 
   })
 }
 
+const codeOfStatus: Readonly<Record<number, ErrorCode>> = {
+  401: 'UNAUTHENTICATED',
+  403: 'FORBIDDEN',
+  404: 'ROUTE_NOT_FOUND',
+  412: 'PRECONDITION_FAILED',
+  413: 'REQUEST_TOO_LARGE',
+  429: 'NOT_READY',
+  502: 'NOT_READY',
+  503: 'NOT_READY',
+  504: 'TIMEOUT',
+}
+
 /** Returns the error for a response without a problem document, for example from a proxy. */
 export function errorOfStatus(status: number, detail: string, isRead: boolean): SunwiseError {
-  const code: ErrorCode =
-    status === 404
-      ? 'ROUTE_NOT_FOUND'
-      : status === 412
-        ? 'PRECONDITION_FAILED'
-        : status === 413
-          ? 'REQUEST_TOO_LARGE'
-          : status === 429 || status === 502 || status === 503
-            ? 'NOT_READY'
-            : status === 504
-              ? 'TIMEOUT'
-              : status >= 400 && status < 500
-                ? 'BAD_REQUEST'
-                : 'INTERNAL'
+  const code = codeOfStatus[status] ?? (status >= 400 && status < 500 ? 'BAD_REQUEST' : 'INTERNAL')
   const outcome: Outcome = isRead || (status >= 400 && status < 500) ? 'none' : 'unknown'
   return new SunwiseError(code, detail, { outcome })
 }
@@ -160,7 +159,8 @@ export function errorOfResponse(response: HttpResponse, isRead: boolean): Sunwis
       // The body is not JSON. Use the status.
     }
   }
-  return errorOfStatus(response.status, `The server returned HTTP status ${response.status}`, isRead)
+  const advice = response.status === 401 ? '; give a valid token, or a user and its password' : ''
+  return errorOfStatus(response.status, `The server returned HTTP status ${response.status}${advice}`, isRead)
 }
 
 /** Returns the value of a header that occurs once. */

@@ -22,6 +22,7 @@ import { checkSignal } from '../base/option-validator.ts'
 import { plantedBug } from '../base/planted-bug.ts'
 import { roundMs } from '../base/round-ms.ts'
 import { Limits } from '../config.ts'
+import type { Credentials, Environment } from './credentials.ts'
 import { type Call, type CallOptions, Endpoint, type LatencyClass } from './endpoint.ts'
 import { errorOfResponse, type HttpResponse, headerOf, numberIn, parseJson } from './http-response.ts'
 import { identityIn, type Ring, replicasOf, ringIn } from './ring-routes.ts'
@@ -51,6 +52,9 @@ export type SenderOptions = {
   readonly pendingMax: number
   /** Whether slow reads are also sent to a second server. */
   readonly hedges: boolean
+  readonly credentials?: Credentials | undefined
+  /** The source of credentials that were not given. Default: that of the process. */
+  readonly environment?: Environment | undefined
 }
 
 /** The result of an attempt at one server. */
@@ -87,7 +91,10 @@ export class HttpSender {
     if (options.endpoints.length === 0)
       throw new SunwiseError('BAD_CONFIG', 'No endpoint was given; pass the URL of at least one server')
     this.#options = options
-    this.#endpoints = options.endpoints.map((address) => new Endpoint(address, options.connectionsMax))
+    const { connectionsMax, credentials = {}, environment = process.env } = options
+    this.#endpoints = options.endpoints.map(
+      (address) => new Endpoint(address, connectionsMax, credentials, environment),
+    )
     // Start at a random server, so that clients that start together spread out.
     this.#rotation = Math.floor(Math.random() * this.#endpoints.length)
   }

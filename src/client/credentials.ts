@@ -1,0 +1,129 @@
+/**
+ * Finds the credentials of a client: in its options, in the URL of an endpoint, or else in the
+ * environment. No error shows a secret.
+ */
+import { readFileSync } from 'node:fs'
+import { SunwiseError } from '../base/errors.ts'
+
+export type Credentials = {
+  /** A token from `sunwise token create`. Default: `SUNWISE_TOKEN`. */
+  readonly token?: string | undefined
+  /** Path of a file that holds the token. Default: `SUNWISE_TOKEN_FILE`. */
+  readonly tokenFile?: string | undefined
+  /** Name of a user, who also needs a password. Default: `SUNWISE_USER`. */
+  readonly user?: string | undefined
+  /** Default: `SUNWISE_PASSWORD`. */
+  readonly password?: string | undefined
+  /** Path of a file that holds the password. Default: `SUNWISE_PASSWORD_FILE`. */
+  readonly passwordFile?: string | undefined
+  /**
+   * The authority that signed the servers' certificates: PEM, or the path of a PEM file. Default:
+   * `SUNWISE_CA`, or else the authorities that Node trusts.
+   */
+  readonly ca?: string | Uint8Array | undefined
+}
+
+export type Environment = Readonly<Record<string, string | undefined>>
+
+/** Variables that hold secrets. They have no flag, because `ps` shows flags to every user. */
+export const SECRET_VARIABLES = ['SUNWISE_TOKEN', 'SUNWISE_PASSWORD'] as const
+
+const PEM_START = '-----BEGIN '
+
+const refusal = (message: string): SunwiseError => new SunwiseError('BAD_CONFIG', message)
+
+/** Files and variables often end in a line break that is not part of the secret. */
+const withoutLineEnd = (text: string): string => text.replace(/[\r\n]+$/, '')
+
+/** An empty variable counts as unset. */
+const variableOf = (environment: Environment, name: string): string | undefined =>
+  withoutLineEnd(environment[name] ?? '') || undefined
+
+/** The error leaves out the path, which may be a secret that was given in the wrong place. */
+function textIn(path: string | undefined, what: string): string | undefined {
+  if (path === undefined) return undefined
+  try {
+    return withoutLineEnd(new TextDecoder().decode(readFileSync(path)))
+  } catch (error) {
+    throw refusal(`Cannot read the ${what} file (${(error as NodeJS.ErrnoException).code}); check its path and owner`)
+  }
+}
+
+function bearer(token: string): string {
+  if (/^[\x21-\x7e]+$/.test(token)) return `Bearer ${token}`
+  throw refusal('The token is empty, or has spaces or special characters; copy it again')
+}
+
+function basic(user: string, password: string | undefined): string {
+  if (user === '' || user.includes(':')) throw refusal('The user name is empty or has a colon; give only the name')
+  if (password === undefined) throw refusal('The user has no password; set SUNWISE_PASSWORD, or give a password file')
+  return `Basic ${Buffer.from(`${user}:${password}`).toString('base64')}`
+}
+
+/** Decodes a part of a URL. A percent sign that starts no escape stands for itself. */
+function decoded(text: string): string {
+  try {
+    return decodeURIComponent(text)
+  } catch {
+    return text
+  }
+}
+
+/**
+ * Returns the `Authorization` header for the server at `url`, or undefined without credentials.
+ *
+ * @throws SunwiseError `BAD_CONFIG`
+ */
+export function authorizationOf(url: URL, given: Credentials, environment: Environment): string | undefined {
+  for (const name of ['token', 'tokenFile', 'user', 'password', 'passwordFile'] as const) {
+    if (given[name] !== undefined && typeof given[name] !== 'string') throw refusal(`${name} must be a string`)
+  }
+  const variable = (name: string): string | undefined => variableOf(environment, name)
+  const hasUserInUrl = url.username !== '' || url.password !== ''
+  const identities = [given.token, given.tokenFile, given.user, hasUserInUrl || undefined]
+  if (identities.filter((identity) => identity !== undefined).length > 1) {
+    throw refusal('Several credentials were given; use one of a token, a token file, a user, or a user in the URL')
+  }
+  const token = given.token ?? textIn(given.tokenFile, 'token')
+  if (token !== undefined) return bearer(token.trim())
+  const givenPassword = decoded(url.password) || (given.password ?? textIn(given.passwordFile, 'password'))
+  const password = (): string | undefined =>
+    givenPassword ?? variable('SUNWISE_PASSWORD') ?? textIn(variable('SUNWISE_PASSWORD_FILE'), 'password')
+  const user = hasUserInUrl ? decoded(url.username) : given.user
+  if (user !== undefined) return basic(user, password())
+  if (givenPassword === undefined) {
+    const inherited = variable('SUNWISE_TOKEN') ?? textIn(variable('SUNWISE_TOKEN_FILE'), 'token')
+    if (inherited !== undefined) return bearer(inherited.trim())
+  }
+  const inheritedUser = variable('SUNWISE_USER')
+  if (inheritedUser === undefined) {
+    if (givenPassword === undefined) return undefined
+    throw refusal('A password was given without a user; give the name of the user too')
+  }
+  // Dockerfiles use SUNWISE_USER for the account of the process, so it counts only with a password.
+  const found = password()
+  return found === undefined ? undefined : basic(inheritedUser, found)
+}
+
+/**
+ * Returns the authority for the server at `url` as PEM, or undefined if none applies.
+ *
+ * @throws SunwiseError `BAD_CONFIG`
+ */
+export function authorityOf(url: URL, given: Credentials, environment: Environment): string | undefined {
+  if (url.protocol !== 'https:') {
+    if (given.ca === undefined) return undefined
+    throw refusal(`A certificate authority was given, but ${url.origin} does not use TLS; write https://${url.host}`)
+  }
+  const ca = given.ca ?? variableOf(environment, 'SUNWISE_CA')
+  if (ca === undefined) return undefined
+  let pem = ca instanceof Uint8Array ? new TextDecoder().decode(ca) : String(ca)
+  if (typeof ca === 'string' && !ca.includes(PEM_START)) pem = textIn(ca, 'certificate authority')!
+  if (pem.includes(`${PEM_START}CERTIFICATE`)) return pem
+  throw refusal('The certificate authority holds no certificate; give the PEM file of the authority, such as ca.pem')
+}
+
+/** Returns text that was meant as URLs, without the parts that may hold a secret. */
+export function withoutSecrets(text: string): string {
+  return text.replace(/^(\w+:\/\/)?.*@/s, '$1***@').replace(/([?#]).+/s, '$1***')
+}
