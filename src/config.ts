@@ -401,7 +401,7 @@ export const Limits = {
   peerBackoffMsMin: 100,
   peerBackoffMsMax: 5_000,
   /** How often the certificate files are read again, to pick up changes. */
-  peerCertificatesMs: 10_000,
+  certificateReloadMs: 10_000,
   /** A worker whose last heartbeat is older than this is considered hung and is restarted. */
   workerHangMs: 5_000,
   /** This many worker crashes within `workerCrashWindowMs` end the process. */
@@ -428,13 +428,18 @@ export const DurabilityNumber = { os: 0, interval: 1, sync: 2 } as const satisfi
 /** How table blocks are stored on disk. Data in memory, including caches, is never compressed. */
 export type Compression = 'none' | 'zstd'
 
-/** Paths of the PEM files with which nodes authenticate each other. */
-export type CertificateFiles = {
-  /** The node's certificate, followed by the intermediate ones up to the authority. */
+/** Days for which `sunwise cert` makes a certificate valid. */
+export const certificateDaysDefault = 365
+
+/** Paths of the PEM files of a certificate and its private key. */
+export type KeyPairFiles = {
+  /** The certificate, followed by the intermediate ones up to the authority. */
   readonly certificate: string
   readonly key: string
-  readonly authority: string
 }
+
+/** Paths of the PEM files with which nodes authenticate each other. */
+export type CertificateFiles = KeyPairFiles & { readonly authority: string }
 
 export type Config = {
   readonly directory: string

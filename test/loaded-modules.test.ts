@@ -3,7 +3,7 @@
  * are loaded on first use.
  */
 import assert from 'node:assert/strict'
-import { writeFileSync } from 'node:fs'
+import { globSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { temporaryDirectory } from './support/temporary-directory.ts'
@@ -53,9 +53,20 @@ test('`sunwise get` loads neither a server nor other commands', async () => {
   const urls = await modulesOf(join(root, 'src', 'main.ts'), 'get', 'a', '--endpoint', 'http://127.0.0.1:9')
   assert.ok(urls.some((url) => url.endsWith('/src/client/http-client.ts')))
   assert.deepEqual(packagesIn(urls, 'valibot'), [])
+  assert.deepEqual(packagesIn(urls, '@peculiar'), [])
   const others = /\/src\/(host\/(node-host|server)|cli\/(start|doctor|export)-command)\.ts$/
   assert.deepEqual(
     urls.filter((url) => isOfServer(url) || others.test(url)),
     [],
   )
+})
+
+test('Only `sunwise cert` imports the library that creates certificates', () => {
+  const importersOf = (pattern: RegExp): string[] =>
+    globSync('src/**/*.ts', { cwd: root }).filter((file) => pattern.test(readFileSync(join(root, file), 'utf8')))
+  assert.deepEqual(importersOf(/^(?!import type).*'(@peculiar\/.*|reflect-metadata)'$/m), [
+    'src/cli/certificate-authority.ts',
+  ])
+  assert.deepEqual(importersOf(/\/certificate-authority\.ts'/), ['src/cli/cert-command.ts'])
+  assert.deepEqual(importersOf(/from '.*\/cert-command\.ts'/), [])
 })

@@ -174,6 +174,7 @@ for (const version of [oldest, '24']) {
     const { stdout, stderr } = await run(node, [script, join(folder, `library-${version}`)], { cwd: app })
     assert.deepEqual({ stdout, stderr }, { stdout: 'hellofunction', stderr: '' })
     assert.equal((await run(node, [program, '--version'])).stdout, `${manifest.version}\n`)
+    await run(node, [program, 'cert', 'db1', '--dir', join(folder, `certs-${version}`)])
     const flags = ['--data-dir', join(folder, `data-${version}`), '--shards', '1']
     await withServer(node, flags, (http) => putAndGet(node, http))
   })

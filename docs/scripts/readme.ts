@@ -243,7 +243,7 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   peerIdleMs: undefined,
   peerBackoffMsMin: undefined,
   peerBackoffMsMax: undefined,
-  peerCertificatesMs: undefined,
+  certificateReloadMs: undefined,
   workerHangMs: 'Time after which a shard that does not respond is restarted',
   workerCrashesMax: 'Restarts of shards within `workerCrashWindowMs` that end the process with `WORKERS_FAILED`',
   workerCrashWindowMs: 'See `workerCrashesMax`',

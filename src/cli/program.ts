@@ -5,7 +5,7 @@
 import { readFileSync } from 'node:fs'
 import { Command, CommanderError } from 'commander'
 import { SunwiseError } from '../base/errors.ts'
-import { backupsKeptDefault } from '../config.ts'
+import { backupsKeptDefault, certificateDaysDefault } from '../config.ts'
 import { version } from '../host/version.ts'
 import type { CommandContext } from './command-context.ts'
 import { devNodesMax } from './dev-ports.ts'
@@ -165,7 +165,7 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     const command = parent.command(name).description(description)
     // Commander passes the operands first, then the options and the command.
     command.action(async (...passed: unknown[]) => {
-      const operands = passed.slice(0, -2) as string[]
+      const operands = passed.slice(0, -2).flat() as string[]
       const options = passed.at(-2) as Readonly<Record<string, unknown>>
       let output = outputOf(options, terminal)
       try {
@@ -260,6 +260,16 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
       return doctorCommand(context, machinery.deepCheck)
     },
   )
+  add(
+    'cert <hosts...>',
+    'create a TLS certificate for each host, and an authority if there is none. A host is its comma-separated names and IP addresses',
+    [],
+    {},
+    commandsOf(() => import('./cert-command.ts'))('certCommand'),
+  )
+    .option('--dir <directory>', 'directory of the authority and the certificates (default: certs)')
+    .option('--days <count>', `days until the certificates expire (default: ${certificateDaysDefault})`)
+    .option('--clients-only', 'the certificates can serve clients, such as at a proxy, but cannot join a cluster')
   const backup = program.command('backup').description('back up a data directory. Its node may be running')
   backup.showHelpAfterError('(use --help to see all commands and options)')
   const create = ofBackups('backupCreateCommand')

@@ -247,7 +247,7 @@ export const SettingTable: { readonly [Name in SettingName]: Setting<SettingValu
     flag: '--peer-ca',
     argument: '<file>',
     env: 'SUNWISE_PEER_CA',
-    help: 'PEM file of the certificate authority. It must sign only nodes of this cluster',
+    help: 'PEM file of the certificate authority. Every node that it signs can join this cluster',
     expected: 'the path of a file',
     fallback: '',
     parse: parseFile,

@@ -13,13 +13,14 @@ import {
 } from 'node:tls'
 import { Limits } from '../../config.ts'
 import { bindErrorOf } from '../../server/http/address.ts'
+import type { ReloadingCertificate } from '../os/reloading-certificate.ts'
 import { DescriptorGuard } from '../os/resource-limits.ts'
 import { formatPeerAddress, type PeerAddress } from './peer-address.ts'
-import { isCertificateFor, type PeerCertificates } from './peer-certificates.ts'
+import { isCertificateFor } from './peer-certificates.ts'
 
 export type PeerSocketsOptions = {
   /** Undefined: connections are not encrypted. */
-  readonly certificates: PeerCertificates | undefined
+  readonly certificates: ReloadingCertificate | undefined
   /** Called with each connection that another node has opened. */
   readonly accepted: (socket: Socket) => void
   /** Called if one side has no certificate, or one that the other side rejects. */
@@ -77,8 +78,8 @@ export class PeerSockets {
     const { certificates, unproven } = this.#options
     const way = { host, port, lookup, allowHalfOpen: true }
     if (certificates === undefined) return this.#keep(connect(way, ready))
-    // The CA signs only certificates of this cluster's nodes, so the host name is not checked.
-    // Nodes announce their own addresses.
+    // Nodes announce their own addresses, so the host name is not checked. `isProven` checks that
+    // the certificate is meant for a node.
     const proof = {
       secureContext: certificates.context,
       rejectUnauthorized: true,

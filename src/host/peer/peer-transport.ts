@@ -20,13 +20,14 @@ import { type CertificateFiles, Limits } from '../../config.ts'
 import type { Clock, Lane, Network, Random } from '../../env.ts'
 import type { Peer, Respond } from '../../replication/replica/peer-network.ts'
 import { isLoopback } from '../../server/http/address.ts'
+import type { ReloadingCertificate } from '../os/reloading-certificate.ts'
 import { DnsResolver } from './dns-resolver.ts'
 import { protocolVersions } from './frame.ts'
 import type { HandshakeRefusal, Hello, Versions } from './handshake.ts'
 import { InboundConnection } from './inbound-connection.ts'
 import { OutboundConnection } from './outbound-connection.ts'
 import { formatPeerAddress, parsePeerAddress } from './peer-address.ts'
-import { PeerCertificates } from './peer-certificates.ts'
+import { readPeerCertificates } from './peer-certificates.ts'
 import type { PeerContext } from './peer-context.ts'
 import { PeerCounters } from './peer-counters.ts'
 import { PeerSockets } from './peer-sockets.ts'
@@ -87,11 +88,6 @@ export type PeerStatus = {
 const tickMs = 100
 const linksMax = { bulk: Limits.peerAddressesMax, probe: Limits.peerProbeConnectionsOutMax } as const
 const inboundMax = { bulk: Limits.peerConnectionsMax, probe: Limits.peerProbeConnectionsInMax } as const
-/**
- * Time before the expiry of the certificate at which warnings start, and the interval between them.
- */
-const certificateWarnMs = 7 * 86_400_000
-const certificateWarnIntervalMs = 3_600_000
 
 export class PeerTransport implements Network {
   readonly counters = new PeerCounters()
@@ -107,7 +103,7 @@ export class PeerTransport implements Network {
   /** Incoming connections that are ending, whose peers have already opened new ones. */
   readonly #leaving = new Set<InboundConnection>()
   readonly #sockets: PeerSockets
-  readonly #certificates: PeerCertificates | undefined
+  readonly #certificates: ReloadingCertificate | undefined
   readonly #warnings: PeerWarnings
   #timer: NodeJS.Timeout | undefined
   #clusterId: string | undefined
@@ -116,7 +112,7 @@ export class PeerTransport implements Network {
   #isClosing = false
   #nextCertificatesMs = 0
 
-  private constructor(options: PeerTransportOptions, certificates: PeerCertificates | undefined) {
+  private constructor(options: PeerTransportOptions, certificates: ReloadingCertificate | undefined) {
     this.#options = options
     this.#clusterId = options.clusterId
     this.#certificates = certificates
@@ -168,9 +164,9 @@ export class PeerTransport implements Network {
 
   /** Rejects with ADDRESS_REFUSED, ADDRESS_IN_USE or BAD_CONFIG. */
   static async listen(options: PeerTransportOptions): Promise<PeerTransport> {
-    const { host, advertised, certificates: files } = options
+    const { host, advertised, certificates: files, nodeId, clock, warn = () => {} } = options
     if (!options.insecure && files === undefined && !isLoopback(host)) {
-      const message = `Cannot listen on ${host} without certificates: anybody in the network could act as a node. Set certificates, or "insecure" if you trust the network`
+      const message = `Anybody who reaches ${host} could act as a node: give --peer-cert, --peer-key and --peer-ca from "sunwise cert" (\`peerCertificates\` in the library), or --insecure in a lab`
       throw new SunwiseError('ADDRESS_REFUSED', message)
     }
     const isId = (id: string): boolean => /^[0-9a-f]{16}$/.test(id) && !/^0+$/.test(id)
@@ -183,11 +179,9 @@ export class PeerTransport implements Network {
         'BAD_CONFIG',
         `Other nodes cannot connect to ${host}: set --advertise to an address that they can reach`,
       )
-    const certificates = files === undefined ? undefined : await PeerCertificates.read(files, options.nodeId)
+    const certificates = files && (await readPeerCertificates(files, nodeId, { clock, warn }))
     const transport = new PeerTransport(options, certificates)
     await transport.#open()
-    if ((await certificates?.isKeyOpen()) === true)
-      options.warn?.(`Every user of this machine can read the key of this node, "${files!.key}"`)
     return transport
   }
 
@@ -254,7 +248,7 @@ export class PeerTransport implements Network {
     for (const link of this.#allLinks()) link.tick(nowMs)
     for (const connection of this.#allInbound()) connection.tick(nowMs)
     if (this.#certificates === undefined || nowMs < this.#nextCertificatesMs) return
-    this.#nextCertificatesMs = nowMs + Limits.peerCertificatesMs
+    this.#nextCertificatesMs = nowMs + Limits.certificateReloadMs
     this.#renew(this.#certificates)
   }
 
@@ -294,23 +288,12 @@ export class PeerTransport implements Network {
    * Reads the certificate files again. If they have changed, uses them and replaces all
    * connections.
    */
-  async #renew(certificates: PeerCertificates): Promise<void> {
-    try {
-      if (await certificates.renew()) {
-        this.counters.renewals++
-        this.#sockets.renew()
-        for (const link of this.#allLinks()) link.renew()
-        for (const connection of this.#admittedInbound()) connection.renew()
-      }
-    } catch (error) {
-      this.#warnings.say(`${error instanceof Error ? error.message : error}; the previous certificates stay in use`)
-    }
-    const { endsMs } = certificates
-    if (endsMs - this.#options.clock.epochMs() < certificateWarnMs)
-      this.#warnings.say(
-        `The certificate of this node expires at ${new Date(endsMs).toISOString()}`,
-        certificateWarnIntervalMs,
-      )
+  async #renew(certificates: ReloadingCertificate): Promise<void> {
+    if (!(await certificates.reload())) return
+    this.counters.renewals++
+    this.#sockets.renew()
+    for (const link of this.#allLinks()) link.renew()
+    for (const connection of this.#admittedInbound()) connection.renew()
   }
 
   #allLinks(): readonly OutboundConnection[] {

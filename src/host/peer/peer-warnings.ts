@@ -2,7 +2,7 @@
 import type { Clock } from '../../env.ts'
 import type { PeerProblem } from './peer-counters.ts'
 
-const intervalMsDefault = 60_000
+const intervalMs = 60_000
 const textsMax = 256
 const versionAdvice =
   'Run the same version on both, or move the data to a new cluster with "sunwise export" and "sunwise import"'
@@ -24,8 +24,8 @@ export class PeerWarnings {
     this.say(`Peer ${where}: ${problemTexts[problem]}${more === '' ? '' : ` (${more})`}${advice}`)
   }
 
-  /** Logs a text, unless it was logged within the last `intervalMs`. */
-  say(text: string, intervalMs = intervalMsDefault): void {
+  /** Logs a text, unless it was logged recently. */
+  say(text: string): void {
     const nowMs = this.#clock.monotonicMs()
     if (this.#warn === undefined || nowMs - (this.#warnedMs.get(text) ?? Number.NEGATIVE_INFINITY) < intervalMs) return
     this.#warnedMs.delete(text)
@@ -47,7 +47,7 @@ const problemTexts: { readonly [Problem in PeerProblem]: string } = {
   clock: 'its messages have future timestamps: the clock of one of the two nodes was paused',
   cluster: 'it belongs to another cluster',
   sameNode: 'it has the id of this node: a data directory was copied',
-  certificate: 'its certificate does not match its node id',
+  certificate: 'its certificate is for another node, or only for connections of clients',
   full: 'it has reached its connection limit',
   closing: 'it is stopping',
   handshakeTimeout: 'it did not finish the handshake in time',

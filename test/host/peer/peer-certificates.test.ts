@@ -12,6 +12,7 @@ import { encodeHello, encodeWelcome } from '../../../src/host/peer/handshake.ts'
 import { isCertificateFor } from '../../../src/host/peer/peer-certificates.ts'
 import type { PeerTransportOptions } from '../../../src/host/peer/peer-transport.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
+import { createCertificate } from '../../support/certificates.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { until } from '../../support/wait.ts'
 import { Authority, writeCertificates } from './certificates.ts'
@@ -80,10 +81,10 @@ test('PeerTransport.listen() refuses unusable certificates and says why', async 
     })
   }
   await refused({ ...good, key: join(directory, 'none') }, /Cannot read ".*none": ENOENT/)
-  await refused({ ...good, certificate: good.key }, /is not signed by/)
+  await refused({ ...good, certificate: good.key }, /has no certificate in PEM format/)
   const other = writeCertificates(join(directory, 'other'), untrusted.issue(), [cluster])
   await refused(other, /is not signed by/)
-  await refused({ ...good, key: other.key }, /key values mismatch/)
+  await refused({ ...good, key: other.key }, /the key belongs to another certificate/)
   await refused(
     writeCertificates(join(directory, 'second'), cluster.issue([idOf(2)]), [cluster]),
     /not issued for this node/,
@@ -134,6 +135,22 @@ test('PeerTransport: a node with the certificate of another node is refused in b
   const impostor = await impersonate(t, filesOf(2), idOf(3))
   impostor.dial(a.transport.port)
   await until('it is turned away', () => a.transport.counters.problems('in', 'certificate') === 1)
+  a.transport.send(impostor.address, textOf('secret'), 'bulk')
+  await until('it is not spoken to', () => a.transport.counters.problems('out', 'certificate') === 1)
+  assert.equal(impostor.heard(), 0)
+})
+
+test('PeerTransport: a certificate that is only for clients cannot act as a node in either direction', async (t) => {
+  const directory = temporaryDirectory(t)
+  const a = await open(t, 1, { certificates: await createCertificate(directory, 'a') })
+  const b = await open(t, 2, { certificates: await createCertificate(directory, `b,sunwise:node:${idOf(2)}`) })
+  b.transport.send(a.transport.address, textOf('x'), 'bulk')
+  await until('a node is heard', () => a.come.length === 1)
+  const certificates = await createCertificate(directory, 'proxy', '--clients-only')
+  await assert.rejects(openPeer({ certificates }), /cannot be used between nodes/)
+  const impostor = await impersonate(t, certificates, idOf(3))
+  impostor.dial(a.transport.port)
+  await until('it is turned away', () => a.transport.counters.problems('in', 'tls') === 1)
   a.transport.send(impostor.address, textOf('secret'), 'bulk')
   await until('it is not spoken to', () => a.transport.counters.problems('out', 'certificate') === 1)
   assert.equal(impostor.heard(), 0)
@@ -208,9 +225,9 @@ test('PeerTransport keeps its certificates if new ones are invalid, and warns be
   const certificates = writeCertificates(directory, cluster.issue([], [], Date.now() + 3 * 86_400_000), [cluster])
   const a = await open(t, 1, { clock, certificates })
   writeCertificates(directory, untrusted.issue(), [cluster])
-  clock.advance(Limits.peerCertificatesMs + 1)
-  await until('it says so', () => a.warnings.some((text) => /the previous certificates stay in use/.test(text)))
-  assert.ok(a.warnings.some((text) => /The certificate of this node expires at/.test(text)))
+  clock.advance(Limits.certificateReloadMs + 1)
+  await until('it says so', () => a.warnings.some((text) => /the previous certificate stays in use/.test(text)))
+  assert.ok(a.warnings.some((text) => /The certificate ".*" expires at/.test(text)))
   const b = await open(t, 2, { certificates: writeCertificates(join(directory, 'b'), cluster.issue(), [cluster]) })
   b.transport.send(a.transport.address, textOf('x'), 'bulk')
   await until('it goes on', () => a.come.length === 1)
