@@ -325,6 +325,44 @@ export const Limits = {
   targetCharactersMax: 12 * KiB,
   /** Maximum size of the request line and the headers. More is 431 HEADERS_TOO_LARGE. */
   headerBytesMax: 16 * KiB,
+  /** Length of a new password. Others are 400 BAD_USER. */
+  passwordCharactersMin: 8,
+  passwordBytesMax: 256,
+  /** A longer Authorization header cannot hold valid credentials. It is 401 UNAUTHENTICATED. */
+  authorizationCharactersMax: 512,
+  /** Memory that the parameters of a stored hash may ask for. A node computes one hash at a time. */
+  passwordHashBytesMax: 160 * MiB,
+  /** New passwords that wait for their hash on one thread. Further ones get 503 OVERLOADED. */
+  passwordHashesWaitingMax: 32,
+  /**
+   * Different passwords that wait for a check on one thread, and the longest wait. Beyond either,
+   * an attempt gets 429 TOO_MANY_LOGINS.
+   */
+  loginsWaitingMax: 256,
+  loginWaitMsMax: 10_000,
+  /**
+   * Requests of one thread that wait for these checks. As many refusals can wait for their delay.
+   * Further ones are sent at once.
+   */
+  loginRequestsMax: 4096,
+  /** Delay of the response to wrong credentials. It doubles with each failure of the address. */
+  loginDelayMsMin: 50,
+  loginDelayMsMax: 2000,
+  /** The failures of an address are forgotten after this time without another one. */
+  loginFailuresKeptMs: 60_000,
+  /**
+   * Addresses, and user names at an address, whose failures one thread counts. Each takes less than
+   * 300 bytes. Beyond it, the least recently used is forgotten.
+   */
+  loginSourcesMax: 4096,
+  /**
+   * Verified passwords that a node remembers, 16 bytes each. A password takes one entry, and one
+   * more for each address that uses it. A forgotten one is checked again.
+   */
+  verifiedPasswordsMax: 16_384,
+  /** Accepted Authorization headers that one thread keeps for a quick lookup, and for how long. */
+  acceptedHeadersMax: 4096,
+  acceptedHeaderMs: 2000,
   /** Maximum nesting of JSON from clients. Deeper is 400 BAD_REQUEST. */
   jsonDepthMax: 32,
   /** Largest body with bucket properties. A larger one is 413 REQUEST_TOO_LARGE. */

@@ -70,6 +70,7 @@ export const ErrorTable = {
     4,
   ),
   TOO_MANY_BUCKETS: row(409, 'The cluster has the maximum number of buckets', 'none', false, 4),
+  TOO_MANY_LOGINS: row(429, 'Too many passwords wait for a check', 'none', true, 5),
   OVERLOADED: row(503, 'A queue of this node is full', 'none', true, 5),
   SHARD_UNAVAILABLE: row(503, 'The shard that owns the key is restarting', 'none', true, 5),
   QUORUM_NOT_MET: row(503, 'Too few replicas responded', 'unknown', true, 5),

@@ -5,6 +5,7 @@
  */
 import { setFlagsFromString } from 'node:v8'
 import type { Compression, Durability } from '../config.ts'
+import { createLoginMemory } from '../server/auth/verified-passwords.ts'
 import { probeBind } from '../server/http/address.ts'
 import { HttpCounters } from '../server/http/counters.ts'
 import { httpLimitsOf } from '../server/http/front.ts'
@@ -111,6 +112,7 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
         limits: httpLimitsOf(config),
         allowedHosts: options.allowedHosts ?? [],
         insecure: options.insecure,
+        loginMemory: createLoginMemory(),
         warmUpMs: options.warmUpMs ?? 0,
       },
       listensItself,

@@ -2,6 +2,8 @@
 
 import { setTimeout as delay } from 'node:timers/promises'
 import { Limits } from '../config.ts'
+import { Authenticator } from '../server/auth/authenticator.ts'
+import { isLoopback } from '../server/http/address.ts'
 import { HttpCounters, renderHttpMetrics } from '../server/http/counters.ts'
 import {
   createHttpServer,
@@ -72,6 +74,13 @@ export async function startThreadHttp(
     return problems.length === 0 && isWarmingUp() ? ['the node is warming up'] : problems
   }
   const options: HttpServerOptions = {
+    authenticator: new Authenticator({
+      users: { version: 0, isOpen: true, find: () => undefined, findToken: () => undefined },
+      allowsOpenStore: http.insecure || isLoopback(where.host),
+      memory: http.loginMemory,
+      clock: runtime.clock,
+      onFailure: () => counters[listener]!.authenticationFailed(),
+    }),
     coordinator: runtime.coordinator,
     cluster: runtime.cluster,
     buckets: runtime.buckets,

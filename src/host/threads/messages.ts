@@ -88,6 +88,8 @@ export type HttpInit = {
   readonly allowedHosts: readonly string[]
   /** Shared memory of the HTTP counters, one per shard worker. */
   readonly counters: readonly SharedArrayBuffer[]
+  /** Shared memory of the authenticators. */
+  readonly loginMemory: SharedArrayBuffer
   readonly insecure: boolean
   /** Time for the warm-up of a listener. 0 for none. */
   readonly warmUpMs: number

@@ -12,6 +12,7 @@
  *     4                    bytes of request bodies
  *     5                    bytes of response bodies
  *     6                    requests whose client disconnected before the response
+ *     7                    requests with wrong credentials
  *     8  + method * 6      requests by method and status class (index 1 to 5 of the class)
  *     44 + method * 20     latency by method: 18 buckets (not cumulative), then the sum in ms
  *     164 + code number    problem responses by error code
@@ -34,6 +35,7 @@ const clientErrorsAt = 3
 const bytesInAt = 4
 const bytesOutAt = 5
 const abandonedAt = 6
+const authFailuresAt = 7
 const requestsAt = 8
 const latencyAt = requestsAt + countedMethods.length * 6
 const latencyStride = 20
@@ -124,6 +126,11 @@ export class HttpCounters {
     this.#add(abandonedAt, 1)
   }
 
+  /** Counts a request with a wrong password or token. */
+  authenticationFailed(): void {
+    this.#add(authFailuresAt, 1)
+  }
+
   #add(index: number, amount: number): void {
     this.#values[index] = this.#values[index]! + amount
   }
@@ -159,6 +166,7 @@ export function renderHttpMetrics(counters: readonly HttpCounters[]): string {
     'Requests whose client disconnected before the response',
     abandonedAt,
   )
+  single('sunwise_http_auth_failures_total', 'counter', 'Requests with a wrong password or token', authFailuresAt)
   single('sunwise_http_request_bytes_total', 'counter', 'Bytes of request bodies', bytesInAt)
   single('sunwise_http_response_bytes_total', 'counter', 'Bytes of response bodies', bytesOutAt)
 

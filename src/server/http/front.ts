@@ -8,9 +8,11 @@ import type { ClusterRequests } from '../../cluster/admin-requests.ts'
 import { type Config, httpBytesMax, Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import type { BucketAdmin, DataRequests } from '../../replication/requests.ts'
+import type { Authenticator } from '../auth/authenticator.ts'
 import { HostList } from './address.ts'
 import { BudgetQueue } from './budget-queue.ts'
 import type { HttpCounters } from './counters.ts'
+import { HttpCredentials } from './credentials.ts'
 import { PauseDetector } from './pause-detector.ts'
 
 /** A log for errors that only the operator should see. */
@@ -81,6 +83,7 @@ export type FrontOptions = {
   readonly nodeId: string
   /** Names that requests may use for this node, in addition to localhost and the bound address. */
   readonly allowedHosts: readonly string[]
+  readonly authenticator: Authenticator
   readonly coordinator: DataRequests
   readonly buckets: BucketAdmin
   /** Only on a cluster member. */
@@ -103,6 +106,7 @@ export class Front {
   readonly version: string
   readonly nodeId: string
   readonly hosts: HostList
+  readonly credentials: HttpCredentials
   readonly coordinator: DataRequests
   readonly buckets: BucketAdmin
   readonly cluster: ClusterRequests | undefined
@@ -133,6 +137,7 @@ export class Front {
     this.version = options.version
     this.nodeId = options.nodeId
     this.hosts = new HostList(options.allowedHosts)
+    this.credentials = new HttpCredentials(options.authenticator)
     this.coordinator = options.coordinator
     this.buckets = options.buckets
     this.cluster = options.cluster

@@ -3,6 +3,7 @@
  *
  * The requests store nothing. They read random keys, and write others with `If-Match: *`, which
  * fails. They go to a temporary server on loopback, so the HTTP metrics do not count them.
+ * Other processes can reach that server, so it accepts only a token that never leaves this file.
  */
 import { randomUUID } from 'node:crypto'
 import { connect } from 'node:net'
@@ -18,18 +19,19 @@ type Conditions = { readonly isOver: () => boolean; readonly mayWrite: () => boo
 /** Sends requests until `isOver` returns true. `options` are those of the node's real server. */
 export async function warmUp(options: HttpServerOptions, conditions: Conditions): Promise<void> {
   const limits = { ...options.limits, connectionsMax: connections }
-  const server = createHttpServer({ ...options, limits, counters: new HttpCounters() })
+  const { authenticator, token } = options.authenticator.withSoleToken('default')
+  const server = createHttpServer({ ...options, authenticator, limits, counters: new HttpCounters() })
   const { host, port } = await server.listen({ host: '127.0.0.1', port: 0 })
-  await Promise.all(Array.from({ length: connections }, () => sendRequests(host, port, conditions)))
+  await Promise.all(Array.from({ length: connections }, () => sendRequests(host, port, token, conditions)))
   await server.drain(0)
 }
 
 /** Alternates reads and writes over one connection. Resolves when it is closed. */
-function sendRequests(host: string, port: number, { isOver, mayWrite }: Conditions): Promise<void> {
+function sendRequests(host: string, port: number, token: string, { isOver, mayWrite }: Conditions): Promise<void> {
   const socket = connect({ host, port, noDelay: true })
   let count = 0
   const sendNext = (): void => {
-    const head = `/v1/kv/default/${randomUUID()} HTTP/1.1\r\nHost: localhost\r\n`
+    const head = `/v1/kv/default/${randomUUID()} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer ${token}\r\n`
     if (isOver()) socket.destroy()
     else if (count++ % 2 === 0 || !mayWrite()) socket.write(`GET ${head}\r\n`)
     else socket.write(`PUT ${head}If-Match: *\r\nContent-Length: ${value.length}\r\n\r\n${value}`)

@@ -2,6 +2,7 @@
  * Shared by the HTTP tests: a server over the fake coordinator, a keep-alive client, and raw
  * sockets.
  */
+
 import { type IncomingHttpHeaders, request } from 'node:http'
 import { connect } from 'node:net'
 import type { EpochMs, MonotonicMs } from '../../../src/base/ids.ts'
@@ -9,6 +10,7 @@ import { HttpCounters, renderHttpMetrics } from '../../../src/server/http/counte
 import { type HttpLimits, httpLimitsOf } from '../../../src/server/http/front.ts'
 import { createHttpServer, type HttpServer, type HttpServerOptions } from '../../../src/server/http/server.ts'
 import { within } from '../../support/wait.ts'
+import { authenticatorOf, FakeUsers } from '../auth/fake-users.ts'
 import { FakeBuckets, FakeCoordinator } from './fake-coordinator.ts'
 
 export type Response = {
@@ -41,6 +43,7 @@ export class Harness {
   constructor(options: Partial<HttpServerOptions> = {}) {
     this.server = createHttpServer({
       descriptors: { isTooMany: () => false },
+      authenticator: authenticatorOf(new FakeUsers()),
       coordinator: this.coordinator,
       buckets: this.buckets,
       clock: {

@@ -1,0 +1,201 @@
+/**
+ * Turns credentials into a `Caller`, for one serving thread and any protocol.
+ *
+ * `known` accepts tokens, and passwords that the same source has already proved. `verify` sends all
+ * other passwords through a queue. If `known` accepted a password from any source, its quick
+ * response would let an attacker test guesses without waiting in that queue.
+ *
+ * Both look up the user at each call, so a change of users needs no invalidation here.
+ */
+import { SunwiseError } from '../../base/errors.ts'
+import type { UserAdmin } from '../../cluster/topology/users.ts'
+import { Limits } from '../../config.ts'
+import { Caller } from './caller.ts'
+import { type Login, LoginQueue, sourceOf } from './login-queue.ts'
+import { decoyHash, matchesHash, shareHashLock, withHashLock } from './passwords.ts'
+import { createToken, matchesTokenHash, tokenIdOf } from './tokens.ts'
+import { VerifiedPasswords } from './verified-passwords.ts'
+
+export type UserLookup = Pick<UserAdmin, 'version' | 'isOpen' | 'find' | 'findToken'>
+
+type Password = { readonly type: 'password'; readonly name: string; readonly password: string }
+export type Secret = Password | { readonly type: 'token'; readonly token: string }
+
+export type VerifyCallback = (error: SunwiseError | undefined, caller: Caller | undefined) => void
+
+export type AuthenticatorOptions = {
+  readonly users: UserLookup
+  /** Whether a store without users serves everybody: the listener is on loopback, or `--insecure`. */
+  readonly allowsOpenStore: boolean
+  /** From `createLoginMemory`. All threads of a node share it. */
+  readonly memory: SharedArrayBuffer
+  readonly clock: { monotonicMs(): number }
+  /** Called for each request with wrong credentials. */
+  readonly onFailure: () => void
+}
+
+/** One password from one source, and all requests that wait for its check. */
+type Attempt = Login & {
+  readonly secret: Password
+  /** The user's hash when the attempt arrived. */
+  readonly hash: string
+  readonly waiters: VerifyCallback[]
+}
+
+export class Authenticator {
+  readonly #options: AuthenticatorOptions
+  readonly #users: UserLookup
+  readonly #verified: VerifiedPasswords
+  readonly #queue: LoginQueue<Attempt>
+  /** Attempts that wait or are being checked, by id. */
+  readonly #attempts = new Map<string, Attempt>()
+  /** Requests that wait for a check. */
+  #waiting = 0
+  /** Refusals that wait for the end of their delay. */
+  #delayed = 0
+  #isChecking = false
+
+  constructor(options: AuthenticatorOptions) {
+    this.#users = options.users
+    this.#options = options
+    this.#verified = new VerifiedPasswords(options.memory)
+    this.#queue = new LoginQueue(() => options.clock.monotonicMs())
+    shareHashLock(this.#verified.hashLock)
+  }
+
+  /** Changes with the users. A `Caller` may be reused only while it stays the same. */
+  get version(): number {
+    return this.#users.version
+  }
+
+  /** The caller of all requests if the store is open, whatever credentials they have. */
+  get anonymous(): Caller | undefined {
+    return this.#options.allowsOpenStore && this.#users.isOpen ? Caller.anonymous : undefined
+  }
+
+  /** Returns an authenticator that accepts nothing but a new token, which may write one bucket. */
+  withSoleToken(bucketName: string): { readonly authenticator: Authenticator; readonly token: string } {
+    const { id, hash, secret } = createToken()
+    const user = { name: id, role: 'write', buckets: [bucketName], passwordHash: decoyHash } as const
+    const token = { id, hash, user: id, description: undefined, createdAtMs: 0 }
+    const users: UserLookup = {
+      version: 0,
+      isOpen: false,
+      find: (name) => (name === id ? user : undefined),
+      findToken: (other) => (other === id ? token : undefined),
+    }
+    return { authenticator: new Authenticator({ ...this.#options, users }), token: secret }
+  }
+
+  /** Returns the caller if no scrypt is needed. Otherwise the request must go to `verify`. */
+  known(secret: Secret, remoteAddress: string | undefined): Caller | undefined {
+    if (secret.type === 'token') {
+      const token = this.#users.findToken(tokenIdOf(secret.token) ?? '')
+      const isValid = token !== undefined && matchesTokenHash(secret.token, token.hash)
+      const owner = isValid ? this.#users.find(token.user) : undefined
+      return owner && new Caller(owner)
+    }
+    const user = this.#users.find(secret.name)
+    const proof = this.#fingerprintOf(secret, user?.passwordHash ?? decoyHash, sourceOf(remoteAddress))
+    return this.#verified.has(proof) && user !== undefined ? new Caller(user) : undefined
+  }
+
+  /**
+   * Calls `done` once, possibly at once. Fails after a delay with UNAUTHENTICATED, or with
+   * TOO_MANY_LOGINS if the password was not checked.
+   */
+  verify(secret: Secret, remoteAddress: string | undefined, done: VerifyCallback): void {
+    const caller = this.known(secret, remoteAddress)
+    if (caller !== undefined) return done(undefined, caller)
+    const source = sourceOf(remoteAddress)
+    if (secret.type === 'token') {
+      const id = this.#verified.fingerprintOf(secret.token).toString('base64')
+      const error = new SunwiseError('UNAUTHENTICATED', 'The token is wrong or was revoked. Use a valid one')
+      this.#options.onFailure()
+      return this.#refuse(done, error, this.#queue.fail({ id, source, nameId: '' }))
+    }
+    if (this.#waiting >= Limits.loginRequestsMax) return this.#refuseUnchecked(source, done)
+    const hash = this.#users.find(secret.name)?.passwordHash ?? decoyHash
+    const id = this.#fingerprintOf(secret, hash, source).toString('base64')
+    this.#waiting++
+    const same = this.#attempts.get(id)
+    if (same !== undefined) return void same.waiters.push(done)
+    const nameId = this.#verified.fingerprintOf(secret.name).toString('base64')
+    const attempt: Attempt = { id, source, nameId, secret, hash, waiters: [done] }
+    if (this.#queue.isRepeatedFailure(attempt)) return this.#reject(attempt)
+    this.#attempts.set(id, attempt)
+    const dropped = this.#queue.add(attempt)
+    if (dropped !== undefined) this.#drop(dropped)
+    if (!this.#isChecking) void this.#checkAll()
+  }
+
+  async #checkAll(): Promise<void> {
+    this.#isChecking = true
+    const queue = this.#queue
+    while (queue.length > 0) {
+      // The attempt is chosen under the lock, so that a better one can arrive while this waits.
+      await withHashLock(() => this.#checkNext()).catch(() => {
+        for (let attempt = queue.takeLast(); attempt !== undefined; attempt = queue.takeLast()) this.#drop(attempt)
+      })
+    }
+    this.#isChecking = false
+  }
+
+  async #checkNext(): Promise<void> {
+    const queue = this.#queue
+    for (let late = queue.takeExpired(); late !== undefined; late = queue.takeExpired()) this.#drop(late)
+    const attempt = queue.takeFirst()
+    if (attempt === undefined) return
+    const { secret, hash, source } = attempt
+    // Another source or another thread may have paid for the hash.
+    const proof = this.#fingerprintOf(secret, hash)
+    try {
+      if (!this.#verified.has(proof) && !(await matchesHash(secret.password, hash))) return this.#reject(attempt)
+    } catch (cause) {
+      const error = new SunwiseError('INTERNAL', 'The password could not be checked', { cause, outcome: 'none' })
+      return this.#finish(attempt, (done) => this.#refuse(done, error, 0))
+    }
+    this.#verified.add(proof)
+    this.#verified.add(this.#fingerprintOf(secret, hash, source))
+    // The user may have changed meanwhile, so each request looks it up again. That happens outside
+    // the lock, where an exception of `done` cannot stop the queue.
+    this.#finish(attempt, (done) => setImmediate(() => this.verify(secret, source, done)))
+  }
+
+  #reject(attempt: Attempt): void {
+    const delayMs = this.#queue.fail(attempt)
+    const error = new SunwiseError('UNAUTHENTICATED', 'The user name or the password is wrong. Check both')
+    this.#finish(attempt, (done) => {
+      this.#options.onFailure()
+      this.#refuse(done, error, delayMs)
+    })
+  }
+
+  #drop(attempt: Attempt): void {
+    this.#finish(attempt, (done) => this.#refuseUnchecked(attempt.source, done))
+  }
+
+  #finish({ id, waiters }: Attempt, respond: (done: VerifyCallback) => void): void {
+    this.#attempts.delete(id)
+    this.#waiting -= waiters.length
+    for (const done of waiters) respond(done)
+  }
+
+  #refuseUnchecked(source: string, done: VerifyCallback): void {
+    const error = new SunwiseError('TOO_MANY_LOGINS', 'Too many passwords wait for a check. Try again, or use a token')
+    this.#refuse(done, error, this.#queue.delayMsOf(source))
+  }
+
+  #refuse(done: VerifyCallback, error: SunwiseError, delayMs: number): void {
+    if (this.#delayed >= Limits.loginRequestsMax) return void setImmediate(done, error, undefined)
+    this.#delayed++
+    setTimeout(() => {
+      this.#delayed--
+      done(error, undefined)
+    }, delayMs)
+  }
+
+  #fingerprintOf({ name, password }: Password, hash: string, ...source: [] | [string]): Buffer {
+    return this.#verified.fingerprintOf(name, password, hash, ...source)
+  }
+}

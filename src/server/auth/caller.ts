@@ -1,0 +1,34 @@
+/** The sender of a request, and what it may do. */
+import { type Role, roles } from '../../cluster/names.ts'
+import type { User } from '../../cluster/topology/users.ts'
+
+/** An action is named after the lowest role that allows it. */
+export type Action = Role
+
+/** The rights of a user at one moment. Ask the `Authenticator` again for each request. */
+export class Caller {
+  /** The caller of every request to a store without users. No user can have its name. */
+  static readonly anonymous = new Caller({ name: '', role: 'admin', buckets: undefined })
+
+  readonly name: string
+  readonly role: Role
+  readonly #rank: number
+  readonly #buckets: ReadonlySet<string> | undefined
+
+  constructor({ name, role, buckets }: Pick<User, 'name' | 'role' | 'buckets'>) {
+    this.name = name
+    this.role = role
+    this.#rank = roles.indexOf(role)
+    this.#buckets = buckets && new Set(buckets)
+  }
+
+  /**
+   * Returns whether the caller may do an action in a bucket. Without `bucketName` it asks for the
+   * whole store, where a caller that is limited to buckets may only monitor.
+   */
+  may(action: Action, bucketName?: string): boolean {
+    if (this.#rank < roles.indexOf(action)) return false
+    if (this.#buckets === undefined) return true
+    return bucketName === undefined ? action === 'monitor' : this.#buckets.has(bucketName)
+  }
+}

@@ -1,0 +1,123 @@
+/**
+ * Decides which password is checked next, and how long a refusal is delayed.
+ *
+ * The next attempt is from the source with the fewest recent failures and waiting attempts. Within
+ * a source, such as a proxy, the same rule applies to user names. A full queue drops the attempt
+ * that would be last. Failures never bar a source or a name: that would let an attacker lock users
+ * out.
+ */
+import { isIPv6 } from 'node:net'
+import { Limits } from '../../config.ts'
+
+/** Recent failures and waiting attempts of a source, or of one user name at a source. */
+type Tally = { failures: number; waiting: number; failedAtMs: number; lastFailedId: string }
+
+export type Login = {
+  /** Equal for attempts with the same source and credentials. It does not reveal them. */
+  readonly id: string
+  readonly source: string
+  /** Equal for attempts with the same user name. */
+  readonly nameId: string
+}
+
+type Entry<T> = { readonly login: T; readonly source: Tally; readonly name: Tally; readonly sinceMs: number }
+
+/** Returns the source of an address. For IPv6 it is the /64, because one host often has a whole one. */
+export function sourceOf(address: string | undefined): string {
+  if (address === undefined) return ''
+  if (address.includes('.')) return address.slice(address.lastIndexOf(':') + 1)
+  if (!isIPv6(address)) return address
+  const [head = [], tail = []] = address.split('::').map((part) => (part === '' ? [] : part.split(':')))
+  const groups = [...head, ...Array<string>(8 - head.length - tail.length).fill('0'), ...tail]
+  return `${groups.slice(0, 4).join(':')}::/64`
+}
+
+export class LoginQueue<T extends Login> {
+  readonly #nowMs: () => number
+  /** In the order of their last use. */
+  readonly #tallies = new Map<string, Tally>()
+  readonly #entries: Entry<T>[] = []
+
+  constructor(nowMs: () => number) {
+    this.#nowMs = nowMs
+  }
+
+  get length(): number {
+    return this.#entries.length
+  }
+
+  /** Adds an attempt. If the queue is full, returns the attempt that it dropped, possibly this one. */
+  add(login: T): T | undefined {
+    const source = this.#tallyOf(login.source)
+    const name = this.#tallyOf(`${login.source} ${login.nameId}`)
+    source.waiting++
+    name.waiting++
+    this.#entries.push({ login, source, name, sinceMs: this.#nowMs() })
+    return this.#entries.length > Limits.loginsWaitingMax ? this.takeLast() : undefined
+  }
+
+  takeFirst(): T | undefined {
+    return this.#take((entry, best) => compare(entry, best) < 0)
+  }
+
+  takeLast(): T | undefined {
+    return this.#take((entry, worst) => compare(entry, worst) >= 0)
+  }
+
+  /** Removes and returns an attempt that has waited too long. */
+  takeExpired(): T | undefined {
+    const oldest = this.#entries[0]
+    if (oldest === undefined || this.#nowMs() - oldest.sinceMs < Limits.loginWaitMsMax) return undefined
+    return this.#take(() => false)
+  }
+
+  /** Returns whether the latest failure of the source had the same credentials. */
+  isRepeatedFailure(login: Login): boolean {
+    return this.#tallies.get(login.source)?.lastFailedId === login.id
+  }
+
+  /**
+   * Records a failure and returns the delay of its response. A client that repeats an outdated
+   * secret is not guessing, so it gets the shortest delay.
+   */
+  fail(login: Login): number {
+    if (this.isRepeatedFailure(login)) return Limits.loginDelayMsMin
+    const delayMs = this.delayMsOf(login.source)
+    for (const key of [`${login.source} ${login.nameId}`, login.source]) {
+      const tally = this.#tallyOf(key)
+      tally.failures++
+      tally.failedAtMs = this.#nowMs()
+      tally.lastFailedId = login.id
+    }
+    return delayMs
+  }
+
+  delayMsOf(source: string): number {
+    return Math.min(Limits.loginDelayMsMin * 2 ** this.#tallyOf(source).failures, Limits.loginDelayMsMax)
+  }
+
+  #take(replaces: (entry: Entry<T>, chosen: Entry<T>) => boolean): T | undefined {
+    let chosen = this.#entries[0]
+    if (chosen === undefined) return undefined
+    for (const entry of this.#entries) if (replaces(entry, chosen)) chosen = entry
+    this.#entries.splice(this.#entries.indexOf(chosen), 1)
+    chosen.source.waiting--
+    chosen.name.waiting--
+    return chosen.login
+  }
+
+  #tallyOf(key: string): Tally {
+    const tallies = this.#tallies
+    const tally = tallies.get(key) ?? { failures: 0, waiting: 0, failedAtMs: 0, lastFailedId: '' }
+    if (this.#nowMs() - tally.failedAtMs > Limits.loginFailuresKeptMs) tally.failures = 0
+    tallies.delete(key)
+    tallies.set(key, tally)
+    if (tallies.size > Limits.loginSourcesMax) tallies.delete(tallies.keys().next().value!)
+    return tally
+  }
+}
+
+function compare<T>(one: Entry<T>, other: Entry<T>): number {
+  const load = (tally: Tally): number => tally.failures + tally.waiting
+  return load(one.source) - load(other.source) || load(one.name) - load(other.name)
+}

@@ -1,0 +1,106 @@
+/**
+ * Hashes and checks passwords with scrypt. A stored hash is a PHC string, which names its
+ * parameters, so that they can rise without a change of the format:
+ *
+ *     $scrypt$ln=15,r=8,p=1$SALT$KEY      N = 2^ln; SALT (16 bytes) and KEY (32 bytes) in base64
+ *
+ * scrypt runs in libuv's thread pool, which also syncs the log and reads tables. So all threads of
+ * a node share one lock, and hashes never occupy more than one thread of that pool.
+ */
+import { randomBytes, scrypt, timingSafeEqual } from 'node:crypto'
+import { setTimeout as delay } from 'node:timers/promises'
+import { SunwiseError } from '../../base/errors.ts'
+import { Limits } from '../../config.ts'
+
+type Cost = { readonly ln: number; readonly r: number; readonly p: number }
+
+/** 32 MiB, and about a tenth of a second. */
+const currentCost: Cost = { ln: 15, r: 8, p: 1 }
+const saltBytes = 16
+const keyBytes = 32
+const hashPattern = /^\$scrypt\$ln=(\d\d?),r=(\d\d?),p=(\d)\$([A-Za-z0-9+/]{22})\$([A-Za-z0-9+/]{43})$/
+
+const lockPollMs = 4
+/** The lock expires, because its holder may be a thread that has crashed. */
+const lockLeaseNs = 10_000_000_000n
+
+/** Holds the end of the current lease in `process.hrtime`, or 0. Like the pool, it is global. */
+let lock: BigInt64Array = new BigInt64Array(1)
+let releasedAtMs = Number.NEGATIVE_INFINITY
+let waiting = 0
+
+/** Makes this thread use a lock in shared memory. All threads of a node pass the same memory. */
+export function shareHashLock(shared: BigInt64Array): void {
+  lock = shared
+}
+
+/** Runs `work` while no other hash runs. Rejects with OVERLOADED if too many calls wait. */
+export async function withHashLock<T>(work: () => Promise<T>): Promise<T> {
+  if (waiting >= Limits.passwordHashesWaitingMax) {
+    throw new SunwiseError('OVERLOADED', 'Too many passwords wait to be hashed; try again')
+  }
+  const word = lock
+  waiting++
+  // Without this pause, a thread with many attempts would take the lock again before others see it.
+  if (performance.now() - releasedAtMs < 2 * lockPollMs) await delay(2 * lockPollMs)
+  let lease = tryLock(word)
+  for (; lease === undefined; lease = tryLock(word)) await delay(lockPollMs)
+  waiting--
+  try {
+    return await work()
+  } finally {
+    Atomics.compareExchange(word, 0, lease, 0n)
+    releasedAtMs = performance.now()
+  }
+}
+
+function tryLock(word: BigInt64Array): bigint | undefined {
+  const now = process.hrtime.bigint()
+  const held = Atomics.load(word, 0)
+  const lease = now + lockLeaseNs
+  return held < now && Atomics.compareExchange(word, 0, held, lease) === held ? lease : undefined
+}
+
+/** Returns the hash to store for a password. Rejects with BAD_USER if it cannot be one. */
+export async function hashPassword(password: string): Promise<string> {
+  checkNewPassword(password)
+  const salt = randomBytes(saltBytes)
+  return formatHash(salt, await withHashLock(() => deriveKey(password, salt, currentCost)))
+}
+
+/** @throws SunwiseError `BAD_USER` if the password is too short, too long or has controls */
+export function checkNewPassword(password: string): void {
+  const { passwordCharactersMin: least, passwordBytesMax: most } = Limits
+  if ([...password].length < least || Buffer.byteLength(password) > most) {
+    throw new SunwiseError('BAD_USER', `A password needs at least ${least} characters and at most ${most} bytes`)
+  }
+  // RFC 7617 forbids controls, and a lone surrogate has no form in UTF-8.
+  if (/[\p{Cc}\p{Cs}]/u.test(password)) {
+    throw new SunwiseError('BAD_USER', 'A password must be valid Unicode without control characters')
+  }
+}
+
+/** A hash that no password matches. Checking it takes as long as checking a real one. */
+export const decoyHash = formatHash(Buffer.alloc(saltBytes), Buffer.alloc(keyBytes))
+
+/** Returns whether a password has this hash. Call it inside `withHashLock`. */
+export async function matchesHash(password: string, hash: string): Promise<boolean> {
+  const [, ln, r, p, salt, key] = hashPattern.exec(hash) ?? []
+  if (salt === undefined || key === undefined) throw new Error('A stored password hash has an unknown format')
+  const derived = await deriveKey(password, Buffer.from(salt, 'base64'), { ln: Number(ln), r: Number(r), p: Number(p) })
+  return timingSafeEqual(derived, Buffer.from(key, 'base64'))
+}
+
+function formatHash(salt: Buffer, key: Buffer): string {
+  const { ln, r, p } = currentCost
+  const text = (bytes: Buffer): string => bytes.toString('base64').replaceAll('=', '')
+  return `$scrypt$ln=${ln},r=${r},p=${p}$${text(salt)}$${text(key)}`
+}
+
+function deriveKey(password: string, salt: Buffer, { ln, r, p }: Cost): Promise<Buffer> {
+  const options = { N: 2 ** ln, r, p, maxmem: Limits.passwordHashBytesMax }
+  return new Promise((resolve, reject) => {
+    // Keyboards differ in how they compose accents (RFC 8265).
+    scrypt(password.normalize('NFC'), salt, keyBytes, options, (error, key) => (error ? reject(error) : resolve(key)))
+  })
+}

@@ -1,0 +1,103 @@
+/** Authenticates requests by their `Authorization` header: `Basic` (RFC 7617) or `Bearer`. */
+import { isUtf8 } from 'node:buffer'
+import { SunwiseError } from '../../base/errors.ts'
+import { Limits } from '../../config.ts'
+import type { Authenticator, Secret, VerifyCallback } from '../auth/authenticator.ts'
+import type { Caller } from '../auth/caller.ts'
+
+/** The `WWW-Authenticate` header of a response with status 401. */
+export const challenge = 'Basic realm="Sunwise", charset="UTF-8", Bearer realm="Sunwise"'
+
+const headerPattern = /^(?:basic +([A-Za-z0-9+/]+={0,2})|bearer +([!-~]+))$/i
+
+/** `addresses` are those that proved a password. A token is valid from any address. */
+type Accepted = { readonly caller: Caller; readonly addresses: Set<string | undefined> | undefined }
+
+export class HttpCredentials {
+  readonly #authenticator: Authenticator
+  /**
+   * Headers that were accepted a moment ago. They are secrets, so a timer removes them. Refilling
+   * the map costs a digest and never scrypt, so any change of users simply clears it.
+   */
+  readonly #accepted = new Map<string, Accepted>()
+  #entries = 0
+  #version = -1
+  #timer: NodeJS.Timeout | undefined
+
+  constructor(authenticator: Authenticator) {
+    this.#authenticator = authenticator
+  }
+
+  /**
+   * Returns the caller of a request whose credentials need no slow check, and in an open store the
+   * anonymous caller. Otherwise the request must go to `verify`, with the same address. Allocates
+   * nothing for a header that is in steady use.
+   */
+  known(authorization: string | undefined, remoteAddress: string | undefined): Caller | undefined {
+    const authenticator = this.#authenticator
+    const { anonymous, version } = authenticator
+    if (anonymous !== undefined || authorization === undefined) return anonymous
+    if (version !== this.#version) {
+      this.#version = version
+      this.#clear()
+    }
+    const accepted = this.#accepted.get(authorization)
+    if (accepted !== undefined && (accepted.addresses?.has(remoteAddress) ?? true)) return accepted.caller
+    return this.#accept(authorization, remoteAddress)
+  }
+
+  /**
+   * Calls `done` once, possibly at once. Fails with UNAUTHENTICATED, whose response needs
+   * `challenge`, or with TOO_MANY_LOGINS. No error repeats any part of the header.
+   */
+  verify(authorization: string | undefined, remoteAddress: string | undefined, done: VerifyCallback): void {
+    const caller = this.known(authorization, remoteAddress)
+    if (caller !== undefined) return done(undefined, caller)
+    const secret = authorization === undefined ? undefined : secretOf(authorization)
+    if (secret !== undefined) return this.#authenticator.verify(secret, remoteAddress, done)
+    const detail =
+      authorization === undefined
+        ? 'The request has no credentials. Send a token, or a user name and a password'
+        : 'The Authorization header is malformed. Send "Bearer TOKEN", or "Basic" with NAME:PASSWORD in base64'
+    done(new SunwiseError('UNAUTHENTICATED', detail), undefined)
+  }
+
+  #accept(authorization: string, remoteAddress: string | undefined): Caller | undefined {
+    const secret = secretOf(authorization)
+    const caller = secret && this.#authenticator.known(secret, remoteAddress)
+    if (secret === undefined || caller === undefined) return undefined
+    if (this.#entries >= Limits.acceptedHeadersMax) this.#clear()
+    this.#entries++
+    const addresses = secret.type === 'token' ? undefined : (this.#accepted.get(authorization)?.addresses ?? new Set())
+    addresses?.add(remoteAddress)
+    // A copy, because a substring would keep the whole request alive.
+    this.#accepted.set(structuredClone(authorization), { caller, addresses })
+    this.#timer ??= setTimeout(() => {
+      this.#timer = undefined
+      this.#clear()
+    }, Limits.acceptedHeaderMs).unref()
+    return caller
+  }
+
+  #clear(): void {
+    this.#accepted.clear()
+    this.#entries = 0
+  }
+}
+
+/** Returns the credentials in a header, or undefined if it is malformed. */
+function secretOf(authorization: string): Secret | undefined {
+  if (authorization.length > Limits.authorizationCharactersMax) return undefined
+  const [, basic, token] = headerPattern.exec(authorization) ?? []
+  if (token !== undefined) return { type: 'token', token }
+  if (basic === undefined) return undefined
+  const bytes = Buffer.from(basic, 'base64')
+  const colon = bytes.indexOf(':')
+  const secret: Secret | undefined =
+    colon === -1 || !isUtf8(bytes)
+      ? undefined
+      : { type: 'password', name: bytes.toString('utf8', 0, colon), password: bytes.toString('utf8', colon + 1) }
+  // The bytes are part of a pool that lives on.
+  bytes.fill(0)
+  return secret
+}
