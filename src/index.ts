@@ -10,8 +10,8 @@
  */
 
 import './host/require-node.ts'
+import { StoreSession, type StoreState } from './api/bucket.ts'
 import { propertiesOfBucket } from './api/option-checks.ts'
-import { SessionCarrier } from './api/session-carrier.ts'
 import type { BucketInfo, BucketProperties, Session, Store } from './api/store.ts'
 import { Updates } from './api/updates.ts'
 import { SunwiseError } from './base/errors.ts'
@@ -20,7 +20,8 @@ import { backupsKeptDefault, ConfigDefaults, Limits } from './config.ts'
 import type { BackupSummary } from './host/backup/backup.ts'
 import { memberOf } from './host/embedded/embedded-member.ts'
 import { EmbeddedStore } from './host/embedded/embedded-store.ts'
-import { LocalBucket, LocalSession } from './host/embedded/local-bucket.ts'
+import { LocalBucket } from './host/embedded/local-bucket.ts'
+import { LocalTransport } from './host/embedded/local-transport.ts'
 import {
   type BackupOptions,
   type OpenOptions,
@@ -113,14 +114,15 @@ export type Member = {
  */
 export class LocalStore extends LocalBucket implements Store {
   readonly #embedded: EmbeddedStore
-  readonly #updates: Updates
+  readonly #state: StoreState<LocalTransport>
 
   /** @internal Use `open` instead. */
   constructor(embedded: EmbeddedStore) {
-    const updates = new Updates()
-    super(embedded, 'default', updates)
+    const transportOf = (name: string) => new LocalTransport(embedded, name)
+    const state = { transportOf, timeoutMs: Limits.timeoutMsDefault, updates: new Updates(), limit: undefined }
+    super(state, 'default')
     this.#embedded = embedded
-    this.#updates = updates
+    this.#state = state
   }
 
   get nodeId(): string {
@@ -133,11 +135,11 @@ export class LocalStore extends LocalBucket implements Store {
   }
 
   bucket(name: string): LocalBucket {
-    return new LocalBucket(this.#embedded, name, this.#updates)
+    return new LocalBucket(this.#state, name)
   }
 
   session(token?: string): Session {
-    return new LocalSession(this.#embedded, this.#updates, new SessionCarrier(token))
+    return new StoreSession(this.#state, token)
   }
 
   putBucket(name: string, properties: BucketProperties = {}): Promise<BucketInfo> {

@@ -25,6 +25,7 @@ import { readScale, scaleChart } from '../docs/scripts/scale.ts'
 import { drawChart } from '../native-free-bench/report/chart.ts'
 import { readPublished } from '../native-free-bench/report/published.ts'
 import { numberText } from '../native-free-bench/report/tables.ts'
+import { StoreBucket } from '../src/api/bucket.ts'
 import { ErrorTable } from '../src/base/errors.ts'
 import { CONFIG_VARIABLE, resolveSettings, SettingTable } from '../src/cli/settings.ts'
 import { Client, connect } from '../src/client/connect.ts'
@@ -216,7 +217,7 @@ test('The TypeScript examples of each page compile and print the output that the
 test('The library pages document exactly the methods and properties of a store', () => {
   const tables = ['docs/library.md', 'docs/application-cluster.md'].flatMap((path) => pageOf(path).match(/^\|.*$/gm)!)
   const documented = [...tables.join('\n').matchAll(/`store\.(\w+)/g)].map((match) => match[1]!)
-  const existing = [LocalBucket, LocalStore].flatMap((type) => Object.getOwnPropertyNames(type.prototype))
+  const existing = [StoreBucket, LocalBucket, LocalStore].flatMap((type) => Object.getOwnPropertyNames(type.prototype))
   assert.deepEqual([...new Set(documented)].sort(), existing.filter((name) => name !== 'constructor').sort())
 })
 

@@ -9,7 +9,7 @@ import type { Entry, Key, ListedEntry, ListedKey, StoredValue, Written } from '.
 
 /** Contexts are bytes in this process and text in HTTP requests. */
 type Context = Uint8Array | string | undefined
-type PlainValue = Pick<StoredValue, 'value' | 'contentType' | 'expiresAtMs'>
+export type PlainValue = Pick<StoredValue, 'value' | 'contentType' | 'expiresAtMs'>
 
 /** The result of a read. `values` is empty for an absent or deleted key. */
 export type Found = {
@@ -17,7 +17,12 @@ export type Found = {
   readonly etag: string | undefined
   readonly context: Context
   readonly receipt: Receipt
+  /** The new token, if the request had a session. */
+  readonly session?: Context
 }
+
+/** The result of a write. */
+export type WriteResponse = Omit<Written, 'context'> & Pick<Found, 'context' | 'session'>
 
 const decoder = new TextDecoder('utf-8', { ignoreBOM: true })
 /** `console.log` shows the result of this method. Without it, getters would be missing. */
@@ -112,24 +117,35 @@ export class ListedResult extends ValueResult implements ListedEntry {
 }
 
 export class EntryResult extends ListedResult implements Entry {
-  readonly receipt: Receipt
+  readonly #found: Found
 
   constructor(key: Key, found: Found) {
     super(key, found)
-    this.receipt = found.receipt
+    this.#found = found
+  }
+
+  get receipt(): Receipt {
+    return this.#found.receipt
+  }
+
+  override [inspect](): object {
+    return { ...super[inspect](), receipt: this.receipt }
   }
 }
 
 /** Returns the result of `get`. */
-export function entryOf(key: Key, found: Found): Entry | undefined {
+export function entryOf(found: Found, key: Key): Entry | undefined {
   return found.values.length === 0 ? undefined : new EntryResult(key, found)
 }
 
-export class WrittenResult implements Written {
-  readonly #response: Omit<Written, 'context'> & { readonly context: Context }
+/** Returns the result of `put` or `delete`. */
+export const writtenOf = (response: WriteResponse): Written => new WrittenResult(response)
 
-  constructor(result: Omit<Written, 'context'> & { readonly context: Context }) {
-    this.#response = result
+class WrittenResult implements Written {
+  readonly #response: WriteResponse
+
+  constructor(response: WriteResponse) {
+    this.#response = response
   }
 
   get etag(): string | undefined {

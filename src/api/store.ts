@@ -231,7 +231,11 @@ export interface Bucket {
   /** Returns the entry of a key, or undefined if it has no value. */
   get(key: Key, options?: GetOptions): Promise<Entry | undefined>
 
-  /** Stores a value. */
+  /**
+   * Stores a value. With the client, its bytes must not change until the promise settles. The client
+   * retries a write with an etag in `ifMatch` even if it may have been applied. At worst it then
+   * fails with PRECONDITION_FAILED and outcome `unknown`.
+   */
   put(key: Key, value: Value, options?: PutOptions): Promise<Written>
 
   /** Deletes a key. Succeeds if it does not exist. */

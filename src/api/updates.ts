@@ -88,7 +88,7 @@ export class Updates {
       const values = found.values.map((value) => new ValueResult(value))
       const merged = await lock.duringMerge(() => settledBy(deadline, signal, merge(values)))
       const isAbsent = found.values.length === 0
-      if (merged === undefined || (merged === null && isAbsent)) return entryOf(ownKey, found)
+      if (merged === undefined || (merged === null && isAbsent)) return entryOf(found, ownKey)
       const context = textOfContext(found.context)
       // Do not start a write that cannot finish in time. It would replace a known failure with a
       // timeout of unknown outcome.

@@ -5,11 +5,12 @@
  */
 import { open } from 'node:fs/promises'
 import type { Readable } from 'node:stream'
+import type { PlainValue, WriteResponse } from '../api/results.ts'
+import type { ListedEntry, ListedKey } from '../api/store.ts'
+import { unchanged, type WriteRequest } from '../api/transport.ts'
 import { SunwiseError } from '../base/errors.ts'
-import type { ClientReceipt, ClientValue } from '../client/http-response.ts'
 import { keyMember, textOfBytes, valueMember } from '../client/key-bytes.ts'
-import { type Durability, Limits } from '../config.ts'
-import type { QuorumLevel } from '../replication/requests.ts'
+import { Limits } from '../config.ts'
 import {
   type CommandContext,
   clientOf,
@@ -39,7 +40,7 @@ function keyOf(context: CommandContext, argument: string): string | Uint8Array {
   return key
 }
 
-const valueMembers = (stored: ClientValue): Record<string, unknown> => ({
+const valueMembers = (stored: PlainValue): Record<string, unknown> => ({
   ...valueMember(stored.value),
   contentType: stored.contentType,
   expiresAtMs: stored.expiresAtMs,
@@ -52,10 +53,7 @@ export async function getCommand(context: CommandContext, argument: string): Pro
   const { terminal } = context
   const r = levelOption(context, 'r', '--r')
   await using client = clientOf(context)
-  const entry = await client.get(key, {
-    ...(wantsAll ? {} : { siblings: 'winner' }),
-    ...(r === undefined ? {} : { r }),
-  })
+  const entry = await client.transport().get(key, { r, siblings: wantsAll ? undefined : 'winner' }, unchanged)
   const [winner] = entry.values
   if (winner === undefined) {
     const extra = entry.context === undefined ? {} : { context: entry.context }
@@ -114,32 +112,27 @@ async function valueArgument(context: CommandContext, argument: string | undefin
   return Buffer.from(argument!)
 }
 
-async function printReceipt(context: CommandContext, key: string | Uint8Array, receipt: ClientReceipt): Promise<void> {
+async function printReceipt(context: CommandContext, key: string | Uint8Array, written: WriteResponse): Promise<void> {
+  const { receipt, expiresAtMs, siblings, etag, context: causal } = written
   if (context.output === 'text') {
-    if (receipt.siblings > 1) note(context.terminal, `the key now has ${receipt.siblings} siblings`)
+    if (siblings > 1) note(context.terminal, `the key now has ${siblings} siblings`)
     return
   }
-  await print(context.terminal.stdout, `${jsonText({ ...keyMember(key), ...receipt })}\n`)
+  const all = { ...keyMember(key), receipt, expiresAtMs, siblings, etag, context: causal }
+  await print(context.terminal.stdout, `${jsonText(all)}\n`)
 }
 
-function preconditions(context: CommandContext): { context?: string; ifMatch?: string[] | '*'; ifNoneMatch?: '*' } {
-  const causal = textOption(context, 'context')
+/** Returns the preconditions of a write, and its options that concern replicas. */
+function writeRequestOf(context: CommandContext): WriteRequest {
   const ifMatch = textOption(context, 'ifMatch')
+  const { ifNoneMatch, sloppy } = context.options
   return {
-    ...(causal === undefined ? {} : { context: causal }),
-    ...(ifMatch === undefined ? {} : { ifMatch: ifMatch === '*' ? '*' : [ifMatch] }),
-    ...(context.options['ifNoneMatch'] === true ? { ifNoneMatch: '*' as const } : {}),
-  }
-}
-
-/** Returns the options of a write that concern replicas. */
-function writeLevels(context: CommandContext): { w?: QuorumLevel; durability?: Durability; sloppy?: boolean } {
-  const w = levelOption(context, 'w', '--w')
-  const durability = durabilityOption(context)
-  return {
-    ...(w === undefined ? {} : { w }),
-    ...(durability === undefined ? {} : { durability }),
-    ...(typeof context.options['sloppy'] === 'boolean' ? { sloppy: context.options['sloppy'] } : {}),
+    context: textOption(context, 'context'),
+    ifMatch: ifMatch === undefined || ifMatch === '*' ? ifMatch : [ifMatch],
+    ifNoneMatch: ifNoneMatch === true ? '*' : undefined,
+    w: levelOption(context, 'w', '--w'),
+    durability: durabilityOption(context),
+    sloppy: typeof sloppy === 'boolean' ? sloppy : undefined,
   }
 }
 
@@ -150,20 +143,15 @@ export async function putCommand(context: CommandContext, argument: string, valu
   const contentType = textOption(context, 'contentType')
   const bytes = await valueArgument(context, value)
   await using client = clientOf(context)
-  const receipt = await client.put(key, bytes, {
-    ...preconditions(context),
-    ...writeLevels(context),
-    ...(ttlMs === undefined ? {} : { ttlMs }),
-    ...(contentType === undefined ? {} : { contentType }),
-  })
-  await printReceipt(context, key, receipt)
+  const request = { ...writeRequestOf(context), ttlMs, contentType }
+  await printReceipt(context, key, await client.transport().put(key, bytes, request, unchanged))
 }
 
 /** Deletes a key. Succeeds if it does not exist. */
 export async function deleteCommand(context: CommandContext, argument: string): Promise<void> {
   const key = keyOf(context, argument)
   await using client = clientOf(context)
-  await printReceipt(context, key, await client.delete(key, { ...preconditions(context), ...writeLevels(context) }))
+  await printReceipt(context, key, await client.transport().delete(key, writeRequestOf(context), unchanged))
 }
 
 /**
@@ -181,17 +169,16 @@ export async function listCommand(context: CommandContext, prefix?: string): Pro
   const limit = parsedOption(context, 'limit', '--limit', integerFrom(1), 'a positive integer')
   const values = context.options['values'] === true
   await using client = clientOf(context)
-  const listed = client.list({
+  const listed: AsyncIterable<ListedKey & Partial<ListedEntry>> = client.bucket().list({
     values,
     ...(prefix === undefined || prefix === '' ? {} : { prefix: keyOf(context, prefix) }),
     ...(limit === undefined ? {} : { limit }),
   })
-  for await (const { key, entry } of listed) {
-    const [winner] = entry?.values ?? []
+  for await (const { keyBytes: key, values: stored, etag } of listed) {
+    const winner = stored?.[0]
     let line = lineText(key)
     if (context.output === 'json') {
-      const { etag, siblings } = entry ?? {}
-      line = jsonText({ ...keyMember(key), ...(winner && valueMembers(winner)), etag, siblings })
+      line = jsonText({ ...keyMember(key), ...(winner && valueMembers(winner)), etag, siblings: stored?.length })
     } else if (winner !== undefined) line += `\t${lineText(winner.value)}`
     await print(context.terminal.stdout, `${line}\n`)
   }

@@ -66,11 +66,9 @@ export async function exportCommand(context: CommandContext, file: string): Prom
   )
   try {
     let lines = ''
-    for await (const { key, entry } of client.list({ values: true, ...(prefix === undefined ? {} : { prefix }) })) {
-      // The key was deleted or expired after it was listed.
-      if (entry === undefined || entry.values.length === 0) continue
-      if (entry.values.length > 1) withSiblings++
-      lines += exportLine(key, entry)
+    for await (const { keyBytes, values } of client.bucket().list(prefix === undefined ? {} : { prefix })) {
+      if (values.length > 1) withSiblings++
+      lines += exportLine(keyBytes, values)
       records++
       if (lines.length < WRITE_BYTES) continue
       bytes += lines.length

@@ -14,9 +14,9 @@
  * Nothing is guessed: unknown members, unpaired surrogates and invalid base64 are refused.
  */
 
+import type { PlainValue } from '../api/results.ts'
 import { durationExpected, parseDurationMs } from '../base/duration.ts'
 import { suggestionFor } from '../base/suggestion.ts'
-import type { ClientEntry } from '../client/http-response.ts'
 import { keyMember, textOfBytes, valueMember } from '../client/key-bytes.ts'
 import { Limits } from '../config.ts'
 
@@ -198,12 +198,11 @@ export function parseImportRecord(bytes: Uint8Array, keyField: string | undefine
 
 /**
  * Formats an NDJSON line, including its newline. `parseImportRecord` reads it back as the first
- * value of `entry`. Other siblings are included for information only. The context is omitted,
+ * value. Other siblings are included for information only. The context is omitted,
  * because it is valid only in this cluster.
  */
-export function exportLine(key: Uint8Array, entry: ClientEntry): string {
-  const [winner, ...others] = entry.values
-  const row = (stored: ClientEntry['values'][number] | undefined): Record<string, unknown> =>
+export function exportLine(key: Uint8Array, [winner, ...others]: readonly PlainValue[]): string {
+  const row = (stored: PlainValue | undefined): Record<string, unknown> =>
     stored === undefined
       ? {}
       : { ...valueMember(stored.value), contentType: stored.contentType, expiresAtMs: stored.expiresAtMs }

@@ -9,6 +9,8 @@
  * - Memory is bounded: at most `concurrency` batches plus the one being filled, each of at most
  * `BATCH_BYTES` plus one record.
  */
+
+import { Operation, type Transport, unchanged } from '../api/transport.ts'
 import { SunwiseError } from '../base/errors.ts'
 import type { HttpClient } from '../client/http-client.ts'
 import type { ImportRecord } from './import-record.ts'
@@ -55,7 +57,7 @@ export type ImporterOptions = {
 /** An import. Call `add` for each record in order, then `finish`. */
 export class Importer {
   readonly counts: ImportCounts = { stored: 0, failed: 0, unknown: 0, bytes: 0 }
-  readonly #client: HttpClient
+  readonly #transport: Transport
   readonly #options: ImporterOptions
   readonly #inFlight = new Set<Promise<void>>()
   /** The latest running batch for each key. */
@@ -71,7 +73,7 @@ export class Importer {
   #fatal: SunwiseError | undefined
 
   constructor(client: HttpClient, options: ImporterOptions) {
-    this.#client = client
+    this.#transport = client.transport()
     this.#options = options
   }
 
@@ -182,20 +184,17 @@ export class Importer {
   /** Returns one result per record, undefined for success. Rejects if the whole request failed. */
   async #request(batch: readonly Pending[]): Promise<(SunwiseError | undefined)[]> {
     const { signal } = this.#options
-    const call = signal === undefined ? {} : { signal }
     const { record } = batch[0]!
     if (batch.length > 1 || record.value.length <= SINGLE_BYTES) {
-      const operations = batch.map(({ record: { key, value, ttlMs, contentType } }) => {
-        return { op: 'put' as const, key, value, ttlMs, contentType }
-      })
-      return (await this.#client.batch(operations, call)).map((result) => result.error)
+      const operations = batch.map(
+        ({ record: { key, value, ttlMs, contentType } }) => new Operation('put', key, value, { ttlMs, contentType }),
+      )
+      const results = await this.#transport.batch(operations, { signal })
+      return results.map((result) => ('error' in result ? result.error : undefined))
     }
     try {
-      await this.#client.put(record.key, record.value, {
-        ...call,
-        ...(record.ttlMs === undefined ? {} : { ttlMs: record.ttlMs }),
-        ...(record.contentType === undefined ? {} : { contentType: record.contentType }),
-      })
+      const { key, value, ttlMs, contentType } = record
+      await this.#transport.put(key, value, { signal, ttlMs, contentType }, unchanged)
       return [undefined]
     } catch (error) {
       const isOwnFault = error instanceof SunwiseError && error.code === 'VALUE_TOO_LARGE'

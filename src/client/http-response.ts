@@ -4,6 +4,7 @@
  */
 
 import type { IncomingHttpHeaders } from 'node:http'
+import type { Found, PlainValue, WriteResponse } from '../api/results.ts'
 import { plainBytes } from '../base/bytes.ts'
 import { type ErrorCode, ErrorTable, type Outcome, SunwiseError } from '../base/errors.ts'
 import { plainETag } from '../base/etag.ts'
@@ -12,33 +13,6 @@ import { textOfBytes } from './key-bytes.ts'
 
 /** A complete HTTP response. */
 export type HttpResponse = { readonly status: number; readonly headers: IncomingHttpHeaders; readonly body: Buffer }
-
-export type ClientValue = {
-  readonly value: Uint8Array
-  readonly contentType: string
-  /** Milliseconds since 1970, or undefined if the value never expires. */
-  readonly expiresAtMs: number | undefined
-}
-
-/** The values and metadata of a key. */
-export type ClientEntry = {
-  /**
-   * Empty if the key does not exist. With siblings, the winner is first. Has one value if only the
-   * winner was requested.
-   */
-  readonly values: readonly ClientValue[]
-  /** Number of values that the key has on the server. */
-  readonly siblings: number
-  readonly etag: string | undefined
-  /** Opaque. Deleted keys have one too. */
-  readonly context: string | undefined
-  /** Expiry of the written value, or of the first value read. */
-  readonly expiresAtMs: number | undefined
-  readonly receipt: Receipt
-}
-
-/** The result of a write. */
-export type ClientReceipt = Omit<ClientEntry, 'values'>
 
 /** A JSON object with unchecked members. */
 export type Json = Readonly<Record<string, unknown>>
@@ -67,14 +41,15 @@ export function bytesIn(json: Json, name: string): Uint8Array | undefined {
   return text === undefined ? undefined : encoder.encode(text)
 }
 
-const etagOf = (text: string | undefined): string | undefined => (text === undefined ? undefined : plainETag(text))
+export const etagOf = (text: string | undefined): string | undefined =>
+  text === undefined ? undefined : plainETag(text)
 
 function expiryOf(json: Json): number | undefined {
   const expiresAtMs = json['expiresAtMs']
   return typeof expiresAtMs === 'number' ? expiresAtMs : undefined
 }
 
-function valueIn(json: Json): ClientValue | undefined {
+function valueIn(json: Json): PlainValue | undefined {
   const value = bytesIn(json, 'value')
   if (value === undefined) return undefined
   const contentType = stringIn(json, 'contentType') ?? 'application/octet-stream'
@@ -82,7 +57,7 @@ function valueIn(json: Json): ClientValue | undefined {
 }
 
 /** Parses a list of siblings. Returns undefined if one of them is invalid. */
-export function valuesIn(list: unknown): ClientValue[] | undefined {
+export function valuesIn(list: unknown): PlainValue[] | undefined {
   if (!Array.isArray(list)) return undefined
   const values = list.map((item: unknown) => (isObject(item) ? valueIn(item) : undefined))
   return values.every((value) => value !== undefined) ? values : undefined
@@ -92,7 +67,7 @@ export function valuesIn(list: unknown): ClientValue[] | undefined {
  * Parses an entry of a batch response or a list page. `siblingsDefault` is for writes, whose
  * responses have no values.
  */
-export function entryIn(json: Json, siblingsDefault?: number): ClientEntry {
+export function entryIn(json: Json, siblingsDefault?: number, session?: string): Found & WriteResponse {
   const single = valueIn(json)
   const values = valuesIn(json['values']) ?? valuesIn(json['siblings']) ?? (single === undefined ? [] : [single])
   return {
@@ -102,6 +77,7 @@ export function entryIn(json: Json, siblingsDefault?: number): ClientEntry {
     siblings: typeof json['siblings'] === 'number' ? json['siblings'] : (siblingsDefault ?? values.length),
     etag: etagOf(stringIn(json, 'etag')),
     context: stringIn(json, 'context'),
+    session,
   }
 }
 
@@ -188,23 +164,12 @@ function receiptIn(receipt: unknown): Receipt | undefined {
   return areNumbers && areFlags && areNodes ? (receipt as Receipt) : undefined
 }
 
-/** Parses the receipt header. Returns undefined if it is invalid. */
-function receiptInField(text: string | undefined): Receipt | undefined {
-  if (text === undefined) return undefined
+/** Parses the receipt header. Returns a receipt that claims nothing if it is missing or invalid. */
+export function receiptInField(text: string | undefined): Receipt {
+  if (text === undefined) return unknownReceipt
   try {
-    return receiptIn(JSON.parse(text))
+    return receiptIn(JSON.parse(text)) ?? unknownReceipt
   } catch {
-    return undefined
-  }
-}
-
-/** Returns the metadata in the headers of a response about one key. */
-export function receiptOf(response: HttpResponse, siblingsDefault: number): ClientReceipt {
-  return {
-    receipt: receiptInField(headerOf(response, 'sunwise-receipt')) ?? unknownReceipt,
-    expiresAtMs: numberIn(headerOf(response, 'sunwise-expires')),
-    siblings: numberIn(headerOf(response, 'sunwise-siblings')) ?? siblingsDefault,
-    etag: etagOf(headerOf(response, 'etag')),
-    context: headerOf(response, 'sunwise-context'),
+    return unknownReceipt
   }
 }

@@ -4,7 +4,9 @@
  */
 import { SunwiseError } from '../base/errors.ts'
 import { isPlainText } from '../base/json-text.ts'
+import { quote } from '../base/suggestion.ts'
 import { type BytesLike, bytesOfKey as bytesOfAnyKey } from '../base/to-bytes.ts'
+import { bucketNameRule, isBucketName } from '../cluster/names.ts'
 import { Limits } from '../config.ts'
 
 const strictDecoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
@@ -32,17 +34,27 @@ export function bytesOfKey(key: string | BytesLike): Uint8Array {
   return bytes
 }
 
+const plainSegment = /^[A-Za-z0-9_:-]+$/
+
 /**
- * Returns a key as the last segment of a path, and the parameter `key64` that goes with it. Proxies
- * decode escapes, resolve dots, merge slashes and match file extensions, so percent-encoding does
- * not protect a key. Keys that none of this can affect stay readable in logs.
+ * Returns a key as the last segment of a path, followed by `query`. Proxies decode escapes, resolve
+ * dots, merge slashes and match file extensions, so percent-encoding does not protect a key. Keys
+ * that none of this can affect stay readable in logs. `bytes` are those of `key`.
  */
-export function keySegment(key: Uint8Array): { readonly segment: string; readonly key64: 1 | undefined } {
-  const bytes = Buffer.from(key)
-  const text = bytes.toString('latin1')
-  return /^[A-Za-z0-9_:-]+$/.test(text)
-    ? { segment: text, key64: undefined }
-    : { segment: bytes.toString('base64url'), key64: 1 }
+export function keyTarget(key: string | BytesLike, bytes: Uint8Array, query = ''): string {
+  const text = typeof key === 'string' ? key : Buffer.from(bytes).toString('latin1')
+  if (plainSegment.test(text)) return query === '' ? text : `${text}?${query}`
+  return `${Buffer.from(bytes).toString('base64url')}?key64=1${query === '' ? '' : '&'}${query}`
+}
+
+/**
+ * Returns a bucket name as a segment of a path. The server cannot do this check, because a proxy
+ * may turn `a/../b` into the name of another bucket.
+ * @throws SunwiseError `BAD_BUCKET`
+ */
+export function bucketSegment(name: string): string {
+  if (typeof name === 'string' && isBucketName(name)) return name
+  throw new SunwiseError('BAD_BUCKET', `The bucket name ${quote(String(name))} is not ${bucketNameRule}`)
 }
 
 /** Returns `{key}` if the key is UTF-8, else `{key64}` in base64url. */

@@ -5,7 +5,6 @@ import { decodeBase64, exportLine, parseImportRecord } from '../../src/cli/impor
 import { fc } from '../support/property.ts'
 
 const NOW_MS = 1_790_000_000_000
-const receipt = { acks: 1, replicas: 1, sloppy: false, durable: true, epoch: 1 }
 const parse = (text: string, keyField?: string) => parseImportRecord(Buffer.from(text), keyField, NOW_MS)
 
 function recordOf(
@@ -33,9 +32,7 @@ test('exportLine() output parses back to the same record, for any bytes', () => 
   })
   fc.assert(
     fc.property(fc.array(stored, { maxLength: 5 }), (all) => {
-      const lines = all.map(({ key, ...value }) =>
-        exportLine(key, { values: [value], siblings: 1, etag: 'e', context: 'c', expiresAtMs: undefined, receipt }),
-      )
+      const lines = all.map(({ key, ...value }) => exportLine(key, [value]))
       const reader = new ImportReader()
       const pieces = [...reader.push(Buffer.from(lines.join(''))), ...reader.end()]
       assert.equal(pieces.length, all.length)
@@ -57,13 +54,12 @@ test('exportLine() writes a fixed format', () => {
     contentType: 'a/b',
     expiresAtMs,
   })
-  const entry = { siblings: 2, etag: 'e', context: 'c', expiresAtMs: undefined, receipt }
   assert.equal(
-    exportLine(Buffer.from('grüß'), { ...entry, values: [value([104, 105]), value([255], 7)] }),
+    exportLine(Buffer.from('grüß'), [value([104, 105]), value([255], 7)]),
     '{"key":"grüß","value":"hi","contentType":"a/b","siblings":[{"value64":"/w==","contentType":"a/b","expiresAtMs":7}]}\n',
   )
   assert.equal(
-    exportLine(Uint8Array.of(255, 239), { ...entry, values: [value([0])] }),
+    exportLine(Uint8Array.of(255, 239), [value([0])]),
     '{"key64":"_-8","value64":"AA==","contentType":"a/b"}\n',
   )
 })

@@ -2,6 +2,8 @@ import assert from 'node:assert/strict'
 import { createServer } from 'node:net'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
+import type { ListOptions } from '../../src/api/store.ts'
+import { unchanged } from '../../src/api/transport.ts'
 import { type ErrorCode, type Outcome, SunwiseError } from '../../src/base/errors.ts'
 import { HttpClient } from '../../src/client/http-client.ts'
 import { bytesOf } from '../support/bytes.ts'
@@ -19,8 +21,8 @@ test('HttpClient round-trips any key and value', async () => {
       fc.uint8Array({ minLength: 1, maxLength: 64 }),
       fc.uint8Array({ maxLength: 200 }),
       async (key, value) => {
-        await client.put(key, value, { contentType: 'text/x-test' })
-        const entry = await client.get(key)
+        await client.bucket().put(key, value, { contentType: 'text/x-test' })
+        const entry = (await client.bucket().get(key))!
         assert.equal(entry.values.length, 1)
         assert.deepEqual(Buffer.from(entry.values[0]!.value), Buffer.from(value))
         assert.equal(entry.values[0]!.contentType, 'text/x-test')
@@ -34,27 +36,32 @@ test('HttpClient round-trips any key and value', async () => {
 test('HttpClient.get() distinguishes absent, single and sibling values', async () => {
   await using server = await FakeServer.start()
   await using client = new HttpClient({ endpoint: server.origin })
-  const absent = await client.get('nothing')
+  const absent = await client.transport().get('nothing', {}, unchanged)
   assert.deepEqual([absent.values, absent.siblings, absent.etag, absent.context], [[], 0, undefined, 'gone'])
   const sibling = (text: string) => ({ value: Buffer.from(text), contentType: 'text/plain', etag: '9', expiresAtMs: 7 })
   server.values.set('two', [sibling('[1]'), sibling('b')])
-  const both = await client.get('two')
+  const both = await client.transport().get('two', {}, unchanged)
   assert.deepEqual([both.siblings, both.context, both.etag, both.receipt.acks], [2, 'ctx-9', '9', 1])
   assert.deepEqual(
     both.values.map(({ value }) => Buffer.from(value).toString()),
     ['[1]', 'b'],
   )
   assert.equal(both.values[1]!.expiresAtMs, 7)
-  const winner = await client.get('two', { siblings: 'winner' })
+  const winner = await client.transport().get('two', { siblings: 'winner' }, unchanged)
   assert.deepEqual([winner.siblings, winner.values.length], [2, 1])
   server.values.set('json', [{ ...sibling('[{"value64":"YQ=="}]'), contentType: 'application/json' }])
-  assert.equal(Buffer.from((await client.get('json')).values[0]!.value).toString(), '[{"value64":"YQ=="}]')
+  assert.equal(
+    Buffer.from((await client.transport().get('json', {}, unchanged)).values[0]!.value).toString(),
+    '[{"value64":"YQ=="}]',
+  )
 })
 
 test('HttpClient sends context, preconditions, TTL and deadline in the documented form', async () => {
   await using server = await FakeServer.start()
   await using client = new HttpClient({ endpoint: server.origin, bucket: 'default' })
-  const { etag } = await client.put('a/b', bytesOf('1'), { context: 'c1', ttlMs: 1500, w: 'all', timeoutMs: 9000 })
+  const { etag } = await client
+    .bucket()
+    .put('a/b', bytesOf('1'), { context: 'c1', ttlMs: 1500, w: 'all', timeoutMs: 9000 })
   const sent = server.requests.at(-1)!
   assert.equal(sent.path, '/v1/kv/default/YS9i')
   assert.deepEqual(Object.fromEntries(sent.query), {
@@ -65,16 +72,19 @@ test('HttpClient sends context, preconditions, TTL and deadline in the documente
     receipt: '1',
   })
   assert.equal(sent.headers['sunwise-context'], 'c1')
-  await client.put('a/b', bytesOf('2'), { ifMatch: [etag!] })
+  await client.bucket().put('a/b', bytesOf('2'), { ifMatch: [etag!] })
   assert.equal(server.requests.at(-1)!.headers['if-match'], `"${etag}"`)
-  await rejectsWith(client.put('a/b', bytesOf('3'), { ifMatch: [etag!] }), 'PRECONDITION_FAILED', 'none')
-  await rejectsWith(client.put('a/b', bytesOf('3'), { ifNoneMatch: '*' }), 'PRECONDITION_FAILED')
-  const failure = await client.delete('a/b', { ifMatch: ['x'] }).catch((error: unknown) => error)
+  await rejectsWith(client.bucket().put('a/b', bytesOf('3'), { ifMatch: [etag!] }), 'PRECONDITION_FAILED', 'none')
+  await rejectsWith(client.bucket().put('a/b', bytesOf('3'), { ifNoneMatch: '*' }), 'PRECONDITION_FAILED')
+  const failure = await client
+    .bucket()
+    .delete('a/b', { ifMatch: ['x'] })
+    .catch((error: unknown) => error)
   assert.ok(failure instanceof SunwiseError)
   assert.equal(failure.extra?.['etag'], '2')
-  await client.delete('a/b')
+  await client.bucket().delete('a/b')
   assert.equal(server.values.size, 0)
-  await client.listPage({ timeoutMs: 9000 })
+  await client.bucket().list({ timeoutMs: 9000 }).next()
   assert.equal(server.requests.at(-1)!.query.get('timeout'), '9000ms')
 })
 
@@ -82,7 +92,7 @@ test('HttpClient.batch() returns one result per operation, in order', async () =
   await using server = await FakeServer.start()
   await using client = new HttpClient({ endpoint: server.origin })
   const raw = new Uint8Array([0, 255, 10])
-  const results = await client.batch([
+  const results = await client.bucket().batch([
     { op: 'put', key: raw, value: raw, ttlMs: 60_000, contentType: 'a/b' },
     { op: 'get', key: raw },
     { op: 'get', key: 'absent' },
@@ -90,11 +100,11 @@ test('HttpClient.batch() returns one result per operation, in order', async () =
     { op: 'put', key: 'text', value: bytesOf('grüß') },
   ])
   assert.deepEqual(
-    results.map(({ status }) => status),
-    [204, 200, 404, 204, 204],
+    results.map((result) => Object.keys(result).join()),
+    ['written', 'entry', 'entry', 'written', 'written'],
   )
   assert.deepEqual(Buffer.from(results[1]!.entry!.values[0]!.value), Buffer.from(raw))
-  assert.deepEqual(results[2]!.entry!.values, [])
+  assert.equal(results[2]!.entry, undefined)
   assert.equal(server.values.get('text')?.[0]?.value.toString(), 'grüß'.toString())
   server.intercept = (request, response) => {
     if (!request.path.startsWith('/v1/batch')) return false
@@ -102,14 +112,14 @@ test('HttpClient.batch() returns one result per operation, in order', async () =
     response.end(JSON.stringify([{ status: 503, problem: FakeServer.problemOf('QUORUM_NOT_MET') }, { status: 507 }]))
     return true
   }
-  const failures = await client.batch([
+  const failures = await client.bucket().batch([
     { op: 'put', key: 'a', value: raw },
     { op: 'get', key: 'b' },
   ])
   assert.equal(failures[0]!.error?.code, 'QUORUM_NOT_MET')
   assert.equal(failures[0]!.error?.outcome, 'unknown')
   assert.equal(failures[1]!.error?.outcome, 'none')
-  await rejectsWith(client.batch([{ op: 'put', key: 'a', value: raw }]), 'INTERNAL', 'unknown')
+  await rejectsWith(client.bucket().batch([{ op: 'put', key: 'a', value: raw }]), 'INTERNAL', 'unknown')
 })
 
 test('HttpClient.list() reads all pages and respects prefix and limit', async () => {
@@ -119,18 +129,23 @@ test('HttpClient.list() reads all pages and respects prefix and limit', async ()
     const key = index % 2 === 0 ? `p+${index}` : `q\xff${index}`
     server.values.set(key, [{ value: Buffer.from(`v${index}`), contentType: 'x/y', etag: '1' }])
   }
-  const read = async (options: Parameters<HttpClient['list']>[0]): Promise<string[]> => {
+  const read = async (options: ListOptions): Promise<string[]> => {
     const keys: string[] = []
-    for await (const { key, entry } of client.list(options)) {
-      assert.equal(entry === undefined, options?.values !== true)
-      keys.push(Buffer.from(key).toString('latin1'))
+    for await (const entry of client.bucket().list(options)) {
+      assert.equal(entry.value === undefined, options.values === false)
+      keys.push(Buffer.from(entry.keyBytes).toString('latin1'))
     }
     return keys
   }
-  assert.deepEqual((await read({ pageLimit: 7 })).sort(), [...server.values.keys()].sort())
-  assert.equal((await read({ prefix: 'p+', pageLimit: 7, values: true })).length, 50)
-  assert.equal((await read({ prefix: Buffer.from('q\xff', 'latin1') })).length, 50)
-  assert.equal((await read({ limit: 13, pageLimit: 5 })).length, 13)
+  assert.deepEqual((await read({})).sort(), [...server.values.keys()].sort())
+  assert.deepEqual(
+    server.requests.map(({ query }) => query.get('limit')),
+    ['16', '32', '64'],
+    'pages grow while their values are small',
+  )
+  assert.equal((await read({ prefix: 'p+' })).length, 50)
+  assert.equal((await read({ prefix: Buffer.from('q\xff', 'latin1'), values: false })).length, 50)
+  assert.equal((await read({ limit: 21 })).length, 21)
   assert.deepEqual(await read({ prefix: 'nothing' }), [])
 })
 
@@ -146,7 +161,7 @@ test('HttpClient.list() requests smaller pages when a response was too large', a
     return true
   }
   let count = 0
-  for await (const listed of client.list({ values: true })) count += listed.entry!.values.length
+  for await (const listed of client.bucket().list({ values: true })) count += listed.values.length
   assert.equal(count, 20)
 })
 
@@ -163,21 +178,21 @@ test('HttpClient retries only requests that surely had no effect', async () => {
     }
   }
   failFirst(2, 'OVERLOADED')
-  await client.put('k', bytesOf('v'))
+  await client.bucket().put('k', bytesOf('v'))
   assert.equal(server.requests.length, 3)
   failFirst(1, 'QUORUM_NOT_MET')
-  await rejectsWith(client.put('k', bytesOf('w')), 'QUORUM_NOT_MET', 'unknown')
+  await rejectsWith(client.bucket().put('k', bytesOf('w')), 'QUORUM_NOT_MET', 'unknown')
   assert.equal(server.requests.length, 1, 'a write with an unknown outcome is not repeated')
   failFirst(1, 'QUORUM_NOT_MET', { outcome: 'none' })
-  await client.put('k', bytesOf('x'))
+  await client.bucket().put('k', bytesOf('x'))
   assert.equal(server.requests.length, 2)
   failFirst(1, 'QUORUM_NOT_MET')
-  assert.equal((await client.get('k')).values.length, 1, 'a read is repeated')
+  assert.equal((await client.bucket().get('k'))?.values.length, 1, 'a read is repeated')
   failFirst(1, 'STORE_FULL')
-  await rejectsWith(client.put('k', bytesOf('y')), 'STORE_FULL', 'none')
+  await rejectsWith(client.bucket().put('k', bytesOf('y')), 'STORE_FULL', 'none')
   assert.equal(server.requests.length, 1, 'an error that is not retryable is not retried')
   failFirst(1000, 'OVERLOADED')
-  await rejectsWith(client.put('k', bytesOf('z')), 'OVERLOADED', 'none')
+  await rejectsWith(client.bucket().put('k', bytesOf('z')), 'OVERLOADED', 'none')
   assert.equal(server.requests.length, 5, 'attempts are bounded')
 })
 
@@ -188,7 +203,7 @@ test('HttpClient does not wait for a Retry-After beyond its deadline', async () 
     FakeServer.problem(response, 'OVERLOADED', {}, { 'retry-after': '60' })
     return true
   }
-  await rejectsWith(client.get('k'), 'OVERLOADED', 'none')
+  await rejectsWith(client.bucket().get('k'), 'OVERLOADED', 'none')
   assert.equal(server.requests.length, 1)
 })
 
@@ -196,11 +211,11 @@ test('HttpClient calls settle by their deadline with the correct outcome', async
   await using server = await FakeServer.start()
   await using client = new HttpClient({ endpoint: server.origin, timeoutMs: 60 })
   // Connects first. After a timeout while connecting, the outcome would be `none`.
-  await client.put('k', bytesOf('v'), { timeoutMs: 30_000 })
+  await client.bucket().put('k', bytesOf('v'), { timeoutMs: 30_000 })
   server.intercept = () => true
-  await rejectsWith(client.put('k', bytesOf('v')), 'TIMEOUT', 'unknown')
-  await rejectsWith(client.get('k'), 'TIMEOUT', 'none')
-  await rejectsWith(client.get('k', { timeoutMs: 0 }), 'BAD_TIMEOUT', 'none')
+  await rejectsWith(client.bucket().put('k', bytesOf('v')), 'TIMEOUT', 'unknown')
+  await rejectsWith(client.bucket().get('k'), 'TIMEOUT', 'none')
+  await rejectsWith(client.bucket().get('k', { timeoutMs: 0 }), 'BAD_TIMEOUT', 'none')
 })
 
 test('HttpClient deadline covers a body that never ends', async () => {
@@ -211,7 +226,7 @@ test('HttpClient deadline covers a body that never ends', async () => {
     response.write('abc')
     return true
   }
-  await rejectsWith(client.get('k'), 'TIMEOUT', 'none')
+  await rejectsWith(client.bucket().get('k'), 'TIMEOUT', 'none')
 })
 
 test('An aborted HttpClient request ends and leaves no abort listener', async () => {
@@ -230,15 +245,15 @@ test('An aborted HttpClient request ends and leaves no abort listener', async ()
     listeners--
     remove(...parameters)
   }
-  await client.get('k', { signal })
+  await client.bucket().get('k', { signal })
   assert.equal(listeners, 0)
   server.intercept = () => {
     controller.abort()
     return true
   }
-  await rejectsWith(client.put('k', bytesOf('v'), { signal }), 'ABORTED', 'unknown')
+  await rejectsWith(client.bucket().put('k', bytesOf('v'), { signal }), 'ABORTED', 'unknown')
   assert.equal(listeners, 0)
-  await rejectsWith(client.put('k', bytesOf('v'), { signal }), 'ABORTED', 'none')
+  await rejectsWith(client.bucket().put('k', bytesOf('v'), { signal }), 'ABORTED', 'none')
 })
 
 test('HttpClient reports that nothing was written when no server listens', async () => {
@@ -246,7 +261,7 @@ test('HttpClient reports that nothing was written when no server listens', async
   const port = await listen(listener)
   await new Promise((resolve) => listener.close(resolve))
   await using client = new HttpClient({ endpoint: `http://127.0.0.1:${port}`, attemptsMax: 2 })
-  await rejectsWith(client.put('k', bytesOf('v')), 'NOT_READY', 'none')
+  await rejectsWith(client.bucket().put('k', bytesOf('v')), 'NOT_READY', 'none')
 })
 
 test('HttpClient reports a write as unknown after a lost connection, and retries a read', async () => {
@@ -256,7 +271,7 @@ test('HttpClient reports a write as unknown after a lost connection, and retries
     response.socket!.destroy()
     return true
   }
-  await rejectsWith(client.put('k', bytesOf('v')), 'NOT_READY', 'unknown')
+  await rejectsWith(client.bucket().put('k', bytesOf('v')), 'NOT_READY', 'unknown')
   assert.equal(server.requests.length, 1)
   let left = 2
   server.intercept = (_, response) => {
@@ -264,7 +279,7 @@ test('HttpClient reports a write as unknown after a lost connection, and retries
     response.socket!.destroy()
     return true
   }
-  assert.equal((await client.get('k')).values.length, 0)
+  assert.equal(await client.bucket().get('k'), undefined)
 })
 
 test('HttpClient maps unexpected responses to error codes', async () => {
@@ -283,14 +298,14 @@ test('HttpClient maps unexpected responses to error codes', async () => {
       response.end(body)
       return true
     }
-    await rejectsWith(client.put('k', bytesOf('v')), code, outcome)
+    await rejectsWith(client.bucket().put('k', bytesOf('v')), code, outcome)
   }
   server.intercept = (_, response) => {
     response.writeHead(200, { 'content-type': 'application/json' })
     response.end('{"keys":[{}]}')
     return true
   }
-  await rejectsWith(client.listPage(), 'INTERNAL')
+  await rejectsWith(client.bucket().list().next(), 'INTERNAL')
 })
 
 test('HttpClient reports a server that does not speak HTTP', async () => {
@@ -301,7 +316,7 @@ test('HttpClient reports a server that does not speak HTTP', async () => {
   })
   const port = await listen(listener)
   await using client = new HttpClient({ endpoint: `http://127.0.0.1:${port}`, attemptsMax: 1 })
-  await rejectsWith(client.get('k'), 'INTERNAL')
+  await rejectsWith(client.bucket().get('k'), 'INTERNAL')
   await new Promise((resolve) => listener.close(resolve))
 })
 
@@ -310,23 +325,23 @@ test('HttpClient checks keys, endpoint and its own state before it sends', async
   assert.throws(() => new HttpClient({ endpoint: 'nonsense' }), { code: 'BAD_CONFIG' })
   await using server = await FakeServer.start()
   const client = new HttpClient({ endpoint: server.origin })
-  await rejectsWith(client.get(''), 'BAD_KEY')
-  await rejectsWith(client.get('\ud800'), 'BAD_KEY')
-  await rejectsWith(client.get('k'.repeat(2049)), 'BAD_KEY')
+  await rejectsWith(client.bucket().get(''), 'BAD_KEY')
+  await rejectsWith(client.bucket().get('\ud800'), 'BAD_KEY')
+  await rejectsWith(client.bucket().get('k'.repeat(2049)), 'BAD_KEY')
   assert.equal(server.requests.length, 0)
   client.close()
-  await rejectsWith(client.get('k'), 'CLOSED', 'none')
+  await rejectsWith(client.bucket().get('k'), 'CLOSED', 'none')
 })
 
 test('HttpClient rejects once and leaves no timer when Node refuses the request', async () => {
   await using server = await FakeServer.start()
   await using client = new HttpClient({ endpoint: server.origin })
   const bodyOfWrongType = new Float32Array([0.25]) as never
-  await rejectsWith(client.put('k', bodyOfWrongType, { timeoutMs: 50 }), 'BAD_REQUEST', 'none')
+  await rejectsWith(client.transport().put('k', bodyOfWrongType, { timeoutMs: 50 }, unchanged), 'BAD_REQUEST', 'none')
   const signalOfWrongType = {} as never
-  await rejectsWith(client.get('k', { timeoutMs: 50, signal: signalOfWrongType }), 'BAD_REQUEST', 'none')
+  await rejectsWith(client.bucket().get('k', { timeoutMs: 50, signal: signalOfWrongType }), 'BAD_REQUEST', 'none')
   await sleep(100)
-  assert.equal((await client.get('k')).values.length, 0)
+  assert.equal(await client.bucket().get('k'), undefined)
 })
 
 test('HttpClient manages buckets', async () => {
@@ -350,7 +365,7 @@ test('HttpClient resets the connection of a timed-out write, so that it cannot a
   const port = await listen(server)
   try {
     await using client = new HttpClient({ endpoint: `http://127.0.0.1:${port}` })
-    await rejectsWith(client.put(bytesOf('k'), bytesOf('v'), { timeoutMs: 500 }), 'TIMEOUT', 'unknown')
+    await rejectsWith(client.bucket().put(bytesOf('k'), bytesOf('v'), { timeoutMs: 500 }), 'TIMEOUT', 'unknown')
     await until('the server sees the end', () => ended.length > 0)
     assert.deepEqual(ended, ['ECONNRESET'])
   } finally {
@@ -362,18 +377,19 @@ test('HttpClient sends no key or bucket name that a proxy could rewrite', async 
   await using server = await FakeServer.start()
   await using client = new HttpClient({ endpoint: server.origin })
   for (const key of ['user:42', '..', 'a.', 'a//b', 'a%2Fb', 'a\\b', 'a;b', 'a+b', 'a b', '\u00fc']) {
-    await client.put(key, bytesOf(key))
+    await client.bucket().put(key, bytesOf(key))
     const { path, query } = server.requests.at(-1)!
     const segment = /^\/v1\/kv\/default\/([\w:-]+)$/.exec(path)![1]!
     assert.equal(query.has('key64') ? Buffer.from(segment, 'base64url').toString() : segment, key)
   }
   const sent = server.requests.length
   for (const name of ['', '.', '..', 'a.', 'a/../default']) {
-    const view = client.view(name)
+    await using named = new HttpClient({ endpoint: server.origin, bucket: name })
+    const view = named.bucket()
     for (const call of [
       () => view.get('k'),
-      () => view.explain('k'),
-      () => view.listPage(),
+      () => named.explain('k'),
+      () => view.list().next(),
       () => view.batch([{ op: 'get', key: 'k' }]),
       () => client.buckets(name),
       () => client.putBucket(name, {}),

@@ -7,6 +7,7 @@
  *     node test/demo/demo.ts [--records N]
  */
 import { parseArgs } from 'node:util'
+import type { Page } from '../../src/api/transport.ts'
 import { Importer } from '../../src/cli/importer.ts'
 import { ProgressBar } from '../../src/cli/progress.ts'
 import { formatCount, formatDuration } from '../../src/cli/quantity.ts'
@@ -65,11 +66,11 @@ async function verify(
   await using client = new HttpClient({ endpoint: http, timeoutMs: 30_000, connectionsMax: CONCURRENCY })
   await eachBatch(rows, async (batch) => {
     const started = performance.now()
-    const results = await client.batch(batch.map(({ key }) => ({ op: 'get', key })))
+    const results = await client.bucket().batch(batch.map(({ key }) => ({ op: 'get', key })))
     requestMs.push(performance.now() - started)
     batch.forEach((row, index) => {
-      const { entry } = results[index]!
-      if (entry === undefined || !isRight(row, entry.values[0]?.value, entry.siblings)) wrong.push(row.key.toString())
+      const { entry, error } = results[index]!
+      if (error !== undefined || !isRight(row, entry?.value, entry?.values.length ?? 0)) wrong.push(row.key.toString())
     })
   })
   return { wrong, requestMs }
@@ -79,7 +80,11 @@ async function verify(
 async function keysNotListed(http: string, rows: readonly Row[]): Promise<string[]> {
   await using client = new HttpClient({ endpoint: http, timeoutMs: 30_000 })
   const missing = new Set(rows.map(({ key }) => key.toString()))
-  for await (const { key } of client.list({ pageLimit: 100 })) missing.delete(Buffer.from(key).toString())
+  let page: Page | undefined
+  do {
+    page = await client.transport().list({ limit: 100, values: false, cursor: page?.cursor })
+    for (const { key } of page.keys) missing.delete(Buffer.from(key).toString())
+  } while (page.cursor !== undefined)
   return [...missing]
 }
 

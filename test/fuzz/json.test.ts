@@ -13,9 +13,9 @@ import {
   errorOfResponse,
   isObject,
   parseJson as parseResponse,
-  receiptOf,
   valuesIn,
 } from '../../src/client/http-response.ts'
+import { epochOf, KeyResponse } from '../../src/client/key-response.ts'
 import { Limits } from '../../src/config.ts'
 import { batchOperationOf } from '../../src/server/http/batch-operation.ts'
 import { JsonElements, parseJson } from '../../src/server/http/json-elements.ts'
@@ -228,7 +228,9 @@ fuzz('responses of any server are read, or become a coded error', () => ({
       assert.ok(error instanceof SunwiseError && typeof error.message === 'string')
       assert.ok(['none', 'partial', 'unknown'].includes(error.outcome))
     }
-    assert.ok(Number.isFinite(receiptOf(response, 1).siblings))
+    const { siblings, receipt } = new KeyResponse(response, 1)
+    assert.ok([receipt.acks, epochOf(response)].every((value) => typeof value === 'number' && !Number.isNaN(value)))
+    assert.ok(Number.isFinite(siblings))
     let json: unknown
     try {
       json = parseResponse(input)

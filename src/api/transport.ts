@@ -1,0 +1,89 @@
+/**
+ * The way from a bucket (bucket.ts) to its data. There are two: the coordinator of this thread
+ * (host/embedded/local-transport.ts) and HTTP (client/http-transport.ts).
+ *
+ * A method may throw instead of returning a rejected promise. It needs the bytes of a key only until
+ * it returns. The methods for one key resolve with `resultOf(response)`, which saves the caller a
+ * second promise.
+ */
+import type { SunwiseError } from '../base/errors.ts'
+import type { Found, WriteResponse } from './results.ts'
+import type { BatchOptions, GetOptions, Key, ListOptions, PutOptions } from './store.ts'
+
+/** The default for `options`. Calls that pass it take a faster path. */
+export const noOptions = Object.freeze({})
+
+/** Checked options, any of which may be undefined. `session` has the form of the HTTP header. */
+type Checked<Options> = { readonly [Name in keyof Options]?: Options[Name] | undefined } & {
+  readonly session?: string | undefined
+}
+
+export type ReadRequest = Checked<GetOptions>
+
+export type WriteRequest = Checked<
+  Omit<PutOptions, 'ifMatch'> & {
+    readonly ifMatch: readonly string[] | '*'
+    /** When the value expires, in milliseconds since 1970. An alternative to `ttlMs`. */
+    readonly expiresAtMs: number
+    /** Whether the write may be sent again although it may have been applied. */
+    readonly isRepeatable: boolean
+  }
+>
+
+export type BatchRequest = Checked<BatchOptions>
+
+/** One operation of a batch. It is a class for the reason given in single-replica-write.ts. */
+export class Operation {
+  readonly op: 'get' | 'put' | 'delete'
+  readonly key: string | Uint8Array
+  /** Undefined unless the operation is a put. */
+  readonly value: Uint8Array | undefined
+  readonly write: WriteRequest
+
+  constructor(op: Operation['op'], key: Operation['key'], value: Uint8Array | undefined, write: WriteRequest) {
+    this.op = op
+    this.key = key
+    this.value = value
+    this.write = write
+  }
+}
+
+export type OperationResult =
+  | { readonly op: 'get'; readonly response: Found }
+  | { readonly op: 'put' | 'delete'; readonly response: WriteResponse }
+  | { readonly error: SunwiseError }
+
+export type PageRequest = Checked<Omit<ListOptions, 'prefix'>> & {
+  readonly prefix?: Uint8Array | undefined
+  readonly limit: number
+  readonly values: boolean
+  /** Whether the caller accepts more than `limit` keys, so that a page can end with a partition. */
+  readonly wholePartitions?: boolean
+  /** From the previous page of the same transport. */
+  readonly cursor?: Page['cursor']
+}
+
+export type Page = {
+  /** `response` is undefined unless values were requested. */
+  readonly keys: readonly { readonly key: Uint8Array; readonly response: Found | undefined }[]
+  /** Undefined on the last page. */
+  readonly cursor: string | Uint8Array | undefined
+}
+
+/** The requests of one bucket. */
+export interface Transport {
+  get<Result>(key: Key, request: ReadRequest, resultOf: (found: Found, key: Key) => Result): Promise<Result>
+  put<Result>(
+    key: Key,
+    value: Uint8Array,
+    request: WriteRequest,
+    resultOf: (response: WriteResponse) => Result,
+  ): Promise<Result>
+  delete<Result>(key: Key, request: WriteRequest, resultOf: (response: WriteResponse) => Result): Promise<Result>
+  /** Returns one result per operation, in order. Rejects only if the whole batch failed. */
+  batch(operations: readonly Operation[], request: BatchRequest): Promise<readonly OperationResult[]>
+  list(request: PageRequest): Promise<Page>
+}
+
+/** The `resultOf` of a caller that wants the response itself. */
+export const unchanged = <Response>(response: Response): Response => response

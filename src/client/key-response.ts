@@ -1,0 +1,87 @@
+/**
+ * Reads the response to a get, put or delete. Most callers want only the value, so each header is
+ * decoded when it is used.
+ */
+import type { Found, WriteResponse } from '../api/results.ts'
+import { plainBytes } from '../base/bytes.ts'
+import { SunwiseError } from '../base/errors.ts'
+import type { Receipt } from '../replication/requests.ts'
+import {
+  errorOfResponse,
+  etagOf,
+  type HttpResponse,
+  headerOf,
+  isObject,
+  numberIn,
+  parseJson,
+  receiptInField,
+  valuesIn,
+} from './http-response.ts'
+
+const noValues: Found['values'] = []
+
+export class KeyResponse implements Found, WriteResponse {
+  /** Empty for a write. Has one value if only the winner was requested. */
+  readonly values: Found['values']
+  readonly #response: HttpResponse
+  readonly #siblingsDefault: number
+  #receipt: Receipt | undefined
+
+  constructor(response: HttpResponse, siblingsDefault: number, values = noValues) {
+    this.values = values
+    this.#response = response
+    this.#siblingsDefault = siblingsDefault
+  }
+
+  /** Number of values that the key has on the server. */
+  get siblings(): number {
+    return numberIn(headerOf(this.#response, 'sunwise-siblings')) ?? this.#siblingsDefault
+  }
+
+  get etag(): string | undefined {
+    return etagOf(headerOf(this.#response, 'etag'))
+  }
+
+  get context(): string | undefined {
+    return headerOf(this.#response, 'sunwise-context')
+  }
+
+  get session(): string | undefined {
+    return headerOf(this.#response, 'sunwise-session')
+  }
+
+  get expiresAtMs(): number | undefined {
+    return expiryOf(this.#response)
+  }
+
+  get receipt(): Receipt {
+    this.#receipt ??= receiptInField(headerOf(this.#response, 'sunwise-receipt'))
+    return this.#receipt
+  }
+}
+
+const expiryOf = (response: HttpResponse): number | undefined => numberIn(headerOf(response, 'sunwise-expires'))
+
+/** Reads the response to a get. @throws SunwiseError */
+export function foundIn(response: HttpResponse): KeyResponse {
+  const { status, body } = response
+  if (status === 200) {
+    const contentType = headerOf(response, 'content-type') ?? 'application/octet-stream'
+    return new KeyResponse(response, 1, [{ value: plainBytes(body), contentType, expiresAtMs: expiryOf(response) }])
+  }
+  if (status === 404) {
+    // An absent key is common, and an error with its stack costs more than the rest of the call.
+    const error = body.includes('"code":"NOT_FOUND"') ? undefined : errorOfResponse(response, true)
+    if (error !== undefined && error.code !== 'NOT_FOUND') throw error
+    return new KeyResponse(response, 0)
+  }
+  const content = parseJson(body)
+  const values = valuesIn(isObject(content) ? (content['values'] ?? content['siblings']) : content)
+  if (values === undefined) throw new SunwiseError('INTERNAL', 'The server returned an unreadable list of siblings')
+  return new KeyResponse(response, values.length, values)
+}
+
+/** Returns the epoch of the receipt without parsing all of it, or 0 if there is none. */
+export function epochOf(response: HttpResponse): number {
+  return Number(/"epoch":(\d+)/.exec(headerOf(response, 'sunwise-receipt') ?? '')?.[1] ?? 0)
+}

@@ -1,0 +1,168 @@
+/** Passes the requests of a bucket to the coordinator of this thread. */
+import type { Found, WriteResponse } from '../../api/results.ts'
+import type { Key } from '../../api/store.ts'
+import {
+  type BatchRequest,
+  noOptions,
+  type Operation,
+  type OperationResult,
+  type Page,
+  type PageRequest,
+  type ReadRequest,
+  type Transport,
+  unchanged,
+  type WriteRequest,
+} from '../../api/transport.ts'
+import { type Outcome, SunwiseError } from '../../base/errors.ts'
+import { bytesOfKey } from '../../base/to-bytes.ts'
+import { isBucketName } from '../../cluster/names.ts'
+import { checkQuorum } from '../../replication/quorum.ts'
+import type { BatchOperation, Bucket, Callback, SessionTokens, WriteOptions } from '../../replication/requests.ts'
+import { parseContext, parseSession } from '../../server/http/request-fields.ts'
+import type { EmbeddedStore } from './embedded-store.ts'
+
+const ownedKey: WriteOptions = Object.freeze({ ownsKey: true })
+const copiedKey: WriteOptions = Object.freeze({})
+
+export class LocalTransport implements Transport {
+  readonly embedded: EmbeddedStore
+  readonly #name: string
+  /** The bucket's row in version `#foundVersion` of the bucket table. */
+  #found: Bucket | undefined
+  #foundVersion = -1
+
+  constructor(embedded: EmbeddedStore, name: string) {
+    this.embedded = embedded
+    this.#name = name
+  }
+
+  get<Result>(key: Key, request: ReadRequest, resultOf: (found: Found, key: Key) => Result): Promise<Result> {
+    return new Promise((resolve, reject) => {
+      const { r, timeoutMs, signal, session } = request
+      const options = request === noOptions ? noOptions : { r, timeoutMs, session: tokensOf(session) }
+      const bucket = this.bucket()
+      const bytes = bytesOfKey(key)
+      const done: Callback<Found> = (error, found) =>
+        error === undefined ? resolve(resultOf(found!, key)) : reject(error)
+      this.embedded.coordinator.get(bucket, bytes, options, signal === undefined ? done : abortable(signal, done))
+    })
+  }
+
+  put<Result>(
+    key: Key,
+    value: Uint8Array,
+    request: WriteRequest,
+    resultOf: (response: WriteResponse) => Result,
+  ): Promise<Result> {
+    return new Promise((resolve, reject) => {
+      const options = writeOptionsOf(request, typeof key === 'string')
+      const { coordinator } = this.embedded
+      coordinator.put(this.bucket(), bytesOfKey(key), value, options, settling(request, resultOf, resolve, reject))
+    })
+  }
+
+  delete<Result>(key: Key, request: WriteRequest, resultOf: (response: WriteResponse) => Result): Promise<Result> {
+    return new Promise((resolve, reject) => {
+      const options = writeOptionsOf(request, typeof key === 'string')
+      const { coordinator } = this.embedded
+      coordinator.delete(this.bucket(), bytesOfKey(key), options, settling(request, resultOf, resolve, reject))
+    })
+  }
+
+  batch(operations: readonly Operation[], request: BatchRequest): Promise<readonly OperationResult[]> {
+    return new Promise((resolve, reject) => {
+      const { r, w, sloppy, durability, timeoutMs, session } = request
+      const converted = operations.map((operation) => new CoordinatorOperation(operation) as BatchOperation)
+      const options = { r, w, sloppy, durability, timeoutMs, session: tokensOf(session) }
+      const bucket = this.bucket()
+      checkQuorum('r', r, bucket)
+      checkQuorum('w', w, bucket)
+      const done = settling(request, unchanged<readonly OperationResult[]>, resolve, reject)
+      this.embedded.coordinator.batch(bucket, converted, options, done)
+    })
+  }
+
+  list(request: PageRequest): Promise<Page> {
+    return new Promise((resolve, reject) => {
+      const { prefix, cursor, r, limit, wholePartitions, values, timeoutMs } = request
+      const options = { prefix, cursor: cursor as Uint8Array | undefined, r, limit, wholePartitions, values, timeoutMs }
+      this.embedded.coordinator.list(this.bucket(), options, settling(request, unchanged<Page>, resolve, reject))
+    })
+  }
+
+  /** Returns the bucket's row. @throws SunwiseError if it has none, or the store is closed */
+  bucket(): Bucket {
+    const { failure, runtime } = this.embedded
+    if (failure !== undefined) throw failure
+    const { buckets } = runtime
+    if (this.#found !== undefined && this.#foundVersion === buckets.version) return this.#found
+    const bucket = buckets.find(this.#name)
+    this.#found = bucket
+    this.#foundVersion = buckets.version
+    if (!isBucketName(this.#name)) throw new SunwiseError('BAD_BUCKET', `"${this.#name}" is not a valid bucket name`)
+    if (bucket === undefined) throw buckets.missing(this.#name)
+    return bucket
+  }
+}
+
+const tokensOf = (session: string | undefined): SessionTokens | undefined =>
+  session === undefined ? undefined : parseSession(session)
+
+function writeOptionsOf(request: WriteRequest, ownsKey: boolean): WriteOptions {
+  if (request === noOptions) return ownsKey ? ownedKey : copiedKey
+  return {
+    ownsKey,
+    r: request.r,
+    w: request.w,
+    sloppy: request.sloppy,
+    timeoutMs: request.timeoutMs,
+    context: request.context === undefined ? undefined : parseContext(request.context),
+    ifMatch: request.ifMatch,
+    ifNoneMatch: request.ifNoneMatch,
+    ttlMs: request.ttlMs,
+    expiresAtMs: request.expiresAtMs,
+    contentType: request.contentType,
+    durability: request.durability,
+    session: tokensOf(request.session),
+  }
+}
+
+/** A class instead of an object literal, for the reason given in single-replica-write.ts. */
+class CoordinatorOperation {
+  readonly op: Operation['op']
+  readonly key: Uint8Array
+  readonly value: Uint8Array | undefined
+  readonly options: WriteOptions | undefined
+
+  constructor({ op, key, value, write }: Operation) {
+    this.op = op
+    this.key = bytesOfKey(key)
+    this.value = value
+    this.options = op === 'get' ? undefined : writeOptionsOf(write, true)
+  }
+}
+
+/** Returns a callback that settles a promise. @throws ABORTED */
+function settling<Response, Result>(
+  { signal }: ReadRequest,
+  resultOf: (response: Response) => Result,
+  resolve: (result: Result) => void,
+  reject: (error: SunwiseError) => void,
+): Callback<Response> {
+  const done: Callback<Response> = (error, response) =>
+    error === undefined ? resolve(resultOf(response!)) : reject(error)
+  return signal === undefined ? done : abortable(signal, done)
+}
+
+/** Also calls `done` when `signal` aborts. @throws ABORTED if it has aborted already */
+function abortable<Response>(signal: AbortSignal, done: Callback<Response>): Callback<Response> {
+  const aborted = (outcome: Outcome): SunwiseError =>
+    new SunwiseError('ABORTED', 'The caller aborted the request', { outcome, cause: signal.reason })
+  if (signal.aborted) throw aborted('none')
+  const onAbort = (): void => done(aborted('unknown'), undefined)
+  signal.addEventListener('abort', onAbort, { once: true })
+  return (error, response) => {
+    signal.removeEventListener('abort', onAbort)
+    done(error, response)
+  }
+}
