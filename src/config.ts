@@ -62,7 +62,7 @@ export const Limits = {
    * rollback.
    */
   runHistoryMax: 64,
-  /** Maximum size of an encoded topology. The largest valid one takes 1.3 MiB. */
+  /** Maximum size of an encoded topology. The largest valid one takes 1.9 MiB. */
   topologyBytesMax: 2 * MiB,
   /** Staged member changes that can wait for an operator to commit them. */
   stagedChangesMax: 64,

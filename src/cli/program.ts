@@ -44,6 +44,7 @@ const serverSettings = [
   'compression',
   'scrubRate',
   'repairRate',
+  'adminFile',
   'insecure',
   'allowedHosts',
   'salvage',

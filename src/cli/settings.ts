@@ -45,6 +45,7 @@ export type SettingValues = {
   readonly compression: Compression
   readonly scrubRate: number
   readonly repairRate: number
+  readonly adminFile: string
   readonly insecure: boolean
   readonly allowedHosts: readonly string[]
   readonly salvage: boolean
@@ -323,6 +324,15 @@ export const SettingTable: { readonly [Name in SettingName]: Setting<SettingValu
     expected: 'a size from 1mb to 1tb',
     fallback: '32mb',
     parse: between(1024 ** 2, 1024 ** 4, parseBytes),
+  },
+  adminFile: {
+    flag: '--admin-file',
+    argument: '<file>',
+    env: 'SUNWISE_ADMIN_FILE',
+    help: 'file with the first admin as NAME:PASSWORD. It is ignored once the store has users',
+    expected: 'the path of a file',
+    fallback: '',
+    parse: parseFile,
   },
   insecure: {
     flag: '--insecure',

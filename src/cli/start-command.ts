@@ -111,6 +111,7 @@ async function serve(
     compression: settings.compression,
     scrubBytesPerSecond: settings.scrubRate,
     repairBytesPerSecond: settings.repairRate,
+    adminFile: isSet(settings.adminFile) ? settings.adminFile : undefined,
     insecure: settings.insecure,
     allowedHosts: settings.allowedHosts,
     salvage: settings.salvage,

@@ -15,7 +15,6 @@ import type { Worker } from 'node:worker_threads'
 import { assert } from '../base/assert.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { shardOfPartition } from '../cluster/slots.ts'
-import type { BucketProperties } from '../cluster/topology/buckets.ts'
 import { type Config, shardHeapBytesMax } from '../config.ts'
 import type { Catalog } from '../env.ts'
 import { readResyncList } from '../replication/repair/resync-list.ts'
@@ -29,7 +28,6 @@ import { commitTables, loadTables, missingTables, notedDamage } from '../storage
 import { ViewWord } from '../storage/tables/table-view.ts'
 import { BackupLease } from './backup/backup-lease.ts'
 import { refuseBackups } from './backup/backup-manifest.ts'
-import { BucketRegistry } from './bucket-registry.ts'
 import { type ControlNode, type ControlSocket, openControlSocket } from './directory/control-socket.ts'
 import {
   loadActor,
@@ -51,13 +49,13 @@ import { checkTableMemory } from './directory/table-memory-check.ts'
 import { salvageTables } from './directory/table-salvage.ts'
 import { SharedStatus } from './member/shared-status.ts'
 import { compactionThreads, shardBudgetOf, youngHeapMiB } from './memory-plan.ts'
+import { MetadataRegistry } from './metadata-registry.ts'
 import { HostCatalog } from './os/catalog.ts'
 import { catalogFileName } from './os/catalog-file.ts'
 import { HostDisk } from './os/disk.ts'
 import { DiskMonitor } from './os/disk-monitor.ts'
 import { checkPinned, type PinnedDirectory } from './os/pinned-directory.ts'
 import { ShardThreads } from './shard-threads.ts'
-import { BucketBroadcast } from './threads/bucket-broadcast.ts'
 import { CompactionThrottle } from './threads/compaction-throttle.ts'
 import { JobPool } from './threads/job-pool.ts'
 import type {
@@ -70,6 +68,7 @@ import type {
   ToThread,
   WorkerData,
 } from './threads/messages.ts'
+import { MetadataBroadcast } from './threads/metadata-broadcast.ts'
 import { type BellPort, frontEndThread, type Mailbox, type ShardWorker, ShardWorkers } from './threads/shard-workers.ts'
 import { errorMessageOf, workerFailure } from './threads/thread-errors.ts'
 import { applicationThread, type Link, threadOfShard } from './threads/thread-links.ts'
@@ -108,7 +107,7 @@ export class NodeHost {
   identity: Identity
   readonly #actor: RunActor
   readonly #logRow: LogRow
-  readonly buckets: BucketRegistry
+  readonly metadata: MetadataRegistry
   readonly #jobs: JobPool
   readonly #compactionThrottle = new CompactionThrottle()
   readonly #diskMonitor: DiskMonitor
@@ -121,12 +120,12 @@ export class NodeHost {
     createMemory: (shard) => this.#createMemory(shard),
     startThread: (shard, links) => this.#startThread(shard, links),
     receive: (shard, message, respond) => this.#receive(shard, message, respond),
-    changed: () => this.#bucketBroadcast.settle(),
+    changed: () => this.#metadataBroadcast.settle(),
     beforeRestart: (cause) => this.#beforeRestart(cause),
     log: (line) => this.#options.log(line),
     onFatal: (cause) => this.#fatal(cause),
   })
-  readonly #bucketBroadcast = new BucketBroadcast(this.#workers.all, (message) => this.#workers.broadcast(message))
+  readonly #metadataBroadcast = new MetadataBroadcast(this.#workers.all, (message) => this.#workers.broadcast(message))
   /** Shared memory of a cluster member, the same for all workers. */
   readonly #member: Omit<MemberInit, 'nodeId'> | undefined
   /** Resolves when all commits of table rows so far have ended. */
@@ -135,8 +134,8 @@ export class NodeHost {
   #backupLease: BackupLease | undefined
   #isFatal = false
   #mayLackWrites = false
-  /** Version of the bucket table that the application of a member uses. Undefined: there is none. */
-  #applicationBuckets: number | undefined
+  /** Version of the metadata that the application of a member uses. Undefined: there is none. */
+  #applicationMetadata: number | undefined
   #supervisor: NodeJS.Timeout | undefined
 
   private constructor(
@@ -165,8 +164,8 @@ export class NodeHost {
     this.#threads = threads
     this.#jobs = new JobPool(lock.directory)
     this.#diskMonitor = this.#makeDiskWatch()
-    this.buckets = new BucketRegistry(record, options.config.valueBytesMax, (buckets) =>
-      this.#bucketBroadcast.broadcast(buckets, this.buckets.stored.nextBucketId),
+    this.metadata = new MetadataRegistry(record, options.config.valueBytesMax, (metadata) =>
+      this.#metadataBroadcast.broadcast(metadata),
     )
     const status = SharedStatus.create()
     const replicas = new SharedArrayBuffer(SharedRouting.bytes)
@@ -211,7 +210,10 @@ export class NodeHost {
       const isActorKept = before?.low === actor.low && before.high === actor.high
       node = new NodeHost(options, lock, catalog, record, identity, actor, isActorKept, logRow, counters, threads)
       node.#mayLackWrites = before !== undefined && !isActorKept
-      await node.buckets.ensureDefault()
+      await node.metadata.ensureDefaultBucket()
+      // The control socket opens before the member starts. Its cluster would undo a local change.
+      if (options.isMember === true)
+        node.metadata.decide = () => Promise.reject(new SunwiseError('NOT_READY', 'The node is starting; try again'))
       if (config.durability !== 'sync') await node.#actor.noteUnsynced()
       await node.#startWorkers()
       await record.clearEnds()
@@ -287,25 +289,29 @@ export class NodeHost {
     readonly transfer: readonly BellPort[]
   } {
     assert(this.#member !== undefined, 'The node must be a member')
-    this.#applicationBuckets = this.#bucketBroadcast.version
+    this.#applicationMetadata = this.#metadataBroadcast.version
     const application = this.#workers.attachApplication(mailbox)
     return { init: this.#init(applicationThread, [application]), transfer: [application.port!] }
   }
 
-  /** Notes that the application uses this version of the bucket table. */
-  applicationTookBuckets(version: number): void {
-    if (this.#applicationBuckets !== undefined) this.#applicationBuckets = version
+  /** Notes that the application uses this version of the metadata. */
+  applicationTookMetadata(version: number): void {
+    if (this.#applicationMetadata !== undefined) this.#applicationMetadata = version
   }
 
-  /** Whether the application of a member, if there is one, uses the latest bucket table. */
-  get hasApplicationBuckets(): boolean {
-    return (this.#applicationBuckets ?? this.#bucketBroadcast.version) === this.#bucketBroadcast.version
+  /** Whether the application of a member, if there is one, uses the latest metadata. */
+  get hasApplicationMetadata(): boolean {
+    return (this.#applicationMetadata ?? this.#metadataBroadcast.version) === this.#metadataBroadcast.version
   }
 
-  /** Creates, changes or deletes a bucket for another thread. */
+  /** Changes buckets or users for another thread. */
   async admin(request: AdminRequest): Promise<unknown> {
-    if (request.op === 'putBucket') return this.buckets.put(request.name, request.properties as BucketProperties)
-    return this.buckets.delete(request.name)
+    if (request.op === 'putBucket') return this.metadata.putBucket(request.name, request.properties)
+    if (request.op === 'deleteBucket') return this.metadata.deleteBucket(request.name)
+    if (this.metadata.hasUsers) return this.metadata.changeUsers(request.change)
+    // Otherwise any client of an open store could lock its owner out.
+    const advice = 'Add the first admin on the host of a node: sunwise user add NAME --role admin --data-dir DIR'
+    throw new SunwiseError('CONFLICT', `Cannot change users over the network while the store has none. ${advice}`)
   }
 
   // For the cluster member (cluster-member.ts).
@@ -354,6 +360,11 @@ export class NodeHost {
    */
   get mayLackWrites(): boolean {
     return this.#mayLackWrites
+  }
+
+  /** Whether the catalog has the topology of a cluster. */
+  get hasTopology(): boolean {
+    return this.#record.isMember
   }
 
   /** Whether the node was ever configured to join a cluster. It may not have joined yet. */
@@ -438,6 +449,8 @@ export class NodeHost {
       pin: () => lease.pin(),
       damage: () => [...this.#missingFiles().map((path) => `${path}: it is missing`), ...lease.damage()],
       changeCluster: (type) => this.changeCluster(type),
+      users: () => this.metadata.stored,
+      changeUsers: (change) => this.metadata.changeUsers(change),
     })
   }
 
@@ -509,8 +522,7 @@ export class NodeHost {
       durability: this.#options.config.durability,
       unsyncedNoted: this.#actor.isUnsyncedNoted,
       member: this.#member && { ...this.#member, nodeId: this.identity.nodeId },
-      buckets: this.buckets.all,
-      bucketsBelow: this.buckets.stored.nextBucketId,
+      ...this.metadata.inForce,
     }
   }
 
@@ -538,7 +550,7 @@ export class NodeHost {
         http,
       },
     }
-    shard.bucketsTaken = this.#bucketBroadcast.version
+    shard.metadataTaken = this.#metadataBroadcast.version
     return this.#threads.start(data, links)
   }
 
@@ -558,9 +570,9 @@ export class NodeHost {
       case 'problem':
         this.#options.log(`Shard ${shard.shard}: ${message.error.message}`)
         return
-      case 'bucketsTaken':
-        shard.bucketsTaken = message.version
-        this.#bucketBroadcast.settle()
+      case 'metadataTaken':
+        shard.metadataTaken = message.version
+        this.#metadataBroadcast.settle()
         return
       case 'unsyncedWanted':
         void this.#actor.noteUnsynced().catch((error: unknown) => this.#fatal(error))

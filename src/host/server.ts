@@ -33,6 +33,8 @@ export type ServerOptions = {
   readonly repairBytesPerSecond?: number | undefined
   /** Allows listening on a non-loopback address without authentication. */
   readonly insecure: boolean
+  /** File with the first admin (admin-file.ts). */
+  readonly adminFile?: string | undefined
   /** Names that clients may send as Host, besides localhost and the server's address. */
   readonly allowedHosts?: readonly string[] | undefined
   /** Time for the warm-up (http/warm-up.ts), during which `/readyz` returns 503. Default: 0. */
@@ -126,7 +128,11 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
   )
   let member: ClusterMember | undefined
   try {
-    const { cluster, log, onFatal } = options
+    const { cluster, adminFile, log, onFatal } = options
+    if (adminFile !== undefined) {
+      const { applyAdminFile } = await import('./admin-file.ts')
+      await applyAdminFile(node, adminFile, (cluster?.join.length ?? 0) > 0)
+    }
     if (cluster !== undefined) {
       const { ClusterMember } = await import('./member/cluster-member.ts')
       const initCommand = initCommandOf({ host, port })

@@ -220,7 +220,7 @@ async function listen(
 }
 
 port.on('message', (message: ToThread) => {
-  if (message.type === 'buckets') {
+  if (message.type === 'metadata') {
     const before = buckets
     buckets = knownBuckets(message)
     // A new bucket alone retires no data.
@@ -229,7 +229,7 @@ port.on('message', (message: ToThread) => {
   if (message.type === 'unsyncedNoted') shard.unsyncedNoted = true
   if (message.type === 'shardMemory') controls[message.shard] = new Int32Array(message.memory.control)
   if (runtime.receive(message)) {
-    if (message.type === 'buckets') post({ type: 'bucketsTaken', version: message.version })
+    if (message.type === 'metadata') post({ type: 'metadataTaken', version: message.version })
     loop.schedule()
     return
   }

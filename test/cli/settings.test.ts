@@ -28,6 +28,7 @@ const samples: { readonly [Name in SettingName]: readonly [string, unknown] } = 
   compression: ['zstd', 'zstd'],
   scrubRate: ['8mb', 8 * 1024 ** 2],
   repairRate: ['1gb', 1024 ** 3],
+  adminFile: ['/etc/sunwise/admin', '/etc/sunwise/admin'],
   insecure: ['true', true],
   allowedHosts: ['a.example, b', ['a.example', 'b']],
   salvage: ['1', true],

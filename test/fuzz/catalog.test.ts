@@ -71,7 +71,7 @@ fuzz('a row of the node of any bytes is CATALOG_CORRUPT, or JSON', () => {
         () => {},
       )
       let read = 0
-      for (const get of [() => record.identity, () => record.log, () => record.actor, () => record.buckets()]) {
+      for (const get of [() => record.identity, () => record.log, () => record.actor, () => record.metadata()]) {
         try {
           get()
           read++

@@ -180,7 +180,7 @@ test('NodeHost.admin() applies bucket changes durably and one at a time', async 
   await rejectsWith(node.admin({ op: 'deleteBucket', name: 'default' }), 'CONFLICT')
   await rejectsWith(node.admin({ op: 'putBucket', name: 'd', properties: { n: 6 } }), 'BAD_BUCKET')
   await node.close()
-  const names = await rowsOf(directory, (record) => record.buckets().map(({ name }) => name))
+  const names = await rowsOf(directory, (record) => record.metadata().buckets.map(({ name }) => name))
   assert.deepEqual(names.sort(), ['a', 'c', 'default'])
   const again = await start(directory)
   const { bucket } = (await again.admin({ op: 'putBucket', name: 'b', properties: {} })) as { bucket: { id: number } }

@@ -26,7 +26,6 @@ export const newBucketProperties: Properties = v.parse(bucketPropertiesShape, {}
 
 /** All buckets in the order of their ids, and the id of the next one. */
 export type BucketSet = Pick<Topology, 'buckets' | 'nextBucketId'>
-export type BucketChange = (before: BucketSet) => BucketSet | Refusal
 
 /** Creates a bucket or changes its properties. */
 export function withBucket(

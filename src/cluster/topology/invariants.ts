@@ -12,6 +12,7 @@ import {
   type Topology,
 } from './topology.ts'
 import { stagedMemberShape, topologyShape } from './topology-shapes.ts'
+import { userProblems } from './users.ts'
 
 /** Returns the violations in a topology; empty if it is valid. */
 export function invariantsOf(topology: Topology): readonly string[] {
@@ -24,6 +25,7 @@ export function invariantsOf(topology: Topology): readonly string[] {
   checkMembers(topology, problems)
   checkStaged(topology, problems)
   checkBuckets(topology, problems)
+  problems.push(...userProblems(topology))
   checkPartitions(topology, problems)
   return problems
 }

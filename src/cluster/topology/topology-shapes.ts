@@ -116,6 +116,10 @@ export const topologyShape = v.object({
   buckets: list(bucketShape, Limits.bucketsMax),
   /** Lower ids without a bucket are retired: all nodes drop their data. */
   nextBucketId: u32,
+  /** Ordered by name. Without users, the store is open. */
+  users: list(userShape, Limits.usersMax),
+  /** In the order of their creation. */
+  tokens: list(tokenShape, Limits.tokensMax),
   /** Planned changes of members. An operator commits them together. No node is in two of them. */
   staged: list(stagedChangeShape, Limits.stagedChangesMax),
   /** The epoch in which the current moves began, or 0 without moves. All are at the same stage. */

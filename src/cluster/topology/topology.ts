@@ -1,7 +1,7 @@
 /**
- * What the cluster agrees on in one epoch: its members, its buckets, and which nodes hold which
- * partitions. No node computes this for itself. The members decide it together (topology-log.ts).
- * The result of placement.ts is recorded here and stands until a later epoch changes it.
+ * What the cluster agrees on in one epoch: its members, buckets and users, and which nodes hold
+ * which partitions. No node computes this for itself. The members decide it together
+ * (topology-log.ts). The result of placement.ts stands until a later epoch changes it.
  *
  * A partition has two lists of replicas, `old` and `new`. They are equal unless the partition
  * moves. If they differ in a stable partition, a move is planned. Each stage of a move is an epoch
@@ -62,6 +62,11 @@ export type Topology = Infer<typeof topologyShape> & {
   /** Indexed by partition. The length is a power of two. */
   readonly partitions: readonly PartitionState[]
 }
+
+/** The part of a topology that a node outside a cluster has too, and that each thread copies. */
+export type Metadata = Pick<Topology, 'buckets' | 'nextBucketId' | 'users' | 'tokens'>
+/** Returns the fields that change. */
+export type MetadataChange = (before: Metadata) => Partial<Metadata> | Refusal
 
 /** Returns the member with this name, unless it is leaving. */
 export function memberNamed(members: readonly TopologyMember[], name: string): TopologyMember | undefined {

@@ -1,5 +1,5 @@
 /**
- * Changes of members and buckets, as pure functions. Each takes a topology and returns the next
+ * Changes of members and metadata, as pure functions. Each takes a topology and returns the next
  * one, or a refusal. If another change is decided first, the function is applied again to the new
  * topology. So two concurrent changes can both succeed (topology-log.ts).
  *
@@ -9,13 +9,15 @@
 import { assert } from '../../base/assert.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
 import { Limits } from '../../config.ts'
-import { type BucketChange, defaultBucketName, newBucketProperties } from './buckets.ts'
+import { defaultBucketName, newBucketProperties } from './buckets.ts'
 import { memberProblem } from './invariants.ts'
 import { canRollBack, movesLeft, rolledBack, stageOfMoves } from './moves.ts'
 import { readSet, replicasOf } from './replica-sets.ts'
 import {
   copiesOf,
   electableMembers,
+  type Metadata,
+  type MetadataChange,
   memberNamed,
   nextOf,
   nodesOfChange,
@@ -59,19 +61,17 @@ export type MemberChange =
   /** Cancels the removal of a member. If it was being replaced, the replacement leaves instead. */
   | { readonly type: 'stay'; readonly nodeId: string }
 
-export type Creation = {
+/** The metadata is that of the founding node. The bucket `default` is added if it is missing. */
+export type Creation = Partial<Metadata> & {
   readonly clusterId: string
   readonly member: NewMember
   /** A power of two up to 16384. */
   readonly partitions?: number
-  /** The buckets that the founding node already has. `default` is added if it is missing. */
-  readonly buckets?: readonly TopologyBucket[]
-  readonly nextBucketId?: number
 }
 
 /** Returns the topology of a cluster of one node, at epoch 1. */
 export function create(creation: Creation): Topology | Refusal {
-  const { partitions = Limits.partitions, buckets = [], nextBucketId = 1 } = creation
+  const { partitions = Limits.partitions, buckets = [], nextBucketId = 1, users = [], tokens = [] } = creation
   assert(
     Number.isInteger(Math.log2(partitions)) && partitions <= Limits.partitionsMax,
     'A topology must have 2^k partitions',
@@ -90,6 +90,8 @@ export function create(creation: Creation): Topology | Refusal {
     voters: votersOf([founder]),
     buckets: hasDefault ? buckets : [...buckets, first],
     nextBucketId: hasDefault ? nextBucketId : nextBucketId + 1,
+    users,
+    tokens,
     staged: [],
     batch: 0,
     isPlanDue: false,
@@ -340,8 +342,8 @@ export function finish(topology: Topology): Topology | Refusal {
   return nextOf(topology, { members: stayed, staged: stagedWithout(topology, gone) })
 }
 
-/** Changes the buckets. Makes a new plan if that makes preference lists longer or shorter. */
-export function changeBuckets(topology: Topology, change: BucketChange): Topology | Refusal {
+/** Changes buckets or users. Makes a new plan if that makes preference lists longer or shorter. */
+export function changeMetadata(topology: Topology, change: MetadataChange): Topology | Refusal {
   const changed = change(topology)
   if ('refused' in changed) return changed
   const next = nextOf(topology, changed)

@@ -4,6 +4,7 @@
  *
  * A store that has a user always has a full admin. So it never becomes open again.
  */
+import * as v from 'valibot'
 import type { SunwiseError } from '../../base/errors.ts'
 import { type Infer, isEqual, problemOf } from '../../base/shape.ts'
 import { Limits } from '../../config.ts'
@@ -20,21 +21,29 @@ export type UserSet = { readonly users: readonly User[]; readonly tokens: readon
 
 export const noUsers: UserSet = { users: [], tokens: [] }
 
-export type UserChange =
+/** Checks only the types. The records check the values, with messages for people. */
+const changeShape = v.variant('type', [
   /** Creates a user, or replaces its role and buckets. Only a new user needs `passwordHash`. */
-  | {
-      readonly type: 'putUser'
-      readonly name: string
-      readonly role: Role
-      readonly buckets?: readonly string[] | undefined
-      readonly passwordHash?: string | undefined
-    }
+  v.object({
+    type: v.literal('putUser'),
+    name: v.string(),
+    role: userShape.entries.role,
+    buckets: v.optional(v.array(v.string())),
+    passwordHash: v.optional(v.string()),
+  }),
   /** Also revokes the user's tokens. */
-  | { readonly type: 'deleteUser'; readonly name: string }
+  v.object({ type: v.literal('deleteUser'), name: v.string() }),
   /** The user's tokens stay valid. */
-  | { readonly type: 'setPassword'; readonly name: string; readonly passwordHash: string }
-  | { readonly type: 'createToken'; readonly token: Token }
-  | { readonly type: 'revokeToken'; readonly id: string }
+  v.object({ type: v.literal('setPassword'), name: v.string(), passwordHash: v.string() }),
+  v.object({ type: v.literal('createToken'), token: v.custom<Token>((token) => v.is(v.object({}), token)) }),
+  v.object({ type: v.literal('revokeToken'), id: v.string() }),
+])
+
+export type UserChange = Infer<typeof changeShape>
+
+export function isUserChange(value: unknown): value is UserChange {
+  return v.is(changeShape, value)
+}
 
 export type UserChangeResult = {
   /** Whether `putUser` made a new user. */

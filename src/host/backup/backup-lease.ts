@@ -32,7 +32,7 @@ export type PinnableNode = {
   damage(): readonly string[]
 }
 
-export class BackupLease implements Omit<ControlNode, 'changeCluster'> {
+export class BackupLease implements Pick<ControlNode, 'pin' | 'damage'> {
   readonly #node: PinnableNode
   readonly #logPinMs: number
   readonly #silenceMs: number

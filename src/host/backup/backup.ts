@@ -49,7 +49,7 @@ export type BackupSource = {
   readonly log: LogRow
   /** The node is a cluster member, so it may hold only part of the cluster's data. */
   readonly isMember: boolean
-  /** Catalog rows that describe the node and its buckets. */
+  /** Catalog rows that describe the node, its buckets and its users. */
   readonly rows: readonly (readonly [string, Uint8Array])[]
   readonly shards: readonly PinnedShard[]
   /** Releases the logs once they are copied. */

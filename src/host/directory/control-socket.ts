@@ -3,10 +3,11 @@
  * the data directory. The directory's permissions (mode 700) protect it. The holder of the
  * directory lock owns the name and replaces a socket left by a dead node.
  *
- *   request   one line of JSON, at most 1 KiB:
- *               { "op": "pin" | "releaseLogs" | "check" | "damage" | "init" | "recover" }
+ *   request   one line of JSON, at most 8 KiB:
+ *               { "op": "pin" | "releaseLogs" | "check" | "damage" | "init" | "recover" | "users" }
+ *               { "op": "changeUsers", "change": with hashes only (cluster/topology/users.ts) }
  *   response    one line of JSON:
- *               { "protocol": 2, "format": of the data directory, "result": ... }
+ *               { "protocol": 3, "format": of the data directory, "result": ... }
  *               or with "error": { code, message } instead of "result"
  *
  * A connection has at most one open request. A pin belongs to its connection and ends with it,
@@ -18,6 +19,14 @@ import { createConnection, createServer, type Server, type Socket } from 'node:n
 import { join } from 'node:path'
 import { SunwiseError } from '../../base/errors.ts'
 import { otherFormat } from '../../base/other-format.ts'
+import {
+  describeToken,
+  describeUser,
+  isUserChange,
+  type UserChange,
+  type UserChangeResult,
+  type UserSet,
+} from '../../cluster/topology/users.ts'
 import { Limits } from '../../config.ts'
 import type { PinnedShard } from '../../storage/file-pin.ts'
 import { inheritOwner } from '../os/file-owner.ts'
@@ -27,9 +36,9 @@ import { errorOf } from '../threads/thread-errors.ts'
 import { newSocketName, shortPathOf } from './directory-lock.ts'
 import { directoryFormatVersion, type LogRow } from './node-record.ts'
 
-const protocolVersion = 2
+const protocolVersion = 3
 const socketName = 'control'
-const requestBytesMax = 1024
+const requestBytesMax = 8 * 1024
 /** Enough for the catalog rows of very many tables. */
 const responseBytesMax = 256 * 1024 * 1024
 const newline = 10
@@ -42,7 +51,7 @@ export type PinnedNode = {
   readonly log: LogRow
   /** The node is a cluster member, so it may hold only part of the cluster's data. */
   readonly isMember: boolean
-  /** Catalog rows that describe the node and its buckets. */
+  /** Catalog rows that describe the node, its buckets and its users. */
   readonly rows: readonly (readonly [string, Uint8Array])[]
   readonly shards: readonly PinnedShard[]
 }
@@ -64,6 +73,15 @@ export type ControlNode = {
   damage(): readonly string[]
   /** Makes a change of the cluster. Returns the same document as its HTTP route. */
   changeCluster(type: LocalChange): Promise<unknown>
+  users(): UserSet
+  /** Needs no credentials, so it adds the first admin and resets a lost password. */
+  changeUsers(change: UserChange): Promise<UserChangeResult>
+}
+
+/** The users and tokens of a node, without their hashes. */
+export type UserLists = {
+  readonly users: readonly ReturnType<typeof describeUser>[]
+  readonly tokens: readonly ReturnType<typeof describeToken>[]
 }
 
 /** The changes of a cluster that also work without HTTP (cluster/admin-requests.ts). */
@@ -163,7 +181,8 @@ class ControlConnection {
     // A backup reads by path. It must not mix the files of two stores.
     const moved = checkPinned(this.#pinned)
     if (moved !== undefined) throw moved
-    switch (opOf(request)) {
+    const { op, change } = fieldsOf(request)
+    switch (op) {
       case 'pin': {
         if (this.#pin !== undefined)
           throw new SunwiseError('BAD_REQUEST', 'This connection has pinned the files already')
@@ -184,10 +203,17 @@ class ControlConnection {
         return this.#node.changeCluster('init')
       case 'recover':
         return this.#node.changeCluster('recover')
+      case 'users': {
+        const { users, tokens } = this.#node.users()
+        return { users: users.map(describeUser), tokens: tokens.map(describeToken) } satisfies UserLists
+      }
+      case 'changeUsers':
+        if (!isUserChange(change)) throw new SunwiseError('BAD_REQUEST', 'The change of users is malformed')
+        return this.#node.changeUsers(change)
       default:
         throw new SunwiseError(
           'BAD_REQUEST',
-          'Unknown control request; expected pin, releaseLogs, check, damage, init or recover',
+          'Unknown control request; expected pin, releaseLogs, check, damage, init, recover, users or changeUsers',
         )
     }
   }
@@ -214,11 +240,12 @@ class ControlConnection {
   }
 }
 
-function opOf(request: string): unknown {
+/** Parses a request whose characters are its bytes. A malformed one has no fields. */
+function fieldsOf(request: string): { readonly op?: unknown; readonly change?: unknown } {
   try {
-    return (JSON.parse(request) as { readonly op?: unknown } | null)?.op
+    return JSON.parse(Buffer.from(request, 'latin1').toString()) ?? {}
   } catch {
-    return undefined
+    return {}
   }
 }
 
@@ -322,16 +349,24 @@ export class ControlClient {
     return this.#sendRequest(type)
   }
 
+  async users(): Promise<UserLists> {
+    return (await this.#sendRequest('users')) as UserLists
+  }
+
+  async changeUsers(change: UserChange): Promise<UserChangeResult> {
+    return (await this.#sendRequest('changeUsers', change)) as UserChangeResult
+  }
+
   close(): void {
     this.#socket.destroy()
   }
 
-  async #sendRequest(op: string): Promise<unknown> {
+  async #sendRequest(op: string, change?: UserChange): Promise<unknown> {
     if (this.#isClosed) throw this.#gone()
     this.#socket.setTimeout(responseTimeoutMs)
     const line = await new Promise<string>((resolve, reject) => {
       this.#waiting = { resolve, reject }
-      this.#socket.write(`${JSON.stringify({ op })}\n`)
+      this.#socket.write(`${JSON.stringify({ op, change })}\n`)
     }).finally(() => {
       this.#waiting = undefined
       this.#socket.setTimeout(0)

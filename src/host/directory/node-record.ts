@@ -18,6 +18,8 @@
  *   buckets/NAME  { id, n, r, w, ... }
  *                 on a cluster member a copy of the topology's buckets, for backups
  *   bucketId      { next }
+ *   users         { users: [{ name, role, ... }], tokens: [{ id, user, ... }] }
+ *                 on a cluster member a copy, like the buckets. It has hashes, but no secrets
  *   joining       {}   present once the node was configured to join a cluster
  *   member        {}   present once the node was a member of its cluster
  *   lost          partitions that may lack data: replication/repair/resync-list.ts
@@ -28,8 +30,8 @@
 
 import { SunwiseError } from '../../base/errors.ts'
 import { otherFormat } from '../../base/other-format.ts'
-import type { BucketSet } from '../../cluster/topology/buckets.ts'
-import type { TopologyBucket } from '../../cluster/topology/topology.ts'
+import type { Metadata, TopologyBucket } from '../../cluster/topology/topology.ts'
+import { noUsers, type UserSet } from '../../cluster/topology/users.ts'
 import type { Catalog, CatalogEdit } from '../../env.ts'
 import type { LogPosition, LogSecret } from '../../storage/log/log-group.ts'
 
@@ -37,7 +39,7 @@ import type { LogPosition, LogSecret } from '../../storage/log/log-group.ts'
  * Format version of data directories and their backups. Raise it with any format on disk, so that
  * data of another version is refused before anything reads or changes it.
  */
-export const directoryFormatVersion = 4
+export const directoryFormatVersion = 5
 
 export type Identity = {
   readonly format: number
@@ -115,13 +117,14 @@ export class NodeRecord {
     return row?.generation === generation ? row.ends : undefined
   }
 
-  buckets(): TopologyBucket[] {
-    return this.#catalog.scan('buckets/').map(([, bytes]) => this.#parse<TopologyBucket>('buckets', bytes))
-  }
-
-  /** The id for the next new bucket. Ids are assigned in order and never reused. */
-  get nextBucketId(): number {
-    return this.#read<{ next: number }>('bucketId')?.next ?? 1
+  metadata(): Metadata {
+    const buckets = this.#catalog.scan('buckets/').map(([, bytes]) => this.#parse<TopologyBucket>('buckets', bytes))
+    return {
+      buckets: buckets.sort((a, b) => a.id - b.id),
+      // Ids are assigned in order and never reused.
+      nextBucketId: this.#read<{ next: number }>('bucketId')?.next ?? 1,
+      ...(this.#read<UserSet>('users') ?? noUsers),
+    }
   }
 
   putIdentity(identity: Identity): Promise<void> {
@@ -154,16 +157,18 @@ export class NodeRecord {
     ])
   }
 
-  /** Stores the difference between two sets of buckets. */
-  replaceBuckets(before: BucketSet, { buckets, nextBucketId: next }: BucketSet): Promise<void> {
+  /** Stores the difference between two states of the metadata. */
+  replaceMetadata(before: Metadata, { buckets, nextBucketId: next, users, tokens }: Metadata): Promise<void> {
     const names = new Set(buckets.map(({ name }) => name))
     const gone = before.buckets.filter(({ name }) => !names.has(name))
     const unchanged = new Set(before.buckets)
     const changed = buckets.filter((bucket) => !unchanged.has(bucket))
+    const hasSameUsers = users === before.users && tokens === before.tokens
     return this.#commit([
       ...gone.map(({ name }) => ({ op: 'delete' as const, key: `buckets/${name}` })),
       ...changed.map((bucket) => ({ op: 'put' as const, key: `buckets/${bucket.name}`, value: encode(bucket) })),
       { op: 'put', key: 'bucketId', value: encode({ next }) },
+      ...(hasSameUsers ? [] : [{ op: 'put' as const, key: 'users', value: encode({ users, tokens }) }]),
     ])
   }
 
@@ -218,5 +223,5 @@ export class NodeRecord {
  * table rows come from the shards.
  */
 export function isOwnRow(key: string): boolean {
-  return ['identity', 'log', 'bucketId'].includes(key) || key.startsWith('buckets/')
+  return ['identity', 'log', 'bucketId', 'users'].includes(key) || key.startsWith('buckets/')
 }

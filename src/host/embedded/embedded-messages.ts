@@ -49,5 +49,5 @@ export type FromNode =
 /** `stop` also aborts a start in progress. */
 export type ToNode =
   | { readonly type: 'admin'; readonly id: number; readonly request: AdminRequest }
-  | { readonly type: 'bucketsTaken'; readonly version: number }
+  | { readonly type: 'metadataTaken'; readonly version: number }
   | { readonly type: 'stop' }

@@ -94,8 +94,8 @@ port.on('message', (message: ToNode) => {
     )
     return
   }
-  if (message.type === 'bucketsTaken') {
-    void starting.then(({ node }) => node.applicationTookBuckets(message.version))
+  if (message.type === 'metadataTaken') {
+    void starting.then(({ node }) => node.applicationTookMetadata(message.version))
     return
   }
   const { id, request } = message

@@ -361,7 +361,7 @@ export class EmbeddedStore {
         return
       default:
         if (this.runtime.receive(message)) this.#parts.loop.schedule()
-        if (message.type === 'buckets') this.#post({ type: 'bucketsTaken', version: message.version })
+        if (message.type === 'metadata') this.#post({ type: 'metadataTaken', version: message.version })
     }
   }
 

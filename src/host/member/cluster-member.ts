@@ -1,13 +1,13 @@
 /**
  * Runs a cluster member on the node thread, as thread 0 of the ring buffers. It coordinates the
  * client requests that workers pass on (request-link.ts), responds to other nodes, and keeps the
- * node's buckets in sync with the topology.
+ * node's buckets and users in sync with the topology.
  *
  * At a start the node founds, joins or rejoins a cluster:
  *
  *   catalog has a topology   It continues as a member. If all `--join` addresses belong to another
  *                            cluster, it exits.
- *   no topology, no --join   It founds a cluster of one node, with its current data and buckets.
+ *   no topology, no --join   It founds a cluster of one node, with its data and metadata.
  *   no topology, --join      The directory must be empty. The node waits until one of the
  *                            addresses is in a cluster (admission.ts). It stores that cluster's id
  *                            and key, takes its topology, and proposes itself as a member, or as a
@@ -21,12 +21,11 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { Admission, type ClusterIdentity } from '../../cluster/membership/admission.ts'
-import type { BucketChange } from '../../cluster/topology/buckets.ts'
 import { unevennessWarning } from '../../cluster/topology/fair-shares.ts'
 import { MoveMonitor } from '../../cluster/topology/moves.ts'
-import { copiesOf, type Refusal, type Topology } from '../../cluster/topology/topology.ts'
+import { copiesOf, type Metadata, type MetadataChange, type Topology } from '../../cluster/topology/topology.ts'
 import { decodeTopology } from '../../cluster/topology/topology-codec.ts'
-import { changeBuckets, create, foundedWith, type NewMember } from '../../cluster/topology/transitions.ts'
+import { changeMetadata, create, foundedWith, type NewMember } from '../../cluster/topology/transitions.ts'
 import type { Config } from '../../config.ts'
 import type { Network } from '../../env.ts'
 import { Node, type NodeOptions } from '../../node.ts'
@@ -40,6 +39,7 @@ import {
 } from '../../replication/replica/peer-network.ts'
 import type { HttpServer } from '../../server/http/server.ts'
 import { ControlWord, WriteRefusal } from '../../storage/shard-memory.ts'
+import type { Decision } from '../metadata-registry.ts'
 import type { NodeHost } from '../node-host.ts'
 import { HostClock } from '../os/clock.ts'
 import { HostRandom } from '../os/random.ts'
@@ -124,6 +124,7 @@ const moveRequestIntervalMs = 50
 const exchangePauseMsDefault = 100
 /** Interval for updating the metrics in shared memory. */
 const statusIntervalMs = 250
+const usersProposalRetryMs = 5_000
 
 const rollbackWarning =
   'another member has seen a later state of this node, so its disk was restored from a snapshot. ' +
@@ -152,12 +153,16 @@ export class ClusterMember {
   /** Set if this thread listens for HTTP. */
   #http: HttpServer | undefined
   readonly #lifecycle: MemberLifecycle
-  #buckets: Topology['buckets'] | undefined
-  /** Resolves when the catalog has `#buckets` and all threads use them. */
-  #bucketsAdopted: Promise<void> = Promise.resolve()
-  /** The latest epoch whose buckets the workers use, and the latest that all threads use. */
+  #metadata: Metadata | undefined
+  /** Resolves when the catalog has `#metadata` and all threads use it. */
+  #metadataAdopted: Promise<void> = Promise.resolve()
+  /** The latest epoch whose metadata the workers use, and the latest that all threads use. */
   #workersEpoch = 0
   #appliedEpoch = 0
+  /** The version of the users that all workers use. */
+  #appliedUsersVersion: number
+  /** When the node may next propose its users to a cluster that has none. */
+  #nextUsersProposalMs = 0
   /** Set once the node has a topology. */
   #gate: EpochGate | undefined
   #isClosed = false
@@ -200,6 +205,8 @@ export class ClusterMember {
       // Check before other nodes learn this address and send requests to it.
       if (stored !== undefined) await member.#lifecycle.refuseDuplicateNode(member.#lifecycle.ownIn(stored)?.address)
       member.#begin(stored)
+      // After a crash, the catalog's copy of the users may be older than its topology.
+      await member.#metadataAdopted
       return member
     } catch (error) {
       await member.close()
@@ -258,7 +265,8 @@ export class ClusterMember {
       fail: (error) => this.#fail(error),
       log: options.log,
     })
-    host.buckets.decide = (change) => this.#decideBuckets(change)
+    this.#appliedUsersVersion = host.metadata.usersVersion
+    host.metadata.decide = (change) => this.#decideMetadata(change)
     host.changeCluster = (type) =>
       new Promise((resolve, reject) => {
         this.#run({ op: 'change', change: { type } }, (error, result) => (error ? reject(error) : resolve(result)))
@@ -368,8 +376,8 @@ export class ClusterMember {
     this.#gate = undefined
     this.#admission = undefined
     await this.#peers?.close()
-    // Bucket changes must end before the caller closes the catalog.
-    await Promise.allSettled([this.#bucketsAdopted])
+    // Changes of metadata must end before the caller closes the catalog.
+    await Promise.allSettled([this.#metadataAdopted])
     this.#runtime.bell[Symbol.dispose]()
   }
 
@@ -457,13 +465,13 @@ export class ClusterMember {
     })
   }
 
-  /** Returns the topology of a new cluster with only this node, and with its buckets. */
+  /** Returns the topology of a new cluster with only this node, and with its metadata. */
   #founded(): Topology {
     const { host, name } = this.#options
     const topology = create({
       clusterId: host.identity.clusterId,
       member: { ...this.#self(), ...(name === undefined ? {} : { name }) },
-      ...host.buckets.stored,
+      ...host.metadata.stored,
     })
     if ('refused' in topology) throw new SunwiseError('BAD_CONFIG', topology.why)
     return topology
@@ -573,23 +581,50 @@ export class ClusterMember {
     this.#options.log(`${nodeId} and this node have different topologies for epoch ${epoch}: ${cause}. ${advice}`)
   }
 
-  /** Uses a new epoch of the topology, and updates the buckets of the workers. */
+  /** Uses a new epoch of the topology, and updates the metadata of the workers. */
   #adopt(topology: Topology): void {
     this.#isMoving = !isAtRest(topology)
     this.#moves.adopt(topology, this.#runtime.clock.monotonicMs())
     this.#lifecycle.adopt(topology)
-    if (topology.buckets !== this.#buckets) {
-      this.#buckets = topology.buckets
-      this.#bucketsAdopted = this.#options.host.buckets.adopt(topology)
-      this.#bucketsAdopted.catch((error: unknown) => this.#fail(error))
+    const { metadata } = this.#options.host
+    if ((['buckets', 'users', 'tokens'] as const).some((field) => topology[field] !== this.#metadata?.[field])) {
+      this.#metadata = topology
+      this.#metadataAdopted = metadata.adopt(topology)
+      this.#metadataAdopted.catch((error: unknown) => this.#fail(error))
     }
     const noteAdopted = (): void => {
+      // Requests that workers accepted before this epoch must meet `#hasClusterUsers` first.
+      if (!this.#isClosed && !this.#hasClusterUsers) this.#runtime.links.drain(() => true, iterationMsMax)
       this.#workersEpoch = topology.epoch
+      this.#appliedUsersVersion = metadata.usersVersion
     }
-    this.#bucketsAdopted.then(noteAdopted, () => {})
+    this.#metadataAdopted.then(noteAdopted, () => {})
     const warning = unevennessWarning(topology.members.length, copiesOf(topology))
     if (warning !== undefined && warning !== this.#unevenness) this.#options.log(warning)
     this.#unevenness = warning
+  }
+
+  /**
+   * False while a joining node has its cluster's topology, but still checks requests against its
+   * own users, or against none. Such requests must not reach the cluster.
+   */
+  get #hasClusterUsers(): boolean {
+    return this.#workersEpoch > 0 || this.topology?.users.length === 0
+  }
+
+  /** Proposes this node's users, such as the admin from its file, if the cluster has none. */
+  #proposeOwnUsers(nowMs: number): void {
+    const { host, log } = this.#options
+    const isDue = this.topology?.users.length === 0 && host.metadata.hasUsers && this.memberStatus === 'member'
+    if (!isDue || nowMs < this.#nextUsersProposalMs) return
+    if (this.#nextUsersProposalMs === 0) log('the cluster has no users, so it gets those of this node')
+    this.#nextUsersProposalMs = Number.POSITIVE_INFINITY
+    host.metadata
+      .proposeOwnUsers()
+      .catch((error: SunwiseError) => log(`the other members have no users yet, and stay open: ${error.message}`))
+      .finally(() => {
+        this.#nextUsersProposalMs = this.#runtime.clock.monotonicMs() + usersProposalRetryMs
+      })
   }
 
   /** Returns undefined while the node has no topology. */
@@ -602,9 +637,10 @@ export class ClusterMember {
       node,
       clock: this.#runtime.clock,
       appliedEpoch: () => {
-        if (host.hasApplicationBuckets) this.#appliedEpoch = this.#workersEpoch
+        if (host.hasApplicationMetadata) this.#appliedEpoch = this.#workersEpoch
         return this.#appliedEpoch
       },
+      usersVersion: () => this.#appliedUsersVersion,
       send: (address, bytes) => this.#peers?.send(address, bytes, 'bulk'),
     })
     return this.#gate
@@ -643,6 +679,7 @@ export class ClusterMember {
       this.#noteClock(this.#node)
       this.#logProblems()
       this.#noteBarred(this.#node)
+      this.#proposeOwnUsers(nowMs)
     }
     this.#loop.schedule()
     if (!this.#isClosed) this.#timer = setTimeout(() => this.#tick(), this.#isMoving ? movingTickMs : tickMs)
@@ -694,22 +731,25 @@ export class ClusterMember {
       return
     }
     const node = this.#node
-    if (node?.topology === undefined) return done(new SunwiseError('NOT_READY', this.#whyNotReady()), undefined)
+    if (node?.topology === undefined || !this.#hasClusterUsers)
+      return done(new SunwiseError('NOT_READY', this.#whyNotReady()), undefined)
     if (request.op === 'query') return this.#admin.query(node, request.query, done)
     if (request.op === 'change') return this.#admin.change(node, request.change, done)
     this.#gateOf()!.run(request, done)
   }
 
-  /** Proposes a change of buckets. Resolves when every reachable member uses the result. */
-  async #decideBuckets(change: BucketChange): Promise<Refusal | undefined> {
+  /** Proposes a change of metadata. Resolves when every reachable member uses the result. */
+  async #decideMetadata(change: MetadataChange): Promise<Decision> {
     const gate = this.#gateOf()
-    if (gate === undefined) throw new SunwiseError('NOT_READY', this.#whyNotReady())
-    const { outcome, unconfirmed } = await gate.change((before) => changeBuckets(before, change))
+    if (gate === undefined || !this.#hasClusterUsers) throw new SunwiseError('NOT_READY', this.#whyNotReady())
+    const { outcome, unconfirmed } = await gate.change((before) => changeMetadata(before, change))
     if (outcome.type === 'failed') throw outcome.error
-    await this.#bucketsAdopted
-    if (outcome.type === 'decided' && unconfirmed.length > 0)
-      this.#options.log(`these members apply a change of buckets once they respond again: ${unconfirmed.join(', ')}`)
-    return outcome.type === 'refused' ? outcome.refusal : undefined
+    await this.#metadataAdopted
+    if (outcome.type === 'decided' && unconfirmed.length > 0) {
+      const line = `these members apply a change of buckets or users once they respond again: ${unconfirmed.join(', ')}`
+      this.#options.log(line)
+    }
+    return { refusal: outcome.type === 'refused' ? outcome.refusal : undefined, unconfirmed }
   }
 }
 

@@ -21,6 +21,8 @@ export type EpochGateOptions = {
   readonly clock: Clock
   /** Returns the latest epoch that all threads of this node use. */
   readonly appliedEpoch: () => number
+  /** Returns the version of the users against which all threads check requests. */
+  readonly usersVersion: () => number
   readonly send: (address: string, bytes: Uint8Array) => void
 }
 
@@ -64,9 +66,11 @@ export class EpochGate {
    * was made before waits too, because its first caller may still be waiting.
    */
   async change(apply: TopologyChange): Promise<SpreadChange> {
-    const { node, clock } = this.#options
+    const { node, clock, usersVersion } = this.#options
+    const checkedWith = usersVersion()
     // A refusal would otherwise be based on an outdated topology.
     if (this.isCatchingUp) await new Promise<void>((release) => this.#hold(catchUpMs, release))
+    if (usersVersion() !== checkedWith) throw usersChanged()
     const outcome = await new Promise<ChangeOutcome>((resolve) => node.change(apply, resolve))
     const isMade = outcome.type === 'decided' || (outcome.type === 'refused' && outcome.refusal.refused === 'NO_CHANGE')
     if (!isMade) return { outcome, unconfirmed: [] }
@@ -87,7 +91,8 @@ export class EpochGate {
   }
 
   #runLater(request: DataRequest, done: Callback<unknown>): void {
-    const { node, clock } = this.#options
+    const { node, clock, usersVersion } = this.#options
+    const checkedWith = usersVersion()
     const bytes = encodeMessage(request)
     if (this.#deferred.length >= Limits.pendingRequestsMax || this.#heldBytes + bytes.length > Limits.pendingBytesMax) {
       const message = 'Too many requests are waiting while this node catches up with its cluster; try again'
@@ -103,6 +108,7 @@ export class EpochGate {
       Object.assign(copy.options, { timeoutMs: Math.floor(timeoutMs - (clock.monotonicMs() - beganMs)) })
       const bucket = node.bucket(copy.bucketId)
       if (copy.options.timeoutMs! < 1) done(tooLate(), undefined)
+      else if (usersVersion() !== checkedWith) done(usersChanged(), undefined)
       else if (bucket === undefined) done(bucketReplaced(), undefined)
       else node.coordinator.coordinate(bucket, copy, done)
     })
@@ -127,4 +133,9 @@ export class EpochGate {
 /** A bucket of the same name may exist again, and a retry finds it. */
 function bucketReplaced(): SunwiseError {
   return new SunwiseError('NOT_READY', 'The bucket was deleted or replaced while this node was away; try again')
+}
+
+/** The credentials of a request that was held back may have been revoked. A retry checks them. */
+function usersChanged(): SunwiseError {
+  return new SunwiseError('NOT_READY', 'The users have changed while this node was away; try again')
 }

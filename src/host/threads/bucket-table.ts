@@ -5,8 +5,7 @@
 import { SunwiseError } from '../../base/errors.ts'
 import type { BucketProperties } from '../../cluster/topology/buckets.ts'
 import type { Bucket, BucketAdmin, Callback } from '../../replication/requests.ts'
-import type { AdminRequest, FromThread } from './messages.ts'
-import { errorOf } from './thread-errors.ts'
+import type { AdminCalls } from './admin-calls.ts'
 
 export class BucketTable implements BucketAdmin {
   /** Incremented at each change. Code that caches a bucket must then look it up again. */
@@ -15,15 +14,12 @@ export class BucketTable implements BucketAdmin {
   isCurrent: () => boolean = () => true
   #byName: Map<string, Bucket>
   #byId: Map<number, Bucket>
-  readonly #post: (message: FromThread) => void
-  readonly #waiting = new Map<number, Callback<unknown>>()
-  #nextId = 1
-  #failure: SunwiseError | undefined
+  readonly #calls: AdminCalls
 
-  constructor(buckets: readonly Bucket[], post: (message: FromThread) => void) {
+  constructor(buckets: readonly Bucket[], calls: AdminCalls) {
     this.#byName = new Map(buckets.map((bucket) => [bucket.name, bucket]))
     this.#byId = new Map(buckets.map((bucket) => [bucket.id, bucket]))
-    this.#post = post
+    this.#calls = calls
   }
 
   find(name: string): Bucket | undefined {
@@ -49,50 +45,16 @@ export class BucketTable implements BucketAdmin {
     properties: BucketProperties,
     done: Callback<{ readonly bucket: Bucket; readonly created: boolean }>,
   ): void {
-    this.#sendRequest({ op: 'putBucket', name, properties }, done as Callback<unknown>)
+    this.#calls.send({ op: 'putBucket', name, properties }, done)
   }
 
   delete(name: string, done: Callback<undefined>): void {
-    this.#sendRequest({ op: 'deleteBucket', name }, done as Callback<unknown>)
+    this.#calls.send({ op: 'deleteBucket', name }, done)
   }
 
   replace(buckets: readonly Bucket[]): void {
     this.version++
     this.#byName = new Map(buckets.map((bucket) => [bucket.name, bucket]))
     this.#byId = new Map(buckets.map((bucket) => [bucket.id, bucket]))
-  }
-
-  /** Changes in progress. */
-  get waitingCount(): number {
-    return this.#waiting.size
-  }
-
-  /** Fails all pending and later changes, because the node thread has ended or is stopping. */
-  fail(error: SunwiseError): void {
-    this.#failure = error
-    for (const done of this.#waiting.values()) {
-      done(new SunwiseError(error.code, error.message, { outcome: 'unknown' }), undefined)
-    }
-    this.#waiting.clear()
-  }
-
-  settle(id: number, error: { code: SunwiseError['code']; message: string } | undefined, result: unknown): void {
-    const done = this.#waiting.get(id)
-    this.#waiting.delete(id)
-    if (error !== undefined) done?.(errorOf(error), undefined)
-    else done?.(undefined, result)
-  }
-
-  #sendRequest(request: AdminRequest, done: Callback<unknown>): void {
-    if (this.#failure !== undefined) return done(this.#failure, undefined)
-    if (this.#waiting.size >= 64) {
-      return done(
-        new SunwiseError('OVERLOADED', 'Cannot change buckets now: 64 changes are in progress; try again'),
-        undefined,
-      )
-    }
-    const id = this.#nextId++
-    this.#waiting.set(id, done)
-    this.#post({ type: 'admin', id, request })
   }
 }

@@ -7,6 +7,7 @@ import type { MessagePort } from 'node:worker_threads'
 import type { ErrorCode } from '../../base/errors.ts'
 import type { HashSeed } from '../../base/key-hash.ts'
 import type { BucketProperties } from '../../cluster/topology/buckets.ts'
+import type { UserChange, UserSet } from '../../cluster/topology/users.ts'
 import type { Compression, Durability } from '../../config.ts'
 import type { CatalogEdit } from '../../env.ts'
 import type { Bucket } from '../../replication/requests.ts'
@@ -22,8 +23,17 @@ import type { Link } from './thread-links.ts'
 /** An error that crosses a thread boundary. */
 export type ErrorMessage = { readonly code: ErrorCode; readonly message: string }
 
+/** The buckets, users and tokens, of which each serving thread has a copy. */
+export type ThreadMetadata = UserSet & {
+  readonly buckets: readonly Bucket[]
+  /** Upper bound of all bucket ids assigned so far (exclusive). */
+  readonly bucketsBelow: number
+  /** Changes only with the users or tokens. */
+  readonly usersVersion: number
+}
+
 /** Initial data of every thread that serves requests. */
-export type ThreadInit = {
+export type ThreadInit = ThreadMetadata & {
   readonly thread: number
   readonly shards: number
   readonly memories: readonly ShardMemory[]
@@ -33,9 +43,6 @@ export type ThreadInit = {
   readonly durability: Durability
   /** The catalog notes that acknowledged writes may not be on stable storage yet. */
   readonly unsyncedNoted: boolean
-  readonly buckets: readonly Bucket[]
-  /** Upper bound of all bucket ids assigned so far (exclusive). */
-  readonly bucketsBelow: number
   /** Undefined if the node is in no cluster. */
   readonly member: MemberInit | undefined
 }
@@ -105,12 +112,7 @@ export type ToThread =
   | { readonly type: 'shardMemory'; readonly shard: number; readonly memory: ShardMemory }
   | { readonly type: 'unsyncedNoted' }
   | { readonly type: 'actor'; readonly low: number; readonly high: number }
-  | {
-      readonly type: 'buckets'
-      readonly version: number
-      readonly buckets: readonly Bucket[]
-      readonly bucketsBelow: number
-    }
+  | ({ readonly type: 'metadata'; readonly version: number } & ThreadMetadata)
   | {
       readonly type: 'adminResponse'
       readonly id: number
@@ -140,6 +142,7 @@ export type ToThread =
 export type AdminRequest =
   | { readonly op: 'putBucket'; readonly name: string; readonly properties: BucketProperties }
   | { readonly op: 'deleteBucket'; readonly name: string }
+  | { readonly op: 'changeUsers'; readonly change: UserChange }
 
 export type FromThread =
   | {
@@ -149,8 +152,8 @@ export type FromThread =
       readonly droppedBytes: number
     }
   | { readonly type: 'failed'; readonly error: ErrorMessage }
-  /** The thread uses this version of the bucket table from now on. */
-  | { readonly type: 'bucketsTaken'; readonly version: number }
+  /** The thread uses this version of the metadata from now on. */
+  | { readonly type: 'metadataTaken'; readonly version: number }
   | { readonly type: 'unsyncedWanted' }
   /**
    * The actor must be replaced: clients or other nodes have seen writes by it that are missing

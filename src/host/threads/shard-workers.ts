@@ -40,8 +40,8 @@ export type ShardWorker = {
   /** Whether the worker has closed its shard cleanly. Later errors of its thread are ignored. */
   hasEnded: boolean
   recoveredRecords: number
-  /** Version of the bucket table that the worker uses. */
-  bucketsTaken: number
+  /** Version of the metadata that the worker uses. */
+  metadataTaken: number
   hangWatch: HangDetector
 }
 
@@ -126,7 +126,7 @@ export class ShardWorkers {
         isUp: false,
         hasEnded: false,
         recoveredRecords: 0,
-        bucketsTaken: 0,
+        metadataTaken: 0,
         hangWatch: new HangDetector(),
       })
     }

@@ -1,6 +1,6 @@
 /**
  * The parts that every serving thread has, in shard workers and in the embedded front end: links,
- * readers of all shards' memory, a coordinator, and the bucket table.
+ * readers of all shards' memory, a coordinator, and the tables of buckets and users.
  */
 import type { SunwiseError } from '../../base/errors.ts'
 import type { ClusterRequests } from '../../cluster/admin-requests.ts'
@@ -21,11 +21,13 @@ import { HostClock } from '../os/clock.ts'
 import { deviceBytesRead } from '../os/device-reads.ts'
 import { HostDisk } from '../os/disk.ts'
 import { nativeCrc32, zstd } from '../os/native-codecs.ts'
+import { AdminCalls } from './admin-calls.ts'
 import { BucketTable } from './bucket-table.ts'
 import { Doorbell } from './doorbell.ts'
 import type { FromThread, ThreadInit, ToThread } from './messages.ts'
 import { type NodeCall, RequestLink } from './request-link.ts'
 import { ThreadLinks, threadOfShard } from './thread-links.ts'
+import { UserTable } from './user-table.ts'
 
 const weakOrder = process.arch === 'arm64'
 
@@ -47,6 +49,8 @@ export class ThreadRuntime {
   /** Set in a cluster member, except on its node thread. */
   readonly #toNode: RequestLink | undefined
   readonly buckets: BucketTable
+  readonly users: UserTable
+  readonly #adminCalls: AdminCalls
   readonly readers: ShardReader[]
   readonly #memories: ShardMemory[]
   readonly #blockingReaders: (ShardReader | undefined)[] = []
@@ -68,7 +72,9 @@ export class ThreadRuntime {
     this.#memories = [...init.memories]
     this.readers = init.memories.map((memory) => this.#readerOf(memory, this.readPolicy))
     this.links = new ThreadLinks(init.shards, this.bell, (shard) => this.readers[shard]!.isUp)
-    this.buckets = new BucketTable(init.buckets, post)
+    this.#adminCalls = new AdminCalls(post)
+    this.buckets = new BucketTable(init.buckets, this.#adminCalls)
+    this.users = new UserTable(init, this.#adminCalls)
     const { clock, links } = this
     const { member, hashSeed, clusterKey, durability } = init
     // On the node thread the ring buffers belong to the `Node`, which gets all their responses.
@@ -100,7 +106,7 @@ export class ThreadRuntime {
   /** Whether a request of this thread waits for its response. */
   get isWaiting(): boolean {
     const others = (this.#quorums ?? this.#toNode)?.pendingCount ?? 0
-    return this.localShards.pendingCount + others + this.buckets.waitingCount > 0
+    return this.localShards.pendingCount + others + this.#adminCalls.waitingCount > 0
   }
 
   /** Handles a response of a shard or of the node thread. */
@@ -120,7 +126,7 @@ export class ThreadRuntime {
   close(error: SunwiseError): void {
     this.localShards.close()
     this.#toNode?.close()
-    this.buckets.fail(error)
+    this.#adminCalls.fail(error)
   }
 
   /**
@@ -167,11 +173,12 @@ export class ThreadRuntime {
         this.#memories[message.shard] = message.memory
         this.#blockingReaders[message.shard] = undefined
         return true
-      case 'buckets':
+      case 'metadata':
         this.buckets.replace(message.buckets)
+        this.users.replace(message)
         return true
       case 'adminResponse':
-        this.buckets.settle(message.id, message.error, message.result)
+        this.#adminCalls.settle(message.id, message.error, message.result)
         return true
       default:
         return false

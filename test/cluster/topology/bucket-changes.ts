@@ -2,13 +2,13 @@
 
 import { type BucketProperties, withBucket, withoutBucket } from '../../../src/cluster/topology/buckets.ts'
 import type { Refusal, Topology } from '../../../src/cluster/topology/topology.ts'
-import { changeBuckets } from '../../../src/cluster/topology/transitions.ts'
+import { changeMetadata } from '../../../src/cluster/topology/transitions.ts'
 
 /** Creates a bucket, or changes the properties that may change. */
 export function putBucket(topology: Topology, name: string, properties: BucketProperties): Topology | Refusal {
-  return changeBuckets(topology, (before) => withBucket(before, name, properties))
+  return changeMetadata(topology, (before) => withBucket(before, name, properties))
 }
 
 export function deleteBucket(topology: Topology, name: string): Topology | Refusal {
-  return changeBuckets(topology, (before) => withoutBucket(before, name))
+  return changeMetadata(topology, (before) => withoutBucket(before, name))
 }

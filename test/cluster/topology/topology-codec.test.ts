@@ -102,7 +102,20 @@ test('Topology codec: the longest lists and texts fit the limits of the codec', 
     return { type: 'replace', leaver: idOf(node), isDown: true, joiner: nodeOf(members.length + node) } as const
   })
   const changes = Array(Limits.topologyChangesMax).fill(idOf(0))
-  const topology = { ...base, members, buckets, staged, changes, nextBucketId: buckets.length + 1 }
+  const users = Array.from({ length: Limits.usersMax }, (_, index) => ({
+    name: String(index).padStart(Limits.userNameBytesMax, '0'),
+    role: index === 0 ? ('admin' as const) : ('monitor' as const),
+    buckets: index === 0 ? undefined : buckets.slice(-Limits.userBucketsMax).map(({ name }) => name),
+    passwordHash: 'h'.repeat(160),
+  }))
+  const tokens = Array.from({ length: Limits.tokensMax }, (_, index) => ({
+    id: idOf(index),
+    user: users[0]!.name,
+    description: 'd'.repeat(Limits.tokenDescriptionBytesMax),
+    createdAtMs: Number.MAX_SAFE_INTEGER,
+    hash: 'h'.repeat(64),
+  }))
+  const topology = { ...base, members, buckets, users, tokens, staged, changes, nextBucketId: buckets.length + 1 }
   const bytes = encodeTopology(topology)
   assert.deepEqual(decodeTopology(bytes), topology)
   const largest = bytes.length + Limits.partitionsMax * 32

@@ -89,7 +89,12 @@ export function goldenTopology(): Topology {
     { type: 'leave', nodeId: idOf(1), isDown: true },
   ] as const
   const members = moving.members.with(0, { ...moving.members[0]!, name: 'db1' })
-  const waiting = { ...moving, members, staged }
+  const users = [
+    { name: 'app', role: 'read', buckets: ['x'], passwordHash: 'p' },
+    { name: 'root', role: 'admin', buckets: undefined, passwordHash: 'q' },
+  ] as const
+  const tokens = [{ id: '0102030405060708', user: 'app', description: 'd', createdAtMs: 5, hash: 't' }]
+  const waiting = { ...moving, members, staged, users, tokens }
   return given(putBucket(waiting, 'x', { n: 2, w: 1, conflict: 'lww', durability: 'os', ttlMs: 1000 }))
 }
 

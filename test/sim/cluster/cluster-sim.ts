@@ -1184,6 +1184,8 @@ function topologyOf(names: readonly string[], bucket: Bucket, zoneOf: (name: str
     voters: votersOf(members),
     buckets: [{ ...bucket, valueBytesMax: undefined }],
     nextBucketId: bucketId + 1,
+    users: [],
+    tokens: [],
     staged: [],
     batch: 0,
     isPlanDue: false,

@@ -440,12 +440,12 @@ export class Workload {
     const { events, random } = this.#sim
     events.after(100 + random.fraction() * 1500, () => {
       if (this.#sim.isHealed) return
-      this.#changeBuckets()
+      this.#changeMetadata()
       this.#planBucket()
     })
   }
 
-  #changeBuckets(): void {
+  #changeMetadata(): void {
     const { random, topology, events } = this.#sim
     const at = this.#sim.anyServing()
     const name = random.pick(fleetingNames)

@@ -3,23 +3,23 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setImmediate as nextIteration } from 'node:timers/promises'
 import { hintBucketId } from '../../src/config.ts'
-import { BucketRegistry } from '../../src/host/bucket-registry.ts'
 import { NodeRecord } from '../../src/host/directory/node-record.ts'
-import type { Bucket } from '../../src/replication/requests.ts'
+import { MetadataRegistry } from '../../src/host/metadata-registry.ts'
+import type { ThreadMetadata } from '../../src/host/threads/messages.ts'
 import { isRetired } from '../../src/storage/known-buckets.ts'
 import { SimCatalog } from '../sim/sim-catalog.ts'
 import { hasCode } from '../support/errors.ts'
 
 const MiB = 1024 * 1024
 
-test('BucketRegistry responds to a change only after all threads have applied it', async () => {
+test('MetadataRegistry responds to a change only after all threads have applied it', async () => {
   const reported: { readonly names: readonly string[]; readonly take: () => void }[] = []
-  const changed = (buckets: readonly Bucket[]): Promise<void> =>
+  const changed = ({ buckets }: ThreadMetadata): Promise<void> =>
     new Promise((resolve) => reported.push({ names: buckets.map(({ name }) => name), take: resolve }))
-  const registry = new BucketRegistry(new NodeRecord(new SimCatalog()), MiB, changed)
+  const registry = new MetadataRegistry(new NodeRecord(new SimCatalog()), MiB, changed)
   const responses: string[] = []
-  void registry.put('carts', {}).then(() => responses.push('put'))
-  void registry.delete('carts').then(() => responses.push('delete'))
+  void registry.putBucket('carts', {}).then(() => responses.push('put'))
+  void registry.deleteBucket('carts').then(() => responses.push('delete'))
   await nextIteration()
   assert.deepEqual(reported[0]?.names, ['carts'])
   assert.deepEqual(responses, [])
@@ -32,38 +32,38 @@ test('BucketRegistry responds to a change only after all threads have applied it
   assert.deepEqual(responses, ['put', 'delete'])
 })
 
-test('BucketRegistry limits values to the smaller of the bucket and server limits', async () => {
+test('MetadataRegistry limits values to the smaller of the bucket and server limits', async () => {
   const catalog = new SimCatalog()
-  const started = (valueBytesMax: number): BucketRegistry =>
-    new BucketRegistry(new NodeRecord(catalog), valueBytesMax, () => Promise.resolve())
-  const limitsOf = (registry: BucketRegistry): Record<string, number> =>
-    Object.fromEntries(registry.all.map(({ name, valueBytesMax }) => [name, valueBytesMax]))
+  const started = (valueBytesMax: number): MetadataRegistry =>
+    new MetadataRegistry(new NodeRecord(catalog), valueBytesMax, () => Promise.resolve())
+  const limitsOf = (registry: MetadataRegistry): Record<string, number> =>
+    Object.fromEntries(registry.inForce.buckets.map(({ name, valueBytesMax }) => [name, valueBytesMax]))
   const first = started(MiB)
-  await first.ensureDefault()
-  await first.put('small', { valueBytesMax: 1000 })
+  await first.ensureDefaultBucket()
+  await first.putBucket('small', { valueBytesMax: 1000 })
   assert.deepEqual(limitsOf(first), { default: MiB, small: 1000 })
   const larger = started(16 * MiB)
   assert.deepEqual(limitsOf(larger), { default: 16 * MiB, small: 1000 })
-  const { bucket } = await larger.put('large', { valueBytesMax: 8 * MiB })
+  const { bucket } = await larger.putBucket('large', { valueBytesMax: 8 * MiB })
   assert.equal(bucket.valueBytesMax, 8 * MiB)
   const smaller = started(MiB)
   assert.deepEqual(limitsOf(smaller), { default: MiB, small: 1000, large: MiB })
   // Other properties can change even if the limit of the bucket exceeds that of the server.
-  assert.equal((await smaller.put('large', { ttlMs: 5000 })).bucket.valueBytesMax, MiB)
-  await assert.rejects(smaller.put('large', { valueBytesMax: 2 * MiB }), hasCode('BAD_BUCKET'))
+  assert.equal((await smaller.putBucket('large', { ttlMs: 5000 })).bucket.valueBytesMax, MiB)
+  await assert.rejects(smaller.putBucket('large', { valueBytesMax: 2 * MiB }), hasCode('BAD_BUCKET'))
   assert.deepEqual(limitsOf(started(16 * MiB)), { default: 16 * MiB, small: 1000, large: 8 * MiB })
 })
 
-test('BucketRegistry never assigns or retires the reserved bucket id of hints', async () => {
+test('MetadataRegistry never assigns or retires the reserved bucket id of hints', async () => {
   const catalog = new SimCatalog()
   const value = new TextEncoder().encode(JSON.stringify({ next: hintBucketId - 1 }))
   catalog.commit([{ op: 'put', key: 'bucketId', value }], () => {})
   await nextIteration()
-  const registry = new BucketRegistry(new NodeRecord(catalog), MiB, () => Promise.resolve())
-  const { bucket } = await registry.put('last', {})
+  const registry = new MetadataRegistry(new NodeRecord(catalog), MiB, () => Promise.resolve())
+  const { bucket } = await registry.putBucket('last', {})
   assert.equal(bucket.id, hintBucketId - 1)
-  await assert.rejects(registry.put('more', {}), { code: 'TOO_MANY_BUCKETS' })
-  await registry.delete('last')
+  await assert.rejects(registry.putBucket('more', {}), { code: 'TOO_MANY_BUCKETS' })
+  await registry.deleteBucket('last')
   const known = { live: new Set<number>(), below: registry.stored.nextBucketId }
   assert.equal(isRetired(known, bucket.id), true)
   assert.equal(isRetired(known, hintBucketId), false)

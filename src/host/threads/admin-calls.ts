@@ -1,0 +1,50 @@
+/** Sends this thread's changes of buckets and users to the node thread, which owns the catalog. */
+import { SunwiseError } from '../../base/errors.ts'
+import type { Callback } from '../../replication/requests.ts'
+import type { AdminRequest, ErrorMessage, FromThread } from './messages.ts'
+import { errorOf } from './thread-errors.ts'
+
+const waitingMax = 64
+
+export class AdminCalls {
+  readonly #post: (message: FromThread) => void
+  readonly #waiting = new Map<number, Callback<unknown>>()
+  #nextId = 1
+  #failure: SunwiseError | undefined
+
+  constructor(post: (message: FromThread) => void) {
+    this.#post = post
+  }
+
+  /** Changes in progress. */
+  get waitingCount(): number {
+    return this.#waiting.size
+  }
+
+  send<Result>(request: AdminRequest, done: Callback<Result>): void {
+    if (this.#failure !== undefined) return done(this.#failure, undefined)
+    if (this.#waiting.size >= waitingMax) {
+      const message = `Cannot change buckets or users now: ${waitingMax} changes are in progress; try again`
+      return done(new SunwiseError('OVERLOADED', message), undefined)
+    }
+    const id = this.#nextId++
+    this.#waiting.set(id, done as Callback<unknown>)
+    this.#post({ type: 'admin', id, request })
+  }
+
+  settle(id: number, error: ErrorMessage | undefined, result: unknown): void {
+    const done = this.#waiting.get(id)
+    this.#waiting.delete(id)
+    if (error !== undefined) done?.(errorOf(error), undefined)
+    else done?.(undefined, result)
+  }
+
+  /** Fails all pending and later changes, because the node thread has ended or is stopping. */
+  fail(error: SunwiseError): void {
+    this.#failure = error
+    for (const done of this.#waiting.values()) {
+      done(new SunwiseError(error.code, error.message, { outcome: 'unknown' }), undefined)
+    }
+    this.#waiting.clear()
+  }
+}
