@@ -22,9 +22,12 @@ export type Login = {
 
 type Entry<T> = { readonly login: T; readonly source: Tally; readonly name: Tally; readonly sinceMs: number }
 
-/** Returns the source of an address. For IPv6 it is the /64, because one host often has a whole one. */
-export function sourceOf(address: string | undefined): string {
-  if (address === undefined) return ''
+/**
+ * Returns the source of an address. For IPv6 it is the /64, because one host often has a whole one.
+ * A source is its own source.
+ */
+export function sourceOf(remoteAddress: string | undefined): string {
+  const address = remoteAddress?.split('%')[0] ?? ''
   if (address.includes('.')) return address.slice(address.lastIndexOf(':') + 1)
   if (!isIPv6(address)) return address
   const [head = [], tail = []] = address.split('::').map((part) => (part === '' ? [] : part.split(':')))

@@ -8,8 +8,6 @@ import type { Caller } from '../auth/caller.ts'
 /** The `WWW-Authenticate` header of a response with status 401. */
 export const challenge = 'Basic realm="Sunwise", charset="UTF-8", Bearer realm="Sunwise"'
 
-const headerPattern = /^(?:basic +([A-Za-z0-9+/]+={0,2})|bearer +([!-~]+))$/i
-
 /** `addresses` are those that proved a password. A token is valid from any address. */
 type Accepted = { readonly caller: Caller; readonly addresses: Set<string | undefined> | undefined }
 
@@ -85,19 +83,23 @@ export class HttpCredentials {
   }
 }
 
-/** Returns the credentials in a header, or undefined if it is malformed. */
+/**
+ * Returns the credentials in a header, or undefined if it is malformed. It uses no regular
+ * expression, because the engine keeps the text of the latest match.
+ */
 function secretOf(authorization: string): Secret | undefined {
   if (authorization.length > Limits.authorizationCharactersMax) return undefined
-  const [, basic, token] = headerPattern.exec(authorization) ?? []
-  if (token !== undefined) return { type: 'token', token }
-  if (basic === undefined) return undefined
-  const bytes = Buffer.from(basic, 'base64')
+  const [scheme = '', value, more] = authorization.split(' ').filter((part) => part !== '')
+  if (value === undefined || more !== undefined) return undefined
+  if (scheme.toLowerCase() === 'bearer') return { type: 'token', token: value }
+  if (scheme.toLowerCase() !== 'basic') return undefined
+  const bytes = Buffer.from(value, 'base64')
   const colon = bytes.indexOf(':')
-  const secret: Secret | undefined =
-    colon === -1 || !isUtf8(bytes)
-      ? undefined
-      : { type: 'password', name: bytes.toString('utf8', 0, colon), password: bytes.toString('utf8', colon + 1) }
+  // The decoder skips characters that are not base64.
+  const isValid = colon !== -1 && isUtf8(bytes) && bytes.toString('base64').startsWith(value)
+  const name = bytes.toString('utf8', 0, colon)
+  const password = bytes.toString('utf8', colon + 1)
   // The bytes are part of a pool that lives on.
   bytes.fill(0)
-  return secret
+  return isValid ? { type: 'password', name, password } : undefined
 }
