@@ -14,7 +14,7 @@ import { ErrorTable } from '../src/base/errors.ts'
 import { parseBytes } from '../src/cli/quantity.ts'
 import { CONFIG_VARIABLE, resolveSettings, type SettingName, SettingTable } from '../src/cli/settings.ts'
 import { isLoopback } from '../src/server/http/address.ts'
-import { routes } from '../src/server/http/route-table.ts'
+import { routes } from '../src/server/http/routes.ts'
 import { listen } from './support/listen.ts'
 import { runProcess } from './support/test-process.ts'
 

@@ -33,7 +33,7 @@ import { SECRET_VARIABLES } from '../src/client/credentials.ts'
 import { Limits } from '../src/config.ts'
 import { LocalBucket, LocalStore, open } from '../src/index.ts'
 import { problemOf } from '../src/server/http/problem.ts'
-import { routes } from '../src/server/http/route-table.ts'
+import { routes } from '../src/server/http/routes.ts'
 import { ServerProcess } from './process/server-process.ts'
 import { temporaryDirectory } from './support/temporary-directory.ts'
 
@@ -334,9 +334,9 @@ test('Every documented command line uses only flags of its command', async () =>
 })
 
 test('Every documented error code and header exists, and no prose mentions reserved codes', () => {
-  const fields = routes.flatMap(({ fields, responses }) => [
-    ...fields,
-    ...Object.values(responses).flatMap((response) => ('fields' in response ? response.fields : [])),
+  const fields = routes.flatMap(({ headers = [], responses }) => [
+    ...headers,
+    ...Object.values(responses).flatMap((response) => response.headers ?? []),
   ])
   const known = [...fields, 'Sunwise-Request-Id']
   for (const [field] of text.matchAll(/\bSunwise-[A-Z][A-Za-z-]+/g)) assert.ok(known.includes(field), field)

@@ -31,7 +31,7 @@ import { formatBytes } from '../../src/cli/quantity.ts'
 import { CONFIG_VARIABLE, type SettingName, SettingTable } from '../../src/cli/settings.ts'
 import type { Terminal } from '../../src/cli/terminal.ts'
 import { Limits } from '../../src/config.ts'
-import { type Route, routes } from '../../src/server/http/route-table.ts'
+import { routes } from '../../src/server/http/routes.ts'
 import { evidenceTable, readEvidence } from './evidence.ts'
 import { readRepair, readScale, repairTable, scaleTables } from './scale.ts'
 
@@ -92,15 +92,12 @@ function table(head: readonly string[], rows: readonly (readonly string[])[]): s
 
 // Errors.
 
-/** These files list error codes without throwing them. */
-const tablesOfCodes = ['base/errors.ts', 'server/http/route-table.ts']
-
 /** Returns the error codes that are defined but never thrown. */
 export function reservedErrorCodes(): readonly ErrorCode[] {
   const folder = join(root, 'src')
   const names = (readdirSync(folder, { recursive: true }) as string[]).filter((name) => name.endsWith('.ts'))
   const text = names
-    .filter((name) => !tablesOfCodes.includes(name))
+    .filter((name) => name !== 'base/errors.ts')
     .map((name) => readFileSync(join(folder, name), 'utf8'))
     .join('\n')
   return (Object.keys(ErrorTable) as ErrorCode[]).filter((code) => !text.includes(`'${code}'`))
@@ -403,7 +400,7 @@ export async function commandFlags(): Promise<ReadonlyMap<string, ReadonlySet<st
 
 /** Returns one row per route: its summary, query parameters and status codes. */
 export function routeTable(): string {
-  const rows = (routes as readonly Route[]).map(({ method, path, summary, query, responses }) => [
+  const rows = routes.map(({ method, path, summary, query = [], responses }) => [
     `\`${method} ${path}\``,
     summary,
     query.map((name) => `\`${name}\``).join(' '),

@@ -44,10 +44,16 @@ export type ClusterChange =
   /** Starts to compare all replicas now. */
   | { readonly type: 'repair' }
 
+/** The last part of the path of each cluster change. */
+export type ClusterChangeName = MemberIntent['type'] | 'init' | 'recover' | 'commit' | 'clear'
+
 /** A query about the cluster. */
 export type ClusterQuery =
   | { readonly about: 'cluster' | 'ring' | 'nodes' | 'plan' | 'tasks' | 'transfers' | 'repair' }
   | { readonly about: 'key'; readonly bucketId: number; readonly key: Uint8Array }
+
+/** The subjects of queries about the whole cluster. */
+export type ClusterSubject = Exclude<ClusterQuery['about'], 'key'>
 
 export type ClusterRequest =
   | { readonly op: 'query'; readonly query: ClusterQuery }

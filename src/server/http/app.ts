@@ -1,110 +1,158 @@
-/** Serves every request that the fast path does not take. */
-import { handleBatch } from './batch-route.ts'
-import { handleBucket, handleBucketDelete, handleBucketPut, handleBuckets } from './bucket-routes.ts'
-import { handleClusterChange, handleClusterQuery, handleExplain, handleRepair } from './cluster-routes.ts'
-import type { Front } from './front.ts'
-import { KeyRoutes, keyPathStart } from './key-routes.ts'
-import { handleList } from './list-route.ts'
+/**
+ * Serves every request that the fast path does not take, with fastify.
+ *
+ *     router -> onRequest: Host and Origin, credentials, the route's access rule
+ *            -> validation of path, query and headers -> JSON body, if declared -> handler
+ *
+ * Handlers respond through the `NodeRequest`, which counts responses and limits their memory. So
+ * fastify's reply and serializers are not used. Bodies are read under the server's memory budget
+ * (request-body.ts), so its body parsers are not used either.
+ */
+import type { IncomingMessage } from 'node:http'
+import Fastify, { type FastifyInstance, type FastifyReply, type FastifyRequest } from 'fastify'
+import { assert } from '../../base/assert.ts'
+import { Limits } from '../../config.ts'
+import { checkWriteFields } from './field-checks.ts'
+import { readJsonBody } from './json-body.ts'
 import type { NodeRequest } from './node-request.ts'
-import {
-  handleDocument,
-  handleHealth,
-  handleMetrics,
-  limitsDocument,
-  openApiText,
-  versionDocument,
-} from './node-routes.ts'
 import { checkRequest } from './request-checks.ts'
-import { type OperationId, probes } from './route-table.ts'
-import { createRouter, type Handlers } from './router.ts'
+import { accessRules, type Route, type RouteInput } from './route.ts'
+import { compileValidator, requestSchemaOf, urlOf } from './route-schema.ts'
+import { routes } from './routes.ts'
 
 /** Responds to a request, also with errors. Never throws. */
 export type App = (request: NodeRequest) => void
 
-export async function createApp(front: Front): Promise<App> {
-  const handlers = createHandlers(front)
-  const route = await createRouter(handlers)
-  const keys = new KeyRoutes(front)
+declare module 'fastify' {
+  interface FastifyContextConfig {
+    /** Missing only if no route matches. */
+    readonly route?: Route
+  }
+}
+
+/**
+ * Property that holds the `NodeRequest` while fastify has it. A `WeakMap` would keep all later
+ * requests in memory until the next major collection.
+ */
+const requestKey: unique symbol = Symbol('request')
+type KnownMessage = IncomingMessage & { [requestKey]?: NodeRequest }
+
+const methods = ['GET', 'HEAD', 'PUT', 'DELETE', 'POST', 'OPTIONS']
+
+function requestOf({ raw }: FastifyRequest): NodeRequest {
+  const request = (raw as KnownMessage)[requestKey]
+  assert(request !== undefined, 'A request passed to fastify must have a NodeRequest')
+  return request
+}
+
+/** Takes the response over from fastify. */
+function takeOver(routed: FastifyRequest, reply: FastifyReply): NodeRequest {
+  reply.hijack()
+  return requestOf(routed)
+}
+
+/**
+ * Returns the path for the router. The router decodes paths as UTF-8, but a key may have any bytes.
+ * So the path is encoded once more, and the router returns parameters exactly as they were sent.
+ */
+function routedPathOf({ url = '', method }: IncomingMessage): string {
+  const [path = ''] = url.split('?', 1)
+  // A health check without a configured path requests `/` or `*`.
+  if ((path === '/' || path === '*') && ['GET', 'HEAD', 'OPTIONS'].includes(method ?? '')) return '/readyz'
+  // The router would accept an absolute URL, which `checkRequest` refuses.
+  return path.startsWith('/') ? path.replace(/[%#]/g, encodeURIComponent) : '/'
+}
+
+function onRequest(routed: FastifyRequest, reply: FastifyReply, proceed: () => void): void {
+  const request = requestOf(routed)
+  const { route } = routed.routeOptions.config
+  try {
+    if (route?.isProbe !== true) checkRequest(request)
+  } catch (thrown) {
+    return takeOver(routed, reply).crash(thrown)
+  }
+  proceed()
+}
+
+function handle(route: Route, routed: FastifyRequest, reply: FastifyReply): void {
+  const request = takeOver(routed, reply)
+  const { params, query } = routed as unknown as RouteInput<unknown>
+  try {
+    if (!request.safe && route.isProbe !== true) checkWriteFields(request.fields, route)
+    if (route.body === undefined) route.handle(request, { params, query, body: undefined })
+    else readJsonBody(request, route.body, (body) => route.handle(request, { params, query, body }))
+  } catch (thrown) {
+    request.crash(thrown)
+  }
+}
+
+function failWithoutRoute(fastify: FastifyInstance, request: NodeRequest): void {
+  const url = request.incoming.url ?? ''
+  const allowed = methods.filter((method) => fastify.findRoute({ method, url }) !== null).join(', ')
+  if (allowed === '') return request.failWith('ROUTE_NOT_FOUND', 'There is no such route')
+  const detail = `The allowed methods for this route are ${allowed}`
+  request.failWith('METHOD_NOT_ALLOWED', detail, undefined, undefined, ['Allow', allowed])
+}
+
+/** Returns the methods of a route. A GET also serves HEAD, unless the path has a HEAD route. */
+function methodsOf({ method, path, isProbe }: Route, all: readonly Route[]): string[] {
+  const servesHead = method === 'GET' && !all.some((other) => other.method === 'HEAD' && other.path === path)
+  return [method, ...(servesHead ? ['HEAD'] : []), ...(isProbe ? ['OPTIONS'] : [])]
+}
+
+/**
+ * Creates the fastify instance that serves routes.
+ * @throws Error if a route declares no access rule, also one that is added to the instance later
+ */
+export function createFastify(served: readonly Route[]): FastifyInstance {
+  const fail = (error: Error, routed: FastifyRequest, reply: FastifyReply): void => takeOver(routed, reply).crash(error)
+  const fastify = Fastify({
+    exposeHeadRoutes: false,
+    rewriteUrl: (incoming) => routedPathOf(incoming) + /\?.*|$/.exec(incoming.url ?? '')![0],
+    routerOptions: {
+      // Node refuses longer targets. Shorter ones get an error that names their fault.
+      maxParamLength: Limits.headerBytesMax,
+      // The validator parses the query, because it knows the parameters of the route.
+      querystringParser: (text) => ({ text }),
+    },
+    // Without these, fastify would load its own compilers, which doubles its load time.
+    schemaController: {
+      compilersFactory: { buildValidator: () => compileValidator as never, buildSerializer: () => undefined as never },
+    },
+    frameworkErrors: fail,
+  })
+  for (const method of ['PUT', 'DELETE', 'POST', 'PATCH', 'OPTIONS', 'QUERY']) {
+    fastify.addHttpMethod(method, { hasBody: false, overrideExisting: true })
+  }
+  fastify.addHook('onRoute', ({ method, url, config }) => {
+    const isDeclared = accessRules.some((access) => access === config?.route?.access)
+    if (!isDeclared) throw new Error(`The route ${method} ${url} must declare its access`)
+  })
+  fastify.addHook('onRequest', onRequest)
+  fastify.setErrorHandler(fail)
+  fastify.setNotFoundHandler((routed, reply) => failWithoutRoute(fastify, takeOver(routed, reply)))
+  for (const route of served) {
+    fastify.route({
+      method: methodsOf(route, served),
+      url: urlOf(route),
+      config: { route },
+      schema: requestSchemaOf(route),
+      handler: (routed, reply) => handle(route, routed, reply),
+    })
+  }
+  return fastify
+}
+
+export async function createApp(): Promise<App> {
+  const fastify = createFastify(routes)
+  await fastify.ready()
   return (request) => {
+    const incoming: KnownMessage = request.incoming
+    incoming[requestKey] = request
     try {
-      const probe = probeOf(request)
-      if (probe !== undefined) return handlers[probe](request)
-      checkRequest(request)
-      const { target } = request
-      const questionMark = target.indexOf('?')
-      const slash = target.startsWith(keyPathStart) ? target.indexOf('/', keyPathStart.length) : -1
-      if (slash !== -1 && (questionMark === -1 || slash < questionMark)) keys.handle(request, slash, questionMark)
-      else route(request)
+      fastify.routing(incoming, request.response)
     } catch (thrown) {
       request.crash(thrown)
     }
-  }
-}
-
-/** Returns the operation of a health check or scrape. */
-function probeOf({ safe, method, target }: NodeRequest): OperationId | undefined {
-  if (target.startsWith('/v1/') || !(safe || method === 'OPTIONS')) return undefined
-  return probes.get(segmentAfter(target, ''))
-}
-
-/** Returns the raw part of the target between `start` and the query. */
-function segmentAfter(target: string, start: string): string {
-  const questionMark = target.indexOf('?')
-  return target.slice(start.length, questionMark === -1 ? target.length : questionMark)
-}
-
-function createHandlers(front: Front): Handlers {
-  const { health, metrics, version, nodeId } = front
-  const versionText = versionDocument(version, nodeId)
-  const limitsText = limitsDocument(front)
-  let openApi: string | undefined
-  const key = (request: NodeRequest): void => {
-    // Requests for single keys bypass the router.
-    request.failWith('ROUTE_NOT_FOUND', 'There is no such route')
-  }
-  return {
-    getKey: key,
-    headKey: key,
-    putKey: key,
-    deleteKey: key,
-    listKeys: (request) => handleList(front, request, segmentAfter(request.target, keyPathStart)),
-    batch: (request) => handleBatch(front, request, segmentAfter(request.target, '/v1/batch/')),
-    listBuckets: (request) => handleBuckets(front, request),
-    getBucket: (request) => handleBucket(front, request, segmentAfter(request.target, '/v1/buckets/')),
-    putBucket: (request) => handleBucketPut(front, request, segmentAfter(request.target, '/v1/buckets/')),
-    deleteBucket: (request) => handleBucketDelete(front, request, segmentAfter(request.target, '/v1/buckets/')),
-    getCluster: (request) => handleClusterQuery(front, request, 'cluster'),
-    getNodes: (request) => handleClusterQuery(front, request, 'nodes'),
-    getRing: (request) => handleClusterQuery(front, request, 'ring'),
-    explainKey: (request) => handleExplain(front, request),
-    getClusterPlan: (request) => handleClusterQuery(front, request, 'plan'),
-    foundCluster: (request) => handleClusterChange(front, request, 'init'),
-    joinCluster: (request) => handleClusterChange(front, request, 'join'),
-    leaveCluster: (request) => handleClusterChange(front, request, 'leave'),
-    stayInCluster: (request) => handleClusterChange(front, request, 'stay'),
-    replaceInCluster: (request) => handleClusterChange(front, request, 'replace'),
-    adjustInCluster: (request) => handleClusterChange(front, request, 'adjust'),
-    removeFromCluster: (request) => handleClusterChange(front, request, 'remove'),
-    recoverCluster: (request) => handleClusterChange(front, request, 'recover'),
-    commitClusterPlan: (request) => handleClusterChange(front, request, 'commit'),
-    clearClusterPlan: (request) => handleClusterChange(front, request, 'clear'),
-    getTasks: (request) => handleClusterQuery(front, request, 'tasks'),
-    getTransfers: (request) => handleClusterQuery(front, request, 'transfers'),
-    getRepair: (request) => handleClusterQuery(front, request, 'repair'),
-    repair: (request) => handleRepair(front, request),
-    getLiveness: (request) => handleHealth(request, health.liveProblems()),
-    getReadiness: (request) =>
-      handleHealth(
-        request,
-        front.draining ? ['The node is stopping', ...health.readyProblems()] : health.readyProblems(),
-        health.readyWarnings?.(),
-      ),
-    getMetrics: (request) => handleMetrics(request, metrics()),
-    getVersion: (request) => handleDocument(request, versionText),
-    getLimits: (request) => handleDocument(request, limitsText),
-    getOpenApi: (request) => {
-      openApi ??= openApiText(version)
-      handleDocument(request, openApi)
-    },
   }
 }

@@ -68,7 +68,7 @@ function putValueOf(object: Readonly<Record<string, unknown>>, valueBytesMax: nu
  * Returns a JSON time to live in milliseconds. It has the same form as in the query.
  * @throws SunwiseError `BAD_TTL`
  */
-export function ttlMsOf(value: unknown): number {
+function ttlMsOf(value: unknown): number {
   if (typeof value === 'string') return parseTtlMs(value)
   return refuse(`The field ttl is not ${durationExpected(String(value))}`, 'BAD_TTL')
 }

@@ -13,15 +13,16 @@ import { checkQuorum } from '../../replication/quorum.ts'
 import type { BatchOperation, BatchResult } from '../../replication/requests.ts'
 import { batchOperationOf } from './batch-operation.ts'
 import type { Front } from './front.ts'
+import { responseHeaders } from './header-names.ts'
 import { JsonElements } from './json-elements.ts'
 import { findBucket } from './key-routes.ts'
 import { type NodeRequest, slowClientsDetail } from './node-request.ts'
-import { problemOf, problemOfError } from './problem.ts'
-import { parseQuery } from './query.ts'
+import { problemOf, problemOfError, problemSchema } from './problem.ts'
 import { checkBodyEncoding, readBody } from './request-body.ts'
 import { acceptsLines, mediaTypeOf, parseSession } from './request-fields.ts'
 import { ResponseStream } from './response-stream.ts'
-import { batchRoute } from './route-table.ts'
+import { type Route, type RouteInput, writeErrors } from './route.ts'
+import { base64, base64url, integer, listOf, named, object, text, ttl, versionMembers } from './schemas.ts'
 import { pushSession, readMembers, receiptMembers, valueBytesOf, writeMembers } from './stored-value.ts'
 
 /** Maximum number of members in one operation: a dozen fields and a list of etags. */
@@ -100,10 +101,90 @@ class BatchPlan {
   }
 }
 
-/** Handles one batch. @throws SunwiseError that the caller sends as the response */
-export function handleBatch(front: Front, request: NodeRequest, bucketSegment: string): void {
-  const query = parseQuery(request.target, request.target.indexOf('?'), batchRoute.query)
-  const bucket = findBucket(front, bucketSegment)
+const receipt = object(
+  {
+    acks: integer,
+    replicas: integer,
+    sloppy: { type: 'boolean' },
+    durable: { type: 'boolean' },
+    epoch: integer,
+    siblings: integer,
+    repaired: integer,
+    nodes: {
+      type: 'array',
+      items: object({ node: text, isFallback: { type: 'boolean' }, isDurable: { type: 'boolean' } }),
+    },
+  },
+  ['acks', 'replicas', 'sloppy', 'durable', 'epoch'],
+)
+const operationSchema = named(
+  'BatchOperation',
+  object(
+    {
+      op: { enum: ['get', 'put', 'delete'] },
+      key: text,
+      key64: base64url,
+      value: text,
+      value64: base64,
+      context: base64url,
+      ttl,
+      contentType: text,
+      ifMatch: { oneOf: [text, { type: 'array', items: text }] },
+      ifNoneMatch: { const: '*' },
+    },
+    ['op'],
+  ),
+)
+const resultSchema = named(
+  'BatchResult',
+  object(
+    {
+      status: integer,
+      acks: { ...text, description: responseHeaders['Sunwise-Acks'] },
+      sloppy: { const: true, description: 'Present if a fallback node counted toward the quorum' },
+      receipt,
+      ...versionMembers,
+      problem: problemSchema,
+    },
+    ['status'],
+  ),
+)
+
+export const batchRoute: Route = {
+  operationId: 'batch',
+  method: 'POST',
+  path: '/v1/batch/{bucket}',
+  // Each put and delete also needs `write`.
+  access: 'read',
+  summary: 'Runs up to 1,000 operations. Not atomic',
+  query: ['timeout', 'r', 'w', 'sloppy', 'durability', 'receipt'],
+  headers: ['Content-Type', 'Accept', 'Sunwise-Session'],
+  streamedBody: {
+    'application/json': { ...listOf(operationSchema), maxItems: Limits.batchOperationsMax },
+    [lineType]: operationSchema,
+  },
+  responses: {
+    200: {
+      description: 'One result per operation, each with its own status',
+      headers: ['Sunwise-Session'],
+      content: { 'application/json': listOf(resultSchema), [lineType]: resultSchema },
+    },
+  },
+  errors: [
+    ...writeErrors,
+    'SESSION_NOT_MET',
+    'REQUEST_TOO_LARGE',
+    'UNSUPPORTED_MEDIA_TYPE',
+    'BAD_TTL',
+    'RESPONSE_LIMIT',
+    'UNPROCESSABLE',
+  ],
+  handle: handleBatch,
+}
+
+function handleBatch(request: NodeRequest, { params, query }: RouteInput<unknown>): void {
+  const { front } = request
+  const bucket = findBucket(front, params.bucket)
   checkQuorum('r', query.r, bucket)
   checkQuorum('w', query.w, bucket)
   checkBodyEncoding(request)

@@ -1,29 +1,34 @@
 /**
- * `GET|PUT|DELETE /v1/buckets[/{bucket}]`: buckets and their properties as JSON. This file checks
- * the names and types of fields. The node thread checks that the values are consistent.
+ * Buckets and their properties as JSON. The schema checks the names and types of fields. The node
+ * thread checks that the values are consistent.
  */
-
 import { formatDurationMs } from '../../base/duration.ts'
-import { SunwiseError } from '../../base/errors.ts'
-import { quote, suggest } from '../../base/suggestion.ts'
 import type { BucketProperties } from '../../cluster/topology/buckets.ts'
-import { type Durability, Limits } from '../../config.ts'
-import type { Bucket, QuorumLevel } from '../../replication/requests.ts'
-import { ttlMsOf } from './batch-operation.ts'
-import type { Front } from './front.ts'
-import { parseJson } from './json-elements.ts'
+import type { Bucket } from '../../replication/requests.ts'
+import { bodySchema } from './json-body.ts'
 import { findBucket } from './key-routes.ts'
-import type { NodeRequest } from './node-request.ts'
-import { parseQuery } from './query.ts'
-import { checkBodyEncoding, collectBody } from './request-body.ts'
-import { mediaTypeOf } from './request-fields.ts'
-import { bucketNameOf } from './target.ts'
+import { parseTtlMs } from './query.ts'
+import { jsonResponse, type Route, responding, respondWith } from './route.ts'
+import { flag, listOf, named, object, positiveInteger, quorum, text } from './schemas.ts'
 
-/** Maximum number of JSON members. Properties are a few short fields. */
-const propertiesMembersMax = 64
+const path = '/v1/buckets/{bucket}'
 
-const propertyNames = ['n', 'r', 'w', 'sloppy', 'conflict', 'durability', 'ttl', 'valueBytesMax'] as const
-type PropertyName = (typeof propertyNames)[number]
+/** `null` resets `durability` and `ttl` to the server's setting. */
+const properties = {
+  n: positiveInteger,
+  r: quorum,
+  w: quorum,
+  sloppy: flag,
+  conflict: { enum: ['siblings', 'lww'], description: 'siblings or lww' },
+  durability: { enum: ['sync', 'interval', 'os', null], description: 'sync, interval, os or null' },
+  ttl: {
+    type: ['string', 'null'],
+    description: "a duration with its unit, such as '30s', or null",
+    'x-error': 'BAD_TTL',
+  },
+  valueBytesMax: positiveInteger,
+}
+const bucketSchema = named('Bucket', object({ name: text, ...properties }, ['name', ...Object.keys(properties)]))
 
 /** Returns a bucket as clients see it, without its internal id. */
 function bucketJson(bucket: Bucket): Record<string, unknown> {
@@ -40,128 +45,71 @@ function bucketJson(bucket: Bucket): Record<string, unknown> {
   }
 }
 
-function refuse(name: string, expected: string): never {
-  throw new SunwiseError('UNPROCESSABLE', `The property ${name} is not ${expected}`, { extra: { property: name } })
+const listBuckets: Route = {
+  operationId: 'listBuckets',
+  method: 'GET',
+  path: '/v1/buckets',
+  access: 'user',
+  summary: 'Lists buckets and their properties',
+  responses: {
+    200: jsonResponse(
+      'The buckets that the user has a role in',
+      object({ buckets: listOf(bucketSchema) }, ['buckets']),
+    ),
+  },
+  handle: (request) => respondWith(request, { buckets: request.front.buckets.all().map(bucketJson) }),
 }
 
-function positiveInteger(name: string, value: unknown): number {
-  return typeof value === 'number' && Number.isSafeInteger(value) && value > 0
-    ? value
-    : refuse(name, 'a positive integer')
+const getBucket: Route = {
+  operationId: 'getBucket',
+  method: 'GET',
+  path,
+  access: 'monitor',
+  summary: 'Returns the properties of a bucket',
+  responses: { 200: jsonResponse('The bucket', bucketSchema) },
+  errors: ['BUCKET_NOT_FOUND'],
+  handle: (request, { params }) => respondWith(request, bucketJson(findBucket(request.front, params.bucket))),
 }
 
-function quorumLevel(name: string, value: unknown): QuorumLevel {
-  if (value === 'one' || value === 'quorum' || value === 'all') return value
-  if (typeof value === 'number' && Number.isSafeInteger(value) && value > 0) return value
-  return refuse(name, 'one, quorum, all or a positive integer')
-}
-
-function durabilityOf(value: unknown): Durability | null {
-  if (value === null) return null
-  return value === 'sync' || value === 'interval' || value === 'os'
-    ? value
-    : refuse('durability', 'sync, interval, os or null')
-}
-
-function propertyOf(name: PropertyName, value: unknown): BucketProperties {
-  switch (name) {
-    case 'n':
-      return { n: positiveInteger(name, value) }
-    case 'r':
-      return { r: quorumLevel(name, value) }
-    case 'w':
-      return { w: quorumLevel(name, value) }
-    case 'sloppy':
-      return { sloppy: typeof value === 'boolean' ? value : refuse(name, 'true or false') }
-    case 'conflict':
-      return { conflict: value === 'siblings' || value === 'lww' ? value : refuse(name, 'siblings or lww') }
-    case 'durability':
-      return { durability: durabilityOf(value) }
-    case 'ttl': {
-      const ttlMs = value === null ? null : ttlMsOf(value)
-      return { ttlMs: ttlMs === Number.POSITIVE_INFINITY ? null : ttlMs }
+const putBucket: Route<Omit<BucketProperties, 'ttlMs'> & { readonly ttl?: string | null }> = {
+  operationId: 'putBucket',
+  method: 'PUT',
+  path,
+  access: 'admin',
+  summary: 'Creates a bucket, or changes its properties',
+  body: bodySchema(properties),
+  responses: {
+    200: jsonResponse('Changed', bucketSchema),
+    201: { ...jsonResponse('Created', bucketSchema), headers: ['Location'] },
+  },
+  errors: ['BAD_TTL', 'CONFLICT', 'TOO_MANY_BUCKETS'],
+  handle(request, { params, body: { ttl, ...others } }) {
+    const changed =
+      ttl === undefined ? others : { ...others, ttlMs: ttl === null || ttl === 'none' ? null : parseTtlMs(ttl) }
+    const respond = ({ created, bucket }: { readonly created: boolean; readonly bucket: Bucket }): void => {
+      // A relative reference stays valid if a proxy serves the API below a path.
+      const headers = created ? ['Location', `./${bucket.name}`] : []
+      request.respondJson(created ? 201 : 200, headers, JSON.stringify(bucketJson(bucket)))
     }
-    case 'valueBytesMax':
-      return { valueBytesMax: positiveInteger(name, value) }
-  }
+    request.front.buckets.put(params.bucket, changed, responding(request, respond))
+  },
 }
 
-/**
- * Returns the properties in a parsed JSON object. `null` resets `durability` and `ttl` to the
- * server's setting.
- * @throws SunwiseError `UNPROCESSABLE`, `BAD_TTL`
- */
-export function bucketPropertiesOf(value: unknown): BucketProperties {
-  if (typeof value !== 'object' || value === null || Array.isArray(value)) {
-    throw new SunwiseError('UNPROCESSABLE', 'The properties of a bucket must be a JSON object')
-  }
-  let properties: BucketProperties = {}
-  for (const [name, property] of Object.entries(value)) {
-    const known = propertyNames.find((candidate) => candidate === name)
-    if (known === undefined) {
-      throw new SunwiseError(
-        'UNPROCESSABLE',
-        `${quote(name)} is not a property of buckets${suggest(name, propertyNames)}`,
-        { extra: { property: name.slice(0, 64) } },
-      )
-    }
-    properties = { ...properties, ...propertyOf(known, property) }
-  }
-  return properties
+const deleteBucket: Route = {
+  operationId: 'deleteBucket',
+  method: 'DELETE',
+  path,
+  access: 'admin',
+  summary: 'Deletes a bucket with all its keys',
+  responses: { 204: { description: 'Deleted' } },
+  errors: ['BUCKET_NOT_FOUND', 'CONFLICT'],
+  handle(request, { params }) {
+    const { name } = findBucket(request.front, params.bucket)
+    request.front.buckets.delete(
+      name,
+      responding(request, () => request.respond(204, [], undefined)),
+    )
+  },
 }
 
-/** Handles `GET /v1/buckets`. */
-export function handleBuckets(front: Front, request: NodeRequest): void {
-  parseQuery(request.target, request.target.indexOf('?'), [])
-  request.respondJson(200, [], JSON.stringify({ buckets: front.buckets.all().map(bucketJson) }))
-}
-
-/** Handles `GET /v1/buckets/{bucket}`. */
-export function handleBucket(front: Front, request: NodeRequest, segment: string): void {
-  parseQuery(request.target, request.target.indexOf('?'), [])
-  request.respondJson(200, [], JSON.stringify(bucketJson(findBucket(front, segment))))
-}
-
-/** Handles `PUT /v1/buckets/{bucket}`: 201 if the bucket was created, 200 if it was changed. */
-export function handleBucketPut(front: Front, request: NodeRequest, segment: string): void {
-  parseQuery(request.target, request.target.indexOf('?'), [])
-  const name = bucketNameOf(segment)
-  checkBodyEncoding(request)
-  if (request.hasBody && mediaTypeOf(request.fields.contentType) !== 'application/json') {
-    throw new SunwiseError('UNSUPPORTED_MEDIA_TYPE', 'The properties of a bucket must be application/json')
-  }
-  collectBody(request, Limits.propertiesBytesMax, 'REQUEST_TOO_LARGE', (body) => {
-    const limits = {
-      bytesMax: Limits.propertiesBytesMax,
-      depthMax: Limits.jsonDepthMax,
-      membersMax: propertiesMembersMax,
-    }
-    const properties = body.length === 0 ? {} : bucketPropertiesOf(parseJson(body, limits))
-    front.buckets.put(name, properties, (error, response) => {
-      try {
-        if (response === undefined) request.crash(error)
-        else {
-          // A relative reference stays valid if a proxy serves the API below a path.
-          const headers = response.created ? ['Location', `./${name}`] : []
-          request.respondJson(response.created ? 201 : 200, headers, JSON.stringify(bucketJson(response.bucket)))
-        }
-      } catch (thrown) {
-        request.crash(thrown)
-      }
-    })
-  })
-}
-
-/** Handles `DELETE /v1/buckets/{bucket}`. */
-export function handleBucketDelete(front: Front, request: NodeRequest, segment: string): void {
-  parseQuery(request.target, request.target.indexOf('?'), [])
-  const bucket = findBucket(front, segment)
-  front.buckets.delete(bucket.name, (error) => {
-    try {
-      if (error === undefined) request.respond(204, [], undefined)
-      else request.crash(error)
-    } catch (thrown) {
-      request.crash(thrown)
-    }
-  })
-}
+export const bucketRoutes: readonly Route[] = [listBuckets, getBucket, putBucket, deleteBucket]

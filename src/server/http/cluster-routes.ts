@@ -1,96 +1,222 @@
 /**
- * Routes about the cluster, completed in JSON:
- *
- * - `/v1/cluster`, `/v1/nodes`, `/v1/ring` and `/v1/explain/{bucket}/{key}` show what this node
- *   knows.
- * - `/v1/tasks`, `/v1/transfers` and `/v1/repair` show the pending work of all members.
- * - `POST` routes change the cluster for an operator.
- *
- * A node without a cluster returns 409.
+ * Routes that show and change the cluster. A change responds once the members have agreed on it,
+ * before any data moves. A node without a cluster returns 409.
  */
 import { copyOf } from '../../base/bytes.ts'
-import { SunwiseError } from '../../base/errors.ts'
-import type { ClusterQuery, ClusterRequests } from '../../cluster/admin-requests.ts'
+import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
+import {
+  type ChangeMode,
+  type ClusterChange,
+  type ClusterChangeName,
+  type ClusterRequests,
+  type ClusterSubject,
+  changeModes,
+  type MemberIntent,
+} from '../../cluster/admin-requests.ts'
 import { Limits } from '../../config.ts'
-import type { Callback } from '../../replication/requests.ts'
-import { type ClusterChangeName, clusterChangeOf } from './cluster-change.ts'
-import type { Front } from './front.ts'
-import { parseJson } from './json-elements.ts'
+import { documents } from './cluster-schemas.ts'
+import { bodySchema } from './json-body.ts'
 import { findBucket } from './key-routes.ts'
 import type { NodeRequest } from './node-request.ts'
-import { parseQuery } from './query.ts'
-import { checkBodyEncoding, collectBody } from './request-body.ts'
-import { mediaTypeOf } from './request-fields.ts'
+import { type Access, jsonResponse, type Route, responding } from './route.ts'
+import { flag, type Schema } from './schemas.ts'
 import { KeyDecoder } from './target.ts'
 
-/** Start of the paths that explain a key. */
-export const explainPathStart = '/v1/explain/'
+const errors: readonly ErrorCode[] = ['CONFLICT', 'NOT_READY', 'OVERLOADED', 'TIMEOUT']
 
-/** Maximum number of JSON members. A change has a few short fields. */
-const changeMembersMax = 8
-const decoder = new KeyDecoder()
-
-function clusterOf({ cluster }: Front): ClusterRequests {
+function clusterOf({ front: { cluster } }: NodeRequest): ClusterRequests {
   if (cluster !== undefined) return cluster
   throw new SunwiseError('CONFLICT', 'This node is not part of a cluster; start it with --peer')
 }
 
-function responding(request: NodeRequest): Callback<unknown> {
-  return (error, response) => {
-    try {
-      if (error === undefined) request.respondJson(200, [], JSON.stringify(response))
-      else request.crash(error)
-    } catch (thrown) {
-      request.crash(thrown)
-    }
+/** Declares a route that returns a document about the whole cluster. */
+function queryRoute(operationId: string, about: ClusterSubject, access: Access, summary: string): Route {
+  return {
+    operationId,
+    method: 'GET',
+    path: about === 'plan' ? '/v1/cluster/plan' : `/v1/${about}`,
+    access,
+    summary,
+    responses: { 200: jsonResponse('The current view of this node', documents[about]) },
+    errors,
+    handle: (request) => clusterOf(request).query({ about }, responding(request)),
   }
 }
 
-/** The subjects of queries about the whole cluster. */
-export type ClusterSubject = Exclude<ClusterQuery['about'], 'key'>
+const decoder = new KeyDecoder()
 
-/** Handles a GET about the cluster as a whole. */
-export function handleClusterQuery(front: Front, request: NodeRequest, about: ClusterSubject): void {
-  parseQuery(request.target, request.target.indexOf('?'), [])
-  clusterOf(front).query({ about }, responding(request))
+const explainKey: Route = {
+  operationId: 'explainKey',
+  method: 'GET',
+  path: '/v1/explain/{bucket}/{key}',
+  // The response shows whether the key has values, and their etags.
+  access: 'read',
+  summary: 'Returns where a key is stored, and what each replica has',
+  query: ['key64'],
+  responses: { 200: jsonResponse('The partition and replicas of the key', documents.explanation) },
+  errors: [...errors, 'BAD_KEY', 'BUCKET_NOT_FOUND'],
+  handle(request, { params, query }) {
+    const cluster = clusterOf(request)
+    const bucket = findBucket(request.front, params.bucket)
+    const text = params.key
+    const key = query.key64 ? decoder.decode64(text, 0, text.length) : decoder.decode(text, 0, text.length)
+    cluster.query({ about: 'key', bucketId: bucket.id, key: copyOf(key) }, responding(request))
+  },
 }
 
-/** Handles `GET /v1/explain/{bucket}/{key}`. */
-export function handleExplain(front: Front, request: NodeRequest): void {
-  const { target } = request
-  const questionMark = target.indexOf('?')
-  const query = parseQuery(target, questionMark, ['key64'])
-  const end = questionMark === -1 ? target.length : questionMark
-  const slash = target.indexOf('/', explainPathStart.length)
-  const member = clusterOf(front)
-  const bucket = findBucket(front, target.slice(explainPathStart.length, slash))
-  const decoded = query.key64 ? decoder.decode64(target, slash + 1, end) : decoder.decode(target, slash + 1, end)
-  member.query({ about: 'key', bucketId: bucket.id, key: copyOf(decoded) }, responding(request))
+type Fields = {
+  readonly nodeId: string
+  readonly by: string
+  readonly force?: boolean
+  readonly weight?: number
+  readonly zone?: string
+  readonly mode?: ChangeMode
+  readonly plan?: string
 }
 
-/**
- * Handles `POST /v1/cluster/...`. Sends 200 once the members have agreed on the change, before any
- * data moves. A preview returns the change's expected effects.
- */
-export function handleClusterChange(front: Front, request: NodeRequest, name: ClusterChangeName): void {
-  parseQuery(request.target, request.target.indexOf('?'), [])
-  const member = clusterOf(front)
-  checkBodyEncoding(request)
-  if (request.hasBody && mediaTypeOf(request.fields.contentType) !== 'application/json')
-    throw new SunwiseError('UNSUPPORTED_MEDIA_TYPE', 'A cluster change must be application/json')
-  collectBody(request, Limits.propertiesBytesMax, 'REQUEST_TOO_LARGE', (body) => {
-    const limits = {
-      bytesMax: Limits.propertiesBytesMax,
-      depthMax: Limits.jsonDepthMax,
-      membersMax: changeMembersMax,
-    }
-    const content = body.length === 0 ? {} : parseJson(body, limits)
-    member.change(clusterChangeOf(name, content), responding(request))
-  })
+const nodeIdSchema = {
+  type: 'string',
+  pattern: '^(?!0{16})[0-9a-f]{16}$',
+  description: 'the id of a node: sixteen hexadecimal digits',
+}
+const fieldSchemas: Readonly<Record<keyof Fields, Schema>> = {
+  nodeId: nodeIdSchema,
+  by: nodeIdSchema,
+  force: flag,
+  weight: { type: 'number', minimum: 0.01, maximum: 100, description: 'a number from 0.01 to 100' },
+  zone: {
+    type: 'string',
+    pattern: `^[A-Za-z0-9._-]{0,${Limits.zoneBytesMax}}$`,
+    description: `up to ${Limits.zoneBytesMax} of A-Z a-z 0-9 . _ -`,
+  },
+  mode: { enum: changeModes, description: changeModes.join(', ') },
+  plan: { type: 'string', pattern: '^[0-9a-f]{16}$', description: 'the "plan" value from /v1/cluster/plan' },
 }
 
-/** Handles `POST /v1/repair`, which starts a comparison of all replicas. */
-export function handleRepair(front: Front, request: NodeRequest): void {
-  parseQuery(request.target, request.target.indexOf('?'), [])
-  clusterOf(front).change({ type: 'repair' }, responding(request))
+/** Declares `POST /v1/cluster/{name}`. */
+function changeRoute(route: {
+  readonly operationId: string
+  readonly name: ClusterChangeName
+  readonly summary: string
+  readonly required?: readonly (keyof Fields)[]
+  readonly optional?: readonly (keyof Fields)[]
+  readonly changeOf: (body: Fields) => ClusterChange
+}): Route<Fields> {
+  const { operationId, name, summary, required = [], optional = [], changeOf } = route
+  const fields = [...required, ...optional].map((field) => [field, fieldSchemas[field]])
+  const description = 'The change is committed and data starts to move. With mode "preview": its expected effects'
+  return {
+    operationId,
+    method: 'POST',
+    path: `/v1/cluster/${name}`,
+    access: 'admin',
+    summary,
+    body: bodySchema(Object.fromEntries(fields), required),
+    responses: { 200: jsonResponse(description, documents.changed) },
+    errors,
+    handle: (request, { body }) => clusterOf(request).change(changeOf(body), responding(request)),
+  }
 }
+
+/** @throws SunwiseError `UNPROCESSABLE` if the change cannot have this mode */
+function memberChange(intent: MemberIntent, mode: ChangeMode = 'now'): ClusterChange {
+  const isForced = intent.type === 'remove' && intent.force
+  if (mode === 'stage' && (intent.type === 'stay' || isForced))
+    throw new SunwiseError('UNPROCESSABLE', `"${intent.type}"${isForced ? ' with force' : ''} cannot be staged`)
+  return { type: 'member', intent, mode }
+}
+
+export const clusterRoutes: readonly Route[] = [
+  // Clients need the members and the ring to send requests to replicas. They name no bucket.
+  queryRoute('getCluster', 'cluster', 'user', 'Returns the members, and whether data moves'),
+  queryRoute('getNodes', 'nodes', 'user', 'Returns the nodes, and whether they are alive'),
+  queryRoute('getRing', 'ring', 'user', 'Returns the replicas of every partition'),
+  explainKey,
+  queryRoute('getClusterPlan', 'plan', 'monitor', 'Returns the staged changes, what they move, and their risks'),
+  changeRoute({
+    operationId: 'foundCluster',
+    name: 'init',
+    summary: 'Founds a cluster at the receiving node, which must be waiting for one',
+    changeOf: () => ({ type: 'init' }),
+  }),
+  changeRoute({
+    operationId: 'joinCluster',
+    name: 'join',
+    summary: 'Adds a waiting node, or the node that gets the request',
+    optional: ['nodeId', 'mode'],
+    changeOf: ({ nodeId, mode }) => memberChange({ type: 'join', nodeId }, mode),
+  }),
+  changeRoute({
+    operationId: 'leaveCluster',
+    name: 'leave',
+    summary: 'Lets a node hand over its data and leave, or cancels its join',
+    required: ['nodeId'],
+    optional: ['mode'],
+    changeOf: ({ nodeId, mode }) => memberChange({ type: 'leave', nodeId }, mode),
+  }),
+  changeRoute({
+    operationId: 'stayInCluster',
+    name: 'stay',
+    summary: 'Cancels the removal or replacement of a node',
+    required: ['nodeId'],
+    optional: ['mode'],
+    changeOf: ({ nodeId, mode }) => memberChange({ type: 'stay', nodeId }, mode),
+  }),
+  changeRoute({
+    operationId: 'replaceInCluster',
+    name: 'replace',
+    summary: 'Replaces a node with a waiting node',
+    required: ['nodeId', 'by'],
+    optional: ['mode'],
+    changeOf: ({ nodeId, by, mode }) => memberChange({ type: 'replace', nodeId, by }, mode),
+  }),
+  changeRoute({
+    operationId: 'adjustInCluster',
+    name: 'adjust',
+    summary: 'Changes the weight or the zone of a node',
+    required: ['nodeId'],
+    optional: ['weight', 'zone', 'mode'],
+    changeOf: ({ nodeId, weight, zone, mode }) => memberChange({ type: 'adjust', nodeId, weight, zone }, mode),
+  }),
+  changeRoute({
+    operationId: 'removeFromCluster',
+    name: 'remove',
+    summary: 'Removes a lost node. With `force`, even if it had the only copy of some keys',
+    required: ['nodeId'],
+    optional: ['force', 'mode'],
+    changeOf: ({ nodeId, force = false, mode }) => memberChange({ type: 'remove', nodeId, force }, mode),
+  }),
+  changeRoute({
+    operationId: 'recoverCluster',
+    name: 'recover',
+    summary: 'Gives barred voters their votes back, and keeps all members',
+    changeOf: () => ({ type: 'recover' }),
+  }),
+  changeRoute({
+    operationId: 'commitClusterPlan',
+    name: 'commit',
+    summary: 'Commits the staged changes',
+    optional: ['plan'],
+    changeOf: ({ plan }) => ({ type: 'commit', plan }),
+  }),
+  changeRoute({
+    operationId: 'clearClusterPlan',
+    name: 'clear',
+    summary: 'Drops the staged changes, or those of one node',
+    optional: ['nodeId'],
+    changeOf: ({ nodeId }) => ({ type: 'clear', nodeId }),
+  }),
+  queryRoute('getTasks', 'tasks', 'monitor', 'Returns the long-running work of all nodes'),
+  queryRoute('getTransfers', 'transfers', 'monitor', 'Returns the partitions and writes in transfer between nodes'),
+  queryRoute('getRepair', 'repair', 'monitor', 'Returns how far replicas differ, the worst first'),
+  {
+    operationId: 'repair',
+    method: 'POST',
+    path: '/v1/repair',
+    access: 'admin',
+    summary: 'Compares all replicas now',
+    responses: { 200: jsonResponse('The comparison has started', documents.repair) },
+    errors,
+    handle: (request) => clusterOf(request).change({ type: 'repair' }, responding(request)),
+  },
+]

@@ -4,16 +4,17 @@
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { quote, suggest } from '../../base/suggestion.ts'
+import { keyParameters } from './query.ts'
 import type { RequestFields } from './request-fields.ts'
-import { deleteKeyRoute, getKeyRoute, putKeyRoute, type Route } from './route-table.ts'
+import type { Route } from './route.ts'
 
-const keyParameters: readonly string[] = [...getKeyRoute.query, ...putKeyRoute.query, ...deleteKeyRoute.query]
+const parameterNames: readonly string[] = Object.values(keyParameters).flat()
 
 /** Names the query parameter or the header that the client probably meant. */
 function adviceFor(name: string): string {
   const word = name.toLowerCase().replace(/^(x-)?sunwise./, '')
   if (word.startsWith('expir')) return "; use the query parameter 'ttl' or 'expiresAtMs'"
-  if (keyParameters.includes(word)) return `; use the query parameter '${word}'`
+  if (parameterNames.includes(word)) return `; use the query parameter '${word}'`
   return suggest(name, ['Sunwise-Context', 'Sunwise-Session'])
 }
 
@@ -46,7 +47,7 @@ export function checkWriteFields(fields: RequestFields, route: Route): void {
     ['Sunwise-Context', fields.context, 'context'],
     ['Sunwise-Session', fields.session, undefined],
   ] as const) {
-    if (value === undefined || route.fields.includes(name)) continue
+    if (value === undefined || route.headers?.includes(name)) continue
     const advice = route.operationId === 'batch' ? `set '${member}' in each operation` : 'it applies only to keys'
     throw new SunwiseError('BAD_REQUEST', `The request header '${name}' is not supported by this route; ${advice}`)
   }

@@ -11,10 +11,9 @@ import type { Bucket, ReadOptions, ReadResponse, WriteOptions, WriteResponse } f
 import { freeBuffer } from './byte-accumulator.ts'
 import type { Front } from './front.ts'
 import type { NodeRequest } from './node-request.ts'
-import { parseQuery, type Query } from './query.ts'
+import { keyParameters, parseQuery, type Query } from './query.ts'
 import { checkBodyEncoding, collectBody } from './request-body.ts'
 import { checkContentType, parseContext, parseEntityTags, parseSession } from './request-fields.ts'
-import { deleteKeyRoute, getKeyRoute, putKeyRoute } from './route-table.ts'
 import {
   octetStream,
   pushContentType,
@@ -141,7 +140,7 @@ export class KeyRoutes {
   }
 
   #get(request: NodeRequest, slash: number, questionMark: number): void {
-    const query = parseQuery(request.target, questionMark, getKeyRoute.query)
+    const query = parseQuery(request.target, questionMark, keyParameters.get)
     const bucket = this.#bucket(request, slash)
     checkQuorum('r', query.r, bucket)
     const key = this.#key(request, slash, questionMark, query.key64)
@@ -156,7 +155,7 @@ export class KeyRoutes {
   }
 
   #put(request: NodeRequest, slash: number, questionMark: number): void {
-    const query = parseQuery(request.target, questionMark, putKeyRoute.query)
+    const query = parseQuery(request.target, questionMark, keyParameters.put)
     const bucket = this.#bucket(request, slash)
     checkQuorum('w', query.w, bucket)
     checkBodyEncoding(request)
@@ -198,7 +197,7 @@ export class KeyRoutes {
   }
 
   #delete(request: NodeRequest, slash: number, questionMark: number): void {
-    const query = parseQuery(request.target, questionMark, deleteKeyRoute.query)
+    const query = parseQuery(request.target, questionMark, keyParameters.delete)
     const bucket = this.#bucket(request, slash)
     checkQuorum('w', query.w, bucket)
     const options = writeOptionsOf(request, query, undefined, false)

@@ -10,14 +10,14 @@ import { Limits } from '../../config.ts'
 import { checkQuorum } from '../../replication/quorum.ts'
 import type { Bucket, Callback, ListedKey, ListOptions, ListPage } from '../../replication/requests.ts'
 import { encodeBase64Url } from './base64.ts'
-import type { Front } from './front.ts'
 import { findBucket } from './key-routes.ts'
 import { type NodeRequest, slowClientsDetail } from './node-request.ts'
 import { errorOf, problemOfError } from './problem.ts'
-import { parseQuery, type Query } from './query.ts'
+import type { Query } from './query.ts'
 import { acceptsLines } from './request-fields.ts'
 import { ResponseStream } from './response-stream.ts'
-import { listRoute } from './route-table.ts'
+import { type Route, readErrors } from './route.ts'
+import { base64url, flag, listOf, named, object, text, versionMembers } from './schemas.ts'
 import { keyMember, pushReceipt, readMembers, valueBytesOf } from './stored-value.ts'
 
 /**
@@ -69,15 +69,37 @@ function requestPage(request: NodeRequest, bucket: Bucket, options: ListOptions,
   )
 }
 
-/** Handles one list. @throws SunwiseError that the caller sends as the response */
-export function handleList(front: Front, request: NodeRequest, bucketSegment: string): void {
-  const query = parseQuery(request.target, request.target.indexOf('?'), listRoute.query)
-  const bucket = findBucket(front, bucketSegment)
-  checkQuorum('r', query.r, bucket)
-  if (acceptsLines(request.fields.accept)) {
-    if (request.method === 'HEAD') request.respond(200, ['Content-Type', 'application/x-ndjson'], undefined)
+const listedKey = named('ListedKey', object({ key: text, key64: base64url, ...versionMembers }))
+
+export const listRoute: Route = {
+  operationId: 'listKeys',
+  method: 'GET',
+  path: '/v1/kv/{bucket}',
+  access: 'read',
+  summary: 'Lists keys, as a page or as a stream of lines',
+  query: ['prefix', 'prefix64', 'limit', 'cursor', 'values', 'r', 'timeout'],
+  headers: ['Accept'],
+  responses: {
+    200: {
+      description: 'A page of keys, or one line per key; a stream that fails ends with a line {"problem":...}',
+      headers: ['Sunwise-Acks'],
+      content: {
+        'application/json': object({ keys: listOf(listedKey), cursor: base64url, complete: flag }, [
+          'keys',
+          'complete',
+        ]),
+        'application/x-ndjson': listedKey,
+      },
+    },
+  },
+  errors: [...readErrors, 'BAD_CURSOR'],
+  handle(request, { params, query }) {
+    const bucket = findBucket(request.front, params.bucket)
+    checkQuorum('r', query.r, bucket)
+    if (!acceptsLines(request.fields.accept)) respondWithPage(request, bucket, query)
+    else if (request.method === 'HEAD') request.respond(200, ['Content-Type', 'application/x-ndjson'], undefined)
     else streamKeys(request, bucket, query)
-  } else respondWithPage(request, bucket, query)
+  },
 }
 
 function listOptionsOf(query: Readonly<Query>, limit: number, cursor: Uint8Array | undefined): ListOptions {

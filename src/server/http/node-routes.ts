@@ -1,18 +1,22 @@
-/**
- * `/healthz`, `/readyz`, `/metrics`, `/version`, `/v1/limits` and `/openapi.json`: information
- * about the node itself.
- */
+/** Information about the node itself: its health, metrics, version and limits. */
 import { Limits } from '../../config.ts'
-import type { Front } from './front.ts'
 import type { NodeRequest } from './node-request.ts'
-import { openApiDocument } from './openapi.ts'
-import { parseQuery } from './query.ts'
+import { jsonResponse, type Route, respondWith } from './route.ts'
+import { flag, integer, listOf, named, object, text } from './schemas.ts'
+
+const health = named('Health', object({ ok: flag, reasons: listOf(text), warnings: listOf(text) }, ['ok', 'reasons']))
+const healthCheck = {
+  method: 'GET',
+  access: 'public',
+  isProbe: true,
+  responses: { 200: jsonResponse('Healthy', health), 503: jsonResponse('Unhealthy, with the reasons', health) },
+} as const
 
 /**
  * Responds with the reasons why the node is not healthy: 200 if there are none, otherwise 503.
  * Warnings do not change the status.
  */
-export function handleHealth(request: NodeRequest, reasons: readonly string[], warnings: readonly string[] = []): void {
+function respondWithHealth(request: NodeRequest, reasons: readonly string[], warnings: readonly string[] = []): void {
   const ok = reasons.length === 0
   request.respondJson(
     ok ? 200 : 503,
@@ -21,46 +25,83 @@ export function handleHealth(request: NodeRequest, reasons: readonly string[], w
   )
 }
 
-/** Responds with all metrics as text. */
-export function handleMetrics(request: NodeRequest, metrics: string): void {
-  request.respond(200, ['Content-Type', 'text/plain; version=0.0.4; charset=utf-8'], Buffer.from(metrics))
-}
-
-/** Responds with a JSON document that does not change while the node runs. */
-export function handleDocument(request: NodeRequest, document: string): void {
-  parseQuery(request.target, request.target.indexOf('?'), [])
-  request.respondJson(200, [], document)
-}
-
-/** Returns the document of `/version`. */
-export function versionDocument(version: string, nodeId: string): string {
-  return JSON.stringify({ name: 'sunwise', version, api: 'v1', nodeId })
-}
-
-/** Returns the document of `/v1/limits`: bytes, milliseconds and counts. */
-export function limitsDocument(front: Front): string {
-  return JSON.stringify({
-    keyBytesMax: Limits.keyBytesMax,
-    valueBytesMax: front.limits.valueBytesMax,
-    contentTypeBytesMax: Limits.contentTypeBytesMax,
-    contextBytesMax: Limits.contextBytesMax,
-    sessionBytesMax: Limits.sessionBytesMax,
-    sessionTokensMax: Limits.sessionTokensMax,
-    siblingsMax: Limits.siblingsMax,
-    ttlMsMax: Limits.ttlMsMax,
-    timeoutMsDefault: Limits.timeoutMsDefault,
-    timeoutMsMax: Limits.timeoutMsMax,
-    batchOperationsMax: Limits.batchOperationsMax,
-    batchBytesMax: Limits.batchBytesMax,
-    responseBytesMax: Limits.responseBytesMax,
-    listLimitDefault: Limits.listLimitDefault,
-    listLimitMax: Limits.listLimitMax,
-    bucketsMax: Limits.bucketsMax,
-    bucketNameBytesMax: Limits.bucketNameBytesMax,
-  })
-}
-
-/** Returns the document of `/openapi.json`. */
-export function openApiText(version: string): string {
-  return JSON.stringify(openApiDocument(version))
-}
+export const nodeRoutes: readonly Route[] = [
+  {
+    ...healthCheck,
+    operationId: 'getLiveness',
+    path: '/healthz',
+    summary: 'Returns 200 if the process works',
+    handle: (request) => respondWithHealth(request, request.front.health.liveProblems()),
+  },
+  {
+    ...healthCheck,
+    operationId: 'getReadiness',
+    path: '/readyz',
+    summary: 'Returns 200 if the node should get requests',
+    handle(request) {
+      const { draining, health } = request.front
+      const reasons = [...(draining ? ['The node is stopping'] : []), ...health.readyProblems()]
+      respondWithHealth(request, reasons, health.readyWarnings?.())
+    },
+  },
+  {
+    operationId: 'getMetrics',
+    method: 'GET',
+    path: '/metrics',
+    access: 'monitor',
+    isProbe: true,
+    summary: 'Returns metrics as Prometheus text',
+    responses: { 200: { description: 'Prometheus exposition format 0.0.4', content: { 'text/plain': text } } },
+    handle(request) {
+      const headers = ['Content-Type', 'text/plain; version=0.0.4; charset=utf-8']
+      request.respond(200, headers, Buffer.from(request.front.metrics()))
+    },
+  },
+  {
+    operationId: 'getVersion',
+    method: 'GET',
+    path: '/version',
+    access: 'user',
+    summary: 'Returns the version and the id of the node',
+    responses: {
+      200: jsonResponse(
+        'The version',
+        object({ name: text, version: text, api: text, nodeId: text }, ['name', 'version', 'api', 'nodeId']),
+      ),
+    },
+    handle(request) {
+      const { version, nodeId } = request.front
+      respondWith(request, { name: 'sunwise', version, api: 'v1', nodeId })
+    },
+  },
+  {
+    operationId: 'getLimits',
+    method: 'GET',
+    path: '/v1/limits',
+    access: 'user',
+    summary: 'Returns the limits of keys, values and requests',
+    responses: {
+      200: jsonResponse('Bytes, milliseconds and counts', { type: 'object', additionalProperties: integer }),
+    },
+    handle: (request) =>
+      respondWith(request, {
+        keyBytesMax: Limits.keyBytesMax,
+        valueBytesMax: request.front.limits.valueBytesMax,
+        contentTypeBytesMax: Limits.contentTypeBytesMax,
+        contextBytesMax: Limits.contextBytesMax,
+        sessionBytesMax: Limits.sessionBytesMax,
+        sessionTokensMax: Limits.sessionTokensMax,
+        siblingsMax: Limits.siblingsMax,
+        ttlMsMax: Limits.ttlMsMax,
+        timeoutMsDefault: Limits.timeoutMsDefault,
+        timeoutMsMax: Limits.timeoutMsMax,
+        batchOperationsMax: Limits.batchOperationsMax,
+        batchBytesMax: Limits.batchBytesMax,
+        responseBytesMax: Limits.responseBytesMax,
+        listLimitDefault: Limits.listLimitDefault,
+        listLimitMax: Limits.listLimitMax,
+        bucketsMax: Limits.bucketsMax,
+        bucketNameBytesMax: Limits.bucketNameBytesMax,
+      }),
+  },
+]

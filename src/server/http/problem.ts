@@ -10,9 +10,31 @@
  */
 import { type ErrorCode, ErrorTable, type Outcome, SunwiseError } from '../../base/errors.ts'
 import { encodeBase64Url } from './base64.ts'
+import { integer, named, object, text } from './schemas.ts'
 
 /** The media type of problem documents. */
 export const problemType = 'application/problem+json'
+
+export const problemSchema = named(
+  'Problem',
+  object(
+    {
+      type: text,
+      title: text,
+      status: integer,
+      code: { enum: Object.keys(ErrorTable) },
+      detail: text,
+      outcome: {
+        enum: ['none', 'partial', 'unknown'],
+        description: 'Whether the failed request changed data: not at all, partly, or unknown',
+      },
+      retryable: { type: 'boolean', description: 'The same request may succeed later without being changed' },
+      requestId: text,
+      instance: text,
+    },
+    ['type', 'title', 'status', 'code', 'detail', 'outcome', 'retryable'],
+  ),
+)
 
 /** The detail of an unexpected error. */
 export const internalDetail = 'An unexpected error occurred; search the log of the node for this request id'

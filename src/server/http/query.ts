@@ -13,6 +13,7 @@ import { quote, suggest } from '../../base/suggestion.ts'
 import { type Durability, Limits } from '../../config.ts'
 import type { QuorumLevel } from '../../replication/requests.ts'
 import { decodeBase64Url } from './base64.ts'
+import { base64url, duration, quorum, type Schema, ttl } from './schemas.ts'
 import { decodePercent } from './target.ts'
 
 /** Every query parameter of the API. */
@@ -138,74 +139,162 @@ function bytesOf(name: string, text: string): Uint8Array {
     : scratch.slice(0, bytes)
 }
 
-function assign(query: Query, name: QueryName, text: string): void {
-  switch (name) {
-    case 'r':
+type Parameter = {
+  /** Describes the parameter in the OpenAPI document. */
+  readonly schema: Schema
+  /** Parses the raw text into `query`. @throws SunwiseError */
+  assign(query: Query, text: string, name: string): void
+}
+
+/** The declaration of every parameter, for both paths. */
+export const queryParameters: Readonly<Record<QueryName, Parameter>> = {
+  r: {
+    schema: { ...quorum, description: 'Replicas that must respond to a read, also the one that checks a precondition' },
+    assign(query, text, name) {
       query.r = parseQuorum(name, text)
-      break
-    case 'w':
+    },
+  },
+  w: {
+    schema: { ...quorum, description: 'Replicas that must acknowledge a write' },
+    assign(query, text, name) {
       query.w = parseQuorum(name, text)
-      break
-    case 'ttl':
+    },
+  },
+  ttl: {
+    schema: {
+      ...ttl,
+      description:
+        'Time to live with its unit (250ms, 30s, 5m, 2h, 7d); none disables expiry, even if the bucket has a default',
+    },
+    assign(query, text) {
       query.ttlMs = parseTtlMs(text)
-      break
-    case 'expiresAtMs':
+    },
+  },
+  expiresAtMs: {
+    schema: {
+      type: 'integer',
+      description: 'When the value expires, in milliseconds since 1970; an alternative to ttl',
+    },
+    assign(query, text, name) {
       // Fewer digits would be seconds, and the value would expire at once.
       if (!/^[1-9]\d{11,12}$/.test(text)) refuse('BAD_TTL', name, text, 'milliseconds since 1970')
       query.expiresAtMs = Number(text)
-      break
-    case 'timeout':
+    },
+  },
+  timeout: {
+    schema: {
+      ...duration,
+      description: `Time limit with its unit; the default is ${formatDurationMs(Limits.timeoutMsDefault)}`,
+    },
+    assign(query, text, name) {
       query.timeoutMs = durationMsOf('BAD_TIMEOUT', name, text, Limits.timeoutMsMax, parseTimeoutMs(text))
-      break
-    case 'siblings':
+    },
+  },
+  siblings: {
+    schema: {
+      enum: ['winner', 'all'],
+      description:
+        'winner returns only the deterministic winner among siblings; all always returns a list, with status 200',
+    },
+    assign(query, text, name) {
       if (text !== 'winner' && text !== 'all') refuse('BAD_REQUEST', name, text, 'winner or all')
       query.siblings = text
-      break
-    case 'key64':
+    },
+  },
+  key64: {
+    schema: {
+      const: '1',
+      description: 'The key in the path is base64url. Use it for keys that a client or a proxy may rewrite',
+    },
+    assign(query, text, name) {
       query.key64 = flagOf(name, text)
-      break
-    case 'sloppy':
+    },
+  },
+  sloppy: {
+    schema: {
+      enum: ['0', '1'],
+      description:
+        'Whether other nodes may act as fallbacks for unreachable replicas; defaults to the setting of the bucket',
+    },
+    assign(query, text, name) {
       if (text !== '0' && text !== '1') refuse('BAD_REQUEST', name, text, '0 or 1')
       query.sloppy = text === '1'
-      break
-    case 'receipt':
+    },
+  },
+  receipt: {
+    schema: {
+      const: '1',
+      description: 'Reports which nodes responded, as JSON in the Sunwise-Receipt header or in each result of a batch',
+    },
+    assign(query, text, name) {
       query.receipt = flagOf(name, text)
-      break
-    case 'durability':
+    },
+  },
+  durability: {
+    schema: {
+      enum: ['sync', 'interval', 'os'],
+      description:
+        'When the write is acknowledged. sync: after fdatasync. interval: after write, with a periodic fdatasync. os: after write',
+    },
+    assign(query, text, name) {
       if (text !== 'sync' && text !== 'interval' && text !== 'os') {
         refuse('BAD_REQUEST', name, text, 'sync, interval or os')
       }
       query.durability = text
-      break
-    case 'prefix':
+    },
+  },
+  prefix: {
+    schema: { type: 'string', description: 'Only keys that begin with these percent-encoded bytes' },
+    assign(query, text, name) {
       query.prefix = bytesOf(name, text)
-      break
-    case 'prefix64': {
+    },
+  },
+  prefix64: {
+    schema: { ...base64url, description: 'The prefix as base64url, instead of prefix' },
+    assign(query, text, name) {
       const prefix = decodeBase64Url(text)
       if (prefix === undefined || prefix.length > Limits.keyBytesMax) {
         refuse('BAD_KEY', name, text, `base64url of at most ${Limits.keyBytesMax} bytes`)
       }
       query.prefix = prefix
-      break
-    }
-    case 'limit': {
+    },
+  },
+  limit: {
+    schema: {
+      type: 'integer',
+      minimum: 1,
+      maximum: Limits.listLimitMax,
+      description: `Maximum number of keys; the default is ${Limits.listLimitDefault} for a page, and unlimited for a stream`,
+    },
+    assign(query, text, name) {
       const limit = naturalOf(text)
       if (limit === undefined || limit < 1 || limit > Limits.listLimitMax) {
         refuse('BAD_REQUEST', name, text, `a number from 1 to ${Limits.listLimitMax}`)
       }
       query.limit = limit
-      break
-    }
-    case 'cursor': {
+    },
+  },
+  cursor: {
+    schema: { ...base64url, description: 'Cursor of the previous page. Repeat prefix, values and r with it' },
+    assign(query, text, name) {
       const cursor = text.length === 0 ? undefined : decodeBase64Url(text)
       query.cursor = cursor ?? refuse('BAD_CURSOR', name, text, 'a cursor returned by a list')
-      break
-    }
-    case 'values':
+    },
+  },
+  values: {
+    schema: { const: '1', description: 'Also returns values, etags and contexts' },
+    assign(query, text, name) {
       query.values = flagOf(name, text)
-      break
-  }
+    },
+  },
 }
+
+/** The parameters of the requests for single keys. */
+export const keyParameters = {
+  get: ['r', 'timeout', 'siblings', 'key64', 'receipt'],
+  put: ['w', 'r', 'sloppy', 'ttl', 'expiresAtMs', 'timeout', 'durability', 'key64', 'receipt'],
+  delete: ['w', 'r', 'sloppy', 'timeout', 'durability', 'key64', 'receipt'],
+} as const satisfies Readonly<Record<string, readonly QueryName[]>>
 
 /**
  * Parses the parameters after the `?` at `questionMark`, which is -1 if there are none. `allowed`
@@ -233,7 +322,7 @@ export function parseQuery(target: string, questionMark: number, allowed: readon
     const slot = known === 'prefix64' ? 'prefix' : known
     if (seen.includes(slot)) throw new SunwiseError('BAD_REQUEST', `The query parameter ${quote(name)} is given twice`)
     seen.push(slot)
-    assign(query, known, nameEnd === end ? '' : target.slice(nameEnd + 1, end))
+    queryParameters[known].assign(query, nameEnd === end ? '' : target.slice(nameEnd + 1, end), known)
     start = end + 1
   }
   return query

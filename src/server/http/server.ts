@@ -341,7 +341,7 @@ export class HttpServer {
   }
 
   async #loadRouter(): Promise<App> {
-    this.#loading ??= import('./app.ts').then(({ createApp }) => createApp(this.#front))
+    this.#loading ??= import('./app.ts').then(({ createApp }) => createApp())
     this.#app = await this.#loading
     return this.#app
   }

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { type Route, routes } from '../../../src/server/http/route-table.ts'
+import { routes } from '../../../src/server/http/routes.ts'
 import { Harness } from './http-harness.ts'
 
 const date = 'Sat, 01 Jan 2000 00:00:00 GMT'
@@ -37,10 +37,10 @@ test('Reads ignore the conditions that caches add, but not unknown Sunwise heade
 
 test('No route that changes something ignores a condition, a context or a session', async () => {
   await using harness = await Harness.start()
-  const writes = (routes as readonly Route[]).filter(({ method }) => method !== 'GET' && method !== 'HEAD')
-  for (const { method, path, fields } of writes) {
+  const writes = routes.filter(({ method }) => method !== 'GET' && method !== 'HEAD')
+  for (const { method, path, headers } of writes) {
     for (const name of ['If-Match', 'If-None-Match', 'Sunwise-Context', 'Sunwise-Session'] as const) {
-      if (fields.includes(name)) continue
+      if (headers?.includes(name)) continue
       const { detail } = await harness.json(method, path.replace('{bucket}', 'default'), { headers: { [name]: '*' } })
       assert.match(String(detail), new RegExp(`'${name}' is not supported by this route`), path)
     }

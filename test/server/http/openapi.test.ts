@@ -1,13 +1,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ErrorTable } from '../../../src/base/errors.ts'
-import { openApiDocument } from '../../../src/server/http/openapi.ts'
-import { allowedMethods, probes, type Route, routes } from '../../../src/server/http/route-table.ts'
+import { routes } from '../../../src/server/http/routes.ts'
 import { Harness } from './http-harness.ts'
 
 type Operation = {
   readonly operationId: string
-  readonly parameters: readonly { readonly name: string; readonly in: string }[]
+  readonly parameters?: readonly { readonly name: string; readonly in: string }[]
   readonly responses: Readonly<Record<string, unknown>>
 }
 type Document = {
@@ -15,7 +14,14 @@ type Document = {
   readonly paths: Readonly<Record<string, Readonly<Record<string, Operation>>>>
 }
 
-const concrete = (path: string) => path.replace('{bucket}', 'default').replace('{key}', 'some/key')
+const concrete = (path: string) => path.replace('{key}', 'some/key').replace(/\{\w+\}/, 'default')
+const probes = new Set(routes.filter(({ isProbe }) => isProbe).map(({ path }) => path))
+
+async function documentText(): Promise<string> {
+  await using harness = await Harness.start()
+  return (await harness.call('GET', '/openapi.json')).body.toString()
+}
+
 const allMethods = ['GET', 'HEAD', 'PUT', 'DELETE', 'POST', 'PATCH', 'OPTIONS', 'TRACE']
 
 test('The server serves exactly the paths and methods of /openapi.json', async () => {
@@ -39,8 +45,8 @@ test('The server serves exactly the paths and methods of /openapi.json', async (
   }
 })
 
-test('The OpenAPI document covers every route with its parameters and error codes', () => {
-  const document = openApiDocument('1.2.3') as unknown as Document
+test('The OpenAPI document covers every route with its parameters and error codes', async () => {
+  const document: Document = JSON.parse(await documentText())
   const operations = Object.entries(document.paths).flatMap(([path, methods]) =>
     Object.entries(methods).map(([method, operation]) => `${method.toUpperCase()} ${path} ${operation.operationId}`),
   )
@@ -48,18 +54,18 @@ test('The OpenAPI document covers every route with its parameters and error code
     operations.toSorted(),
     routes.map((route) => `${route.method} ${route.path} ${route.operationId}`).toSorted(),
   )
-  for (const route of routes as readonly Route[]) {
+  for (const route of routes) {
     const operation = document.paths[route.path]![route.method.toLowerCase()]!
-    const query = operation.parameters.filter((parameter) => parameter.in === 'query').map(({ name }) => name)
-    assert.deepEqual(query, [...route.query])
-    for (const code of route.errors)
+    const query = (operation.parameters ?? []).filter((parameter) => parameter.in === 'query').map(({ name }) => name)
+    assert.deepEqual(query, route.query ?? [])
+    for (const code of route.errors ?? [])
       assert.ok(operation.responses[ErrorTable[code].status], `${route.operationId} ${code}`)
   }
   assert.equal(new Set(routes.map((route) => route.operationId)).size, routes.length)
 })
 
-test('Every schema reference in the OpenAPI document resolves, and no schema is unused', () => {
-  const text = JSON.stringify(openApiDocument('1.2.3'))
+test('Every schema reference in the OpenAPI document resolves, and no schema is unused', async () => {
+  const text = await documentText()
   const { components } = JSON.parse(text)
   const names = [...text.matchAll(/#\/components\/schemas\/(\w+)/g)].map((match) => match[1]!)
   assert.ok(names.length > 20)
@@ -69,19 +75,23 @@ test('Every schema reference in the OpenAPI document resolves, and no schema is 
 
 test('Routes refuse unknown query parameters and list the documented ones', async () => {
   await using harness = await Harness.start()
-  for (const route of routes as readonly Route[]) {
+  for (const route of routes) {
     if (route.method === 'HEAD' || probes.has(route.path)) continue
     const response = await harness.json(route.method, `${concrete(route.path)}?unheardOf=1`)
     assert.equal(response['code'], 'BAD_REQUEST', `${route.method} ${route.path}`)
-    for (const name of route.query) assert.match(String(response['detail']), new RegExp(`\\b${name}\\b`))
+    for (const name of route.query ?? []) assert.match(String(response['detail']), new RegExp(`\\b${name}\\b`))
   }
 })
 
-test('allowedMethods() returns undefined for unknown paths', () => {
-  assert.equal(allowedMethods('/'), undefined)
-  assert.equal(allowedMethods('/v1/kv'), undefined)
-  assert.equal(allowedMethods('/v1/kv/'), undefined)
-  assert.equal(allowedMethods('/v2/kv/default/k'), undefined)
-  assert.equal(allowedMethods('/v1/kv/default'), 'GET, HEAD')
-  assert.equal(allowedMethods('/v1/kv/default/a/b'), 'GET, HEAD, PUT, DELETE')
+test('The router passes any bytes of a key on unchanged', async () => {
+  await using harness = await Harness.start()
+  const keys = ['%FF%FE', '%25FF', '%2525', 'a;b', 'a//b/', '../x', '%23%3F', ':x*', '%C3']
+  // A chunked body keeps the request off the fast path.
+  const headers = { 'Transfer-Encoding': 'chunked' }
+  for (const key of keys)
+    assert.equal((await harness.call('PUT', `/v1/kv/default/${key}`, { body: key, headers })).status, 204, key)
+  for (const key of keys) assert.equal((await harness.call('GET', `/v1/kv/default/${key}`)).body.toString(), key)
+  for (const key of ['%F', '%', 'a#b'])
+    assert.equal((await harness.json('GET', `/v1/kv/default/${key}`))['code'], 'BAD_KEY')
+  assert.equal((await harness.json('GET', '/v1/%6bv/default/a;b'))['code'], 'ROUTE_NOT_FOUND')
 })

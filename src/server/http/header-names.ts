@@ -1,0 +1,34 @@
+/** The headers that routes declare, with their descriptions for the OpenAPI document. */
+
+export const requestHeaders = {
+  'Sunwise-Context':
+    'Causal context from an earlier response. The write replaces only the versions that it covers. ' +
+    'A stale context does not fail the write',
+  'Sunwise-Session':
+    'Session token from the last response, or "new". ' +
+    'A read reflects all earlier reads and writes of the session, or fails with 503 SESSION_NOT_MET',
+  'If-Match': 'The request applies only if the key has one of these etags',
+  'If-None-Match':
+    'A read returns 304 if the key has one of these etags. A write supports only *, which requires that the key has no value',
+  'Content-Type': 'Content type of the value; it is stored, and returned by reads',
+  Prefer: 'return=representation makes a write return the value',
+  Accept: 'application/x-ndjson returns one JSON object per line',
+}
+export type RequestHeaderName = keyof typeof requestHeaders
+
+export const responseHeaders = {
+  ETag: 'Digest of the versions of the key. After a write that left siblings, it covers only the written version',
+  'Sunwise-Context': 'Causal context, opaque base64url; a deleted key has one, too',
+  'Sunwise-Session': 'Token for the next request of the session, opaque base64url. Present if the request had a token',
+  'Sunwise-Siblings': 'Number of values of the key, if there is more than one',
+  'Sunwise-Expires': 'When the value expires, in milliseconds since 1970',
+  'Sunwise-Acks': 'Replicas that responded in time, of those that hold the key',
+  'Sunwise-Sloppy': '1 if a fallback node counted toward the quorum',
+  'Sunwise-Receipt':
+    'With receipt=1: JSON with acks, replicas, sloppy, durable, epoch and siblings. ' +
+    'Also lists the nodes if there are several replicas',
+  'Preference-Applied': 'The preference that was honoured',
+  Location: 'The new bucket, relative to the URL of the request',
+  'Sunwise-Request-Id': 'Id of the request in logs and problems',
+}
+export type ResponseHeaderName = keyof typeof responseHeaders

@@ -1,0 +1,55 @@
+/** Turns the declaration of a route into fastify's schemas, and these into validators. */
+import type { FastifySchema, FastifySchemaCompiler } from 'fastify'
+import { bucketNameRule } from '../../cluster/names.ts'
+import { Limits } from '../../config.ts'
+import { parseQuery, type QueryName, queryParameters } from './query.ts'
+import type { Route } from './route.ts'
+import { type ObjectSchema, object, type Schema, text } from './schemas.ts'
+import { bucketNameOf } from './target.ts'
+
+/** The parameters of paths. `parse` gets the raw segment. */
+const pathParameters: Readonly<Record<string, { readonly schema: Schema; parse(segment: string): string }>> = {
+  bucket: { schema: { ...text, description: bucketNameRule }, parse: bucketNameOf },
+  key: {
+    schema: {
+      ...text,
+      description: `1 to ${Limits.keyBytesMax} bytes, percent-encoded; the rest of the path, slashes included`,
+    },
+    // Its encoding depends on the query, so the handler decodes it.
+    parse: (segment) => segment,
+  },
+}
+
+/** Returns the path of a route in the router's form. */
+export function urlOf({ path }: Route): string {
+  return path.replace('{key}', '*').replace(/\{(\w+)\}/g, ':$1')
+}
+
+/** Returns the schemas of a route's path and query. */
+export function requestSchemaOf({ path, query = [], isProbe }: Route): FastifySchema {
+  const params = [...path.matchAll(/\{(\w+)\}/g)].map(([, name]) => [name, pathParameters[name!]!.schema])
+  const parameters = query.map((name) => [name, queryParameters[name].schema])
+  return {
+    params: object(Object.fromEntries(params)),
+    ...(isProbe ? {} : { querystring: object(Object.fromEntries(parameters)) }),
+  }
+}
+
+/**
+ * Returns the validator of a path or a query. It replaces the raw text with parsed values, and uses
+ * the same parsers as the fast path. So both paths accept the same requests.
+ */
+export const compileValidator: FastifySchemaCompiler<ObjectSchema> = ({ schema, httpPart }) => {
+  const names = Object.keys(schema.properties)
+  const parse = (raw: Readonly<Record<string, string>>): unknown =>
+    httpPart === 'querystring'
+      ? parseQuery(`?${raw['text'] ?? ''}`, 0, names as QueryName[])
+      : Object.fromEntries(names.map((name) => [name, pathParameters[name]!.parse(raw[name === 'key' ? '*' : name]!)]))
+  return (raw) => {
+    try {
+      return { value: parse(raw) }
+    } catch (error) {
+      return { error: error as Error }
+    }
+  }
+}

@@ -1,0 +1,109 @@
+/**
+ * The declaration of a route. Each route is declared once, beside its handler. The declaration
+ * gives the access rule, the schemas that validate requests, and the OpenAPI document.
+ */
+import type { ErrorCode } from '../../base/errors.ts'
+import type { RequestHeaderName, ResponseHeaderName } from './header-names.ts'
+import type { NodeRequest } from './node-request.ts'
+import type { Query, QueryName } from './query.ts'
+import type { ObjectSchema, Schema } from './schemas.ts'
+
+/**
+ * Who may call a route: anybody, any user, or users who may perform an action. If the path has a
+ * `{bucket}`, the action applies to that bucket. Otherwise it applies to the whole store.
+ */
+export const accessRules = ['public', 'user', 'monitor', 'read', 'write', 'admin'] as const
+export type Access = (typeof accessRules)[number]
+
+/** The validated parts of a request. */
+export type RouteInput<Body> = {
+  /** The decoded parameters of the path. Only `key` is still percent-encoded. */
+  readonly params: Readonly<Record<'bucket' | 'key' | 'name' | 'id', string>>
+  readonly query: Readonly<Query>
+  readonly body: Body
+}
+
+export type RouteResponse = {
+  readonly description: string
+  readonly headers?: readonly ResponseHeaderName[]
+  /** Media types and their schemas. Missing for a response without a body. */
+  readonly content?: Readonly<Record<string, Schema>>
+}
+
+export type Route<Body = unknown> = {
+  readonly operationId: string
+  /** A GET route also serves HEAD, unless the path has a HEAD route before it. */
+  readonly method: 'GET' | 'HEAD' | 'PUT' | 'DELETE' | 'POST'
+  /** The path in OpenAPI form. `{key}` matches the rest of the path, slashes included. */
+  readonly path: string
+  readonly access: Access
+  readonly summary: string
+  /**
+   * Whether balancers and scrapers call the route. They send no Host or their own name, some add
+   * parameters against caches, and haproxy uses OPTIONS. A probe accepts all of that.
+   */
+  readonly isProbe?: true
+  readonly query?: readonly QueryName[]
+  readonly headers?: readonly RequestHeaderName[]
+  /** A small JSON object, which is read and validated before the handler runs. */
+  readonly body?: ObjectSchema
+  /** Media types and schemas of a body that the handler reads and checks while it arrives. */
+  readonly streamedBody?: Readonly<Record<string, Schema>>
+  readonly responses: Readonly<Record<number, RouteResponse>>
+  /** Error codes in addition to those that follow from the rest of the declaration. */
+  readonly errors?: readonly ErrorCode[]
+  /** Responds through `request`. @throws SunwiseError that becomes the response */
+  handle(request: NodeRequest, input: RouteInput<Body>): void
+}
+
+/** Declares a response with a JSON body. */
+export function jsonResponse(description: string, schema: Schema): RouteResponse {
+  return { description, content: { 'application/json': schema } }
+}
+
+/** Responds with a JSON document and status 200. */
+export function respondWith(request: NodeRequest, document: unknown): void {
+  request.respondJson(200, [], JSON.stringify(document))
+}
+
+/** Returns a callback that passes a result to `respond`, and responds to all errors itself. */
+export function responding<Result>(
+  request: NodeRequest,
+  respond: (result: Result) => void = (result) => respondWith(request, result),
+): (error: unknown, result?: Result) => void {
+  return (error, result) => {
+    try {
+      if (error === undefined) respond(result as Result)
+      else request.crash(error)
+    } catch (thrown) {
+      request.crash(thrown)
+    }
+  }
+}
+
+/** The errors of every request that reads keys. */
+export const readErrors: readonly ErrorCode[] = [
+  'BAD_KEY',
+  'BAD_QUORUM',
+  'BAD_TIMEOUT',
+  'BUCKET_NOT_FOUND',
+  'OVERLOADED',
+  'SHARD_UNAVAILABLE',
+  'RESYNCING',
+  'QUORUM_NOT_MET',
+  'TIMEOUT',
+]
+
+/** The errors of every request that writes keys. */
+export const writeErrors: readonly ErrorCode[] = [
+  ...readErrors,
+  'BAD_CONTEXT',
+  'BAD_SESSION',
+  'PRECONDITION_FAILED',
+  'TOO_MANY_SIBLINGS',
+  'VERSION_SET_TOO_LARGE',
+  'STORE_FULL',
+  'DISK_FULL',
+  'DISK_FAILED',
+  'CLOCK_UNSURE',
+]

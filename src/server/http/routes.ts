@@ -1,0 +1,32 @@
+/** All routes of the API, and the route that describes them. */
+import { batchRoute } from './batch-route.ts'
+import { bucketRoutes } from './bucket-routes.ts'
+import { clusterRoutes } from './cluster-routes.ts'
+import { listRoute } from './list-route.ts'
+import { nodeRoutes } from './node-routes.ts'
+import { jsonResponse, type Route, respondWith } from './route.ts'
+import { valueRoutes } from './value-routes.ts'
+
+let openApi: Promise<unknown> | undefined
+
+const getOpenApi: Route = {
+  operationId: 'getOpenApi',
+  method: 'GET',
+  path: '/openapi.json',
+  access: 'user',
+  summary: 'Returns this description of the API',
+  responses: { 200: jsonResponse('An OpenAPI 3.1 document', { type: 'object' }) },
+  handle(request) {
+    openApi ??= import('./api-document.ts').then(({ apiDocument }) => apiDocument(routesByTag, request.front.version))
+    openApi.then((document) => respondWith(request, document)).catch((thrown) => request.crash(thrown))
+  },
+}
+
+const routesByTag: Readonly<Record<string, readonly Route[]>> = {
+  keys: [...valueRoutes, listRoute, batchRoute],
+  buckets: bucketRoutes,
+  cluster: clusterRoutes,
+  node: [...nodeRoutes, getOpenApi],
+}
+
+export const routes: readonly Route[] = Object.values(routesByTag).flat()

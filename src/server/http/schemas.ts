@@ -1,0 +1,51 @@
+/** JSON Schema fragments that several routes share. The fast path loads this file, but no validator. */
+
+/** A JSON Schema. In a request body, a field's `description` completes "The field x is not ...". */
+export type Schema = Readonly<Record<string, unknown>>
+export type ObjectSchema = Schema & {
+  readonly properties: Readonly<Record<string, Schema>>
+  readonly required: readonly string[]
+}
+
+export const text = { type: 'string' }
+export const integer = { type: 'integer', minimum: 0 }
+export const flag = { type: 'boolean', description: 'true or false' }
+export const base64 = { type: 'string', contentEncoding: 'base64' }
+export const base64url = { type: 'string', pattern: '^[A-Za-z0-9_-]*$' }
+export const duration = { type: 'string', pattern: '^[0-9]{1,15}(\\.[0-9]{1,20})?(ms|s|m|h|d)$' }
+export const ttl = { anyOf: [duration, { const: 'none' }] }
+export const positiveInteger = {
+  type: 'integer',
+  minimum: 1,
+  maximum: Number.MAX_SAFE_INTEGER,
+  description: 'a positive integer',
+}
+export const quorum = {
+  anyOf: [{ enum: ['one', 'quorum', 'all'] }, positiveInteger],
+  description: 'one, quorum, all or a positive integer',
+}
+
+/** Returns the schema of an object that may gain further fields. */
+export function object(properties: ObjectSchema['properties'], required: readonly string[] = []): ObjectSchema {
+  return { type: 'object', properties, required }
+}
+
+export function listOf(items: Schema): Schema {
+  return { type: 'array', items }
+}
+
+/** Gives a schema of responses its name among the components of the OpenAPI document. */
+export function named($id: string, schema: Schema): Schema {
+  return { $id, ...schema }
+}
+
+/** The members that describe a value in JSON. */
+export const storedMembers = { value: text, value64: base64, contentType: text, expiresAtMs: integer }
+/** The members that describe a key that was read or written. */
+export const versionMembers = {
+  etag: text,
+  context: base64url,
+  siblings: integer,
+  ...storedMembers,
+  values: listOf(object(storedMembers)),
+}

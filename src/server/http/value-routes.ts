@@ -1,0 +1,87 @@
+/** The routes of single keys. Their handlers are in key-routes.ts, which the fast path also calls. */
+import { KeyRoutes, keyPathStart } from './key-routes.ts'
+import type { NodeRequest } from './node-request.ts'
+import { keyParameters } from './query.ts'
+import { type Route, readErrors, writeErrors } from './route.ts'
+import { base64, integer, listOf, named, object, text } from './schemas.ts'
+
+const path = '/v1/kv/{bucket}/{key}'
+const anyBytes = { '*/*': { description: 'Any bytes' } }
+const siblings = named(
+  'Siblings',
+  listOf(object({ value64: base64, contentType: text, expiresAtMs: integer }, ['value64', 'contentType'])),
+)
+const versionHeaders = [
+  'ETag',
+  'Sunwise-Context',
+  'Sunwise-Session',
+  'Sunwise-Siblings',
+  'Sunwise-Acks',
+  'Sunwise-Sloppy',
+  'Sunwise-Receipt',
+] as const
+const valueHeaders = [...versionHeaders, 'Sunwise-Expires'] as const
+const writeHeaders = ['Sunwise-Context', 'Sunwise-Session', 'If-Match', 'If-None-Match'] as const
+
+function handle(request: NodeRequest): void {
+  const { target } = request
+  new KeyRoutes(request.front).handle(request, target.indexOf('/', keyPathStart.length), target.indexOf('?'))
+}
+
+const getKey: Route = {
+  operationId: 'getKey',
+  method: 'GET',
+  path,
+  access: 'read',
+  summary: 'Reads a value',
+  query: keyParameters.get,
+  headers: ['If-Match', 'If-None-Match', 'Sunwise-Session'],
+  responses: {
+    200: { description: 'The value', headers: valueHeaders, content: anyBytes },
+    300: {
+      description: 'The key has siblings: all their values, the deterministic winner first',
+      headers: valueHeaders,
+      content: { 'application/json': siblings },
+    },
+    304: { description: 'The ETag of the key matches If-None-Match', headers: versionHeaders },
+  },
+  errors: [...readErrors, 'NOT_FOUND', 'PRECONDITION_FAILED', 'BAD_SESSION', 'SESSION_NOT_MET'],
+  handle,
+}
+
+export const valueRoutes: readonly Route[] = [
+  getKey,
+  { ...getKey, operationId: 'headKey', method: 'HEAD', summary: 'Reads only the headers of a value' },
+  {
+    operationId: 'putKey',
+    method: 'PUT',
+    path,
+    access: 'write',
+    summary: 'Writes the body as the value',
+    query: keyParameters.put,
+    headers: [...writeHeaders, 'Content-Type', 'Prefer'],
+    streamedBody: anyBytes,
+    responses: {
+      200: {
+        description: 'Written; the body is the value, because of Prefer: return=representation',
+        headers: [...valueHeaders, 'Preference-Applied'],
+        content: anyBytes,
+      },
+      204: { description: 'Written', headers: valueHeaders },
+    },
+    errors: [...writeErrors, 'BAD_TTL', 'VALUE_TOO_LARGE', 'UNSUPPORTED_MEDIA_TYPE'],
+    handle,
+  },
+  {
+    operationId: 'deleteKey',
+    method: 'DELETE',
+    path,
+    access: 'write',
+    summary: 'Deletes a key. Deleting an absent key succeeds',
+    query: keyParameters.delete,
+    headers: writeHeaders,
+    responses: { 204: { description: 'Deleted, or the key did not exist', headers: versionHeaders } },
+    errors: writeErrors,
+    handle,
+  },
+]
