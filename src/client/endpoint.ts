@@ -1,71 +1,44 @@
 /**
- * A server with its keep-alive connections. Sends each request once, and tracks the health of the
- * server. A request settles at its time limit, when its signal aborts, when it is cancelled or when
- * the endpoint is closed.
+ * A server with its connections and its health. Decides which connection carries a request.
+ *
+ * Responses come in the order of the requests, so a slow request delays all that follow it.
+ * Therefore gets share connections only with gets, and puts and deletes only with each other. Every
+ * other request has a connection to itself, and so has a large value. A connection whose oldest
+ * request is late takes no new ones. Neither reads nor the other requests can take all connections.
+ *
+ * Proxies serve the requests of a connection one by one. So connections are shared only after the
+ * server has said that it runs them concurrently, in headers that proxies remove.
  */
-import type { Agent, ClientRequest, IncomingMessage, OutgoingHttpHeaders, request } from 'node:http'
-import { type ErrorCode, type Outcome, SunwiseError } from '../base/errors.ts'
-import { IntMap } from '../base/int-map.ts'
-import { keyJsonBytesMax } from '../config.ts'
+import { SunwiseError } from '../base/errors.ts'
 import { LatencyEstimate } from '../replication/coordinator/latency-estimate.ts'
+import type { LatencyClass } from './call.ts'
 import { Circuit } from './circuit.ts'
 import { authorityOf, authorizationOf, type Credentials, type Environment, withoutSecrets } from './credentials.ts'
-import type { HttpResponse } from './http-response.ts'
+import { type Attempt, HttpConnection, PIPELINED_BODY_BYTES_MAX, type Target } from './http-connection.ts'
+import { LinkedList } from './linked-list.ts'
+import type { HttpResponse } from './response-parser.ts'
 
-/** Largest response that is read into memory. A larger one fails with RESPONSE_LIMIT. */
-const RESPONSE_BYTES_MAX = keyJsonBytesMax
+/** A request is late after `least` ms plus `factor` times the usual duration, or after `most` ms. */
+export const LATE_MS = { least: 50, factor: 3, most: 1000 } as const
+/** Maximum requests, and size of their bodies, that wait for responses on one connection. */
+const PIPELINE_MAX = { requests: 256, bytes: 1024 * 1024 } as const
+/** Connections of one lane until it is known whether the server pipelines. */
+const FIRST_CONNECTIONS_MAX = 2
+/** A connection that was idle for longer is not used, because the server may be closing it. */
+const IDLE_MS_MAX = 25_000
 
-/** The limits of a request. */
-export type CallOptions = {
-  /** Time limit for all attempts together, in milliseconds. */
-  readonly timeoutMs?: number
-  readonly signal?: AbortSignal
+/** Requests of one kind, and those of them that wait for a connection. */
+class Lane {
+  readonly queue = new LinkedList<Attempt>()
+  usualMs = 0
+  readonly isPipelined: boolean
+  readonly isForGets: boolean
+
+  constructor(isPipelined: boolean, isForGets: boolean) {
+    this.isPipelined = isPipelined
+    this.isForGets = isForGets
+  }
 }
-
-/** A request. */
-export type Call = {
-  readonly method: 'GET' | 'PUT' | 'DELETE' | 'POST'
-  readonly path: string
-  readonly headers?: OutgoingHttpHeaders
-  readonly body?: Uint8Array
-  /** Reads can always be retried. */
-  readonly isRead: boolean
-  /**
-   * Whether a write can be retried, because its precondition makes a second application fail. That
-   * failure then has an unknown outcome.
-   */
-  readonly isRepeatable?: boolean | undefined
-  /** Marks a get, put or delete of one key. Only these may share a connection with others. */
-  readonly isPipelined?: boolean
-  /** The key of the request, used to find a server that holds it. */
-  readonly key?: Uint8Array
-  /**
-   * Requests of one class take similar times. A read is hedged if it takes longer than most of its
-   * class.
-   */
-  readonly latencyClass?: LatencyClass
-  /** Statuses that count as success. */
-  readonly accepted: readonly number[]
-  readonly options: CallOptions
-}
-
-export type LatencyClass = 'get' | 'batch'
-
-/**
- * Time limits of one attempt, in milliseconds: for the response, and for the connection if another
- * server can be tried instead.
- */
-export type AttemptLimits = { readonly responseTimeoutMs: number; readonly connectMs: number | undefined }
-
-/** A request in progress. */
-export type Attempt = {
-  /** @throws SunwiseError */
-  readonly response: Promise<HttpResponse>
-  /** Cancels the attempt. Its response is no longer needed. */
-  cancel(): void
-}
-
-function ignore(): void {}
 
 export class Endpoint {
   /** Scheme, host, port and the path prefix of a proxy. */
@@ -82,155 +55,183 @@ export class Endpoint {
    * server is stopping.
    */
   keepsConnections = false
-  readonly #url: URL
-  readonly #headers: OutgoingHttpHeaders
-  /** Path prefix if a proxy serves the API below a path. Without a trailing slash. */
-  readonly #pathPrefix: string
-  readonly #agent: Agent
-  readonly #send: typeof request
-  /** Functions that fail the requests in progress. */
-  readonly #underWay = new IntMap<(code: ErrorCode, message: string) => void>()
-  #attempts = 0
-  #isClosed = false
+  /** When another server last responded first to a hedged read. */
+  overtakenAtMs = 0
+  /** Requests that the server runs concurrently on one connection. Undefined until it was asked. */
+  depth: number | undefined = undefined
+  /** When the server is asked for `depth` again. */
+  depthDueAtMs = 0
+  readonly #target: Target
+  readonly #connectionsMax: number
+  #connections: HttpConnection[] = []
+  readonly #gets = new Lane(true, true)
+  readonly #repeatedGets = new Lane(false, true)
+  readonly #writes = new Lane(true, false)
+  readonly #others = new Lane(false, false)
+  readonly #lanes = [this.#gets, this.#repeatedGets, this.#writes, this.#others]
+  /** The lane that is served first. It rotates, so that no lane starves. */
+  #firstLane = 0
+  #isScheduled = false
 
   /**
-   * @throws SunwiseError `BAD_CONFIG` if `address` is not an http or https URL, or has a query or a
-   *   fragment
+   * @throws SunwiseError `BAD_CONFIG` if `address` is not an http or https URL, has a query or a
+   *   fragment, or the credentials are invalid
    */
   constructor(address: string | URL, connectionsMax: number, credentials: Credentials, environment: Environment) {
     const url = URL.parse(String(address))
+    const shown = withoutSecrets(String(address))
     if (url === null || !/^https?:$/.test(url.protocol)) {
-      throw new SunwiseError(
-        'BAD_CONFIG',
-        `The endpoint ${withoutSecrets(String(address))} is not an http or https URL`,
-      )
+      throw new SunwiseError('BAD_CONFIG', `The endpoint ${shown} is not an http or https URL`)
     }
     if (url.search !== '' || url.hash !== '') {
-      throw new SunwiseError(
-        'BAD_CONFIG',
-        `The endpoint ${withoutSecrets(String(address))} has a query or a fragment; leave it out`,
-      )
+      throw new SunwiseError('BAD_CONFIG', `The endpoint ${shown} has a query or a fragment; leave it out`)
     }
     const authorization = authorizationOf(url, credentials, environment)
-    this.#headers = authorization === undefined ? {} : { authorization }
     const ca = authorityOf(url, credentials, environment)
-    this.#url = new URL(url.origin)
-    this.#pathPrefix = url.pathname.replace(/\/+$/, '')
-    this.origin = url.origin + this.#pathPrefix
     const isSecure = url.protocol === 'https:'
-    const agentOptions = { keepAlive: true, maxSockets: connectionsMax, maxFreeSockets: connectionsMax, ca }
-    // An import of `node:http` would also load `fetch`, and one of `node:https` would load TLS.
-    const http = isSecure ? process.getBuiltinModule('node:https') : process.getBuiltinModule('node:http')
-    this.#agent = new http.Agent(agentOptions)
-    this.#send = http.request
+    const pathPrefix = url.pathname.replace(/\/+$/, '')
+    this.origin = url.origin + pathPrefix
+    this.#connectionsMax = connectionsMax
+    this.#target = {
+      origin: this.origin,
+      host: url.hostname.replace(/^\[|\]$/g, ''),
+      port: Number(url.port || (isSecure ? 443 : 80)),
+      secureContext: isSecure ? process.getBuiltinModule('node:tls').createSecureContext({ ca }) : undefined,
+      pathPrefix,
+      commonLines: ` HTTP/1.1\r\nhost: ${url.host}\r\n${authorization ? `authorization: ${authorization}\r\n` : ''}`,
+    }
   }
 
-  /** Sends `call` once. */
-  attempt(call: Call, { responseTimeoutMs, connectMs }: AttemptLimits): Attempt {
-    const { signal } = call.options
-    const { promise, resolve, reject } = Promise.withResolvers<HttpResponse>()
-    const where = this.origin
-    const isSecure = this.#url.protocol === 'https:'
-    this.#attempts = (this.#attempts + 1) | 0
-    const number = this.#attempts
-    let isConnected = false
-    let isSettled = false
-    let request: ClientRequest | undefined
-    let connectTimer: NodeJS.Timeout | undefined
-    const settle = (error: SunwiseError | undefined, response?: HttpResponse): void => {
-      if (isSettled) return
-      isSettled = true
-      clearTimeout(timer)
-      clearTimeout(connectTimer)
-      signal?.removeEventListener('abort', abort)
-      this.#underWay.delete(number)
-      if (error === undefined) resolve(response!)
-      else {
-        reject(error)
-        // An abandoned write must not reach the server later, for example when a broken network
-        // link recovers.
-        if (!call.isRead && isConnected && !isSecure) request?.socket?.resetAndDestroy()
-        request?.destroy()
-      }
+  /**
+   * Sends a request at the end of this event loop iteration, or when a connection is free. A
+   * repeated get has a connection to itself, so that it cannot be blocked again.
+   */
+  send(attempt: Attempt, isRepeat: boolean): void {
+    const { isPipelined, isRead, body } = attempt.call
+    let lane = isRepeat ? this.#repeatedGets : isRead ? this.#gets : this.#writes
+    if (isPipelined !== true || (body !== undefined && body.length > PIPELINED_BODY_BYTES_MAX)) lane = this.#others
+    attempt.queue = lane.queue
+    lane.queue.push(attempt)
+    this.#schedule()
+  }
+
+  /**
+   * Learns from the response to `/readyz` whether the server pipelines. A proxy removes
+   * `Keep-Alive` (nginx) or `Connection` (haproxy). Undefined means that there was no response.
+   */
+  learnDepth(response: HttpResponse | undefined): void {
+    if (response === undefined) this.depth ??= 1
+    else {
+      const offered = /\bpipeline=([1-9]\d*)/.exec(response.header('keep-alive') ?? '')?.[1] ?? 1
+      this.depth = response.header('connection') === 'keep-alive' ? Math.min(PIPELINE_MAX.requests, Number(offered)) : 1
     }
-    /** Without a connection, nothing can have reached the server. */
-    const outcome = (): Outcome => (call.isRead || !isConnected ? 'none' : 'unknown')
-    const fail = (code: ErrorCode, message: string, cause?: unknown): void =>
-      settle(new SunwiseError(code, message, { outcome: outcome(), cause }))
-    const abort = (): void => fail('ABORTED', 'The caller aborted the request', signal?.reason)
-    const onError = (error: NodeJS.ErrnoException): void => {
-      const reason = error.code ?? error.message
-      if (!isConnected) fail('NOT_READY', `No connection to ${where}: ${reason}. Is the server running?`, error)
-      else if (reason.startsWith('HPE_')) fail('INTERNAL', `The server at ${where} does not speak HTTP`, error)
-      else fail('NOT_READY', `The connection to ${where} ended before the response: ${reason}`, error)
-    }
-    const timer = setTimeout(
-      () => fail('TIMEOUT', `No response from ${where} within ${Math.round(responseTimeoutMs)} ms`),
-      Math.max(0, responseTimeoutMs),
-    )
-    // The attempt may fail before the caller awaits the response. An unhandled rejection would end
-    // the process.
-    promise.catch(ignore)
-    const attempt: Attempt = { response: promise, cancel: () => fail('ABORTED', 'Another server responded first') }
-    if (signal?.aborted) abort()
-    else if (this.#isClosed) fail('CLOSED', 'The client is closed')
-    if (isSettled) return attempt
-    this.#underWay.set(number, fail)
-    signal?.addEventListener('abort', abort)
-    let sent: ClientRequest
-    try {
-      sent = this.#send(this.#url, {
-        method: call.method,
-        path: this.#pathPrefix + call.path,
-        agent: this.#agent,
-        headers: { ...this.#headers, ...call.headers, 'content-length': call.body?.length ?? 0 },
-      })
-      request = sent
-      sent.on('error', onError)
-      sent.end(call.body)
-    } catch (cause) {
-      // Node refuses some characters in headers, such as line breaks.
-      fail('BAD_REQUEST', `The request cannot be sent: ${cause instanceof Error ? cause.message : cause}`, cause)
-      return attempt
-    }
-    sent.on('socket', (socket) => {
-      if (!socket.connecting) isConnected = true
-      else {
-        // Start the time limit here. Until now, the request was only waiting for a free socket.
-        if (connectMs !== undefined) {
-          connectTimer = setTimeout(
-            () => fail('NOT_READY', `No connection to ${where} within ${Math.round(connectMs)} ms`),
-            connectMs,
-          )
+    this.#schedule()
+  }
+
+  /** Reports the gets that wait behind late requests, and closes late connections without callers. */
+  checkConnections(nowMs: number): void {
+    for (const connection of this.#connections) {
+      if (!isLate(connection, nowMs)) continue
+      if (!connection.isAwaited) connection.close()
+      else if (connection.lane === this.#gets) {
+        for (let attempt = connection.oldest?.next; attempt !== undefined; attempt = attempt.next) {
+          if (!attempt.isCancelled) attempt.blocked(nowMs)
         }
-        socket.once('connect', () => {
-          isConnected = true
-          clearTimeout(connectTimer)
-        })
       }
-    })
-    sent.on('response', (incoming: IncomingMessage) => {
-      const chunks: Buffer[] = []
-      let bytes = 0
-      incoming.on('data', (chunk: Buffer) => {
-        bytes += chunk.length
-        if (bytes > RESPONSE_BYTES_MAX)
-          fail('RESPONSE_LIMIT', `The response is larger than ${RESPONSE_BYTES_MAX} bytes`)
-        else chunks.push(chunk)
-      })
-      incoming.on('error', onError)
-      incoming.on('end', () => {
-        const body = chunks.length === 1 ? chunks[0]! : Buffer.concat(chunks)
-        settle(undefined, { status: incoming.statusCode ?? 0, headers: incoming.headers, body })
-      })
-    })
-    return attempt
+    }
   }
 
-  /** Closes all connections. Requests in progress fail with `CLOSED`. */
+  /** Closes all connections. The caller must have cancelled all attempts. */
   close(): void {
-    this.#isClosed = true
-    for (const [, fail] of this.#underWay) fail('CLOSED', 'The client is closed')
-    this.#agent.destroy()
+    for (const connection of this.#connections) connection.close()
   }
+
+  readonly #schedule = (): void => {
+    if (this.#isScheduled) return
+    for (const lane of this.#lanes) this.#isScheduled ||= lane.queue.size > 0
+    if (this.#isScheduled) setImmediate(this.#dispatch)
+  }
+
+  readonly #dispatch = (): void => {
+    this.#isScheduled = false
+    const nowMs = performance.now()
+    const lanes = this.#lanes
+    // Each lane fills one connection per turn, until no lane makes progress.
+    for (let turn = this.#firstLane, stalled = 0; stalled < lanes.length; turn = (turn + 1) % lanes.length) {
+      if (this.#fillConnection(lanes[turn]!, nowMs)) {
+        stalled = 0
+        this.#firstLane = (turn + 1) % lanes.length
+      } else stalled++
+    }
+  }
+
+  /** Moves waiting requests of a lane to one connection, and sends them. Returns whether any moved. */
+  #fillConnection(lane: Lane, nowMs: number): boolean {
+    const { queue } = lane
+    if (queue.size === 0) return false
+    const depth = lane.isPipelined ? (this.depth ?? 1) : 1
+    let connection = depth === 1 ? undefined : this.#sharedConnection(lane, depth, nowMs)
+    for (let attempt = queue.first; attempt !== undefined; attempt = queue.first) {
+      if (connection !== undefined && isFull(connection, depth)) break
+      if (!attempt.mayUse(connection)) continue
+      connection ??= this.#freeConnection(lane, nowMs)
+      if (connection === undefined) return false
+      queue.remove(attempt)
+      attempt.queue = undefined
+      connection.add(attempt)
+    }
+    connection?.flush(nowMs)
+    return true
+  }
+
+  /** Returns a busy connection of the lane that can take more requests. */
+  #sharedConnection(lane: Lane, depth: number, nowMs: number): HttpConnection | undefined {
+    for (const connection of this.#connections) {
+      if (connection.lane !== lane || connection.size === 0 || isFull(connection, depth)) continue
+      if (!connection.hasAbandonedWrite && !isLate(connection, nowMs)) return connection
+    }
+    return undefined
+  }
+
+  /** Returns an idle or a new connection, or undefined if the lane may not have another one. */
+  #freeConnection(lane: Lane, nowMs: number): HttpConnection | undefined {
+    let idle: HttpConnection | undefined
+    let open = 0
+    let ofLane = 0
+    let ofKind = 0
+    for (const connection of this.#connections) {
+      if (connection.size === 0 && nowMs - connection.usedAtMs > IDLE_MS_MAX) connection.close()
+      if (connection.isClosed) continue
+      open++
+      if (connection.size === 0) {
+        // The server is fastest if the requests of a connection resemble each other.
+        if (idle === undefined || (idle.lane !== lane && connection.lane === lane)) idle = connection
+        continue
+      }
+      if (connection.lane === lane) ofLane++
+      if ((connection.lane as Lane).isForGets === lane.isForGets) ofKind++
+    }
+    if (open < this.#connections.length) this.#connections = this.#connections.filter(({ isClosed }) => !isClosed)
+    const max = this.#connectionsMax
+    if (ofKind >= Math.max(1, max - Math.ceil(max / 8))) return undefined
+    if (this.depth === undefined && lane.isPipelined && ofLane >= FIRST_CONNECTIONS_MAX) return undefined
+    if (idle === undefined) {
+      if (open >= max) return undefined
+      idle = new HttpConnection(this.#target, nowMs, this.#schedule)
+      this.#connections.push(idle)
+    }
+    idle.lane = lane
+    return idle
+  }
+}
+
+function isFull(connection: HttpConnection, depth: number): boolean {
+  return connection.size >= depth || connection.bodyBytes >= PIPELINE_MAX.bytes
+}
+
+function isLate(connection: HttpConnection, nowMs: number): boolean {
+  if (connection.isConnecting) return nowMs - connection.openedAtMs > LATE_MS.most
+  const { oldest, lane } = connection
+  if (oldest === undefined) return false
+  return nowMs - oldest.sentAtMs > Math.min(LATE_MS.most, LATE_MS.least + LATE_MS.factor * lane!.usualMs)
 }

@@ -68,7 +68,7 @@ export class HttpClient {
   constructor(options: HttpClientOptions) {
     this.#bucket = options.bucket ?? 'default'
     this.#timeoutMs = options.timeoutMs ?? Limits.timeoutMsDefault
-    const transportOf = (name: string) => new HttpTransport(this.#sender, name, this.#timeoutMs)
+    const transportOf = (name: string) => new HttpTransport(this.#sender, name)
     this.state = { transportOf, timeoutMs: this.#timeoutMs, updates: new Updates(), limit: undefined }
     this.#sender = new HttpSender({
       endpoints: isList(options.endpoint) ? options.endpoint : [options.endpoint],

@@ -3,16 +3,13 @@
  * problem document. Checks every field, because the response may come from another program.
  */
 
-import type { IncomingHttpHeaders } from 'node:http'
 import type { Found, PlainValue, WriteResponse } from '../api/results.ts'
 import { plainBytes } from '../base/bytes.ts'
 import { type ErrorCode, ErrorTable, type Outcome, SunwiseError } from '../base/errors.ts'
 import { plainETag } from '../base/etag.ts'
 import type { Receipt } from '../replication/requests.ts'
 import { textOfBytes } from './key-bytes.ts'
-
-/** A complete HTTP response. */
-export type HttpResponse = { readonly status: number; readonly headers: IncomingHttpHeaders; readonly body: Buffer }
+import type { HttpResponse } from './response-parser.ts'
 
 /** A JSON object with unchecked members. */
 export type Json = Readonly<Record<string, unknown>>
@@ -126,7 +123,7 @@ export function errorOfStatus(status: number, detail: string, isRead: boolean): 
 
 /** Returns the error that a response describes. */
 export function errorOfResponse(response: HttpResponse, isRead: boolean): SunwiseError {
-  const type = response.headers['content-type'] ?? ''
+  const type = response.header('content-type') ?? ''
   if (/^application\/(problem\+)?json\b/.test(type)) {
     try {
       const problem: unknown = JSON.parse(response.body.toString('utf8'))
@@ -137,12 +134,6 @@ export function errorOfResponse(response: HttpResponse, isRead: boolean): Sunwis
   }
   const advice = response.status === 401 ? '; give a valid token, or a user and its password' : ''
   return errorOfStatus(response.status, `The server returned HTTP status ${response.status}${advice}`, isRead)
-}
-
-/** Returns the value of a header that occurs once. */
-export function headerOf(response: HttpResponse, name: string): string | undefined {
-  const value = response.headers[name]
-  return typeof value === 'string' ? value : undefined
 }
 
 /** Parses a header value as a finite number. */

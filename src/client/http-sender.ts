@@ -15,16 +15,25 @@
  * A read that takes longer than the server's 95th percentile for its kind of request is also sent
  * to a second server, and the first response wins (Dean and Barroso, "The tail at scale", 2013). At
  * most one read in ten is hedged in this way.
+ *
+ * Writes of one key that start in the same event loop iteration are applied in that order: a write
+ * follows the one before it on its connection, or else waits for its result.
+ *
+ * A call costs one promise and no timer. One timer of the sender checks all calls in progress.
  */
 import { checkTimeout } from '../api/option-checks.ts'
-import { SunwiseError } from '../base/errors.ts'
+import { type ErrorCode, SunwiseError } from '../base/errors.ts'
 import { checkSignal } from '../base/option-validator.ts'
 import { plantedBug } from '../base/planted-bug.ts'
 import { roundMs } from '../base/round-ms.ts'
 import { Limits } from '../config.ts'
+import { type Call, type CallOptions, headerLinesOf } from './call.ts'
 import type { Credentials, Environment } from './credentials.ts'
-import { type Call, type CallOptions, Endpoint, type LatencyClass } from './endpoint.ts'
-import { errorOfResponse, type HttpResponse, headerOf, numberIn, parseJson } from './http-response.ts'
+import { Endpoint, LATE_MS } from './endpoint.ts'
+import { Attempt, type HttpConnection } from './http-connection.ts'
+import { errorOfResponse, numberIn, parseJson } from './http-response.ts'
+import { LinkedList } from './linked-list.ts'
+import type { HttpResponse } from './response-parser.ts'
 import { identityIn, type Ring, replicasOf, ringIn } from './ring-routes.ts'
 
 export type { Call, CallOptions }
@@ -39,8 +48,15 @@ const HEDGES = { perRead: 0.1, max: 10 } as const
 const ASIDE_MS = 2_000
 /** Usual and minimum interval between refreshes of the ring while there are requests. */
 const RING_AGE_MS = { usual: 10_000, least: 250 } as const
+/** Interval at which a busy client asks whether a server pipelines: usually, and after a failure. */
+const DEPTH_AGE_MS = { usual: 60_000, least: 1_000 } as const
 /** Maximum size of the request bodies in progress. */
 const PENDING_BYTES_MAX = 256 * 1024 * 1024
+/** Longest interval between two checks of the calls in progress, and its minimum per call. */
+const CHECK_MS = { most: 25, perCall: 0.001 } as const
+
+const NEVER = Number.POSITIVE_INFINITY
+const noReplicas: readonly string[] = []
 
 export type SenderOptions = {
   readonly endpoints: readonly (string | URL)[]
@@ -57,12 +73,6 @@ export type SenderOptions = {
   readonly environment?: Environment | undefined
 }
 
-/** The result of an attempt at one server. */
-type Result = { readonly endpoint: Endpoint } & (
-  | { readonly response: HttpResponse; readonly error?: undefined }
-  | { readonly error: SunwiseError; readonly response?: undefined }
-)
-
 /** Whether another server may be able to respond now. */
 const isAway = (error: SunwiseError): boolean =>
   error.code === 'NOT_READY' ||
@@ -70,13 +80,121 @@ const isAway = (error: SunwiseError): boolean =>
   error.code === 'SESSION_NOT_MET' ||
   error.code === 'TIMEOUT'
 
+/** A call in progress. Without an attempt, it waits for a retry or for an earlier write. */
+class Request {
+  previous: Request | undefined = undefined
+  next: Request | undefined = undefined
+  readonly call: Call
+  readonly headerLines: string
+  readonly startedAtMs: number
+  readonly deadlineMs: number
+  readonly resolve: (response: HttpResponse) => void
+  readonly reject: (error: unknown) => void
+  /** The server of a probe or a request for the ring. Such a request is not retried or counted. */
+  asideAt: Endpoint | undefined = undefined
+  isSettled = false
+  attempts = 0
+  attempt: RequestAttempt | undefined = undefined
+  /** A second attempt of a slow read, while the first one is still in progress. */
+  hedge: RequestAttempt | undefined = undefined
+  /** When the read is hedged or, without an attempt, when the request is retried. */
+  actsAtMs = NEVER
+  isHedged = false
+  /** The servers that have failed, since all of them last had their turn. */
+  tried: Endpoint[] | undefined = undefined
+  /** Whether an earlier attempt may have been applied. */
+  isUnsure = false
+  /** The last error that a server returned, preferably one that is not a timeout. */
+  refusal: SunwiseError | undefined = undefined
+  /** The write of the same key that must be applied first. */
+  earlier: Request | undefined = undefined
+  /** The write that waits for the result of this one. */
+  waiting: Request | undefined = undefined
+  onAbort: (() => void) | undefined = undefined
+
+  constructor(
+    call: Call,
+    nowMs: number,
+    timeoutMs: number,
+    resolve: (response: HttpResponse) => void,
+    reject: (error: unknown) => void,
+  ) {
+    this.call = call
+    this.headerLines = headerLinesOf(call)
+    this.startedAtMs = nowMs
+    this.deadlineMs = nowMs + timeoutMs
+    this.resolve = resolve
+    this.reject = reject
+  }
+
+  /** Returns the write that must be applied first, if it has no result yet. */
+  unsettledEarlier(): Request | undefined {
+    while (this.earlier?.isSettled) this.earlier = this.earlier.earlier
+    return this.earlier
+  }
+}
+
+/** How attempts report to their sender. */
+type AttemptEvents = {
+  ended(attempt: RequestAttempt, result: HttpResponse | SunwiseError, nowMs: number): void
+  unprocessed(attempt: RequestAttempt): void
+  blocked(attempt: RequestAttempt, nowMs: number): void
+}
+
+class RequestAttempt extends Attempt {
+  readonly request: Request
+  readonly endpoint: Endpoint
+  readonly startedAtMs: number
+  readonly #events: AttemptEvents
+
+  constructor(request: Request, endpoint: Endpoint, nowMs: number, endsAtMs: number, events: AttemptEvents) {
+    super(request.call, request.headerLines, endsAtMs)
+    this.request = request
+    this.endpoint = endpoint
+    this.startedAtMs = nowMs
+    this.#events = events
+  }
+
+  responded(response: HttpResponse, nowMs: number): void {
+    this.#events.ended(this, response, nowMs)
+  }
+
+  failed(error: SunwiseError): void {
+    this.#events.ended(this, error, performance.now())
+  }
+
+  unprocessed(): void {
+    this.#events.unprocessed(this)
+  }
+
+  blocked(nowMs: number): void {
+    this.#events.blocked(this, nowMs)
+  }
+
+  mayUse(connection: HttpConnection | undefined): boolean {
+    const { request } = this
+    const earlier = request.unsettledEarlier()
+    if (earlier === undefined || (connection !== undefined && earlier.attempt?.connection === connection)) return true
+    this.cancel()
+    request.attempt = undefined
+    request.attempts--
+    earlier.waiting = request
+    return false
+  }
+}
+
 /** The connections of a client to all of its servers. */
 export class HttpSender {
   readonly #endpoints: readonly Endpoint[]
   readonly #options: SenderOptions
-  readonly #pauses = new Set<() => void>()
+  readonly #requests = new LinkedList<Request>()
+  /** The latest write of each key in this event loop iteration, by the hash of the key. */
+  readonly #latestWrites = new Map<number, Request>()
   #pending = 0
   #pendingBytes = 0
+  /** Keeps the process alive while calls are pending. */
+  #timer: NodeJS.Timeout | undefined = undefined
+  #checkAtMs = NEVER
   #rotation = 0
   #hedgesLeft: number = HEDGES.max
   #ring: Ring | undefined
@@ -85,7 +203,8 @@ export class HttpSender {
   #isClosed = false
 
   /**
-   * @throws SunwiseError `BAD_CONFIG` if an endpoint is not an http or https URL, or there is none
+   * @throws SunwiseError `BAD_CONFIG` if an endpoint is not an http or https URL, there is none, or
+   *   the credentials are invalid
    */
   constructor(options: SenderOptions) {
     if (options.endpoints.length === 0)
@@ -109,11 +228,26 @@ export class HttpSender {
     if (this.#ring !== undefined && this.#ring.epoch !== epoch) this.#refreshRingSoon()
   }
 
-  /** Sends `call` and retries it if that is safe. @throws SunwiseError, always by the deadline */
-  async call(call: Call): Promise<HttpResponse> {
+  /** Sends `call` and retries it if that is safe. Rejects with a SunwiseError, by the deadline. */
+  call(call: Call): Promise<HttpResponse> {
+    return new Promise((resolve, reject) => this.#admit(call, resolve, reject))
+  }
+
+  /** Closes all connections. Requests in progress fail with `CLOSED`. */
+  close(): void {
+    this.#isClosed = true
+    for (const request of this.#requests.toArray()) this.#interrupt(request, 'CLOSED', 'The client is closed')
+    for (const endpoint of this.#endpoints) endpoint.close()
+    clearTimeout(this.#timer)
+  }
+
+  #admit(call: Call, resolve: (response: HttpResponse) => void, reject: (error: unknown) => void): void {
+    const { signal } = call.options
     const timeoutMs = roundMs(call.options.timeoutMs ?? this.#options.timeoutMs)
     checkTimeout(timeoutMs)
-    checkSignal(call.options.signal)
+    checkSignal(signal)
+    if (signal?.aborted) throw new SunwiseError('ABORTED', abortMessage, { outcome: 'none', cause: signal.reason })
+    if (this.#isClosed) throw new SunwiseError('CLOSED', 'The client is closed')
     const bytes = call.body?.length ?? 0
     if (
       this.#pending >= this.#options.pendingMax ||
@@ -124,143 +258,279 @@ export class HttpSender {
         `This client already has ${this.#pending} pending requests; send fewer at a time`,
       )
     }
-    this.#pending++
+    const nowMs = performance.now()
+    const request = new Request(call, nowMs, timeoutMs, resolve, reject)
+    this.#requests.push(request)
+    if (this.#pending++ === 0) this.#timer?.ref()
     this.#pendingBytes += bytes
-    try {
-      return await this.#callUntil(call, performance.now() + timeoutMs)
-    } finally {
-      this.#pending--
-      this.#pendingBytes -= bytes
+    if (signal !== undefined) {
+      request.onAbort = () => this.#interrupt(request, 'ABORTED', abortMessage, signal.reason)
+      signal.addEventListener('abort', request.onAbort)
     }
+    if (call.isRead) this.#hedgesLeft = Math.min(HEDGES.max, this.#hedgesLeft + HEDGES.perRead)
+    else if (call.isPipelined && call.key !== undefined) this.#orderWrite(request, call.key)
+    this.#start(request, nowMs)
   }
 
-  async #callUntil(call: Call, deadline: number): Promise<HttpResponse> {
-    const tried = new Set<Endpoint>()
-    /** An earlier attempt may have been applied. */
-    let isUnsure = false
-    for (let attempt = 1; ; attempt++) {
-      const startedAt = performance.now()
-      this.#startBackgroundWork(startedAt)
-      const order = this.#inOrder(call.key)
+  #orderWrite(request: Request, key: Uint8Array): void {
+    // FNV-1a. If two keys have the same hash, their writes are only ordered without need.
+    let hash = 0x811c9dc5 | 0
+    for (let index = 0; index < key.length; index++) hash = Math.imul(hash ^ key[index]!, 0x01000193)
+    if (this.#latestWrites.size === 0) setImmediate(this.#forgetWrites)
+    request.earlier = this.#latestWrites.get(hash)
+    this.#latestWrites.set(hash, request)
+  }
+
+  readonly #forgetWrites = (): void => this.#latestWrites.clear()
+
+  /** Starts the next attempt of a request that has none. */
+  #start(request: Request, nowMs: number): void {
+    const { call, deadlineMs, asideAt } = request
+    const hasOthers = this.#endpoints.length > 1 && asideAt === undefined
+    let endpoint = asideAt ?? this.#endpoints[0]!
+    if (hasOthers) {
+      this.#startBackgroundWork(nowMs)
       this.#rotation++
-      const untried = order.filter((endpoint) => !tried.has(endpoint))
-      if (untried.length === 0) tried.clear()
-      const [endpoint = order[0]!] = untried.length === 0 ? order : untried
-      tried.add(endpoint)
-      const result = await this.#race(call, endpoint, order, deadline - startedAt)
-      tried.add(result.endpoint)
-      if (result.response !== undefined && call.accepted.includes(result.response.status)) return result.response
-      const error = result.error ?? errorOfResponse(result.response, call.isRead)
-      if (error.code === 'WRONG_EPOCH') this.#refreshRingSoon()
-      const mayRepeat = call.isRead || call.isRepeatable === true || error.outcome === 'none'
-      const isOver = !mayRepeat || !error.retryable || error.code === 'ABORTED' || error.code === 'RESPONSE_LIMIT'
-      const isElsewhere = order.some((other) => !tried.has(other) && !other.circuit.isOpen)
-      const now = performance.now()
-      let pauseMs = Math.random() * Math.min(RETRY_PAUSE_MS.max, RETRY_PAUSE_MS.first * 2 ** attempt)
-      if (isElsewhere && isAway(error)) pauseMs = 0
-      // Respect `retry-after` unless another server can be tried. The jitter spreads out the
-      // clients' retries.
-      else if (!isElsewhere && result.response !== undefined) {
-        pauseMs += 1000 * Math.max(0, numberIn(headerOf(result.response, 'retry-after')) ?? 0)
-      }
-      // An attempt that cannot finish in time would only replace a known failure with a timeout of
-      // unknown outcome.
-      const leastMs = isElsewhere && call.isRead ? 0 : 2 * (now - startedAt)
-      if (isOver || attempt >= this.#options.attemptsMax || now + pauseMs + leastMs >= deadline) {
-        BUG: if (plantedBug === 'reports a failed retry as not applied') throw error
-        throw isUnsure && error.outcome === 'none' ? unsure(error) : error
-      }
-      isUnsure ||= error.outcome !== 'none' && !call.isRead
-      if (pauseMs > 0) await this.#pause(pauseMs, call.options.signal)
+      if (request.tried?.length === this.#endpoints.length) request.tried = undefined
+      const followed = request.tried === undefined ? request.unsettledEarlier()?.attempt?.endpoint : undefined
+      endpoint = followed ?? this.#choose(call.key, request.tried)!
     }
+    if (call.isPipelined && this.#pending > 1 && nowMs >= endpoint.depthDueAtMs) void this.#askDepth(endpoint)
+    // A silent server must leave enough time to try another one.
+    const endsAtMs = hasOthers && call.isRead ? (nowMs + deadlineMs) / 2 : deadlineMs
+    const mayHedge = hasOthers && call.isRead && this.#options.hedges && call.latencyClass !== undefined
+    request.actsAtMs = mayHedge ? nowMs + endpoint.latency[call.latencyClass].hedgeMs : NEVER
+    request.isHedged = false
+    request.attempts++
+    request.attempt = new RequestAttempt(request, endpoint, nowMs, endsAtMs, this.#events)
+    endpoint.send(request.attempt, false)
+    this.#checkBy(Math.min(endsAtMs, request.actsAtMs), nowMs)
   }
 
   /**
-   * Sends one attempt to `endpoint`, and a second one to another server if a read takes long.
-   * Resolves with the first success, or else with the last failure.
+   * Returns the best endpoint that is not `excluded`: replicas of the key first, then the others in
+   * rotation, and open circuits last.
    */
-  #race(call: Call, endpoint: Endpoint, order: readonly Endpoint[], remainingMs: number): Promise<Result> {
-    const { latencyClass } = call
-    const second = order.find((other) => other !== endpoint && !other.circuit.isOpen)
-    const hasOthers = order.length > 1
-    // A silent server must leave enough time to try another one.
-    const responseTimeoutMs = hasOthers && call.isRead ? remainingMs / 2 : remainingMs
-    const connectMs = hasOthers ? Math.min(CONNECT_MS_MAX, remainingMs / 2) : undefined
-    if (call.isRead) this.#hedgesLeft = Math.min(HEDGES.max, this.#hedgesLeft + HEDGES.perRead)
-    return new Promise((resolve) => {
-      const underWay = new Set<() => void>()
-      let isSettled = false
-      let timer: NodeJS.Timeout | undefined
-      const settle = (result: Result): void => {
-        isSettled = true
-        clearTimeout(timer)
-        for (const cancel of underWay) cancel()
-        resolve(result)
-      }
-      const send = (to: Endpoint): void => {
-        const startedAt = performance.now()
-        const attempt = to.attempt(call, { responseTimeoutMs, connectMs })
-        underWay.add(attempt.cancel)
-        const done = (result: Result): void => {
-          underWay.delete(attempt.cancel)
-          if (isSettled) return
-          this.#learn(to, result, latencyClass, performance.now() - startedAt)
-          const isGood = result.response !== undefined && result.response.status < 500
-          // The first server was slower, and its response will be ignored. Count a failure, so that
-          // a server that stays slow is used last.
-          if (isGood && to !== endpoint && underWay.size > 0) endpoint.circuit.failed(performance.now())
-          if (isGood || underWay.size === 0) settle(result)
-        }
-        attempt.response.then(
-          (response) => done({ endpoint: to, response }),
-          (error: SunwiseError) => done({ endpoint: to, error }),
-        )
-      }
-      send(endpoint)
-      if (!this.#options.hedges || !call.isRead || latencyClass === undefined || second === undefined) return
-      timer = setTimeout(() => {
-        if (isSettled || this.#hedgesLeft < 1 || this.#isClosed) return
-        this.#hedgesLeft--
-        send(second)
-      }, endpoint.latency[latencyClass].hedgeMs)
-    })
+  #choose(key: Uint8Array | undefined, excluded: readonly Endpoint[] | undefined): Endpoint | undefined {
+    const all = this.#endpoints
+    const replicas = key === undefined || this.#ring === undefined ? noReplicas : replicasOf(this.#ring, key)
+    let best: Endpoint | undefined
+    let bestRank = NEVER
+    for (let offset = 0; offset < all.length && bestRank > 0; offset++) {
+      const endpoint = all[(this.#rotation + offset) % all.length]!
+      if (excluded?.includes(endpoint)) continue
+      const index = endpoint.nodeId === undefined ? -1 : replicas.indexOf(endpoint.nodeId)
+      const rank = (index < 0 ? replicas.length : index) + (endpoint.circuit.isOpen ? Limits.clusterMembersMax : 0)
+      if (rank >= bestRank) continue
+      best = endpoint
+      bestRank = rank
+    }
+    return best
+  }
+
+  /** Returns the best endpoint that is not `excluded`, if it is healthy. */
+  #healthyOther(key: Uint8Array | undefined, excluded: readonly Endpoint[]): Endpoint | undefined {
+    const other = this.#choose(key, excluded)
+    return other?.circuit.isOpen ? undefined : other
+  }
+
+  /** Sends a read to `endpoint` while its first attempt is in progress. The first response wins. */
+  #hedge(request: Request, endpoint: Endpoint, nowMs: number): void {
+    const first = request.attempt!
+    request.isHedged = true
+    request.actsAtMs = NEVER
+    request.hedge = new RequestAttempt(request, endpoint, nowMs, first.endsAtMs, this.#events)
+    endpoint.send(request.hedge, endpoint === first.endpoint)
+  }
+
+  readonly #events: AttemptEvents = {
+    ended: (attempt, result, nowMs) => this.#onEnded(attempt, result, nowMs),
+    unprocessed: (attempt) => {
+      const { request } = attempt
+      if (detach(attempt) !== undefined) return
+      request.attempts--
+      this.#start(request, performance.now())
+    },
+    blocked: ({ request, endpoint, call }, nowMs) => {
+      if (request.isHedged) return
+      const other = this.#options.hedges ? this.#healthyOther(call.key, [endpoint]) : undefined
+      this.#hedge(request, other ?? endpoint, nowMs)
+    },
+  }
+
+  #onEnded(attempt: RequestAttempt, result: HttpResponse | SunwiseError, nowMs: number): void {
+    const { request, endpoint, call } = attempt
+    const wasHedge = attempt === request.hedge
+    const other = detach(attempt)
+    const response = result instanceof SunwiseError ? undefined : result
+    if (request.asideAt !== undefined) return this.#settle(request, result)
+    const isAccepted = response !== undefined && call.accepted.includes(response.status)
+    const error = isAccepted ? undefined : response ? errorOfResponse(response, call.isRead) : (result as SunwiseError)
+    this.#learn(attempt, response, error, nowMs)
+    const isGood = response !== undefined && response.status < 500
+    if (isGood && wasHedge && other!.endpoint !== endpoint) noteOvertaken(other!, nowMs)
+    if (error === undefined) return this.#settle(request, response!)
+    request.tried ??= []
+    if (!request.tried.includes(endpoint)) request.tried.push(endpoint)
+    if (response !== undefined && (error.code !== 'TIMEOUT' || request.refusal === undefined)) request.refusal = error
+    if (other !== undefined) {
+      if (!isGood) return
+      other.cancel()
+      detach(other)
+    }
+    this.#retryOrFail(attempt, error, response, nowMs)
+  }
+
+  #retryOrFail(attempt: RequestAttempt, error: SunwiseError, response: HttpResponse | undefined, nowMs: number): void {
+    const { request, call } = attempt
+    if (error.code === 'WRONG_EPOCH') this.#refreshRingSoon()
+    const isElsewhere = this.#healthyOther(undefined, request.tried!) !== undefined
+    // A certificate that is refused concerns only one server.
+    const isOfServer = error.code === 'BAD_CONFIG' && response === undefined && isElsewhere
+    const mayRepeat = call.isRead || call.isRepeatable === true || error.outcome === 'none'
+    const isOver = !mayRepeat || !(error.retryable || isOfServer) || error.code === 'RESPONSE_LIMIT'
+    let pauseMs = Math.random() * Math.min(RETRY_PAUSE_MS.max, RETRY_PAUSE_MS.first * 2 ** request.attempts)
+    if (isElsewhere && (isAway(error) || isOfServer)) pauseMs = 0
+    // Respect `retry-after` unless another server can be tried. The jitter spreads out the
+    // clients' retries.
+    else if (!isElsewhere && response !== undefined) {
+      pauseMs += 1000 * Math.max(0, numberIn(response.header('retry-after')) ?? 0)
+    }
+    // An attempt that cannot finish in time would only replace a known failure with a timeout of
+    // unknown outcome.
+    const leastMs = isElsewhere && call.isRead ? 0 : 2 * (nowMs - attempt.startedAtMs)
+    if (isOver || request.attempts >= this.#options.attemptsMax || nowMs + pauseMs + leastMs >= request.deadlineMs) {
+      // The reason that a server gave says more than the silence of a last, short attempt.
+      const isSilence = error.code === 'TIMEOUT' && error.outcome === 'none'
+      return this.#fail(request, isSilence ? (request.refusal ?? error) : error)
+    }
+    request.isUnsure ||= error.outcome !== 'none' && !call.isRead
+    if (pauseMs === 0) return this.#start(request, nowMs)
+    request.actsAtMs = nowMs + pauseMs
+    this.#checkBy(request.actsAtMs, nowMs)
   }
 
   #learn(
-    endpoint: Endpoint,
-    { response, error }: Result,
-    latencyClass: LatencyClass | undefined,
-    durationMs: number,
+    { endpoint, call, startedAtMs }: RequestAttempt,
+    response: HttpResponse | undefined,
+    error: SunwiseError | undefined,
+    nowMs: number,
   ): void {
-    const code = error?.code ?? (response!.status === 503 ? errorOfResponse(response!, true).code : undefined)
-    const isWell = error === undefined && code !== 'NOT_READY'
-    const isClosing = response !== undefined && headerOf(response, 'connection') === 'close'
-    const isLeaving = isClosing && endpoint.keepsConnections
-    if (response !== undefined && !isClosing) endpoint.keepsConnections = true
-    if (isLeaving) endpoint.circuit.leaves(performance.now())
-    else if (isWell) endpoint.circuit.succeeded()
-    if (response !== undefined && response.status < 500 && latencyClass !== undefined)
-      endpoint.latency[latencyClass].record(durationMs)
-    if (code !== 'NOT_READY' && code !== 'TIMEOUT' && code !== 'INTERNAL') return
-    endpoint.circuit.failed(performance.now())
-    if (endpoint.circuit.isOpen) this.#refreshRingSoon()
+    const { circuit } = endpoint
+    const isUnwell = error?.code === 'NOT_READY' ? response === undefined || response.status === 503 : !response
+    if (response !== undefined) {
+      if (!response.isLast) endpoint.keepsConnections = true
+      if (response.isLast && endpoint.keepsConnections) circuit.leaves(nowMs)
+      else if (!isUnwell) circuit.succeeded()
+      if (response.status < 500 && call.latencyClass !== undefined && this.#endpoints.length > 1)
+        endpoint.latency[call.latencyClass].record(nowMs - startedAtMs)
+    }
+    if (!isUnwell || error?.code === 'RESPONSE_LIMIT') return
+    circuit.failed(nowMs)
+    if (circuit.isOpen) this.#refreshRingSoon()
   }
 
-  /**
-   * Returns all endpoints: replicas of the key first, then the others in rotation, and open
-   * circuits last.
-   */
-  #inOrder(key: Uint8Array | undefined): readonly Endpoint[] {
-    const all = this.#endpoints
-    if (all.length === 1) return all
-    const from = this.#rotation % all.length
-    const rotated = [...all.slice(from), ...all.slice(0, from)]
-    const replicas = key === undefined || this.#ring === undefined ? [] : replicasOf(this.#ring, key)
-    const rank = ({ circuit, nodeId }: Endpoint): number => {
-      const index = nodeId === undefined ? -1 : replicas.indexOf(nodeId)
-      return (index < 0 ? replicas.length : index) + (circuit.isOpen ? Limits.clusterMembersMax : 0)
+  /** Ends a request that no server has ended. */
+  #interrupt(request: Request, code: ErrorCode, message: string, cause?: unknown): void {
+    this.#fail(request, new SunwiseError(code, message, { outcome: request.attempt?.outcome ?? 'none', cause }))
+  }
+
+  #fail(request: Request, error: SunwiseError): void {
+    BUG: if (plantedBug === 'reports a failed retry as not applied') return this.#settle(request, error)
+    this.#settle(request, request.isUnsure && error.outcome === 'none' ? unsure(error) : error)
+  }
+
+  #settle(request: Request, result: HttpResponse | SunwiseError): void {
+    const { call, waiting } = request
+    request.isSettled = true
+    request.attempt?.cancel()
+    request.hedge?.cancel()
+    this.#requests.remove(request)
+    if (request.onAbort !== undefined) call.options.signal!.removeEventListener('abort', request.onAbort)
+    if (request.asideAt === undefined) {
+      this.#pendingBytes -= call.body?.length ?? 0
+      if (--this.#pending === 0) this.#timer?.unref()
     }
-    return rotated.sort((one, other) => rank(one) - rank(other))
+    if (result instanceof SunwiseError) request.reject(result)
+    else request.resolve(result)
+    // Drops the links to writes that have settled, so that no chain of them is walked again.
+    request.unsettledEarlier()
+    if (waiting !== undefined && !this.#isClosed) this.#release(waiting)
+  }
+
+  /** Starts a write that waited for an earlier one, and those that can follow it on its connection. */
+  #release(first: Request): void {
+    const nowMs = performance.now()
+    let request: Request | undefined = first
+    for (let started = 1; request !== undefined && !request.isSettled; started++) {
+      this.#start(request, nowMs)
+      if (started >= (request.attempt!.endpoint.depth ?? 1)) return
+      const waiting: Request | undefined = request.waiting
+      request.waiting = undefined
+      request = waiting
+    }
+  }
+
+  /** Makes sure that `#check` runs by `atMs`. */
+  #checkBy(atMs: number, nowMs: number): void {
+    if (atMs + 1 >= this.#checkAtMs) return
+    const delayMs = Math.ceil(Math.min(CHECK_MS.most, Math.max(atMs - nowMs, this.#requests.size * CHECK_MS.perCall)))
+    if (nowMs + delayMs + 1 >= this.#checkAtMs) return
+    clearTimeout(this.#timer)
+    this.#checkAtMs = nowMs + delayMs
+    // If the application has blocked the event loop, responses wait in the sockets. They are read
+    // before the immediate runs.
+    this.#timer = setTimeout(() => setImmediate(this.#check), delayMs)
+    if (this.#pending === 0) this.#timer.unref()
+  }
+
+  /** Handles time limits, hedges, retries and late connections. */
+  readonly #check = (): void => {
+    const nowMs = performance.now()
+    this.#checkAtMs = NEVER
+    let nextMs = nowMs + CHECK_MS.most
+    for (const request of this.#requests.toArray()) {
+      if (!request.isSettled) this.#checkRequest(request, nowMs)
+      if (request.isSettled) continue
+      nextMs = Math.min(nextMs, request.actsAtMs, request.attempt?.endsAtMs ?? request.deadlineMs)
+    }
+    for (const endpoint of this.#endpoints) endpoint.checkConnections(nowMs)
+    if (this.#requests.size > 0) this.#checkBy(nextMs, nowMs)
+  }
+
+  #checkRequest(request: Request, nowMs: number): void {
+    if (request.hedge !== undefined) this.#checkAttempt(request.hedge, nowMs)
+    if (request.attempt !== undefined) this.#checkAttempt(request.attempt, nowMs)
+    else if (nowMs >= request.deadlineMs) {
+      const message = 'The request timed out while it waited for a retry, or for an earlier write of its key'
+      this.#fail(request, request.refusal ?? new SunwiseError('TIMEOUT', message, { outcome: 'none' }))
+    }
+    if (request.isSettled || nowMs < request.actsAtMs) return
+    if (request.attempt === undefined) return this.#start(request, nowMs)
+    const { endpoint } = request.attempt
+    const other = this.#healthyOther(request.call.key, [endpoint])
+    request.actsAtMs = nowMs + CHECK_MS.most
+    // Leaving a server that is known to fail costs nothing.
+    const cost = endpoint.circuit.isOpen ? 0 : 1
+    if (other === undefined || this.#hedgesLeft < cost) return
+    this.#hedgesLeft -= cost
+    this.#hedge(request, other, nowMs)
+  }
+
+  #checkAttempt(attempt: RequestAttempt, nowMs: number): void {
+    const { connection, endpoint, startedAtMs, endsAtMs, outcome } = attempt
+    let error: SunwiseError
+    if (nowMs >= endsAtMs) {
+      const message = `No response from ${endpoint.origin} within ${Math.round(endsAtMs - startedAtMs)} ms`
+      error = new SunwiseError('TIMEOUT', message, { outcome })
+    } else {
+      if (connection?.isConnecting !== true || this.#endpoints.length === 1) return
+      const connectMs = Math.min(CONNECT_MS_MAX, (attempt.request.deadlineMs - startedAtMs) / 2)
+      if (nowMs - connection.openedAtMs < connectMs) return
+      error = new SunwiseError('NOT_READY', `No connection to ${endpoint.origin} within ${Math.round(connectMs)} ms`)
+    }
+    attempt.cancel()
+    this.#onEnded(attempt, error, nowMs)
   }
 
   #refreshRingSoon(): void {
@@ -272,7 +542,6 @@ export class HttpSender {
    * ring.
    */
   #startBackgroundWork(nowMs: number): void {
-    if (this.#endpoints.length === 1) return
     for (const endpoint of this.#endpoints) if (endpoint.circuit.claimProbe(nowMs)) void this.#probe(endpoint)
     if (this.#isFetchingRing || nowMs < this.#ringDueAtMs) return
     this.#isFetchingRing = true
@@ -286,9 +555,17 @@ export class HttpSender {
     const response = await this.#get(endpoint, '/readyz')
     // A proxy may not have this route, so any response below 500 counts as healthy.
     if (response !== undefined && response.status < 500) {
-      endpoint.keepsConnections = headerOf(response, 'connection') !== 'close'
+      endpoint.keepsConnections = !response.isLast
       endpoint.circuit.succeeded()
     } else endpoint.circuit.probeFailed(performance.now())
+  }
+
+  async #askDepth(endpoint: Endpoint): Promise<void> {
+    endpoint.depthDueAtMs = NEVER
+    const response = await this.#get(endpoint, '/readyz')
+    const isHealthy = response !== undefined && response.status < 500
+    endpoint.depthDueAtMs = performance.now() + (isHealthy ? DEPTH_AGE_MS.usual : DEPTH_AGE_MS.least)
+    endpoint.learnDepth(response)
   }
 
   async #fetchRing(): Promise<void> {
@@ -309,35 +586,38 @@ export class HttpSender {
   }
 
   /** Sends one request. Returns undefined if it fails. */
-  async #get(endpoint: Endpoint, path: string): Promise<HttpResponse | undefined> {
-    const call: Call = { method: 'GET', path, isRead: true, accepted: [], options: {} }
-    try {
-      return await endpoint.attempt(call, { responseTimeoutMs: ASIDE_MS, connectMs: CONNECT_MS_MAX }).response
-    } catch {
-      return undefined
-    }
-  }
-
-  #pause(pauseMs: number, signal: AbortSignal | undefined): Promise<void> {
+  #get(endpoint: Endpoint, path: string): Promise<HttpResponse | undefined> {
     return new Promise((resolve) => {
-      const finish = (): void => {
-        clearTimeout(timer)
-        signal?.removeEventListener('abort', finish)
-        this.#pauses.delete(finish)
-        resolve()
-      }
-      const timer = setTimeout(finish, pauseMs)
-      this.#pauses.add(finish)
-      signal?.addEventListener('abort', finish)
+      if (this.#isClosed) return resolve(undefined)
+      const call: Call = { method: 'GET', path, isRead: true, accepted: [], options: {} }
+      const nowMs = performance.now()
+      const request = new Request(call, nowMs, ASIDE_MS, resolve, () => resolve(undefined))
+      request.asideAt = endpoint
+      this.#requests.push(request)
+      this.#start(request, nowMs)
     })
   }
+}
 
-  /** Closes all connections. Requests in progress fail with `CLOSED`. */
-  close(): void {
-    this.#isClosed = true
-    for (const endpoint of this.#endpoints) endpoint.close()
-    for (const finish of [...this.#pauses]) finish()
-  }
+const abortMessage = 'The caller aborted the request'
+
+/** Removes an attempt that has ended from its request. Returns the attempt that is still running. */
+function detach(attempt: RequestAttempt): RequestAttempt | undefined {
+  const { request } = attempt
+  if (request.attempt === attempt) request.attempt = request.hedge
+  request.hedge = undefined
+  request.actsAtMs = NEVER
+  return request.attempt
+}
+
+/**
+ * Counts a failure of a server that was slower than the one with the hedge, so that a server that
+ * stays slow is used last. Reads that one short stall has delayed together count once.
+ */
+function noteOvertaken({ endpoint, startedAtMs }: RequestAttempt, nowMs: number): void {
+  if (startedAtMs < endpoint.overtakenAtMs && nowMs - startedAtMs < LATE_MS.least) return
+  endpoint.overtakenAtMs = nowMs
+  endpoint.circuit.failed(nowMs)
 }
 
 function jsonOf(response: HttpResponse): unknown {

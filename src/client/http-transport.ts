@@ -1,5 +1,4 @@
 /** Sends the requests of a bucket to the HTTP API, each as one call of the sender. */
-import type { OutgoingHttpHeaders } from 'node:http'
 import type { Key } from '../api/store.ts'
 import {
   type BatchRequest,
@@ -16,25 +15,17 @@ import { SunwiseError } from '../base/errors.ts'
 import { plainETag } from '../base/etag.ts'
 import { roundMs } from '../base/round-ms.ts'
 import { bytesOfKey as bytesOfAnyKey } from '../base/to-bytes.ts'
-import {
-  bytesIn,
-  entryIn,
-  errorOfProblem,
-  errorOfStatus,
-  type HttpResponse,
-  headerOf,
-  isObject,
-  parseJson,
-  stringIn,
-} from './http-response.ts'
-import type { CallOptions, HttpSender } from './http-sender.ts'
+import type { CallHeaders } from './call.ts'
+import { bytesIn, entryIn, errorOfProblem, errorOfStatus, isObject, parseJson, stringIn } from './http-response.ts'
+import type { HttpSender } from './http-sender.ts'
 import { bucketSegment, bytesOfKey, keyMember, keyTarget, valueMember } from './key-bytes.ts'
 import { epochOf, foundIn, KeyResponse } from './key-response.ts'
+import type { HttpResponse } from './response-parser.ts'
 
 const accepted = { get: [200, 300, 404], put: [200, 201, 204], delete: [200, 204], json: [200] } as const
-const noHeaders: OutgoingHttpHeaders = Object.freeze({})
-const bytesHeaders: OutgoingHttpHeaders = Object.freeze({ 'content-type': 'application/octet-stream' })
-const jsonHeaders: OutgoingHttpHeaders = Object.freeze({
+const noHeaders: CallHeaders = Object.freeze({})
+const bytesHeaders: CallHeaders = Object.freeze({ 'content-type': 'application/octet-stream' })
+const jsonHeaders: CallHeaders = Object.freeze({
   'content-type': 'application/json',
   accept: 'application/json',
 })
@@ -42,16 +33,12 @@ const jsonHeaders: OutgoingHttpHeaders = Object.freeze({
 export class HttpTransport implements Transport {
   readonly #sender: HttpSender
   readonly #name: string
-  /** The query of a request without options. */
-  readonly #plainQuery: string
   /** The path of all keys. Undefined until the name of the bucket has been checked. */
   #keysPath: string | undefined
 
-  /** `timeoutMs` applies to requests that have none. */
-  constructor(sender: HttpSender, name: string, timeoutMs: number) {
+  constructor(sender: HttpSender, name: string) {
     this.#sender = sender
     this.#name = name
-    this.#plainQuery = `timeout=${durationOf(timeoutMs)}`
   }
 
   /** With `siblings: 'winner'`, fetches only the winner, which is the same on every replica. */
@@ -61,7 +48,7 @@ export class HttpTransport implements Transport {
     resultOf: (found: KeyResponse, key: Key) => Result,
   ): Promise<Result> {
     const bytes = bytesOfKey(key)
-    const query = `${this.#queryOf(request)}${parameter('siblings', request.siblings)}`
+    const query = `${queryOf(request)}${parameter('siblings', request.siblings)}`
     const response = this.#sender.call({
       method: 'GET',
       path: this.#pathOf(key, bytes, query),
@@ -71,7 +58,8 @@ export class HttpTransport implements Transport {
       key: bytes,
       latencyClass: 'get',
       accepted: accepted.get,
-      options: request as CallOptions,
+      sendsTimeout: true,
+      options: request,
     })
     return response.then((response) => resultOf(foundIn(this.#noted(response)), key))
   }
@@ -86,7 +74,7 @@ export class HttpTransport implements Transport {
     const { contentType } = request
     const response = this.#sender.call({
       method: 'PUT',
-      path: this.#pathOf(key, bytes, this.#queryOf(request)),
+      path: this.#pathOf(key, bytes, queryOf(request)),
       headers: headersOf(request, contentType === undefined ? bytesHeaders : { 'content-type': contentType }),
       body: value,
       isRead: false,
@@ -94,7 +82,8 @@ export class HttpTransport implements Transport {
       isPipelined: true,
       key: bytes,
       accepted: accepted.put,
-      options: request as CallOptions,
+      sendsTimeout: true,
+      options: request,
     })
     return response.then((response) => resultOf(new KeyResponse(this.#noted(response), 1)))
   }
@@ -103,14 +92,15 @@ export class HttpTransport implements Transport {
     const bytes = bytesOfKey(key)
     const response = this.#sender.call({
       method: 'DELETE',
-      path: this.#pathOf(key, bytes, this.#queryOf(request)),
+      path: this.#pathOf(key, bytes, queryOf(request)),
       headers: headersOf(request, noHeaders),
       isRead: false,
       isRepeatable: request.isRepeatable,
       isPipelined: true,
       key: bytes,
       accepted: accepted.delete,
-      options: request as CallOptions,
+      sendsTimeout: true,
+      options: request,
     })
     return response.then((response) => resultOf(new KeyResponse(this.#noted(response), 0)))
   }
@@ -131,14 +121,15 @@ export class HttpTransport implements Transport {
     const [first] = operations
     const response = await this.#sender.call({
       method: 'POST',
-      path: `/v1/batch/${bucketSegment(this.#name)}?${this.#queryOf(request)}&receipt=1`,
+      path: `/v1/batch/${bucketSegment(this.#name)}?${queryOf(request)}`,
       headers: headersOf(request, jsonHeaders),
       body: Buffer.from(JSON.stringify(rows)),
       isRead,
       ...(first === undefined ? {} : { key: bytesOfAnyKey(first.key) }),
       latencyClass: 'batch',
       accepted: accepted.json,
-      options: request as CallOptions,
+      sendsTimeout: true,
+      options: request,
     })
     const content = parseJson(response.body)
     const results = isObject(content) ? content['results'] : content
@@ -147,7 +138,7 @@ export class HttpTransport implements Transport {
         outcome: isRead ? 'none' : 'unknown',
       })
     }
-    const session = headerOf(response, 'sunwise-session')
+    const session = response.header('sunwise-session')
     return results.map((row: unknown, index): OperationResult => {
       const { op } = operations[index]!
       const result = isObject(row) ? row : {}
@@ -167,7 +158,7 @@ export class HttpTransport implements Transport {
   async list(request: PageRequest): Promise<Page> {
     const { prefix, limit, values, cursor } = request
     const query = [
-      this.#queryOf(request),
+      queryOf(request, ''),
       // With percent-encoding, the longest prefix and its cursor would exceed a proxy's 8 KiB.
       parameter('prefix64', (prefix && Buffer.from(prefix).toString('base64url')) || undefined),
       parameter('limit', limit),
@@ -176,11 +167,12 @@ export class HttpTransport implements Transport {
     ]
     const response = await this.#sender.call({
       method: 'GET',
-      path: `/v1/kv/${bucketSegment(this.#name)}?${query.join('')}`,
+      path: `/v1/kv/${bucketSegment(this.#name)}?${query.join('').slice(1)}`,
       headers: { accept: 'application/json' },
       isRead: true,
       accepted: accepted.json,
-      options: request as CallOptions,
+      sendsTimeout: true,
+      options: request,
     })
     const content = parseJson(response.body)
     const rows = isObject(content) ? content['keys'] : undefined
@@ -197,21 +189,7 @@ export class HttpTransport implements Transport {
 
   #pathOf(key: Key, bytes: Uint8Array, query: string): string {
     this.#keysPath ??= `/v1/kv/${bucketSegment(this.#name)}/`
-    return `${this.#keysPath}${keyTarget(key, bytes, query)}&receipt=1`
-  }
-
-  #queryOf(request: WriteRequest): string {
-    if (request === noOptions) return this.#plainQuery
-    const { timeoutMs, sloppy } = request
-    return (
-      (timeoutMs === undefined ? this.#plainQuery : `timeout=${encodeURIComponent(durationOf(timeoutMs))}`) +
-      parameter('r', request.r) +
-      parameter('w', request.w) +
-      parameter('durability', request.durability) +
-      parameter('sloppy', sloppy === undefined ? undefined : sloppy ? 1 : 0) +
-      parameter('ttl', ttlOf(request.ttlMs)) +
-      parameter('expiresAtMs', request.expiresAtMs)
-    )
+    return `${this.#keysPath}${keyTarget(key, bytes, query)}`
   }
 
   /** Tells the sender the epoch of a response, if the sender routes by a ring. */
@@ -224,6 +202,21 @@ export class HttpTransport implements Transport {
   #noteEpoch(epoch: number): void {
     if (epoch > 0) this.#sender.noteEpoch(epoch)
   }
+}
+
+/** Appends the options of a request to `start`. The sender adds the timeout. */
+function queryOf(request: WriteRequest, start = 'receipt=1'): string {
+  if (request === noOptions) return start
+  const { sloppy } = request
+  return (
+    start +
+    parameter('r', request.r) +
+    parameter('w', request.w) +
+    parameter('durability', request.durability) +
+    parameter('sloppy', sloppy === undefined ? undefined : sloppy ? 1 : 0) +
+    parameter('ttl', ttlOf(request.ttlMs)) +
+    parameter('expiresAtMs', request.expiresAtMs)
+  )
 }
 
 function parameter(name: string, value: string | number | undefined): string {
@@ -241,7 +234,7 @@ function ttlOf(ttlMs: number | undefined): string | undefined {
 }
 
 /** Returns `others` with the headers for the session and the preconditions of a request. */
-function headersOf(request: WriteRequest, others: OutgoingHttpHeaders): OutgoingHttpHeaders {
+function headersOf(request: WriteRequest, others: CallHeaders): CallHeaders {
   const { session, context, ifMatch, ifNoneMatch } = request
   if (session === undefined && context === undefined && ifMatch === undefined && ifNoneMatch === undefined)
     return others

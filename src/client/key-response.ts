@@ -6,17 +6,8 @@ import type { Found, WriteResponse } from '../api/results.ts'
 import { plainBytes } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
 import type { Receipt } from '../replication/requests.ts'
-import {
-  errorOfResponse,
-  etagOf,
-  type HttpResponse,
-  headerOf,
-  isObject,
-  numberIn,
-  parseJson,
-  receiptInField,
-  valuesIn,
-} from './http-response.ts'
+import { errorOfResponse, etagOf, isObject, numberIn, parseJson, receiptInField, valuesIn } from './http-response.ts'
+import type { HttpResponse } from './response-parser.ts'
 
 const noValues: Found['values'] = []
 
@@ -35,19 +26,19 @@ export class KeyResponse implements Found, WriteResponse {
 
   /** Number of values that the key has on the server. */
   get siblings(): number {
-    return numberIn(headerOf(this.#response, 'sunwise-siblings')) ?? this.#siblingsDefault
+    return numberIn(this.#response.header('sunwise-siblings')) ?? this.#siblingsDefault
   }
 
   get etag(): string | undefined {
-    return etagOf(headerOf(this.#response, 'etag'))
+    return etagOf(this.#response.header('etag'))
   }
 
   get context(): string | undefined {
-    return headerOf(this.#response, 'sunwise-context')
+    return this.#response.header('sunwise-context')
   }
 
   get session(): string | undefined {
-    return headerOf(this.#response, 'sunwise-session')
+    return this.#response.header('sunwise-session')
   }
 
   get expiresAtMs(): number | undefined {
@@ -55,18 +46,18 @@ export class KeyResponse implements Found, WriteResponse {
   }
 
   get receipt(): Receipt {
-    this.#receipt ??= receiptInField(headerOf(this.#response, 'sunwise-receipt'))
+    this.#receipt ??= receiptInField(this.#response.header('sunwise-receipt'))
     return this.#receipt
   }
 }
 
-const expiryOf = (response: HttpResponse): number | undefined => numberIn(headerOf(response, 'sunwise-expires'))
+const expiryOf = (response: HttpResponse): number | undefined => numberIn(response.header('sunwise-expires'))
 
 /** Reads the response to a get. @throws SunwiseError */
 export function foundIn(response: HttpResponse): KeyResponse {
   const { status, body } = response
   if (status === 200) {
-    const contentType = headerOf(response, 'content-type') ?? 'application/octet-stream'
+    const contentType = response.header('content-type') ?? 'application/octet-stream'
     return new KeyResponse(response, 1, [{ value: plainBytes(body), contentType, expiresAtMs: expiryOf(response) }])
   }
   if (status === 404) {
@@ -83,5 +74,5 @@ export function foundIn(response: HttpResponse): KeyResponse {
 
 /** Returns the epoch of the receipt without parsing all of it, or 0 if there is none. */
 export function epochOf(response: HttpResponse): number {
-  return Number(/"epoch":(\d+)/.exec(headerOf(response, 'sunwise-receipt') ?? '')?.[1] ?? 0)
+  return Number(/"epoch":(\d+)/.exec(response.header('sunwise-receipt') ?? '')?.[1] ?? 0)
 }

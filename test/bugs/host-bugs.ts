@@ -2,7 +2,7 @@
 
 import { crc32 } from 'node:zlib'
 import { Updates } from '../../src/api/updates.ts'
-import { Endpoint } from '../../src/client/endpoint.ts'
+import { HttpConnection } from '../../src/client/http-connection.ts'
 import { HttpSender } from '../../src/client/http-sender.ts'
 import { loadActor } from '../../src/host/directory/data-directory.ts'
 import { isOwnRow } from '../../src/host/directory/node-record.ts'
@@ -87,7 +87,10 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'reports a write on a broken connection as not applied',
-    plant: () => wrap(Endpoint, 'attempt', (original, call, limits) => original({ ...call, isRead: true }, limits)),
+    plant: () =>
+      wrap(HttpConnection, 'add', (original, attempt) =>
+        original(Object.defineProperty(attempt, 'outcome', { value: 'none' })),
+      ),
     test: clientTest('Client.update() does not retry a write whose outcome is unknown'),
   },
   {

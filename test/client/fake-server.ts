@@ -48,6 +48,8 @@ export class FakeServer {
   /** Paths of requests about the server and its cluster. These requests are not in `requests`. */
   readonly asides: string[] = []
   isReady = true
+  /** Whether the server says that it runs pipelined requests concurrently. */
+  pipelines = false
   /** Highest number of concurrent requests. */
   concurrencyMax = 0
   #concurrency = 0
@@ -135,6 +137,7 @@ export class FakeServer {
 
   #handleAside(path: string, response: ServerResponse): ServerResponse {
     this.asides.push(path)
+    if (this.pipelines) response.setHeader('keep-alive', 'pipeline=256')
     if (path === '/readyz') return this.#json(response, this.isReady ? 200 : 503, { ok: this.isReady })
     if (this.cluster === undefined) return FakeServer.problem(response, 'CONFLICT')
     const { nodeId, epoch } = this.cluster

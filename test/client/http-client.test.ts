@@ -64,11 +64,16 @@ test('HttpClient sends context, preconditions, TTL and deadline in the documente
     .put('a/b', bytesOf('1'), { context: 'c1', ttlMs: 1500, w: 'all', timeoutMs: 9000 })
   const sent = server.requests.at(-1)!
   assert.equal(sent.path, '/v1/kv/default/YS9i')
-  assert.deepEqual(Object.fromEntries(sent.query), {
+  const { timeout, ...others } = Object.fromEntries(sent.query)
+  const endsBeforeClient = (text: unknown): void => {
+    const timeoutMs = Number(/^(\d+)ms$/.exec(String(text))![1])
+    assert.ok(timeoutMs > 6000 && timeoutMs <= 8750, `${text}`)
+  }
+  endsBeforeClient(timeout)
+  assert.deepEqual(others, {
     key64: '1',
     w: 'all',
     ttl: '1500ms',
-    timeout: '9000ms',
     receipt: '1',
   })
   assert.equal(sent.headers['sunwise-context'], 'c1')
@@ -85,7 +90,7 @@ test('HttpClient sends context, preconditions, TTL and deadline in the documente
   await client.bucket().delete('a/b')
   assert.equal(server.values.size, 0)
   await client.bucket().list({ timeoutMs: 9000 }).next()
-  assert.equal(server.requests.at(-1)!.query.get('timeout'), '9000ms')
+  endsBeforeClient(server.requests.at(-1)!.query.get('timeout'))
 })
 
 test('HttpClient.batch() returns one result per operation, in order', async () => {

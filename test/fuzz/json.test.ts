@@ -16,6 +16,7 @@ import {
   valuesIn,
 } from '../../src/client/http-response.ts'
 import { epochOf, KeyResponse } from '../../src/client/key-response.ts'
+import { HttpResponse } from '../../src/client/response-parser.ts'
 import { Limits } from '../../src/config.ts'
 import { batchOperationOf } from '../../src/server/http/batch-operation.ts'
 import { JsonElements, parseJson } from '../../src/server/http/json-elements.ts'
@@ -221,8 +222,9 @@ fuzz('responses of any server are read, or become a coded error', () => ({
   bytesMax: 300,
   check: (input, random) => {
     const status = 100 + (random.u32() % 500)
-    const headers = { 'content-type': 'application/problem+json', etag: Buffer.from(input).toString('latin1') }
-    const response = { status, headers, body: Buffer.from(input) }
+    const body = Buffer.from(input)
+    const headers = `content-type: application/problem+json\r\netag: ${body.toString('latin1')}`
+    const response = Object.assign(new HttpResponse(`HTTP/1.1 ${status}\r\n${headers}`), { body })
     for (const isRead of [true, false]) {
       const error = errorOfResponse(response, isRead)
       assert.ok(error instanceof SunwiseError && typeof error.message === 'string')

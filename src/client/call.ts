@@ -1,0 +1,77 @@
+/** A request as callers describe it, and the parts of its text that depend on no server. */
+import { SunwiseError } from '../base/errors.ts'
+
+/** The limits of a request. */
+export type CallOptions = {
+  /** Time limit for all attempts together, in milliseconds. */
+  readonly timeoutMs?: number | undefined
+  readonly signal?: AbortSignal | undefined
+}
+
+/** Headers by their lower-case names. Undefined values are left out. */
+export type CallHeaders = Record<string, string | undefined>
+
+/** A request. */
+export type Call = {
+  readonly method: 'GET' | 'PUT' | 'DELETE' | 'POST'
+  readonly path: string
+  readonly headers?: Readonly<CallHeaders> | undefined
+  readonly body?: Uint8Array | undefined
+  /** Reads can always be retried. */
+  readonly isRead: boolean
+  /**
+   * Whether a write can be retried, because its precondition makes a second application fail. That
+   * failure then has an unknown outcome.
+   */
+  readonly isRepeatable?: boolean | undefined
+  /** Marks a get, put or delete of one key. Only these may share a connection with others. */
+  readonly isPipelined?: boolean
+  /** Whether the route takes the parameter `timeout`. Each attempt then adds the time it has left. */
+  readonly sendsTimeout?: boolean
+  /** The key of the request, used to find a server that holds it. */
+  readonly key?: Uint8Array
+  /**
+   * Requests of one class take similar times. A read is hedged if it takes longer than most of its
+   * class.
+   */
+  readonly latencyClass?: LatencyClass
+  /** Statuses that count as success. */
+  readonly accepted: readonly number[]
+  readonly options: CallOptions
+}
+
+export type LatencyClass = 'get' | 'batch'
+
+/** Most time that the server's deadline leaves for its error to reach the client, in milliseconds. */
+const RESPONSE_MARGIN_MS = 250
+
+/**
+ * Returns the time limit for the server if the client waits `leftMs`. The server must give up
+ * first, because its error says why it could not respond.
+ */
+export function serverTimeoutMs(leftMs: number): number {
+  const timeoutMs = leftMs - Math.min(RESPONSE_MARGIN_MS, leftMs / 5)
+  // Rounded, so that most requests have the same query.
+  return Math.max(1, Math.floor(timeoutMs > 1000 ? timeoutMs - (timeoutMs % 50) : timeoutMs))
+}
+
+/**
+ * Returns the header lines of a call.
+ *
+ * @throws SunwiseError `BAD_REQUEST` if a part of the call could change where the request ends
+ */
+export function headerLinesOf({ method, path, headers, body }: Call): string {
+  if (/[^\x21-\x7e]/.test(path)) throw unsendable('its path has a character that needs an escape')
+  let lines = ''
+  for (const name in headers) {
+    const value = headers[name]
+    if (value === undefined) continue
+    if (/[^\t\x20-\x7e\x80-\xff]/.test(value)) throw unsendable(`the header ${name} has an invalid character`)
+    lines += `${name}: ${value}\r\n`
+  }
+  if (body !== undefined && body.length !== body.byteLength) throw unsendable('its body is not bytes')
+  return method === 'PUT' || method === 'POST' ? `${lines}content-length: ${body?.length ?? 0}\r\n` : lines
+}
+
+const unsendable = (reason: string): SunwiseError =>
+  new SunwiseError('BAD_REQUEST', `The request cannot be sent: ${reason}`)

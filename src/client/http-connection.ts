@@ -1,0 +1,312 @@
+/**
+ * One connection to a server. It writes requests without waiting for responses, and matches the
+ * responses to them by their order.
+ *
+ * A request that was sent cannot be taken back. If its caller gives up, its response is skipped.
+ * After an abandoned write the connection takes no new requests, and is reset as soon as no caller
+ * waits on it. The reset discards unsent bytes, and a server that was paused drops the write.
+ *
+ * The socket does not keep the process alive. The sender's timer does, while calls are pending.
+ */
+import { connect, isIP, type Socket } from 'node:net'
+import type { SecureContext, TLSSocket } from 'node:tls'
+import { type ErrorCode, type Outcome, SunwiseError } from '../base/errors.ts'
+import { keyJsonBytesMax } from '../config.ts'
+import { type Call, serverTimeoutMs } from './call.ts'
+import { LinkedList } from './linked-list.ts'
+import { type HttpResponse, type ParseFailure, ResponseParser } from './response-parser.ts'
+
+/** Largest response that is read into memory. A larger one fails with RESPONSE_LIMIT. */
+const RESPONSE_BYTES_MAX = keyJsonBytesMax
+/** Largest body that shares a connection with other requests. It is copied; larger ones are not. */
+export const PIPELINED_BODY_BYTES_MAX = 64 * 1024
+
+/** All connections read into this buffer. The parser copies what it keeps. */
+let readBuffer: Buffer | undefined
+
+/** Where a connection leads, and what all requests on it have in common. */
+export type Target = {
+  /** Names the server in errors. */
+  readonly origin: string
+  readonly host: string
+  readonly port: number
+  /** Undefined without TLS. */
+  readonly secureContext: SecureContext | undefined
+  /** Path prefix if a proxy serves the API below a path. Without a trailing slash. */
+  readonly pathPrefix: string
+  /** The end of the request line, and the headers of every request. */
+  readonly commonLines: string
+}
+
+/** One transmission of a call. After one of its first three methods, or a cancel, none is called. */
+export abstract class Attempt {
+  previous: Attempt | undefined = undefined
+  next: Attempt | undefined = undefined
+  /** The queue in which the attempt waits for a connection. */
+  queue: LinkedList<Attempt> | undefined = undefined
+  connection: HttpConnection | undefined = undefined
+  isSent = false
+  sentAtMs = 0
+  isCancelled = false
+  readonly call: Call
+  readonly headerLines: string
+  /** When the client stops waiting for the response. */
+  readonly endsAtMs: number
+
+  constructor(call: Call, headerLines: string, endsAtMs: number) {
+    this.call = call
+    this.headerLines = headerLines
+    this.endsAtMs = endsAtMs
+  }
+
+  abstract responded(response: HttpResponse, nowMs: number): void
+  abstract failed(error: SunwiseError): void
+  /** The connection has closed, and the server certainly did not process the request. */
+  abstract unprocessed(): void
+  /** This read waits behind a late request. Called repeatedly. */
+  abstract blocked(nowMs: number): void
+  /**
+   * Returns whether the attempt may use `connection`, or another one if that is undefined. If not,
+   * the attempt has cancelled itself.
+   */
+  abstract mayUse(connection: HttpConnection | undefined): boolean
+
+  /** What a failure without a response did to the data. */
+  get outcome(): Outcome {
+    return this.call.isRead || !this.isSent ? 'none' : 'unknown'
+  }
+
+  /** Gives up the attempt. It is not sent, or its response is skipped. */
+  cancel(): void {
+    this.isCancelled = true
+    this.queue?.remove(this)
+    this.queue = undefined
+    this.connection?.cancel(this)
+  }
+}
+
+/** The requests that a connection carries at the moment, and how long they usually take. */
+export type Lane = { usualMs: number }
+
+export class HttpConnection {
+  readonly openedAtMs: number
+  isConnecting = true
+  isClosed = false
+  lane: Lane | undefined = undefined
+  /** When the last response arrived. */
+  usedAtMs: number
+  /** Size of the bodies of all requests without a response. */
+  bodyBytes = 0
+  readonly #target: Target
+  readonly #onChange: () => void
+  readonly #tcp: Socket
+  readonly #socket: Socket
+  readonly #parser: ResponseParser
+  readonly #unsent = new LinkedList<Attempt>()
+  readonly #sent = new LinkedList<Attempt>()
+  /** Cancelled attempts in `#sent`, and the writes among them. */
+  #abandoned = 0
+  #abandonedWrites = 0
+
+  /** Calls `onChange` when the connection can take more requests than before, or has closed. */
+  constructor(target: Target, nowMs: number, onChange: () => void) {
+    this.#target = target
+    this.#onChange = onChange
+    this.openedAtMs = nowMs
+    this.usedAtMs = nowMs
+    this.#parser = new ResponseParser(
+      RESPONSE_BYTES_MAX,
+      (response) => this.#onResponse(response),
+      (failure) => this.#onUnreadable(failure),
+    )
+    readBuffer ??= Buffer.allocUnsafeSlow(128 * 1024)
+    const onread = { buffer: readBuffer, callback: (length: number) => this.#onBytes(length) }
+    const { host, port, secureContext } = target
+    const address = { host, port, noDelay: true, keepAlive: true, keepAliveInitialDelay: 1000 }
+    if (secureContext === undefined) {
+      this.#tcp = connect({ ...address, onread })
+      this.#socket = this.#tcp
+    } else {
+      // Only the TCP socket below TLS can be reset.
+      this.#tcp = connect(address).on('error', (error) => this.#onError(error))
+      const options = { socket: this.#tcp, host, secureContext, onread, ...(isIP(host) ? {} : { servername: host }) }
+      // An import of `node:tls` would load it for clients without TLS too.
+      this.#socket = process.getBuiltinModule('node:tls').connect(options)
+    }
+    this.#socket
+      .once(secureContext === undefined ? 'connect' : 'secureConnect', () => {
+        this.isConnecting = false
+        this.#socket.unref()
+        this.flush(performance.now())
+      })
+      .on('error', (error) => this.#onError(error))
+      .on('end', () => {
+        this.#parser.end()
+        this.#onLost('closed by the server')
+      })
+      .on('close', () => this.#onLost('closed'))
+  }
+
+  /** Number of requests without a response. */
+  get size(): number {
+    return this.#sent.size + this.#unsent.size
+  }
+
+  /** The oldest request that was sent and has no response. */
+  get oldest(): Attempt | undefined {
+    return this.#sent.first
+  }
+
+  get hasAbandonedWrite(): boolean {
+    return this.#abandonedWrites > 0
+  }
+
+  /** Whether any caller waits for a response on this connection. */
+  get isAwaited(): boolean {
+    return this.size > this.#abandoned
+  }
+
+  /** Adds a request, which the next `flush` sends. */
+  add(attempt: Attempt): void {
+    attempt.connection = this
+    this.bodyBytes += attempt.call.body?.length ?? 0
+    this.#unsent.push(attempt)
+  }
+
+  /** Sends all added requests in one write, unless the connection is still being opened. */
+  flush(nowMs: number): void {
+    if (this.isConnecting || this.#unsent.size === 0) return
+    const { pathPrefix, commonLines } = this.#target
+    let text = ''
+    for (let attempt = this.#unsent.shift(); attempt !== undefined; attempt = this.#unsent.shift()) {
+      attempt.isSent = true
+      attempt.sentAtMs = nowMs
+      this.#sent.push(attempt)
+      const { method, path, body, sendsTimeout } = attempt.call
+      const timeout = sendsTimeout ? timeoutParameter(path, attempt.endsAtMs - nowMs) : ''
+      text += `${method} ${pathPrefix}${path}${timeout}${commonLines}${attempt.headerLines}\r\n`
+      if (body === undefined || body.length === 0) continue
+      if (body.length <= PIPELINED_BODY_BYTES_MAX) {
+        text += Buffer.from(body.buffer, body.byteOffset, body.length).toString('latin1')
+        continue
+      }
+      this.#socket.write(text, 'latin1')
+      this.#socket.write(body)
+      text = ''
+    }
+    if (text !== '') this.#socket.write(text, 'latin1')
+  }
+
+  /** @internal Use `Attempt.cancel` instead. */
+  cancel(attempt: Attempt): void {
+    attempt.connection = undefined
+    if (attempt.isSent) {
+      this.#abandoned++
+      if (!attempt.call.isRead) this.#abandonedWrites++
+    } else {
+      this.#unsent.remove(attempt)
+      this.bodyBytes -= attempt.call.body?.length ?? 0
+    }
+    if (!this.isAwaited && (this.hasAbandonedWrite || this.isConnecting || !attempt.call.isPipelined)) this.close()
+  }
+
+  /** Closes the connection. Returns the attempts that callers still wait for, oldest first. */
+  close(): Attempt[] {
+    if (this.isClosed) return []
+    this.isClosed = true
+    this.#parser.stop()
+    // A write must not reach the server later, for example when a broken network link recovers.
+    if (this.#sent.size > 0 && !this.#tcp.destroyed && !this.#socket.writableEnded) this.#tcp.resetAndDestroy()
+    this.#socket.destroy()
+    const awaited: Attempt[] = []
+    for (const list of [this.#sent, this.#unsent]) {
+      for (let attempt = list.shift(); attempt !== undefined; attempt = list.shift()) {
+        attempt.connection = undefined
+        if (!attempt.isCancelled) awaited.push(attempt)
+      }
+    }
+    this.#onChange()
+    return awaited
+  }
+
+  #onBytes(length: number): boolean {
+    this.usedAtMs = performance.now()
+    this.#parser.push(readBuffer!, length)
+    if (this.isClosed) return true
+    // A server sends a response without a request only before it closes the connection. One that
+    // responds before it has read a body may never read the rest.
+    const isSpoiled =
+      this.#sent.size === 0 && (this.#parser.isInResponse || this.#socket.writableLength > PIPELINED_BODY_BYTES_MAX)
+    if (isSpoiled || (this.hasAbandonedWrite && !this.isAwaited)) this.#closeUnprocessed()
+    else this.#onChange()
+    return true
+  }
+
+  #onResponse(response: HttpResponse): void {
+    const attempt = this.#sent.shift()
+    if (attempt === undefined) return this.#closeUnprocessed()
+    const nowMs = this.usedAtMs
+    const lane = this.lane!
+    // Follows the median in small steps, so that a few late requests do not change it.
+    lane.usualMs = nowMs - attempt.sentAtMs > lane.usualMs ? lane.usualMs * 1.02 + 0.05 : lane.usualMs * 0.98
+    this.bodyBytes -= attempt.call.body?.length ?? 0
+    attempt.connection = undefined
+    if (attempt.isCancelled) {
+      this.#abandoned--
+      if (!attempt.call.isRead) this.#abandonedWrites--
+    } else attempt.responded(response, nowMs)
+    if (response.isLast) this.#closeUnprocessed()
+  }
+
+  #closeUnprocessed(): void {
+    for (const attempt of this.close()) if (!attempt.isCancelled) attempt.unprocessed()
+  }
+
+  #onUnreadable(failure: ParseFailure): void {
+    const { origin } = this.#target
+    const { oldest } = this
+    const cut = `The connection to ${origin} was closed after an unreadable response to another request`
+    const [code, message]: [ErrorCode, string] =
+      failure === 'malformed'
+        ? ['INTERNAL', `The server at ${origin} does not speak HTTP`]
+        : ['RESPONSE_LIMIT', `The response is larger than ${RESPONSE_BYTES_MAX} bytes`]
+    for (const attempt of this.close()) {
+      if (attempt === oldest) fail(attempt, code, message)
+      else fail(attempt, 'NOT_READY', cut)
+    }
+  }
+
+  #onError(error: NodeJS.ErrnoException): void {
+    const { origin, secureContext } = this.#target
+    const reason = error.code ?? error.message
+    let message: string | undefined
+    if (this.isConnecting && secureContext !== undefined) {
+      if ((this.#socket as TLSSocket).authorizationError) {
+        const advice = 'Give its authority as ca (--ca), and use a host name that the certificate lists'
+        message = `The certificate of ${origin} was refused: ${error.message.split(';')[0]} (${reason}). ${advice}`
+      } else if (reason.startsWith('ERR_SSL_') || reason === 'EPROTO') {
+        message = `No TLS connection to ${origin}: ${reason}. If the server does not use TLS, write http://`
+      }
+    }
+    if (message === undefined) return this.#onLost(reason, error)
+    for (const attempt of this.close()) fail(attempt, 'BAD_CONFIG', message, error)
+  }
+
+  #onLost(reason: string, cause?: Error): void {
+    const { origin, secureContext } = this.#target
+    const isUnused = secureContext === undefined && this.usedAtMs === this.openedAtMs
+    const message = this.isConnecting
+      ? `No connection to ${origin}: ${reason}. Is the server running?`
+      : `The connection to ${origin} ended before the response: ${reason}` +
+        (isUnused ? '. If the server uses TLS, write https://' : '')
+    for (const attempt of this.close()) fail(attempt, 'NOT_READY', message, cause)
+  }
+}
+
+function fail(attempt: Attempt, code: ErrorCode, message: string, cause?: Error): void {
+  if (!attempt.isCancelled) attempt.failed(new SunwiseError(code, message, { outcome: attempt.outcome, cause }))
+}
+
+function timeoutParameter(path: string, leftMs: number): string {
+  return `${path.includes('?') ? '&' : '?'}timeout=${serverTimeoutMs(leftMs)}ms`
+}
