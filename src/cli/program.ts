@@ -75,6 +75,7 @@ const ofBuckets = commandsOf(() => import('./bucket-commands.ts'))
 const ofChanges = commandsOf(() => import('./cluster-changes.ts'))
 const ofClusters = commandsOf(() => import('./cluster-commands.ts'))
 const ofData = commandsOf(() => import('./data-commands.ts'))
+const ofUsers = commandsOf(() => import('./users/user-commands.ts'))
 const ofWork = commandsOf(() => import('./work-commands.ts'))
 
 function addSettings(command: Command, names: readonly SettingName[]): void {
@@ -325,6 +326,29 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
   )
     .alias('remove')
     .option('--yes', 'do not ask for confirmation')
+  const user = program.command('user').description('manage users. With --data-dir, a command needs no login')
+  const token = program.command('token').description('manage the tokens of users')
+  for (const group of [user, token]) group.showHelpAfterError('(use --help to see all commands and options)')
+  const addToUsers = (parent: Command, name: string, description: string, run: Action): Command =>
+    add(name, description, [...connectionSettings, 'dataDir'], {}, run, parent)
+  const asks = 'Asks for the password, or reads standard input'
+  addToUsers(user, 'add <name>', `add a user, or replace its role and buckets. ${asks}`, ofUsers('userAddCommand'))
+    .option('--role <role>', 'monitor, read, write or admin')
+    .option('--buckets <names>', 'comma-separated buckets that the role is limited to (default: all)')
+    .option('--keep-password', 'keep the password of an existing user')
+  addToUsers(user, 'list', 'list the users and their roles', ofUsers('userListCommand'))
+  addToUsers(user, 'remove <name>', 'remove a user and revoke its tokens', ofUsers('userRemoveCommand')).alias('delete')
+  addToUsers(user, 'password <name>', `change the password of a user. ${asks}`, ofUsers('userPasswordCommand')).alias(
+    'passwd',
+  )
+  addToUsers(
+    token,
+    'create <user>',
+    'create a token with the rights of a user, and print it once',
+    ofUsers('tokenCreateCommand'),
+  ).option('--description <text>', 'what the token is for')
+  addToUsers(token, 'list', 'list the tokens, without their secrets', ofUsers('tokenListCommand'))
+  addToUsers(token, 'revoke <id>', 'revoke a token, also on open connections', ofUsers('tokenRevokeCommand'))
   const cluster = program.command('cluster').description('show a cluster, and change its members')
   cluster.showHelpAfterError('(use --help to see all commands and options)')
   const addCluster = (name: string, description: string, run: Action): Command =>

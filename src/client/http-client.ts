@@ -125,6 +125,16 @@ export class HttpClient {
     await this.#sender.call({ method: 'DELETE', path, isRead: false, accepted: [200, 204], options })
   }
 
+  /** Calls a route of users or tokens. `route` is the path below `/v1/`. */
+  async users(method: 'GET' | 'PUT' | 'POST' | 'DELETE', route: string, fields?: Json): Promise<Json> {
+    const body = fields && {
+      headers: { 'content-type': 'application/json' },
+      body: Buffer.from(JSON.stringify(fields)),
+    }
+    const call = { method, path: `/v1/${route}`, ...body, isRead: method === 'GET', accepted: [200, 201], options: {} }
+    return parseJson((await this.#sender.call(call)).body) as Json
+  }
+
   /** Returns one of the server's documents about the cluster. */
   async cluster(about: ClusterSubject, options: CallOptions = {}): Promise<unknown> {
     const path = about === 'plan' ? '/v1/cluster/plan' : `/v1/${about}`

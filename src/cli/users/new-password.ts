@@ -1,0 +1,48 @@
+/** Reads a new password. It never comes from an argument, because other users can see those. */
+import { createInterface } from 'node:readline'
+import { SunwiseError } from '../../base/errors.ts'
+import { Limits } from '../../config.ts'
+import { checkNewPassword } from '../../server/auth/passwords.ts'
+import type { Terminal } from '../terminal.ts'
+
+/** Asks twice on a terminal. Otherwise reads standard input, without its last line break. */
+export async function readNewPassword(terminal: Terminal, name: string): Promise<string> {
+  return terminal.stdin.isTTY === true ? askTwice(terminal, name) : readPiped(terminal)
+}
+
+async function askTwice({ stdin, stderr }: Terminal, name: string): Promise<string> {
+  // In terminal mode readline turns the echo off, and without an output it shows nothing itself.
+  const reader = createInterface({ input: stdin, terminal: true, historySize: 0 })
+  const lines = reader[Symbol.asyncIterator]()
+  const ask = async (prompt: string): Promise<string> => {
+    stderr.write(prompt)
+    const line = await lines.next()
+    stderr.write('\n')
+    if (line.done === true) throw new SunwiseError('BAD_REQUEST', 'No password was entered, so nothing was changed')
+    return line.value
+  }
+  try {
+    const password = await ask(`New password of ${name}: `)
+    checkNewPassword(password)
+    if ((await ask('Repeat it: ')) === password) return password
+    throw new SunwiseError('BAD_REQUEST', 'The two passwords differ, so nothing was changed')
+  } finally {
+    reader.close()
+  }
+}
+
+async function readPiped({ stdin }: Terminal): Promise<string> {
+  let bytes = Buffer.alloc(0)
+  for await (const part of stdin) {
+    bytes = Buffer.concat([bytes, Buffer.from(part)])
+    // The check below refuses this length, so an endless input needs no more reading.
+    if (bytes.length > 2 * Limits.passwordBytesMax) break
+  }
+  // The decoder removes a byte order mark.
+  const password = new TextDecoder().decode(bytes).replace(/\r?\n$/, '')
+  if (password === '')
+    throw new SunwiseError('BAD_REQUEST', 'Standard input has no password. Pipe one in, or use a terminal')
+  if (password.includes('\ufffd')) throw new SunwiseError('BAD_REQUEST', 'The password must be text in UTF-8')
+  checkNewPassword(password)
+  return password
+}

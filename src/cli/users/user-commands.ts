@@ -1,0 +1,112 @@
+/** `user add|list|remove|password` and `token create|list|revoke`. */
+import { SunwiseError } from '../../base/errors.ts'
+import { bucketNameRule, isBucketName, isUserName, roles, userNameRule } from '../../cluster/names.ts'
+import { type CommandContext, parsedOption, textOption } from '../command-context.ts'
+import { type Row, rowsOf, show } from '../document.ts'
+import { escapeCommands, note } from '../terminal.ts'
+import { textTable } from '../text-table.ts'
+import { readNewPassword } from './new-password.ts'
+import { userServiceOf } from './user-service.ts'
+
+/** Adds a user, or changes an existing one. */
+export async function userAddCommand(context: CommandContext, name: string): Promise<void> {
+  checkName(name)
+  const expected = 'monitor, read, write or admin'
+  const role = parsedOption(context, 'role', '--role', (text) => roles.find((role) => role === text), expected)
+  if (role === undefined) throw new SunwiseError('BAD_CONFIG', `The user needs a --role: ${expected}`)
+  const buckets = parsedOption(
+    context,
+    'buckets',
+    '--buckets',
+    parseBuckets,
+    `comma-separated names of ${bucketNameRule}`,
+  )
+  await using service = await userServiceOf(context)
+  const password = context.options['keepPassword'] === true ? undefined : await readNewPassword(context.terminal, name)
+  const result = await service.putUser(name, { role, buckets, password })
+  await report(context, result, `user ${name} ${result['created'] === true ? 'added' : 'changed'}`)
+}
+
+export async function userListCommand(context: CommandContext): Promise<void> {
+  await using service = await userServiceOf(context)
+  const document = await service.list('users')
+  await show(context, document, () => {
+    const rows = rowsOf(document, 'users').map(({ name, role, buckets }) => [
+      String(name),
+      String(role),
+      Array.isArray(buckets) ? buckets.join(',') : '*',
+    ])
+    return textTable(['name', 'role', 'buckets'], rows)
+  })
+}
+
+export async function userRemoveCommand(context: CommandContext, name: string): Promise<void> {
+  checkName(name)
+  await using service = await userServiceOf(context)
+  await report(context, await service.deleteUser(name), `user ${name} removed, and its tokens revoked`)
+}
+
+export async function userPasswordCommand(context: CommandContext, name: string): Promise<void> {
+  checkName(name)
+  await using service = await userServiceOf(context)
+  const result = await service.setPassword(name, await readNewPassword(context.terminal, name))
+  await report(context, result, `password of ${name} changed; its tokens stay valid`)
+}
+
+/** Prints only the token on standard output, so that it can be redirected to a file. */
+export async function tokenCreateCommand(context: CommandContext, user: string): Promise<void> {
+  checkName(user)
+  await using service = await userServiceOf(context)
+  const result = await service.createToken(user, textOption(context, 'description'))
+  await report(
+    context,
+    result,
+    `token ${result['id']} created for ${user}; it is shown only once`,
+    `${result['token']}\n`,
+  )
+}
+
+export async function tokenListCommand(context: CommandContext): Promise<void> {
+  await using service = await userServiceOf(context)
+  const document = await service.list('tokens')
+  await show(context, document, () => {
+    const rows = rowsOf(document, 'tokens').map(({ id, user, createdAtMs, description }) => [
+      String(id),
+      String(user),
+      new Date(Number(createdAtMs)).toISOString().replace(/\.\d+Z$/, 'Z'),
+      escapeCommands(String(description ?? '-')),
+    ])
+    return textTable(['id', 'user', 'created', 'description'], rows)
+  })
+}
+
+export async function tokenRevokeCommand(context: CommandContext, id: string): Promise<void> {
+  // The message does not repeat the argument, which may be the whole token.
+  if (!/^[0-9a-f]{16}$/.test(id))
+    throw new SunwiseError('BAD_USER', 'Give the id of the token: the 16 digits after "sunwise_". See "token list"')
+  await using service = await userServiceOf(context)
+  await report(context, await service.revokeToken(id), `token ${id} revoked`)
+}
+
+function checkName(name: string): void {
+  // The message does not repeat the argument, which may be NAME:PASSWORD.
+  if (!isUserName(name)) throw new SunwiseError('BAD_USER', `The name of a user must have ${userNameRule}`)
+}
+
+function parseBuckets(text: string): readonly string[] | undefined {
+  const names = text.split(',').map((name) => name.trim())
+  return names.every(isBucketName) ? [...new Set(names)].sort() : undefined
+}
+
+/** Says what was done, and which members do not apply it yet. */
+async function report(context: CommandContext, result: Row, done: string, output = ''): Promise<void> {
+  await show(context, result, () => output)
+  if (context.output === 'json') return
+  note(context.terminal, done)
+  const unconfirmed = rowsOf(result, 'unconfirmed')
+  if (unconfirmed.length > 0)
+    note(
+      context.terminal,
+      `warning: these members did not confirm, and apply it when they return: ${unconfirmed.join(', ')}`,
+    )
+}
