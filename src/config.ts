@@ -124,6 +124,8 @@ export const Limits = {
   /** Users of a cluster, and tokens of all users together. One more is 409 CONFLICT. */
   usersMax: 200,
   tokensMax: 500,
+  /** Tokens that a user may have and still create one itself, so that it cannot use up all. */
+  ownTokensMax: 16,
   /** Buckets that one user can be limited to. */
   userBucketsMax: 16,
   userNameBytesMax: 64,

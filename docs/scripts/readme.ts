@@ -161,6 +161,7 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   bucketsMax: 'Buckets of a cluster. Above it: `TOO_MANY_BUCKETS`',
   usersMax: 'Users of a cluster. Above it: `CONFLICT`',
   tokensMax: 'Tokens of all users together. Above it: `CONFLICT`',
+  ownTokensMax: 'Tokens up to which a user without the role `admin` can create its own. Above it: `CONFLICT`',
   userBucketsMax: 'Buckets that one user is limited to. Above it: `BAD_USER`',
   userNameBytesMax: 'Length of a user name. Above it: `BAD_USER`',
   tokenDescriptionBytesMax: 'Length of the description of a token. Above it: `BAD_USER`',
@@ -398,15 +399,16 @@ export async function commandFlags(): Promise<ReadonlyMap<string, ReadonlySet<st
 
 // Routes.
 
-/** Returns one row per route: its summary, query parameters and status codes. */
+/** Returns one row per route: its summary, role, query parameters and status codes. */
 export function routeTable(): string {
-  const rows = routes.map(({ method, path, summary, query = [], responses }) => [
+  const rows = routes.map(({ method, path, access, summary, query = [], responses }) => [
     `\`${method} ${path}\``,
     summary,
+    access === 'public' ? 'none' : `\`${access}\``,
     query.map((name) => `\`${name}\``).join(' '),
     Object.keys(responses).join(' '),
   ])
-  return table(['Route', 'What', 'Query', 'Responses'], rows)
+  return table(['Route', 'What', 'Role', 'Query', 'Responses'], rows)
 }
 
 // Shell sessions.

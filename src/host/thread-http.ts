@@ -75,7 +75,7 @@ export async function startThreadHttp(
   }
   const options: HttpServerOptions = {
     authenticator: new Authenticator({
-      users: { version: 0, isOpen: true, find: () => undefined, findToken: () => undefined },
+      users: runtime.users,
       allowsOpenStore: http.insecure || isLoopback(where.host),
       memory: http.loginMemory,
       clock: runtime.clock,
@@ -84,6 +84,7 @@ export async function startThreadHttp(
     coordinator: runtime.coordinator,
     cluster: runtime.cluster,
     buckets: runtime.buckets,
+    users: runtime.users,
     clock: runtime.clock,
     limits: http.limits,
     counters: counters[listener]!,

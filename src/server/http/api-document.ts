@@ -16,9 +16,10 @@ const description =
   'Every GET serves HEAD, too. Unknown query parameters are refused.'
 
 /** Returns the error codes of a route: its own, and those that follow from its declaration. */
-function errorsOf({ errors = [], method, path, body }: Route): Set<ErrorCode> {
+function errorsOf({ errors = [], access, method, path, body }: Route): Set<ErrorCode> {
   const codes: ErrorCode[] = [...errors, 'BAD_REQUEST', 'BAD_HOST', 'METHOD_NOT_ALLOWED', 'REQUEST_TIMEOUT']
   codes.push('URI_TOO_LONG', 'HEADERS_TOO_LARGE', 'INTERNAL')
+  if (access !== 'public') codes.push('UNAUTHENTICATED', 'FORBIDDEN', 'TOO_MANY_LOGINS')
   if (path.includes('{bucket}')) codes.push('BAD_BUCKET')
   if (method !== 'GET' && method !== 'HEAD') codes.push('ORIGIN_REFUSED')
   if (body !== undefined) codes.push('UNPROCESSABLE', 'UNSUPPORTED_MEDIA_TYPE', 'REQUEST_TOO_LARGE')
@@ -43,7 +44,7 @@ function headersOf<Name extends string>(names: readonly Name[], meanings: Readon
 }
 
 function schemaOf(route: Route, tag: string): FastifySchema {
-  const { operationId, summary, method, headers = [], streamedBody } = route
+  const { operationId, summary, access, method, headers = [], streamedBody } = route
   const responses = Object.entries({ ...problemsOf(route), ...route.responses }).map(([status, response]) => [
     status,
     {
@@ -58,6 +59,8 @@ function schemaOf(route: Route, tag: string): FastifySchema {
     operationId,
     summary,
     tags: [tag],
+    // OpenAPI 3.1 lists the required roles in place of scopes.
+    security: access === 'public' ? [] : [{ basic: [access] }, { bearer: [access] }],
     headers: object(headersOf(headers, requestHeaders)),
     ...(body === undefined ? {} : { body }),
     response: Object.fromEntries(responses),
@@ -98,6 +101,9 @@ export async function apiDocument(
       openapi: '3.1.0',
       // Relative to this document, because a proxy may serve the API below a path.
       servers: [{ url: '.' }],
+      components: {
+        securitySchemes: { basic: { type: 'http', scheme: 'basic' }, bearer: { type: 'http', scheme: 'bearer' } },
+      },
       info: { title: 'Sunwise', version, license: { name: 'Apache-2.0' }, description },
     },
   })

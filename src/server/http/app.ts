@@ -11,12 +11,14 @@
 import type { IncomingMessage } from 'node:http'
 import Fastify, { type FastifyInstance, type FastifyReply, type FastifyRequest } from 'fastify'
 import { assert } from '../../base/assert.ts'
+import { roles } from '../../cluster/names.ts'
 import { Limits } from '../../config.ts'
+import { authorize, refuse } from './access.ts'
 import { checkWriteFields } from './field-checks.ts'
 import { readJsonBody } from './json-body.ts'
 import type { NodeRequest } from './node-request.ts'
 import { checkRequest } from './request-checks.ts'
-import { accessRules, type Route, type RouteInput } from './route.ts'
+import type { Access, Route, RouteInput } from './route.ts'
 import { compileValidator, requestSchemaOf, urlOf } from './route-schema.ts'
 import { routes } from './routes.ts'
 
@@ -63,24 +65,38 @@ function routedPathOf({ url = '', method }: IncomingMessage): string {
   return path.startsWith('/') ? path.replace(/[%#]/g, encodeURIComponent) : '/'
 }
 
+/** Runs before any body is read, and before a response shows whether a route or a bucket exists. */
 function onRequest(routed: FastifyRequest, reply: FastifyReply, proceed: () => void): void {
   const request = requestOf(routed)
   const { route } = routed.routeOptions.config
+  const fail = (thrown: unknown): void => refuse(takeOver(routed, reply), thrown)
   try {
     if (route?.isProbe !== true) checkRequest(request)
   } catch (thrown) {
-    return takeOver(routed, reply).crash(thrown)
+    return fail(thrown)
   }
-  proceed()
+  ifAllowed(routed, route?.access ?? 'monitor', proceed, fail)
+}
+
+function ifAllowed(
+  routed: FastifyRequest,
+  access: Access,
+  proceed: () => void,
+  fail?: (thrown: unknown) => void,
+): void {
+  const { bucket } = routed.params as { readonly bucket?: string }
+  if (access === 'public') proceed()
+  else authorize(requestOf(routed), access, bucket, () => proceed(), fail)
 }
 
 function handle(route: Route, routed: FastifyRequest, reply: FastifyReply): void {
   const request = takeOver(routed, reply)
   const { params, query } = routed as unknown as RouteInput<unknown>
+  const run = (body: unknown): void => route.handle(request, { params, query, body })
   try {
     if (!request.safe && route.isProbe !== true) checkWriteFields(request.fields, route)
-    if (route.body === undefined) route.handle(request, { params, query, body: undefined })
-    else readJsonBody(request, route.body, (body) => route.handle(request, { params, query, body }))
+    if (route.body === undefined) run(undefined)
+    else readJsonBody(request, route.body, (body) => ifAllowed(routed, route.access, () => run(body)))
   } catch (thrown) {
     request.crash(thrown)
   }
@@ -125,7 +141,7 @@ export function createFastify(served: readonly Route[]): FastifyInstance {
     fastify.addHttpMethod(method, { hasBody: false, overrideExisting: true })
   }
   fastify.addHook('onRoute', ({ method, url, config }) => {
-    const isDeclared = accessRules.some((access) => access === config?.route?.access)
+    const isDeclared = ['public', ...roles].some((access) => access === config?.route?.access)
     if (!isDeclared) throw new Error(`The route ${method} ${url} must declare its access`)
   })
   fastify.addHook('onRequest', onRequest)

@@ -11,6 +11,8 @@ import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { checkQuorum } from '../../replication/quorum.ts'
 import type { BatchOperation, BatchResult } from '../../replication/requests.ts'
+import type { Caller } from '../auth/caller.ts'
+import { authorize, forbidden, withCaller } from './access.ts'
 import { batchOperationOf } from './batch-operation.ts'
 import type { Front } from './front.ts'
 import { responseHeaders } from './header-names.ts'
@@ -68,8 +70,11 @@ class BatchPlan {
   readonly operations: BatchOperation[] = []
   readonly #errors: (SunwiseError | undefined)[] = []
   readonly #valueBytesMax: number
+  readonly #writeError: SunwiseError | undefined
 
-  constructor(valueBytesMax: number) {
+  /** `writeError` refuses each put and delete. */
+  constructor(valueBytesMax: number, writeError: SunwiseError | undefined) {
+    this.#writeError = writeError
     this.#valueBytesMax = valueBytesMax
   }
 
@@ -83,7 +88,9 @@ class BatchPlan {
       return new SunwiseError('REQUEST_TOO_LARGE', `A batch may have at most ${Limits.batchOperationsMax} operations`)
     }
     try {
-      this.operations.push(batchOperationOf(element, this.#valueBytesMax))
+      const operation = batchOperationOf(element, this.#valueBytesMax)
+      if (operation.op !== 'get' && this.#writeError !== undefined) throw this.#writeError
+      this.operations.push(operation)
       this.#errors.push(undefined)
     } catch (thrown) {
       if (!(thrown instanceof SunwiseError)) throw thrown
@@ -179,10 +186,10 @@ export const batchRoute: Route = {
     'RESPONSE_LIMIT',
     'UNPROCESSABLE',
   ],
-  handle: handleBatch,
+  handle: (request, input) => withCaller(request, (caller) => handleBatch(request, caller, input)),
 }
 
-function handleBatch(request: NodeRequest, { params, query }: RouteInput<unknown>): void {
+function handleBatch(request: NodeRequest, caller: Caller, { params, query }: RouteInput<unknown>): void {
   const { front } = request
   const bucket = findBucket(front, params.bucket)
   checkQuorum('r', query.r, bucket)
@@ -195,13 +202,36 @@ function handleBatch(request: NodeRequest, { params, query }: RouteInput<unknown
   const inLines = mediaType === lineType
   const session = request.fields.session === undefined ? undefined : parseSession(request.fields.session)
   const outLines = inLines || acceptsLines(request.fields.accept)
-  const plan = new BatchPlan(Math.min(front.limits.valueBytesMax, bucket.valueBytesMax))
+  const writeError = caller.may('write', bucket.name) ? undefined : forbidden(caller, 'write', bucket.name)
+  const plan = new BatchPlan(Math.min(front.limits.valueBytesMax, bucket.valueBytesMax), writeError)
   const limits = { bytesMax: Limits.batchBytesMax, depthMax: Limits.jsonDepthMax, membersMax: operationMembersMax }
   const elements = new JsonElements(inLines ? 'lines' : 'array', limits, (element) => plan.add(element))
   /** Refuses the whole request and names the faulty operation. */
   const refuse = (error: SunwiseError): void => {
     request.fail(
       new SunwiseError(error.code, error.message, { outcome: 'none', extra: { index: plan.length, ...error.extra } }),
+    )
+  }
+  const run = (): void => {
+    if (plan.operations.length === 0) {
+      writeResults(request, outLines, query.receipt, plan.merge([]))
+      return
+    }
+    const { timeoutMs, r, w, sloppy, durability } = query
+    const options = { timeoutMs, r, w, sloppy, durability, session }
+    request.whenMemoryIsFree(bytesExpected(front, plan.operations), timeoutMs, (ended) =>
+      front.coordinator.batch(bucket, plan.operations, options, (failure, results) => {
+        try {
+          if (results === undefined) request.crash(failure)
+          else {
+            noteReads(front, results)
+            writeResults(request, outLines, query.receipt, plan.merge(results))
+          }
+        } catch (thrown) {
+          request.crash(thrown)
+        }
+        ended()
+      }),
     )
   }
   readBody(request, Limits.batchBytesMax, 'REQUEST_TOO_LARGE', {
@@ -213,26 +243,7 @@ function handleBatch(request: NodeRequest, { params, query }: RouteInput<unknown
         refuse(error)
         return
       }
-      if (plan.operations.length === 0) {
-        writeResults(request, outLines, query.receipt, plan.merge([]))
-        return
-      }
-      const { timeoutMs, r, w, sloppy, durability } = query
-      const options = { timeoutMs, r, w, sloppy, durability, session }
-      request.whenMemoryIsFree(bytesExpected(front, plan.operations), timeoutMs, (ended) =>
-        front.coordinator.batch(bucket, plan.operations, options, (failure, results) => {
-          try {
-            if (results === undefined) request.crash(failure)
-            else {
-              noteReads(front, results)
-              writeResults(request, outLines, query.receipt, plan.merge(results))
-            }
-          } catch (thrown) {
-            request.crash(thrown)
-          }
-          ended()
-        }),
-      )
+      authorize(request, plan.operations.every(({ op }) => op === 'get') ? 'read' : 'write', bucket.name, run)
     },
   })
 }

@@ -5,6 +5,7 @@
 import { formatDurationMs } from '../../base/duration.ts'
 import type { BucketProperties } from '../../cluster/topology/buckets.ts'
 import type { Bucket } from '../../replication/requests.ts'
+import { withCaller } from './access.ts'
 import { bodySchema } from './json-body.ts'
 import { findBucket } from './key-routes.ts'
 import { parseTtlMs } from './query.ts'
@@ -49,7 +50,7 @@ const listBuckets: Route = {
   operationId: 'listBuckets',
   method: 'GET',
   path: '/v1/buckets',
-  access: 'user',
+  access: 'monitor',
   summary: 'Lists buckets and their properties',
   responses: {
     200: jsonResponse(
@@ -57,7 +58,11 @@ const listBuckets: Route = {
       object({ buckets: listOf(bucketSchema) }, ['buckets']),
     ),
   },
-  handle: (request) => respondWith(request, { buckets: request.front.buckets.all().map(bucketJson) }),
+  handle: (request) =>
+    withCaller(request, (caller) => {
+      const buckets = request.front.buckets.all().filter(({ name }) => caller.may('monitor', name))
+      respondWith(request, { buckets: buckets.map(bucketJson) })
+    }),
 }
 
 const getBucket: Route = {

@@ -18,7 +18,7 @@ import { documents } from './cluster-schemas.ts'
 import { bodySchema } from './json-body.ts'
 import { findBucket } from './key-routes.ts'
 import type { NodeRequest } from './node-request.ts'
-import { type Access, jsonResponse, type Route, responding } from './route.ts'
+import { jsonResponse, type Route, responding } from './route.ts'
 import { flag, type Schema } from './schemas.ts'
 import { KeyDecoder } from './target.ts'
 
@@ -29,13 +29,16 @@ function clusterOf({ front: { cluster } }: NodeRequest): ClusterRequests {
   throw new SunwiseError('CONFLICT', 'This node is not part of a cluster; start it with --peer')
 }
 
-/** Declares a route that returns a document about the whole cluster. */
-function queryRoute(operationId: string, about: ClusterSubject, access: Access, summary: string): Route {
+/**
+ * Declares a route that returns a document about the whole cluster. Clients need members and ring to
+ * find replicas, so every user gets these documents. They must not name a bucket or a key.
+ */
+function queryRoute(operationId: string, about: ClusterSubject, summary: string): Route {
   return {
     operationId,
     method: 'GET',
     path: about === 'plan' ? '/v1/cluster/plan' : `/v1/${about}`,
-    access,
+    access: 'monitor',
     summary,
     responses: { 200: jsonResponse('The current view of this node', documents[about]) },
     errors,
@@ -127,12 +130,11 @@ function memberChange(intent: MemberIntent, mode: ChangeMode = 'now'): ClusterCh
 }
 
 export const clusterRoutes: readonly Route[] = [
-  // Clients need the members and the ring to send requests to replicas. They name no bucket.
-  queryRoute('getCluster', 'cluster', 'user', 'Returns the members, and whether data moves'),
-  queryRoute('getNodes', 'nodes', 'user', 'Returns the nodes, and whether they are alive'),
-  queryRoute('getRing', 'ring', 'user', 'Returns the replicas of every partition'),
+  queryRoute('getCluster', 'cluster', 'Returns the members, and whether data moves'),
+  queryRoute('getNodes', 'nodes', 'Returns the nodes, and whether they are alive'),
+  queryRoute('getRing', 'ring', 'Returns the replicas of every partition'),
   explainKey,
-  queryRoute('getClusterPlan', 'plan', 'monitor', 'Returns the staged changes, what they move, and their risks'),
+  queryRoute('getClusterPlan', 'plan', 'Returns the staged changes, what they move, and their risks'),
   changeRoute({
     operationId: 'foundCluster',
     name: 'init',
@@ -206,9 +208,9 @@ export const clusterRoutes: readonly Route[] = [
     optional: ['nodeId'],
     changeOf: ({ nodeId }) => ({ type: 'clear', nodeId }),
   }),
-  queryRoute('getTasks', 'tasks', 'monitor', 'Returns the long-running work of all nodes'),
-  queryRoute('getTransfers', 'transfers', 'monitor', 'Returns the partitions and writes in transfer between nodes'),
-  queryRoute('getRepair', 'repair', 'monitor', 'Returns how far replicas differ, the worst first'),
+  queryRoute('getTasks', 'tasks', 'Returns the long-running work of all nodes'),
+  queryRoute('getTransfers', 'transfers', 'Returns the partitions and writes in transfer between nodes'),
+  queryRoute('getRepair', 'repair', 'Returns how far replicas differ, the worst first'),
   {
     operationId: 'repair',
     method: 'POST',

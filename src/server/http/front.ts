@@ -5,6 +5,7 @@
 
 import { ByteBudget } from '../../base/byte-budget.ts'
 import type { ClusterRequests } from '../../cluster/admin-requests.ts'
+import type { UserAdmin } from '../../cluster/topology/users.ts'
 import { type Config, httpBytesMax, Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import type { BucketAdmin, DataRequests } from '../../replication/requests.ts'
@@ -86,6 +87,7 @@ export type FrontOptions = {
   readonly authenticator: Authenticator
   readonly coordinator: DataRequests
   readonly buckets: BucketAdmin
+  readonly users: UserAdmin
   /** Only on a cluster member. */
   readonly cluster?: ClusterRequests | undefined
   readonly clock: Clock
@@ -109,6 +111,7 @@ export class Front {
   readonly credentials: HttpCredentials
   readonly coordinator: DataRequests
   readonly buckets: BucketAdmin
+  readonly users: UserAdmin
   readonly cluster: ClusterRequests | undefined
   readonly clock: Clock
   readonly pauses: PauseDetector
@@ -140,6 +143,7 @@ export class Front {
     this.credentials = new HttpCredentials(options.authenticator)
     this.coordinator = options.coordinator
     this.buckets = options.buckets
+    this.users = options.users
     this.cluster = options.cluster
     this.clock = options.clock
     this.pauses = new PauseDetector(() => options.clock.monotonicMs())

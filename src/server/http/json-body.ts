@@ -14,7 +14,7 @@ import type { ObjectSchema } from './schemas.ts'
 const limits = {
   bytesMax: Limits.propertiesBytesMax,
   depthMax: Limits.jsonDepthMax,
-  membersMax: Limits.bucketsMax + 64,
+  membersMax: Limits.userBucketsMax + 64,
 }
 
 let ajv: Ajv | undefined

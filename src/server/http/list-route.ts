@@ -1,7 +1,7 @@
 /**
  * `GET /v1/kv/{bucket}`: one page of keys or, with `Accept: application/x-ndjson`, the whole bucket
  * with one key per line. A stream requests the next page only when the client has received the one
- * before, and stops when the client disconnects. A stream that fails ends with a line
+ * before. It stops when the client disconnects, or loses its role or its credentials. A stream that fails ends with a line
  * `{"problem":...}` and closes the connection in the middle of the response, so that it does not
  * look complete.
  */
@@ -9,6 +9,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { checkQuorum } from '../../replication/quorum.ts'
 import type { Bucket, Callback, ListedKey, ListOptions, ListPage } from '../../replication/requests.ts'
+import { authorize, refuse } from './access.ts'
 import { encodeBase64Url } from './base64.ts'
 import { findBucket } from './key-routes.ts'
 import { type NodeRequest, slowClientsDetail } from './node-request.ts'
@@ -145,6 +146,10 @@ function streamKeys(request: NodeRequest, bucket: Bucket, query: Readonly<Query>
   const stream = new ResponseStream(request, 200, ['Content-Type', 'application/x-ndjson'])
   const pageKeys = query.values ? streamPageValues : streamPageKeys
   let left = query.limit ?? Number.POSITIVE_INFINITY
+  const fail = (thrown: unknown): void => {
+    if (stream.started) stream.abort(`{"problem":${JSON.stringify(problemOfError(errorOf(thrown)))}}\n`)
+    else refuse(request, thrown)
+  }
   const nextPage = (cursor: Uint8Array | undefined): void => {
     const wholePartitions = query.limit === undefined
     const options = { ...listOptionsOf(query, Math.min(pageKeys, left), cursor), wholePartitions }
@@ -153,10 +158,7 @@ function streamKeys(request: NodeRequest, bucket: Bucket, query: Readonly<Query>
         // At most one part of the previous page is still unsent.
         request.releaseResponse()
         if (page === undefined || !request.reserveResponse(bytesOf(page))) {
-          const coded = page === undefined ? errorOf(error) : new SunwiseError('OVERLOADED', slowClientsDetail)
-          if (stream.started) stream.abort(`{"problem":${JSON.stringify(problemOfError(coded))}}\n`)
-          else request.crash(coded)
-          return
+          return fail(page === undefined ? error : new SunwiseError('OVERLOADED', slowClientsDetail))
         }
         let index = 0
         const go = (): void => {
@@ -173,7 +175,7 @@ function streamKeys(request: NodeRequest, bucket: Bucket, query: Readonly<Query>
           else {
             // Send the collected text first, so that it does not wait for the next page.
             stream.flush()
-            stream.whenReady(() => nextPage(page.cursor))
+            stream.whenReady(() => authorize(request, 'read', bucket.name, () => nextPage(page.cursor), fail))
           }
         }
         go()

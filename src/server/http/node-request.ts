@@ -104,6 +104,10 @@ export class NodeRequest {
     this.#connection = connection
   }
 
+  get remoteAddress(): string | undefined {
+    return this.#connection.socket.remoteAddress
+  }
+
   /** Whether a response was started. */
   get begun(): boolean {
     return this.#begun

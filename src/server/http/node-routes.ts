@@ -61,7 +61,7 @@ export const nodeRoutes: readonly Route[] = [
     operationId: 'getVersion',
     method: 'GET',
     path: '/version',
-    access: 'user',
+    access: 'monitor',
     summary: 'Returns the version and the id of the node',
     responses: {
       200: jsonResponse(
@@ -78,7 +78,7 @@ export const nodeRoutes: readonly Route[] = [
     operationId: 'getLimits',
     method: 'GET',
     path: '/v1/limits',
-    access: 'user',
+    access: 'monitor',
     summary: 'Returns the limits of keys, values and requests',
     responses: {
       200: jsonResponse('Bytes, milliseconds and counts', { type: 'object', additionalProperties: integer }),

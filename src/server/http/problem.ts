@@ -78,7 +78,9 @@ export function problemOf(fields: ProblemFields): Record<string, unknown> {
   if (fields.target !== undefined) {
     const questionMark = fields.target.indexOf('?')
     const path = questionMark === -1 ? fields.target : fields.target.slice(0, questionMark)
-    problem['instance'] = path.slice(0, instanceCharactersMax)
+    // A client may send a token in place of its id.
+    const shown = path.startsWith('/v1/tokens/') ? '/v1/tokens' : path
+    problem['instance'] = shown.slice(0, instanceCharactersMax)
   }
   if (fields.extra !== undefined) {
     for (const [name, value] of Object.entries(fields.extra)) {

@@ -17,6 +17,7 @@ const conditionName = /^if(?:-|$)/i
 export class RequestFields {
   host: string | undefined = undefined
   origin: string | undefined = undefined
+  authorization: string | undefined = undefined
   accept: string | undefined = undefined
   prefer: string | undefined = undefined
   expect: string | undefined = undefined
@@ -69,6 +70,10 @@ export class RequestFields {
       case 'origin':
         if (this.origin !== undefined) this.repeated = name
         this.origin = value
+        break
+      case 'authorization':
+        if (this.authorization !== undefined) this.repeated = name
+        this.authorization = value
         break
       case 'accept':
         this.accept = this.accept === undefined ? value : `${this.accept}, ${value}`

@@ -1,15 +1,29 @@
 /** Turns the declaration of a route into fastify's schemas, and these into validators. */
 import type { FastifySchema, FastifySchemaCompiler } from 'fastify'
-import { bucketNameRule } from '../../cluster/names.ts'
+import { SunwiseError } from '../../base/errors.ts'
+import { bucketNameRule, isUserName, userNameRule } from '../../cluster/names.ts'
 import { Limits } from '../../config.ts'
 import { parseQuery, type QueryName, queryParameters } from './query.ts'
 import type { Route } from './route.ts'
 import { type ObjectSchema, object, type Schema, text } from './schemas.ts'
 import { bucketNameOf } from './target.ts'
 
+function userNameOf(segment: string): string {
+  const name = segment.replace(/%[0-7][0-9a-f]/gi, decodeURIComponent)
+  if (isUserName(name)) return name
+  throw new SunwiseError('BAD_USER', `The name of the user is not ${userNameRule}`)
+}
+
+function tokenIdOf(segment: string): string {
+  if (/^[0-9a-f]{16}$/.test(segment)) return segment
+  throw new SunwiseError('BAD_USER', 'The id of a token has sixteen hexadecimal digits. See "sunwise token list"')
+}
+
 /** The parameters of paths. `parse` gets the raw segment. */
 const pathParameters: Readonly<Record<string, { readonly schema: Schema; parse(segment: string): string }>> = {
   bucket: { schema: { ...text, description: bucketNameRule }, parse: bucketNameOf },
+  name: { schema: { ...text, description: userNameRule }, parse: userNameOf },
+  id: { schema: { ...text, description: 'The id of a token: sixteen hexadecimal digits' }, parse: tokenIdOf },
   key: {
     schema: {
       ...text,

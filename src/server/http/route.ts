@@ -3,17 +3,17 @@
  * gives the access rule, the schemas that validate requests, and the OpenAPI document.
  */
 import type { ErrorCode } from '../../base/errors.ts'
+import type { Action } from '../auth/caller.ts'
 import type { RequestHeaderName, ResponseHeaderName } from './header-names.ts'
 import type { NodeRequest } from './node-request.ts'
 import type { Query, QueryName } from './query.ts'
 import type { ObjectSchema, Schema } from './schemas.ts'
 
 /**
- * Who may call a route: anybody, any user, or users who may perform an action. If the path has a
- * `{bucket}`, the action applies to that bucket. Otherwise it applies to the whole store.
+ * Who may call a route: anybody, or users who have a role. If the path has a `{bucket}`, they need
+ * the role for that bucket, and otherwise for the whole store (`Caller.may`).
  */
-export const accessRules = ['public', 'user', 'monitor', 'read', 'write', 'admin'] as const
-export type Access = (typeof accessRules)[number]
+export type Access = 'public' | Action
 
 /** The validated parts of a request. */
 export type RouteInput<Body> = {

@@ -5,6 +5,7 @@ import { clusterRoutes } from './cluster-routes.ts'
 import { listRoute } from './list-route.ts'
 import { nodeRoutes } from './node-routes.ts'
 import { jsonResponse, type Route, respondWith } from './route.ts'
+import { userRoutes } from './user-routes.ts'
 import { valueRoutes } from './value-routes.ts'
 
 let openApi: Promise<unknown> | undefined
@@ -13,7 +14,7 @@ const getOpenApi: Route = {
   operationId: 'getOpenApi',
   method: 'GET',
   path: '/openapi.json',
-  access: 'user',
+  access: 'monitor',
   summary: 'Returns this description of the API',
   responses: { 200: jsonResponse('An OpenAPI 3.1 document', { type: 'object' }) },
   handle(request) {
@@ -25,6 +26,7 @@ const getOpenApi: Route = {
 const routesByTag: Readonly<Record<string, readonly Route[]>> = {
   keys: [...valueRoutes, listRoute, batchRoute],
   buckets: bucketRoutes,
+  users: userRoutes,
   cluster: clusterRoutes,
   node: [...nodeRoutes, getOpenApi],
 }

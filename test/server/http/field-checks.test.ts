@@ -41,7 +41,11 @@ test('No route that changes something ignores a condition, a context or a sessio
   for (const { method, path, headers } of writes) {
     for (const name of ['If-Match', 'If-None-Match', 'Sunwise-Context', 'Sunwise-Session'] as const) {
       if (headers?.includes(name)) continue
-      const { detail } = await harness.json(method, path.replace('{bucket}', 'default'), { headers: { [name]: '*' } })
+      const { detail } = await harness.json(
+        method,
+        path.replace(/\{(name|id)\}/, '0123456789abcdef').replace('{bucket}', 'default'),
+        { headers: { [name]: '*' } },
+      )
       assert.match(String(detail), new RegExp(`'${name}' is not supported by this route`), path)
     }
   }

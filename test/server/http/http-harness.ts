@@ -32,6 +32,7 @@ export function limitsFor(valueBytesMax: number): HttpLimits {
 export class Harness {
   readonly coordinator = new FakeCoordinator()
   readonly buckets = new FakeBuckets()
+  readonly users = new FakeUsers()
   readonly counters = new HttpCounters()
   readonly logged: string[] = []
   readonly live: string[] = []
@@ -43,7 +44,8 @@ export class Harness {
   constructor(options: Partial<HttpServerOptions> = {}) {
     this.server = createHttpServer({
       descriptors: { isTooMany: () => false },
-      authenticator: authenticatorOf(new FakeUsers()),
+      authenticator: authenticatorOf(this.users),
+      users: this.users,
       coordinator: this.coordinator,
       buckets: this.buckets,
       clock: {

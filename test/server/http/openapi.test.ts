@@ -14,7 +14,11 @@ type Document = {
   readonly paths: Readonly<Record<string, Readonly<Record<string, Operation>>>>
 }
 
-const concrete = (path: string) => path.replace('{key}', 'some/key').replace(/\{\w+\}/, 'default')
+const concrete = (path: string) =>
+  path
+    .replace('{key}', 'some/key')
+    .replace('{id}', '0123456789abcdef')
+    .replace(/\{\w+\}/, 'default')
 const probes = new Set(routes.filter(({ isProbe }) => isProbe).map(({ path }) => path))
 
 async function documentText(): Promise<string> {

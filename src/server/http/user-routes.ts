@@ -1,0 +1,207 @@
+/**
+ * Users and their tokens. An admin of all buckets manages all of them. Other users manage only their
+ * own password and tokens. No response has a hash, and only the one that creates a token has its
+ * secret.
+ */
+import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
+import { bucketNameRule, type Role, roles } from '../../cluster/names.ts'
+import { describeToken, describeUser, type UserChange, type UserChangeResult } from '../../cluster/topology/users.ts'
+import { Limits } from '../../config.ts'
+import type { Caller } from '../auth/caller.ts'
+import { hashPassword } from '../auth/passwords.ts'
+import { createToken } from '../auth/tokens.ts'
+import { authorize, forbidden, withCaller } from './access.ts'
+import { bodySchema } from './json-body.ts'
+import type { NodeRequest } from './node-request.ts'
+import { jsonResponse, type Route, responding, respondWith } from './route.ts'
+import { integer, listOf, named, object, text } from './schemas.ts'
+
+const errors: readonly ErrorCode[] = ['BAD_USER', 'CONFLICT', 'NOT_READY', 'OVERLOADED', 'TIMEOUT']
+
+const userMembers = {
+  name: text,
+  role: { enum: roles, description: `one of ${roles.join(', ')}` },
+  buckets: {
+    type: ['array', 'null'],
+    items: { ...text, description: bucketNameRule },
+    minItems: 1,
+    maxItems: Limits.userBucketsMax,
+    description: `a list of 1 to ${Limits.userBucketsMax} bucket names, or null for all buckets`,
+  },
+}
+const tokenMembers = { id: text, user: text, description: { type: ['string', 'null'] }, createdAtMs: integer }
+const password = {
+  ...text,
+  writeOnly: true,
+  description: `a text of at least ${Limits.passwordCharactersMin} characters`,
+}
+const unconfirmed = {
+  ...listOf(text),
+  description: 'Names of the members that have not applied the change yet. They apply it when they return',
+}
+const whole = (members: Parameters<typeof object>[0]) => object(members, Object.keys(members))
+const changed = named('UsersChanged', whole({ unconfirmed }))
+const changedUser = named('ChangedUser', whole({ ...userMembers, unconfirmed }))
+
+/** Makes a change, and responds with `document` and the members that have not applied it. */
+function change(request: NodeRequest, change: UserChange, document: object = {}): void {
+  const respond = ({ created, unconfirmed }: UserChangeResult): void => {
+    const status = created || change.type === 'createToken' ? 201 : 200
+    request.respondJson(status, [], JSON.stringify({ ...document, unconfirmed }))
+  }
+  request.front.users.change(change, responding(request, respond))
+}
+
+/**
+ * Checks that the caller may give a user a new password or token. A user needs its password for
+ * that. Otherwise a stolen token could create credentials that outlast its revocation.
+ * @throws SunwiseError `FORBIDDEN`
+ */
+function checkMayIssue(request: NodeRequest, caller: Caller, user: string): void {
+  if (caller.may('admin')) return
+  if (caller.name !== user) throw forbidden(caller, 'admin', undefined)
+  if (/^basic /i.test(request.fields.authorization ?? '')) return
+  const detail = 'Only the token of an admin can set a password or create a token. Log in with your password'
+  throw new SunwiseError('FORBIDDEN', detail)
+}
+
+/** Calls `use` with the hash of a password. Hashes wait in a queue, so `use` checks access again. */
+function withHash(request: NodeRequest, password: string, use: (passwordHash: string) => void): void {
+  hashPassword(password)
+    .then(use)
+    .catch((thrown) => request.crash(thrown))
+}
+
+const listUsers: Route = {
+  operationId: 'listUsers',
+  method: 'GET',
+  path: '/v1/users',
+  access: 'admin',
+  summary: 'Lists users and their roles',
+  responses: { 200: jsonResponse('All users', whole({ users: listOf(whole(userMembers)) })) },
+  handle: (request) => respondWith(request, { users: request.front.users.all().map(describeUser) }),
+}
+
+const putUser: Route<{ readonly role: Role; readonly buckets?: string[] | null; readonly password?: string }> = {
+  operationId: 'putUser',
+  method: 'PUT',
+  path: '/v1/users/{name}',
+  access: 'admin',
+  summary: 'Creates a user, or replaces its role and buckets. Only a new user needs a password',
+  body: bodySchema({ role: userMembers.role, buckets: userMembers.buckets, password }, ['role']),
+  responses: { 200: jsonResponse('Changed', changedUser), 201: jsonResponse('Created', changedUser) },
+  errors,
+  handle(request, { params: { name }, body }) {
+    const user = { name, role: body.role, buckets: body.buckets ? [...new Set(body.buckets)].sort() : undefined }
+    const put = (passwordHash?: string): void =>
+      authorize(request, 'admin', undefined, () =>
+        change(request, { type: 'putUser', ...user, passwordHash }, describeUser(user)),
+      )
+    if (body.password === undefined) put()
+    else withHash(request, body.password, put)
+  },
+}
+
+const deleteUser: Route = {
+  operationId: 'deleteUser',
+  method: 'DELETE',
+  path: '/v1/users/{name}',
+  access: 'admin',
+  summary: 'Removes a user and revokes its tokens',
+  responses: { 200: jsonResponse('Removed', changed) },
+  errors: [...errors, 'USER_NOT_FOUND'],
+  handle: (request, { params: { name } }) => change(request, { type: 'deleteUser', name }),
+}
+
+const setPassword: Route<{ readonly password: string }> = {
+  operationId: 'setPassword',
+  method: 'PUT',
+  path: '/v1/users/{name}/password',
+  access: 'monitor',
+  summary: 'Sets your own password. An admin sets that of any user',
+  body: bodySchema({ password }, ['password']),
+  responses: { 200: jsonResponse('Set', changed) },
+  errors: [...errors, 'USER_NOT_FOUND'],
+  handle(request, { params: { name }, body }) {
+    const ifAllowed = (act: () => void): void =>
+      withCaller(request, (caller) => {
+        checkMayIssue(request, caller, name)
+        act()
+      })
+    const set = (passwordHash: string): void =>
+      ifAllowed(() => change(request, { type: 'setPassword', name, passwordHash }))
+    ifAllowed(() => withHash(request, body.password, set))
+  },
+}
+
+const listTokens: Route = {
+  operationId: 'listTokens',
+  method: 'GET',
+  path: '/v1/tokens',
+  access: 'monitor',
+  summary: 'Lists your own tokens. An admin gets those of all users',
+  responses: { 200: jsonResponse('The tokens, without their secrets', whole({ tokens: listOf(whole(tokenMembers)) })) },
+  handle: (request) =>
+    withCaller(request, (caller) => {
+      const tokens = request.front.users.tokens().filter(({ user }) => caller.may('admin') || user === caller.name)
+      respondWith(request, { tokens: tokens.map(describeToken) })
+    }),
+}
+
+const postToken: Route<{ readonly user?: string; readonly description?: string }> = {
+  operationId: 'createToken',
+  method: 'POST',
+  path: '/v1/tokens',
+  access: 'monitor',
+  summary: 'Creates a token for yourself. An admin creates one for any user',
+  body: bodySchema({
+    user: { ...text, description: 'the name of a user' },
+    description: { ...text, description: 'a text that says what the token is for' },
+  }),
+  responses: {
+    201: jsonResponse(
+      'Created. No other response has the secret',
+      whole({ ...tokenMembers, token: text, unconfirmed }),
+    ),
+  },
+  errors: [...errors, 'USER_NOT_FOUND'],
+  handle: (request, { body }) =>
+    withCaller(request, (caller) => {
+      const { users, clock } = request.front
+      const { user = caller.name, description } = body
+      checkMayIssue(request, caller, user)
+      if (!caller.may('admin') && users.tokens().filter((token) => token.user === user).length >= Limits.ownTokensMax) {
+        const detail = `Cannot create a token: you have ${Limits.ownTokensMax}. Revoke one, or ask an admin`
+        throw new SunwiseError('CONFLICT', detail)
+      }
+      const { id, hash, secret } = createToken()
+      const token = { id, user, description, createdAtMs: Math.floor(clock.epochMs()), hash }
+      change(request, { type: 'createToken', token }, { ...describeToken(token), token: secret })
+    }),
+}
+
+const revokeToken: Route = {
+  operationId: 'revokeToken',
+  method: 'DELETE',
+  path: '/v1/tokens/{id}',
+  access: 'monitor',
+  summary: 'Revokes one of your own tokens. An admin revokes any token',
+  responses: { 200: jsonResponse('Revoked', changed) },
+  errors: [...errors, 'TOKEN_NOT_FOUND'],
+  handle: (request, { params: { id } }) =>
+    withCaller(request, (caller) => {
+      const isAllowed = caller.may('admin') || request.front.users.findToken(id)?.user === caller.name
+      if (!isAllowed) throw forbidden(caller, 'admin', undefined)
+      change(request, { type: 'revokeToken', id })
+    }),
+}
+
+export const userRoutes: readonly Route[] = [
+  listUsers,
+  putUser,
+  deleteUser,
+  setPassword,
+  listTokens,
+  postToken,
+  revokeToken,
+]

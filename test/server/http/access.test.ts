@@ -1,0 +1,188 @@
+import assert from 'node:assert/strict'
+import { connect } from 'node:net'
+import { test } from 'node:test'
+import type { ClusterRequests } from '../../../src/cluster/admin-requests.ts'
+import { type Role, roles } from '../../../src/cluster/names.ts'
+import { createFastify } from '../../../src/server/http/app.ts'
+import type { Route } from '../../../src/server/http/route.ts'
+import { routes } from '../../../src/server/http/routes.ts'
+import { until } from '../../support/wait.ts'
+import { Harness, problemCodeOf, statusesOf } from './http-harness.ts'
+
+const json = { 'Content-Type': 'application/json' }
+const bearer = ({ secret }: { readonly secret: string }) => ({ Authorization: `Bearer ${secret}` })
+const cluster: ClusterRequests = { query: (_, done) => done(undefined, {}), change: (_, done) => done(undefined, {}) }
+
+/** Starts a server with an admin, and the buckets `mine` and `theirs`. */
+async function start(): Promise<Harness> {
+  const harness = await Harness.start({ cluster })
+  harness.users.add('root', 'admin')
+  createBuckets(harness)
+  return harness
+}
+
+function createBuckets({ buckets }: Harness): void {
+  for (const name of ['mine', 'theirs']) buckets.put(name, {}, (error) => assert.ifError(error))
+}
+
+/**
+ * The lowest role for each operation, written down independently of the routes. A new route needs
+ * `admin` unless it is listed here. The requests for users and tokens concern another user.
+ */
+const lowestRoles: Readonly<Record<Exclude<Role, 'admin'> | 'public', string>> = {
+  public: 'getLiveness getReadiness',
+  monitor: `getMetrics getVersion getLimits getOpenApi listBuckets getBucket listTokens
+    getCluster getNodes getRing getClusterPlan getTasks getTransfers getRepair`,
+  read: 'getKey headKey listKeys batch explainKey',
+  write: 'putKey deleteKey',
+}
+const lowestRoleOf = ({ operationId }: Route): string =>
+  Object.entries(lowestRoles).find(([, ids]) => ids.split(/\s+/).includes(operationId))?.[0] ?? 'admin'
+
+const methodsOf = ({ method, isProbe }: Route): string[] =>
+  method === 'GET' ? ['GET', 'HEAD', ...(isProbe ? ['OPTIONS'] : [])] : [method]
+
+function call(harness: Harness, route: Route, method: string, bucket: string, headers: Record<string, string>) {
+  const values: Record<string, string> = { bucket, key: 'k', name: 'other', id: '0123456789abcdef' }
+  const bodies: Record<string, string> = { setPassword: '{"password":""}', createToken: '{"user":"other"}' }
+  const body = bodies[route.operationId]
+  const path = route.path.replace(/\{(\w+)\}/g, (_, name) => values[name]!)
+  return harness.call(method, path, body === undefined ? { headers } : { headers: { ...headers, ...json }, body })
+}
+
+test('Every route admits exactly the roles and buckets that it should', async () => {
+  await using harness = await start()
+  for (const [rank, role] of roles.entries()) {
+    for (const limit of [undefined, ['mine']]) {
+      const headers = bearer(harness.users.add(`${role}-${limit ?? 'all'}`, role, limit))
+      for (const route of routes) {
+        const lowest = lowestRoleOf(route)
+        const hasBucket = route.path.includes('{bucket}')
+        for (const bucket of hasBucket ? ['mine', 'theirs', 'absent'] : ['']) {
+          const isInScope = limit === undefined || (hasBucket ? bucket === 'mine' : lowest === 'monitor')
+          const isAllowed = lowest === 'public' || (isInScope && rank >= roles.indexOf(lowest as Role))
+          for (const method of methodsOf(route)) {
+            const { status, body } = await call(harness, route, method, bucket, headers)
+            const what = `${method} ${route.path} in "${bucket}" as ${role} of ${limit ?? 'all'}: ${status} ${body}`
+            assert.ok(status !== 401 && status !== 405 && status < 500, what)
+            assert.equal(status !== 403, isAllowed, what)
+            if (!isAllowed && method !== 'HEAD') assert.equal(JSON.parse(String(body)).role, lowest, what)
+            if (limit !== undefined && bucket !== 'theirs') assert.ok(!body.includes('theirs'), what)
+            createBuckets(harness)
+          }
+        }
+      }
+    }
+  }
+})
+
+test('Without valid credentials, every route but the health checks responds with 401', async () => {
+  await using harness = await start()
+  for (const headers of [{}, { Authorization: 'Digest abc' }]) {
+    for (const route of routes) {
+      for (const method of [...methodsOf(route), 'PATCH', 'PROPFIND']) {
+        const response = await call(harness, route, method, 'absent', headers)
+        const isPublic = lowestRoleOf(route) === 'public' && methodsOf(route).includes(method)
+        assert.equal(response.status, isPublic ? 200 : 401, `${method} ${route.path}`)
+        if (!isPublic) assert.match(String(response.headers['www-authenticate']), /^Basic .*, Bearer /)
+      }
+    }
+  }
+  for (const path of ['/nothing', '/readyz/../version', '/v1/kv/a%20b/%', '/version?x=1', '/healthz#/../metrics'])
+    assert.equal((await harness.call('GET', path)).status, 401, path)
+  assert.equal(harness.coordinator.writes, 0)
+})
+
+test('A route without an access rule cannot be registered', () => {
+  const { access: _, ...open } = routes[0]!
+  assert.throws(() => createFastify([open as Route]), /must declare its access/)
+  assert.throws(() => createFastify(routes).get('/new', () => 'open'), /must declare its access/)
+})
+
+test('The limit to buckets holds however the name is encoded', async () => {
+  await using harness = await start()
+  const headers = bearer(harness.users.add('ada', 'write', ['mine']))
+  for (const [path, status] of [
+    ['%6Dine/k', 204],
+    ['%74heirs/k', 403],
+    ['mine%2F..%2Ftheirs/k', 400],
+    ['%256Dine/k', 400],
+    ['mine;/k', 400],
+    ['/theirs/k', 400],
+  ] as const) {
+    assert.equal((await harness.call('PUT', `/v1/kv/${path}`, { headers, body: 'v' })).status, status, path)
+  }
+  const { buckets } = await harness.json('GET', '/v1/buckets', { headers })
+  assert.deepEqual(
+    (buckets as { name: string }[]).map(({ name }) => name),
+    ['mine'],
+  )
+})
+
+test('A refused request gets no 100 Continue', async () => {
+  await using harness = await start()
+  const reader = `Authorization: ${bearer(harness.users.add('ada', 'read')).Authorization}\r\n`
+  for (const line of ['PUT /v1/kv/mine/k', 'PUT /v1/buckets/mine', 'POST /v1/cluster/leave']) {
+    for (const [header, status] of [
+      ['', 401],
+      [reader, 403],
+    ] as const) {
+      const head = `${line} HTTP/1.1\r\nHost: localhost\r\n${header}Expect: 100-continue\r\nContent-Length: 2\r\n\r\n`
+      assert.deepEqual(statusesOf(await harness.raw([head], { enough: (text) => text.endsWith('}') })), [status])
+    }
+  }
+})
+
+test('A reader may batch gets, and its puts and deletes fail one by one', async () => {
+  await using harness = await start()
+  const headers = { ...json, ...bearer(harness.users.add('ada', 'read', ['mine'])) }
+  const body = '[{"op":"put","key":"a","value":"v"},{"op":"get","key":"a"},{"op":"delete","key":"a"}]'
+  const results = JSON.parse(String((await harness.call('POST', '/v1/batch/mine', { headers, body })).body))
+  assert.deepEqual(
+    results.map(({ status }: { status: number }) => status),
+    [403, 404, 403],
+  )
+  assert.match(results[0].problem.detail, /role "write" for the bucket "mine"/)
+  assert.equal(harness.coordinator.writes, 0)
+})
+
+test('A request whose body arrives after its token was revoked changes nothing', async () => {
+  await using harness = await start()
+  const bodies = { 'PUT /v1/buckets/new': '{}', 'POST /v1/batch/mine': '[{"op":"put","key":"a","value":"v"}]' }
+  for (const [line, body] of Object.entries(bodies)) {
+    const { id, secret } = harness.users.add('ada', 'admin')
+    await using socket = connect(harness.port, '127.0.0.1')
+    let text = ''
+    socket.on('error', () => {}).on('data', (chunk) => (text += chunk))
+    socket.write(`${line} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer ${secret}\r\nExpect: 100-continue\r\n`)
+    socket.write(`Content-Type: application/json\r\nContent-Length: ${body.length}\r\n\r\n`)
+    await until('the server asks for the body', () => text.includes('100 Continue'))
+    harness.users.apply({ type: 'revokeToken', id })
+    socket.write(body)
+    await until('the server responds', () => statusesOf(text).length === 2)
+    assert.deepEqual(statusesOf(text), [100, 401], line)
+    harness.users.apply({ type: 'deleteUser', name: 'ada' })
+  }
+  assert.equal(harness.coordinator.writes, 0)
+  assert.equal(harness.buckets.find('new'), undefined)
+})
+
+test('A streamed list ends when its token is revoked', async () => {
+  await using harness = await start()
+  const { coordinator, users } = harness
+  for (let index = 100; index < 200; index++)
+    coordinator.put(harness.buckets.find('mine')!, Buffer.from(`k${index}`), Buffer.from('v'), {}, () => {})
+  const { id, secret } = users.add('ada', 'read')
+  coordinator.holding = true
+  const fields = `Host: localhost\r\nAccept: application/x-ndjson\r\nAuthorization: Bearer ${secret}\r\nConnection: close`
+  const received = harness.raw([`GET /v1/kv/mine?values=1 HTTP/1.1\r\n${fields}\r\n\r\n`])
+  await until('the first page is requested', () => coordinator.held.length === 1)
+  users.apply({ type: 'revokeToken', id })
+  coordinator.holding = false
+  coordinator.held[0]!()
+  const text = await received
+  assert.ok(text.includes('"k100"') && !text.includes('"k199"'))
+  assert.equal(problemCodeOf(text), 'UNAUTHENTICATED')
+  assert.ok(!text.endsWith('0\r\n\r\n'), 'The response does not look complete')
+  assert.equal(coordinator.lists, 1)
+})
