@@ -5,14 +5,9 @@ import { Limits } from '../config.ts'
 import { Authenticator } from '../server/auth/authenticator.ts'
 import { isLoopback } from '../server/http/address.ts'
 import { HttpCounters, renderHttpMetrics } from '../server/http/counters.ts'
-import {
-  createHttpServer,
-  type HttpServer,
-  type HttpServerOptions,
-  type ListenAddress,
-  type ListenOptions,
-} from '../server/http/server.ts'
+import { createHttpServer, type HttpServer, type HttpServerOptions } from '../server/http/server.ts'
 import { warmUp } from '../server/http/warm-up.ts'
+import type { ListenAddress, ListenOptions } from '../server/listener.ts'
 import { ControlWord } from '../storage/shard-memory.ts'
 import { diskFullWarning } from '../storage/space/disk-reserve.ts'
 import { initCommandOf, waitsForCluster } from './member/bootstrap-messages.ts'

@@ -1,212 +1,302 @@
 /**
- * One client connection and the order of its pipelined requests. RFC 9112 section 9.3.2 allows a
- * server to process several at once only if all are safe, because a read sent after a write must
- * see the write. A GET or HEAD therefore starts at once if only reads are running. Any other
- * request waits until all before it get responses, and blocks all after it. Node sends the
- * responses in order.
+ * One client connection. It reads the socket and chooses the path of each request:
  *
- * The number of waiting requests is limited over all connections. The server refuses further ones.
+ *     plain, valid and permitted get, put or delete  -> request-parser.ts -> pipeline.ts
+ *     any other request, and any other bytes         -> handover.ts -> Node's parser -> app.ts
  *
- * If a client does not read its responses, its next requests are not started: 64 KiB of pipelined
- * requests can request megabytes.
+ * A request is handed over when all earlier responses were sent, and nothing after it starts before
+ * its response. So it is in order with all keys. Then the connection returns to the fast path.
+ * The fast path refuses nothing itself, so that each refusal is written once.
+ *
+ * The timeouts of both paths are enforced here, because Node's defaults are unsafe on an open
+ * network.
  */
-
-import type { ServerResponse } from 'node:http'
+import type { Server } from 'node:http'
 import type { Socket } from 'node:net'
-import type { ByteBudget } from '../../base/byte-budget.ts'
-import type { NodeRequest, RequestConnection } from './node-request.ts'
+import { type ErrorCode, ErrorTable } from '../../base/errors.ts'
+import { Limits } from '../../config.ts'
+import type { ProtocolConnection } from '../listener.ts'
+import type { Front } from './front.ts'
+import { Handover, type HandoverConnection } from './handover.ts'
+import { InputQueue } from './input-queue.ts'
+import { type KeyOperation, parseKeyOperation } from './key-routes.ts'
+import { FastRequest, Pipeline } from './pipeline.ts'
+import { problemOf, problemType } from './problem.ts'
+import { checkRequest } from './request-checks.ts'
+import { canBeginRequest, type RequestHead, RequestParser } from './request-parser.ts'
 
-/**
- * If more response bytes than this may be unsent, no further request of the connection is started.
- */
-const untakenBytesMax = 16 * 1024
+// An import of node:http would also load Node's `fetch`.
+const { STATUS_CODES } = process.getBuiltinModule('node:http')
 
-/** Approximate size of a response without its body. */
-const responseHeadBytes = 512
+/** Timeouts in milliseconds. */
+export type HttpTimeouts = {
+  /** Time for the headers to arrive. */
+  readonly headersMs: number
+  /** Time for the whole request to arrive. */
+  readonly requestMs: number
+  /** Time until the next request on an open connection. */
+  readonly keepAliveMs: number
+  /** Time without data in either direction. Does not apply while the client waits for this node. */
+  readonly idleMs: number
+  /** Interval between checks of the other timeouts. */
+  readonly checkMs: number
+}
 
-/**
- * Maximum number of reads of one connection that run at once. The size of their responses is still
- * unknown.
- */
-const readsTogetherMax = 32
+export const HttpTimeoutDefaults = {
+  headersMs: 10_000,
+  requestMs: 120_000,
+  keepAliveMs: 65_000,
+  idleMs: 30_000,
+  checkMs: 2_000,
+} as const satisfies HttpTimeouts
 
-/** The server's state of one connection. */
-export class Connection implements RequestConnection {
-  readonly #start: (request: NodeRequest) => void
+/** The connection stops reading while this much input waits behind the current chunk. */
+const backlogBytesMax = 64 * 1024
+/** A request in more pieces goes to Node's parser, which does not start again with each piece. */
+const piecesMax = 8
+
+/** Bytes that the operating system has not taken yet. Shrinks while a large write proceeds. */
+const queuedBytesOf = (socket: Socket): number =>
+  (socket as Socket & { _handle?: { writeQueueSize?: number } })._handle?.writeQueueSize ?? 0
+
+export class Connection implements ProtocolConnection, HandoverConnection {
   readonly socket: Socket
-  pendingCount = 0
-  /** The latest request, until it gets a response. */
-  latest: NodeRequest | undefined = undefined
-  lingering = false
-  /** The client was told that the connection closes. Later requests are not started. */
-  isDismissed = false
-  #waiting: NodeRequest[] = []
-  #running = 0
-  #runningUnsafe = 0
-  /** Bytes reserved for unsent responses. All are released when the connection closes. */
-  #responseBytes = 0
-  #responseBudget: ByteBudget | undefined
-  #isClosed = false
-  #advancing = false
-  /**
-   * The responses to the request that arrived last and to the one started last. Responses are sent
-   * in order, so when one was sent, all before it were too.
-   */
-  #lastResponse: ServerResponse | undefined
-  #lastBegun: ServerResponse | undefined
-  /** Bytes of responses produced since the connection was last known to be drained. */
-  #untakenBytes = 0
-  #awaitsTaking = false
-  /** Callbacks that notify streamed responses when the connection closes. */
-  readonly #streams = new Map<NodeRequest, () => void>()
+  readonly keepAliveEnd: string
+  readonly remoteAddress: string | undefined
+  hasEnded = false
+  pausedMs = 0
+  readonly #front: Front
+  readonly #timeouts: HttpTimeouts
+  readonly #nodeServer: Server
+  readonly #input = new InputQueue()
+  readonly #parser = new RequestParser()
+  readonly #pipeline: Pipeline
+  #handover: Handover | undefined
+  /** Number of pieces of the next request so far. */
+  #pieces = 0
+  /** When this node began to wait for the rest of the next request. */
+  #awaitedSinceMs: number | undefined
+  #isAdvancing = false
+  #isCatchingUp = false
+  #isDismissed = false
+  /** Bytes that were discarded since the last response. -1 before it. */
+  #lingerBytes = -1
+  /** Traffic at the latest tick, and when it last changed. */
+  #traffic = 0
+  #trafficAtMs: number
 
-  /** `start` is called for each request when it is next in order. */
-  constructor(socket: Socket, start: (request: NodeRequest) => void) {
+  constructor(front: Front, timeouts: HttpTimeouts, nodeServer: Server, socket: Socket) {
     this.socket = socket
-    this.#start = start
+    this.remoteAddress = socket.remoteAddress
+    this.keepAliveEnd = `Keep-Alive: timeout=${Math.floor(timeouts.keepAliveMs / 1000)}\r\n\r\n`
+    this.#front = front
+    this.#timeouts = timeouts
+    this.#nodeServer = nodeServer
+    this.#pipeline = new Pipeline(front, this)
+    this.#trafficAtMs = front.clock.monotonicMs()
+    socket.on('data', (chunk: Buffer) => this.#receive(chunk))
+    socket.on('end', () => this.#onEnd())
+    socket.on('close', () => {
+      this.dismiss()
+      this.#pipeline.close()
+      this.#handover?.destroy()
+    })
   }
 
-  /** Returns whether a request can start now. */
-  #mayStart(request: NodeRequest): boolean {
-    if (this.#untakenBytes > untakenBytesMax && !this.#isTaken()) return false
-    return request.safe ? this.#runningUnsafe === 0 && this.#running < readsTogetherMax : this.#running === 0
-  }
-
-  /** Returns whether all responses were sent. If not, waiting requests start once they are sent. */
-  #isTaken(): boolean {
-    const last = this.#lastBegun!
-    if (last.writableFinished) {
-      this.#untakenBytes = 0
-      return true
+  #receive(chunk: Buffer): void {
+    if (this.#lingerBytes >= 0) {
+      this.#lingerBytes += chunk.length
+      if (this.#lingerBytes > Limits.lingerBytesMax && this.socket.writableFinished) this.socket.destroy()
+      return
     }
-    if (!this.#awaitsTaking) {
-      this.#awaitsTaking = true
-      last.once('finish', () => {
-        this.#awaitsTaking = false
-        this.#untakenBytes = 0
-        // If that response closed the connection, no further response can be sent, so start
-        // nothing.
-        if (this.socket.writable) this.#advance()
+    const { listener } = this.#front
+    listener.arrivals++
+    this.#input.push(chunk)
+    listener.pauses.poll()
+    // The end of the connection may be waiting behind this input, and is read in a later iteration.
+    if (listener.pauses.isCatchingUp && !this.#isCatchingUp) {
+      this.#isCatchingUp = true
+      listener.pauses.whenCaughtUp((pausedMs) => {
+        this.#isCatchingUp = false
+        this.pausedMs = pausedMs
+        this.advance()
       })
     }
-    return false
+    this.advance()
+    if (this.#input.backlogBytes > backlogBytesMax) this.socket.pause()
   }
 
-  /**
-   * Accepts a new request and starts it now or when it is next in order. Returns false if it would
-   * have to wait and too many requests wait already.
-   */
-  arrive(request: NodeRequest): boolean {
-    this.pendingCount++
-    this.latest = request
-    this.#lastResponse = request.response
-    if (this.#waiting.length === 0 && this.#mayStart(request)) {
-      this.#run(request)
+  /** The client has gone, or has only closed its side and still waits for the responses. */
+  #onEnd(): void {
+    this.hasEnded = true
+    this.advance()
+    const { socket } = this
+    if (!socket.writable) return
+    setTimeout(() => socket.writableLength === 0 && socket.destroy(), Limits.lingerMs).unref()
+  }
+
+  /** Does all that can be done now: starts requests, sends responses, or closes the connection. */
+  advance(): void {
+    if (this.#isAdvancing || this.#isCatchingUp || this.socket.destroyed || this.#lingerBytes >= 0) return
+    this.#isAdvancing = true
+    while (this.#step());
+    this.#pipeline.flush()
+    this.#isAdvancing = false
+    const isQuiet = this.#pipeline.isEmpty && this.#handover?.isActive !== true
+    if (this.#input.isEmpty && this.#handover?.isActive !== true) this.pausedMs = 0
+    if (isQuiet && (this.#isDismissed || (this.hasEnded && this.#input.isEmpty))) this.#close()
+    else if (this.#input.backlogBytes === 0 && this.socket.isPaused()) this.socket.resume()
+  }
+
+  /** Proceeds with the next request. Returns false if the connection has to wait. */
+  #step(): boolean {
+    const input = this.#input
+    const pipeline = this.#pipeline
+    if (this.#handover?.isActive === true) return this.#feed(this.#handover)
+    if (input.isEmpty || this.#isDismissed || this.socket.destroyed) return false
+    if (!pipeline.hasCapacity) pipeline.flush()
+    if (!pipeline.hasCapacity) return false
+    const head = this.#parser.parse(input.chunk, input.start)
+    if (head === 'other') return this.#handOver()
+    if (head !== 'incomplete' && input.start + head.headBytes + head.bodyBytes <= input.chunk.length)
+      return this.#startFast(head) || this.#handOver()
+    if (this.#pieces >= piecesMax) return this.#handOver()
+    if (input.join()) {
+      this.#pieces++
       return true
     }
-    if (!request.front.reserveWaiting()) return false
-    this.#waiting.push(request)
+    this.#awaitedSinceMs ??= this.#front.clock.monotonicMs()
+    return this.hasEnded && this.#handOver()
+  }
+
+  /** Starts a request on the fast path. Returns false, and changes nothing, if it would be refused. */
+  #startFast(head: RequestHead): boolean {
+    const input = this.#input
+    const end = input.start + head.headBytes + head.bodyBytes
+    if (head.bodyBytes > 0 && end < input.chunk.length && !canBeginRequest(input.chunk[end])) return false
+    const request = new FastRequest(this.#front, this, this.#pipeline, head)
+    const operation = fastOperationOf(request)
+    if (operation === undefined || head.bodyBytes > operation.valueBytesMax) return false
+    if (!request.reserveBody(head.bodyBytes)) return false
+    const value = head.method === 'PUT' ? input.chunk.subarray(end - head.bodyBytes, end) : undefined
+    input.skip(request.bytes)
+    this.#pieces = 0
+    this.#awaitedSinceMs = undefined
+    this.#front.hasServedKeys = true
+    this.#pipeline.add(request, operation, value)
     return true
   }
 
-  #run(request: NodeRequest): void {
-    this.#running++
-    if (!request.safe) this.#runningUnsafe++
-    request.started = true
-    this.#lastBegun = request.response
-    this.#start(request)
-  }
-
-  /** Called when a request has ended. Starts the requests that waited for it. */
-  settled(request: NodeRequest, bytesOut: number): void {
-    this.pendingCount--
-    this.#untakenBytes += responseHeadBytes + bytesOut
-    if (this.#streams.size > 0) this.#streams.delete(request)
-    if (this.latest === request) this.latest = undefined
-    if (!request.started) return
-    this.#running--
-    if (!request.safe) this.#runningUnsafe--
-    if (this.#waiting.length > 0) this.#advance()
-  }
-
-  #advance(): void {
-    // A request that gets a response at once calls this function again. Looping here avoids a
-    // recursion as deep as the pipeline.
-    if (this.#advancing) return
-    this.#advancing = true
-    let next = 0
-    while (next < this.#waiting.length && this.#mayStart(this.#waiting[next]!)) {
-      const request = this.#waiting[next++]!
-      request.front.releaseWaiting()
-      this.#run(request)
-    }
-    this.#waiting.splice(0, next)
-    this.#advancing = false
-  }
-
-  reserveResponse(budget: ByteBudget, bytes: number): boolean {
-    // The connection is closed, so the response is dropped at once.
-    if (this.#isClosed) return true
-    if (!budget.admits(bytes)) return false
-    budget.reserve(bytes)
-    this.#responseBudget = budget
-    this.#responseBytes += bytes
+  /** Hands the next request over, if all earlier responses were sent. */
+  #handOver(): boolean {
+    this.#pipeline.flush()
+    if (!this.#pipeline.isEmpty || this.#isDismissed) return false
+    this.#handover ??= new Handover(this.#front, this, this.#nodeServer)
+    this.#handover.begin()
+    this.#pieces = 0
+    this.#awaitedSinceMs ??= this.#front.clock.monotonicMs()
     return true
   }
 
-  releaseResponse(bytes: number): void {
-    if (this.#isClosed) return
-    this.#responseBytes -= bytes
-    this.#responseBudget?.release(bytes)
+  #feed(handover: Handover): boolean {
+    const isOver = handover.feed(this.#input)
+    if (!handover.needsInput) this.#awaitedSinceMs = undefined
+    else if (this.hasEnded && this.#input.isEmpty) handover.fail('BAD_REQUEST', 'The request is not complete')
+    return isOver
+  }
+
+  dismiss(): void {
+    this.#isDismissed = true
+  }
+
+  isClosing(): boolean {
+    // Requests that have arrived are still served. The last response tells the client to go.
+    if (this.#front.listener.isDraining && this.#input.isEmpty) this.dismiss()
+    return this.#isDismissed
   }
 
   /**
-   * Calls `act` when an unsolicited response can be sent: all finished responses were sent, and
-   * at most the latest request is still pending. Never calls it if the connection closes first.
+   * Closes an idle connection with an unsolicited 503. A client that is sending a request at this
+   * moment reads it as the response and knows that the request was not processed. After a silent
+   * close, the outcome of a write would be unknown.
    */
-  afterResponses(act: () => void): void {
-    const last = this.#lastResponse
-    if (last === undefined || last.writableFinished) act()
-    else if (last.writableEnded) last.once('finish', act)
-    else if (last.socket !== null) act()
-    else last.once('socket', act)
+  closeIfIdle(): void {
+    const isBusy = !this.#pipeline.isEmpty || this.#handover?.request !== undefined || this.#isCatchingUp
+    if (!isBusy && this.socket.writableLength === 0) this.refuse('NOT_READY', 'The node is stopping')
+  }
+
+  refuse(code: ErrorCode, detail: string, requestId?: string): void {
+    if (!this.socket.writable) return
+    const id = requestId ?? this.#front.nextRequestId()
+    const { status } = ErrorTable[code]
+    this.#front.counters.problem(code)
+    const body = JSON.stringify(problemOf({ code, detail, requestId: id }))
+    const head = [
+      `HTTP/1.1 ${status} ${STATUS_CODES[status]}`,
+      `Content-Type: ${problemType}`,
+      `Content-Length: ${Buffer.byteLength(body)}`,
+      `Sunwise-Request-Id: ${id}`,
+      'Cache-Control: no-cache',
+      'Connection: close',
+    ]
+    this.socket.write(`${head.join('\r\n')}\r\n\r\n${body}`)
+    this.#close()
   }
 
   /**
-   * Calls `act` if the connection closes before the request has ended, or at once if it is closed
-   * already.
+   * Closes the connection after the responses that were written. If the socket closed while the
+   * client still sends, the kernel would reset the connection and the client would lose them. So
+   * further input is discarded for a short time first.
    */
-  onDisconnect(request: NodeRequest, act: () => void): void {
-    if (this.#isClosed) act()
-    else this.#streams.set(request, act)
+  #close(): void {
+    const { socket } = this
+    this.dismiss()
+    this.#lingerBytes = 0
+    this.#input.clear()
+    socket.resume()
+    socket.end(() => {
+      const timer = setTimeout(() => socket.destroy(), Limits.lingerMs).unref()
+      socket.once('close', () => clearTimeout(timer))
+    })
   }
 
-  /** Called when the connection has closed. Waiting requests are dropped. */
-  close(): void {
-    this.#isClosed = true
-    for (const act of [...this.#streams.values()]) act()
-    this.#responseBudget?.release(this.#responseBytes)
-    const waiting = this.#waiting
-    this.#waiting = []
-    for (const request of waiting) {
-      request.front.releaseWaiting()
-      request.abandon()
+  tick(nowMs: number): void {
+    const { socket } = this
+    const { headersMs, requestMs, keepAliveMs, idleMs } = this.#timeouts
+    const traffic = socket.bytesRead + socket.bytesWritten - socket.writableLength - queuedBytesOf(socket)
+    if (traffic !== this.#traffic) this.#trafficAtMs = nowMs
+    this.#traffic = traffic
+    const silentMs = nowMs - this.#trafficAtMs
+    const handover = this.#handover
+    if (socket.writableLength > 0) {
+      if (silentMs >= idleMs) socket.destroy()
+    } else if (this.#awaitedSinceMs === undefined) {
+      // The coordinator has its own timeout, at most `Limits.timeoutMsMax`.
+      if (!this.#pipeline.isEmpty || handover?.isActive === true) this.#trafficAtMs = nowMs
+      // Browsers and pools open connections in advance. They would mistake a response sent now for
+      // the response to their first request.
+      else if (silentMs >= (socket.bytesRead === 0 ? headersMs : keepAliveMs)) socket.destroy()
+    } else if (handover?.isActive === true) {
+      const limitMs = handover.request === undefined ? headersMs : requestMs
+      if (nowMs - this.#awaitedSinceMs >= limitMs || silentMs >= idleMs)
+        handover.fail('REQUEST_TIMEOUT', 'The request did not arrive in time')
+    } else if (nowMs - this.#awaitedSinceMs >= this.#timeouts.checkMs) {
+      // The other path accounts for the memory of a slow request.
+      this.#pieces = piecesMax
+      this.advance()
     }
   }
 }
 
-const connectionKey: unique symbol = Symbol('connection')
-
-type KnownSocket = Socket & { [connectionKey]?: Connection }
-
-/** Stores a connection on its socket. It is a property, because every request looks it up. */
-export function attachConnection(connection: Connection): void {
-  const known: KnownSocket = connection.socket
-  known[connectionKey] = connection
-}
-
-/** Returns the connection of a socket, or undefined if none is attached. */
-export function connectionOf(socket: Socket): Connection | undefined {
-  const known: KnownSocket = socket
-  return known[connectionKey]
+/** Returns what a request asks for, or undefined if it may have to be refused. */
+function fastOperationOf(request: FastRequest): KeyOperation | undefined {
+  const caller = request.front.credentials.known(request.fields.authorization, request.remoteAddress)
+  if (caller === undefined) return undefined
+  try {
+    checkRequest(request)
+    const operation = parseKeyOperation(request)
+    return caller.may(request.safe ? 'read' : 'write', operation.bucket.name) ? operation : undefined
+  } catch {
+    return undefined
+  }
 }

@@ -13,6 +13,7 @@
  *     5                    bytes of response bodies
  *     6                    requests whose client disconnected before the response
  *     7                    requests with wrong credentials
+ *     7                    requests that did not take the fast path
  *     8  + method * 6      requests by method and status class (index 1 to 5 of the class)
  *     44 + method * 20     latency by method: 18 buckets (not cumulative), then the sum in ms
  *     164 + code number    problem responses by error code
@@ -35,6 +36,7 @@ const clientErrorsAt = 3
 const bytesInAt = 4
 const bytesOutAt = 5
 const abandonedAt = 6
+const handedOverAt = 7
 const authFailuresAt = 7
 const requestsAt = 8
 const latencyAt = requestsAt + countedMethods.length * 6
@@ -131,6 +133,11 @@ export class HttpCounters {
     this.#add(authFailuresAt, 1)
   }
 
+  /** Counts a request that Node's parser and fastify served. */
+  requestHandedOver(): void {
+    this.#add(handedOverAt, 1)
+  }
+
   #add(index: number, amount: number): void {
     this.#values[index] = this.#values[index]! + amount
   }
@@ -167,6 +174,7 @@ export function renderHttpMetrics(counters: readonly HttpCounters[]): string {
     abandonedAt,
   )
   single('sunwise_http_auth_failures_total', 'counter', 'Requests with a wrong password or token', authFailuresAt)
+  single('sunwise_http_requests_handed_over_total', 'counter', 'Requests that did not take the fast path', handedOverAt)
   single('sunwise_http_request_bytes_total', 'counter', 'Bytes of request bodies', bytesInAt)
   single('sunwise_http_response_bytes_total', 'counter', 'Bytes of response bodies', bytesOutAt)
 

@@ -10,16 +10,11 @@ import { type Config, httpBytesMax, Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import type { BucketAdmin, DataRequests } from '../../replication/requests.ts'
 import type { Authenticator } from '../auth/authenticator.ts'
+import type { Listener, ListenerLimits, ListenerLogger } from '../listener.ts'
 import { HostList } from './address.ts'
 import { BudgetQueue } from './budget-queue.ts'
 import type { HttpCounters } from './counters.ts'
 import { HttpCredentials } from './credentials.ts'
-import { PauseDetector } from './pause-detector.ts'
-
-/** A log for errors that only the operator should see. */
-export type HttpLogger = {
-  error(message: string, fields: Readonly<Record<string, unknown>>): void
-}
 
 /** Health of the node. Empty lists mean that it is healthy. */
 export type HealthSource = {
@@ -32,23 +27,11 @@ export type HealthSource = {
 }
 
 /** Limits of one HTTP server. */
-export type HttpLimits = {
+export type HttpLimits = ListenerLimits & {
   /**
    * Maximum size of a value. Larger ones get 413 VALUE_TOO_LARGE. A bucket may have a lower limit.
    */
   readonly valueBytesMax: number
-  /** Maximum number of open connections. Further ones are closed at once. */
-  readonly connectionsMax: number
-  /**
-   * Maximum bytes of all request bodies in memory. A body that does not fit gets 503 OVERLOADED.
-   */
-  readonly pendingBodyBytesMax: number
-  /**
-   * Maximum bytes of responses that clients have not received yet, summed over all connections.
-   * Small responses do not count. A read that does not fit gets 503 OVERLOADED. One response is
-   * always allowed, whatever its size.
-   */
-  readonly pendingResponseBytesMax: number
 }
 
 /** Returns the limits of the HTTP server of each shard worker. */
@@ -93,7 +76,7 @@ export type FrontOptions = {
   readonly clock: Clock
   readonly limits: HttpLimits
   readonly counters: HttpCounters
-  readonly logger?: HttpLogger | undefined
+  readonly logger?: ListenerLogger | undefined
   /**
    * Prefix of all request ids: short visible ASCII, different for each thread and each start of a
    * node.
@@ -114,27 +97,25 @@ export class Front {
   readonly users: UserAdmin
   readonly cluster: ClusterRequests | undefined
   readonly clock: Clock
-  readonly pauses: PauseDetector
+  readonly listener: Listener
   readonly limits: HttpLimits
   readonly counters: HttpCounters
-  readonly logger: HttpLogger | undefined
-  /** Request bodies in memory. */
-  readonly bodyBudget: ByteBudget
-  /** Finished responses that clients have not received yet. */
-  readonly responseBudget: ByteBudget
+  readonly logger: ListenerLogger | undefined
   /** Lists and batches that run, or wait for memory. */
   readonly budgetQueue: BudgetQueue
   /** Moving average of the bytes returned per read in a batch. */
   batchReadBytes = 0
-  /** Whether the server is stopping. Every response then closes its connection. */
-  draining = false
   readonly #requestIdPrefix: string
   #requests = 0
-  #waitingRequests = 0
+  /** Requests on the fast path whose responses have not left, over all connections. */
+  pipelinedRequests = 0
+  /** Whether a client has requested a key. */
+  hasServedKeys = false
   /** Bodies that can be refused to free memory. */
   readonly arriving = new Set<ArrivingBody>()
 
-  constructor(options: FrontOptions) {
+  constructor(options: FrontOptions, listener: Listener) {
+    this.listener = listener
     this.health = options.health
     this.metrics = options.metrics
     this.version = options.version
@@ -146,12 +127,9 @@ export class Front {
     this.users = options.users
     this.cluster = options.cluster
     this.clock = options.clock
-    this.pauses = new PauseDetector(() => options.clock.monotonicMs())
     this.limits = options.limits
     this.counters = options.counters
     this.logger = options.logger
-    this.bodyBudget = new ByteBudget(options.limits.pendingBodyBytesMax)
-    this.responseBudget = new ByteBudget(options.limits.pendingResponseBytesMax)
     this.budgetQueue = new BudgetQueue(new ByteBudget(options.limits.pendingResponseBytesMax))
     this.#requestIdPrefix = options.requestIdPrefix
   }
@@ -169,8 +147,8 @@ export class Front {
    * slowly.
    */
   hasBodyCapacity(bytes: number): boolean {
-    if (!this.bodyBudget.fits(bytes)) this.#dismissSlowBodies()
-    return this.bodyBudget.fits(bytes)
+    if (!this.listener.bodyBudget.fits(bytes)) this.#dismissSlowBodies()
+    return this.listener.bodyBudget.fits(bytes)
   }
 
   #dismissSlowBodies(): void {
@@ -178,19 +156,5 @@ export class Front {
     for (const body of this.arriving) {
       if (body.bytesIn() < (nowMs - body.sinceMs - bodyGraceMs) * bodyBytesPerMsMin) body.giveWay()
     }
-  }
-
-  /**
-   * Counts a pipelined request that waits for those before it. Returns false if too many wait
-   * already.
-   */
-  reserveWaiting(): boolean {
-    if (this.#waitingRequests === Limits.pendingRequestsMax) return false
-    this.#waitingRequests++
-    return true
-  }
-
-  releaseWaiting(): void {
-    this.#waitingRequests--
   }
 }

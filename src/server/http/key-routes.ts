@@ -1,6 +1,6 @@
 /**
- * `GET|HEAD|PUT|DELETE /v1/kv/{bucket}/{key...}`: the routes with most of the load. They bypass the
- * router, decode keys directly from the request target and create no promises.
+ * `GET|HEAD|PUT|DELETE /v1/kv/{bucket}/{key...}`: the routes with most of the load. The fast path
+ * and fastify call the same functions, which create no promises.
  *
  * Contexts and preconditions are separate. `Sunwise-Context` names the versions that a write
  * replaces, and never makes it fail. `If-Match` and `If-None-Match` can.
@@ -10,6 +10,7 @@ import { checkQuorum } from '../../replication/quorum.ts'
 import type { Bucket, ReadOptions, ReadResponse, WriteOptions, WriteResponse } from '../../replication/requests.ts'
 import { freeBuffer } from './byte-accumulator.ts'
 import type { Front } from './front.ts'
+import type { HttpRequest } from './http-request.ts'
 import type { NodeRequest } from './node-request.ts'
 import { keyParameters, parseQuery, type Query } from './query.ts'
 import { checkBodyEncoding, collectBody } from './request-body.ts'
@@ -28,8 +29,8 @@ import { bucketNameOf, KeyDecoder } from './target.ts'
 /** Start of the paths of single keys. */
 export const keyPathStart = '/v1/kv/'
 
-/** The methods that a key supports, as in an Allow field. */
-export const keyMethods = 'GET, HEAD, PUT, DELETE'
+/** Made once, because the fast path meets it at each list. */
+const notForKey = new SunwiseError('ROUTE_NOT_FOUND', 'There is no such route')
 
 const plainRead: ReadOptions = Object.freeze({})
 
@@ -52,7 +53,7 @@ function readOptionsOf({ r, timeoutMs }: Readonly<Query>, session: string | unde
 }
 
 function writeOptionsOf(
-  request: NodeRequest,
+  request: HttpRequest,
   query: Readonly<Query>,
   contentType: string | undefined,
   ownsKey: boolean,
@@ -91,126 +92,107 @@ function prefersRepresentation(prefer: string | undefined): boolean {
   return prefer.split(',').some((preference) => /^\s*return\s*=\s*"?representation"?\s*(;|$)/i.test(preference))
 }
 
-/** The routes of single keys. Each thread needs its own instance. */
-export class KeyRoutes {
-  readonly #front: Front
-  readonly #keys = new KeyDecoder()
+/** A checked request for a key, without the value of a put. */
+export type KeyOperation = {
+  readonly bucket: Bucket
+  /** Unless the operation is a put, it is valid only until the next operation is parsed. */
+  readonly key: Uint8Array
+  readonly query: Readonly<Query>
+  readonly options: ReadOptions & WriteOptions
+  /** Maximum size of the value. */
+  readonly valueBytesMax: number
+}
 
-  constructor(front: Front) {
-    this.#front = front
+const keyDecoder = new KeyDecoder()
+
+/**
+ * Checks the target and the fields of a get, head, put or delete.
+ * @throws SunwiseError that the caller sends as the response
+ */
+export function parseKeyOperation(request: HttpRequest): KeyOperation {
+  const { front, method, target, fields, safe } = request
+  const questionMark = target.indexOf('?')
+  const end = questionMark === -1 ? target.length : questionMark
+  const slash = target.indexOf('/', keyPathStart.length)
+  if (slash === -1 || slash > end) throw notForKey
+  const isPut = method === 'PUT'
+  const query = parseQuery(
+    target,
+    questionMark,
+    safe ? keyParameters.get : isPut ? keyParameters.put : keyParameters.delete,
+  )
+  const bucket = findBucket(front, target.slice(keyPathStart.length, slash))
+  if (safe) checkQuorum('r', query.r, bucket)
+  else checkQuorum('w', query.w, bucket)
+  const contentType = isPut ? contentTypeOf(request) : undefined
+  const options = safe ? readOptionsOf(query, fields.session) : writeOptionsOf(request, query, contentType, isPut)
+  const key = query.key64 ? keyDecoder.decode64(target, slash + 1, end) : keyDecoder.decode(target, slash + 1, end)
+  const valueBytesMax = Math.min(front.limits.valueBytesMax, bucket.valueBytesMax)
+  // The coordinator may keep the key of a put.
+  return { bucket, key: isPut ? Buffer.from(key) : key, query, options, valueBytesMax }
+}
+
+/** Checks the fields that describe the body of a put, and returns its content type. */
+function contentTypeOf(request: HttpRequest): string | undefined {
+  checkBodyEncoding(request)
+  const { contentLength, transferEncoding, contentType } = request.fields
+  if (contentLength === undefined && transferEncoding === undefined) {
+    const message = 'The request has no value: send a body, or Content-Length: 0 for an empty one'
+    throw new SunwiseError('BAD_REQUEST', message)
   }
+  return contentType === undefined ? undefined : checkContentType(contentType)
+}
 
-  /**
-   * Handles a request for a key. `slash` is the index of the `/` after the bucket, `questionMark`
-   * that of the query, or -1.
-   * @throws SunwiseError that the caller sends as the response. The coordinator was not called then
-   */
-  handle(request: NodeRequest, slash: number, questionMark: number): void {
-    switch (request.method) {
-      case 'GET':
-      case 'HEAD':
-        this.#get(request, slash, questionMark)
-        break
-      case 'PUT':
-        this.#put(request, slash, questionMark)
-        break
-      case 'DELETE':
-        this.#delete(request, slash, questionMark)
-        break
-      default:
-        request.failWith(
-          'METHOD_NOT_ALLOWED',
-          `The allowed methods for a key are ${keyMethods}`,
-          undefined,
-          undefined,
-          ['Allow', keyMethods],
-        )
+/** Runs an operation and sends its response. Only a put has a `value`. Never throws. */
+export function runKeyOperation(request: HttpRequest, operation: KeyOperation, value: Buffer | undefined): void {
+  const { coordinator } = request.front
+  const { bucket, key, options } = operation
+  const done = (error: SunwiseError | undefined, response: ReadResponse | WriteResponse | undefined): void => {
+    try {
+      if (response === undefined) request.crash(error)
+      else if (request.safe) respondToRead(request, operation.query, response as ReadResponse)
+      else respondToWrite(request, operation, value, response as WriteResponse)
+    } catch (thrown) {
+      request.crash(thrown)
     }
   }
-
-  #bucket(request: NodeRequest, slash: number): Bucket {
-    return findBucket(this.#front, request.target.slice(keyPathStart.length, slash))
+  try {
+    if (request.safe) coordinator.get(bucket, key, options, done)
+    else if (value === undefined) coordinator.delete(bucket, key, options, done)
+    else coordinator.put(bucket, key, value, options, done)
+  } catch (thrown) {
+    request.crash(thrown)
   }
+}
 
-  /** Returns the key of a request. It is valid until the next key is decoded. */
-  #key(request: NodeRequest, slash: number, questionMark: number, key64: boolean): Uint8Array {
-    const { target } = request
-    const end = questionMark === -1 ? target.length : questionMark
-    return key64 ? this.#keys.decode64(target, slash + 1, end) : this.#keys.decode(target, slash + 1, end)
-  }
+/**
+ * Serves a request for a key that was handed to fastify.
+ * @throws SunwiseError that the caller sends as the response. The coordinator was not called then
+ */
+export function handleKey(request: NodeRequest): void {
+  const operation = parseKeyOperation(request)
+  request.front.hasServedKeys = true
+  if (request.method !== 'PUT') return runKeyOperation(request, operation, undefined)
+  collectBody(request, operation.valueBytesMax, 'VALUE_TOO_LARGE', (value) => {
+    runKeyOperation(request, operation, value)
+    // The coordinator has copied the value, unless the write waits for a session. The response may
+    // still need it if the client sent a Prefer field.
+    if (operation.options.session === undefined && request.fields.prefer === undefined) freeBuffer(value)
+  })
+}
 
-  #get(request: NodeRequest, slash: number, questionMark: number): void {
-    const query = parseQuery(request.target, questionMark, keyParameters.get)
-    const bucket = this.#bucket(request, slash)
-    checkQuorum('r', query.r, bucket)
-    const key = this.#key(request, slash, questionMark, query.key64)
-    this.#front.coordinator.get(bucket, key, readOptionsOf(query, request.fields.session), (error, response) => {
-      try {
-        if (response !== undefined) respondToRead(request, query, response)
-        else request.crash(error)
-      } catch (thrown) {
-        request.crash(thrown)
-      }
-    })
-  }
-
-  #put(request: NodeRequest, slash: number, questionMark: number): void {
-    const query = parseQuery(request.target, questionMark, keyParameters.put)
-    const bucket = this.#bucket(request, slash)
-    checkQuorum('w', query.w, bucket)
-    checkBodyEncoding(request)
-    const { fields } = request
-    if (fields.contentLength === undefined && fields.transferEncoding === undefined) {
-      throw new SunwiseError(
-        'BAD_REQUEST',
-        'The request has no value: send a body, or Content-Length: 0 for an empty one',
-      )
-    }
-    const contentType = fields.contentType === undefined ? undefined : checkContentType(fields.contentType)
-    const options = writeOptionsOf(request, query, contentType, true)
-    // Copied, because the decoder reuses its memory before the body arrives. The coordinator may
-    // keep the copy.
-    const key = Buffer.from(this.#key(request, slash, questionMark, query.key64))
-    const bytesMax = Math.min(this.#front.limits.valueBytesMax, bucket.valueBytesMax)
-    collectBody(request, bytesMax, 'VALUE_TOO_LARGE', (value) => {
-      this.#front.coordinator.put(bucket, key, value, options, (error, response) => {
-        try {
-          if (response === undefined) request.crash(error)
-          else if (
-            response.siblings === 1 &&
-            prefersRepresentation(fields.prefer) &&
-            request.reserveResponse(value.length)
-          ) {
-            const headers = writeHeaders(response, query.receipt)
-            headers.push('Preference-Applied', 'return=representation')
-            pushContentType(headers, contentType ?? octetStream)
-            request.respond(200, headers, value)
-          } else request.respond(204, writeHeaders(response, query.receipt), undefined)
-        } catch (thrown) {
-          request.crash(thrown)
-        }
-      })
-      // The coordinator has copied the value, unless the write waits for a session. The response
-      // may still need it if the client sent a Prefer field.
-      if (options.session === undefined && fields.prefer === undefined) freeBuffer(value)
-    })
-  }
-
-  #delete(request: NodeRequest, slash: number, questionMark: number): void {
-    const query = parseQuery(request.target, questionMark, keyParameters.delete)
-    const bucket = this.#bucket(request, slash)
-    checkQuorum('w', query.w, bucket)
-    const options = writeOptionsOf(request, query, undefined, false)
-    const key = this.#key(request, slash, questionMark, query.key64)
-    this.#front.coordinator.delete(bucket, key, options, (error, response) => {
-      try {
-        if (response === undefined) request.crash(error)
-        else request.respond(204, writeHeaders(response, query.receipt), undefined)
-      } catch (thrown) {
-        request.crash(thrown)
-      }
-    })
-  }
+function respondToWrite(
+  request: HttpRequest,
+  { query, options }: KeyOperation,
+  value: Buffer | undefined,
+  response: WriteResponse,
+): void {
+  const headers = writeHeaders(response, query.receipt)
+  const returnsValue = value !== undefined && response.siblings === 1 && prefersRepresentation(request.fields.prefer)
+  if (!returnsValue || !request.reserveResponse(value.length)) return request.respond(204, headers, undefined)
+  headers.push('Preference-Applied', 'return=representation')
+  pushContentType(headers, options.contentType ?? octetStream)
+  request.respond(200, headers, value)
 }
 
 function writeHeaders(response: WriteResponse, isWhole: boolean): string[] {
@@ -223,7 +205,7 @@ function writeHeaders(response: WriteResponse, isWhole: boolean): string[] {
 }
 
 /** Evaluates `If-Match` and `If-None-Match` of a read (RFC 9110 section 13.2.2). */
-function conditionOf(request: NodeRequest, response: ReadResponse): 'proceed' | 'unmodified' | 'failed' {
+function conditionOf(request: HttpRequest, response: ReadResponse): 'proceed' | 'unmodified' | 'failed' {
   const { ifMatch, ifNoneMatch } = request.fields
   if (ifMatch !== undefined) {
     const tags = parseEntityTags('If-Match', ifMatch)
@@ -237,7 +219,7 @@ function conditionOf(request: NodeRequest, response: ReadResponse): 'proceed' | 
 }
 
 function respondToRead(
-  request: NodeRequest,
+  request: HttpRequest,
   { siblings, receipt: isWhole }: Readonly<Query>,
   response: ReadResponse,
 ): void {

@@ -39,8 +39,8 @@ export const nodeRoutes: readonly Route[] = [
     path: '/readyz',
     summary: 'Returns 200 if the node should get requests',
     handle(request) {
-      const { draining, health } = request.front
-      const reasons = [...(draining ? ['The node is stopping'] : []), ...health.readyProblems()]
+      const { listener, health } = request.front
+      const reasons = [...(listener.isDraining ? ['The node is stopping'] : []), ...health.readyProblems()]
       respondWithHealth(request, reasons, health.readyWarnings?.())
     },
   },

@@ -11,6 +11,7 @@
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import { ByteAccumulator, capacityFor } from './byte-accumulator.ts'
 import type { ArrivingBody } from './front.ts'
+import type { HttpRequest } from './http-request.ts'
 import type { NodeRequest } from './node-request.ts'
 
 /**
@@ -34,7 +35,7 @@ function announcedBytesOf(request: NodeRequest): number {
  * Checks that the body is complete and not encoded, because values are stored as they are.
  * @throws SunwiseError `UNSUPPORTED_MEDIA_TYPE`, `BAD_REQUEST`
  */
-export function checkBodyEncoding(request: NodeRequest): void {
+export function checkBodyEncoding(request: HttpRequest): void {
   const encoding = request.fields.contentEncoding
   if (encoding !== undefined && encoding.trim().toLowerCase() !== 'identity') {
     throw new SunwiseError('UNSUPPORTED_MEDIA_TYPE', 'Content-Encoding is not supported: send the body unencoded')
@@ -119,9 +120,7 @@ export function readBody(request: NodeRequest, bytesMax: number, tooLarge: Error
     // The parser may find an error after the body, at the end of the message. In that case the
     // request is already completed and must not be applied.
     if (request.over) return
-    front.pauses.poll()
-    if (front.pauses.isCatchingUp) request.unlessAbandoned(take)
-    else take()
+    request.unlessAbandoned(take)
   }
   const take = (): void => {
     request.bodyTaken = true

@@ -3,13 +3,13 @@ import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { badHost } from './address.ts'
 import { checkUnknownFields } from './field-checks.ts'
-import type { NodeRequest } from './node-request.ts'
+import type { HttpRequest } from './http-request.ts'
 
 /**
  * Checks that a request is acceptable for any route.
  * @throws SunwiseError if not
  */
-export function checkRequest(request: NodeRequest): void {
+export function checkRequest(request: HttpRequest): void {
   const { fields, target } = request
   if (target.length > Limits.targetCharactersMax) {
     throw new SunwiseError('URI_TOO_LONG', `The request target is longer than ${Limits.targetCharactersMax} characters`)
@@ -21,7 +21,7 @@ export function checkRequest(request: NodeRequest): void {
     throw new SunwiseError('BAD_REQUEST', `The header field ${fields.repeated} is given twice`)
   }
   // The field is optional in HTTP/1.0. Browsers always send it, so this allows no DNS rebinding.
-  const needsHost = fields.host !== undefined || request.incoming.httpVersionMinor !== 0
+  const needsHost = fields.host !== undefined || request.needsHost
   if (needsHost && !request.front.hosts.allows(fields.host)) throw badHost(fields.host)
   const { method } = request
   if (fields.origin !== undefined && method !== 'GET' && method !== 'HEAD') {

@@ -1,6 +1,5 @@
 /** The routes of single keys. Their handlers are in key-routes.ts, which the fast path also calls. */
-import { KeyRoutes, keyPathStart } from './key-routes.ts'
-import type { NodeRequest } from './node-request.ts'
+import { handleKey } from './key-routes.ts'
 import { keyParameters } from './query.ts'
 import { type Route, readErrors, writeErrors } from './route.ts'
 import { base64, integer, listOf, named, object, text } from './schemas.ts'
@@ -23,11 +22,6 @@ const versionHeaders = [
 const valueHeaders = [...versionHeaders, 'Sunwise-Expires'] as const
 const writeHeaders = ['Sunwise-Context', 'Sunwise-Session', 'If-Match', 'If-None-Match'] as const
 
-function handle(request: NodeRequest): void {
-  const { target } = request
-  new KeyRoutes(request.front).handle(request, target.indexOf('/', keyPathStart.length), target.indexOf('?'))
-}
-
 const getKey: Route = {
   operationId: 'getKey',
   method: 'GET',
@@ -46,7 +40,7 @@ const getKey: Route = {
     304: { description: 'The ETag of the key matches If-None-Match', headers: versionHeaders },
   },
   errors: [...readErrors, 'NOT_FOUND', 'PRECONDITION_FAILED', 'BAD_SESSION', 'SESSION_NOT_MET'],
-  handle,
+  handle: handleKey,
 }
 
 export const valueRoutes: readonly Route[] = [
@@ -70,7 +64,7 @@ export const valueRoutes: readonly Route[] = [
       204: { description: 'Written', headers: valueHeaders },
     },
     errors: [...writeErrors, 'BAD_TTL', 'VALUE_TOO_LARGE', 'UNSUPPORTED_MEDIA_TYPE'],
-    handle,
+    handle: handleKey,
   },
   {
     operationId: 'deleteKey',
@@ -82,6 +76,6 @@ export const valueRoutes: readonly Route[] = [
     headers: writeHeaders,
     responses: { 204: { description: 'Deleted, or the key did not exist', headers: versionHeaders } },
     errors: writeErrors,
-    handle,
+    handle: handleKey,
   },
 ]

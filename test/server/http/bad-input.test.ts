@@ -194,12 +194,13 @@ test('1,000 pipelined requests get responses in order', async () => {
   )
 })
 
-test('Garbage after pending pipelined requests closes the connection without a response', async () => {
+test('Garbage after pending pipelined requests gets its 400 only after their responses', async () => {
   await using harness = await Harness.start()
   harness.coordinator.holding = true
-  const text = await harness.raw([`${get}\r\n${get}\r\nrubbish\r\n\r\n`])
-  assert.deepEqual(statusesOf(text), [])
+  const text = harness.raw([`${get}\r\n${get}\r\nrubbish\r\n\r\n`])
+  await until('both reads have started', () => harness.coordinator.held.length === 2)
   for (const finish of harness.coordinator.held) finish()
+  assert.deepEqual(statusesOf(await text), [404, 404, 400])
   harness.coordinator.holding = false
   await checkAlive(harness, 'rubbish')
 })

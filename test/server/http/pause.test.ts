@@ -4,7 +4,7 @@ import { connect, type Socket } from 'node:net'
 import { test } from 'node:test'
 import type { EpochMs, MonotonicMs } from '../../../src/base/ids.ts'
 import { Limits } from '../../../src/config.ts'
-import { pauseMsMin } from '../../../src/server/http/pause-detector.ts'
+import { pauseMsMin } from '../../../src/server/pause-detector.ts'
 import { until, within } from '../../support/wait.ts'
 import { Harness, statusesOf } from './http-harness.ts'
 

@@ -6,6 +6,7 @@ import { test } from 'node:test'
 import { Limits } from '../../../src/config.ts'
 import { probeBind } from '../../../src/server/http/address.ts'
 import { renderHttpMetrics } from '../../../src/server/http/counters.ts'
+import { pipelineDepthMax } from '../../../src/server/http/pipeline.ts'
 import { hasCode } from '../../support/errors.ts'
 import { until, within } from '../../support/wait.ts'
 import { Harness, limitsFor, problemCodeOf, statusesOf } from './http-harness.ts'
@@ -224,8 +225,10 @@ test('While draining, /readyz is 503 and the last pipelined response closes the 
   socket.write(
     'GET /readyz HTTP/1.1\r\nHost: localhost\r\n\r\nGET /v1/kv/default/k HTTP/1.1\r\nHost: localhost\r\n\r\n',
   )
-  await until('the coordinator holds two requests', () => harness.coordinator.held.length === 2)
-  for (const finish of harness.coordinator.held) finish()
+  // Another connection is served only after the server has read this one.
+  assert.equal((await harness.call('GET', '/readyz')).status, 503)
+  harness.coordinator.holding = false
+  harness.coordinator.held[0]!()
   await closed
   await drained
   assert.deepEqual(statusesOf(text), [404, 503, 404])
@@ -256,7 +259,7 @@ test('Connections above the limit are closed at once', async () => {
   assert.equal((await harness.call('GET', '/version')).status, 200)
 })
 
-test('Pipelined reads run in parallel, and a write waits for them and blocks later requests', async () => {
+test('Pipelined reads of a key run in parallel, and a write waits for them and blocks later ones', async () => {
   await using harness = await Harness.start()
   const { coordinator } = harness
   coordinator.holding = true
@@ -267,7 +270,8 @@ test('Pipelined reads run in parallel, and a write waits for them and blocks lat
       key('PUT', 'Content-Length: 1\r\n') +
       'v' +
       key('GET') +
-      key('GET', 'Connection: close\r\n'),
+      key('GET') +
+      'GET /healthz HTTP/1.1\r\nConnection: close\r\n\r\n',
   ])
   const finish = (): void => coordinator.held.shift()!()
   await until('the coordinator holds two requests', () => coordinator.held.length === 2)
@@ -281,26 +285,25 @@ test('Pipelined reads run in parallel, and a write waits for them and blocks lat
   await until('the coordinator holds two requests', () => coordinator.held.length === 2)
   finish()
   finish()
-  assert.deepEqual(statusesOf(await text), [404, 404, 204, 200, 200])
+  assert.deepEqual(statusesOf(await text), [404, 404, 204, 200, 200, 200])
 })
 
-test('Pipelined requests beyond the queue limit get OVERLOADED, in order', async () => {
+test('Pipelined requests beyond the limit of a connection wait, and none is refused', async () => {
   await using harness = await Harness.start()
-  harness.coordinator.holding = true
-  const count = Limits.pendingRequestsMax + 10
-  const text = harness.raw(['DELETE /v1/kv/default/k HTTP/1.1\r\nHost: localhost\r\n\r\n'.repeat(count)], {
-    enough: (received) => received.length > 500_000 && statusesOf(received).length === count,
-  })
-  const overloaded = /problems_total\{code="OVERLOADED"\} 9\n/
-  await until('the refusals are counted', () => overloaded.test(renderHttpMetrics([harness.counters])))
-  harness.coordinator.holding = false
-  // The first response unblocks the connection, and all waiting requests run at once.
-  harness.coordinator.held[0]!()
-  const received = await text
-  const statuses = statusesOf(received)
-  assert.equal(statuses.length, count)
-  assert.deepEqual(statuses.slice(-10), [204, ...Array(9).fill(503)])
-  assert.equal(problemCodeOf(received), 'OVERLOADED')
+  const { coordinator } = harness
+  coordinator.holding = true
+  const count = 4 * pipelineDepthMax
+  const requests = Array.from(
+    { length: count },
+    (_, key) => `DELETE /v1/kv/default/${key} HTTP/1.1\r\nHost: localhost\r\n\r\n`,
+  )
+  const text = harness.raw([requests.join('')], { enough: (received) => statusesOf(received).length === count })
+  await until('the pipeline is full', () => coordinator.held.length >= pipelineDepthMax)
+  assert.equal((await harness.call('GET', '/healthz')).status, 200)
+  assert.equal(coordinator.held.length, pipelineDepthMax)
+  coordinator.holding = false
+  for (const finish of coordinator.held) finish()
+  assert.deepEqual(statusesOf(await text), Array(count).fill(204))
 })
 
 test('Health checks and scrapes work as balancers send them, and data still needs a known Host', async () => {

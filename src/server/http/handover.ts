@@ -1,0 +1,210 @@
+/**
+ * Hands single requests of a connection to Node's parser, and so to fastify. To Node this object is
+ * the socket. It gets the bytes of one request and no more, so that the connection can return to the
+ * fast path afterwards.
+ *
+ * Only Node decides where that request ends. A request can end only after an empty line, or after
+ * Content-Length bytes. So the input is cut at each such place, and `incoming.complete` is checked
+ * after each piece.
+ */
+import type { IncomingMessage, Server, ServerResponse } from 'node:http'
+import { Duplex } from 'node:stream'
+import type { ErrorCode } from '../../base/errors.ts'
+import { Limits } from '../../config.ts'
+import { freeBuffer } from './byte-accumulator.ts'
+import type { Front } from './front.ts'
+import type { InputQueue } from './input-queue.ts'
+import { NodeRequest } from './node-request.ts'
+import type { PipelineConnection } from './pipeline.ts'
+import { canBeginRequest } from './request-parser.ts'
+
+// An import of node:http would also load Node's `fetch`.
+const { createServer } = process.getBuiltinModule('node:http')
+
+const emptyLine = Buffer.from('\r\n\r\n')
+const lineFeed = 0x0a
+
+export type HandoverConnection = PipelineConnection & {
+  /** Sends a last response that has no request, and closes the connection. */
+  refuse(code: ErrorCode, detail: string, requestId?: string): void
+}
+
+type ParserError = NodeJS.ErrnoException & { rawPacket?: Buffer }
+type WriteDone = (error?: Error | null) => void
+
+/** Creates Node's HTTP server. It never listens: its connections are `Handover`s. */
+export function createNodeServer(keepAliveMs: number, serve: (request: NodeRequest) => void): Server {
+  const server = createServer({
+    // connection.ts enforces the timeouts of both paths. This one is only announced to clients.
+    keepAliveTimeout: keepAliveMs,
+    maxHeaderSize: Limits.headerBytesMax,
+    insecureHTTPParser: false,
+    // `checkRequest` checks the field and returns a problem.
+    requireHostHeader: false,
+    optimizeEmptyRequests: true,
+  })
+  // Node would otherwise drop fields beyond the first thousand, although its parser obeys them.
+  server.maxHeadersCount = 0
+  const onRequest = (incoming: IncomingMessage, response: ServerResponse): void => {
+    const request = (incoming.socket as Duplex as Handover).accept(incoming, response)
+    if (request?.safe === true) serve(request)
+    else request?.unlessAbandoned(() => serve(request))
+  }
+  server.on('request', onRequest)
+  // The handler sends `100 Continue` when it reads the body. So a client whose headers are refused
+  // never sends the body.
+  server.on('checkContinue', onRequest)
+  server.on('checkExpectation', onRequest)
+  server.on('clientError', (error, socket) => {
+    const handover = socket as Handover
+    if (!handover.destroyed) handover.fail(...faultOf(error, handover.firstLineBytes))
+  })
+  server.on('connect', (_request, socket) => {
+    socket.on('error', () => {})
+    ;(socket as Handover).fail('METHOD_NOT_ALLOWED', 'This server is not a proxy')
+  })
+  return server
+}
+
+/** Returns the code and detail for an error of Node's parser. */
+function faultOf({ code }: ParserError, firstLineBytes: number): [ErrorCode, string] {
+  switch (code) {
+    case 'HPE_HEADER_OVERFLOW':
+      // The limit applies to the target and the headers together.
+      return firstLineBytes > Limits.targetCharactersMax
+        ? ['URI_TOO_LONG', `The request target is longer than ${Limits.targetCharactersMax} characters`]
+        : ['HEADERS_TOO_LARGE', `The request headers are larger than ${Limits.headerBytesMax} bytes`]
+    case 'HPE_CHUNK_EXTENSIONS_OVERFLOW':
+      return ['REQUEST_TOO_LARGE', 'The chunk extensions are larger than 16384 bytes']
+    default:
+      return ['BAD_REQUEST', 'The message is not well-formed HTTP/1.1']
+  }
+}
+
+export class Handover extends Duplex {
+  readonly #front: Front
+  readonly #connection: HandoverConnection
+  /** Whether Node has the next byte of the input, or is responding to a request. */
+  isActive = false
+  /** The request that Node has, once its headers are complete. */
+  request: NodeRequest | undefined
+  /** Bytes of the request before its first line break. */
+  firstLineBytes = 0
+  #isInFirstLine = true
+  #bodyBytesLeft = 0
+  #hasResponded = false
+
+  constructor(front: Front, connection: HandoverConnection, server: Server) {
+    super({ decodeStrings: false })
+    this.#front = front
+    this.#connection = connection
+    server.emit('connection', this)
+    this.on('resume', () => connection.advance())
+  }
+
+  /** Whether Node waits for more bytes of the request. */
+  get needsInput(): boolean {
+    return this.isActive && this.request?.incoming.complete !== true
+  }
+
+  /** Gives the next request of the input to Node. */
+  begin(): void {
+    this.isActive = true
+    this.firstLineBytes = 0
+    this.#isInFirstLine = true
+    this.#bodyBytesLeft = 0
+    this.#hasResponded = false
+  }
+
+  /** Passes input on, as far as it belongs to the request. Returns true when the request is over. */
+  feed(input: InputQueue): boolean {
+    while (this.needsInput && !input.isEmpty && !this.isPaused() && this.writable) {
+      const piece = input.chunk.subarray(input.start, this.#endOfPiece(input))
+      input.skip(piece.length)
+      if (this.#bodyBytesLeft > 0) this.#bodyBytesLeft -= piece.length
+      if (this.#isInFirstLine) {
+        const lineEnd = piece.indexOf(lineFeed)
+        this.#isInFirstLine = lineEnd === -1
+        this.firstLineBytes += lineEnd === -1 ? piece.length : lineEnd
+      }
+      this.emit('data', piece)
+      // Node has copied the body.
+      freeBuffer(piece)
+    }
+    if (this.needsInput || !this.#hasResponded) return false
+    // Node ended the request before its announced body, so the start of the next one is unclear.
+    if (this.#bodyBytesLeft > 0) this.#connection.dismiss()
+    this.isActive = false
+    this.request = undefined
+    return true
+  }
+
+  #endOfPiece({ chunk, start }: InputQueue): number {
+    if (this.#bodyBytesLeft > 0) {
+      const end = Math.min(chunk.length, start + this.#bodyBytesLeft)
+      // With one more byte, Node finds the error before the request is applied.
+      return end < chunk.length && !canBeginRequest(chunk[end]) ? end + 1 : end
+    }
+    // An empty line may have begun in the previous piece.
+    for (let at = start; at < start + emptyLine.length - 1; at++) if (chunk[at] === lineFeed) return at + 1
+    const found = chunk.indexOf(emptyLine, start)
+    return found === -1 ? chunk.length : found + emptyLine.length
+  }
+
+  /** Called when Node has parsed the headers. Returns undefined if the request must not be served. */
+  accept(incoming: IncomingMessage, response: ServerResponse): NodeRequest | undefined {
+    // Node found a second request in one piece. It must not run out of order.
+    if (this.request !== undefined) return void this.destroy()
+    const request = new NodeRequest(this.#front, this.#connection, incoming, response)
+    this.request = request
+    this.#front.counters.requestHandedOver()
+    const { contentLength = '0', transferEncoding } = request.fields
+    this.#bodyBytesLeft = transferEncoding === undefined ? Number(contentLength) : 0
+    response.once('finish', () => {
+      request.releaseResponse()
+      this.#hasResponded = true
+      if (!this.writableEnded) this.#connection.advance()
+    })
+    return request
+  }
+
+  /**
+   * Refuses input that is malformed or late, and closes the connection: the start of the next
+   * message is unknown.
+   */
+  fail(code: ErrorCode, detail: string): void {
+    if (!this.writable) return
+    this.#front.counters.clientError()
+    const { request } = this
+    // The request already has a response, or may have been applied.
+    if (request?.begun === true || request?.bodyTaken === true) return void this.end()
+    request?.abandon()
+    this.#connection.refuse(code, detail, request?.requestId)
+    this.end()
+  }
+
+  override _read(): void {}
+
+  override _writev(chunks: { chunk: Buffer | string; encoding: BufferEncoding }[], done: WriteDone): void {
+    const { socket } = this.#connection
+    if (!socket.writable) return done()
+    socket.cork()
+    chunks.forEach(({ chunk, encoding }, at) => {
+      socket.write(chunk, encoding, at === chunks.length - 1 ? () => done() : undefined)
+    })
+    socket.uncork()
+  }
+
+  override _final(done: WriteDone): void {
+    this.isActive = false
+    this.#connection.dismiss()
+    this.#connection.advance()
+    done()
+  }
+
+  override _destroy(_error: Error | null, done: WriteDone): void {
+    this.#connection.socket.destroy()
+    this.request?.disconnected()
+    done()
+  }
+}

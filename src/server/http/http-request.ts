@@ -1,0 +1,252 @@
+/**
+ * One request and its response, on either path: fast-request.ts or node-request.ts. All responses
+ * pass through this class. It ensures that each has a request id and is counted once, and that
+ * nothing is written to a closed connection.
+ */
+import type { Socket } from 'node:net'
+import { assert } from '../../base/assert.ts'
+import { parseTimeoutMs } from '../../base/duration.ts'
+import { type ErrorCode, ErrorTable, type Outcome, type SunwiseError } from '../../base/errors.ts'
+import { Limits } from '../../config.ts'
+import { methodNumberOf } from './counters.ts'
+import type { Front } from './front.ts'
+import { errorOf, type ProblemFields, problemOf, problemType, retryAfterSeconds } from './problem.ts'
+import type { RequestFields } from './request-fields.ts'
+
+/** Responses up to this size need no reservation of memory. */
+export const smallResponseBytesMax = 4096
+
+/** The error message of a read that is refused for lack of memory for its response. */
+export const slowClientsDetail = 'Too many responses are waiting for slow clients; try again'
+
+/** What a request needs from its connection. */
+export type RequestConnection = {
+  readonly socket: Socket
+  readonly remoteAddress: string | undefined
+  /** Whether the client has closed its side. It may have given up its requests. */
+  readonly hasEnded: boolean
+  /** How long the input may have waited during a pause of this thread, or 0. */
+  readonly pausedMs: number
+  /** Starts no further request, and closes the connection after the pending responses. */
+  dismiss(): void
+  /** Whether the connection closes after the pending responses. Decides that during a stop. */
+  isClosing(): boolean
+}
+
+export abstract class HttpRequest {
+  readonly front: Front
+  readonly method: string
+  /** The raw request target: path and query, percent-encoded. */
+  readonly target: string
+  readonly fields: RequestFields
+  readonly requestId: string
+  /** Whether the method changes nothing: GET or HEAD. */
+  readonly safe: boolean
+  readonly startedAtMs: number
+  /** Bytes of the body received so far. */
+  bytesIn = 0
+  protected readonly connection: RequestConnection
+  #bodyBytes = 0
+  #responseBytes = 0
+  #begun = false
+  #settled = false
+
+  constructor(front: Front, connection: RequestConnection, method: string, target: string, fields: RequestFields) {
+    this.front = front
+    this.connection = connection
+    this.method = method
+    this.target = target
+    this.fields = fields
+    this.safe = method === 'GET' || method === 'HEAD'
+    this.requestId = front.nextRequestId()
+    this.startedAtMs = front.clock.monotonicMs()
+  }
+
+  /** Whether the request must have a Host field. HTTP/1.0 does not require it. */
+  abstract readonly needsHost: boolean
+
+  /**
+   * Sends the response. `headers` is a flat list of names and values. This method may append to it,
+   * and takes ownership of `body`. It adds the length and the request id. For a HEAD request it
+   * sends only the headers.
+   */
+  abstract respond(status: number, headers: string[], body: Uint8Array | undefined): void
+
+  /** Whether a response was started. */
+  get begun(): boolean {
+    return this.#begun
+  }
+
+  /** Whether the client has disconnected. */
+  get gone(): boolean {
+    return this.connection.socket.destroyed
+  }
+
+  /** Whether the request was completed or abandoned. Nothing more may be done for it. */
+  get over(): boolean {
+    return this.#settled
+  }
+
+  get remoteAddress(): string | undefined {
+    return this.connection.remoteAddress
+  }
+
+  /**
+   * Reserves memory for the first `bytes` of the body until the request ends. Returns false if the
+   * server holds too many bodies.
+   */
+  reserveBody(bytes: number): boolean {
+    const more = bytes - this.#bodyBytes
+    if (more <= 0) return true
+    // `hasBodyCapacity` may refuse this very body for arriving too slowly.
+    if (!this.front.hasBodyCapacity(more) || this.#settled) return false
+    this.front.listener.bodyBudget.reserve(more)
+    this.#bodyBytes = bytes
+    return true
+  }
+
+  /**
+   * Reserves memory for a response until the client has received it or `releaseResponse` is called.
+   * Returns false if too many responses wait for slow clients. The caller then has to respond with
+   * OVERLOADED.
+   */
+  reserveResponse(bytes: number): boolean {
+    if (bytes <= smallResponseBytesMax || this.method === 'HEAD' || this.gone || this.#settled) return true
+    const { responseBudget } = this.front.listener
+    if (!responseBudget.admits(bytes)) return false
+    responseBudget.reserve(bytes)
+    this.#responseBytes += bytes
+    return true
+  }
+
+  /** Releases what `reserveResponse` reserved. */
+  releaseResponse(): void {
+    if (this.#responseBytes === 0) return
+    this.front.listener.responseBudget.release(this.#responseBytes)
+    this.#responseBytes = 0
+  }
+
+  /** Refuses a read because there is no capacity for its response. */
+  failOverloaded(): void {
+    this.failWith('OVERLOADED', slowClientsDetail, 'none')
+  }
+
+  /** Responds with JSON. */
+  respondJson(status: number, headers: string[], text: string): void {
+    headers.push('Content-Type', 'application/json')
+    this.respond(status, headers, Buffer.from(text))
+  }
+
+  /** Responds with the problem document of an error. */
+  fail(error: SunwiseError): void {
+    this.failWith(error.code, error.message, error.outcome, error.extra)
+  }
+
+  /**
+   * Responds with a problem document. `headers` can add fields such as a context or an Allow list.
+   */
+  failWith(
+    code: ErrorCode,
+    detail: string,
+    outcome: Outcome = ErrorTable[code].outcome,
+    extra?: ProblemFields['extra'],
+    headers: string[] = [],
+  ): void {
+    const problem = problemOf({ code, detail, outcome, requestId: this.requestId, target: this.target, extra })
+    const status = ErrorTable[code].status
+    const retryAfter = retryAfterSeconds(status, extra)
+    headers.push('Content-Type', problemType)
+    if (retryAfter > 0) headers.push('Retry-After', String(retryAfter))
+    this.front.counters.problem(code)
+    this.respond(status, headers, Buffer.from(JSON.stringify(problem)))
+  }
+
+  /**
+   * Responds after an exception. Coded errors are sent unchanged. All others are logged and sent as
+   * INTERNAL.
+   */
+  crash(thrown: unknown): void {
+    const error = errorOf(thrown)
+    if (error.code === 'INTERNAL') {
+      this.front.logger?.error('A request failed unexpectedly', {
+        requestId: this.requestId,
+        method: this.method,
+        error: error.cause ?? error,
+      })
+    }
+    if (!this.#begun) this.fail(error)
+    else if (!this.#settled) {
+      this.connection.socket.destroy()
+      this.settle(500, 0)
+    }
+  }
+
+  /** Ends the request without a response, because the client has disconnected. */
+  abandon(): void {
+    if (this.#settled) return
+    this.front.counters.requestAbandoned()
+    this.#begun = true
+    this.#end()
+  }
+
+  /** Whether a write can start at once, without the checks of `unlessAbandoned`. */
+  get isFresh(): boolean {
+    return !this.front.listener.pauses.isCatchingUp && this.connection.pausedMs === 0 && !this.connection.hasEnded
+  }
+
+  /**
+   * Starts a write, unless its client may have given it up and written the key elsewhere. That is
+   * so if the client has disconnected, or if a pause of this thread outlasted the request's timeout
+   * (pause-detector.ts). A timeout also drops the requests of the connection that have not started.
+   */
+  unlessAbandoned(proceed: () => void): void {
+    const { connection } = this
+    const decide = (pausedMs: number): void => {
+      if (this.#settled) return
+      if (this.gone || connection.hasEnded) {
+        connection.socket.destroy()
+        return this.abandon()
+      }
+      const timeoutMs = pausedMs === 0 ? undefined : parseTimeoutMs(/[?&]timeout=([^&]*)/.exec(this.target)?.[1] ?? '')
+      if (pausedMs < (timeoutMs ?? Limits.timeoutMsDefault)) return proceed()
+      connection.dismiss()
+      const detail = 'The node was paused past the deadline and did not start the request; send it again'
+      this.failWith('TIMEOUT', detail, 'none')
+    }
+    const { pauses } = this.front.listener
+    pauses.poll()
+    if (pauses.isCatchingUp) pauses.whenCaughtUp(decide)
+    else decide(connection.pausedMs)
+  }
+
+  /**
+   * Starts the response and adds the headers that all responses have. Returns false if the client
+   * has disconnected, and then the request has ended.
+   */
+  begin(headers: string[]): boolean {
+    if (this.gone) {
+      this.abandon()
+      return false
+    }
+    assert(!this.#begun || this.#settled, 'A request must get one response')
+    if (this.#settled) return false
+    this.#begun = true
+    // Without Cache-Control, a cache may keep a 200, 300 or 404 for a time of its own choice.
+    headers.push('Sunwise-Request-Id', this.requestId, 'Cache-Control', 'no-cache')
+    return true
+  }
+
+  /** Counts the response and releases the memory of the request's body. */
+  settle(status: number, bytesOut: number): void {
+    if (this.#settled) return
+    const durationMs = this.front.clock.monotonicMs() - this.startedAtMs
+    this.front.counters.request(methodNumberOf(this.method), status, durationMs, this.bytesIn, bytesOut)
+    this.#end()
+  }
+
+  #end(): void {
+    this.#settled = true
+    if (this.#bodyBytes > 0) this.front.listener.bodyBudget.release(this.#bodyBytes)
+    this.#bodyBytes = 0
+  }
+}

@@ -1,0 +1,270 @@
+/**
+ * The requests of one connection on the fast path, from their start until their responses have left.
+ *
+ * Requests run concurrently, except that a write and any other request of the same key run in the
+ * order of their arrival. So the client sees the same results as if they ran one by one (RFC 9112
+ * section 9.3.2). Responses are sent in order, and those of one loop iteration in one write.
+ *
+ * Beyond a limit, a pipeline takes no request until earlier responses have left. Nothing is refused:
+ * the connection stops reading, and TCP slows the client down.
+ */
+import { Limits } from '../../config.ts'
+import type { Front } from './front.ts'
+import { HttpRequest, type RequestConnection } from './http-request.ts'
+import { type KeyOperation, runKeyOperation } from './key-routes.ts'
+import type { RequestHead } from './request-parser.ts'
+
+// An import of node:http would also load Node's `fetch`.
+const { STATUS_CODES } = process.getBuiltinModule('node:http')
+
+/** Maximum number of requests of one connection whose responses have not left. */
+export const pipelineDepthMax = 256
+/** Maximum size of these requests. Each keeps the chunk in which it arrived alive. */
+const requestBytesMax = 512 * 1024
+/** If this many bytes of responses wait for their turn or for the client, no request starts. */
+const unsentBytesMax = 256 * 1024
+/** A larger body is written as it is, instead of being copied next to its headers. */
+const copiedBytesMax = 16 * 1024
+
+const closingEnd = 'Connection: close\r\n\r\n'
+
+export type PipelineConnection = RequestConnection & {
+  /** Ends the headers of a response after which the connection stays open. */
+  readonly keepAliveEnd: string
+  /** Called when responses have left, so that further requests can start. */
+  advance(): void
+}
+
+let dateField = ''
+let dateValidUntilMs = 0
+
+/** Returns the Date field, which changes once a second. */
+function dateFieldAt(nowMs: number): string {
+  if (nowMs < dateValidUntilMs && nowMs >= dateValidUntilMs - 60_000) return dateField
+  const date = new Date()
+  dateValidUntilMs = nowMs + 1000 - date.getMilliseconds()
+  dateField = `Date: ${date.toUTCString()}\r\n`
+  return dateField
+}
+
+/** A request on the fast path. */
+export class FastRequest extends HttpRequest {
+  readonly needsHost = true
+  readonly #pipeline: Pipeline
+  /** Size of the whole request. */
+  readonly bytes: number
+  /** Equal for requests of the same key. A collision only costs concurrency. */
+  keyHash = 0
+  /** Number of earlier requests that must finish before this one starts. */
+  blockers = 0
+  /** Whether a later request waits for this one. */
+  isBlocking = false
+  /** Starts a request that had to wait. */
+  resume: (() => void) | undefined = undefined
+  /** The status line and the fields of the response, without the empty line. */
+  responseHead = ''
+  responseBody: Uint8Array | undefined = undefined
+
+  constructor(front: Front, connection: RequestConnection, pipeline: Pipeline, head: RequestHead) {
+    super(front, connection, head.method, head.target, head.fields)
+    this.#pipeline = pipeline
+    this.bytes = head.headBytes + head.bodyBytes
+    this.bytesIn = head.bodyBytes
+  }
+
+  respond(status: number, headers: string[], body: Uint8Array | undefined): void {
+    if (!this.begin(headers)) return
+    const bytes = body === undefined ? 0 : body.length
+    let head = `HTTP/1.1 ${status} ${STATUS_CODES[status]}\r\n`
+    for (let at = 0; at < headers.length; at += 2) head += `${headers[at]}: ${headers[at + 1]}\r\n`
+    if (status !== 204 && status !== 304) head += `Content-Length: ${bytes}\r\n`
+    this.responseHead = head + dateFieldAt(this.startedAtMs)
+    this.responseBody = body
+    this.settle(status, bytes)
+    this.#pipeline.finished(this)
+  }
+}
+
+/** FNV-1a of the bucket's id and the key, as a small integer. */
+function keyHashOf({ bucket, key }: KeyOperation): number {
+  let hash = 0x811c9dc5 ^ bucket.id
+  for (let at = 0; at < key.length; at++) hash = Math.imul(hash ^ key[at]!, 0x01000193)
+  return hash >> 2
+}
+
+const responseBytesOf = ({ responseHead, responseBody }: FastRequest): number =>
+  responseHead.length + (responseBody?.length ?? 0)
+
+const conflict = (a: FastRequest, b: FastRequest): boolean => a.keyHash === b.keyHash && !(a.safe && b.safe)
+
+export class Pipeline {
+  readonly #front: Front
+  readonly #connection: PipelineConnection
+  /** Requests whose responses were not written yet, oldest first. */
+  #queue: FastRequest[] = []
+  /** Requests whose responses were written, but are still in this process. */
+  #written: FastRequest[] = []
+  #unfinished = 0
+  #unfinishedWrites = 0
+  #requestBytes = 0
+  #responseBytes = 0
+  /** Whether the caller will call `flush` soon, or a flush is scheduled. */
+  #willFlush = false
+  #isScheduled = false
+  /** Requests that no longer have to wait. */
+  readonly #unblocked: FastRequest[] = []
+
+  constructor(front: Front, connection: PipelineConnection) {
+    this.#front = front
+    this.#connection = connection
+  }
+
+  /** Whether all responses were written to the socket. */
+  get isEmpty(): boolean {
+    return this.#queue.length === 0
+  }
+
+  /** Whether another request may start. One always may, if nothing is pending. */
+  get hasCapacity(): boolean {
+    const count = this.#queue.length + this.#written.length
+    if (count === 0) return true
+    if (count >= pipelineDepthMax || this.#front.pipelinedRequests >= Limits.pendingRequestsMax) return false
+    return this.#requestBytes < requestBytesMax && this.#responseBytes < unsentBytesMax
+  }
+
+  /** Starts a request, now or when earlier ones of its key have finished. Call `flush` afterwards. */
+  add(request: FastRequest, operation: KeyOperation, value: Buffer | undefined): void {
+    this.#willFlush = true
+    request.keyHash = keyHashOf(operation)
+    if (request.safe ? this.#unfinishedWrites > 0 : this.#unfinished > 0) {
+      for (const earlier of this.#queue) {
+        if (!conflict(earlier, request) || earlier.over) continue
+        earlier.isBlocking = true
+        request.blockers++
+      }
+    }
+    this.#queue.push(request)
+    this.#front.pipelinedRequests++
+    this.#requestBytes += request.bytes
+    this.#unfinished++
+    if (!request.safe) this.#unfinishedWrites++
+    if (request.blockers === 0 && (request.safe || request.isFresh)) return runKeyOperation(request, operation, value)
+    // The key of a read is in memory that the next request uses again.
+    const kept = { ...operation, key: Buffer.from(operation.key) }
+    const start = (): void => this.#startLate(request, kept, value)
+    request.resume = request.safe ? start : () => request.unlessAbandoned(start)
+    if (request.blockers === 0) request.resume()
+  }
+
+  /** The time that a request has waited counts against its timeout. */
+  #startLate(request: FastRequest, operation: KeyOperation, value: Buffer | undefined): void {
+    const waitedMs = Math.floor(this.#front.clock.monotonicMs() - request.startedAtMs)
+    const timeoutMs = (operation.options.timeoutMs ?? Limits.timeoutMsDefault) - waitedMs
+    if (timeoutMs > 0) runKeyOperation(request, { ...operation, options: { ...operation.options, timeoutMs } }, value)
+    else request.failWith('TIMEOUT', 'Earlier requests for this key took until the deadline; send it again', 'none')
+  }
+
+  /** Called when a request has its response. */
+  finished(request: FastRequest): void {
+    this.#unfinished--
+    if (!request.safe) this.#unfinishedWrites--
+    this.#responseBytes += responseBytesOf(request)
+    if (request.isBlocking) this.#unblockAfter(request)
+    if (this.#willFlush || this.#isScheduled || this.#queue[0]?.over !== true) return
+    if (this.#unfinished === 0) return this.#flushAndAdvance()
+    // More responses may become ready in this iteration.
+    this.#isScheduled = true
+    setImmediate(this.#onScheduled)
+  }
+
+  #unblockAfter(finished: FastRequest): void {
+    const queue = this.#queue
+    const unblocked = this.#unblocked
+    const isNested = unblocked.length > 0
+    for (let at = queue.indexOf(finished) + 1; at < queue.length; at++) {
+      const later = queue[at]!
+      if (conflict(finished, later) && --later.blockers === 0) unblocked.push(later)
+    }
+    // A request that finishes at once calls this method again. The outer call starts what it found.
+    if (isNested) return
+    const willFlush = this.#willFlush
+    this.#willFlush = true
+    for (const request of unblocked) request.resume!()
+    unblocked.length = 0
+    this.#willFlush = willFlush
+  }
+
+  readonly #onScheduled = (): void => {
+    this.#isScheduled = false
+    this.#flushAndAdvance()
+  }
+
+  #flushAndAdvance(): void {
+    this.flush()
+    this.#connection.advance()
+  }
+
+  /** Writes the responses that are ready and next in order. */
+  flush(): void {
+    this.#willFlush = false
+    const queue = this.#queue
+    const { socket, keepAliveEnd } = this.#connection
+    let count = 0
+    while (count < queue.length && queue[count]!.over) count++
+    if (count === 0 || socket.destroyed) return
+    const isClosing = this.#connection.isClosing() && count === queue.length
+    const ready = queue.splice(0, count)
+    let bytes = closingEnd.length
+    let hasLarge = false
+    for (const { responseHead, responseBody } of ready) {
+      const bodyBytes = responseBody?.length ?? 0
+      hasLarge ||= bodyBytes > copiedBytesMax
+      bytes += responseHead.length + keepAliveEnd.length + (bodyBytes > copiedBytesMax ? 0 : bodyBytes)
+    }
+    const output = Buffer.allocUnsafe(bytes)
+    let start = 0
+    let end = 0
+    if (hasLarge) socket.cork()
+    for (const request of ready) {
+      const { responseHead, responseBody: body } = request
+      this.#written.push(request)
+      end += output.write(responseHead + (isClosing && --count === 0 ? closingEnd : keepAliveEnd), end, 'latin1')
+      if (body === undefined) continue
+      if (body.length <= copiedBytesMax) {
+        output.set(body, end)
+        end += body.length
+      } else {
+        socket.write(output.subarray(start, end))
+        socket.write(body)
+        start = end
+      }
+    }
+    socket.write(output.subarray(start, end), this.#onWritten)
+    if (hasLarge) socket.uncork()
+    if (socket.writableLength === 0) this.#releaseWritten()
+  }
+
+  readonly #onWritten = (): void => {
+    if (this.#written.length === 0 || this.#connection.socket.writableLength > 0) return
+    this.#releaseWritten()
+    this.#connection.advance()
+  }
+
+  #releaseWritten(): void {
+    for (const request of this.#written) {
+      this.#requestBytes -= request.bytes
+      this.#responseBytes -= responseBytesOf(request)
+      request.releaseResponse()
+    }
+    this.#front.pipelinedRequests -= this.#written.length
+    this.#written.length = 0
+  }
+
+  /** Called when the connection has closed. Requests that have not started never will. */
+  close(): void {
+    for (const request of this.#queue) if (request.blockers > 0) request.abandon()
+    this.#written.push(...this.#queue)
+    this.#queue = []
+    this.#releaseWritten()
+  }
+}

@@ -1,0 +1,109 @@
+/**
+ * The parser of the fast path. It accepts a strict subset of HTTP/1.1 (RFC 9112):
+ *
+ *     GET|PUT|DELETE SP /v1/kv/... SP HTTP/1.1 CRLF
+ *     name: value CRLF        any number, in visible ASCII
+ *     CRLF
+ *     body                    only for PUT, with exactly one Content-Length
+ *
+ * It refuses nothing. Whatever it does not accept goes to Node's parser, from the first byte of the
+ * request on. So each request has one parser, and no two parsers can disagree on where it ends.
+ * That includes all fields that change the framing or the life of the connection.
+ */
+import { Limits } from '../../config.ts'
+import { RequestFields } from './request-fields.ts'
+
+/** Larger bodies are read piece by piece, within a memory budget (request-body.ts). */
+export const fastBodyBytesMax = 64 * 1024
+/** Well below Node's limit, so that only Node's parser has to count exactly. */
+const headBytesMax = Limits.headerBytesMax / 2
+const fieldsMax = 100
+
+const requestLine = /(GET|PUT|DELETE) (\/v1\/kv\/[\x21-\x7e]+) HTTP\/1\.1\r\n/y
+const fieldLine = /([!#$%&'*+\-.^_`|~0-9A-Za-z]+): *((?:[\x21-\x7e][\x20-\x7e]*)?)\r\n/y
+const framingField = /^(?:transfer-encoding|expect|upgrade|connection|proxy-connection)$/i
+const lengthValue = /^(?:0|[1-9]\d{0,5})$/
+const starts = ['GET /v1/kv/', 'PUT /v1/kv/', 'DELETE /v1/kv/']
+/** A byte that no accepted head has, or a line break that is not CRLF. */
+const foreignByte = /[^\x20-\x7e\r\n]|\r[^\n]|[^\r]\n/
+const headEnd = Buffer.from('\r\n\r\n')
+
+export type FastMethod = 'GET' | 'PUT' | 'DELETE'
+
+export type RequestHead = {
+  readonly method: FastMethod
+  readonly target: string
+  /** May be shared with other requests of the connection. */
+  readonly fields: RequestFields
+  /** Size of the request line, the fields and the empty line. */
+  readonly headBytes: number
+  readonly bodyBytes: number
+}
+
+/** The fields of a request, and their text with the final line break of each. */
+type FieldBlock = { readonly text: string; readonly fields: RequestFields; readonly bodyBytes: number }
+
+/** Each connection has its own parser, because most clients send the same fields every time. */
+export class RequestParser {
+  #latestWithBody: FieldBlock | undefined
+  #latestWithoutBody: FieldBlock | undefined
+
+  /**
+   * Parses the head of the request that begins at `start`. Returns `incomplete` if more bytes could
+   * make it acceptable, and `other` if it is a request for Node's parser.
+   */
+  parse(bytes: Buffer, start: number): RequestHead | 'incomplete' | 'other' {
+    const end = bytes.indexOf(headEnd, start)
+    if (end === -1) return couldBecomeHead(bytes, start) ? 'incomplete' : 'other'
+    if (end - start > headBytesMax) return 'other'
+    const text = bytes.toString('latin1', start, end + 2)
+    requestLine.lastIndex = 0
+    const line = requestLine.exec(text)
+    if (line === null) return 'other'
+    const method = text[0] === 'G' ? 'GET' : text[0] === 'P' ? 'PUT' : 'DELETE'
+    const block = this.#blockOf(text.slice(requestLine.lastIndex), method === 'PUT')
+    if (block === undefined) return 'other'
+    return { method, target: line[2]!, fields: block.fields, headBytes: text.length + 2, bodyBytes: block.bodyBytes }
+  }
+
+  #blockOf(text: string, hasBody: boolean): FieldBlock | undefined {
+    const latest = hasBody ? this.#latestWithBody : this.#latestWithoutBody
+    if (latest?.text === text) return latest
+    const block = parseFields(text, hasBody)
+    if (hasBody) this.#latestWithBody = block
+    else this.#latestWithoutBody = block
+    return block
+  }
+}
+
+/**
+ * Returns whether a request can begin with this byte, if there is one. If none can begin behind a
+ * body, its Content-Length was too short, and the value must not be stored without its end.
+ */
+export function canBeginRequest(byte: number | undefined): boolean {
+  return byte === undefined || (byte >= 0x41 && byte <= 0x5a) || byte === 0x0d || byte === 0x0a
+}
+
+function couldBecomeHead(bytes: Buffer, start: number): boolean {
+  if (bytes.length - start > headBytesMax) return false
+  const text = bytes.toString('latin1', start)
+  return starts.some((known) => text.startsWith(known) || known.startsWith(text)) && !foreignByte.test(text)
+}
+
+/** Returns undefined if a field is malformed, or needs Node's parser. */
+function parseFields(text: string, hasBody: boolean): FieldBlock | undefined {
+  const raw: string[] = []
+  for (fieldLine.lastIndex = 0; fieldLine.lastIndex < text.length; ) {
+    const line = fieldLine.exec(text)
+    if (line === null || raw.length === 2 * fieldsMax) return undefined
+    const name = line[1]!
+    const value = line[2]!.trimEnd()
+    if (framingField.test(name) && `${name} ${value}`.toLowerCase() !== 'connection keep-alive') return undefined
+    raw.push(name, value)
+  }
+  const fields = new RequestFields(raw)
+  const { contentLength = hasBody ? '' : '0', repeated } = fields
+  if (repeated !== undefined || !lengthValue.test(contentLength)) return undefined
+  const bodyBytes = Number(contentLength)
+  return bodyBytes <= (hasBody ? fastBodyBytesMax : 0) ? { text, fields, bodyBytes } : undefined
+}

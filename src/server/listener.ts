@@ -1,0 +1,221 @@
+/**
+ * One thread's socket for clients, whatever protocol they speak. It binds the address, limits the
+ * connections and their memory, notices pauses of the thread, and drains at a stop. A protocol only
+ * turns the bytes of a connection into requests.
+ */
+import { createServer, type Server, type Socket } from 'node:net'
+import { ByteBudget } from '../base/byte-budget.ts'
+import type { Clock } from '../env.ts'
+import { bindErrorOf, checkBindAddress } from './http/address.ts'
+import { PauseDetector } from './pause-detector.ts'
+
+/** When the listener stops, it waits at most this long for clients to close their connections. */
+const leaveMs = 500
+const leaveCheckMs = 10
+/** Minimum time between two log lines about refused connections. */
+const refusalLogIntervalMs = 60_000
+
+/** A protocol's state of one connection. */
+export type ProtocolConnection = {
+  /** Called every `tickMs`, to enforce timeouts. */
+  tick(nowMs: number): void
+  /** Closes the connection if no request is in progress. Called repeatedly during a stop. */
+  closeIfIdle(): void
+}
+
+/** Takes over an accepted socket. The socket stays writable when the client has half-closed it. */
+export type Protocol = (socket: Socket) => ProtocolConnection
+
+/** A log for errors that only the operator should see. */
+export type ListenerLogger = {
+  error(message: string, fields: Readonly<Record<string, unknown>>): void
+}
+
+export type ListenerLimits = {
+  /** Maximum number of open connections. Further ones are closed at once. */
+  readonly connectionsMax: number
+  /** Maximum bytes of all request bodies in memory. A body that does not fit gets OVERLOADED. */
+  readonly pendingBodyBytesMax: number
+  /**
+   * Maximum bytes of responses that clients have not received yet, summed over all connections.
+   * Small responses do not count. A read that does not fit gets OVERLOADED. One response is always
+   * allowed, whatever its size.
+   */
+  readonly pendingResponseBytesMax: number
+}
+
+export type ListenerOptions = {
+  readonly clock: Clock
+  readonly limits: ListenerLimits
+  readonly counters: { connectionOpened(): void; connectionClosed(): void; connectionDropped(): void }
+  readonly logger?: ListenerLogger | undefined
+  /** Reports whether a new connection would use a file descriptor that the store needs. */
+  readonly descriptors: { isTooMany(socket: Socket): boolean }
+  /** Allows `listen` to bind addresses that other machines can reach. */
+  readonly insecure?: boolean | undefined
+}
+
+export type ListenOptions = {
+  readonly host: string
+  /** 0 lets the system choose. */
+  readonly port: number
+  /** Shares the port with other listeners that do the same (SO_REUSEPORT). */
+  readonly reusePort?: boolean | undefined
+  /** Does not share the handle with other workers of node:cluster. */
+  readonly exclusive?: boolean | undefined
+}
+
+export type ListenAddress = {
+  readonly host: string
+  readonly port: number
+  /**
+   * Whether the port is shared. False if the system does not support that. Then only one worker
+   * should listen.
+   */
+  readonly reusePort: boolean
+}
+
+export class Listener {
+  readonly pauses: PauseDetector
+  /** Request bodies in memory. */
+  readonly bodyBudget: ByteBudget
+  /** Finished responses that clients have not received yet. */
+  readonly responseBudget: ByteBudget
+  /** Whether the listener is stopping. Connections then close after their last response. */
+  isDraining = false
+  /** Grows with each connection and each read. A stop waits until it stands still. */
+  arrivals = 0
+  readonly #options: ListenerOptions
+  readonly #protocol: Protocol
+  readonly #tickMs: number
+  readonly #server: Server
+  readonly #connections = new Map<Socket, ProtocolConnection>()
+  #ticker: NodeJS.Timeout | undefined
+  /** Earliest time of the next log line about refused connections. */
+  #nextRefusalLogMs = 0
+
+  constructor(options: ListenerOptions, protocol: Protocol, tickMs: number) {
+    this.#options = options
+    this.#protocol = protocol
+    this.#tickMs = tickMs
+    this.pauses = new PauseDetector(() => options.clock.monotonicMs())
+    this.bodyBudget = new ByteBudget(options.limits.pendingBodyBytesMax)
+    this.responseBudget = new ByteBudget(options.limits.pendingResponseBytesMax)
+    this.#server = createServer({ allowHalfOpen: true, noDelay: true }, (socket) => this.#accept(socket))
+    this.#server.maxConnections = options.limits.connectionsMax
+    this.#server.on('drop', () => options.counters.connectionDropped())
+  }
+
+  get connectionCount(): number {
+    return this.#connections.size
+  }
+
+  get isListening(): boolean {
+    return this.#server.listening
+  }
+
+  /** Starts to listen. Rejects with `ADDRESS_REFUSED` or an error of `bindErrorOf`. */
+  async listen(where: ListenOptions): Promise<ListenAddress> {
+    checkBindAddress(where.host, this.#options.insecure === true)
+    try {
+      return await this.#bind(where)
+    } catch (error) {
+      const code = (error as NodeJS.ErrnoException).code
+      const cannotShare = code === 'ENOTSUP' || code === 'ENOSYS' || code === 'EOPNOTSUPP' || code === 'ENOPROTOOPT'
+      if (where.reusePort === true && cannotShare) return await this.listen({ ...where, reusePort: false })
+      throw bindErrorOf(where.host, where.port, error as NodeJS.ErrnoException)
+    }
+  }
+
+  /**
+   * Stops without interrupting requests in progress:
+   * 1. Connections close after their last response, so that clients go to another node. For a
+   *    moment new requests are still served.
+   * 2. New connections are refused, and idle ones are closed.
+   * 3. After `graceMs` the remaining connections are cut.
+   */
+  async drain(graceMs: number): Promise<void> {
+    this.isDraining = true
+    if (this.#server.listening) {
+      const cutAtMs = performance.now() + graceMs
+      await this.#letLeave(Math.min(graceMs, leaveMs))
+      const closed = new Promise((resolve) => this.#server.close(resolve))
+      const closeSome = (): void => {
+        for (const connection of this.#connections.values()) connection.closeIfIdle()
+        if (performance.now() >= cutAtMs) for (const socket of this.#connections.keys()) socket.destroy()
+      }
+      const timer = setInterval(closeSome, leaveCheckMs)
+      closeSome()
+      await closed
+      clearInterval(timer)
+    }
+    clearInterval(this.#ticker)
+    this.pauses.stop()
+  }
+
+  /** Waits up to about `limitMs` for all connections to close. */
+  async #letLeave(limitMs: number): Promise<void> {
+    const byMs = performance.now() + limitMs
+    while (performance.now() < byMs && this.#connections.size > 0)
+      await new Promise((resolve) => setTimeout(resolve, leaveCheckMs))
+    // Then accept the connections and requests that have already arrived. Each iteration accepts
+    // one connection.
+    for (let arrivals = -1; arrivals !== this.arrivals && performance.now() < byMs + limitMs; ) {
+      arrivals = this.arrivals
+      await new Promise((resolve) => setImmediate(resolve))
+    }
+  }
+
+  #bind({ host, port, exclusive = false, reusePort = false }: ListenOptions): Promise<ListenAddress> {
+    const server = this.#server
+    return new Promise((resolve, reject) => {
+      server.once('error', reject)
+      server.listen({ host, port, exclusive, reusePort }, () => {
+        server.removeListener('error', reject)
+        // Errors of a listening server, such as a lack of descriptors, affect only single
+        // connections.
+        server.on('error', (error) => this.#options.logger?.error('The listener reported an error', { error }))
+        const address = server.address()
+        const bound = typeof address === 'object' && address !== null ? address : { address: host, port }
+        this.pauses.start()
+        this.#ticker = setInterval(() => this.#tick(), this.#tickMs).unref()
+        resolve({ host: bound.address, port: bound.port, reusePort })
+      })
+    })
+  }
+
+  #tick(): void {
+    // After a pause, requests that arrived in time have not been read yet.
+    this.pauses.poll()
+    if (this.pauses.isCatchingUp) return
+    const nowMs = this.#options.clock.monotonicMs()
+    for (const connection of this.#connections.values()) connection.tick(nowMs)
+  }
+
+  #accept(socket: Socket): void {
+    const { descriptors, counters } = this.#options
+    if (descriptors.isTooMany(socket)) {
+      socket.destroy()
+      return this.#onTooMany()
+    }
+    this.arrivals++
+    this.pauses.accepted()
+    counters.connectionOpened()
+    socket.on('error', () => {})
+    socket.on('close', () => {
+      this.#connections.delete(socket)
+      counters.connectionClosed()
+    })
+    this.#connections.set(socket, this.#protocol(socket))
+  }
+
+  #onTooMany(): void {
+    const { counters, clock, logger } = this.#options
+    counters.connectionDropped()
+    const nowMs = clock.monotonicMs()
+    if (nowMs < this.#nextRefusalLogMs) return
+    this.#nextRefusalLogMs = nowMs + refusalLogIntervalMs
+    const advice = 'close connections that are not in use, or raise the limit (ulimit -n)'
+    logger?.error(`New connections are refused, to keep file descriptors for the store; ${advice}`, {})
+  }
+}
