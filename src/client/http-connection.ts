@@ -21,7 +21,7 @@ const RESPONSE_BYTES_MAX = keyJsonBytesMax
 /** Largest body that shares a connection with other requests. It is copied; larger ones are not. */
 export const PIPELINED_BODY_BYTES_MAX = 64 * 1024
 
-/** All connections read into this buffer. The parser copies what it keeps. */
+/** All connections without TLS read into this buffer. The parser copies what it keeps. */
 let readBuffer: Buffer | undefined
 
 /** Where a connection leads, and what all requests on it have in common. */
@@ -119,19 +119,20 @@ export class HttpConnection {
       (response) => this.#onResponse(response),
       (failure) => this.#onUnreadable(failure),
     )
-    readBuffer ??= Buffer.allocUnsafeSlow(128 * 1024)
-    const onread = { buffer: readBuffer, callback: (length: number) => this.#onBytes(length) }
     const { host, port, secureContext } = target
     const address = { host, port, noDelay: true, keepAlive: true, keepAliveInitialDelay: 1000 }
     if (secureContext === undefined) {
+      readBuffer ??= Buffer.allocUnsafeSlow(128 * 1024)
+      const onread = { buffer: readBuffer, callback: (length: number) => this.#onBytes(readBuffer!, length) }
       this.#tcp = connect({ ...address, onread })
       this.#socket = this.#tcp
     } else {
       // Only the TCP socket below TLS can be reset.
       this.#tcp = connect(address).on('error', (error) => this.#onError(error))
-      const options = { socket: this.#tcp, host, secureContext, onread, ...(isIP(host) ? {} : { servername: host }) }
+      const options = { socket: this.#tcp, host, secureContext, ...(isIP(host) ? {} : { servername: host }) }
       // An import of `node:tls` would load it for clients without TLS too.
       this.#socket = process.getBuiltinModule('node:tls').connect(options)
+      this.#socket.on('data', (bytes: Buffer) => this.#onBytes(bytes, bytes.length))
     }
     this.#socket
       .once(secureContext === undefined ? 'connect' : 'secureConnect', () => {
@@ -229,9 +230,9 @@ export class HttpConnection {
     return awaited
   }
 
-  #onBytes(length: number): boolean {
+  #onBytes(bytes: Buffer, length: number): boolean {
     this.usedAtMs = performance.now()
-    this.#parser.push(readBuffer!, length)
+    this.#parser.push(bytes, length)
     if (this.isClosed) return true
     // A server sends a response without a request only before it closes the connection. One that
     // responds before it has read a body may never read the rest.
