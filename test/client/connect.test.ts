@@ -407,6 +407,18 @@ test('Client limits its pending operations and connections', async () => {
   await client.put('again', 'v')
 })
 
+test('Operations of batches, waiting updates and sessions count towards the limit of a client', async () => {
+  await using fixture = await Fixture.start(1, { operationsMax: 5 })
+  const { client } = fixture
+  const reads = ['a', 'b', 'c'].map((key) => ({ op: 'get', key }) as const)
+  const accepted = [client.batch(reads), client.update('k', () => 'v'), client.session().get('s')]
+  await rejectsWith(client.bucket('default').get('k'), 'OVERLOADED', 'none')
+  await Promise.all(accepted)
+  fixture.failNext(5, 'STORE_FULL')
+  await Promise.all(Array.from({ length: 5 }, () => rejectsWith(client.put('k', 'v'), 'STORE_FULL', 'none')))
+  assert.equal((await client.batch([...reads, ...reads.slice(1)])).length, 5, 'failed operations no longer count')
+})
+
 test('Client sends a key to its replica, and reloads the ring when the epoch changes', async () => {
   await using fixture = await Fixture.start(3)
   const { client, servers } = fixture
