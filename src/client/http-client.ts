@@ -126,13 +126,14 @@ export class HttpClient {
   }
 
   /** Calls a route of users or tokens. `route` is the path below `/v1/`. */
-  async users(method: 'GET' | 'PUT' | 'POST' | 'DELETE', route: string, fields?: Json): Promise<Json> {
+  async users(method: 'GET' | 'PUT' | 'POST' | 'DELETE', route: string, fields?: Json): Promise<{ readonly isNew: boolean; readonly document: Json }> {
     const body = fields && {
       headers: { 'content-type': 'application/json' },
       body: Buffer.from(JSON.stringify(fields)),
     }
     const call = { method, path: `/v1/${route}`, ...body, isRead: method === 'GET', accepted: [200, 201], options: {} }
-    return parseJson((await this.#sender.call(call)).body) as Json
+    const response = await this.#sender.call(call)
+    return { isNew: response.status === 201, document: parseJson(response.body) as Json }
   }
 
   /** Returns one of the server's documents about the cluster. */

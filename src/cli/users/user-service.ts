@@ -38,13 +38,17 @@ export async function userServiceOf(context: CommandContext): Promise<UserServic
 }
 
 function overHttp(client: HttpClient): UserService {
+  const call = async (...request: Parameters<HttpClient['users']>): Promise<Row> => (await client.users(...request)).document
   return {
-    list: (kind) => client.users('GET', kind),
-    putUser: (name, fields) => client.users('PUT', `users/${name}`, fields),
-    deleteUser: (name) => client.users('DELETE', `users/${name}`),
-    setPassword: (name, password) => client.users('PUT', `users/${name}/password`, { password }),
-    createToken: (user, description) => client.users('POST', 'tokens', { user, description }),
-    revokeToken: (id) => client.users('DELETE', `tokens/${id}`),
+    list: (kind) => call('GET', kind),
+    putUser: async (name, fields) => {
+ const { isNew, document } = await client.users('PUT', `users/${name}`, fields)
+ return { ...document, created: isNew }
+},
+    deleteUser: (name) => call('DELETE', `users/${name}`),
+    setPassword: (name, password) => call('PUT', `users/${name}/password`, { password }),
+    createToken: (user, description) => call('POST', 'tokens', { user, description }),
+    revokeToken: (id) => call('DELETE', `tokens/${id}`),
     [Symbol.asyncDispose]: () => client[Symbol.asyncDispose](),
   }
 }

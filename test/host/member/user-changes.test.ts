@@ -1,0 +1,143 @@
+/** Users in a cluster, as clients of members that join, restart or are away see them. */
+import assert from 'node:assert/strict'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { type TestContext, test } from 'node:test'
+import { setTimeout as delay } from 'node:timers/promises'
+import type { Metadata } from '../../../src/cluster/topology/topology.ts'
+import type { UserChange, UserChangeResult } from '../../../src/cluster/topology/users.ts'
+import { ControlClient, changeClusterIn } from '../../../src/host/directory/control-socket.ts'
+import { MetadataRegistry } from '../../../src/host/metadata-registry.ts'
+import { HostCatalog } from '../../../src/host/os/catalog.ts'
+import { Channel } from '../../../src/replication/replica/peer-network.ts'
+import { createToken } from '../../../src/server/auth/tokens.ts'
+import { requestAt } from '../../process/server-process.ts'
+import { until } from '../../support/wait.ts'
+import { MemberFixture } from './member-fixture.ts'
+
+// With two shards, the workers serve HTTP.
+const twoShards = { shards: 2, memoryBytes: 192 * 2 ** 20 }
+const basic = (login: string): string => `Basic ${btoa(login)}`
+const root = basic('root:open sesame')
+
+class UsersFixture extends MemberFixture {
+  adminFile(line: string): { readonly adminFile: string } {
+    const adminFile = join(this.root, `admin-${Buffer.from(line).toString('hex')}`)
+    writeFileSync(adminFile, line)
+    return { adminFile }
+  }
+
+  async status(name: string, authorization?: string, path = '/v1/buckets', method = 'GET'): Promise<number> {
+    const headers = authorization === undefined ? {} : { authorization }
+    return (await requestAt(this.server(name).address.port, false, method, path, undefined, headers)).status
+  }
+
+  async change(name: string, change: UserChange): Promise<UserChangeResult> {
+    const node = (await ControlClient.connect(join(this.root, name)))!
+    return node.changeUsers(change).finally(() => node.close())
+  }
+
+  /** Creates a token of `root` at member `a`. */
+  async token(): Promise<{ readonly id: string; readonly bearer: string }> {
+    const { id, hash, secret } = createToken()
+    await this.change('a', { type: 'createToken', token: { id, hash, user: 'root', description: undefined, createdAtMs: 1 } })
+    return { id, bearer: `Bearer ${secret}` }
+  }
+}
+
+/** Makes the next member that receives metadata wait for `before`, until it passes it on. */
+function delayAdoption(context: TestContext, before: () => Promise<unknown>): void {
+  const { adopt } = MetadataRegistry.prototype
+  async function delayed(this: MetadataRegistry, agreed: Metadata): Promise<void> {
+    await before()
+    await adopt.call(this, agreed)
+  }
+  context.mock.method(MetadataRegistry.prototype, 'adopt', delayed, { times: 1 })
+}
+
+test('Every member applies a change of users, at once or when it returns (slow)', async (context) => {
+  await using fixture = new UsersFixture()
+  const names = ['a', 'b', 'c']
+  const file = fixture.adminFile('root:open sesame')
+  await fixture.start('a', names, file)
+  await fixture.start('b', names, fixture.adminFile('other:open sesame'))
+  await fixture.start('c', names, { ...file, ...twoShards })
+
+  await context.test("a waiting node accepts only the admin from its file, and then its cluster's users", async () => {
+    const statusesAtB = (): Promise<number[]> =>
+      Promise.all([undefined, root, basic('other:open sesame')].map((login) => fixture.status('b', login)))
+    assert.deepEqual(await statusesAtB(), [401, 401, 200])
+    await changeClusterIn(join(fixture.root, 'a'), 'init')
+    await Promise.all(names.map((name) => fixture.server(name).joined))
+    await until('it has the users of the founder', async () => (await fixture.status('b', root)) === 200)
+    assert.deepEqual(await statusesAtB(), [401, 200, 401])
+    assert.equal(await fixture.status('c', root), 200)
+  })
+
+  await until('all vote', async () => {
+    const { port } = fixture.server('a').address
+    const { body } = await requestAt(port, false, 'GET', '/v1/cluster', undefined, { authorization: root })
+    return JSON.parse(body.toString()).voters.length === 3
+  })
+
+  await context.test('a slow member', async () => {
+    fixture.peers.delayMsOf = (to, bytes) => (to === 'c:1' && bytes[0] === Channel.topologyLog ? 150 : 0)
+    const { id, bearer } = await fixture.token()
+    assert.equal(await fixture.status('c', bearer), 200)
+    assert.deepEqual((await fixture.change('a', { type: 'revokeToken', id })).unconfirmed, [])
+    assert.equal(await fixture.status('c', bearer), 401)
+  })
+
+  await context.test('a member that is away, and restarts without its peers', async () => {
+    const { id, bearer } = await fixture.token()
+    const { nodeId } = fixture.server('c')
+    await fixture.stop('c')
+    assert.deepEqual((await fixture.change('a', { type: 'revokeToken', id })).unconfirmed, [nodeId])
+    fixture.peers.cut.add('c:1')
+    await fixture.start('c', names, twoShards)
+    assert.deepEqual([await fixture.status('c'), await fixture.status('c', bearer)], [401, 200])
+    fixture.peers.cut.clear()
+    await until('it applies the change', async () => (await fixture.status('c', bearer)) === 401)
+  })
+
+  await context.test('a member that crashed before it copied the users from its topology', async (context) => {
+    await fixture.stop('b')
+    const catalog = await HostCatalog.open(join(fixture.root, 'b', 'catalog'))
+    await new Promise((resolve) => catalog.commit([{ op: 'delete', key: 'users' }], resolve))
+    await catalog.close()
+    delayAdoption(context, () => delay(1000))
+    await fixture.start('b', names)
+    assert.equal(await fixture.status('b'), 401)
+  })
+
+  await context.test('an open node that joins passes no request to the cluster', async (context) => {
+    const [arrived, released] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+    delayAdoption(context, () => {
+      arrived.resolve()
+      return released.promise
+    })
+    try {
+      await fixture.start('d', names)
+      await arrived.promise
+      assert.equal(await fixture.status('d', undefined, '/v1/kv/default/key'), 503)
+      assert.equal(await fixture.status('d', undefined, '/v1/cluster'), 503)
+      assert.equal(await fixture.status('d', undefined, '/v1/buckets/new', 'PUT'), 503)
+    } finally {
+      released.resolve()
+    }
+    await until('it has the users', async () => (await fixture.status('d')) === 401)
+    assert.equal(await fixture.status('d', root), 200)
+  })
+})
+
+test('A node with an admin file gives its admin to an open cluster, and is never open (slow)', async () => {
+  await using fixture = new UsersFixture()
+  await (await fixture.start('a', [])).joined
+  assert.equal(await fixture.status('a'), 200)
+  await fixture.start('b', ['a'], fixture.adminFile('root:open sesame'))
+  await until('the cluster has the admin', async () => {
+    assert.equal(await fixture.status('b'), 401)
+    return (await fixture.status('a')) === 401
+  })
+  assert.equal(await fixture.status('a', root), 200)
+})
