@@ -151,7 +151,10 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
       writeOut: (text) => terminal.stdout.write(text),
       writeErr: (text) => terminal.stderr.write(text),
       // The value of an unknown option, such as --token=..., may be a secret. So may an extra argument.
-      outputError: (text, write) => write(text.replace(/(unknown option '[^=']*)=.*'/, "$1'").replace(/(too many arguments.*? got \d+):.*/s, '$1.\n')),
+      outputError: (text, write) =>
+        write(
+          text.replace(/(unknown option '[^=']*)=.*'/, "$1'").replace(/(too many arguments.*? got \d+):.*/s, '$1.\n'),
+        ),
       getOutHasColors: () => false,
       getErrHasColors: () => false,
     })

@@ -126,7 +126,11 @@ export class HttpClient {
   }
 
   /** Calls a route of users or tokens. `route` is the path below `/v1/`. */
-  async users(method: 'GET' | 'PUT' | 'POST' | 'DELETE', route: string, fields?: Json): Promise<{ readonly isNew: boolean; readonly document: Json }> {
+  async users(
+    method: 'GET' | 'PUT' | 'POST' | 'DELETE',
+    route: string,
+    fields?: Json,
+  ): Promise<{ readonly isNew: boolean; readonly document: Json }> {
     const body = fields && {
       headers: { 'content-type': 'application/json' },
       body: Buffer.from(JSON.stringify(fields)),

@@ -79,8 +79,19 @@ test('Users: a revoked token fails on all nodes when the command returns (slow)'
   writeFileSync(join(root, 'admin'), 'root:open sesame\n')
   const peers = (await Promise.all([freePort(), freePort(), freePort()])).map((port) => `127.0.0.1:${port}`)
   const servers = peers.map((peer, index) => {
-    const flags = ['--peer', peer, '--join', peers.join(','), '--name', `db${index}`, '--shards', index === 1 ? '2' : '1']
-    return held.use(new ServerProcess(join(root, `db${index}`), { flags, env: { SUNWISE_ADMIN_FILE: join(root, 'admin') } }))
+    const flags = [
+      '--peer',
+      peer,
+      '--join',
+      peers.join(','),
+      '--name',
+      `db${index}`,
+      '--shards',
+      index === 1 ? '2' : '1',
+    ]
+    return held.use(
+      new ServerProcess(join(root, `db${index}`), { flags, env: { SUNWISE_ADMIN_FILE: join(root, 'admin') } }),
+    )
   })
   const explain = (): string => servers.map(({ stderr }) => stderr).join('\n')
   const init = `cluster init --data-dir ${join(root, 'db0')}`

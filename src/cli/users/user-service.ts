@@ -38,13 +38,14 @@ export async function userServiceOf(context: CommandContext): Promise<UserServic
 }
 
 function overHttp(client: HttpClient): UserService {
-  const call = async (...request: Parameters<HttpClient['users']>): Promise<Row> => (await client.users(...request)).document
+  const call = async (...request: Parameters<HttpClient['users']>): Promise<Row> =>
+    (await client.users(...request)).document
   return {
     list: (kind) => call('GET', kind),
     putUser: async (name, fields) => {
- const { isNew, document } = await client.users('PUT', `users/${name}`, fields)
- return { ...document, created: isNew }
-},
+      const { isNew, document } = await client.users('PUT', `users/${name}`, fields)
+      return { ...document, created: isNew }
+    },
     deleteUser: (name) => call('DELETE', `users/${name}`),
     setPassword: (name, password) => call('PUT', `users/${name}/password`, { password }),
     createToken: (user, description) => call('POST', 'tokens', { user, description }),

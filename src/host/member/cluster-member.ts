@@ -26,6 +26,7 @@ import { MoveMonitor } from '../../cluster/topology/moves.ts'
 import { copiesOf, type Metadata, type MetadataChange, type Topology } from '../../cluster/topology/topology.ts'
 import { decodeTopology } from '../../cluster/topology/topology-codec.ts'
 import { changeMetadata, create, foundedWith, type NewMember } from '../../cluster/topology/transitions.ts'
+import { isSameUsers } from '../../cluster/topology/users.ts'
 import type { Config } from '../../config.ts'
 import type { Network } from '../../env.ts'
 import { Node, type NodeOptions } from '../../node.ts'
@@ -159,6 +160,8 @@ export class ClusterMember {
   /** The latest epoch whose metadata the workers use, and the latest that all threads use. */
   #workersEpoch = 0
   #appliedEpoch = 0
+  /** Whether the workers use the users of some epoch of the cluster. */
+  #hasAppliedUsers = false
   /** The version of the users that all workers use. */
   #appliedUsersVersion: number
   /** When the node may next propose its users to a cluster that has none. */
@@ -186,7 +189,10 @@ export class ClusterMember {
       const message = 'The node has not finished joining its cluster: start it with --join, or with another directory'
       throw new SunwiseError('DIRECTORY_UNUSABLE', message)
     }
+    // After a crash, the catalog's copy of the users may be older than its topology.
+    if (stored !== undefined && !isSameUsers(stored, host.metadata.stored)) await host.metadata.adopt(stored)
     const member = new ClusterMember(options)
+    member.#hasAppliedUsers = stored !== undefined
     try {
       member.#peers = await openPeers({
         nodeId: host.identity.nodeId,
@@ -205,8 +211,6 @@ export class ClusterMember {
       // Check before other nodes learn this address and send requests to it.
       if (stored !== undefined) await member.#lifecycle.refuseDuplicateNode(member.#lifecycle.ownIn(stored)?.address)
       member.#begin(stored)
-      // After a crash, the catalog's copy of the users may be older than its topology.
-      await member.#metadataAdopted
       return member
     } catch (error) {
       await member.close()
@@ -596,6 +600,7 @@ export class ClusterMember {
       // Requests that workers accepted before this epoch must meet `#hasClusterUsers` first.
       if (!this.#isClosed && !this.#hasClusterUsers) this.#runtime.links.drain(() => true, iterationMsMax)
       this.#workersEpoch = topology.epoch
+      this.#hasAppliedUsers = true
       this.#appliedUsersVersion = metadata.usersVersion
     }
     this.#metadataAdopted.then(noteAdopted, () => {})
@@ -609,7 +614,7 @@ export class ClusterMember {
    * own users, or against none. Such requests must not reach the cluster.
    */
   get #hasClusterUsers(): boolean {
-    return this.#workersEpoch > 0 || this.topology?.users.length === 0
+    return this.#hasAppliedUsers || this.topology?.users.length === 0
   }
 
   /** Proposes this node's users, such as the admin from its file, if the cluster has none. */

@@ -40,7 +40,10 @@ class UsersFixture extends MemberFixture {
   /** Creates a token of `root` at member `a`. */
   async token(): Promise<{ readonly id: string; readonly bearer: string }> {
     const { id, hash, secret } = createToken()
-    await this.change('a', { type: 'createToken', token: { id, hash, user: 'root', description: undefined, createdAtMs: 1 } })
+    await this.change('a', {
+      type: 'createToken',
+      token: { id, hash, user: 'root', description: undefined, createdAtMs: 1 },
+    })
     return { id, bearer: `Bearer ${secret}` }
   }
 }
