@@ -335,7 +335,7 @@ export const Limits = {
   /** Memory that the parameters of a stored hash may ask for. A node computes one hash at a time. */
   passwordHashBytesMax: 160 * MiB,
   /** New passwords that wait for their hash on one thread. Further ones get 503 OVERLOADED. */
-  passwordHashesWaitingMax: 32,
+  passwordHashesWaitingMax: 16,
   /**
    * Different passwords that wait for a check on one thread, and the longest wait. Beyond either,
    * an attempt gets 429 TOO_MANY_LOGINS.

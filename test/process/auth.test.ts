@@ -100,7 +100,12 @@ test('revoking a token ends its use on open connections with pipelined requests'
   await sendOnAll([put('before', revoked.token), get('before', revoked.token)], [204, 200])
   await manage(server, 'DELETE', `/v1/tokens/${revoked.id}`)
   await sendOnAll(
-    [get('before', revoked.token), get('before', kept.token), get('before', revoked.token), put('after', revoked.token)],
+    [
+      get('before', revoked.token),
+      get('before', kept.token),
+      get('before', revoked.token),
+      put('after', revoked.token),
+    ],
     [401, 200, 401, 401],
   )
   assert.equal((await server.request('GET', pathOf('after'), undefined, root)).status, 404)

@@ -131,13 +131,8 @@ export class Authenticator {
 
   async #checkAll(): Promise<void> {
     this.#isChecking = true
-    const queue = this.#queue
-    while (queue.length > 0) {
-      // The attempt is chosen under the lock, so that a better one can arrive while this waits.
-      await withHashLock(() => this.#checkNext()).catch(() => {
-        for (let attempt = queue.takeLast(); attempt !== undefined; attempt = queue.takeLast()) this.#drop(attempt)
-      })
-    }
+    // The attempt is chosen under the lock, so that a better one can arrive while this waits.
+    while (this.#queue.length > 0) await withHashLock(() => this.#checkNext())
     this.#isChecking = false
   }
 

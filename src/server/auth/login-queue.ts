@@ -56,14 +56,14 @@ export class LoginQueue<T extends Login> {
     source.waiting++
     name.waiting++
     this.#entries.push({ login, source, name, sinceMs: this.#nowMs() })
-    return this.#entries.length > Limits.loginsWaitingMax ? this.takeLast() : undefined
+    return this.#entries.length > Limits.loginsWaitingMax ? this.#takeLast() : undefined
   }
 
   takeFirst(): T | undefined {
     return this.#take((entry, best) => compare(entry, best) < 0)
   }
 
-  takeLast(): T | undefined {
+  #takeLast(): T | undefined {
     return this.#take((entry, worst) => compare(entry, worst) >= 0)
   }
 

@@ -27,25 +27,22 @@ const lockLeaseNs = 10_000_000_000n
 /** Holds the end of the current lease in `process.hrtime`, or 0. Like the pool, it is global. */
 let lock: BigInt64Array = new BigInt64Array(1)
 let releasedAtMs = Number.NEGATIVE_INFINITY
-let waiting = 0
+/** New passwords wait in a row, so that only one of them competes with logins for the lock. */
+let lastNewHash: Promise<unknown> = Promise.resolve()
+let newHashes = 0
 
 /** Makes this thread use a lock in shared memory. All threads of a node pass the same memory. */
 export function shareHashLock(shared: BigInt64Array): void {
   lock = shared
 }
 
-/** Runs `work` while no other hash runs. Rejects with OVERLOADED if too many calls wait. */
+/** Runs `work` while no other hash runs. */
 export async function withHashLock<T>(work: () => Promise<T>): Promise<T> {
-  if (waiting >= Limits.passwordHashesWaitingMax) {
-    throw new SunwiseError('OVERLOADED', 'Too many passwords wait to be hashed; try again')
-  }
   const word = lock
-  waiting++
   // Without this pause, a thread with many attempts would take the lock again before others see it.
   if (performance.now() - releasedAtMs < 2 * lockPollMs) await delay(2 * lockPollMs)
   let lease = tryLock(word)
   for (; lease === undefined; lease = tryLock(word)) await delay(lockPollMs)
-  waiting--
   try {
     return await work()
   } finally {
@@ -61,11 +58,17 @@ function tryLock(word: BigInt64Array): bigint | undefined {
   return held < now && Atomics.compareExchange(word, 0, held, lease) === held ? lease : undefined
 }
 
-/** Returns the hash to store for a password. Rejects with BAD_USER if it cannot be one. */
+/** Returns the hash to store for a new password. Rejects with BAD_USER or OVERLOADED. */
 export async function hashPassword(password: string): Promise<string> {
   checkNewPassword(password)
   const salt = randomBytes(saltBytes)
-  return formatHash(salt, await withHashLock(() => deriveKey(password, salt, currentCost)))
+  if (newHashes >= Limits.passwordHashesWaitingMax) {
+    throw new SunwiseError('OVERLOADED', 'Too many passwords wait to be hashed; try again')
+  }
+  newHashes++
+  const key = lastNewHash.then(() => withHashLock(() => deriveKey(password, salt, currentCost)))
+  lastNewHash = Promise.allSettled([key]).then(() => newHashes--)
+  return formatHash(salt, await key)
 }
 
 /** @throws SunwiseError `BAD_USER` if the password is too short, too long or has controls */

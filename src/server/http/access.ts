@@ -1,7 +1,8 @@
-/** Checks the credentials and the role of a request that fastify serves. */
+/** Checks the credentials and the role of a request. */
 import { SunwiseError } from '../../base/errors.ts'
 import type { Action, Caller } from '../auth/caller.ts'
 import { challenge } from './credentials.ts'
+import type { HttpRequest } from './http-request.ts'
 import type { NodeRequest } from './node-request.ts'
 import { bucketNameOf } from './target.ts'
 
@@ -13,7 +14,7 @@ export function forbidden(caller: Caller, action: Action, bucket: string | undef
 }
 
 /** Responds with an error, and with the challenge if the credentials were at fault. */
-export function refuse(request: NodeRequest, thrown: unknown): void {
+export function refuse(request: HttpRequest, thrown: unknown): void {
   if (!(thrown instanceof SunwiseError) || thrown.code !== 'UNAUTHENTICATED') request.crash(thrown)
   else request.failWith(thrown.code, thrown.message, 'none', undefined, ['WWW-Authenticate', challenge])
 }

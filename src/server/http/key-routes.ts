@@ -8,6 +8,7 @@
 import { SunwiseError } from '../../base/errors.ts'
 import { checkQuorum } from '../../replication/quorum.ts'
 import type { Bucket, ReadOptions, ReadResponse, WriteOptions, WriteResponse } from '../../replication/requests.ts'
+import { forbidden, refuse } from './access.ts'
 import { freeBuffer } from './byte-accumulator.ts'
 import type { Front } from './front.ts'
 import type { HttpRequest } from './http-request.ts'
@@ -166,6 +167,19 @@ export function runKeyOperation(request: HttpRequest, operation: KeyOperation, v
 }
 
 /**
+ * Runs an operation that has waited since its access was checked, unless the users have changed
+ * against it. A client controls such waits, and could otherwise outlast a revocation.
+ */
+export function runIfStillAllowed(request: HttpRequest, operation: KeyOperation, value: Buffer | undefined): void {
+  const caller = request.front.credentials.known(request.fields.authorization, request.remoteAddress)
+  const action = request.safe ? 'read' : 'write'
+  const { name } = operation.bucket
+  if (caller?.may(action, name) === true) runKeyOperation(request, operation, value)
+  else if (caller !== undefined) refuse(request, forbidden(caller, action, name))
+  else refuse(request, new SunwiseError('UNAUTHENTICATED', 'The credentials were revoked while the request waited'))
+}
+
+/**
  * Serves a request for a key that was handed to fastify.
  * @throws SunwiseError that the caller sends as the response. The coordinator was not called then
  */
@@ -174,7 +188,7 @@ export function handleKey(request: NodeRequest): void {
   request.front.hasServedKeys = true
   if (request.method !== 'PUT') return runKeyOperation(request, operation, undefined)
   collectBody(request, operation.valueBytesMax, 'VALUE_TOO_LARGE', (value) => {
-    runKeyOperation(request, operation, value)
+    runIfStillAllowed(request, operation, value)
     // The coordinator has copied the value, unless the write waits for a session. The response may
     // still need it if the client sent a Prefer field.
     if (operation.options.session === undefined && request.fields.prefer === undefined) freeBuffer(value)

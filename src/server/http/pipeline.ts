@@ -11,7 +11,7 @@
 import { Limits } from '../../config.ts'
 import type { Front } from './front.ts'
 import { HttpRequest, type RequestConnection } from './http-request.ts'
-import { type KeyOperation, runKeyOperation } from './key-routes.ts'
+import { type KeyOperation, runIfStillAllowed, runKeyOperation } from './key-routes.ts'
 import type { RequestHead } from './request-parser.ts'
 
 // An import of node:http would also load Node's `fetch`.
@@ -160,7 +160,7 @@ export class Pipeline {
   #startLate(request: FastRequest, operation: KeyOperation, value: Buffer | undefined): void {
     const waitedMs = Math.floor(this.#front.clock.monotonicMs() - request.startedAtMs)
     const timeoutMs = (operation.options.timeoutMs ?? Limits.timeoutMsDefault) - waitedMs
-    if (timeoutMs > 0) runKeyOperation(request, { ...operation, options: { ...operation.options, timeoutMs } }, value)
+    if (timeoutMs > 0) runIfStillAllowed(request, { ...operation, options: { ...operation.options, timeoutMs } }, value)
     else request.failWith('TIMEOUT', 'Earlier requests for this key took until the deadline; send it again', 'none')
   }
 

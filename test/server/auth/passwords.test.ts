@@ -51,13 +51,18 @@ test('the threads of a node compute one hash at a time', async () => {
   assert.deepEqual([...counts], [0, 0])
 })
 
-test('the lock of a thread that crashed expires, and the number of waiting hashes is limited', async () => {
-  const lock = new BigInt64Array(1)
-  shareHashLock(lock)
+test('the lock of a thread that crashed expires', async () => {
   const expiry = process.hrtime.bigint() + 100_000_000n
-  lock[0] = expiry
-  const work = async (): Promise<bigint> => process.hrtime.bigint()
-  const waiting = Array.from({ length: Limits.passwordHashesWaitingMax }, () => withHashLock(work))
-  await assert.rejects(withHashLock(work), { code: 'OVERLOADED' })
-  for (const ranAt of await Promise.all(waiting)) assert.ok(ranAt > expiry)
+  shareHashLock(BigInt64Array.of(expiry))
+  assert.ok((await withHashLock(async () => process.hrtime.bigint())) > expiry)
+})
+
+test('new passwords are limited, and a login does not wait for all of them (slow)', async () => {
+  let hashed = 0
+  const hash = (): Promise<number> => hashPassword('correct horse').then(() => hashed++)
+  const waiting = Array.from({ length: Limits.passwordHashesWaitingMax }, hash)
+  await assert.rejects(hash(), { code: 'OVERLOADED' })
+  assert.ok((await withHashLock(async () => hashed)) <= 2)
+  await Promise.all(waiting)
+  await hash()
 })

@@ -148,7 +148,11 @@ test('A reader may batch gets, and its puts and deletes fail one by one', async 
 
 test('A request whose body arrives after its token was revoked changes nothing', async () => {
   await using harness = await start()
-  const bodies = { 'PUT /v1/buckets/new': '{}', 'POST /v1/batch/mine': '[{"op":"put","key":"a","value":"v"}]' }
+  const bodies = {
+    'PUT /v1/kv/mine/a': 'v',
+    'PUT /v1/buckets/new': '{}',
+    'POST /v1/batch/mine': '[{"op":"put","key":"a","value":"v"}]',
+  }
   for (const [line, body] of Object.entries(bodies)) {
     const { id, secret } = harness.users.add('ada', 'admin')
     await using socket = connect(harness.port, '127.0.0.1')
@@ -165,6 +169,27 @@ test('A request whose body arrives after its token was revoked changes nothing',
   }
   assert.equal(harness.coordinator.writes, 0)
   assert.equal(harness.buckets.find('new'), undefined)
+})
+
+test('A pipelined request that waits for an earlier one does not outlast a change of its user', async () => {
+  await using harness = await start()
+  const revoked = harness.users.add('ada', 'write')
+  const demoted = harness.users.add('bea', 'write')
+  const put = ({ secret }: { secret: string }): string =>
+    `PUT /v1/kv/mine/a HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer ${secret}\r\nContent-Length: 1\r\n\r\nv`
+  await using socket = connect(harness.port, '127.0.0.1')
+  let text = ''
+  socket.on('error', () => {}).on('data', (chunk) => (text += chunk))
+  harness.coordinator.holding = true
+  socket.write(put(revoked) + put(revoked) + put(demoted))
+  await until('the first write runs', () => harness.coordinator.held.length === 1)
+  harness.users.apply({ type: 'revokeToken', id: revoked.id })
+  harness.users.apply({ type: 'putUser', name: 'bea', role: 'read' })
+  harness.coordinator.holding = false
+  harness.coordinator.held.pop()!()
+  await until('the server responds', () => statusesOf(text).length === 3)
+  assert.deepEqual(statusesOf(text), [204, 401, 403])
+  assert.equal(harness.coordinator.writes, 1)
 })
 
 test('A streamed list ends when its token is revoked', async () => {

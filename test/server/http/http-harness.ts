@@ -38,11 +38,12 @@ export class Harness {
   readonly live: string[] = []
   readonly ready: string[] = []
   readonly warnings: string[] = []
+  readonly options: HttpServerOptions
   readonly server: HttpServer
   port = 0
 
   constructor(options: Partial<HttpServerOptions> = {}) {
-    this.server = createHttpServer({
+    this.options = {
       descriptors: { isTooMany: () => false },
       authenticator: authenticatorOf(this.users),
       users: this.users,
@@ -62,7 +63,8 @@ export class Harness {
       nodeId: 'n1',
       allowedHosts: ['kv.example'],
       ...options,
-    })
+    }
+    this.server = createHttpServer(this.options)
   }
 
   static async start(options: Partial<HttpServerOptions> = {}): Promise<Harness> {
