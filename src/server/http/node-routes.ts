@@ -1,6 +1,7 @@
 /** Information about the node itself: its health, metrics, version and limits. */
 import { Limits } from '../../config.ts'
 import type { NodeRequest } from './node-request.ts'
+import { pipelineDepthMax } from './pipeline.ts'
 import { jsonResponse, type Route, respondWith } from './route.ts'
 import { flag, integer, listOf, named, object, text } from './schemas.ts'
 
@@ -16,11 +17,16 @@ const healthCheck = {
  * Responds with the reasons why the node is not healthy: 200 if there are none, otherwise 503.
  * Warnings do not change the status.
  */
-function respondWithHealth(request: NodeRequest, reasons: readonly string[], warnings: readonly string[] = []): void {
+function respondWithHealth(
+  request: NodeRequest,
+  reasons: readonly string[],
+  warnings: readonly string[] = [],
+  headers: string[] = [],
+): void {
   const ok = reasons.length === 0
   request.respondJson(
     ok ? 200 : 503,
-    ok ? [] : ['Retry-After', '1'],
+    ok ? headers : [...headers, 'Retry-After', '1'],
     JSON.stringify({ ok, reasons, ...(warnings.length > 0 ? { warnings } : {}) }),
   )
 }
@@ -41,7 +47,9 @@ export const nodeRoutes: readonly Route[] = [
     handle(request) {
       const { listener, health } = request.front
       const reasons = [...(listener.isDraining ? ['The node is stopping'] : []), ...health.readyProblems()]
-      respondWithHealth(request, reasons, health.readyWarnings?.())
+      // Tells clients to pipeline. Proxies, which serve requests one by one, remove such headers.
+      const headers = ['Keep-Alive', `pipeline=${pipelineDepthMax}`]
+      respondWithHealth(request, reasons, health.readyWarnings?.(), headers)
     },
   },
   {
