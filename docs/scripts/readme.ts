@@ -181,7 +181,8 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   arenaBytesMax: 'Memory for the records of one shard',
   slabBytesMax: undefined,
   shardsMax: 'Shards of a node. Above it: `BAD_CONFIG`',
-  pendingRequestsMax: 'Requests of one thread that wait for shards. Above it: `OVERLOADED`',
+  pendingRequestsMax:
+    'Requests of one thread that wait for shards. Above it: `OVERLOADED`. Pipelined requests wait instead',
   pendingBytesMax: 'Size of all unfinished requests that a member of a cluster coordinates. Above it: `OVERLOADED`',
   ringBytes: undefined,
   jobMemoryBytes: undefined,
