@@ -1,15 +1,18 @@
-# Three nodes on one machine, to try a cluster in containers.
+# Three nodes with TLS and users on one machine, to try a cluster in containers.
 # For several machines, see docs/operations/deploy.md.
 #
 #   docker build -f deploy/Dockerfile -t sunwise:0.1.0 .
-#   docker compose -f deploy/compose.yaml up -d
-#   docker compose -f deploy/compose.yaml exec sunwise-a sunwise cluster init
-#   docker compose -f deploy/compose.yaml up -d --wait
-#   curl -X PUT -d hello http://localhost:7070/v1/kv/default/greeting
-#   curl http://localhost:7072/v1/kv/default/greeting
+#   export COMPOSE_FILE=deploy/compose.yaml
+#   docker compose up -d
+#   docker compose exec sunwise-a sunwise cluster init --data-dir /var/lib/sunwise/node
+#   docker compose up -d --wait
+#   docker compose cp sunwise-a:/etc/sunwise/ca.pem .
+#   docker compose exec sunwise-a cat /etc/sunwise/admin.txt     # NAME:PASSWORD
+#   curl --cacert ca.pem -u admin -X PUT -d hello https://localhost:7070/v1/kv/default/greeting
+#   curl --cacert ca.pem -u admin https://localhost:7072/v1/kv/default/greeting
 #
 # "cluster init" is needed once. Each node keeps its identity in its volume, so you can recreate the
-# containers. HTTP is published on loopback only. The nodes talk over the network of this project.
+# containers. HTTPS is published on loopback only. The nodes talk over the network of this project.
 name: sunwise
 
 x-node: &node
@@ -17,6 +20,9 @@ x-node: &node
   # The image is built locally, and is not in a registry.
   pull_policy: never
   restart: unless-stopped
+  depends_on:
+    setup:
+      condition: service_completed_successfully
   # More than SUNWISE_DRAIN_TIMEOUT: after the drain, the node writes to disk.
   stop_grace_period: 40s
   # At least 1.1 x SUNWISE_MEMORY + 220 MB.
@@ -31,12 +37,38 @@ x-node: &node
 
 x-environment: &environment
   SUNWISE_JOIN: sunwise-a:7071,sunwise-b:7071,sunwise-c:7071
-  SUNWISE_ALLOWED_HOSTS: sunwise-a,sunwise-b,sunwise-c
+  SUNWISE_TLS_CERT: /etc/sunwise/sunwise/cert.pem
+  SUNWISE_TLS_KEY: /etc/sunwise/sunwise/key.pem
+  SUNWISE_PEER_CERT: /etc/sunwise/sunwise/cert.pem
+  SUNWISE_PEER_KEY: /etc/sunwise/sunwise/key.pem
+  SUNWISE_PEER_CA: /etc/sunwise/ca.pem
+  SUNWISE_ADMIN_FILE: /etc/sunwise/admin.txt
   SUNWISE_MEMORY: 256mb
   SUNWISE_SHARDS: "2"
   SUNWISE_DRAIN_TIMEOUT: 20s
 
 services:
+  # Creates a certificate for the nodes and a random password for the first admin, once. It removes
+  # the key of the authority, because the nodes can read this volume.
+  setup:
+    image: sunwise:0.1.0
+    pull_policy: never
+    network_mode: none
+    read_only: true
+    cap_drop:
+      - ALL
+    working_dir: /etc/sunwise
+    entrypoint: [sh, -ec]
+    command:
+      - |
+        if [ -s admin.txt ]; then exit; fi
+        rm -rf sunwise ca.pem ca-key.pem
+        sunwise cert --dir . --days 825 sunwise,sunwise-a,sunwise-b,sunwise-c
+        rm ca-key.pem
+        umask 077
+        node -p "'admin:' + require('node:crypto').randomBytes(16).toString('hex')" > admin.txt
+    volumes:
+      - secrets:/etc/sunwise
   sunwise-a:
     <<: *node
     environment:
@@ -46,6 +78,7 @@ services:
       - 127.0.0.1:7070:7070
     volumes:
       - data-a:/var/lib/sunwise
+      - secrets:/etc/sunwise:ro
   sunwise-b:
     <<: *node
     environment:
@@ -55,6 +88,7 @@ services:
       - 127.0.0.1:7072:7070
     volumes:
       - data-b:/var/lib/sunwise
+      - secrets:/etc/sunwise:ro
   sunwise-c:
     <<: *node
     environment:
@@ -64,8 +98,10 @@ services:
       - 127.0.0.1:7074:7070
     volumes:
       - data-c:/var/lib/sunwise
+      - secrets:/etc/sunwise:ro
 
 volumes:
+  secrets:
   data-a:
   data-b:
   data-c:

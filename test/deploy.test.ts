@@ -4,8 +4,10 @@
  */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
+import { X509Certificate } from 'node:crypto'
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
-import { createServer } from 'node:http'
+import { createServer, type RequestListener } from 'node:http'
+import { createServer as createSecureServer } from 'node:https'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { parseAllDocuments } from 'yaml'
@@ -15,8 +17,10 @@ import { parseBytes } from '../src/cli/quantity.ts'
 import { CONFIG_VARIABLE, resolveSettings, type SettingName, SettingTable } from '../src/cli/settings.ts'
 import { isLoopback } from '../src/server/http/address.ts'
 import { routes } from '../src/server/http/routes.ts'
+import { createCertificate, pemOf } from './support/certificates.ts'
 import { listen } from './support/listen.ts'
-import { runProcess } from './support/test-process.ts'
+import { temporaryDirectory } from './support/temporary-directory.ts'
+import { runProcess, program as sunwise } from './support/test-process.ts'
 
 type Yaml = undefined | string | readonly Yaml[] | YamlMapping
 type YamlMapping = { readonly [key: string]: Yaml }
@@ -88,6 +92,23 @@ const imageEnvironment = Object.fromEntries(
 /** Resolves variables and flags as the program does. Ignores variables of other programs. */
 function settingsOf(environment: Readonly<Record<string, string>>, flags: Readonly<Record<string, string>> = {}) {
   return resolveSettings({ flags, environment }).values
+}
+
+type Settings = ReturnType<typeof settingsOf>
+
+const secretFilesOf = ({ tlsCert, tlsKey, peerCert, peerKey, peerCa, adminFile }: Settings): string[] => [
+  tlsCert,
+  tlsKey,
+  peerCert,
+  peerKey,
+  peerCa,
+  adminFile,
+]
+
+/** Checks that clients and nodes use TLS, and that there is a first admin. */
+function assertSecure(settings: Settings): void {
+  assert.deepEqual([settings.insecure, settings.behindTlsProxy], [false, false])
+  for (const path of secretFilesOf(settings)) assert.match(path, /^\/etc\/sunwise\//)
 }
 
 /** Minimum memory limit of a container or service with this memory budget. */
@@ -181,19 +202,19 @@ test('Deploy: the Dockerfile copies existing files, uses the tested Node, and ru
   const user = /^USER (\d+):(\d+)$/.exec(last.find((step) => step.startsWith('USER '))!)!
   assert.ok(Number(user[1]) > 0 && Number(user[2]) > 0)
   const [volume] = last.flatMap((step) => /^VOLUME (\S+)$/.exec(step)?.[1] ?? [])
-  assert.ok(last.includes(`RUN install -d -o ${user[1]} -g ${user[2]} -m 0700 ${volume}`))
+  assert.ok(last.includes(`RUN install -d -o ${user[1]} -g ${user[2]} -m 0700 ${volume} /etc/sunwise`))
   assert.ok(last.join('\n').includes(`SUNWISE_DATA_DIR=${volume}/`))
   assert.ok(last.includes(`ENTRYPOINT ["node", "${manifest.bin.sunwise}"]`))
   assert.ok(last.includes(`RUN ln -s /app/${manifest.bin.sunwise} /usr/local/bin/sunwise`))
   const { http, insecure } = settingsOf(imageEnvironment)
   assert.deepEqual(
     [http, insecure],
-    [{ host: '0.0.0.0', port: Number(httpPort) }, true],
-    'The server listens on all interfaces of the container',
+    [{ host: '0.0.0.0', port: Number(httpPort) }, false],
+    'The server listens on all interfaces of the container, and so needs TLS and users',
   )
   assert.ok(last.includes(`EXPOSE ${httpPort} ${peerPort}`))
   const probe = last.find((step) => step.startsWith('HEALTHCHECK '))!
-  const requested = /http:\/\/127\.0\.0\.1:(\d+)(\/\w+)/.exec(probe)!
+  const requested = /port: (\d+), path: '(\/\w+)'/.exec(probe)!
   assert.deepEqual([requested[1], requested[2]], [httpPort, '/readyz'])
   assert.ok(routePaths.includes(requested[2]!))
 })
@@ -203,21 +224,26 @@ test('Deploy: the health check of the image exits with 0 only if the node is rea
     /^HEALTHCHECK .*CMD (\[.*\])$/m.exec(instructionsOf(dockerfile).join('\n'))![1]!,
   ) as string[]
   assert.deepEqual(command.slice(0, 2), ['node', '-e'])
-  let status = 200
-  const server = createServer((_, response) => response.writeHead(status).end())
-  const port = await listen(server)
-  context.after(() => server.close())
-  const script = command[2]!.replace(`:${httpPort}`, `:${port}`)
-  const ended = async () => (await runProcess([process.execPath, '-e', script])).code
-  assert.equal(await ended(), 0)
-  status = 503
-  assert.equal(await ended(), 1)
-  await new Promise((resolve) => server.close(resolve))
-  assert.equal(await ended(), 1)
+  const files = await createCertificate(temporaryDirectory(context), 'db1')
+  const check = async (isTls: boolean): Promise<void> => {
+    let status = 200
+    const respond: RequestListener = (_, response) => response.writeHead(status).end()
+    const server = isTls ? createSecureServer(pemOf(files), respond) : createServer(respond)
+    const script = command[2]!.replace(httpPort, String(await listen(server)))
+    context.after(() => server.close())
+    const env = { SUNWISE_TLS_CERT: isTls ? files.certificate : '' }
+    const ended = async () => (await runProcess([process.execPath, '-e', script], { env })).code
+    assert.equal(await ended(), 0)
+    status = 503
+    assert.equal(await ended(), 1)
+    await new Promise((resolve) => server.close(resolve))
+    assert.equal(await ended(), 1)
+  }
+  await Promise.all([check(false), check(true)])
 })
 
 test('Deploy: compose.yaml configures a three-node cluster with sufficient memory limits', () => {
-  const services = Object.entries(mapping(composition, 'services'))
+  const services = Object.entries(mapping(composition, 'services')).filter(([name]) => name !== 'setup')
   assert.equal(services.length, 3)
   const addresses = services.map(([name]) => `${name}:${peerPort}`)
   const published = new Set<string>()
@@ -226,7 +252,9 @@ test('Deploy: compose.yaml configures a three-node cluster with sufficient memor
     const settings = settingsOf({ ...imageEnvironment, ...(mapping(service, 'environment') as Record<string, string>) })
     assert.deepEqual(settings.join, addresses)
     assert.deepEqual([settings.peer, settings.advertise, settings.name], [undefined, '', name])
-    assert.ok(settings.allowedHosts.includes(name))
+    assertSecure(settings)
+    assert.equal(word(service, 'depends_on', 'setup', 'condition'), 'service_completed_successfully')
+    assert.equal(word(service, 'volumes', 1), `${word(composition, 'services', 'setup', 'volumes', 0)}:ro`)
     assert.equal(word(service, 'image'), image)
     assert.equal(word(service, 'pull_policy'), 'never', 'No image is published')
     assertFits(word(service, 'mem_limit'), settings.memory)
@@ -241,6 +269,27 @@ test('Deploy: compose.yaml configures a three-node cluster with sufficient memor
     volumes.add(volume!)
   }
   assert.deepEqual([published.size, volumes.size], [3, 3])
+})
+
+test('Deploy: the setup of compose.yaml creates the files that the nodes use, and only once (slow)', async (t) => {
+  const directory = temporaryDirectory(t)
+  const setup = at(composition, 'services', 'setup')
+  const mount = word(setup, 'working_dir')
+  assert.equal(word(setup, 'volumes', 0), `secrets:${mount}`)
+  const script = `node() { "${process.execPath}" "$@"; }; sunwise() { node "${sunwise}" "$@"; }\n${word(setup, 'command', 0)}`
+  const settings = settingsOf(mapping(composition, 'x-environment') as Record<string, string>)
+  const contentOf = (path: string): string => readFileSync(path.replace(mount, directory), 'utf8')
+  const runSetup = async (): Promise<string[]> => {
+    const { code, stderr } = await runProcess([...(list(setup, 'entrypoint') as string[]), script], { cwd: directory })
+    assert.equal(code, 0, stderr)
+    return secretFilesOf(settings).map(contentOf)
+  }
+  assert.deepEqual(await runSetup(), await runSetup())
+  assert.match(contentOf(settings.adminFile), /^admin:[0-9a-f]{32}\n$/)
+  const certificate = new X509Certificate(contentOf(settings.tlsCert))
+  for (const address of [...settings.join, 'localhost'])
+    assert.ok(certificate.checkHost(address.split(':')[0]!), address)
+  assert.ok(!existsSync(join(directory, 'ca-key.pem')))
 })
 
 test('Deploy: systemd-analyze reports no problem in the unit', (t) => {
@@ -274,7 +323,7 @@ test('Deploy: the systemd unit has valid settings, time to drain, and enough mem
   assertStops(directive('TimeoutStopSec'), settings.drainTimeout)
   assertFits(directive('MemoryMax'), settings.memory)
   assert.deepEqual([settings.http.port, settings.peer], [Number(httpPort), undefined])
-  assert.ok(isLoopback(settings.http.host) && settings.insecure)
+  assertSecure(settings)
   assert.ok(settings.join.length === 3 && settings.join.every((address) => address.endsWith(`:${peerPort}`)))
   assert.equal(directive('Restart'), 'on-failure')
   assert.equal(directive('RestartPreventExitStatus'), String(ErrorTable.BAD_CONFIG.exit))
@@ -337,6 +386,7 @@ test('Deploy: the Kubernetes pods have valid settings and find each other by ser
     assert.deepEqual([settings.name, settings.advertise], [pod, addresses[ordinal]])
     assert.deepEqual(settings.join, addresses)
     assert.equal(settings.zone, 'europe-1a')
+    assert.ok(settings.insecure, 'The pods have no certificates, and would refuse to start')
     assert.ok(settings.allowedHosts.includes('sunwise.shop.svc.cluster.local'))
     assert.deepEqual([settings.http.port, settings.peer?.port], [Number(httpPort), Number(peerPort)])
     const [mount] = list(container, 'volumeMounts')

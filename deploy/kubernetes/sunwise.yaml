@@ -174,6 +174,9 @@ spec:
               value: sunwise-0.sunwise-peers:7071,sunwise-1.sunwise-peers:7071,sunwise-2.sunwise-peers:7071
             - name: SUNWISE_ALLOWED_HOSTS
               value: sunwise,sunwise.$(POD_NAMESPACE),sunwise.$(POD_NAMESPACE).svc,sunwise.$(POD_NAMESPACE).svc.cluster.local,$(POD_NAME).sunwise-peers
+            # No TLS and no users: only the network policy protects the ports.
+            - name: SUNWISE_INSECURE
+              value: "true"
             - name: SUNWISE_MEMORY
               value: 1gb
             - name: SUNWISE_SHARDS

@@ -2,7 +2,7 @@
 import { durationExpected, parseDurationMs } from '../base/duration.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { HttpClient } from '../client/http-client.ts'
-import type { Durability } from '../config.ts'
+import type { Durability, KeyPairFiles } from '../config.ts'
 import type { QuorumLevel } from '../replication/requests.ts'
 import { type OutputFormat, type ResolvedSettings, SettingTable } from './settings.ts'
 import type { Terminal } from './terminal.ts'
@@ -31,6 +31,13 @@ export function clientOf(context: CommandContext, connectionsMax = 8): HttpClien
     ca: given('ca'),
   }
   return new HttpClient({ endpoint, bucket, timeoutMs: timeout, connectionsMax, credentials, environment })
+}
+
+/** Returns the files for TLS with clients, if they are set. @throws SunwiseError `BAD_CONFIG` */
+export function tlsFilesOf({ tlsCert, tlsKey }: CommandContext['settings']): KeyPairFiles | undefined {
+  if (tlsCert === '' && tlsKey === '') return undefined
+  if (tlsCert !== '' && tlsKey !== '') return { certificate: tlsCert, key: tlsKey }
+  throw new SunwiseError('BAD_CONFIG', '--tls-cert and --tls-key must be used together: give both')
 }
 
 /** Returns the option `name` as text, or undefined if it was not given. */

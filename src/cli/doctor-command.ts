@@ -7,19 +7,24 @@
  */
 
 import { accessSync, constants, existsSync, readdirSync, readFileSync, statfsSync, statSync } from 'node:fs'
+import type { IncomingMessage } from 'node:http'
 import { createServer } from 'node:net'
 import { availableParallelism, freemem, totalmem } from 'node:os'
 import { join, resolve } from 'node:path'
+import { json } from 'node:stream/consumers'
 import { ConfigDefaults, httpBytesMax, Limits, residentBytesMax } from '../config.ts'
 import { refuseBackups } from '../host/backup/backup-manifest.ts'
+import { type ClientSecurity, checkEncryption } from '../host/client-security.ts'
 import { accessError, checkAccess } from '../host/directory/directory-access.ts'
 import { holderOf } from '../host/directory/directory-lock.ts'
 import { NodeRecord } from '../host/directory/node-record.ts'
 import { segmentBytesOf } from '../host/memory-plan.ts'
 import { isNodeTooOld, nodeVersionMin } from '../host/node-version.ts'
+import { HostClock } from '../host/os/clock.ts'
 import { machineMemoryBytes } from '../host/os/machine-memory.ts'
 import { existingParent } from '../host/os/make-directory.ts'
-import type { CommandContext } from './command-context.ts'
+import { isLoopback } from '../server/http/address.ts'
+import { type CommandContext, tlsFilesOf } from './command-context.ts'
 import { devNodeDirectories } from './dev-ports.ts'
 import type { ExitCode } from './failure.ts'
 import { type Address, formatAddress, formatBytes, formatCount } from './quantity.ts'
@@ -175,24 +180,51 @@ function checkSpace(directory: string): Verdict {
   return { check, state: 'ok', detail: formatBytes(bytes) }
 }
 
-async function checkAddress(address: Address): Promise<Verdict> {
+async function checkAddress({ http: address, tls }: Examined): Promise<Verdict> {
   const verdict = await checkPort(address)
-  const nodeId = verdict.state === 'warning' ? await nodeIdAt(address) : undefined
-  if (nodeId === undefined) return verdict
-  return { check: verdict.check, state: 'ok', detail: `${formatAddress(address)} is served by node ${nodeId}` }
+  const node = verdict.state === 'warning' ? await nodeAt(address, tls !== undefined) : undefined
+  if (node === undefined) return verdict
+  return { check: verdict.check, state: 'ok', detail: `${formatAddress(address)} is served by ${node}` }
 }
 
-/** Returns the id of the Sunwise node that listens at an address, if there is one. */
-async function nodeIdAt({ host, port }: Address): Promise<string | undefined> {
+/** Names the Sunwise node that listens at an address, if there is one. */
+async function nodeAt({ host, port }: Address, isTls: boolean): Promise<string | undefined> {
   const reachable = { '0.0.0.0': '127.0.0.1', '::': '::1' }[host] ?? host
+  const { get } = isTls ? await import('node:https') : await import('node:http')
+  // The request has no secret, and the certificate need not name this address.
+  const options = { host: reachable, port, path: '/version', agent: false, rejectUnauthorized: false }
   try {
-    const url = `http://${formatAddress({ host: reachable, port })}/version`
-    const response = await fetch(url, { headers: { connection: 'close' }, signal: AbortSignal.timeout(PROBE_MS) })
-    const { name, nodeId } = (await response.json()) as { readonly name?: string; readonly nodeId?: string }
-    return name === 'sunwise' ? nodeId : undefined
+    const response = await new Promise<IncomingMessage>((resolve, reject) => {
+      get({ ...options, signal: AbortSignal.timeout(PROBE_MS) }, resolve).on('error', reject)
+    })
+    const { name, nodeId, code } = (await json(response)) as Readonly<Record<string, unknown>>
+    if (code === 'UNAUTHENTICATED') return 'a node that has users'
+    return name === 'sunwise' ? `node ${nodeId}` : undefined
   } catch {
     return undefined
   }
+}
+
+/** Throws if `start` would refuse the address or the certificate. */
+async function checkTls(settings: Examined): Promise<Verdict> {
+  const check = 'client tls'
+  const { tls, http, behindTlsProxy, insecure = false } = settings
+  checkEncryption({ ...settings, insecure })
+  if (tls === undefined) {
+    if (behindTlsProxy === true) return { check, state: 'ok', detail: 'ends at a proxy' }
+    if (isLoopback(http.host)) return { check, state: 'ok', detail: 'not needed on loopback' }
+    const advice = 'give --tls-cert and --tls-key from "sunwise cert"'
+    return { check, state: 'warning', detail: 'off: data and passwords cross the network unencrypted', advice }
+  }
+  const { ReloadingCertificate } = await import('../host/os/reloading-certificate.ts')
+  const warnings: string[] = []
+  const { own } = await ReloadingCertificate.read({
+    files: tls,
+    clock: new HostClock(),
+    warn: (line) => warnings.push(line),
+  })
+  if (warnings.length === 0) return { check, state: 'ok', detail: `valid until ${own.validToDate.toISOString()}` }
+  return { check, state: own.validToDate.getTime() < Date.now() ? 'bad' : 'warning', detail: warnings.join('. ') }
 }
 
 function checkPort(address: Address): Promise<Verdict> {
@@ -230,7 +262,7 @@ function checkOpenFiles(): Verdict {
 }
 
 /** The settings that `doctor` checks. */
-type Examined = {
+type Examined = Partial<Omit<ClientSecurity, 'http'>> & {
   readonly dataDir: string
   readonly http: Address
   readonly memory: number
@@ -294,7 +326,8 @@ export async function examine(settings: Examined, deepCheck: DeepCheck | undefin
     lock,
     await verdictOf('content', () => checkContent(dataDir)),
     await verdictOf('free space', () => checkSpace(dataDir)),
-    await verdictOf('http address', () => checkAddress(settings.http)),
+    await verdictOf('http address', () => checkAddress(settings)),
+    await verdictOf('client tls', () => checkTls(settings)),
     await verdictOf('open files', () => checkOpenFiles()),
     await verdictOf('memory', () => checkMemory(settings, !isFree)),
     await verdictOf('threads', () => checkShards(settings.shards)),
@@ -317,7 +350,7 @@ export async function examine(settings: Examined, deepCheck: DeepCheck | undefin
 export async function doctorCommand(context: CommandContext, deepCheck: DeepCheck | undefined): Promise<ExitCode> {
   const { terminal, settings, output } = context
   const { dataDir = './data/dev' } = settings
-  const verdicts = await examine({ ...settings, dataDir }, deepCheck)
+  const verdicts = await examine({ ...settings, dataDir, tls: tlsFilesOf(settings) }, deepCheck)
   const isWell = verdicts.every(({ state }) => state !== 'bad')
   if (output === 'json') {
     await print(terminal.stdout, `${JSON.stringify({ ok: isWell, verdicts })}\n`)

@@ -25,6 +25,9 @@ export type Machinery = {
 const serverSettings = [
   'dataDir',
   'http',
+  'tlsCert',
+  'tlsKey',
+  'behindTlsProxy',
   'peer',
   'advertise',
   'join',

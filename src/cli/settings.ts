@@ -26,6 +26,9 @@ export type OutputFormat = 'text' | 'json'
 export type SettingValues = {
   readonly dataDir: string
   readonly http: Address
+  readonly tlsCert: string
+  readonly tlsKey: string
+  readonly behindTlsProxy: boolean
   readonly peer: Address
   readonly advertise: string
   readonly join: readonly string[]
@@ -152,6 +155,33 @@ export const SettingTable: { readonly [Name in SettingName]: Setting<SettingValu
     expected: 'host:port, with a port from 0 to 65535',
     fallback: '127.0.0.1:7070',
     parse: (text) => parseAddress(text, 7070),
+  },
+  tlsCert: {
+    flag: '--tls-cert',
+    argument: '<file>',
+    env: 'SUNWISE_TLS_CERT',
+    help: 'certificate that clients see, a PEM file with its chain. Turns on TLS for clients',
+    expected: 'the path of a file',
+    fallback: '',
+    parse: parseFile,
+  },
+  tlsKey: {
+    flag: '--tls-key',
+    argument: '<file>',
+    env: 'SUNWISE_TLS_KEY',
+    help: 'private key of --tls-cert',
+    expected: 'the path of a file',
+    fallback: '',
+    parse: parseFile,
+  },
+  behindTlsProxy: {
+    flag: '--behind-tls-proxy',
+    argument: undefined,
+    env: 'SUNWISE_BEHIND_TLS_PROXY',
+    help: 'a proxy ends TLS for clients, so --http needs users but no certificate',
+    expected: 'true or false',
+    fallback: 'false',
+    parse: parseBoolean,
   },
   peer: {
     flag: '--peer',
@@ -338,7 +368,7 @@ export const SettingTable: { readonly [Name in SettingName]: Setting<SettingValu
     flag: '--insecure',
     argument: undefined,
     env: 'SUNWISE_INSECURE',
-    help: 'allow addresses other than loopback, where anybody can read and write everything',
+    help: 'for labs: allow addresses other than loopback without TLS and without users. Existing users still apply',
     expected: 'true or false',
     fallback: 'false',
     parse: parseBoolean,
@@ -347,7 +377,7 @@ export const SettingTable: { readonly [Name in SettingName]: Setting<SettingValu
     flag: '--allowed-hosts',
     argument: '<names>',
     env: 'SUNWISE_ALLOWED_HOSTS',
-    help: 'comma-separated host names that clients may use, besides localhost and the address',
+    help: 'comma-separated host names that clients may use, besides localhost, the address and the names in --tls-cert',
     expected: 'comma-separated host names',
     fallback: '',
     parse: parseHosts,

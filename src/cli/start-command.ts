@@ -7,7 +7,7 @@ import { SunwiseError } from '../base/errors.ts'
 import type { CertificateFiles } from '../config.ts'
 import type { RunningServer, ServerOptions } from '../host/server.ts'
 import { version } from '../host/version.ts'
-import type { CommandContext } from './command-context.ts'
+import { type CommandContext, tlsFilesOf } from './command-context.ts'
 import { devNodeDirectories } from './dev-ports.ts'
 import { type ExitCode, reportFailure } from './failure.ts'
 import { formatAddress, formatDuration } from './quantity.ts'
@@ -19,8 +19,12 @@ export type StartServer = (options: ServerOptions) => Promise<RunningServer>
 /** Only members warm up, because other nodes can serve their clients meanwhile. */
 const memberWarmUpMs = 2000
 
+function originOf({ settings }: CommandContext, server: RunningServer): string {
+  return `${settings.tlsCert === '' ? 'http' : 'https'}://${formatAddress(server.address)}`
+}
+
 function readyLine(context: CommandContext, server: RunningServer, directory: string): string {
-  const http = `http://${formatAddress(server.address)}`
+  const http = originOf(context, server)
   const { nodeId, shards, recoveredRecords, peerAddress } = server
   const { pid } = process
   if (context.output === 'json') {
@@ -103,6 +107,8 @@ async function serve(
   const options: ServerOptions = {
     directory: dataDir,
     http: settings.http,
+    tls: tlsFilesOf(settings),
+    behindTlsProxy: settings.behindTlsProxy,
     shards: settings.shards,
     memoryBytes: settings.memory,
     durability: settings.durability,
@@ -152,7 +158,7 @@ async function serve(
     // After a signal during the start, do not report that the server is ready.
     if (signals === 0 && hasJoined) {
       printLine(terminal.stdout, readyLine(context, server, dataDir))
-      hello?.(`http://${formatAddress(server.address)}`)
+      hello?.(originOf(context, server))
     }
     const code = await stopped
     if (code === 0) {

@@ -19,6 +19,8 @@ import { type Config, shardHeapBytesMax } from '../config.ts'
 import type { Catalog } from '../env.ts'
 import { readResyncList } from '../replication/repair/resync-list.ts'
 import { SharedRouting } from '../replication/replica/shared-routing.ts'
+import type { ListenOptions } from '../server/listener.ts'
+import type { ServerCertificate } from '../server/tls-acceptor.ts'
 import type { ActorId } from '../storage/log/log-control.ts'
 import { segmentsOnDisk } from '../storage/log/log-recovery.ts'
 import { ControlWord, createShardMemory, planShard, type ShardMemory } from '../storage/shard-memory.ts'
@@ -458,8 +460,13 @@ export class NodeHost {
    * Makes every worker listen on an address that is known to be free. Only one worker listens if
    * the system cannot share a port.
    */
-  listen(host: string, port: number): Promise<void> {
-    return this.#workers.listen(host, port)
+  listen(where: ListenOptions): Promise<void> {
+    return this.#workers.listen(where)
+  }
+
+  /** Makes the workers use another certificate for new connections of clients. */
+  setCertificate(certificate: ServerCertificate): void {
+    this.#workers.setCertificate(certificate)
   }
 
   /**

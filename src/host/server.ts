@@ -9,13 +9,20 @@ import { createLoginMemory } from '../server/auth/verified-passwords.ts'
 import { probeBind } from '../server/http/address.ts'
 import { HttpCounters } from '../server/http/counters.ts'
 import { httpLimitsOf } from '../server/http/front.ts'
-import { initCommandOf } from './member/bootstrap-messages.ts'
+import {
+  allowsOpenStore,
+  type ClientSecurity,
+  checkEncryption,
+  readClientCertificate,
+  usersNeeded,
+} from './client-security.ts'
+import { initCommandOf, lacksUsers } from './member/bootstrap-messages.ts'
 import type { ClusterMember, ClusterMemberOptions, OpenPeers } from './member/cluster-member.ts'
 import type { MemberStatus } from './member/shared-status.ts'
 import { configOf } from './node-config.ts'
 import { NodeHost } from './node-host.ts'
 
-export type ServerOptions = {
+export type ServerOptions = ClientSecurity & {
   readonly directory: string
   readonly http: { readonly host: string; readonly port: number }
   /** 0: one per core. */
@@ -31,8 +38,6 @@ export type ServerOptions = {
   readonly scrubBytesPerSecond?: number | undefined
   /** Maximum rate of repair traffic between replicas, bytes per second. Default 32 MiB. */
   readonly repairBytesPerSecond?: number | undefined
-  /** Allows listening on a non-loopback address without authentication. */
-  readonly insecure: boolean
   /** File with the first admin (admin-file.ts). */
   readonly adminFile?: string | undefined
   /** Names that clients may send as Host, besides localhost and the server's address. */
@@ -102,9 +107,11 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
   // keep garbage alive. The embedded library does not set this, because it does not own its process.
   setFlagsFromString('--no-allocation-site-pretenuring')
   const { host } = options.http
+  checkEncryption(options)
+  const certificate = options.tls && (await readClientCertificate(options.tls, options.log))
   // Binds the port exclusively first. With SO_REUSEPORT alone, a second process could share the
   // port and silently receive half of the requests.
-  const port = await probeBind(host, options.http.port, options.insecure)
+  const port = await probeBind(host, options.http.port)
   const config = configOf(options)
   const listensItself = options.cluster !== undefined && config.shards === 1
   const node = await NodeHost.start(
@@ -113,7 +120,7 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
       http: {
         limits: httpLimitsOf(config),
         allowedHosts: options.allowedHosts ?? [],
-        insecure: options.insecure,
+        allowsOpenStore: allowsOpenStore(options),
         loginMemory: createLoginMemory(),
         warmUpMs: options.warmUpMs ?? 0,
       },
@@ -127,18 +134,29 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
     HttpCounters.bytes,
   )
   let member: ClusterMember | undefined
+  let stopWatching: (() => void) | undefined
+  const isLocked = (): boolean => !allowsOpenStore(options) && !node.metadata.hasUsers
   try {
     const { cluster, adminFile, log, onFatal } = options
+    const joins = (cluster?.join.length ?? 0) > 0
     if (adminFile !== undefined) {
       const { applyAdminFile } = await import('./admin-file.ts')
-      await applyAdminFile(node, adminFile, (cluster?.join.length ?? 0) > 0)
+      await applyAdminFile(node, adminFile, joins)
     }
+    // A node that joins gets the users of its cluster. Until it has some, it accepts nobody.
+    if (isLocked() && !joins) throw usersNeeded(options)
     if (cluster !== undefined) {
       const { ClusterMember } = await import('./member/cluster-member.ts')
-      const initCommand = initCommandOf({ host, port })
+      const initCommand = initCommandOf({ host, port }, certificate !== undefined)
       member = await ClusterMember.start({ ...cluster, initCommand, host: node, config, log, onFatal })
     }
-    await (listensItself ? member! : node).listen(host, port)
+    const serving = listensItself ? member! : node
+    await serving.listen({ host, port, certificate: certificate?.current() })
+    stopWatching = certificate?.watch((changed) => serving.setCertificate(changed))
+    member?.joined.then(
+      () => isLocked() && log(lacksUsers),
+      () => {},
+    )
   } catch (error) {
     await member?.close()
     await node.close()
@@ -158,6 +176,7 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
       await Promise.all([member?.drain(graceMs), node.drain(graceMs)])
     },
     close: async () => {
+      stopWatching?.()
       await member?.close()
       await node.close()
     },

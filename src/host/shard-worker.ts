@@ -69,6 +69,8 @@ if (init.member !== undefined) {
 let buckets = knownBuckets(init)
 const controls = init.memories.map((shared) => new Int32Array(shared.control))
 let httpServer: HttpServer | undefined
+/** Settles when the attempt to listen has ended. */
+let listening: Promise<void> | undefined
 let closing: (() => void) | undefined
 /** A new actor that arrived during recovery. */
 let nextActor: ActorId | undefined
@@ -249,13 +251,16 @@ port.on('message', (message: ToThread) => {
       return
     case 'listen':
       assert(own.http !== undefined, 'The workers of this node must serve HTTP')
-      listen(own.http, message).then(
+      listening = listen(own.http, message).then(
         ({ server, address }) => {
           httpServer = server
           post({ type: 'listening', port: address.port, reusePort: address.reusePort })
         },
         (error: unknown) => post({ type: 'listenFailed', error: describe(error) }),
       )
+      return
+    case 'certificate':
+      void listening?.then(() => httpServer?.setCertificate(message.certificate))
       return
     case 'drain':
       ;(httpServer?.drain(message.graceMs) ?? Promise.resolve()).then(

@@ -3,14 +3,13 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { Limits } from '../config.ts'
 import { Authenticator } from '../server/auth/authenticator.ts'
-import { isLoopback } from '../server/http/address.ts'
 import { HttpCounters, renderHttpMetrics } from '../server/http/counters.ts'
 import { createHttpServer, type HttpServer, type HttpServerOptions } from '../server/http/server.ts'
 import { warmUp } from '../server/http/warm-up.ts'
 import type { ListenAddress, ListenOptions } from '../server/listener.ts'
 import { ControlWord } from '../storage/shard-memory.ts'
 import { diskFullWarning } from '../storage/space/disk-reserve.ts'
-import { initCommandOf, waitsForCluster } from './member/bootstrap-messages.ts'
+import { initCommandOf, lacksUsers, waitsForCluster } from './member/bootstrap-messages.ts'
 import { clockWarning, type MemberStatus, oversizedWarning, SharedStatus } from './member/shared-status.ts'
 import { renderProcessMetrics, renderShardMetrics } from './metrics.ts'
 import { DescriptorGuard } from './os/resource-limits.ts'
@@ -52,7 +51,11 @@ export async function startThreadHttp(
   const unready = (): string[] => {
     const down = runtime.readers.flatMap((reader, shard) => (reader.isUp ? [] : [`shard ${shard} is recovering`]))
     const memberStatus = sharedStatus?.memberStatus ?? 'member'
-    const problem = memberStatus === 'noCluster' ? waitsForCluster(initCommandOf(where)) : statusProblems[memberStatus]
+    const isLocked = !http.allowsOpenStore && runtime.users.isOpen
+    const problem =
+      memberStatus === 'noCluster'
+        ? waitsForCluster(initCommandOf(where, where.certificate !== undefined))
+        : (statusProblems[memberStatus] ?? (isLocked ? lacksUsers : undefined))
     return problem === undefined ? down : [...down, problem]
   }
   const warnings = (): string[] => [
@@ -71,7 +74,7 @@ export async function startThreadHttp(
   const options: HttpServerOptions = {
     authenticator: new Authenticator({
       users: runtime.users,
-      allowsOpenStore: http.insecure || isLoopback(where.host),
+      allowsOpenStore: http.allowsOpenStore,
       memory: http.loginMemory,
       clock: runtime.clock,
       onFailure: () => counters[listener]!.authenticationFailed(),
@@ -94,7 +97,6 @@ export async function startThreadHttp(
     version,
     nodeId: http.nodeId,
     allowedHosts: http.allowedHosts,
-    insecure: http.insecure,
     descriptors: new DescriptorGuard('client'),
   }
   const server = createHttpServer(options)

@@ -6,25 +6,16 @@
 import { createServer, type Server, type Socket } from 'node:net'
 import { ByteBudget } from '../base/byte-budget.ts'
 import type { Clock } from '../env.ts'
-import { bindErrorOf, checkBindAddress } from './http/address.ts'
+import { bindErrorOf } from './http/address.ts'
 import { PauseDetector } from './pause-detector.ts'
+import type { Protocol, ProtocolConnection } from './protocol.ts'
+import { type ServerCertificate, TlsAcceptor, type TlsProfile } from './tls-acceptor.ts'
 
 /** When the listener stops, it waits at most this long for clients to close their connections. */
 const leaveMs = 500
 const leaveCheckMs = 10
 /** Minimum time between two log lines about refused connections. */
 const refusalLogIntervalMs = 60_000
-
-/** A protocol's state of one connection. */
-export type ProtocolConnection = {
-  /** Called every `tickMs`, to enforce timeouts. */
-  tick(nowMs: number): void
-  /** Closes the connection if no request is in progress. Called repeatedly during a stop. */
-  closeIfIdle(): void
-}
-
-/** Takes over an accepted socket. The socket stays writable when the client has half-closed it. */
-export type Protocol = (socket: Socket) => ProtocolConnection
 
 /** A log for errors that only the operator should see. */
 export type ListenerLogger = {
@@ -51,8 +42,6 @@ export type ListenerOptions = {
   readonly logger?: ListenerLogger | undefined
   /** Reports whether a new connection would use a file descriptor that the store needs. */
   readonly descriptors: { isTooMany(socket: Socket): boolean }
-  /** Allows `listen` to bind addresses that other machines can reach. */
-  readonly insecure?: boolean | undefined
 }
 
 export type ListenOptions = {
@@ -63,6 +52,8 @@ export type ListenOptions = {
   readonly reusePort?: boolean | undefined
   /** Does not share the handle with other workers of node:cluster. */
   readonly exclusive?: boolean | undefined
+  /** Turns on TLS. */
+  readonly certificate?: ServerCertificate | undefined
 }
 
 export type ListenAddress = {
@@ -88,16 +79,19 @@ export class Listener {
   readonly #options: ListenerOptions
   readonly #protocol: Protocol
   readonly #tickMs: number
+  readonly #tlsProfile: TlsProfile
+  #tls: TlsAcceptor | undefined
   readonly #server: Server
   readonly #connections = new Map<Socket, ProtocolConnection>()
   #ticker: NodeJS.Timeout | undefined
   /** Earliest time of the next log line about refused connections. */
   #nextRefusalLogMs = 0
 
-  constructor(options: ListenerOptions, protocol: Protocol, tickMs: number) {
+  constructor(options: ListenerOptions, protocol: Protocol, tickMs: number, tlsProfile: TlsProfile) {
     this.#options = options
     this.#protocol = protocol
     this.#tickMs = tickMs
+    this.#tlsProfile = tlsProfile
     this.pauses = new PauseDetector(() => options.clock.monotonicMs())
     this.bodyBudget = new ByteBudget(options.limits.pendingBodyBytesMax)
     this.responseBudget = new ByteBudget(options.limits.pendingResponseBytesMax)
@@ -114,9 +108,10 @@ export class Listener {
     return this.#server.listening
   }
 
-  /** Starts to listen. Rejects with `ADDRESS_REFUSED` or an error of `bindErrorOf`. */
+  /** Starts to listen. Rejects with an error of `bindErrorOf`. */
   async listen(where: ListenOptions): Promise<ListenAddress> {
-    checkBindAddress(where.host, this.#options.insecure === true)
+    if (where.certificate !== undefined)
+      this.#tls = new TlsAcceptor(where.certificate, this.#protocol, this.#tlsProfile, this.#options.clock)
     try {
       return await this.#bind(where)
     } catch (error) {
@@ -125,6 +120,11 @@ export class Listener {
       if (where.reusePort === true && cannotShare) return await this.listen({ ...where, reusePort: false })
       throw bindErrorOf(where.host, where.port, error as NodeJS.ErrnoException)
     }
+  }
+
+  /** Uses another certificate for new connections. */
+  setCertificate(certificate: ServerCertificate): void {
+    this.#tls?.setCertificate(certificate)
   }
 
   /**
@@ -206,7 +206,7 @@ export class Listener {
       this.#connections.delete(socket)
       counters.connectionClosed()
     })
-    this.#connections.set(socket, this.#protocol(socket))
+    this.#connections.set(socket, this.#tls?.accept(socket) ?? this.#protocol(socket))
   }
 
   #onTooMany(): void {

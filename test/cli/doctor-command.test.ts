@@ -11,6 +11,7 @@ import { acquireDirectoryLock } from '../../src/host/directory/directory-lock.ts
 import { directoryFormatVersion, NodeRecord } from '../../src/host/directory/node-record.ts'
 import { HostCatalog } from '../../src/host/os/catalog.ts'
 import { ServerProcess } from '../process/server-process.ts'
+import { createCertificate } from '../support/certificates.ts'
 import { listen } from '../support/listen.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { FakeTerminal } from './fake-terminal.ts'
@@ -50,6 +51,19 @@ test('doctor refuses a memory budget that is too small for the shards, as start 
   const memory = verdictOf(await examine({ ...settings, shards: 2, dataDir: folder }, undefined), 'memory')
   assert.equal(memory.state, 'bad')
   assert.match(memory.detail, /at least --memory 128mb/)
+})
+
+test('doctor checks TLS for clients as start does, and warns of a certificate that expires soon', async () => {
+  const stateOf = async (more: object): Promise<string> =>
+    verdictOf(await examine({ ...settings, dataDir: folder, ...more }, undefined), 'client tls').state
+  const http = { host: '0.0.0.0', port: 0 }
+  const tls = await createCertificate(join(folder, 'certs'), 'good')
+  const expiring = await createCertificate(join(folder, 'certs'), 'expiring', '--days', '3')
+  assert.equal(await stateOf({ http, tls }), 'ok')
+  assert.equal(await stateOf({ http }), 'bad')
+  assert.equal(await stateOf({ http, insecure: true }), 'warning')
+  assert.equal(await stateOf({ tls: expiring }), 'warning')
+  assert.equal(await stateOf({ tls: { ...tls, key: expiring.key } }), 'bad')
 })
 
 test('doctor recognizes a directory with several nodes and suggests one of them', async () => {

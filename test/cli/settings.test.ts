@@ -9,6 +9,9 @@ const fileOf = (content: unknown) => ({ path: 'sunwise.json', content })
 const samples: { readonly [Name in SettingName]: readonly [string, unknown] } = {
   dataDir: ['/data', '/data'],
   http: ['0.0.0.0:81', { host: '0.0.0.0', port: 81 }],
+  tlsCert: ['cert.pem', 'cert.pem'],
+  tlsKey: ['key.pem', 'key.pem'],
+  behindTlsProxy: ['true', true],
   peer: ['0.0.0.0:82', { host: '0.0.0.0', port: 82 }],
   advertise: ['node.example:82', 'node.example:82'],
   join: ['a.example:82, [::1]:82', ['a.example:82', '[::1]:82']],

@@ -6,7 +6,6 @@
  *
  * Prints the findings as one line of JSON.
  */
-import { execFileSync } from 'node:child_process'
 import { join } from 'node:path'
 import { connect } from '../../src/client/connect.ts'
 import { Authority, writeCertificates } from '../host/peer/certificates.ts'
@@ -14,6 +13,7 @@ import { textOf } from '../support/bytes.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { program, runProcess, TestProcess } from '../support/test-process.ts'
 import { until } from '../support/wait.ts'
+import { ip, makeNetwork } from './host-network.ts'
 
 export type HostFindings = {
   readonly members: readonly string[]
@@ -30,25 +30,6 @@ const hosts = [1, 2, 3]
 const addressOf = (host: number): string => `10.77.0.1${host}`
 const nodeOn = (host: number): string[] => ['ip', 'netns', 'exec', `h${host}`, process.execPath]
 const certifier = new Authority('hosts')
-
-const ip = (...words: readonly string[]): void =>
-  void execFileSync('ip', words, { stdio: ['ignore', 'ignore', 'inherit'] })
-
-function makeNetwork(): void {
-  execFileSync('sh', ['-c', 'mount -t tmpfs none /run && mkdir /run/netns'])
-  ip('link', 'set', 'lo', 'up')
-  ip('link', 'add', 'switch', 'type', 'bridge')
-  ip('addr', 'add', '10.77.0.1/24', 'dev', 'switch')
-  ip('link', 'set', 'switch', 'up')
-  for (const host of hosts) {
-    ip('netns', 'add', `h${host}`)
-    ip('link', 'add', `cable${host}`, 'type', 'veth', 'peer', 'name', 'eth0', 'netns', `h${host}`)
-    ip('link', 'set', `cable${host}`, 'master', 'switch', 'up')
-    ip('-n', `h${host}`, 'addr', 'add', `${addressOf(host)}/24`, 'dev', 'eth0')
-    ip('-n', `h${host}`, 'link', 'set', 'eth0', 'up')
-    ip('-n', `h${host}`, 'link', 'set', 'lo', 'up')
-  }
-}
 
 /**
  * All nodes have the same settings, except for the HTTP address, which the test uses from outside.
@@ -124,7 +105,7 @@ async function aloneAt(host: number): Promise<string> {
 
 if (import.meta.main) {
   const root = temporaryDirectory()
-  makeNetwork()
+  makeNetwork('10.77.0')
   await using nodes = new AsyncDisposableStack()
   for (const host of hosts) nodes.use(startNode(root, host))
   console.log(JSON.stringify(await run()))

@@ -36,7 +36,9 @@ export async function startProxy(
   const proxy = new TestProcess([programPath(name)!, ...words])
   const listens = async (): Promise<boolean> => {
     if (proxy.isGone) throw new Error(`${name} has ended: ${proxy.stderr}`)
-    return (await requestAt(port, false, 'GET', '/healthz').catch(() => undefined)) !== undefined
+    // A port with TLS may close the connection instead of responding.
+    const isRefused = (error: NodeJS.ErrnoException): boolean => error.code === 'ECONNREFUSED'
+    return (await requestAt(port, false, 'GET', '/healthz').catch(isRefused)) !== true
   }
   try {
     await until(`${name} listens`, listens, proxy.waiting())

@@ -39,6 +39,8 @@ import {
   type Respond,
 } from '../../replication/replica/peer-network.ts'
 import type { HttpServer } from '../../server/http/server.ts'
+import type { ListenOptions } from '../../server/listener.ts'
+import type { ServerCertificate } from '../../server/tls-acceptor.ts'
 import { ControlWord, WriteRefusal } from '../../storage/shard-memory.ts'
 import type { Decision } from '../metadata-registry.ts'
 import type { NodeHost } from '../node-host.ts'
@@ -330,7 +332,7 @@ export class ClusterMember {
    * requests to this thread anyway. Requests survive a crash of the shard, because other replicas
    * respond to them.
    */
-  async listen(host: string, port: number): Promise<void> {
+  async listen(where: ListenOptions): Promise<void> {
     const { host: node } = this.#options
     const { http, statusMemory } = node
     assert(http !== undefined, 'The node must serve HTTP')
@@ -338,9 +340,14 @@ export class ClusterMember {
     const { startThreadHttp } = await import('../thread-http.ts')
     const { server } = await startThreadHttp(
       { http, listener: 0, runtime: this.#runtime, statusMemory, controls, report: this.#options.log },
-      { host, port },
+      where,
     )
     this.#http = server
+  }
+
+  /** Uses another certificate for new connections of clients. */
+  setCertificate(certificate: ServerCertificate): void {
+    this.#http?.setCertificate(certificate)
   }
 
   /** Stops accepting HTTP requests. Resolves when the open ones have ended, or after `graceMs`. */

@@ -12,6 +12,8 @@ import type { Compression, Durability } from '../../config.ts'
 import type { CatalogEdit } from '../../env.ts'
 import type { Bucket } from '../../replication/requests.ts'
 import type { HttpLimits } from '../../server/http/front.ts'
+import type { ListenOptions } from '../../server/listener.ts'
+import type { ServerCertificate } from '../../server/tls-acceptor.ts'
 import type { PinnedShard } from '../../storage/file-pin.ts'
 import type { LogPosition, LogSecret } from '../../storage/log/log-group.ts'
 import type { ShardMemory } from '../../storage/shard-memory.ts'
@@ -97,7 +99,8 @@ export type HttpInit = {
   readonly counters: readonly SharedArrayBuffer[]
   /** Shared memory of the authenticators. */
   readonly loginMemory: SharedArrayBuffer
-  readonly insecure: boolean
+  /** Whether a store without users serves everybody (client-security.ts). */
+  readonly allowsOpenStore: boolean
   /** Time for the warm-up of a listener. 0 for none. */
   readonly warmUpMs: number
 }
@@ -131,7 +134,8 @@ export type ToThread =
       readonly error: ErrorMessage | undefined
       readonly orphans: readonly string[]
     }
-  | { readonly type: 'listen'; readonly host: string; readonly port: number; readonly reusePort: boolean }
+  | ({ readonly type: 'listen' } & ListenOptions)
+  | { readonly type: 'certificate'; readonly certificate: ServerCertificate }
   | { readonly type: 'drain'; readonly graceMs: number }
   | { readonly type: 'close' }
   /** Pin the files that a backup copies. The response is `pinned`. */

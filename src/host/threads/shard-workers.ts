@@ -13,6 +13,8 @@ import type { Worker } from 'node:worker_threads'
 import { SunwiseError } from '../../base/errors.ts'
 import { createRing } from '../../base/ring-buffer.ts'
 import { Limits } from '../../config.ts'
+import type { ListenOptions } from '../../server/listener.ts'
+import type { ServerCertificate } from '../../server/tls-acceptor.ts'
 import type { PinnedShard } from '../../storage/file-pin.ts'
 import type { LogPosition } from '../../storage/log/log-group.ts'
 import { ControlWord, type ShardMemory, ShardState } from '../../storage/shard-memory.ts'
@@ -80,7 +82,7 @@ export class ShardWorkers {
   readonly #awaited = new PendingMessages()
   #frontEnd: Mailbox | undefined
   #application: Mailbox | undefined
-  #listen: { host: string; port: number; reusePort: boolean } | undefined
+  #listen: ListenOptions | undefined
   readonly #crashTimesMs: number[] = []
   #lastCheckMs = 0
   #isStopping = false
@@ -196,16 +198,22 @@ export class ShardWorkers {
    * Makes every worker listen on an address that is known to be free. Only shard 0 listens if the
    * system cannot share a port.
    */
-  async listen(host: string, port: number): Promise<void> {
+  async listen(where: ListenOptions): Promise<void> {
     const count = this.#shards.length
-    this.#listen = { host, port, reusePort: count > 1 }
+    this.#listen = { ...where, reusePort: count > 1 }
     const first = await this.#startListening(this.#shards[0]!)
     if (count > 1 && !first.reusePort) {
       this.#options.log('SO_REUSEPORT is not supported here: one shard worker serves all connections')
-      this.#listen = { host, port, reusePort: false }
+      this.#listen = { ...where, reusePort: false }
       return
     }
     await Promise.all(this.#shards.slice(1).map((shard) => this.#startListening(shard)))
+  }
+
+  /** Gives another certificate to the workers that listen, and to those that replace them. */
+  setCertificate(certificate: ServerCertificate): void {
+    this.#listen = { ...this.#listen!, certificate }
+    for (const shard of this.#shards) this.#post(shard, { type: 'certificate', certificate })
   }
 
   /** Finds and restarts workers that hang. Called regularly. */

@@ -1,8 +1,7 @@
 /**
- * Which addresses a node may bind, which names clients may use for it, and the exclusive first
- * bind.
+ * Which addresses are local, which names clients may use for a node, and the exclusive first bind.
  *
- * A node without authentication binds only loopback addresses. A web page can still reach it if the
+ * A node without users serves only on loopback addresses. A web page can still reach it if the
  * page's own host name resolves to 127.0.0.1 (DNS rebinding). Requests with an unknown name in the
  * Host field are therefore refused. IP addresses in that field are always allowed, because no
  * attacker can redirect them.
@@ -24,18 +23,6 @@ export function isLoopback(host: string): boolean {
   if (address === 'localhost' || address === '::1') return true
   const mapped = address.startsWith('::ffff:') ? address.slice(7) : address
   return isIPv4(mapped) && mapped.startsWith('127.')
-}
-
-/**
- * Checks that an address may be bound.
- * @throws SunwiseError `ADDRESS_REFUSED` if other machines can reach it and `insecure` is false
- */
-export function checkBindAddress(host: string, insecure: boolean): void {
-  if (insecure || isLoopback(host)) return
-  throw new SunwiseError(
-    'ADDRESS_REFUSED',
-    `${host} is not a loopback address and the server has no authentication; bind 127.0.0.1 or give --insecure`,
-  )
 }
 
 /** Returns the error for a failed bind of `host:port`. */
@@ -60,12 +47,11 @@ export function bindErrorOf(host: string, port: number, error: NodeJS.ErrnoExcep
 /**
  * Binds `host:port` exclusively, releases it and returns the port. For port 0 that is the one the
  * system chose. With `reusePort` alone, a second process could silently receive half of the first
- * one's requests. So probe first, then let the workers share the port. Rejects with
- * `ADDRESS_REFUSED` or an error of `bindErrorOf`.
+ * one's requests. So probe first, then let the workers share the port. Rejects with an
+ * error of `bindErrorOf`.
  */
-export function probeBind(host: string, port: number, insecure = false): Promise<number> {
+export function probeBind(host: string, port: number): Promise<number> {
   return new Promise((resolve, reject) => {
-    checkBindAddress(host, insecure)
     const server = createServer()
     server.once('error', (error) => reject(bindErrorOf(host, port, error)))
     server.listen({ host, port, exclusive: true }, () => {
@@ -79,6 +65,7 @@ export function probeBind(host: string, port: number, insecure = false): Promise
 /** The host names that requests may use for a node, with any port. */
 export class HostList {
   readonly #names = new Set(['localhost'])
+  #certificateNames = new Set<string>()
   /** The latest allowed field. Most requests of a connection repeat it. */
   #latest = ''
 
@@ -90,14 +77,25 @@ export class HostList {
     this.#names.add(normalAddress(name))
   }
 
+  /** Replaces the names from the node's certificate. `*.example.org` stands for one label. */
+  setCertificateNames(names: readonly string[]): void {
+    this.#certificateNames = new Set(names.map(normalAddress))
+    this.#latest = ''
+  }
+
   /** Returns whether a Host field names this node. */
   allows(host: string | undefined): boolean {
     if (host === undefined || host.length === 0) return false
     if (host === this.#latest) return true
     const name = hostNameOf(host)
-    if (name === undefined || (isIP(name) === 0 && !this.#names.has(name))) return false
+    if (name === undefined || (isIP(name) === 0 && !this.#has(name))) return false
     this.#latest = host
     return true
+  }
+
+  #has(name: string): boolean {
+    const certified = this.#certificateNames
+    return this.#names.has(name) || certified.has(name) || certified.has(name.replace(/^[^.]+(?=\.)/, '*'))
   }
 }
 

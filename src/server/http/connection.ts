@@ -15,7 +15,7 @@ import type { Server } from 'node:http'
 import type { Socket } from 'node:net'
 import { type ErrorCode, ErrorTable } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
-import type { ProtocolConnection } from '../listener.ts'
+import type { ProtocolConnection } from '../protocol.ts'
 import type { Front } from './front.ts'
 import { Handover, type HandoverConnection } from './handover.ts'
 import { InputQueue } from './input-queue.ts'
@@ -55,9 +55,30 @@ const backlogBytesMax = 64 * 1024
 /** A request in more pieces goes to Node's parser, which does not start again with each piece. */
 const piecesMax = 8
 
+type Handle = { readonly writeQueueSize?: number; readonly _parent?: Handle }
+
 /** Bytes that the operating system has not taken yet. Shrinks while a large write proceeds. */
-const queuedBytesOf = (socket: Socket): number =>
-  (socket as Socket & { _handle?: { writeQueueSize?: number } })._handle?.writeQueueSize ?? 0
+function queuedBytesOf(socket: Socket): number {
+  const handle = (socket as Socket & { _handle?: Handle })._handle
+  // The queue of a TLS handle does not shrink until its parent, the TCP handle, has written all.
+  return (handle?._parent ?? handle)?.writeQueueSize ?? 0
+}
+
+/** Returns and counts a response that belongs to no request, and is the last of its connection. */
+export function refusalOf(front: Front, code: ErrorCode, detail: string, requestId = front.nextRequestId()): string {
+  const { status } = ErrorTable[code]
+  front.counters.problem(code)
+  const body = JSON.stringify(problemOf({ code, detail, requestId }))
+  const head = [
+    `HTTP/1.1 ${status} ${STATUS_CODES[status]}`,
+    `Content-Type: ${problemType}`,
+    `Content-Length: ${Buffer.byteLength(body)}`,
+    `Sunwise-Request-Id: ${requestId}`,
+    'Cache-Control: no-cache',
+    'Connection: close',
+  ]
+  return `${head.join('\r\n')}\r\n\r\n${body}`
+}
 
 export class Connection implements ProtocolConnection, HandoverConnection {
   readonly socket: Socket
@@ -227,19 +248,7 @@ export class Connection implements ProtocolConnection, HandoverConnection {
 
   refuse(code: ErrorCode, detail: string, requestId?: string): void {
     if (!this.socket.writable) return
-    const id = requestId ?? this.#front.nextRequestId()
-    const { status } = ErrorTable[code]
-    this.#front.counters.problem(code)
-    const body = JSON.stringify(problemOf({ code, detail, requestId: id }))
-    const head = [
-      `HTTP/1.1 ${status} ${STATUS_CODES[status]}`,
-      `Content-Type: ${problemType}`,
-      `Content-Length: ${Buffer.byteLength(body)}`,
-      `Sunwise-Request-Id: ${id}`,
-      'Cache-Control: no-cache',
-      'Connection: close',
-    ]
-    this.socket.write(`${head.join('\r\n')}\r\n\r\n${body}`)
+    this.socket.write(refusalOf(this.#front, code, detail, requestId))
     this.#close()
   }
 

@@ -5,8 +5,9 @@
  * they are loaded with the first request that is handed over, or a few seconds after the start.
  */
 import { type ListenAddress, Listener, type ListenerOptions, type ListenOptions } from '../listener.ts'
+import type { ServerCertificate } from '../tls-acceptor.ts'
 import type { App } from './app.ts'
-import { Connection, HttpTimeoutDefaults, type HttpTimeouts } from './connection.ts'
+import { Connection, HttpTimeoutDefaults, type HttpTimeouts, refusalOf } from './connection.ts'
 import { Front, type FrontOptions } from './front.ts'
 import { createNodeServer } from './handover.ts'
 import type { NodeRequest } from './node-request.ts'
@@ -30,6 +31,12 @@ export class HttpServer {
       options,
       (socket) => new Connection(this.#front, timeouts, nodeServer, socket),
       timeouts.checkMs,
+      {
+        alpn: 'http/1.1',
+        handshakeMs: timeouts.headersMs,
+        refusePlain: () =>
+          refusalOf(this.#front, 'BAD_REQUEST', 'This port accepts only TLS. Use https://, not http://'),
+      },
     )
     this.#front = new Front(options, this.#listener)
   }
@@ -48,12 +55,19 @@ export class HttpServer {
   async listen(where: ListenOptions): Promise<ListenAddress> {
     const address = await this.#listener.listen(where)
     this.#front.hosts.add(where.host)
+    this.#front.hosts.setCertificateNames(where.certificate?.hostNames ?? [])
     // Load soon, because an upgrade may replace the files of a running node.
     setTimeout(() => {
       if (!this.#listener.isListening) return
       this.#loadApp().catch((error) => this.#front.logger?.error('The HTTP routes could not be loaded', { error }))
     }, appLoadMs).unref()
     return address
+  }
+
+  /** Uses another certificate for new connections, and allows its names as Host. */
+  setCertificate(certificate: ServerCertificate): void {
+    this.#listener.setCertificate(certificate)
+    this.#front.hosts.setCertificateNames(certificate.hostNames)
   }
 
   /** See `Listener.drain`. `/readyz` returns 503 meanwhile. */

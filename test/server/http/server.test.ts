@@ -106,12 +106,8 @@ test('Writes from another web origin are refused, writes from the same origin ac
   assert.equal((await harness.call('PUT', '/v1/kv/default/k', { headers: own, body: 'v' })).status, 204)
 })
 
-test('Listening on a non-loopback address needs the insecure option', async () => {
-  for (const host of ['0.0.0.0', '::', '192.0.2.1', 'example.com']) {
-    await assert.rejects(new Harness().server.listen({ host, port: 0 }), hasCode('ADDRESS_REFUSED'), host)
-    await assert.rejects(probeBind(host, 0), hasCode('ADDRESS_REFUSED'), host)
-  }
-  const open = new Harness({ insecure: true })
+test('A server on all addresses accepts each of them as Host, but no unknown name', async () => {
+  const open = new Harness()
   const address = await open.server.listen({ host: '0.0.0.0', port: 0 })
   open.port = address.port
   try {

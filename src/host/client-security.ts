@@ -1,0 +1,73 @@
+/**
+ * Decides what protects the address for clients. An address that other machines can reach needs TLS
+ * and users, unless the operator gives `--insecure`. No flag turns off users that exist.
+ */
+import { SunwiseError } from '../base/errors.ts'
+import { type KeyPairFiles, Limits } from '../config.ts'
+import { isLoopback } from '../server/http/address.ts'
+import type { ServerCertificate } from '../server/tls-acceptor.ts'
+import { HostClock } from './os/clock.ts'
+
+export type ClientSecurity = {
+  readonly http: { readonly host: string }
+  /** Turns on TLS for clients. */
+  readonly tls?: KeyPairFiles | undefined
+  /** Clients come through a proxy that ends TLS. The server then needs users, even on loopback. */
+  readonly behindTlsProxy?: boolean | undefined
+  /** Allows an address that other machines can reach without TLS, and without users. */
+  readonly insecure: boolean
+}
+
+/** Returns whether the server may serve everybody while its store has no users. */
+export function allowsOpenStore({ http, behindTlsProxy, insecure }: ClientSecurity): boolean {
+  return insecure || (isLoopback(http.host) && behindTlsProxy !== true)
+}
+
+/** @throws SunwiseError `ADDRESS_REFUSED` if passwords and data would cross the network in clear */
+export function checkEncryption({ http, tls, behindTlsProxy, insecure }: ClientSecurity): void {
+  if (insecure || isLoopback(http.host) || tls !== undefined || behindTlsProxy === true) return
+  throw new SunwiseError(
+    'ADDRESS_REFUSED',
+    `Other machines can reach ${http.host}, so it needs TLS: give --tls-cert and --tls-key from "sunwise cert", or --behind-tls-proxy if a proxy ends TLS, or --insecure in a lab`,
+  )
+}
+
+/** Returns the error for a server that must not be open, and has no users. */
+export function usersNeeded({ http }: ClientSecurity): SunwiseError {
+  const reach = isLoopback(http.host) ? 'A proxy exposes this server' : `Other machines can reach ${http.host}`
+  const message = `${reach}, so it needs users: give the first admin with --admin-file, or --insecure in a lab`
+  return new SunwiseError('ADDRESS_REFUSED', message)
+}
+
+/** The certificate for clients. The node thread reads it for all serving threads. */
+export type ClientCertificate = {
+  readonly current: () => ServerCertificate
+  /** Calls `changed` whenever other files take effect. Returns a function that stops this. */
+  readonly watch: (changed: (certificate: ServerCertificate) => void) => () => void
+}
+
+/** Rejects with BAD_CONFIG if the files cannot be read, or do not match each other. */
+export async function readClientCertificate(
+  files: KeyPairFiles,
+  warn: (line: string) => void,
+): Promise<ClientCertificate> {
+  const { alternativeNamesOf, ReloadingCertificate } = await import('./os/reloading-certificate.ts')
+  const certificate = await ReloadingCertificate.read({ files, clock: new HostClock(), warn })
+  const current = (): ServerCertificate => {
+    const { cert, key } = certificate.options
+    return { cert, key, hostNames: alternativeNamesOf(certificate.own, 'DNS') }
+  }
+  return {
+    current,
+    watch: (changed) => {
+      const timer = setInterval(async () => {
+        if (!(await certificate.reload())) return
+        changed(current())
+        warn(
+          `New connections of clients use the certificate that expires at ${certificate.own.validToDate.toISOString()}`,
+        )
+      }, Limits.certificateReloadMs).unref()
+      return () => clearInterval(timer)
+    },
+  }
+}

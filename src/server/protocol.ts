@@ -1,0 +1,13 @@
+/** What a listener needs from the protocol that its clients speak. */
+import type { Socket } from 'node:net'
+
+/** A protocol's state of one connection. */
+export type ProtocolConnection = {
+  /** Called every `tickMs`, to enforce timeouts. */
+  tick(nowMs: number): void
+  /** Closes the connection if no request is in progress. Called repeatedly during a stop. */
+  closeIfIdle(): void
+}
+
+/** Takes over an accepted socket. The socket stays writable when the client has half-closed it. */
+export type Protocol = (socket: Socket) => ProtocolConnection

@@ -1,0 +1,80 @@
+/**
+ * Runs the commands of docs/operations/secure-a-cluster.md unchanged. The three hosts are network
+ * namespaces with the addresses of the page, and each has its own directory.
+ */
+import assert from 'node:assert/strict'
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import { test } from 'node:test'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
+import { program, TestProcess } from '../support/test-process.ts'
+import { networkProblem, unshareFlags } from './host-network.ts'
+import { programPath } from './proxy-process.ts'
+
+const page = readFileSync(join(import.meta.dirname, '../../docs/operations/secure-a-cluster.md'), 'utf8')
+const [setUp, check] = page.split('\n## Check it\n') as [string, string]
+
+const blocksOf = (text: string, language: string): string =>
+  [...text.matchAll(new RegExp(`^\`\`\`${language}\\n([^]*?)\\n\`\`\`$`, 'gm'))].map(([, block]) => block).join('\n')
+const commandsOf = (text: string): string[] => blocksOf(text, 'sh').replaceAll('\\\n', '').split('\n')
+const isOnHosts = (command: string): boolean => command.startsWith('sunwise start')
+
+/** Stand-ins for what a real host has, and a wait that ends with the test. */
+const programs = {
+  sunwise: `exec node "${program}" "$@"`,
+  hostname: 'basename "$PWD"',
+  scp: 'for last; do :; done; for file; do if [ -f "$file" ]; then cp -p "$file" "../$(echo $last | tr -d :)"; fi; done',
+  await: 'for _ in $(seq 400); do if eval "$1"; then exit; fi; sleep 0.3; done; echo "never: $1" >&2; exit 1',
+}
+
+const startOnHosts = (command: string): string => `
+  for n in 1 2 3; do
+    (cd ../10.0.0.1$n; env -i PATH="$PATH" SUNWISE_SHARDS=$n SUNWISE_MEMORY=192mb ip netns exec h$n bash -c '${command}' 2>&1 | tee log >&2) &
+  done
+  for n in 1 2 3; do await "grep -qs 'If there is none yet' ../10.0.0.1$n/log"; done`
+
+test('Secure a cluster: the page needs at most ten commands, and none has --insecure', () => {
+  const commands = commandsOf(setUp)
+  assert.equal(commands.filter(isOnHosts).length, 1)
+  assert.ok(commands.reduce((count, command) => count + (isOnHosts(command) ? 3 : 1), 0) <= 10)
+  assert.doesNotMatch(page, /insecure/i)
+})
+
+test('Secure a cluster: the commands of the page give three nodes with TLS and users (slow)', async (t) => {
+  const missing = ['bash', 'curl', 'openssl'].find((name) => programPath(name) === undefined)
+  const problem = missing === undefined ? networkProblem() : `${missing} is not installed`
+  if (problem !== undefined) return t.skip(problem)
+  const root = temporaryDirectory(t)
+  for (const name of ['bin', 'workstation', '10.0.0.11', '10.0.0.12', '10.0.0.13']) mkdirSync(join(root, name))
+  for (const [name, text] of Object.entries(programs))
+    writeFileSync(join(root, 'bin', name), `#!/usr/bin/env bash\n${text}\n`, { mode: 0o755 })
+  const steps = blocksOf(check, 'console')
+    .split(/^\$ /m)
+    .slice(1)
+    .map((step) => step.split('\n'))
+  const script = [
+    `node "${join(import.meta.dirname, 'host-network.ts')}" 10.0.0`,
+    ...commandsOf(setUp).map((command) => (isOnHosts(command) ? startOnHosts(command) : command)),
+    `await '${commandsOf(check)[0]} > status; grep -q "at rest" status && [ $(grep -c " up " status) = 3 ]'`,
+    ...steps.map(([command], index) => `${command} > step${index}`),
+    `! sunwise bucket create other --token-file shop.token 2> refused`,
+    'echo "$SUNWISE_PASSWORD" > password',
+  ]
+  const cwd = join(root, 'workstation')
+  const env = {
+    PATH: [join(root, 'bin'), dirname(process.execPath), process.env['PATH']].join(':'),
+    no_proxy: '*',
+    SUNWISE_TIMEOUT: '60s',
+  }
+  await using shell = new TestProcess(['unshare', ...unshareFlags, 'bash', '-ec', script.join('\n')], { cwd, env })
+  const { code, stdout, stderr } = await shell.end(300_000)
+  assert.equal(code, 0, stdout + stderr)
+  const read = (name: string): string => readFileSync(join(cwd, name), 'utf8').trim()
+  assert.ok(steps.length > 2)
+  for (const [index, [command, ...output]] of steps.entries())
+    assert.equal(read(`step${index}`), output.join('\n').trim(), command!)
+  assert.match(read('refused'), /FORBIDDEN/)
+  assert.equal(stderr.match(/ ready http=https:\/\/0\.0\.0\.0:7070 /g)?.length, 3)
+  assert.match(stderr, /sunwise cluster init --endpoint https:\/\/127\.0\.0\.1:7070/)
+  for (const secret of [read('password'), read('shop.token')]) assert.ok(!(stdout + stderr).includes(secret))
+})
