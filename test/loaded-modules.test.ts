@@ -49,6 +49,23 @@ test('An embedded store loads no HTTP server in any thread', async () => {
   assert.equal(packagesIn(urls, 'valibot').length, 1, 'Only the node thread checks buckets')
 })
 
+test('The fast path loads no fastify, and a health check no validator or OpenAPI generator', async () => {
+  const program = join(directory, 'server.mjs')
+  const code = `
+    import { writeSync } from 'node:fs'
+    import { Harness } from ${JSON.stringify(join(root, 'test/server/http/http-harness.ts'))}
+    writeSync(1, 'loads /harness\\n')
+    const harness = await Harness.start()
+    await harness.call('GET', '/readyz')
+    await harness.server.drain(0)`
+  writeFileSync(program, code)
+  const urls = await modulesOf(program)
+  assert.deepEqual(packagesIn(urls.slice(0, urls.indexOf('/harness')), 'fastify'), [])
+  assert.notDeepEqual(packagesIn(urls, 'fastify'), [])
+  for (const name of ['ajv', '@fastify/swagger', '@fastify/fast-json-stringify-compiler', 'pino'])
+    assert.deepEqual(packagesIn(urls, name), [], name)
+})
+
 test('`sunwise get` loads neither a server nor other commands', async () => {
   const urls = await modulesOf(join(root, 'src', 'main.ts'), 'get', 'a', '--endpoint', 'http://127.0.0.1:9')
   assert.ok(urls.some((url) => url.endsWith('/src/client/http-client.ts')))
