@@ -343,8 +343,8 @@ export const Limits = {
   loginsWaitingMax: 256,
   loginWaitMsMax: 10_000,
   /**
-   * Requests of one thread that wait for these checks. As many refusals can wait for their delay.
-   * Further ones are sent at once.
+   * Requests of one thread that share these checks. Further ones get 429 TOO_MANY_LOGINS. As many
+   * refusals can wait for their delay, and further ones are sent at once.
    */
   loginRequestsMax: 4096,
   /** Delay of the response to wrong credentials. It doubles with each failure of the address. */

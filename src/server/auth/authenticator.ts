@@ -114,11 +114,12 @@ export class Authenticator {
       this.#options.onFailure()
       return this.#refuse(done, error, this.#queue.fail({ id, source, nameId: '' }))
     }
-    if (this.#waiting >= Limits.loginRequestsMax) return this.#refuseUnchecked(source, done)
     const hash = this.#users.find(secret.name)?.passwordHash ?? decoyHash
     const id = this.#fingerprintOf(secret, hash, source).toString('base64')
-    this.#waiting++
     const same = this.#attempts.get(id)
+    // The queue limits new attempts. This limit must not, or copies of one guess would keep them out.
+    if (same !== undefined && this.#waiting >= Limits.loginRequestsMax) return this.#refuseUnchecked(source, done)
+    this.#waiting++
     if (same !== undefined) return void same.waiters.push(done)
     const nameId = this.#verified.fingerprintOf(secret.name).toString('base64')
     const attempt: Attempt = { id, source, nameId, secret, hash, waiters: [done] }

@@ -154,10 +154,11 @@ test('a flood of guesses locks nobody out, also from the same address and across
   assert.ok(counts.failures <= Limits.loginsWaitingMax + 1)
 })
 
-test('requests that share one attempt are limited too', async (t) => {
+test('copies of one guess are limited, and keep no other login out', async (t) => {
   const { credentials } = setUp(t)
-  const results = await Promise.all(Array.from({ length: Limits.loginRequestsMax + 1 }, () => logIn(credentials, ann)))
-  assert.deepEqual(results.slice(-2), ['ann', 'TOO_MANY_LOGINS'])
+  const guesses = Array.from({ length: Limits.loginRequestsMax + 1 }, () => logIn(credentials, basic('ann', 'guess')))
+  assert.equal(await logIn(credentials, ann, elsewhere), 'ann')
+  assert.deepEqual((await Promise.all(guesses)).slice(-2), ['UNAUTHENTICATED', 'TOO_MANY_LOGINS'])
 })
 
 test('an authenticator with a sole token accepts nothing else, even if the store is open', (t) => {

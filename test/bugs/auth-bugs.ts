@@ -1,0 +1,54 @@
+/** Deliberate bugs in authentication. */
+import { Authenticator } from '../../src/server/auth/authenticator.ts'
+import { LoginQueue, sourceOf } from '../../src/server/auth/login-queue.ts'
+import { shareHashLock } from '../../src/server/auth/passwords.ts'
+import { matchesTokenHash } from '../../src/server/auth/tokens.ts'
+import { runIfStillAllowed, runKeyOperation } from '../../src/server/http/key-routes.ts'
+import type { Bug, Catcher } from './bug.ts'
+import { wrap, wrapFunction, wrapGetter } from './inject.ts'
+
+const credentialsTest = (name: string): Catcher => ({ file: 'test/server/http/credentials.test.ts', name })
+
+export const bugs: readonly Bug[] = [
+  {
+    name: 'accepts a token by its id alone',
+    plant: () => wrapFunction(matchesTokenHash, () => true),
+    test: credentialsTest('a token is known at its first use, and no longer once it is revoked'),
+  },
+  {
+    name: 'keeps accepted headers after a change of users',
+    plant: () => wrapGetter(Authenticator, 'version', () => 0),
+    test: {
+      file: 'test/process/auth.test.ts',
+      name: 'revoking a token ends its use on open connections with pipelined requests',
+    },
+  },
+  {
+    name: 'runs a waiting request without a second check',
+    plant: () => wrapFunction(runIfStillAllowed, (_, ...args) => runKeyOperation(...args)),
+    test: {
+      file: 'test/server/http/access.test.ts',
+      name: 'A pipelined request that waits for an earlier one does not outlast a change of its user',
+    },
+  },
+  {
+    name: 'lets every address test guesses against a verified password',
+    plant: () => wrapFunction(sourceOf, () => ''),
+    test: credentialsTest('a verified password gives another address no quick way to test guesses'),
+  },
+  {
+    name: 'ignores user names in the order of logins',
+    plant: () => wrap(LoginQueue, 'add', (original, login) => original(Object.assign(login, { nameId: '' }))),
+    test: credentialsTest(
+      'a flood of guesses locks nobody out, also from the same address and across a change of users (slow)',
+    ),
+  },
+  {
+    name: 'lets every thread hash at once',
+    plant: () => wrapFunction(shareHashLock, () => {}),
+    test: {
+      file: 'test/process/auth.test.ts',
+      name: 'a flood of wrong passwords delays neither durable writes nor the login of another user (slow)',
+    },
+  },
+]
