@@ -35,6 +35,9 @@ export type PipelineConnection = RequestConnection & {
   advance(): void
 }
 
+/** The memory of an earlier write, if the kernel took that at once. The next write uses it again. */
+let spareOutput: Buffer | undefined
+
 let dateField = ''
 let dateValidUntilMs = 0
 
@@ -221,7 +224,8 @@ export class Pipeline {
       hasLarge ||= bodyBytes > copiedBytesMax
       bytes += responseHead.length + keepAliveEnd.length + (bodyBytes > copiedBytesMax ? 0 : bodyBytes)
     }
-    const output = Buffer.allocUnsafe(bytes)
+    const output = spareOutput !== undefined && bytes <= spareOutput.length ? spareOutput : Buffer.allocUnsafe(bytes)
+    spareOutput = undefined
     let start = 0
     let end = 0
     if (hasLarge) socket.cork()
@@ -241,7 +245,9 @@ export class Pipeline {
     }
     socket.write(output.subarray(start, end), this.#onWritten)
     if (hasLarge) socket.uncork()
-    if (socket.writableLength === 0) this.#releaseWritten()
+    if (socket.writableLength > 0) return
+    if (output.length <= unsentBytesMax) spareOutput = output
+    this.#releaseWritten()
   }
 
   readonly #onWritten = (): void => {
