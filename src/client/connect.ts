@@ -7,10 +7,10 @@
  * await client.put('user:42', 'Ada')
  * ```
  *
- * Every promise settles by its deadline. Each get, put and delete is one request, which goes to a
- * server that holds the key. If a server fails, the request goes to another one when a retry is
- * safe (see http-sender.ts). Failures are SunwiseErrors with the codes of the servers. Their
- * `outcome` is reliable: `none` means that nothing was written.
+ * Every promise settles by its deadline. Gets, puts and deletes are pipelined to a server that
+ * holds the key. If a server fails, the request goes to another one when a retry is safe (see
+ * http-sender.ts). Failures are SunwiseErrors with the codes of the servers. Their `outcome` is
+ * reliable: `none` means that nothing was written.
  *
  * The client does not cache, merges siblings only in `update`, and contacts only its endpoints.
  */

@@ -21,6 +21,7 @@ import { type Json, parseJson } from './http-response.ts'
 import { type CallOptions, HttpSender } from './http-sender.ts'
 import { HttpTransport } from './http-transport.ts'
 import { bucketSegment, bytesOfKey, keyTarget } from './key-bytes.ts'
+import { ProxyBatcher } from './proxy-batcher.ts'
 
 /** Default maximum of connections. */
 const CONNECTIONS_MAX = 64
@@ -59,7 +60,7 @@ const isList = (value: unknown): value is readonly (string | URL)[] => Array.isA
  */
 export class HttpClient {
   /** The state for buckets and sessions that use the connections of this client. */
-  readonly state: StoreState<HttpTransport>
+  readonly state: StoreState
   readonly #bucket: string
   readonly #timeoutMs: number
   readonly #sender: HttpSender
@@ -68,7 +69,8 @@ export class HttpClient {
   constructor(options: HttpClientOptions) {
     this.#bucket = options.bucket ?? 'default'
     this.#timeoutMs = options.timeoutMs ?? Limits.timeoutMsDefault
-    const transportOf = (name: string) => new HttpTransport(this.#sender, name)
+    const transportOf = (name: string) =>
+      new ProxyBatcher(new HttpTransport(this.#sender, name), this.#sender, this.#timeoutMs)
     this.state = { transportOf, timeoutMs: this.#timeoutMs, updates: new Updates(), limit: undefined }
     this.#sender = new HttpSender({
       endpoints: isList(options.endpoint) ? options.endpoint : [options.endpoint],
@@ -89,7 +91,7 @@ export class HttpClient {
 
   /** Returns the requests of that bucket, for callers that need more of a response than an entry. */
   transport(): HttpTransport {
-    return this.state.transportOf(this.#bucket)
+    return new HttpTransport(this.#sender, this.#bucket)
   }
 
   /** Returns the server's description of all buckets, or of the bucket `name`. */

@@ -185,6 +185,8 @@ class RequestAttempt extends Attempt {
 
 /** The connections of a client to all of its servers. */
 export class HttpSender {
+  /** Whether servers have responded, and none of them runs pipelined requests concurrently. */
+  isBehindProxy = false
   readonly #endpoints: readonly Endpoint[]
   readonly #options: SenderOptions
   readonly #requests = new LinkedList<Request>()
@@ -295,7 +297,8 @@ export class HttpSender {
       const followed = request.tried === undefined ? request.unsettledEarlier()?.attempt?.endpoint : undefined
       endpoint = followed ?? this.#choose(call.key, request.tried)!
     }
-    if (call.isPipelined && this.#pending > 1 && nowMs >= endpoint.depthDueAtMs) void this.#askDepth(endpoint)
+    const isBusy = this.isBehindProxy || (call.isPipelined && this.#pending > 1)
+    if (isBusy && nowMs >= endpoint.depthDueAtMs) void this.#askDepth(endpoint)
     // A silent server must leave enough time to try another one.
     const endsAtMs = hasOthers && call.isRead ? (nowMs + deadlineMs) / 2 : deadlineMs
     const mayHedge = hasOthers && call.isRead && this.#options.hedges && call.latencyClass !== undefined
@@ -566,6 +569,7 @@ export class HttpSender {
     const isHealthy = response !== undefined && response.status < 500
     endpoint.depthDueAtMs = performance.now() + (isHealthy ? DEPTH_AGE_MS.usual : DEPTH_AGE_MS.least)
     endpoint.learnDepth(response)
+    if (isHealthy) this.isBehindProxy = this.#endpoints.every(({ depth = 1 }) => depth === 1)
   }
 
   async #fetchRing(): Promise<void> {

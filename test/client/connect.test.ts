@@ -279,8 +279,9 @@ test('Client avoids a server that closes connections, despite other responses in
   await using fixture = await Fixture.start(2)
   const { client, servers } = fixture
   const [first] = servers
+  // With an option that batches lack, each put is a request.
   const putEight = (): Promise<unknown> =>
-    Promise.all(Array.from({ length: 8 }, (_, index) => client.put(`key ${index}`, 'value')))
+    Promise.all(Array.from({ length: 8 }, (_, index) => client.put(`key ${index}`, 'value', { w: 'one' })))
   await putEight()
   first!.isReady = false
   fixture.intercept((_, response) => {
@@ -370,6 +371,7 @@ test('Without hedges, a read still has time for a second server if the first is 
 
 test('Client sends each call as one request, also if many start together', async () => {
   await using fixture = await Fixture.start(1)
+  fixture.servers[0]!.pipelines = true
   const { client } = fixture
   const keys = Array.from({ length: 20 }, (_, index) => `k${index}`)
   await Promise.all(keys.map((key) => client.put(key, `v ${key}`)))
@@ -409,6 +411,7 @@ test('Client limits its pending operations and connections', async () => {
 
 test('Operations of batches, waiting updates and sessions count towards the limit of a client', async () => {
   await using fixture = await Fixture.start(1, { operationsMax: 5 })
+  fixture.servers[0]!.pipelines = true
   const { client } = fixture
   const reads = ['a', 'b', 'c'].map((key) => ({ op: 'get', key }) as const)
   const accepted = [client.batch(reads), client.update('k', () => 'v'), client.session().get('s')]

@@ -11,9 +11,12 @@ import { type ScriptedRequest, ScriptedServer } from './scripted-server.ts'
 
 const keysOf = (count: number, prefix = 'k'): string[] => Array.from({ length: count }, (_, index) => prefix + index)
 
+/** A call with its own time limit is a request of its own, also behind a proxy. */
+const unbatched = { timeoutMs: 30_000 }
+
 /** Reads all keys at once, and checks that each call gets its own response. */
 async function readAll(client: Client, keys: readonly string[]): Promise<void> {
-  assert.deepEqual(await Promise.all(keys.map(async (key) => (await client.get(key))?.text())), keys)
+  assert.deepEqual(await Promise.all(keys.map(async (key) => (await client.get(key, unbatched))?.text())), keys)
 }
 
 /** Returns a client that has learned whether `server` pipelines. */
@@ -87,7 +90,7 @@ test('Waiting writes never hold all connections, and those that were not sent ha
     const failures: Promise<[string, string]>[] = []
     const write = (key: string): void => {
       failures.push(
-        client.put(key, 'v').then(
+        client.put(key, 'v', unbatched).then(
           () => assert.fail(),
           ({ outcome }) => [key, outcome],
         ),

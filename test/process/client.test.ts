@@ -4,10 +4,14 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { runCommandLine } from '../../src/cli/program.ts'
 import { connect } from '../../src/client/connect.ts'
+import { HttpSender } from '../../src/client/http-sender.ts'
 import { FakeTerminal } from '../cli/fake-terminal.ts'
 import { textOf } from '../support/bytes.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
+import { until } from '../support/wait.ts'
 import { union } from './client-load.ts'
+import { foundCluster } from './found-cluster.ts'
+import { programPath, startProxy } from './proxy-process.ts'
 import { ServerProcess } from './server-process.ts'
 
 const root = temporaryDirectory()
@@ -89,4 +93,52 @@ test('Client and server understand each other (slow)', async () => {
     (await client.buckets()).map(({ name }) => name),
     ['default'],
   )
+})
+
+test('One paused node of three fails no read on a healthy node, although writes wait for it (slow)', async () => {
+  await using held = new AsyncDisposableStack()
+  const founders = ['a', 'b', 'c'].map((name) => ({ directory: join(root, name), flags: common }))
+  const [healthy, , paused] = await foundCluster(held, founders)
+  await using client = connect({ endpoints: [healthy!.ready.http], timeoutMs: 60_000, connectionsMax: 8 })
+  const keys = Array.from({ length: 64 }, (_, index) => `key:${index}`)
+  const isWritten = (key: string): Promise<boolean> => client.put(key, key, { w: 'all' }).then(Boolean, () => false)
+  await until('all three hold the keys', async () => (await Promise.all(keys.map(isWritten))).every(Boolean))
+  paused!.signal('SIGSTOP')
+  held.defer(() => paused!.signal('SIGCONT'))
+  let waiting = 0
+  let readWhileFull = 0
+  const stuck: Promise<unknown>[] = []
+  for (let round = 0; round < 20; round++) {
+    waiting++
+    stuck.push(isWritten(`stuck:${round}`).finally(() => waiting--))
+    stuck.push(client.get(`stuck:${round}`, { r: 'all', timeoutMs: 300 }).catch(() => {}))
+    const entries = await Promise.all(keys.map((key) => client.get(key, { timeoutMs: 5000 })))
+    assert.deepEqual(
+      entries.map((entry) => entry?.text()),
+      keys,
+    )
+    if (waiting > 8) readWhileFull++
+  }
+  assert.ok(readWhileFull > 0, 'Reads succeeded while more writes waited than there are connections')
+  await client.close()
+  await Promise.all(stuck)
+})
+
+test('Client tells a node from nginx and haproxy (slow)', {
+  skip: !(programPath('nginx') && programPath('haproxy')) && 'nginx or haproxy is not installed',
+}, async () => {
+  await using server = await ServerProcess.start(join(root, 'proxied'), { flags: common })
+  const address = `127.0.0.1:${server.ready.port}`
+  const keepAlive = 'proxy_http_version 1.1; proxy_set_header Connection "";'
+  const location = `location / { ${keepAlive} proxy_pass http://${address}; }`
+  await using nginx = await startProxy('nginx', root, `server { listen 8080; keepalive_requests 5; ${location} }`)
+  await using haproxy = await startProxy('haproxy', root, `listen a\n bind :8080\n mode http\n server a ${address}`)
+  for (const origin of [server.ready.http, nginx.origin, haproxy.origin]) {
+    const limits = { timeoutMs: 60_000, connectionsMax: 8, attemptsMax: 1, pendingMax: 1000, hedges: false }
+    const sender = new HttpSender({ endpoints: [origin], ...limits })
+    const call = { method: 'PUT', isRead: false, isPipelined: true, accepted: [204], options: {} } as const
+    await Promise.all(Array.from({ length: 300 }, (_, key) => sender.call({ ...call, path: `/v1/kv/default/${key}` })))
+    sender.close()
+    assert.equal(sender.isBehindProxy, origin !== server.ready.http, origin)
+  }
 })
