@@ -460,7 +460,11 @@ test('the control socket rejects invalid requests, and is replaced after a crash
     client!.close()
     const { createConnection } = await import('node:net')
     const socket = createConnection(join(data, 'control'))
-    for (const request of ['what?\n', '{"op":"damage"}\n{"op":"damage"}\n']) {
+    for (const request of [
+      'what?\n',
+      '{"op":"changeUsers","change":{"type":"deleteUser"}}\n',
+      '{"op":"damage"}\n{"op":"damage"}\n',
+    ]) {
       const response = await new Promise<string>((resolve) => {
         socket.once('data', (bytes) => resolve(bytes.toString()))
         socket.write(request)
@@ -469,7 +473,7 @@ test('the control socket rejects invalid requests, and is replaced after a crash
     }
     const closed = new Promise((resolve) => socket.on('close', resolve))
     socket.on('error', nothing)
-    socket.write('x'.repeat(5000))
+    socket.write('x'.repeat(9000))
     await closed
   }
   assert.equal(await ControlClient.connect(data), undefined)

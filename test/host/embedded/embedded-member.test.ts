@@ -1,6 +1,7 @@
 /** Tests applications as cluster members, with real threads, files and sockets in one process. */
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
+import { Readable } from 'node:stream'
 import { test } from 'node:test'
 import { freePort } from '../../../src/cli/dev-ports.ts'
 import { runCommandLine } from '../../../src/cli/program.ts'
@@ -59,6 +60,13 @@ test('open() with `join` makes applications members: each serves all keys, and w
     assert.throws(() => first.bucket('changing').getSync('key'))
   }
   assert.ok(!log.some((line) => line.includes('once they respond again')), log.join('\n'))
+
+  // The directory of an application takes the first admin. Applications need no login.
+  const terminal = new FakeTerminal()
+  terminal.stdin = Readable.from(['open sesame'])
+  const addRoot = ['user', 'add', 'root', '--role', 'admin', '--data-dir', join(root, 'second')]
+  assert.equal(await runCommandLine(addRoot, terminal, { startServer: () => assert.fail('No server starts') }), 0)
+  assert.equal(terminal.errorText, 'user root added\n')
 
   // With one replica per key, its owner reads synchronously. The other member has to query.
   await second.putBucket('single', { n: 1, r: 1, w: 1 })
