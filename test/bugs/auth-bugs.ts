@@ -40,7 +40,7 @@ export const bugs: readonly Bug[] = [
     name: 'ignores user names in the order of logins',
     plant: () => wrap(LoginQueue, 'add', (original, login) => original(Object.assign(login, { nameId: '' }))),
     test: credentialsTest(
-      'a flood of guesses locks nobody out, also from the same address and across a change of users (slow)',
+      'a flood of guesses locks nobody out, also from the same address and across a change of users',
     ),
   },
   {
@@ -48,7 +48,7 @@ export const bugs: readonly Bug[] = [
     plant: () => wrapFunction(shareHashLock, () => {}),
     test: {
       file: 'test/process/auth.test.ts',
-      name: 'a flood of wrong passwords delays neither durable writes nor the login of another user (slow)',
+      name: 'a flood of wrong passwords delays neither durable writes nor the login of another user',
     },
   },
 ]
