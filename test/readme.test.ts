@@ -280,6 +280,8 @@ test('Every command, script, flag, variable and metric that the pages name exist
   const foreign = [
     '--tables',
     '--data-binary',
+    '--cacert',
+    '--oauth2-bearer',
     '--omit',
     '--ignore-scripts',
     '--strip-components',

@@ -166,8 +166,10 @@ class DevCluster {
           readonly members: readonly unknown[]
         }
         if (isAtRest && members.length >= count) break
-      } catch {
-        // The node has ended or is busy. Both cases are handled elsewhere.
+      } catch (error) {
+        // This command has no credentials and trusts no private authority, so it could wait in vain.
+        if (error instanceof SunwiseError && ['UNAUTHENTICATED', 'BAD_CONFIG'].includes(error.code)) break
+        // Otherwise the node has ended or is busy. Both cases are handled elsewhere.
       }
       await delay(100)
     }
