@@ -1,37 +1,84 @@
-/** One server over HTTP, compared with a fastify server that stores nothing. */
-import { type Case, type Settings, scaled } from '../harness/case.ts'
-import { Dataset } from '../load/dataset.ts'
-import { httpGets, httpPuts } from '../load/http-requests.ts'
+/**
+ * One server over HTTP, compared with a fastify server that stores nothing, and with itself under
+ * TLS. Every request has a token.
+ */
+import { type Case, type Settings, type System, scaled } from '../harness/case.ts'
+import { Dataset, defaultValueBytes, mixValueBytes } from '../load/dataset.ts'
+import { httpGets, httpMix, httpPuts } from '../load/http-requests.ts'
 import { startFastify } from '../systems/fastify.ts'
-import { type ServerLoad, underLoad } from '../systems/server-under-load.ts'
-import { startServer } from '../systems/sunwise-servers.ts'
+import { type ServerLoad, type Servers, underLoad } from '../systems/server-under-load.ts'
+import { type Security, startServer } from '../systems/sunwise-servers.ts'
 
-const dataOf = (settings: Settings): Dataset => new Dataset(scaled(10_000, settings))
+type Concurrency = Pick<ServerLoad, 'inFlight' | 'connections'>
 
-function httpCase(name: string, title: string, requestsOf: typeof httpGets, target: number): Case {
-  const loadOf = (settings: Settings): ServerLoad => ({
-    requests: requestsOf(dataOf(settings)),
-    inFlight: 64,
-    roundMs: 2 * settings.roundMs,
-    warmUpMs: 6 * settings.roundMs,
-  })
+type Work = Pick<Case, 'name' | 'title' | 'setup'> & {
+  readonly requestsOf: typeof httpGets
+  readonly valueBytes: number
+  /** For Sunwise. fastify always gets `unpipelined`. */
+  readonly concurrency: Concurrency
+  readonly target: number
+}
+
+const unpipelined: Concurrency = { inFlight: 64 }
+
+function httpCase({ requestsOf, valueBytes, concurrency, target, ...description }: Work): Case {
+  const dataOf = (settings: Settings): Dataset => new Dataset(scaled(10_000, settings), valueBytes)
+  const measure = (servers: Servers, settings: Settings, concurrency: Concurrency): System =>
+    underLoad(servers, {
+      ...concurrency,
+      requests: requestsOf(dataOf(settings), servers.token),
+      roundMs: 2 * settings.roundMs,
+      warmUpMs: 6 * settings.roundMs,
+    })
+  const sunwise = (security: Security) => async (settings: Settings) =>
+    measure(await startServer(settings.directory, dataOf(settings), security), settings, concurrency)
   return {
-    name,
-    title,
-    setup: '10K keys, one serving thread, 64 connections with keep-alive.',
+    ...description,
     unit: 'op/s',
-    estimatedSeconds: 30,
-    sunwise: async (settings) => underLoad(await startServer(settings.directory, dataOf(settings)), loadOf(settings)),
+    estimatedSeconds: 45,
+    sunwise: sunwise('token'),
     baselines: [
       {
         name: 'fastify',
         usage: 'stores nothing',
         target,
-        start: async (settings) => underLoad(await startFastify(), loadOf(settings)),
+        start: async (settings) => measure(await startFastify(valueBytes), settings, unpipelined),
       },
+      { name: 'Sunwise', usage: 'TLS', start: sunwise('token and TLS') },
     ],
   }
 }
 
-export const httpGet = httpCase('http-get', 'One server, HTTP: read', httpGets, 0.85)
-export const httpPut = httpCase('http-put', 'One server, HTTP: synced write', httpPuts, 0.6)
+const small = {
+  setup: '10K keys, one serving thread, 64 connections with keep-alive, a token on every request.',
+  valueBytes: defaultValueBytes,
+  concurrency: unpipelined,
+}
+
+export const httpGet = httpCase({
+  ...small,
+  name: 'http-get',
+  title: 'One server, HTTP: read',
+  requestsOf: httpGets,
+  target: 1.8,
+})
+
+export const httpPut = httpCase({
+  ...small,
+  name: 'http-put',
+  title: 'One server, HTTP: synced write',
+  requestsOf: httpPuts,
+  target: 1.4,
+})
+
+export const httpPipelined = httpCase({
+  name: 'http-pipelined',
+  title: 'One server, pipelined HTTP: 10 reads to 1 synced write',
+  setup:
+    '10K keys, values of 1,000 bytes, one serving thread, a token on every request. ' +
+    'Sunwise has 12 connections with 32 requests each, fastify 64 connections with one.',
+  requestsOf: httpMix,
+  valueBytes: mixValueBytes,
+  concurrency: { inFlight: 12 * 32, connections: 12 },
+  target: 4,
+})

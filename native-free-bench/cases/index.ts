@@ -1,11 +1,11 @@
 /** All cases, in the order of the tables. */
 import type { Case } from '../harness/case.ts'
 import { batchPut } from './batch-put.ts'
-import { clientGet, clientPut } from './client-get-put.ts'
+import { clientGet, clientMix, clientProxy, clientPut, clientSerial } from './client-get-put.ts'
 import { clusterKill, clusterSlowNode } from './cluster-faults.ts'
 import { clusterGet, clusterPut } from './cluster-get-put.ts'
 import { clusterJoin } from './cluster-join.ts'
-import { httpGet, httpPut } from './http-get-put.ts'
+import { httpGet, httpPipelined, httpPut } from './http-get-put.ts'
 import { memoryGet, memoryGetInto } from './memory-get.ts'
 import { syncedPut } from './synced-put.ts'
 import { tableFill, tableFill1kb } from './table-fill.ts'
@@ -17,7 +17,7 @@ export const allCases: readonly Case[] = [
   ...[memoryGet, memoryGetInto, tableGet, tableGetCold],
   ...[syncedPut, unsyncedPut, batchPut, tableFill, tableFill1kb],
   ...ycsb,
-  ...[httpGet, httpPut, clientGet, clientPut],
+  ...[httpGet, httpPut, httpPipelined, clientGet, clientPut, clientMix, clientSerial, clientProxy],
   ...[clusterGet, clusterPut, clusterKill, clusterSlowNode, clusterJoin],
 ]
 

@@ -34,7 +34,7 @@ export type Start = (settings: Settings) => Promise<System>
 
 /** A system that Sunwise is compared with. */
 export type Baseline = {
-  /** The product, such as `RocksDB`. */
+  /** The product, such as `RocksDB`. `Sunwise` shows the cost of another setup. */
   readonly name: string
   /** How the product is used, such as `db_bench readrandom`. */
   readonly usage: string
@@ -63,7 +63,13 @@ export type Case = {
 }
 
 /** The programs that baselines need, and the Debian packages that contain them. */
-export const debianPackages = { db_bench: 'rocksdb-tools', etcd: 'etcd-server', 'redis-server': 'redis-server' }
+export const debianPackages = {
+  db_bench: 'rocksdb-tools',
+  etcd: 'etcd-server',
+  'redis-server': 'redis-server',
+  nginx: 'nginx',
+  haproxy: 'haproxy',
+}
 
 export type Program = keyof typeof debianPackages
 

@@ -1,5 +1,5 @@
 /** Describes the machine, and reads what Linux counts about it and its processes. */
-import { execFileSync } from 'node:child_process'
+import { execFileSync, spawnSync } from 'node:child_process'
 import { existsSync, readFileSync } from 'node:fs'
 import { availableParallelism, cpus, platform, release, totalmem } from 'node:os'
 import { delimiter, join } from 'node:path'
@@ -38,7 +38,9 @@ function packageVersion(name: string): string {
 }
 
 function programVersion(program: string): string {
-  return /\d+\.\d+\.\d+/.exec(outputOf(program, '--version'))?.[0] ?? 'of unknown version'
+  // nginx knows only the short flag, and prints to stderr.
+  const { stdout, stderr } = spawnSync(program, [program.match(/nginx|haproxy/) ? '-v' : '--version'])
+  return /\d+\.\d+\.\d+/.exec(`${stdout}${stderr}`)?.[0] ?? 'of unknown version'
 }
 
 /** Returns the short commit id, with `+` if src/ has uncommitted changes. */

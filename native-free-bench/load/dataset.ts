@@ -10,6 +10,10 @@ export const defaultValueBytes = 100
 const sampleMax = 2 ** 20
 const poolBytes = 2 ** 20
 
+/** The mixed workload has larger values, and ten reads for each write. */
+export const mixValueBytes = 1000
+export const isWriteOfMix = (call: number): boolean => call % 11 === 10
+
 /** Returns the key of record `index`. */
 export function keyText(index: number): string {
   return String(index).padStart(keyBytes, '0')

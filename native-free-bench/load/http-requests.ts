@@ -1,18 +1,24 @@
 /** Prepared HTTP requests for the sample of a dataset. */
-import { type Dataset, keyText } from './dataset.ts'
+import { type Dataset, isWriteOfMix, keyText } from './dataset.ts'
 
-export function httpRequest(method: string, path: string, body?: Uint8Array): Uint8Array {
+export function httpRequest(method: string, path: string, body?: Uint8Array, token?: string): Uint8Array {
   const lines = [`${method} ${path} HTTP/1.1`, 'Host: 127.0.0.1']
+  if (token !== undefined) lines.push(`Authorization: Bearer ${token}`)
   if (body !== undefined) lines.push('Content-Type: application/octet-stream', `Content-Length: ${body.length}`)
   return Buffer.concat([Buffer.from(`${lines.join('\r\n')}\r\n\r\n`), body ?? Buffer.alloc(0)])
 }
 
 const pathOf = (index: number): string => `/v1/kv/default/${keyText(index)}`
 
-export function httpGets(data: Dataset): Uint8Array[] {
-  return Array.from(data.sample, (index) => httpRequest('GET', pathOf(index)))
+export function httpGets(data: Dataset, token?: string): Uint8Array[] {
+  return Array.from(data.sample, (index) => httpRequest('GET', pathOf(index), undefined, token))
 }
 
-export function httpPuts(data: Dataset): Uint8Array[] {
-  return Array.from(data.sample, (index) => httpRequest('PUT', pathOf(index), data.value(index)))
+export function httpPuts(data: Dataset, token?: string): Uint8Array[] {
+  return Array.from(data.sample, (index) => httpRequest('PUT', pathOf(index), data.value(index), token))
+}
+
+export function httpMix(data: Dataset, token?: string): Uint8Array[] {
+  const puts = httpPuts(data, token)
+  return httpGets(data, token).map((get, position) => (isWriteOfMix(position) ? puts[position]! : get))
 }

@@ -8,6 +8,7 @@
  */
 import { once } from 'node:events'
 import { connect, type Socket } from 'node:net'
+import { connect as connectTls } from 'node:tls'
 import { GrpcConnection } from './grpc-connection.ts'
 import { Histogram } from './histogram.ts'
 import { ResponseCounter } from './response-counter.ts'
@@ -15,8 +16,12 @@ import { ResponseCounter } from './response-counter.ts'
 export type LoadOptions = {
   /** Ports on 127.0.0.1. The requests are spread evenly over them. */
   readonly ports: readonly number[]
-  /** Requests in flight. With HTTP, each has its own connection. */
+  /** Requests in flight. */
   readonly inFlight: number
+  /** HTTP connections that pipeline these requests. By default, each has its own connection. */
+  readonly connections?: number | undefined
+  /** With this certificate of an authority, the connections use TLS. */
+  readonly ca?: string | undefined
   /** Complete requests. The generator cycles through them. */
   readonly requests: readonly Uint8Array[]
   /** Sends the requests as gRPC messages to this method, over one connection per port. */
@@ -62,6 +67,7 @@ export async function sendLoad(options: LoadOptions, durationMs: number, perSeco
 
 class LoadRun {
   readonly #requests: readonly Uint8Array[]
+  readonly #ca: string | undefined
   readonly #durationMs: number
   /** Time between two due requests. 0 in a closed loop. */
   readonly #intervalMs: number
@@ -76,7 +82,9 @@ class LoadRun {
   #responses = 0
   #isClosed = false
 
-  constructor({ ports, inFlight, requests, grpcMethod }: LoadOptions, durationMs: number, perSecond?: number) {
+  constructor(options: LoadOptions, durationMs: number, perSecond?: number) {
+    const { ports, inFlight, connections = inFlight, requests, grpcMethod } = options
+    this.#ca = options.ca
     this.#requests = requests
     this.#durationMs = durationMs
     this.#intervalMs = perSecond === undefined ? 0 : 1000 / perSecond
@@ -84,12 +92,13 @@ class LoadRun {
     this.#sinceMs = new Float64Array(inFlight)
     this.#connections =
       grpcMethod === undefined
-        ? this.#freeSlots.map((slot) => this.#connectHttp(ports[slot % ports.length]!, slot))
+        ? Array.from({ length: connections }, (_, index) => this.#connectHttp(ports[index % ports.length]!))
         : ports.map((port) => this.#connectGrpc(port, grpcMethod))
   }
 
   start(): Promise<LoadResult> {
-    Promise.all(this.#connections.map(({ socket }) => once(socket, 'connect'))).then(() => {
+    const event = this.#ca === undefined ? 'connect' : 'secureConnect'
+    Promise.all(this.#connections.map(({ socket }) => once(socket, event))).then(() => {
       this.#startMs = performance.now()
       if (this.#intervalMs === 0) this.#sendDue(this.#startMs)
       else this.#poll()
@@ -104,14 +113,23 @@ class LoadRun {
     for (const { socket } of this.#connections) socket.destroy()
   }
 
-  #connectHttp(port: number, slot: number): Connection {
+  #connectHttp(port: number): Connection {
+    /** The slots that wait for a response, oldest first. */
+    const waiting: number[] = []
     const counter = new ResponseCounter()
     const socket = this.#connect(port, (chunk) => {
       const responses = counter.push(chunk)
-      if (responses > 1) throw new Error('The server sent more responses than requests')
-      if (responses === 1) this.#onResponse(slot)
+      if (responses > waiting.length) throw new Error('The server sent more responses than requests')
+      // The requests that follow one read leave in one write.
+      if (responses > 1) socket.cork()
+      for (let left = responses; left > 0; left--) this.#onResponse(waiting.shift()!)
+      if (responses > 1) socket.uncork()
     })
-    return { socket, counter, send: (_slot, request) => socket.write(request) }
+    const send = (slot: number, request: Uint8Array): void => {
+      waiting.push(slot)
+      socket.write(request)
+    }
+    return { socket, counter, send }
   }
 
   #connectGrpc(port: number, method: string): Connection {
@@ -130,7 +148,10 @@ class LoadRun {
   }
 
   #connect(port: number, onData: (chunk: Buffer) => void): Socket {
-    return connect({ host: '127.0.0.1', port, noDelay: true })
+    const address = { host: '127.0.0.1', port }
+    const socket: Socket = this.#ca === undefined ? connect(address) : connectTls({ ...address, ca: this.#ca })
+    return socket
+      .setNoDelay()
       .on('error', this.fail)
       .on('close', () => this.fail(new Error('The server closed a connection of the load generator')))
       .on('data', (chunk: Buffer) => {

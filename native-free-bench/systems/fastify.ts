@@ -1,22 +1,21 @@
 /** A fastify server that stores nothing. GET returns a constant, and PUT only reads the body. */
 import { freePort } from '../../src/cli/dev-ports.ts'
-import { defaultValueBytes } from '../load/dataset.ts'
 import { Processes, waitUntilOk } from './processes.ts'
 import type { Servers } from './server-under-load.ts'
 
-/** Runs this file in a new process. */
-export function startFastify(): Promise<Servers> {
+/** Runs this file in a new process. It receives a token like Sunwise's, and ignores it. */
+export function startFastify(valueBytes: number): Promise<Servers> {
   return Processes.start(async (processes) => {
     const port = (await freePort())!
-    processes.spawnNode(import.meta.filename, [String(port)])
+    processes.spawnNode(import.meta.filename, [String(port), String(valueBytes)])
     await waitUntilOk(`http://127.0.0.1:${port}/v1/kv/default/ready`)
-    return { ports: [port], processes }
+    return { ports: [port], processes, token: 'x'.repeat(48) }
   })
 }
 
-async function serve(port: number): Promise<void> {
+async function serve(port: number, valueBytes: number): Promise<void> {
   const { fastify } = await import('fastify')
-  const value = Buffer.alloc(defaultValueBytes, 'v')
+  const value = Buffer.alloc(valueBytes, 'v')
   const server = fastify()
   server.addContentTypeParser('application/octet-stream', { parseAs: 'buffer' }, (_request, body, done) =>
     done(null, body),
@@ -31,4 +30,4 @@ async function serve(port: number): Promise<void> {
   await server.listen({ host: '127.0.0.1', port })
 }
 
-if (import.meta.main) await serve(Number(process.argv[2]))
+if (import.meta.main) await serve(Number(process.argv[2]), Number(process.argv[3]))

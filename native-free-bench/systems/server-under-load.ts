@@ -4,9 +4,15 @@ import { type LoadOptions, type LoadResult, sendLoad } from '../load/socket-load
 import type { Processes } from './processes.ts'
 
 /** Running servers with their data loaded. */
-export type Servers = { readonly ports: readonly number[]; readonly processes: Processes }
+export type Servers = {
+  readonly ports: readonly number[]
+  readonly processes: Processes
+  readonly token?: string | undefined
+  /** The certificate of the authority, if the servers use TLS. */
+  readonly ca?: string | undefined
+}
 
-export type ServerLoad = Omit<LoadOptions, 'ports'> & {
+export type ServerLoad = Omit<LoadOptions, 'ports' | 'ca'> & {
   readonly roundMs: number
   /** Additional load before the first round, so that V8 can compile the server. */
   readonly warmUpMs: number
@@ -16,9 +22,9 @@ export type ServerLoad = Omit<LoadOptions, 'ports'> & {
 export const serverCpu = 'server CPU µs/op'
 
 /** Each round measures the peak throughput, and then the latency at half of that rate. */
-export function underLoad({ ports, processes }: Servers, load: ServerLoad): System {
+export function underLoad({ ports, processes, ca }: Servers, load: ServerLoad): System {
   const send = async (durationMs: number, perSecond?: number): Promise<LoadResult> => {
-    const result = await sendLoad({ ...load, ports }, durationMs, perSecond)
+    const result = await sendLoad({ ...load, ports, ca }, durationMs, perSecond)
     if (result.failures > 0) throw new Error(`${result.failures} of ${result.responses} requests failed`)
     return result
   }

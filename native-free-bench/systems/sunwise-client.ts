@@ -2,24 +2,31 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { connect } from '../../src/client/connect.ts'
 import { partitionOfKey } from '../../src/cluster/slots.ts'
+import { documentedProxy, startProxy } from '../../test/process/proxy-process.ts'
 import type { Measurement, System } from '../harness/case.ts'
 import { openLoop } from '../load/calls.ts'
 import { Dataset, keyBuffer, keyText } from '../load/dataset.ts'
 import { Histogram } from '../load/histogram.ts'
 import { type ClientLoad, clientUnderLoad } from './client-under-load.ts'
 import { Processes } from './processes.ts'
-import { Cluster, SunwiseNode } from './sunwise-servers.ts'
+import { Cluster, type Security, type SunwiseNode, startAlone } from './sunwise-servers.ts'
 
-export function oneServer(options: ClientLoad): Promise<System> {
+export type ServerAccess = { readonly security: Security; readonly proxy?: 'nginx' | 'haproxy' }
+
+export function oneServer(options: ClientLoad & ServerAccess): Promise<System> {
   return Processes.start(async (processes) => {
-    const node = await SunwiseNode.start(processes, options.directory)
-    await node.ready()
-    const client = connect({ endpoints: [node.origin] })
+    const { port, clientOptions } = await startAlone(processes, options.directory, options.security)
+    const proxy =
+      options.proxy && (await startProxy(options.proxy, options.directory, documentedProxy(options.proxy, [port])))
+    const client = connect(proxy === undefined ? clientOptions : { ...clientOptions, endpoints: [proxy.origin] })
     return clientUnderLoad(
       {
         get: async (key) => (await client.get(key))?.value,
         put: (key, value) => client.put(key, value),
-        close: () => client.close(),
+        close: async () => {
+          await client.close()
+          await proxy?.[Symbol.asyncDispose]()
+        },
       },
       processes,
       options,

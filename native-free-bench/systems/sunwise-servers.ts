@@ -1,22 +1,27 @@
 /** Processes of `sunwise start`, each with one shard. They sync every write before they respond. */
-import type { ChildProcess } from 'node:child_process'
+import { type ChildProcess, execFile } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtempSync } from 'node:fs'
+import { mkdtempSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { promisify } from 'node:util'
 import { freePort } from '../../src/cli/dev-ports.ts'
-import { connect } from '../../src/client/connect.ts'
+import { type ConnectOptions, connect } from '../../src/client/connect.ts'
 import { root } from '../harness/machine.ts'
 import { type Dataset, keyText } from '../load/dataset.ts'
 import { Processes, waitUntil, waitUntilOk } from './processes.ts'
 import type { Servers } from './server-under-load.ts'
 
+const program = join(root, 'src', 'main.ts')
+
 export class SunwiseNode {
+  readonly directory: string
   readonly port: number
   readonly origin: string
   readonly #spawn: () => ChildProcess
   #process: ChildProcess
 
-  private constructor(port: number, spawn: () => ChildProcess) {
+  private constructor(directory: string, port: number, spawn: () => ChildProcess) {
+    this.directory = directory
     this.port = port
     this.origin = `http://127.0.0.1:${port}`
     this.#spawn = spawn
@@ -26,11 +31,12 @@ export class SunwiseNode {
   /** Starts the process. Use `ready` to wait until it serves requests. */
   static async start(processes: Processes, directory: string, flags: readonly string[] = []): Promise<SunwiseNode> {
     const port = (await freePort())!
+    const own = mkdtempSync(join(directory, 'sunwise-'))
     const args = [
-      ...['start', `--data-dir=${mkdtempSync(join(directory, 'sunwise-'))}`, `--http=127.0.0.1:${port}`],
+      ...['start', `--data-dir=${own}`, `--http=127.0.0.1:${port}`],
       ...['--shards=1', '--durability=sync', ...flags],
     ]
-    return new SunwiseNode(port, () => processes.spawnNode(join(root, 'src', 'main.ts'), args))
+    return new SunwiseNode(own, port, () => processes.spawnNode(program, args))
   }
 
   ready(): Promise<void> {
@@ -52,13 +58,47 @@ export class SunwiseNode {
   }
 }
 
+export type Security = 'none' | 'token' | 'token and TLS'
+
+/** Runs a command of `sunwise`, and returns its output. */
+async function sunwise(args: readonly string[], input = ''): Promise<string> {
+  const result = promisify(execFile)(process.execPath, [program, ...args])
+  result.child.stdin!.end(input)
+  return (await result).stdout
+}
+
+/** Starts one server that is in no cluster. Returns its port, and what a client needs to use it. */
+export async function startAlone(
+  processes: Processes,
+  directory: string,
+  security: Security,
+): Promise<{ port: number; clientOptions: ConnectOptions & Pick<Servers, 'token' | 'ca'> }> {
+  let ca: string | undefined
+  const flags: string[] = []
+  if (security === 'token and TLS') {
+    const certs = mkdtempSync(join(directory, 'certs-'))
+    await sunwise(['cert', 'localhost', `--dir=${certs}`])
+    flags.push(`--tls-cert=${join(certs, 'localhost', 'cert.pem')}`, `--tls-key=${join(certs, 'localhost', 'key.pem')}`)
+    ca = readFileSync(join(certs, 'ca.pem'), 'utf8')
+  }
+  const { port, directory: own } = await SunwiseNode.start(processes, directory, flags)
+  const open = { endpoints: [`${ca === undefined ? 'http' : 'https'}://127.0.0.1:${port}`], ...(ca && { ca }) }
+  await waitUntil('the server responds', async () => {
+    await using client = connect(open)
+    return (await client.get('ready')) === undefined
+  })
+  if (security === 'none') return { port, clientOptions: open }
+  await sunwise(['user', 'add', 'bench', '--role=admin', `--data-dir=${own}`], 'only for the benchmark\n')
+  const { token } = JSON.parse(await sunwise(['token', 'create', 'bench', `--data-dir=${own}`, '--output=json']))
+  return { port, clientOptions: { ...open, token } }
+}
+
 /** Starts one server that is in no cluster, and loads `data`. */
-export function startServer(directory: string, data: Dataset): Promise<Servers> {
+export function startServer(directory: string, data: Dataset, security: Security): Promise<Servers> {
   return Processes.start(async (processes) => {
-    const node = await SunwiseNode.start(processes, directory)
-    await node.ready()
-    await load(node, data)
-    return { ports: [node.port], processes }
+    const { port, clientOptions } = await startAlone(processes, directory, security)
+    await load(clientOptions, data)
+    return { ports: [port], processes, token: clientOptions.token, ca: clientOptions.ca }
   })
 }
 
@@ -86,7 +126,7 @@ export class Cluster implements Servers {
       const init = `${cluster.nodes[0]!.origin}/v1/cluster/init`
       await waitUntil('the cluster is founded', async () => (await fetch(init, { method: 'POST' })).ok)
       await cluster.balanced()
-      await load(cluster.nodes[0]!, data)
+      await load({ endpoints: [cluster.nodes[0]!.origin] }, data)
       return cluster
     })
   }
@@ -114,8 +154,8 @@ export class Cluster implements Servers {
 }
 
 /** Writes all records. Reads one back, because the load generator does not decode responses. */
-async function load({ origin }: SunwiseNode, data: Dataset): Promise<void> {
-  await using client = connect({ endpoints: [origin], timeoutMs: 30_000 })
+async function load(options: ConnectOptions, data: Dataset): Promise<void> {
+  await using client = connect({ ...options, timeoutMs: 30_000 })
   for (const indexes of data.batches(500)) {
     let puts = indexes.map((index) => ({ op: 'put' as const, key: keyText(index), value: data.value(index) }))
     // On a busy machine, a node that has just started may miss the time limit of some puts.

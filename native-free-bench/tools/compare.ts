@@ -8,10 +8,10 @@
  */
 import { resolve } from 'node:path'
 import { Command } from 'commander'
-import type { Case, Measurement } from '../harness/case.ts'
+import type { Case, Measurement, Start } from '../harness/case.ts'
 import { addCases, positiveInteger, settingsOf } from '../harness/command-line.ts'
 import { withDataDirectory } from '../harness/data-directory.ts'
-import { closeAll, startAll } from '../harness/run-case.ts'
+import { closeAll, isInstalled, startAll } from '../harness/run-case.ts'
 import { median, spread } from '../harness/statistics.ts'
 import { numberText } from '../report/tables.ts'
 import { serverCpu } from '../systems/server-under-load.ts'
@@ -22,8 +22,14 @@ type Pair = [other: Measurement, own: Measurement]
 const warmUpRounds = 3
 const roundsPerStart = 5
 
-async function measure(other: Case, own: Case, directory: string): Promise<Pair[]> {
-  const systems = await startAll([other.sunwise, own.sunwise], settingsOf(directory, false))
+/** Returns the setups of Sunwise in a case, such as with TLS, by their labels. */
+function setupsOf({ name, sunwise, baselines }: Case): Map<string, Start> {
+  const others = baselines.filter((baseline) => baseline.name === 'Sunwise' && isInstalled(baseline))
+  return new Map([[name, sunwise], ...others.map(({ usage, start }) => [`${name} (${usage})`, start] as const)])
+}
+
+async function measure(starts: [other: Start, own: Start], own: Case, directory: string): Promise<Pair[]> {
+  const systems = await startAll(starts, settingsOf(directory, false))
   const pairs: Pair[] = []
   try {
     for (let round = own.startsEmpty ? 0 : -warmUpRounds; round < roundsPerStart; round++) {
@@ -48,14 +54,21 @@ async function main(checkout: string, cases: readonly Case[], { starts }: { star
   for (const own of cases) {
     const other = allCases.find(({ name }) => name === own.name)
     if (other === undefined) throw new Error(`${checkout} has no case ${own.name}`)
-    const pairs: Pair[] = []
-    for (let start = 1; start <= starts; start++) {
-      console.error(`${own.name}: start ${start} of ${starts}`)
-      pairs.push(...(await withDataDirectory((directory) => measure(other, own, directory))))
-    }
-    console.log(`${own.name}: ${changeText(pairs, own.unit, ({ value }) => value)}`)
-    if (pairs[0]!.every(({ metrics }) => metrics?.[serverCpu] !== undefined)) {
-      console.log(`${own.name}: ${changeText(pairs, serverCpu, ({ metrics }) => metrics![serverCpu]!)}`)
+    for (const [label, ownStart] of setupsOf(own)) {
+      const otherStart = setupsOf(other).get(label)
+      if (otherStart === undefined) {
+        console.log(`${label}: ${checkout} does not have this setup`)
+        continue
+      }
+      const pairs: Pair[] = []
+      for (let start = 1; start <= starts; start++) {
+        console.error(`${label}: start ${start} of ${starts}`)
+        pairs.push(...(await withDataDirectory((directory) => measure([otherStart, ownStart], own, directory))))
+      }
+      console.log(`${label}: ${changeText(pairs, own.unit, ({ value }) => value)}`)
+      if (pairs[0]!.every(({ metrics }) => metrics?.[serverCpu] !== undefined)) {
+        console.log(`${label}: ${changeText(pairs, serverCpu, ({ metrics }) => metrics![serverCpu]!)}`)
+      }
     }
   }
 }

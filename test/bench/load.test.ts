@@ -46,6 +46,12 @@ test('sendLoad() counts all HTTP responses, and open-loop latency starts when a 
   assert.deepEqual([closed.responses, closed.latency.count(), closed.failures], [requests, requests, 0])
 
   requests = 0
+  let connections = 0
+  server.on('connection', () => connections++)
+  const pipelined = await sendLoad({ ...options, inFlight: 16, connections: 2 }, 20)
+  assert.deepEqual([pipelined.responses, connections], [requests, 2])
+
+  requests = 0
   stallMs = 200
   const open = await sendLoad(options, 100, 200)
   assert.deepEqual([open.responses, requests], [20, 20])

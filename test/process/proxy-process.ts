@@ -1,5 +1,5 @@
 /** Runs nginx or haproxy on loopback, with all of its files in a directory of the test. */
-import { existsSync, mkdtempSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdtempSync, readFileSync, writeFileSync } from 'node:fs'
 import { delimiter, join } from 'node:path'
 import { freePort } from '../../src/cli/dev-ports.ts'
 import { TestProcess } from '../support/test-process.ts'
@@ -12,6 +12,16 @@ export type ProxyProcess = AsyncDisposable & { readonly port: number; readonly o
 export function programPath(name: string): string | undefined {
   const folders = [...(process.env['PATH'] ?? '').split(delimiter), '/usr/sbin']
   return folders.map((folder) => join(folder, name)).find((path) => existsSync(path))
+}
+
+/** Returns the configuration that docs/operations/proxy.md shows, for up to three local nodes. */
+export function documentedProxy(name: 'nginx' | 'haproxy', ports: readonly number[]): string {
+  const page = readFileSync(join(import.meta.dirname, '..', '..', 'docs', 'operations', 'proxy.md'), 'utf8')
+  const [main, location] = [...page.matchAll(new RegExp(`^\`\`\`${name}\\n([^]*?)\\n\`\`\`$`, 'gm'))]
+  const whole = location === undefined ? main![1]! : `${main![1]!.slice(0, -1)}${location[1]}\n}`
+  return whole.replaceAll(/^(.*)10\.0\.0\.1(\d):7070(.*)$/gm, (_, before, host, after) =>
+    host > ports.length ? '' : `${before}127.0.0.1:${ports[host - 1]}${after}`,
+  )
 }
 
 /** Wraps the contents of an `http` block. Without a master process, one signal ends nginx. */

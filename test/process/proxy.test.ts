@@ -4,7 +4,6 @@
  */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
-import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { runCommandLine } from '../../src/cli/program.ts'
@@ -14,10 +13,9 @@ import { FakeTerminal } from '../cli/fake-terminal.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { until } from '../support/wait.ts'
 import { foundCluster } from './found-cluster.ts'
-import { programPath, startProxy } from './proxy-process.ts'
+import { documentedProxy, programPath, startProxy } from './proxy-process.ts'
 import { problemOf, requestAt, type ServerProcess } from './server-process.ts'
 
-const page = readFileSync(join(import.meta.dirname, '..', '..', 'docs', 'operations', 'proxy.md'), 'utf8')
 const MiB = 1024 * 1024
 
 const awkwardKeys = [
@@ -70,12 +68,11 @@ describe('A cluster behind a proxy (slow)', skipWithout('nginx', 'haproxy'), () 
     }
   }
 
-  /** Returns the configuration that the page shows, with the addresses of this cluster. */
-  function documented(name: 'nginx' | 'haproxy'): string {
-    const [main, location] = [...page.matchAll(new RegExp(`^\`\`\`${name}\\n([^]*?)\\n\`\`\`$`, 'gm'))]
-    const whole = location === undefined ? main![1]! : `${main![1]!.slice(0, -1)}${location[1]}\n}`
-    return whole.replaceAll(/10\.0\.0\.1(\d):7070/g, (_, host) => `127.0.0.1:${servers[host - 1]!.ready.port}`)
-  }
+  const documented = (name: 'nginx' | 'haproxy'): string =>
+    documentedProxy(
+      name,
+      servers.map(({ ready }) => ready.port),
+    )
 
   /** Checks that each key is the same key alone, in a batch, in a list and on the command line. */
   async function checkKeys(endpoint: string, name: string): Promise<void> {
