@@ -9,7 +9,7 @@ export function startFastify(valueBytes: number): Promise<Servers> {
     const port = (await freePort())!
     processes.spawnNode(import.meta.filename, [String(port), String(valueBytes)])
     await waitUntilOk(`http://127.0.0.1:${port}/v1/kv/default/ready`)
-    return { ports: [port], processes, token: 'x'.repeat(48) }
+    return { ports: [port], processes, token: 'x'.repeat(68) }
   })
 }
 

@@ -13,10 +13,10 @@
  *     5                    bytes of response bodies
  *     6                    requests whose client disconnected before the response
  *     7                    requests with wrong credentials
- *     7                    requests that did not take the fast path
- *     8  + method * 6      requests by method and status class (index 1 to 5 of the class)
- *     44 + method * 20     latency by method: 18 buckets (not cumulative), then the sum in ms
- *     164 + code number    problem responses by error code
+ *     8                    requests that did not take the fast path
+ *     9  + method * 6      requests by method and status class (index 1 to 5 of the class)
+ *     45 + method * 20     latency by method: 18 buckets (not cumulative), then the sum in ms
+ *     165 + code number    problem responses by error code
  *
  * A reader may see a count that is slightly old. On 64-bit machines it never sees a half-written
  * one.
@@ -36,9 +36,9 @@ const clientErrorsAt = 3
 const bytesInAt = 4
 const bytesOutAt = 5
 const abandonedAt = 6
-const handedOverAt = 7
 const authFailuresAt = 7
-const requestsAt = 8
+const handedOverAt = 8
+const requestsAt = 9
 const latencyAt = requestsAt + countedMethods.length * 6
 const latencyStride = 20
 const problemsAt = latencyAt + countedMethods.length * latencyStride

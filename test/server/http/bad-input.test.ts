@@ -10,6 +10,7 @@ import type { EpochMs, MonotonicMs } from '../../../src/base/ids.ts'
 import { fc } from '../../support/property.ts'
 import { until, within } from '../../support/wait.ts'
 import { scale } from '../../tier.ts'
+import { testEveryPath } from './every-path.ts'
 import { Harness, limitsFor, problemCodeOf, statusesOf } from './http-harness.ts'
 
 const put = 'PUT /v1/kv/default/k HTTP/1.1\r\nHost: localhost\r\n'
@@ -21,8 +22,8 @@ async function checkAlive(harness: Harness, what: string): Promise<void> {
   assert.deepEqual(harness.logged, [], what)
 }
 
-test('Malformed HTTP gets one problem response and closes the connection', async () => {
-  await using harness = await Harness.start()
+testEveryPath('Malformed HTTP gets one problem response and closes the connection', async (start) => {
+  await using harness = await start()
   const cases: [string, string, number, string][] = [
     [
       'length and chunks',
@@ -102,8 +103,8 @@ test('Malformed HTTP gets one problem response and closes the connection', async
   }
 })
 
-test('Well-formed requests that the server does not support get a 4xx', async () => {
-  await using harness = await Harness.start()
+testEveryPath('Well-formed requests that the server does not support get a 4xx', async (start) => {
+  await using harness = await start()
   const close = 'Connection: close\r\n\r\n'
   const cases: [string, string, number, string][] = [
     ['no Host', `PUT /v1/kv/default/k HTTP/1.1\r\nContent-Length: 0\r\n${close}`, 400, 'BAD_HOST'],
@@ -148,8 +149,8 @@ test('Well-formed requests that the server does not support get a 4xx', async ()
   }
 })
 
-test('Header names like __proto__ and constructor are ordinary names', async () => {
-  await using harness = await Harness.start()
+testEveryPath('Header names like __proto__ and constructor are ordinary names', async (start) => {
+  await using harness = await start()
   const text = await harness.raw([`${get}__proto__: a\r\nconstructor: b\r\ntoString: c\r\nConnection: close\r\n\r\n`])
   assert.deepEqual(statusesOf(text), [404])
   assert.deepEqual(statusesOf(await harness.raw([`${get}Upgrade: websocket\r\nConnection: close\r\n\r\n`])), [404])
@@ -164,8 +165,8 @@ test('The server survives a request with 1,200 header fields', async () => {
   await checkAlive(harness, 'many fields')
 })
 
-test('Keys may contain overlong and surrogate UTF-8 sequences', async () => {
-  await using harness = await Harness.start()
+testEveryPath('Keys may contain overlong and surrogate UTF-8 sequences', async (start) => {
+  await using harness = await start()
   for (const key of ['%c0%af', '%ed%a0%80', '%f5%80%80%80', '%00', '%ff']) {
     assert.equal((await harness.call('PUT', `/v1/kv/default/${key}`, { body: key })).status, 204)
     assert.equal((await harness.call('GET', `/v1/kv/default/${key}`)).body.toString(), key)
@@ -173,8 +174,8 @@ test('Keys may contain overlong and surrogate UTF-8 sequences', async () => {
   assert.equal((await harness.call('GET', '/v1/kv/default/%2f')).status, 404)
 })
 
-test('1,000 pipelined requests get responses in order', async () => {
-  await using harness = await Harness.start()
+testEveryPath('1,000 pipelined requests get responses in order', async (start) => {
+  await using harness = await start()
   const count = 1000
   const requests = Array.from({ length: count }, (_, index) =>
     index % 2 === 0
@@ -205,16 +206,16 @@ test('Garbage after pending pipelined requests gets its 400 only after their res
   await checkAlive(harness, 'rubbish')
 })
 
-test('Garbage after completed pipelined requests gets a 400 behind their responses', async () => {
-  await using harness = await Harness.start()
+testEveryPath('Garbage after completed pipelined requests gets a 400 behind their responses', async (start) => {
+  await using harness = await start()
   assert.deepEqual(statusesOf(await harness.raw([`${get}\r\n${get}\r\nrubbish\r\n\r\n`])), [404, 404, 400])
   const inBody = `${put}Transfer-Encoding: chunked\r\n\r\nrubbish\r\n`
   assert.deepEqual(statusesOf(await harness.raw([`${get}\r\n${get}\r\n${inBody}`])), [404, 404, 400])
   await checkAlive(harness, 'rubbish')
 })
 
-test('Expect: 100-continue gets a 100 only if the request is acceptable', async () => {
-  await using harness = await Harness.start()
+testEveryPath('Expect: 100-continue gets a 100 only if the request is acceptable', async (start) => {
+  await using harness = await start()
   const wanted = await harness.raw([`${put}Expect: 100-continue\r\nContent-Length: 1\r\n\r\n`], {
     enough: (text) => text.includes('100 Continue'),
   })
@@ -231,8 +232,8 @@ test('Expect: 100-continue gets a 100 only if the request is acceptable', async 
   assert.equal(harness.coordinator.writes, 1)
 })
 
-test('An incomplete body changes nothing and releases its memory', async () => {
-  await using harness = await Harness.start({
+testEveryPath('An incomplete body changes nothing and releases its memory', async (start) => {
+  await using harness = await start({
     limits: { ...limitsFor(1000), pendingBodyBytesMax: 1000 },
   })
   for (const head of [
@@ -272,8 +273,8 @@ test('Announced but missing bodies and slow bodies do not block other writes', a
   for (const socket of others) socket.destroy()
 })
 
-test('An endless body over the limit gets a 413 before the connection closes', async () => {
-  await using harness = await Harness.start({ limits: limitsFor(1000) })
+testEveryPath('An endless body over the limit gets a 413 before the connection closes', async (start) => {
+  await using harness = await start({ limits: limitsFor(1000) })
   const chunk = `800\r\n${'x'.repeat(2048)}\r\n`
   const chunked = await harness.raw([`${put}Transfer-Encoding: chunked\r\n\r\n`, chunk, chunk])
   assert.deepEqual(statusesOf(chunked), [413])
@@ -323,8 +324,8 @@ test('Hostile JSON is refused before it is parsed', async () => {
   }
 })
 
-test('A PUT without a body is refused unless it declares an empty value', async () => {
-  await using harness = await Harness.start()
+testEveryPath('A PUT without a body is refused unless it declares an empty value', async (start) => {
+  await using harness = await start()
   const missing = await harness.raw([`${put}Connection: close\r\n\r\n`])
   assert.deepEqual([statusesOf(missing), problemCodeOf(missing)], [[400], 'BAD_REQUEST'])
   await checkAlive(harness, 'a PUT without a body')
@@ -334,14 +335,14 @@ test('A PUT without a body is refused unless it declares an empty value', async 
   assert.equal(harness.coordinator.writes, 2)
 })
 
-test('A connection without a request is closed without a response', async () => {
-  await using harness = await Harness.start({ timeouts: { headersMs: 60, requestMs: 120, checkMs: 20 } })
+testEveryPath('A connection without a request is closed without a response', async (start) => {
+  await using harness = await start({ timeouts: { headersMs: 60, requestMs: 120, checkMs: 20 } })
   assert.equal(await harness.raw([]), '')
   await checkAlive(harness, 'an unused connection')
 })
 
-test('A request that does not arrive in time gets a 408', async () => {
-  await using harness = await Harness.start({ timeouts: { headersMs: 60, requestMs: 120, checkMs: 20 } })
+testEveryPath('A request that does not arrive in time gets a 408', async (start) => {
+  await using harness = await start({ timeouts: { headersMs: 60, requestMs: 120, checkMs: 20 } })
   const headers = await harness.raw([get])
   assert.deepEqual(statusesOf(headers), [408])
   assert.equal(problemCodeOf(headers), 'REQUEST_TIMEOUT')
@@ -350,16 +351,16 @@ test('A request that does not arrive in time gets a 408', async () => {
   await checkAlive(harness, 'slow requests')
 })
 
-test('A client that never reads its responses is disconnected', async () => {
-  await using harness = await Harness.start({ timeouts: { idleMs: 100 } })
+testEveryPath('A client that never reads its responses is disconnected', async (start) => {
+  await using harness = await start({ timeouts: { idleMs: 100 } })
   const bucket = harness.buckets.find('default')!
   harness.coordinator.put(bucket, Buffer.from('big'), Buffer.alloc(1024 * 1024), {}, () => {})
   harness.coordinator.writes = 0
-  const socket = connect(harness.port, '127.0.0.1')
+  const socket = harness.connect()
   socket.on('error', () => {})
   socket.pause()
   const request = 'GET /v1/kv/default/big HTTP/1.1\r\nHost: localhost\r\n\r\n'
-  for (let index = 0; index < 64; index++) socket.write(request)
+  for (let index = 0; index < 64; index++) socket.write(harness.onPath(request))
   await until(
     'the connection was accepted and closed',
     () => harness.counters.values[0] === 0 && harness.counters.values[1] === 1,

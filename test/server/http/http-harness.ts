@@ -3,8 +3,10 @@
  * sockets.
  */
 
+import assert from 'node:assert/strict'
+import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { type IncomingHttpHeaders, request } from 'node:http'
-import { connect } from 'node:net'
+import { connect, type Socket } from 'node:net'
 import type { EpochMs, MonotonicMs } from '../../../src/base/ids.ts'
 import { HttpCounters, renderHttpMetrics } from '../../../src/server/http/counters.ts'
 import { type HttpLimits, httpLimitsOf } from '../../../src/server/http/front.ts'
@@ -24,6 +26,12 @@ export type CallOptions = {
   readonly body?: Uint8Array | string
 }
 
+/** The path that gets, puts and deletes must take. */
+export type RequestPath = { readonly through: 'fast path' | 'fastify' }
+
+/** A field without an effect, except that the fast path hands its request over. */
+export const handOverField = 'Connection: TE'
+
 /** Limits of a node with 1 GiB of memory and one shard. */
 export function limitsFor(valueBytesMax: number): HttpLimits {
   return httpLimitsOf({ memoryBytes: 2 ** 30, shards: 1, valueBytesMax })
@@ -41,6 +49,9 @@ export class Harness {
   readonly options: HttpServerOptions
   readonly server: HttpServer
   port = 0
+  #path: RequestPath | undefined
+  #callsStarted = 0
+  #callsEnded = 0
 
   constructor(options: Partial<HttpServerOptions> = {}) {
     this.options = {
@@ -67,8 +78,9 @@ export class Harness {
     this.server = createHttpServer(this.options)
   }
 
-  static async start(options: Partial<HttpServerOptions> = {}): Promise<Harness> {
+  static async start(options: Partial<HttpServerOptions> = {}, path?: RequestPath): Promise<Harness> {
     const harness = new Harness(options)
+    harness.#path = path
     const address = await harness.server.listen({ host: '127.0.0.1', port: 0, reusePort: false, exclusive: true })
     harness.port = address.port
     return harness
@@ -76,9 +88,59 @@ export class Harness {
 
   async [Symbol.asyncDispose](): Promise<void> {
     await this.server.drain(0)
+    if (this.#path?.through !== 'fastify') return
+    assert.ok(this.metric('requests_total') <= this.handedOver, 'A request took the fast path')
   }
 
-  call(method: string, path: string, options: CallOptions = {}): Promise<Response> {
+  /** Returns the sum of a metric over its labels. */
+  metric(name: string): number {
+    const lines = renderHttpMetrics([this.counters]).matchAll(new RegExp(`^sunwise_http_${name}\\b.* (\\d+)$`, 'gm'))
+    return [...lines].reduce((sum, line) => sum + Number(line[1]), 0)
+  }
+
+  /** Number of requests that did not take the fast path. */
+  get handedOver(): number {
+    return this.metric('requests_handed_over_total')
+  }
+
+  connect(): Socket {
+    return connect(this.port, '127.0.0.1')
+  }
+
+  /** Returns the server's socket of the next connection. */
+  nextSocket(): Promise<Socket> {
+    const { promise, resolve } = Promise.withResolvers<Socket>()
+    const onSocket = (message: unknown): void => {
+      const { socket } = message as { socket: Socket }
+      if (socket.localPort === this.port) resolve(socket)
+    }
+    subscribe('net.server.socket', onSocket)
+    return within('a connection', promise).finally(() => unsubscribe('net.server.socket', onSocket))
+  }
+
+  /** Returns raw requests in the form that takes the path of this harness. */
+  onPath(requests: string): string {
+    if (this.#path?.through !== 'fastify') return requests
+    return requests.replaceAll(' HTTP/1.1\r\n', `$&${handOverField}\r\n`)
+  }
+
+  async call(method: string, path: string, options: CallOptions = {}): Promise<Response> {
+    if (this.#path === undefined) return this.#call(method, path, options)
+    if (this.#path.through === 'fastify')
+      return this.#call(method, path, { ...options, headers: { Connection: 'TE', ...options.headers } })
+    const [before, ended] = [this.handedOver, this.#callsEnded]
+    this.#callsStarted++
+    const response = await this.#call(method, path, options).finally(() => this.#callsEnded++)
+    const wasAlone = this.#callsStarted === ended + 1
+    const isForKey = /^(GET|PUT|DELETE) \/v1\/kv\/[^/?]+\//.test(`${method} ${path}`)
+    const isPlain = (options.body?.length ?? 0) <= 8192 && options.headers?.['Transfer-Encoding'] === undefined
+    const hasRun = response.status < 400 || /"code":"(NOT_FOUND|PRECONDITION_FAILED)"/.test(String(response.body))
+    if (wasAlone && isForKey && isPlain && hasRun)
+      assert.equal(this.handedOver, before, `${method} ${path} did not take the fast path`)
+    return response
+  }
+
+  #call(method: string, path: string, options: CallOptions): Promise<Response> {
     const response = new Promise<Response>((resolve, reject) => {
       const outgoing = request({ host: '127.0.0.1', port: this.port, method, path, headers: { ...options.headers } })
       outgoing.on('error', reject)
@@ -110,7 +172,7 @@ export class Harness {
     options: { end?: boolean; enough?: (text: string) => boolean } = {},
   ): Promise<string> {
     return new Promise((resolve, reject) => {
-      const socket = connect(this.port, '127.0.0.1')
+      const socket = this.connect()
       let text = ''
       const timer = setTimeout(() => {
         socket.destroy()
@@ -125,7 +187,7 @@ export class Harness {
         text += chunk.toString('latin1')
         if (options.enough?.(text) === true) socket.destroy()
       })
-      for (const piece of pieces) socket.write(piece)
+      for (const piece of pieces) socket.write(typeof piece === 'string' ? this.onPath(piece) : piece)
       if (options.end === true) socket.end()
     })
   }

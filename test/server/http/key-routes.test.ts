@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { Limits } from '../../../src/config.ts'
 import { fc } from '../../support/property.ts'
 import { until } from '../../support/wait.ts'
 import { scale } from '../../tier.ts'
+import { testEveryPath } from './every-path.ts'
 import { Harness } from './http-harness.ts'
 
 function encodeKey(key: Uint8Array): string {
@@ -22,8 +22,8 @@ async function writeSiblings(harness: Harness, path: string): Promise<void> {
   })
 }
 
-test('GET returns the bytes, content type and version of the PUT', async () => {
-  await using harness = await Harness.start()
+testEveryPath('GET returns the bytes, content type and version of the PUT', async (start) => {
+  await using harness = await start()
   const written = await harness.call('PUT', '/v1/kv/default/user:1', {
     body: 'hello',
     headers: { 'Content-Type': 'text/plain' },
@@ -45,8 +45,8 @@ test('GET returns the bytes, content type and version of the PUT', async () => {
   assert.equal(read.headers['sunwise-expires'], undefined)
 })
 
-test('HEAD responds with the headers of GET and no body', async () => {
-  await using harness = await Harness.start()
+testEveryPath('HEAD responds with the headers of GET and no body', async (start) => {
+  await using harness = await start()
   await harness.call('PUT', '/v1/kv/default/k', { body: 'x'.repeat(5000) })
   const get = await harness.call('GET', '/v1/kv/default/k')
   const head = await harness.call('HEAD', '/v1/kv/default/k')
@@ -61,8 +61,8 @@ test('HEAD responds with the headers of GET and no body', async () => {
   assert.equal(missing.body.length, 0)
 })
 
-test('Any key and any value round-trip, in the path and as base64url', async () => {
-  await using harness = await Harness.start()
+testEveryPath('Any key and any value round-trip, in the path and as base64url', async (start) => {
+  await using harness = await start()
   const bytes = fc.uint8Array({ minLength: 1, maxLength: 80 })
   await fc.assert(
     fc.asyncProperty(bytes, fc.uint8Array({ maxLength: 6000 }), async (key, value) => {
@@ -77,8 +77,8 @@ test('Any key and any value round-trip, in the path and as base64url', async () 
   )
 })
 
-test('Slashes and plus signs in a key mean the same raw or percent-encoded', async () => {
-  await using harness = await Harness.start()
+testEveryPath('Slashes and plus signs in a key mean the same raw or percent-encoded', async (start) => {
+  await using harness = await start()
   await harness.call('PUT', '/v1/kv/default/a/b//c+d%00%ff', { body: 'v' })
   assert.equal((await harness.call('GET', '/v1/kv/default/a%2Fb%2f/c%2Bd%00%FF')).body.toString(), 'v')
   assert.equal((await harness.call('GET', '/v1/kv/default/a/b//c%20d%00%ff')).status, 404)
@@ -86,8 +86,8 @@ test('Slashes and plus signs in a key mean the same raw or percent-encoded', asy
   assert.deepEqual(list['keys'], [{ key64: Buffer.from('a/b//c+d\0\xff', 'latin1').toString('base64url') }])
 })
 
-test('Keys that are empty, too long or badly encoded are BAD_KEY', async () => {
-  await using harness = await Harness.start()
+testEveryPath('Keys that are empty, too long or badly encoded are BAD_KEY', async (start) => {
+  await using harness = await start()
   const bad = [
     '',
     '?key64=1',
@@ -114,15 +114,15 @@ test('Keys that are empty, too long or badly encoded are BAD_KEY', async () => {
   assert.equal(harness.coordinator.size, 1)
 })
 
-test('A target longer than the limit is URI_TOO_LONG', async () => {
-  await using harness = await Harness.start()
+testEveryPath('A target longer than the limit is URI_TOO_LONG', async (start) => {
+  await using harness = await start()
   const response = await harness.json('GET', `/v1/kv/default/${'k'.repeat(13_000)}`)
   assert.equal(response['httpStatus'], 414)
   assert.equal(response['code'], 'URI_TOO_LONG')
 })
 
-test('An unknown bucket is 404, an invalid bucket name 400', async () => {
-  await using harness = await Harness.start()
+testEveryPath('An unknown bucket is 404, an invalid bucket name 400', async (start) => {
+  await using harness = await start()
   const missing = await harness.json('GET', '/v1/kv/nothing/k')
   assert.equal(missing['code'], 'BUCKET_NOT_FOUND')
   assert.equal(missing['status'], 404)
@@ -134,8 +134,8 @@ test('An unknown bucket is 404, an invalid bucket name 400', async () => {
   assert.equal((await harness.call('GET', '/v1/kv/default/k')).status, 200)
 })
 
-test('A deleted key is 404 with a context, and deleting it again succeeds', async () => {
-  await using harness = await Harness.start()
+testEveryPath('A deleted key is 404 with a context, and deleting it again succeeds', async (start) => {
+  await using harness = await start()
   const never = await harness.call('GET', '/v1/kv/default/k')
   assert.equal(never.status, 404)
   assert.equal(never.headers['sunwise-context'], undefined)
@@ -165,8 +165,8 @@ test('A deleted key is 404 with a context, and deleting it again succeeds', asyn
   )
 })
 
-test('Siblings are returned with 300, or with 200 if the query selects the winner or all', async () => {
-  await using harness = await Harness.start()
+testEveryPath('Siblings are returned with 300, or with 200 if the query selects the winner or all', async (start) => {
+  await using harness = await start()
   await writeSiblings(harness, '/v1/kv/default/k')
   const all = await harness.call('GET', '/v1/kv/default/k')
   assert.equal(all.status, 300)
@@ -191,8 +191,8 @@ test('Siblings are returned with 300, or with 200 if the query selects the winne
   assert.equal((await harness.call('GET', '/v1/kv/default/k')).body.toString(), 'merged')
 })
 
-test('If-None-Match responses 304 for a version the client has', async () => {
-  await using harness = await Harness.start()
+testEveryPath('If-None-Match responses 304 for a version the client has', async (start) => {
+  await using harness = await start()
   const { etag } = (await harness.call('PUT', '/v1/kv/default/k', { body: 'v' })).headers
   for (const tags of [`${etag}`, `W/${etag}`, `"other", ${etag}`, '*']) {
     const response = await harness.call('GET', '/v1/kv/default/k', { headers: { 'If-None-Match': tags } })
@@ -211,8 +211,8 @@ test('If-None-Match responses 304 for a version the client has', async () => {
   assert.equal(failed['code'], 'PRECONDITION_FAILED')
 })
 
-test('A failed precondition returns 412 with the current ETag', async () => {
-  await using harness = await Harness.start()
+testEveryPath('A failed precondition returns 412 with the current ETag', async (start) => {
+  await using harness = await start()
   const path = '/v1/kv/default/k'
   const noMatch = await harness.json('PUT', path, { body: 'v', headers: { 'If-Match': '*' } })
   assert.equal(noMatch['httpStatus'], 412)
@@ -232,8 +232,8 @@ test('A failed precondition returns 412 with the current ETag', async () => {
   assert.equal(tags['code'], 'BAD_REQUEST')
 })
 
-test('TTL, quorum, timeout and durability parameters reach the coordinator unchanged', async () => {
-  await using harness = await Harness.start()
+testEveryPath('TTL, quorum, timeout and durability parameters reach the coordinator unchanged', async (start) => {
+  await using harness = await start()
   const written = await harness.call('PUT', '/v1/kv/default/k?r=1&w=all&ttl=30s&timeout=250ms&durability=os', {
     body: 'v',
   })
@@ -266,8 +266,8 @@ test('TTL, quorum, timeout and durability parameters reach the coordinator uncha
   assert.equal((await harness.call('GET', '/v1/kv/default/k')).headers['sunwise-expires'], undefined)
 })
 
-test('Out-of-range parameters are refused with specific codes and write nothing', async () => {
-  await using harness = await Harness.start()
+testEveryPath('Out-of-range parameters are refused with specific codes and write nothing', async (start) => {
+  await using harness = await start()
   const cases: [string, string][] = [
     ['w=0', 'BAD_QUORUM'],
     ['w=4', 'BAD_QUORUM'],
@@ -312,8 +312,8 @@ test('Out-of-range parameters are refused with specific codes and write nothing'
   assert.match(String(misspelt['detail']), /did you mean 'ttl'\?/)
 })
 
-test('A context that is not base64url, or too long, is BAD_CONTEXT', async () => {
-  await using harness = await Harness.start()
+testEveryPath('A context that is not base64url, or too long, is BAD_CONTEXT', async (start) => {
+  await using harness = await start()
   for (const context of ['***', 'AA==', 'A', 'A'.repeat(8200)]) {
     const headers = { 'Sunwise-Context': context }
     const response = await harness.json('PUT', '/v1/kv/default/k', { body: 'v', headers })
@@ -322,8 +322,8 @@ test('A context that is not base64url, or too long, is BAD_CONTEXT', async () =>
   assert.equal(harness.coordinator.writes, 0)
 })
 
-test('Values above the limit get 413 with or without Content-Length, values at the limit pass', async () => {
-  await using harness = await Harness.start({
+testEveryPath('Values above the limit get 413 with or without Content-Length, values at the limit pass', async (start) => {
+  await using harness = await start({
     limits: {
       valueBytesMax: 200_000,
       connectionsMax: 100,
@@ -347,21 +347,21 @@ test('Values above the limit get 413 with or without Content-Length, values at t
   }
 })
 
-test('A body far above the limit gets its response, not a reset connection', async () => {
-  await using harness = await Harness.start()
+testEveryPath('A body far above the limit gets its response, not a reset connection', async (start) => {
+  await using harness = await start()
   const response = await harness.json('PUT', '/v1/kv/default/k', { body: Buffer.alloc(8 * 1024 * 1024) })
   assert.equal(response['code'], 'VALUE_TOO_LARGE')
 })
 
-test('A bucket may have a smaller limit than the server', async () => {
-  await using harness = await Harness.start()
+testEveryPath('A bucket may have a smaller limit than the server', async (start) => {
+  await using harness = await start()
   harness.buckets.put('small', { valueBytesMax: 10 }, () => {})
   assert.equal((await harness.call('PUT', '/v1/kv/small/k', { body: 'x'.repeat(11) })).status, 413)
   assert.equal((await harness.call('PUT', '/v1/kv/small/k', { body: 'x'.repeat(10) })).status, 204)
 })
 
-test('Bodies that exceed the memory for pending bodies get OVERLOADED with Retry-After', async () => {
-  await using harness = await Harness.start({
+testEveryPath('Bodies that exceed the memory for pending bodies get OVERLOADED with Retry-After', async (start) => {
+  await using harness = await start({
     limits: {
       valueBytesMax: 100_000,
       connectionsMax: 100,
@@ -381,16 +381,16 @@ test('Bodies that exceed the memory for pending bodies get OVERLOADED with Retry
   }
 })
 
-test('An empty value is a value', async () => {
-  await using harness = await Harness.start()
+testEveryPath('An empty value is a value', async (start) => {
+  await using harness = await start()
   assert.equal((await harness.call('PUT', '/v1/kv/default/k', { body: '' })).status, 204)
   const read = await harness.call('GET', '/v1/kv/default/k')
   assert.equal(read.status, 200)
   assert.equal(read.headers['content-length'], '0')
 })
 
-test('Prefer: return=representation returns the stored value', async () => {
-  await using harness = await Harness.start()
+testEveryPath('Prefer: return=representation returns the stored value', async (start) => {
+  await using harness = await start()
   const headers = { Prefer: 'respond-async, return=representation', 'Content-Type': 'text/plain' }
   const response = await harness.call('PUT', '/v1/kv/default/k', { body: 'v', headers })
   assert.equal(response.status, 200)
@@ -399,8 +399,8 @@ test('Prefer: return=representation returns the stored value', async () => {
   assert.equal(response.headers['content-type'], 'text/plain')
 })
 
-test('Encoded bodies, partial bodies and invalid content types are refused', async () => {
-  await using harness = await Harness.start()
+testEveryPath('Encoded bodies, partial bodies and invalid content types are refused', async (start) => {
+  await using harness = await start()
   const put = (headers: Record<string, string>) => harness.json('PUT', '/v1/kv/default/k', { body: 'v', headers })
   assert.equal((await put({ 'Content-Encoding': 'gzip' }))['httpStatus'], 415)
   assert.equal((await put({ 'Content-Encoding': 'identity, br' }))['code'], 'UNSUPPORTED_MEDIA_TYPE')
@@ -412,8 +412,8 @@ test('Encoded bodies, partial bodies and invalid content types are refused', asy
   assert.equal((await harness.call('PUT', '/v1/kv/default/k', { body: 'v', headers: identity })).status, 204)
 })
 
-test('Stored HTML is served sandboxed, and an invalid content type never becomes a header', async () => {
-  await using harness = await Harness.start()
+testEveryPath('Stored HTML is served sandboxed, and an invalid content type never becomes a header', async (start) => {
+  await using harness = await start()
   const headers = { 'Content-Type': 'text/html' }
   await harness.call('PUT', '/v1/kv/default/k', { body: '<script>', headers })
   const read = await harness.call('GET', '/v1/kv/default/k')
@@ -427,8 +427,8 @@ test('Stored HTML is served sandboxed, and an invalid content type never becomes
   assert.equal(odd.headers['set-cookie'], undefined)
 })
 
-test('Unsupported methods on a key get 405 with Allow', async () => {
-  await using harness = await Harness.start()
+testEveryPath('Unsupported methods on a key get 405 with Allow', async (start) => {
+  await using harness = await start()
   for (const method of ['POST', 'PATCH', 'OPTIONS', 'TRACE', 'PROPFIND']) {
     const response = await harness.call(method, '/v1/kv/default/k')
     assert.equal(response.status, 405, method)
@@ -437,8 +437,8 @@ test('Unsupported methods on a key get 405 with Allow', async () => {
   }
 })
 
-test('A coordinator error keeps its code, outcome and extra members', async () => {
-  await using harness = await Harness.start()
+testEveryPath('A coordinator error keeps its code, outcome and extra members', async (start) => {
+  await using harness = await start()
   harness.coordinator.nextError = new SunwiseError('QUORUM_NOT_MET', '1 of 2 responded', {
     outcome: 'partial',
     extra: { acks: 1, needed: 2, retryAfterMs: 2500, status: 200 },
@@ -454,8 +454,8 @@ test('A coordinator error keeps its code, outcome and extra members', async () =
   assert.equal(problem.status, 503)
 })
 
-test('An unexpected exception becomes INTERNAL, is logged, and leaks no detail to the client', async () => {
-  await using harness = await Harness.start()
+testEveryPath('An unexpected exception becomes INTERNAL, is logged, and leaks no detail to the client', async (start) => {
+  await using harness = await start()
   harness.coordinator.get = () => {
     throw new TypeError('secret detail')
   }
@@ -467,8 +467,8 @@ test('An unexpected exception becomes INTERNAL, is logged, and leaks no detail t
   assert.equal(harness.logged.length, 1)
 })
 
-test('A response for a disconnected client is dropped silently', async () => {
-  await using harness = await Harness.start()
+testEveryPath('A response for a disconnected client is dropped silently', async (start) => {
+  await using harness = await start()
   harness.coordinator.holding = true
   const request = 'GET /v1/kv/default/k HTTP/1.1\r\nHost: localhost\r\n\r\n'
   const gone = harness.raw([request], { end: false, enough: () => false })
@@ -483,8 +483,8 @@ test('A response for a disconnected client is dropped silently', async () => {
   assert.equal(harness.counters.values[6], 1)
 })
 
-test('An ETag that a compressing proxy marked still names its version, and no other', async () => {
-  await using harness = await Harness.start()
+testEveryPath('An ETag that a compressing proxy marked still names its version, and no other', async (start) => {
+  await using harness = await start()
   const path = '/v1/kv/default/k'
   for (const form of ['W/"#"', '"#-gzip"', '"#--gzip"', 'W/"#-br"', '"#;gzip"']) {
     const { etag } = (await harness.call('PUT', path, { body: 'v' })).headers

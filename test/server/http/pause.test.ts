@@ -1,15 +1,15 @@
 /** Requests that waited in sockets during a stall. Writes of clients that left are not started. */
 import assert from 'node:assert/strict'
-import { connect, type Socket } from 'node:net'
-import { test } from 'node:test'
+import type { Socket } from 'node:net'
 import type { EpochMs, MonotonicMs } from '../../../src/base/ids.ts'
 import { Limits } from '../../../src/config.ts'
 import { pauseMsMin } from '../../../src/server/pause-detector.ts'
 import { until, within } from '../../support/wait.ts'
+import { type Start, testEveryPath } from './every-path.ts'
 import { Harness, statusesOf } from './http-harness.ts'
 
 /** Starts a server whose clock can jump. To the server, a jump looks like a stall. */
-async function startPausable(): Promise<{ harness: Harness; pause: (ms: number) => void }> {
+async function startPausable(start: Start): Promise<{ harness: Harness; pause: (ms: number) => void }> {
   let pausedMs = 0
   const clock = {
     monotonicMs: () => (performance.now() + pausedMs) as MonotonicMs,
@@ -18,7 +18,7 @@ async function startPausable(): Promise<{ harness: Harness; pause: (ms: number) 
   const pause = (ms: number): void => {
     pausedMs += ms
   }
-  return { harness: await Harness.start({ clock }), pause }
+  return { harness: await start({ clock }), pause }
 }
 
 const put = (key: string, body = 'v'): string =>
@@ -28,11 +28,13 @@ const get = (key: string): string => `GET /v1/kv/default/${key} HTTP/1.1\r\nHost
 /** A connection opened before the pause, and the text received on it. */
 class Client {
   readonly socket: Socket
+  readonly #harness: Harness
   text = ''
   isClosed = false
 
-  constructor(port: number) {
-    this.socket = connect(port, '127.0.0.1')
+  constructor(harness: Harness) {
+    this.#harness = harness
+    this.socket = harness.connect()
     this.socket.on('error', () => {})
     this.socket.on('data', (chunk) => {
       this.text += chunk.toString('latin1')
@@ -44,25 +46,25 @@ class Client {
 
   async asks(request: string, status: number): Promise<void> {
     this.text = ''
-    this.socket.write(request)
+    this.socket.write(this.#harness.onPath(request))
     await until(`${status} gets a response`, () => statusesOf(this.text).length > 0)
     assert.deepEqual(statusesOf(this.text), [status])
     this.text = ''
   }
 }
 
-test('HttpServer: after a stall, only writes of clients that are still connected are applied', async () => {
-  const { harness, pause } = await startPausable()
+testEveryPath('HttpServer: after a stall, only writes of clients that are still connected are applied', async (start) => {
+  const { harness, pause } = await startPausable(start)
   await using _ = harness
-  const clients = Array.from({ length: 4 }, () => new Client(harness.port))
+  const clients = Array.from({ length: 4 }, () => new Client(harness))
   for (const client of clients) await client.asks(put('before'), 204)
   harness.coordinator.writes = 0
   // All requests are in the sockets before the server reads any.
   const [gone, reset, waits, reads] = clients as [Client, Client, Client, Client]
-  gone.socket.end(put('gone') + put('behind it'))
-  reset.socket.write(put('reset'), () => reset.socket.resetAndDestroy())
-  waits.socket.write(put('waits'))
-  reads.socket.write(get('before'))
+  gone.socket.end(harness.onPath(put('gone') + put('behind it')))
+  reset.socket.write(harness.onPath(put('reset')), () => reset.socket.resetAndDestroy())
+  waits.socket.write(harness.onPath(put('waits')))
+  reads.socket.write(harness.onPath(get('before')))
   pause(pauseMsMin)
   await until('those who wait get responses', () => [waits, reads].every(({ text }) => statusesOf(text).length === 1))
   await until('the others are closed', () => gone.isClosed && reset.isClosed)
@@ -71,17 +73,17 @@ test('HttpServer: after a stall, only writes of clients that are still connected
   for (const { socket } of clients) socket.destroy()
 })
 
-test('HttpServer: a write that expired during a stall gets 504, and later requests are dropped', async () => {
-  const { harness, pause } = await startPausable()
+testEveryPath('HttpServer: a write that expired during a stall gets 504, and later requests are dropped', async (start) => {
+  const { harness, pause } = await startPausable(start)
   await using _ = harness
   for (const [query, ms] of [
     ['', Limits.timeoutMsDefault],
     ['?w=1&timeout=1500ms', 1500],
   ] as const) {
-    const client = new Client(harness.port)
+    const client = new Client(harness)
     await client.asks(put('before'), 204)
     harness.coordinator.writes = 0
-    client.socket.write(put(`a${query}`) + get('before') + put('b'))
+    client.socket.write(harness.onPath(put(`a${query}`) + get('before') + put('b')))
     pause(ms)
     await until('the connection is closed', () => client.isClosed)
     assert.deepEqual(statusesOf(client.text), [504])
@@ -91,8 +93,8 @@ test('HttpServer: a write that expired during a stall gets 504, and later reques
   assert.equal((await harness.call('PUT', '/v1/kv/default/after', { body: 'v' })).status, 204)
 })
 
-test('HttpServer: connections not yet accepted during a stall follow the same rules', async () => {
-  const { harness, pause } = await startPausable()
+testEveryPath('HttpServer: connections not yet accepted during a stall follow the same rules', async (start) => {
+  const { harness, pause } = await startPausable(start)
   await using _ = harness
   const left = Array.from({ length: 20 }, (_, index) => harness.raw([put(`left${index}`)], { end: true }))
   pause(pauseMsMin)
@@ -104,13 +106,13 @@ test('HttpServer: connections not yet accepted during a stall follow the same ru
   assert.equal(harness.coordinator.writes, 0)
 })
 
-test('HttpServer: a write whose client left during a stall while sending the body is dropped', async () => {
-  const { harness, pause } = await startPausable()
+testEveryPath('HttpServer: a write whose client left during a stall while sending the body is dropped', async (start) => {
+  const { harness, pause } = await startPausable(start)
   await using _ = harness
-  const client = new Client(harness.port)
+  const client = new Client(harness)
   await client.asks(put('before'), 204)
   harness.coordinator.writes = 0
-  client.socket.write(put('half', 'value').slice(0, -2))
+  client.socket.write(harness.onPath(put('half', 'value')).slice(0, -2))
   await until('its head is read', async () => (await harness.call('GET', '/healthz')).status === 200)
   client.socket.end('ue')
   pause(pauseMsMin)

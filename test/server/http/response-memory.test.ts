@@ -1,18 +1,19 @@
 /** Large responses that clients do not read: their memory is bounded, and released in the end. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { connect, type Socket } from 'node:net'
+import type { Socket } from 'node:net'
 import { test } from 'node:test'
 import { renderHttpMetrics } from '../../../src/server/http/counters.ts'
 import { until, untilSteady, within } from '../../support/wait.ts'
+import { type Start, testEveryPath } from './every-path.ts'
 import { Harness, limitsFor } from './http-harness.ts'
 
 const valueBytes = 100_000
 const limits = { ...limitsFor(1024 * 1024), pendingResponseBytesMax: 10 * valueBytes }
 const asks = 40
 
-async function startWithValue(): Promise<Harness> {
-  const harness = await Harness.start({ limits })
+async function startWithValue(start: Start): Promise<Harness> {
+  const harness = await start({ limits })
   const body = Buffer.alloc(valueBytes, 'x')
   assert.equal((await harness.call('PUT', '/v1/kv/default/large', { body })).status, 204)
   return harness
@@ -22,10 +23,10 @@ async function startWithValue(): Promise<Harness> {
  * Sends all requests in one write, so that all are in progress before the first response has left.
  */
 async function pipeline(harness: Harness, requests: readonly string[]): Promise<Socket> {
-  const socket = connect(harness.port, '127.0.0.1')
+  const socket = harness.connect()
   await within('a connection', once(socket, 'connect'))
   socket.pause()
-  socket.write(requests.map((line) => `${line} HTTP/1.1\r\nHost: localhost\r\nAccept: */*\r\n\r\n`).join(''))
+  socket.write(harness.onPath(requests.map((line) => `${line} HTTP/1.1\r\nHost: localhost\r\nAccept: */*\r\n\r\n`).join('')))
   return socket
 }
 
@@ -45,8 +46,8 @@ async function readStatuses(socket: Socket, count: number): Promise<readonly num
   return assert.fail('The connection ended early')
 }
 
-test('Pipelined reads wait for the client to read earlier responses instead of being refused', async () => {
-  await using harness = await startWithValue()
+testEveryPath('Pipelined reads wait for the client to read earlier responses instead of being refused', async (start) => {
+  await using harness = await startWithValue(start)
   // More than the socket buffers hold.
   const requests = Array<string>(200).fill('GET /v1/kv/default/large')
   const socket = await pipeline(harness, requests)
@@ -63,8 +64,8 @@ test('Pipelined reads wait for the client to read earlier responses instead of b
   assert.deepEqual(statuses, Array<number>(requests.length).fill(200))
 })
 
-test('Closing a connection releases the response memory that it reserved', async () => {
-  await using harness = await startWithValue()
+testEveryPath('Closing a connection releases the response memory that it reserved', async (start) => {
+  await using harness = await startWithValue(start)
   for (let round = 0; round < 5; round++) {
     const socket = await pipeline(harness, Array<string>(asks).fill('GET /v1/kv/default/large'))
     socket.resume()
@@ -78,8 +79,8 @@ test('Closing a connection releases the response memory that it reserved', async
   assert.deepEqual(statuses, Array<number>(10).fill(200))
 })
 
-test('Small reads pipelined behind large ones succeed', async () => {
-  await using harness = await startWithValue()
+testEveryPath('Small reads pipelined behind large ones succeed', async (start) => {
+  await using harness = await startWithValue(start)
   await harness.call('PUT', '/v1/kv/default/small', { body: 'x' })
   const requests = [
     ...Array<string>(30).fill('GET /v1/kv/default/large'),
@@ -91,10 +92,10 @@ test('Small reads pipelined behind large ones succeed', async () => {
   assert.deepEqual(statuses.slice(30), Array<number>(10).fill(200))
 })
 
-test('While response memory is full, small responses and writes succeed and large reads get 503', async () => {
+testEveryPath('While response memory is full, small responses and writes succeed and large reads get 503', async (start) => {
   const large = 24 * 1024 * 1024
   const smallLimits = { ...limits, valueBytesMax: large, pendingResponseBytesMax: large + valueBytes / 2 }
-  await using harness = await Harness.start({ limits: smallLimits })
+  await using harness = await start({ limits: smallLimits })
   harness.buckets.put('large', { valueBytesMax: large }, () => {})
   assert.equal((await harness.call('PUT', '/v1/kv/large/large', { body: Buffer.alloc(large) })).status, 204)
   await harness.call('PUT', '/v1/kv/default/key', { body: Buffer.alloc(valueBytes, 'x') })

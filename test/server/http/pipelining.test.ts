@@ -1,0 +1,150 @@
+/** Pipelined requests: their order, their responses, and the memory of a client that reads none. */
+import assert from 'node:assert/strict'
+import { connect, Socket } from 'node:net'
+import { test } from 'node:test'
+import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { until, untilSteady } from '../../support/wait.ts'
+import { scale, seed } from '../../tier.ts'
+import type { FakeCoordinator } from './fake-coordinator.ts'
+import { chunked, randomPieces } from './fuzzed-requests.ts'
+import { Harness, statusesOf } from './http-harness.ts'
+import { responsesIn } from './raw-responses.ts'
+
+const head = (line: string, ...fields: string[]): string =>
+  [`${line} HTTP/1.1`, 'Host: localhost', ...fields, '\r\n'].join('\r\n')
+const withBody = (line: string, body: string, ...fields: string[]): string =>
+  head(line, `Content-Length: ${body.length}`, ...fields) + body
+
+/** Makes the coordinator apply the operations in progress later, and in random order. */
+function shuffleOperations(coordinator: FakeCoordinator, random: SeededRandom): { inFlightMax: number } {
+  const waiting: (() => void)[] = []
+  const seen = { inFlightMax: 0 }
+  const applyOne = (): void => {
+    if (random.chance(1, 2)) setImmediate(applyOne)
+    else waiting.splice(random.below(waiting.length), 1)[0]!()
+  }
+  for (const name of ['get', 'put', 'delete', 'batch', 'list'] as const) {
+    const apply = coordinator[name].bind(coordinator) as (...parameters: unknown[]) => void
+    coordinator[name] = (...parameters: unknown[]) => {
+      // The caller may reuse its buffers once the call returns.
+      const copies = parameters.map((each) => (each instanceof Uint8Array ? Uint8Array.from(each) : each))
+      seen.inFlightMax = Math.max(
+        seen.inFlightMax,
+        waiting.push(() => apply(...copies)),
+      )
+      setImmediate(applyOne)
+    }
+  }
+  return seen
+}
+
+/** Returns one of the many targets that name `key`. */
+function spellingOf(key: string, random: SeededRandom): string {
+  const bucket = random.pick(['default', 'default', 'default', 'def%61ult'])
+  if (random.chance(1, 4)) return `/v1/kv/${bucket}/${Buffer.from(key).toString('base64url')}?key64=1`
+  const escaped = (character: string): string => `%${character.charCodeAt(0).toString(16)}`
+  const spell = (each: string): string => random.pick([each, each, escaped(each), escaped(each).toUpperCase()])
+  return `/v1/kv/${bucket}/${[...key].map(spell).join('')}${random.pick(['', '', '?timeout=1m'])}`
+}
+
+/** A request, and the status and the body that it gets if all requests run one after another. */
+type Step = { readonly request: string; readonly status: number; readonly body?: string | undefined }
+
+function stepOf(model: Map<string, string>, value: string, random: SeededRandom): Step {
+  const key = random.pick(['k', 'k/1', 'z+'])
+  const target = spellingOf(key, random)
+  const fields = random.chance(1, 12) ? ['Connection: keep-alive, TE'] : []
+  const before = model.get(key)
+  const choice = random.below(24)
+  if (choice < 10) return { request: head(`GET ${target}`, ...fields), status: before ? 200 : 404, body: before }
+  if (choice < 12) {
+    model.delete(key)
+    return { request: head(`DELETE ${target}`, ...fields), status: 204 }
+  }
+  if (choice < 14) {
+    if (before === undefined) model.set(key, value)
+    return { request: withBody(`PUT ${target}`, value, 'If-None-Match: *', ...fields), status: before ? 412 : 204 }
+  }
+  model.set(key, value)
+  if (choice < 22) return { request: withBody(`PUT ${target}`, value, ...fields), status: 204 }
+  if (choice < 23) return { request: head(`PUT ${target}`, 'Transfer-Encoding: chunked') + chunked(value), status: 204 }
+  const batch = JSON.stringify([{ op: 'put', key, value }])
+  return { request: withBody('POST /v1/batch/default', batch, 'Content-Type: application/json'), status: 200 }
+}
+
+test('Pipelined requests of one key keep their order, in every spelling and across both paths', async () => {
+  await using harness = await Harness.start()
+  const random = new SeededRandom(seed)
+  const seen = shuffleOperations(harness.coordinator, random.fork('coordinator'))
+  const model = new Map<string, string>()
+  let requests = 0
+  for (let round = 0; round < 20 * scale; round++) {
+    const steps = Array.from({ length: 60 }, () => stepOf(model, `value ${requests++}`, random))
+    const pieces = randomPieces(steps.map(({ request }) => request).join(''), random)
+    const text = await harness.raw(pieces, { enough: (text) => responsesIn(text).responses.length === steps.length })
+    const { responses } = responsesIn(text)
+    for (const [index, { request, status, body }] of steps.entries()) {
+      const what = `Seed ${seed}, round ${round}, request ${index}: ${request}`
+      assert.equal(responses[index]?.status, status, what)
+      if (body !== undefined) assert.equal(responses[index]!.body, body, what)
+    }
+  }
+  assert.ok(seen.inFlightMax >= 3, 'Requests run concurrently')
+  assert.ok(harness.handedOver > requests / 10 && harness.handedOver < requests / 2, 'Both paths served requests')
+})
+
+test('The responses of one loop iteration leave in one write', async (context) => {
+  await using harness = await Harness.start()
+  const { coordinator } = harness
+  const spies = [context.mock.method(Socket.prototype, '_write'), context.mock.method(Socket.prototype as Required<Socket>, '_writev')]
+  const writes = (): number =>
+    spies.flatMap(({ mock }) => mock.calls as { this: unknown }[]).filter((call) => (call.this as Socket).localPort === harness.port).length
+  const keys = Array.from({ length: 16 }, (_, key) => `/v1/kv/default/${key}`)
+  const socket = connect(harness.port, '127.0.0.1')
+  let text = ''
+  socket.on('data', (chunk) => {
+    text += chunk.toString('latin1')
+  })
+
+  // Each write completes in a callback of its own, as after a sync of the log.
+  coordinator.holding = true
+  socket.write(keys.map((key) => withBody(`PUT ${key}`, 'v')).join(''))
+  await until('all writes are in progress at once', () => coordinator.held.length === keys.length)
+  for (const finish of coordinator.held.splice(0)) finish()
+  await until('the writes have responses', () => statusesOf(text).length === keys.length)
+  assert.equal(writes(), 1)
+
+  coordinator.holding = false
+  socket.write(keys.map((key) => head(`GET ${key}`)).join(''))
+  await until('the reads have responses', () => statusesOf(text).length === 2 * keys.length)
+  assert.equal(writes(), 2)
+  socket.destroy()
+})
+
+for (const [what, request] of [
+  ['small reads', head('GET /v1/kv/default/small')],
+  ['large reads', head('GET /v1/kv/default/large')],
+  ['reads through fastify', head('GET /v1/kv/default/small', 'Connection: keep-alive, TE')],
+  ['writes that do not complete', withBody('PUT /v1/kv/default/small', 'x'.repeat(1000))],
+] as const) {
+  test(`A client that pipelines and never reads holds bounded memory: ${what}`, async (context) => {
+    await using harness = await Harness.start()
+    await harness.call('PUT', '/v1/kv/default/small', { body: 'x'.repeat(3000) })
+    await harness.call('PUT', '/v1/kv/default/large', { body: 'x'.repeat(500_000) })
+    harness.coordinator.holding = request.startsWith('PUT')
+    const gets = context.mock.method(harness.coordinator, 'get')
+    const accepted = harness.nextSocket()
+    const socket = connect(harness.port, '127.0.0.1').pause()
+    const own = await accepted
+    // Far more than the socket buffers hold, in both directions.
+    socket.write(request.repeat(Math.ceil((32 * 2 ** 20) / request.length)))
+    await until('the server reads', () => own.bytesRead > 0)
+    await untilSteady('the server stops reading', () => own.bytesRead + gets.mock.callCount())
+    assert.ok(own.bytesRead < 4 * 2 ** 20, `The server read ${own.bytesRead} bytes`)
+    assert.ok(own.writableLength < 4 * 2 ** 20, `${own.writableLength} bytes wait in the socket`)
+    const valueBytes = gets.mock.callCount() * (what === 'large reads' ? 500_000 : 3000)
+    assert.ok(valueBytes - own.bytesWritten < 4 * 2 ** 20, `${valueBytes} bytes were read, ${own.bytesWritten} sent`)
+    assert.ok(!own.destroyed)
+    socket.destroy()
+  })
+}
