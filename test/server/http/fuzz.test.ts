@@ -167,7 +167,7 @@ test("A connection runs exactly the requests that Node's parser finds, on whiche
     const pieces = randomPieces(text, random)
     // After a request for an upgrade, Node's server drops the rest of the piece.
     const single = () => Array.from(text, (byte) => Buffer.from(byte, 'latin1'))
-    const found = await parseWithNode(/upgrade/i.test(text) ? single() : pieces)
+    const found = await parseWithNode(/connection:.*upgrade/i.test(text) ? single() : pieces)
     const complete = found.requests.filter(({ isComplete }) => isComplete).length
     const methods = found.requests.map(({ method }) => method)
 
@@ -178,7 +178,7 @@ test("A connection runs exactly the requests that Node's parser finds, on whiche
     }
     const hasAll = () => responsesIn(socket.written, methods).responses.length >= complete
     await soon('all requests have responses', () => !socket.writable || hasAll())
-    if (found.error === undefined) socket.push(null)
+    socket.push(null)
     await soon('the server closes the connection', () => !socket.writable)
     socket.destroy()
 
@@ -186,8 +186,10 @@ test("A connection runs exactly the requests that Node's parser finds, on whiche
     assert.equal(rest, '', 'The server sends only whole responses')
     for (const [index, response] of responses.entries()) {
       const request = found.requests[index]
-      if (request?.isComplete === true || (request !== undefined && response.status < 400) || isMiss(response)) {
-        assert.ok(request !== undefined, `Node did not find the request of response ${index}`)
+      // Garbage right after a body suggests a wrong length, so the server may refuse that request too.
+      const isSuspect = found.error !== undefined && index === complete - 1 && request!.body !== ''
+      const isMalformed = /is not (well-formed|complete)/.test(response.body)
+      if (request !== undefined && !(isMalformed && (isSuspect || !request.isComplete))) {
         assert.deepEqual(essenceOf(response), essenceOf(await askControl(request)), `Response ${index} differs`)
       } else {
         assert.ok(response.status >= 400 && response.status < 500, `Response ${index} has no request`)
@@ -198,8 +200,8 @@ test("A connection runs exactly the requests that Node's parser finds, on whiche
       const [last, request] = [responses.at(-1), found.requests[responses.length - 1]]
       assert.match(last?.head ?? '', /connection: close/i, 'The server announces that it drops requests')
       const isLast = request!.version !== '1.1' || hasField(request!, /connection$/i, /close/i)
-      // Only a put reads its body, and the server does not skip a body of unknown length.
-      const hasUnreadBody = request!.method !== 'PUT' && hasField(request!, /^transfer-encoding$/i, /^/)
+      // Only a put reads its body, and the server skips no body whose length or arrival is unknown.
+      const hasUnreadBody = request!.method !== 'PUT' && hasField(request!, /^(transfer-encoding|expect)$/i, /^/)
       assert.ok(isLast || hasUnreadBody || last!.status >= 400, 'The server closes a connection only for a reason')
     }
     total.served += responses.length
@@ -213,6 +215,3 @@ test("A connection runs exactly the requests that Node's parser finds, on whiche
   assert.ok(handedOver > total.served / 10 && handedOver < total.served / 2, 'Both paths served requests')
   assert.ok(total.operations > requestsPerTest / 3 && total.malformed > requestsPerTest / 20)
 })
-
-/** Whether a read ran and found no value. */
-const isMiss = ({ body }: RawResponse): boolean => body.includes('"code":"NOT_FOUND"')
