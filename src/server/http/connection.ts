@@ -97,6 +97,8 @@ export class Connection implements ProtocolConnection, HandoverConnection {
   #pieces = 0
   /** When this node began to wait for the rest of the next request. */
   #awaitedSinceMs: number | undefined
+  /** Only one empty line per request is skipped, so that such lines cannot keep a connection open. */
+  #maySkipLine = false
   #isAdvancing = false
   #isCatchingUp = false
   #isDismissed = false
@@ -177,6 +179,12 @@ export class Connection implements ProtocolConnection, HandoverConnection {
     if (input.isEmpty || this.#isDismissed || this.socket.destroyed) return false
     if (!pipeline.hasCapacity) pipeline.flush()
     if (!pipeline.hasCapacity) return false
+    // Some clients end a body with an empty line (RFC 9112 section 2.2). It begins no request.
+    if (this.#maySkipLine && input.chunk[input.start] === 0x0d && input.chunk[input.start + 1] === 0x0a) {
+      this.#maySkipLine = false
+      input.skip(2)
+      return true
+    }
     const head = this.#parser.parse(input.chunk, input.start)
     if (head === 'other') return this.#handOver()
     if (head !== 'incomplete' && input.start + head.headBytes + head.bodyBytes <= input.chunk.length)
@@ -201,6 +209,7 @@ export class Connection implements ProtocolConnection, HandoverConnection {
     if (!request.reserveBody(head.bodyBytes)) return false
     const value = head.method === 'PUT' ? input.chunk.subarray(end - head.bodyBytes, end) : undefined
     input.skip(request.bytes)
+    this.#maySkipLine = true
     this.#pieces = 0
     this.#awaitedSinceMs = undefined
     this.#front.hasServedKeys = true
@@ -214,6 +223,7 @@ export class Connection implements ProtocolConnection, HandoverConnection {
     if (!this.#pipeline.isEmpty || this.#isDismissed) return false
     this.#handover ??= new Handover(this.#front, this, this.#nodeServer)
     this.#handover.begin()
+    this.#maySkipLine = true
     this.#pieces = 0
     this.#awaitedSinceMs ??= this.#front.clock.monotonicMs()
     return true

@@ -30,6 +30,10 @@ export function checkRequest(request: HttpRequest): void {
       throw new SunwiseError('ORIGIN_REFUSED', 'Cross-origin requests may not change data')
     }
   }
+  // Node's parser would remove only the chunks, and leave the other codings in the value.
+  if (fields.transferEncoding !== undefined && fields.transferEncoding.toLowerCase() !== 'chunked') {
+    throw new SunwiseError('BAD_REQUEST', 'The Transfer-Encoding header supports only chunked')
+  }
   if (fields.expect !== undefined && fields.expect.toLowerCase() !== '100-continue') {
     throw new SunwiseError('BAD_REQUEST', 'The Expect header supports only 100-continue')
   }

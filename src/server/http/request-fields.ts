@@ -105,6 +105,7 @@ export class RequestFields {
         this.contentEncoding = this.contentEncoding === undefined ? value : `${this.contentEncoding}, ${value}`
         break
       case 'transfer-encoding':
+        if (this.transferEncoding !== undefined) this.repeated = name
         this.transferEncoding = value
         break
       case 'sunwise-context':

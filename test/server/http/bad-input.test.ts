@@ -129,6 +129,8 @@ testEveryPath('Well-formed requests that the server does not support get a 4xx',
       400,
       'BAD_KEY',
     ],
+    ['a coding before chunked', `${put}Transfer-Encoding: gzip, chunked\r\n${close}1\r\nv\r\n0\r\n\r\n`, 400, 'BAD_REQUEST'],
+    ['two codings', `${put}Transfer-Encoding: gzip\r\nTransfer-Encoding: chunked\r\n${close}0\r\n\r\n`, 400, 'BAD_REQUEST'],
     ['an odd expectation', `${put}Expect: tea\r\nContent-Length: 1\r\n${close}v`, 400, 'BAD_REQUEST'],
     [
       'two contexts',
@@ -339,6 +341,11 @@ testEveryPath('A connection without a request is closed without a response', asy
   await using harness = await start({ timeouts: { headersMs: 60, requestMs: 120, checkMs: 20 } })
   assert.equal(await harness.raw([]), '')
   await checkAlive(harness, 'an unused connection')
+})
+
+testEveryPath('An empty line after a body begins no request, and gets no 408', async (start) => {
+  await using harness = await start({ timeouts: { headersMs: 300, keepAliveMs: 400, checkMs: 20 } })
+  assert.deepEqual(statusesOf(await harness.raw([`${put}Content-Length: 1\r\n\r\nv\r\n`])), [204])
 })
 
 testEveryPath('A request that does not arrive in time gets a 408', async (start) => {
