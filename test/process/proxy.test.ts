@@ -4,6 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
+import { Agent } from 'node:http'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { runCommandLine } from '../../src/cli/program.ts'
@@ -137,6 +138,29 @@ describe('A cluster behind a proxy (slow)', skipWithout('nginx', 'haproxy'), () 
       }
       const foreign = await requestAt(proxy.port, false, 'GET', '/v1/buckets', undefined, { Host: 'evil.example' })
       assert.equal(problemOf(foreign).code, 'BAD_HOST')
+    })
+  }
+
+  for (const name of ['nginx', 'haproxy'] as const) {
+    test(`A pool of ${name} that mixes lists and gets keeps its gets on the fast path`, async () => {
+      const [server] = servers as [ServerProcess]
+      await direct.put('pooled', 'value', { w: 'all' })
+      // Without health checks, all requests are those of this test.
+      await using proxy = await startProxy(name, root, documentedProxy(name, [server.ready.port]).replace(/ check$/m, ''))
+      const pool = new Agent({ keepAlive: true, maxSockets: 4 })
+      const counts = async (): Promise<number[]> => {
+        const text = (await server.request('GET', '/metrics')).body.toString()
+        const names = ['requests_handed_over_total', 'connections_accepted_total']
+        return names.map((metric) => Number(new RegExp(`^sunwise_http_${metric} (\\d+)$`, 'm').exec(text)![1]))
+      }
+      const before = await counts()
+      const paths = Array.from({ length: 200 }, (_, index) => `/v1/kv/default${index % 5 === 0 ? '?limit=1' : '/pooled'}`)
+      for (const { status } of await Promise.all(paths.map((path) => requestAt(proxy.port, pool, 'GET', path))))
+        assert.equal(status, 200)
+      pool.destroy()
+      const [handedOver, connections] = (await counts()).map((count, index) => count - before[index]!)
+      assert.equal(handedOver, 40 + 1, 'Only the lists and one scrape were handed over')
+      assert.ok(connections! <= 20, `The proxy reuses its connections, but opened ${connections}`)
     })
   }
 

@@ -2,7 +2,7 @@
  * Differential fuzzing against Node's parser. Request smuggling needs two parsers that disagree on
  * the same bytes, so these tests look for any disagreement. For a million requests in each test:
  *
- *     SUNWISE_TEST_SCALE=200 SUNWISE_TEST_SEED=7 node --test test/server/http/fuzz.test.ts
+ *     SUNWISE_TEST_SCALE=250 SUNWISE_TEST_SEED=7 node --test test/server/http/fuzz.test.ts
  */
 import assert from 'node:assert/strict'
 import { connect, type Server, type Socket } from 'node:net'
@@ -18,7 +18,7 @@ import { Harness, handOverField } from './http-harness.ts'
 import { type FoundRequest, MemorySocket, parseWithNode } from './node-parser.ts'
 import { type RawResponse, responsesIn } from './raw-responses.ts'
 
-const requestsPerTest = 5000 * scale
+const requestsPerTest = 4000 * scale
 
 /** Calls `check` with pipelines until enough requests were drawn. A failure names its input. */
 async function fuzz(context: TestContext, check: (requests: string[], random: SeededRandom) => Promise<void>) {

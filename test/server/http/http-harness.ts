@@ -7,6 +7,8 @@ import assert from 'node:assert/strict'
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { type IncomingHttpHeaders, request } from 'node:http'
 import { connect, type Socket } from 'node:net'
+import { request as requestTls } from 'node:https'
+import { connect as connectTls } from 'node:tls'
 import type { EpochMs, MonotonicMs } from '../../../src/base/ids.ts'
 import { HttpCounters, renderHttpMetrics } from '../../../src/server/http/counters.ts'
 import { type HttpLimits, httpLimitsOf } from '../../../src/server/http/front.ts'
@@ -27,7 +29,10 @@ export type CallOptions = {
 }
 
 /** The path that gets, puts and deletes must take. */
-export type RequestPath = { readonly through: 'fast path' | 'fastify' }
+export type RequestPath = {
+readonly through: 'fast path' | 'fastify'
+  readonly tls?: { readonly cert: string; readonly key: string; readonly ca: string }
+}
 
 /** A field without an effect, except that the fast path hands its request over. */
 export const handOverField = 'Connection: TE'
@@ -81,7 +86,8 @@ export class Harness {
   static async start(options: Partial<HttpServerOptions> = {}, path?: RequestPath): Promise<Harness> {
     const harness = new Harness(options)
     harness.#path = path
-    const address = await harness.server.listen({ host: '127.0.0.1', port: 0, reusePort: false, exclusive: true })
+    const certificate = path?.tls && { ...path.tls, hostNames: [] }
+    const address = await harness.server.listen({ certificate, host: '127.0.0.1', port: 0, reusePort: false, exclusive: true })
     harness.port = address.port
     return harness
   }
@@ -104,7 +110,8 @@ export class Harness {
   }
 
   connect(): Socket {
-    return connect(this.port, '127.0.0.1')
+    const ca = this.#path?.tls?.ca
+    return ca === undefined ? connect(this.port, '127.0.0.1') : connectTls(this.port, '127.0.0.1', { ca })
   }
 
   /** Returns the server's socket of the next connection. */
@@ -142,7 +149,8 @@ export class Harness {
 
   #call(method: string, path: string, options: CallOptions): Promise<Response> {
     const response = new Promise<Response>((resolve, reject) => {
-      const outgoing = request({ host: '127.0.0.1', port: this.port, method, path, headers: { ...options.headers } })
+      const ca = this.#path?.tls?.ca
+      const outgoing = (ca === undefined ? request : requestTls)({ ca, host: '127.0.0.1', port: this.port, method, path, headers: { ...options.headers } })
       outgoing.on('error', reject)
       outgoing.on('response', (incoming) => {
         const chunks: Buffer[] = []

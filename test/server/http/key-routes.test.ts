@@ -477,6 +477,7 @@ testEveryPath('A response for a disconnected client is dropped silently', async 
   const drained = harness.server.drain(0)
   await gone
   await drained
+  await until('the server has closed its side', () => harness.server.connections === 0)
   harness.coordinator.holding = false
   for (const finish of harness.coordinator.held) finish()
   assert.deepEqual(harness.logged, [])

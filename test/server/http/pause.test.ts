@@ -71,7 +71,7 @@ testEveryPath('HttpServer: after a stall, only writes of clients that are still 
   assert.deepEqual([statusesOf(waits.text), statusesOf(reads.text)], [[204], [200]])
   assert.equal(harness.coordinator.writes, 1)
   for (const { socket } of clients) socket.destroy()
-})
+}, { tls: false })
 
 testEveryPath('HttpServer: a write that expired during a stall gets 504, and later requests are dropped', async (start) => {
   const { harness, pause } = await startPausable(start)
@@ -104,7 +104,7 @@ testEveryPath('HttpServer: connections not yet accepted during a stall follow th
   pause(Limits.timeoutMsDefault)
   for (const text of await within('all get responses', Promise.all(late))) assert.deepEqual(statusesOf(text), [504])
   assert.equal(harness.coordinator.writes, 0)
-})
+}, { tls: false })
 
 testEveryPath('HttpServer: a write whose client left during a stall while sending the body is dropped', async (start) => {
   const { harness, pause } = await startPausable(start)

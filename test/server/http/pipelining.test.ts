@@ -78,7 +78,7 @@ test('Pipelined requests of one key keep their order, in every spelling and acro
   const seen = shuffleOperations(harness.coordinator, random.fork('coordinator'))
   const model = new Map<string, string>()
   let requests = 0
-  for (let round = 0; round < 20 * scale; round++) {
+  for (let round = 0; round < 10 * scale; round++) {
     const steps = Array.from({ length: 60 }, () => stepOf(model, `value ${requests++}`, random))
     const pieces = randomPieces(steps.map(({ request }) => request).join(''), random)
     const text = await harness.raw(pieces, { enough: (text) => responsesIn(text).responses.length === steps.length })

@@ -1,0 +1,47 @@
+/** Deliberate bugs in the fast path of the HTTP server. */
+import { Pipeline } from '../../src/server/http/pipeline.ts'
+import { RequestParser } from '../../src/server/http/request-parser.ts'
+import type { Bug } from './bug.ts'
+import { wrap, wrapGetter } from './inject.ts'
+
+const fuzzTest = (name: string) => ({ file: 'test/server/http/fuzz.test.ts', name })
+const parserFuzz = fuzzTest("Every request that the fast path's parser accepts means the same to Node's parser")
+const connectionFuzz = fuzzTest("A connection runs exactly the requests that Node's parser finds, on whichever path")
+const pipeliningTest = (name: string) => ({ file: 'test/server/http/pipelining.test.ts', name })
+const keyOrder = pipeliningTest(
+  'Pipelined requests of one key keep their order, in every spelling and across both paths',
+)
+
+/** Makes the parser see other bytes. The replacement has the same length. */
+const misread = (pattern: RegExp, replacement: string) => (): void =>
+  wrap(RequestParser, 'parse', (original, bytes, start) =>
+    original(Buffer.from(bytes.toString('latin1').replaceAll(pattern, replacement), 'latin1'), start),
+  )
+
+const ignoreCoding = misread(/Transfer-Encoding/g, 'Transfer-Ignoring')
+
+export const bugs: readonly Bug[] = [
+  { name: 'parses a chunked request by its Content-Length', plant: ignoreCoding, test: parserFuzz },
+  { name: 'runs a request that is hidden in a chunk', plant: ignoreCoding, test: connectionFuzz },
+  { name: 'accepts a Content-Length with a sign', plant: misread(/Length: \+/g, 'Length:  '), test: parserFuzz },
+  { name: 'accepts a line feed inside of a field', plant: misread(/b\n/g, 'b '), test: parserFuzz },
+  {
+    name: 'runs pipelined requests of one key in any order',
+    plant: () =>
+      wrap(Pipeline, 'add', (original, request, ...rest) => {
+        original(request, ...rest)
+        request.keyHash = -1
+      }),
+    test: keyOrder,
+  },
+  {
+    name: 'hands a request over while earlier ones run',
+    plant: () => wrapGetter(Pipeline, 'isEmpty', () => true),
+    test: keyOrder,
+  },
+  {
+    name: 'starts pipelined requests without a bound',
+    plant: () => wrapGetter(Pipeline, 'hasCapacity', () => true),
+    test: pipeliningTest('A client that pipelines and never reads holds bounded memory: writes that do not complete'),
+  },
+]
