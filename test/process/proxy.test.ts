@@ -146,7 +146,11 @@ describe('A cluster behind a proxy (slow)', skipWithout('nginx', 'haproxy'), () 
       const [server] = servers as [ServerProcess]
       await direct.put('pooled', 'value', { w: 'all' })
       // Without health checks, all requests are those of this test.
-      await using proxy = await startProxy(name, root, documentedProxy(name, [server.ready.port]).replace(/ check$/m, ''))
+      await using proxy = await startProxy(
+        name,
+        root,
+        documentedProxy(name, [server.ready.port]).replace(/ check$/m, ''),
+      )
       const pool = new Agent({ keepAlive: true, maxSockets: 4 })
       const counts = async (): Promise<number[]> => {
         const text = (await server.request('GET', '/metrics')).body.toString()
@@ -154,7 +158,10 @@ describe('A cluster behind a proxy (slow)', skipWithout('nginx', 'haproxy'), () 
         return names.map((metric) => Number(new RegExp(`^sunwise_http_${metric} (\\d+)$`, 'm').exec(text)![1]))
       }
       const before = await counts()
-      const paths = Array.from({ length: 200 }, (_, index) => `/v1/kv/default${index % 5 === 0 ? '?limit=1' : '/pooled'}`)
+      const paths = Array.from(
+        { length: 200 },
+        (_, index) => `/v1/kv/default${index % 5 === 0 ? '?limit=1' : '/pooled'}`,
+      )
       for (const { status } of await Promise.all(paths.map((path) => requestAt(proxy.port, pool, 'GET', path))))
         assert.equal(status, 200)
       pool.destroy()

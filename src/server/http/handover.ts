@@ -19,7 +19,7 @@ import type { PipelineConnection } from './pipeline.ts'
 import { canBeginRequest } from './request-parser.ts'
 
 // An import of node:http would also load Node's `fetch`.
-const { createServer } = process.getBuiltinModule('node:http')
+const { createServer, METHODS } = process.getBuiltinModule('node:http')
 
 const emptyLine = Buffer.from('\r\n\r\n')
 const lineFeed = 0x0a
@@ -165,7 +165,10 @@ export class Handover extends Duplex {
       this.#hasResponded = true
       if (!this.writableEnded) this.#connection.advance()
     })
-    return request
+    // Node's parser also accepts the methods of RTSP and HTTP/2, at which fastify would throw.
+    if (METHODS.includes(request.method)) return request
+    this.fail('BAD_REQUEST', 'The message is not well-formed HTTP/1.1')
+    return undefined
   }
 
   /**

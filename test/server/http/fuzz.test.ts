@@ -200,8 +200,9 @@ test("A connection runs exactly the requests that Node's parser finds, on whiche
       const [last, request] = [responses.at(-1), found.requests[responses.length - 1]]
       assert.match(last?.head ?? '', /connection: close/i, 'The server announces that it drops requests')
       const isLast = request!.version !== '1.1' || hasField(request!, /connection$/i, /close/i)
-      // Only a put reads its body, and the server skips no body whose length or arrival is unknown.
-      const hasUnreadBody = request!.method !== 'PUT' && hasField(request!, /^(transfer-encoding|expect)$/i, /^/)
+      // The server skips no body whose length or arrival is unknown.
+      const isUnread = request!.method !== 'PUT' || request!.body === ''
+      const hasUnreadBody = isUnread && hasField(request!, /^(transfer-encoding|expect)$/i, /^/)
       assert.ok(isLast || hasUnreadBody || last!.status >= 400, 'The server closes a connection only for a reason')
     }
     total.served += responses.length

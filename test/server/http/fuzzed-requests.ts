@@ -142,7 +142,7 @@ const variations: readonly Variation[] = [
   (draft) => { draft.fields = draft.fields.filter((field) => !field.startsWith('Host')) },
   (draft, random) => { draft.lineEnd = random.pick(['\n', '\r', '\r\r\n', '\n\r', ' \r\n']) },
   (draft, random) => {
-    draft.version = random.pick(['HTTP/1.0', 'HTTP/1.0', 'HTTP/0.9', 'HTTP/2.0', 'HTTP/1.2', 'HTTP/1.10', 'http/1.1', ''])
+    draft.version = random.pick(['HTTP/1.0', 'HTTP/1.0', 'HTTP/0.9', 'HTTP/2.0', 'HTTP/1.2', 'HTTP/1.10', 'http/1.1', 'RTSP/1.0', ''])
     if (random.chance(1, 2)) add(draft, random, 'Connection: keep-alive')
   },
   (draft, random) => {

@@ -6,8 +6,8 @@
 import assert from 'node:assert/strict'
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { type IncomingHttpHeaders, request } from 'node:http'
-import { connect, type Socket } from 'node:net'
 import { request as requestTls } from 'node:https'
+import { connect, type Socket } from 'node:net'
 import { connect as connectTls } from 'node:tls'
 import type { EpochMs, MonotonicMs } from '../../../src/base/ids.ts'
 import { HttpCounters, renderHttpMetrics } from '../../../src/server/http/counters.ts'
@@ -30,7 +30,7 @@ export type CallOptions = {
 
 /** The path that gets, puts and deletes must take. */
 export type RequestPath = {
-readonly through: 'fast path' | 'fastify'
+  readonly through: 'fast path' | 'fastify'
   readonly tls?: { readonly cert: string; readonly key: string; readonly ca: string }
 }
 
@@ -87,7 +87,13 @@ export class Harness {
     const harness = new Harness(options)
     harness.#path = path
     const certificate = path?.tls && { ...path.tls, hostNames: [] }
-    const address = await harness.server.listen({ certificate, host: '127.0.0.1', port: 0, reusePort: false, exclusive: true })
+    const address = await harness.server.listen({
+      certificate,
+      host: '127.0.0.1',
+      port: 0,
+      reusePort: false,
+      exclusive: true,
+    })
     harness.port = address.port
     return harness
   }
@@ -150,7 +156,14 @@ export class Harness {
   #call(method: string, path: string, options: CallOptions): Promise<Response> {
     const response = new Promise<Response>((resolve, reject) => {
       const ca = this.#path?.tls?.ca
-      const outgoing = (ca === undefined ? request : requestTls)({ ca, host: '127.0.0.1', port: this.port, method, path, headers: { ...options.headers } })
+      const outgoing = (ca === undefined ? request : requestTls)({
+        ca,
+        host: '127.0.0.1',
+        port: this.port,
+        method,
+        path,
+        headers: { ...options.headers },
+      })
       outgoing.on('error', reject)
       outgoing.on('response', (incoming) => {
         const chunks: Buffer[] = []

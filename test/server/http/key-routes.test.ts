@@ -5,7 +5,7 @@ import { fc } from '../../support/property.ts'
 import { until } from '../../support/wait.ts'
 import { scale } from '../../tier.ts'
 import { testEveryPath } from './every-path.ts'
-import { Harness } from './http-harness.ts'
+import type { Harness } from './http-harness.ts'
 
 function encodeKey(key: Uint8Array): string {
   return [...key].map((byte) => `%${byte.toString(16).padStart(2, '0')}`).join('')
@@ -322,30 +322,33 @@ testEveryPath('A context that is not base64url, or too long, is BAD_CONTEXT', as
   assert.equal(harness.coordinator.writes, 0)
 })
 
-testEveryPath('Values above the limit get 413 with or without Content-Length, values at the limit pass', async (start) => {
-  await using harness = await start({
-    limits: {
-      valueBytesMax: 200_000,
-      connectionsMax: 100,
-      pendingBodyBytesMax: 10_000_000,
-      pendingResponseBytesMax: 10_000_000,
-    },
-  })
-  const path = '/v1/kv/default/k'
-  const chunked = { 'Transfer-Encoding': 'chunked' }
-  for (const headers of [{}, chunked]) {
-    const over = await harness.json('PUT', path, { body: Buffer.alloc(200_001), headers })
-    assert.equal(over['httpStatus'], 413)
-    assert.equal(over['code'], 'VALUE_TOO_LARGE')
-    assert.equal(over['bytesMax'], 200_000)
-  }
-  assert.equal(harness.coordinator.writes, 0)
-  for (const headers of [{}, chunked]) {
-    const value = Buffer.alloc(200_000, 'ab')
-    assert.equal((await harness.call('PUT', path, { body: value, headers })).status, 204)
-    assert.deepEqual((await harness.call('GET', path)).body, value)
-  }
-})
+testEveryPath(
+  'Values above the limit get 413 with or without Content-Length, values at the limit pass',
+  async (start) => {
+    await using harness = await start({
+      limits: {
+        valueBytesMax: 200_000,
+        connectionsMax: 100,
+        pendingBodyBytesMax: 10_000_000,
+        pendingResponseBytesMax: 10_000_000,
+      },
+    })
+    const path = '/v1/kv/default/k'
+    const chunked = { 'Transfer-Encoding': 'chunked' }
+    for (const headers of [{}, chunked]) {
+      const over = await harness.json('PUT', path, { body: Buffer.alloc(200_001), headers })
+      assert.equal(over['httpStatus'], 413)
+      assert.equal(over['code'], 'VALUE_TOO_LARGE')
+      assert.equal(over['bytesMax'], 200_000)
+    }
+    assert.equal(harness.coordinator.writes, 0)
+    for (const headers of [{}, chunked]) {
+      const value = Buffer.alloc(200_000, 'ab')
+      assert.equal((await harness.call('PUT', path, { body: value, headers })).status, 204)
+      assert.deepEqual((await harness.call('GET', path)).body, value)
+    }
+  },
+)
 
 testEveryPath('A body far above the limit gets its response, not a reset connection', async (start) => {
   await using harness = await start()
@@ -454,18 +457,21 @@ testEveryPath('A coordinator error keeps its code, outcome and extra members', a
   assert.equal(problem.status, 503)
 })
 
-testEveryPath('An unexpected exception becomes INTERNAL, is logged, and leaks no detail to the client', async (start) => {
-  await using harness = await start()
-  harness.coordinator.get = () => {
-    throw new TypeError('secret detail')
-  }
-  const response = await harness.call('GET', '/v1/kv/default/k')
-  assert.equal(response.status, 500)
-  const text = response.body.toString()
-  assert.equal(JSON.parse(text).code, 'INTERNAL')
-  assert.doesNotMatch(text, /secret|TypeError|\.ts/)
-  assert.equal(harness.logged.length, 1)
-})
+testEveryPath(
+  'An unexpected exception becomes INTERNAL, is logged, and leaks no detail to the client',
+  async (start) => {
+    await using harness = await start()
+    harness.coordinator.get = () => {
+      throw new TypeError('secret detail')
+    }
+    const response = await harness.call('GET', '/v1/kv/default/k')
+    assert.equal(response.status, 500)
+    const text = response.body.toString()
+    assert.equal(JSON.parse(text).code, 'INTERNAL')
+    assert.doesNotMatch(text, /secret|TypeError|\.ts/)
+    assert.equal(harness.logged.length, 1)
+  },
+)
 
 testEveryPath('A response for a disconnected client is dropped silently', async (start) => {
   await using harness = await start()

@@ -6,7 +6,7 @@ import { Limits } from '../../../src/config.ts'
 import { pauseMsMin } from '../../../src/server/pause-detector.ts'
 import { until, within } from '../../support/wait.ts'
 import { type Start, testEveryPath } from './every-path.ts'
-import { Harness, statusesOf } from './http-harness.ts'
+import { type Harness, statusesOf } from './http-harness.ts'
 
 /** Starts a server whose clock can jump. To the server, a jump looks like a stall. */
 async function startPausable(start: Start): Promise<{ harness: Harness; pause: (ms: number) => void }> {
@@ -53,69 +53,83 @@ class Client {
   }
 }
 
-testEveryPath('HttpServer: after a stall, only writes of clients that are still connected are applied', async (start) => {
-  const { harness, pause } = await startPausable(start)
-  await using _ = harness
-  const clients = Array.from({ length: 4 }, () => new Client(harness))
-  for (const client of clients) await client.asks(put('before'), 204)
-  harness.coordinator.writes = 0
-  // All requests are in the sockets before the server reads any.
-  const [gone, reset, waits, reads] = clients as [Client, Client, Client, Client]
-  gone.socket.end(harness.onPath(put('gone') + put('behind it')))
-  reset.socket.write(harness.onPath(put('reset')), () => reset.socket.resetAndDestroy())
-  waits.socket.write(harness.onPath(put('waits')))
-  reads.socket.write(harness.onPath(get('before')))
-  pause(pauseMsMin)
-  await until('those who wait get responses', () => [waits, reads].every(({ text }) => statusesOf(text).length === 1))
-  await until('the others are closed', () => gone.isClosed && reset.isClosed)
-  assert.deepEqual([statusesOf(waits.text), statusesOf(reads.text)], [[204], [200]])
-  assert.equal(harness.coordinator.writes, 1)
-  for (const { socket } of clients) socket.destroy()
-}, { tls: false })
+testEveryPath(
+  'HttpServer: after a stall, only writes of clients that are still connected are applied',
+  async (start) => {
+    const { harness, pause } = await startPausable(start)
+    await using _ = harness
+    const clients = Array.from({ length: 4 }, () => new Client(harness))
+    for (const client of clients) await client.asks(put('before'), 204)
+    harness.coordinator.writes = 0
+    // All requests are in the sockets before the server reads any.
+    const [gone, reset, waits, reads] = clients as [Client, Client, Client, Client]
+    gone.socket.end(harness.onPath(put('gone') + put('behind it')))
+    reset.socket.write(harness.onPath(put('reset')), () => reset.socket.resetAndDestroy())
+    waits.socket.write(harness.onPath(put('waits')))
+    reads.socket.write(harness.onPath(get('before')))
+    pause(pauseMsMin)
+    await until('those who wait get responses', () => [waits, reads].every(({ text }) => statusesOf(text).length === 1))
+    await until('the others are closed', () => gone.isClosed && reset.isClosed)
+    assert.deepEqual([statusesOf(waits.text), statusesOf(reads.text)], [[204], [200]])
+    assert.equal(harness.coordinator.writes, 1)
+    for (const { socket } of clients) socket.destroy()
+  },
+  { tls: false },
+)
 
-testEveryPath('HttpServer: a write that expired during a stall gets 504, and later requests are dropped', async (start) => {
-  const { harness, pause } = await startPausable(start)
-  await using _ = harness
-  for (const [query, ms] of [
-    ['', Limits.timeoutMsDefault],
-    ['?w=1&timeout=1500ms', 1500],
-  ] as const) {
+testEveryPath(
+  'HttpServer: a write that expired during a stall gets 504, and later requests are dropped',
+  async (start) => {
+    const { harness, pause } = await startPausable(start)
+    await using _ = harness
+    for (const [query, ms] of [
+      ['', Limits.timeoutMsDefault],
+      ['?w=1&timeout=1500ms', 1500],
+    ] as const) {
+      const client = new Client(harness)
+      await client.asks(put('before'), 204)
+      harness.coordinator.writes = 0
+      client.socket.write(harness.onPath(put(`a${query}`) + get('before') + put('b')))
+      pause(ms)
+      await until('the connection is closed', () => client.isClosed)
+      assert.deepEqual(statusesOf(client.text), [504])
+      assert.match(client.text, /"outcome":"none"/)
+      assert.equal(harness.coordinator.writes, 0)
+    }
+    assert.equal((await harness.call('PUT', '/v1/kv/default/after', { body: 'v' })).status, 204)
+  },
+)
+
+testEveryPath(
+  'HttpServer: connections not yet accepted during a stall follow the same rules',
+  async (start) => {
+    const { harness, pause } = await startPausable(start)
+    await using _ = harness
+    const left = Array.from({ length: 20 }, (_, index) => harness.raw([put(`left${index}`)], { end: true }))
+    pause(pauseMsMin)
+    await within('all are closed', Promise.all(left))
+    assert.equal(harness.coordinator.writes, 0)
+    const late = Array.from({ length: 20 }, (_, index) => harness.raw([put(`late${index}`)]))
+    pause(Limits.timeoutMsDefault)
+    for (const text of await within('all get responses', Promise.all(late))) assert.deepEqual(statusesOf(text), [504])
+    assert.equal(harness.coordinator.writes, 0)
+  },
+  { tls: false },
+)
+
+testEveryPath(
+  'HttpServer: a write whose client left during a stall while sending the body is dropped',
+  async (start) => {
+    const { harness, pause } = await startPausable(start)
+    await using _ = harness
     const client = new Client(harness)
     await client.asks(put('before'), 204)
     harness.coordinator.writes = 0
-    client.socket.write(harness.onPath(put(`a${query}`) + get('before') + put('b')))
-    pause(ms)
+    client.socket.write(harness.onPath(put('half', 'value')).slice(0, -2))
+    await until('its head is read', async () => (await harness.call('GET', '/healthz')).status === 200)
+    client.socket.end('ue')
+    pause(pauseMsMin)
     await until('the connection is closed', () => client.isClosed)
-    assert.deepEqual(statusesOf(client.text), [504])
-    assert.match(client.text, /"outcome":"none"/)
     assert.equal(harness.coordinator.writes, 0)
-  }
-  assert.equal((await harness.call('PUT', '/v1/kv/default/after', { body: 'v' })).status, 204)
-})
-
-testEveryPath('HttpServer: connections not yet accepted during a stall follow the same rules', async (start) => {
-  const { harness, pause } = await startPausable(start)
-  await using _ = harness
-  const left = Array.from({ length: 20 }, (_, index) => harness.raw([put(`left${index}`)], { end: true }))
-  pause(pauseMsMin)
-  await within('all are closed', Promise.all(left))
-  assert.equal(harness.coordinator.writes, 0)
-  const late = Array.from({ length: 20 }, (_, index) => harness.raw([put(`late${index}`)]))
-  pause(Limits.timeoutMsDefault)
-  for (const text of await within('all get responses', Promise.all(late))) assert.deepEqual(statusesOf(text), [504])
-  assert.equal(harness.coordinator.writes, 0)
-}, { tls: false })
-
-testEveryPath('HttpServer: a write whose client left during a stall while sending the body is dropped', async (start) => {
-  const { harness, pause } = await startPausable(start)
-  await using _ = harness
-  const client = new Client(harness)
-  await client.asks(put('before'), 204)
-  harness.coordinator.writes = 0
-  client.socket.write(harness.onPath(put('half', 'value')).slice(0, -2))
-  await until('its head is read', async () => (await harness.call('GET', '/healthz')).status === 200)
-  client.socket.end('ue')
-  pause(pauseMsMin)
-  await until('the connection is closed', () => client.isClosed)
-  assert.equal(harness.coordinator.writes, 0)
-})
+  },
+)

@@ -96,9 +96,14 @@ test('Pipelined requests of one key keep their order, in every spelling and acro
 test('The responses of one loop iteration leave in one write', async (context) => {
   await using harness = await Harness.start()
   const { coordinator } = harness
-  const spies = [context.mock.method(Socket.prototype, '_write'), context.mock.method(Socket.prototype as Required<Socket>, '_writev')]
+  const spies = [
+    context.mock.method(Socket.prototype, '_write'),
+    context.mock.method(Socket.prototype as Required<Socket>, '_writev'),
+  ]
   const writes = (): number =>
-    spies.flatMap(({ mock }) => mock.calls as { this: unknown }[]).filter((call) => (call.this as Socket).localPort === harness.port).length
+    spies
+      .flatMap(({ mock }) => mock.calls as { this: unknown }[])
+      .filter((call) => (call.this as Socket).localPort === harness.port).length
   const keys = Array.from({ length: 16 }, (_, key) => `/v1/kv/default/${key}`)
   const socket = connect(harness.port, '127.0.0.1')
   let text = ''

@@ -26,7 +26,9 @@ async function pipeline(harness: Harness, requests: readonly string[]): Promise<
   const socket = harness.connect()
   await within('a connection', once(socket, 'connect'))
   socket.pause()
-  socket.write(harness.onPath(requests.map((line) => `${line} HTTP/1.1\r\nHost: localhost\r\nAccept: */*\r\n\r\n`).join('')))
+  socket.write(
+    harness.onPath(requests.map((line) => `${line} HTTP/1.1\r\nHost: localhost\r\nAccept: */*\r\n\r\n`).join('')),
+  )
   return socket
 }
 
@@ -46,23 +48,26 @@ async function readStatuses(socket: Socket, count: number): Promise<readonly num
   return assert.fail('The connection ended early')
 }
 
-testEveryPath('Pipelined reads wait for the client to read earlier responses instead of being refused', async (start) => {
-  await using harness = await startWithValue(start)
-  // More than the socket buffers hold.
-  const requests = Array<string>(200).fill('GET /v1/kv/default/large')
-  const socket = await pipeline(harness, requests)
-  const responded = (): number =>
-    ['2xx', '5xx'].reduce((sum, status) => {
-      const line = new RegExp(`requests_total\\{method="GET",status="${status}"\\} (\\d+)`)
-      return sum + Number(line.exec(renderHttpMetrics([harness.counters]))?.[1] ?? 0)
-    }, 0)
-  await until('the first response has begun', () => responded() > 0)
-  await untilSteady('responses wait for the reader', responded)
-  assert.ok(responded() < requests.length, 'Some responses wait until the client reads')
-  const statuses = await statusesOf(socket, requests.length)
-  socket.destroy()
-  assert.deepEqual(statuses, Array<number>(requests.length).fill(200))
-})
+testEveryPath(
+  'Pipelined reads wait for the client to read earlier responses instead of being refused',
+  async (start) => {
+    await using harness = await startWithValue(start)
+    // More than the socket buffers hold.
+    const requests = Array<string>(200).fill('GET /v1/kv/default/large')
+    const socket = await pipeline(harness, requests)
+    const responded = (): number =>
+      ['2xx', '5xx'].reduce((sum, status) => {
+        const line = new RegExp(`requests_total\\{method="GET",status="${status}"\\} (\\d+)`)
+        return sum + Number(line.exec(renderHttpMetrics([harness.counters]))?.[1] ?? 0)
+      }, 0)
+    await until('the first response has begun', () => responded() > 0)
+    await untilSteady('responses wait for the reader', responded)
+    assert.ok(responded() < requests.length, 'Some responses wait until the client reads')
+    const statuses = await statusesOf(socket, requests.length)
+    socket.destroy()
+    assert.deepEqual(statuses, Array<number>(requests.length).fill(200))
+  },
+)
 
 testEveryPath('Closing a connection releases the response memory that it reserved', async (start) => {
   await using harness = await startWithValue(start)
@@ -92,41 +97,44 @@ testEveryPath('Small reads pipelined behind large ones succeed', async (start) =
   assert.deepEqual(statuses.slice(30), Array<number>(10).fill(200))
 })
 
-testEveryPath('While response memory is full, small responses and writes succeed and large reads get 503', async (start) => {
-  const large = 24 * 1024 * 1024
-  const smallLimits = { ...limits, valueBytesMax: large, pendingResponseBytesMax: large + valueBytes / 2 }
-  await using harness = await start({ limits: smallLimits })
-  harness.buckets.put('large', { valueBytesMax: large }, () => {})
-  assert.equal((await harness.call('PUT', '/v1/kv/large/large', { body: Buffer.alloc(large) })).status, 204)
-  await harness.call('PUT', '/v1/kv/default/key', { body: Buffer.alloc(valueBytes, 'x') })
-  // More than the socket buffers hold.
-  const socket = await pipeline(harness, ['GET /v1/kv/large/large'])
-  const isFull = async (): Promise<boolean> => (await harness.call('GET', '/v1/kv/default/key')).status === 503
-  await until('the budget is full', isFull)
-  const operations = [
-    { op: 'put', key: 'written', value: 'v' },
-    { op: 'get', key: 'key' },
-    { op: 'get', key: 'none' },
-  ]
-  const headers = { 'Content-Type': 'application/json' }
-  const body = JSON.stringify(operations)
-  const batch = await harness.call('POST', '/v1/batch/default', { headers, body })
-  const statuses = (JSON.parse(batch.body.toString()) as { status: number }[]).map(({ status }) => status)
-  assert.deepEqual(statuses, [204, 503, 404])
-  const prefer = { Prefer: 'return=representation' }
-  const put = await harness.call('PUT', '/v1/kv/default/put', { headers: prefer, body: Buffer.alloc(valueBytes) })
-  assert.equal(put.status, 204, 'The write succeeds without returning its siblings')
-  for (const accept of ['application/json', 'application/x-ndjson']) {
-    const listed = await harness.call('GET', '/v1/kv/default?values=1', { headers: { Accept: accept } })
-    assert.equal(listed.status, 503, accept)
-    assert.equal(listed.headers['retry-after'], '1')
-  }
-  assert.equal((await harness.call('GET', '/v1/kv/default/key?siblings=all')).status, 503)
-  assert.equal((await harness.call('GET', '/v1/kv/default')).status, 200)
-  assert.equal((await harness.call('HEAD', '/v1/kv/default/key')).status, 200)
-  socket.destroy()
-  await until('there is capacity again', async () => !(await isFull()))
-})
+testEveryPath(
+  'While response memory is full, small responses and writes succeed and large reads get 503',
+  async (start) => {
+    const large = 24 * 1024 * 1024
+    const smallLimits = { ...limits, valueBytesMax: large, pendingResponseBytesMax: large + valueBytes / 2 }
+    await using harness = await start({ limits: smallLimits })
+    harness.buckets.put('large', { valueBytesMax: large }, () => {})
+    assert.equal((await harness.call('PUT', '/v1/kv/large/large', { body: Buffer.alloc(large) })).status, 204)
+    await harness.call('PUT', '/v1/kv/default/key', { body: Buffer.alloc(valueBytes, 'x') })
+    // More than the socket buffers hold.
+    const socket = await pipeline(harness, ['GET /v1/kv/large/large'])
+    const isFull = async (): Promise<boolean> => (await harness.call('GET', '/v1/kv/default/key')).status === 503
+    await until('the budget is full', isFull)
+    const operations = [
+      { op: 'put', key: 'written', value: 'v' },
+      { op: 'get', key: 'key' },
+      { op: 'get', key: 'none' },
+    ]
+    const headers = { 'Content-Type': 'application/json' }
+    const body = JSON.stringify(operations)
+    const batch = await harness.call('POST', '/v1/batch/default', { headers, body })
+    const statuses = (JSON.parse(batch.body.toString()) as { status: number }[]).map(({ status }) => status)
+    assert.deepEqual(statuses, [204, 503, 404])
+    const prefer = { Prefer: 'return=representation' }
+    const put = await harness.call('PUT', '/v1/kv/default/put', { headers: prefer, body: Buffer.alloc(valueBytes) })
+    assert.equal(put.status, 204, 'The write succeeds without returning its siblings')
+    for (const accept of ['application/json', 'application/x-ndjson']) {
+      const listed = await harness.call('GET', '/v1/kv/default?values=1', { headers: { Accept: accept } })
+      assert.equal(listed.status, 503, accept)
+      assert.equal(listed.headers['retry-after'], '1')
+    }
+    assert.equal((await harness.call('GET', '/v1/kv/default/key?siblings=all')).status, 503)
+    assert.equal((await harness.call('GET', '/v1/kv/default')).status, 200)
+    assert.equal((await harness.call('HEAD', '/v1/kv/default/key')).status, 200)
+    socket.destroy()
+    await until('there is capacity again', async () => !(await isFull()))
+  },
+)
 
 test('Large lists run one at a time, and lists that wait too long get 503', async () => {
   const least = { ...limits, pendingResponseBytesMax: 1024 * 1024 }
