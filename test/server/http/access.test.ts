@@ -119,6 +119,52 @@ test('The limit to buckets holds however the name is encoded', async () => {
   )
 })
 
+test('No odd target, and no earlier request of an admin, leads into another bucket (slow)', async (t) => {
+  await using harness = await start()
+  const head = (line: string, secret?: string): string =>
+    `${line} HTTP/1.1\r\nHost: localhost\r\n${secret === undefined ? '' : `Authorization: Bearer ${secret}\r\n`}`
+  const ofAdmin = `${head('GET /v1/kv/default/k', harness.users.add('ada', 'admin').secret)}\r\n`
+  const limited = harness.users.add('bea', 'admin', ['mine']).secret
+  const { coordinator } = harness
+  const calls = (['get', 'put', 'delete', 'list', 'batch'] as const).map((name) => t.mock.method(coordinator, name))
+  const used = (): string[] => calls.flatMap(({ mock }) => mock.calls.map((call) => call.arguments[0]!.name))
+  const joints = [
+    '/',
+    '//',
+    '/../',
+    '/%2e%2e/',
+    '%2f',
+    '%252f',
+    '%2f..%2f',
+    ';',
+    '#',
+    '#/',
+    '?',
+    '?/',
+    '\\',
+    '%00',
+    ',',
+  ]
+  const paths = joints.flatMap((joint) => [`mine${joint}theirs`, `theirs${joint}mine`, `${joint}theirs`])
+  const starts = ['/v1/kv/', '/v1/buckets/', '/healthz/../v1/kv/', '/readyz?/v1/kv/', 'http://localhost/v1/kv/']
+  const targets = starts.flatMap((start) => paths.flatMap((path) => [start + path, `${start}${path}/k`]))
+  for (const secret of [undefined, limited]) {
+    for (const line of targets.flatMap((target) => ['GET', 'PUT', 'DELETE'].map((method) => `${method} ${target}`))) {
+      const request = `${head(line, secret)}Content-Length: 0\r\n\r\n`
+      const text = await harness.raw([ofAdmin + request], { enough: (text) => statusesOf(text).length === 2 })
+      assert.ok(statusesOf(text)[1]! < 500, line)
+      const allowed = secret === undefined ? ['default'] : ['default', 'mine']
+      assert.ok(
+        used().every((name) => allowed.includes(name)),
+        line,
+      )
+      for (const { mock } of calls) mock.resetCalls()
+    }
+  }
+  assert.ok(coordinator.writes > 0)
+  assert.ok(harness.buckets.find('theirs') !== undefined)
+})
+
 test('A refused request gets no 100 Continue', async () => {
   await using harness = await start()
   const reader = `Authorization: ${bearer(harness.users.add('ada', 'read')).Authorization}\r\n`
