@@ -20,8 +20,11 @@ import type { HttpResponse } from './response-parser.ts'
 
 /** A request is late after `least` ms plus `factor` times the usual duration, or after `most` ms. */
 export const LATE_MS = { least: 50, factor: 3, most: 1000 } as const
-/** Maximum requests, and size of their bodies, that wait for responses on one connection. */
-const PIPELINE_MAX = { requests: 256, bytes: 1024 * 1024 } as const
+/**
+ * Maximum requests, and size of their bodies, that wait for responses on one connection. The server
+ * starts this many at once. Further ones would wait there, before their time limit begins.
+ */
+const PIPELINE_MAX = { requests: 256, bytes: 256 * 1024 } as const
 /** Connections of one lane until it is known whether the server pipelines. */
 const FIRST_CONNECTIONS_MAX = 2
 /** A connection that was idle for longer is not used, because the server may be closing it. */

@@ -247,15 +247,17 @@ export class HttpConnection {
     const attempt = this.#sent.shift()
     if (attempt === undefined) return this.#closeUnprocessed()
     const nowMs = this.usedAtMs
-    const lane = this.lane!
-    // Follows the median in small steps, so that a few late requests do not change it.
-    lane.usualMs = nowMs - attempt.sentAtMs > lane.usualMs ? lane.usualMs * 1.02 + 0.05 : lane.usualMs * 0.98
     this.bodyBytes -= attempt.call.body?.length ?? 0
     attempt.connection = undefined
     if (attempt.isCancelled) {
       this.#abandoned--
       if (!attempt.call.isRead) this.#abandonedWrites--
-    } else attempt.responded(response, nowMs)
+    } else {
+      const lane = this.lane!
+      // Follows the median in small steps, so that a few late requests do not change it.
+      lane.usualMs = nowMs - attempt.sentAtMs > lane.usualMs ? lane.usualMs * 1.02 + 0.05 : lane.usualMs * 0.98
+      attempt.responded(response, nowMs)
+    }
     if (response.isLast) this.#closeUnprocessed()
   }
 
