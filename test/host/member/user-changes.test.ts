@@ -48,14 +48,14 @@ class UsersFixture extends MemberFixture {
   }
 }
 
-/** Makes the next member that receives metadata wait for `before`, until it passes it on. */
+/** Makes a member without users wait for `before`, until it passes metadata on to its threads. */
 function delayAdoption(context: TestContext, before: () => Promise<unknown>): void {
   const { adopt } = MetadataRegistry.prototype
   async function delayed(this: MetadataRegistry, agreed: Metadata): Promise<void> {
-    await before()
+    if (!this.hasUsers) await before()
     await adopt.call(this, agreed)
   }
-  context.mock.method(MetadataRegistry.prototype, 'adopt', delayed, { times: 1 })
+  context.mock.method(MetadataRegistry.prototype, 'adopt', delayed)
 }
 
 test('Every member applies a change of users, at once or when it returns (slow)', async (context) => {
