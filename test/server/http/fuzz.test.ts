@@ -13,7 +13,7 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { RequestFields } from '../../../src/server/http/request-fields.ts'
 import { RequestParser } from '../../../src/server/http/request-parser.ts'
 import { scale, seed } from '../../tier.ts'
-import { chunked, pipelineOf, randomPieces } from './fuzzed-requests.ts'
+import { chunked, knownPipelines, pipelineOf, randomPieces } from './fuzzed-requests.ts'
 import { Harness, handOverField } from './http-harness.ts'
 import { type FoundRequest, MemorySocket, parseWithNode } from './node-parser.ts'
 import { type RawResponse, responsesIn } from './raw-responses.ts'
@@ -24,8 +24,9 @@ const requestsPerTest = 4000 * scale
 async function fuzz(context: TestContext, check: (requests: string[], random: SeededRandom) => Promise<void>) {
   const random = new SeededRandom(seed)
   context.diagnostic(`Seed ${seed}, ${requestsPerTest} requests`)
+  const known = knownPipelines(random)
   for (let drawn = 0; drawn < requestsPerTest; ) {
-    const requests = pipelineOf(random)
+    const requests = known.pop() ?? pipelineOf(random)
     try {
       await check(requests, random)
     } catch (error) {

@@ -199,6 +199,20 @@ export function pipelineOf(random: SeededRandom): string[] {
   return Array.from({ length: count }, (_, index) => requestOf(random, index >= count - 2 ? 65 : 15))
 }
 
+/** Returns one pipeline for each odd field, so that even a short run has them all. */
+export function knownPipelines(random: SeededRandom): string[][] {
+  const body = chunked(hidden(random))
+  const put = (...fields: string[]): string[] => [
+    ['PUT /v1/kv/default/a HTTP/1.1', 'Host: localhost', ...fields, '', body].join('\r\n'),
+    requestOf(random, 0),
+  ]
+  return [
+    ...lengthFields(body.length).flatMap((field) => [put(field), put('Content-Length: 0', field)]),
+    ...codingFields.flatMap((field) => [put(field), put(`Content-Length: ${body.indexOf('\n') + 1}`, field)]),
+    ...oddFields.map((field) => put(`Content-Length: ${body.length}`, field)),
+  ]
+}
+
 /** Splits bytes as a network might: not at all, at a few places, or into tiny pieces. */
 export function randomPieces(text: string, random: SeededRandom): Buffer[] {
   const bytesMax = Math.ceil(text.length / random.pick([0.01, 0.01, 1, 1, 2, 4, 4, 40]))
