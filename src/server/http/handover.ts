@@ -132,8 +132,9 @@ export class Handover extends Duplex {
       freeBuffer(piece)
     }
     if (this.needsInput || !this.#hasResponded) return false
-    // Node ended the request before its announced body, so the start of the next one is unclear.
-    if (this.#bodyBytesLeft > 0) this.#connection.dismiss()
+    // Node ended the request before its announced body, or ignored garbage after it, as it does
+    // after a request for an upgrade. So the start of the next request is unclear.
+    if (this.#bodyBytesLeft !== 0) this.#connection.dismiss()
     this.isActive = false
     this.request = undefined
     return true

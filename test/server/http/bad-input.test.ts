@@ -355,6 +355,12 @@ testEveryPath('A connection without a request is closed without a response', asy
   await checkAlive(harness, 'an unused connection')
 })
 
+testEveryPath('No request runs behind garbage that follows a request for an upgrade', async (start) => {
+  await using harness = await start()
+  const upgrade = `${put}Connection: upgrade\r\nUpgrade: h2c\r\nContent-Length: 1\r\n\r\nv`
+  assert.deepEqual(statusesOf(await harness.raw([`${upgrade}\x01${get}Connection: close\r\n\r\n`])), [204])
+})
+
 testEveryPath('An empty line after a body begins no request, and gets no 408', async (start) => {
   await using harness = await start({ timeouts: { headersMs: 300, keepAliveMs: 400, checkMs: 20 } })
   assert.deepEqual(statusesOf(await harness.raw([`${put}Content-Length: 1\r\n\r\nv\r\n`])), [204])
