@@ -1,9 +1,7 @@
 /** Cluster members with their own threads and directories, on a test double of the network. */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
-import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { cpSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
-import type { ServerResponse } from 'node:http'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { crc32 } from 'node:zlib'
@@ -20,6 +18,7 @@ import { admissionOf } from '../../../src/replication/replica/peer-network.ts'
 import type { Receipt } from '../../../src/replication/requests.ts'
 import { type HttpResponse, pathOf, problemOf, requestAt } from '../../process/server-process.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
+import { HttpCounters } from '../../../src/server/http/counters.ts'
 import { until } from '../../support/wait.ts'
 import { Authority, writeCertificates } from '../peer/certificates.ts'
 import { PeersDouble } from '../peers-double.ts'
@@ -712,19 +711,17 @@ test('A member logs once that another node has a different topology of the same 
   assert.match(reported[0]!, new RegExp(`different topologies for epoch ${epoch}: .* "sunwise cluster members" `))
 })
 
-test('A member that warms up is not ready, stores nothing, and stops for the first client', async () => {
+test('A member that warms up is not ready, stores nothing, and stops for the first client', async (t) => {
   await using started = new Started()
   const peers = new PeersDouble()
   const first = await begin({ started, peers, warmUpMs: 100 }, 'warm-1', [])
   await until('The warm-up ends by itself', async () => (await request(first, 'GET', '/readyz')).status === 200)
   const second = await begin({ started, peers, warmUpMs: 600_000 }, 'warm-2', ['warm-1:1'])
   await second.joined
-  const statuses = new Set<number>()
-  const note = (message: unknown): void =>
-    void statuses.add((message as { response: ServerResponse }).response.statusCode)
-  subscribe('http.server.response.finish', note)
-  await until('Reads and writes get responses', () => statuses.has(404) && statuses.has(412))
-  unsubscribe('http.server.response.finish', note)
+  const counted = t.mock.method(HttpCounters.prototype, 'request').mock
+  const hasStatus = (status: number): boolean => counted.calls.some((call) => call.arguments[1] === status)
+  await until('Reads and writes get responses', () => hasStatus(404) && hasStatus(412))
+  counted.restore()
   assert.match((await request(second, 'GET', '/readyz')).body.toString(), /warming up/)
   assert.doesNotMatch((await request(second, 'GET', '/metrics')).body.toString(), /"PUT".* [1-9]\d*$/m)
 
