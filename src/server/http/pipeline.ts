@@ -23,6 +23,8 @@ export const pipelineDepthMax = 256
 const requestBytesMax = 512 * 1024
 /** If this many bytes of responses wait for their turn or for the client, no request starts. */
 const unsentBytesMax = 256 * 1024
+/** Maximum expected size of the responses to the reads that run. */
+const expectedBytesMax = 8 * 1024 * 1024
 /** A larger body is written as it is, instead of being copied next to its headers. */
 const copiedBytesMax = 16 * 1024
 
@@ -111,6 +113,8 @@ export class Pipeline {
   #unfinishedWrites = 0
   #requestBytes = 0
   #responseBytes = 0
+  /** Expected size of the next read's response. It follows recent ones, and starts cautiously. */
+  #readBytes = expectedBytesMax / 32
   /** Whether the caller will call `flush` soon, or a flush is scheduled. */
   #willFlush = false
   #isScheduled = false
@@ -132,6 +136,7 @@ export class Pipeline {
     const count = this.#queue.length + this.#written.length
     if (count === 0) return true
     if (count >= pipelineDepthMax || this.#front.pipelinedRequests >= Limits.pendingRequestsMax) return false
+    if ((this.#unfinished - this.#unfinishedWrites) * this.#readBytes >= expectedBytesMax) return false
     return this.#requestBytes < requestBytesMax && this.#responseBytes < unsentBytesMax
   }
 
@@ -170,8 +175,10 @@ export class Pipeline {
   /** Called when a request has its response. */
   finished(request: FastRequest): void {
     this.#unfinished--
-    if (!request.safe) this.#unfinishedWrites--
-    this.#responseBytes += responseBytesOf(request)
+    const bytes = responseBytesOf(request)
+    this.#responseBytes += bytes
+    if (request.safe) this.#readBytes = Math.max(bytes, this.#readBytes - (this.#readBytes >> 3))
+    else this.#unfinishedWrites--
     if (request.isBlocking) this.#unblockAfter(request)
     if (this.#willFlush || this.#isScheduled || this.#queue[0]?.over !== true) return
     if (this.#unfinished === 0) return this.#flushAndAdvance()

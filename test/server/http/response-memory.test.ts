@@ -192,3 +192,22 @@ test('Overlapping batches release exactly the memory that they reserved', async 
     assert.deepEqual(await statuses, [200, 200, 200])
   }
 })
+
+test('Fewer pipelined reads run at once when their values are large', async () => {
+  await using harness = await Harness.start()
+  const { coordinator } = harness
+  await harness.call('PUT', '/v1/kv/default/large', { body: Buffer.alloc(1024 * 1024, 'x') })
+  coordinator.holding = true
+  const count = 64
+  const statuses = statusesOf(await pipeline(harness, Array<string>(count).fill('GET /v1/kv/default/large')), count)
+  const running: number[] = []
+  for (let finished = 0; finished < count; finished++) {
+    await until('a read runs', () => coordinator.held.length > 0)
+    running.push(coordinator.held.length)
+    coordinator.held.shift()!()
+    await new Promise((resolve) => setImmediate(resolve))
+  }
+  assert.deepEqual(await statuses, Array<number>(count).fill(200))
+  assert.equal(running[0], 32)
+  assert.ok(Math.max(...running.slice(32)) <= 8, running.join(' '))
+})
