@@ -30,6 +30,7 @@ const root = join(import.meta.dirname, '..')
 /** The gravest bugs of each list. */
 const sampleNames = [
   'accepts a token by its id alone',
+  'runs pipelined requests of one key in any order',
   'responds to a vote before it is durable',
   'counts only acks of the old replicas during a move',
   'waits forever for a new member that died',
