@@ -310,7 +310,7 @@ export class NodeHost {
   async admin(request: AdminRequest): Promise<unknown> {
     if (request.op === 'putBucket') return this.metadata.putBucket(request.name, request.properties)
     if (request.op === 'deleteBucket') return this.metadata.deleteBucket(request.name)
-    if (this.metadata.hasUsers) return this.metadata.changeUsers(request.change)
+    if (!request.wasOpen) return this.metadata.changeUsers(request.change)
     // Otherwise any client of an open store could lock its owner out.
     const advice = 'Add the first admin on the host of a node: sunwise user add NAME --role admin --data-dir DIR'
     throw new SunwiseError('CONFLICT', `Cannot change users over the network while the store has none. ${advice}`)

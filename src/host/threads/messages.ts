@@ -146,7 +146,8 @@ export type ToThread =
 export type AdminRequest =
   | { readonly op: 'putBucket'; readonly name: string; readonly properties: BucketProperties }
   | { readonly op: 'deleteBucket'; readonly name: string }
-  | { readonly op: 'changeUsers'; readonly change: UserChange }
+  /** `wasOpen`: the thread had no users when it accepted the request, so the caller is anonymous. */
+  | { readonly op: 'changeUsers'; readonly change: UserChange; readonly wasOpen: boolean }
 
 export type FromThread =
   | {

@@ -35,7 +35,7 @@ export class UserTable implements UserAdmin {
   }
 
   change(change: UserChange, done: Callback<UserChangeResult>): void {
-    this.#calls.send({ op: 'changeUsers', change }, done)
+    this.#calls.send({ op: 'changeUsers', change, wasOpen: this.isOpen }, done)
   }
 
   replace({ users, tokens, usersVersion }: Users): void {
