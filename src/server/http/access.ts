@@ -34,7 +34,15 @@ export function authorize(
   proceed: (caller: Caller) => void,
   fail: (thrown: unknown) => void = (thrown) => refuse(request, thrown),
 ): void {
-  request.front.credentials.verify(request.fields.authorization, request.remoteAddress, (error, caller) => {
+  const { connection, remoteAddress } = request
+  const { credentials } = request.front
+  const { authorization = '' } = request.fields
+  // Refusals are delayed, and come one by one. A client with a full pipeline would wait too long.
+  const refused = connection.refusedToken
+  if (refused?.authorization === authorization && credentials.known(authorization, remoteAddress) === undefined)
+    return fail(refused.error)
+  credentials.verify(request.fields.authorization, remoteAddress, (error, caller) => {
+    if (error !== undefined && /^bearer /i.test(authorization)) connection.refusedToken = { authorization, error }
     // The check may have taken long.
     if (request.over || request.gone) return request.abandon()
     try {

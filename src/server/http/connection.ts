@@ -52,6 +52,8 @@ export const HttpTimeoutDefaults = {
 
 /** The connection stops reading while this much input waits behind the current chunk. */
 const backlogBytesMax = 64 * 1024
+/** The same after a pause, when a reset may wait behind all that a client has pipelined. */
+const catchUpBytesMax = 512 * 1024
 /** A request in more pieces goes to Node's parser, which does not start again with each piece. */
 const piecesMax = 8
 
@@ -86,6 +88,7 @@ export class Connection implements ProtocolConnection, HandoverConnection {
   readonly remoteAddress: string | undefined
   hasEnded = false
   pausedMs = 0
+  refusedToken: HandoverConnection['refusedToken']
   readonly #front: Front
   readonly #timeouts: HttpTimeouts
   readonly #nodeServer: Server
@@ -134,7 +137,7 @@ export class Connection implements ProtocolConnection, HandoverConnection {
     }
     const { listener } = this.#front
     listener.arrivals++
-    this.#input.push(chunk)
+    this.#input.push(chunk, this.#front.clock.monotonicMs())
     listener.pauses.poll()
     // The end of the connection may be waiting behind this input, and is read in a later iteration.
     if (listener.pauses.isCatchingUp && !this.#isCatchingUp) {
@@ -146,7 +149,7 @@ export class Connection implements ProtocolConnection, HandoverConnection {
       })
     }
     this.advance()
-    if (this.#input.backlogBytes > backlogBytesMax) this.socket.pause()
+    if (this.#input.backlogBytes > (this.#isCatchingUp ? catchUpBytesMax : backlogBytesMax)) this.socket.pause()
   }
 
   /** The client has gone, or has only closed its side and still waits for the responses. */
@@ -208,6 +211,7 @@ export class Connection implements ProtocolConnection, HandoverConnection {
     if (operation === undefined || head.bodyBytes > operation.valueBytesMax) return false
     if (!request.reserveBody(head.bodyBytes)) return false
     const value = head.method === 'PUT' ? input.chunk.subarray(end - head.bodyBytes, end) : undefined
+    request.queuedMs = request.startedAtMs - input.arrivedAtMs
     input.skip(request.bytes)
     this.#maySkipLine = true
     this.#pieces = 0
@@ -222,7 +226,8 @@ export class Connection implements ProtocolConnection, HandoverConnection {
     this.#pipeline.flush()
     if (!this.#pipeline.isEmpty || this.#isDismissed) return false
     this.#handover ??= new Handover(this.#front, this, this.#nodeServer)
-    this.#handover.begin()
+    // A request in many pieces waited for its client, not for earlier requests.
+    this.#handover.begin(this.#pieces < piecesMax ? this.#front.clock.monotonicMs() - this.#input.arrivedAtMs : 0)
     this.#maySkipLine = true
     this.#pieces = 0
     this.#awaitedSinceMs ??= this.#front.clock.monotonicMs()
@@ -282,7 +287,9 @@ export class Connection implements ProtocolConnection, HandoverConnection {
   tick(nowMs: number): void {
     const { socket } = this
     const { headersMs, requestMs, keepAliveMs, idleMs } = this.#timeouts
-    const traffic = socket.bytesRead + socket.bytesWritten - socket.writableLength - queuedBytesOf(socket)
+    const sent = socket.bytesWritten - socket.writableLength - queuedBytesOf(socket)
+    // A client that does not read must not keep its responses in memory by sending single bytes.
+    const traffic = socket.writableLength > 0 ? sent : sent + socket.bytesRead
     if (traffic !== this.#traffic) this.#trafficAtMs = nowMs
     this.#traffic = traffic
     const silentMs = nowMs - this.#trafficAtMs

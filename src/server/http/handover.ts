@@ -91,6 +91,7 @@ export class Handover extends Duplex {
   /** Bytes of the request before its first line break. */
   firstLineBytes = 0
   #isInFirstLine = true
+  #queuedMs = 0
   #bodyBytesLeft = 0
   #hasResponded = false
 
@@ -107,8 +108,9 @@ export class Handover extends Duplex {
     return this.isActive && this.request?.incoming.complete !== true
   }
 
-  /** Gives the next request of the input to Node. */
-  begin(): void {
+  /** Gives the next request of the input to Node. It has waited there for `queuedMs`. */
+  begin(queuedMs: number): void {
+    this.#queuedMs = queuedMs
     this.isActive = true
     this.firstLineBytes = 0
     this.#isInFirstLine = true
@@ -157,14 +159,18 @@ export class Handover extends Duplex {
     // Node found a second request in one piece. It must not run out of order.
     if (this.request !== undefined) return void this.destroy()
     const request = new NodeRequest(this.#front, this.#connection, incoming, response)
+    request.queuedMs = this.#queuedMs
     this.request = request
     this.#front.counters.requestHandedOver()
     const { contentLength = '0', transferEncoding } = request.fields
     this.#bodyBytesLeft = transferEncoding === undefined ? Number(contentLength) : 0
     response.once('finish', () => {
       request.releaseResponse()
-      this.#hasResponded = true
-      if (!this.writableEnded) this.#connection.advance()
+      // One request per iteration, or a pipeline of them would keep all other connections waiting.
+      setImmediate(() => {
+        this.#hasResponded = true
+        if (!this.writableEnded) this.#connection.advance()
+      })
     })
     // Node's parser also accepts the methods of RTSP and HTTP/2, at which fastify would throw.
     if (METHODS.includes(request.method)) return request

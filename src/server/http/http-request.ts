@@ -1,5 +1,5 @@
 /**
- * One request and its response, on either path: fast-request.ts or node-request.ts. All responses
+ * One request and its response, on either path: pipeline.ts or node-request.ts. All responses
  * pass through this class. It ensures that each has a request id and is counted once, and that
  * nothing is written to a closed connection.
  */
@@ -27,6 +27,8 @@ export type RequestConnection = {
   readonly hasEnded: boolean
   /** How long the input may have waited during a pause of this thread, or 0. */
   readonly pausedMs: number
+  /** The Authorization field and the error of the latest token that was refused. */
+  refusedToken: { readonly authorization: string; readonly error: SunwiseError } | undefined
   /** Starts no further request, and closes the connection after the pending responses. */
   dismiss(): void
   /** Whether the connection closes after the pending responses. Decides that during a stop. */
@@ -43,9 +45,11 @@ export abstract class HttpRequest {
   /** Whether the method changes nothing: GET or HEAD. */
   readonly safe: boolean
   readonly startedAtMs: number
+  /** How long the request waited in the input, behind earlier ones, before it was parsed. */
+  queuedMs = 0
   /** Bytes of the body received so far. */
   bytesIn = 0
-  protected readonly connection: RequestConnection
+  readonly connection: RequestConnection
   #bodyBytes = 0
   #responseBytes = 0
   #begun = false
@@ -131,6 +135,11 @@ export abstract class HttpRequest {
     this.failWith('OVERLOADED', slowClientsDetail, 'none')
   }
 
+  /** Refuses a request whose timeout passed while it waited for earlier ones. */
+  failLate(): void {
+    this.failWith('TIMEOUT', 'Earlier requests took until the deadline; send it again', 'none')
+  }
+
   /** Responds with JSON. */
   respondJson(status: number, headers: string[], text: string): void {
     headers.push('Content-Type', 'application/json')
@@ -196,8 +205,9 @@ export abstract class HttpRequest {
 
   /**
    * Starts a write, unless its client may have given it up and written the key elsewhere. That is
-   * so if the client has disconnected, or if a pause of this thread outlasted the request's timeout
-   * (pause-detector.ts). A timeout also drops the requests of the connection that have not started.
+   * so if the client has disconnected, or if its timeout passed behind earlier requests or during a
+   * pause of this thread (pause-detector.ts). The latter also drops the requests of the connection
+   * that have not started.
    */
   unlessAbandoned(proceed: () => void): void {
     const { connection } = this
@@ -207,8 +217,9 @@ export abstract class HttpRequest {
         connection.socket.destroy()
         return this.abandon()
       }
-      const timeoutMs = pausedMs === 0 ? undefined : parseTimeoutMs(/[?&]timeout=([^&]*)/.exec(this.target)?.[1] ?? '')
-      if (pausedMs < (timeoutMs ?? Limits.timeoutMsDefault)) return proceed()
+      const timeoutMs = parseTimeoutMs(/[?&]timeout=([^&]*)/.exec(this.target)?.[1] ?? '') ?? Limits.timeoutMsDefault
+      if (Math.max(pausedMs, this.queuedMs) < timeoutMs) return proceed()
+      if (pausedMs < timeoutMs) return this.failLate()
       connection.dismiss()
       const detail = 'The node was paused past the deadline and did not start the request; send it again'
       this.failWith('TIMEOUT', detail, 'none')

@@ -8,7 +8,9 @@ export class InputQueue {
   /** The oldest chunk. Its unread bytes begin at `start`. */
   chunk: Buffer = empty
   start = 0
-  #later: Buffer[] = []
+  /** When the newest bytes of the oldest chunk arrived. */
+  arrivedAtMs = 0
+  #later: { readonly chunk: Buffer; readonly atMs: number }[] = []
   #laterBytes = 0
 
   get isEmpty(): boolean {
@@ -20,10 +22,12 @@ export class InputQueue {
     return this.#laterBytes
   }
 
-  push(chunk: Buffer): void {
-    if (this.isEmpty) this.chunk = chunk
-    else {
-      this.#later.push(chunk)
+  push(chunk: Buffer, atMs: number): void {
+    if (this.isEmpty) {
+      this.chunk = chunk
+      this.arrivedAtMs = atMs
+    } else {
+      this.#later.push({ chunk, atMs })
       this.#laterBytes += Math.max(chunkBytesMin, chunk.length)
     }
   }
@@ -54,7 +58,9 @@ export class InputQueue {
 
   #takeLater(): Buffer | undefined {
     const next = this.#later.shift()
-    if (next !== undefined) this.#laterBytes -= Math.max(chunkBytesMin, next.length)
-    return next
+    if (next === undefined) return undefined
+    this.#laterBytes -= Math.max(chunkBytesMin, next.chunk.length)
+    this.arrivedAtMs = next.atMs
+    return next.chunk
   }
 }

@@ -28,6 +28,9 @@ const expectedBytesMax = 8 * 1024 * 1024
 /** A larger body is written as it is, instead of being copied next to its headers. */
 const copiedBytesMax = 16 * 1024
 
+/** A shorter wait in the input is not deducted from a request's timeout. */
+const waitMsMin = 20
+
 const closingEnd = 'Connection: close\r\n\r\n'
 
 export type PipelineConnection = RequestConnection & {
@@ -109,6 +112,8 @@ export class Pipeline {
   #queue: FastRequest[] = []
   /** Requests whose responses were written, but are still in this process. */
   #written: FastRequest[] = []
+  /** Calls of `socket.write` whose callback has not run. */
+  #pendingWrites = 0
   #unfinished = 0
   #unfinishedWrites = 0
   #requestBytes = 0
@@ -156,7 +161,8 @@ export class Pipeline {
     this.#requestBytes += request.bytes
     this.#unfinished++
     if (!request.safe) this.#unfinishedWrites++
-    if (request.blockers === 0 && (request.safe || request.isFresh)) return runKeyOperation(request, operation, value)
+    const isOnTime = request.safe || (request.isFresh && request.queuedMs < waitMsMin)
+    if (request.blockers === 0 && isOnTime) return runKeyOperation(request, operation, value)
     // The key of a read is in memory that the next request uses again.
     const kept = { ...operation, key: Buffer.from(operation.key) }
     const start = (): void => this.#startLate(request, kept, value)
@@ -166,10 +172,10 @@ export class Pipeline {
 
   /** The time that a request has waited counts against its timeout. */
   #startLate(request: FastRequest, operation: KeyOperation, value: Buffer | undefined): void {
-    const waitedMs = Math.floor(this.#front.clock.monotonicMs() - request.startedAtMs)
+    const waitedMs = Math.floor(this.#front.clock.monotonicMs() - request.startedAtMs + request.queuedMs)
     const timeoutMs = (operation.options.timeoutMs ?? Limits.timeoutMsDefault) - waitedMs
     if (timeoutMs > 0) runIfStillAllowed(request, { ...operation, options: { ...operation.options, timeoutMs } }, value)
-    else request.failWith('TIMEOUT', 'Earlier requests for this key took until the deadline; send it again', 'none')
+    else request.failLate()
   }
 
   /** Called when a request has its response. */
@@ -250,6 +256,7 @@ export class Pipeline {
         start = end
       }
     }
+    this.#pendingWrites++
     socket.write(output.subarray(start, end), this.#onWritten)
     if (hasLarge) socket.uncork()
     if (socket.writableLength > 0) return
@@ -258,7 +265,7 @@ export class Pipeline {
   }
 
   readonly #onWritten = (): void => {
-    if (this.#written.length === 0 || this.#connection.socket.writableLength > 0) return
+    if (--this.#pendingWrites > 0 || this.#written.length === 0) return
     this.#releaseWritten()
     this.#connection.advance()
   }

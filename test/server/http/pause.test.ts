@@ -1,12 +1,13 @@
 /** Requests that waited in sockets during a stall. Writes of clients that left are not started. */
 import assert from 'node:assert/strict'
 import type { Socket } from 'node:net'
+import { test } from 'node:test'
 import type { EpochMs, MonotonicMs } from '../../../src/base/ids.ts'
 import { Limits } from '../../../src/config.ts'
 import { pauseMsMin } from '../../../src/server/pause-detector.ts'
 import { until, within } from '../../support/wait.ts'
 import { type Start, testEveryPath } from './every-path.ts'
-import { type Harness, statusesOf } from './http-harness.ts'
+import { Harness, statusesOf } from './http-harness.ts'
 
 /** Starts a server whose clock can jump. To the server, a jump looks like a stall. */
 async function startPausable(start: Start): Promise<{ harness: Harness; pause: (ms: number) => void }> {
@@ -133,3 +134,33 @@ testEveryPath(
     assert.equal(harness.coordinator.writes, 0)
   },
 )
+
+test('HttpServer: after a stall, the end of a connection behind many large writes is noticed before they start', async () => {
+  const { harness, pause } = await startPausable((options) => Harness.start(options))
+  await using _ = harness
+  const client = new Client(harness)
+  await client.asks(put('before'), 204)
+  harness.coordinator.writes = 0
+  client.socket.end(['a', 'b', 'c', 'd', 'e'].map((key) => put(key, 'x'.repeat(60_000))).join(''))
+  pause(pauseMsMin)
+  await until('the connection is closed', () => client.isClosed)
+  assert.equal(harness.coordinator.writes, 0)
+})
+
+testEveryPath('HttpServer: a write whose timeout passed behind earlier requests is not applied', async (start) => {
+  const { harness, pause } = await startPausable(start)
+  await using _ = harness
+  const { coordinator } = harness
+  const client = new Client(harness)
+  coordinator.holding = true
+  const health = 'GET /healthz HTTP/1.1\r\n\r\n'
+  client.socket.write(harness.onPath(get('slow')) + health + harness.onPath(put('late?timeout=200ms')))
+  await until('the read runs', () => coordinator.held.length === 1)
+  pause(200)
+  coordinator.holding = false
+  coordinator.held[0]!()
+  await until('all get responses', () => statusesOf(client.text).length === 3)
+  assert.deepEqual(statusesOf(client.text), [404, 200, 504])
+  assert.equal(coordinator.writes, 0)
+  client.socket.destroy()
+})

@@ -347,3 +347,47 @@ test('Every response tells caches to query the server again', async () => {
     [404, 204, 200, 304, 200, 200, 404, 431].map((status) => `${status} no-cache`),
   )
 })
+
+test('A long pipeline of requests for fastify lets the event loop run between them', async () => {
+  let iteration = 0
+  let timer = setImmediate(function count() {
+    iteration++
+    timer = setImmediate(count)
+  })
+  const servedIn = new Set<number>()
+  const liveProblems = (): string[] => {
+    servedIn.add(iteration)
+    return []
+  }
+  await using harness = await Harness.start({ health: { liveProblems, readyProblems: () => [] } })
+  const enough = (text: string): boolean => statusesOf(text).length === 50
+  await harness.raw(['GET /healthz HTTP/1.1\r\n\r\n'.repeat(50)], { enough }).finally(() => clearImmediate(timer))
+  assert.equal(servedIn.size, 50)
+})
+
+test('A client that sends single bytes but never reads is disconnected', async () => {
+  await using harness = await Harness.start({ timeouts: { idleMs: 200, checkMs: 50 } })
+  await harness.call('PUT', '/v1/kv/default/big', { body: Buffer.alloc(1024 * 1024) })
+  const socket = connect(harness.port, '127.0.0.1').pause()
+  let isCut = false
+  socket.on('error', () => {
+    isCut = true
+  })
+  socket.write('GET /v1/kv/default/big HTTP/1.1\r\nHost: localhost\r\n\r\n'.repeat(64))
+  // Too few bytes for the server to stop reading.
+  for (let sent = 0; sent < 50 && !isCut; sent++) {
+    socket.write('G')
+    await new Promise((resolve) => setTimeout(resolve, 100))
+  }
+  socket.destroy()
+  assert.ok(isCut)
+})
+
+test('A pipeline with a wrong token is delayed once, not once for each request', async () => {
+  await using harness = await Harness.start()
+  harness.users.add('root', 'admin')
+  const request = 'GET /v1/kv/default/k HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer wrong\r\n\r\n'
+  // With 50 ms each, these would outlast the time limit of `raw`.
+  const text = await harness.raw([request.repeat(300)], { enough: (received) => statusesOf(received).length === 300 })
+  assert.deepEqual(statusesOf(text), Array(300).fill(401))
+})
