@@ -190,7 +190,10 @@ export class Importer {
         ({ record: { key, value, ttlMs, contentType } }) => new Operation('put', key, value, { ttlMs, contentType }),
       )
       const results = await this.#transport.batch(operations, { signal })
-      return results.map((result) => ('error' in result ? result.error : undefined))
+      const errors = results.map((result) => ('error' in result ? result.error : undefined))
+      // All further records would be refused too.
+      if (errors[0]?.code === 'FORBIDDEN') throw errors[0]
+      return errors
     }
     try {
       const { key, value, ttlMs, contentType } = record

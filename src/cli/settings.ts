@@ -142,7 +142,7 @@ export const SettingTable: { readonly [Name in SettingName]: Setting<SettingValu
     flag: '--data-dir',
     argument: '<directory>',
     env: 'SUNWISE_DATA_DIR',
-    help: 'data directory, created if it does not exist',
+    help: 'data directory of the node',
     expected: 'the path of a directory',
     fallback: undefined,
     parse: (text) => (text === '' || text.includes('\0') ? undefined : text),

@@ -127,6 +127,22 @@ test('Importer stops when the server fails as a whole, and reports where to resu
   assert.equal(importer.resumeAfter, 15)
 })
 
+test('Importer stops at the first batch that its user may not write', async () => {
+  await using server = await FakeServer.start()
+  await using client = new HttpClient({ endpoint: server.origin })
+  let batches = 0
+  server.intercept = (_, response) => {
+    batches++
+    const problem = { code: 'FORBIDDEN', detail: 'No', outcome: 'none', retryable: false }
+    response.writeHead(200, { 'Content-Type': 'application/json' })
+    response.end(JSON.stringify(Array(options.batchRecords).fill({ status: 403, problem })))
+    return true
+  }
+  const importer = new Importer(client, { ...options, concurrency: 1 })
+  await assert.rejects(addAll(importer, numbered(100)), { code: 'FORBIDDEN' })
+  assert.equal(batches, 1)
+})
+
 test('Importer counts a batch without a response as unknown, and does not retry it', async () => {
   await using server = await FakeServer.start()
   await using client = new HttpClient({ endpoint: server.origin })

@@ -14,14 +14,16 @@ export async function userAddCommand(context: CommandContext, name: string): Pro
   const expected = 'monitor, read, write or admin'
   const role = parsedOption(context, 'role', '--role', (text) => roles.find((role) => role === text), expected)
   if (role === undefined) throw new SunwiseError('BAD_CONFIG', `The user needs a --role: ${expected}`)
-  const buckets = parsedOption(
-    context,
-    'buckets',
-    '--buckets',
-    parseBuckets,
-    `comma-separated names of ${bucketNameRule}`,
-  )
+  const given = textOption(context, 'buckets')
+  const expectedBuckets = `'*' or comma-separated names of ${bucketNameRule}`
+  const buckets = given === '*' ? undefined : parsedOption(context, 'buckets', '--buckets', parseBuckets, expectedBuckets)
   await using service = await userServiceOf(context)
+  const users = given === undefined ? rowsOf(await service.list('users'), 'users') : []
+  const limit = users.find((user) => user['name'] === name)?.['buckets']
+  if (Array.isArray(limit)) {
+    const advice = `Add --buckets ${limit.join(',')} to keep that, or --buckets '*' to allow all buckets`
+    throw new SunwiseError('BAD_CONFIG', `The user ${name} is limited to some buckets. ${advice}`)
+  }
   const password = context.options['keepPassword'] === true ? undefined : await readNewPassword(context.terminal, name)
   const result = await service.putUser(name, { role, buckets, password })
   await report(context, result, `user ${name} ${result['created'] === true ? 'added' : 'changed'}`)
