@@ -340,7 +340,10 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
   const asks = 'Asks for the password, or reads standard input'
   addToUsers(user, 'add <name>', `add a user, or replace its role and buckets. ${asks}`, ofUsers('userAddCommand'))
     .option('--role <role>', 'monitor, read, write or admin')
-    .option('--buckets <names>', 'comma-separated buckets that the role is limited to, or * (default for a new user: *)')
+    .option(
+      '--buckets <names>',
+      'comma-separated buckets that the role is limited to, or * (default for a new user: *)',
+    )
     .option('--keep-password', 'keep the password of an existing user')
   addToUsers(user, 'list', 'list the users and their roles', ofUsers('userListCommand'))
   addToUsers(user, 'remove <name>', 'remove a user and revoke its tokens', ofUsers('userRemoveCommand')).alias('delete')

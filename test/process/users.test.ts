@@ -112,7 +112,10 @@ test('Users: a revoked token fails on all nodes when the command returns (slow)'
   assert.equal((await admin('user add app --role monitor', 'app sesame')).errors, 'user app added\n')
   const changed = await admin('user add app --role read --buckets default,carts --keep-password')
   assert.equal(changed.errors, 'user app changed\n')
-  assert.match((await sunwise('user add app --role read --keep-password', '', login)).errors, /is limited to some buckets/)
+  assert.match(
+    (await sunwise('user add app --role read --keep-password', '', login)).errors,
+    /is limited to some buckets/,
+  )
   assert.equal((await admin('user list')).output, 'name  role   buckets\napp   read   carts,default\nroot  admin  *\n')
   assert.equal(await statusAt(servers[2]!, basic('app:app sesame')), 404)
   await admin('user password app', 'new sesame')

@@ -16,7 +16,8 @@ export async function userAddCommand(context: CommandContext, name: string): Pro
   if (role === undefined) throw new SunwiseError('BAD_CONFIG', `The user needs a --role: ${expected}`)
   const given = textOption(context, 'buckets')
   const expectedBuckets = `'*' or comma-separated names of ${bucketNameRule}`
-  const buckets = given === '*' ? undefined : parsedOption(context, 'buckets', '--buckets', parseBuckets, expectedBuckets)
+  const buckets =
+    given === '*' ? undefined : parsedOption(context, 'buckets', '--buckets', parseBuckets, expectedBuckets)
   await using service = await userServiceOf(context)
   const users = given === undefined ? rowsOf(await service.list('users'), 'users') : []
   const limit = users.find((user) => user['name'] === name)?.['buckets']
