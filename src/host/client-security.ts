@@ -4,7 +4,7 @@
  */
 import { SunwiseError } from '../base/errors.ts'
 import { type KeyPairFiles, Limits } from '../config.ts'
-import { isLoopback } from '../server/http/address.ts'
+import { isLoopback } from '../server/address.ts'
 import type { ServerCertificate } from '../server/tls-acceptor.ts'
 import { HostClock } from './os/clock.ts'
 

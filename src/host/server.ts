@@ -5,8 +5,8 @@
  */
 import { setFlagsFromString } from 'node:v8'
 import type { Compression, Durability } from '../config.ts'
+import { probeBind } from '../server/address.ts'
 import { createLoginMemory } from '../server/auth/verified-passwords.ts'
-import { probeBind } from '../server/http/address.ts'
 import { HttpCounters } from '../server/http/counters.ts'
 import { httpLimitsOf } from '../server/http/front.ts'
 import {

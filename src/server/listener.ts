@@ -6,7 +6,7 @@
 import { createServer, type Server, type Socket } from 'node:net'
 import { ByteBudget } from '../base/byte-budget.ts'
 import type { Clock } from '../env.ts'
-import { bindErrorOf } from './http/address.ts'
+import { bindErrorOf } from './address.ts'
 import { PauseDetector } from './pause-detector.ts'
 import type { Protocol, ProtocolConnection } from './protocol.ts'
 import { type ServerCertificate, TlsAcceptor, type TlsProfile } from './tls-acceptor.ts'

@@ -8,8 +8,8 @@ import { SunwiseError } from '../../src/base/errors.ts'
 import { formatAddress, parseAddress, parseBytes } from '../../src/cli/quantity.ts'
 import { isBucketName } from '../../src/cluster/names.ts'
 import { Limits } from '../../src/config.ts'
-import { HostList } from '../../src/server/http/address.ts'
 import { decodeBase64, decodeBase64Url } from '../../src/server/http/base64.ts'
+import { HostList } from '../../src/server/http/host-list.ts'
 import { parseQuery, type QueryName } from '../../src/server/http/query.ts'
 import {
   acceptsLines,

@@ -7,7 +7,7 @@
 import { createSocket } from 'node:dgram'
 import { lookup } from 'node:dns/promises'
 import { SunwiseError } from '../../base/errors.ts'
-import { isLoopback } from '../../server/http/address.ts'
+import { isLoopback } from '../../server/address.ts'
 import { formatPeerAddress, type PeerAddress, parsePeerAddress } from './peer-address.ts'
 
 export type AdvertisedAddress = { readonly listen: PeerAddress; readonly advertise: string }

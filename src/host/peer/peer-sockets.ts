@@ -12,7 +12,7 @@ import {
   TLSSocket,
 } from 'node:tls'
 import { Limits } from '../../config.ts'
-import { bindErrorOf } from '../../server/http/address.ts'
+import { bindErrorOf } from '../../server/address.ts'
 import type { ReloadingCertificate } from '../os/reloading-certificate.ts'
 import { DescriptorGuard } from '../os/resource-limits.ts'
 import { formatPeerAddress, type PeerAddress } from './peer-address.ts'

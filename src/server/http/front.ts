@@ -11,10 +11,10 @@ import type { Clock } from '../../env.ts'
 import type { BucketAdmin, DataRequests } from '../../replication/requests.ts'
 import type { Authenticator } from '../auth/authenticator.ts'
 import type { Listener, ListenerLimits, ListenerLogger } from '../listener.ts'
-import { HostList } from './address.ts'
 import { BudgetQueue } from './budget-queue.ts'
 import type { HttpCounters } from './counters.ts'
 import { HttpCredentials } from './credentials.ts'
+import { HostList } from './host-list.ts'
 
 /** Health of the node. Empty lists mean that it is healthy. */
 export type HealthSource = {

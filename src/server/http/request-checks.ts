@@ -1,8 +1,8 @@
 /** The checks that every request passes on both paths, except health checks and scrapes. */
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
-import { badHost } from './address.ts'
 import { checkUnknownFields } from './field-checks.ts'
+import { badHost } from './host-list.ts'
 import type { HttpRequest } from './http-request.ts'
 
 /**

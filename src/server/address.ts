@@ -1,0 +1,55 @@
+/** Which addresses are local, and the exclusive first bind. */
+import { createServer, isIPv4 } from 'node:net'
+import { SunwiseError } from '../base/errors.ts'
+
+/** Removes brackets and zone from an address and converts it to lower case, for comparison. */
+export function normalAddress(host: string): string {
+  const bare = host.startsWith('[') && host.endsWith(']') ? host.slice(1, -1) : host
+  const zone = bare.indexOf('%')
+  return (zone === -1 ? bare : bare.slice(0, zone)).toLowerCase()
+}
+
+/** Returns whether an address is reachable only from this machine. */
+export function isLoopback(host: string): boolean {
+  const address = normalAddress(host)
+  if (address === 'localhost' || address === '::1') return true
+  const mapped = address.startsWith('::ffff:') ? address.slice(7) : address
+  return isIPv4(mapped) && mapped.startsWith('127.')
+}
+
+/** Returns the error for a failed bind of `host:port`. */
+export function bindErrorOf(host: string, port: number, error: NodeJS.ErrnoException): SunwiseError {
+  if (error.code === 'EADDRINUSE') {
+    const message = `${host}:${port} is in use by another process. Stop that process, or choose another port`
+    return new SunwiseError('ADDRESS_IN_USE', message, { cause: error })
+  }
+  if (error.code === 'EADDRNOTAVAIL') {
+    const message = `${host}:${port} cannot be bound: this machine does not currently have the address`
+    return new SunwiseError('ADDRESS_UNAVAILABLE', message, { cause: error })
+  }
+  if (error.code === 'EAI_AGAIN' || error.code === 'ENOTFOUND') {
+    const message = `${host}:${port} cannot be bound: the name does not currently resolve`
+    return new SunwiseError('ADDRESS_UNAVAILABLE', message, { cause: error })
+  }
+  return new SunwiseError('BAD_CONFIG', `${host}:${port} cannot be bound: ${error.code ?? 'unknown reason'}`, {
+    cause: error,
+  })
+}
+
+/**
+ * Binds `host:port` exclusively, releases it and returns the port. For port 0 that is the one the
+ * system chose. With `reusePort` alone, a second process could silently receive half of the first
+ * one's requests. So probe first, then let the workers share the port. Rejects with an
+ * error of `bindErrorOf`.
+ */
+export function probeBind(host: string, port: number): Promise<number> {
+  return new Promise((resolve, reject) => {
+    const server = createServer()
+    server.once('error', (error) => reject(bindErrorOf(host, port, error)))
+    server.listen({ host, port, exclusive: true }, () => {
+      const address = server.address()
+      const bound = typeof address === 'object' && address !== null ? address.port : port
+      server.close(() => resolve(bound))
+    })
+  })
+}
