@@ -16,6 +16,9 @@ import type { RequestFields } from './request-fields.ts'
 /** Responses up to this size need no reservation of memory. */
 export const smallResponseBytesMax = 4096
 
+/** A shorter wait in the input is not deducted from a request's timeout. */
+export const waitMsMin = 20
+
 /** The error message of a read that is refused for lack of memory for its response. */
 export const slowClientsDetail = 'Too many responses are waiting for slow clients; try again'
 
@@ -217,8 +220,9 @@ export abstract class HttpRequest {
         connection.socket.destroy()
         return this.abandon()
       }
-      const timeoutMs = parseTimeoutMs(/[?&]timeout=([^&]*)/.exec(this.target)?.[1] ?? '') ?? Limits.timeoutMsDefault
-      if (Math.max(pausedMs, this.queuedMs) < timeoutMs) return proceed()
+      // An invalid timeout is refused later.
+      const timeoutMs = parseTimeoutMs(/[?&]timeout=([^&]*)/.exec(this.target)?.[1] ?? '') || Limits.timeoutMsDefault
+      if (Math.max(pausedMs, this.queuedMs < waitMsMin ? 0 : this.queuedMs) < timeoutMs) return proceed()
       if (pausedMs < timeoutMs) return this.failLate()
       connection.dismiss()
       const detail = 'The node was paused past the deadline and did not start the request; send it again'

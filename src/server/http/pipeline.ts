@@ -10,7 +10,7 @@
  */
 import { Limits } from '../../config.ts'
 import type { Front } from './front.ts'
-import { HttpRequest, type RequestConnection } from './http-request.ts'
+import { HttpRequest, type RequestConnection, waitMsMin } from './http-request.ts'
 import { type KeyOperation, runIfStillAllowed, runKeyOperation } from './key-routes.ts'
 import type { RequestHead } from './request-parser.ts'
 
@@ -27,9 +27,6 @@ const unsentBytesMax = 256 * 1024
 const expectedBytesMax = 8 * 1024 * 1024
 /** A larger body is written as it is, instead of being copied next to its headers. */
 const copiedBytesMax = 16 * 1024
-
-/** A shorter wait in the input is not deducted from a request's timeout. */
-const waitMsMin = 20
 
 const closingEnd = 'Connection: close\r\n\r\n'
 
