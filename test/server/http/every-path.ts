@@ -7,22 +7,18 @@ import { Harness, type RequestPath } from './http-harness.ts'
 
 export type Start = (options?: Partial<HttpServerOptions>) => Promise<Harness>
 
-const tls = pemOf(await createCertificate(temporaryDirectory(), 'localhost'))
-
-const paths: Record<string, RequestPath> = {
-  'fast path': { through: 'fast path' },
-  fastify: { through: 'fastify' },
-  'fast path, TLS': { through: 'fast path', tls },
-  'fastify, TLS': { through: 'fastify', tls },
-}
+const certificate = pemOf(await createCertificate(temporaryDirectory(), 'localhost'))
 
 /**
- * Declares a test with one subtest per path. The harness asserts that its path served the requests.
- * A test that needs plain TCP sets `tls` to false.
+ * Declares a test with one subtest per path, and a slow one that repeats them under TLS. The harness
+ * asserts that its path served the requests. A test that needs plain TCP sets `tls` to false.
  */
 export function testEveryPath(title: string, body: (start: Start) => Promise<void>, { tls = true } = {}): void {
-  test(title, async (context) => {
-    for (const [name, path] of Object.entries(paths))
-      if (tls || path.tls === undefined) await context.test(name, () => body((options) => Harness.start(options, path)))
-  })
+  const declare = (name: string, transport: Pick<RequestPath, 'tls'>): void =>
+    void test(name, async (context) => {
+      for (const through of ['fast path', 'fastify'] as const)
+        await context.test(through, () => body((options) => Harness.start(options, { through, ...transport })))
+    })
+  declare(title, {})
+  if (tls) declare(`${title}, under TLS (slow)`, { tls: certificate })
 }
