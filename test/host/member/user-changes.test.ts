@@ -8,8 +8,11 @@ import type { Metadata } from '../../../src/cluster/topology/topology.ts'
 import type { UserChange, UserChangeResult } from '../../../src/cluster/topology/users.ts'
 import { ControlClient, changeClusterIn } from '../../../src/host/directory/control-socket.ts'
 import { MetadataRegistry } from '../../../src/host/metadata-registry.ts'
+import { NodeHost } from '../../../src/host/node-host.ts'
 import { HostCatalog } from '../../../src/host/os/catalog.ts'
+import type { AdminRequest } from '../../../src/host/threads/messages.ts'
 import { Channel } from '../../../src/replication/replica/peer-network.ts'
+import { hashPassword } from '../../../src/server/auth/passwords.ts'
 import { createToken } from '../../../src/server/auth/tokens.ts'
 import { requestAt } from '../../process/server-process.ts'
 import { until } from '../../support/wait.ts'
@@ -142,5 +145,23 @@ test('A node with an admin file gives its admin to an open cluster, and is never
     assert.equal(await fixture.status('b'), 401)
     return (await fixture.status('a')) === 401
   })
+  assert.equal(await fixture.status('a', root), 200)
+})
+
+test('A request that an open store accepted gets no token of the first admin (slow)', async (context) => {
+  await using fixture = new UsersFixture()
+  const server = await fixture.start('a', [])
+  await server.joined
+  const passwordHash = await hashPassword('open sesame')
+  const { admin } = NodeHost.prototype
+  // The admin is added while the request is on its way to the node thread.
+  async function overtaken(this: NodeHost, request: AdminRequest): Promise<unknown> {
+    await this.metadata.changeUsers({ type: 'putUser', name: 'root', role: 'admin', buckets: undefined, passwordHash })
+    return admin.call(this, request)
+  }
+  context.mock.method(NodeHost.prototype, 'admin', overtaken)
+  const json = { 'Content-Type': 'application/json' }
+  const { status } = await requestAt(server.address.port, false, 'POST', '/v1/tokens', '{"user":"root"}', json)
+  assert.equal(status, 409)
   assert.equal(await fixture.status('a', root), 200)
 })
