@@ -1,15 +1,15 @@
 /**
- * Decides what protects the address for clients. An address that other machines can reach needs TLS
- * and users, unless the operator gives `--insecure`. No flag turns off users that exist.
+ * Decides what protects the addresses for clients. If other machines can reach one of them, all
+ * need TLS and users, unless the operator gives `--insecure`. No flag turns off users that exist.
  */
 import { SunwiseError } from '../base/errors.ts'
 import { type KeyPairFiles, Limits } from '../config.ts'
 import { isLoopback } from '../server/address.ts'
+import { type Addresses, listenersOf } from '../server/protocols.ts'
 import type { ServerCertificate } from '../server/tls-acceptor.ts'
 import { HostClock } from './os/clock.ts'
 
-export type ClientSecurity = {
-  readonly http: { readonly host: string }
+export type ClientSecurity = Addresses<{ readonly host: string }> & {
   /** Turns on TLS for clients. */
   readonly tls?: KeyPairFiles | undefined
   /** Clients come through a proxy that ends TLS. The server then needs users, even on loopback. */
@@ -18,23 +18,31 @@ export type ClientSecurity = {
   readonly insecure: boolean
 }
 
+/** Returns the first host of a listener that other machines can reach. */
+function exposedHostOf(security: ClientSecurity): string | undefined {
+  return listenersOf(security).find(({ host }) => !isLoopback(host))?.host
+}
+
 /** Returns whether the server may serve everybody while its store has no users. */
-export function allowsOpenStore({ http, behindTlsProxy, insecure }: ClientSecurity): boolean {
-  return insecure || (isLoopback(http.host) && behindTlsProxy !== true)
+export function allowsOpenStore(security: ClientSecurity): boolean {
+  return security.insecure || (exposedHostOf(security) === undefined && security.behindTlsProxy !== true)
 }
 
 /** @throws SunwiseError `ADDRESS_REFUSED` if passwords and data would cross the network in clear */
-export function checkEncryption({ http, tls, behindTlsProxy, insecure }: ClientSecurity): void {
-  if (insecure || isLoopback(http.host) || tls !== undefined || behindTlsProxy === true) return
+export function checkEncryption(security: ClientSecurity): void {
+  const { tls, behindTlsProxy, insecure } = security
+  const host = exposedHostOf(security)
+  if (insecure || host === undefined || tls !== undefined || behindTlsProxy === true) return
   throw new SunwiseError(
     'ADDRESS_REFUSED',
-    `Other machines can reach ${http.host}, so it needs TLS: give --tls-cert and --tls-key from "sunwise cert", or --behind-tls-proxy if a proxy ends TLS, or --insecure in a lab`,
+    `Other machines can reach ${host}, so it needs TLS: give --tls-cert and --tls-key from "sunwise cert", or --behind-tls-proxy if a proxy ends TLS, or --insecure in a lab`,
   )
 }
 
 /** Returns the error for a server that must not be open, and has no users. */
-export function usersNeeded({ http }: ClientSecurity): SunwiseError {
-  const reach = isLoopback(http.host) ? 'A proxy exposes this server' : `Other machines can reach ${http.host}`
+export function usersNeeded(security: ClientSecurity): SunwiseError {
+  const host = exposedHostOf(security)
+  const reach = host === undefined ? 'A proxy exposes this server' : `Other machines can reach ${host}`
   const message = `${reach}, so it needs users: give the first admin with --admin-file, or --insecure in a lab`
   return new SunwiseError('ADDRESS_REFUSED', message)
 }

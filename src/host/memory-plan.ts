@@ -15,8 +15,8 @@ const segmentsMin = 8
  * large. With 64 MiB, the throughput of batches is a third higher than with 24. Single requests
  * hardly benefit.
  */
-export function youngHeapMiB({ memoryBytes, shards }: Memory, servesHttp: boolean): number {
-  return servesHttp ? Math.min(64, Math.max(24, Math.round(memoryBytes / shards / 2 ** 24))) : 12
+export function youngHeapMiB({ memoryBytes, shards }: Memory, listens: boolean): number {
+  return listens ? Math.min(64, Math.max(24, Math.round(memoryBytes / shards / 2 ** 24))) : 12
 }
 
 /** Returns a shard's share of the memory that ring buffers and jobs leave free. */

@@ -19,7 +19,6 @@ import { type Config, shardHeapBytesMax } from '../config.ts'
 import type { Catalog } from '../env.ts'
 import { readResyncList } from '../replication/repair/resync-list.ts'
 import { SharedRouting } from '../replication/replica/shared-routing.ts'
-import type { ListenOptions } from '../server/listener.ts'
 import type { ServerCertificate } from '../server/tls-acceptor.ts'
 import type { ActorId } from '../storage/log/log-control.ts'
 import { segmentsOnDisk } from '../storage/log/log-recovery.ts'
@@ -63,8 +62,8 @@ import { JobPool } from './threads/job-pool.ts'
 import type {
   AdminRequest,
   FromThread,
-  HttpInit,
   MemberInit,
+  ServingInit,
   ShardInit,
   ThreadInit,
   ToThread,
@@ -77,10 +76,9 @@ import { applicationThread, type Link, threadOfShard } from './threads/thread-li
 
 export type NodeHostOptions = {
   readonly config: Config
-  readonly http: Omit<HttpInit, 'nodeId' | 'counters'> | undefined
-  /**
-   * The node thread listens for HTTP (cluster-member.ts) instead of the workers. Default: false.
-   */
+  /** Left out if the node has no listeners. */
+  readonly serving?: Omit<ServingInit, 'nodeId'>
+  /** The node thread listens (cluster-member.ts) instead of the workers. Default: false. */
   readonly listensItself?: boolean
   /**
    * Whether a thread 0 joins the ring buffers: the application's thread of an embedded store, or
@@ -116,7 +114,6 @@ export class NodeHost {
   #slowReads = 0
   /** Seed of the hash tables in memory. */
   readonly hashSeed = { low: randomBytes(4).readUInt32LE(), high: randomBytes(4).readUInt32LE() }
-  readonly #httpCounters: readonly SharedArrayBuffer[]
   readonly #threads: ShardThreads
   readonly #workers = new ShardWorkers({
     createMemory: (shard) => this.#createMemory(shard),
@@ -149,7 +146,6 @@ export class NodeHost {
     actor: ActorRow,
     isActorKept: boolean,
     logRow: LogRow,
-    httpCounters: readonly SharedArrayBuffer[],
     threads: ShardThreads,
   ) {
     this.#options = options
@@ -162,7 +158,6 @@ export class NodeHost {
     const mayBeStale = options.isMember === true && isActorKept
     this.#actor = new RunActor(record, actor, mayBeStale, (message) => this.#workers.broadcast(message))
     this.#logRow = logRow
-    this.#httpCounters = httpCounters
     this.#threads = threads
     this.#jobs = new JobPool(lock.directory)
     this.#diskMonitor = this.#makeDiskWatch()
@@ -178,13 +173,13 @@ export class NodeHost {
    * Opens the directory and starts all shards. Rejects with a coded error, and then nothing stays
    * running or locked.
    */
-  static async start(options: NodeHostOptions, httpCounterBytes: number): Promise<NodeHost> {
+  static async start(options: NodeHostOptions): Promise<NodeHost> {
     const { config } = options
     makeDirectory(config.directory)
     refuseBackups(config.directory)
     const lock = await acquireDirectoryLock(config.directory)
     const threads = new ShardThreads({
-      maxYoungGenerationSizeMb: youngHeapMiB(config, options.http !== undefined && options.listensItself !== true),
+      maxYoungGenerationSizeMb: youngHeapMiB(config, options.serving !== undefined && options.listensItself !== true),
       maxOldGenerationSizeMb: shardHeapBytesMax(config) / 2 ** 20,
     })
     threads.prepare(config.shards)
@@ -208,9 +203,8 @@ export class NodeHost {
       if (options.salvage) {
         await salvageTables(catalog, disk, logRow.shards, options.log)
       }
-      const counters = Array.from({ length: logRow.shards }, () => new SharedArrayBuffer(Math.max(8, httpCounterBytes)))
       const isActorKept = before?.low === actor.low && before.high === actor.high
-      node = new NodeHost(options, lock, catalog, record, identity, actor, isActorKept, logRow, counters, threads)
+      node = new NodeHost(options, lock, catalog, record, identity, actor, isActorKept, logRow, threads)
       node.#mayLackWrites = before !== undefined && !isActorKept
       await node.metadata.ensureDefaultBucket()
       // The control socket opens before the member starts. Its cluster would undo a local change.
@@ -256,10 +250,10 @@ export class NodeHost {
     return this.#workers.crashes
   }
 
-  /** HTTP settings for the threads that listen. */
-  get http(): HttpInit | undefined {
-    const { http } = this.#options
-    return http && { ...http, nodeId: this.identity.nodeId, counters: this.#httpCounters }
+  /** Settings for the threads that listen. */
+  get serving(): ServingInit | undefined {
+    const { serving } = this.#options
+    return serving && { ...serving, nodeId: this.identity.nodeId }
   }
 
   /** Reasons to send requests to another node. Empty when all shards serve. */
@@ -456,12 +450,9 @@ export class NodeHost {
     })
   }
 
-  /**
-   * Makes every worker listen on an address that is known to be free. Only one worker listens if
-   * the system cannot share a port.
-   */
-  listen(where: ListenOptions): Promise<void> {
-    return this.#workers.listen(where)
+  /** See `ShardWorkers.listen`. */
+  listen(certificate: ServerCertificate | undefined): Promise<void> {
+    return this.#workers.listen(certificate)
   }
 
   /** Makes the workers use another certificate for new connections of clients. */
@@ -535,7 +526,6 @@ export class NodeHost {
 
   #startThread(shard: ShardWorker, links: readonly Link[]): Worker {
     const { config } = this.#options
-    const http = this.#options.listensItself === true ? undefined : this.http
     const data: WorkerData = {
       init: this.#init(threadOfShard(shard.shard), links),
       shard: {
@@ -554,7 +544,7 @@ export class NodeHost {
         syncedEnd: this.#record.cleanEnds(this.#logRow.generation)?.[shard.shard],
         tables: this.#tablesOf(shard.shard),
         resyncList: readResyncList(this.#catalog).filter((each) => shardOfPartition(each, this.shards) === shard.shard),
-        http,
+        serving: this.#options.listensItself === true ? undefined : this.serving,
       },
     }
     shard.metadataTaken = this.#metadataBroadcast.version

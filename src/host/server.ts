@@ -1,14 +1,15 @@
 /**
- * A server: a node that listens for HTTP. Its shard workers listen, or the node thread if the node
- * is a cluster member with one shard. The caller's thread, normally the main thread, becomes the
- * node thread.
+ * A server: a node with a list of listeners for clients. Its shard workers listen, or the node
+ * thread if the node is a cluster member with one shard. The caller's thread, normally the main
+ * thread, becomes the node thread.
  */
 import { setFlagsFromString } from 'node:v8'
 import type { Compression, Durability } from '../config.ts'
 import { probeBind } from '../server/address.ts'
 import { createLoginMemory } from '../server/auth/verified-passwords.ts'
 import { HttpCounters } from '../server/http/counters.ts'
-import { httpLimitsOf } from '../server/http/front.ts'
+import { listenersOf } from '../server/protocols.ts'
+import { serverLimitsOf } from '../server/services.ts'
 import {
   allowsOpenStore,
   type ClientSecurity,
@@ -106,33 +107,37 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
   // After one burst, V8 would allocate all later request objects in the old generation, where they
   // keep garbage alive. The embedded library does not set this, because it does not own its process.
   setFlagsFromString('--no-allocation-site-pretenuring')
-  const { host } = options.http
   checkEncryption(options)
   const certificate = options.tls && (await readClientCertificate(options.tls, options.log))
-  // Binds the port exclusively first. With SO_REUSEPORT alone, a second process could share the
+  // Binds each port exclusively first. With SO_REUSEPORT alone, a second process could share the
   // port and silently receive half of the requests.
-  const port = await probeBind(host, options.http.port)
+  const listeners = listenersOf<ServerOptions['http']>(options)
+  for (const [index, each] of listeners.entries())
+    listeners[index] = { ...each, port: await probeBind(each.host, each.port) }
+  // Commands reach a node over HTTP.
+  const { host, port } = listeners.find(({ protocol }) => protocol === 'http')!
+  const initCommand = initCommandOf({ host, port }, certificate !== undefined)
   const config = configOf(options)
   const listensItself = options.cluster !== undefined && config.shards === 1
-  const node = await NodeHost.start(
-    {
-      config,
-      http: {
-        limits: httpLimitsOf(config),
-        allowedHosts: options.allowedHosts ?? [],
-        allowsOpenStore: allowsOpenStore(options),
-        loginMemory: createLoginMemory(),
-        warmUpMs: options.warmUpMs ?? 0,
-      },
-      listensItself,
-      frontEnd: options.cluster !== undefined,
-      isMember: options.cluster !== undefined,
-      salvage: options.salvage ?? false,
-      log: options.log,
-      onFatal: options.onFatal,
+  const node = await NodeHost.start({
+    config,
+    serving: {
+      listeners,
+      initCommand,
+      counters: Array.from({ length: config.shards }, () => new SharedArrayBuffer(HttpCounters.bytes)),
+      limits: serverLimitsOf(config),
+      allowedHosts: options.allowedHosts ?? [],
+      allowsOpenStore: allowsOpenStore(options),
+      loginMemory: createLoginMemory(),
+      warmUpMs: options.warmUpMs ?? 0,
     },
-    HttpCounters.bytes,
-  )
+    listensItself,
+    frontEnd: options.cluster !== undefined,
+    isMember: options.cluster !== undefined,
+    salvage: options.salvage ?? false,
+    log: options.log,
+    onFatal: options.onFatal,
+  })
   let member: ClusterMember | undefined
   let stopWatching: (() => void) | undefined
   const isLocked = (): boolean => !allowsOpenStore(options) && !node.metadata.hasUsers
@@ -147,11 +152,10 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
     if (isLocked() && !joins) throw usersNeeded(options)
     if (cluster !== undefined) {
       const { ClusterMember } = await import('./member/cluster-member.ts')
-      const initCommand = initCommandOf({ host, port }, certificate !== undefined)
       member = await ClusterMember.start({ ...cluster, initCommand, host: node, config, log, onFatal })
     }
     const serving = listensItself ? member! : node
-    await serving.listen({ host, port, certificate: certificate?.current() })
+    await serving.listen(certificate?.current())
     stopWatching = certificate?.watch((changed) => serving.setCertificate(changed))
     member?.joined.then(
       () => isLocked() && log(lacksUsers),

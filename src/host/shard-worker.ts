@@ -1,6 +1,6 @@
 /**
- * Entry point of a shard worker: one shard, a coordinator and, in a server, an HTTP listener. Every
- * event of the thread ends in an iteration of its loop. An iteration drains the ring buffers,
+ * Entry point of a shard worker: one shard, a coordinator and, in a server, listeners for clients.
+ * Every event of the thread ends in an iteration of its loop. An iteration drains the ring buffers,
  * flushes the shard and publishes the responses.
  */
 
@@ -9,8 +9,7 @@ import { parentPort, workerData } from 'node:worker_threads'
 import { assert } from '../base/assert.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { partitionOfSlot } from '../cluster/slots.ts'
-import type { HttpServer } from '../server/http/server.ts'
-import type { ListenAddress, ListenOptions } from '../server/listener.ts'
+import { protocols } from '../server/protocols.ts'
 import { Shard } from '../shard/shard.ts'
 import { isRetired, type KnownBuckets, retiresMore } from '../storage/known-buckets.ts'
 import type { ActorId } from '../storage/log/log-control.ts'
@@ -23,10 +22,11 @@ import { GroupCommit } from './os/group-commit.ts'
 import { nativeCrc32, zstd } from './os/native-codecs.ts'
 import { HostRandom } from './os/random.ts'
 import { runDelayFile } from './os/run-delay.ts'
+import type { ThreadListeners } from './thread-listeners.ts'
 import type {
   ErrorMessage,
   FromThread,
-  HttpInit,
+  ListenMode,
   ThreadInit,
   ToThread,
   WorkerData,
@@ -50,8 +50,9 @@ const describe = (error: unknown): ErrorMessage =>
     ? { code: error.code, message: error.message }
     : { code: 'INTERNAL', message: error instanceof Error ? (error.stack ?? error.message) : String(error) }
 
-/** Loads while the log is read. Embedded stores do not load it. */
-const threadHttp = own.http === undefined ? undefined : import('./thread-http.ts')
+/** Loads while the log is read, and so do the protocols. Embedded stores load none of it. */
+const listenerCode = own.serving && import('./thread-listeners.ts')
+for (const { protocol } of own.serving?.listeners ?? []) void protocols[protocol]()
 
 function knownBuckets(init: Pick<ThreadInit, 'buckets' | 'bucketsBelow'>): KnownBuckets {
   return { live: new Set(init.buckets.map((bucket) => bucket.id as number)), below: init.bucketsBelow }
@@ -60,7 +61,7 @@ function knownBuckets(init: Pick<ThreadInit, 'buckets' | 'bucketsBelow'>): Known
 const memory = init.memories[own.shard]!
 const control = new Int32Array(memory.control)
 Atomics.store(control, ControlWord.runDelayFile, runDelayFile())
-// HTTP responses need Buffers. Small ones come from Node's pool.
+// Responses to clients need Buffers. Small ones come from Node's pool.
 const runtime = new ThreadRuntime(init, post, Buffer.allocUnsafe)
 if (init.member !== undefined) {
   const sharedStatus = new SharedStatus(init.member.status)
@@ -68,7 +69,7 @@ if (init.member !== undefined) {
 }
 let buckets = knownBuckets(init)
 const controls = init.memories.map((shared) => new Int32Array(shared.control))
-let httpServer: HttpServer | undefined
+let listeners: ThreadListeners | undefined
 /** Settles when the attempt to listen has ended. */
 let listening: Promise<void> | undefined
 let closing: (() => void) | undefined
@@ -203,22 +204,19 @@ shard.store.recover(
   },
 )
 
-/** Starts the HTTP listener. */
-async function listen(
-  http: HttpInit,
-  where: ListenOptions,
-): Promise<{ readonly server: HttpServer; readonly address: ListenAddress }> {
-  const { startThreadHttp } = await threadHttp!
-  return startThreadHttp(
+async function listen(mode: ListenMode): Promise<ThreadListeners> {
+  assert(own.serving !== undefined, 'The workers of this node must serve clients')
+  const { startListeners } = await listenerCode!
+  return startListeners(
     {
-      http,
-      listener: own.shard,
+      serving: own.serving,
+      thread: own.shard,
       runtime,
       statusMemory: init.member?.status,
       controls: () => controls,
       report: (message) => post({ type: 'problem', error: { code: 'INTERNAL', message } }),
     },
-    where,
+    mode,
   )
 }
 
@@ -250,20 +248,19 @@ port.on('message', (message: ToThread) => {
       if (Atomics.load(control, ControlWord.state) === ShardState.up) shard.store.changeActor(nextActor)
       return
     case 'listen':
-      assert(own.http !== undefined, 'The workers of this node must serve HTTP')
-      listening = listen(own.http, message).then(
-        ({ server, address }) => {
-          httpServer = server
-          post({ type: 'listening', port: address.port, reusePort: address.reusePort })
+      listening = listen(message).then(
+        (started) => {
+          listeners = started
+          post({ type: 'listening', reusePort: started.reusePort })
         },
         (error: unknown) => post({ type: 'listenFailed', error: describe(error) }),
       )
       return
     case 'certificate':
-      void listening?.then(() => httpServer?.setCertificate(message.certificate))
+      void listening?.then(() => listeners?.setCertificate(message.certificate))
       return
     case 'drain':
-      ;(httpServer?.drain(message.graceMs) ?? Promise.resolve()).then(
+      ;(listeners?.drain(message.graceMs) ?? Promise.resolve()).then(
         () => post({ type: 'drained' }),
         (error: unknown) => post({ type: 'failed', error: describe(error) }),
       )

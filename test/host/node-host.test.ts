@@ -22,17 +22,13 @@ function start(
   onFatal: (error: Error) => void = (error) => assert.fail(error),
 ): Promise<NodeHost> {
   const config: Config = { ...ConfigDefaults, directory, shards: 1, memoryBytes: 96 * MiB, ...changes }
-  return NodeHost.start(
-    {
-      config,
-      http: undefined,
-      frontEnd: false,
-      salvage: false,
-      log: (line) => log.push(line),
-      onFatal,
-    },
-    64,
-  )
+  return NodeHost.start({
+    config,
+    frontEnd: false,
+    salvage: false,
+    log: (line) => log.push(line),
+    onFatal,
+  })
 }
 
 /** Reads the catalog rows of a stopped node. */
@@ -51,7 +47,7 @@ test('NodeHost.start() creates a private directory and starts all shards', async
   assert.equal(node.shards, 2)
   assert.equal(statSync(directory).mode & 0o777, 0o700)
   assert.equal(node.memories.length, 2)
-  assert.equal(node.http, undefined)
+  assert.equal(node.serving, undefined)
   assert.deepEqual(node.problems, [])
   assert.equal(node.crashes, 0)
   assert.deepEqual(readdirSync(join(directory, 'log', '1')).sort(), ['0', '1'])

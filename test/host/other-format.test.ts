@@ -59,14 +59,14 @@ async function setFormat(directory: string, format: number): Promise<void> {
 test('A data directory of an older or newer format is refused everywhere, and stays unchanged', async () => {
   const directory = await newDataDirectory('data')
   const config = { ...ConfigDefaults, directory, shards: 2, memoryBytes: 2 * memory }
-  const start = { config, http: undefined, frontEnd: false, salvage: false, log: assert.fail, onFatal: assert.fail }
+  const start = { config, frontEnd: false, salvage: false, log: assert.fail, onFatal: assert.fail }
   for (const format of otherFormats) {
     await setFormat(directory, format)
     const before = contentOf(directory)
     const refusal = refusalOf(format)
-    await assert.rejects(NodeHost.start(start, 64), refusal)
-    await assert.rejects(NodeHost.start({ ...start, salvage: true }, 64), refusal)
-    await assert.rejects(NodeHost.start({ ...start, isMember: true }, 64), refusal)
+    await assert.rejects(NodeHost.start(start), refusal)
+    await assert.rejects(NodeHost.start({ ...start, salvage: true }), refusal)
+    await assert.rejects(NodeHost.start({ ...start, isMember: true }), refusal)
     await assert.rejects(open({ dir: directory }), refusal)
     await assert.rejects(checkDirectory(directory, onProgress), refusal)
     const backups = join(root, 'never')

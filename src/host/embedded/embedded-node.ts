@@ -26,10 +26,7 @@ type Running = { readonly node: NodeHost; readonly member: ClusterMember | undef
 
 async function begin({ config, cluster }: EmbeddedData): Promise<Running> {
   const isMember = cluster !== undefined
-  const node = await NodeHost.start(
-    { config, http: undefined, frontEnd: true, isMember, salvage: false, log, onFatal },
-    0,
-  )
+  const node = await NodeHost.start({ config, frontEnd: true, isMember, salvage: false, log, onFatal })
   try {
     return { node, member: isMember ? await beginMember(node, config, cluster) : undefined }
   } catch (error) {

@@ -38,14 +38,13 @@ import {
   type Peer,
   type Respond,
 } from '../../replication/replica/peer-network.ts'
-import type { HttpServer } from '../../server/http/server.ts'
-import type { ListenOptions } from '../../server/listener.ts'
 import type { ServerCertificate } from '../../server/tls-acceptor.ts'
 import { ControlWord, WriteRefusal } from '../../storage/shard-memory.ts'
 import type { Decision } from '../metadata-registry.ts'
 import type { NodeHost } from '../node-host.ts'
 import { HostClock } from '../os/clock.ts'
 import { HostRandom } from '../os/random.ts'
+import type { ThreadListeners } from '../thread-listeners.ts'
 import type { FromThread, ToThread } from '../threads/messages.ts'
 import { endingOnBugs, type NodeCall, requestServer } from '../threads/request-link.ts'
 import { errorMessageOf } from '../threads/thread-errors.ts'
@@ -153,8 +152,8 @@ export class ClusterMember {
   #nextStatusMs = 0
   readonly #moves = new MoveMonitor()
   readonly #admin: ClusterAdmin
-  /** Set if this thread listens for HTTP. */
-  #http: HttpServer | undefined
+  /** Set if this thread listens for clients. */
+  #listeners: ThreadListeners | undefined
   readonly #lifecycle: MemberLifecycle
   #metadata: Metadata | undefined
   /** Resolves when the catalog has `#metadata` and all threads use it. */
@@ -328,32 +327,31 @@ export class ClusterMember {
   }
 
   /**
-   * Serves HTTP on the node thread. With a single shard, a listening worker would pass most
+   * Serves clients on the node thread. With a single shard, a listening worker would pass most
    * requests to this thread anyway. Requests survive a crash of the shard, because other replicas
    * respond to them.
    */
-  async listen(where: ListenOptions): Promise<void> {
+  async listen(certificate: ServerCertificate | undefined): Promise<void> {
     const { host: node } = this.#options
-    const { http, statusMemory } = node
-    assert(http !== undefined, 'The node must serve HTTP')
+    const { serving, statusMemory } = node
+    assert(serving !== undefined, 'The node must serve clients')
     const controls = (): readonly Int32Array[] => node.memories.map(({ control }) => new Int32Array(control))
-    const { startThreadHttp } = await import('../thread-http.ts')
-    const { server } = await startThreadHttp(
-      { http, listener: 0, runtime: this.#runtime, statusMemory, controls, report: this.#options.log },
-      where,
+    const { startListeners } = await import('../thread-listeners.ts')
+    this.#listeners = await startListeners(
+      { serving, thread: 0, runtime: this.#runtime, statusMemory, controls, report: this.#options.log },
+      { certificate },
     )
-    this.#http = server
   }
 
   /** Uses another certificate for new connections of clients. */
   setCertificate(certificate: ServerCertificate): void {
-    this.#http?.setCertificate(certificate)
+    this.#listeners?.setCertificate(certificate)
   }
 
-  /** Stops accepting HTTP requests. Resolves when the open ones have ended, or after `graceMs`. */
+  /** Stops accepting requests. Resolves when the open ones have ended, or after `graceMs`. */
   async drain(graceMs: number): Promise<void> {
     this.announceStop()
-    await this.#http?.drain(graceMs)
+    await this.#listeners?.drain(graceMs)
   }
 
   /**
@@ -368,7 +366,7 @@ export class ClusterMember {
 
   /** Stops the member after responding to open requests. Requests that take too long time out. */
   async close(): Promise<void> {
-    await this.#http?.drain(0)
+    await this.#listeners?.drain(0)
     if (!this.#isStopAnnounced) {
       this.announceStop()
       // Gives other nodes time to learn of the stop, and earlier messages time to arrive.

@@ -11,8 +11,9 @@ import type { UserChange, UserSet } from '../../cluster/topology/users.ts'
 import type { Compression, Durability } from '../../config.ts'
 import type { CatalogEdit } from '../../env.ts'
 import type { Bucket } from '../../replication/requests.ts'
-import type { HttpLimits } from '../../server/http/front.ts'
 import type { ListenOptions } from '../../server/listener.ts'
+import type { ProtocolName } from '../../server/protocols.ts'
+import type { ServerLimits } from '../../server/services.ts'
 import type { ServerCertificate } from '../../server/tls-acceptor.ts'
 import type { PinnedShard } from '../../storage/file-pin.ts'
 import type { LogPosition, LogSecret } from '../../storage/log/log-group.ts'
@@ -79,7 +80,8 @@ export type ShardInit = {
   }
   /** Partitions of this shard that may lack writes known to other nodes. */
   readonly resyncList: readonly number[]
-  readonly http: HttpInit | undefined
+  /** Undefined if the worker does not listen. */
+  readonly serving: ServingInit | undefined
 }
 
 /** Shared memory in which the node thread shows the state of the cluster to all workers. */
@@ -90,12 +92,16 @@ export type MemberInit = {
   readonly replicas: SharedArrayBuffer
 }
 
-/** HTTP settings of a worker. */
-export type HttpInit = {
+/** Settings of a thread that listens for clients. */
+export type ServingInit = {
+  /** The ports are known to be free. */
+  readonly listeners: readonly { readonly protocol: ProtocolName; readonly host: string; readonly port: number }[]
+  /** The command that founds a cluster at this node, for messages. */
+  readonly initCommand: string
   readonly nodeId: string
-  readonly limits: HttpLimits
+  readonly limits: ServerLimits
   readonly allowedHosts: readonly string[]
-  /** Shared memory of the HTTP counters, one per shard worker. */
+  /** Shared memory of the counters, one per shard worker. */
   readonly counters: readonly SharedArrayBuffer[]
   /** Shared memory of the authenticators. */
   readonly loginMemory: SharedArrayBuffer
@@ -104,6 +110,9 @@ export type HttpInit = {
   /** Time for the warm-up of a listener. 0 for none. */
   readonly warmUpMs: number
 }
+
+/** How all listeners of a thread listen. */
+export type ListenMode = Pick<ListenOptions, 'reusePort' | 'certificate'>
 
 /** What the thread of a shard is created with. Its `WorkerData` comes later, through `data`. */
 export type WorkerStart = { readonly shard: number; readonly data: MessagePort }
@@ -134,7 +143,7 @@ export type ToThread =
       readonly error: ErrorMessage | undefined
       readonly orphans: readonly string[]
     }
-  | ({ readonly type: 'listen' } & ListenOptions)
+  | ({ readonly type: 'listen' } & ListenMode)
   | { readonly type: 'certificate'; readonly certificate: ServerCertificate }
   | { readonly type: 'drain'; readonly graceMs: number }
   | { readonly type: 'close' }
@@ -165,7 +174,7 @@ export type FromThread =
    * here.
    */
   | { readonly type: 'actorIsStale'; readonly low: number; readonly high: number }
-  | { readonly type: 'listening'; readonly port: number; readonly reusePort: boolean }
+  | { readonly type: 'listening'; readonly reusePort: boolean }
   | { readonly type: 'listenFailed'; readonly error: ErrorMessage }
   | { readonly type: 'drained' }
   | { readonly type: 'pinned'; readonly error: ErrorMessage | undefined; readonly pinned: PinnedShard | undefined }

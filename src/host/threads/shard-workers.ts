@@ -13,7 +13,6 @@ import type { Worker } from 'node:worker_threads'
 import { SunwiseError } from '../../base/errors.ts'
 import { createRing } from '../../base/ring-buffer.ts'
 import { Limits } from '../../config.ts'
-import type { ListenOptions } from '../../server/listener.ts'
 import type { ServerCertificate } from '../../server/tls-acceptor.ts'
 import type { PinnedShard } from '../../storage/file-pin.ts'
 import type { LogPosition } from '../../storage/log/log-group.ts'
@@ -23,7 +22,7 @@ import { isShortage } from '../os/resource-limits.ts'
 import { runDelayMs } from '../os/run-delay.ts'
 import { createBellPorts } from './doorbell.ts'
 import { HangDetector } from './hang-detector.ts'
-import type { FromThread, ToThread } from './messages.ts'
+import type { FromThread, ListenMode, ToThread } from './messages.ts'
 import { PendingMessages } from './pending-messages.ts'
 import { errorOf, workerFailure } from './thread-errors.ts'
 import { applicationThread, type Link, threadOfShard } from './thread-links.ts'
@@ -82,7 +81,7 @@ export class ShardWorkers {
   readonly #awaited = new PendingMessages()
   #frontEnd: Mailbox | undefined
   #application: Mailbox | undefined
-  #listen: ListenOptions | undefined
+  #listen: ListenMode | undefined
   readonly #crashTimesMs: number[] = []
   #lastCheckMs = 0
   #isStopping = false
@@ -194,17 +193,14 @@ export class ShardWorkers {
     })
   }
 
-  /**
-   * Makes every worker listen on an address that is known to be free. Only shard 0 listens if the
-   * system cannot share a port.
-   */
-  async listen(where: ListenOptions): Promise<void> {
+  /** Makes every worker start its listeners, or only shard 0 if the system cannot share a port. */
+  async listen(certificate: ServerCertificate | undefined): Promise<void> {
     const count = this.#shards.length
-    this.#listen = { ...where, reusePort: count > 1 }
+    this.#listen = { certificate, reusePort: count > 1 }
     const first = await this.#startListening(this.#shards[0]!)
     if (count > 1 && !first.reusePort) {
       this.#options.log('SO_REUSEPORT is not supported here: one shard worker serves all connections')
-      this.#listen = { ...where, reusePort: false }
+      this.#listen = { certificate, reusePort: false }
       return
     }
     await Promise.all(this.#shards.slice(1).map((shard) => this.#startListening(shard)))

@@ -6,43 +6,14 @@
 import { ByteBudget } from '../../base/byte-budget.ts'
 import type { ClusterRequests } from '../../cluster/admin-requests.ts'
 import type { UserAdmin } from '../../cluster/topology/users.ts'
-import { type Config, httpBytesMax, Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import type { BucketAdmin, DataRequests } from '../../replication/requests.ts'
-import type { Authenticator } from '../auth/authenticator.ts'
-import type { Listener, ListenerLimits, ListenerLogger } from '../listener.ts'
+import type { Listener, ListenerLogger } from '../listener.ts'
+import type { HealthSource, RequestServices, ServerLimits } from '../services.ts'
 import { BudgetQueue } from './budget-queue.ts'
 import type { HttpCounters } from './counters.ts'
 import { HttpCredentials } from './credentials.ts'
 import { HostList } from './host-list.ts'
-
-/** Health of the node. Empty lists mean that it is healthy. */
-export type HealthSource = {
-  /** Reasons for `/healthz` to return 503: the process should be restarted. */
-  liveProblems(): readonly string[]
-  /** Reasons for `/readyz` to return 503: requests should go to another node for now. */
-  readyProblems(): readonly string[]
-  /** Warnings that `/readyz` shows although the node is ready. */
-  readonly readyWarnings?: () => readonly string[]
-}
-
-/** Limits of one HTTP server. */
-export type HttpLimits = ListenerLimits & {
-  /**
-   * Maximum size of a value. Larger ones get 413 VALUE_TOO_LARGE. A bucket may have a lower limit.
-   */
-  readonly valueBytesMax: number
-}
-
-/** Returns the limits of the HTTP server of each shard worker. */
-export function httpLimitsOf(config: Pick<Config, 'memoryBytes' | 'shards' | 'valueBytesMax'>): HttpLimits {
-  return {
-    valueBytesMax: config.valueBytesMax,
-    connectionsMax: Limits.connectionsMax,
-    pendingBodyBytesMax: httpBytesMax(Limits.requestBodiesShare, config),
-    pendingResponseBytesMax: httpBytesMax(Limits.responsesWaitingShare, config),
-  }
-}
 
 /** A body that has arrived only in part. */
 export type ArrivingBody = {
@@ -59,24 +30,7 @@ export type ArrivingBody = {
 const bodyBytesPerMsMin = 64
 const bodyGraceMs = 1000
 
-export type FrontOptions = {
-  readonly health: HealthSource
-  /** Returns the text of `/metrics`. */
-  readonly metrics: () => string
-  readonly version: string
-  readonly nodeId: string
-  /** Names that requests may use for this node, in addition to localhost and the bound address. */
-  readonly allowedHosts: readonly string[]
-  readonly authenticator: Authenticator
-  readonly coordinator: DataRequests
-  readonly buckets: BucketAdmin
-  readonly users: UserAdmin
-  /** Only on a cluster member. */
-  readonly cluster?: ClusterRequests | undefined
-  readonly clock: Clock
-  readonly limits: HttpLimits
-  readonly counters: HttpCounters
-  readonly logger?: ListenerLogger | undefined
+export type FrontOptions = RequestServices & {
   /**
    * Prefix of all request ids: short visible ASCII, different for each thread and each start of a
    * node.
@@ -98,7 +52,7 @@ export class Front {
   readonly cluster: ClusterRequests | undefined
   readonly clock: Clock
   readonly listener: Listener
-  readonly limits: HttpLimits
+  readonly limits: ServerLimits
   readonly counters: HttpCounters
   readonly logger: ListenerLogger | undefined
   /** Lists and batches that run, or wait for memory. */

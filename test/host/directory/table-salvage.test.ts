@@ -77,17 +77,13 @@ async function readAll(directory: string): Promise<{ right: number; absent: numb
 
 async function salvage(directory: string): Promise<string[]> {
   const log: string[] = []
-  const node = await NodeHost.start(
-    {
-      config: { ...ConfigDefaults, ...options, directory },
-      http: undefined,
-      frontEnd: false,
-      salvage: true,
-      log: (line) => log.push(line),
-      onFatal: (error) => assert.fail(error),
-    },
-    64,
-  )
+  const node = await NodeHost.start({
+    config: { ...ConfigDefaults, ...options, directory },
+    frontEnd: false,
+    salvage: true,
+    log: (line) => log.push(line),
+    onFatal: (error) => assert.fail(error),
+  })
   await node.close()
   return log
 }

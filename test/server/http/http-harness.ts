@@ -11,8 +11,8 @@ import { connect, type Socket } from 'node:net'
 import { connect as connectTls } from 'node:tls'
 import type { EpochMs, MonotonicMs } from '../../../src/base/ids.ts'
 import { HttpCounters, renderHttpMetrics } from '../../../src/server/http/counters.ts'
-import { type HttpLimits, httpLimitsOf } from '../../../src/server/http/front.ts'
 import { createHttpServer, type HttpServer, type HttpServerOptions } from '../../../src/server/http/server.ts'
+import { type ServerLimits, serverLimitsOf } from '../../../src/server/services.ts'
 import { within } from '../../support/wait.ts'
 import { authenticatorOf, FakeUsers } from '../auth/fake-users.ts'
 import { FakeBuckets, FakeCoordinator } from './fake-coordinator.ts'
@@ -38,8 +38,8 @@ export type RequestPath = {
 export const handOverField = 'Connection: TE'
 
 /** Limits of a node with 1 GiB of memory and one shard. */
-export function limitsFor(valueBytesMax: number): HttpLimits {
-  return httpLimitsOf({ memoryBytes: 2 ** 30, shards: 1, valueBytesMax })
+export function limitsFor(valueBytesMax: number): ServerLimits {
+  return serverLimitsOf({ memoryBytes: 2 ** 30, shards: 1, valueBytesMax })
 }
 
 export class Harness {

@@ -1,26 +1,24 @@
-/** The HTTP listener of one thread, with that thread's coordinator. */
+/** The listeners of one thread, and the services that they share. */
 
-import { setTimeout as delay } from 'node:timers/promises'
 import { Limits } from '../config.ts'
 import { Authenticator } from '../server/auth/authenticator.ts'
 import { HttpCounters, renderHttpMetrics } from '../server/http/counters.ts'
-import { createHttpServer, type HttpServer, type HttpServerOptions } from '../server/http/server.ts'
-import { warmUp } from '../server/http/warm-up.ts'
-import type { ListenAddress, ListenOptions } from '../server/listener.ts'
+import { protocols } from '../server/protocols.ts'
+import type { ProtocolServer, Services } from '../server/services.ts'
 import { ControlWord } from '../storage/shard-memory.ts'
 import { diskFullWarning } from '../storage/space/disk-reserve.ts'
-import { initCommandOf, lacksUsers, waitsForCluster } from './member/bootstrap-messages.ts'
+import { lacksUsers, waitsForCluster } from './member/bootstrap-messages.ts'
 import { clockWarning, type MemberStatus, oversizedWarning, SharedStatus } from './member/shared-status.ts'
 import { renderProcessMetrics, renderShardMetrics } from './metrics.ts'
 import { DescriptorGuard } from './os/resource-limits.ts'
-import type { HttpInit } from './threads/messages.ts'
+import type { ListenMode, ServingInit } from './threads/messages.ts'
 import type { ThreadRuntime } from './threads/thread-runtime.ts'
 import { version } from './version.ts'
 
-export type ThreadHttpOptions = {
-  readonly http: HttpInit
-  /** Number of this listener within the node. */
-  readonly listener: number
+export type ThreadListenersOptions = {
+  readonly serving: ServingInit
+  /** Number of the thread among those that listen. */
+  readonly thread: number
   readonly runtime: ThreadRuntime
   /** Shows the state of a cluster member. Undefined if the node is in no cluster. */
   readonly statusMemory: SharedArrayBuffer | undefined
@@ -30,7 +28,11 @@ export type ThreadHttpOptions = {
   readonly report: (line: string) => void
 }
 
-const warmUpPollMs = 50
+/** Acts on all listeners of a thread. */
+export type ThreadListeners = Omit<ProtocolServer, 'listen'> & {
+  /** Whether other threads can listen on the same ports. */
+  readonly reusePort: boolean
+}
 
 /** Why a node should get no requests, by its membership state. */
 const statusProblems: Readonly<Record<Exclude<MemberStatus, 'noCluster'>, string | undefined>> = {
@@ -39,22 +41,47 @@ const statusProblems: Readonly<Record<Exclude<MemberStatus, 'noCluster'>, string
   removed: 'the node is no longer a member of its cluster',
 }
 
-/** Starts listening. Rejects with a coded error such as ADDRESS_IN_USE. */
-export async function startThreadHttp(
-  { http, listener, runtime, statusMemory, controls, report }: ThreadHttpOptions,
-  where: ListenOptions,
-): Promise<{ readonly server: HttpServer; readonly address: ListenAddress }> {
-  const counters = http.counters.map((buffer) => new HttpCounters(buffer))
+/** Starts all listeners or none. Rejects with a coded error such as ADDRESS_IN_USE. */
+export async function startListeners(options: ThreadListenersOptions, mode: ListenMode): Promise<ThreadListeners> {
+  const services = servicesOf(options)
+  const servers: ProtocolServer[] = []
+  const drain = async (graceMs: number): Promise<void> => {
+    await Promise.all(servers.map((server) => server.drain(graceMs)))
+  }
+  let reusePort = true
+  try {
+    for (const { protocol, host, port } of options.serving.listeners) {
+      const server = (await protocols[protocol]()).createServer(services)
+      const address = await server.listen({ ...mode, host, port })
+      servers.push(server)
+      reusePort &&= address.reusePort
+    }
+  } catch (error) {
+    // A restarted worker tries again, and would then listen twice.
+    await drain(0)
+    throw error
+  }
+  return {
+    reusePort,
+    drain,
+    setCertificate: (certificate) => {
+      for (const server of servers) server.setCertificate(certificate)
+    },
+  }
+}
+
+function servicesOf({ serving, thread, runtime, statusMemory, controls, report }: ThreadListenersOptions): Services {
+  const counters = serving.counters.map((buffer) => new HttpCounters(buffer))
   const sharedStatus = statusMemory && new SharedStatus(statusMemory)
   if (sharedStatus !== undefined)
     runtime.buckets.isCurrent = () => runtime.clock.monotonicMs() < sharedStatus.currentUntilMs
   const unready = (): string[] => {
     const down = runtime.readers.flatMap((reader, shard) => (reader.isUp ? [] : [`shard ${shard} is recovering`]))
     const memberStatus = sharedStatus?.memberStatus ?? 'member'
-    const isLocked = !http.allowsOpenStore && runtime.users.isOpen
+    const isLocked = !serving.allowsOpenStore && runtime.users.isOpen
     const problem =
       memberStatus === 'noCluster'
-        ? waitsForCluster(initCommandOf(where, where.certificate !== undefined))
+        ? waitsForCluster(serving.initCommand)
         : (statusProblems[memberStatus] ?? (isLocked ? lacksUsers : undefined))
     return problem === undefined ? down : [...down, problem]
   }
@@ -65,59 +92,39 @@ export async function startThreadHttp(
     ...clockWarnings(sharedStatus?.clockOffsetMs ?? 0),
     ...[sharedStatus?.barredWarning].filter((warning) => warning !== undefined),
   ]
-  let hasWarmUpTime = http.warmUpMs > 0
-  const isWarmingUp = (): boolean => hasWarmUpTime && server.awaitsFirstClient
-  const readyProblems = (): string[] => {
-    const problems = unready()
-    return problems.length === 0 && isWarmingUp() ? ['the node is warming up'] : problems
-  }
-  const options: HttpServerOptions = {
+  // A restarted node checks whether it can keep its actor. A write meanwhile forces a new one.
+  const isActorSure = (control: Int32Array): boolean => Atomics.load(control, ControlWord.needsNewActor) === 0
+  return {
     authenticator: new Authenticator({
       users: runtime.users,
-      allowsOpenStore: http.allowsOpenStore,
-      memory: http.loginMemory,
+      allowsOpenStore: serving.allowsOpenStore,
+      memory: serving.loginMemory,
       clock: runtime.clock,
-      onFailure: () => counters[listener]!.authenticationFailed(),
+      onFailure: () => counters[thread]!.authenticationFailed(),
     }),
     coordinator: runtime.coordinator,
     cluster: runtime.cluster,
     buckets: runtime.buckets,
     users: runtime.users,
     clock: runtime.clock,
-    limits: http.limits,
-    counters: counters[listener]!,
+    limits: serving.limits,
+    counters: counters[thread]!,
     logger: { error: (message, fields) => report([message, textOf(fields)].filter(Boolean).join(': ')) },
-    requestIdPrefix: `${http.nodeId.slice(0, 4)}${listener.toString(36)}${Math.floor(Math.random() * 46656).toString(36)}-`,
-    health: { liveProblems: () => [], readyProblems, readyWarnings: warnings },
+    health: { liveProblems: () => [], readyProblems: unready, readyWarnings: warnings },
     metrics: () =>
       renderShardMetrics(controls()) +
       renderHttpMetrics(counters) +
       (sharedStatus?.render() ?? '') +
       renderProcessMetrics(),
     version,
-    nodeId: http.nodeId,
-    allowedHosts: http.allowedHosts,
+    nodeId: serving.nodeId,
+    allowedHosts: serving.allowedHosts,
     descriptors: new DescriptorGuard('client'),
-  }
-  const server = createHttpServer(options)
-  const address = await server.listen(where)
-
-  /**
-   * Starts when the node can serve. Stops when the first client arrives, to free the CPU for it.
-   */
-  async function warmUpWhenReady(): Promise<void> {
-    while (isWarmingUp() && unready().length > 0) await delay(warmUpPollMs, undefined, { ref: false })
-    setTimeout(() => {
-      hasWarmUpTime = false
-    }, http.warmUpMs).unref()
-    // A restarted node checks whether it can keep its actor. A write meanwhile forces a new one.
-    const isActorSure = (control: Int32Array): boolean => Atomics.load(control, ControlWord.needsNewActor) === 0
+    thread,
+    warmUpMs: serving.warmUpMs,
     // Even a write that fails its precondition stores a hint for each replica that is down.
-    const mayWrite = (): boolean => controls().every(isActorSure) && (sharedStatus?.areAllAlive ?? true)
-    if (isWarmingUp()) await warmUp(options, { isOver: () => !isWarmingUp(), mayWrite })
+    mayWarmUpWrites: () => controls().every(isActorSure) && (sharedStatus?.areAllAlive ?? true),
   }
-  if (hasWarmUpTime) warmUpWhenReady().catch((error: unknown) => report(`The warm-up was skipped: ${String(error)}`))
-  return { server, address }
 }
 
 function textOf(fields: Readonly<Record<string, unknown>>): string {

@@ -1,0 +1,45 @@
+/** HTTP as a row of protocols.ts: the server of one thread, and its warm-up. */
+import { setTimeout as delay } from 'node:timers/promises'
+import type { ProtocolServer, Services } from '../services.ts'
+import { createHttpServer, type HttpServerOptions } from './server.ts'
+import { warmUp } from './warm-up.ts'
+
+const warmUpPollMs = 50
+
+export function createServer(services: Services): ProtocolServer {
+  const { health, nodeId, thread, warmUpMs, mayWarmUpWrites, logger } = services
+  let hasWarmUpTime = warmUpMs > 0
+  const isWarmingUp = (): boolean => hasWarmUpTime && server.awaitsFirstClient
+  const readyProblems = (): readonly string[] => {
+    const problems = health.readyProblems()
+    return problems.length === 0 && isWarmingUp() ? ['the node is warming up'] : problems
+  }
+  const options: HttpServerOptions = {
+    ...services,
+    health: { ...health, readyProblems },
+    requestIdPrefix: `${nodeId.slice(0, 4)}${thread.toString(36)}${Math.floor(Math.random() * 46656).toString(36)}-`,
+  }
+  const server = createHttpServer(options)
+
+  /**
+   * Starts when the node can serve. Stops when the first client arrives, to free the CPU for it.
+   */
+  async function warmUpWhenReady(): Promise<void> {
+    while (isWarmingUp() && health.readyProblems().length > 0) await delay(warmUpPollMs, undefined, { ref: false })
+    setTimeout(() => {
+      hasWarmUpTime = false
+    }, warmUpMs).unref()
+    if (isWarmingUp()) await warmUp(options, { isOver: () => !isWarmingUp(), mayWrite: mayWarmUpWrites })
+  }
+
+  return {
+    listen: async (where) => {
+      const address = await server.listen(where)
+      if (hasWarmUpTime)
+        warmUpWhenReady().catch((error: unknown) => logger?.error(`The warm-up was skipped: ${String(error)}`, {}))
+      return address
+    },
+    setCertificate: (certificate) => server.setCertificate(certificate),
+    drain: (graceMs) => server.drain(graceMs),
+  }
+}

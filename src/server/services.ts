@@ -1,0 +1,67 @@
+/** What a thread gives to each protocol that it serves, and what it gets back. */
+import type { ClusterRequests } from '../cluster/admin-requests.ts'
+import type { UserAdmin } from '../cluster/topology/users.ts'
+import { type Config, httpBytesMax, Limits } from '../config.ts'
+import type { BucketAdmin, DataRequests } from '../replication/requests.ts'
+import type { Authenticator } from './auth/authenticator.ts'
+import type { HttpCounters } from './http/counters.ts'
+import type { Listener, ListenerLimits, ListenerOptions } from './listener.ts'
+
+/** Health of the node. Empty lists mean that it is healthy. */
+export type HealthSource = {
+  /** Reasons to restart the process. */
+  liveProblems(): readonly string[]
+  /** Reasons to send requests to another node for now. */
+  readyProblems(): readonly string[]
+  /** Warnings to show although the node is ready. */
+  readonly readyWarnings?: () => readonly string[]
+}
+
+/** Limits of one listener. */
+export type ServerLimits = ListenerLimits & {
+  /** Maximum size of a value. Larger ones get VALUE_TOO_LARGE. A bucket may have a lower limit. */
+  readonly valueBytesMax: number
+}
+
+/** Returns the limits of a listener in each shard worker. */
+export function serverLimitsOf(config: Pick<Config, 'memoryBytes' | 'shards' | 'valueBytesMax'>): ServerLimits {
+  return {
+    valueBytesMax: config.valueBytesMax,
+    connectionsMax: Limits.connectionsMax,
+    pendingBodyBytesMax: httpBytesMax(Limits.requestBodiesShare, config),
+    pendingResponseBytesMax: httpBytesMax(Limits.responsesWaitingShare, config),
+  }
+}
+
+/** What requests use. All listeners of a thread share it. */
+export type RequestServices = Pick<ListenerOptions, 'clock' | 'logger'> & {
+  readonly coordinator: DataRequests
+  readonly buckets: BucketAdmin
+  readonly users: UserAdmin
+  /** Only on a cluster member. */
+  readonly cluster?: ClusterRequests | undefined
+  /** One per thread, so that another protocol gives an attacker no further guesses. */
+  readonly authenticator: Authenticator
+  readonly health: HealthSource
+  /** Returns the node's metrics as Prometheus text. */
+  readonly metrics: () => string
+  readonly counters: HttpCounters
+  readonly limits: ServerLimits
+  readonly version: string
+  readonly nodeId: string
+  /** Names that requests may use for this node, in addition to localhost and the bound address. */
+  readonly allowedHosts: readonly string[]
+}
+
+export type Services = RequestServices &
+  Pick<ListenerOptions, 'descriptors'> & {
+    /** Number of the thread among those that listen. */
+    readonly thread: number
+    /** Time in which a protocol may send itself requests, so that V8 compiles it. 0 for none. */
+    readonly warmUpMs: number
+    /** Whether a write that fails its precondition would leave no trace now. */
+    readonly mayWarmUpWrites: () => boolean
+  }
+
+/** One protocol on one address of one thread. */
+export type ProtocolServer = Pick<Listener, 'listen' | 'setCertificate' | 'drain'>
