@@ -148,7 +148,7 @@ export class LocalStore extends LocalBucket implements Store {
       propertiesOfBucket.check(properties as BucketInfo)
       const { ttlMs, name: _, ...others } = properties as Partial<BucketInfo>
       const whole = ttlMs === undefined ? others : { ...others, ttlMs: ttlMs === null ? null : roundMs(ttlMs) }
-      this.#embedded.runtime.buckets.put(name, whole, (error, result) => {
+      this.#embedded.runtime.buckets.put(name, whole, undefined, (error, result) => {
         if (error === undefined) resolve(infoOf(result!.bucket))
         else reject(error)
       })
@@ -158,7 +158,9 @@ export class LocalStore extends LocalBucket implements Store {
   deleteBucket(name: string): Promise<void> {
     return new Promise((resolve, reject) => {
       if (this.#embedded.failure !== undefined) throw this.#embedded.failure
-      this.#embedded.runtime.buckets.delete(name, (error) => (error === undefined ? resolve() : reject(error)))
+      this.#embedded.runtime.buckets.delete(name, undefined, (error) =>
+        error === undefined ? resolve() : reject(error),
+      )
     })
   }
 

@@ -16,8 +16,9 @@ import { Membership, type MembershipParameters } from './cluster/membership/memb
 import { type BarredVoters, barredError, barredVotersOf } from './cluster/topology/barred-voters.ts'
 import { bucketInForce } from './cluster/topology/buckets.ts'
 import { MoveDriver, type MoveParameters } from './cluster/topology/move-driver.ts'
-import type { ChangeDone, TopologyChange } from './cluster/topology/proposals.ts'
+import type { ChangeDone, TopologyChange, WhyHopeless } from './cluster/topology/proposals.ts'
 import { replicasOf } from './cluster/topology/replica-sets.ts'
+import { whyNoMajority } from './cluster/topology/silent-voters.ts'
 import { isRetiredBucket, type Topology } from './cluster/topology/topology.ts'
 import { TopologyLog } from './cluster/topology/topology-log.ts'
 import { CatalogTopologyLogStore } from './cluster/topology/topology-log-store.ts'
@@ -134,6 +135,8 @@ const incarnationKey = 'incarnation'
 export const incarnationCodec = new Codec(1, uint)
 /** Time in which barred voters get their votes back if all members are up. Changes wait for it. */
 const barredWaitMs = 10_000
+/** Time that a client's change waits for voters that seem down. They may have just returned. */
+const majorityWaitMs = 1_000
 
 export class Node {
   readonly localShards: LocalShards
@@ -410,12 +413,24 @@ export class Node {
   }
 
   /** Changes the topology. Calls `done` once. */
-  change(apply: TopologyChange, done: ChangeDone): void {
+  change(apply: TopologyChange, done: ChangeDone, whyHopeless?: WhyHopeless): void {
     const barred = this.barredVoters
     const nowMs = this.#options.clock.monotonicMs()
     const mayWait = barred?.down.length === 0 && nowMs < (this.#barredSinceMs ?? nowMs) + barredWaitMs
-    if (barred === undefined || mayWait) this.topologyLog.change(apply, done)
+    if (barred === undefined || mayWait) this.topologyLog.change(apply, done, whyHopeless)
     else done({ type: 'failed', error: barredError(barred) })
+  }
+
+  /**
+   * Changes the topology for a client. While too few voters are up, the change fails early and names
+   * them, because the client would time out long before the change does.
+   */
+  requestChange(apply: TopologyChange, done: ChangeDone): void {
+    const { clock } = this.#options
+    const untilMs = clock.monotonicMs() + majorityWaitMs
+    this.change(apply, done, () =>
+      clock.monotonicMs() < untilMs ? undefined : whyNoMajority(this.topology!, (nodeId) => this.isAlive(nodeId)),
+    )
   }
 
   /** The barred voters, if they keep the cluster from changing. */

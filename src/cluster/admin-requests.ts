@@ -1,5 +1,6 @@
 /** Operator requests that inspect or change a cluster. */
 import type { SunwiseError } from '../base/errors.ts'
+import type { Requester } from './topology/requester.ts'
 
 /**
  * A change of the members that an operator requests:
@@ -57,7 +58,7 @@ export type ClusterSubject = Exclude<ClusterQuery['about'], 'key'>
 
 export type ClusterRequest =
   | { readonly op: 'query'; readonly query: ClusterQuery }
-  | { readonly op: 'change'; readonly change: ClusterChange }
+  | { readonly op: 'change'; readonly change: ClusterChange; readonly requester?: Requester | undefined }
 
 /** The response is a JSON document. */
 type Done = (error: SunwiseError | undefined, response: unknown) => void
@@ -65,5 +66,5 @@ type Done = (error: SunwiseError | undefined, response: unknown) => void
 export type ClusterRequests = {
   query(query: ClusterQuery, done: Done): void
   /** Calls back when the change is agreed on, before any data has moved. */
-  change(change: ClusterChange, done: Done): void
+  change(change: ClusterChange, requester: Requester | undefined, done: Done): void
 }

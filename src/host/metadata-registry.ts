@@ -6,6 +6,7 @@
 import { SunwiseError } from '../base/errors.ts'
 import type { BucketProperties } from '../cluster/topology/buckets.ts'
 import { bucketInForce, defaultBucketName, withBucket, withoutBucket } from '../cluster/topology/buckets.ts'
+import { checkRequester, type Requester } from '../cluster/topology/requester.ts'
 import {
   errorOfRefusal,
   isRefusal,
@@ -85,7 +86,11 @@ export class MetadataRegistry {
     await this.putBucket(defaultBucketName, {})
   }
 
-  async putBucket(name: string, properties: BucketProperties): Promise<{ bucket: Bucket; created: boolean }> {
+  async putBucket(
+    name: string,
+    properties: BucketProperties,
+    requester?: Requester,
+  ): Promise<{ bucket: Bucket; created: boolean }> {
     // Check only a newly requested limit. A stored limit that is now too large is capped instead.
     const { valueBytesMax } = properties
     if ((valueBytesMax ?? 0) > this.#valueBytesMax) {
@@ -94,7 +99,7 @@ export class MetadataRegistry {
     }
     const isNamed = (bucket: { readonly name: string }): boolean => bucket.name === name
     let [created, buckets] = [false, this.#stored.buckets]
-    await this.#change((before) => {
+    await this.#change(requester, (before) => {
       const after = withBucket(before, name, properties)
       created = !before.buckets.some(isNamed)
       buckets = (isRefusal(after) ? before : after).buckets
@@ -103,13 +108,13 @@ export class MetadataRegistry {
     return { bucket: bucketInForce(buckets.find(isNamed)!, this.#valueBytesMax), created }
   }
 
-  async deleteBucket(name: string): Promise<void> {
-    await this.#change((before) => withoutBucket(before, name))
+  async deleteBucket(name: string, requester?: Requester): Promise<void> {
+    await this.#change(requester, (before) => withoutBucket(before, name))
   }
 
-  async changeUsers(change: UserChange): Promise<UserChangeResult> {
+  async changeUsers(change: UserChange, requester?: Requester): Promise<UserChangeResult> {
     let created = false
-    const unconfirmed = await this.#change((before) => {
+    const unconfirmed = await this.#change(requester, (before) => {
       const present = this.#usersOf(before)
       created = change.type === 'putUser' && !present.users.some(({ name }) => name === change.name)
       return usersAfter(present, change)
@@ -127,7 +132,7 @@ export class MetadataRegistry {
 
   /** Gives the users of this node to a cluster that has none. */
   async proposeOwnUsers(): Promise<void> {
-    await this.#change((before) =>
+    await this.#change(undefined, (before) =>
       before.users.length > 0 ? refusal('NO_CHANGE', 'The cluster already has users') : this.#usersOf(before),
     )
   }
@@ -137,14 +142,21 @@ export class MetadataRegistry {
     await this.#apply(() => ({ buckets: agreed.buckets, nextBucketId: agreed.nextBucketId, ...this.#usersOf(agreed) }))
   }
 
+  /** Refuses a requester that may not change a state with these users. */
+  check(agreed: UserSet, requester: Requester | undefined): Refusal | undefined {
+    return checkRequester(this.#usersOf(agreed), requester)
+  }
+
   /** A node keeps its own users while its cluster has none, because it must never become open. */
   #usersOf(agreed: UserSet): UserSet {
     const { users, tokens } = agreed.users.length > 0 ? agreed : this.#stored
     return { users, tokens }
   }
 
-  async #change(change: MetadataChange): Promise<Decision['unconfirmed']> {
-    const { refusal: refused, unconfirmed } = await this.decide(change)
+  async #change(requester: Requester | undefined, change: MetadataChange): Promise<Decision['unconfirmed']> {
+    const { refusal: refused, unconfirmed } = await this.decide(
+      (before) => this.check(before, requester) ?? change(before),
+    )
     if (refused !== undefined && refused.refused !== 'NO_CHANGE') throw errorOfRefusal(refused)
     return unconfirmed
   }

@@ -15,6 +15,7 @@ import type { Worker } from 'node:worker_threads'
 import { assert } from '../base/assert.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { shardOfPartition } from '../cluster/slots.ts'
+import { anonymous } from '../cluster/topology/requester.ts'
 import { type Config, shardHeapBytesMax } from '../config.ts'
 import type { Catalog } from '../env.ts'
 import { readResyncList } from '../replication/repair/resync-list.ts'
@@ -302,9 +303,10 @@ export class NodeHost {
 
   /** Changes buckets or users for another thread. */
   async admin(request: AdminRequest): Promise<unknown> {
-    if (request.op === 'putBucket') return this.metadata.putBucket(request.name, request.properties)
-    if (request.op === 'deleteBucket') return this.metadata.deleteBucket(request.name)
-    if (!request.wasOpen) return this.metadata.changeUsers(request.change)
+    const { requester } = request
+    if (request.op === 'putBucket') return this.metadata.putBucket(request.name, request.properties, requester)
+    if (request.op === 'deleteBucket') return this.metadata.deleteBucket(request.name, requester)
+    if (requester?.name !== anonymous.name) return this.metadata.changeUsers(request.change, requester)
     // Otherwise any client of an open store could lock its owner out.
     const advice = 'Add the first admin on the host of a node: sunwise user add NAME --role admin --data-dir DIR'
     throw new SunwiseError('CONFLICT', `Cannot change users over the network while the store has none. ${advice}`)

@@ -11,6 +11,7 @@
 import type { SunwiseError } from '../base/errors.ts'
 import type { BucketId } from '../base/ids.ts'
 import type { BucketProperties } from '../cluster/topology/buckets.ts'
+import type { Requester } from '../cluster/topology/requester.ts'
 import type { TopologyBucket } from '../cluster/topology/topology.ts'
 import type { Durability } from '../config.ts'
 
@@ -265,11 +266,12 @@ export type BucketAdmin = {
   put(
     name: string,
     properties: BucketProperties,
+    requester: Requester | undefined,
     done: Callback<{ readonly bucket: Bucket; readonly created: boolean }>,
   ): void
   /**
    * Retires the bucket's id. Its data is inaccessible at once, and its space is reclaimed later.
    * The bucket `default` cannot be deleted (CONFLICT).
    */
-  delete(name: string, done: Callback<undefined>): void
+  delete(name: string, requester: Requester | undefined, done: Callback<undefined>): void
 }

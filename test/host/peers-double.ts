@@ -12,6 +12,8 @@ export class PeersDouble {
   readonly #byAddress = new Map<string, { readonly nodeId: string; readonly received: Received }>()
   /** Addresses that can neither send nor receive. */
   readonly cut = new Set<string>()
+  /** Returns whether a message is lost. */
+  isLost: (to: string, bytes: Uint8Array) => boolean = () => false
   /** Returns the extra delay of a message. */
   delayMsOf: (to: string, bytes: Uint8Array) => number = () => 0
 
@@ -19,7 +21,7 @@ export class PeersDouble {
     const copy = bytes.slice()
     const sentMs = performance.now()
     const deliver = (): void => {
-      if (this.cut.has(from.address) || this.cut.has(to)) return
+      if (this.cut.has(from.address) || this.cut.has(to) || this.isLost(to, copy)) return
       this.#byAddress.get(to)?.received(from, copy, performance.now() - sentMs, respond)
     }
     const delayMs = this.delayMsOf(to, copy)

@@ -78,7 +78,7 @@ test('A client that half-closes its TLS connection still gets its responses', as
 test('A large response to a slow reader is not cut while it proceeds, but is when it stalls (slow)', async (t) => {
   const bytes = 16 * 2 ** 20
   await using harness = await start({ limits: limitsFor(bytes), timeouts: { idleMs: 1500, checkMs: 50 } })
-  harness.buckets.put('large', { valueBytesMax: bytes }, () => {})
+  harness.buckets.put('large', { valueBytesMax: bytes }, undefined, () => {})
   const socket = await secured(t, harness)
   assert.deepEqual(
     statusesOf(

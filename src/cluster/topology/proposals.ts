@@ -12,6 +12,7 @@
  *              known, and the result says so
  *   too late   the change is abandoned at its deadline. If a voter was asked to accept it, it may
  *              still be made. The result says that, too
+ *   hopeless   the same happens earlier if the caller finds that no majority can be reached
  */
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
@@ -52,12 +53,15 @@ export type ChangeOutcome =
   | { readonly type: 'decided'; readonly topology: Topology }
   | { readonly type: 'refused'; readonly refusal: Refusal }
   /**
-   * TIMEOUT, OVERLOADED, NOT_READY, or an error of the store. Its outcome says whether the change
-   * may have been made.
+   * TIMEOUT, QUORUM_NOT_MET, OVERLOADED, NOT_READY, or an error of the store. Its outcome says
+   * whether the change may have been made.
    */
   | { readonly type: 'failed'; readonly error: SunwiseError }
 
 export type ChangeDone = (outcome: ChangeOutcome) => void
+
+/** Called at each tick while a change waits. A text ends it, as the message of QUORUM_NOT_MET. */
+export type WhyHopeless = () => string | undefined
 
 export type ProposalsOptions = {
   /**
@@ -89,6 +93,7 @@ type Pending = {
   readonly apply: TopologyChange
   readonly done: ChangeDone
   readonly deadlineMs: number
+  readonly whyHopeless: WhyHopeless | undefined
 }
 
 type Proposal = {
@@ -123,12 +128,12 @@ export class Proposals {
     return this.#queue.length
   }
 
-  add(apply: TopologyChange, done: ChangeDone, nowMs: number): void {
+  add(apply: TopologyChange, done: ChangeDone, nowMs: number, whyHopeless?: WhyHopeless): void {
     this.#nowMs = nowMs
     if (this.#queue.length >= Limits.topologyChangesPendingMax)
       return done(failed('OVERLOADED', 'Cannot change the cluster: too many changes are pending; try again'))
     const deadlineMs = nowMs + this.#options.parameters.changeTimeoutMs
-    this.#queue.push({ change: newChange(this.#options.random), apply, done, deadlineMs })
+    this.#queue.push({ change: newChange(this.#options.random), apply, done, deadlineMs, whyHopeless })
     this.proposeNext()
   }
 
@@ -245,11 +250,14 @@ export class Proposals {
   }
 
   #endLate(): void {
-    for (const pending of this.#queue.filter(({ deadlineMs }) => this.#nowMs >= deadlineMs)) {
+    for (const pending of this.#queue) {
+      const hopeless = pending.whyHopeless?.()
+      if (hopeless === undefined && this.#nowMs < pending.deadlineMs) continue
       const proposal = this.#proposal?.pending === pending ? this.#proposal : undefined
       if (proposal !== undefined) this.#drop(proposal)
-      const why = 'The change did not reach a majority of the voters in time'
-      this.#settle(pending, failed('TIMEOUT', why, proposal?.isOut === true ? 'unknown' : 'none'))
+      const code = hopeless === undefined ? 'TIMEOUT' : 'QUORUM_NOT_MET'
+      const why = hopeless ?? 'The change did not reach a majority of the voters in time'
+      this.#settle(pending, failed(code, why, proposal?.isOut === true ? 'unknown' : 'none'))
     }
   }
 
@@ -281,7 +289,7 @@ export function isSuccessor({ clusterId, epoch }: Topology, value: Uint8Array): 
 }
 
 export function failed(
-  code: 'TIMEOUT' | 'OVERLOADED' | 'NOT_READY',
+  code: 'TIMEOUT' | 'QUORUM_NOT_MET' | 'OVERLOADED' | 'NOT_READY',
   message: string,
   outcome: 'none' | 'unknown' = 'none',
 ): ChangeOutcome {

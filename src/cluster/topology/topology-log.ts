@@ -46,6 +46,7 @@ import {
   type ProposalParameters,
   Proposals,
   type TopologyChange,
+  type WhyHopeless,
 } from './proposals.ts'
 import { isRefusal, nextOf, signed, type Topology, type TopologyMember, votersOf } from './topology.ts'
 import { applyDelta, baseEpochOf, decodeTopology, digestOf, encodeDelta, encodeTopology } from './topology-codec.ts'
@@ -244,10 +245,10 @@ export class TopologyLog {
   }
 
   /** Proposes a change after those that already wait. `done` is called once. */
-  change(apply: TopologyChange, done: ChangeDone): void {
+  change(apply: TopologyChange, done: ChangeDone, whyHopeless?: WhyHopeless): void {
     if (this.#epoch === undefined)
       return done(failed('NOT_READY', 'Cannot change the cluster: this node has not joined'))
-    this.#proposals.add(apply, done, this.#nowMs)
+    this.#proposals.add(apply, done, this.#nowMs, whyHopeless)
   }
 
   /**

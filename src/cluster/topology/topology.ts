@@ -215,6 +215,9 @@ export type RefusalCode =
   | 'TOO_MANY_TOKENS'
   /** No admin of all buckets would be left. */
   | 'ADMIN_NEEDED'
+  /** The users have changed since the request was accepted (requester.ts). */
+  | 'CREDENTIALS_INVALID'
+  | 'RIGHTS_LOST'
   | 'MOVES_UNDER_WAY'
   | 'NOTHING_TO_MOVE'
   | 'MOVES_LEFT'
@@ -246,6 +249,10 @@ export function errorOfRefusal({ refused, why }: Refusal): SunwiseError {
       return new SunwiseError('USER_NOT_FOUND', why)
     case 'TOKEN_UNKNOWN':
       return new SunwiseError('TOKEN_NOT_FOUND', why)
+    case 'CREDENTIALS_INVALID':
+      return new SunwiseError('UNAUTHENTICATED', why)
+    case 'RIGHTS_LOST':
+      return new SunwiseError('FORBIDDEN', why)
     default:
       return new SunwiseError('CONFLICT', why, { extra })
   }

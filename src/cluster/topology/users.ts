@@ -9,6 +9,7 @@ import type { SunwiseError } from '../../base/errors.ts'
 import { type Infer, isEqual, problemOf } from '../../base/shape.ts'
 import { Limits } from '../../config.ts'
 import type { Role } from '../names.ts'
+import type { Requester } from './requester.ts'
 import { type Refusal, refusal } from './topology.ts'
 import { tokenShape, userShape } from './topology-shapes.ts'
 
@@ -69,6 +70,7 @@ export type UserAdmin = {
    */
   change(
     change: UserChange,
+    requester: Requester,
     done: (error: SunwiseError | undefined, result: UserChangeResult | undefined) => void,
   ): void
 }

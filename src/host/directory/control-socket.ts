@@ -8,7 +8,7 @@
  *               { "op": "changeUsers", "change": with hashes only (cluster/topology/users.ts) }
  *   response    one line of JSON:
  *               { "protocol": 3, "format": of the data directory, "result": ... }
- *               or with "error": { code, message } instead of "result"
+ *               or with "error": { code, message, outcome } instead of "result"
  *
  * A connection has at most one open request. A pin belongs to its connection and ends with it,
  * even if the client crashes.
@@ -170,9 +170,9 @@ class ControlConnection {
     this.#handle(request).then(
       (result) => this.#say({ result }),
       (error: unknown) => {
-        const { code, message } =
+        const { code, message, outcome } =
           error instanceof SunwiseError ? error : new SunwiseError('INTERNAL', `The node failed: ${String(error)}`)
-        this.#say({ error: { code, message } })
+        this.#say({ error: { code, message, outcome } })
       },
     )
   }

@@ -9,6 +9,7 @@ import { commitStaged, stage, unstage } from '../../cluster/topology/change-plan
 import { isAliveOrJoining, type MoveMonitor } from '../../cluster/topology/moves.ts'
 import { majorityOf } from '../../cluster/topology/paxos.ts'
 import type { ChangeDone, TopologyChange } from '../../cluster/topology/proposals.ts'
+import type { Requester } from '../../cluster/topology/requester.ts'
 import { errorOfRefusal, isRefusal, type Refusal, type Topology } from '../../cluster/topology/topology.ts'
 import { changeMembers, forceRemove, type MemberChange, type NewMember } from '../../cluster/topology/transitions.ts'
 import type { Clock } from '../../env.ts'
@@ -24,6 +25,8 @@ export type ClusterAdminOptions = {
   readonly nodeId: string
   readonly clock: Clock
   readonly moves: MoveMonitor
+  /** Refuses a requester that may not change a topology. */
+  readonly check: (topology: Topology, requester: Requester | undefined) => Refusal | undefined
   /**
    * Returns the peer protocol version used with the node at an address. Undefined while not
    * connected.
@@ -32,6 +35,9 @@ export type ClusterAdminOptions = {
   /** Returns the member entry with which this node would join. */
   readonly self: () => NewMember
 }
+
+/** Proposes a change for the requester, and responds with the outcome. */
+type Propose = (apply: TopologyChange) => void
 
 /** Every method requires a `node` that has a topology. */
 export class ClusterAdmin {
@@ -93,26 +99,32 @@ export class ClusterAdmin {
   }
 
   /** Handles every change except `init`. */
-  change(node: Node, change: ClusterChange, done: Callback<unknown>): void {
+  change(node: Node, change: ClusterChange, requester: Requester | undefined, done: Callback<unknown>): void {
     const topology = node.topology!
     const isAlive = (nodeId: string): boolean => node.isAlive(nodeId)
     const changed: ChangeDone = (outcome) => {
       if (outcome.type === 'refused') return done(errorOfRefusal(outcome.refusal), undefined)
-      if (outcome.type === 'failed') return done(withSilentVoters(outcome.error, topology, isAlive), undefined)
+      if (outcome.type === 'failed') return done(outcome.error, undefined)
       done(undefined, {
         epoch: outcome.topology.epoch,
         ...blockedPart(outcome.topology, isAliveOrJoining(topology, isAlive)),
       })
     }
+    const { check } = this.#options
+    // This is the only check of the changes that bypass the voters.
+    const refused = check(topology, requester)
+    if (refused !== undefined) return done(errorOfRefusal(refused), undefined)
+    const propose: Propose = (apply) =>
+      node.requestChange((before) => check(before, requester) ?? apply(before), changed)
     switch (change.type) {
       case 'member':
-        return this.#changeMember(node, topology, change, done, changed)
+        return this.#changeMember(node, topology, change, propose, done, changed)
       case 'recover':
         return this.#recover(node, changed)
       case 'commit':
-        return node.change((before) => commitStaged(before, change.plan), changed)
+        return propose((before) => commitStaged(before, change.plan))
       case 'clear':
-        return node.change((before) => unstage(before, change.nodeId), changed)
+        return propose((before) => unstage(before, change.nodeId))
       case 'repair':
         return this.#gather(node, 'repair', (work) =>
           done(undefined, { ...repairDocument(work), silent: silentOf(work) }),
@@ -124,12 +136,13 @@ export class ClusterAdmin {
     node: Node,
     topology: Topology,
     { intent, mode }: ClusterChange & { readonly type: 'member' },
+    propose: Propose,
     done: Callback<unknown>,
     changed: ChangeDone,
   ): void {
     const isAlive = (nodeId: string): boolean => node.isAlive(nodeId)
     if (intent.type === 'remove' && intent.force) {
-      if (mode !== 'preview') return this.#forceRemove(node, intent.nodeId, changed)
+      if (mode !== 'preview') return this.#forceRemove(node, intent.nodeId, propose, changed)
       return done(undefined, forcePlanDocument(topology, intent.nodeId, isAlive))
     }
     const own = { ...this.#options.self(), acceptor: node.topologyLog.acceptor }
@@ -140,21 +153,21 @@ export class ClusterAdmin {
       if (!isRefusal(wanted)) return this.#plan(node, [wanted], done)
       return done(errorOfRefusal(wanted), undefined)
     }
-    node.change((before) => {
+    propose((before) => {
       const wanted = resolve(before)
       if (isRefusal(wanted)) return wanted
       return mode === 'stage' && wanted.type !== 'stay' ? stage(before, wanted) : changeMembers(before, [wanted])
-    }, changed)
+    })
   }
 
   /** Removes a node by force. Bypasses the voters only if too few of them can vote. */
-  #forceRemove(node: Node, nodeId: string, done: ChangeDone): void {
+  #forceRemove(node: Node, nodeId: string, propose: Propose, done: ChangeDone): void {
     const apply: TopologyChange = (before) => forceRemove(before, nodeId)
     const { voters } = node.topology!
     const { barred } = node.topologyLog
     const able = voters.filter((voter) => voter !== nodeId && node.isAlive(voter) && !barred.includes(voter))
     if (able.length < majorityOf(voters.length)) node.topologyLog.force(apply, done)
-    else node.change(apply, done)
+    else propose(apply)
   }
 
   #recover({ barredVoters, topologyLog }: Node, done: ChangeDone): void {
@@ -162,20 +175,4 @@ export class ClusterAdmin {
     const needless = 'Nothing to recover: no barred voter keeps the cluster from changing. See "sunwise cluster status"'
     done({ type: 'failed', error: barredVoters ? barredError(barredVoters) : new SunwiseError('CONFLICT', needless) })
   }
-}
-
-/**
- * If a change was not decided because too few voters respond, names the silent ones in the error.
- */
-function withSilentVoters(
-  error: SunwiseError,
-  { voters }: Topology,
-  isAlive: (nodeId: string) => boolean,
-): SunwiseError {
-  const silent = voters.filter((voter) => !isAlive(voter))
-  if (error.code !== 'TIMEOUT' || silent.length * 2 < voters.length) return error
-  const them = silent.length === 1 ? 'it' : 'one of them'
-  const help = `start ${them}, or remove a node that will not come back: sunwise cluster remove NODE --force`
-  const message = `Cannot commit the change: no response from ${silent.join(' and ')} (of ${voters.length} voters); ${help}`
-  return new SunwiseError('TIMEOUT', message, { outcome: error.outcome, extra: { ...error.extra, silent } })
 }

@@ -244,6 +244,7 @@ export class ClusterMember {
       nodeId,
       clock,
       moves: this.#moves,
+      check: (users, requester) => host.metadata.check(users, requester),
       protocolWith: (address) => this.#peers?.protocolWith(address),
       self: () => this.#self(),
     })
@@ -744,7 +745,7 @@ export class ClusterMember {
     if (node?.topology === undefined || !this.#hasClusterUsers)
       return done(new SunwiseError('NOT_READY', this.#whyNotReady()), undefined)
     if (request.op === 'query') return this.#admin.query(node, request.query, done)
-    if (request.op === 'change') return this.#admin.change(node, request.change, done)
+    if (request.op === 'change') return this.#admin.change(node, request.change, request.requester, done)
     this.#gateOf()!.run(request, done)
   }
 

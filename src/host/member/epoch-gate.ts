@@ -66,12 +66,10 @@ export class EpochGate {
    * was made before waits too, because its first caller may still be waiting.
    */
   async change(apply: TopologyChange): Promise<SpreadChange> {
-    const { node, clock, usersVersion } = this.#options
-    const checkedWith = usersVersion()
+    const { node, clock } = this.#options
     // A refusal would otherwise be based on an outdated topology.
     if (this.isCatchingUp) await new Promise<void>((release) => this.#hold(catchUpMs, release))
-    if (usersVersion() !== checkedWith) throw usersChanged()
-    const outcome = await new Promise<ChangeOutcome>((resolve) => node.change(apply, resolve))
+    const outcome = await new Promise<ChangeOutcome>((resolve) => node.requestChange(apply, resolve))
     const isMade = outcome.type === 'decided' || (outcome.type === 'refused' && outcome.refusal.refused === 'NO_CHANGE')
     if (!isMade) return { outcome, unconfirmed: [] }
     const others = await new Promise<readonly string[]>((resolve) =>

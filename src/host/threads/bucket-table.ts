@@ -4,6 +4,7 @@
  */
 import { SunwiseError } from '../../base/errors.ts'
 import type { BucketProperties } from '../../cluster/topology/buckets.ts'
+import type { Requester } from '../../cluster/topology/requester.ts'
 import type { Bucket, BucketAdmin, Callback } from '../../replication/requests.ts'
 import type { AdminCalls } from './admin-calls.ts'
 
@@ -43,13 +44,14 @@ export class BucketTable implements BucketAdmin {
   put(
     name: string,
     properties: BucketProperties,
+    requester: Requester | undefined,
     done: Callback<{ readonly bucket: Bucket; readonly created: boolean }>,
   ): void {
-    this.#calls.send({ op: 'putBucket', name, properties }, done)
+    this.#calls.send({ op: 'putBucket', name, properties, requester }, done)
   }
 
-  delete(name: string, done: Callback<undefined>): void {
-    this.#calls.send({ op: 'deleteBucket', name }, done)
+  delete(name: string, requester: Requester | undefined, done: Callback<undefined>): void {
+    this.#calls.send({ op: 'deleteBucket', name, requester }, done)
   }
 
   replace(buckets: readonly Bucket[]): void {

@@ -4,9 +4,10 @@
  */
 
 import type { MessagePort } from 'node:worker_threads'
-import type { ErrorCode } from '../../base/errors.ts'
+import type { ErrorCode, Outcome } from '../../base/errors.ts'
 import type { HashSeed } from '../../base/key-hash.ts'
 import type { BucketProperties } from '../../cluster/topology/buckets.ts'
+import type { Requester } from '../../cluster/topology/requester.ts'
 import type { UserChange, UserSet } from '../../cluster/topology/users.ts'
 import type { Compression, Durability } from '../../config.ts'
 import type { CatalogEdit } from '../../env.ts'
@@ -24,7 +25,7 @@ import type { PinnedDirectory } from '../os/pinned-directory.ts'
 import type { Link } from './thread-links.ts'
 
 /** An error that crosses a thread boundary. */
-export type ErrorMessage = { readonly code: ErrorCode; readonly message: string }
+export type ErrorMessage = { readonly code: ErrorCode; readonly message: string; readonly outcome?: Outcome }
 
 /** The buckets, users and tokens, of which each serving thread has a copy. */
 export type ThreadMetadata = UserSet & {
@@ -152,11 +153,11 @@ export type ToThread =
   /** Release pinned files: only the log, once it is copied, or everything. */
   | { readonly type: 'release'; readonly what: 'log' | 'all' }
 
-export type AdminRequest =
+export type AdminRequest = { readonly requester?: Requester | undefined } & (
   | { readonly op: 'putBucket'; readonly name: string; readonly properties: BucketProperties }
   | { readonly op: 'deleteBucket'; readonly name: string }
-  /** `wasOpen`: the thread had no users when it accepted the request, so the caller is anonymous. */
-  | { readonly op: 'changeUsers'; readonly change: UserChange; readonly wasOpen: boolean }
+  | { readonly op: 'changeUsers'; readonly change: UserChange }
+)
 
 export type FromThread =
   | {

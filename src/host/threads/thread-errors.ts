@@ -10,10 +10,10 @@ export function workerFailure(cause: unknown): SunwiseError {
 }
 
 export function errorMessageOf(error: unknown): ErrorMessage {
-  if (error instanceof SunwiseError) return { code: error.code, message: error.message }
+  if (error instanceof SunwiseError) return { code: error.code, message: error.message, outcome: error.outcome }
   return { code: 'INTERNAL', message: `The node failed unexpectedly: ${String(error)}` }
 }
 
-export function errorOf({ code, message }: ErrorMessage): SunwiseError {
-  return new SunwiseError(code, message)
+export function errorOf({ code, message, outcome }: ErrorMessage): SunwiseError {
+  return new SunwiseError(code, message, outcome === undefined ? {} : { outcome })
 }

@@ -99,7 +99,7 @@ export class ThreadRuntime {
     })
     this.cluster = {
       query: (query, done) => callNode({ op: 'query', query }, done),
-      change: (change, done) => callNode({ op: 'change', change }, done),
+      change: (change, requester, done) => callNode({ op: 'change', change, requester }, done),
     }
   }
 

@@ -1,4 +1,6 @@
 /** This thread's copy of the users and tokens. The node thread makes the changes. */
+
+import type { Requester } from '../../cluster/topology/requester.ts'
 import type { Token, User, UserAdmin, UserChange, UserChangeResult } from '../../cluster/topology/users.ts'
 import type { Callback } from '../../replication/requests.ts'
 import type { AdminCalls } from './admin-calls.ts'
@@ -34,8 +36,8 @@ export class UserTable implements UserAdmin {
     return [...this.#tokens.values()]
   }
 
-  change(change: UserChange, done: Callback<UserChangeResult>): void {
-    this.#calls.send({ op: 'changeUsers', change, wasOpen: this.isOpen }, done)
+  change(change: UserChange, requester: Requester, done: Callback<UserChangeResult>): void {
+    this.#calls.send({ op: 'changeUsers', change, requester }, done)
   }
 
   replace({ users, tokens, usersVersion }: Users): void {

@@ -91,9 +91,9 @@ export class Authenticator {
   known(secret: Secret, remoteAddress: string | undefined): Caller | undefined {
     if (secret.type === 'token') {
       const token = this.#users.findToken(tokenIdOf(secret.token) ?? '')
-      const isValid = token !== undefined && matchesTokenHash(secret.token, token.hash)
-      const owner = isValid ? this.#users.find(token.user) : undefined
-      return owner && new Caller(owner)
+      if (token === undefined || !matchesTokenHash(secret.token, token.hash)) return undefined
+      const owner = this.#users.find(token.user)
+      return owner && new Caller({ name: owner.name, role: owner.role, buckets: owner.buckets, tokenId: token.id })
     }
     const user = this.#users.find(secret.name)
     const proof = this.#fingerprintOf(secret, user?.passwordHash ?? decoyHash, sourceOf(remoteAddress))

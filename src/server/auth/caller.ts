@@ -1,21 +1,25 @@
 /** The sender of a request, and what it may do. */
 import { type Role, roles } from '../../cluster/names.ts'
-import type { User } from '../../cluster/topology/users.ts'
+import { anonymous, type Requester } from '../../cluster/topology/requester.ts'
 
 /** An action is named after the lowest role that allows it. */
 export type Action = Role
 
 /** The rights of a user at one moment. Ask the `Authenticator` again for each request. */
 export class Caller {
-  /** The caller of every request to a store without users. No user can have its name. */
-  static readonly anonymous = new Caller({ name: '', role: 'admin', buckets: undefined })
+  /** The caller of every request to a store without users. */
+  static readonly anonymous = new Caller(anonymous)
 
   readonly name: string
   readonly role: Role
+  /** Goes with the changes that the caller requests. */
+  readonly requester: Requester
   readonly #rank: number
   readonly #buckets: ReadonlySet<string> | undefined
 
-  constructor({ name, role, buckets }: Pick<User, 'name' | 'role' | 'buckets'>) {
+  constructor(requester: Requester) {
+    const { name, role, buckets } = requester
+    this.requester = requester
     this.name = name
     this.role = role
     this.#rank = roles.indexOf(role)

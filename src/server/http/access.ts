@@ -49,6 +49,7 @@ export function authorize(
       if (caller === undefined) throw error
       const bucket = segment === undefined ? undefined : bucketNameOf(segment)
       if (!caller.may(action, bucket)) throw forbidden(caller, action, bucket)
+      request.requester = caller.requester
       proceed(caller)
     } catch (thrown) {
       fail(thrown)

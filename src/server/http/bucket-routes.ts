@@ -87,7 +87,7 @@ const putBucket: Route<Omit<BucketProperties, 'ttlMs'> & { readonly ttl?: string
     200: jsonResponse('Changed', bucketSchema),
     201: { ...jsonResponse('Created', bucketSchema), headers: ['Location'] },
   },
-  errors: ['BAD_TTL', 'CONFLICT', 'TOO_MANY_BUCKETS'],
+  errors: ['BAD_TTL', 'CONFLICT', 'QUORUM_NOT_MET', 'TOO_MANY_BUCKETS'],
   handle(request, { params, body: { ttl, ...others } }) {
     const changed =
       ttl === undefined ? others : { ...others, ttlMs: ttl === null || ttl === 'none' ? null : parseTtlMs(ttl) }
@@ -96,7 +96,7 @@ const putBucket: Route<Omit<BucketProperties, 'ttlMs'> & { readonly ttl?: string
       const headers = created ? ['Location', `./${bucket.name}`] : []
       request.respondJson(created ? 201 : 200, headers, JSON.stringify(bucketJson(bucket)))
     }
-    request.front.buckets.put(params.bucket, changed, responding(request, respond))
+    request.front.buckets.put(params.bucket, changed, request.requester, responding(request, respond))
   },
 }
 
@@ -107,11 +107,12 @@ const deleteBucket: Route = {
   access: 'admin',
   summary: 'Deletes a bucket with all its keys',
   responses: { 204: { description: 'Deleted' } },
-  errors: ['BUCKET_NOT_FOUND', 'CONFLICT'],
+  errors: ['BUCKET_NOT_FOUND', 'CONFLICT', 'QUORUM_NOT_MET'],
   handle(request, { params }) {
     const { name } = findBucket(request.front, params.bucket)
     request.front.buckets.delete(
       name,
+      request.requester,
       responding(request, () => request.respond(204, [], undefined)),
     )
   },

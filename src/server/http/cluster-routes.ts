@@ -116,8 +116,8 @@ function changeRoute(route: {
     summary,
     body: bodySchema(Object.fromEntries(fields), required),
     responses: { 200: jsonResponse(description, documents.changed) },
-    errors,
-    handle: (request, { body }) => clusterOf(request).change(changeOf(body), responding(request)),
+    errors: [...errors, 'QUORUM_NOT_MET'],
+    handle: (request, { body }) => clusterOf(request).change(changeOf(body), request.requester, responding(request)),
   }
 }
 
@@ -219,6 +219,6 @@ export const clusterRoutes: readonly Route[] = [
     summary: 'Compares all replicas now',
     responses: { 200: jsonResponse('The comparison has started', documents.repair) },
     errors,
-    handle: (request) => clusterOf(request).change({ type: 'repair' }, responding(request)),
+    handle: (request) => clusterOf(request).change({ type: 'repair' }, request.requester, responding(request)),
   },
 ]

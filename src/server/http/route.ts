@@ -4,6 +4,7 @@
  */
 import type { ErrorCode } from '../../base/errors.ts'
 import type { Action } from '../auth/caller.ts'
+import { refuse } from './access.ts'
 import type { RequestHeaderName, ResponseHeaderName } from './header-names.ts'
 import type { NodeRequest } from './node-request.ts'
 import type { Query, QueryName } from './query.ts'
@@ -74,7 +75,7 @@ export function responding<Result>(
   return (error, result) => {
     try {
       if (error === undefined) respond(result as Result)
-      else request.crash(error)
+      else refuse(request, error)
     } catch (thrown) {
       request.crash(thrown)
     }

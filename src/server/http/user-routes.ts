@@ -16,7 +16,7 @@ import type { NodeRequest } from './node-request.ts'
 import { jsonResponse, type Route, responding, respondWith } from './route.ts'
 import { integer, listOf, named, object, text } from './schemas.ts'
 
-const errors: readonly ErrorCode[] = ['BAD_USER', 'CONFLICT', 'NOT_READY', 'OVERLOADED', 'TIMEOUT']
+const errors: readonly ErrorCode[] = ['BAD_USER', 'CONFLICT', 'NOT_READY', 'OVERLOADED', 'QUORUM_NOT_MET', 'TIMEOUT']
 
 const userMembers = {
   name: text,
@@ -49,7 +49,7 @@ function change(request: NodeRequest, change: UserChange, document: object = {})
     const status = created || change.type === 'createToken' ? 201 : 200
     request.respondJson(status, [], JSON.stringify({ ...document, unconfirmed }))
   }
-  request.front.users.change(change, responding(request, respond))
+  request.front.users.change(change, request.requester, responding(request, respond))
 }
 
 /**

@@ -14,7 +14,7 @@ async function outcomesOf(changesUsers: boolean): Promise<readonly unknown[]> {
     membership: { isAlive: () => true },
     bucket: () => ({}),
     coordinator: { coordinate: (_bucket: unknown, _request: unknown, done: () => void) => done() },
-    change: (_apply: unknown, done: (outcome: object) => void) => done({ type: 'failed' }),
+    requestChange: (_apply: unknown, done: (outcome: object) => void) => done({ type: 'failed' }),
   }
   let usersVersion = 1
   const gate = new EpochGate({
@@ -41,5 +41,6 @@ async function outcomesOf(changesUsers: boolean): Promise<readonly unknown[]> {
 
 test('EpochGate refuses requests that it held back if the users changed meanwhile', async () => {
   assert.deepEqual(await outcomesOf(false), ['ran', 'ran'])
-  assert.deepEqual(await outcomesOf(true), ['NOT_READY', 'NOT_READY'])
+  // A change has its own check, against the topology that it is applied to (requester.ts).
+  assert.deepEqual(await outcomesOf(true), ['NOT_READY', 'ran'])
 })

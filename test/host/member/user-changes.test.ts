@@ -4,6 +4,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
+import { HttpClient } from '../../../src/client/http-client.ts'
 import type { Metadata } from '../../../src/cluster/topology/topology.ts'
 import type { UserChange, UserChangeResult } from '../../../src/cluster/topology/users.ts'
 import { ControlClient, changeClusterIn } from '../../../src/host/directory/control-socket.ts'
@@ -11,6 +12,7 @@ import { MetadataRegistry } from '../../../src/host/metadata-registry.ts'
 import { NodeHost } from '../../../src/host/node-host.ts'
 import { HostCatalog } from '../../../src/host/os/catalog.ts'
 import type { AdminRequest } from '../../../src/host/threads/messages.ts'
+import { Node } from '../../../src/node.ts'
 import { Channel } from '../../../src/replication/replica/peer-network.ts'
 import { hashPassword } from '../../../src/server/auth/passwords.ts'
 import { createToken } from '../../../src/server/auth/tokens.ts'
@@ -33,6 +35,24 @@ class UsersFixture extends MemberFixture {
   async status(name: string, authorization?: string, path = '/v1/buckets', method = 'GET'): Promise<number> {
     const headers = authorization === undefined ? {} : { authorization }
     return (await requestAt(this.server(name).address.port, false, method, path, undefined, headers)).status
+  }
+
+  /** Starts the members `a`, `b` and `c` with the admin `root`, and waits until all of them vote. */
+  async foundWithRoot(): Promise<void> {
+    const names = ['a', 'b', 'c']
+    const file = this.adminFile('root:open sesame')
+    for (const name of names) await this.start(name, names, name === 'c' ? { ...file, ...twoShards } : file)
+    await changeClusterIn(join(this.root, 'a'), 'init')
+    await Promise.all(names.map((name) => this.server(name).joined))
+    await until('all vote', async () => (await this.call('c', root, 'GET /v1/cluster')).voters?.length === 3)
+  }
+
+  /** Sends `METHOD PATH JSON`, and returns the document of the response. */
+  async call(name: string, authorization: string, line: string) {
+    const [method, path, json] = line.split(' ')
+    const headers = { authorization, ...(json === undefined ? {} : { 'content-type': 'application/json' }) }
+    const { body } = await requestAt(this.server(name).address.port, false, method!, path!, json, headers)
+    return JSON.parse(body.toString() || '{}')
   }
 
   async change(name: string, change: UserChange): Promise<UserChangeResult> {
@@ -133,6 +153,49 @@ test('Every member applies a change of users, at once or when it returns (slow)'
     }
     await until('it has the users', async () => (await fixture.status('d')) === 401)
     assert.equal(await fixture.status('d', root), 200)
+  })
+})
+
+test('Changes that are requested at a member without a majority (slow)', async (context) => {
+  await using fixture = new UsersFixture()
+  await fixture.foundWithRoot()
+  await fixture.call('a', root, 'PUT /v1/buckets/kept {}')
+  const changes = [
+    'POST /v1/tokens {}',
+    'PUT /v1/users/intruder {"role":"admin","password":"open-sesame"}',
+    'PUT /v1/buckets/new {}',
+    'DELETE /v1/buckets/kept',
+    `POST /v1/cluster/adjust {"nodeId":"${fixture.server('a').nodeId}","weight":2}`,
+  ]
+
+  await context.test('a change with a revoked token is not applied when its node returns', async (context) => {
+    const { id, bearer } = await fixture.token()
+    // Gossip still arrives, so the changes wait for as long as the test needs.
+    fixture.peers.isLost = (to, bytes) => to === 'c:1' && bytes[0] === Channel.topologyLog
+    await fixture.change('a', { type: 'revokeToken', id })
+    const { mock } = context.mock.method(Node.prototype, 'requestChange')
+    const responses = Promise.all(changes.map((line) => fixture.call('c', bearer, line)))
+    await until('all changes wait', () => mock.callCount() === changes.length)
+    fixture.peers.isLost = () => false
+    assert.deepEqual(
+      (await responses).map(({ code }) => code),
+      changes.map(() => 'UNAUTHENTICATED'),
+    )
+    assert.deepEqual((await fixture.call('a', root, 'GET /v1/tokens')).tokens, [])
+    assert.equal(await fixture.status('a', root, '/v1/buckets/kept'), 200)
+  })
+
+  await context.test('the error names the voters that cannot be reached', async () => {
+    fixture.peers.cut.add('c:1')
+    for (const { code, outcome, detail } of await Promise.all(changes.map((line) => fixture.call('c', root, line)))) {
+      assert.deepEqual([code, outcome], ['QUORUM_NOT_MET', 'none'])
+      assert.match(detail, /needs 2 of 3 voters.*Start them/)
+      for (const name of ['a', 'b']) assert.ok(detail.includes(fixture.server(name).nodeId), detail)
+    }
+    // The reason must arrive within the default time limit of a command.
+    const endpoint = `http://127.0.0.1:${fixture.server('c').address.port}`
+    await using client = new HttpClient({ endpoint, credentials: { user: 'root', password: 'open sesame' } })
+    await assert.rejects(client.users('POST', 'tokens', {}), /needs 2 of 3 voters/)
   })
 })
 

@@ -1,5 +1,6 @@
 /** Users and tokens in memory, for tests of servers without a node. */
 import assert from 'node:assert/strict'
+import { anonymous } from '../../../src/cluster/topology/requester.ts'
 import { errorOfRefusal } from '../../../src/cluster/topology/topology.ts'
 import { noUsers, type Role, type UserAdmin, type UserChange, usersAfter } from '../../../src/cluster/topology/users.ts'
 import { Authenticator, type AuthenticatorOptions, type UserLookup } from '../../../src/server/auth/authenticator.ts'
@@ -20,7 +21,7 @@ export class FakeUsers implements UserAdmin {
   all = () => this.#set.users
   tokens = () => this.#set.tokens
 
-  change: UserAdmin['change'] = (change, done) => {
+  change: UserAdmin['change'] = (change, _requester, done) => {
     const after = usersAfter(this.#set, change)
     if ('refused' in after) return done(errorOfRefusal(after), undefined)
     const created = after.users.length > this.#set.users.length
@@ -31,7 +32,7 @@ export class FakeUsers implements UserAdmin {
 
   /** Makes a change that must succeed. */
   apply(change: UserChange): void {
-    this.change(change, (error) => assert.ifError(error))
+    this.change(change, anonymous, (error) => assert.ifError(error))
   }
 
   /** Adds a user without a usable password, and returns a token. The first must be an admin. */

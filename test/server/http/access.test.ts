@@ -11,7 +11,10 @@ import { Harness, problemCodeOf, statusesOf } from './http-harness.ts'
 
 const json = { 'Content-Type': 'application/json' }
 const bearer = ({ secret }: { readonly secret: string }) => ({ Authorization: `Bearer ${secret}` })
-const cluster: ClusterRequests = { query: (_, done) => done(undefined, {}), change: (_, done) => done(undefined, {}) }
+const cluster: ClusterRequests = {
+  query: (_, done) => done(undefined, {}),
+  change: (_change, _requester, done) => done(undefined, {}),
+}
 
 /** Starts a server with an admin, and the buckets `mine` and `theirs`. */
 async function start(): Promise<Harness> {
@@ -22,7 +25,7 @@ async function start(): Promise<Harness> {
 }
 
 function createBuckets({ buckets }: Harness): void {
-  for (const name of ['mine', 'theirs']) buckets.put(name, {}, (error) => assert.ifError(error))
+  for (const name of ['mine', 'theirs']) buckets.put(name, {}, undefined, (error) => assert.ifError(error))
 }
 
 /**

@@ -10,9 +10,9 @@ class DoorDouble implements ClusterRequests {
   error: SunwiseError | undefined
 
   query: ClusterRequests['query'] = (query, done) => this.#respond(query, done)
-  change: ClusterRequests['change'] = (change, done) => this.#respond(change, done)
+  change: ClusterRequests['change'] = (change, _requester, done) => this.#respond(change, done)
 
-  #respond(requested: unknown, done: Parameters<ClusterRequests['change']>[1]): void {
+  #respond(requested: unknown, done: Parameters<ClusterRequests['query']>[1]): void {
     this.requested.push(requested)
     if (this.error === undefined) done(undefined, { requested: this.requested.length })
     else done(this.error, undefined)

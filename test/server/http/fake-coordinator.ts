@@ -214,7 +214,7 @@ export class FakeBuckets implements BucketAdmin {
     return new SunwiseError('BUCKET_NOT_FOUND', `There is no bucket "${name}"; create it first`)
   }
 
-  put(name: string, properties: BucketProperties, done: Parameters<BucketAdmin['put']>[2]): void {
+  put(name: string, properties: BucketProperties, _requester: unknown, done: Parameters<BucketAdmin['put']>[3]): void {
     const present = this.#buckets.get(name)
     if (present === undefined) {
       done(undefined, { bucket: this.#create(name, properties), created: true })
@@ -229,7 +229,7 @@ export class FakeBuckets implements BucketAdmin {
     done(undefined, { bucket, created: false })
   }
 
-  delete(name: string, done: Callback<undefined>): void {
+  delete(name: string, _requester: unknown, done: Callback<undefined>): void {
     if (name === 'default') {
       done(new SunwiseError('CONFLICT', 'The bucket default cannot be deleted'), undefined)
       return

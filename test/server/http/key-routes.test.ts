@@ -358,7 +358,7 @@ testEveryPath('A body far above the limit gets its response, not a reset connect
 
 testEveryPath('A bucket may have a smaller limit than the server', async (start) => {
   await using harness = await start()
-  harness.buckets.put('small', { valueBytesMax: 10 }, () => {})
+  harness.buckets.put('small', { valueBytesMax: 10 }, undefined, () => {})
   assert.equal((await harness.call('PUT', '/v1/kv/small/k', { body: 'x'.repeat(11) })).status, 413)
   assert.equal((await harness.call('PUT', '/v1/kv/small/k', { body: 'x'.repeat(10) })).status, 204)
 })

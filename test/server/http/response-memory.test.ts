@@ -103,7 +103,7 @@ testEveryPath(
     const large = 24 * 1024 * 1024
     const smallLimits = { ...limits, valueBytesMax: large, pendingResponseBytesMax: large + valueBytes / 2 }
     await using harness = await start({ limits: smallLimits })
-    harness.buckets.put('large', { valueBytesMax: large }, () => {})
+    harness.buckets.put('large', { valueBytesMax: large }, undefined, () => {})
     assert.equal((await harness.call('PUT', '/v1/kv/large/large', { body: Buffer.alloc(large) })).status, 204)
     await harness.call('PUT', '/v1/kv/default/key', { body: Buffer.alloc(valueBytes, 'x') })
     // More than the socket buffers hold.

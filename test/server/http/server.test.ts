@@ -186,7 +186,7 @@ test('A write behind a slowly read response is served although the server drains
   // More than the socket buffers hold.
   const bytes = 16 * 1024 * 1024
   const harness = await Harness.start({ limits: limitsFor(bytes) })
-  harness.buckets.put('large', { valueBytesMax: bytes }, () => {})
+  harness.buckets.put('large', { valueBytesMax: bytes }, undefined, () => {})
   assert.equal((await harness.call('PUT', '/v1/kv/large/k', { body: Buffer.alloc(bytes) })).status, 204)
   const slow = connect(harness.port, '127.0.0.1')
   slow.pause()

@@ -17,8 +17,8 @@ test('An admin creates, lists, changes and removes users and tokens, and sees no
   await using harness = await Harness.start()
   const root = clientOf(harness, `Bearer ${harness.users.add('root', 'admin').secret}`)
   const { change } = harness.users
-  harness.users.change = (requested, done) =>
-    change(requested, (error, result) => done(error, result && { ...result, unconfirmed: ['node-3'] }))
+  harness.users.change = (requested, requester, done) =>
+    change(requested, requester, (error, result) => done(error, result && { ...result, unconfirmed: ['node-3'] }))
   const unconfirmed = ['node-3']
   const path = '/v1/users/ada%40example'
   const ada = { name: 'ada@example', role: 'read', buckets: ['a', 'b'] }

@@ -1,0 +1,43 @@
+/**
+ * The user who requests a change of buckets, users or members.
+ *
+ * A serving thread checks a request against its copy of the users, which may be outdated: its node
+ * may be cut off. So the change carries its requester, and is checked again against the users of the
+ * very state that it is applied to. No change can then follow the revocation of its credentials in
+ * the topology log, however long it has waited.
+ *
+ * Changes from the control socket and from an embedding application have no requester.
+ */
+import { roles } from '../names.ts'
+import { type Refusal, refusal, type Topology } from './topology.ts'
+
+/** The rights with which a request was accepted, and its token or the password that it proved. */
+export type Requester = Pick<Topology['users'][number], 'name' | 'role' | 'buckets'> & {
+  readonly tokenId?: string
+  /** Must not be logged. */
+  readonly passwordHash?: string
+}
+
+/** The requester in a store without users. No user can have its name. */
+export const anonymous: Requester = { name: '', role: 'admin', buckets: undefined }
+
+/** Refuses a requester whose credentials are no longer valid, or who has lost any right. */
+export function checkRequester({ users, tokens }: Pick<Topology, 'users' | 'tokens'>, requester: Requester | undefined): Refusal | undefined {
+  if (requester === undefined) return undefined
+  const { name, role, buckets, tokenId, passwordHash } = requester
+  if (name === anonymous.name) {
+    if (users.length === 0) return undefined
+    return refusal('CREDENTIALS_INVALID', 'Cannot make the change: the store has users now. Send credentials')
+  }
+  const user = users.find((each) => each.name === name)
+  const isProved =
+    tokenId === undefined
+      ? user?.passwordHash === passwordHash
+      : tokens.some((token) => token.id === tokenId && token.user === name)
+  if (user === undefined || !isProved)
+    return refusal('CREDENTIALS_INVALID', 'Cannot make the change: its credentials were revoked. Use valid ones')
+  const allowed = user.buckets
+  const keepsBuckets = allowed === undefined || buckets?.every((bucket) => allowed.includes(bucket)) === true
+  if (keepsBuckets && roles.indexOf(user.role) >= roles.indexOf(role)) return undefined
+  return refusal('RIGHTS_LOST', `Cannot make the change: the user "${name}" has lost rights meanwhile. Try again`)
+}

@@ -1,0 +1,18 @@
+/** Explains to operators why a change gets no majority, and what ends that. */
+import { majorityOf } from './paxos.ts'
+import { memberLabel, type Topology } from './topology.ts'
+
+/** Returns undefined while a majority of the voters is up. */
+export function whyNoMajority(
+  { members, voters }: Pick<Topology, 'members' | 'voters'>,
+  isAlive: (nodeId: string) => boolean,
+): string | undefined {
+  const silent = voters.filter((voter) => !isAlive(voter))
+  const majority = majorityOf(voters.length)
+  if (voters.length - silent.length >= majority) return undefined
+  const names = silent.map((voter) => memberLabel(members, voter)).join(', ')
+  return (
+    `Cannot make the change: it needs ${majority} of ${voters.length} voters, and this node cannot reach ${names}. ` +
+    'Start them, or use a node that reaches them. If they are lost for good, run "sunwise cluster remove NODE --force"'
+  )
+}
