@@ -4,7 +4,7 @@
  * The export is not a snapshot: each page is consistent, but concurrent writes may or may not be
  * included.
  */
-import { open, rename, unlink } from 'node:fs/promises'
+import { open, rename, rm, unlink } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { type CommandContext, clientOf, textOption } from './command-context.ts'
 import { exportLine } from './import-record.ts'
@@ -23,7 +23,9 @@ async function openSink(context: CommandContext, file: string): Promise<Sink> {
     return { write: (text) => print(context.terminal.stdout, text), complete: nothing, abandon: nothing }
   }
   const part = `${file}.part`
-  const handle = await open(part, 'w')
+  // Only the owner may read the data. A file of an interrupted export would keep its mode.
+  await rm(part, { force: true })
+  const handle = await open(part, 'wx', 0o600)
   return {
     write: async (text) => {
       await handle.writeFile(text)

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict'
-import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
@@ -356,6 +356,14 @@ test('export creates its file only when it is complete', async () => {
     [1, 2].map(() => ({ value: Buffer.from('v'), contentType: 'a/b', etag: '1' })),
   )
   assert.match((await run(server, ['export', '-', '--prefix', 's'])).errors, /1 keys have siblings/)
+})
+
+test('export creates a file that only its owner can read', { skip: process.platform === 'win32' }, async () => {
+  await using server = await FakeServer.start()
+  const file = join(folder, 'private.ndjson')
+  writeFileSync(`${file}.part`, 'left by an interrupted export', { mode: 0o644 })
+  assert.equal((await run(server, ['export', file])).code, 0)
+  assert.equal(statSync(file).mode & 0o777, 0o600)
 })
 
 test('import stores valid records, reports invalid lines and exits with an error', async () => {

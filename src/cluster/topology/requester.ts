@@ -22,7 +22,10 @@ export type Requester = Pick<Topology['users'][number], 'name' | 'role' | 'bucke
 export const anonymous: Requester = { name: '', role: 'admin', buckets: undefined }
 
 /** Refuses a requester whose credentials are no longer valid, or who has lost any right. */
-export function checkRequester({ users, tokens }: Pick<Topology, 'users' | 'tokens'>, requester: Requester | undefined): Refusal | undefined {
+export function checkRequester(
+  { users, tokens }: Pick<Topology, 'users' | 'tokens'>,
+  requester: Requester | undefined,
+): Refusal | undefined {
   if (requester === undefined) return undefined
   const { name, role, buckets, tokenId, passwordHash } = requester
   if (name === anonymous.name) {
