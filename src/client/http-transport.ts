@@ -110,7 +110,7 @@ export class HttpTransport implements Transport {
     const isRead = operations.every(({ op }) => op === 'get')
     const rows = operations.map(({ op, key, value, write }) => ({
       op,
-      ...keyMember(bytesOfAnyKey(key)),
+      ...keyMember(typeof key === 'string' && key.isWellFormed() ? key : bytesOfAnyKey(key)),
       ...(value === undefined ? {} : valueMember(value)),
       ttl: ttlOf(write.ttlMs),
       contentType: write.contentType,

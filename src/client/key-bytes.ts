@@ -2,6 +2,7 @@
  * Converts keys and values between bytes and text. Paths and JSON have them as text where that is
  * safe, and otherwise in base64. All conversions are lossless.
  */
+import { isUtf8 } from 'node:buffer'
 import { SunwiseError } from '../base/errors.ts'
 import { isPlainText } from '../base/json-text.ts'
 import { quote } from '../base/suggestion.ts'
@@ -9,17 +10,12 @@ import { type BytesLike, bytesOfKey as bytesOfAnyKey } from '../base/to-bytes.ts
 import { bucketNameRule, isBucketName } from '../cluster/names.ts'
 import { Limits } from '../config.ts'
 
-const strictDecoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
-
 /**
  * Decodes `bytes` if they are UTF-8, else returns undefined. `Buffer.from(text)` restores `bytes`.
  */
 export function textOfBytes(bytes: Uint8Array): string | undefined {
-  try {
-    return strictDecoder.decode(bytes)
-  } catch {
-    return undefined
-  }
+  // A strict TextDecoder would throw for each binary value, which costs more than sending the value.
+  return isUtf8(bytes) ? Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString() : undefined
 }
 
 /**

@@ -31,7 +31,7 @@ const OPERATION_BYTES_MAX = 8 * 1024
 const batchedOptions: ReadonlySet<string> = new Set(['context', 'ttlMs', 'contentType'])
 
 type Gathered = {
-  readonly operation: Operation & { readonly key: Uint8Array }
+  readonly operation: Operation
   readonly bytes: number
   readonly deadlineMs: number
   readonly resolve: (response: Found | WriteResponse | Promise<Found | WriteResponse>) => void
@@ -89,7 +89,7 @@ export class ProxyBatcher implements Transport {
 
   #add(op: Operation['op'], key: Key, value: Uint8Array | undefined, write: WriteRequest): Promise<unknown> {
     const own = bytesOfKey(ownBytesOfKey(key))
-    const operation = new Operation(op, own, value, write) as Gathered['operation']
+    const operation = new Operation(op, typeof key === 'string' ? key : own, value, write)
     const bytes = own.length + (value?.length ?? 0) + (write.context?.length ?? 0) + (write.contentType?.length ?? 0)
     if (this.#gathered.length === 0) setImmediate(() => this.#flush())
     return new Promise((resolve, reject) => {
@@ -106,7 +106,8 @@ export class ProxyBatcher implements Transport {
     let batches = batchesOf(writes)
     if (batches.length > 1) {
       // Only the sender keeps the writes of a key in order across requests.
-      const byKey = [...Map.groupBy(writes, ({ operation }) => Buffer.from(operation.key).toString('latin1')).values()]
+      const nameOf = ({ operation }: Gathered) => Buffer.from(bytesOfKey(operation.key)).toString('latin1')
+      const byKey = [...Map.groupBy(writes, nameOf).values()]
       const repeated = byKey.filter(({ length }) => length > 1).flat()
       batches = [...repeated.map((one) => [one]), ...batchesOf(byKey.filter(({ length }) => length === 1).flat())]
     }

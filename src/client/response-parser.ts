@@ -9,7 +9,23 @@
 /** Maximum size of a response's headers, of a chunk's size line, and of all trailers. */
 const HEAD_BYTES_MAX = 64 * 1024
 
-const validHead = /^HTTP\/1\.[01] [1-5]\d\d(?: [^\0\r\n]*)?(?:\r\n[\w!#$%&'*+.^`|~-]+:[^\0\r\n]*)*$/
+const statusText = String.raw` [1-5]\d\d(?: [^\0\r\n]*)?`
+const field = String.raw`[\w!#$%&'*+.^\x60|~-]+:[^\0\r\n]*`
+const validHead = new RegExp(String.raw`^HTTP/1\.[01]${statusText}(?:\r\n${field})*$`)
+
+/** Headers that every get asks for, although most responses lack them. */
+const rareNames = ['connection', 'transfer-encoding', 'sunwise-expires']
+const otherFields = String.raw`(?:\r\n(?!(?:content-type|content-length|${rareNames.join('|')}):)${field})*`
+/**
+ * Matches the valid heads that have no rare header, and captures their type and length. This one
+ * pass costs half as much as `validHead` and a search for each of the five headers.
+ */
+const usualHead = new RegExp(
+  String.raw`^HTTP/1\.1${statusText}${otherFields}` +
+    String.raw`(?:\r\ncontent-type: ([!-~](?:[ -~]*[!-~])?)${otherFields})?` +
+    String.raw`(?:\r\ncontent-length: (\d+)${otherFields})?$`,
+  'i',
+)
 const validChunkLine = /^[0-9a-fA-F]{1,8}[ \t]*(?:;[^\0\r\n]*)?$/
 const headEnd = Buffer.from('\r\n\r\n')
 const lineEnd = Buffer.from('\r\n')
@@ -24,25 +40,42 @@ export class HttpResponse {
   /** Whether the server closes the connection. It then processes no later request. */
   isLast: boolean
   readonly #head: string
-  readonly #lowerHead: string
+  /** The match of `usualHead`. */
+  readonly #usual: RegExpExecArray | null
+  #lowerHead: string | undefined = undefined
 
   /** `head` is the status line and the headers, without the last line break. */
   constructor(head: string) {
     this.#head = head
-    this.#lowerHead = head.toLowerCase()
+    // The pattern ignores case, which only the names of headers may do.
+    this.#usual = head.startsWith('HTTP') ? usualHead.exec(head) : null
     this.status = head.charCodeAt(9) * 100 + head.charCodeAt(10) * 10 + head.charCodeAt(11) - 111 * 0x30
     const connection = this.header('connection')
     this.isLast = head[7] === '0' || (connection !== undefined && /(^|,)\s*close\s*(,|$)/i.test(connection))
   }
 
+  get isValid(): boolean {
+    return this.#usual !== null || validHead.test(this.#head)
+  }
+
   /** Returns a header by its lower-case name. The values of a repeated header are comma-separated. */
   header(name: string): string | undefined {
+    if (this.#usual !== null) {
+      if (name === 'content-type') return this.#usual[1]
+      if (name === 'content-length') return this.#usual[2]
+      if (rareNames.includes(name)) return undefined
+    }
+    return this.#search(name)
+  }
+
+  #search(name: string): string | undefined {
     let start = lineStarts.get(name)
     if (start === undefined) {
       start = `\r\n${name}:`
       lineStarts.set(name, start)
     }
     const head = this.#head
+    this.#lowerHead ??= head.toLowerCase()
     let value: string | undefined
     for (let at = this.#lowerHead.indexOf(start); at !== -1; at = this.#lowerHead.indexOf(start, at)) {
       let from = at + start.length
@@ -150,8 +183,8 @@ export class ResponseParser {
   }
 
   #onHead(head: string): undefined {
-    if (!validHead.test(head)) return this.#fail('malformed')
     const response = new HttpResponse(head)
+    if (!response.isValid) return this.#fail('malformed')
     const { status } = response
     if (status === 101) return this.#fail('malformed')
     // An interim response. The real one follows.

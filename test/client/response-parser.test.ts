@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { type HttpResponse, ResponseParser } from '../../src/client/response-parser.ts'
+import { HttpResponse, ResponseParser } from '../../src/client/response-parser.ts'
 import { fc } from '../support/property.ts'
 
 /** Parses `text` in pieces of these sizes. Returns status and body of each response, and failures. */
@@ -60,6 +60,7 @@ test('ResponseParser refuses a response whose end is ambiguous, and reads nothin
     `${chunked}1\na\r\n`,
     `${chunked}0\r\n${`A: ${'b'.repeat(1000)}\r\n`.repeat(70)}\r\n`,
     'HTTP/1.1 101 Switching Protocols\r\n\r\n',
+    'http/1.1 200 OK\r\nContent-Length: 0\r\n\r\n',
     'HTTP/2 200\r\n\r\n',
     '\r\n',
   ]
@@ -82,4 +83,22 @@ test('ResponseParser finds headers in any case, and stops after the last respons
   assert.deepEqual(parse(text + next, undefined, responses), ['200 '])
   const [response] = responses
   assert.deepEqual([response!.header('etag'), response!.header('tag'), response!.isLast], ['"Ab"', undefined, true])
+})
+
+test('HttpResponse reads the usual heads of a server as it reads all others', () => {
+  const asked = ['content-type', 'content-length', 'connection', 'transfer-encoding', 'sunwise-expires', 'etag']
+  const name = fc.constantFrom(...asked, 'Content-Type', 'CONTENT-LENGTH', 'Connection', 'content-types', 'a b', '')
+  const value = fc.constantFrom(' 1', ' 1', '2', ' 3 ', '\t4', ' a; b', ' \xe9', '', ' ', ' a\nb', ' a\rb', ' \0')
+  const read = (head: string): unknown => {
+    const response = new HttpResponse(head)
+    return response.isValid && asked.map((name) => response.header(name))
+  }
+  fc.assert(
+    fc.property(fc.array(fc.tuple(name, value), { maxLength: 4 }), (fields) => {
+      const lines = fields.map(([name, value]) => `\r\n${name}:${value}`).join('')
+      // No head of HTTP/1.0 is a usual one.
+      assert.deepEqual(read(`HTTP/1.1 200 OK${lines}`), read(`HTTP/1.0 200 OK${lines}`))
+    }),
+    { numRuns: 3000 },
+  )
 })
