@@ -29,7 +29,7 @@ export type Call = {
   /** Whether the route takes the parameter `timeout`. Each attempt then adds the time it has left. */
   readonly sendsTimeout?: boolean
   /** The key of the request, used to find a server that holds it. */
-  readonly key?: Uint8Array
+  readonly key?: Uint8Array | undefined
   /**
    * Requests of one class take similar times. A read is hedged if it takes longer than most of its
    * class.

@@ -20,7 +20,7 @@ import type { Credentials, Environment } from './credentials.ts'
 import { type Json, parseJson } from './http-response.ts'
 import { type CallOptions, HttpSender } from './http-sender.ts'
 import { HttpTransport } from './http-transport.ts'
-import { bucketSegment, bytesOfKey, keyTarget } from './key-bytes.ts'
+import { bucketSegment, keyTarget } from './key-bytes.ts'
 import { ProxyBatcher } from './proxy-batcher.ts'
 
 /** Default maximum of connections. */
@@ -150,7 +150,7 @@ export class HttpClient {
 
   /** Returns where a key is stored, which nodes its requests need, and what each replica has. */
   async explain(key: string | Uint8Array, options: CallOptions = {}): Promise<unknown> {
-    const path = `/v1/explain/${bucketSegment(this.#bucket)}/${keyTarget(key, bytesOfKey(key))}`
+    const path = `/v1/explain/${bucketSegment(this.#bucket)}/${keyTarget(key)}`
     return parseJson((await this.#sender.call({ method: 'GET', path, isRead: true, accepted: [200], options })).body)
   }
 

@@ -47,15 +47,15 @@ export class HttpTransport implements Transport {
     request: ReadRequest & { readonly siblings?: 'winner' | undefined },
     resultOf: (found: KeyResponse, key: Key) => Result,
   ): Promise<Result> {
-    const bytes = bytesOfKey(key)
     const query = `${queryOf(request)}${parameter('siblings', request.siblings)}`
     const response = this.#sender.call({
       method: 'GET',
-      path: this.#pathOf(key, bytes, query),
+      path: this.#pathOf(key, query),
       headers: headersOf(request, noHeaders),
       isRead: true,
       isPipelined: true,
-      key: bytes,
+      // The bytes are only needed to find the key in a ring.
+      key: this.#sender.ringEpoch === undefined ? undefined : bytesOfKey(key),
       latencyClass: 'get',
       accepted: accepted.get,
       sendsTimeout: true,
@@ -74,7 +74,7 @@ export class HttpTransport implements Transport {
     const { contentType } = request
     const response = this.#sender.call({
       method: 'PUT',
-      path: this.#pathOf(key, bytes, queryOf(request)),
+      path: this.#pathOf(key, queryOf(request)),
       headers: headersOf(request, contentType === undefined ? bytesHeaders : { 'content-type': contentType }),
       body: value,
       isRead: false,
@@ -92,7 +92,7 @@ export class HttpTransport implements Transport {
     const bytes = bytesOfKey(key)
     const response = this.#sender.call({
       method: 'DELETE',
-      path: this.#pathOf(key, bytes, queryOf(request)),
+      path: this.#pathOf(key, queryOf(request)),
       headers: headersOf(request, noHeaders),
       isRead: false,
       isRepeatable: request.isRepeatable,
@@ -187,9 +187,9 @@ export class HttpTransport implements Transport {
     return { keys, cursor: stringIn(content, 'cursor') }
   }
 
-  #pathOf(key: Key, bytes: Uint8Array, query: string): string {
+  #pathOf(key: Key, query: string): string {
     this.#keysPath ??= `/v1/kv/${bucketSegment(this.#name)}/`
-    return `${this.#keysPath}${keyTarget(key, bytes, query)}`
+    return `${this.#keysPath}${keyTarget(key, query)}`
   }
 
   /** Tells the sender the epoch of a response, if the sender routes by a ring. */

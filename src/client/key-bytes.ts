@@ -35,12 +35,13 @@ const plainSegment = /^[A-Za-z0-9_:-]+$/
 /**
  * Returns a key as the last segment of a path, followed by `query`. Proxies decode escapes, resolve
  * dots, merge slashes and match file extensions, so percent-encoding does not protect a key. Keys
- * that none of this can affect stay readable in logs. `bytes` are those of `key`.
+ * that none of this can affect stay readable in logs.
+ * @throws SunwiseError `BAD_KEY`
  */
-export function keyTarget(key: string | BytesLike, bytes: Uint8Array, query = ''): string {
-  const text = typeof key === 'string' ? key : Buffer.from(bytes).toString('latin1')
-  if (plainSegment.test(text)) return query === '' ? text : `${text}?${query}`
-  return `${Buffer.from(bytes).toString('base64url')}?key64=1${query === '' ? '' : '&'}${query}`
+export function keyTarget(key: string | BytesLike, query = ''): string {
+  const text = typeof key === 'string' ? key : Buffer.from(bytesOfKey(key)).toString('latin1')
+  if (text.length <= Limits.keyBytesMax && plainSegment.test(text)) return query === '' ? text : `${text}?${query}`
+  return `${Buffer.from(bytesOfKey(key)).toString('base64url')}?key64=1${query === '' ? '' : '&'}${query}`
 }
 
 /**

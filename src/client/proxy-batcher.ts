@@ -1,5 +1,5 @@
 /**
- * Combines the small gets, puts and deletes of one event loop iteration into batches, but only
+ * Combines the small gets, puts and deletes of two event loop iterations into batches, but only
  * behind a proxy. A proxy does not pipeline, and each request costs it more than the operation
  * costs the server.
  *
@@ -91,7 +91,9 @@ export class ProxyBatcher implements Transport {
     const own = bytesOfKey(ownBytesOfKey(key))
     const operation = new Operation(op, typeof key === 'string' ? key : own, value, write)
     const bytes = own.length + (value?.length ?? 0) + (write.context?.length ?? 0) + (write.contentType?.length ?? 0)
-    if (this.#gathered.length === 0) setImmediate(() => this.#flush())
+    // Responses that have arrived meanwhile are read in the next iteration. Their callers join the
+    // batch. Without this wait, batches break into ever smaller ones, which cost the server more.
+    if (this.#gathered.length === 0) setImmediate(() => setImmediate(() => this.#flush()))
     return new Promise((resolve, reject) => {
       this.#gathered.push({ operation, bytes, deadlineMs: performance.now() + this.#timeoutMs, resolve, reject })
     })
