@@ -87,6 +87,7 @@ export class Connection implements ProtocolConnection, HandoverConnection {
   readonly keepAliveEnd: string
   readonly remoteAddress: string | undefined
   hasEnded = false
+  isScheduled = false
   pausedMs = 0
   refusedToken: HandoverConnection['refusedToken']
   readonly #front: Front
@@ -148,7 +149,8 @@ export class Connection implements ProtocolConnection, HandoverConnection {
         this.advance()
       })
     }
-    this.advance()
+    if (this.#handover?.isActive === true) this.advance()
+    else this.#front.scheduler.add(this)
     if (this.#input.backlogBytes > (this.#isCatchingUp ? catchUpBytesMax : backlogBytesMax)) this.socket.pause()
   }
 
@@ -161,9 +163,20 @@ export class Connection implements ProtocolConnection, HandoverConnection {
     setTimeout(() => socket.writableLength === 0 && socket.destroy(), Limits.lingerMs).unref()
   }
 
+  get #canAdvance(): boolean {
+    return !this.#isAdvancing && !this.#isCatchingUp && !this.socket.destroyed && this.#lingerBytes < 0
+  }
+
+  startRequests(): void {
+    if (!this.#canAdvance) return
+    this.#isAdvancing = true
+    while (this.#step());
+    this.#isAdvancing = false
+  }
+
   /** Does all that can be done now: starts requests, sends responses, or closes the connection. */
   advance(): void {
-    if (this.#isAdvancing || this.#isCatchingUp || this.socket.destroyed || this.#lingerBytes >= 0) return
+    if (!this.#canAdvance) return
     this.#isAdvancing = true
     while (this.#step());
     this.#pipeline.flush()

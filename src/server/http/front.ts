@@ -14,6 +14,7 @@ import { BudgetQueue } from './budget-queue.ts'
 import type { HttpCounters } from './counters.ts'
 import { HttpCredentials } from './credentials.ts'
 import { HostList } from './host-list.ts'
+import { Scheduler } from './scheduler.ts'
 
 /** A body that has arrived only in part. */
 export type ArrivingBody = {
@@ -57,6 +58,7 @@ export class Front {
   readonly logger: ListenerLogger | undefined
   /** Lists and batches that run, or wait for memory. */
   readonly budgetQueue: BudgetQueue
+  readonly scheduler = new Scheduler()
   /** Moving average of the bytes returned per read in a batch. */
   batchReadBytes = 0
   readonly #requestIdPrefix: string

@@ -13,6 +13,7 @@ import type { Front } from './front.ts'
 import { HttpRequest, type RequestConnection, waitMsMin } from './http-request.ts'
 import { type KeyOperation, runIfStillAllowed, runKeyOperation } from './key-routes.ts'
 import type { RequestHead } from './request-parser.ts'
+import type { ScheduledConnection } from './scheduler.ts'
 
 // An import of node:http would also load Node's `fetch`.
 const { STATUS_CODES } = process.getBuiltinModule('node:http')
@@ -30,12 +31,11 @@ const copiedBytesMax = 16 * 1024
 
 const closingEnd = 'Connection: close\r\n\r\n'
 
-export type PipelineConnection = RequestConnection & {
-  /** Ends the headers of a response after which the connection stays open. */
-  readonly keepAliveEnd: string
-  /** Called when responses have left, so that further requests can start. */
-  advance(): void
-}
+export type PipelineConnection = RequestConnection &
+  ScheduledConnection & {
+    /** Ends the headers of a response after which the connection stays open. */
+    readonly keepAliveEnd: string
+  }
 
 /** The memory of an earlier write, if the kernel took that at once. The next write uses it again. */
 let spareOutput: Buffer | undefined
@@ -117,9 +117,6 @@ export class Pipeline {
   #responseBytes = 0
   /** Expected size of the next read's response. It follows recent ones, and starts cautiously. */
   #readBytes = expectedBytesMax / 32
-  /** Whether the caller will call `flush` soon, or a flush is scheduled. */
-  #willFlush = false
-  #isScheduled = false
   /** Requests that no longer have to wait. */
   readonly #unblocked: FastRequest[] = []
 
@@ -142,9 +139,8 @@ export class Pipeline {
     return this.#requestBytes < requestBytesMax && this.#responseBytes < unsentBytesMax
   }
 
-  /** Starts a request, now or when earlier ones of its key have finished. Call `flush` afterwards. */
+  /** Starts a request, now or when earlier ones of its key have finished. */
   add(request: FastRequest, operation: KeyOperation, value: Buffer | undefined): void {
-    this.#willFlush = true
     request.keyHash = keyHashOf(operation)
     if (request.safe ? this.#unfinishedWrites > 0 : this.#unfinished > 0) {
       for (const earlier of this.#queue) {
@@ -183,11 +179,7 @@ export class Pipeline {
     if (request.safe) this.#readBytes = Math.max(bytes, this.#readBytes - (this.#readBytes >> 3))
     else this.#unfinishedWrites--
     if (request.isBlocking) this.#unblockAfter(request)
-    if (this.#willFlush || this.#isScheduled || this.#queue[0]?.over !== true) return
-    if (this.#unfinished === 0) return this.#flushAndAdvance()
-    // More responses may become ready in this iteration.
-    this.#isScheduled = true
-    setImmediate(this.#onScheduled)
+    if (this.#queue[0]?.over === true) this.#front.scheduler.add(this.#connection)
   }
 
   #unblockAfter(finished: FastRequest): void {
@@ -200,26 +192,12 @@ export class Pipeline {
     }
     // A request that finishes at once calls this method again. The outer call starts what it found.
     if (isNested) return
-    const willFlush = this.#willFlush
-    this.#willFlush = true
     for (const request of unblocked) request.resume!()
     unblocked.length = 0
-    this.#willFlush = willFlush
-  }
-
-  readonly #onScheduled = (): void => {
-    this.#isScheduled = false
-    this.#flushAndAdvance()
-  }
-
-  #flushAndAdvance(): void {
-    this.flush()
-    this.#connection.advance()
   }
 
   /** Writes the responses that are ready and next in order. */
   flush(): void {
-    this.#willFlush = false
     const queue = this.#queue
     const { socket, keepAliveEnd } = this.#connection
     let count = 0
