@@ -6,9 +6,9 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { isDeepStrictEqual } from 'node:util'
-import { freePort } from '../../src/cli/dev-ports.ts'
 import { connect } from '../../src/client/connect.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
+import { unusedPort } from '../support/unused-port.ts'
 import { until } from '../support/wait.ts'
 import { ClientLoad } from './client-load.ts'
 import { type HttpResponse, pathOf, problemOf, requestAt, ServerProcess } from './server-process.ts'
@@ -169,7 +169,7 @@ test('A cluster of processes keeps all acknowledged writes through a kill, a res
 })
 
 test('Nodes with the same --join list wait for "cluster init", which works only once', async () => {
-  const ports = await Promise.all(Array.from({ length: 4 }, () => freePort()))
+  const ports = await Promise.all(Array.from({ length: 4 }, () => unusedPort()))
   const [firstPeer, secondPeer, firstHttp, secondHttp] = ports as [number, number, number, number]
   const listed = `127.0.0.1:${firstPeer},127.0.0.1:${secondPeer}`
   const waiting = (name: string, peer: number, http: number): ServerProcess => {

@@ -2,7 +2,7 @@
  * Founds a cluster of processes with `cluster init`. No partitions move, so this takes far less
  * time than joins do. Use it unless a test is about joining.
  */
-import { freePort } from '../../src/cli/dev-ports.ts'
+import { unusedPort } from '../support/unused-port.ts'
 import { until } from '../support/wait.ts'
 import { requestAt, ServerProcess, type StartOptions } from './server-process.ts'
 
@@ -18,7 +18,7 @@ export async function foundCluster<const Founders extends readonly Founder[]>(
   held: AsyncDisposableStack,
   founders: Founders,
 ): Promise<{ readonly [Index in keyof Founders]: ServerProcess }> {
-  const [httpPort, ...peerPorts] = await Promise.all([freePort(), ...founders.map(() => freePort())])
+  const [httpPort, ...peerPorts] = await Promise.all([unusedPort(), ...founders.map(() => unusedPort())])
   const peers = peerPorts.map((port) => `127.0.0.1:${port}`)
   const servers = founders.map(({ directory, flags = [], ...options }, index) => {
     const addresses = ['--peer', peers[index]!, '--join', peers.join(',')]

@@ -3,9 +3,9 @@ import assert from 'node:assert/strict'
 import { closeSync, openSync } from 'node:fs'
 import { type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { freePort } from '../../src/cli/dev-ports.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { program, TestProcess } from '../support/test-process.ts'
+import { unusedPort } from '../support/unused-port.ts'
 import { until } from '../support/wait.ts'
 
 async function isServing(server: TestProcess, port: number): Promise<boolean> {
@@ -20,7 +20,7 @@ async function survives(
   output: 'pipe' | number,
   disturb: (server: TestProcess) => void,
 ): Promise<void> {
-  const port = (await freePort())!
+  const port = await unusedPort()
   const flags = [
     '--data-dir',
     temporaryDirectory(t),

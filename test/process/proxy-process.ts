@@ -1,8 +1,8 @@
 /** Runs nginx or haproxy on loopback, with all of its files in a directory of the test. */
 import { existsSync, mkdtempSync, readFileSync, writeFileSync } from 'node:fs'
 import { delimiter, join } from 'node:path'
-import { freePort } from '../../src/cli/dev-ports.ts'
 import { TestProcess } from '../support/test-process.ts'
+import { unusedPort } from '../support/unused-port.ts'
 import { until } from '../support/wait.ts'
 import { requestAt } from './server-process.ts'
 
@@ -38,7 +38,7 @@ export async function startProxy(
   configuration: string,
 ): Promise<ProxyProcess> {
   const directory = mkdtempSync(join(root, name))
-  const port = (await freePort())!
+  const port = await unusedPort()
   const text = configuration.replace(/(listen|bind) :?8080/, `$1 127.0.0.1:${port}`)
   const file = join(directory, 'proxy.conf')
   writeFileSync(file, name === 'nginx' ? nginxFile(text) : `global\n maxconn 256\n${text}\n`)

@@ -5,7 +5,6 @@ import { copyFileSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 import { connect as connectSecurely } from 'node:tls'
-import { freePort } from '../../src/cli/dev-ports.ts'
 import { examine } from '../../src/cli/doctor-command.ts'
 import { connect } from '../../src/client/connect.ts'
 import type { CertificateFiles } from '../../src/config.ts'
@@ -13,6 +12,7 @@ import { createCertificate, pemOf } from '../support/certificates.ts'
 import { range } from '../support/concurrency.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { program, runProcess } from '../support/test-process.ts'
+import { unusedPort } from '../support/unused-port.ts'
 import { until } from '../support/wait.ts'
 import { faultEnvironment, giveOrder } from './faults.ts'
 import { programPath, startProxy } from './proxy-process.ts'
@@ -51,7 +51,7 @@ test('A server that others can reach starts only with TLS and users, and --insec
 
 test('A node that needs users and joins a cluster without any accepts nobody until it has one (slow)', async () => {
   const directory = join(root, 'locked')
-  const [port, peer] = [(await freePort())!, `127.0.0.1:${await freePort()}`]
+  const [port, peer] = [await unusedPort(), `127.0.0.1:${await unusedPort()}`]
   const flags = [...small, '--http', `0.0.0.0:${port}`, '--behind-tls-proxy', '--peer', peer, '--join', peer]
   await using node = new ServerProcess(directory, { flags })
   const readiness = async () => (await requestAt(port, false, 'GET', '/readyz').catch(() => undefined))?.body.toString()

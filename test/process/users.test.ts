@@ -4,10 +4,10 @@ import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { test } from 'node:test'
-import { freePort } from '../../src/cli/dev-ports.ts'
 import { runCommandLine } from '../../src/cli/program.ts'
 import { FakeTerminal } from '../cli/fake-terminal.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
+import { unusedPort } from '../support/unused-port.ts'
 import { until } from '../support/wait.ts'
 import { pathOf, ServerProcess } from './server-process.ts'
 
@@ -77,7 +77,7 @@ test('Users: a revoked token fails on all nodes when the command returns (slow)'
   await using held = new AsyncDisposableStack()
   const root = temporaryDirectory()
   writeFileSync(join(root, 'admin'), 'root:open sesame\n')
-  const peers = (await Promise.all([freePort(), freePort(), freePort()])).map((port) => `127.0.0.1:${port}`)
+  const peers = (await Promise.all([unusedPort(), unusedPort(), unusedPort()])).map((port) => `127.0.0.1:${port}`)
   const servers = peers.map((peer, index) => {
     const flags = [
       '--peer',
