@@ -8,6 +8,8 @@
  * its response. So it is in order with all keys. Then the connection returns to the fast path.
  * The fast path refuses nothing itself, so that each refusal is written once.
  *
+ * Input is not parsed at once, but together with that of other connections (scheduler.ts).
+ *
  * The timeouts of both paths are enforced here, because Node's defaults are unsafe on an open
  * network.
  */
@@ -168,9 +170,10 @@ export class Connection implements ProtocolConnection, HandoverConnection {
   }
 
   startRequests(): void {
-    if (!this.#canAdvance) return
+    if (!this.#canAdvance || this.#handover?.isActive === true) return
     this.#isAdvancing = true
-    while (this.#step());
+    while (this.#step(false));
+    if (this.#pipeline.hasLargeResponses) this.#pipeline.flush()
     this.#isAdvancing = false
   }
 
@@ -178,7 +181,7 @@ export class Connection implements ProtocolConnection, HandoverConnection {
   advance(): void {
     if (!this.#canAdvance) return
     this.#isAdvancing = true
-    while (this.#step());
+    while (this.#step(true));
     this.#pipeline.flush()
     this.#isAdvancing = false
     const isQuiet = this.#pipeline.isEmpty && this.#handover?.isActive !== true
@@ -188,7 +191,7 @@ export class Connection implements ProtocolConnection, HandoverConnection {
   }
 
   /** Proceeds with the next request. Returns false if the connection has to wait. */
-  #step(): boolean {
+  #step(mayHandOver: boolean): boolean {
     const input = this.#input
     const pipeline = this.#pipeline
     if (this.#handover?.isActive === true) return this.#feed(this.#handover)
@@ -202,9 +205,10 @@ export class Connection implements ProtocolConnection, HandoverConnection {
       return true
     }
     const head = this.#parser.parse(input.chunk, input.start)
-    if (head === 'other') return this.#handOver()
+    if (head === 'other') return mayHandOver && this.#handOver()
     if (head !== 'incomplete' && input.start + head.headBytes + head.bodyBytes <= input.chunk.length)
-      return this.#startFast(head) || this.#handOver()
+      return this.#startFast(head) || (mayHandOver && this.#handOver())
+    if (!mayHandOver) return false
     if (this.#pieces >= piecesMax) return this.#handOver()
     if (input.join()) {
       this.#pieces++

@@ -10,7 +10,7 @@
  */
 import { Limits } from '../../config.ts'
 import type { Front } from './front.ts'
-import { HttpRequest, type RequestConnection, waitMsMin } from './http-request.ts'
+import { HttpRequest, type RequestConnection, smallResponseBytesMax, waitMsMin } from './http-request.ts'
 import { type KeyOperation, runIfStillAllowed, runKeyOperation } from './key-routes.ts'
 import type { RequestHead } from './request-parser.ts'
 import type { ScheduledConnection } from './scheduler.ts'
@@ -130,6 +130,14 @@ export class Pipeline {
     return this.#queue.length === 0
   }
 
+  /**
+   * Whether the finished responses may have reserved memory. They should not wait for other
+   * connections, whose reads would be refused for the lack of it.
+   */
+  get hasLargeResponses(): boolean {
+    return this.#responseBytes > smallResponseBytesMax
+  }
+
   /** Whether another request may start. One always may, if nothing is pending. */
   get hasCapacity(): boolean {
     const count = this.#queue.length + this.#written.length
@@ -179,7 +187,9 @@ export class Pipeline {
     if (request.safe) this.#readBytes = Math.max(bytes, this.#readBytes - (this.#readBytes >> 3))
     else this.#unfinishedWrites--
     if (request.isBlocking) this.#unblockAfter(request)
-    if (this.#queue[0]?.over === true) this.#front.scheduler.add(this.#connection)
+    if (this.#queue[0]?.over !== true) return
+    if (this.#unfinished === 0 && this.hasLargeResponses && this.#unblocked.length === 0) this.#connection.advance()
+    else this.#front.scheduler.add(this.#connection)
   }
 
   #unblockAfter(finished: FastRequest): void {

@@ -9,9 +9,9 @@
 export type ScheduledConnection = {
   /** Belongs to the scheduler. */
   isScheduled: boolean
-  /** Starts the requests that have arrived. */
+  /** Starts the requests of the fast path that have arrived. */
   startRequests(): void
-  /** Writes the responses that are ready. */
+  /** Writes the responses that are ready, and proceeds with any other request. */
   advance(): void
 }
 
@@ -23,16 +23,19 @@ export class Scheduler {
   add(connection: ScheduledConnection): void {
     if (connection.isScheduled) return
     connection.isScheduled = true
-    if (this.#ready.push(connection) === 1) setImmediate(this.#run)
+    if (this.#ready.push(connection) === 1) setImmediate(this.#startAll)
+    // In a callback of its own, so that Node's streams finish their work before the next connection.
+    setImmediate(advance, connection)
   }
 
-  readonly #run = (): void => {
+  readonly #startAll = (): void => {
     const ready = this.#ready
     this.#ready = []
     for (const connection of ready) connection.startRequests()
-    for (const connection of ready) {
-      connection.isScheduled = false
-      connection.advance()
-    }
   }
+}
+
+function advance(connection: ScheduledConnection): void {
+  connection.isScheduled = false
+  connection.advance()
 }

@@ -136,6 +136,15 @@ testEveryPath(
   },
 )
 
+test('Reads of many connections that arrive together do not exhaust response memory', async () => {
+  await using harness = await startWithValue((options) => Harness.start(options))
+  const sockets = await Promise.all(Array.from({ length: asks }, () => pipeline(harness, [])))
+  await until('all connections are accepted', () => harness.counters.values[0]! >= asks)
+  for (const socket of sockets) socket.write('GET /v1/kv/default/large HTTP/1.1\r\nHost: localhost\r\n\r\n')
+  const statuses = await Promise.all(sockets.map((socket) => statusesOf(socket, 1)))
+  assert.deepEqual(statuses.flat(), Array<number>(asks).fill(200))
+})
+
 test('Large lists run one at a time, and lists that wait too long get 503', async () => {
   const least = { ...limits, pendingResponseBytesMax: 1024 * 1024 }
   await using harness = await Harness.start({ limits: least })
