@@ -3,7 +3,7 @@ import { mkdtempSync } from 'node:fs'
 import { type ClientHttp2Session, connect } from 'node:http2'
 import { join } from 'node:path'
 import { buffer } from 'node:stream/consumers'
-import { freePort } from '../../src/cli/dev-ports.ts'
+import { unusedPort } from '../../test/support/unused-port.ts'
 import { closedLoop } from '../load/calls.ts'
 import { type Dataset, keyText } from '../load/dataset.ts'
 import { grpcMessage } from '../load/grpc-connection.ts'
@@ -37,7 +37,7 @@ export function startEtcd(directory: string, data: Dataset): Promise<Servers> {
   return Processes.start(async (processes) => {
     const members: { name: string; port: number; peerUrl: string }[] = []
     for (const name of ['m1', 'm2', 'm3']) {
-      members.push({ name, port: (await freePort())!, peerUrl: `http://127.0.0.1:${await freePort()}` })
+      members.push({ name, port: await unusedPort(), peerUrl: `http://127.0.0.1:${await unusedPort()}` })
     }
     for (const { name, port, peerUrl } of members) {
       processes.spawn('etcd', [

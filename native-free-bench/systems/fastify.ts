@@ -1,12 +1,12 @@
 /** A fastify server that stores nothing. GET returns a constant, and PUT only reads the body. */
-import { freePort } from '../../src/cli/dev-ports.ts'
+import { unusedPort } from '../../test/support/unused-port.ts'
 import { Processes, waitUntilOk } from './processes.ts'
 import type { Servers } from './server-under-load.ts'
 
 /** Runs this file in a new process. It receives a token like Sunwise's, and ignores it. */
 export function startFastify(valueBytes: number): Promise<Servers> {
   return Processes.start(async (processes) => {
-    const port = (await freePort())!
+    const port = await unusedPort()
     processes.spawnNode(import.meta.filename, [String(port), String(valueBytes)])
     await waitUntilOk(`http://127.0.0.1:${port}/v1/kv/default/ready`)
     return { ports: [port], processes, token: 'x'.repeat(68) }

@@ -2,14 +2,14 @@
 import { mkdtempSync } from 'node:fs'
 import { join } from 'node:path'
 import { Redis } from 'ioredis'
-import { freePort } from '../../src/cli/dev-ports.ts'
+import { unusedPort } from '../../test/support/unused-port.ts'
 import type { System } from '../harness/case.ts'
 import { type ClientLoad, clientUnderLoad } from './client-under-load.ts'
 import { Processes, waitUntil } from './processes.ts'
 
 export function oneServer(options: ClientLoad & { readonly autoPipelining: boolean }): Promise<System> {
   return Processes.start(async (processes) => {
-    const port = (await freePort())!
+    const port = await unusedPort()
     processes.spawn('redis-server', [
       ...['--bind', '127.0.0.1', '--port', String(port), '--dir', mkdtempSync(join(options.directory, 'redis-'))],
       ...['--appendonly', 'yes', '--appendfsync', 'always', '--save', ''],

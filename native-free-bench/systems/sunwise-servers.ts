@@ -4,8 +4,8 @@ import { once } from 'node:events'
 import { mkdtempSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import { freePort } from '../../src/cli/dev-ports.ts'
 import { type ConnectOptions, connect } from '../../src/client/connect.ts'
+import { unusedPort } from '../../test/support/unused-port.ts'
 import { root } from '../harness/machine.ts'
 import { type Dataset, keyText } from '../load/dataset.ts'
 import { Processes, waitUntil, waitUntilOk } from './processes.ts'
@@ -30,7 +30,7 @@ export class SunwiseNode {
 
   /** Starts the process. Use `ready` to wait until it serves requests. */
   static async start(processes: Processes, directory: string, flags: readonly string[] = []): Promise<SunwiseNode> {
-    const port = (await freePort())!
+    const port = await unusedPort()
     const own = mkdtempSync(join(directory, 'sunwise-'))
     const args = [
       ...['start', `--data-dir=${own}`, `--http=127.0.0.1:${port}`],
@@ -102,7 +102,7 @@ export function startServer(directory: string, data: Dataset, security: Security
   })
 }
 
-const peerAddress = async (): Promise<string> => `127.0.0.1:${await freePort()}`
+const peerAddress = async (): Promise<string> => `127.0.0.1:${await unusedPort()}`
 
 export class Cluster implements Servers {
   readonly nodes: SunwiseNode[] = []

@@ -12,7 +12,9 @@ const bench = (args: readonly string[], env = process.env) =>
   promisify(execFile)(process.execPath, [main, ...args], { env })
 
 test('Every benchmark case measures Sunwise and its installed baselines (slow)', { timeout: 600_000 }, async () => {
-  const { stdout, stderr } = await bench(['--all', '--smoke', '--rounds', '1'])
+  const { stdout, stderr } = await bench(['--all', '--smoke', '--rounds', '1']).catch((error: Error) =>
+    assert.fail(error.message.replaceAll(/^\[\d+\/\d+\] .*\n/gm, '')),
+  )
   for (const [index, { name, baselines }] of allCases.entries()) {
     assert.ok(stderr.includes(`[${index + 1}/${allCases.length}] ${name}: round 1 of 1, about `), name)
     const section = stdout.split('\n\n').find((text) => text.includes(`[${name}]`)) ?? ''

@@ -3,12 +3,21 @@ import type { TestResult } from './json-reporter.ts'
 import { isFailed, type TierResult } from './run-tier.ts'
 
 const slowestFilesShown = 10
+const errorCharactersMax = 1200
 
 const hasRunNothing = ({ tests }: TierResult): boolean => tests.every(({ outcome }) => outcome === 'skipped')
 
 export const isPassed = (result: TierResult): boolean => !hasRunNothing(result) && !result.tests.some(isFailed)
 
 const secondsOf = (ms: number): string => `${Math.round(ms / 1000)} s`
+
+/** Repeats the error, because a log that is cut short keeps only these lines. */
+function errorLinesOf({ name, error }: TestResult): string[] {
+  if (error === undefined) return []
+  const half = errorCharactersMax / 2
+  const text = error.length > errorCharactersMax ? `${error.slice(0, half)}\n...\n${error.slice(-half)}` : error
+  return [`Error in "${name}":`, text]
+}
 
 export function closingLines(result: TierResult): readonly string[] {
   const { tests, flaky, durationMs } = result
@@ -22,6 +31,7 @@ export function closingLines(result: TierResult): readonly string[] {
   return [
     'Slowest files:',
     ...slowest.map(({ file, ms }) => `${secondsOf(ms).padStart(7)}  ${file}`),
+    ...[...flaky, ...fail].flatMap(errorLinesOf),
     ...reasons.map(([reason, { length }]) => `Skipped ${length}: ${reason}`),
     `ℹ tests ${tests.length}`,
     `ℹ pass ${pass.length}`,

@@ -10,6 +10,8 @@ export type TestResult = {
   readonly outcome: 'pass' | 'fail' | 'skipped'
   /** Why the test was skipped. */
   readonly reason?: string
+  /** The error of a failed test. */
+  readonly error?: string
   /** 0 for a subtest, whose time is part of its parent's. */
   readonly durationMs: number
 }
@@ -23,7 +25,7 @@ export default async function* jsonReporter(events: AsyncIterable<TestEvent>): A
     if (type === 'test:pass' && details.type === 'suite') continue
     const result = { file, name, durationMs: nesting === 0 ? details.duration_ms : 0 }
     const skip = data.skip ?? data.todo
-    if (type === 'test:fail') results.push({ ...result, outcome: 'fail' })
+    if (type === 'test:fail') results.push({ ...result, outcome: 'fail', error: data.details.error.message })
     else if (skip === undefined || skip === false) results.push({ ...result, outcome: 'pass' })
     else results.push({ ...result, outcome: 'skipped', reason: skip === true ? name : skip })
   }

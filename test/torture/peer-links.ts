@@ -10,16 +10,13 @@
  */
 
 import { connect, createServer, type Server, type Socket } from 'node:net'
-import type { SeededRandom } from '../../src/base/seeded-random.ts'
 import { frameHeaderBytes, readU32 } from '../../src/host/peer/frame.ts'
 import { decodeHello, handshakeBytesMax } from '../../src/host/peer/handshake.ts'
+import { unusedPort } from '../support/unused-port.ts'
 
 const host = '127.0.0.1'
 /** Maximum bytes that wait in one direction of a connection. Above it, the proxy stops reading. */
 const waitingBytesMax = 4 * 1024 * 1024
-const portTriesMax = 100
-/** Below the ephemeral port range, so that no other process takes the port of a stopped node. */
-const ports = { first: 20_000, last: 31_999 } as const
 
 /** The link from one node to another. */
 type Way = { isCut: boolean; delayMs: number }
@@ -80,19 +77,14 @@ class Flow {
 }
 
 export class PeerLinks implements AsyncDisposable {
-  readonly #random: SeededRandom
   readonly #endpoints = new Map<string, Endpoint>()
   readonly #ways = new Map<string, Way>()
   readonly #flows = new Set<Flow>()
   readonly #sockets = new Set<Socket>()
 
-  constructor(random: SeededRandom) {
-    this.#random = random
-  }
-
   /** Adds a node. Returns the flags to start it with. */
   async add(name: string): Promise<readonly string[]> {
-    const port = await this.freePort()
+    const port = await unusedPort()
     const server = createServer({ allowHalfOpen: true }, (socket) => this.#accept(name, socket))
     await listening(server, 0)
     const advertised = `${host}:${(server.address() as { port: number }).port}`
@@ -103,18 +95,6 @@ export class PeerLinks implements AsyncDisposable {
   /** Returns the advertised address of a node. */
   addressOf(name: string): string {
     return this.#endpoints.get(name)!.advertised
-  }
-
-  /** Returns a free port outside of the ephemeral range. */
-  async freePort(): Promise<number> {
-    for (let tries = 0; tries < portTriesMax; tries++) {
-      const port = this.#random.between(ports.first, ports.last)
-      const server = createServer()
-      const isFree = await listening(server, port)
-      server.close()
-      if (isFree) return port
-    }
-    throw new Error('No port is free')
   }
 
   /** Cuts the link from one node to another, but not the reverse direction. */

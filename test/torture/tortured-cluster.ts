@@ -13,6 +13,7 @@ import type { SeededRandom } from '../../src/base/seeded-random.ts'
 import { faultEnvironment } from '../process/faults.ts'
 import { isFounded } from '../process/found-cluster.ts'
 import { type HttpResponse, ServerProcess } from '../process/server-process.ts'
+import { unusedPort } from '../support/unused-port.ts'
 import { until } from '../support/wait.ts'
 import { PeerLinks } from './peer-links.ts'
 
@@ -82,7 +83,7 @@ export class TorturedCluster implements AsyncDisposable {
 
   constructor(options: ClusterOptions) {
     this.#options = options
-    this.links = new PeerLinks(options.random.fork('ports'))
+    this.links = new PeerLinks()
   }
 
   /** Founds a cluster of `count` nodes and waits until it is at rest. `zones`: by node. */
@@ -97,7 +98,7 @@ export class TorturedCluster implements AsyncDisposable {
 
   /** Adds a node without starting it. */
   async add(name: string, zone?: string): Promise<TorturedNode> {
-    const http = await this.links.freePort()
+    const http = await unusedPort()
     const placement = zone === undefined ? [] : ['--zone', zone]
     const flags = [...(await this.links.add(name)), '--http', `127.0.0.1:${http}`, ...placement]
     const node = new TorturedNode(name, join(this.directory, name), http, flags)

@@ -3,13 +3,13 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { test } from 'node:test'
-import { freePort } from '../../../src/cli/dev-ports.ts'
 import { runCommandLine } from '../../../src/cli/program.ts'
 import { type LocalStore, type OpenOptions, open } from '../../../src/index.ts'
 import { FakeTerminal } from '../../cli/fake-terminal.ts'
 import { textOf } from '../../support/bytes.ts'
 import { hasCode } from '../../support/errors.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
+import { unusedPort } from '../../support/unused-port.ts'
 import { until } from '../../support/wait.ts'
 
 const root = temporaryDirectory()
@@ -131,7 +131,7 @@ test('A reopened member catches up on missed writes, and a leaving member hands 
 })
 
 test('An application with a join list waits until "cluster init" founds the cluster', async () => {
-  const port = (await freePort())!
+  const port = await unusedPort()
   const address = `127.0.0.1:${port}`
   const opening = openAt('founder', { name: 'app1', peer: address, join: [address] })
   let code = 1
@@ -172,7 +172,7 @@ test('open() refuses invalid member options, and a start that waits for others c
 
 test('An application that returns with an empty disk says what it waits for, and gives up (slow)', async (t) => {
   await using first = await openAt('stays', { peer: '127.0.0.1:0' })
-  const setup = { peer: `127.0.0.1:${await freePort()}`, join: [first.peerAddress!] }
+  const setup = { peer: `127.0.0.1:${await unusedPort()}`, join: [first.peerAddress!] }
   await using lost = await openAt('lost', setup)
   await lost.close()
   const printed = t.mock.method(console, 'error', () => {})
