@@ -8,7 +8,7 @@
  * its response. So it is in order with all keys. Then the connection returns to the fast path.
  * The fast path refuses nothing itself, so that each refusal is written once.
  *
- * Input is not parsed at once, but together with that of other connections (scheduler.ts).
+ * Under load, input is parsed together with that of other connections (scheduler.ts).
  *
  * The timeouts of both paths are enforced here, because Node's defaults are unsafe on an open
  * network.
@@ -90,6 +90,7 @@ export class Connection implements ProtocolConnection, HandoverConnection {
   readonly remoteAddress: string | undefined
   hasEnded = false
   isScheduled = false
+  isAdvancing = false
   pausedMs = 0
   refusedToken: HandoverConnection['refusedToken']
   readonly #front: Front
@@ -105,7 +106,6 @@ export class Connection implements ProtocolConnection, HandoverConnection {
   #awaitedSinceMs: number | undefined
   /** Only one empty line per request is skipped, so that such lines cannot keep a connection open. */
   #maySkipLine = false
-  #isAdvancing = false
   #isCatchingUp = false
   #isDismissed = false
   /** Bytes that were discarded since the last response. -1 before it. */
@@ -152,7 +152,7 @@ export class Connection implements ProtocolConnection, HandoverConnection {
       })
     }
     if (this.#handover?.isActive === true) this.advance()
-    else this.#front.scheduler.add(this)
+    else this.#front.scheduler.serve(this)
     if (this.#input.backlogBytes > (this.#isCatchingUp ? catchUpBytesMax : backlogBytesMax)) this.socket.pause()
   }
 
@@ -166,24 +166,24 @@ export class Connection implements ProtocolConnection, HandoverConnection {
   }
 
   get #canAdvance(): boolean {
-    return !this.#isAdvancing && !this.#isCatchingUp && !this.socket.destroyed && this.#lingerBytes < 0
+    return !this.isAdvancing && !this.#isCatchingUp && !this.socket.destroyed && this.#lingerBytes < 0
   }
 
   startRequests(): void {
     if (!this.#canAdvance || this.#handover?.isActive === true) return
-    this.#isAdvancing = true
+    this.isAdvancing = true
     while (this.#step(false));
     if (this.#pipeline.hasLargeResponses) this.#pipeline.flush()
-    this.#isAdvancing = false
+    this.isAdvancing = false
   }
 
   /** Does all that can be done now: starts requests, sends responses, or closes the connection. */
   advance(): void {
     if (!this.#canAdvance) return
-    this.#isAdvancing = true
+    this.isAdvancing = true
     while (this.#step(true));
     this.#pipeline.flush()
-    this.#isAdvancing = false
+    this.isAdvancing = false
     const isQuiet = this.#pipeline.isEmpty && this.#handover?.isActive !== true
     if (this.#input.isEmpty && this.#handover?.isActive !== true) this.pausedMs = 0
     if (isQuiet && (this.#isDismissed || (this.hasEnded && this.#input.isEmpty))) this.#close()

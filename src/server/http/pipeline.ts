@@ -35,6 +35,8 @@ export type PipelineConnection = RequestConnection &
   ScheduledConnection & {
     /** Ends the headers of a response after which the connection stays open. */
     readonly keepAliveEnd: string
+    /** Whether the connection starts requests now. It writes the responses afterwards. */
+    readonly isAdvancing: boolean
   }
 
 /** The memory of an earlier write, if the kernel took that at once. The next write uses it again. */
@@ -187,9 +189,12 @@ export class Pipeline {
     if (request.safe) this.#readBytes = Math.max(bytes, this.#readBytes - (this.#readBytes >> 3))
     else this.#unfinishedWrites--
     if (request.isBlocking) this.#unblockAfter(request)
-    if (this.#queue[0]?.over !== true) return
-    if (this.#unfinished === 0 && this.hasLargeResponses && this.#unblocked.length === 0) this.#connection.advance()
-    else this.#front.scheduler.add(this.#connection)
+    if (this.#queue[0]?.over !== true || this.#connection.isAdvancing) return
+    const { scheduler } = this.#front
+    // More responses may become ready in this iteration.
+    if (this.#unfinished > 0 || this.#unblocked.length > 0) scheduler.add(this.#connection)
+    else if (this.hasLargeResponses) this.#connection.advance()
+    else scheduler.serve(this.#connection)
   }
 
   #unblockAfter(finished: FastRequest): void {

@@ -4,7 +4,11 @@
  *
  * A system call evicts much of the processor's caches and branch history. A request that is served
  * between its own read and write therefore takes longer than one that follows another request.
+ * A lone request would only wait, so it is served at once while iterations have just one.
  */
+
+/** After an iteration with one connection, so many are served at once before the next try. */
+const servedAtOnceMax = 16
 
 export type ScheduledConnection = {
   /** Belongs to the scheduler. */
@@ -18,6 +22,14 @@ export type ScheduledConnection = {
 export class Scheduler {
   /** Has each connection at most once. */
   #ready: ScheduledConnection[] = []
+  #servedAtOnceLeft = 0
+
+  /** Serves a connection now if it is likely to be the only one, or else like `add`. */
+  serve(connection: ScheduledConnection): void {
+    if (this.#servedAtOnceLeft === 0 || this.#ready.length > 0) return this.add(connection)
+    this.#servedAtOnceLeft--
+    connection.advance()
+  }
 
   /** Serves a connection at the end of this iteration. */
   add(connection: ScheduledConnection): void {
@@ -31,6 +43,7 @@ export class Scheduler {
   readonly #startAll = (): void => {
     const ready = this.#ready
     this.#ready = []
+    this.#servedAtOnceLeft = ready.length === 1 ? servedAtOnceMax : 0
     for (const connection of ready) connection.startRequests()
   }
 }
