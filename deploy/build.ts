@@ -1,14 +1,17 @@
 /**
  * Builds `dist/`: the program, the library with the client, and each worker thread as a few
  * files, so that a process starts sooner. All are in one folder, because a thread is loaded from
- * beside the file that starts it. Types have one file per source file.
+ * beside the file that starts it. Types have one file per source file. The web console is in
+ * `dist/console/`.
  *
  * With `--program` it builds only what the program needs, and only if the sources have changed.
  */
 import { spawnSync } from 'node:child_process'
-import { chmodSync, existsSync, globSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { chmodSync, existsSync, globSync, mkdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { dirname, join } from 'node:path'
+import { consoleFiles } from '../src/server/http/console-files.ts'
+import { buildConsoleFile } from './build-console.ts'
 
 const root = join(import.meta.dirname, '..')
 const dist = join(root, 'dist')
@@ -22,7 +25,7 @@ const program = join(dist, 'main.js')
 function isUpToDate(): boolean {
   if (!existsSync(program)) return false
   const builtMs = statSync(program).mtimeMs
-  const sources = globSync(['src/**/*.ts', 'package.json', 'deploy/build.ts'], { cwd: root })
+  const sources = globSync(['src/**/*.*', 'package.json', 'deploy/build*.ts'], { cwd: root })
   return sources.every((file) => statSync(join(root, file)).mtimeMs < builtMs)
 }
 
@@ -57,6 +60,9 @@ const builds = [...programGroups, ...(isProgramOnly ? [] : libraryGroups)].map((
   }),
 )
 await Promise.all(builds)
+
+mkdirSync(join(dist, 'console'))
+for (const name of Object.keys(consoleFiles)) writeFileSync(join(dist, 'console', name), await buildConsoleFile(name))
 
 writeFileSync(program, `#!/usr/bin/env node\n${readFileSync(program, 'utf8')}`)
 chmodSync(program, 0o755)

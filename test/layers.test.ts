@@ -10,7 +10,7 @@ import { dirname, join, normalize, relative } from 'node:path'
 import { test } from 'node:test'
 
 const root = join(import.meta.dirname, '..', 'src')
-const files = (readdirSync(root, { recursive: true }) as string[]).filter((name) => name.endsWith('.ts')).sort()
+const files = (readdirSync(root, { recursive: true }) as string[]).filter((name) => /\.tsx?$/.test(name)).sort()
 
 /** The layers from low to high, and what each may import. Higher layers may import anything. */
 const mayImport: Record<string, readonly string[]> = {
@@ -118,7 +118,7 @@ test('Layers: no clock, timer, randomness or promise below server/', () => {
 })
 
 test('Layers: only server/, host/ and entry files import node: modules and packages', () => {
-  const entries = ['index.ts', 'main.ts', 'cli', 'client', 'host', 'server']
+  const entries = ['index.ts', 'main.ts', 'cli', 'client', 'console', 'host', 'server']
   const wrong = files
     .filter((file) => !entries.includes(top(file)))
     .flatMap((file) =>

@@ -59,10 +59,10 @@ function takeOver(routed: FastifyRequest, reply: FastifyReply): NodeRequest {
  */
 function routedPathOf({ url = '', method }: IncomingMessage): string {
   const [path = ''] = url.split('?', 1)
-  // A health check without a configured path requests `/` or `*`.
-  if ((path === '/' || path === '*') && ['GET', 'HEAD', 'OPTIONS'].includes(method ?? '')) return '/readyz'
+  // A health check without a configured path requests `*`, or `/` (console-routes.ts).
+  if (path === '*' && ['GET', 'HEAD', 'OPTIONS'].includes(method ?? '')) return '/readyz'
   // The router would accept an absolute URL, which `checkRequest` refuses.
-  return path.startsWith('/') ? path.replace(/[%#]/g, encodeURIComponent) : '/'
+  return path.startsWith('/') ? path.replace(/[%#]/g, encodeURIComponent) : '/no-route'
 }
 
 /** Runs before any body is read, and before a response shows whether a route or a bucket exists. */

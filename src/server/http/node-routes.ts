@@ -31,6 +31,10 @@ function respondWithHealth(
   )
 }
 
+export function reasonsNotReady({ front: { listener, health } }: NodeRequest): string[] {
+  return [...(listener.isDraining ? ['The node is stopping'] : []), ...health.readyProblems()]
+}
+
 export const nodeRoutes: readonly Route[] = [
   {
     ...healthCheck,
@@ -45,11 +49,9 @@ export const nodeRoutes: readonly Route[] = [
     path: '/readyz',
     summary: 'Returns 200 if the node should get requests',
     handle(request) {
-      const { listener, health } = request.front
-      const reasons = [...(listener.isDraining ? ['The node is stopping'] : []), ...health.readyProblems()]
       // Tells clients to pipeline. Proxies, which serve requests one by one, remove such headers.
       const headers = ['Keep-Alive', `pipeline=${pipelineDepthMax}`]
-      respondWithHealth(request, reasons, health.readyWarnings?.(), headers)
+      respondWithHealth(request, reasonsNotReady(request), request.front.health.readyWarnings?.(), headers)
     },
   },
   {

@@ -2,6 +2,7 @@
 import { batchRoute } from './batch-route.ts'
 import { bucketRoutes } from './bucket-routes.ts'
 import { clusterRoutes } from './cluster-routes.ts'
+import { consoleRoutes } from './console-routes.ts'
 import { listRoute } from './list-route.ts'
 import { nodeRoutes } from './node-routes.ts'
 import { jsonResponse, type Route, respondWith } from './route.ts'
@@ -29,6 +30,7 @@ const routesByTag: Readonly<Record<string, readonly Route[]>> = {
   users: userRoutes,
   cluster: clusterRoutes,
   node: [...nodeRoutes, getOpenApi],
+  console: consoleRoutes,
 }
 
 export const routes: readonly Route[] = Object.values(routesByTag).flat()

@@ -7,14 +7,14 @@ import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import { bucketNameRule, type Role, roles } from '../../cluster/names.ts'
 import { describeToken, describeUser, type UserChange, type UserChangeResult } from '../../cluster/topology/users.ts'
 import { Limits } from '../../config.ts'
-import type { Caller } from '../auth/caller.ts'
+import { Caller } from '../auth/caller.ts'
 import { hashPassword } from '../auth/passwords.ts'
 import { createToken } from '../auth/tokens.ts'
 import { authorize, forbidden, withCaller } from './access.ts'
 import { bodySchema } from './json-body.ts'
 import type { NodeRequest } from './node-request.ts'
 import { jsonResponse, type Route, responding, respondWith } from './route.ts'
-import { integer, listOf, named, object, text } from './schemas.ts'
+import { flag, integer, listOf, named, object, text } from './schemas.ts'
 
 const errors: readonly ErrorCode[] = ['BAD_USER', 'CONFLICT', 'NOT_READY', 'OVERLOADED', 'QUORUM_NOT_MET', 'TIMEOUT']
 
@@ -70,6 +70,27 @@ function withHash(request: NodeRequest, password: string, use: (passwordHash: st
   hashPassword(password)
     .then(use)
     .catch((thrown) => request.crash(thrown))
+}
+
+const getMe: Route = {
+  operationId: 'getMe',
+  method: 'GET',
+  path: '/v1/me',
+  access: 'monitor',
+  summary: 'Returns your own user and role',
+  responses: {
+    200: jsonResponse(
+      'The user of the credentials',
+      whole({
+        ...userMembers,
+        isOpen: { ...flag, description: 'The store has no users, so every caller is an admin' },
+      }),
+    ),
+  },
+  handle: (request) =>
+    withCaller(request, (caller) =>
+      respondWith(request, { ...describeUser(caller.requester), isOpen: caller === Caller.anonymous }),
+    ),
 }
 
 const listUsers: Route = {
@@ -197,6 +218,7 @@ const revokeToken: Route = {
 }
 
 export const userRoutes: readonly Route[] = [
+  getMe,
   listUsers,
   putUser,
   deleteUser,

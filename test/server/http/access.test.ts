@@ -33,8 +33,8 @@ function createBuckets({ buckets }: Harness): void {
  * `admin` unless it is listed here. The requests for users and tokens concern another user.
  */
 const lowestRoles: Readonly<Record<Exclude<Role, 'admin'> | 'public', string>> = {
-  public: 'getLiveness getReadiness',
-  monitor: `getMetrics getVersion getLimits getOpenApi listBuckets getBucket listTokens
+  public: 'getLiveness getReadiness getConsole getConsoleScript getConsoleStyles getConsoleIcon',
+  monitor: `getMetrics getVersion getLimits getOpenApi listBuckets getBucket listTokens getMe
     getCluster getNodes getRing getClusterPlan getTasks getTransfers getRepair`,
   read: 'getKey headKey listKeys batch explainKey',
   write: 'putKey deleteKey',

@@ -1,0 +1,43 @@
+import { useErrorBoundary, useLayoutEffect, useRef } from 'preact/hooks'
+import { Empty, Failed } from '../components/states.tsx'
+import { Toasts } from '../components/toast.tsx'
+import { useRoute } from '../state/router.ts'
+import type { User } from '../state/session.ts'
+import { watchStatus } from '../state/status.ts'
+import { type PageEntry, pages } from './pages.ts'
+import { Sidebar } from './sidebar.tsx'
+
+/** The frame around every page. */
+export function Shell({ user }: { user: User }) {
+  const route = useRoute()
+  const page = pages.find(({ name }) => name === route.page)
+  const main = useRef<HTMLElement>(null)
+  useLayoutEffect(watchStatus, [])
+  useLayoutEffect(() => {
+    document.title = `${page?.title ?? 'Not found'} · Sunwise`
+    // The keyboard and screen readers continue in the new page.
+    main.current?.focus({ preventScroll: true })
+    scrollTo(0, 0)
+  }, [page])
+  return (
+    <div class="shell">
+      <Sidebar user={user} current={page} />
+      <main ref={main} tabIndex={-1}>
+        <Content key={route.page} page={page} />
+      </main>
+      <Toasts />
+    </div>
+  )
+}
+
+function Content({ page }: { page: PageEntry | undefined }) {
+  const [error, retry] = useErrorBoundary(reportError)
+  if (error) return <Failed error={error} onRetry={retry} />
+  if (page === undefined) return <Empty icon="search" title="There is no such page" />
+  if (page.isOffered?.() !== false) return <page.component />
+  return (
+    <Empty icon="lock" title="Your role does not allow this page">
+      Ask an admin for a higher role.
+    </Empty>
+  )
+}

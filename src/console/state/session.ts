@@ -1,0 +1,69 @@
+/**
+ * The user of the console. Each request has the credentials, so a login changes nothing in the
+ * cluster and needs no majority. They are kept in the storage of the tab, to outlast a reload.
+ */
+import { type Role, roles } from '../../cluster/names.ts'
+import { ApiError, getJson, setCredentials } from '../api.ts'
+import { Shared } from './shared.ts'
+
+/** The response of `/v1/me`. A store without users is open, and its caller is an admin. */
+export type User = {
+  readonly name: string
+  readonly role: Role
+  readonly buckets: readonly string[] | null
+  readonly isOpen: boolean
+}
+
+export type Session =
+  | { readonly state: 'checking' }
+  | { readonly state: 'failed'; readonly error: Error }
+  | { readonly state: 'loggedOut'; readonly reason?: string }
+  | { readonly state: 'loggedIn'; readonly user: User }
+
+export const session = new Shared<Session>({ state: 'checking' })
+const storageKey = 'sunwise.authorization'
+
+export function basicAuthorization(name: string, password: string): string {
+  return `Basic ${btoa(String.fromCharCode(...new TextEncoder().encode(`${name}:${password}`)))}`
+}
+
+/**
+ * Logs in with the value of an `Authorization` header, which is empty for an open store. Call it
+ * again after the user has changed its own password.
+ * @throws ApiError
+ */
+export async function logIn(authorization: string): Promise<void> {
+  setCredentials(undefined)
+  const user = await getJson<User>('/v1/me', { headers: authorization ? { Authorization: authorization } : {} })
+  const reason = user.isOpen ? 'This store has users now.' : 'Your password or token is no longer valid.'
+  setCredentials({ authorization, onRefused: () => logOut(reason) })
+  if (!user.isOpen) sessionStorage.setItem(storageKey, authorization)
+  session.set({ state: 'loggedIn', user })
+}
+
+export function logOut(reason?: string): void {
+  setCredentials(undefined)
+  sessionStorage.removeItem(storageKey)
+  session.set({ state: 'loggedOut', ...(reason ? { reason } : {}) })
+}
+
+/** Logs in with the credentials of this tab, or without any. */
+export function resumeSession(): void {
+  logIn(sessionStorage.getItem(storageKey) ?? '').catch((error) => {
+    if (error instanceof ApiError && error.status === 401) logOut()
+    else session.set({ state: 'failed', error })
+  })
+}
+
+/** Returns the user. Pages are shown only while there is one. */
+export function currentUser(): User | undefined {
+  return session.value.state === 'loggedIn' ? session.value.user : undefined
+}
+
+/** Returns whether to offer an action, in a bucket or the whole store. The node decides (`Caller.may`). */
+export function may(action: Role, bucket?: string): boolean {
+  const user = currentUser()
+  if (user === undefined || roles.indexOf(user.role) < roles.indexOf(action)) return false
+  if (user.buckets === null) return true
+  return bucket === undefined ? action === 'monitor' : user.buckets.includes(bucket)
+}

@@ -1,0 +1,56 @@
+/** Polls the status of the cluster for all pages, while the tab is visible. */
+import type { ClusterStatus } from '../../cluster/status.ts'
+import { type ApiError, getJson } from '../api.ts'
+import { extendHistory, type History, sinceMsOf } from './history.ts'
+import { Shared, useShared } from './shared.ts'
+
+const pollMs = 1000
+/** A paused node accepts connections, and never responds. */
+const timeoutMs = 2500
+/** The first response has ten minutes of samples, which takes a while on a slow network. */
+const firstTimeoutMs = 15_000
+
+export type Feed = {
+  /** The last status that arrived. */
+  readonly status?: ClusterStatus | undefined
+  readonly history: History
+  /** Why the last poll failed. */
+  readonly error?: ApiError
+}
+
+export const feed = new Shared<Feed>({ history: new Map() })
+
+/** Returns the last status, or undefined before the first one. The component renders once a second. */
+export const useStatus = (): ClusterStatus | undefined => useShared(feed).status
+
+async function poll(signal: AbortSignal): Promise<void> {
+  const { status: last, history } = feed.value
+  const since = sinceMsOf(history, last)
+  try {
+    const options = { query: { since }, signal, timeoutMs: since === 0 ? firstTimeoutMs : timeoutMs }
+    const status = await getJson<ClusterStatus>('/v1/status', options)
+    feed.set({ status, history: extendHistory(history, status, since) })
+  } catch (error) {
+    if (!signal.aborted) feed.set({ status: last, history, error: error as ApiError })
+  }
+}
+
+function untilVisible(): Promise<unknown> {
+  return new Promise((resolve) => document.addEventListener('visibilitychange', resolve, { once: true }))
+}
+
+/** Starts to poll. Returns a function that stops it, and forgets what this user has seen. */
+export function watchStatus(): () => void {
+  const controller = new AbortController()
+  const loop = async (): Promise<void> => {
+    while (!controller.signal.aborted) {
+      if (document.hidden) await untilVisible()
+      else await Promise.all([poll(controller.signal), new Promise((resolve) => setTimeout(resolve, pollMs))])
+    }
+  }
+  void loop()
+  return () => {
+    controller.abort()
+    feed.set({ history: new Map() })
+  }
+}

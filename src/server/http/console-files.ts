@@ -1,0 +1,43 @@
+/** The files of the web console (src/console/). A thread loads each one when it is first requested. */
+import { createHash } from 'node:crypto'
+import { readFile } from 'node:fs/promises'
+import { promisify } from 'node:util'
+
+/** The names of the files, and their media types. */
+export const consoleFiles = {
+  'index.html': 'text/html',
+  'main.js': 'text/javascript',
+  'main.css': 'text/css',
+  'icon.svg': 'image/svg+xml',
+}
+export type ConsoleFileName = keyof typeof consoleFiles
+
+export type ConsoleFile = { readonly plain: Uint8Array; readonly gzipped: Uint8Array; readonly etag: string }
+
+const loaded = new Map<ConsoleFileName, Promise<ConsoleFile>>()
+
+export function consoleFile(name: ConsoleFileName): Promise<ConsoleFile> {
+  let file = loaded.get(name)
+  if (file === undefined) {
+    file = load(name)
+    loaded.set(name, file)
+    file.catch(() => loaded.delete(name))
+  }
+  return file
+}
+
+async function load(name: ConsoleFileName): Promise<ConsoleFile> {
+  const plain = await contentOf(name)
+  const { gzip } = await import('node:zlib')
+  // Weak, because both encodings have it.
+  const etag = `W/"${createHash('sha256').update(plain).digest('hex').slice(0, 16)}"`
+  return { plain, gzipped: await promisify(gzip)(plain, { level: 9 }), etag }
+}
+
+async function contentOf(name: ConsoleFileName): Promise<Uint8Array> {
+  const here = import.meta.url
+  if (!here.endsWith('.ts')) return readFile(new URL(`console/${name}`, here))
+  // The node runs from the sources. The computed address keeps the build out of the package.
+  const { buildConsoleFile } = await import(new URL('../../../deploy/build-console.ts', here).href)
+  return buildConsoleFile(name)
+}
