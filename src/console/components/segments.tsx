@@ -3,7 +3,7 @@ type Props<Value extends string> = {
   /** The values, each with its text. */
   options: Readonly<Record<Value, string>>
   value: Value
-  onChange(value: Value): void
+  onChange(value: NoInfer<Value>): void
 }
 
 /** A choice among a few views. */
