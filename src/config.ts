@@ -442,6 +442,14 @@ export const Limits = {
   peerBackoffMsMax: 5_000,
   /** How often the certificate files are read again, to pick up changes. */
   certificateReloadMs: 10_000,
+  /** Repeats of an event are summed up over this time. */
+  eventPeriodMs: 60_000,
+  /** Number of different messages of such an event that are written within that time. */
+  eventMessagesMax: 20,
+  /** Longer messages of events are cut. */
+  eventCharactersMax: 4000,
+  /** Number of the latest events that a node keeps for its status. */
+  eventsKeptMax: 200,
   /** A worker whose last heartbeat is older than this is considered hung and is restarted. */
   workerHangMs: 5_000,
   /** This many worker crashes within `workerCrashWindowMs` end the process. */

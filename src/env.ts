@@ -16,6 +16,7 @@
 
 import type { BufferAllocator } from './base/buffer-allocator.ts'
 import type { SunwiseError } from './base/errors.ts'
+import type { EventName, FieldsOf } from './base/events.ts'
 import type { EpochMs, MonotonicMs } from './base/ids.ts'
 
 /**
@@ -34,6 +35,11 @@ export type Random = {
   fill(into: Uint8Array): void
   /** Returns a random u32. */
   u32(): number
+}
+
+/** Reports events to the operator (base/events.ts). It never blocks and never throws. */
+export type Logger = {
+  emit<Name extends EventName>(name: Name, fields: FieldsOf<Name>): void
 }
 
 export type Done = (error: SunwiseError | undefined) => void

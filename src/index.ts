@@ -24,6 +24,7 @@ import { LocalBucket } from './host/embedded/local-bucket.ts'
 import { LocalTransport } from './host/embedded/local-transport.ts'
 import {
   type BackupOptions,
+  eventWriterOf,
   type OpenOptions,
   optionsOfBackup,
   optionsOfOpen,
@@ -61,7 +62,7 @@ export type { Outcome } from './base/errors.ts'
 export type { Durability } from './config.ts'
 export type { BackupProgress, BackupSummary } from './host/backup/backup.ts'
 export type { MemberOptions } from './host/embedded/embedded-member.ts'
-export type { BackupOptions, OpenOptions } from './host/embedded/open-options.ts'
+export type { ApplicationLogger, BackupOptions, OpenOptions } from './host/embedded/open-options.ts'
 export type { QuorumLevel, Receipt } from './replication/requests.ts'
 export { LocalBucket, SunwiseError }
 
@@ -92,7 +93,7 @@ export async function open(options: OpenOptions): Promise<LocalStore> {
     lockTimeoutMs: timeLimitOf('lockTimeoutMs', options.lockTimeoutMs ?? 0),
     joinTimeoutMs: timeLimitOf('joinTimeoutMs', options.joinTimeoutMs ?? Limits.joinTimeoutMsDefault),
   }
-  return new LocalStore(await EmbeddedStore.open(config, options.log, memberOf(options), start))
+  return new LocalStore(await EmbeddedStore.open(config, eventWriterOf(options.logger), memberOf(options), start))
 }
 
 /** A node of the cluster, as seen by this node. */

@@ -16,15 +16,17 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { SunwiseError } from '../base/errors.ts'
 import { HttpClient } from '../client/http-client.ts'
 import { changeClusterIn } from '../host/directory/control-socket.ts'
+import { EventLog, type LoggedEvent } from '../host/event-log.ts'
 import { version } from '../host/version.ts'
 import { type CommandContext, integerFrom, parsedOption } from './command-context.ts'
 import { devNodesMax, freePort, peerHost, readPeerPorts, writePeerPorts } from './dev-ports.ts'
 import { DevProcess, type NodeReady } from './dev-process.ts'
 import type { ExitCode } from './failure.ts'
+import { eventOfLine, logWriter } from './log-lines.ts'
 import { formatAddress } from './quantity.ts'
 import { type SettingName, SettingTable } from './settings.ts'
-import { printExamples } from './start-command.ts'
-import { note, printLine } from './terminal.ts'
+import { printExamples, printsJson } from './start-command.ts'
+import { printLine } from './terminal.ts'
 
 /** Pause before a restart. It gives users time to see how the others react. */
 const restartMs = 5000
@@ -45,7 +47,7 @@ export function devNodesOf(context: CommandContext): number {
 }
 
 /** Settings that differ between the nodes. */
-const ownSettings: readonly SettingName[] = ['dataDir', 'name', 'http', 'peer', 'join', 'output']
+const ownSettings: readonly SettingName[] = ['dataDir', 'name', 'http', 'peer', 'join', 'output', 'logFormat']
 
 /** Returns the command-line options that all nodes share. They inherit the environment anyway. */
 function commonWords({ options, settings }: CommandContext, count: number): string[] {
@@ -86,6 +88,9 @@ const nameOf = (index: number): string => `n${index + 1}`
 
 class DevCluster {
   readonly #context: CommandContext
+  readonly #write: (event: LoggedEvent) => void
+  /** For the events of this process. */
+  readonly logger: EventLog
   readonly #directory: string
   readonly #words: readonly string[]
   readonly #ports: (number | undefined)[]
@@ -100,11 +105,14 @@ class DevCluster {
   /** Resolves when no node runs and none will be restarted. */
   readonly #allEnded: Promise<void>
   #isReady = false
+  #isAnnounced = false
   #isStopping = false
   #hasFailed = false
 
   constructor(context: CommandContext, count: number) {
     this.#context = context
+    this.#write = logWriter(context.terminal, context.settings.logFormat)
+    this.logger = new EventLog(this.#write, 'dev')
     this.#directory = context.settings.dataDir!
     this.#words = commonWords(context, count)
     this.#ports = [...readPeerPorts(this.#directory)]
@@ -130,6 +138,7 @@ class DevCluster {
     this.#isReady = !this.#isStopping && ready.every((node) => node !== undefined)
     if (!this.#isReady) return undefined
     await this.#untilSpread(ready[0]!.http, count)
+    this.#isAnnounced = true
     return this.#isStopping ? undefined : (ready as readonly NodeReady[])
   }
 
@@ -232,8 +241,7 @@ class DevCluster {
   }
 
   #spawn(index: number, peerPort: number, seeds: string): DevProcess {
-    const { terminal, settings } = this.#context
-    const { host, port } = settings.http
+    const { host, port } = this.#context.settings.http
     const name = nameOf(index)
     const own = [
       `--data-dir=${join(this.#directory, name)}`,
@@ -242,7 +250,7 @@ class DevCluster {
       `--peer=${formatAddress({ host: peerHost, port: peerPort })}`,
       `--join=${seeds}`,
     ]
-    const node = new DevProcess(name, [...this.#words, ...own], (line) => note(terminal, `${name}: ${line}`))
+    const node = new DevProcess(name, [...this.#words, ...own], (line) => this.#relay(name, line))
     this.#nodes[index] = node
     const pidFile = join(this.#directory, `${name}.pid`)
     writeFileSync(pidFile, `${node.pid}\n`)
@@ -257,6 +265,13 @@ class DevCluster {
     return node
   }
 
+  /** Logs a line of a node. The routine events of the start would only hide the examples. */
+  #relay(name: string, line: string): void {
+    const event = eventOfLine(line)
+    if (event === undefined) this.logger.emit('dev.output', { line: `${name}: ${line}` })
+    else if (event.level !== 'info' || this.#isAnnounced || this.#isStopping) this.#write(event)
+  }
+
   #keepPort(index: number, ready: NodeReady | undefined): void {
     if (ready === undefined) return
     this.#httpPorts[index] = Number(new URL(ready.http).port)
@@ -264,31 +279,31 @@ class DevCluster {
     try {
       writePeerPorts(this.#directory, this.#ports)
     } catch (error) {
-      note(this.#context.terminal, `cannot save the port of ${nameOf(index)}: ${(error as Error).message}`)
+      this.logger.emit('node.error', { what: `cannot save the port of ${nameOf(index)}`, error: String(error) })
       this.#hasFailed = true
       this.stop()
     }
   }
 
   #noteEnd(index: number, how: string, ranMs: number): void {
-    const { terminal } = this.#context
     const name = nameOf(index)
+    const log = (reason: string): void => this.logger.emit('dev.exited', { member: name, reason })
     if (this.#isStopping) {
-      if (how !== 'code 0') note(terminal, `${name} ended (${how})`)
+      if (how !== 'code 0') log(`ended (${how})`)
       return
     }
     const ends = ranMs < steadyMs ? (this.#ends[index] ?? 0) + 1 : 1
     this.#ends[index] = ends
     if (!this.#isReady || ends >= endsMax) {
-      note(terminal, `${name} exited unexpectedly (${how}): stopping the other nodes`)
+      log(`exited unexpectedly (${how}): stopping the other nodes`)
       this.#hasFailed = true
       return this.stop()
     }
-    note(terminal, `${name} exited unexpectedly (${how}): restarting it in ${restartMs / 1000} s`)
+    log(`exited unexpectedly (${how}): restarting it in ${restartMs / 1000} s`)
     const restart = setTimeout(() => {
       this.#restarts.delete(restart)
       this.#startAgain(index).catch((error: unknown) => {
-        note(terminal, `cannot restart ${name}: ${String(error)}`)
+        this.logger.emit('node.error', { what: `cannot restart ${name}`, error: String(error) })
         this.#hasFailed = true
         this.stop()
       })
@@ -306,9 +321,10 @@ class DevCluster {
   }
 }
 
-function readyLine({ output, settings }: CommandContext, nodes: readonly NodeReady[]): string {
+function readyLine(context: CommandContext, nodes: readonly NodeReady[]): string {
+  const { settings } = context
   const { pid } = process
-  if (output === 'json') {
+  if (printsJson(context)) {
     const named = nodes.map((node, index) => ({ name: nameOf(index), ...node }))
     return JSON.stringify({ event: 'ready', version, nodes: named, dataDir: settings.dataDir, pid })
   }
@@ -330,7 +346,7 @@ export async function devClusterCommand(context: CommandContext, count: number):
       cluster.kill()
       terminal.exit(1)
     } else {
-      note(terminal, `${signal}: the nodes are finishing active requests; repeat the signal to stop them immediately`)
+      cluster.logger.emit('node.stopping', { signal })
       cluster.stop()
     }
   })

@@ -47,16 +47,6 @@ function readyOf(line: string): NodeReady | undefined {
   }
 }
 
-/** Extracts the message from a JSON error line. Returns other lines unchanged. */
-function plainOf(line: string): string {
-  try {
-    const { error } = JSON.parse(line) as { readonly error?: { readonly message?: unknown } }
-    return typeof error?.message === 'string' ? error.message : line
-  } catch {
-    return line
-  }
-}
-
 export class DevProcess {
   readonly name: string
   readonly #child: ChildProcess
@@ -65,14 +55,15 @@ export class DevProcess {
   /** The exit code or the signal, as text. */
   readonly ended: Promise<string>
 
-  /** `say` receives the node's output, except for its ready line. */
+  /** `say` receives the node's log as JSON, and any other output except for its ready line. */
   constructor(name: string, words: readonly string[], say: (line: string) => void) {
     this.name = name
-    this.#child = spawn(process.execPath, [...process.execArgv, process.argv[1]!, 'start', ...words, '-o', 'json'], {
+    const command = ['start', ...words, '--log-format=json']
+    this.#child = spawn(process.execPath, [...process.execArgv, process.argv[1]!, ...command], {
       stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
       detached: true,
     })
-    takeLines(this.#child.stderr!, (line) => say(plainOf(line)))
+    takeLines(this.#child.stderr!, say)
     this.ended = new Promise((resolve) => {
       this.#child.on('error', (error) => resolve(error.message))
       this.#child.on('close', (code, signal) => resolve(signal ?? `code ${code}`))

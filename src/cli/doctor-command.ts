@@ -12,6 +12,7 @@ import { createServer } from 'node:net'
 import { availableParallelism, freemem, totalmem } from 'node:os'
 import { join, resolve } from 'node:path'
 import { json } from 'node:stream/consumers'
+import { messageOf } from '../base/events.ts'
 import { ConfigDefaults, httpBytesMax, Limits, residentBytesMax } from '../config.ts'
 import { refuseBackups } from '../host/backup/backup-manifest.ts'
 import { type ClientSecurity, checkEncryption } from '../host/client-security.ts'
@@ -221,7 +222,7 @@ async function checkTls(settings: Examined): Promise<Verdict> {
   const { own } = await ReloadingCertificate.read({
     files: tls,
     clock: new HostClock(),
-    warn: (line) => warnings.push(line),
+    logger: { emit: (name, fields) => warnings.push(messageOf(name, fields)) },
   })
   if (warnings.length === 0) return { check, state: 'ok', detail: `valid until ${own.validToDate.toISOString()}` }
   return { check, state: own.validToDate.getTime() < Date.now() ? 'bad' : 'warning', detail: warnings.join('. ') }

@@ -52,6 +52,7 @@ const serverSettings = [
   'allowedHosts',
   'salvage',
   'drainTimeout',
+  'logFormat',
 ] as const satisfies readonly SettingName[]
 const connectionSettings = ['endpoint', 'tokenFile', 'user', 'passwordFile', 'ca', 'timeout'] as const
 const clientSettings = [...connectionSettings, 'bucket'] as const satisfies readonly SettingName[]

@@ -53,6 +53,7 @@ export type SettingValues = {
   readonly allowedHosts: readonly string[]
   readonly salvage: boolean
   readonly drainTimeout: number
+  readonly logFormat: OutputFormat
   readonly endpoint: readonly URL[]
   readonly tokenFile: string
   readonly user: string
@@ -400,6 +401,15 @@ export const SettingTable: { readonly [Name in SettingName]: Setting<SettingValu
     expected: (text) => durationExpected(text, ' up to 1h'),
     fallback: '10s',
     parse: between(0, 3_600_000, parseDurationMs),
+  },
+  logFormat: {
+    flag: '--log-format',
+    argument: '<format>',
+    env: 'SUNWISE_LOG_FORMAT',
+    help: 'format of the log on stderr: text or json',
+    expected: 'text or json',
+    fallback: 'text',
+    parse: oneOf('text', 'json'),
   },
   endpoint: {
     flag: '--endpoint',

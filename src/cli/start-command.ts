@@ -1,16 +1,19 @@
 /**
  * `start` and `dev` run one server in the foreground. One line on stdout says that it is ready, and
- * where. Everything else goes to stderr. The first SIGTERM or SIGINT drains the server and ends it
+ * where. Its log goes to stderr. The first SIGTERM or SIGINT drains the server and ends it
  * with exit code 0. The second ends it at once.
  */
 import { SunwiseError } from '../base/errors.ts'
+import { stackOf } from '../base/events.ts'
 import type { CertificateFiles } from '../config.ts'
+import { EventLog } from '../host/event-log.ts'
 import type { RunningServer, ServerOptions } from '../host/server.ts'
 import { version } from '../host/version.ts'
 import { type CommandContext, tlsFilesOf } from './command-context.ts'
 import { devNodeDirectories } from './dev-ports.ts'
-import { type ExitCode, reportFailure } from './failure.ts'
-import { formatAddress, formatDuration } from './quantity.ts'
+import { type ExitCode, exitCodeOf, reportFailure } from './failure.ts'
+import { logWriter } from './log-lines.ts'
+import { formatAddress } from './quantity.ts'
 import { note, printLine, styled } from './terminal.ts'
 
 /** Starts a server. Tests pass their own function, to run the commands without threads. */
@@ -23,11 +26,16 @@ function originOf({ settings }: CommandContext, server: RunningServer): string {
   return `${settings.tlsCert === '' ? 'http' : 'https'}://${formatAddress(server.address)}`
 }
 
+/** Log collectors often merge stdout and stderr, so a log in JSON makes the ready line JSON, too. */
+export function printsJson({ output, settings }: CommandContext): boolean {
+  return output === 'json' || settings.logFormat === 'json'
+}
+
 function readyLine(context: CommandContext, server: RunningServer, directory: string): string {
   const http = originOf(context, server)
   const { nodeId, shards, recoveredRecords, peerAddress } = server
   const { pid } = process
-  if (context.output === 'json') {
+  if (printsJson(context)) {
     return JSON.stringify({
       event: 'ready',
       version,
@@ -91,6 +99,12 @@ async function serve(
   if (staged && join.length === 0)
     throw new SunwiseError('BAD_CONFIG', '--staged is for nodes that join a cluster: give --join, too')
   terminal.serveOthers()
+  const logger = new EventLog(logWriter(terminal, settings.logFormat), name === '' ? undefined : name)
+  const logFailure = (error: unknown): void => {
+    logger.flush()
+    const code = error instanceof SunwiseError ? error.code : 'INTERNAL'
+    logger.emit('node.failed', { code, error: code === 'INTERNAL' ? stackOf(error) : (error as Error).message })
+  }
   let stop: (code: ExitCode) => void = () => {}
   const stopped = new Promise<ExitCode>((resolve) => {
     stop = resolve
@@ -100,7 +114,7 @@ async function serve(
     signals++
     if (signals > 1) terminal.exit(1)
     else {
-      note(terminal, `${signal}: finishing active requests; repeat the signal to stop immediately`)
+      logger.emit('node.stopping', { signal })
       stop(0)
     }
   })
@@ -128,8 +142,7 @@ async function serve(
           openPeers: async (options) => {
             const { tcpPeers } = await import('../host/member/tcp-peers.ts')
             const { insecure } = settings
-            const warn = (line: string): void => note(terminal, line)
-            return tcpPeers({ listen: peer, listed: join, advertise, certificates, insecure, warn })(options)
+            return tcpPeers({ listen: peer, listed: join, advertise, certificates, insecure })(options)
           },
           join,
           name: name === '' ? undefined : name,
@@ -138,9 +151,11 @@ async function serve(
           isStaged: staged,
           replaces: replaces === '' ? undefined : replaces,
         },
-    log: (line) => note(terminal, line),
+    logger,
     onFatal: (error) => {
-      reportFailure(terminal, error, context.output)
+      logFailure(error)
+      // With `-o json`, the last line on stderr is JSON.
+      if (context.output === 'json' && settings.logFormat === 'text') reportFailure(terminal, error, 'json')
       stop(1)
     },
   }
@@ -157,6 +172,7 @@ async function serve(
     ])
     // After a signal during the start, do not report that the server is ready.
     if (signals === 0 && hasJoined) {
+      logger.emit('node.ready', { version, http: originOf(context, server), nodeId: server.nodeId })
       printLine(terminal.stdout, readyLine(context, server, dataDir))
       hello?.(originOf(context, server))
     }
@@ -165,9 +181,14 @@ async function serve(
       const started = performance.now()
       await server.drain(settings.drainTimeout)
       await server.close()
-      note(terminal, `stopped cleanly in ${formatDuration(performance.now() - started)}`)
+      logger.flush()
+      logger.emit('node.stopped', { tookMs: Math.round(performance.now() - started) })
     }
     return code
+  } catch (error) {
+    if (settings.logFormat === 'text') throw error
+    logFailure(error)
+    return exitCodeOf(error)
   } finally {
     release()
   }
@@ -184,7 +205,7 @@ export function startCommand(context: CommandContext, startServer: StartServer):
 /** Prints example commands on stderr. They write to `writtenAt` and read from `readAt`. */
 export function printExamples(context: CommandContext, writtenAt: string, readAt: string): void {
   const { terminal } = context
-  if (context.output === 'json') return
+  if (printsJson(context)) return
   const bold = (text: string): string => styled(terminal, terminal.stderr, 'bold', text)
   const endpointOf = (http: string): string => (http === 'http://127.0.0.1:7070' ? '' : ` --endpoint ${http}`)
   const [write, read] = [endpointOf(writtenAt), endpointOf(readAt)]

@@ -5,6 +5,7 @@
  */
 import type { Readable, Writable } from 'node:stream'
 import { styleText } from 'node:util'
+import { commanding, escapeLine } from '../base/control-characters.ts'
 
 /** An output stream that may be a terminal. */
 export type OutputStream = Writable & { readonly isTTY?: boolean; readonly columns?: number }
@@ -29,14 +30,6 @@ export type Terminal = {
   exit(code: number): void
 }
 
-/**
- * Characters that control a terminal instead of being shown: control characters, line separators,
- * and format characters such as U+202E, which reverses the text after it. The joiners U+200C and
- * U+200D are allowed, because words and emoji contain them.
- */
-const commanding = /(?![\u200c\u200d])[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/u
-const commandingButNewline = new RegExp(`(?!\\n)${commanding.source}`, 'gu')
-
 /** Returns whether a terminal shows `text` unchanged on one line. */
 export function isPlainLine(text: string): boolean {
   return !commanding.test(text)
@@ -44,11 +37,7 @@ export function isPlainLine(text: string): boolean {
 
 /** Replaces control characters, except newlines, with JSON escapes, so that JSON stays valid. */
 export function escapeCommands(text: string): string {
-  return text.replace(commandingButNewline, (character) =>
-    Array.from({ length: character.length }, (_, unit) => {
-      return `\\u${character.charCodeAt(unit).toString(16).padStart(4, '0')}`
-    }).join(''),
-  )
+  return text.split('\n').map(escapeLine).join('\n')
 }
 
 /** Returns `value` as JSON that is safe on a terminal. */
@@ -68,10 +57,12 @@ const waitingBytesMax = 1024 * 1024
 
 /**
  * Writes a line unless the stream is closed or too much data waits in it. Never fails or delays the
- * caller.
+ * caller. Returns whether it took the line.
  */
-export function printLine(stream: Writable, line: string): void {
-  if (stream.writable && stream.writableLength < waitingBytesMax) stream.write(`${line}\n`)
+export function printLine(stream: Writable, line: string): boolean {
+  if (!stream.writable || stream.writableLength >= waitingBytesMax) return false
+  stream.write(`${line}\n`)
+  return true
 }
 
 /** Prints a message on stderr. Never fails the command. */

@@ -4,6 +4,7 @@
  */
 import { SunwiseError } from '../base/errors.ts'
 import { type KeyPairFiles, Limits } from '../config.ts'
+import type { Logger } from '../env.ts'
 import { isLoopback } from '../server/address.ts'
 import { type Addresses, listenersOf } from '../server/protocols.ts'
 import type { ServerCertificate } from '../server/tls-acceptor.ts'
@@ -55,12 +56,9 @@ export type ClientCertificate = {
 }
 
 /** Rejects with BAD_CONFIG if the files cannot be read, or do not match each other. */
-export async function readClientCertificate(
-  files: KeyPairFiles,
-  warn: (line: string) => void,
-): Promise<ClientCertificate> {
+export async function readClientCertificate(files: KeyPairFiles, logger: Logger): Promise<ClientCertificate> {
   const { alternativeNamesOf, ReloadingCertificate } = await import('./os/reloading-certificate.ts')
-  const certificate = await ReloadingCertificate.read({ files, clock: new HostClock(), warn })
+  const certificate = await ReloadingCertificate.read({ files, clock: new HostClock(), logger })
   const current = (): ServerCertificate => {
     const { cert, key } = certificate.options
     return { cert, key, hostNames: alternativeNamesOf(certificate.own, 'DNS') }
@@ -71,9 +69,7 @@ export async function readClientCertificate(
       const timer = setInterval(async () => {
         if (!(await certificate.reload())) return
         changed(current())
-        warn(
-          `New connections of clients use the certificate that expires at ${certificate.own.validToDate.toISOString()}`,
-        )
+        logger.emit('certificate.reloaded', { expires: certificate.own.validToDate.toISOString() })
       }, Limits.certificateReloadMs).unref()
       return () => clearInterval(timer)
     },

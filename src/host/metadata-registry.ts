@@ -4,6 +4,7 @@
  * them in its topology.
  */
 import { SunwiseError } from '../base/errors.ts'
+import type { EventOf } from '../base/events.ts'
 import type { BucketProperties } from '../cluster/topology/buckets.ts'
 import { bucketInForce, defaultBucketName, withBucket, withoutBucket } from '../cluster/topology/buckets.ts'
 import { checkRequester, type Requester } from '../cluster/topology/requester.ts'
@@ -22,7 +23,9 @@ import {
   type UserSet,
   usersAfter,
 } from '../cluster/topology/users.ts'
+import type { Logger } from '../env.ts'
 import type { Bucket } from '../replication/requests.ts'
+import { logChanges, metadataEvents } from './change-events.ts'
 import type { NodeRecord } from './directory/node-record.ts'
 import type { ThreadMetadata } from './threads/messages.ts'
 
@@ -33,6 +36,7 @@ export class MetadataRegistry {
   readonly #record: NodeRecord
   readonly #valueBytesMax: number
   readonly #changed: (metadata: ThreadMetadata) => Promise<void>
+  readonly #logger: Logger
   #stored: Metadata
   #usersVersion = 0
   /** Resolves when all changes so far have been stored, or have failed. */
@@ -48,8 +52,14 @@ export class MetadataRegistry {
   })
 
   /** `changed` sends the metadata to all threads, and resolves when all of them use it. */
-  constructor(record: NodeRecord, valueBytesMax: number, changed: (metadata: ThreadMetadata) => Promise<void>) {
+  constructor(
+    record: NodeRecord,
+    valueBytesMax: number,
+    changed: (metadata: ThreadMetadata) => Promise<void>,
+    logger: Logger,
+  ) {
     this.#record = record
+    this.#logger = logger
     this.#valueBytesMax = valueBytesMax
     this.#changed = changed
     this.#stored = record.metadata()
@@ -83,7 +93,7 @@ export class MetadataRegistry {
   }
 
   async ensureDefaultBucket(): Promise<void> {
-    await this.putBucket(defaultBucketName, {})
+    await this.#apply((before) => withBucket(before, defaultBucketName, {}))
   }
 
   async putBucket(
@@ -124,10 +134,12 @@ export class MetadataRegistry {
 
   /** Stores an admin on this node alone, before it serves or reaches a cluster. */
   async putFirstAdmin(name: string, passwordHash: string): Promise<void> {
+    const present = this.#stored
     const refused = await this.#apply((before) =>
       usersAfter(before, { type: 'putUser', name, role: 'admin', passwordHash }),
     )
     if (refused !== undefined) throw errorOfRefusal(refused)
+    logChanges(this.#logger, metadataEvents(present, this.#stored, undefined))
   }
 
   /** Gives the users of this node to a cluster that has none. */
@@ -154,9 +166,17 @@ export class MetadataRegistry {
   }
 
   async #change(requester: Requester | undefined, change: MetadataChange): Promise<Decision['unconfirmed']> {
-    const { refusal: refused, unconfirmed } = await this.decide(
-      (before) => this.check(before, requester) ?? change(before),
-    )
+    // A cluster may apply the change to several states. The last one counts.
+    let events: readonly EventOf[] = []
+    const { refusal: refused, unconfirmed } = await this.decide((before) => {
+      const changed = this.check(before, requester) ?? change(before)
+      events = isRefusal(changed) ? [] : metadataEvents(before, { ...before, ...changed }, requester)
+      return changed
+    }).catch((error: SunwiseError) => {
+      logChanges(this.#logger, events, error)
+      throw error
+    })
+    if (refused === undefined) logChanges(this.#logger, events)
     if (refused !== undefined && refused.refused !== 'NO_CHANGE') throw errorOfRefusal(refused)
     return unconfirmed
   }

@@ -49,6 +49,7 @@ import { logDirectoryOf, partitionsOf, tablesDirectory } from './directory/resha
 import { RunActor } from './directory/run-actor.ts'
 import { checkTableMemory } from './directory/table-memory-check.ts'
 import { salvageTables } from './directory/table-salvage.ts'
+import type { EventLog } from './event-log.ts'
 import { SharedStatus } from './member/shared-status.ts'
 import { compactionThreads, shardBudgetOf, youngHeapMiB } from './memory-plan.ts'
 import { MetadataRegistry } from './metadata-registry.ts'
@@ -92,7 +93,7 @@ export type NodeHostOptions = {
    */
   readonly isMember?: boolean
   readonly salvage: boolean
-  readonly log: (line: string) => void
+  readonly logger: EventLog
   /** Called at most once, when the node has to stop. */
   readonly onFatal: (error: SunwiseError) => void
 }
@@ -122,7 +123,7 @@ export class NodeHost {
     receive: (shard, message, respond) => this.#receive(shard, message, respond),
     changed: () => this.#metadataBroadcast.settle(),
     beforeRestart: (cause) => this.#beforeRestart(cause),
-    log: (line) => this.#options.log(line),
+    logger: { emit: (name, fields) => this.logger.emit(name, fields) },
     onFatal: (cause) => this.#fatal(cause),
   })
   readonly #metadataBroadcast = new MetadataBroadcast(this.#workers.all, (message) => this.#workers.broadcast(message))
@@ -162,8 +163,11 @@ export class NodeHost {
     this.#threads = threads
     this.#jobs = new JobPool(lock.directory)
     this.#diskMonitor = this.#makeDiskWatch()
-    this.metadata = new MetadataRegistry(record, options.config.valueBytesMax, (metadata) =>
-      this.#metadataBroadcast.broadcast(metadata),
+    this.metadata = new MetadataRegistry(
+      record,
+      options.config.valueBytesMax,
+      (metadata) => this.#metadataBroadcast.broadcast(metadata),
+      options.logger,
     )
     const status = SharedStatus.create()
     const replicas = new SharedArrayBuffer(SharedRouting.bytes)
@@ -195,14 +199,17 @@ export class NodeHost {
       if (options.isMember !== true) refuseMember(record, config.directory)
       else if (options.salvage) refuseSalvage(record, config.directory)
       const identity = await loadIdentity(record)
+      options.logger.identify(identity.nodeId)
       const before = record.actor
+      const wasInterrupted =
+        before !== undefined && record.log !== undefined && record.cleanEnds(record.log.generation) === undefined
       const actor = await loadActor(record, config.directory, options.salvage)
       const shortage = checkTableMemory(catalog, record.log?.shards ?? 0, config, options.frontEnd)
-      if (shortage !== undefined) options.log(shortage)
-      const logRow = await prepareLog(catalog, record, disk, config, options.salvage, options.log)
+      if (shortage !== undefined) options.logger.emit('memory.low', { reason: shortage })
+      const logRow = await prepareLog(catalog, record, disk, config, options.salvage, options.logger)
       prepareTables(catalog, disk)
       if (options.salvage) {
-        await salvageTables(catalog, disk, logRow.shards, options.log)
+        await salvageTables(catalog, disk, logRow.shards, options.logger)
       }
       const isActorKept = before?.low === actor.low && before.high === actor.high
       node = new NodeHost(options, lock, catalog, record, identity, actor, isActorKept, logRow, threads)
@@ -213,6 +220,7 @@ export class NodeHost {
         node.metadata.decide = () => Promise.reject(new SunwiseError('NOT_READY', 'The node is starting; try again'))
       if (config.durability !== 'sync') await node.#actor.noteUnsynced()
       await node.#startWorkers()
+      if (wasInterrupted) options.logger.emit('node.recovered', { records: node.recoveredRecords })
       await record.clearEnds()
       node.#control = await node.#openControl()
       return node
@@ -232,6 +240,10 @@ export class NodeHost {
 
   get directory(): PinnedDirectory {
     return this.#lock.directory
+  }
+
+  get logger(): EventLog {
+    return this.#options.logger
   }
 
   get shards(): number {
@@ -497,12 +509,12 @@ export class NodeHost {
   }
 
   #makeDiskWatch(): DiskMonitor {
-    const { config, log } = this.#options
+    const { config, logger } = this.#options
     return new DiskMonitor({
       directory: this.directory,
       reserveBytes: reserveBytesOf(flushBytesOf(this.#budget(), this.#logRow.segmentBytes), config.memoryBytes),
       memories: () => this.memories,
-      log,
+      logger,
       becameFull: () => this.#backupLease?.diskIsFull(),
     })
   }
@@ -566,8 +578,8 @@ export class NodeHost {
       case 'tableCommit':
         this.#commitTables(shard.shard, message, respond)
         return
-      case 'problem':
-        this.#options.log(`Shard ${shard.shard}: ${message.error.message}`)
+      case 'event':
+        this.logger.emit(message.name, message.fields)
         return
       case 'metadataTaken':
         shard.metadataTaken = message.version

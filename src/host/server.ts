@@ -17,6 +17,7 @@ import {
   readClientCertificate,
   usersNeeded,
 } from './client-security.ts'
+import type { EventLog } from './event-log.ts'
 import { initCommandOf, lacksUsers } from './member/bootstrap-messages.ts'
 import type { ClusterMember, ClusterMemberOptions, OpenPeers } from './member/cluster-member.ts'
 import type { MemberStatus } from './member/shared-status.ts'
@@ -49,7 +50,7 @@ export type ServerOptions = ClientSecurity & {
   readonly cluster?: ClusterOptions | undefined
   /** Keeps the readable part of a damaged log, under a new actor. */
   readonly salvage?: boolean | undefined
-  readonly log: (line: string) => void
+  readonly logger: EventLog
   /** Called at most once, when the server can no longer serve. */
   readonly onFatal: (error: Error) => void
 }
@@ -108,7 +109,7 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
   // keep garbage alive. The embedded library does not set this, because it does not own its process.
   setFlagsFromString('--no-allocation-site-pretenuring')
   checkEncryption(options)
-  const certificate = options.tls && (await readClientCertificate(options.tls, options.log))
+  const certificate = options.tls && (await readClientCertificate(options.tls, options.logger))
   // Binds each port exclusively first. With SO_REUSEPORT alone, a second process could share the
   // port and silently receive half of the requests.
   const listeners = listenersOf<ServerOptions['http']>(options)
@@ -135,14 +136,14 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
     frontEnd: options.cluster !== undefined,
     isMember: options.cluster !== undefined,
     salvage: options.salvage ?? false,
-    log: options.log,
+    logger: options.logger,
     onFatal: options.onFatal,
   })
   let member: ClusterMember | undefined
   let stopWatching: (() => void) | undefined
   const isLocked = (): boolean => !allowsOpenStore(options) && !node.metadata.hasUsers
   try {
-    const { cluster, adminFile, log, onFatal } = options
+    const { cluster, adminFile, logger, onFatal } = options
     const joins = (cluster?.join.length ?? 0) > 0
     if (adminFile !== undefined) {
       const { applyAdminFile } = await import('./admin-file.ts')
@@ -152,13 +153,13 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
     if (isLocked() && !joins) throw usersNeeded(options)
     if (cluster !== undefined) {
       const { ClusterMember } = await import('./member/cluster-member.ts')
-      member = await ClusterMember.start({ ...cluster, initCommand, host: node, config, log, onFatal })
+      member = await ClusterMember.start({ ...cluster, initCommand, host: node, config, onFatal })
     }
     const serving = listensItself ? member! : node
     await serving.listen(certificate?.current())
     stopWatching = certificate?.watch((changed) => serving.setCertificate(changed))
     member?.joined.then(
-      () => isLocked() && log(lacksUsers),
+      () => isLocked() && logger.emit('users.missing', { reason: lacksUsers }),
       () => {},
     )
   } catch (error) {

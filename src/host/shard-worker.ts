@@ -9,6 +9,7 @@ import { parentPort, workerData } from 'node:worker_threads'
 import { assert } from '../base/assert.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { partitionOfSlot } from '../cluster/slots.ts'
+import type { Logger } from '../env.ts'
 import { protocols } from '../server/protocols.ts'
 import { Shard } from '../shard/shard.ts'
 import { isRetired, type KnownBuckets, retiresMore } from '../storage/known-buckets.ts'
@@ -76,6 +77,7 @@ let closing: (() => void) | undefined
 /** A new actor that arrived during recovery. */
 let nextActor: ActorId | undefined
 
+const logger: Logger = { emit: (name, fields) => post({ type: 'event', name, fields }) }
 const jobs = new RemoteJobs(post)
 const shard = new Shard(
   {
@@ -113,7 +115,10 @@ const shard = new Shard(
       readPolicy: runtime.readPolicy,
       compresses: own.compression === 'zstd',
       buckets: () => buckets,
-      report: (error) => post({ type: 'problem', error: describe(error) }),
+      report: ({ code, message: error }) =>
+        code === 'TABLE_CORRUPT'
+          ? logger.emit('storage.damaged', { shard: own.shard, error })
+          : logger.emit('storage.error', { shard: own.shard, code, error }),
     },
   },
   runtime.clock,
@@ -214,7 +219,7 @@ async function listen(mode: ListenMode): Promise<ThreadListeners> {
       runtime,
       statusMemory: init.member?.status,
       controls: () => controls,
-      report: (message) => post({ type: 'problem', error: { code: 'INTERNAL', message } }),
+      logger,
     },
     mode,
   )

@@ -1,6 +1,7 @@
 /** The listeners of one thread, and the services that they share. */
 
 import { Limits } from '../config.ts'
+import type { Logger } from '../env.ts'
 import { Authenticator } from '../server/auth/authenticator.ts'
 import { HttpCounters, renderHttpMetrics } from '../server/http/counters.ts'
 import { protocols } from '../server/protocols.ts'
@@ -24,8 +25,7 @@ export type ThreadListenersOptions = {
   readonly statusMemory: SharedArrayBuffer | undefined
   /** Control words of all shards. */
   readonly controls: () => readonly Int32Array[]
-  /** Writes a line to the operator's log. */
-  readonly report: (line: string) => void
+  readonly logger: Logger
 }
 
 /** Acts on all listeners of a thread. */
@@ -70,7 +70,7 @@ export async function startListeners(options: ThreadListenersOptions, mode: List
   }
 }
 
-function servicesOf({ serving, thread, runtime, statusMemory, controls, report }: ThreadListenersOptions): Services {
+function servicesOf({ serving, thread, runtime, statusMemory, controls, logger }: ThreadListenersOptions): Services {
   const counters = serving.counters.map((buffer) => new HttpCounters(buffer))
   const sharedStatus = statusMemory && new SharedStatus(statusMemory)
   if (sharedStatus !== undefined)
@@ -109,7 +109,7 @@ function servicesOf({ serving, thread, runtime, statusMemory, controls, report }
     clock: runtime.clock,
     limits: serving.limits,
     counters: counters[thread]!,
-    logger: { error: (message, fields) => report([message, textOf(fields)].filter(Boolean).join(': ')) },
+    logger,
     health: { liveProblems: () => [], readyProblems: unready, readyWarnings: warnings },
     metrics: () =>
       renderShardMetrics(controls()) +
@@ -125,13 +125,6 @@ function servicesOf({ serving, thread, runtime, statusMemory, controls, report }
     // Even a write that fails its precondition stores a hint for each replica that is down.
     mayWarmUpWrites: () => controls().every(isActorSure) && (sharedStatus?.areAllAlive ?? true),
   }
-}
-
-function textOf(fields: Readonly<Record<string, unknown>>): string {
-  const printable = (value: unknown): unknown => (value instanceof Error ? (value.stack ?? value.message) : value)
-  return Object.entries(fields)
-    .map(([name, value]) => `${name} ${printable(value)}`)
-    .join(', ')
 }
 
 /** A warning only: reads still work when the disk is full, so the node stays ready. */

@@ -5,7 +5,7 @@
  */
 import { createServer, type Server, type Socket } from 'node:net'
 import { ByteBudget } from '../base/byte-budget.ts'
-import type { Clock } from '../env.ts'
+import type { Clock, Logger } from '../env.ts'
 import { bindErrorOf } from './address.ts'
 import { PauseDetector } from './pause-detector.ts'
 import type { Protocol, ProtocolConnection } from './protocol.ts'
@@ -14,13 +14,6 @@ import { type ServerCertificate, TlsAcceptor, type TlsProfile } from './tls-acce
 /** When the listener stops, it waits at most this long for clients to close their connections. */
 const leaveMs = 500
 const leaveCheckMs = 10
-/** Minimum time between two log lines about refused connections. */
-const refusalLogIntervalMs = 60_000
-
-/** A log for errors that only the operator should see. */
-export type ListenerLogger = {
-  error(message: string, fields: Readonly<Record<string, unknown>>): void
-}
 
 export type ListenerLimits = {
   /** Maximum number of open connections. Further ones are closed at once. */
@@ -39,7 +32,7 @@ export type ListenerOptions = {
   readonly clock: Clock
   readonly limits: ListenerLimits
   readonly counters: { connectionOpened(): void; connectionClosed(): void; connectionDropped(): void }
-  readonly logger?: ListenerLogger | undefined
+  readonly logger?: Logger | undefined
   /** Reports whether a new connection would use a file descriptor that the store needs. */
   readonly descriptors: { isTooMany(socket: Socket): boolean }
 }
@@ -85,7 +78,6 @@ export class Listener {
   readonly #connections = new Map<Socket, ProtocolConnection>()
   #ticker: NodeJS.Timeout | undefined
   /** Earliest time of the next log line about refused connections. */
-  #nextRefusalLogMs = 0
 
   constructor(options: ListenerOptions, protocol: Protocol, tickMs: number, tlsProfile: TlsProfile) {
     this.#options = options
@@ -174,7 +166,9 @@ export class Listener {
         server.removeListener('error', reject)
         // Errors of a listening server, such as a lack of descriptors, affect only single
         // connections.
-        server.on('error', (error) => this.#options.logger?.error('The listener reported an error', { error }))
+        server.on('error', (error) =>
+          this.#options.logger?.emit('node.error', { what: 'The listener reported an error', error: error.message }),
+        )
         const address = server.address()
         const bound = typeof address === 'object' && address !== null ? address : { address: host, port }
         this.pauses.start()
@@ -210,12 +204,8 @@ export class Listener {
   }
 
   #onTooMany(): void {
-    const { counters, clock, logger } = this.#options
+    const { counters, logger } = this.#options
     counters.connectionDropped()
-    const nowMs = clock.monotonicMs()
-    if (nowMs < this.#nextRefusalLogMs) return
-    this.#nextRefusalLogMs = nowMs + refusalLogIntervalMs
-    const advice = 'close connections that are not in use, or raise the limit (ulimit -n)'
-    logger?.error(`New connections are refused, to keep file descriptors for the store; ${advice}`, {})
+    logger?.emit('listener.full', {})
   }
 }

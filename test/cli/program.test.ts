@@ -521,7 +521,7 @@ test('start prints one ready line, drains on the first signal and exits on the s
     terminal.output,
     /^sunwise \S+ ready http=http:\/\/127\.0\.0\.1:4321 data=\.\/d node=n1 shards=2 recovered=7 pid=\d+\n$/,
   )
-  const { log, onFatal, ...options } = fake.options
+  const { logger, onFatal, ...options } = fake.options
   assert.deepEqual(options, {
     directory: './d',
     http: { host: '::1', port: 0 },
@@ -542,8 +542,8 @@ test('start prints one ready line, drains on the first signal and exits on the s
     warmUpMs: 0,
     cluster: undefined,
   })
-  log('a line of the log')
-  assert.match(terminal.errorText, /a line of the log\n/)
+  logger.emit('node.waiting', { reason: 'a line of the log' })
+  assert.match(terminal.errorText, /Z WARN {2}- node.waiting: a line of the log\n/)
   assert.equal(typeof onFatal, 'function')
   terminal.signal('SIGTERM')
   await until('the server drains', () => fake.calls.includes('drain 3000'))
@@ -620,7 +620,7 @@ test('start exits with 1 and prints the error when the server fails', async () =
   )
   fake.options.onFatal(new SunwiseError('WORKERS_FAILED', 'Shard 1 crashed 3 times'))
   assert.equal(await running, 1)
-  assert.equal(JSON.parse(terminal.errorText).code, 'WORKERS_FAILED')
+  assert.equal(JSON.parse(terminal.errorText.trim().split('\n').at(-1)!).code, 'WORKERS_FAILED')
   assert.deepEqual(fake.calls, ['start'])
 })
 

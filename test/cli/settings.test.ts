@@ -36,6 +36,7 @@ const samples: { readonly [Name in SettingName]: readonly [string, unknown] } = 
   allowedHosts: ['a.example, b', ['a.example', 'b']],
   salvage: ['1', true],
   drainTimeout: ['2s', 2000],
+  logFormat: ['json', 'json'],
   endpoint: ['localhost:81, https://b:82', [new URL('http://localhost:81/'), new URL('https://b:82/')]],
   tokenFile: ['token', 'token'],
   user: ['ada', 'ada'],

@@ -9,6 +9,7 @@ import { before, test } from 'node:test'
 import { checkLogs } from '../../src/host/directory/log-check.ts'
 import { startServer } from '../../src/host/server.ts'
 import { open } from '../../src/index.ts'
+import { testLog } from '../support/event-log.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 const root = temporaryDirectory()
@@ -81,7 +82,7 @@ for (const [index, [what, left, damage]] of damages.entries()) {
       'Resharding also reports the damaged log',
     )
     const said: string[] = []
-    const salvaging = await startServer({ ...serverOptions, directory: dir, log: (line) => said.push(line) })
+    const salvaging = await startServer({ ...serverOptions, directory: dir, logger: testLog(said) })
     await salvaging.close()
     assert.ok(
       said.some((line) => /[Ss]alvage skipped damage/.test(line)),

@@ -9,6 +9,7 @@ import type { ThreadMetadata } from '../../src/host/threads/messages.ts'
 import { isRetired } from '../../src/storage/known-buckets.ts'
 import { SimCatalog } from '../sim/sim-catalog.ts'
 import { hasCode } from '../support/errors.ts'
+import { testLog } from '../support/event-log.ts'
 
 const MiB = 1024 * 1024
 
@@ -16,7 +17,7 @@ test('MetadataRegistry responds to a change only after all threads have applied 
   const reported: { readonly names: readonly string[]; readonly take: () => void }[] = []
   const changed = ({ buckets }: ThreadMetadata): Promise<void> =>
     new Promise((resolve) => reported.push({ names: buckets.map(({ name }) => name), take: resolve }))
-  const registry = new MetadataRegistry(new NodeRecord(new SimCatalog()), MiB, changed)
+  const registry = new MetadataRegistry(new NodeRecord(new SimCatalog()), MiB, changed, testLog())
   const responses: string[] = []
   void registry.putBucket('carts', {}).then(() => responses.push('put'))
   void registry.deleteBucket('carts').then(() => responses.push('delete'))
@@ -35,7 +36,7 @@ test('MetadataRegistry responds to a change only after all threads have applied 
 test('MetadataRegistry limits values to the smaller of the bucket and server limits', async () => {
   const catalog = new SimCatalog()
   const started = (valueBytesMax: number): MetadataRegistry =>
-    new MetadataRegistry(new NodeRecord(catalog), valueBytesMax, () => Promise.resolve())
+    new MetadataRegistry(new NodeRecord(catalog), valueBytesMax, () => Promise.resolve(), testLog())
   const limitsOf = (registry: MetadataRegistry): Record<string, number> =>
     Object.fromEntries(registry.inForce.buckets.map(({ name, valueBytesMax }) => [name, valueBytesMax]))
   const first = started(MiB)
@@ -59,7 +60,7 @@ test('MetadataRegistry never assigns or retires the reserved bucket id of hints'
   const value = new TextEncoder().encode(JSON.stringify({ next: hintBucketId - 1 }))
   catalog.commit([{ op: 'put', key: 'bucketId', value }], () => {})
   await nextIteration()
-  const registry = new MetadataRegistry(new NodeRecord(catalog), MiB, () => Promise.resolve())
+  const registry = new MetadataRegistry(new NodeRecord(catalog), MiB, () => Promise.resolve(), testLog())
   const { bucket } = await registry.putBucket('last', {})
   assert.equal(bucket.id, hintBucketId - 1)
   await assert.rejects(registry.putBucket('more', {}), { code: 'TOO_MANY_BUCKETS' })

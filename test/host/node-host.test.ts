@@ -11,6 +11,7 @@ import { NodeHost } from '../../src/host/node-host.ts'
 import { HostCatalog } from '../../src/host/os/catalog.ts'
 import { open } from '../../src/index.ts'
 import { rejectsWith } from '../support/errors.ts'
+import { testLog } from '../support/event-log.ts'
 import { temporaryPath } from '../support/temporary-directory.ts'
 
 const MiB = 1024 * 1024
@@ -26,7 +27,7 @@ function start(
     config,
     frontEnd: false,
     salvage: false,
-    log: (line) => log.push(line),
+    logger: testLog(log),
     onFatal,
   })
 }

@@ -9,6 +9,7 @@ import { runCommandLine } from '../../src/cli/program.ts'
 import { type ClusterOptions, type RunningServer, startServer } from '../../src/host/server.ts'
 import { FakeTerminal } from '../cli/fake-terminal.ts'
 import { pathOf, requestAt } from '../process/server-process.ts'
+import { testLog } from '../support/event-log.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { until } from '../support/wait.ts'
 import { PeersDouble } from './peers-double.ts'
@@ -44,7 +45,7 @@ class Operated implements AsyncDisposable {
         },
         ...options,
       },
-      log: (line) => this.log.push(`${name}: ${line}`),
+      logger: testLog((line) => this.log.push(`${name}: ${line}`)),
       onFatal: (error) => this.log.push(`fatal: ${error.message}`),
     })
     this.#servers.set(name, server)

@@ -19,6 +19,7 @@ import { tableFormatVersion } from '../../src/storage/tables/sstable.ts'
 import { rowFormatVersion, statsFormatVersion } from '../../src/storage/tables/table-manifest.ts'
 import { dotSetFormatVersion } from '../../src/versions/dot-set.ts'
 import { setFormatVersion } from '../../src/versions/set-codec.ts'
+import { testLog } from '../support/event-log.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 const root = temporaryDirectory()
@@ -59,7 +60,7 @@ async function setFormat(directory: string, format: number): Promise<void> {
 test('A data directory of an older or newer format is refused everywhere, and stays unchanged', async () => {
   const directory = await newDataDirectory('data')
   const config = { ...ConfigDefaults, directory, shards: 2, memoryBytes: 2 * memory }
-  const start = { config, frontEnd: false, salvage: false, log: assert.fail, onFatal: assert.fail }
+  const start = { config, frontEnd: false, salvage: false, logger: testLog(assert.fail), onFatal: assert.fail }
   for (const format of otherFormats) {
     await setFormat(directory, format)
     const before = contentOf(directory)

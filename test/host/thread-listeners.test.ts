@@ -12,6 +12,7 @@ import { HttpCounters } from '../../src/server/http/counters.ts'
 import { serverLimitsOf } from '../../src/server/services.ts'
 import { pathOf, requestAt } from '../process/server-process.ts'
 import { createCertificate, pemOf } from '../support/certificates.ts'
+import { testLog } from '../support/event-log.ts'
 import { listen } from '../support/listen.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { until } from '../support/wait.ts'
@@ -36,7 +37,14 @@ async function start(name: string) {
     warmUpMs: 0,
   }
   const log = assert.fail
-  const node = await NodeHost.start({ config, serving, frontEnd: false, salvage: false, log, onFatal: assert.fail })
+  const node = await NodeHost.start({
+    config,
+    serving,
+    frontEnd: false,
+    salvage: false,
+    logger: testLog(log),
+    onFatal: assert.fail,
+  })
   const release = () => once(holder.close(), 'close')
   return { node, first, second, release, [Symbol.asyncDispose]: () => node.close() }
 }

@@ -109,8 +109,8 @@ test('dev --nodes: all nodes stop together and restart with the same data and po
     [false, false],
     'The supervisor exits after its nodes',
   )
-  assert.match(dev.stderr, /^n1: stopped cleanly/m)
-  assert.match(dev.stderr, /^n2: stopped cleanly/m)
+  assert.match(dev.stderr, / n1 node.stopped: stopped cleanly/m)
+  assert.match(dev.stderr, / n2 node.stopped: stopped cleanly/m)
   assert.equal(dev.stdout.split('\n').length, 2, 'stdout holds the ready line only')
 
   await using again = await Dev.start(2)
@@ -118,7 +118,8 @@ test('dev --nodes: all nodes stop together and restart with the same data and po
   await again.check('first', 'through n1')
   again.interrupt()
   assert.equal((await again.end()).code, 0, again.stderr)
-  for (const { name } of again.nodes) assert.match(again.stderr, new RegExp(`^${name}: stopped cleanly`, 'm'))
+  for (const { name } of again.nodes)
+    assert.match(again.stderr, new RegExp(` ${name} node.stopped: stopped cleanly`, 'm'))
 })
 
 test('dev --nodes: a taken port is replaced, a third node joins, and a killed node is restarted (slow)', async () => {
@@ -139,7 +140,7 @@ test('dev --nodes: a taken port is replaced, a third node joins, and a killed no
   process.kill(dev.nodes[1]!.pid, 'SIGKILL')
   await until(
     'the end of n2 is reported',
-    () => /^n2 exited unexpectedly \(SIGKILL\): restarting it in 5 s$/m.test(dev.stderr),
+    () => / dev.exited: n2 exited unexpectedly \(SIGKILL\): restarting it in 5 s$/m.test(dev.stderr),
     dev.waiting(),
   )
   await dev.write(0, 'without n2', 'through n1')

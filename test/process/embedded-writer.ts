@@ -6,6 +6,7 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { open, SunwiseError } from '../../src/index.ts'
+import { applicationLogger } from '../support/event-log.ts'
 
 const [dir] = process.argv.slice(2)
 const say = (line: object): void => {
@@ -15,7 +16,7 @@ const store = await open({
   dir: dir!,
   shards: 2,
   memoryBytes: 160 * 1024 * 1024,
-  log: (line) => say({ log: line }),
+  logger: applicationLogger((line) => say({ log: line })),
 })
 for (let index = 0; ; index++) {
   const key = `key ${index % 50}`

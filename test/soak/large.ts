@@ -35,6 +35,7 @@ import type { BatchOperation, LocalStore } from '../../src/index.ts'
 import { ControlWord, type ShardMemory } from '../../src/storage/shard-memory.ts'
 import { ServerProcess } from '../process/server-process.ts'
 import { sourceUnderTest } from '../source-under-test.ts'
+import { applicationLogger } from '../support/event-log.ts'
 import { SteadyLoad } from './steady-load.ts'
 
 const MiB = 1024 * 1024
@@ -222,7 +223,7 @@ class LargeStore {
       dir: join(this.directory, name),
       memoryBytes: this.#plan.memoryBytes,
       durability: 'os',
-      log: (line) => this.say(line),
+      logger: applicationLogger((line) => this.say(line)),
     })
   }
 

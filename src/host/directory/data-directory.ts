@@ -8,6 +8,7 @@ import { statSync } from 'node:fs'
 import { join } from 'node:path'
 import { SunwiseError } from '../../base/errors.ts'
 import type { Config } from '../../config.ts'
+import type { Logger } from '../../env.ts'
 import { resyncAllEdit } from '../../replication/repair/resync-list.ts'
 import { strayFiles } from '../../storage/tables/table-catalog.ts'
 import { segmentBytesOf } from '../memory-plan.ts'
@@ -122,7 +123,7 @@ export async function prepareLog(
   disk: HostDisk,
   config: Config,
   salvage: boolean,
-  log: (line: string) => void,
+  logger: Logger,
 ): Promise<LogRow> {
   const segmentBytes = segmentBytesOf(config)
   const present = record.log
@@ -136,11 +137,11 @@ export async function prepareLog(
   // counters. Salvage takes a new actor, so it can continue.
   const missing = missingLogParts(catalog, disk, present)
   if (missing.length > 0 && !salvage) throw missingLog(config.directory, missing)
-  for (const path of missing) log(`Cannot find the commit log "${path}" in "${config.directory}"; its writes are lost`)
+  for (const path of missing) logger.emit('salvage.missing', { path, directory: config.directory })
   const isSame = present.shards === config.shards && present.segmentBytes === segmentBytes
   const isTidy = disk.listNow('log').every((name) => Number(name) === present.generation)
   if (isSame && present.retired.length === 0 && isTidy && !salvage) return present
-  return reshard({ disk, catalog, record, present, shards: config.shards, segmentBytes, salvage, log })
+  return reshard({ disk, catalog, record, present, shards: config.shards, segmentBytes, salvage, logger })
 }
 
 /** Creates the directory of tables, and removes files left by interrupted jobs. */

@@ -5,7 +5,7 @@
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { firstPartitionOfShard, partitionOfSlot, shardOfPartition } from '../../cluster/slots.ts'
-import type { Catalog, Disk, Done } from '../../env.ts'
+import type { Catalog, Disk, Done, Logger } from '../../env.ts'
 import { type Resharded, reshardLogs } from '../../storage/log/log-resharder.ts'
 import { reshardTables } from '../../storage/tables/table-catalog.ts'
 import type { PartitionRange } from '../../storage/tables/table-manifest.ts'
@@ -34,7 +34,7 @@ export type ReshardOptions = {
    * Rewrites all readable records even if nothing else changes. The new generation has no damage.
    */
   readonly salvage: boolean
-  readonly log: (line: string) => void
+  readonly logger: Logger
 }
 
 /**
@@ -42,7 +42,7 @@ export type ReshardOptions = {
  * interrupted at any point, the next start finishes the work.
  */
 export async function reshard(options: ReshardOptions): Promise<LogRow> {
-  const { disk, catalog, record, present, shards, segmentBytes, salvage, log } = options
+  const { disk, catalog, record, present, shards, segmentBytes, salvage, logger } = options
   let row = present
   if (present.shards !== shards || present.segmentBytes !== segmentBytes || salvage) {
     const generation = present.generation + 1
@@ -62,7 +62,7 @@ export async function reshard(options: ReshardOptions): Promise<LogRow> {
           newSegmentBytes: segmentBytes,
           salvage,
           actor: record.actor,
-          skipped: ({ path, from, to }) => log(`Salvage skipped damage in ${path}, bytes ${from} to ${to}`),
+          skipped: ({ path, from, to }) => logger.emit('salvage.skipped', { path, lost: `bytes ${from} to ${to}` }),
           shardOfSlot: (slot) => shardOfPartition(partitionOfSlot(slot), shards),
           partitionOfSlot,
         },
@@ -74,7 +74,7 @@ export async function reshard(options: ReshardOptions): Promise<LogRow> {
       await removeGeneration(disk, generation).catch(() => {})
       throw withAdvice(error, present.shards)
     })
-    log(`Rewrote the log: ${records} records, shard count ${present.shards} before and ${shards} now`)
+    logger.emit('storage.resharded', { records, before: present.shards, shards })
     const retired = salvage ? present.retired : [...present.retired, present.generation]
     const positionOffset = (present.positionOffset ?? 0) + positionShift
     row = { ...present, generation, shards, segmentBytes, retired, positionOffset }

@@ -5,7 +5,7 @@
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
-import type { CatalogEdit } from '../../env.ts'
+import type { CatalogEdit, Logger } from '../../env.ts'
 import { tableIdOf } from '../../storage/tables/sstable.ts'
 import { loadTables, tableFileName } from '../../storage/tables/table-catalog.ts'
 import { checkTable, type TableCheck } from '../../storage/tables/table-check.ts'
@@ -27,7 +27,7 @@ export async function salvageTables(
   catalog: HostCatalog,
   disk: HostDisk,
   shards: number,
-  log: (line: string) => void,
+  logger: Logger,
 ): Promise<void> {
   const checks = new Map<string, TableCheck>()
   const edits: CatalogEdit[] = []
@@ -48,7 +48,8 @@ export async function salvageTables(
           finding.endPartition >= Limits.partitions
             ? `all of its ${records} records`
             : `its records in partition ${firstPartition}`
-        log(`Salvage skipped damage in ${pathOf(row.tableId)}: ${finding.detail}; ${all} of shard ${shard} are lost`)
+        const lost = `${finding.detail}; ${all} of shard ${shard} are lost`
+        logger.emit('salvage.skipped', { path: pathOf(row.tableId), lost })
       }
     }
     const after = before.apply({ remove, add: [] })
@@ -69,7 +70,7 @@ export async function salvageTables(
     await new Promise<void>((resolve, reject) => {
       disk.rename(path, `${path}${asideSuffix}`, (error) => (error === undefined ? resolve() : reject(error)))
     })
-    log(`Renamed ${path} to ${path}${asideSuffix}`)
+    logger.emit('salvage.renamed', { path, to: `${path}${asideSuffix}` })
   }
 }
 

@@ -1,12 +1,13 @@
 /** Messages between an application's thread and the node thread of its embedded store. */
 import type { Config } from '../../config.ts'
+import type { LoggedEvent } from '../event-log.ts'
 import type { TcpPeersOptions } from '../member/tcp-peers.ts'
 import type { PinnedDirectory } from '../os/pinned-directory.ts'
 import type { AdminRequest, ErrorMessage, ThreadInit, ToThread } from '../threads/messages.ts'
 
 /** How the store takes part in a cluster. */
 export type EmbeddedMember = {
-  readonly peers: Omit<TcpPeersOptions, 'warn'>
+  readonly peers: TcpPeersOptions
   /**
    * Addresses of members to join. If empty, the store founds a cluster, or continues in the one
    * that its data belongs to.
@@ -41,7 +42,7 @@ export type FromNode =
   | { readonly type: 'startFailed'; readonly error: ErrorMessage }
   | { readonly type: 'fatal'; readonly error: ErrorMessage }
   | { readonly type: 'stopped'; readonly error: ErrorMessage | undefined }
-  | { readonly type: 'log'; readonly line: string }
+  | { readonly type: 'logged'; readonly event: LoggedEvent }
   /** Says what a start waits for. The log has the same line. */
   | { readonly type: 'waiting'; readonly line: string }
   | ToThread

@@ -6,6 +6,7 @@ import { parentPort, workerData } from 'node:worker_threads'
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import type { Config } from '../../config.ts'
+import { EventLog } from '../event-log.ts'
 import type { ClusterMember } from '../member/cluster-member.ts'
 import { NodeHost } from '../node-host.ts'
 import { errorMessageOf } from '../threads/thread-errors.ts'
@@ -14,7 +15,8 @@ import type { EmbeddedData, EmbeddedMember, FromNode, Started, ToNode } from './
 assert(parentPort !== null, 'The node of an embedded store must run in a worker thread')
 const port = parentPort
 const post = (message: FromNode): void => port.postMessage(message)
-const log = (line: string): void => post({ type: 'log', line })
+const data = workerData as EmbeddedData
+const logger = new EventLog((event) => post({ type: 'logged', event }), data.cluster?.name)
 const onFatal = (error: unknown): void => post({ type: 'fatal', error: errorMessageOf(error) })
 
 const pollIntervalMs = 100
@@ -26,7 +28,7 @@ type Running = { readonly node: NodeHost; readonly member: ClusterMember | undef
 
 async function begin({ config, cluster }: EmbeddedData): Promise<Running> {
   const isMember = cluster !== undefined
-  const node = await NodeHost.start({ config, frontEnd: true, isMember, salvage: false, log, onFatal })
+  const node = await NodeHost.start({ config, frontEnd: true, isMember, salvage: false, logger, onFatal })
   try {
     return { node, member: isMember ? await beginMember(node, config, cluster) : undefined }
   } catch (error) {
@@ -39,16 +41,16 @@ async function beginMember(host: NodeHost, config: Config, cluster: EmbeddedMemb
   const { ClusterMember } = await import('../member/cluster-member.ts')
   const { tcpPeers } = await import('../member/tcp-peers.ts')
   const { peers, ...placement } = cluster
-  const openPeers = tcpPeers({ ...peers, warn: log })
+  const openPeers = tcpPeers(peers)
   const initCommand = `sunwise cluster init --data-dir ${config.directory}`
-  return ClusterMember.start({ host, config, openPeers, initCommand, ...placement, log, onFatal })
+  return ClusterMember.start({ host, config, openPeers, initCommand, ...placement, onFatal })
 }
 
 let ending: Promise<void> | undefined
 
 /** Closes the node once, however often it is called. */
 function end({ node, member }: Running): Promise<void> {
-  ending ??= (member?.close() ?? Promise.resolve()).then(() => node.close())
+  ending ??= (member?.close() ?? Promise.resolve()).then(() => node.close()).finally(() => logger.flush())
   return ending
 }
 
@@ -78,7 +80,6 @@ function whenJoined(member: ClusterMember, limitMs: number): Promise<void> {
   return Promise.race([member.joined, late]).finally(() => clearInterval(timer))
 }
 
-const data = workerData as EmbeddedData
 const starting = begin(data)
 let isStopped = false
 

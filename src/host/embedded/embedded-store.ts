@@ -15,6 +15,7 @@ import { MemberReads } from '../../replication/coordinator/member-reads.ts'
 import { SharedRouting } from '../../replication/replica/shared-routing.ts'
 import type { Callback, DataRequests } from '../../replication/requests.ts'
 import type { ShardReader } from '../../storage/shard-reader.ts'
+import { type LoggedEvent, loggedEvent } from '../event-log.ts'
 import { SharedStatus } from '../member/shared-status.ts'
 import { requestCollection } from '../os/gc-pressure.ts'
 import type { PinnedDirectory } from '../os/pinned-directory.ts'
@@ -34,7 +35,7 @@ const closedError = new SunwiseError('CLOSED', 'The store is closed')
 const errorOf = (message: ErrorMessage): SunwiseError =>
   new SunwiseError(message.code, message.message, message.code === 'TIMEOUT' ? { outcome: 'none' } : {})
 
-type Log = (line: string) => void
+type Log = (event: LoggedEvent) => void
 
 type StartOptions = {
   readonly signal?: AbortSignal | undefined
@@ -75,7 +76,8 @@ export class EmbeddedStore {
   #ended: SunwiseError | undefined
   #closing: Promise<void> | undefined
   #stopped: ((error: SunwiseError | undefined) => void) | undefined
-  readonly #log: (line: string) => void
+  readonly #log: Log
+  readonly #name: string | undefined
 
   /**
    * Starts the node thread and connects to it. Rejects with a coded error. A cluster member opens
@@ -93,7 +95,8 @@ export class EmbeddedStore {
         return await EmbeddedStore.#start({ config, cluster, joinTimeoutMs }, log, signal)
       } catch (error) {
         if ((error as SunwiseError).code !== 'DIRECTORY_LOCKED' || performance.now() >= deadlineMs) throw error
-        log?.(`waiting for the lock of "${config.directory}", which is in use`)
+        const reason = `waiting for the lock of "${config.directory}", which is in use`
+        log?.(loggedEvent(cluster?.name, 'node.waiting', { reason }))
         await untilUnlocked(config.directory, deadlineMs, signal)
       }
     }
@@ -124,7 +127,7 @@ export class EmbeddedStore {
       worker.once('error', failed)
       worker.once('exit', ended)
       const waiting = (message: FromNode): void => {
-        if (message.type === 'log') return log?.(message.line)
+        if (message.type === 'logged') return log?.(message.event)
         if (message.type === 'waiting' && log === undefined) return console.error(`sunwise: ${message.line}`)
         if (message.type === 'startFailed') return failed(errorOf(message.error))
         if (message.type === 'stopped') {
@@ -135,7 +138,7 @@ export class EmbeddedStore {
         worker.off('message', waiting)
         worker.off('error', failed)
         worker.off('exit', ended)
-        resolve(new EmbeddedStore(worker, message, data.config.memoryBytes, log ?? (() => {})))
+        resolve(new EmbeddedStore(worker, message, data, log ?? (() => {})))
       }
       worker.on('message', waiting)
       signal?.addEventListener('abort', onAbort)
@@ -143,9 +146,10 @@ export class EmbeddedStore {
     })
   }
 
-  private constructor(worker: Worker, started: Started, memoryBytes: number, log: (line: string) => void) {
+  private constructor(worker: Worker, started: Started, { config, cluster }: EmbeddedData, log: Log) {
     this.#worker = worker
-    this.#memoryBytes = memoryBytes
+    this.#memoryBytes = config.memoryBytes
+    this.#name = cluster?.name
     this.#log = log
     this.directory = started.directory
     this.nodeId = started.nodeId
@@ -346,8 +350,8 @@ export class EmbeddedStore {
 
   #receive(message: FromNode): void {
     switch (message.type) {
-      case 'log':
-        this.#log(message.line)
+      case 'logged':
+        this.#log(message.event)
         return
       case 'fatal':
         this.#fail(errorOf(message.error))
@@ -371,7 +375,8 @@ export class EmbeddedStore {
       this.#ended = error
       for (let shard = 0; shard < this.runtime.readers.length; shard++) this.runtime.localShards.shardDown(shard)
       this.#release(error)
-      if (this.#failure === undefined) this.#log(error.message)
+      if (this.#failure === undefined)
+        this.#log(loggedEvent(this.#name ?? this.nodeId, 'node.failed', { error: error.message, code: error.code }))
       this.#failure ??= error
     }
     this.#stopped?.(error)

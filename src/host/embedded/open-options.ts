@@ -3,7 +3,15 @@ import { SunwiseError } from '../../base/errors.ts'
 import { OptionValidator } from '../../base/option-validator.ts'
 import type { Compression, Durability } from '../../config.ts'
 import type { BackupProgress } from '../backup/backup.ts'
+import type { LoggedEvent } from '../event-log.ts'
 import type { MemberOptions } from './embedded-member.ts'
+
+/** The part of pino's interface that the store uses. `fields` has `event`, the name of the event. */
+export type ApplicationLogger = {
+  info(fields: object, message: string): void
+  warn(fields: object, message: string): void
+  error(fields: object, message: string): void
+}
 
 export type OpenOptions = MemberOptions & {
   /** Data directory. It is created if absent. Only one process can use it at a time. */
@@ -35,10 +43,10 @@ export type OpenOptions = MemberOptions & {
    */
   readonly repairBytesPerSecond?: number
   /**
-   * Receives log lines about recovery, restarts, and what a cluster member waits for. Default: no
-   * log, but a member that has to wait says so on stderr.
+   * Receives the store's events, such as a full disk or a member that is down. Default: no log, but
+   * a member that has to wait says so on stderr.
    */
-  readonly log?: (line: string) => void
+  readonly logger?: ApplicationLogger
   /**
    * Time to wait while another process uses the directory, in milliseconds. Default 0: `open`
    * rejects at once with DIRECTORY_LOCKED.
@@ -68,7 +76,7 @@ export const optionsOfOpen = new OptionValidator<OpenOptions>(
     compression: true,
     scrubBytesPerSecond: true,
     repairBytesPerSecond: true,
-    log: true,
+    logger: true,
     lockTimeoutMs: true,
     signal: true,
     joinTimeoutMs: true,
@@ -85,6 +93,7 @@ export const optionsOfOpen = new OptionValidator<OpenOptions>(
   },
   {
     timeoutMs: 'joinTimeoutMs',
+    log: 'logger',
     dataDir: 'dir',
     directory: 'dir',
     memory: 'memoryBytes',
@@ -96,6 +105,20 @@ export const optionsOfOpen = new OptionValidator<OpenOptions>(
   },
   'BAD_CONFIG',
 )
+
+/** Returns the function that passes an event to the application's logger. @throws BAD_CONFIG */
+export function eventWriterOf(logger: ApplicationLogger | undefined): ((event: LoggedEvent) => void) | undefined {
+  if (logger === undefined) return undefined
+  if (![logger?.info, logger?.warn, logger?.error].every((method) => typeof method === 'function'))
+    throw new SunwiseError('BAD_CONFIG', "The option 'logger' needs the methods info, warn and error, as pino has them")
+  return ({ level, event, node, message, fields }) => {
+    try {
+      logger[level]({ event, node, ...(fields as object) }, message)
+    } catch {
+      // A broken log must not stop the store, and there is no other place to report it.
+    }
+  }
+}
 
 /** Returns a time limit of `open`, which may be Infinity. @throws BAD_CONFIG */
 export function timeLimitOf(name: string, limitMs: number): number {

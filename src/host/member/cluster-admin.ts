@@ -12,10 +12,11 @@ import type { ChangeDone, TopologyChange } from '../../cluster/topology/proposal
 import type { Requester } from '../../cluster/topology/requester.ts'
 import { errorOfRefusal, isRefusal, type Refusal, type Topology } from '../../cluster/topology/topology.ts'
 import { changeMembers, forceRemove, type MemberChange, type NewMember } from '../../cluster/topology/transitions.ts'
-import type { Clock } from '../../env.ts'
+import type { Clock, Logger } from '../../env.ts'
 import type { Node } from '../../node.ts'
 import type { ReportIntent } from '../../replication/repair/node-report.ts'
 import type { Callback } from '../../replication/requests.ts'
+import { describeChange, logChanges, requesterName } from '../change-events.ts'
 import { forcePlanDocument, planDocument } from './cluster-plan.ts'
 import { blockedPart, clusterDocument, keyDocument, nodesDocument, ringDocument } from './cluster-report.ts'
 import { type ClusterWork, repairDocument, silentOf, tasksDocument, transfersDocument } from './cluster-work.ts'
@@ -25,6 +26,7 @@ export type ClusterAdminOptions = {
   readonly nodeId: string
   readonly clock: Clock
   readonly moves: MoveMonitor
+  readonly logger: Logger
   /** Refuses a requester that may not change a topology. */
   readonly check: (topology: Topology, requester: Requester | undefined) => Refusal | undefined
   /**
@@ -103,6 +105,12 @@ export class ClusterAdmin {
     const topology = node.topology!
     const isAlive = (nodeId: string): boolean => node.isAlive(nodeId)
     const changed: ChangeDone = (outcome) => {
+      const event = [
+        'cluster.changed',
+        { change: describeChange(change, topology), by: requesterName(requester) },
+      ] as const
+      if (outcome.type !== 'refused')
+        logChanges(this.#options.logger, [event], outcome.type === 'failed' ? outcome.error : undefined)
       if (outcome.type === 'refused') return done(errorOfRefusal(outcome.refusal), undefined)
       if (outcome.type === 'failed') return done(outcome.error, undefined)
       done(undefined, {

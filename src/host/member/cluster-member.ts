@@ -23,12 +23,18 @@ import { SunwiseError } from '../../base/errors.ts'
 import { Admission, type ClusterIdentity } from '../../cluster/membership/admission.ts'
 import { unevennessWarning } from '../../cluster/topology/fair-shares.ts'
 import { MoveMonitor } from '../../cluster/topology/moves.ts'
-import { copiesOf, type Metadata, type MetadataChange, type Topology } from '../../cluster/topology/topology.ts'
+import {
+  copiesOf,
+  type Metadata,
+  type MetadataChange,
+  memberLabel,
+  type Topology,
+} from '../../cluster/topology/topology.ts'
 import { decodeTopology } from '../../cluster/topology/topology-codec.ts'
 import { changeMetadata, create, foundedWith, type NewMember } from '../../cluster/topology/transitions.ts'
 import { isSameUsers } from '../../cluster/topology/users.ts'
 import type { Config } from '../../config.ts'
-import type { Network } from '../../env.ts'
+import type { Logger, Network } from '../../env.ts'
 import { Node, type NodeOptions } from '../../node.ts'
 import { type NodeProblem, nodeProblems } from '../../replication/repair/node-report.ts'
 import {
@@ -96,6 +102,7 @@ export type OpenPeers = (options: {
    * nodes exchange no messages.
    */
   readonly foundOtherCluster: (address: string) => void
+  readonly logger: Logger
 }) => Promise<Peers>
 
 export type ClusterMemberOptions = MemberSettings & {
@@ -104,7 +111,6 @@ export type ClusterMemberOptions = MemberSettings & {
   readonly host: NodeHost
   readonly config: Config
   readonly openPeers: OpenPeers
-  readonly log: (line: string) => void
   readonly onFatal: (error: SunwiseError) => void
   readonly node?: Partial<Pick<NodeOptions, 'membership' | 'exchangePauseMs'>> | undefined
 }
@@ -127,10 +133,6 @@ const exchangePauseMsDefault = 100
 /** Interval for updating the metrics in shared memory. */
 const statusIntervalMs = 250
 const usersProposalRetryMs = 5_000
-
-const rollbackWarning =
-  'another member has seen a later state of this node, so its disk was restored from a snapshot. ' +
-  'It serves each partition again once it has compared it with all other replicas'
 
 export class ClusterMember {
   readonly #options: ClusterMemberOptions
@@ -208,6 +210,7 @@ export class ClusterMember {
           member.#loop.schedule()
         },
         foundOtherCluster: (address) => member.#noteOtherCluster(address),
+        logger: host.logger,
       })
       // Check before other nodes learn this address and send requests to it.
       if (stored !== undefined) await member.#lifecycle.refuseDuplicateNode(member.#lifecycle.ownIn(stored)?.address)
@@ -244,6 +247,7 @@ export class ClusterMember {
       nodeId,
       clock,
       moves: this.#moves,
+      logger: host.logger,
       check: (users, requester) => host.metadata.check(users, requester),
       protocolWith: (address) => this.#peers?.protocolWith(address),
       self: () => this.#self(),
@@ -269,7 +273,7 @@ export class ClusterMember {
         this.#joined()
       },
       fail: (error) => this.#fail(error),
-      log: options.log,
+      logger: host.logger,
     })
     this.#appliedUsersVersion = host.metadata.usersVersion
     host.metadata.decide = (change) => this.#decideMetadata(change)
@@ -339,7 +343,7 @@ export class ClusterMember {
     const controls = (): readonly Int32Array[] => node.memories.map(({ control }) => new Int32Array(control))
     const { startListeners } = await import('../thread-listeners.ts')
     this.#listeners = await startListeners(
-      { serving, thread: 0, runtime: this.#runtime, statusMemory, controls, report: this.#options.log },
+      { serving, thread: 0, runtime: this.#runtime, statusMemory, controls, logger: node.logger },
       { certificate },
     )
   }
@@ -442,6 +446,7 @@ export class ClusterMember {
       admission.claim(this.#runtime.clock.monotonicMs(), (error, others) => {
         if (error !== undefined) return reject(error)
         const founded = this.#foundedWith(others)
+        host.logger.emit('cluster.founded', { clusterId: identity.clusterId, members: founded.members.length })
         if (!this.#isClosed) this.#enter(identity.clusterId, founded)
         resolve(founded)
       })
@@ -534,7 +539,7 @@ export class ClusterMember {
       allocate: Buffer.allocUnsafe,
       isCatchingUp: () => this.#gateOf()?.isCatchingUp === true,
       adopted: (topology) => this.#adopt(topology),
-      rolledBack: () => this.#options.log(rollbackWarning),
+      rolledBack: () => host.logger.emit('node.rolledBack', {}),
       forked: (epoch, nodeId) => this.#noteFork(epoch, nodeId),
     })
     this.#loop.schedule()
@@ -544,7 +549,9 @@ export class ClusterMember {
   #noteClock({ clockSkew }: Node): void {
     if (clockSkew.isSkewed === this.#isClockSkewed) return
     this.#isClockSkewed = clockSkew.isSkewed
-    this.#options.log(this.#isClockSkewed ? clockWarning(clockSkew.offsetMs) : "This machine's clock is in sync again")
+    const { logger } = this.#options.host
+    if (this.#isClockSkewed) logger.emit('problem.began', { kind: 'clock', problem: clockWarning(clockSkew.offsetMs) })
+    else logger.emit('problem.ended', { kind: 'clock', problem: "This machine's clock is in sync again" })
   }
 
   /** Returns what operators must know about this node. Requires a topology. */
@@ -566,9 +573,10 @@ export class ClusterMember {
   /** Logs when a setting starts to make this node refuse data. The host logs a full disk. */
   #logProblems(): void {
     const problems = this.#problems().filter((problem) => problem === 'memoryFull' || problem === 'keyTooLarge')
-    for (const problem of problems) {
-      if (!this.#loggedProblems.includes(problem)) this.#options.log(`this node ${problemTexts[problem]}`)
-    }
+    const log = (name: 'problem.began' | 'problem.ended', kind: NodeProblem): void =>
+      this.#options.host.logger.emit(name, { kind, problem: `this node ${problemTexts[kind]}` })
+    for (const kind of problems) if (!this.#loggedProblems.includes(kind)) log('problem.began', kind)
+    for (const kind of this.#loggedProblems) if (!problems.some((each) => each === kind)) log('problem.ended', kind)
     this.#loggedProblems = problems
   }
 
@@ -576,19 +584,16 @@ export class ClusterMember {
   #noteBarred({ barredVoters }: Node): void {
     if (barredVoters?.why === this.#sharedStatus.barredWarning) return
     this.#sharedStatus.barredWarning = barredVoters?.why
-    this.#options.log(barredVoters?.why ?? 'the cluster can be changed again')
+    const problem = barredVoters?.why ?? 'the cluster can be changed again'
+    this.#options.host.logger.emit(barredVoters ? 'problem.began' : 'problem.ended', { kind: 'barred', problem })
   }
 
   /** Logs a forked topology once per epoch. Nodes report it repeatedly. */
   #noteFork(epoch: number, nodeId: string): void {
     if (epoch === this.#forkedEpoch) return
     this.#forkedEpoch = epoch
-    const cause =
-      'members were removed by force on both sides of a network split, or a copy of a data directory is running'
-    const advice =
-      'Compare "sunwise cluster members" on both nodes, then run "sunwise cluster adjust" on the correct one. ' +
-      'All nodes follow the next change'
-    this.#options.log(`${nodeId} and this node have different topologies for epoch ${epoch}: ${cause}. ${advice}`)
+    const member = memberLabel(this.topology?.members ?? [], nodeId)
+    this.#options.host.logger.emit('cluster.forked', { member, epoch })
   }
 
   /** Uses a new epoch of the topology, and updates the metadata of the workers. */
@@ -596,7 +601,8 @@ export class ClusterMember {
     this.#isMoving = !isAtRest(topology)
     this.#moves.adopt(topology, this.#runtime.clock.monotonicMs())
     this.#lifecycle.adopt(topology)
-    const { metadata } = this.#options.host
+    const { metadata, logger, identity } = this.#options.host
+    logger.identify(this.#lifecycle.ownIn(topology)?.name ?? identity.nodeId)
     if ((['buckets', 'users', 'tokens'] as const).some((field) => topology[field] !== this.#metadata?.[field])) {
       this.#metadata = topology
       this.#metadataAdopted = metadata.adopt(topology)
@@ -611,7 +617,7 @@ export class ClusterMember {
     }
     this.#metadataAdopted.then(noteAdopted, () => {})
     const warning = unevennessWarning(topology.members.length, copiesOf(topology))
-    if (warning !== undefined && warning !== this.#unevenness) this.#options.log(warning)
+    if (warning !== undefined && warning !== this.#unevenness) logger.emit('cluster.uneven', { reason: warning })
     this.#unevenness = warning
   }
 
@@ -625,14 +631,16 @@ export class ClusterMember {
 
   /** Proposes this node's users, such as the admin from its file, if the cluster has none. */
   #proposeOwnUsers(nowMs: number): void {
-    const { host, log } = this.#options
+    const { host } = this.#options
     const isDue = this.topology?.users.length === 0 && host.metadata.hasUsers && this.memberStatus === 'member'
     if (!isDue || nowMs < this.#nextUsersProposalMs) return
-    if (this.#nextUsersProposalMs === 0) log('the cluster has no users, so it gets those of this node')
+    if (this.#nextUsersProposalMs === 0) host.logger.emit('users.proposed', {})
     this.#nextUsersProposalMs = Number.POSITIVE_INFINITY
     host.metadata
       .proposeOwnUsers()
-      .catch((error: SunwiseError) => log(`the other members have no users yet, and stay open: ${error.message}`))
+      .catch(({ message: error }: SunwiseError) =>
+        host.logger.emit('node.error', { what: 'the other members have no users yet, and stay open', error }),
+      )
       .finally(() => {
         this.#nextUsersProposalMs = this.#runtime.clock.monotonicMs() + usersProposalRetryMs
       })
@@ -756,10 +764,8 @@ export class ClusterMember {
     const { outcome, unconfirmed } = await gate.change((before) => changeMetadata(before, change))
     if (outcome.type === 'failed') throw outcome.error
     await this.#metadataAdopted
-    if (outcome.type === 'decided' && unconfirmed.length > 0) {
-      const line = `these members apply a change of buckets or users once they respond again: ${unconfirmed.join(', ')}`
-      this.#options.log(line)
-    }
+    if (outcome.type === 'decided' && unconfirmed.length > 0)
+      this.#options.host.logger.emit('change.unconfirmed', { members: unconfirmed.join(', ') })
     return { refusal: outcome.type === 'refused' ? outcome.refusal : undefined, unconfirmed }
   }
 }

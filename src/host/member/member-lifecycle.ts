@@ -17,7 +17,7 @@ import type { TopologyChange } from '../../cluster/topology/proposals.ts'
 import { quorumsMissing } from '../../cluster/topology/replica-sets.ts'
 import { memberNamed, nodesOfChange, type Topology, type TopologyMember } from '../../cluster/topology/topology.ts'
 import { changeMembers, type MemberChange, type NewMember } from '../../cluster/topology/transitions.ts'
-import type { Clock } from '../../env.ts'
+import type { Clock, Logger } from '../../env.ts'
 import type { Node } from '../../node.ts'
 import { waitsForCluster, waitsForResponse } from './bootstrap-messages.ts'
 import type { MemberStatus } from './shared-status.ts'
@@ -62,7 +62,7 @@ export type MemberLifecycleOptions = {
   readonly changed: (memberStatus: MemberStatus) => void
   /** Called when the node must stop. */
   readonly fail: (error: unknown) => void
-  readonly log: (line: string) => void
+  readonly logger: Logger
 }
 
 /** Minimum time between two attempts to change the topology. */
@@ -171,7 +171,7 @@ export class MemberLifecycle {
 
   /** Asks the cluster to add this node, or to stage its join. Retries until that succeeds. */
   #join(node: Node, topology: Topology, nowMs: number): void {
-    const { log, self, wanted } = this.#options
+    const { logger, self, wanted } = this.#options
     const { join, isStaged = false, replaces } = wanted
     const { nodeId } = self()
     if (replaces !== undefined && !isNodeId(replaces) && this.#memberToReplace(topology.members) === undefined) {
@@ -180,7 +180,7 @@ export class MemberLifecycle {
     }
     if (isStaged && topology.staged.some((change) => nodesOfChange(change).includes(nodeId))) {
       this.waitsFor = 'waiting for approval to join: see "sunwise cluster plan", then "sunwise cluster commit"'
-      if (!this.#isPlanned) log(this.waitsFor)
+      if (!this.#isPlanned) logger.emit('node.waiting', { reason: this.waitsFor })
       this.#isPlanned = true
       return
     }
@@ -236,7 +236,7 @@ export class MemberLifecycle {
    */
   #change(node: Node, apply: TopologyChange, nowMs: number): void {
     if (this.#isChangeUnderWay || nowMs < this.#nextChangeMs) return
-    const { log, clock } = this.#options
+    const { logger, clock } = this.#options
     this.#isChangeUnderWay = true
     node.change(apply, (outcome) => {
       this.#isChangeUnderWay = false
@@ -245,7 +245,7 @@ export class MemberLifecycle {
       if (outcome.type === 'refused' && ['MEMBER_EXISTS', 'NO_CHANGE'].includes(outcome.refusal.refused)) return
       const why =
         outcome.type === 'failed' ? `cannot join the cluster yet: ${outcome.error.message}` : outcome.refusal.why
-      if (why !== this.#refusal) log(why)
+      if (why !== this.#refusal) logger.emit('node.waiting', { reason: why })
       this.#refusal = why
     })
   }
@@ -266,14 +266,16 @@ export class MemberLifecycle {
     this.#admittedMs ??= nowMs
     const canServe = this.#isCurrent(node) && quorumsMissing(node.topology!, (nodeId) => node.isAlive(nodeId)) === 0
     if (!canServe && nowMs < this.#admittedMs + reachMs) return
-    const { log, noteMember } = this.#options
-    if (!canServe) log('too few of the other nodes respond: some keys cannot be read or written until they do')
+    const { logger, noteMember } = this.#options
+    if (!canServe) logger.emit('cluster.quorumLost', {})
     this.#warnOfPlacement(own)
     // If this record is lost and an operator removes the node, it joins again by itself at its next
     // start with --join.
     if (!this.#wasMember) {
       this.#wasMember = true
-      noteMember().catch((error: unknown) => log(`cannot record that this node is a member: ${error}`))
+      noteMember().catch((error: unknown) =>
+        logger.emit('node.error', { what: 'cannot record that this node is a member', error: String(error) }),
+      )
     }
     this.#setStatus('member')
   }
@@ -338,22 +340,20 @@ export class MemberLifecycle {
    * Logs how to change the zone or weight if the flags differ from the topology. The flags alone
    * change nothing, since otherwise a restart could move data.
    */
-  #warnOfPlacement({ nodeId, zone, weight }: TopologyMember): void {
-    const { wanted, log } = this.#options
+  #warnOfPlacement({ nodeId, name, zone, weight }: TopologyMember): void {
+    const { wanted, logger } = this.#options
     const flags: string[] = []
     if (wanted.zone !== '' && wanted.zone !== zone) flags.push(`--zone ${wanted.zone}`)
     if (wanted.weight !== undefined && wanted.weight !== weight) flags.push(`--weight ${wanted.weight}`)
     if (flags.length === 0) return
-    const current = `this node stays in zone "${zone}" with weight ${weight}, as recorded in the topology`
-    log(`${current}; to change that: sunwise cluster adjust ${nodeId} ${flags.join(' ')}`)
+    logger.emit('node.flagsIgnored', { member: name ?? nodeId, zone, weight, flags: flags.join(' ') })
   }
 
   #onRemoved(): void {
     this.#admittedMs = undefined
     this.#othersEpoch = undefined
     this.#isEmpty = false
-    const hint = 'keep it running until it reports that it has handed over all data'
-    this.#options.log(`this node is no longer a member of its cluster and only forwards requests; ${hint}`)
+    this.#options.logger.emit('node.removed', {})
     this.#setStatus('removed')
   }
 
@@ -370,8 +370,7 @@ export class MemberLifecycle {
       return
     }
     this.#isEmpty = true
-    const hint = 'stop it, or run "sunwise cluster add" at this node to rejoin'
-    this.#options.log(`this node has handed over all data: ${hint}`)
+    this.#options.logger.emit('node.handedOver', {})
   }
 
   #setStatus(memberStatus: MemberStatus): void {
@@ -384,6 +383,6 @@ export class MemberLifecycle {
     this.waitsFor = line
     if (nowMs < this.#nextNoteMs) return
     this.#nextNoteMs = nowMs + waitingNoteMs
-    this.#options.log(line)
+    this.#options.logger.emit('node.waiting', { reason: line })
   }
 }

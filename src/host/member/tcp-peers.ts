@@ -22,12 +22,11 @@ export type TcpPeersOptions = {
   readonly certificates?: CertificateFiles | undefined
   /** Allows addresses other than loopback without certificates. */
   readonly insecure?: boolean
-  readonly warn: (line: string) => void
 }
 
 export function tcpPeers(options: TcpPeersOptions): OpenPeers {
-  const { listed = [], certificates, insecure = false, warn } = options
-  return async ({ nodeId, clusterId, received, returned, lost, foundOtherCluster }) => {
+  const { listed = [], certificates, insecure = false } = options
+  return async ({ nodeId, clusterId, received, returned, lost, foundOtherCluster, logger }) => {
     const { listen, advertise } = await findAdvertisedAddress(options.listen, options.advertise ?? '', listed)
     const transport = await PeerTransport.listen({
       nodeId,
@@ -42,7 +41,7 @@ export function tcpPeers(options: TcpPeersOptions): OpenPeers {
       returned,
       lost,
       foundOtherCluster,
-      warn,
+      logger,
     })
     return {
       address: transport.address,

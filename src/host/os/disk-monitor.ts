@@ -3,6 +3,7 @@
  * shard. Logs when the disk is full and when it has space again.
  */
 import type { SunwiseError } from '../../base/errors.ts'
+import type { Logger } from '../../env.ts'
 import { ControlWord, type ShardMemory } from '../../storage/shard-memory.ts'
 import { DiskReserve, writeDiskState } from '../../storage/space/disk-reserve.ts'
 import { HostDisk } from './disk.ts'
@@ -15,7 +16,7 @@ export type DiskMonitorOptions = {
   /** Maximum size of the reserve file, which is released on a full disk. */
   readonly reserveBytes: number
   readonly memories: () => readonly ShardMemory[]
-  readonly log: (line: string) => void
+  readonly logger: Logger
   /** Called when the disk has become full. */
   readonly becameFull: () => void
 }
@@ -29,13 +30,14 @@ export class DiskMonitor {
 
   constructor(options: DiskMonitorOptions) {
     this.#options = options
-    const { directory, reserveBytes, log } = options
+    const { directory, reserveBytes, logger } = options
     const reserveOptions = {
       disk: new HostDisk(directory),
       reserveBytes,
       dataBytes: () => this.#dataBytes(),
       changed: (reserve: DiskReserve) => this.#notify(reserve),
-      report: (error: SunwiseError) => log(`Cannot monitor or reserve disk space: ${error.message}`),
+      report: (error: SunwiseError) =>
+        logger.emit('node.error', { what: 'Cannot monitor or reserve disk space', error: error.message }),
     }
     this.#reserve = new DiskReserve(reserveOptions, performance.now())
   }
@@ -87,17 +89,14 @@ export class DiskMonitor {
   }
 
   #notify(reserve: DiskReserve): void {
-    const { memories, directory, log, becameFull } = this.#options
+    const { memories, directory, logger, becameFull } = this.#options
     for (const { control } of memories()) writeDiskState(new Int32Array(control), reserve)
     if (reserve.isFull === this.#wasFull) return
     this.#wasFull = reserve.isFull
-    const free = `${Math.floor(reserve.freeBytes / (1024 * 1024))} MiB are free in "${directory.path}"`
-    if (reserve.isFull) {
-      becameFull()
-      log(
-        `The disk is full: ${free}. Writes that add data fail with DISK_FULL; reads and deletes still work. ` +
-          'Free some space, or delete data',
-      )
-    } else log(`The disk has space again: ${free}. Writes are accepted`)
+    if (reserve.isFull) becameFull()
+    logger.emit(reserve.isFull ? 'disk.full' : 'disk.freed', {
+      freeBytes: reserve.freeBytes,
+      directory: directory.path,
+    })
   }
 }

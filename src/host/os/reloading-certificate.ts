@@ -9,7 +9,7 @@ import { readFile, stat } from 'node:fs/promises'
 import { createSecureContext, type SecureContext, type SecureContextOptions } from 'node:tls'
 import { SunwiseError } from '../../base/errors.ts'
 import { type KeyPairFiles, Limits } from '../../config.ts'
-import type { Clock } from '../../env.ts'
+import type { Clock, Logger } from '../../env.ts'
 
 export type ReloadingCertificateOptions = {
   /** If there is an `authority`, it must have signed the certificate. */
@@ -19,7 +19,7 @@ export type ReloadingCertificateOptions = {
   /** Returns why this node must not use a certificate, or undefined if it may. */
   readonly problemOf?: (certificate: X509Certificate) => string | undefined
   readonly clock: Pick<Clock, 'epochMs' | 'monotonicMs'>
-  readonly warn: (line: string) => void
+  readonly logger: Logger
 }
 
 type Pem = { readonly cert: string; readonly key: string; readonly ca?: string }
@@ -47,10 +47,9 @@ export class ReloadingCertificate {
 
   /** Rejects with BAD_CONFIG if the files cannot be read, or do not match each other. */
   static async read(options: ReloadingCertificateOptions): Promise<ReloadingCertificate> {
-    const { files, warn } = options
+    const { files, logger } = options
     const certificate = new ReloadingCertificate(options, load(options, await readPem(files)))
-    if (((await stat(files.key)).mode & 0o004) !== 0)
-      warn(`Every user of this machine can read the key "${files.key}". Restrict it with chmod 600`)
+    if (((await stat(files.key)).mode & 0o004) !== 0) logger.emit('certificate.exposed', { path: files.key })
     certificate.#warnOfExpiry()
     return certificate
   }
@@ -86,7 +85,7 @@ export class ReloadingCertificate {
       this.#latestWarnings.delete('unusable')
       return isChanged
     } catch (error) {
-      this.#warn('unusable', `${(error as Error).message}; the previous certificate stays in use`)
+      this.#warn('unusable', (error as Error).message)
       return false
     } finally {
       this.#isReloading = false
@@ -121,7 +120,9 @@ export class ReloadingCertificate {
     const latest = this.#latestWarnings.get(kind)
     if (latest?.text === text && atMs - latest.atMs < warningIntervalMs) return
     this.#latestWarnings.set(kind, { text, atMs })
-    this.#options.warn(text)
+    const { logger } = this.#options
+    if (kind === 'expiry') logger.emit('certificate.expiring', { reason: text })
+    else logger.emit('certificate.unusable', { error: text })
   }
 }
 

@@ -22,7 +22,7 @@ const nodeUsages = ['1.3.6.1.5.5.7.3.1', '1.3.6.1.5.5.7.3.2']
 export function readPeerCertificates(
   files: CertificateFiles,
   nodeId: string,
-  { clock, warn }: Pick<ReloadingCertificateOptions, 'clock' | 'warn'>,
+  { clock, logger }: Pick<ReloadingCertificateOptions, 'clock' | 'logger'>,
 ): Promise<ReloadingCertificate> {
   const problemOf = (own: X509Certificate): string | undefined => {
     if (!isForNodes(own))
@@ -31,7 +31,7 @@ export function readPeerCertificates(
   }
   // A resumed session would not present its certificate.
   const tls = { minVersion: 'TLSv1.3', secureOptions: constants.SSL_OP_NO_TICKET } as const
-  return ReloadingCertificate.read({ files, tls, problemOf, clock, warn })
+  return ReloadingCertificate.read({ files, tls, problemOf, clock, logger })
 }
 
 /**

@@ -17,7 +17,7 @@ import { ByteBudget } from '../../base/byte-budget.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
 import { type CertificateFiles, Limits } from '../../config.ts'
-import type { Clock, Lane, Network, Random } from '../../env.ts'
+import type { Clock, Lane, Logger, Network, Random } from '../../env.ts'
 import type { Peer, Respond } from '../../replication/replica/peer-network.ts'
 import { isLoopback } from '../../server/address.ts'
 import type { ReloadingCertificate } from '../os/reloading-certificate.ts'
@@ -31,7 +31,7 @@ import { readPeerCertificates } from './peer-certificates.ts'
 import type { PeerContext } from './peer-context.ts'
 import { PeerCounters } from './peer-counters.ts'
 import { PeerSockets } from './peer-sockets.ts'
-import { PeerWarnings } from './peer-warnings.ts'
+import { peerProblemText } from './peer-warnings.ts'
 
 export type PeerTransportOptions = {
   /** Sixteen lower-case hexadecimal digits. */
@@ -71,7 +71,7 @@ export type PeerTransportOptions = {
    * Called with the reason why this node does not talk to a peer. The same text is repeated at most
    * once a minute.
    */
-  readonly warn?: (text: string) => void
+  readonly logger: Logger
 }
 
 /** State of the bulk connection to one address. */
@@ -104,7 +104,6 @@ export class PeerTransport implements Network {
   readonly #leaving = new Set<InboundConnection>()
   readonly #sockets: PeerSockets
   readonly #certificates: ReloadingCertificate | undefined
-  readonly #warnings: PeerWarnings
   #timer: NodeJS.Timeout | undefined
   #clusterId: string | undefined
   #address = ''
@@ -116,20 +115,21 @@ export class PeerTransport implements Network {
     this.#options = options
     this.#clusterId = options.clusterId
     this.#certificates = certificates
-    const { clock, random, receive, nodeId, versions = protocolVersions } = options
+    const { clock, random, receive, nodeId, logger, versions = protocolVersions } = options
     const names = new DnsResolver(random, {
-      failed: (name, why) => this.#warnings.say(`Cannot look up the name "${name}" of a node (${why}); trying again`),
+      failed: (name, why) => logger.emit('peer.unresolved', { host: name, reason: why }),
       moved: (name) => {
         for (const [address, link] of this.#links.probe) if (parsePeerAddress(address)?.host === name) link.renew()
       },
     })
-    this.#warnings = new PeerWarnings(clock, options.warn)
+    const warn: PeerContext['warn'] = (address, problem, more) =>
+      logger.emit('peer.failed', { address, reason: peerProblemText(problem, more) })
     this.#sockets = new PeerSockets({
       certificates,
       accepted: (socket) => this.#accept(socket),
       unproven: (direction, where, why) => {
         this.counters.count(direction, 'tls')
-        this.#warnings.warn(where, 'tls', why)
+        warn(where, 'tls', why)
       },
     })
     this.#context = {
@@ -158,13 +158,13 @@ export class PeerTransport implements Network {
         if (!this.#isClosing) options.lost?.(address, hasEnded)
       },
       foundOtherCluster: (address) => options.foundOtherCluster?.(address),
-      warn: (where, problem, more) => this.#warnings.warn(where, problem, more),
+      warn,
     }
   }
 
   /** Rejects with ADDRESS_REFUSED, ADDRESS_IN_USE or BAD_CONFIG. */
   static async listen(options: PeerTransportOptions): Promise<PeerTransport> {
-    const { host, advertised, certificates: files, nodeId, clock, warn = () => {} } = options
+    const { host, advertised, certificates: files, nodeId, clock, logger } = options
     if (!options.insecure && files === undefined && !isLoopback(host)) {
       const message = `Anybody who reaches ${host} could act as a node: give --peer-cert, --peer-key and --peer-ca from "sunwise cert" (\`peerCertificates\` in the library), or --insecure in a lab`
       throw new SunwiseError('ADDRESS_REFUSED', message)
@@ -179,7 +179,7 @@ export class PeerTransport implements Network {
         'BAD_CONFIG',
         `Other nodes cannot connect to ${host}: set --advertise to an address that they can reach`,
       )
-    const certificates = files && (await readPeerCertificates(files, nodeId, { clock, warn }))
+    const certificates = files && (await readPeerCertificates(files, nodeId, { clock, logger }))
     const transport = new PeerTransport(options, certificates)
     await transport.#open()
     return transport

@@ -1,38 +1,13 @@
-/** Logs why this node does not talk to a peer. Repeats of a warning are rate-limited. */
-import type { Clock } from '../../env.ts'
+/** Says why this node does not talk to a peer. */
 import type { PeerProblem } from './peer-counters.ts'
 
-const intervalMs = 60_000
-const textsMax = 256
 const versionAdvice =
   'Run the same version on both, or move the data to a new cluster with "sunwise export" and "sunwise import"'
 
-export class PeerWarnings {
-  readonly #clock: Clock
-  readonly #warn: ((line: string) => void) | undefined
-  /** Time of the last warning by text, oldest first. */
-  readonly #warnedMs = new Map<string, number>()
-
-  constructor(clock: Clock, warn: ((line: string) => void) | undefined) {
-    this.#clock = clock
-    this.#warn = warn
-  }
-
-  /** Logs a problem with the peer at `where`. */
-  warn(where: string, problem: PeerProblem, more = ''): void {
-    const advice = problem === 'version' ? `. ${versionAdvice}` : ''
-    this.say(`Peer ${where}: ${problemTexts[problem]}${more === '' ? '' : ` (${more})`}${advice}`)
-  }
-
-  /** Logs a text, unless it was logged recently. */
-  say(text: string): void {
-    const nowMs = this.#clock.monotonicMs()
-    if (this.#warn === undefined || nowMs - (this.#warnedMs.get(text) ?? Number.NEGATIVE_INFINITY) < intervalMs) return
-    this.#warnedMs.delete(text)
-    this.#warnedMs.set(text, nowMs)
-    if (this.#warnedMs.size > textsMax) this.#warnedMs.delete(this.#warnedMs.keys().next().value!)
-    this.#warn(text)
-  }
+/** `more`: details, or empty. */
+export function peerProblemText(problem: PeerProblem, more = ''): string {
+  const advice = problem === 'version' ? `. ${versionAdvice}` : ''
+  return `${problemTexts[problem]}${more === '' ? '' : ` (${more})`}${advice}`
 }
 
 const problemTexts: { readonly [Problem in PeerProblem]: string } = {

@@ -5,6 +5,7 @@
 
 import type { MessagePort } from 'node:worker_threads'
 import type { ErrorCode, Outcome } from '../../base/errors.ts'
+import type { EventName, FieldsOf } from '../../base/events.ts'
 import type { HashSeed } from '../../base/key-hash.ts'
 import type { BucketProperties } from '../../cluster/topology/buckets.ts'
 import type { Requester } from '../../cluster/topology/requester.ts'
@@ -189,5 +190,5 @@ export type FromThread =
       readonly edits: readonly CatalogEdit[]
       readonly unnamed: readonly string[]
     }
-  /** An error that belongs to no request. */
-  | { readonly type: 'problem'; readonly error: ErrorMessage }
+  /** For the node's log. */
+  | { readonly type: 'event'; readonly name: EventName; readonly fields: FieldsOf<EventName> }

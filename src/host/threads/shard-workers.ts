@@ -13,6 +13,7 @@ import type { Worker } from 'node:worker_threads'
 import { SunwiseError } from '../../base/errors.ts'
 import { createRing } from '../../base/ring-buffer.ts'
 import { Limits } from '../../config.ts'
+import type { Logger } from '../../env.ts'
 import type { ServerCertificate } from '../../server/tls-acceptor.ts'
 import type { PinnedShard } from '../../storage/file-pin.ts'
 import type { LogPosition } from '../../storage/log/log-group.ts'
@@ -61,7 +62,7 @@ export type ShardWorkersOptions = {
   readonly changed: () => void
   /** Called after a crashed thread has ended, before its successor starts. */
   readonly beforeRestart: (cause: Error) => Promise<void>
-  readonly log: (line: string) => void
+  readonly logger: Logger
   /** Called when the node has to stop, possibly more than once. */
   readonly onFatal: (cause: unknown) => void
 }
@@ -83,6 +84,7 @@ export class ShardWorkers {
   #application: Mailbox | undefined
   #listen: ListenMode | undefined
   readonly #crashTimesMs: number[] = []
+  readonly #restarting = new Set<ShardWorker>()
   #lastCheckMs = 0
   #isStopping = false
   #stopFailure: SunwiseError | undefined
@@ -199,7 +201,7 @@ export class ShardWorkers {
     this.#listen = { certificate, reusePort: count > 1 }
     const first = await this.#startListening(this.#shards[0]!)
     if (count > 1 && !first.reusePort) {
-      this.#options.log('SO_REUSEPORT is not supported here: one shard worker serves all connections')
+      this.#options.logger.emit('listener.unshared', {})
       this.#listen = { certificate, reusePort: false }
       return
     }
@@ -334,14 +336,11 @@ export class ShardWorkers {
   }
 
   #ready(shard: ShardWorker, message: FromThread & { readonly type: 'ready' }): void {
-    const { log } = this.#options
+    const { logger } = this.#options
     shard.isUp = true
     shard.recoveredRecords = message.records
-    if (message.droppedBytes > 0) {
-      log(
-        `Shard ${shard.shard}: dropped a torn tail of ${message.droppedBytes} bytes that was never acknowledged as synced`,
-      )
-    }
+    if (message.droppedBytes > 0) logger.emit('storage.tornTail', { shard: shard.shard, bytes: message.droppedBytes })
+    if (this.#restarting.delete(shard)) logger.emit('shard.restarted', { shard: shard.shard })
   }
 
   /** Handles a worker that failed, exited or hangs, once per thread. */
@@ -365,7 +364,8 @@ export class ShardWorkers {
     this.crashes++
     // A backup must not wait for this shard.
     this.#awaited.reject(shard.shard, workerFailure(cause), 'pinned')
-    this.#options.log(`Shard ${shard.shard} crashed: ${cause.message}; restarting it`)
+    this.#options.logger.emit('shard.crashed', { shard: shard.shard, error: cause.message, isRestarted: true })
+    this.#restarting.add(shard)
     this.broadcast({ type: 'shardDown', shard: shard.shard })
     const nowMs = performance.now()
     this.#crashTimesMs.push(nowMs)
@@ -386,7 +386,7 @@ export class ShardWorkers {
     if (shard.hasEnded) return
     const error = workerFailure(cause)
     this.#stopFailure ??= error
-    this.#options.log(`Shard ${shard.shard} crashed during shutdown: ${cause.message}`)
+    this.#options.logger.emit('shard.crashed', { shard: shard.shard, error: cause.message, isRestarted: false })
     this.#awaited.reject(shard.shard, error)
     this.broadcast({ type: 'shardDown', shard: shard.shard })
   }
@@ -403,13 +403,13 @@ export class ShardWorkers {
   }
 
   async #persist(shard: ShardWorker, act: () => Promise<void>): Promise<void> {
-    for (;;) {
+    for (let attempt = 1; ; attempt++) {
       try {
         return await act()
       } catch (error) {
         if (this.#isStopping) return
         if (!isShortage(error)) throw error
-        this.#options.log(`Shard ${shard.shard} cannot start now, and will try again: ${workerFailure(error).message}`)
+        this.#options.logger.emit('shard.waiting', { shard: shard.shard, attempt, error: workerFailure(error).message })
         await new Promise((resolve) => setTimeout(resolve, shortageRetryMs).unref())
       }
     }

@@ -6,9 +6,9 @@
 import { ByteBudget } from '../../base/byte-budget.ts'
 import type { ClusterRequests } from '../../cluster/admin-requests.ts'
 import type { UserAdmin } from '../../cluster/topology/users.ts'
-import type { Clock } from '../../env.ts'
+import type { Clock, Logger } from '../../env.ts'
 import type { BucketAdmin, DataRequests } from '../../replication/requests.ts'
-import type { Listener, ListenerLogger } from '../listener.ts'
+import type { Listener } from '../listener.ts'
 import type { HealthSource, RequestServices, ServerLimits } from '../services.ts'
 import { BudgetQueue } from './budget-queue.ts'
 import type { HttpCounters } from './counters.ts'
@@ -55,7 +55,7 @@ export class Front {
   readonly listener: Listener
   readonly limits: ServerLimits
   readonly counters: HttpCounters
-  readonly logger: ListenerLogger | undefined
+  readonly logger: Logger | undefined
   /** Lists and batches that run, or wait for memory. */
   readonly budgetQueue: BudgetQueue
   readonly scheduler = new Scheduler()

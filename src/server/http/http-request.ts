@@ -7,6 +7,7 @@ import type { Socket } from 'node:net'
 import { assert } from '../../base/assert.ts'
 import { parseTimeoutMs } from '../../base/duration.ts'
 import { type ErrorCode, ErrorTable, type Outcome, type SunwiseError } from '../../base/errors.ts'
+import { stackOf } from '../../base/events.ts'
 import { Limits } from '../../config.ts'
 import { methodNumberOf } from './counters.ts'
 import type { Front } from './front.ts'
@@ -180,10 +181,10 @@ export abstract class HttpRequest {
   crash(thrown: unknown): void {
     const error = errorOf(thrown)
     if (error.code === 'INTERNAL') {
-      this.front.logger?.error('A request failed unexpectedly', {
+      this.front.logger?.emit('request.failed', {
         requestId: this.requestId,
         method: this.method,
-        error: error.cause ?? error,
+        error: stackOf(error.cause ?? error),
       })
     }
     if (!this.#begun) this.fail(error)

@@ -4,6 +4,8 @@
  * fastify loads more than a hundred modules in each thread. The fast path does not need them, so
  * they are loaded with the first request that is handed over, or a few seconds after the start.
  */
+
+import { stackOf } from '../../base/events.ts'
 import { type ListenAddress, Listener, type ListenerOptions, type ListenOptions } from '../listener.ts'
 import type { ServerCertificate } from '../tls-acceptor.ts'
 import type { App } from './app.ts'
@@ -59,7 +61,9 @@ export class HttpServer {
     // Load soon, because an upgrade may replace the files of a running node.
     setTimeout(() => {
       if (!this.#listener.isListening) return
-      this.#loadApp().catch((error) => this.#front.logger?.error('The HTTP routes could not be loaded', { error }))
+      this.#loadApp().catch((error) =>
+        this.#front.logger?.emit('node.error', { what: 'The HTTP routes could not be loaded', error: stackOf(error) }),
+      )
     }, appLoadMs).unref()
     return address
   }

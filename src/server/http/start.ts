@@ -36,7 +36,9 @@ export function createServer(services: Services): ProtocolServer {
     listen: async (where) => {
       const address = await server.listen(where)
       if (hasWarmUpTime)
-        warmUpWhenReady().catch((error: unknown) => logger?.error(`The warm-up was skipped: ${String(error)}`, {}))
+        warmUpWhenReady().catch((error: unknown) =>
+          logger?.emit('node.error', { what: 'The warm-up was skipped', error: String(error) }),
+        )
       return address
     },
     setCertificate: (certificate) => server.setCertificate(certificate),

@@ -30,6 +30,7 @@ import { type LocalStore, type OpenOptions, open } from '../../../src/index.ts'
 import { tableFileName } from '../../../src/storage/tables/table-catalog.ts'
 import { FakeTerminal } from '../../cli/fake-terminal.ts'
 import { rejectsWith } from '../../support/errors.ts'
+import { applicationLogger } from '../../support/event-log.ts'
 import { temporaryDirectory, temporaryPath } from '../../support/temporary-directory.ts'
 import { until } from '../../support/wait.ts'
 
@@ -530,7 +531,7 @@ test('damage in the restored backup of a member fails only the keys of the damag
     writeFileSync(join(restored, 'tables', table), bytes)
   }
   const log: string[] = []
-  await using store = await openStore(restored, { log: (line) => log.push(line) })
+  await using store = await openStore(restored, { logger: applicationLogger(log) })
   const failures = async (): Promise<Set<ErrorCode>> => {
     const codes = new Set<ErrorCode>()
     for (let key = 0; key < keys; key++)

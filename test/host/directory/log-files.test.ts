@@ -10,6 +10,7 @@ import { createBackup } from '../../../src/host/backup/backup-source.ts'
 import { checkDirectory } from '../../../src/host/backup/directory-check.ts'
 import { startServer } from '../../../src/host/server.ts'
 import { open } from '../../../src/index.ts'
+import { testLog } from '../../support/event-log.ts'
 import { temporaryPath } from '../../support/temporary-directory.ts'
 
 const options = { shards: 1, memoryBytes: 96 * 2 ** 20 }
@@ -54,7 +55,9 @@ async function salvage(directory: string): Promise<string> {
   const said: string[] = []
   const storage = { ...options, directory, durability: 'os', syncIntervalMs: 100, valueBytesMax: 2 ** 20 } as const
   const log = (line: string): number => said.push(line)
-  await (await startServer({ ...storage, http, insecure: false, salvage: true, log, onFatal: assert.fail })).close()
+  await (
+    await startServer({ ...storage, http, insecure: false, salvage: true, logger: testLog(log), onFatal: assert.fail })
+  ).close()
   return said.join('\n')
 }
 

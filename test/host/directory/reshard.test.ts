@@ -11,6 +11,7 @@ import { logDirectoryOf, reshard } from '../../../src/host/directory/reshard.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
+import { testLog } from '../../support/event-log.ts'
 import { ShardFixture } from '../../support/shard-fixture.ts'
 import { logSecret } from '../../support/sim-store.ts'
 
@@ -45,7 +46,16 @@ class Node {
   /** Redistributes the log, as a start does before any shard runs. */
   deal(shards: number): Promise<LogRow> {
     const { disk, catalog, record } = this
-    return reshard({ disk, catalog, record, present: record.log!, shards, segmentBytes, salvage: false, log: () => {} })
+    return reshard({
+      disk,
+      catalog,
+      record,
+      present: record.log!,
+      shards,
+      segmentBytes,
+      salvage: false,
+      logger: testLog(),
+    })
   }
 
   check(row: LogRow, where: string): void {

@@ -13,6 +13,7 @@ import { NodeRecord } from '../../../src/host/directory/node-record.ts'
 import { NodeHost } from '../../../src/host/node-host.ts'
 import { HostCatalog } from '../../../src/host/os/catalog.ts'
 import { open } from '../../../src/index.ts'
+import { applicationLogger, testLog } from '../../support/event-log.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 
 const MiB = 1024 * 1024
@@ -50,7 +51,7 @@ function flip(path: string, offset: number): void {
 /** Reads all keys. Counts correct values, absent keys and damage errors. */
 async function readAll(directory: string): Promise<{ right: number; absent: number; damaged: number; log: string[] }> {
   const log: string[] = []
-  await using store = await open({ ...options, dir: directory, log: (line) => log.push(line) })
+  await using store = await open({ ...options, dir: directory, logger: applicationLogger(log) })
   const counts = { right: 0, absent: 0, damaged: 0, log }
   for (let key = 0; key < keys; key++) {
     try {
@@ -81,7 +82,7 @@ async function salvage(directory: string): Promise<string[]> {
     config: { ...ConfigDefaults, ...options, directory },
     frontEnd: false,
     salvage: true,
-    log: (line) => log.push(line),
+    logger: testLog(log),
     onFatal: (error) => assert.fail(error),
   })
   await node.close()

@@ -8,6 +8,7 @@ import { type LocalStore, type OpenOptions, open } from '../../../src/index.ts'
 import { FakeTerminal } from '../../cli/fake-terminal.ts'
 import { textOf } from '../../support/bytes.ts'
 import { hasCode } from '../../support/errors.ts'
+import { applicationLogger } from '../../support/event-log.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { unusedPort } from '../../support/unused-port.ts'
 import { until } from '../../support/wait.ts'
@@ -32,7 +33,7 @@ test('open() with `join` makes applications members: each serves all keys, and w
   await using first = await openAt('first', { peer: '127.0.0.1:0' })
   await first.put('before', 'there')
   const log: string[] = []
-  await using second = await openAt('second', { join: [first.peerAddress!], log: (line) => log.push(line) })
+  await using second = await openAt('second', { join: [first.peerAddress!], logger: applicationLogger(log) })
   assert.equal(textOf((await second.get('before'))?.value), 'there')
   await until('Both have a replica of every key', () => haveAll([first, second]))
 
@@ -96,7 +97,7 @@ test('open() with `join` makes applications members: each serves all keys, and w
 
 test('A reopened member catches up on missed writes, and a leaving member hands over its data (slow)', async () => {
   const log: string[] = []
-  await using first = await openAt('stays', { peer: '127.0.0.1:0', log: (line) => log.push(line) })
+  await using first = await openAt('stays', { peer: '127.0.0.1:0', logger: applicationLogger(log) })
   const joinIt = { join: [first.peerAddress!] }
   let second = await openAt('comes and goes', joinIt)
   await until('Both have a replica of every key', () => haveAll([first, second]))
@@ -160,7 +161,7 @@ test('open() refuses invalid member options, and a start that waits for others c
   await assert.rejects(openAt('refused', { peer: '0.0.0.0:0' }), hasCode('ADDRESS_REFUSED'))
   const log: string[] = []
   const giveUp = new AbortController()
-  const opening = openAt('given up', { join: ['127.0.0.1:1'], signal: giveUp.signal, log: (line) => log.push(line) })
+  const opening = openAt('given up', { join: ['127.0.0.1:1'], signal: giveUp.signal, logger: applicationLogger(log) })
   await until('It says what it waits for', async () => log.some((line) => line.startsWith('waiting for a cluster')))
   giveUp.abort()
   await assert.rejects(opening, hasCode('ABORTED'))

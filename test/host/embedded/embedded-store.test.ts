@@ -15,6 +15,7 @@ import type { FromNode } from '../../../src/host/embedded/embedded-messages.ts'
 import type { SunwiseError } from '../../../src/index.ts'
 import { InlineReadPolicy } from '../../../src/storage/tables/inline-read-policy.ts'
 import { hasCode, rejectsWith } from '../../support/errors.ts'
+import { applicationLogger } from '../../support/event-log.ts'
 import { temporaryDirectory, temporaryPath } from '../../support/temporary-directory.ts'
 import { until } from '../../support/wait.ts'
 
@@ -46,7 +47,7 @@ test('When the node thread ends, pending calls settle, later calls fail, and clo
 }, async () => {
   const wanted = options()
   const logged: string[] = []
-  const store = await open({ ...wanted, log: (line) => logged.push(line) })
+  const store = await open({ ...wanted, logger: applicationLogger(logged) })
   await store.put('key', 'value')
   const node = made.at(-1)!
   const ended = node.terminate()
@@ -166,8 +167,11 @@ test('open() waits for the lock until its time limit or its signal (slow)', asyn
   await rejectsWith(open({ ...wanted, lockTimeoutMs: 300 }), 'DIRECTORY_LOCKED')
   const giveUp = new AbortController()
   const waiting = { ...wanted, lockTimeoutMs: Number.POSITIVE_INFINITY }
-  await rejectsWith(open({ ...waiting, signal: giveUp.signal, log: () => giveUp.abort() }), 'ABORTED')
-  await using second = await open({ ...waiting, log: () => void first.close() })
+  await rejectsWith(
+    open({ ...waiting, signal: giveUp.signal, logger: applicationLogger(() => giveUp.abort()) }),
+    'ABORTED',
+  )
+  await using second = await open({ ...waiting, logger: applicationLogger(() => void first.close()) })
   assert.equal((await second.get('key'))?.text(), 'value')
 })
 

@@ -18,6 +18,7 @@ import { admissionOf } from '../../../src/replication/replica/peer-network.ts'
 import type { Receipt } from '../../../src/replication/requests.ts'
 import { HttpCounters } from '../../../src/server/http/counters.ts'
 import { type HttpResponse, pathOf, problemOf, requestAt } from '../../process/server-process.ts'
+import { testLog } from '../../support/event-log.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { until } from '../../support/wait.ts'
 import { Authority, writeCertificates } from '../peer/certificates.ts'
@@ -74,7 +75,7 @@ async function begin(
             },
           },
         }),
-    log: (line) => log.push(line),
+    logger: testLog(log),
     onFatal: (error) => log.push(`fatal: ${error.message}`),
   })
   started.servers.push(server)
@@ -424,7 +425,7 @@ test('A member refuses to start with a corrupt catalog row and names the row (sl
 
 test('A member told to join another cluster stops and says why (slow)', async () => {
   await using started = new Started()
-  const overTcp = (): OpenPeers => tcpPeers({ listen: { host: '127.0.0.1', port: 0 }, warn: () => {} })
+  const overTcp = (): OpenPeers => tcpPeers({ listen: { host: '127.0.0.1', port: 0 } })
   const peers = { at: overTcp }
   const log: string[] = []
   {
@@ -495,7 +496,7 @@ test('A session reads its own writes on every member at r=1, and works on a stan
 })
 
 test('Members that all restart under new addresses find each other and agree on the addresses (slow)', async () => {
-  const overTcp = (): OpenPeers => tcpPeers({ listen: { host: '127.0.0.1', port: 0 }, warn: () => {} })
+  const overTcp = (): OpenPeers => tcpPeers({ listen: { host: '127.0.0.1', port: 0 } })
   const peers = { at: overTcp }
   const names = ['moves a', 'moves b', 'moves c']
   type Cluster = { readonly members: readonly { readonly address: string }[]; readonly voters: readonly string[] }
@@ -542,13 +543,13 @@ test('Members with certificates admit only nodes certified by the same authority
   const certified = (by: Authority) => ({
     at: (address: string): OpenPeers => {
       const certificates = writeCertificates(join(root, `${address} certificates`), by.issue(), [authority, by])
-      return tcpPeers({ listen: { host: '127.0.0.1', port: 0 }, certificates, warn: (line) => log.push(line) })
+      return tcpPeers({ listen: { host: '127.0.0.1', port: 0 }, certificates })
     },
   })
   await using started = new Started()
-  const first = await begin({ started, peers: certified(authority) }, 'certified a', [])
+  const first = await begin({ started, peers: certified(authority), log }, 'certified a', [])
   await first.joined
-  const untrusted = await begin({ started, peers: certified(new Authority('other')) }, 'untrusted', [
+  const untrusted = await begin({ started, peers: certified(new Authority('other')), log }, 'untrusted', [
     first.peerAddress!,
   ])
   const second = await begin({ started, peers: certified(authority) }, 'certified b', [first.peerAddress!])
@@ -700,6 +701,7 @@ test('A member logs once that another node has a different topology of the same 
     returned: () => {},
     lost: () => {},
     foundOtherCluster: () => {},
+    logger: testLog(),
   })
   const have = topologyLogCodec.encode({ type: 'have', clusterId, sender, acceptor: sender, epoch, digest: sender })
   const topologyLogChannel = 3

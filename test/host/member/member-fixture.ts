@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { type RunningServer, type ServerOptions, startServer } from '../../../src/host/server.ts'
 import { type HttpResponse, requestAt } from '../../process/server-process.ts'
+import { testLog } from '../../support/event-log.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { PeersDouble } from '../peers-double.ts'
 
@@ -35,7 +36,7 @@ export class MemberFixture implements AsyncDisposable {
           membership: { probeIntervalMs: 200, probeTimeoutMs: 100, smallClusterSuspicionMs: 500 },
         },
       },
-      log: (line) => this.log.push(`${name}: ${line}`),
+      logger: testLog((line) => this.log.push(`${name}: ${line}`)),
       onFatal: (error) => this.log.push(`${name}: fatal: ${error.message}`),
       ...options,
     })

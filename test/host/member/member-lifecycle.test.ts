@@ -10,6 +10,7 @@ import {
 } from '../../../src/host/member/member-lifecycle.ts'
 import type { Node } from '../../../src/node.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
+import { plainLogger } from '../../support/event-log.ts'
 
 const memberOf = (nodeId: string, address: string): NewMember => ({
   nodeId,
@@ -42,7 +43,7 @@ function epochsAt(
     hasDuplicateAt: () => Promise.resolve(false),
     changed: () => {},
     fail: (error) => assert.fail(String(error)),
-    log: (line) => said.push(line),
+    logger: plainLogger((line) => said.push(line)),
     ...replaced,
   })
 }

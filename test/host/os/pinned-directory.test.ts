@@ -10,6 +10,7 @@ import { memberOf } from '../../../src/host/embedded/embedded-member.ts'
 import { HostDisk } from '../../../src/host/os/disk.ts'
 import { realPathOf } from '../../../src/host/os/pinned-directory.ts'
 import { type LocalStore, open } from '../../../src/index.ts'
+import { applicationLogger } from '../../support/event-log.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { until } from '../../support/wait.ts'
 
@@ -105,7 +106,7 @@ test('A store whose directory is swapped stops, keeps its writes, and leaves the
   await neighbour.close()
   const before = contentOf(other)
   const logged: string[] = []
-  await using store = await open({ ...options, dir: own, log: (line) => logged.push(line) })
+  await using store = await open({ ...options, dir: own, logger: applicationLogger(logged) })
   await store.put('key', 'own')
   renameSync(own, moved)
   renameSync(other, own)

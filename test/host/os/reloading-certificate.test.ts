@@ -4,6 +4,7 @@ import { test } from 'node:test'
 import { ReloadingCertificate } from '../../../src/host/os/reloading-certificate.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { createCertificate } from '../../support/certificates.ts'
+import { testLog } from '../../support/event-log.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { Authority } from '../peer/certificates.ts'
 
@@ -14,7 +15,7 @@ async function open(directory: string) {
   const files = { certificate, key }
   const clock = new SimClock({ epochMs: Date.now() })
   const warnings: string[] = []
-  const loaded = await ReloadingCertificate.read({ files, clock, warn: (line) => warnings.push(line) })
+  const loaded = await ReloadingCertificate.read({ files, clock, logger: testLog(warnings) })
   return { files, clock, warnings, loaded }
 }
 

@@ -9,6 +9,7 @@ import { HostRandom } from '../../../src/host/os/random.ts'
 import { encodeFrame, FrameType, protocolVersions } from '../../../src/host/peer/frame.ts'
 import { encodeHello, type Hello } from '../../../src/host/peer/handshake.ts'
 import { PeerTransport, type PeerTransportOptions } from '../../../src/host/peer/peer-transport.ts'
+import { testLog } from '../../support/event-log.ts'
 import { listen } from '../../support/listen.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { within } from '../../support/wait.ts'
@@ -42,7 +43,7 @@ export async function openPeer(options: Partial<PeerTransportOptions> = {}): Pro
     clock: new HostClock(),
     random: new HostRandom(),
     receive: ({ address, nodeId }, bytes) => come.push({ from: address, nodeId, bytes }),
-    warn: (text) => warnings.push(text),
+    logger: testLog(warnings),
     ...options,
   })
   return { transport, come, warnings }

@@ -13,6 +13,7 @@ import type { EpochMs, MonotonicMs } from '../../../src/base/ids.ts'
 import { HttpCounters, renderHttpMetrics } from '../../../src/server/http/counters.ts'
 import { createHttpServer, type HttpServer, type HttpServerOptions } from '../../../src/server/http/server.ts'
 import { type ServerLimits, serverLimitsOf } from '../../../src/server/services.ts'
+import { plainLogger } from '../../support/event-log.ts'
 import { within } from '../../support/wait.ts'
 import { authenticatorOf, FakeUsers } from '../auth/fake-users.ts'
 import { FakeBuckets, FakeCoordinator } from './fake-coordinator.ts'
@@ -71,7 +72,7 @@ export class Harness {
       },
       limits: limitsFor(1024 * 1024),
       counters: this.counters,
-      logger: { error: (message) => this.logged.push(message) },
+      logger: plainLogger((message) => this.logged.push(message)),
       requestIdPrefix: 'test-',
       health: { liveProblems: () => this.live, readyProblems: () => this.ready, readyWarnings: () => this.warnings },
       metrics: () => renderHttpMetrics([this.counters]),

@@ -1,0 +1,403 @@
+/**
+ * Every event that a node logs. A row has the level, a summary for docs/operations/log.md, and the
+ * function that words the message. The parameter of that function declares the event's fields.
+ *
+ * Fields are plain texts and numbers, so no object can carry a secret into the log. They never hold
+ * a key, a value, a password or a token.
+ */
+
+export type EventLevel = 'info' | 'warn' | 'error'
+
+/** A JSON line has the fields next to the five names that are excluded here. */
+export type EventFields = Readonly<Record<string, string | number | boolean | undefined>> & {
+  readonly [Name in 'time' | 'level' | 'event' | 'node' | 'message']?: never
+}
+
+type Traits = {
+  /**
+   * The event can repeat quickly, so its repeats are summed up. A change of state is never summed
+   * up, because the last line about it must be true.
+   */
+  readonly isSummed?: true
+  /** It may name buckets or users. */
+  readonly isForAdmins?: true
+}
+
+export type EventRow<Fields = never> = Traits & {
+  readonly level: EventLevel
+  readonly summary: string
+  readonly text: (fields: Fields) => string
+}
+
+const rowOf =
+  (level: EventLevel) =>
+  <Fields extends EventFields>(
+    summary: string,
+    text: (fields: Fields) => string,
+    traits?: Traits,
+  ): EventRow<Fields> => ({
+    level,
+    summary,
+    text,
+    ...traits,
+  })
+const [info, warn, error] = [rowOf('info'), rowOf('warn'), rowOf('error')]
+const summed: Traits = { isSummed: true }
+const forAdmins: Traits = { isForAdmins: true }
+
+type None = Record<string, never>
+type Reason = { reason: string }
+type Failure = { error: string }
+type Member = { member: string }
+type Shard = { shard: number }
+/** `by`: the name of a user, `(anonymous)` in a store without users, or `(local)`. */
+type By = { by: string }
+/** `task`: what the work is, as a noun phrase. */
+type Task = { task: string; unit: string }
+
+/** Returns a duration in the largest unit that keeps it above 2. */
+function duration(ms: number): string {
+  if (ms < 2000) return `${Math.round(ms)} ms`
+  if (ms < 120_000) return `${Math.round(ms / 1000)} s`
+  return ms < 7_200_000 ? `${Math.round(ms / 60_000)} min` : `${Math.round(ms / 3_600_000)} h`
+}
+
+const free = ({ freeBytes, directory }: { freeBytes: number; directory: string }): string =>
+  `${Math.floor(freeBytes / 2 ** 20)} MiB are free in "${directory}"`
+
+/** Returns the four events of long-running work. */
+function taskRows(what: string) {
+  return {
+    started: info(`${what} began`, (f: Task & { left: number }) => `Started ${f.task}: ${f.left} ${f.unit}`),
+    stalled: warn(
+      `${what} makes no progress, and why`,
+      (f: Task & Reason & { left: number; stalledMs: number }) =>
+        `No progress in ${f.task} for ${duration(f.stalledMs)}, with ${f.left} ${f.unit} left: ${f.reason}`,
+    ),
+    resumed: info(
+      `${what} makes progress again`,
+      (f: Task & { left: number }) => `Resumed ${f.task}: ${f.left} ${f.unit} left`,
+    ),
+    finished: info(`${what} ended`, (f: Task & { tookMs: number }) => `Finished ${f.task} in ${duration(f.tookMs)}`),
+  }
+}
+const moves = taskRows('a move of partitions to other nodes')
+const resync = taskRows('the comparison of partitions that may lack data')
+const repair = taskRows('a repair that an operator requested')
+const hints = taskRows('the delivery of writes that a member missed')
+
+export const EventTable = {
+  'node.ready': info(
+    'the node serves',
+    (f: { version: string; http: string; nodeId: string }) =>
+      `Sunwise ${f.version} serves at ${f.http}, with the node id ${f.nodeId}`,
+  ),
+  'node.recovered': warn(
+    'the last run ended with a kill, a crash or a power cut',
+    (f: { records: number }) =>
+      `The last run did not stop cleanly: it was killed, crashed or lost power. Recovered ${f.records} records`,
+  ),
+  'node.waiting': warn('the node cannot start, join or leave yet, and why', (f: Reason) => f.reason, summed),
+  'node.paused': warn(
+    'the process did not run for seconds',
+    (f: { pausedMs: number }) =>
+      `This node did not run for ${duration(f.pausedMs)}. Check whether its machine was suspended, swaps or lacks CPU`,
+    summed,
+  ),
+  'node.stopping': info(
+    'a signal stops the node',
+    (f: { signal: string }) => `${f.signal}: finishing active requests; repeat the signal to stop immediately`,
+  ),
+  'node.stopped': info('the node has stopped', (f: { tookMs: number }) => `stopped cleanly in ${duration(f.tookMs)}`),
+  'node.failed': error('an error ends the node', (f: Failure & { code: string }) => `${f.error} (${f.code})`),
+  'node.rolledBack': warn(
+    'the disk is an old snapshot',
+    (_: None) =>
+      'another member has seen a later state of this node, so its disk was restored from a snapshot. ' +
+      'It serves each partition again once it has compared it with all other replicas',
+  ),
+  'node.flagsIgnored': warn(
+    '`--zone` or `--weight` differs from the topology',
+    (f: Member & { zone: string; weight: number; flags: string }) =>
+      `this node stays in zone "${f.zone}" with weight ${f.weight}, as recorded in the topology; ` +
+      `to change that: sunwise cluster adjust ${f.member} ${f.flags}`,
+  ),
+  'node.removed': warn(
+    'the node is no longer a member',
+    (_: None) =>
+      'this node is no longer a member of its cluster and only forwards requests; ' +
+      'keep it running until it reports that it has handed over all data',
+  ),
+  'node.handedOver': info(
+    'a removed node can be stopped',
+    (_: None) => 'this node has handed over all data: stop it, or run "sunwise cluster add" at this node to rejoin',
+  ),
+  'node.error': error(
+    'work in the background failed',
+    (f: Failure & { what: string }) => `${f.what}: ${f.error}`,
+    summed,
+  ),
+
+  'problem.began': warn(
+    'the status shows a new problem of this node',
+    (f: { kind: string; problem: string; advice?: string | undefined }) =>
+      f.advice === undefined ? f.problem : `${f.problem}. ${f.advice}`,
+  ),
+  'problem.ended': info('such a problem is over', (f: { kind: string; problem: string }) => `Resolved: ${f.problem}`),
+
+  'member.suspected': warn(
+    'a member missed a probe',
+    (f: Member) => `${f.member} does not respond. Requests go to other replicas meanwhile`,
+  ),
+  'member.down': error(
+    'a member has not responded for seconds',
+    (f: Member & { address: string; downMs: number }) =>
+      `${f.member} is down: no response from ${f.address} for ${duration(f.downMs)}. Start it, or check the network. ` +
+      `If it is lost for good: sunwise cluster remove ${f.member}`,
+  ),
+  'member.stopped': warn(
+    'a member announced its stop',
+    (f: Member) => `${f.member} was stopped. It stays a member, and catches up when it starts again`,
+  ),
+  'member.up': info(
+    'a member responds again',
+    (f: Member & { downMs: number }) => `${f.member} is up again after ${duration(f.downMs)}`,
+  ),
+  'member.joining': info(
+    'a node was admitted, and receives its data',
+    (f: Member & { address: string }) => `${f.member} at ${f.address} is joining the cluster`,
+  ),
+  'member.joined': info('a member has its share of the data', (f: Member) => `${f.member} has joined the cluster`),
+  'member.leaving': info('a member hands over its data', (f: Member) => `${f.member} is leaving the cluster`),
+  'member.left': info('a member left, or was removed', (f: Member) => `${f.member} has left the cluster`),
+  'member.changed': info(
+    'a member has another name, address, zone or weight, or stays after all',
+    (f: Member & { change: string }) => `${f.member} ${f.change}`,
+  ),
+
+  'cluster.founded': info(
+    'this node founded a cluster',
+    (f: { clusterId: string; members: number }) => `Founded the cluster ${f.clusterId} with ${f.members} members`,
+  ),
+  'cluster.changed': info(
+    'an operator changed the members or the plan',
+    (f: By & { change: string }) => `Changed the cluster: ${f.change}, by ${f.by}`,
+    forAdmins,
+  ),
+  'cluster.quorumLost': error(
+    'too many replicas of some keys are down',
+    (_: None) => 'too few of the other nodes respond: some keys cannot be read or written until they do',
+  ),
+  'cluster.quorumRestored': info(
+    'all keys are available again',
+    (_: None) => 'Enough nodes respond again: all keys can be read and written',
+  ),
+  'cluster.uneven': warn('the members cannot get equal shares', (f: Reason) => f.reason),
+  'cluster.forked': error(
+    'two nodes disagree about the topology',
+    (f: Member & { epoch: number }) =>
+      `${f.member} and this node have different topologies for epoch ${f.epoch}: members were removed by force on ` +
+      'both sides of a network split, or a copy of a data directory is running. Compare "sunwise cluster members" ' +
+      'on both nodes, then run "sunwise cluster adjust" on the correct one. All nodes follow the next change',
+  ),
+
+  'moves.started': moves.started,
+  'moves.stalled': moves.stalled,
+  'moves.resumed': moves.resumed,
+  'moves.finished': moves.finished,
+  'resync.started': resync.started,
+  'resync.stalled': resync.stalled,
+  'resync.resumed': resync.resumed,
+  'resync.finished': resync.finished,
+  'repair.started': repair.started,
+  'repair.stalled': repair.stalled,
+  'repair.resumed': repair.resumed,
+  'repair.finished': repair.finished,
+  'hints.started': hints.started,
+  'hints.stalled': hints.stalled,
+  'hints.resumed': hints.resumed,
+  'hints.finished': hints.finished,
+
+  'disk.full': error(
+    'the disk is full',
+    (f: { freeBytes: number; directory: string }) =>
+      `The disk is full: ${free(f)}. Writes that add data fail with DISK_FULL; reads and deletes still work. ` +
+      'Free some space, or delete data',
+  ),
+  'disk.freed': info(
+    'the disk has space again',
+    (f: { freeBytes: number; directory: string }) => `The disk has space again: ${free(f)}. Writes are accepted`,
+  ),
+  'memory.low': warn('the memory is too small for the tables', (f: Reason) => f.reason),
+  'storage.damaged': error('a table is damaged', (f: Shard & Failure) => `Shard ${f.shard}: ${f.error}`, summed),
+  'storage.error': error(
+    'a flush, a compaction or a check failed',
+    (f: Shard & Failure & { code: string }) => `Shard ${f.shard}: ${f.error}`,
+    summed,
+  ),
+  'storage.tornTail': warn(
+    'a crash cut off the last write to the commit log',
+    (f: Shard & { bytes: number }) =>
+      `Shard ${f.shard}: dropped a torn tail of ${f.bytes} bytes that was never acknowledged as synced`,
+  ),
+  'storage.resharded': info(
+    'the commit log was rewritten',
+    (f: { records: number; before: number; shards: number }) =>
+      `Rewrote the log: ${f.records} records, shard count ${f.before} before and ${f.shards} now`,
+  ),
+  'salvage.missing': warn(
+    '`--salvage` continues without a file',
+    (f: { path: string; directory: string }) =>
+      `Cannot find the commit log "${f.path}" in "${f.directory}"; its writes are lost`,
+  ),
+  'salvage.skipped': warn(
+    '`--salvage` discards damaged data',
+    (f: { path: string; lost: string }) => `Salvage skipped damage in ${f.path}: ${f.lost}`,
+  ),
+  'salvage.renamed': info(
+    '`--salvage` keeps a damaged table aside',
+    (f: { path: string; to: string }) => `Renamed ${f.path} to ${f.to}`,
+  ),
+  'shard.crashed': error('the thread of a shard crashed or hung', (f: Shard & Failure & { isRestarted: boolean }) =>
+    f.isRestarted
+      ? `Shard ${f.shard} crashed: ${f.error}; restarting it`
+      : `Shard ${f.shard} crashed during shutdown: ${f.error}`,
+  ),
+  'shard.waiting': warn(
+    'a crashed shard lacks a thread or a file descriptor',
+    (f: Shard & Failure & { attempt: number }) =>
+      `Shard ${f.shard} cannot start now (attempt ${f.attempt}), and will try again: ${f.error}`,
+    summed,
+  ),
+  'shard.restarted': info('a crashed shard serves again', (f: Shard) => `Shard ${f.shard} serves again`),
+
+  'bucket.created': info(
+    'a bucket was created',
+    (f: By & { bucket: string; settings: string }) => `Created the bucket "${f.bucket}" (${f.settings}), by ${f.by}`,
+    forAdmins,
+  ),
+  'bucket.changed': info(
+    'the settings of a bucket changed',
+    (f: By & { bucket: string; settings: string }) => `Changed the bucket "${f.bucket}" (${f.settings}), by ${f.by}`,
+    forAdmins,
+  ),
+  'bucket.deleted': info(
+    'a bucket was deleted',
+    (f: By & { bucket: string }) => `Deleted the bucket "${f.bucket}", by ${f.by}`,
+    forAdmins,
+  ),
+  'user.created': info(
+    'a user was added',
+    (f: By & { user: string; rights: string }) => `Added the user "${f.user}" (${f.rights}), by ${f.by}`,
+    forAdmins,
+  ),
+  'user.changed': info(
+    'a user has other rights',
+    (f: By & { user: string; rights: string }) => `Changed the user "${f.user}" (${f.rights}), by ${f.by}`,
+    forAdmins,
+  ),
+  'user.passwordChanged': info(
+    'a user has another password',
+    (f: By & { user: string }) => `Changed the password of "${f.user}", by ${f.by}`,
+    forAdmins,
+  ),
+  'user.deleted': info(
+    'a user was removed',
+    (f: By & { user: string }) => `Removed the user "${f.user}", by ${f.by}`,
+    forAdmins,
+  ),
+  'token.created': info(
+    'a token was created',
+    (f: By & { user: string; tokenId: string }) => `Created the token ${f.tokenId} for "${f.user}", by ${f.by}`,
+    forAdmins,
+  ),
+  'token.revoked': info(
+    'a token was revoked',
+    (f: By & { user: string; tokenId: string }) => `Revoked the token ${f.tokenId} of "${f.user}", by ${f.by}`,
+    forAdmins,
+  ),
+  'change.uncertain': warn(
+    'a change failed, but may still take effect',
+    (f: Failure & { change: string }) => `This change may or may not take effect: ${f.change}. ${f.error}`,
+    forAdmins,
+  ),
+  'change.unconfirmed': warn(
+    'members that are down lack a change',
+    (f: { members: string }) =>
+      `these members apply a change of buckets or users once they respond again: ${f.members}`,
+    summed,
+  ),
+  'users.missing': warn('the node refuses all requests until there is a user', (f: Reason) => f.reason),
+  'users.proposed': info(
+    'the cluster gets the users of this node',
+    (_: None) => 'the cluster has no users, so it gets those of this node',
+  ),
+
+  'peer.failed': warn(
+    'a connection to another node failed',
+    (f: Reason & { address: string }) => `Peer ${f.address}: ${f.reason}`,
+    summed,
+  ),
+  'peer.unresolved': warn(
+    'the name of another node is not in the DNS',
+    (f: Reason & { host: string }) => `Cannot look up the name "${f.host}" of a node (${f.reason}); trying again`,
+    summed,
+  ),
+  'listener.full': warn(
+    'clients use too many file descriptors',
+    (_: None) =>
+      'New connections are refused, to keep file descriptors for the store; ' +
+      'close connections that are not in use, or raise the limit (ulimit -n)',
+    summed,
+  ),
+  'listener.unshared': warn(
+    'threads cannot share a port on this system',
+    (_: None) => 'SO_REUSEPORT is not supported here: one shard worker serves all connections',
+  ),
+  'request.failed': error(
+    'a request met a bug',
+    (f: Failure & { requestId: string; method: string }) =>
+      `A request failed unexpectedly: requestId ${f.requestId}, method ${f.method}, error ${f.error}`,
+    { ...summed, ...forAdmins },
+  ),
+  'certificate.reloaded': info(
+    'a new certificate is in use',
+    (f: { expires: string }) => `New connections of clients use the certificate that expires at ${f.expires}`,
+  ),
+  'certificate.expiring': warn('a certificate expires within 14 days', (f: Reason) => f.reason),
+  'certificate.unusable': warn(
+    'new certificate files cannot be used',
+    (f: Failure) => `${f.error}; the previous certificate stays in use`,
+  ),
+  'certificate.exposed': warn(
+    'every user can read a private key',
+    (f: { path: string }) => `Every user of this machine can read the key "${f.path}". Restrict it with chmod 600`,
+  ),
+
+  'log.dropped': warn(
+    'the reader of the log was too slow',
+    (f: { count: number }) => `Dropped ${f.count} lines, because the log was not read`,
+  ),
+  'dev.exited': warn('a node of `dev --nodes` has ended', (f: Member & Reason) => `${f.member} ${f.reason}`),
+  'dev.output': warn('such a node printed something that is no event', (f: { line: string }) => f.line),
+}
+
+export type EventName = keyof typeof EventTable
+export type FieldsOf<Name extends EventName> = Parameters<(typeof EventTable)[Name]['text']>[0]
+
+/** An event with its fields, as plain data. */
+export type EventOf = { [Name in EventName]: readonly [name: Name, fields: FieldsOf<Name>] }[EventName]
+
+export function messageOf<Name extends EventName>(name: Name, fields: FieldsOf<Name>): string {
+  return (EventTable[name] as EventRow).text(fields as never)
+}
+
+/** Whether only an admin of all buckets may see the event over the network. So is an unknown one. */
+export function isForAdmins(name: string): boolean {
+  return !Object.hasOwn(EventTable, name) || EventTable[name as EventName].isForAdmins === true
+}
+
+/** Returns what an event says about something that was thrown: the stack of a bug. */
+export function stackOf(thrown: unknown): string {
+  return thrown instanceof Error ? (thrown.stack ?? thrown.message) : String(thrown)
+}
