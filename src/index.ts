@@ -18,6 +18,7 @@ import { SunwiseError } from './base/errors.ts'
 import { roundMs } from './base/round-ms.ts'
 import { backupsKeptDefault, ConfigDefaults, Limits } from './config.ts'
 import type { BackupSummary } from './host/backup/backup.ts'
+import { httpOf } from './host/embedded/embedded-http.ts'
 import { memberOf } from './host/embedded/embedded-member.ts'
 import { EmbeddedStore } from './host/embedded/embedded-store.ts'
 import { LocalBucket } from './host/embedded/local-bucket.ts'
@@ -61,6 +62,7 @@ export type {
 export type { Outcome } from './base/errors.ts'
 export type { Durability } from './config.ts'
 export type { BackupProgress, BackupSummary } from './host/backup/backup.ts'
+export type { HttpOptions } from './host/embedded/embedded-http.ts'
 export type { MemberOptions } from './host/embedded/embedded-member.ts'
 export type { ApplicationLogger, BackupOptions, OpenOptions } from './host/embedded/open-options.ts'
 export type { QuorumLevel, Receipt } from './replication/requests.ts'
@@ -90,6 +92,7 @@ export async function open(options: OpenOptions): Promise<LocalStore> {
   })
   const start = {
     signal: options.signal,
+    http: httpOf(options),
     lockTimeoutMs: timeLimitOf('lockTimeoutMs', options.lockTimeoutMs ?? 0),
     joinTimeoutMs: timeLimitOf('joinTimeoutMs', options.joinTimeoutMs ?? Limits.joinTimeoutMsDefault),
   }
@@ -198,6 +201,11 @@ export class LocalStore extends LocalBucket implements Store {
   /** Address at which other nodes reach this one. Undefined if the store is not in a cluster. */
   get peerAddress(): string | undefined {
     return this.#embedded.peerAddress
+  }
+
+  /** Address of the console and the HTTP API. Undefined without the option `http`. */
+  get url(): string | undefined {
+    return this.#embedded.url
   }
 
   /** Returns the members of the cluster. Rejects with CONFLICT if the store is not in a cluster. */

@@ -7,8 +7,7 @@
  */
 import { SunwiseError } from '../base/errors.ts'
 import type { HttpClient } from '../client/http-client.ts'
-import type { LocalChange } from '../host/directory/control-socket.ts'
-import { type CommandContext, clientOf, textOption } from './command-context.ts'
+import { type CommandContext, clientOf, hasSeveralNodes } from './command-context.ts'
 import { blockedText, type Row, rowsOf, show } from './document.ts'
 import { formatBytes, formatCount, formatDuration } from './quantity.ts'
 import { note, readLine, styled } from './terminal.ts'
@@ -78,39 +77,27 @@ async function change(
   )
 }
 
-/**
- * Makes a change at one node. The node is reached by HTTP, or through its data directory if it is
- * embedded in an application.
- */
-async function changeAtNode(context: CommandContext, type: LocalChange): Promise<Row> {
-  const directory = textOption(context, 'dataDir')
-  if (directory !== undefined) {
-    const { changeClusterIn } = await import('../host/directory/control-socket.ts')
-    return (await changeClusterIn(directory, type)) as Row
-  }
-  if (type === 'init' && context.settings.endpoint.length > 1)
-    throw new SunwiseError('BAD_CONFIG', 'Cannot tell which node should found the cluster: give one --endpoint')
-  await using client = clientOf(context)
-  return (await client.changeCluster(type)) as Row
-}
-
 /** Founds a cluster at one node. */
 export async function clusterInitCommand(context: CommandContext): Promise<void> {
-  const founded = await changeAtNode(context, 'init')
+  if (hasSeveralNodes(context))
+    throw new SunwiseError('BAD_CONFIG', 'Cannot tell which node should found the cluster: give one --endpoint')
+  await using client = clientOf(context)
+  const founded = (await client.changeCluster('init')) as Row
   const next = 'the other nodes join it now: see sunwise cluster status'
   await show(context, founded, () => `founded cluster ${founded['clusterId']}; ${next}\n`)
 }
 
 /** Gives barred voters their votes back. */
 export async function clusterRecoverCommand(context: CommandContext): Promise<void> {
-  const changed = await changeAtNode(context, 'recover')
+  await using client = clientOf(context)
+  const changed = (await client.changeCluster('recover')) as Row
   const next = 'see "cluster status" for nodes that still wait for a member'
   await show(context, changed, () => `the barred voters vote again from epoch ${changed['epoch']} on; ${next}\n`)
 }
 
 /** Adds a waiting node, or the node at the endpoint. */
 export async function clusterAddCommand(context: CommandContext, node: string | undefined): Promise<void> {
-  if (node === undefined && context.settings.endpoint.length > 1) {
+  if (node === undefined && hasSeveralNodes(context)) {
     throw new SunwiseError('BAD_CONFIG', 'Cannot tell which node should join: name it, or give only its --endpoint')
   }
   await using client = clientOf(context)

@@ -4,6 +4,7 @@ import { SunwiseError } from '../base/errors.ts'
 import { HttpClient } from '../client/http-client.ts'
 import type { Durability, KeyPairFiles } from '../config.ts'
 import type { QuorumLevel } from '../replication/requests.ts'
+import { directoryClient } from './directory-client.ts'
 import { type OutputFormat, type ResolvedSettings, SettingTable } from './settings.ts'
 import type { Terminal } from './terminal.ts'
 
@@ -15,9 +16,19 @@ export type CommandContext = {
   readonly options: Readonly<Record<string, unknown>>
 }
 
-/** Returns a client for the server in the settings. */
+/**
+ * Returns a client for the node of `--data-dir`, or else for the server in the settings. Only the
+ * flag counts, because containers set the variable for their own server.
+ * @throws SunwiseError `BAD_CONFIG`
+ */
 export function clientOf(context: CommandContext, connectionsMax = 8): HttpClient {
   const { endpoint, bucket, timeout } = context.settings
+  const directory = textOption(context, 'dataDir')
+  if (directory !== undefined) {
+    if (context.options['endpoint'] !== undefined)
+      throw new SunwiseError('BAD_CONFIG', '--endpoint and --data-dir each name a node: give only one of them')
+    return directoryClient(directory, { bucket, timeoutMs: timeout, connectionsMax })
+  }
   const { environment } = context.terminal
   // The client reads the variables itself, so that `--user` overrides a token in the environment.
   const given = (name: 'tokenFile' | 'user' | 'passwordFile' | 'ca'): string | undefined =>
@@ -31,6 +42,11 @@ export function clientOf(context: CommandContext, connectionsMax = 8): HttpClien
     ca: given('ca'),
   }
   return new HttpClient({ endpoint, bucket, timeoutMs: timeout, connectionsMax, credentials, environment })
+}
+
+/** Returns whether it is open which of several nodes gets a request of `clientOf`. */
+export function hasSeveralNodes(context: CommandContext): boolean {
+  return textOption(context, 'dataDir') === undefined && context.settings.endpoint.length > 1
 }
 
 /** Returns the files for TLS with clients, if they are set. @throws SunwiseError `BAD_CONFIG` */

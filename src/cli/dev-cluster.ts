@@ -14,13 +14,13 @@ import { availableParallelism } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { SunwiseError } from '../base/errors.ts'
-import { HttpClient } from '../client/http-client.ts'
-import { changeClusterIn } from '../host/directory/control-socket.ts'
+import type { HttpClient } from '../client/http-client.ts'
 import { EventLog, type LoggedEvent } from '../host/event-log.ts'
 import { version } from '../host/version.ts'
 import { type CommandContext, integerFrom, parsedOption } from './command-context.ts'
 import { devNodesMax, freePort, peerHost, readPeerPorts, writePeerPorts } from './dev-ports.ts'
 import { DevProcess, type NodeReady } from './dev-process.ts'
+import { directoryClient } from './directory-client.ts'
 import type { ExitCode } from './failure.ts'
 import { eventOfLine, logWriter } from './log-lines.ts'
 import { formatAddress } from './quantity.ts'
@@ -137,7 +137,7 @@ class DevCluster {
     const ready = await all
     this.#isReady = !this.#isStopping && ready.every((node) => node !== undefined)
     if (!this.#isReady) return undefined
-    await this.#untilSpread(ready[0]!.http, count)
+    await this.#untilSpread(count)
     this.#isAnnounced = true
     return this.#isStopping ? undefined : (ready as readonly NodeReady[])
   }
@@ -151,9 +151,10 @@ class DevCluster {
     ready.then(() => {
       isDone = true
     })
+    await using client = this.#firstNode()
     while (!isDone && !this.#isStopping) {
       try {
-        await changeClusterIn(join(this.#directory, nameOf(0)), 'init')
+        await client.changeCluster('init')
         return
       } catch {
         await delay(foundRetryMs)
@@ -165,9 +166,9 @@ class DevCluster {
    * Waits until every partition has all its replicas. Earlier writes would be on fewer nodes than
    * users expect.
    */
-  async #untilSpread(origin: string, count: number): Promise<void> {
+  async #untilSpread(count: number): Promise<void> {
     const byMs = performance.now() + spreadMsMax
-    const client = new HttpClient({ endpoint: origin, timeoutMs: 1000 })
+    await using client = this.#firstNode()
     while (!this.#isStopping && performance.now() < byMs) {
       try {
         const { isAtRest, members } = (await client.cluster('cluster')) as {
@@ -175,14 +176,16 @@ class DevCluster {
           readonly members: readonly unknown[]
         }
         if (isAtRest && members.length >= count) break
-      } catch (error) {
-        // This command has no credentials and trusts no private authority, so it could wait in vain.
-        if (error instanceof SunwiseError && ['UNAUTHENTICATED', 'BAD_CONFIG'].includes(error.code)) break
-        // Otherwise the node has ended or is busy. Both cases are handled elsewhere.
+      } catch {
+        // The node has ended or is busy. Both cases are handled elsewhere.
       }
       await delay(100)
     }
-    client.close()
+  }
+
+  /** Returns a client of n1 that needs neither credentials nor an authority. */
+  #firstNode(): HttpClient {
+    return directoryClient(join(this.#directory, nameOf(0)), { attemptsMax: 1 })
   }
 
   /** Lets all nodes finish their running requests and stop. */

@@ -91,6 +91,11 @@ function addSettings(command: Command, names: readonly SettingName[]): void {
     )
     command.option(flags, `${help} (${notes.join(', ')})`)
   }
+  if (names.includes('endpoint'))
+    command.option(
+      '--data-dir <directory>',
+      'reach the node that runs on this directory, instead of --endpoint. Needs no login',
+    )
   command.option(
     '--config <file>',
     `JSON file with settings. Their names are in camel case, such as dataDir (env: ${CONFIG_VARIABLE})`,
@@ -333,11 +338,11 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
   )
     .alias('remove')
     .option('--yes', 'do not ask for confirmation')
-  const user = program.command('user').description('manage users. With --data-dir, a command needs no login')
+  const user = program.command('user').description('manage users and their roles')
   const token = program.command('token').description('manage the tokens of users')
   for (const group of [user, token]) group.showHelpAfterError('(use --help to see all commands and options)')
   const addToUsers = (parent: Command, name: string, description: string, run: Action): Command =>
-    add(name, description, [...connectionSettings, 'dataDir'], {}, run, parent)
+    add(name, description, connectionSettings, {}, run, parent)
   const asks = 'Asks for the password, or reads standard input'
   addToUsers(user, 'add <name>', `add a user, or replace its role and buckets. ${asks}`, ofUsers('userAddCommand'))
     .option('--role <role>', 'monitor, read, write or admin')
@@ -378,7 +383,7 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
   add(
     'init',
     'found a cluster. Run this once, at one of the waiting nodes',
-    [...connectionSettings, 'dataDir'],
+    connectionSettings,
     {},
     ofChanges('clusterInitCommand'),
     cluster,
@@ -386,7 +391,7 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
   add(
     'recover',
     'give barred voters their votes back while another member is down. Keeps all members',
-    [...connectionSettings, 'dataDir'],
+    connectionSettings,
     {},
     ofChanges('clusterRecoverCommand'),
     cluster,

@@ -3,6 +3,8 @@
  * where. Its log goes to stderr. The first SIGTERM or SIGINT drains the server and ends it
  * with exit code 0. The second ends it at once.
  */
+import { existsSync } from 'node:fs'
+import { dirname, join as joinPath } from 'node:path'
 import { SunwiseError } from '../base/errors.ts'
 import { stackOf } from '../base/events.ts'
 import type { CertificateFiles } from '../config.ts'
@@ -202,16 +204,28 @@ export function startCommand(context: CommandContext, startServer: StartServer):
   return serve(context, startServer)
 }
 
+/**
+ * Returns the file that clients must trust, or undefined without TLS. `sunwise cert` puts it beside
+ * the certificate. Any other certificate for experiments is probably self-signed.
+ */
+function authorityOf({ tlsCert }: CommandContext['settings']): string | undefined {
+  if (tlsCert === '') return undefined
+  const beside = joinPath(dirname(tlsCert), 'ca.pem')
+  return existsSync(beside) ? beside : tlsCert
+}
+
 /** Prints example commands on stderr. They write to `writtenAt` and read from `readAt`. */
 export function printExamples(context: CommandContext, writtenAt: string, readAt: string): void {
   const { terminal } = context
   if (printsJson(context)) return
   const bold = (text: string): string => styled(terminal, terminal.stderr, 'bold', text)
-  const endpointOf = (http: string): string => (http === 'http://127.0.0.1:7070' ? '' : ` --endpoint ${http}`)
+  const authority = authorityOf(context.settings)
+  const [curl, ca] = authority === undefined ? ['curl', ''] : [`curl --cacert ${authority}`, ` --ca ${authority}`]
+  const endpointOf = (http: string): string => (http === 'http://127.0.0.1:7070' ? '' : ` --endpoint ${http}${ca}`)
   const [write, read] = [endpointOf(writtenAt), endpointOf(readAt)]
   note(terminal, '')
-  note(terminal, `  ${bold('write')}  curl -X PUT --data-binary 'hello' ${writtenAt}/v1/kv/default/greeting`)
-  note(terminal, `  ${bold('read')}   curl -i ${readAt}/v1/kv/default/greeting`)
+  note(terminal, `  ${bold('write')}  ${curl} -X PUT --data-binary 'hello' ${writtenAt}/v1/kv/default/greeting`)
+  note(terminal, `  ${bold('read')}   ${curl} -i ${readAt}/v1/kv/default/greeting`)
   note(terminal, `  ${bold('or')}     ${program} put greeting hello${write} && ${program} get greeting${read}`)
   note(terminal, `  ${bold('stop')}   Ctrl-C; the data stays in ${context.settings.dataDir}`)
   note(terminal, '')

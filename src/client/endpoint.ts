@@ -14,7 +14,7 @@ import { LatencyEstimate } from '../replication/coordinator/latency-estimate.ts'
 import type { LatencyClass } from './call.ts'
 import { Circuit } from './circuit.ts'
 import { authorityOf, authorizationOf, type Credentials, type Environment, withoutSecrets } from './credentials.ts'
-import { type Attempt, HttpConnection, PIPELINED_BODY_BYTES_MAX, type Target } from './http-connection.ts'
+import { type Attempt, HttpConnection, PIPELINED_BODY_BYTES_MAX, type Target, type Tunnel } from './http-connection.ts'
 import { LinkedList } from './linked-list.ts'
 import type { HttpResponse } from './response-parser.ts'
 
@@ -80,7 +80,13 @@ export class Endpoint {
    * @throws SunwiseError `BAD_CONFIG` if `address` is not an http or https URL, has a query or a
    *   fragment, or the credentials are invalid
    */
-  constructor(address: string | URL, connectionsMax: number, credentials: Credentials, environment: Environment) {
+  constructor(
+    address: string | URL,
+    connectionsMax: number,
+    credentials: Credentials,
+    environment: Environment,
+    tunnel?: Tunnel,
+  ) {
     const url = URL.parse(String(address))
     const shown = withoutSecrets(String(address))
     if (url === null || !/^https?:$/.test(url.protocol)) {
@@ -93,13 +99,14 @@ export class Endpoint {
     const ca = authorityOf(url, credentials, environment)
     const isSecure = url.protocol === 'https:'
     const pathPrefix = url.pathname.replace(/\/+$/, '')
-    this.origin = url.origin + pathPrefix
+    this.origin = tunnel?.name ?? url.origin + pathPrefix
     this.#connectionsMax = connectionsMax
     this.#target = {
       origin: this.origin,
       host: url.hostname.replace(/^\[|\]$/g, ''),
       port: Number(url.port || (isSecure ? 443 : 80)),
       secureContext: isSecure ? process.getBuiltinModule('node:tls').createSecureContext({ ca }) : undefined,
+      tunnel,
       pathPrefix,
       commonLines: ` HTTP/1.1\r\nhost: ${url.host}\r\n${authorization ? `authorization: ${authorization}\r\n` : ''}`,
     }

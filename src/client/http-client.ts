@@ -17,6 +17,7 @@ import { Updates } from '../api/updates.ts'
 import type { ClusterChangeName, ClusterSubject } from '../cluster/admin-requests.ts'
 import { Limits } from '../config.ts'
 import type { Credentials, Environment } from './credentials.ts'
+import type { Tunnel } from './http-connection.ts'
 import { type Json, parseJson } from './http-response.ts'
 import { type CallOptions, HttpSender } from './http-sender.ts'
 import { HttpTransport } from './http-transport.ts'
@@ -33,6 +34,8 @@ const PENDING_MAX = 16_384
 export type HttpClientOptions = {
   /** Origin of a server, such as `http://127.0.0.1:7070`, or of several servers of one cluster. */
   readonly endpoint: string | URL | readonly (string | URL)[]
+  /** Carries the requests instead of the network. `endpoint` then gives only their Host. */
+  readonly tunnel?: Tunnel
   /** The bucket of all keys. Default `default`. */
   readonly bucket?: string
   /** Default time limit of a request, in milliseconds. */
@@ -74,6 +77,7 @@ export class HttpClient {
     this.state = { transportOf, timeoutMs: this.#timeoutMs, updates: new Updates(), limit: undefined }
     this.#sender = new HttpSender({
       endpoints: isList(options.endpoint) ? options.endpoint : [options.endpoint],
+      tunnel: options.tunnel,
       timeoutMs: this.#timeoutMs,
       connectionsMax: options.connectionsMax ?? CONNECTIONS_MAX,
       attemptsMax: options.attemptsMax ?? ATTEMPTS_MAX,

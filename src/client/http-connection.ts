@@ -8,7 +8,7 @@
  *
  * The socket does not keep the process alive. The sender's timer does, while calls are pending.
  */
-import { connect, isIP, type Socket } from 'node:net'
+import { connect, isIP, Socket } from 'node:net'
 import type { SecureContext, TLSSocket } from 'node:tls'
 import { type ErrorCode, type Outcome, SunwiseError } from '../base/errors.ts'
 import { keyJsonBytesMax } from '../config.ts'
@@ -24,12 +24,22 @@ export const PIPELINED_BODY_BYTES_MAX = 64 * 1024
 /** All connections without TLS read into this buffer. The parser copies what it keeps. */
 let readBuffer: Buffer | undefined
 
+/** A way to a server that has no network address. It carries no TLS. */
+export type Tunnel = {
+  /** Names the server in errors. */
+  readonly name: string
+  /** Connects the socket. Rejects with the error for the requests that wait. */
+  readonly connect: (socket: Socket) => Promise<void>
+}
+
 /** Where a connection leads, and what all requests on it have in common. */
 export type Target = {
   /** Names the server in errors. */
   readonly origin: string
   readonly host: string
   readonly port: number
+  /** Replaces `host` and `port`. */
+  readonly tunnel?: Tunnel | undefined
   /** Undefined without TLS. */
   readonly secureContext: SecureContext | undefined
   /** Path prefix if a proxy serves the API below a path. Without a trailing slash. */
@@ -119,12 +129,13 @@ export class HttpConnection {
       (response) => this.#onResponse(response),
       (failure) => this.#onUnreadable(failure),
     )
-    const { host, port, secureContext } = target
+    const { host, port, tunnel, secureContext } = target
     const address = { host, port, noDelay: true, keepAlive: true, keepAliveInitialDelay: 1000 }
     if (secureContext === undefined) {
       readBuffer ??= Buffer.allocUnsafeSlow(128 * 1024)
       const onread = { buffer: readBuffer, callback: (length: number) => this.#onBytes(readBuffer!, length) }
-      this.#tcp = connect({ ...address, onread })
+      this.#tcp = tunnel === undefined ? connect({ ...address, onread }) : new Socket({ onread })
+      tunnel?.connect(this.#tcp).catch((error: Error) => this.#tcp.destroy(error))
       this.#socket = this.#tcp
     } else {
       // Only the TCP socket below TLS can be reset.
@@ -217,7 +228,8 @@ export class HttpConnection {
     this.isClosed = true
     this.#parser.stop()
     // A write must not reach the server later, for example when a broken network link recovers.
-    if (this.#sent.size > 0 && !this.#tcp.destroyed && !this.#socket.writableEnded) this.#tcp.resetAndDestroy()
+    const canReset = this.#target.tunnel === undefined && !this.#tcp.destroyed && !this.#socket.writableEnded
+    if (this.#sent.size > 0 && canReset) this.#tcp.resetAndDestroy()
     this.#socket.destroy()
     const awaited: Attempt[] = []
     for (const list of [this.#sent, this.#unsent]) {
@@ -280,6 +292,10 @@ export class HttpConnection {
   }
 
   #onError(error: NodeJS.ErrnoException): void {
+    if (error instanceof SunwiseError) {
+      for (const attempt of this.close()) fail(attempt, error.code, error.message)
+      return
+    }
     const { origin, secureContext } = this.#target
     const reason = error.code ?? error.message
     let message: string | undefined
@@ -296,8 +312,8 @@ export class HttpConnection {
   }
 
   #onLost(reason: string, cause?: Error): void {
-    const { origin, secureContext } = this.#target
-    const isUnused = secureContext === undefined && this.usedAtMs === this.openedAtMs
+    const { origin, secureContext, tunnel } = this.#target
+    const isUnused = (secureContext ?? tunnel) === undefined && this.usedAtMs === this.openedAtMs
     const message = this.isConnecting
       ? `No connection to ${origin}: ${reason}. Is the server running?`
       : `The connection to ${origin} ended before the response: ${reason}` +

@@ -30,7 +30,7 @@ import { Limits } from '../config.ts'
 import { type Call, type CallOptions, headerLinesOf } from './call.ts'
 import type { Credentials, Environment } from './credentials.ts'
 import { Endpoint, LATE_MS } from './endpoint.ts'
-import { Attempt, type HttpConnection } from './http-connection.ts'
+import { Attempt, type HttpConnection, type Tunnel } from './http-connection.ts'
 import { errorOfResponse, numberIn, parseJson } from './http-response.ts'
 import { LinkedList } from './linked-list.ts'
 import type { HttpResponse } from './response-parser.ts'
@@ -60,6 +60,7 @@ const noReplicas: readonly string[] = []
 
 export type SenderOptions = {
   readonly endpoints: readonly (string | URL)[]
+  readonly tunnel?: Tunnel | undefined
   readonly timeoutMs: number
   /** Maximum connections per server. */
   readonly connectionsMax: number
@@ -214,7 +215,7 @@ export class HttpSender {
     this.#options = options
     const { connectionsMax, credentials = {}, environment = process.env } = options
     this.#endpoints = options.endpoints.map(
-      (address) => new Endpoint(address, connectionsMax, credentials, environment),
+      (address) => new Endpoint(address, connectionsMax, credentials, environment, options.tunnel),
     )
     // Start at a random server, so that clients that start together spread out.
     this.#rotation = Math.floor(Math.random() * this.#endpoints.length)

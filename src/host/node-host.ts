@@ -30,7 +30,7 @@ import { commitTables, loadTables, missingTables, notedDamage } from '../storage
 import { ViewWord } from '../storage/tables/table-view.ts'
 import { BackupLease } from './backup/backup-lease.ts'
 import { refuseBackups } from './backup/backup-manifest.ts'
-import { type ControlNode, type ControlSocket, openControlSocket } from './directory/control-socket.ts'
+import { type ControlSocket, openControlSocket } from './directory/control-socket.ts'
 import {
   loadActor,
   loadIdentity,
@@ -215,9 +215,6 @@ export class NodeHost {
       node = new NodeHost(options, lock, catalog, record, identity, actor, isActorKept, logRow, threads)
       node.#mayLackWrites = before !== undefined && !isActorKept
       await node.metadata.ensureDefaultBucket()
-      // The control socket opens before the member starts. Its cluster would undo a local change.
-      if (options.isMember === true)
-        node.metadata.decide = () => Promise.reject(new SunwiseError('NOT_READY', 'The node is starting; try again'))
       if (config.durability !== 'sync') await node.#actor.noteUnsynced()
       await node.#startWorkers()
       if (wasInterrupted) options.logger.emit('node.recovered', { records: node.recoveredRecords })
@@ -382,10 +379,10 @@ export class NodeHost {
     return this.#record.isJoining
   }
 
-  /** Changes the cluster for a local command. The cluster member replaces this function. */
-  changeCluster: ControlNode['changeCluster'] = async (type) => {
-    const what = type === 'init' ? 'found a cluster' : 'recover the cluster'
-    throw new SunwiseError('CONFLICT', `Cannot ${what}: this node was started without --peer or --join`)
+  /** Serves HTTP in the data directory. The cluster member replaces this, to serve on this thread. */
+  serveApi = async (serving: ServingInit): Promise<void> => {
+    if (this.#member !== undefined) throw new SunwiseError('NOT_READY', 'The node is starting; try again')
+    await this.#workers.serveApi(serving)
   }
 
   /** Where the member publishes its state for the workers (shared-status.ts). */
@@ -458,9 +455,10 @@ export class NodeHost {
     return openControlSocket(this.directory, {
       pin: () => lease.pin(),
       damage: () => [...this.#missingFiles().map((path) => `${path}: it is missing`), ...lease.damage()],
-      changeCluster: (type) => this.changeCluster(type),
-      users: () => this.metadata.stored,
-      changeUsers: (change) => this.metadata.changeUsers(change),
+      serveApi: async () => {
+        const { servingOf } = await import('./serving.ts')
+        await this.serveApi(this.serving ?? { ...servingOf(this.#options.config), nodeId: this.identity.nodeId })
+      },
     })
   }
 

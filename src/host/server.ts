@@ -6,10 +6,7 @@
 import { setFlagsFromString } from 'node:v8'
 import type { Compression, Durability } from '../config.ts'
 import { probeBind } from '../server/address.ts'
-import { createLoginMemory } from '../server/auth/verified-passwords.ts'
-import { HttpCounters } from '../server/http/counters.ts'
 import { listenersOf } from '../server/protocols.ts'
-import { serverLimitsOf } from '../server/services.ts'
 import {
   allowsOpenStore,
   type ClientSecurity,
@@ -18,11 +15,12 @@ import {
   usersNeeded,
 } from './client-security.ts'
 import type { EventLog } from './event-log.ts'
-import { initCommandOf, lacksUsers } from './member/bootstrap-messages.ts'
+import { initCommandIn, initCommandOf, lacksUsers } from './member/bootstrap-messages.ts'
 import type { ClusterMember, ClusterMemberOptions, OpenPeers } from './member/cluster-member.ts'
 import type { MemberStatus } from './member/shared-status.ts'
 import { configOf } from './node-config.ts'
 import { NodeHost } from './node-host.ts'
+import { servingOf } from './serving.ts'
 
 export type ServerOptions = ClientSecurity & {
   readonly directory: string
@@ -104,10 +102,18 @@ export type RunningServer = {
 }
 
 /** Starts a server. Rejects with a coded error, and then nothing stays running. */
-export async function startServer(options: ServerOptions): Promise<RunningServer> {
+export function startServer(options: ServerOptions): Promise<RunningServer> {
   // After one burst, V8 would allocate all later request objects in the old generation, where they
   // keep garbage alive. The embedded library does not set this, because it does not own its process.
   setFlagsFromString('--no-allocation-site-pretenuring')
+  return startListeningNode(options, false)
+}
+
+/** Starts a server. If it `isEmbedded`, the caller connects an application to it (embedded-node.ts). */
+export async function startListeningNode(
+  options: ServerOptions,
+  isEmbedded: boolean,
+): Promise<RunningServer & { readonly node: NodeHost; readonly member: ClusterMember | undefined }> {
   checkEncryption(options)
   const certificate = options.tls && (await readClientCertificate(options.tls, options.logger))
   // Binds each port exclusively first. With SO_REUSEPORT alone, a second process could share the
@@ -117,23 +123,22 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
     listeners[index] = { ...each, port: await probeBind(each.host, each.port) }
   // Commands reach a node over HTTP.
   const { host, port } = listeners.find(({ protocol }) => protocol === 'http')!
-  const initCommand = initCommandOf({ host, port }, certificate !== undefined)
   const config = configOf(options)
+  const initCommand = isEmbedded
+    ? initCommandIn(config.directory)
+    : initCommandOf({ host, port }, certificate !== undefined)
   const listensItself = options.cluster !== undefined && config.shards === 1
   const node = await NodeHost.start({
     config,
-    serving: {
+    serving: servingOf(config, {
       listeners,
       initCommand,
-      counters: Array.from({ length: config.shards }, () => new SharedArrayBuffer(HttpCounters.bytes)),
-      limits: serverLimitsOf(config),
       allowedHosts: options.allowedHosts ?? [],
       allowsOpenStore: allowsOpenStore(options),
-      loginMemory: createLoginMemory(),
       warmUpMs: options.warmUpMs ?? 0,
-    },
+    }),
     listensItself,
-    frontEnd: options.cluster !== undefined,
+    frontEnd: isEmbedded || options.cluster !== undefined,
     isMember: options.cluster !== undefined,
     salvage: options.salvage ?? false,
     logger: options.logger,
@@ -168,6 +173,8 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
     throw error
   }
   return {
+    node,
+    member,
     address: { host, port },
     nodeId: node.identity.nodeId,
     shards: node.shards,

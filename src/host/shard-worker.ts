@@ -18,16 +18,18 @@ import { ControlWord, ShardState } from '../storage/shard-memory.ts'
 import { TableManifest } from '../storage/tables/table-manifest.ts'
 import { ShardDisk } from './directory/log-files.ts'
 import { partitionsOf, tablesDirectory } from './directory/reshard.ts'
+import { DirectoryApi } from './directory-api.ts'
 import { SharedStatus } from './member/shared-status.ts'
 import { GroupCommit } from './os/group-commit.ts'
 import { nativeCrc32, zstd } from './os/native-codecs.ts'
 import { HostRandom } from './os/random.ts'
 import { runDelayFile } from './os/run-delay.ts'
-import type { ThreadListeners } from './thread-listeners.ts'
+import type { ThreadListeners, ThreadListenersOptions } from './thread-listeners.ts'
 import type {
   ErrorMessage,
   FromThread,
   ListenMode,
+  ServingInit,
   ThreadInit,
   ToThread,
   WorkerData,
@@ -73,6 +75,7 @@ const controls = init.memories.map((shared) => new Int32Array(shared.control))
 let listeners: ThreadListeners | undefined
 /** Settles when the attempt to listen has ended. */
 let listening: Promise<void> | undefined
+const directoryApi = new DirectoryApi()
 let closing: (() => void) | undefined
 /** A new actor that arrived during recovery. */
 let nextActor: ActorId | undefined
@@ -212,17 +215,17 @@ shard.store.recover(
 async function listen(mode: ListenMode): Promise<ThreadListeners> {
   assert(own.serving !== undefined, 'The workers of this node must serve clients')
   const { startListeners } = await listenerCode!
-  return startListeners(
-    {
-      serving: own.serving,
-      thread: own.shard,
-      runtime,
-      statusMemory: init.member?.status,
-      controls: () => controls,
-      logger,
-    },
-    mode,
-  )
+  return startListeners({ ...listenerOptionsOf(own.serving), thread: own.shard }, mode)
+}
+
+function listenerOptionsOf(serving: ServingInit): Omit<ThreadListenersOptions, 'thread'> {
+  return {
+    serving,
+    runtime,
+    statusMemory: init.member?.status,
+    controls: () => controls,
+    logger,
+  }
 }
 
 port.on('message', (message: ToThread) => {
@@ -261,11 +264,17 @@ port.on('message', (message: ToThread) => {
         (error: unknown) => post({ type: 'listenFailed', error: describe(error) }),
       )
       return
+    case 'serveApi':
+      directoryApi.serve(listenerOptionsOf(message.serving), own.directory.path).then(
+        () => post({ type: 'servesApi', error: undefined }),
+        (error: unknown) => post({ type: 'servesApi', error: describe(error) }),
+      )
+      return
     case 'certificate':
       void listening?.then(() => listeners?.setCertificate(message.certificate))
       return
     case 'drain':
-      ;(listeners?.drain(message.graceMs) ?? Promise.resolve()).then(
+      Promise.all([listeners?.drain(message.graceMs), directoryApi.drain(message.graceMs)]).then(
         () => post({ type: 'drained' }),
         (error: unknown) => post({ type: 'failed', error: describe(error) }),
       )
@@ -282,6 +291,7 @@ port.on('message', (message: ToThread) => {
       loop.schedule()
       return
     case 'close':
+      void directoryApi.drain(0)
       shard.store.pin.end()
       closing = () => {
         closing = undefined

@@ -3,11 +3,13 @@
 import { Limits } from '../config.ts'
 import type { Logger } from '../env.ts'
 import { Authenticator } from '../server/auth/authenticator.ts'
+import { Caller } from '../server/auth/caller.ts'
 import { HttpCounters, renderHttpMetrics } from '../server/http/counters.ts'
 import { protocols } from '../server/protocols.ts'
 import type { ProtocolServer, Services } from '../server/services.ts'
 import { ControlWord } from '../storage/shard-memory.ts'
 import { diskFullWarning } from '../storage/space/disk-reserve.ts'
+import { listenAtName, socketNames } from './directory/socket-file.ts'
 import { lacksUsers, waitsForCluster } from './member/bootstrap-messages.ts'
 import { clockWarning, type MemberStatus, oversizedWarning, SharedStatus } from './member/shared-status.ts'
 import { renderProcessMetrics, renderShardMetrics } from './metrics.ts'
@@ -70,7 +72,28 @@ export async function startListeners(options: ThreadListenersOptions, mode: List
   }
 }
 
-function servicesOf({ serving, thread, runtime, statusMemory, controls, logger }: ThreadListenersOptions): Services {
+/**
+ * Serves HTTP on the socket `api` in the data directory, for commands with `--data-dir`. Only those
+ * who can open the directory reach it, so it needs no login. Rejects with DIRECTORY_UNUSABLE.
+ */
+export async function listenInDirectory(
+  options: Omit<ThreadListenersOptions, 'thread'>,
+  directory: string,
+): Promise<Pick<ProtocolServer, 'drain'>> {
+  const serving = { ...options.serving, warmUpMs: 0 }
+  const services = servicesOf({ ...options, serving, thread: serving.counters.length - 1 }, Caller.directoryOwner)
+  const server = (await protocols.http()).createServer(services)
+  try {
+    await listenAtName(directory, socketNames.api, (path) => server.listen({ host: 'localhost', port: 0, path }))
+  } catch (error) {
+    await server.drain(0)
+    throw error
+  }
+  return server
+}
+
+function servicesOf(options: ThreadListenersOptions, soleCaller?: Caller): Services {
+  const { serving, thread, runtime, statusMemory, controls, logger } = options
   const counters = serving.counters.map((buffer) => new HttpCounters(buffer))
   const sharedStatus = statusMemory && new SharedStatus(statusMemory)
   if (sharedStatus !== undefined)
@@ -98,6 +121,7 @@ function servicesOf({ serving, thread, runtime, statusMemory, controls, logger }
     authenticator: new Authenticator({
       users: runtime.users,
       allowsOpenStore: serving.allowsOpenStore,
+      soleCaller,
       memory: serving.loginMemory,
       clock: runtime.clock,
       onFailure: () => counters[thread]!.authenticationFailed(),

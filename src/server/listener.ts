@@ -41,6 +41,8 @@ export type ListenOptions = {
   readonly host: string
   /** 0 lets the system choose. */
   readonly port: number
+  /** Listens on this Unix socket instead of `host` and `port`. */
+  readonly path?: string | undefined
   /** Shares the port with other listeners that do the same (SO_REUSEPORT). */
   readonly reusePort?: boolean | undefined
   /** Does not share the handle with other workers of node:cluster. */
@@ -158,11 +160,11 @@ export class Listener {
     }
   }
 
-  #bind({ host, port, exclusive = false, reusePort = false }: ListenOptions): Promise<ListenAddress> {
+  #bind({ host, port, path, exclusive = false, reusePort = false }: ListenOptions): Promise<ListenAddress> {
     const server = this.#server
     return new Promise((resolve, reject) => {
       server.once('error', reject)
-      server.listen({ host, port, exclusive, reusePort }, () => {
+      server.listen(path === undefined ? { host, port, exclusive, reusePort } : { path }, () => {
         server.removeListener('error', reject)
         // Errors of a listening server, such as a lack of descriptors, affect only single
         // connections.

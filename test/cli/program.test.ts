@@ -668,6 +668,21 @@ test('dev has a default data directory and prints how to use the store', async (
   assert.equal(await running, 0)
 })
 
+test('dev with TLS prints examples that trust the authority beside the certificate', async () => {
+  const fake = { calls: [] as string[], release: () => {} } as Fake
+  const terminal = new FakeTerminal()
+  const [ca, cert, key] = ['ca.pem', 'cert.pem', 'key.pem'].map((name) => join(folder, name))
+  writeFileSync(ca!, '')
+  const running = runCommandLine(['dev', '--tls-cert', cert!, '--tls-key', key!], terminal, fakeStart(fake))
+  await until('the command explains how to use the store', () => terminal.errorText.includes('Ctrl-C'))
+  for (const hint of [`curl --cacert ${ca} -X PUT`, `curl --cacert ${ca} -i https://`, `:4321 --ca ${ca} &&`])
+    assert.ok(terminal.errorText.includes(hint), terminal.errorText)
+  terminal.signal('SIGINT')
+  await until('the server drains', () => fake.calls.includes('drain 10000'))
+  fake.release()
+  assert.equal(await running, 0)
+})
+
 test('dev --nodes refuses invalid options before it starts a server', async () => {
   const directory = join(folder, 'dev-cluster')
   mkdirSync(join(directory, 'n3'), { recursive: true })

@@ -2,31 +2,12 @@
 import assert from 'node:assert/strict'
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { Readable } from 'node:stream'
 import { test } from 'node:test'
-import { runCommandLine } from '../../src/cli/program.ts'
-import { FakeTerminal } from '../cli/fake-terminal.ts'
+import { type Outcome, succeed, sunwise } from '../cli/run-command.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { unusedPort } from '../support/unused-port.ts'
 import { until } from '../support/wait.ts'
 import { pathOf, ServerProcess } from './server-process.ts'
-
-type Outcome = { readonly code: number; readonly output: string; readonly errors: string }
-
-/** Runs a command in this process. `input` is its standard input. */
-async function sunwise(line: string, input = '', environment: Record<string, string> = {}): Promise<Outcome> {
-  const terminal = new FakeTerminal()
-  terminal.stdin = Readable.from([Buffer.from(input)])
-  terminal.environment = environment
-  const code = await runCommandLine(line.split(' '), terminal, { startServer: () => assert.fail('No server starts') })
-  return { code, output: terminal.output, errors: terminal.errorText }
-}
-
-async function succeed(...call: Parameters<typeof sunwise>): Promise<Outcome> {
-  const outcome = await sunwise(...call)
-  assert.equal(outcome.code, 0, outcome.errors)
-  return outcome
-}
 
 const basic = (login: string): string => `Basic ${btoa(login)}`
 

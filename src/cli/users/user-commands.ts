@@ -1,12 +1,11 @@
 /** `user add|list|remove|password` and `token create|list|revoke`. */
 import { SunwiseError } from '../../base/errors.ts'
 import { bucketNameRule, isBucketName, isUserName, roles, userNameRule } from '../../cluster/names.ts'
-import { type CommandContext, parsedOption, textOption } from '../command-context.ts'
+import { type CommandContext, clientOf, parsedOption, textOption } from '../command-context.ts'
 import { type Row, rowsOf, show } from '../document.ts'
 import { escapeCommands, note } from '../terminal.ts'
 import { textTable } from '../text-table.ts'
 import { readNewPassword } from './new-password.ts'
-import { userServiceOf } from './user-service.ts'
 
 /** Adds a user, or changes an existing one. */
 export async function userAddCommand(context: CommandContext, name: string): Promise<void> {
@@ -18,21 +17,21 @@ export async function userAddCommand(context: CommandContext, name: string): Pro
   const expectedBuckets = `'*' or comma-separated names of ${bucketNameRule}`
   const buckets =
     given === '*' ? undefined : parsedOption(context, 'buckets', '--buckets', parseBuckets, expectedBuckets)
-  await using service = await userServiceOf(context)
-  const users = given === undefined ? rowsOf(await service.list('users'), 'users') : []
+  await using client = clientOf(context)
+  const users = given === undefined ? rowsOf((await client.users('GET', 'users')).document, 'users') : []
   const limit = users.find((user) => user['name'] === name)?.['buckets']
   if (Array.isArray(limit)) {
     const advice = `Add --buckets ${limit.join(',')} to keep that, or --buckets '*' to allow all buckets`
     throw new SunwiseError('BAD_CONFIG', `The user ${name} is limited to some buckets. ${advice}`)
   }
   const password = context.options['keepPassword'] === true ? undefined : await readNewPassword(context.terminal, name)
-  const result = await service.putUser(name, { role, buckets, password })
-  await report(context, result, `user ${name} ${result['created'] === true ? 'added' : 'changed'}`)
+  const { isNew, document } = await client.users('PUT', `users/${name}`, { role, buckets, password })
+  await report(context, { ...document, created: isNew }, `user ${name} ${isNew ? 'added' : 'changed'}`)
 }
 
 export async function userListCommand(context: CommandContext): Promise<void> {
-  await using service = await userServiceOf(context)
-  const document = await service.list('users')
+  await using client = clientOf(context)
+  const document = (await client.users('GET', 'users')).document
   await show(context, document, () => {
     const rows = rowsOf(document, 'users').map(({ name, role, buckets }) => [
       String(name),
@@ -45,22 +44,25 @@ export async function userListCommand(context: CommandContext): Promise<void> {
 
 export async function userRemoveCommand(context: CommandContext, name: string): Promise<void> {
   checkName(name)
-  await using service = await userServiceOf(context)
-  await report(context, await service.deleteUser(name), `user ${name} removed, and its tokens revoked`)
+  await using client = clientOf(context)
+  const { document } = await client.users('DELETE', `users/${name}`)
+  await report(context, document, `user ${name} removed, and its tokens revoked`)
 }
 
 export async function userPasswordCommand(context: CommandContext, name: string): Promise<void> {
   checkName(name)
-  await using service = await userServiceOf(context)
-  const result = await service.setPassword(name, await readNewPassword(context.terminal, name))
-  await report(context, result, `password of ${name} changed; its tokens stay valid`)
+  await using client = clientOf(context)
+  const password = await readNewPassword(context.terminal, name)
+  const { document } = await client.users('PUT', `users/${name}/password`, { password })
+  await report(context, document, `password of ${name} changed; its tokens stay valid`)
 }
 
 /** Prints only the token on standard output, so that it can be redirected to a file. */
 export async function tokenCreateCommand(context: CommandContext, user: string): Promise<void> {
   checkName(user)
-  await using service = await userServiceOf(context)
-  const result = await service.createToken(user, textOption(context, 'description'))
+  await using client = clientOf(context)
+  const description = textOption(context, 'description')
+  const { document: result } = await client.users('POST', 'tokens', { user, description })
   await report(
     context,
     result,
@@ -70,8 +72,8 @@ export async function tokenCreateCommand(context: CommandContext, user: string):
 }
 
 export async function tokenListCommand(context: CommandContext): Promise<void> {
-  await using service = await userServiceOf(context)
-  const document = await service.list('tokens')
+  await using client = clientOf(context)
+  const document = (await client.users('GET', 'tokens')).document
   await show(context, document, () => {
     const rows = rowsOf(document, 'tokens').map(({ id, user, createdAtMs, description }) => [
       String(id),
@@ -87,8 +89,9 @@ export async function tokenRevokeCommand(context: CommandContext, id: string): P
   // The message does not repeat the argument, which may be the whole token.
   if (!/^[0-9a-f]{16}$/.test(id))
     throw new SunwiseError('BAD_USER', 'Give the id of the token: the 16 digits after "sunwise_". See "token list"')
-  await using service = await userServiceOf(context)
-  await report(context, await service.revokeToken(id), `token ${id} revoked`)
+  await using client = clientOf(context)
+  const { document } = await client.users('DELETE', `tokens/${id}`)
+  await report(context, document, `token ${id} revoked`)
 }
 
 function checkName(name: string): void {

@@ -6,7 +6,7 @@
  * very state that it is applied to. No change can then follow the revocation of its credentials in
  * the topology log, however long it has waited.
  *
- * Changes from the control socket and from an embedding application have no requester.
+ * Changes from an embedding application have no requester.
  */
 import { roles } from '../names.ts'
 import { type Refusal, refusal, type Topology } from './topology.ts'
@@ -21,12 +21,20 @@ export type Requester = Pick<Topology['users'][number], 'name' | 'role' | 'bucke
 /** The requester in a store without users. No user can have its name. */
 export const anonymous: Requester = { name: '', role: 'admin', buckets: undefined }
 
+/** The requester of a command with `--data-dir`. It needs no credentials. No user can have its name. */
+export const directoryOwner: Requester = { name: '(data directory)', role: 'admin', buckets: undefined }
+
+/** Returns whether a requester has proved credentials, which may have been revoked since. */
+export function hasCredentials(requester: Requester | undefined): boolean {
+  return requester !== undefined && requester.name !== anonymous.name && requester.name !== directoryOwner.name
+}
+
 /** Refuses a requester whose credentials are no longer valid, or who has lost any right. */
 export function checkRequester(
   { users, tokens }: Pick<Topology, 'users' | 'tokens'>,
   requester: Requester | undefined,
 ): Refusal | undefined {
-  if (requester === undefined) return undefined
+  if (requester === undefined || requester.name === directoryOwner.name) return undefined
   const { name, role, buckets, tokenId, passwordHash } = requester
   if (name === anonymous.name) {
     if (users.length === 0) return undefined

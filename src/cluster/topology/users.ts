@@ -4,7 +4,6 @@
  *
  * A store that has a user always has a full admin. So it never becomes open again.
  */
-import * as v from 'valibot'
 import type { SunwiseError } from '../../base/errors.ts'
 import { type Infer, isEqual, problemOf } from '../../base/shape.ts'
 import { Limits } from '../../config.ts'
@@ -22,29 +21,21 @@ export type UserSet = { readonly users: readonly User[]; readonly tokens: readon
 
 export const noUsers: UserSet = { users: [], tokens: [] }
 
-/** Checks only the types. The records check the values, with messages for people. */
-const changeShape = v.variant('type', [
+export type UserChange =
   /** Creates a user, or replaces its role and buckets. Only a new user needs `passwordHash`. */
-  v.object({
-    type: v.literal('putUser'),
-    name: v.string(),
-    role: userShape.entries.role,
-    buckets: v.optional(v.array(v.string())),
-    passwordHash: v.optional(v.string()),
-  }),
+  | {
+      readonly type: 'putUser'
+      readonly name: string
+      readonly role: Role
+      readonly buckets?: readonly string[] | undefined
+      readonly passwordHash?: string | undefined
+    }
   /** Also revokes the user's tokens. */
-  v.object({ type: v.literal('deleteUser'), name: v.string() }),
+  | { readonly type: 'deleteUser'; readonly name: string }
   /** The user's tokens stay valid. */
-  v.object({ type: v.literal('setPassword'), name: v.string(), passwordHash: v.string() }),
-  v.object({ type: v.literal('createToken'), token: v.custom<Token>((token) => v.is(v.object({}), token)) }),
-  v.object({ type: v.literal('revokeToken'), id: v.string() }),
-])
-
-export type UserChange = Infer<typeof changeShape>
-
-export function isUserChange(value: unknown): value is UserChange {
-  return v.is(changeShape, value)
-}
+  | { readonly type: 'setPassword'; readonly name: string; readonly passwordHash: string }
+  | { readonly type: 'createToken'; readonly token: Token }
+  | { readonly type: 'revokeToken'; readonly id: string }
 
 export type UserChangeResult = {
   /** Whether `putUser` made a new user. */

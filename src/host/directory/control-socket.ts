@@ -4,40 +4,33 @@
  * directory lock owns the name and replaces a socket left by a dead node.
  *
  *   request   one line of JSON, at most 8 KiB:
- *               { "op": "pin" | "releaseLogs" | "check" | "damage" | "init" | "recover" | "users" }
- *               { "op": "changeUsers", "change": with hashes only (cluster/topology/users.ts) }
+ *               { "op": "pin" | "releaseLogs" | "check" | "damage" | "serveApi" }
  *   response    one line of JSON:
- *               { "protocol": 3, "format": of the data directory, "result": ... }
+ *               { "protocol": 4, "format": of the data directory, "result": ... }
  *               or with "error": { code, message, outcome } instead of "result"
  *
  * A connection has at most one open request. A pin belongs to its connection and ends with it,
  * even if the client crashes.
+ *
+ * Commands use the HTTP API on the socket `api`. The node opens that one only after `serveApi`, so
+ * that an embedded store loads no HTTP code until a command needs it.
  */
 
-import { renameSync, rmSync } from 'node:fs'
+import { rmSync } from 'node:fs'
 import { createConnection, createServer, type Server, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { SunwiseError } from '../../base/errors.ts'
 import { otherFormat } from '../../base/other-format.ts'
-import {
-  describeToken,
-  describeUser,
-  isUserChange,
-  type UserChange,
-  type UserChangeResult,
-  type UserSet,
-} from '../../cluster/topology/users.ts'
 import { Limits } from '../../config.ts'
 import type { PinnedShard } from '../../storage/file-pin.ts'
-import { inheritOwner } from '../os/file-owner.ts'
 import { checkPinned, type PinnedDirectory } from '../os/pinned-directory.ts'
 import type { ErrorMessage } from '../threads/messages.ts'
 import { errorOf } from '../threads/thread-errors.ts'
-import { newSocketName, shortPathOf } from './directory-lock.ts'
+import { shortPathOf } from './directory-lock.ts'
 import { directoryFormatVersion, type LogRow } from './node-record.ts'
+import { listenAtName, socketNames } from './socket-file.ts'
 
-const protocolVersion = 3
-const socketName = 'control'
+const protocolVersion = 4
 const requestBytesMax = 8 * 1024
 /** Enough for the catalog rows of very many tables. */
 const responseBytesMax = 256 * 1024 * 1024
@@ -71,28 +64,15 @@ export type ControlNode = {
   pin(): Promise<NodePin>
   /** Returns known damage, one line each. */
   damage(): readonly string[]
-  /** Makes a change of the cluster. Returns the same document as its HTTP route. */
-  changeCluster(type: LocalChange): Promise<unknown>
-  users(): UserSet
-  /** Needs no credentials, so it adds the first admin and resets a lost password. */
-  changeUsers(change: UserChange): Promise<UserChangeResult>
+  /** Resolves when the socket `api` accepts connections. */
+  serveApi(): Promise<void>
 }
-
-/** The users and tokens of a node, without their hashes. */
-export type UserLists = {
-  readonly users: readonly ReturnType<typeof describeUser>[]
-  readonly tokens: readonly ReturnType<typeof describeToken>[]
-}
-
-/** The changes of a cluster that also work without HTTP (cluster/admin-requests.ts). */
-export type LocalChange = 'init' | 'recover'
 
 export type ControlSocket = { close(): Promise<void> }
 
 /** Listens in a directory whose lock this process holds. Rejects with DIRECTORY_UNUSABLE. */
 export async function openControlSocket(pinned: PinnedDirectory, node: ControlNode): Promise<ControlSocket> {
   const directory = pinned.path
-  const path = shortPathOf(directory)
   const server = createServer()
   const open = new Set<Socket>()
   server.on('connection', (socket) => {
@@ -102,16 +82,10 @@ export async function openControlSocket(pinned: PinnedDirectory, node: ControlNo
     new ControlConnection(socket, node, pinned)
   })
   try {
-    // Closing a server removes the path that it was bound to, even if another store is there now.
-    const name = join(path.directory, newSocketName())
-    await listening(server, name)
-    inheritOwner(name)
-    renameSync(name, join(path.directory, socketName))
-  } catch (cause) {
+    await listenAtName(directory, socketNames.control, (path) => listening(server, path))
+  } catch (error) {
     server.close()
-    throw new SunwiseError('DIRECTORY_UNUSABLE', `Cannot listen in "${directory}": ${String(cause)}`, { cause })
-  } finally {
-    path.dispose()
+    throw error
   }
   server.unref()
   return {
@@ -119,9 +93,10 @@ export async function openControlSocket(pinned: PinnedDirectory, node: ControlNo
       new Promise((resolve) => {
         server.close(() => resolve())
         try {
-          if (checkPinned(pinned) === undefined) rmSync(join(directory, socketName), { force: true })
+          if (checkPinned(pinned) === undefined)
+            for (const name of Object.values(socketNames)) rmSync(join(directory, name), { force: true })
         } catch {
-          // The next start replaces the socket.
+          // The next start replaces the sockets.
         }
         for (const socket of open) socket.destroy()
       }),
@@ -181,7 +156,7 @@ class ControlConnection {
     // A backup reads by path. It must not mix the files of two stores.
     const moved = checkPinned(this.#pinned)
     if (moved !== undefined) throw moved
-    const { op, change } = fieldsOf(request)
+    const { op } = fieldsOf(request)
     switch (op) {
       case 'pin': {
         if (this.#pin !== undefined)
@@ -199,21 +174,13 @@ class ControlConnection {
         return null
       case 'damage':
         return this.#node.damage()
-      case 'init':
-        return this.#node.changeCluster('init')
-      case 'recover':
-        return this.#node.changeCluster('recover')
-      case 'users': {
-        const { users, tokens } = this.#node.users()
-        return { users: users.map(describeUser), tokens: tokens.map(describeToken) } satisfies UserLists
-      }
-      case 'changeUsers':
-        if (!isUserChange(change)) throw new SunwiseError('BAD_REQUEST', 'The change of users is malformed')
-        return this.#node.changeUsers(change)
+      case 'serveApi':
+        await this.#node.serveApi()
+        return null
       default:
         throw new SunwiseError(
           'BAD_REQUEST',
-          'Unknown control request; expected pin, releaseLogs, check, damage, init, recover, users or changeUsers',
+          'Unknown control request; expected pin, releaseLogs, check, damage or serveApi',
         )
     }
   }
@@ -241,7 +208,7 @@ class ControlConnection {
 }
 
 /** Parses a request whose characters are its bytes. A malformed one has no fields. */
-function fieldsOf(request: string): { readonly op?: unknown; readonly change?: unknown } {
+function fieldsOf(request: string): { readonly op?: unknown } {
   try {
     return JSON.parse(Buffer.from(request, 'latin1').toString()) ?? {}
   } catch {
@@ -312,7 +279,7 @@ export class ControlClient {
   static async connect(directory: string): Promise<ControlClient | undefined> {
     const path = shortPathOf(directory)
     try {
-      const socket = createConnection(join(path.directory, socketName))
+      const socket = createConnection(join(path.directory, socketNames.control))
       await new Promise<void>((resolve, reject) => {
         socket.once('connect', resolve)
         socket.once('error', reject)
@@ -344,29 +311,21 @@ export class ControlClient {
     return (await this.#sendRequest('damage')) as readonly string[]
   }
 
-  /** Makes a change of the cluster at the node. Rejects with the node's error. */
-  changeCluster(type: LocalChange): Promise<unknown> {
-    return this.#sendRequest(type)
-  }
-
-  async users(): Promise<UserLists> {
-    return (await this.#sendRequest('users')) as UserLists
-  }
-
-  async changeUsers(change: UserChange): Promise<UserChangeResult> {
-    return (await this.#sendRequest('changeUsers', change)) as UserChangeResult
+  /** Makes the node serve HTTP on the socket `api`. Rejects with the node's error. */
+  async serveApi(): Promise<void> {
+    await this.#sendRequest('serveApi')
   }
 
   close(): void {
     this.#socket.destroy()
   }
 
-  async #sendRequest(op: string, change?: UserChange): Promise<unknown> {
+  async #sendRequest(op: string): Promise<unknown> {
     if (this.#isClosed) throw this.#gone()
     this.#socket.setTimeout(responseTimeoutMs)
     const line = await new Promise<string>((resolve, reject) => {
       this.#waiting = { resolve, reject }
-      this.#socket.write(`${JSON.stringify({ op, change })}\n`)
+      this.#socket.write(`${JSON.stringify({ op })}\n`)
     }).finally(() => {
       this.#waiting = undefined
       this.#socket.setTimeout(0)
@@ -402,18 +361,5 @@ export class ControlClient {
   #gone(): SunwiseError {
     const message = `The node in "${this.#directory}" stopped or closed the connection; check its log and try again`
     return new SunwiseError('NOT_READY', message)
-  }
-}
-
-/**
- * Makes a change of the cluster at the node that runs on a directory. Rejects with a coded error.
- */
-export async function changeClusterIn(directory: string, type: LocalChange): Promise<unknown> {
-  const node = await ControlClient.connect(directory)
-  if (node === undefined) throw new SunwiseError('NOT_READY', `No node is running in "${directory}"`)
-  try {
-    return await node.changeCluster(type)
-  } finally {
-    node.close()
   }
 }

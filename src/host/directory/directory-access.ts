@@ -10,7 +10,7 @@ import { SunwiseError } from '../../base/errors.ts'
  * Names in a data directory that belong to Sunwise. Others are ignored: a mount point, for example,
  * has a `lost+found` owned by root.
  */
-const ownName = /^(catalog|control|lock\..+|log|reserve|tables)$/
+const ownName = /^(api|catalog|control|lock\..+|log|reserve|tables)$/
 
 /**
  * @throws DIRECTORY_UNUSABLE with the first path that this process may not use, its owner, and what

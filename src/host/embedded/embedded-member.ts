@@ -42,7 +42,7 @@ export type MemberOptions = {
   readonly replaces?: string
   /** PEM files with which nodes authenticate each other. Required on any address but loopback. */
   readonly peerCertificates?: CertificateFiles
-  /** Allows addresses other than loopback without certificates. */
+  /** Allows addresses other than loopback without certificates, and `http` without users. */
   readonly insecure?: boolean
 }
 

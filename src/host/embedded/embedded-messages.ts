@@ -3,6 +3,7 @@ import type { Config } from '../../config.ts'
 import type { LoggedEvent } from '../event-log.ts'
 import type { TcpPeersOptions } from '../member/tcp-peers.ts'
 import type { PinnedDirectory } from '../os/pinned-directory.ts'
+import type { ServerOptions } from '../server.ts'
 import type { AdminRequest, ErrorMessage, ThreadInit, ToThread } from '../threads/messages.ts'
 
 /** How the store takes part in a cluster. */
@@ -20,10 +21,17 @@ export type EmbeddedMember = {
   readonly replaces: string | undefined
 }
 
+/** How the store serves HTTP. */
+export type EmbeddedHttp = Pick<
+  ServerOptions,
+  'http' | 'tls' | 'behindTlsProxy' | 'adminFile' | 'allowedHosts' | 'insecure'
+>
+
 /** `cluster` is undefined if the store runs alone. */
 export type EmbeddedData = {
   readonly config: Config
   readonly cluster: EmbeddedMember | undefined
+  readonly http: EmbeddedHttp | undefined
   readonly joinTimeoutMs: number
 }
 
@@ -35,6 +43,8 @@ export type Started = {
   readonly recoveredRecords: number
   /** Undefined unless the store is a cluster member. */
   readonly peerAddress: string | undefined
+  /** Undefined unless the store serves HTTP. */
+  readonly url: string | undefined
 }
 
 export type FromNode =

@@ -5,10 +5,12 @@
 import { parentPort, workerData } from 'node:worker_threads'
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import type { Config } from '../../config.ts'
 import { EventLog } from '../event-log.ts'
+import { initCommandIn } from '../member/bootstrap-messages.ts'
 import type { ClusterMember } from '../member/cluster-member.ts'
 import { NodeHost } from '../node-host.ts'
+import { formatPeerAddress } from '../peer/peer-address.ts'
+import type { ClusterOptions } from '../server.ts'
 import { errorMessageOf } from '../threads/thread-errors.ts'
 import type { EmbeddedData, EmbeddedMember, FromNode, Started, ToNode } from './embedded-messages.ts'
 
@@ -22,43 +24,72 @@ const onFatal = (error: unknown): void => post({ type: 'fatal', error: errorMess
 const pollIntervalMs = 100
 const firstNoteMs = 5_000
 const noteEveryMs = 30_000
+/** At a close, HTTP requests in progress get this long to end. */
+const drainMs = 1_000
 
 type Mailbox = Parameters<NodeHost['attachFrontEnd']>[0]
-type Running = { readonly node: NodeHost; readonly member: ClusterMember | undefined }
+type Running = {
+  readonly node: NodeHost
+  readonly member: ClusterMember | undefined
+  readonly url: string | undefined
+  readonly close: () => Promise<void>
+}
 
-async function begin({ config, cluster }: EmbeddedData): Promise<Running> {
+async function begin(data: EmbeddedData): Promise<Running> {
+  const { config, http } = data
+  const cluster = data.cluster && (await clusterOptionsOf(data.cluster))
+  if (http !== undefined) {
+    const { startListeningNode } = await import('../server.ts')
+    const server = await startListeningNode({ ...config, ...http, cluster, logger, onFatal }, true)
+    const close = (): Promise<void> => server.drain(drainMs).finally(() => server.close())
+    const url = `${http.tls === undefined ? 'http' : 'https'}://${formatPeerAddress(server.address)}`
+    return { node: server.node, member: server.member, url, close }
+  }
   const isMember = cluster !== undefined
   const node = await NodeHost.start({ config, frontEnd: true, isMember, salvage: false, logger, onFatal })
-  try {
-    return { node, member: isMember ? await beginMember(node, config, cluster) : undefined }
-  } catch (error) {
+  let member: ClusterMember | undefined
+  const close = async (): Promise<void> => {
+    await member?.close()
     await node.close()
+  }
+  try {
+    if (isMember) {
+      const { ClusterMember } = await import('../member/cluster-member.ts')
+      const initCommand = initCommandIn(config.directory)
+      member = await ClusterMember.start({ ...cluster, host: node, config, initCommand, onFatal })
+    }
+    return { node, member, url: undefined, close }
+  } catch (error) {
+    await close()
     throw error
   }
 }
 
-async function beginMember(host: NodeHost, config: Config, cluster: EmbeddedMember): Promise<ClusterMember> {
-  const { ClusterMember } = await import('../member/cluster-member.ts')
+async function clusterOptionsOf({ peers, ...placement }: EmbeddedMember): Promise<ClusterOptions> {
   const { tcpPeers } = await import('../member/tcp-peers.ts')
-  const { peers, ...placement } = cluster
-  const openPeers = tcpPeers(peers)
-  const initCommand = `sunwise cluster init --data-dir ${config.directory}`
-  return ClusterMember.start({ host, config, openPeers, initCommand, ...placement, onFatal })
+  return { ...placement, openPeers: tcpPeers(peers) }
 }
 
 let ending: Promise<void> | undefined
 
 /** Closes the node once, however often it is called. */
-function end({ node, member }: Running): Promise<void> {
-  ending ??= (member?.close() ?? Promise.resolve()).then(() => node.close()).finally(() => logger.flush())
+function end({ close }: Running): Promise<void> {
+  ending ??= close().finally(() => logger.flush())
   return ending
 }
 
-function postStarted({ node, member }: Running): void {
+function postStarted({ node, member, url }: Running): void {
   const mailbox: Mailbox = { post: (message, ports) => port.postMessage(message, [...ports]) }
   const { init, transfer } = member === undefined ? node.attachFrontEnd(mailbox) : node.attachApplication(mailbox)
   const { identity, recoveredRecords, directory } = node
-  const started: Started = { init, directory, nodeId: identity.nodeId, recoveredRecords, peerAddress: member?.address }
+  const started: Started = {
+    init,
+    directory,
+    nodeId: identity.nodeId,
+    recoveredRecords,
+    peerAddress: member?.address,
+    url,
+  }
   port.postMessage({ type: 'started', ...started }, [...transfer])
 }
 

@@ -41,6 +41,7 @@ type StartOptions = {
   readonly signal?: AbortSignal | undefined
   readonly lockTimeoutMs?: number
   readonly joinTimeoutMs?: number
+  readonly http?: EmbeddedData['http']
 }
 
 type SynchronousReads = Pick<LocalReads, 'get' | 'getInto'>
@@ -64,6 +65,8 @@ export class EmbeddedStore {
   readonly nodeId: string
   /** Address where other nodes reach this one. Undefined if the store runs alone. */
   readonly peerAddress: string | undefined
+  /** Undefined unless the store serves HTTP. */
+  readonly url: string | undefined
   readonly directory: PinnedDirectory
   readonly recoveredRecords: number
   readonly #worker: Worker
@@ -87,12 +90,12 @@ export class EmbeddedStore {
     config: Config,
     log: Log | undefined,
     cluster?: EmbeddedMember,
-    { signal, lockTimeoutMs = 0, joinTimeoutMs = Limits.joinTimeoutMsDefault }: StartOptions = {},
+    { signal, http, lockTimeoutMs = 0, joinTimeoutMs = Limits.joinTimeoutMsDefault }: StartOptions = {},
   ): Promise<EmbeddedStore> {
     const deadlineMs = performance.now() + lockTimeoutMs
     for (;;) {
       try {
-        return await EmbeddedStore.#start({ config, cluster, joinTimeoutMs }, log, signal)
+        return await EmbeddedStore.#start({ config, cluster, http, joinTimeoutMs }, log, signal)
       } catch (error) {
         if ((error as SunwiseError).code !== 'DIRECTORY_LOCKED' || performance.now() >= deadlineMs) throw error
         const reason = `waiting for the lock of "${config.directory}", which is in use`
@@ -156,6 +159,7 @@ export class EmbeddedStore {
     this.recoveredRecords = started.recoveredRecords
     const { init } = started
     this.peerAddress = started.peerAddress
+    this.url = started.url
     const pool = new BytePool()
     const runtime = new ThreadRuntime(
       init,

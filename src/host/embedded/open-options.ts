@@ -4,6 +4,7 @@ import { OptionValidator } from '../../base/option-validator.ts'
 import type { Compression, Durability } from '../../config.ts'
 import type { BackupProgress } from '../backup/backup.ts'
 import type { LoggedEvent } from '../event-log.ts'
+import type { HttpOptions } from './embedded-http.ts'
 import type { MemberOptions } from './embedded-member.ts'
 
 /** The part of pino's interface that the store uses. `fields` has `event`, the name of the event. */
@@ -13,48 +14,49 @@ export type ApplicationLogger = {
   error(fields: object, message: string): void
 }
 
-export type OpenOptions = MemberOptions & {
-  /** Data directory. It is created if absent. Only one process can use it at a time. */
-  readonly dir: string
-  /**
-   * Number of shard worker threads. Default: one per core. It can be changed without losing data.
-   */
-  readonly shards?: number
-  /** Memory budget in bytes for data in memory, ring buffers, caches and queues. Default 1 GiB. */
-  readonly memoryBytes?: number
-  /** When a write is acknowledged. Default `sync`: after fdatasync. */
-  readonly durability?: Durability
-  /** Time between syncs with `interval` durability, in milliseconds. Default 100. */
-  readonly syncIntervalMs?: number
-  /** Maximum size of a value in bytes. Default 1 MiB, at most 16 MiB. */
-  readonly valueBytesMax?: number
-  /**
-   * Compression of data on disk that does not fit in memory. Default `none`. `zstd` needs less disk
-   * space, but makes reads slower.
-   */
-  readonly compression?: Compression
-  /**
-   * Rate at which tables are checked for damage, in bytes per second. Default 4 MiB. 0 turns it
-   * off.
-   */
-  readonly scrubBytesPerSecond?: number
-  /**
-   * Rate at which a cluster member repairs and moves replicas, in bytes per second. Default 32 MiB.
-   */
-  readonly repairBytesPerSecond?: number
-  /**
-   * Receives the store's events, such as a full disk or a member that is down. Default: no log, but
-   * a member that has to wait says so on stderr.
-   */
-  readonly logger?: ApplicationLogger
-  /**
-   * Time to wait while another process uses the directory, in milliseconds. Default 0: `open`
-   * rejects at once with DIRECTORY_LOCKED.
-   */
-  readonly lockTimeoutMs?: number
-  /** Aborts the start. */
-  readonly signal?: AbortSignal
-}
+export type OpenOptions = MemberOptions &
+  HttpOptions & {
+    /** Data directory. It is created if absent. Only one process can use it at a time. */
+    readonly dir: string
+    /**
+     * Number of shard worker threads. Default: one per core. It can be changed without losing data.
+     */
+    readonly shards?: number
+    /** Memory budget in bytes for data in memory, ring buffers, caches and queues. Default 1 GiB. */
+    readonly memoryBytes?: number
+    /** When a write is acknowledged. Default `sync`: after fdatasync. */
+    readonly durability?: Durability
+    /** Time between syncs with `interval` durability, in milliseconds. Default 100. */
+    readonly syncIntervalMs?: number
+    /** Maximum size of a value in bytes. Default 1 MiB, at most 16 MiB. */
+    readonly valueBytesMax?: number
+    /**
+     * Compression of data on disk that does not fit in memory. Default `none`. `zstd` needs less disk
+     * space, but makes reads slower.
+     */
+    readonly compression?: Compression
+    /**
+     * Rate at which tables are checked for damage, in bytes per second. Default 4 MiB. 0 turns it
+     * off.
+     */
+    readonly scrubBytesPerSecond?: number
+    /**
+     * Rate at which a cluster member repairs and moves replicas, in bytes per second. Default 32 MiB.
+     */
+    readonly repairBytesPerSecond?: number
+    /**
+     * Receives the store's events, such as a full disk or a member that is down. Default: no log, but
+     * a member that has to wait says so on stderr.
+     */
+    readonly logger?: ApplicationLogger
+    /**
+     * Time to wait while another process uses the directory, in milliseconds. Default 0: `open`
+     * rejects at once with DIRECTORY_LOCKED.
+     */
+    readonly lockTimeoutMs?: number
+    /** Aborts the start. */
+    readonly signal?: AbortSignal
+  }
 
 export type BackupOptions = {
   /** Number of backups to keep in the directory, including this one. Default 7. */
@@ -90,6 +92,11 @@ export const optionsOfOpen = new OptionValidator<OpenOptions>(
     replaces: true,
     peerCertificates: true,
     insecure: true,
+    http: true,
+    tls: true,
+    behindTlsProxy: true,
+    adminFile: true,
+    allowedHosts: true,
   },
   {
     timeoutMs: 'joinTimeoutMs',
@@ -102,6 +109,7 @@ export const optionsOfOpen = new OptionValidator<OpenOptions>(
     scrubRate: 'scrubBytesPerSecond',
     repairRate: 'repairBytesPerSecond',
     peerCert: 'peerCertificates',
+    tlsCert: 'tls',
   },
   'BAD_CONFIG',
 )

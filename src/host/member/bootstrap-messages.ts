@@ -17,6 +17,11 @@ export function waitsForResponse(listed: readonly string[]): string {
 export const lacksUsers =
   'the cluster has no users, so this node refuses all requests. Add an admin: sunwise user add NAME --role admin --data-dir DIR'
 
+/** Returns the command that founds a cluster at the node that runs on a directory. */
+export function initCommandIn(directory: string): string {
+  return `sunwise cluster init --data-dir ${directory}`
+}
+
 /**
  * Returns the command that founds a cluster at the server with this listen address. The command
  * works from any host that can reach the address.

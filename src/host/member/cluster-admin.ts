@@ -9,8 +9,8 @@ import { commitStaged, stage, unstage } from '../../cluster/topology/change-plan
 import { isAliveOrJoining, type MoveMonitor } from '../../cluster/topology/moves.ts'
 import { majorityOf } from '../../cluster/topology/paxos.ts'
 import type { ChangeDone, TopologyChange } from '../../cluster/topology/proposals.ts'
-import type { Requester } from '../../cluster/topology/requester.ts'
-import { errorOfRefusal, isRefusal, type Refusal, type Topology } from '../../cluster/topology/topology.ts'
+import { hasCredentials, type Requester } from '../../cluster/topology/requester.ts'
+import { errorOfRefusal, isRefusal, memberLabel, type Refusal, type Topology } from '../../cluster/topology/topology.ts'
 import { changeMembers, forceRemove, type MemberChange, type NewMember } from '../../cluster/topology/transitions.ts'
 import type { Clock, Logger } from '../../env.ts'
 import type { Node } from '../../node.ts'
@@ -126,7 +126,7 @@ export class ClusterAdmin {
       node.requestChange((before) => check(before, requester) ?? apply(before), changed)
     switch (change.type) {
       case 'member':
-        return this.#changeMember(node, topology, change, propose, done, changed)
+        return this.#changeMember(node, topology, change, requester, propose, done, changed)
       case 'recover':
         return this.#recover(node, changed)
       case 'commit':
@@ -144,14 +144,18 @@ export class ClusterAdmin {
     node: Node,
     topology: Topology,
     { intent, mode }: ClusterChange & { readonly type: 'member' },
+    requester: Requester | undefined,
     propose: Propose,
     done: Callback<unknown>,
     changed: ChangeDone,
   ): void {
     const isAlive = (nodeId: string): boolean => node.isAlive(nodeId)
     if (intent.type === 'remove' && intent.force) {
-      if (mode !== 'preview') return this.#forceRemove(node, intent.nodeId, propose, changed)
-      return done(undefined, forcePlanDocument(topology, intent.nodeId, isAlive))
+      const bypassesVoters = lacksMajority(node, intent.nodeId)
+      if (bypassesVoters && hasCredentials(requester)) return done(bypassRefused(topology, intent.nodeId), undefined)
+      if (mode === 'preview') return done(undefined, forcePlanDocument(topology, intent.nodeId, isAlive))
+      const apply: TopologyChange = (before) => forceRemove(before, intent.nodeId)
+      return bypassesVoters ? node.topologyLog.force(apply, changed) : propose(apply)
     }
     const own = { ...this.#options.self(), acceptor: node.topologyLog.acceptor }
     const context = { own, isAlive }
@@ -168,19 +172,28 @@ export class ClusterAdmin {
     })
   }
 
-  /** Removes a node by force. Bypasses the voters only if too few of them can vote. */
-  #forceRemove(node: Node, nodeId: string, propose: Propose, done: ChangeDone): void {
-    const apply: TopologyChange = (before) => forceRemove(before, nodeId)
-    const { voters } = node.topology!
-    const { barred } = node.topologyLog
-    const able = voters.filter((voter) => voter !== nodeId && node.isAlive(voter) && !barred.includes(voter))
-    if (able.length < majorityOf(voters.length)) node.topologyLog.force(apply, done)
-    else propose(apply)
-  }
-
   #recover({ barredVoters, topologyLog }: Node, done: ChangeDone): void {
     if (barredVoters?.canRecover === true) return topologyLog.recover(done)
     const needless = 'Nothing to recover: no barred voter keeps the cluster from changing. See "sunwise cluster status"'
     done({ type: 'failed', error: barredVoters ? barredError(barredVoters) : new SunwiseError('CONFLICT', needless) })
   }
+}
+
+/** Returns whether too few voters can vote on the removal of a node. */
+function lacksMajority(node: Node, removed: string): boolean {
+  const { voters } = node.topology!
+  const { barred } = node.topologyLog
+  const able = voters.filter((voter) => voter !== removed && node.isAlive(voter) && !barred.includes(voter))
+  return able.length < majorityOf(voters.length)
+}
+
+/**
+ * Only the voters know whether credentials still hold. The other nodes would adopt a forced epoch
+ * with this node's users, so a revoked token could undo its own revocation.
+ */
+function bypassRefused({ members }: Topology, nodeId: string): SunwiseError {
+  const name = memberLabel(members, nodeId)
+  const why = 'this node reaches no majority of the voters, so it cannot tell whether your credentials were revoked'
+  const advice = `Run this on the host of a surviving node: sunwise cluster remove ${name} --force --data-dir DIR`
+  return new SunwiseError('FORBIDDEN', `Cannot remove ${name} by force over the network: ${why}. ${advice}`)
 }

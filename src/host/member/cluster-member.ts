@@ -46,12 +46,13 @@ import {
 } from '../../replication/replica/peer-network.ts'
 import type { ServerCertificate } from '../../server/tls-acceptor.ts'
 import { ControlWord, WriteRefusal } from '../../storage/shard-memory.ts'
+import { DirectoryApi } from '../directory-api.ts'
 import type { Decision } from '../metadata-registry.ts'
 import type { NodeHost } from '../node-host.ts'
 import { HostClock } from '../os/clock.ts'
 import { HostRandom } from '../os/random.ts'
-import type { ThreadListeners } from '../thread-listeners.ts'
-import type { FromThread, ToThread } from '../threads/messages.ts'
+import type { ThreadListeners, ThreadListenersOptions } from '../thread-listeners.ts'
+import type { FromThread, ServingInit, ToThread } from '../threads/messages.ts'
 import { endingOnBugs, type NodeCall, requestServer } from '../threads/request-link.ts'
 import { errorMessageOf } from '../threads/thread-errors.ts'
 import { applicationThread } from '../threads/thread-links.ts'
@@ -156,6 +157,7 @@ export class ClusterMember {
   readonly #admin: ClusterAdmin
   /** Set if this thread listens for clients. */
   #listeners: ThreadListeners | undefined
+  readonly #directoryApi = new DirectoryApi()
   readonly #lifecycle: MemberLifecycle
   #metadata: Metadata | undefined
   /** Resolves when the catalog has `#metadata` and all threads use it. */
@@ -165,6 +167,7 @@ export class ClusterMember {
   #appliedEpoch = 0
   /** Whether the workers use the users of some epoch of the cluster. */
   #hasAppliedUsers = false
+  readonly #usersApplied = Promise.withResolvers<void>()
   /** The version of the users that all workers use. */
   #appliedUsersVersion: number
   /** When the node may next propose its users to a cluster that has none. */
@@ -270,18 +273,16 @@ export class ClusterMember {
       canFound: () => !host.isJoining && this.#reachesSeed,
       changed: (memberStatus) => {
         this.#sharedStatus.memberStatus = memberStatus
-        this.#joined()
+        // Requests are refused until all threads use the cluster's users.
+        if (this.#hasClusterUsers) this.#joined()
+        else void this.#usersApplied.promise.then(this.#joined)
       },
       fail: (error) => this.#fail(error),
       logger: host.logger,
     })
     this.#appliedUsersVersion = host.metadata.usersVersion
     host.metadata.decide = (change) => this.#decideMetadata(change)
-    host.changeCluster = (type) =>
-      new Promise((resolve, reject) => {
-        this.#run({ op: 'change', change: { type } }, (error, result) => (error ? reject(error) : resolve(result)))
-        this.#loop.schedule()
-      })
+    host.serveApi = (serving) => this.#directoryApi.serve(this.#listenerOptionsOf(serving), host.directory.path)
     this.#timer = setTimeout(() => this.#tick(), tickMs)
     this.#loop.schedule()
   }
@@ -337,15 +338,16 @@ export class ClusterMember {
    * respond to them.
    */
   async listen(certificate: ServerCertificate | undefined): Promise<void> {
-    const { host: node } = this.#options
-    const { serving, statusMemory } = node
+    const { serving } = this.#options.host
     assert(serving !== undefined, 'The node must serve clients')
-    const controls = (): readonly Int32Array[] => node.memories.map(({ control }) => new Int32Array(control))
     const { startListeners } = await import('../thread-listeners.ts')
-    this.#listeners = await startListeners(
-      { serving, thread: 0, runtime: this.#runtime, statusMemory, controls, logger: node.logger },
-      { certificate },
-    )
+    this.#listeners = await startListeners({ ...this.#listenerOptionsOf(serving), thread: 0 }, { certificate })
+  }
+
+  #listenerOptionsOf(serving: ServingInit): Omit<ThreadListenersOptions, 'thread'> {
+    const { host } = this.#options
+    const controls = (): readonly Int32Array[] => host.memories.map(({ control }) => new Int32Array(control))
+    return { serving, runtime: this.#runtime, statusMemory: host.statusMemory, controls, logger: host.logger }
   }
 
   /** Uses another certificate for new connections of clients. */
@@ -356,7 +358,7 @@ export class ClusterMember {
   /** Stops accepting requests. Resolves when the open ones have ended, or after `graceMs`. */
   async drain(graceMs: number): Promise<void> {
     this.announceStop()
-    await this.#listeners?.drain(graceMs)
+    await Promise.all([this.#listeners?.drain(graceMs), this.#directoryApi.drain(graceMs)])
   }
 
   /**
@@ -371,7 +373,7 @@ export class ClusterMember {
 
   /** Stops the member after responding to open requests. Requests that take too long time out. */
   async close(): Promise<void> {
-    await this.#listeners?.drain(0)
+    await Promise.all([this.#listeners?.drain(0), this.#directoryApi.drain(0)])
     if (!this.#isStopAnnounced) {
       this.announceStop()
       // Gives other nodes time to learn of the stop, and earlier messages time to arrive.
@@ -613,6 +615,7 @@ export class ClusterMember {
       if (!this.#isClosed && !this.#hasClusterUsers) this.#runtime.links.drain(() => true, iterationMsMax)
       this.#workersEpoch = topology.epoch
       this.#hasAppliedUsers = true
+      this.#usersApplied.resolve()
       this.#appliedUsersVersion = metadata.usersVersion
     }
     this.#metadataAdopted.then(noteAdopted, () => {})

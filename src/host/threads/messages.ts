@@ -103,7 +103,7 @@ export type ServingInit = {
   readonly nodeId: string
   readonly limits: ServerLimits
   readonly allowedHosts: readonly string[]
-  /** Shared memory of the counters, one per shard worker. */
+  /** Shared memory of the counters: one per shard worker, and the last for the data directory. */
   readonly counters: readonly SharedArrayBuffer[]
   /** Shared memory of the authenticators. */
   readonly loginMemory: SharedArrayBuffer
@@ -146,6 +146,8 @@ export type ToThread =
       readonly orphans: readonly string[]
     }
   | ({ readonly type: 'listen' } & ListenMode)
+  /** Serve HTTP in the data directory. The response is `servesApi`. */
+  | { readonly type: 'serveApi'; readonly serving: ServingInit }
   | { readonly type: 'certificate'; readonly certificate: ServerCertificate }
   | { readonly type: 'drain'; readonly graceMs: number }
   | { readonly type: 'close' }
@@ -178,6 +180,7 @@ export type FromThread =
   | { readonly type: 'actorIsStale'; readonly low: number; readonly high: number }
   | { readonly type: 'listening'; readonly reusePort: boolean }
   | { readonly type: 'listenFailed'; readonly error: ErrorMessage }
+  | { readonly type: 'servesApi'; readonly error: ErrorMessage | undefined }
   | { readonly type: 'drained' }
   | { readonly type: 'pinned'; readonly error: ErrorMessage | undefined; readonly pinned: PinnedShard | undefined }
   /** Everything is on stable storage, and the log ends at `end`. */

@@ -23,7 +23,7 @@ import { isShortage } from '../os/resource-limits.ts'
 import { runDelayMs } from '../os/run-delay.ts'
 import { createBellPorts } from './doorbell.ts'
 import { HangDetector } from './hang-detector.ts'
-import type { FromThread, ListenMode, ToThread } from './messages.ts'
+import type { FromThread, ListenMode, ServingInit, ToThread } from './messages.ts'
 import { PendingMessages } from './pending-messages.ts'
 import { errorOf, workerFailure } from './thread-errors.ts'
 import { applicationThread, type Link, threadOfShard } from './thread-links.ts'
@@ -208,6 +208,17 @@ export class ShardWorkers {
     await Promise.all(this.#shards.slice(1).map((shard) => this.#startListening(shard)))
   }
 
+  /** Makes shard 0 serve HTTP in the data directory, unless it does. Rejects if the shard is down. */
+  async serveApi(serving: ServingInit): Promise<void> {
+    const first = this.#shards[0]!
+    if (!first.isUp || this.#isStopping)
+      throw new SunwiseError('NOT_READY', 'The node is recovering or stopping; try again')
+    const outcome = this.#awaited.next(first.shard, 'servesApi')
+    this.#post(first, { type: 'serveApi', serving })
+    const { error } = await outcome
+    if (error !== undefined) throw errorOf(error)
+  }
+
   /** Gives another certificate to the workers that listen, and to those that replace them. */
   setCertificate(certificate: ServerCertificate): void {
     this.#listen = { ...this.#listen!, certificate }
@@ -325,6 +336,7 @@ export class ShardWorkers {
         shard.hasEnded = true
         break
       case 'listening':
+      case 'servesApi':
       case 'drained':
       case 'pinned':
         break
@@ -362,8 +374,8 @@ export class ShardWorkers {
       return
     }
     this.crashes++
-    // A backup must not wait for this shard.
-    this.#awaited.reject(shard.shard, workerFailure(cause), 'pinned')
+    // Commands must not wait for this shard.
+    for (const type of ['pinned', 'servesApi'] as const) this.#awaited.reject(shard.shard, workerFailure(cause), type)
     this.#options.logger.emit('shard.crashed', { shard: shard.shard, error: cause.message, isRestarted: true })
     this.#restarting.add(shard)
     this.broadcast({ type: 'shardDown', shard: shard.shard })

@@ -27,6 +27,8 @@ export type AuthenticatorOptions = {
   readonly users: UserLookup
   /** Whether a store without users serves everybody: the listener is on loopback, or `--insecure`. */
   readonly allowsOpenStore: boolean
+  /** The caller of all requests, if the listener's address is proof enough. */
+  readonly soleCaller?: Caller | undefined
   /** From `createLoginMemory`. All threads of a node share it. */
   readonly memory: SharedArrayBuffer
   readonly clock: { monotonicMs(): number }
@@ -68,9 +70,10 @@ export class Authenticator {
     return this.#users.version
   }
 
-  /** The caller of all requests if the store is open, whatever credentials they have. */
+  /** The caller of all requests if they need no credentials, whatever credentials they have. */
   get anonymous(): Caller | undefined {
-    return this.#options.allowsOpenStore && this.#users.isOpen ? Caller.anonymous : undefined
+    const { soleCaller, allowsOpenStore } = this.#options
+    return soleCaller ?? (allowsOpenStore && this.#users.isOpen ? Caller.anonymous : undefined)
   }
 
   /** Returns an authenticator that accepts nothing but a new token, which may write one bucket. */

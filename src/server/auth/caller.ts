@@ -1,6 +1,6 @@
 /** The sender of a request, and what it may do. */
 import { type Role, roles } from '../../cluster/names.ts'
-import { anonymous, type Requester } from '../../cluster/topology/requester.ts'
+import { anonymous, directoryOwner, type Requester } from '../../cluster/topology/requester.ts'
 
 /** An action is named after the lowest role that allows it. */
 export type Action = Role
@@ -9,6 +9,8 @@ export type Action = Role
 export class Caller {
   /** The caller of every request to a store without users. */
   static readonly anonymous = new Caller(anonymous)
+  /** The caller of every request on the socket in the data directory. */
+  static readonly directoryOwner = new Caller(directoryOwner)
 
   readonly name: string
   readonly role: Role

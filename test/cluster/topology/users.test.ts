@@ -9,7 +9,6 @@ import { decodeTopology, encodeTopology } from '../../../src/cluster/topology/to
 import { changeMetadata } from '../../../src/cluster/topology/transitions.ts'
 import {
   isFullAdmin,
-  isUserChange,
   noUsers,
   type Role,
   type UserChange,
@@ -98,8 +97,6 @@ test('Users: invalid, unknown and repeated changes are refused', () => {
     [{ type: 'revokeToken', id: idOf(2) }, 'TOKEN_UNKNOWN'],
   ]
   for (const [change, code] of cases) assert.equal(refusalOf(before, change), code, JSON.stringify(change))
-  for (const malformed of [null, {}, { type: 'other' }, { type: 'deleteUser' }, { type: 'createToken', token: null }])
-    assert.equal(isUserChange(malformed), false, JSON.stringify(malformed))
 })
 
 test('Users: the numbers of users and tokens are limited', () => {

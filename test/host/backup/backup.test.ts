@@ -461,11 +461,7 @@ test('the control socket rejects invalid requests, and is replaced after a crash
     client!.close()
     const { createConnection } = await import('node:net')
     const socket = createConnection(join(data, 'control'))
-    for (const request of [
-      'what?\n',
-      '{"op":"changeUsers","change":{"type":"deleteUser"}}\n',
-      '{"op":"damage"}\n{"op":"damage"}\n',
-    ]) {
+    for (const request of ['what?\n', '{"op":"other"}\n', '{"op":"damage"}\n{"op":"damage"}\n']) {
       const response = await new Promise<string>((resolve) => {
         socket.once('data', (bytes) => resolve(bytes.toString()))
         socket.write(request)

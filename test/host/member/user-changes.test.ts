@@ -4,10 +4,9 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
+import { directoryClient } from '../../../src/cli/directory-client.ts'
 import { HttpClient } from '../../../src/client/http-client.ts'
 import type { Metadata } from '../../../src/cluster/topology/topology.ts'
-import type { UserChange, UserChangeResult } from '../../../src/cluster/topology/users.ts'
-import { ControlClient, changeClusterIn } from '../../../src/host/directory/control-socket.ts'
 import { MetadataRegistry } from '../../../src/host/metadata-registry.ts'
 import { NodeHost } from '../../../src/host/node-host.ts'
 import { HostCatalog } from '../../../src/host/os/catalog.ts'
@@ -15,7 +14,6 @@ import type { AdminRequest } from '../../../src/host/threads/messages.ts'
 import { Node } from '../../../src/node.ts'
 import { Channel } from '../../../src/replication/replica/peer-network.ts'
 import { hashPassword } from '../../../src/server/auth/passwords.ts'
-import { createToken } from '../../../src/server/auth/tokens.ts'
 import { requestAt } from '../../process/server-process.ts'
 import { until } from '../../support/wait.ts'
 import { MemberFixture } from './member-fixture.ts'
@@ -42,7 +40,7 @@ class UsersFixture extends MemberFixture {
     const names = ['a', 'b', 'c']
     const file = this.adminFile('root:open sesame')
     for (const name of names) await this.start(name, names, name === 'c' ? { ...file, ...twoShards } : file)
-    await changeClusterIn(join(this.root, 'a'), 'init')
+    await this.init()
     await Promise.all(names.map((name) => this.server(name).joined))
     await until('all vote', async () => (await this.call('c', root, 'GET /v1/cluster')).voters?.length === 3)
   }
@@ -55,19 +53,27 @@ class UsersFixture extends MemberFixture {
     return JSON.parse(body.toString() || '{}')
   }
 
-  async change(name: string, change: UserChange): Promise<UserChangeResult> {
-    const node = (await ControlClient.connect(join(this.root, name)))!
-    return node.changeUsers(change).finally(() => node.close())
+  /** Returns a client that reaches a member through its data directory. */
+  owner(name: string): HttpClient {
+    return directoryClient(join(this.root, name), { timeoutMs: 30_000 })
+  }
+
+  async init(): Promise<void> {
+    await using client = this.owner('a')
+    await client.changeCluster('init')
+  }
+
+  /** Revokes a token at member `a`, and returns the members that did not confirm. */
+  async revoke(id: string): Promise<unknown> {
+    await using client = this.owner('a')
+    return (await client.users('DELETE', `tokens/${id}`)).document['unconfirmed']
   }
 
   /** Creates a token of `root` at member `a`. */
   async token(): Promise<{ readonly id: string; readonly bearer: string }> {
-    const { id, hash, secret } = createToken()
-    await this.change('a', {
-      type: 'createToken',
-      token: { id, hash, user: 'root', description: undefined, createdAtMs: 1 },
-    })
-    return { id, bearer: `Bearer ${secret}` }
+    await using client = this.owner('a')
+    const { id, token } = (await client.users('POST', 'tokens', { user: 'root' })).document
+    return { id: String(id), bearer: `Bearer ${token}` }
   }
 }
 
@@ -93,7 +99,7 @@ test('Every member applies a change of users, at once or when it returns (slow)'
     const statusesAtB = (): Promise<number[]> =>
       Promise.all([undefined, root, basic('other:open sesame')].map((login) => fixture.status('b', login)))
     assert.deepEqual(await statusesAtB(), [401, 401, 200])
-    await changeClusterIn(join(fixture.root, 'a'), 'init')
+    await fixture.init()
     await Promise.all(names.map((name) => fixture.server(name).joined))
     await until('it has the users of the founder', async () => (await fixture.status('b', root)) === 200)
     assert.deepEqual(await statusesAtB(), [401, 200, 401])
@@ -110,7 +116,7 @@ test('Every member applies a change of users, at once or when it returns (slow)'
     fixture.peers.delayMsOf = (to, bytes) => (to === 'c:1' && bytes[0] === Channel.topologyLog ? 150 : 0)
     const { id, bearer } = await fixture.token()
     assert.equal(await fixture.status('c', bearer), 200)
-    assert.deepEqual((await fixture.change('a', { type: 'revokeToken', id })).unconfirmed, [])
+    assert.deepEqual(await fixture.revoke(id), [])
     assert.equal(await fixture.status('c', bearer), 401)
   })
 
@@ -118,7 +124,7 @@ test('Every member applies a change of users, at once or when it returns (slow)'
     const { id, bearer } = await fixture.token()
     const { nodeId } = fixture.server('c')
     await fixture.stop('c')
-    assert.deepEqual((await fixture.change('a', { type: 'revokeToken', id })).unconfirmed, [nodeId])
+    assert.deepEqual(await fixture.revoke(id), [nodeId])
     fixture.peers.cut.add('c:1')
     await fixture.start('c', names, twoShards)
     assert.deepEqual([await fixture.status('c'), await fixture.status('c', bearer)], [401, 200])
@@ -172,7 +178,7 @@ test('Changes that are requested at a member without a majority (slow)', async (
     const { id, bearer } = await fixture.token()
     // Gossip still arrives, so the changes wait for as long as the test needs.
     fixture.peers.isLost = (to, bytes) => to === 'c:1' && bytes[0] === Channel.topologyLog
-    await fixture.change('a', { type: 'revokeToken', id })
+    await fixture.revoke(id)
     const { mock } = context.mock.method(Node.prototype, 'requestChange')
     const responses = Promise.all(changes.map((line) => fixture.call('c', bearer, line)))
     await until('all changes wait', () => mock.callCount() === changes.length)
@@ -196,6 +202,33 @@ test('Changes that are requested at a member without a majority (slow)', async (
     const endpoint = `http://127.0.0.1:${fixture.server('c').address.port}`
     await using client = new HttpClient({ endpoint, credentials: { user: 'root', password: 'open sesame' } })
     await assert.rejects(client.users('POST', 'tokens', {}), /needs 2 of 3 voters/)
+  })
+
+  await context.test('only the data directory can force a removal, so a revoked token cannot', async () => {
+    fixture.peers.cut.clear()
+    await until(
+      'the member is back',
+      async () => (await fixture.call('c', root, 'POST /v1/tokens {}')).id !== undefined,
+    )
+    const { id, bearer } = await fixture.token()
+    await until('it has the token', async () => (await fixture.status('c', bearer)) === 200)
+    fixture.peers.cut.add('c:1')
+    await fixture.revoke(id)
+    const cluster = () => fixture.call('c', bearer, 'GET /v1/cluster')
+    const isDown = ({ isAlive }: { isAlive: boolean }): boolean => !isAlive
+    await until('it is alone', async () => (await cluster()).members.filter(isDown).length === 2)
+    const { epoch } = await cluster()
+    const removal = { nodeId: fixture.server('b').nodeId, force: true }
+    for (const mode of ['preview', 'now']) {
+      const line = `POST /v1/cluster/remove ${JSON.stringify({ ...removal, mode })}`
+      const { code, detail } = await fixture.call('c', bearer, line)
+      assert.equal(code, 'FORBIDDEN')
+      assert.match(detail, /no majority.*--force --data-dir DIR/)
+    }
+    assert.equal((await cluster()).epoch, epoch)
+    await using owner = fixture.owner('c')
+    await owner.changeCluster('remove', removal)
+    assert.ok((await cluster()).epoch > epoch)
   })
 })
 
