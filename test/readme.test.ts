@@ -31,6 +31,7 @@ import { CONFIG_VARIABLE, resolveSettings, SettingTable } from '../src/cli/setti
 import { Client, connect } from '../src/client/connect.ts'
 import { SECRET_VARIABLES } from '../src/client/credentials.ts'
 import { Limits } from '../src/config.ts'
+import { allMetrics } from '../src/host/metrics/metric-table.ts'
 import { LocalBucket, LocalStore, open } from '../src/index.ts'
 import { problemOf } from '../src/server/http/problem.ts'
 import { routes } from '../src/server/http/routes.ts'
@@ -307,12 +308,9 @@ test('Every command, script, flag, variable and metric that the pages name exist
     'SUNWISE_TEST_SCALE',
   ]
   for (const [variable] of text.matchAll(/SUNWISE_[A-Z_]+/g)) assert.ok(variables.includes(variable), variable)
-  const sources = ['host/metrics.ts', 'host/member/shared-status.ts', 'server/http/counters.ts'].map((name) =>
-    readFileSync(join(root, 'src', name), 'utf8'),
-  )
   for (const [metric] of text.matchAll(/\bsunwise_[a-z_]+/g)) {
     assert.ok(
-      sources.some((source) => source.includes(`'${metric}'`)),
+      allMetrics.some(({ name }) => name === metric),
       `There is no metric ${metric}`,
     )
   }

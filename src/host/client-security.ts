@@ -51,6 +51,7 @@ export function usersNeeded(security: ClientSecurity): SunwiseError {
 /** The certificate for clients. The node thread reads it for all serving threads. */
 export type ClientCertificate = {
   readonly current: () => ServerCertificate
+  readonly expiryMs: () => number
   /** Calls `changed` whenever other files take effect. Returns a function that stops this. */
   readonly watch: (changed: (certificate: ServerCertificate) => void) => () => void
 }
@@ -65,6 +66,7 @@ export async function readClientCertificate(files: KeyPairFiles, logger: Logger)
   }
   return {
     current,
+    expiryMs: () => certificate.own.validToDate.getTime(),
     watch: (changed) => {
       const timer = setInterval(async () => {
         if (!(await certificate.reload())) return

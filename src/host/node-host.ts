@@ -53,6 +53,7 @@ import type { EventLog } from './event-log.ts'
 import { SharedStatus } from './member/shared-status.ts'
 import { compactionThreads, shardBudgetOf, youngHeapMiB } from './memory-plan.ts'
 import { MetadataRegistry } from './metadata-registry.ts'
+import { NodeMetrics } from './metrics/node-metrics.ts'
 import { HostCatalog } from './os/catalog.ts'
 import { catalogFileName } from './os/catalog-file.ts'
 import { HostDisk } from './os/disk.ts'
@@ -110,6 +111,7 @@ export class NodeHost {
   readonly #actor: RunActor
   readonly #logRow: LogRow
   readonly metadata: MetadataRegistry
+  readonly metrics: NodeMetrics
   readonly #jobs: JobPool
   readonly #compactionThrottle = new CompactionThrottle()
   readonly #diskMonitor: DiskMonitor
@@ -169,6 +171,12 @@ export class NodeHost {
       (metadata) => this.#metadataBroadcast.broadcast(metadata),
       options.logger,
     )
+    this.metrics = new NodeMetrics(options.config.shards, () => ({
+      controls: this.memories.map(({ control }) => control),
+      disk: this.#diskMonitor.space,
+      memoryBytesMax: options.config.memoryBytes,
+      crashes: this.crashes,
+    }))
     const status = SharedStatus.create()
     const replicas = new SharedArrayBuffer(SharedRouting.bytes)
     this.#member = options.isMember === true ? { status, replicas } : undefined
@@ -312,6 +320,7 @@ export class NodeHost {
 
   /** Changes buckets or users for another thread. */
   async admin(request: AdminRequest): Promise<unknown> {
+    if (request.op === 'metrics') return this.metrics.render()
     const { requester } = request
     if (request.op === 'putBucket') return this.metadata.putBucket(request.name, request.properties, requester)
     if (request.op === 'deleteBucket') return this.metadata.deleteBucket(request.name, requester)
@@ -526,6 +535,7 @@ export class NodeHost {
       thread,
       shards: this.shards,
       memories: this.memories,
+      counterMemory: this.metrics.counterMemory,
       links,
       hashSeed: this.hashSeed,
       clusterKey: Buffer.from(this.identity.clusterKey, 'base64'),
@@ -642,6 +652,7 @@ export class NodeHost {
     const nowMs = performance.now()
     this.#throttleJobs()
     this.#diskMonitor.tick()
+    this.metrics.tick(nowMs)
     this.#workers.checkHangs(nowMs)
   }
 

@@ -144,6 +144,7 @@ export async function startListeningNode(
     logger: options.logger,
     onFatal: options.onFatal,
   })
+  if (certificate !== undefined) node.metrics.clientCertificateExpiryMs = certificate.expiryMs
   let member: ClusterMember | undefined
   let stopWatching: (() => void) | undefined
   const isLocked = (): boolean => !allowsOpenStore(options) && !node.metadata.hasUsers

@@ -1,7 +1,6 @@
 /** Creates the settings and the shared memory of the threads that listen for clients. */
 import type { Config } from '../config.ts'
 import { createLoginMemory } from '../server/auth/verified-passwords.ts'
-import { HttpCounters } from '../server/http/counters.ts'
 import { serverLimitsOf } from '../server/services.ts'
 import { initCommandIn } from './member/bootstrap-messages.ts'
 import type { ServingInit } from './threads/messages.ts'
@@ -13,7 +12,6 @@ export function servingOf(config: Config, settings: Partial<Serving> = {}): Serv
   return {
     listeners: [],
     initCommand: initCommandIn(config.directory),
-    counters: Array.from({ length: config.shards + 1 }, () => new SharedArrayBuffer(HttpCounters.bytes)),
     limits: serverLimitsOf(config),
     allowedHosts: [],
     allowsOpenStore: true,

@@ -14,12 +14,13 @@ import { protocols } from '../server/protocols.ts'
 import { Shard } from '../shard/shard.ts'
 import { isRetired, type KnownBuckets, retiresMore } from '../storage/known-buckets.ts'
 import type { ActorId } from '../storage/log/log-control.ts'
-import { ControlWord, ShardState } from '../storage/shard-memory.ts'
+import { ControlWord, ShardState, shardMetricsOf } from '../storage/shard-memory.ts'
 import { TableManifest } from '../storage/tables/table-manifest.ts'
 import { ShardDisk } from './directory/log-files.ts'
 import { partitionsOf, tablesDirectory } from './directory/reshard.ts'
 import { DirectoryApi } from './directory-api.ts'
 import { SharedStatus } from './member/shared-status.ts'
+import { publishShardMetrics } from './metrics/metric-table.ts'
 import { GroupCommit } from './os/group-commit.ts'
 import { nativeCrc32, zstd } from './os/native-codecs.ts'
 import { HostRandom } from './os/random.ts'
@@ -167,6 +168,8 @@ runtime.connect(init)
 
 function beginService(): void {
   isServing = true
+  const metrics = shardMetricsOf(memory.control)
+  publishShardMetrics(shard, metrics)
   let lastTickMs = performance.now()
   // At most the sync interval, so that the first write after an idle period is synced in time too.
   const longestMs = Math.max(tickMs, Math.min(idleTickMs, own.syncIntervalMs))
@@ -180,6 +183,7 @@ function beginService(): void {
     lastTickMs = nowMs
     const messages = runtime.links.drain(() => shard.canAccept, isLate ? Number.POSITIVE_INFINITY : iterationMsMax)
     shard.tick()
+    publishShardMetrics(shard, metrics)
     runtime.tick()
     Atomics.add(control, ControlWord.heartbeat, 1)
     const isIdle = messages === 0 && !runtime.isWaiting && shard.isIdle && shard.store.isDurableOncePublished

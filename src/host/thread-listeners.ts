@@ -4,7 +4,7 @@ import { Limits } from '../config.ts'
 import type { Logger } from '../env.ts'
 import { Authenticator } from '../server/auth/authenticator.ts'
 import { Caller } from '../server/auth/caller.ts'
-import { HttpCounters, renderHttpMetrics } from '../server/http/counters.ts'
+import { ClientCounters, Counter } from '../server/client-counters.ts'
 import { protocols } from '../server/protocols.ts'
 import type { ProtocolServer, Services } from '../server/services.ts'
 import { ControlWord } from '../storage/shard-memory.ts'
@@ -12,7 +12,6 @@ import { diskFullWarning } from '../storage/space/disk-reserve.ts'
 import { listenAtName, socketNames } from './directory/socket-file.ts'
 import { lacksUsers, waitsForCluster } from './member/bootstrap-messages.ts'
 import { clockWarning, type MemberStatus, oversizedWarning, SharedStatus } from './member/shared-status.ts'
-import { renderProcessMetrics, renderShardMetrics } from './metrics.ts'
 import { DescriptorGuard } from './os/resource-limits.ts'
 import type { ListenMode, ServingInit } from './threads/messages.ts'
 import type { ThreadRuntime } from './threads/thread-runtime.ts'
@@ -45,15 +44,18 @@ const statusProblems: Readonly<Record<Exclude<MemberStatus, 'noCluster'>, string
 
 /** Starts all listeners or none. Rejects with a coded error such as ADDRESS_IN_USE. */
 export async function startListeners(options: ThreadListenersOptions, mode: ListenMode): Promise<ThreadListeners> {
-  const services = servicesOf(options)
+  const { serving, runtime, thread } = options
+  const counters = serving.listeners.map(({ protocol }) => new ClientCounters(runtime.counterMemory, protocol, thread))
+  // The protocols share the authenticator, so its metric is their sum and any of them can count.
+  const services = servicesOf(options, counters[0]!)
   const servers: ProtocolServer[] = []
   const drain = async (graceMs: number): Promise<void> => {
     await Promise.all(servers.map((server) => server.drain(graceMs)))
   }
   let reusePort = true
   try {
-    for (const { protocol, host, port } of options.serving.listeners) {
-      const server = (await protocols[protocol]()).createServer(services)
+    for (const [index, { protocol, host, port }] of serving.listeners.entries()) {
+      const server = (await protocols[protocol]()).createServer({ ...services, counters: counters[index]! })
       const address = await server.listen({ ...mode, host, port })
       servers.push(server)
       reusePort &&= address.reusePort
@@ -81,8 +83,11 @@ export async function listenInDirectory(
   directory: string,
 ): Promise<Pick<ProtocolServer, 'drain'>> {
   const serving = { ...options.serving, warmUpMs: 0 }
-  const services = servicesOf({ ...options, serving, thread: serving.counters.length - 1 }, Caller.directoryOwner)
-  const server = (await protocols.http()).createServer(services)
+  const { counterMemory } = options.runtime
+  const thread = counterMemory.threads - 1
+  const counters = new ClientCounters(counterMemory, 'http', thread)
+  const services = servicesOf({ ...options, serving, thread }, counters, Caller.directoryOwner)
+  const server = (await protocols.http()).createServer({ ...services, counters })
   try {
     await listenAtName(directory, socketNames.api, (path) => server.listen({ host: 'localhost', port: 0, path }))
   } catch (error) {
@@ -92,9 +97,12 @@ export async function listenInDirectory(
   return server
 }
 
-function servicesOf(options: ThreadListenersOptions, soleCaller?: Caller): Services {
+function servicesOf(
+  options: ThreadListenersOptions,
+  authCounters: ClientCounters,
+  soleCaller?: Caller,
+): Omit<Services, 'counters'> {
   const { serving, thread, runtime, statusMemory, controls, logger } = options
-  const counters = serving.counters.map((buffer) => new HttpCounters(buffer))
   const sharedStatus = statusMemory && new SharedStatus(statusMemory)
   if (sharedStatus !== undefined)
     runtime.buckets.isCurrent = () => runtime.clock.monotonicMs() < sharedStatus.currentUntilMs
@@ -124,7 +132,7 @@ function servicesOf(options: ThreadListenersOptions, soleCaller?: Caller): Servi
       soleCaller,
       memory: serving.loginMemory,
       clock: runtime.clock,
-      onFailure: () => counters[thread]!.authenticationFailed(),
+      onFailure: () => authCounters.add(Counter.authFailures),
     }),
     coordinator: runtime.coordinator,
     cluster: runtime.cluster,
@@ -132,14 +140,9 @@ function servicesOf(options: ThreadListenersOptions, soleCaller?: Caller): Servi
     users: runtime.users,
     clock: runtime.clock,
     limits: serving.limits,
-    counters: counters[thread]!,
     logger,
     health: { liveProblems: () => [], readyProblems: unready, readyWarnings: warnings },
-    metrics: () =>
-      renderShardMetrics(controls()) +
-      renderHttpMetrics(counters) +
-      (sharedStatus?.render() ?? '') +
-      renderProcessMetrics(),
+    metrics: () => runtime.metrics(),
     version,
     nodeId: serving.nodeId,
     allowedHosts: serving.allowedHosts,

@@ -7,6 +7,7 @@ import { createServer, type Server, type Socket } from 'node:net'
 import { ByteBudget } from '../base/byte-budget.ts'
 import type { Clock, Logger } from '../env.ts'
 import { bindErrorOf } from './address.ts'
+import { type ClientCounters, Counter } from './client-counters.ts'
 import { PauseDetector } from './pause-detector.ts'
 import type { Protocol, ProtocolConnection } from './protocol.ts'
 import { type ServerCertificate, TlsAcceptor, type TlsProfile } from './tls-acceptor.ts'
@@ -31,7 +32,7 @@ export type ListenerLimits = {
 export type ListenerOptions = {
   readonly clock: Clock
   readonly limits: ListenerLimits
-  readonly counters: { connectionOpened(): void; connectionClosed(): void; connectionDropped(): void }
+  readonly counters: Pick<ClientCounters, 'add'>
   readonly logger?: Logger | undefined
   /** Reports whether a new connection would use a file descriptor that the store needs. */
   readonly descriptors: { isTooMany(socket: Socket): boolean }
@@ -91,7 +92,7 @@ export class Listener {
     this.responseBudget = new ByteBudget(options.limits.pendingResponseBytesMax)
     this.#server = createServer({ allowHalfOpen: true, noDelay: true }, (socket) => this.#accept(socket))
     this.#server.maxConnections = options.limits.connectionsMax
-    this.#server.on('drop', () => options.counters.connectionDropped())
+    this.#server.on('drop', () => options.counters.add(Counter.connectionsDropped))
   }
 
   get connectionCount(): number {
@@ -196,18 +197,19 @@ export class Listener {
     }
     this.arrivals++
     this.pauses.accepted()
-    counters.connectionOpened()
+    counters.add(Counter.connections)
+    counters.add(Counter.connectionsAccepted)
     socket.on('error', () => {})
     socket.on('close', () => {
       this.#connections.delete(socket)
-      counters.connectionClosed()
+      counters.add(Counter.connections, -1)
     })
     this.#connections.set(socket, this.#tls?.accept(socket) ?? this.#protocol(socket))
   }
 
   #onTooMany(): void {
     const { counters, logger } = this.#options
-    counters.connectionDropped()
+    counters.add(Counter.connectionsDropped)
     logger?.emit('listener.full', {})
   }
 }

@@ -4,7 +4,7 @@ import type { UserAdmin } from '../cluster/topology/users.ts'
 import { type Config, httpBytesMax, Limits } from '../config.ts'
 import type { BucketAdmin, DataRequests } from '../replication/requests.ts'
 import type { Authenticator } from './auth/authenticator.ts'
-import type { HttpCounters } from './http/counters.ts'
+import type { ClientCounters } from './client-counters.ts'
 import type { Listener, ListenerLimits, ListenerOptions } from './listener.ts'
 
 /** Health of the node. Empty lists mean that it is healthy. */
@@ -44,8 +44,9 @@ export type RequestServices = Pick<ListenerOptions, 'clock' | 'logger'> & {
   readonly authenticator: Authenticator
   readonly health: HealthSource
   /** Returns the node's metrics as Prometheus text. */
-  readonly metrics: () => string
-  readonly counters: HttpCounters
+  readonly metrics: () => Promise<string>
+  /** The only service that each protocol has for itself. */
+  readonly counters: ClientCounters
   readonly limits: ServerLimits
   readonly version: string
   readonly nodeId: string

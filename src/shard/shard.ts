@@ -60,7 +60,7 @@ import {
   type ShardClock,
   ShardResponses,
 } from './shard-responses.ts'
-import { publishStatistics, type ShardCounts } from './shard-statistics.ts'
+import { publishStatistics } from './shard-statistics.ts'
 import { type WaitingCommand, WaitingCommands } from './waiting-commands.ts'
 
 export type ShardEvents = {
@@ -96,7 +96,8 @@ export class Shard {
   #unsyncedNoted = false
 
   readonly #responses: ShardResponses
-  readonly #counts: ShardCounts = { writes: 0, shardThreadReads: 0, siblingWarnings: 0, refusedFull: 0 }
+  /** For metrics. */
+  readonly counts = { writes: 0, shardThreadReads: 0, siblingWarnings: 0, refusedFull: 0 }
   #isFailed = false
   /** Whether writers must pause until the next iteration or tick. */
   #isDelayed = false
@@ -246,7 +247,7 @@ export class Shard {
       this.#events.actorIsStale()
     }
     this.flush()
-    publishStatistics(this.#control, this.store, this.#counts)
+    publishStatistics(this.#control, this.store)
   }
 
   /** Handles a read that the caller could not serve from shared memory. */
@@ -259,7 +260,7 @@ export class Shard {
     const keyBytes = i32[word + 5]! & 0xffff
     const keyStart = start + writeCommandBytes
     const { tables } = this.store
-    this.#counts.shardThreadReads++
+    this.counts.shardThreadReads++
     if (u8[start + 1] === 1 && !this.store.isPublished) {
       // The read must see earlier writes, so it waits until their staged records are visible.
       const staged = this.store.find(partition, hash, bucketId, u8, keyStart, keyBytes)
@@ -313,7 +314,7 @@ export class Shard {
       old = this.#fetch(thread, requestId, u8, i32, start, partition, hash, bucketId, keyStart, keyBytes, isDelete)
       if (old < 0) return
     }
-    this.#counts.writes++
+    this.counts.writes++
     const isReplicated = (flags & CommandFlag.replicated) !== 0
     const isBlind = (flags & ~(CommandFlag.lastWriteWins | CommandFlag.replicated | CommandFlag.ifAlone)) === 0
     // A replicated delete leaves a tombstone even if there was no value. Other replicas may also
@@ -458,7 +459,7 @@ export class Shard {
     let next = update(set, context, version, dot)
     if (flags & CommandFlag.lastWriteWins) next = resolveLastWriteWins(next, this.store.actors)
     const siblings = liveVersions(next, nowMs).length
-    if (siblings >= Limits.siblingsWarn) this.#counts.siblingWarnings++
+    if (siblings >= Limits.siblingsWarn) this.counts.siblingWarnings++
     // Tombstones and expired versions count too. A client that repeats a delete with an old context
     // adds one each time.
     if (next.versions.length > Limits.siblingsMax && next.versions.length > set.versions.length) {
@@ -585,7 +586,7 @@ export class Shard {
     if (typeof theirs === 'string') {
       return this.#refuse(thread, requestId, new SunwiseError('UNPROCESSABLE', `The dot set is malformed: ${theirs}`))
     }
-    this.#counts.writes++
+    this.counts.writes++
     const local = this.store.setAt(old)
     let next =
       theirs === undefined ? syncWithDotSet(local, incoming, dotSet) : syncWithDotSets(local, incoming, dotSet, theirs)
@@ -819,7 +820,7 @@ export class Shard {
   }
 
   #refuse(thread: number, requestId: number, error: SunwiseError): void {
-    if (error.code === 'STORE_FULL') this.#counts.refusedFull++
+    if (error.code === 'STORE_FULL') this.counts.refusedFull++
     this.#responses.toWrite(thread, requestId, errorNumberOf.get(error.code)!, OutcomeNumber.none, 0, false)
     this.#noteFailure()
   }

@@ -27,13 +27,12 @@ export const ControlWord = {
    */
   mayHoldUnsynced: 2,
   /**
-   * 1: the disk has no space for growth. The node thread writes this word and the next four
+   * 1: the disk has no space for growth. The node thread writes this word and the next three
    * (disk-reserve.ts). `diskVersion` changes when writes that wait for space should be retried.
    */
   diskFull: 3,
   diskVersion: 4,
   diskFreeKiB: 5,
-  diskReserveKiB: 6,
   /** 1: compactions must fit into the space that is left. */
   diskLow: 7,
   /**
@@ -51,42 +50,14 @@ export const ControlWord = {
    * thread runs, -1 if the system has no such file.
    */
   runDelayFile: 34,
-  /** The shard thread's counters, for metrics: u32, wrapping. */
-  writes: 64,
-  groups: 65,
-  syncs: 66,
-  entries: 67,
-  segmentsUsed: 68,
-  indexKiB: 69,
-  liveKiB: 70,
-  recycledSegments: 71,
-  expired: 72,
-  refusedFull: 73,
-  siblingWarnings: 74,
+  /** Sizes of the live records in memory, of the tables, and of all writes to the log: u32. */
+  liveKiB: 64,
+  tableKiB: 65,
+  logKiB: 66,
   /** 1: writes are refused for lack of memory. 2: for lack of disk space. */
   writeRefusal: 75,
-  shardThreadReads: 76,
-  logKiB: 77,
-  /** Number of times that the counters were published. Incremented after all others are written. */
-  published: 78,
-  /**
-   * Open tables, their bytes on disk, their bytes in memory, and the most tables that a lookup may
-   * visit.
-   */
-  tables: 79,
-  tableKiB: 80,
-  tableMetaKiB: 81,
-  tableRuns: 82,
-  flushes: 83,
-  compactions: 84,
-  flushedKiB: 85,
-  compactedKiB: 86,
   /** How far compaction is behind, in thousandths. At 0 it keeps up, at 1000 writers stop. */
   debtPermille: 87,
-  /** Memory that table caches may use. */
-  tableCacheKiB: 88,
-  /** Table blocks read asynchronously because the disk was slow. */
-  tableLoads: 89,
   /** How late the shard thread's last ticks were, in microseconds. */
   lateUs: 90,
   /** 1: writers are slowed down or stopped, so jobs that free memory must not pause. */
@@ -96,15 +67,6 @@ export const ControlWord = {
    * release the disk reserve.
    */
   diskFullErrors: 91,
-  /** Tables with damage, data checked for damage, and completed checks of all tables. */
-  tablesDamaged: 100,
-  checkedKiB: 101,
-  scrubPasses: 102,
-  /** Compactions postponed because their output would exceed the maximum table size. */
-  compactionsOverLimit: 104,
-  /** Hash trees compared with their data, and how many of them differed. */
-  treeChecks: 105,
-  treeDifferences: 106,
   /** Compactions of the shard's tables in progress. */
   runningCompactions: 107,
   /**
@@ -113,8 +75,14 @@ export const ControlWord = {
    */
   recoveredPosition: 160,
   syncedPosition: 162,
+  /** The shard's metrics, as 64-bit floats, from here to the end of the block. */
+  metrics: 192,
 } as const
-export const controlWords = 256
+export const controlWords = 384
+
+export function shardMetricsOf(control: SharedArrayBuffer): Float64Array {
+  return new Float64Array(control, ControlWord.metrics * 4)
+}
 
 /** Values of ControlWord.state. */
 export const ShardState = { starting: 0, recovering: 1, up: 2, down: 3 } as const

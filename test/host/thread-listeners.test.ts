@@ -8,7 +8,6 @@ import { ConfigDefaults } from '../../src/config.ts'
 import { NodeHost } from '../../src/host/node-host.ts'
 import { probeBind } from '../../src/server/address.ts'
 import { createLoginMemory } from '../../src/server/auth/verified-passwords.ts'
-import { HttpCounters } from '../../src/server/http/counters.ts'
 import { serverLimitsOf } from '../../src/server/services.ts'
 import { pathOf, requestAt } from '../process/server-process.ts'
 import { createCertificate, pemOf } from '../support/certificates.ts'
@@ -31,7 +30,6 @@ async function start(name: string) {
     initCommand: '',
     limits: serverLimitsOf(config),
     allowedHosts: [],
-    counters: [new SharedArrayBuffer(HttpCounters.bytes)],
     loginMemory: createLoginMemory(),
     allowsOpenStore: true,
     warmUpMs: 0,

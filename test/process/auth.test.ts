@@ -38,7 +38,7 @@ async function createToken(server: ServerProcess, user: string): Promise<{ id: s
 
 async function failuresOf(server: ServerProcess): Promise<number> {
   const metrics = (await manage(server, 'GET', '/metrics')).body.toString()
-  return Number(/^sunwise_http_auth_failures_total (\d+)$/m.exec(metrics)![1])
+  return Number(/^sunwise_auth_failures_total (\d+)$/m.exec(metrics)![1])
 }
 
 test('a flood of wrong passwords delays neither durable writes nor the login of another user (slow)', async () => {

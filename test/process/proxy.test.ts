@@ -155,7 +155,7 @@ describe('A cluster behind a proxy (slow)', skipWithout('nginx', 'haproxy'), () 
       const counts = async (): Promise<number[]> => {
         const text = (await server.request('GET', '/metrics')).body.toString()
         const names = ['requests_handed_over_total', 'connections_accepted_total']
-        return names.map((metric) => Number(new RegExp(`^sunwise_http_${metric} (\\d+)$`, 'm').exec(text)![1]))
+        return names.map((metric) => Number(new RegExp(`^sunwise_${metric}\\S* (\\d+)$`, 'm').exec(text)![1]))
       }
       const before = await counts()
       const paths = Array.from(

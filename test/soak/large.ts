@@ -31,8 +31,9 @@ import type { Worker } from 'node:worker_threads'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { connect } from '../../src/client/connect.ts'
 import { residentBytesMax } from '../../src/config.ts'
+import { sumOverShards } from '../../src/host/metrics/metric-table.ts'
 import type { BatchOperation, LocalStore } from '../../src/index.ts'
-import { ControlWord, type ShardMemory } from '../../src/storage/shard-memory.ts'
+import type { ShardMemory } from '../../src/storage/shard-memory.ts'
 import { ServerProcess } from '../process/server-process.ts'
 import { sourceUnderTest } from '../source-under-test.ts'
 import { applicationLogger } from '../support/event-log.ts'
@@ -90,11 +91,14 @@ const quietMs = 2000
 const settleMsMax = 600_000
 let memories: readonly ShardMemory[] = []
 /** Sums a counter over all shards of the open store. */
-const total = (word: number): number =>
-  memories.reduce((sum, { control }) => sum + (Atomics.load(new Int32Array(control), word) >>> 0), 0)
+const total = (name: string): number =>
+  sumOverShards(
+    `sunwise_shard_${name}`,
+    memories.map(({ control }) => control),
+  )
 /** Number of read system calls of this thread, and of blocks that the pool read for it. */
 const readCalls = (): number =>
-  Number(/syscr: (\d+)/.exec(readFileSync('/proc/thread-self/io', 'utf8'))![1]) + total(ControlWord.tableLoads)
+  Number(/syscr: (\d+)/.exec(readFileSync('/proc/thread-self/io', 'utf8'))![1]) + total('table_slow_reads_total')
 /** Bytes that this process has read from the device for any reason. */
 const deviceBytes = (): number => Number(/^read_bytes: (\d+)/m.exec(readFileSync('/proc/self/io', 'utf8'))![1])
 const memoryBytesMost = (): number =>
@@ -208,7 +212,7 @@ class LargeStore {
   /** Waits until compactions are done. Returns the seconds that this took. */
   async #settle(): Promise<number> {
     const begun = performance.now()
-    const written = (): number => total(ControlWord.flushedKiB) + total(ControlWord.compactedKiB)
+    const written = (): number => total('flushed_bytes_total') + total('compacted_bytes_total')
     for (let before = -1; written() !== before; ) {
       before = written()
       if (performance.now() - begun > settleMsMax) this.#note(`Compactions do not end within ${settleMsMax / 1000} s`)
@@ -253,7 +257,7 @@ class LargeStore {
   async #timed(phase: string, operations: number, work: () => Promise<void> | void): Promise<void> {
     const begun = performance.now()
     const callsBefore = readCalls()
-    const loadsBefore = total(ControlWord.tableLoads)
+    const loadsBefore = total('table_slow_reads_total')
     const deviceBefore = deviceBytes()
     await work()
     this.watchMemory()
@@ -262,7 +266,7 @@ class LargeStore {
     const calls = ((readCalls() - callsBefore) / operations).toFixed(3)
     const memory = Math.round(memoryBytesMost() / MiB)
     const own = Math.round(this.stats['storeBytesMost']! / MiB)
-    const loads = total(ControlWord.tableLoads) - loadsBefore
+    const loads = total('table_slow_reads_total') - loadsBefore
     const deviceMiB = Math.round((deviceBytes() - deviceBefore) / MiB)
     this.say(
       `${phase}: ${operations} in ${seconds.toFixed(1)} s, ${calls} read calls each, ${loads} of them by the pool, ${deviceMiB} MiB from the device; at most ${memory} MiB resident, ${own} without this thread's heap; ${this.wrong.length} wrong`,
@@ -338,22 +342,22 @@ class LargeStore {
     const steady = new SteadyLoad(read, put)
     const most = await steady.run({ durationMs: probeMs, putsPerMs: putsPerMsMost })
     const readsPerMs = (load * most.reads) / most.elapsedMs
-    const compactions = total(ControlWord.compactions)
+    const compactions = total('compactions_total')
     const beside = await steady.run({ durationMs: latencyMs, putsPerMs: load * putsPerMsMost, readsPerMs })
     const p99Us = (): number => Math.round(steady.histogram.percentile(99) / 1000)
     this.stats['halfLoadReadsPerSecond'] = Math.round((1000 * beside.reads) / beside.elapsedMs)
     this.stats['halfLoadPutsPerSecond'] = Math.round((1000 * beside.puts) / beside.elapsedMs)
-    this.stats['halfLoadCompactions'] = total(ControlWord.compactions) - compactions
+    this.stats['halfLoadCompactions'] = total('compactions_total') - compactions
     this.stats['compactingP99Us'] = p99Us()
     await this.#settle()
     written = hotKeys
     // Flush earlier writes from memory first.
     await steady.run({ durationMs: latencyMs, putsPerMs: load * putsPerMsMost, readsPerMs })
     await this.#settle()
-    const compactionsBefore = total(ControlWord.compactions)
+    const compactionsBefore = total('compactions_total')
     await steady.run({ durationMs: latencyMs, putsPerMs: load * putsPerMsMost, readsPerMs })
     this.stats['calmP99Us'] = p99Us()
-    this.stats['calmCompactions'] = total(ControlWord.compactions) - compactionsBefore
+    this.stats['calmCompactions'] = total('compactions_total') - compactionsBefore
     this.watchMemory()
     const { halfLoadReadsPerSecond, halfLoadPutsPerSecond, halfLoadCompactions } = this.stats
     const { compactingP99Us = 0, calmP99Us = 0, calmCompactions } = this.stats

@@ -14,6 +14,7 @@ import { LocalReads } from '../../replication/coordinator/local-reads.ts'
 import { MemberReads } from '../../replication/coordinator/member-reads.ts'
 import { SharedRouting } from '../../replication/replica/shared-routing.ts'
 import type { Callback, DataRequests } from '../../replication/requests.ts'
+import { ClientCounters, embeddedProtocol } from '../../server/client-counters.ts'
 import type { ShardReader } from '../../storage/shard-reader.ts'
 import { type LoggedEvent, loggedEvent } from '../event-log.ts'
 import { SharedStatus } from '../member/shared-status.ts'
@@ -69,6 +70,7 @@ export class EmbeddedStore {
   readonly url: string | undefined
   readonly directory: PinnedDirectory
   readonly recoveredRecords: number
+  readonly counters: ClientCounters
   readonly #worker: Worker
   readonly #sharedStatus: SharedStatus | undefined
   readonly #timer: NodeJS.Timeout
@@ -158,6 +160,7 @@ export class EmbeddedStore {
     this.nodeId = started.nodeId
     this.recoveredRecords = started.recoveredRecords
     const { init } = started
+    this.counters = new ClientCounters(init.counterMemory, embeddedProtocol)
     this.peerAddress = started.peerAddress
     this.url = started.url
     const pool = new BytePool()

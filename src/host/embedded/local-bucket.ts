@@ -4,6 +4,7 @@ import type { Key } from '../../api/store.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { type BytesLike, bytesOfBuffer, bytesOfKey, malformedText } from '../../base/to-bytes.ts'
 import { Limits } from '../../config.ts'
+import { Operation } from '../../server/client-counters.ts'
 import type { EmbeddedStore } from './embedded-store.ts'
 import type { LocalTransport } from './local-transport.ts'
 
@@ -33,14 +34,12 @@ export class LocalBucket extends StoreBucket {
    */
   getSync(key: Key): Uint8Array | undefined {
     const bucket = this.#transport.bucket()
-    if (typeof key !== 'string') {
-      const keyBytes = bytesOfKey(key)
-      checkKeyBytes(keyBytes.length)
-      return this.#embedded.reads.get(bucket.id, keyBytes, 0, keyBytes.length)
-    }
-    const bytes = this.#keyInto(key)
+    const keyBytes = typeof key === 'string' ? keyScratch : bytesOfKey(key)
+    const bytes = typeof key === 'string' ? this.#keyInto(key) : keyBytes.length
     checkKeyBytes(bytes)
-    return this.#embedded.reads.get(bucket.id, keyScratch, 0, bytes)
+    const value = this.#embedded.reads.get(bucket.id, keyBytes, 0, bytes)
+    this.#embedded.counters.call(Operation.get, undefined, 0)
+    return value
   }
 
   /**
@@ -55,14 +54,12 @@ export class LocalBucket extends StoreBucket {
 
   #getInto(reads: EmbeddedStore['reads'], key: Key, into: Uint8Array): number {
     const bucket = this.#transport.bucket()
-    if (typeof key !== 'string') {
-      const keyBytes = bytesOfKey(key)
-      checkKeyBytes(keyBytes.length)
-      return reads.getInto(bucket.id, keyBytes, 0, keyBytes.length, into)
-    }
-    const bytes = this.#keyInto(key)
+    const keyBytes = typeof key === 'string' ? keyScratch : bytesOfKey(key)
+    const bytes = typeof key === 'string' ? this.#keyInto(key) : keyBytes.length
     checkKeyBytes(bytes)
-    return reads.getInto(bucket.id, keyScratch, 0, bytes, into)
+    const length = reads.getInto(bucket.id, keyBytes, 0, bytes, into)
+    this.#embedded.counters.call(Operation.get, undefined, 0)
+    return length
   }
 
   /**

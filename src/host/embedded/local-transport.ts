@@ -17,7 +17,15 @@ import { type Outcome, SunwiseError } from '../../base/errors.ts'
 import { bytesOfKey } from '../../base/to-bytes.ts'
 import { isBucketName } from '../../cluster/names.ts'
 import { checkQuorum } from '../../replication/quorum.ts'
-import type { BatchOperation, Bucket, Callback, SessionTokens, WriteOptions } from '../../replication/requests.ts'
+import type {
+  BatchOperation,
+  BatchResult,
+  Bucket,
+  Callback,
+  SessionTokens,
+  WriteOptions,
+} from '../../replication/requests.ts'
+import { Operation as Counted } from '../../server/client-counters.ts'
 import { parseContext, parseSession } from '../../server/http/request-fields.ts'
 import type { EmbeddedStore } from './embedded-store.ts'
 
@@ -42,8 +50,12 @@ export class LocalTransport implements Transport {
       const options = request === noOptions ? noOptions : { r, timeoutMs, session: tokensOf(session) }
       const bucket = this.bucket()
       const bytes = bytesOfKey(key)
-      const done: Callback<Found> = (error, found) =>
-        error === undefined ? resolve(resultOf(found!, key)) : reject(error)
+      const { counters } = this.embedded
+      const startedAtMs = counters.beginCall()
+      const done: Callback<Found> = (error, found) => {
+        counters.call(Counted.get, error, startedAtMs)
+        return error === undefined ? resolve(resultOf(found!, key)) : reject(error)
+      }
       this.embedded.coordinator.get(bucket, bytes, options, signal === undefined ? done : abortable(signal, done))
     })
   }
@@ -57,7 +69,13 @@ export class LocalTransport implements Transport {
     return new Promise((resolve, reject) => {
       const options = writeOptionsOf(request, typeof key === 'string')
       const { coordinator } = this.embedded
-      coordinator.put(this.bucket(), bytesOfKey(key), value, options, settling(request, resultOf, resolve, reject))
+      coordinator.put(
+        this.bucket(),
+        bytesOfKey(key),
+        value,
+        options,
+        this.#settling(Counted.put, request, resultOf, resolve, reject),
+      )
     })
   }
 
@@ -65,7 +83,12 @@ export class LocalTransport implements Transport {
     return new Promise((resolve, reject) => {
       const options = writeOptionsOf(request, typeof key === 'string')
       const { coordinator } = this.embedded
-      coordinator.delete(this.bucket(), bytesOfKey(key), options, settling(request, resultOf, resolve, reject))
+      coordinator.delete(
+        this.bucket(),
+        bytesOfKey(key),
+        options,
+        this.#settling(Counted.delete, request, resultOf, resolve, reject),
+      )
     })
   }
 
@@ -77,7 +100,11 @@ export class LocalTransport implements Transport {
       const bucket = this.bucket()
       checkQuorum('r', r, bucket)
       checkQuorum('w', w, bucket)
-      const done = settling(request, unchanged<readonly OperationResult[]>, resolve, reject)
+      const counted = (results: readonly BatchResult[]): readonly OperationResult[] => {
+        this.embedded.counters.batch(results)
+        return results
+      }
+      const done = this.#settling(Counted.batch, request, counted, resolve, reject)
       this.embedded.coordinator.batch(bucket, converted, options, done)
     })
   }
@@ -86,7 +113,11 @@ export class LocalTransport implements Transport {
     return new Promise((resolve, reject) => {
       const { prefix, cursor, r, limit, wholePartitions, values, timeoutMs } = request
       const options = { prefix, cursor: cursor as Uint8Array | undefined, r, limit, wholePartitions, values, timeoutMs }
-      this.embedded.coordinator.list(this.bucket(), options, settling(request, unchanged<Page>, resolve, reject))
+      this.embedded.coordinator.list(
+        this.bucket(),
+        options,
+        this.#settling(Counted.list, request, unchanged<Page>, resolve, reject),
+      )
     })
   }
 
@@ -102,6 +133,23 @@ export class LocalTransport implements Transport {
     if (!isBucketName(this.#name)) throw new SunwiseError('BAD_BUCKET', `"${this.#name}" is not a valid bucket name`)
     if (bucket === undefined) throw buckets.missing(this.#name)
     return bucket
+  }
+
+  /** Returns a callback that counts the call and settles its promise. @throws ABORTED */
+  #settling<Response, Result>(
+    operation: number,
+    { signal }: ReadRequest,
+    resultOf: (response: Response) => Result,
+    resolve: (result: Result) => void,
+    reject: (error: SunwiseError) => void,
+  ): Callback<Response> {
+    const { counters } = this.embedded
+    const startedAtMs = counters.beginCall()
+    const done: Callback<Response> = (error, response) => {
+      counters.call(operation, error, startedAtMs)
+      return error === undefined ? resolve(resultOf(response!)) : reject(error)
+    }
+    return signal === undefined ? done : abortable(signal, done)
   }
 }
 
@@ -140,18 +188,6 @@ class CoordinatorOperation {
     this.value = value
     this.options = op === 'get' ? undefined : writeOptionsOf(write, true)
   }
-}
-
-/** Returns a callback that settles a promise. @throws ABORTED */
-function settling<Response, Result>(
-  { signal }: ReadRequest,
-  resultOf: (response: Response) => Result,
-  resolve: (result: Result) => void,
-  reject: (error: SunwiseError) => void,
-): Callback<Response> {
-  const done: Callback<Response> = (error, response) =>
-    error === undefined ? resolve(resultOf(response!)) : reject(error)
-  return signal === undefined ? done : abortable(signal, done)
 }
 
 /** Also calls `done` when `signal` aborts. @throws ABORTED if it has aborted already */

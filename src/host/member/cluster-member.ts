@@ -51,6 +51,7 @@ import type { Decision } from '../metadata-registry.ts'
 import type { NodeHost } from '../node-host.ts'
 import { HostClock } from '../os/clock.ts'
 import { HostRandom } from '../os/random.ts'
+import type { PeerTraffic } from '../peer/peer-counters.ts'
 import type { ThreadListeners, ThreadListenersOptions } from '../thread-listeners.ts'
 import type { FromThread, ServingInit, ToThread } from '../threads/messages.ts'
 import { endingOnBugs, type NodeCall, requestServer } from '../threads/request-link.ts'
@@ -64,7 +65,7 @@ import { isAtRest } from './cluster-report.ts'
 import { problemTexts } from './cluster-work.ts'
 import { EpochGate } from './epoch-gate.ts'
 import { MemberLifecycle, type MemberSettings } from './member-lifecycle.ts'
-import { clockWarning, type MemberStatus, type PeerTraffic, SharedStatus } from './shared-status.ts'
+import { clockWarning, type MemberStatus, SharedStatus } from './shared-status.ts'
 
 /** Exchanges messages with other nodes. */
 export type Peers = Network & {
@@ -131,7 +132,7 @@ const movingTickMs = 5
 const moveRequestIntervalMs = 50
 /** Pause between two exchanges with other replicas, in milliseconds. */
 const exchangePauseMsDefault = 100
-/** Interval for updating the metrics in shared memory. */
+/** Interval for updating the shared status. */
 const statusIntervalMs = 250
 const usersProposalRetryMs = 5_000
 
@@ -281,6 +282,7 @@ export class ClusterMember {
       logger: host.logger,
     })
     this.#appliedUsersVersion = host.metadata.usersVersion
+    host.metrics.member = () => ({ node: this.#node, peers: this.#peers?.traffic() })
     host.metadata.decide = (change) => this.#decideMetadata(change)
     host.serveApi = (serving) => this.#directoryApi.serve(this.#listenerOptionsOf(serving), host.directory.path)
     this.#timer = setTimeout(() => this.#tick(), tickMs)
@@ -697,7 +699,7 @@ export class ClusterMember {
       this.#lifecycle.tick(this.#node, nowMs)
     if (nowMs >= this.#nextStatusMs && this.#node?.topology !== undefined) {
       this.#nextStatusMs = nowMs + statusIntervalMs
-      this.#sharedStatus.update(this.#node, this.#peers!.traffic())
+      this.#sharedStatus.update(this.#node)
       this.#noteClock(this.#node)
       this.#logProblems()
       this.#noteBarred(this.#node)

@@ -50,7 +50,12 @@ export function tcpPeers(options: TcpPeersOptions): OpenPeers {
         const peers = transport.peers()
         const connected = peers.filter(({ isConnected }) => isConnected).length
         const queueBytes = peers.reduce((sum, peer) => sum + peer.queueBytes, 0)
-        return { connected, queueBytes, counters: transport.counters }
+        return {
+          connected,
+          queueBytes,
+          counters: transport.counters,
+          certificateExpiryMs: transport.certificateExpiryMs,
+        }
       },
       protocolWith: (address) => transport.protocolWith(address),
       hasDuplicateAt: (address) => transport.hasDuplicateAt(address),

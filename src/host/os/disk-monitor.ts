@@ -42,6 +42,10 @@ export class DiskMonitor {
     this.#reserve = new DiskReserve(reserveOptions, performance.now())
   }
 
+  get space(): Pick<DiskReserve, 'isFull' | 'freeBytes' | 'reserveBytes'> {
+    return this.#reserve
+  }
+
   get isFull(): boolean {
     return this.#reserve.isFull
   }

@@ -14,6 +14,16 @@ export type PeerProblem =
   | 'overstays'
   | 'tls'
 
+/** Traffic with other nodes. */
+export type PeerTraffic = {
+  /** Number of connected nodes, and bytes queued for all nodes. */
+  readonly connected: number
+  readonly queueBytes: number
+  readonly counters: PeerCounters
+  /** When the certificate in use expires, if there is one. */
+  readonly certificateExpiryMs?: number | undefined
+}
+
 export class PeerCounters {
   bytesSent = 0
   bytesReceived = 0

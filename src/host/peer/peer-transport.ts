@@ -242,6 +242,11 @@ export class PeerTransport implements Network {
     })
   }
 
+  /** When the certificate in use expires, if there is one. */
+  get certificateExpiryMs(): number | undefined {
+    return this.#certificates?.own.validToDate.getTime()
+  }
+
   /** Checks timeouts of connections and renews certificates. Called by a timer. */
   tick(): void {
     const nowMs = this.#context.nowMs()

@@ -13,6 +13,7 @@ import type { UserChange, UserSet } from '../../cluster/topology/users.ts'
 import type { Compression, Durability } from '../../config.ts'
 import type { CatalogEdit } from '../../env.ts'
 import type { Bucket } from '../../replication/requests.ts'
+import type { CounterMemory } from '../../server/client-counters.ts'
 import type { ListenOptions } from '../../server/listener.ts'
 import type { ProtocolName } from '../../server/protocols.ts'
 import type { ServerLimits } from '../../server/services.ts'
@@ -42,6 +43,7 @@ export type ThreadInit = ThreadMetadata & {
   readonly thread: number
   readonly shards: number
   readonly memories: readonly ShardMemory[]
+  readonly counterMemory: CounterMemory
   readonly links: readonly Link[]
   readonly hashSeed: HashSeed
   readonly clusterKey: Uint8Array
@@ -103,8 +105,6 @@ export type ServingInit = {
   readonly nodeId: string
   readonly limits: ServerLimits
   readonly allowedHosts: readonly string[]
-  /** Shared memory of the counters: one per shard worker, and the last for the data directory. */
-  readonly counters: readonly SharedArrayBuffer[]
   /** Shared memory of the authenticators. */
   readonly loginMemory: SharedArrayBuffer
   /** Whether a store without users serves everybody (client-security.ts). */
@@ -160,6 +160,7 @@ export type AdminRequest = { readonly requester?: Requester | undefined } & (
   | { readonly op: 'putBucket'; readonly name: string; readonly properties: BucketProperties }
   | { readonly op: 'deleteBucket'; readonly name: string }
   | { readonly op: 'changeUsers'; readonly change: UserChange }
+  | { readonly op: 'metrics' }
 )
 
 export type FromThread =

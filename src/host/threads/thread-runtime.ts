@@ -55,6 +55,8 @@ export class ThreadRuntime {
   readonly #memories: ShardMemory[]
   readonly #blockingReaders: (ShardReader | undefined)[] = []
   readonly #thread: number
+  readonly counterMemory: ThreadInit['counterMemory']
+  #metrics: Promise<string> | undefined
   readonly #blockingReadPolicy: ReadPolicy = {
     mayWait: () => true,
     begin: () => this.readPolicy.begin(),
@@ -69,6 +71,7 @@ export class ThreadRuntime {
    */
   constructor(init: ThreadInit, post: (message: FromThread) => void, allocate: Allocate, nodeCall?: NodeCall) {
     this.#thread = init.thread
+    this.counterMemory = init.counterMemory
     this.#memories = [...init.memories]
     this.readers = init.memories.map((memory) => this.#readerOf(memory, this.readPolicy))
     this.links = new ThreadLinks(init.shards, this.bell, (shard) => this.readers[shard]!.isUp)
@@ -113,6 +116,19 @@ export class ThreadRuntime {
   readonly receiveResponse = (u8: Uint8Array, i32: Int32Array, start: number): void => {
     if (u8[start] === FrameKind.response) this.#toNode?.receive(u8, i32, start)
     else this.localShards.receive(u8, i32, start)
+  }
+
+  /**
+   * Gets the metrics from the node thread. Concurrent callers share one call, so that many scrapes
+   * cannot crowd out changes of users.
+   */
+  metrics(): Promise<string> {
+    this.#metrics ??= new Promise<string>((resolve, reject) =>
+      this.#adminCalls.send<string>({ op: 'metrics' }, (error, text) => (error ? reject(error) : resolve(text!))),
+    ).finally(() => {
+      this.#metrics = undefined
+    })
+    return this.#metrics
   }
 
   /** Fails requests whose deadline has passed. */

@@ -12,6 +12,7 @@ import { Limits } from '../../config.ts'
 import { checkQuorum } from '../../replication/quorum.ts'
 import type { BatchOperation, BatchResult } from '../../replication/requests.ts'
 import type { Caller } from '../auth/caller.ts'
+import { Operation } from '../client-counters.ts'
 import { authorize, forbidden, withCaller } from './access.ts'
 import { batchOperationOf } from './batch-operation.ts'
 import type { Front } from './front.ts'
@@ -192,6 +193,7 @@ export const batchRoute: Route = {
 
 function handleBatch(request: NodeRequest, caller: Caller, { params, query }: RouteInput<unknown>): void {
   const { front } = request
+  request.operation = Operation.batch
   const bucket = findBucket(front, params.bucket)
   checkQuorum('r', query.r, bucket)
   checkQuorum('w', query.w, bucket)
@@ -226,6 +228,7 @@ function handleBatch(request: NodeRequest, caller: Caller, { params, query }: Ro
           if (results === undefined) request.crash(failure)
           else {
             noteReads(front, results)
+            front.counters.batch(results)
             writeResults(request, outLines, query.receipt, plan.merge(results))
           }
         } catch (thrown) {

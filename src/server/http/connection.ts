@@ -71,7 +71,7 @@ function queuedBytesOf(socket: Socket): number {
 /** Returns and counts a response that belongs to no request, and is the last of its connection. */
 export function refusalOf(front: Front, code: ErrorCode, detail: string, requestId = front.nextRequestId()): string {
   const { status } = ErrorTable[code]
-  front.counters.problem(code)
+  front.counters.error(code)
   const body = JSON.stringify(problemOf({ code, detail, requestId }))
   const head = [
     `HTTP/1.1 ${status} ${STATUS_CODES[status]}`,

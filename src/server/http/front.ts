@@ -8,10 +8,10 @@ import type { ClusterRequests } from '../../cluster/admin-requests.ts'
 import type { UserAdmin } from '../../cluster/topology/users.ts'
 import type { Clock, Logger } from '../../env.ts'
 import type { BucketAdmin, DataRequests } from '../../replication/requests.ts'
+import type { ClientCounters } from '../client-counters.ts'
 import type { Listener } from '../listener.ts'
 import type { HealthSource, RequestServices, ServerLimits } from '../services.ts'
 import { BudgetQueue } from './budget-queue.ts'
-import type { HttpCounters } from './counters.ts'
 import { HttpCredentials } from './credentials.ts'
 import { HostList } from './host-list.ts'
 import { Scheduler } from './scheduler.ts'
@@ -42,7 +42,7 @@ export type FrontOptions = RequestServices & {
 /** The shared state of one server's requests. */
 export class Front {
   readonly health: HealthSource
-  readonly metrics: () => string
+  readonly metrics: () => Promise<string>
   readonly version: string
   readonly nodeId: string
   readonly hosts: HostList
@@ -54,7 +54,7 @@ export class Front {
   readonly clock: Clock
   readonly listener: Listener
   readonly limits: ServerLimits
-  readonly counters: HttpCounters
+  readonly counters: ClientCounters
   readonly logger: Logger | undefined
   /** Lists and batches that run, or wait for memory. */
   readonly budgetQueue: BudgetQueue

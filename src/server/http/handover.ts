@@ -11,6 +11,7 @@ import type { IncomingMessage, Server, ServerResponse } from 'node:http'
 import { Duplex } from 'node:stream'
 import type { ErrorCode } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
+import { Counter } from '../client-counters.ts'
 import { freeBuffer } from './byte-accumulator.ts'
 import type { Front } from './front.ts'
 import type { InputQueue } from './input-queue.ts'
@@ -161,7 +162,7 @@ export class Handover extends Duplex {
     const request = new NodeRequest(this.#front, this.#connection, incoming, response)
     request.queuedMs = this.#queuedMs
     this.request = request
-    this.#front.counters.requestHandedOver()
+    this.#front.counters.add(Counter.handedOver)
     const { contentLength = '0', transferEncoding } = request.fields
     this.#bodyBytesLeft = transferEncoding === undefined ? Number(contentLength) : 0
     response.once('finish', () => {
@@ -184,7 +185,7 @@ export class Handover extends Duplex {
    */
   fail(code: ErrorCode, detail: string): void {
     if (!this.writable) return
-    this.#front.counters.clientError()
+    this.#front.counters.add(Counter.malformed)
     const { request } = this
     // The request already has a response, or may have been applied.
     if (request?.begun === true || request?.bodyTaken === true) return void this.end()

@@ -9,7 +9,7 @@ import { parseTimeoutMs } from '../../base/duration.ts'
 import { type ErrorCode, ErrorTable, type Outcome, type SunwiseError } from '../../base/errors.ts'
 import { stackOf } from '../../base/events.ts'
 import { Limits } from '../../config.ts'
-import { methodNumberOf } from './counters.ts'
+import { Counter, Operation } from '../client-counters.ts'
 import type { Front } from './front.ts'
 import { errorOf, type ProblemFields, problemOf, problemType, retryAfterSeconds } from './problem.ts'
 import type { RequestFields } from './request-fields.ts'
@@ -53,6 +53,8 @@ export abstract class HttpRequest {
   queuedMs = 0
   /** Bytes of the body received so far. */
   bytesIn = 0
+  /** The `Operation` as which the request is counted. */
+  operation: number = Operation.other
   readonly connection: RequestConnection
   #bodyBytes = 0
   #responseBytes = 0
@@ -170,7 +172,7 @@ export abstract class HttpRequest {
     const retryAfter = retryAfterSeconds(status, extra)
     headers.push('Content-Type', problemType)
     if (retryAfter > 0) headers.push('Retry-After', String(retryAfter))
-    this.front.counters.problem(code)
+    this.front.counters.error(code)
     this.respond(status, headers, Buffer.from(JSON.stringify(problem)))
   }
 
@@ -197,7 +199,7 @@ export abstract class HttpRequest {
   /** Ends the request without a response, because the client has disconnected. */
   abandon(): void {
     if (this.#settled) return
-    this.front.counters.requestAbandoned()
+    this.front.counters.add(Counter.abandoned)
     this.#begun = true
     this.#end()
   }
@@ -256,7 +258,7 @@ export abstract class HttpRequest {
   settle(status: number, bytesOut: number): void {
     if (this.#settled) return
     const durationMs = this.front.clock.monotonicMs() - this.startedAtMs
-    this.front.counters.request(methodNumberOf(this.method), status, durationMs, this.bytesIn, bytesOut)
+    this.front.counters.request(this.operation, status, durationMs, this.bytesIn, bytesOut)
     this.#end()
   }
 

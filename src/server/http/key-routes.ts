@@ -8,6 +8,7 @@
 import { SunwiseError } from '../../base/errors.ts'
 import { checkQuorum } from '../../replication/quorum.ts'
 import type { Bucket, ReadOptions, ReadResponse, WriteOptions, WriteResponse } from '../../replication/requests.ts'
+import { Operation } from '../client-counters.ts'
 import { forbidden, refuse } from './access.ts'
 import { freeBuffer } from './byte-accumulator.ts'
 import type { Front } from './front.ts'
@@ -117,6 +118,7 @@ export function parseKeyOperation(request: HttpRequest): KeyOperation {
   const slash = target.indexOf('/', keyPathStart.length)
   if (slash === -1 || slash > end) throw notForKey
   const isPut = method === 'PUT'
+  request.operation = safe ? Operation.get : isPut ? Operation.put : Operation.delete
   const query = parseQuery(
     target,
     questionMark,

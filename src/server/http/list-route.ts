@@ -9,6 +9,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { checkQuorum } from '../../replication/quorum.ts'
 import type { Bucket, Callback, ListedKey, ListOptions, ListPage } from '../../replication/requests.ts'
+import { Operation } from '../client-counters.ts'
 import { authorize, refuse } from './access.ts'
 import { encodeBase64Url } from './base64.ts'
 import { slowClientsDetail } from './http-request.ts'
@@ -96,6 +97,7 @@ export const listRoute: Route = {
   },
   errors: [...readErrors, 'BAD_CURSOR'],
   handle(request, { params, query }) {
+    request.operation = Operation.list
     const bucket = findBucket(request.front, params.bucket)
     checkQuorum('r', query.r, bucket)
     if (!acceptsLines(request.fields.accept)) respondWithPage(request, bucket, query)

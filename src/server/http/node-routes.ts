@@ -64,7 +64,10 @@ export const nodeRoutes: readonly Route[] = [
     responses: { 200: { description: 'Prometheus exposition format 0.0.4', content: { 'text/plain': text } } },
     handle(request) {
       const headers = ['Content-Type', 'text/plain; version=0.0.4; charset=utf-8']
-      request.respond(200, headers, Buffer.from(request.front.metrics()))
+      request.front
+        .metrics()
+        .then((metrics) => request.respond(200, headers, Buffer.from(metrics)))
+        .catch((error: unknown) => request.crash(error))
     },
   },
   {

@@ -2,12 +2,12 @@
  * Sends requests through a new node, so that V8 compiles the hot paths before clients arrive.
  *
  * The requests store nothing. They read random keys, and write others with `If-Match: *`, which
- * fails. They go to a temporary server on loopback, so the HTTP metrics do not count them.
+ * fails. They go to a temporary server on loopback, so the metrics of requests do not count them.
  * Other processes can reach that server, so it accepts only a token that never leaves this file.
  */
 import { randomUUID } from 'node:crypto'
 import { connect } from 'node:net'
-import { HttpCounters } from './counters.ts'
+import { ClientCounters, createCounterMemory } from '../client-counters.ts'
 import { createHttpServer, type HttpServerOptions } from './server.ts'
 
 const connections = 16
@@ -20,7 +20,8 @@ type Conditions = { readonly isOver: () => boolean; readonly mayWrite: () => boo
 export async function warmUp(options: HttpServerOptions, conditions: Conditions): Promise<void> {
   const limits = { ...options.limits, connectionsMax: connections }
   const { authenticator, token } = options.authenticator.withSoleToken('default')
-  const server = createHttpServer({ ...options, authenticator, limits, counters: new HttpCounters() })
+  const counters = new ClientCounters(createCounterMemory(['http'], 1), 'http')
+  const server = createHttpServer({ ...options, authenticator, limits, counters })
   const { host, port } = await server.listen({ host: '127.0.0.1', port: 0 })
   await Promise.all(Array.from({ length: connections }, () => sendRequests(host, port, token, conditions)))
   await server.drain(0)

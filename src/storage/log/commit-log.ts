@@ -527,6 +527,13 @@ export class CommitLog {
     return this.#deferredRetirement !== undefined
   }
 
+  /** Bytes written to the live segments. */
+  get liveBytes(): number {
+    let bytes = 0
+    for (const live of this.#live) bytes += live === this.#active ? this.#groupStart : live.bytes
+    return bytes
+  }
+
   /** Live segments, oldest first, with the number of bytes written to each. */
   get written(): readonly { readonly segment: number; readonly bytes: number }[] {
     return this.#live.map((live) => ({

@@ -208,9 +208,8 @@ export class DiskReserve {
 
 /** Writes the state of the disk into the control block of a shard. */
 export function writeDiskState(control: Int32Array, reserve: DiskReserve): void {
-  const { isFull, isLowOnSpace, version, freeBytes, reserveBytes } = reserve
+  const { isFull, isLowOnSpace, version, freeBytes } = reserve
   Atomics.store(control, ControlWord.diskFreeKiB, kibibytes(freeBytes))
-  Atomics.store(control, ControlWord.diskReserveKiB, kibibytes(reserveBytes))
   Atomics.store(control, ControlWord.diskLow, isLowOnSpace ? 1 : 0)
   Atomics.store(control, ControlWord.diskFull, isFull ? 1 : 0)
   Atomics.store(control, ControlWord.diskVersion, version | 0)

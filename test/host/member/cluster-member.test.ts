@@ -16,7 +16,7 @@ import { type RunningServer, startServer } from '../../../src/host/server.ts'
 import type { InspectedReplica } from '../../../src/replication/coordinator/key-inspector.ts'
 import { admissionOf } from '../../../src/replication/replica/peer-network.ts'
 import type { Receipt } from '../../../src/replication/requests.ts'
-import { HttpCounters } from '../../../src/server/http/counters.ts'
+import { ClientCounters } from '../../../src/server/client-counters.ts'
 import { type HttpResponse, pathOf, problemOf, requestAt } from '../../process/server-process.ts'
 import { testLog } from '../../support/event-log.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
@@ -720,12 +720,12 @@ test('A member that warms up is not ready, stores nothing, and stops for the fir
   await until('The warm-up ends by itself', async () => (await request(first, 'GET', '/readyz')).status === 200)
   const second = await begin({ started, peers, warmUpMs: 600_000 }, 'warm-2', ['warm-1:1'])
   await second.joined
-  const counted = t.mock.method(HttpCounters.prototype, 'request').mock
+  const counted = t.mock.method(ClientCounters.prototype, 'request').mock
   const hasStatus = (status: number): boolean => counted.calls.some((call) => call.arguments[1] === status)
   await until('Reads and writes get responses', () => hasStatus(404) && hasStatus(412))
   counted.restore()
   assert.match((await request(second, 'GET', '/readyz')).body.toString(), /warming up/)
-  assert.doesNotMatch((await request(second, 'GET', '/metrics')).body.toString(), /"PUT".* [1-9]\d*$/m)
+  assert.doesNotMatch((await request(second, 'GET', '/metrics')).body.toString(), /operation="put".* [1-9]\d*$/m)
 
   await using store = connect({ endpoints: [`http://127.0.0.1:${first.address.port}`] })
   assert.deepEqual(await Array.fromAsync(store.list()), [])

@@ -388,7 +388,7 @@ testEveryPath('A client that never reads its responses is disconnected', async (
   for (let index = 0; index < 64; index++) socket.write(harness.onPath(request))
   await until(
     'the connection was accepted and closed',
-    () => harness.counters.values[0] === 0 && harness.counters.values[1] === 1,
+    () => harness.count('connections') === 0 && harness.count('connectionsAccepted') === 1,
   )
   socket.destroy()
   await checkAlive(harness, 'a slow reader')

@@ -308,7 +308,7 @@ test('A client that disconnects before its response releases the memory of its b
   socket.write(`${head}Content-Length: ${body.length}\r\n\r\n${body}`)
   await until('the coordinator holds one request', () => harness.coordinator.held.length === 1)
   socket.destroy()
-  await until('all connections are closed', () => harness.counters.values[0] === 0)
+  await until('all connections are closed', () => harness.count('connections') === 0)
   harness.coordinator.holding = false
   harness.coordinator.held[0]!()
   const again = await harness.call('POST', path, { body, headers: json })

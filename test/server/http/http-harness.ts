@@ -10,7 +10,15 @@ import { request as requestTls } from 'node:https'
 import { connect, type Socket } from 'node:net'
 import { connect as connectTls } from 'node:tls'
 import type { EpochMs, MonotonicMs } from '../../../src/base/ids.ts'
-import { HttpCounters, renderHttpMetrics } from '../../../src/server/http/counters.ts'
+import {
+  ClientCounters,
+  ClientTotals,
+  Counter,
+  createCounterMemory,
+  operationNames,
+  type Result,
+  results,
+} from '../../../src/server/client-counters.ts'
 import { createHttpServer, type HttpServer, type HttpServerOptions } from '../../../src/server/http/server.ts'
 import { type ServerLimits, serverLimitsOf } from '../../../src/server/services.ts'
 import { plainLogger } from '../../support/event-log.ts'
@@ -47,7 +55,7 @@ export class Harness {
   readonly coordinator = new FakeCoordinator()
   readonly buckets = new FakeBuckets()
   readonly users = new FakeUsers()
-  readonly counters = new HttpCounters()
+  readonly #counterMemory = createCounterMemory(['http'], 1)
   readonly logged: string[] = []
   readonly live: string[] = []
   readonly ready: string[] = []
@@ -71,11 +79,11 @@ export class Harness {
         epochMs: () => Date.now() as EpochMs,
       },
       limits: limitsFor(1024 * 1024),
-      counters: this.counters,
+      counters: new ClientCounters(this.#counterMemory, 'http'),
       logger: plainLogger((message) => this.logged.push(message)),
       requestIdPrefix: 'test-',
       health: { liveProblems: () => this.live, readyProblems: () => this.ready, readyWarnings: () => this.warnings },
-      metrics: () => renderHttpMetrics([this.counters]),
+      metrics: async () => 'metric 1\n',
       version: '1.2.3',
       nodeId: 'n1',
       allowedHosts: ['kv.example'],
@@ -102,18 +110,27 @@ export class Harness {
   async [Symbol.asyncDispose](): Promise<void> {
     await this.server.drain(0)
     if (this.#path?.through !== 'fastify') return
-    assert.ok(this.metric('requests_total') <= this.handedOver, 'A request took the fast path')
+    assert.ok(this.requests() <= this.handedOver, 'A request took the fast path')
   }
 
-  /** Returns the sum of a metric over its labels. */
-  metric(name: string): number {
-    const lines = renderHttpMetrics([this.counters]).matchAll(new RegExp(`^sunwise_http_${name}\\b.* (\\d+)$`, 'gm'))
-    return [...lines].reduce((sum, line) => sum + Number(line[1]), 0)
+  get totals(): ClientTotals {
+    return new ClientTotals(this.#counterMemory, 'http')
+  }
+
+  count(name: keyof typeof Counter): number {
+    return this.totals.of(Counter[name])
+  }
+
+  /** Returns the number of completed requests with one of these results. */
+  requests(wanted: readonly Result[] = results): number {
+    const { totals } = this
+    const counts = operationNames.flatMap((operation) => wanted.map((result) => totals.requests(operation, result)))
+    return counts.reduce((sum, count) => sum + count)
   }
 
   /** Number of requests that did not take the fast path. */
   get handedOver(): number {
-    return this.metric('requests_handed_over_total')
+    return this.count('handedOver')
   }
 
   connect(): Socket {

@@ -487,7 +487,7 @@ testEveryPath('A response for a disconnected client is dropped silently', async 
   harness.coordinator.holding = false
   for (const finish of harness.coordinator.held) finish()
   assert.deepEqual(harness.logged, [])
-  assert.equal(harness.counters.values[6], 1)
+  assert.equal(harness.count('abandoned'), 1)
 })
 
 testEveryPath('An ETag that a compressing proxy marked still names its version, and no other', async (start) => {

@@ -138,7 +138,7 @@ test('An NDJSON list waits for a slow reader and stops when the client disconnec
   const resting = harness.coordinator.lists
   assert.ok(resting < 50, `${resting} of 63 pages were fetched although the client did not read`)
   socket.destroy()
-  await until('all connections are closed', () => harness.counters.values[0] === 0)
+  await until('all connections are closed', () => harness.count('connections') === 0)
   assert.ok(harness.coordinator.lists <= resting + 1)
   assert.deepEqual(harness.logged, [])
 })

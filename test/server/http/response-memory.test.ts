@@ -3,7 +3,6 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import type { Socket } from 'node:net'
 import { test } from 'node:test'
-import { renderHttpMetrics } from '../../../src/server/http/counters.ts'
 import { until, untilSteady, within } from '../../support/wait.ts'
 import { type Start, testEveryPath } from './every-path.ts'
 import { Harness, limitsFor } from './http-harness.ts'
@@ -56,10 +55,7 @@ testEveryPath(
     const requests = Array<string>(200).fill('GET /v1/kv/default/large')
     const socket = await pipeline(harness, requests)
     const responded = (): number =>
-      ['2xx', '5xx'].reduce((sum, status) => {
-        const line = new RegExp(`requests_total\\{method="GET",status="${status}"\\} (\\d+)`)
-        return sum + Number(line.exec(renderHttpMetrics([harness.counters]))?.[1] ?? 0)
-      }, 0)
+      harness.totals.requests('get', 'ok') + harness.totals.requests('get', 'server_error')
     await until('the first response has begun', () => responded() > 0)
     await untilSteady('responses wait for the reader', responded)
     assert.ok(responded() < requests.length, 'Some responses wait until the client reads')
@@ -139,7 +135,7 @@ testEveryPath(
 test('Reads of many connections that arrive together do not exhaust response memory', async () => {
   await using harness = await startWithValue((options) => Harness.start(options))
   const sockets = await Promise.all(Array.from({ length: asks }, () => pipeline(harness, [])))
-  await until('all connections are accepted', () => harness.counters.values[0]! >= asks)
+  await until('all connections are accepted', () => harness.count('connections') >= asks)
   for (const socket of sockets) socket.write('GET /v1/kv/default/large HTTP/1.1\r\nHost: localhost\r\n\r\n')
   const statuses = await Promise.all(sockets.map((socket) => statusesOf(socket, 1)))
   assert.deepEqual(statuses.flat(), Array<number>(asks).fill(200))

@@ -5,7 +5,6 @@ import { networkInterfaces } from 'node:os'
 import { test } from 'node:test'
 import { Limits } from '../../../src/config.ts'
 import { probeBind } from '../../../src/server/address.ts'
-import { renderHttpMetrics } from '../../../src/server/http/counters.ts'
 import { pipelineDepthMax } from '../../../src/server/http/pipeline.ts'
 import { hasCode } from '../../support/errors.ts'
 import { until, within } from '../../support/wait.ts'
@@ -32,7 +31,8 @@ test('Health, readiness, version, limits and metrics are served', async () => {
   assert.equal(limits['valueBytesMax'], 1024 * 1024)
   const metrics = await harness.call('GET', '/metrics')
   assert.match(String(metrics.headers['content-type']), /^text\/plain; version=0\.0\.4/)
-  assert.match(metrics.body.toString(), /sunwise_http_requests_total\{method="GET",status="5xx"\} 2\n/)
+  assert.equal(metrics.body.toString(), 'metric 1\n')
+  assert.equal(harness.totals.requests('other', 'server_error'), 2)
   const head = await harness.call('HEAD', '/version')
   assert.equal(head.status, 200)
   assert.equal(head.body.length, 0)
@@ -147,7 +147,7 @@ test('Draining finishes what is in flight, closes idle connections and takes no 
   const idleClosed = new Promise<void>((resolve) => idle.on('close', () => resolve()))
   idle.resume()
   idle.write('GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n')
-  await until('one connection is open', () => harness.counters.values[0] === 1)
+  await until('one connection is open', () => harness.count('connections') === 1)
   harness.coordinator.holding = true
   const inFlight = harness.raw(['PUT /v1/kv/default/k HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\n\r\nv'])
   await until('the coordinator holds one request', () => harness.coordinator.held.length === 1)
@@ -192,9 +192,7 @@ test('A write behind a slowly read response is served although the server drains
   slow.pause()
   const requests = ['GET', 'DELETE'].map((method) => `${method} /v1/kv/large/k HTTP/1.1\r\nHost: localhost\r\n\r\n`)
   slow.write(requests.join(''))
-  await until('the reads are counted', () =>
-    /method="GET",status="2xx"\} 1\n/.test(renderHttpMetrics([harness.counters])),
-  )
+  await until('the reads are counted', () => harness.totals.requests('get', 'ok') === 1)
   const idle = connect(harness.port, '127.0.0.1').resume()
   await within('a connection', once(idle, 'connect'))
   const drained = harness.server.drain(10_000)
@@ -247,11 +245,11 @@ test('Connections above the limit are closed at once', async () => {
     limits: { ...limitsFor(1000), connectionsMax: 2 },
   })
   const first = [connect(harness.port, '127.0.0.1'), connect(harness.port, '127.0.0.1')]
-  await until('two connections are open', () => harness.counters.values[0] === 2)
+  await until('two connections are open', () => harness.count('connections') === 2)
   assert.equal(await harness.raw([]), '')
-  assert.equal(harness.counters.values[2], 1)
+  assert.equal(harness.count('connectionsDropped'), 1)
   for (const socket of first) socket.destroy()
-  await until('all connections are closed', () => harness.counters.values[0] === 0)
+  await until('all connections are closed', () => harness.count('connections') === 0)
   assert.equal((await harness.call('GET', '/version')).status, 200)
 })
 

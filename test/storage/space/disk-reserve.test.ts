@@ -171,8 +171,8 @@ test('writeDiskState() publishes the disk state in the control memory', () => {
   const { reserve } = reserveOn(disk)
   const control = new Int32Array(controlWords)
   writeDiskState(control, reserve)
-  const { diskFull, diskLow, diskVersion, diskFreeKiB, diskReserveKiB } = ControlWord
-  assert.deepEqual([control[diskFull], control[diskReserveKiB]], [0, 64])
+  const { diskFull, diskLow, diskVersion, diskFreeKiB } = ControlWord
+  assert.deepEqual([control[diskFull], reserve.reserveBytes], [0, 64 * KiB])
   assert.equal(control[diskFreeKiB], Math.floor(reserve.freeBytes / KiB))
   assert.equal(control[diskVersion], reserve.version)
   assert.equal(control[diskLow], 0)

@@ -1,0 +1,82 @@
+/** The figures of a node, on its node thread: as Prometheus text, as they are now, and over time. */
+import type { StatusSample } from '../../cluster/status.ts'
+import {
+  ClientTotals,
+  type CounterMemory,
+  createCounterMemory,
+  embeddedProtocol,
+} from '../../server/client-counters.ts'
+import { protocols } from '../../server/protocols.ts'
+import { History } from './history.ts'
+import { renderMetrics } from './metric.ts'
+import { allMetrics, type MetricSources, sumOverShards } from './metric-table.ts'
+
+type HostSources = Pick<MetricSources, 'controls' | 'disk' | 'memoryBytesMax' | 'crashes'>
+
+export type NodeFigures = {
+  /** An estimate, see `sunwise_shard_keys`. */
+  readonly keys: number
+  readonly diskBytes: number
+  /** 0 if the file system does not tell. */
+  readonly diskFreeBytes: number
+  /** Resident memory of the process. In an embedded store that includes the application. */
+  readonly memoryBytes: number
+  readonly memoryBytesMax: number
+}
+
+export class NodeMetrics {
+  /** The threads that serve clients count in this memory (client-counters.ts). */
+  readonly counterMemory: CounterMemory
+  /** A cluster member replaces this function. */
+  member: () => Pick<MetricSources, 'node' | 'peers'> = () => ({ node: undefined, peers: undefined })
+  /** A server with TLS replaces this function. */
+  clientCertificateExpiryMs: () => number | undefined = () => undefined
+  readonly #host: () => HostSources
+  readonly #history = new History(performance.now())
+
+  constructor(shards: number, host: () => HostSources) {
+    // Each shard thread may listen. The last block is for the socket in the data directory.
+    this.counterMemory = createCounterMemory([...Object.keys(protocols), embeddedProtocol], shards + 1)
+    this.#host = host
+  }
+
+  /** Returns all metrics as Prometheus text. */
+  render(): string {
+    const { node, peers } = this.member()
+    return renderMetrics(allMetrics, {
+      ...this.#host(),
+      clients: ClientTotals.ofServed(this.counterMemory),
+      certificateExpiryMs: this.certificateExpiryMs(),
+      node: node?.topology === undefined ? undefined : node,
+      peers,
+    })
+  }
+
+  /** Returns when the certificates in use expire. */
+  certificateExpiryMs(): MetricSources['certificateExpiryMs'] {
+    return { clients: this.clientCertificateExpiryMs(), peers: this.member().peers?.certificateExpiryMs }
+  }
+
+  figures(): NodeFigures {
+    const { controls, disk, memoryBytesMax } = this.#host()
+    return {
+      keys: sumOverShards('sunwise_shard_keys', controls),
+      diskBytes: sumOverShards('sunwise_shard_disk_bytes', controls),
+      diskFreeBytes: Number.isFinite(disk.freeBytes) ? disk.freeBytes : 0,
+      memoryBytes: process.memoryUsage.rss(),
+      memoryBytesMax,
+    }
+  }
+
+  /** Returns the samples of the last ten minutes that are later than `sinceMs`, oldest first. */
+  samples(sinceMs: number): StatusSample[] {
+    return this.#history.since(sinceMs)
+  }
+
+  /** Must be called several times per `sampleIntervalMs`, with the monotonic time. */
+  tick(nowMs: number): void {
+    if (!this.#history.isDue(nowMs)) return
+    const { diskBytes, memoryBytes } = this.figures()
+    this.#history.add(nowMs, ClientTotals.ofServed(this.counterMemory), { atMs: Date.now(), diskBytes, memoryBytes })
+  }
+}

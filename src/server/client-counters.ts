@@ -1,0 +1,192 @@
+/**
+ * Counts the connections and requests of clients, in the same terms for every protocol. Each thread
+ * has one block of shared memory per protocol, and is its only writer. Counting allocates nothing.
+ *
+ * A block holds 64-bit floats:
+ *
+ *     `Counter`      one value each
+ *     requests       by operation and result
+ *     in batches     by operation and result
+ *     durations      by operation: the count of each bucket (not cumulative), then the sum in ms
+ *     errors         by the number of their code
+ *
+ * A reader may see a count that is slightly old. On 64-bit machines it never sees a half-written
+ * one.
+ */
+import { assert } from '../base/assert.ts'
+import { type ErrorCode, ErrorTable, errorNumberOf, type SunwiseError } from '../base/errors.ts'
+import type { BatchResult } from '../replication/requests.ts'
+
+/** Stands for the calls of an application that has opened the store itself. */
+export const embeddedProtocol = 'embedded'
+
+/** The blocks of a node: one for each protocol, for each thread. */
+export type CounterMemory = {
+  readonly buffer: SharedArrayBuffer
+  readonly protocols: readonly string[]
+  readonly threads: number
+}
+
+/** What a request does. `other` is every request that is not for keys, such as a health check. */
+export const Operation = { get: 0, put: 1, delete: 2, list: 3, batch: 4, other: 5 } as const
+export type OperationName = keyof typeof Operation
+export const operationNames = Object.keys(Operation) as readonly OperationName[]
+
+export const results = ['ok', 'client_error', 'server_error'] as const
+export type Result = (typeof results)[number]
+
+export const Counter = {
+  connections: 0,
+  connectionsAccepted: 1,
+  connectionsDropped: 2,
+  malformed: 3,
+  requestBytes: 4,
+  responseBytes: 5,
+  abandoned: 6,
+  authFailures: 7,
+  handedOver: 8,
+  /** Threads that serve the protocol. */
+  threads: 9,
+} as const
+
+/** Upper bounds of the duration buckets. One more bucket has all longer times. */
+export const durationBoundsMs = [0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000]
+const boundsMs = Float64Array.from(durationBoundsMs)
+
+const resultCount = results.length
+const requestsAt = Object.keys(Counter).length
+const inBatchesAt = requestsAt + operationNames.length * resultCount
+const durationsAt = inBatchesAt + operationNames.length * resultCount
+const sumOffset = boundsMs.length + 1
+const durationStride = sumOffset + 1
+const errorsAt = durationsAt + operationNames.length * durationStride
+/** Whole cache lines of 128 bytes, so that threads share none. */
+const blockLength = 16 * Math.ceil((errorsAt + Object.keys(ErrorTable).length + 1) / 16)
+
+/** A prime, so that an application that alternates operations has all of them timed. */
+const callsPerTimedCall = 17
+
+/** Returns the index in `results`. Every error has a status, whatever the protocol. */
+const resultOf = (status: number): number => (status < 400 ? 0 : status < 500 ? 1 : 2)
+
+export function createCounterMemory(protocols: readonly string[], threads: number): CounterMemory {
+  return { buffer: new SharedArrayBuffer(threads * protocols.length * blockLength * 8), protocols, threads }
+}
+
+function blockOf({ buffer, protocols }: CounterMemory, protocol: string, thread: number): Float64Array {
+  assert(protocols.includes(protocol), 'The protocol must have counters')
+  const block = thread * protocols.length + protocols.indexOf(protocol)
+  return new Float64Array(buffer, block * blockLength * 8, blockLength)
+}
+
+/** Writes the counters of one protocol in one thread. */
+export class ClientCounters {
+  readonly #values: Float64Array
+  #untimedCalls = 0
+
+  /** Continues the counts of a crashed thread with the same number. */
+  constructor(memory: CounterMemory, protocol: string, thread = 0) {
+    this.#values = blockOf(memory, protocol, thread)
+    this.#values[Counter.threads] = 1
+    this.#values[Counter.connections] = 0
+  }
+
+  /** Changes a `Counter`. */
+  add(counter: number, amount = 1): void {
+    this.#values[counter]! += amount
+  }
+
+  /**
+   * Counts a completed request. `durationMs` is the time from its arrival until the whole response
+   * was handed to the socket.
+   */
+  request(operation: number, status: number, durationMs: number, bytesIn: number, bytesOut: number): void {
+    const values = this.#values
+    values[requestsAt + operation * resultCount + resultOf(status)]! += 1
+    values[Counter.requestBytes]! += bytesIn
+    values[Counter.responseBytes]! += bytesOut
+    this.#time(operation, durationMs)
+  }
+
+  /** Counts an error response with this code. */
+  error(code: ErrorCode): void {
+    this.add(errorsAt + (errorNumberOf.get(code) ?? 0))
+  }
+
+  /** Counts the operations within a batch. */
+  batch(outcomes: readonly BatchResult[]): void {
+    for (const outcome of outcomes) {
+      const operation = outcome.op === 'get' ? Operation.get : outcome.op === 'put' ? Operation.put : Operation.delete
+      this.add(inBatchesAt + operation * resultCount + ('error' in outcome ? resultOf(outcome.error.status) : 0))
+    }
+  }
+
+  /**
+   * Returns the `startedAtMs` for `call`. It is 0 for most calls, which are then not timed: reading
+   * the clock twice would be a large part of an embedded read.
+   */
+  beginCall(): number {
+    if (this.#untimedCalls-- > 0) return 0
+    this.#untimedCalls = callsPerTimedCall - 1
+    return performance.now()
+  }
+
+  /** Counts a completed call of an application. */
+  call(operation: number, error: SunwiseError | undefined, startedAtMs: number): void {
+    this.add(requestsAt + operation * resultCount + (error === undefined ? 0 : resultOf(error.status)))
+    if (error !== undefined) this.error(error.code)
+    if (startedAtMs !== 0) this.#time(operation, performance.now() - startedAtMs)
+  }
+
+  #time(operation: number, durationMs: number): void {
+    const values = this.#values
+    const at = durationsAt + operation * durationStride
+    let bucket = 0
+    while (bucket < boundsMs.length && durationMs > boundsMs[bucket]!) bucket++
+    values[at + bucket]! += 1
+    values[at + sumOffset]! += durationMs
+  }
+}
+
+/** The counts of one protocol at one moment, summed over all threads. */
+export class ClientTotals {
+  readonly protocol: string
+  readonly #values = new Float64Array(blockLength)
+
+  /** Returns the totals of the protocols that the node serves. */
+  static ofServed(memory: CounterMemory): ClientTotals[] {
+    const all = memory.protocols.map((protocol) => new ClientTotals(memory, protocol))
+    return all.filter((totals) => totals.of(Counter.threads) > 0)
+  }
+
+  constructor(memory: CounterMemory, protocol: string) {
+    this.protocol = protocol
+    for (let thread = 0; thread < memory.threads; thread++) {
+      const block = blockOf(memory, protocol, thread)
+      for (let index = 0; index < blockLength; index++) this.#values[index]! += block[index]!
+    }
+  }
+
+  /** Returns the value of a `Counter`. */
+  of(counter: number): number {
+    return this.#values[counter]!
+  }
+
+  requests(operation: OperationName, result: Result): number {
+    return this.of(requestsAt + Operation[operation] * resultCount + results.indexOf(result))
+  }
+
+  inBatches(operation: OperationName, result: Result): number {
+    return this.of(inBatchesAt + Operation[operation] * resultCount + results.indexOf(result))
+  }
+
+  errors(code: ErrorCode): number {
+    return this.of(errorsAt + errorNumberOf.get(code)!)
+  }
+
+  /** `counts` has one number per bucket of `durationBoundsMs`, and one for longer times. */
+  durations(operation: OperationName): { readonly counts: Float64Array; readonly sumMs: number } {
+    const at = durationsAt + Operation[operation] * durationStride
+    return { counts: this.#values.subarray(at, at + sumOffset), sumMs: this.of(at + sumOffset) }
+  }
+}
