@@ -1,6 +1,7 @@
 /**
  * Checks the files of deploy/ against the code: every variable, flag, port, route, path and
- * version. Also checks that sizes and times are consistent. Does not run Docker or Kubernetes.
+ * version. Also checks that sizes and times are consistent. Does not run Docker. The Helm chart
+ * has its own tests, in helm.test.ts.
  */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
@@ -10,125 +11,37 @@ import { createServer, type RequestListener } from 'node:http'
 import { createServer as createSecureServer } from 'node:https'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { parseAllDocuments } from 'yaml'
-import { parseDurationMs } from '../src/base/duration.ts'
 import { ErrorTable } from '../src/base/errors.ts'
-import { parseBytes } from '../src/cli/quantity.ts'
-import { CONFIG_VARIABLE, resolveSettings, type SettingName, SettingTable } from '../src/cli/settings.ts'
+import { CONFIG_VARIABLE, type SettingName, SettingTable } from '../src/cli/settings.ts'
 import { isLoopback } from '../src/server/address.ts'
-import { routes } from '../src/server/http/routes.ts'
+import {
+  assertFits,
+  assertSecure,
+  assertStops,
+  at,
+  dockerfile,
+  documentsOf,
+  httpPort,
+  image,
+  imageEnvironment,
+  list,
+  manifest,
+  mapping,
+  peerPort,
+  root,
+  routePaths,
+  secretFilesOf,
+  settingsOf,
+  textOf,
+  word,
+} from './deploy-files.ts'
 import { createCertificate, pemOf } from './support/certificates.ts'
 import { listen } from './support/listen.ts'
 import { temporaryDirectory } from './support/temporary-directory.ts'
 import { runProcess, program as sunwise } from './support/test-process.ts'
 
-type Yaml = undefined | string | readonly Yaml[] | YamlMapping
-type YamlMapping = { readonly [key: string]: Yaml }
-
-const isMapping = (value: Yaml): value is YamlMapping => typeof value === 'object' && !Array.isArray(value)
-
-/** Parses YAML. All scalars stay strings, like the variables and flags that they are compared with. */
-function documentsOf(text: string): Yaml[] {
-  return parseAllDocuments(text, { schema: 'failsafe', merge: true }).map((document) => {
-    assert.deepEqual([...document.errors, ...document.warnings], [])
-    return document.toJS()
-  })
-}
-
-const root = join(import.meta.dirname, '..')
-const textOf = (...path: string[]): string => readFileSync(join(root, ...path), 'utf8')
-const manifest = JSON.parse(textOf('package.json')) as {
-  readonly version: string
-  readonly bin: { readonly sunwise: string }
-  readonly devDependencies: Readonly<Record<string, string>>
-}
-const dockerfile = textOf('deploy', 'Dockerfile')
 const unit = textOf('deploy', 'systemd', 'sunwise.service')
 const [composition] = documentsOf(textOf('deploy', 'compose.yaml'))
-const objects = documentsOf(textOf('deploy', 'kubernetes', 'sunwise.yaml'))
-
-const httpPort = SettingTable.http.fallback!.split(':')[1]!
-/** The default port of `--peer`. */
-const peerPort = String(SettingTable.peer.parse('0.0.0.0')!.port)
-const image = `sunwise:${manifest.version}`
-const routePaths: readonly string[] = routes.map(({ path }) => path)
-
-/** Returns the value at a path of keys and indices, or undefined. */
-function at(value: Yaml, ...path: (string | number)[]): Yaml {
-  let found = value
-  for (const step of path) {
-    if (typeof step === 'number') found = Array.isArray(found) ? found[step] : undefined
-    else found = isMapping(found) ? found[step] : undefined
-  }
-  return found
-}
-
-function word(value: Yaml, ...path: (string | number)[]): string {
-  const found = at(value, ...path)
-  assert.ok(typeof found === 'string', `${path.join('.')} is a scalar`)
-  return found
-}
-
-function list(value: Yaml, ...path: (string | number)[]): readonly Yaml[] {
-  const found = at(value, ...path)
-  assert.ok(Array.isArray(found), `${path.join('.')} is a list`)
-  return found
-}
-
-function mapping(value: Yaml, ...path: (string | number)[]): YamlMapping {
-  const found = at(value, ...path)
-  assert.ok(isMapping(found), `${path.join('.')} is a mapping`)
-  return found
-}
-
-/** Variables that the image sets for every container. */
-const imageEnvironment = Object.fromEntries(
-  [...dockerfile.match(/^ENV (.+)$/m)![1]!.matchAll(/(SUNWISE_[A-Z_]+)=(\S+)/g)].map(([, name, value]) => [
-    name!,
-    value!,
-  ]),
-)
-
-/** Resolves variables and flags as the program does. Ignores variables of other programs. */
-function settingsOf(environment: Readonly<Record<string, string>>, flags: Readonly<Record<string, string>> = {}) {
-  return resolveSettings({ flags, environment }).values
-}
-
-type Settings = ReturnType<typeof settingsOf>
-
-const secretFilesOf = ({ tlsCert, tlsKey, peerCert, peerKey, peerCa, adminFile }: Settings): string[] => [
-  tlsCert,
-  tlsKey,
-  peerCert,
-  peerKey,
-  peerCa,
-  adminFile,
-]
-
-/** Checks that clients and nodes use TLS, and that there is a first admin. */
-function assertSecure(settings: Settings): void {
-  assert.deepEqual([settings.insecure, settings.behindTlsProxy], [false, false])
-  for (const path of secretFilesOf(settings)) assert.match(path, /^\/etc\/sunwise\//)
-}
-
-/** Minimum memory limit of a container or service with this memory budget. */
-const residentBytesOf = (memoryBytes: number): number => 1.1 * memoryBytes + 220e6
-
-/** Checks that a memory limit is sufficient, and at most 50% larger than necessary. */
-function assertFits(limit: string, memoryBytes: number): void {
-  const bytes = parseBytes(limit.replace(/i$/, ''))
-  assert.ok(bytes !== undefined, `${limit} is a size`)
-  const least = residentBytesOf(memoryBytes)
-  assert.ok(bytes >= least && bytes <= 1.5 * least, `${limit} for a budget of ${memoryBytes} bytes`)
-}
-
-/** Maximum time to close after a drain. */
-const closeMs = 15_000
-
-function assertStops(grace: string, drainMs: number, pauseMs = 0): void {
-  const graceMs = parseDurationMs(/^\d+$/.test(grace) ? `${grace}s` : grace)!
-  assert.ok(graceMs >= pauseMs + drainMs + closeMs, `${grace} to stop, of which ${drainMs} ms drain`)
-}
 
 /** Returns the lines without comments, with continuation lines joined. */
 function instructionsOf(text: string): string[] {
@@ -333,111 +246,4 @@ test('Deploy: the systemd unit has valid settings, time to drain, and enough mem
   assert.doesNotMatch(instructionsOf(unit).join('\n'), /MemoryDenyWriteExecute/)
   for (const name of ['NoNewPrivileges', 'PrivateTmp', 'ProtectHome', 'RestrictNamespaces', 'DynamicUser'])
     assert.equal(directive(name), 'yes')
-})
-
-/** Returns the only object with this kind and name. */
-function objectOf(kind: string, name: string): Yaml {
-  const found = objects.filter((object) => at(object, 'kind') === kind && at(object, 'metadata', 'name') === name)
-  assert.equal(found.length, 1, `There is one ${kind} ${name}`)
-  return found[0]
-}
-
-/** Returns the variables of a container in one pod, with the fields that Kubernetes fills in. */
-function podEnvironment(container: Yaml, pod: string): Record<string, string> {
-  const known: Record<string, string> = { ...imageEnvironment }
-  const fields: Record<string, string> = {
-    'metadata.name': pod,
-    'metadata.namespace': 'shop',
-    "metadata.labels['topology.kubernetes.io/zone']": 'europe-1a',
-  }
-  for (const variable of list(container, 'env')) {
-    const name = word(variable, 'name')
-    assert.ok(!(name in known), `${name} is set once, here or in the image`)
-    const field = at(variable, 'valueFrom', 'fieldRef', 'fieldPath')
-    if (typeof field === 'string') {
-      assert.ok(field in fields, `${field} is a field of the downward API`)
-      known[name] = fields[field]!
-    } else {
-      known[name] = word(variable, 'value').replaceAll(/\$\(([A-Z_]+)\)/g, (_, earlier: string) => {
-        assert.ok(earlier in known, `${earlier} is defined before ${name}`)
-        return known[earlier]!
-      })
-    }
-  }
-  return known
-}
-
-const statefulSet = objectOf('StatefulSet', 'sunwise')
-const podSpec = mapping(statefulSet, 'spec', 'template', 'spec')
-const container = at(podSpec, 'containers', 0)
-const replicas = Number(word(statefulSet, 'spec', 'replicas'))
-const pods = Array.from({ length: replicas }, (_, ordinal) => `sunwise-${ordinal}`)
-const sunwiseOnly = (environment: Record<string, string>): Record<string, string> =>
-  Object.fromEntries(Object.entries(environment).filter(([name]) => name.startsWith('SUNWISE_')))
-
-test('Deploy: the Kubernetes pods have valid settings and find each other by service names', () => {
-  const service = word(statefulSet, 'spec', 'serviceName')
-  const headless = objectOf('Service', service)
-  assert.equal(word(headless, 'spec', 'clusterIP'), 'None')
-  assert.equal(word(headless, 'spec', 'publishNotReadyAddresses'), 'true')
-  const addresses = pods.map((pod) => `${pod}.${service}:${peerPort}`)
-  for (const [ordinal, pod] of pods.entries()) {
-    const settings = settingsOf(sunwiseOnly(podEnvironment(container, pod)))
-    assert.deepEqual([settings.name, settings.advertise], [pod, addresses[ordinal]])
-    assert.deepEqual(settings.join, addresses)
-    assert.equal(settings.zone, 'europe-1a')
-    assert.ok(settings.insecure, 'The pods have no certificates, and would refuse to start')
-    assert.ok(settings.allowedHosts.includes('sunwise.shop.svc.cluster.local'))
-    assert.deepEqual([settings.http.port, settings.peer?.port], [Number(httpPort), Number(peerPort)])
-    const [mount] = list(container, 'volumeMounts')
-    assert.equal(at(mount, 'name'), at(statefulSet, 'spec', 'volumeClaimTemplates', 0, 'metadata', 'name'))
-    assert.ok(settings.dataDir?.startsWith(`${word(mount, 'mountPath')}/`))
-    const { limits, requests } = mapping(container, 'resources')
-    assertFits(word(limits, 'memory'), settings.memory)
-    assert.equal(at(requests, 'memory'), at(limits, 'memory'))
-    const [program, seconds] = list(container, 'lifecycle', 'preStop', 'exec', 'command')
-    assert.equal(program, 'sleep')
-    assertStops(word(podSpec, 'terminationGracePeriodSeconds'), settings.drainTimeout, Number(seconds) * 1000)
-  }
-  assert.equal(word(container, 'image'), image)
-})
-
-test('Deploy: ports, probes, selectors and users in Kubernetes agree', () => {
-  const ports = list(container, 'ports').map((port) =>
-    ['name', 'containerPort', 'protocol'].map((key) => word(port, key)),
-  )
-  assert.deepEqual(ports, [
-    ['http', httpPort, 'TCP'],
-    ['peer', peerPort, 'TCP'],
-  ])
-  const probes = { startupProbe: '/healthz', livenessProbe: '/healthz', readinessProbe: '/readyz' }
-  for (const [probe, path] of Object.entries(probes)) {
-    assert.equal(word(container, probe, 'httpGet', 'path'), path)
-    assert.ok(routePaths.includes(path))
-    assert.equal(word(container, probe, 'httpGet', 'port'), 'http')
-  }
-  const labels = mapping(statefulSet, 'spec', 'template', 'metadata', 'labels')
-  const affinity = at(podSpec, 'affinity', 'podAntiAffinity', 'requiredDuringSchedulingIgnoredDuringExecution', 0)
-  for (const selector of [
-    at(statefulSet, 'spec', 'selector', 'matchLabels'),
-    at(objectOf('Service', 'sunwise'), 'spec', 'selector'),
-    at(objectOf('Service', 'sunwise-peers'), 'spec', 'selector'),
-    at(objectOf('PodDisruptionBudget', 'sunwise'), 'spec', 'selector', 'matchLabels'),
-    at(objectOf('NetworkPolicy', 'sunwise'), 'spec', 'podSelector', 'matchLabels'),
-    at(objectOf('NetworkPolicy', 'sunwise'), 'spec', 'ingress', 0, 'from', 0, 'podSelector', 'matchLabels'),
-    at(affinity, 'labelSelector', 'matchLabels'),
-    at(podSpec, 'topologySpreadConstraints', 0, 'labelSelector', 'matchLabels'),
-  ])
-    assert.deepEqual(selector, labels)
-  assert.equal(word(affinity, 'topologyKey'), 'kubernetes.io/hostname')
-  assert.equal(word(objectOf('PodDisruptionBudget', 'sunwise'), 'spec', 'maxUnavailable'), '1')
-  const annotations = mapping(statefulSet, 'spec', 'template', 'metadata', 'annotations')
-  assert.equal(annotations['prometheus.io/port'], httpPort)
-  const [peers, clients] = list(objectOf('NetworkPolicy', 'sunwise'), 'spec', 'ingress')
-  assert.deepEqual(
-    [peers, clients].map((rule) => list(rule, 'ports').map((port) => word(port, 'port'))),
-    [[peerPort], [httpPort]],
-  )
-  assert.equal(word(podSpec, 'securityContext', 'runAsNonRoot'), 'true')
-  assert.ok(dockerfile.includes(`\nUSER ${word(podSpec, 'securityContext', 'runAsUser')}:`))
 })

@@ -277,8 +277,12 @@ test('Every command, script, flag, variable and metric that the pages name exist
   for (const command of called) assert.ok(commands.includes(command), `There is no command ${command}`)
   const programs = ['test/soak/soak.ts', 'test/torture/torture.ts', 'test/sim/main.ts']
   const options = programs.map((path) => readFileSync(join(root, path), 'utf8')).join('\n')
-  // Flags of docs/scripts/readme.ts, Node, curl, npm, tar, systemctl and docker.
+  // Flags of docs/scripts/readme.ts, Node, curl, npm, tar, systemctl, docker, kubectl and helm.
   const foreign = [
+    '--from-file',
+    '--from-literal',
+    '--set',
+    '--reuse-values',
     '--tables',
     '--data-binary',
     '--cacert',

@@ -174,7 +174,9 @@ export class MemberLifecycle {
     const { logger, self, wanted } = this.#options
     const { join, isStaged = false, replaces } = wanted
     const { nodeId } = self()
-    if (replaces !== undefined && !isNodeId(replaces) && this.#memberToReplace(topology.members) === undefined) {
+    // A node may always ask to replace its own name, so that one command fits its first start too.
+    const namesOther = replaces !== undefined && !isNodeId(replaces) && replaces !== wanted.name
+    if (namesOther && this.#memberToReplace(topology.members) === undefined) {
       const message = `Cannot replace "${replaces}": the cluster has no member of this name. See "sunwise cluster members"`
       return this.#options.fail(new SunwiseError('BAD_CONFIG', message))
     }

@@ -126,6 +126,7 @@ test('A node does not join under the name of another member unless it replaces t
   assert.equal(joining('10.0.0.3:7071', { name: 'db1', replaces: '000000000000000b' }, named).changes, 1)
   assert.equal(joining('10.0.0.3:7071', { name: 'db2' }, named).changes, 1)
   assert.equal(joining('10.0.0.3:7071', { name: 'db1', replaces: 'db1' }, named).changes, 1, 'by name')
+  assert.equal(joining('10.0.0.3:7071', { name: 'db3', replaces: 'db3' }, named).changes, 1, 'its first start')
   assert.throws(() => joining('10.0.0.3:7071', { replaces: 'db3' }, named), /Cannot replace "db3": .* no member/)
 })
 

@@ -1,0 +1,95 @@
+{{/* The name of the objects. Its length leaves space for suffixes within 63 characters. */}}
+{{- define "sunwise.name" -}}
+{{- $name := ternary .Release.Name (printf "%s-sunwise" .Release.Name) (contains "sunwise" .Release.Name) -}}
+{{- if gt (len $name) 47 -}}
+{{- fail (printf "The name %s has more than 47 characters. Choose a shorter release name" $name) -}}
+{{- end -}}
+{{- $name -}}
+{{- end -}}
+
+{{/* Takes the root context and a component. */}}
+{{- define "sunwise.selector" -}}
+app.kubernetes.io/name: sunwise
+app.kubernetes.io/instance: {{ (first .).Release.Name | quote }}
+app.kubernetes.io/component: {{ last . }}
+{{- end -}}
+
+{{- define "sunwise.nodes" -}}
+{{ include "sunwise.selector" (list . "node") }}
+{{- end -}}
+
+{{- define "sunwise.labels" -}}
+{{ include "sunwise.selector" . }}
+app.kubernetes.io/version: {{ (first .).Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ (first .).Release.Service }}
+{{- end -}}
+
+{{/* The DNS name of a pod is its name, a dot, and this domain. */}}
+{{- define "sunwise.domain" -}}
+{{ include "sunwise.name" . }}-peers.{{ .Release.Namespace }}.svc
+{{- end -}}
+
+{{- define "sunwise.serverName" -}}
+{{ .Values.tls.serverName | default (printf "%s.%s.svc" (include "sunwise.name" .) .Release.Namespace) }}
+{{- end -}}
+
+{{- define "sunwise.tlsSecret" -}}
+{{ .Values.tls.secretName | default (printf "%s-tls" (include "sunwise.name" .)) }}
+{{- end -}}
+
+{{- define "sunwise.adminSecret" -}}
+{{ .Values.admin.secretName | default (printf "%s-admin" (include "sunwise.name" .)) }}
+{{- end -}}
+
+{{- define "sunwise.monitorSecret" -}}
+{{ .Values.serviceMonitor.secretName | default (printf "%s-monitor" (include "sunwise.name" .)) }}
+{{- end -}}
+
+{{/* The memory budget. The process needs 1.1 times as much plus 220 MB. The rest caches files. */}}
+{{- define "sunwise.memory" -}}
+{{- $limit := .Values.resources.limits.memory -}}
+{{- $mebibytes := mul (regexFind "^[0-9]+" $limit) (ternary 1024 1 (hasSuffix "Gi" $limit)) -}}
+{{- if lt $mebibytes 512 -}}
+{{- fail (printf "resources.limits.memory is %s. A node needs at least 512Mi" $limit) -}}
+{{- end -}}
+{{ div (mul (sub $mebibytes 256) 4) 5 }}mb
+{{- end -}}
+
+{{/* The fields that the pods of the nodes and of the setup job share. */}}
+{{- define "sunwise.pod" -}}
+automountServiceAccountToken: false
+enableServiceLinks: false
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 1000
+  runAsGroup: 1000
+  fsGroup: 1000
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ quote . }}
+  {{- end }}
+{{- end }}
+{{- with .Values.nodeSelector }}
+nodeSelector: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- with .Values.tolerations }}
+tolerations: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- with .Values.priorityClassName }}
+priorityClassName: {{ quote . }}
+{{- end }}
+{{- end -}}
+
+{{- define "sunwise.container" -}}
+image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
+{{- end -}}

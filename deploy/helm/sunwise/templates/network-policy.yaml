@@ -1,0 +1,26 @@
+{{- if .Values.networkPolicy.enabled -}}
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ include "sunwise.name" . }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "sunwise.labels" (list . "node") | nindent 4 }}
+spec:
+  podSelector:
+    matchLabels: {{- include "sunwise.nodes" . | nindent 6 }}
+  policyTypes: [Ingress]
+  ingress:
+    - ports:
+        - port: 7071
+      from:
+        - podSelector:
+            matchLabels: {{- include "sunwise.nodes" . | nindent 14 }}
+    - ports:
+        - port: 7070
+      {{- with .Values.networkPolicy.clients }}
+      from:
+        - podSelector:
+            matchLabels: {{- include "sunwise.selector" (list $ "setup") | nindent 14 }}
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+{{- end }}

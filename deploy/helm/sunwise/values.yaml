@@ -1,0 +1,80 @@
+# docs/operations/kubernetes.md creates the secrets and installs the chart.
+
+# Number of nodes. New pods join by themselves. Before you lower it, let the last nodes leave.
+replicas: 3
+
+image:
+  # No image is published. Build deploy/Dockerfile, and push it to your registry.
+  repository: sunwise
+  # Default: the version of the chart.
+  tag: ""
+  pullPolicy: IfNotPresent
+  # Names of secrets.
+  pullSecrets: []
+
+# The volume of each pod. Kubernetes refuses to change these values after the installation.
+storage:
+  size: 20Gi
+  # Default: the default class of the Kubernetes cluster.
+  className: ""
+
+# The memory limit, in Mi or Gi, also sets the memory budget of a node: 80% of what is left after
+# 256Mi. Without a request, Kubernetes reserves the limit.
+resources:
+  requests:
+    cpu: 2
+  limits:
+    memory: 1536Mi
+
+# Worker threads of a node. Use one for each requested CPU.
+shards: 2
+
+tls:
+  # A secret with tls.crt, tls.key and ca.crt, for clients. Default: NAME-tls.
+  secretName: ""
+  # A secret with the same keys, for connections between nodes. Its authority must sign for nothing
+  # but this cluster. Default: the secret for clients.
+  peerSecretName: ""
+  # The name that the setup job and Prometheus expect in the certificate. Default: NAME.NAMESPACE.svc.
+  serverName: ""
+
+admin:
+  # A secret whose key admin.txt is USER:PASSWORD. Default: NAME-admin.
+  secretName: ""
+
+zones:
+  # Spreads the pods over zones, and the replicas of each key too.
+  enabled: true
+  # DoNotSchedule keeps a pod pending rather than let one zone have two pods more than another.
+  whenUnsatisfiable: ScheduleAnyway
+
+# required: at most one pod per machine. preferred: pods may share a machine, to try the chart.
+antiAffinity: required
+
+service:
+  type: ClusterIP
+  annotations: {}
+
+networkPolicy:
+  # Lets only the nodes reach the peer port.
+  enabled: true
+  # Who may reach the HTTP port, as entries of `from`. Include Prometheus. Default: everybody.
+  clients: []
+
+# Needs the Prometheus Operator.
+serviceMonitor:
+  enabled: false
+  # A secret with username and password. The setup job adds this user with the role monitor.
+  # Default: NAME-monitor.
+  secretName: ""
+  interval: 30s
+  # The labels by which your Prometheus selects service monitors.
+  labels: {}
+
+# Further settings of the nodes, such as `SUNWISE_COMPRESSION: zstd`. See docs/configuration.md.
+env: {}
+
+podAnnotations: {}
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
