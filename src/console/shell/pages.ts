@@ -1,5 +1,7 @@
 import type { FunctionComponent } from 'preact'
 import type { IconName } from '../components/icon.tsx'
+import { OverviewPage } from '../pages/overview/overview-page.tsx'
+import { RingPage } from '../pages/ring/ring-page.tsx'
 
 export type PageEntry = {
   /** The first part of the address. */
@@ -12,4 +14,7 @@ export type PageEntry = {
 }
 
 /** The pages, in the order of the navigation. */
-export const pages: readonly PageEntry[] = []
+export const pages: readonly PageEntry[] = [
+  { name: 'overview', title: 'Overview', icon: 'overview', component: OverviewPage },
+  { name: 'ring', title: 'Ring', icon: 'ring', component: RingPage },
+]

@@ -4,6 +4,7 @@ import { Toasts } from '../components/toast.tsx'
 import { useRoute } from '../state/router.ts'
 import type { User } from '../state/session.ts'
 import { watchStatus } from '../state/status.ts'
+import { LostNode } from './lost-node.tsx'
 import { type PageEntry, pages } from './pages.ts'
 import { Sidebar } from './sidebar.tsx'
 
@@ -23,6 +24,7 @@ export function Shell({ user }: { user: User }) {
     <div class="shell">
       <Sidebar user={user} current={page} />
       <main ref={main} tabIndex={-1}>
+        <LostNode />
         <Content key={route.page} page={page} />
       </main>
       <Toasts />

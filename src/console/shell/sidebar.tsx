@@ -5,6 +5,7 @@ import { logOut, type User } from '../state/session.ts'
 import { useShared } from '../state/shared.ts'
 import { theme, toggleTheme } from '../state/theme.ts'
 import { Brand } from './brand.tsx'
+import { HealthLink } from './health.tsx'
 import { type PageEntry, pages } from './pages.ts'
 
 /** On a phone, the links move to the bottom of the screen, and the rest to the top. */
@@ -23,6 +24,7 @@ export function Sidebar({ user, current }: { user: User; current: PageEntry | un
             </a>
           ))}
       </nav>
+      <HealthLink />
       <div class="account">
         <div class="account-name">
           <strong>{user.isOpen ? 'Open store' : user.name}</strong>

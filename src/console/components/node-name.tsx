@@ -1,0 +1,39 @@
+import type { NodeStatus } from '../../cluster/status.ts'
+import { feed } from '../state/status.ts'
+import { Badge, type Tone } from './badge.tsx'
+
+const nodeColorCount = 8
+
+/** Returns the colour that a node has on all pages. */
+export function nodeColor(nodeId: string): string {
+  const index = feed.value.status?.nodes.findIndex((node) => node.nodeId === nodeId) ?? -1
+  return index === -1 ? 'var(--muted)' : `var(--node-${index % nodeColorCount})`
+}
+
+export function Swatch({ color }: { color: string }) {
+  return <span class="swatch" style={{ background: color }} />
+}
+
+export function NodeName({ node }: { node: { readonly nodeId: string; readonly name: string } }) {
+  return (
+    <span class="node-name">
+      <Swatch color={nodeColor(node.nodeId)} />
+      {node.name}
+    </span>
+  )
+}
+
+const states: Readonly<Record<NodeStatus['state'], readonly [Tone, string]>> = {
+  normal: ['ok', 'Up'],
+  standalone: ['ok', 'Up'],
+  joining: ['busy', 'Joining'],
+  leaving: ['busy', 'Leaving'],
+  removing: ['warning', 'Being removed'],
+  waiting: ['warning', 'Waiting'],
+}
+
+export function NodeState({ node }: { node: Pick<NodeStatus, 'state' | 'liveness'> }) {
+  const isDown = node.liveness === 'down' && node.state !== 'removing'
+  const [tone, text] = isDown ? (['critical', 'Down'] as const) : states[node.state]
+  return <Badge tone={tone}>{text}</Badge>
+}

@@ -1,0 +1,40 @@
+import type { Task } from '../../cluster/status.ts'
+import { formatCount, formatDuration, formatTime } from '../format.ts'
+import { Badge } from './badge.tsx'
+import { Meter } from './meter.tsx'
+import { Card } from './page.tsx'
+
+/** A card with the progress of moves and repairs. Without tasks it shows nothing. */
+export function TaskList({ tasks }: { tasks: readonly Task[] }) {
+  if (tasks.length === 0) return null
+  return (
+    <Card title="In progress" isFlush>
+      <ul class="list">
+        {tasks.map((task) => (
+          <TaskItem key={task.kind + task.about} task={task} />
+        ))}
+      </ul>
+    </Card>
+  )
+}
+
+function TaskItem({ task: { about, done, total, unit, sinceMs, etaMs, waitsOn } }: { task: Task }) {
+  const isWaiting = waitsOn.length > 0
+  return (
+    <li class="task">
+      <div class="row spread">
+        <strong>{about}</strong>
+        <small class="muted">
+          {formatCount(done)} of {formatCount(total)} {unit} · since {formatTime(sinceMs)}
+          {etaMs !== undefined && ` · about ${formatDuration(etaMs)} left`}
+        </small>
+      </div>
+      <Meter share={total === 0 ? 0 : done / total} tone={isWaiting ? 'warning' : 'busy'} />
+      {isWaiting && (
+        <p>
+          <Badge tone="warning">Waiting</Badge> {waitsOn.join('; ')}
+        </p>
+      )}
+    </li>
+  )
+}

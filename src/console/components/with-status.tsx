@@ -1,0 +1,16 @@
+import type { ComponentChildren } from 'preact'
+import type { ClusterStatus } from '../../cluster/status.ts'
+import type { History } from '../state/history.ts'
+import { useShared } from '../state/shared.ts'
+import { feed } from '../state/status.ts'
+import { Card } from './page.tsx'
+import { Failed, Loading } from './states.tsx'
+
+type Props = { children(status: ClusterStatus, history: History): ComponentChildren }
+
+/** Shows content that needs the status. The content fades while the status is out of date. */
+export function WithStatus({ children }: Props) {
+  const { status, history, error } = useShared(feed)
+  if (status === undefined) return <Card isFlush>{error ? <Failed error={error} /> : <Loading />}</Card>
+  return <div class={error ? 'stack stale' : 'stack'}>{children(status, history)}</div>
+}

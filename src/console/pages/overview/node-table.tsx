@@ -1,0 +1,58 @@
+import type { ClusterStatus, NodeStatus } from '../../../cluster/status.ts'
+import { Meter } from '../../components/meter.tsx'
+import { NodeName, NodeState } from '../../components/node-name.tsx'
+import { Card } from '../../components/page.tsx'
+import { type Column, Table } from '../../components/table.tsx'
+import { formatBytes, formatCount, formatDuration } from '../../format.ts'
+
+const unknown = <span class="muted">–</span>
+
+export function NodeTable({ status: { nodes, atMs } }: { status: ClusterStatus }) {
+  const columns: Column<NodeStatus>[] = [
+    {
+      title: 'Node',
+      cell: (node) => (
+        <span data-node={node.name} data-liveness={node.liveness}>
+          <NodeName node={node} />
+        </span>
+      ),
+    },
+    {
+      title: 'State',
+      cell: (node) => (
+        <>
+          <NodeState node={node} /> <small class="muted figures">{formatDuration(atMs - node.sinceMs)}</small>
+        </>
+      ),
+    },
+    { title: 'Zone', cell: ({ zone }) => zone || unknown },
+    { title: 'Version', cell: ({ version }) => version ?? unknown },
+    { title: 'Partitions', isRight: true, cell: ({ partitions }) => formatCount(partitions) },
+    { title: 'Keys', isRight: true, cell: ({ keys }) => (keys === undefined ? unknown : formatCount(keys)) },
+    {
+      title: 'Disk',
+      cell: ({ diskBytes: used, diskFreeBytes: free = 0 }) =>
+        used === undefined ? unknown : <Usage used={used} max={used + free} note={`${formatBytes(free)} free`} />,
+    },
+    {
+      title: 'Memory',
+      cell: ({ memoryBytes: used, memoryBytesMax: max = 0 }) =>
+        used === undefined ? unknown : <Usage used={used} max={max} note={`of ${formatBytes(max)}`} />,
+    },
+  ]
+  return (
+    <Card title="Nodes" isFlush>
+      <Table label="Nodes" columns={columns} rows={nodes} keyOf={({ nodeId }) => nodeId} />
+    </Card>
+  )
+}
+
+function Usage({ used, max, note }: { used: number; max: number; note: string }) {
+  const share = max > 0 ? used / max : 0
+  return (
+    <div class="usage figures">
+      {formatBytes(used)} <small class="muted">{note}</small>
+      <Meter share={share} tone={share > 0.9 ? 'warning' : 'busy'} />
+    </div>
+  )
+}

@@ -1,0 +1,85 @@
+/** Derives what the ring shows from `/v1/ring` and the status of the nodes. */
+import type { NodeStatus } from '../../../cluster/status.ts'
+
+export type RingDocument = {
+  readonly epoch: number
+  readonly partitions: readonly {
+    readonly partition: number
+    readonly stage: string
+    readonly replicas: readonly string[]
+    readonly planned?: readonly string[]
+  }[]
+}
+
+export type RingNode = Pick<NodeStatus, 'nodeId' | 'name' | 'liveness'>
+
+/** `planned` and `copying`: the node does not have the data yet. `leaving`: it will delete it. */
+export type ReplicaState = 'held' | 'planned' | 'copying' | 'leaving' | 'down'
+export type Replica = { readonly node: RingNode; readonly state: ReplicaState }
+
+export type PartitionState = 'healthy' | 'moving' | 'degraded' | 'unavailable'
+
+export type Partition = {
+  readonly id: number
+  readonly state: PartitionState
+  /** The replicas after all moves, preferred first. */
+  readonly replicas: readonly Replica[]
+  /** The replicas that a move takes away. */
+  readonly leaving: readonly Replica[]
+}
+
+/** In these stages of a move, the new replicas have the data and serve the reads. */
+const copiedStages = ['writeBothReadNew', 'cleanUp']
+
+/**
+ * Returns the partitions in the order of the picture: by their replicas, so that each node gets a
+ * few wide arcs, and then by the progress of their move, so that these arcs fill from one end.
+ */
+export function partitionsOf(ring: RingDocument, nodes: readonly RingNode[]): Partition[] {
+  const ranks = new Map(nodes.map(({ nodeId }, rank) => [nodeId, rank]))
+  // The ring may be a moment older than the status, and name a node that has left.
+  const nodeOf = (nodeId: string): RingNode =>
+    nodes[ranks.get(nodeId) ?? -1] ?? { nodeId, name: nodeId, liveness: 'up' }
+  const isDown = (nodeId: string): boolean => nodeOf(nodeId).liveness === 'down'
+  const replicaOf = (nodeId: string, state: ReplicaState): Replica => ({
+    node: nodeOf(nodeId),
+    state: isDown(nodeId) ? 'down' : state,
+  })
+  const orderOf = (nodeIds: readonly string[]): string =>
+    String.fromCharCode(...nodeIds.map((id) => ranks.get(id) ?? -1))
+
+  const entries = ring.partitions.map(({ partition: id, stage, replicas, planned = replicas }) => {
+    const holders = copiedStages.includes(stage) ? planned : replicas
+    const arriving = stage === 'stable' ? 'planned' : 'copying'
+    const leaving = holders.filter((nodeId) => !planned.includes(nodeId))
+    const isMoving = leaving.length > 0 || planned.some((nodeId) => !holders.includes(nodeId))
+    const partition: Partition = {
+      id,
+      state: stateOf(holders.length, holders.filter(isDown).length, isMoving),
+      replicas: planned.map((nodeId) => replicaOf(nodeId, holders.includes(nodeId) ? 'held' : arriving)),
+      leaving: leaving.map((nodeId) => replicaOf(nodeId, 'leaving')),
+    }
+    const progress = !isMoving ? 0 : arriving === 'copying' ? 1 : 2
+    return { partition, order: orderOf(planned) + progress + orderOf(leaving) }
+  })
+  return entries.sort((a, b) => (a.order < b.order ? -1 : Number(a.order > b.order))).map(({ partition }) => partition)
+}
+
+function stateOf(replicas: number, down: number, isMoving: boolean): PartitionState {
+  if (down === 0) return isMoving ? 'moving' : 'healthy'
+  return replicas - down > replicas / 2 ? 'degraded' : 'unavailable'
+}
+
+export type Run<Item> = { readonly item: Item; readonly start: number; end: number }
+
+/** Joins neighbours with the same key, so that the picture needs few shapes. Skips undefined items. */
+export function runsOf<Item>(items: readonly (Item | undefined)[], keyOf: (item: Item) => string): Run<Item>[] {
+  const runs: Run<Item>[] = []
+  for (const [index, item] of items.entries()) {
+    if (item === undefined) continue
+    const last = runs.at(-1)
+    if (last?.end === index && keyOf(last.item) === keyOf(item)) last.end++
+    else runs.push({ item, start: index, end: index + 1 })
+  }
+  return runs
+}

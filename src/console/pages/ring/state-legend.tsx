@@ -1,0 +1,32 @@
+import type { Tone } from '../../components/badge.tsx'
+import { formatCount } from '../../format.ts'
+import type { Partition, PartitionState } from './partitions.ts'
+
+type Description = { state: PartitionState; tone: Tone; title: string; meaning: string }
+
+/** Best first. */
+export const partitionStates: readonly Description[] = [
+  { state: 'healthy', tone: 'ok', title: 'Healthy', meaning: 'All replicas are up' },
+  { state: 'moving', tone: 'busy', title: 'Moving', meaning: 'Gets a new replica' },
+  { state: 'degraded', tone: 'warning', title: 'Degraded', meaning: 'A replica is down' },
+  { state: 'unavailable', tone: 'critical', title: 'Without quorum', meaning: 'No majority is up' },
+]
+
+export function StateLegend({ partitions }: { partitions: readonly Partition[] }) {
+  return (
+    <ul class="ring-legend">
+      {partitionStates.map(({ state, title, meaning }) => {
+        const count = partitions.filter((partition) => partition.state === state).length
+        return (
+          <li key={state} class={state} data-state={state} data-count={count}>
+            <strong class="figures">{formatCount(count)}</strong>
+            <span>
+              <span class="swatch" /> {title}
+            </span>
+            <small class="muted">{meaning}</small>
+          </li>
+        )
+      })}
+    </ul>
+  )
+}
