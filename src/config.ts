@@ -442,6 +442,8 @@ export const Limits = {
   peerBackoffMsMax: 5_000,
   /** How often the certificate files are read again, to pick up changes. */
   certificateReloadMs: 10_000,
+  /** Time before the expiry of a certificate at which warnings start. */
+  certificateWarningMs: 14 * 86_400_000,
   /** Repeats of an event are summed up over this time. */
   eventPeriodMs: 60_000,
   /** Number of different messages of such an event that are written within that time. */

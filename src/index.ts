@@ -210,7 +210,7 @@ export class LocalStore extends LocalBucket implements Store {
 
   /** Returns the members of the cluster. Rejects with CONFLICT if the store is not in a cluster. */
   async members(): Promise<readonly Member[]> {
-    return ((await this.#embedded.members()) as { readonly nodes: readonly Member[] }).nodes
+    return ((await this.#embedded.members()) as { readonly members: readonly Member[] }).members
   }
 
   /**

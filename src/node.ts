@@ -28,18 +28,22 @@ import { CatchUp } from './replication/coordinator/catch-up.ts'
 import { Coordinator } from './replication/coordinator/coordinator.ts'
 import { Quorums } from './replication/coordinator/quorums.ts'
 import { AntiEntropy } from './replication/repair/anti-entropy.ts'
+import { Backlogs } from './replication/repair/backlogs.ts'
 import { HintStore } from './replication/repair/hint-store.ts'
 import { LocalHints } from './replication/repair/local-hints.ts'
-import type { NodeReport } from './replication/repair/node-report.ts'
 import { OversizedKeys } from './replication/repair/oversized-keys.ts'
 import { RepairBudget } from './replication/repair/repair-budget.ts'
 import { RepairTracker } from './replication/repair/repair-tracker.ts'
 import { ReplicaManager } from './replication/repair/replica-manager.ts'
-import { Reports } from './replication/repair/reports.ts'
+import {
+  type GatheredReports,
+  type NodeDescription,
+  type ReportRequest,
+  Reports,
+} from './replication/repair/reports.ts'
 import { ResyncList } from './replication/repair/resync-list.ts'
 import { RollbackCheck } from './replication/repair/rollback-check.ts'
 import { Transfers } from './replication/repair/transfers.ts'
-import { type PartitionRepairStatus, WorkReporter } from './replication/repair/work-report.ts'
 import { HintCredit } from './replication/replica/hint-credit.ts'
 import { LocalShards } from './replication/replica/local-shards.ts'
 import { PeerCalls } from './replication/replica/peer-calls.ts'
@@ -113,10 +117,8 @@ export type NodeOptions = {
   readonly sessionBytesMax?: number
   readonly membership?: Partial<MembershipParameters>
   readonly moves?: Partial<MoveParameters>
-  /** Returns the size of this node's data and the free space of its disk. Default: both unknown. */
-  readonly storage?: () => Pick<NodeReport, 'dataBytes' | 'diskFreeBytes'>
-  /** Returns the problems that this node reports to operators. Default: none. */
-  readonly problems?: () => NodeReport['problems']
+  /** Describes this node to operators, with its history after `sinceMs`. Default: says nothing. */
+  readonly describe?: (sinceMs: number | undefined) => NodeDescription
   /** Shows all threads of this node which requests need no other node. */
   readonly sharedRouting: SharedRouting
   /** Allocates memory for values and contexts of responses. Default: a new array for each. */
@@ -131,6 +133,15 @@ export type NodeOptions = {
   readonly forked?: (epoch: number, nodeId: string) => void
 }
 
+const noDescription: NodeDescription = {
+  version: '',
+  url: undefined,
+  figures: {},
+  isStarting: false,
+  findings: [],
+  samples: undefined,
+  events: undefined,
+}
 const incarnationKey = 'incarnation'
 export const incarnationCodec = new Codec(1, uint)
 /** Time in which barred voters get their votes back if all members are up. Changes wait for it. */
@@ -154,7 +165,7 @@ export class Node {
   readonly topologyLog: TopologyLog
   readonly replicaManager: ReplicaManager
   readonly #resyncList: ResyncList
-  readonly #work: WorkReporter
+  readonly backlogs: Backlogs
   #isFounding = false
   readonly #options: NodeOptions
   readonly #server: ReplicaServer
@@ -348,18 +359,15 @@ export class Node {
       send: (to, bytes) => this.#peers.send(to, Channel.moves, bytes),
       ...(options.moves === undefined ? {} : { parameters: options.moves }),
     })
-    this.#work = new WorkReporter({
-      ...common,
-      hints,
-      replicaManager: this.replicaManager,
-      exchanges: this.exchanges,
-      moves: this.#moves,
-    })
+    this.backlogs = new Backlogs({ ...common, hints, replicaManager: this.replicaManager, moves: this.#moves })
     this.reports = new Reports({
       self: nodeId,
       calls: this.calls,
-      report: () => this.#work.report(),
-      repair: () => this.#work.repairAll(),
+      report: ({ startsRepair, sinceMs }) => {
+        if (startsRepair === true) this.backlogs.repairAll()
+        const description = options.describe?.(sinceMs) ?? noDescription
+        return { ...description, epoch: routing().epoch, backlogs: this.backlogs.list() }
+      },
       send: (to, bytes) => this.#peers.send(to, Channel.reports, bytes),
     })
     if (this.topologyLog.topology !== undefined) this.#noteMembers(this.topologyLog.topology)
@@ -491,6 +499,12 @@ export class Node {
     const { clusterKey } = this.#options
     const { clusterId } = topology
     respond?.(admissionMessage(admissionCodec.encode({ type: 'welcome', nonce: message.nonce, clusterId, clusterKey })))
+  }
+
+  /** Collects the reports of all members that are alive and respond. Requires a topology. */
+  gather(request: ReportRequest, done: (reports: GatheredReports) => void): void {
+    const alive = this.topology!.members.map(({ nodeId }) => nodeId).filter((nodeId) => this.isAlive(nodeId))
+    this.reports.gather(alive, request, done)
   }
 
   /** Returns a bucket of the current topology. */
@@ -643,7 +657,7 @@ export class Node {
     this.#moves.tick(nowMs)
     this.clockSkew.tick(nowMs)
     this.#catchUp.tick(nowMs)
-    this.#work.tick(nowMs)
+    this.backlogs.tick(nowMs)
   }
 
   /** Creates the cluster. `tick` retries if this fails, for example because the disk is full. */
@@ -652,11 +666,6 @@ export class Node {
     this.topologyLog.found(topology, () => {
       this.#isFounding = false
     })
-  }
-
-  /** Returns the repair state of each held partition with each other replica. */
-  repairStatus(): readonly PartitionRepairStatus[] {
-    return this.#work.repairStatus()
   }
 
   /** Switches to another topology. */

@@ -18,8 +18,8 @@ import { acceptorCodec, counterCodec, voteCodec } from '../src/cluster/topology/
 import { Limits } from '../src/config.ts'
 import { incarnationCodec } from '../src/node.ts'
 import { catchUpCodec } from '../src/replication/coordinator/catch-up.ts'
-import { type NodeReport, reportCodec, reportEntriesMax, shortened } from '../src/replication/repair/node-report.ts'
 import { peerProgressCodec } from '../src/replication/repair/peer-progress.ts'
+import { type NodeReport, reportCodec } from '../src/replication/repair/reports.ts'
 import { rollbackCodec } from '../src/replication/repair/rollback-messages.ts'
 import { runsCodec } from '../src/replication/repair/run-history.ts'
 import { transfersCodec } from '../src/replication/repair/transfers.ts'
@@ -190,33 +190,20 @@ format('stored transfers', transfersCodec, [
 
 const report: NodeReport = {
   epoch: 7,
-  dataBytes: 2 ** 40,
-  diskFreeBytes: 3,
-  problems: ['diskFull', 'keyTooLarge'],
-  leftOver: { left: 5, total: 12, sinceMs: 2 },
-  resync: { left: 6, total: 14, sinceMs: 4 },
-  waits: [{ nodeId: a, reason: 'data' }],
-  transfers: [{ partition: 300, isHandingOver: true, compared: 1, needed: 2, keys: 9 }],
-  hints: [{ target: b, left: 4, total: 13, sinceMs: 3 }],
-  repair: {
-    pairs: { unknown: 1, equal: 2, behind: 3, dirty: 4 },
-    oldestEqualMs: 6,
-    run: { beganMs: 8, pairs: 10, done: 6, blocked: 1 },
-    worst: [{ partition: 2, peer: a, state: 'dirty', equalAsOfMs: undefined, isUnderWay: true }],
-  },
+  version: '1.2.3',
+  url: 'https://db1:7070',
+  figures: { diskBytes: 2 ** 40, keys: 3 },
+  isStarting: false,
+  findings: [{ kind: 'clock', detail: '9.0 s behind', sinceMs: 2 }],
+  backlogs: [
+    { kind: 'hints', target: b, total: 13, left: 4, blocked: 1, waitsFor: [a], sinceMs: 3, progressMs: 5, etaMs: 6 },
+  ],
+  samples: [{ atMs: 8, p99Ms: 0.5 }],
+  events: [{ atMs: 9, level: 'warn', event: 'member.dead', node: 'db1', message: 'db2 is down' }],
 }
 
 format('report messages', reportCodec, [
-  { type: 'request', requestId: 5, intent: 'know' },
-  { type: 'request', requestId: 0xffff_ffff, intent: 'repair' },
+  { type: 'request', requestId: 5, request: { sinceMs: 4 } },
+  { type: 'request', requestId: 0xffff_ffff, request: { startsRepair: true } },
   { type: 'response', requestId: 7, report },
 ])
-
-test('A report contains at most reportEntriesMax entries of each kind', () => {
-  const many = <Entry>([entry]: readonly Entry[]): Entry[] => Array(100).fill(entry)
-  const long = { ...report, waits: many(report.waits), transfers: many(report.transfers), hints: many(report.hints) }
-  const message = reportCodec.decode(reportCodec.encode({ type: 'response', requestId: 1, report: shortened(long) }))
-  assert.ok(message?.type === 'response')
-  const { waits, transfers, hints } = message.report
-  for (const entries of [waits, transfers, hints]) assert.equal(entries.length, reportEntriesMax)
-})

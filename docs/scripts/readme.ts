@@ -258,6 +258,7 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   peerBackoffMsMin: undefined,
   peerBackoffMsMax: undefined,
   certificateReloadMs: undefined,
+  certificateWarningMs: undefined,
   eventPeriodMs: undefined,
   eventMessagesMax: undefined,
   eventCharactersMax: undefined,

@@ -1,6 +1,6 @@
 /** `cluster status|members|ring|explain`: shows a cluster as tables, or as the server's JSON. */
 import { type CommandContext, clientOf } from './command-context.ts'
-import { blockedText, problemsText, type Row, rowsOf, show } from './document.ts'
+import { type Row, rowsOf, show } from './document.ts'
 import { textTable } from './text-table.ts'
 
 /** Maximum partition ranges per row of `cluster ring`. */
@@ -28,31 +28,16 @@ function membersTable(members: readonly Row[]): string {
 /** Shows the members, their problems, and whether data moves or changes are planned. */
 export async function clusterStatusCommand(context: CommandContext): Promise<void> {
   await using client = clientOf(context)
-  // In this order, the members are at least as recent as the verdict that they are at rest.
-  const work = (await client.cluster('tasks')) as Row
-  const cluster = (await client.cluster('cluster')) as Row
-  const isAtRest = cluster['isAtRest'] === true && work['isAtRest'] === true
-  const document: Row = { ...cluster, isAtRest, problems: work['problems'] }
-  await show(context, document, () => {
-    const { clusterId, epoch, stage, movesLeft } = document
-    const members = rowsOf(document, 'members')
-    const down = members.filter(({ isAlive }) => isAlive !== true).length
-    const ofAll = `${down} of ${members.length} nodes ${down === 1 ? 'is' : 'are'} down`
-    const tasks = rowsOf(work, 'tasks').length === 0 ? '' : '  busy, see tasks'
-    const still = isAtRest && down === 0 ? 'at rest' : `nothing to move${tasks}`
-    const moving = movesLeft === 0 ? still : `${movesLeft} partitions to move, stage ${stage}`
-    const planned = rowsOf(document, 'planned').length
-    const plan = planned === 0 ? '' : `  ${planned} planned, see cluster plan`
-    const state = down === 0 ? moving : `${ofAll}  ${moving}`
-    return `cluster ${clusterId}  epoch ${epoch}  ${state}${plan}\n${blockedText(document)}${problemsText(document)}${membersTable(members)}`
-  })
+  const status = (await client.cluster('status')) as Row
+  const cluster = await client.cluster('cluster')
+  await show(context, status, () => `${status['summary']}\n${membersTable(rowsOf(cluster, 'members'))}`)
 }
 
 /** Shows the members. */
 export async function clusterMembersCommand(context: CommandContext): Promise<void> {
   await using client = clientOf(context)
-  const document = await client.cluster('nodes')
-  await show(context, document, () => membersTable(rowsOf(document, 'nodes')))
+  const document = await client.cluster('cluster')
+  await show(context, document, () => membersTable(rowsOf(document, 'members')))
 }
 
 /**

@@ -432,8 +432,6 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
   addCluster('clear [node]', 'drop the planned changes, or those of one node', ofChanges('clusterClearCommand'))
   const addWork = (name: string, description: string, run: Action): Command =>
     add(name, description, clientSettings, {}, run)
-  addWork('tasks', 'show the work in progress, such as moving data and repair', ofWork('tasksCommand'))
-  addWork('transfers', 'show which data the nodes are sending to each other', ofWork('transfersCommand'))
   addWork(
     'repair',
     'compare all replicas, repair differences, and wait until that is done',

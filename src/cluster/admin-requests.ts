@@ -50,7 +50,7 @@ export type ClusterChangeName = MemberIntent['type'] | 'init' | 'recover' | 'com
 
 /** A query about the cluster. */
 export type ClusterQuery =
-  | { readonly about: 'cluster' | 'ring' | 'nodes' | 'plan' | 'tasks' | 'transfers' | 'repair' }
+  | { readonly about: 'cluster' | 'ring' | 'plan' }
   | { readonly about: 'key'; readonly bucketId: number; readonly key: Uint8Array }
 
 /** The subjects of queries about the whole cluster. */

@@ -24,9 +24,11 @@ export type Problem = {
   readonly advice: string
 }
 
+export const taskKinds = ['moves', 'repair', 'resync', 'hints', 'leftOver'] as const
+
 /** Long-running work. */
 export type Task = {
-  readonly kind: 'moves' | 'repair' | 'resync' | 'hints' | 'leftOver'
+  readonly kind: (typeof taskKinds)[number]
   /** A clause: "n4 is joining". */
   readonly about: string
   readonly done: number
@@ -58,18 +60,26 @@ export type StatusEvent = {
   readonly message: string
 }
 
-/** What a node reports about itself. For a node that is down, these are its last known values. */
-export type NodeFacts = {
-  readonly version: string
-  /** Where clients and browsers reach the node. Undefined if it serves no HTTP. */
-  readonly url?: string | undefined
+/** What a node measures. A new figure needs a line here, and a value in node-metrics.ts. */
+export type NodeFigures = {
   readonly startedMs: number
   /** An estimate that counts every replica on this node. */
   readonly keys: number
+  /** Size of the data, without logs and free space in memory. */
+  readonly dataBytes: number
   readonly diskBytes: number
+  /** 0 if the file system does not tell. */
   readonly diskFreeBytes: number
+  /** Resident memory of the process. In an embedded store that includes the application. */
   readonly memoryBytes: number
   readonly memoryBytesMax: number
+}
+
+/** What a node reports about itself. For a node that is down, these are its last known values. */
+export type NodeFacts = NodeFigures & {
+  readonly version: string
+  /** Where clients and browsers reach the node. Undefined if it serves no HTTP. */
+  readonly url?: string | undefined
 }
 
 /** The facts are missing if the node has not responded since the serving node started. */
@@ -78,7 +88,7 @@ export type NodeStatus = Partial<NodeFacts> & {
   readonly name: string
   readonly nodeId: string
   /** `standalone`: outside a cluster. `waiting`: not yet, or no longer, a member. */
-  readonly state: 'normal' | 'joining' | 'leaving' | 'removing' | 'standalone' | 'waiting'
+  readonly state: 'normal' | 'joining' | 'leaving' | 'standalone' | 'waiting'
   /** `down`: it does not respond to the serving node. It may be stopped, paused or cut off. */
   readonly liveness: 'up' | 'down'
   /** Since when it is up or down. */

@@ -62,6 +62,11 @@ export class EventLog implements Logger {
     this.#node = name
   }
 
+  /** What the node is called. */
+  get node(): string | undefined {
+    return this.#node
+  }
+
   /** Sets what the node is called, unless the operator gave it a name for this run. */
   identify(label: string): void {
     this.#node = this.#givenName ?? label

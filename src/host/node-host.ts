@@ -24,7 +24,7 @@ import type { ServerCertificate } from '../server/tls-acceptor.ts'
 import type { ActorId } from '../storage/log/log-control.ts'
 import { segmentsOnDisk } from '../storage/log/log-recovery.ts'
 import { ControlWord, createShardMemory, planShard, type ShardMemory } from '../storage/shard-memory.ts'
-import { diskFullWarning, reserveBytesOf } from '../storage/space/disk-reserve.ts'
+import { reserveBytesOf } from '../storage/space/disk-reserve.ts'
 import { flushBytesOf } from '../storage/space/flusher.ts'
 import { commitTables, loadTables, missingTables, notedDamage } from '../storage/tables/table-catalog.ts'
 import { ViewWord } from '../storage/tables/table-view.ts'
@@ -60,6 +60,7 @@ import { HostDisk } from './os/disk.ts'
 import { DiskMonitor } from './os/disk-monitor.ts'
 import { checkPinned, type PinnedDirectory } from './os/pinned-directory.ts'
 import { ShardThreads } from './shard-threads.ts'
+import { StatusMonitor } from './status/status-monitor.ts'
 import { CompactionThrottle } from './threads/compaction-throttle.ts'
 import { JobPool } from './threads/job-pool.ts'
 import type {
@@ -80,7 +81,7 @@ import { applicationThread, type Link, threadOfShard } from './threads/thread-li
 export type NodeHostOptions = {
   readonly config: Config
   /** Left out if the node has no listeners. */
-  readonly serving?: Omit<ServingInit, 'nodeId'>
+  readonly serving?: Omit<ServingInit, 'nodeId' | 'warnings'>
   /** The node thread listens (cluster-member.ts) instead of the workers. Default: false. */
   readonly listensItself?: boolean
   /**
@@ -112,6 +113,7 @@ export class NodeHost {
   readonly #logRow: LogRow
   readonly metadata: MetadataRegistry
   readonly metrics: NodeMetrics
+  readonly status: StatusMonitor
   readonly #jobs: JobPool
   readonly #compactionThrottle = new CompactionThrottle()
   readonly #diskMonitor: DiskMonitor
@@ -177,6 +179,12 @@ export class NodeHost {
       memoryBytesMax: options.config.memoryBytes,
       crashes: this.crashes,
     }))
+    this.status = new StatusMonitor({
+      nodeId: identity.nodeId,
+      memories: () => this.memories,
+      metrics: this.metrics,
+      logger: options.logger,
+    })
     const status = SharedStatus.create()
     const replicas = new SharedArrayBuffer(SharedRouting.bytes)
     this.#member = options.isMember === true ? { status, replicas } : undefined
@@ -271,18 +279,13 @@ export class NodeHost {
   /** Settings for the threads that listen. */
   get serving(): ServingInit | undefined {
     const { serving } = this.#options
-    return serving && { ...serving, nodeId: this.identity.nodeId }
+    return serving && { ...serving, nodeId: this.identity.nodeId, warnings: this.status.warnings }
   }
 
   /** Reasons to send requests to another node. Empty when all shards serve. */
   get problems(): string[] {
     const down = this.#workers.all.filter((shard) => !shard.isUp).map((shard) => `shard ${shard.shard} is recovering`)
     return this.#workers.isStopping ? [...down, 'the node is stopping'] : down
-  }
-
-  /** Warnings for the operator that do not stop the node from serving. */
-  get warnings(): string[] {
-    return this.#diskMonitor.isFull ? [diskFullWarning] : []
   }
 
   /**
@@ -318,10 +321,11 @@ export class NodeHost {
     return (this.#applicationMetadata ?? this.#metadataBroadcast.version) === this.#metadataBroadcast.version
   }
 
-  /** Changes buckets or users for another thread. */
+  /** Changes buckets or users, or gathers the status, for another thread. */
   async admin(request: AdminRequest): Promise<unknown> {
     if (request.op === 'metrics') return this.metrics.render()
     const { requester } = request
+    if (request.op === 'status') return this.status.gather(request.sinceMs, requester)
     if (request.op === 'putBucket') return this.metadata.putBucket(request.name, request.properties, requester)
     if (request.op === 'deleteBucket') return this.metadata.deleteBucket(request.name, requester)
     if (requester?.name !== anonymous.name) return this.metadata.changeUsers(request.change, requester)
@@ -466,7 +470,13 @@ export class NodeHost {
       damage: () => [...this.#missingFiles().map((path) => `${path}: it is missing`), ...lease.damage()],
       serveApi: async () => {
         const { servingOf } = await import('./serving.ts')
-        await this.serveApi(this.serving ?? { ...servingOf(this.#options.config), nodeId: this.identity.nodeId })
+        await this.serveApi(
+          this.serving ?? {
+            ...servingOf(this.#options.config),
+            nodeId: this.identity.nodeId,
+            warnings: this.status.warnings,
+          },
+        )
       },
     })
   }
@@ -503,6 +513,7 @@ export class NodeHost {
 
   async #startWorkers(): Promise<void> {
     await this.#workers.start(this.shards)
+    this.status.tick()
     this.#supervisor = setInterval(() => this.#supervise(), superviseMs)
   }
 
@@ -522,7 +533,10 @@ export class NodeHost {
       reserveBytes: reserveBytesOf(flushBytesOf(this.#budget(), this.#logRow.segmentBytes), config.memoryBytes),
       memories: () => this.memories,
       logger,
-      becameFull: () => this.#backupLease?.diskIsFull(),
+      becameFull: () => {
+        this.#backupLease?.diskIsFull()
+        this.status.tick()
+      },
     })
   }
 
@@ -653,6 +667,7 @@ export class NodeHost {
     this.#throttleJobs()
     this.#diskMonitor.tick()
     this.metrics.tick(nowMs)
+    this.status.tick()
     this.#workers.checkHangs(nowMs)
   }
 

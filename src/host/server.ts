@@ -145,6 +145,7 @@ export async function startListeningNode(
     onFatal: options.onFatal,
   })
   if (certificate !== undefined) node.metrics.clientCertificateExpiryMs = certificate.expiryMs
+  node.status.http = { scheme: certificate === undefined ? 'http' : 'https', host, port }
   let member: ClusterMember | undefined
   let stopWatching: (() => void) | undefined
   const isLocked = (): boolean => !allowsOpenStore(options) && !node.metadata.hasUsers

@@ -5,7 +5,7 @@ import { serverLimitsOf } from '../server/services.ts'
 import { initCommandIn } from './member/bootstrap-messages.ts'
 import type { ServingInit } from './threads/messages.ts'
 
-export type Serving = Omit<ServingInit, 'nodeId'>
+export type Serving = Omit<ServingInit, 'nodeId' | 'warnings'>
 
 /** Without `settings`, the node has no address, and only commands reach it, in its data directory. */
 export function servingOf(config: Config, settings: Partial<Serving> = {}): Serving {

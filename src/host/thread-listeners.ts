@@ -1,6 +1,6 @@
 /** The listeners of one thread, and the services that they share. */
 
-import { Limits } from '../config.ts'
+import { SharedText } from '../base/shared-text.ts'
 import type { Logger } from '../env.ts'
 import { Authenticator } from '../server/auth/authenticator.ts'
 import { Caller } from '../server/auth/caller.ts'
@@ -8,10 +8,9 @@ import { ClientCounters, Counter } from '../server/client-counters.ts'
 import { protocols } from '../server/protocols.ts'
 import type { ProtocolServer, Services } from '../server/services.ts'
 import { ControlWord } from '../storage/shard-memory.ts'
-import { diskFullWarning } from '../storage/space/disk-reserve.ts'
 import { listenAtName, socketNames } from './directory/socket-file.ts'
 import { lacksUsers, waitsForCluster } from './member/bootstrap-messages.ts'
-import { clockWarning, type MemberStatus, oversizedWarning, SharedStatus } from './member/shared-status.ts'
+import { type MemberStatus, SharedStatus } from './member/shared-status.ts'
 import { DescriptorGuard } from './os/resource-limits.ts'
 import type { ListenMode, ServingInit } from './threads/messages.ts'
 import type { ThreadRuntime } from './threads/thread-runtime.ts'
@@ -116,13 +115,8 @@ function servicesOf(
         : (statusProblems[memberStatus] ?? (isLocked ? lacksUsers : undefined))
     return problem === undefined ? down : [...down, problem]
   }
-  const warnings = (): string[] => [
-    ...diskWarnings(controls()),
-    ...quorumWarnings(sharedStatus?.quorumsMissing ?? 0),
-    ...(sharedStatus?.hasOversizedKeys === true ? [oversizedWarning] : []),
-    ...clockWarnings(sharedStatus?.clockOffsetMs ?? 0),
-    ...[sharedStatus?.barredWarning].filter((warning) => warning !== undefined),
-  ]
+  const sharedWarnings = new SharedText(serving.warnings, 0)
+  const warnings = (): string[] => (sharedWarnings.read() ?? '').split('\n').filter(Boolean)
   // A restarted node checks whether it can keep its actor. A write meanwhile forces a new one.
   const isActorSure = (control: Int32Array): boolean => Atomics.load(control, ControlWord.needsNewActor) === 0
   return {
@@ -142,6 +136,7 @@ function servicesOf(
     limits: serving.limits,
     logger,
     health: { liveProblems: () => [], readyProblems: unready, readyWarnings: warnings },
+    status: (sinceMs, requester, done) => runtime.adminCalls.send({ op: 'status', sinceMs, requester }, done),
     metrics: () => runtime.metrics(),
     version,
     nodeId: serving.nodeId,
@@ -152,18 +147,4 @@ function servicesOf(
     // Even a write that fails its precondition stores a hint for each replica that is down.
     mayWarmUpWrites: () => controls().every(isActorSure) && (sharedStatus?.areAllAlive ?? true),
   }
-}
-
-/** A warning only: reads still work when the disk is full, so the node stays ready. */
-function diskWarnings(controls: readonly Int32Array[]): string[] {
-  return controls.some((control) => Atomics.load(control, ControlWord.diskFull) === 1) ? [diskFullWarning] : []
-}
-
-function clockWarnings(offsetMs: number): string[] {
-  return Math.abs(offsetMs) > Limits.clockOffsetMsMax ? [clockWarning(offsetMs)] : []
-}
-
-/** Only a warning: the node still serves some keys, and other nodes may be no better off. */
-function quorumWarnings(missing: number): string[] {
-  return missing === 0 ? [] : ['too few of the other nodes respond: some keys cannot be read or written']
 }

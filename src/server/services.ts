@@ -1,8 +1,10 @@
 /** What a thread gives to each protocol that it serves, and what it gets back. */
 import type { ClusterRequests } from '../cluster/admin-requests.ts'
+import type { ClusterStatus } from '../cluster/status.ts'
+import type { Requester } from '../cluster/topology/requester.ts'
 import type { UserAdmin } from '../cluster/topology/users.ts'
 import { type Config, httpBytesMax, Limits } from '../config.ts'
-import type { BucketAdmin, DataRequests } from '../replication/requests.ts'
+import type { BucketAdmin, Callback, DataRequests } from '../replication/requests.ts'
 import type { Authenticator } from './auth/authenticator.ts'
 import type { ClientCounters } from './client-counters.ts'
 import type { Listener, ListenerLimits, ListenerOptions } from './listener.ts'
@@ -43,6 +45,8 @@ export type RequestServices = Pick<ListenerOptions, 'clock' | 'logger'> & {
   /** One per thread, so that another protocol gives an attacker no further guesses. */
   readonly authenticator: Authenticator
   readonly health: HealthSource
+  /** Gathers the status. With `sinceMs` it has samples, and the events that the requester may see. */
+  readonly status: (sinceMs: number | undefined, requester: Requester, done: Callback<ClusterStatus>) => void
   /** Returns the node's metrics as Prometheus text. */
   readonly metrics: () => Promise<string>
   /** The only service that each protocol has for itself. */

@@ -7,11 +7,13 @@
  *
  *     node test/demo/cluster-demo.ts [--records N]
  */
+
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { formatCount, formatDuration } from '../../src/cli/quantity.ts'
 import { type Client, connect } from '../../src/client/connect.ts'
+import type { ClusterStatus } from '../../src/cluster/status.ts'
 import { ServerProcess } from '../process/server-process.ts'
 import { forEachConcurrently, range } from '../support/concurrency.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
@@ -35,15 +37,6 @@ type DemoOptions = {
    * Breaks the check on purpose, to show that it can fail: this many records are reported as wrong.
    */
   readonly sabotage?: number
-}
-
-/** A task in the response of /v1/tasks. */
-type Task = { readonly about: string; readonly left: number; readonly unit: string }
-
-/** The response of /v1/repair. */
-type RepairState = {
-  readonly silent: readonly string[]
-  readonly run: { readonly pairs: number; readonly done: number } | null
 }
 
 /** The expected value of each key. Undefined if the key was deleted. */
@@ -236,12 +229,15 @@ class ClusterDemo {
   /** Starts a comparison of all replicas, and waits until they are equal. */
   async #repair(): Promise<void> {
     const { ready } = [...this.#nodes.values()][0]!
-    const read = async (method: string): Promise<RepairState> =>
-      (await (await fetch(`${ready.http}/v1/repair`, { method })).json()) as RepairState
     const byMs = performance.now() + settleMsMax
-    for (let state = await read('POST'); ; state = await read('GET')) {
-      const { run, silent } = state
-      if (run !== null && silent.length === 0 && run.done >= run.pairs) break
+    for (let hasStarted = false; ; ) {
+      if (!hasStarted) {
+        const response = await fetch(`${ready.http}/v1/repair`, { method: 'POST' })
+        hasStarted = ((await response.json()) as { readonly silent?: readonly string[] }).silent?.length === 0
+      }
+      const { tasks, nodes } = await this.#status()
+      const isDone = tasks.every(({ kind }) => kind !== 'repair') && nodes.every(({ liveness }) => liveness === 'up')
+      if (hasStarted && isDone) break
       if (performance.now() > byMs) throw new Error('Replicas did not become equal in time')
       await delay(200)
     }
@@ -257,12 +253,18 @@ class ClusterDemo {
     }
   }
 
+  async #status(): Promise<ClusterStatus> {
+    const { ready } = [...this.#nodes.values()][0]!
+    return (await (await fetch(`${ready.http}/v1/status`)).json()) as ClusterStatus
+  }
+
   /** Returns the background tasks of the cluster and their progress. */
   async #tasks(): Promise<string> {
     try {
-      const { ready } = [...this.#nodes.values()][0]!
-      const { tasks } = (await (await fetch(`${ready.http}/v1/tasks`)).json()) as { readonly tasks: readonly Task[] }
-      return tasks.map(({ about, left, unit }) => `; ${about}: ${formatCount(left)} ${unit} left`).join('')
+      const { tasks } = await this.#status()
+      return tasks
+        .map(({ about, total, done, unit }) => `; ${about}: ${formatCount(total - done)} ${unit} left`)
+        .join('')
     } catch {
       // This node was just killed.
       return ''

@@ -1,6 +1,7 @@
 /** Runs a server on a small file system until it is full. Skipped if the test cannot mount one. */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
+import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
@@ -164,7 +165,8 @@ test('A server on a full disk refuses growing writes with 507, and recovers when
     [507, 'DISK_FULL', 'none'],
   )
   assert.deepEqual(new Set(found.others), new Set([507]), 'Every shard refuses growth')
-  const warned = { ok: true, reasons: [], warnings: ['the disk is full: writes that add data are refused'] }
+  const advice = 'Free some space, or delete data. Until then, writes that add data are refused there'
+  const warned = { ok: true, reasons: [], warnings: [`the disk is full on ${hostname()}. ${advice}`] }
   assert.deepEqual(found.ready, { status: 200, body: warned })
   assert.match(found.metrics, /^sunwise_disk_full 1$/m)
   assert.match(found.metrics, /^sunwise_disk_free_bytes \d+$/m)

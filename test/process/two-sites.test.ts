@@ -41,7 +41,7 @@ for (const zones of [
     }
     const levels = zones.length > 2 ? ({ r: 'one', sloppy: true } as const) : ({ r: 'one', w: 'one' } as const)
     const seesAlive = async (node: TorturedNode, count: number): Promise<boolean> =>
-      (await cluster.request(node, 'GET', '/v1/nodes'))?.body.toString().match(/"isAlive":true/g)?.length === count
+      (await cluster.request(node, 'GET', '/v1/cluster'))?.body.toString().match(/"isAlive":true/g)?.length === count
 
     for (const [round, lost] of ['east', 'west'].entries()) {
       await Promise.all(cluster.nodes.filter((_, index) => zones[index] === lost).map((node) => cluster.kill(node)))

@@ -10,6 +10,7 @@ import { appendFileSync, cpSync, existsSync, mkdirSync, mkdtempSync, renameSync,
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
+import type { ClusterStatus } from '../../src/cluster/status.ts'
 import { faultEnvironment } from '../process/faults.ts'
 import { isFounded } from '../process/found-cluster.ts'
 import { type HttpResponse, ServerProcess } from '../process/server-process.ts'
@@ -310,12 +311,9 @@ export class TorturedCluster implements AsyncDisposable {
       return response?.status === 200 && !isSilent(JSON.parse(response.body.toString()) as Document)
     })
     await this.#until('all replicas are equal', async () => {
-      const [repair, transfers] = [await this.#read(first!, '/v1/repair'), await this.#read(first!, '/v1/transfers')]
-      if (repair === undefined || transfers === undefined || isSilent(repair) || isSilent(transfers)) return false
-      const { pairs, done } = repair['run'] as { readonly pairs: number; readonly done: number }
-      const isQuiet = ['transfers', 'hints', 'leftOver'].every((name) => (transfers[name] as unknown[]).length === 0)
+      const status = (await this.#read(first!, '/v1/status')) as ClusterStatus | undefined
       // A replica that lost data must resync now: the next fault may remove the peer that it needs.
-      return done >= pairs && isQuiet && repair['resyncing'] === 0
+      return status?.tasks.length === 0 && status.nodes.every(({ liveness }) => liveness === 'up')
     })
   }
 }

@@ -311,25 +311,3 @@ export function waitsOf(
   }
   return [...waits.values()]
 }
-
-/**
- * Counts the moves that are done and left, as this node has seen them. Call `adopt` for each epoch.
- */
-export class MoveMonitor {
-  /** Number of moves planned since the cluster last had none left. */
-  total = 0
-  /** How many of them are left. */
-  left = 0
-  /** When the first of them was planned, on the clock of `adopt`. */
-  beganMs = 0
-
-  adopt(topology: Topology, nowMs: number): void {
-    const left = movesLeft(topology)
-    if (this.left > 0) this.total += Math.max(0, left - this.left)
-    else if (left > 0) {
-      this.total = left
-      this.beganMs = nowMs
-    }
-    this.left = left
-  }
-}

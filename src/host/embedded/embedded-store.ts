@@ -249,11 +249,11 @@ export class EmbeddedStore {
   }
 
   /**
-   * Returns what this node knows about the members of its cluster, as `/v1/nodes` does. Rejects
+   * Returns what this node knows about the members of its cluster, as `/v1/cluster` does. Rejects
    * with CONFLICT if the store runs alone.
    */
   members(): Promise<unknown> {
-    return this.#ofMember((member, done) => member.query({ about: 'nodes' }, done))
+    return this.#ofMember((member, done) => member.query({ about: 'cluster' }, done))
   }
 
   /** Moves this node's data to the other nodes. Resolves when the node is no longer a member. */

@@ -6,26 +6,22 @@ import { SunwiseError } from '../../base/errors.ts'
 import type { ClusterChange, ClusterQuery } from '../../cluster/admin-requests.ts'
 import { barredError } from '../../cluster/topology/barred-voters.ts'
 import { commitStaged, stage, unstage } from '../../cluster/topology/change-plan.ts'
-import { isAliveOrJoining, type MoveMonitor } from '../../cluster/topology/moves.ts'
+import { isAliveOrJoining } from '../../cluster/topology/moves.ts'
 import { majorityOf } from '../../cluster/topology/paxos.ts'
 import type { ChangeDone, TopologyChange } from '../../cluster/topology/proposals.ts'
 import { hasCredentials, type Requester } from '../../cluster/topology/requester.ts'
 import { errorOfRefusal, isRefusal, memberLabel, type Refusal, type Topology } from '../../cluster/topology/topology.ts'
 import { changeMembers, forceRemove, type MemberChange, type NewMember } from '../../cluster/topology/transitions.ts'
-import type { Clock, Logger } from '../../env.ts'
+import type { Logger } from '../../env.ts'
 import type { Node } from '../../node.ts'
-import type { ReportIntent } from '../../replication/repair/node-report.ts'
 import type { Callback } from '../../replication/requests.ts'
 import { describeChange, logChanges, requesterName } from '../change-events.ts'
-import { forcePlanDocument, planDocument } from './cluster-plan.ts'
-import { blockedPart, clusterDocument, keyDocument, nodesDocument, ringDocument } from './cluster-report.ts'
-import { type ClusterWork, repairDocument, silentOf, tasksDocument, transfersDocument } from './cluster-work.ts'
+import { forcePlanDocument, planDocument, silentOf } from './cluster-plan.ts'
+import { blockedPart, clusterDocument, keyDocument, ringDocument } from './cluster-report.ts'
 import { memberChangeOf } from './member-change.ts'
 
 export type ClusterAdminOptions = {
   readonly nodeId: string
-  readonly clock: Clock
-  readonly moves: MoveMonitor
   readonly logger: Logger
   /** Refuses a requester that may not change a topology. */
   readonly check: (topology: Topology, requester: Requester | undefined) => Refusal | undefined
@@ -56,8 +52,6 @@ export class ClusterAdmin {
     switch (query.about) {
       case 'cluster':
         return done(undefined, clusterDocument(topology, this.#options.nodeId, known, node.barredVoters))
-      case 'nodes':
-        return done(undefined, nodesDocument(topology, known))
       case 'ring':
         return done(undefined, ringDocument(topology))
       case 'key': {
@@ -72,32 +66,17 @@ export class ClusterAdmin {
       }
       case 'plan':
         return this.#plan(node, undefined, done)
-      case 'tasks':
-        return this.#gather(node, 'know', (work) => done(undefined, tasksDocument(work)))
-      case 'transfers':
-        return this.#gather(node, 'know', (work) => done(undefined, transfersDocument(work)))
-      case 'repair':
-        return this.#gather(node, 'know', (work) => done(undefined, repairDocument(work)))
     }
-  }
-
-  /** Collects the reports of all members that respond. */
-  #gather(node: Node, intent: ReportIntent, done: (work: ClusterWork) => void): void {
-    const isAlive = (nodeId: string): boolean => node.isAlive(nodeId)
-    const nodes = node.topology!.members.map(({ nodeId }) => nodeId).filter(isAlive)
-    node.reports.gather(nodes, intent, (reports) => {
-      const { clock, moves } = this.#options
-      const [nowMs, epochMs] = [clock.monotonicMs(), clock.epochMs()]
-      done({ topology: node.topology!, reports, moves, isAlive, nowMs, epochMs })
-    })
   }
 
   /** Responds with the effects of the given changes. Default: those that are planned. */
   #plan(node: Node, changes: readonly MemberChange[] | undefined, done: Callback<unknown>): void {
     const { bytesPerSecond } = node.repairBudget
-    this.#gather(node, 'know', (work) =>
-      done(undefined, planDocument({ ...work, bytesPerSecond }, changes ?? work.topology.staged)),
-    )
+    const isAlive = (nodeId: string): boolean => node.isAlive(nodeId)
+    node.gather({}, (reports) => {
+      const topology = node.topology!
+      done(undefined, planDocument({ topology, reports, isAlive, bytesPerSecond }, changes ?? topology.staged))
+    })
   }
 
   /** Handles every change except `init`. */
@@ -134,8 +113,8 @@ export class ClusterAdmin {
       case 'clear':
         return propose((before) => unstage(before, change.nodeId))
       case 'repair':
-        return this.#gather(node, 'repair', (work) =>
-          done(undefined, { ...repairDocument(work), silent: silentOf(work) }),
+        return node.gather({ startsRepair: true }, (reports) =>
+          done(undefined, { epoch: topology.epoch, silent: silentOf(topology, reports) }),
         )
     }
   }

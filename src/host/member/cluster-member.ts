@@ -22,7 +22,6 @@ import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { Admission, type ClusterIdentity } from '../../cluster/membership/admission.ts'
 import { unevennessWarning } from '../../cluster/topology/fair-shares.ts'
-import { MoveMonitor } from '../../cluster/topology/moves.ts'
 import {
   copiesOf,
   type Metadata,
@@ -36,7 +35,6 @@ import { isSameUsers } from '../../cluster/topology/users.ts'
 import type { Config } from '../../config.ts'
 import type { Logger, Network } from '../../env.ts'
 import { Node, type NodeOptions } from '../../node.ts'
-import { type NodeProblem, nodeProblems } from '../../replication/repair/node-report.ts'
 import {
   admissionMessage,
   admissionOf,
@@ -45,7 +43,6 @@ import {
   type Respond,
 } from '../../replication/replica/peer-network.ts'
 import type { ServerCertificate } from '../../server/tls-acceptor.ts'
-import { ControlWord, WriteRefusal } from '../../storage/shard-memory.ts'
 import { DirectoryApi } from '../directory-api.ts'
 import type { Decision } from '../metadata-registry.ts'
 import type { NodeHost } from '../node-host.ts'
@@ -62,10 +59,10 @@ import { ThreadRuntime } from '../threads/thread-runtime.ts'
 import { waitsForCluster } from './bootstrap-messages.ts'
 import { ClusterAdmin } from './cluster-admin.ts'
 import { isAtRest } from './cluster-report.ts'
-import { problemTexts } from './cluster-work.ts'
 import { EpochGate } from './epoch-gate.ts'
 import { MemberLifecycle, type MemberSettings } from './member-lifecycle.ts'
-import { clockWarning, type MemberStatus, SharedStatus } from './shared-status.ts'
+import { MemberObserver } from './member-observer.ts'
+import { type MemberStatus, SharedStatus } from './shared-status.ts'
 
 /** Exchanges messages with other nodes. */
 export type Peers = Network & {
@@ -148,13 +145,10 @@ export class ClusterMember {
   readonly #seedsWithoutCluster = new Set<string>()
   /** Last logged warning about uneven load. */
   #unevenness: string | undefined
-  #isClockSkewed = false
-  #loggedProblems: readonly NodeProblem[] = []
   /** Latest epoch for which another node had a different topology. */
   #forkedEpoch: number | undefined
   readonly #sharedStatus: SharedStatus
   #nextStatusMs = 0
-  readonly #moves = new MoveMonitor()
   readonly #admin: ClusterAdmin
   /** Set if this thread listens for clients. */
   #listeners: ThreadListeners | undefined
@@ -249,8 +243,6 @@ export class ClusterMember {
     const { nodeId } = host.identity
     this.#admin = new ClusterAdmin({
       nodeId,
-      clock,
-      moves: this.#moves,
       logger: host.logger,
       check: (users, requester) => host.metadata.check(users, requester),
       protocolWith: (address) => this.#peers?.protocolWith(address),
@@ -280,6 +272,15 @@ export class ClusterMember {
       },
       fail: (error) => this.#fail(error),
       logger: host.logger,
+    })
+    host.status.member = new MemberObserver({
+      wanted: options,
+      nodeId,
+      clock,
+      address: () => this.#peers?.address,
+      node: () => (this.topology !== undefined && this.#hasClusterUsers ? this.#node : undefined),
+      memberStatus: () => this.memberStatus,
+      waitsFor: () => this.waitsFor,
     })
     this.#appliedUsersVersion = host.metadata.usersVersion
     host.metrics.member = () => ({ node: this.#node, peers: this.#peers?.traffic() })
@@ -537,8 +538,7 @@ export class ClusterMember {
       trustActor: () => host.trustActor(),
       mayLackWrites: host.mayLackWrites,
       seeds: this.#seeds,
-      storage: () => storageOf(host),
-      problems: () => this.#problems(),
+      describe: (sinceMs) => host.status.describe(sinceMs),
       sharedRouting: host.sharedRouting,
       allocate: Buffer.allocUnsafe,
       isCatchingUp: () => this.#gateOf()?.isCatchingUp === true,
@@ -547,49 +547,6 @@ export class ClusterMember {
       forked: (epoch, nodeId) => this.#noteFork(epoch, nodeId),
     })
     this.#loop.schedule()
-  }
-
-  /** Logs once when this machine's clock becomes wrong, and once when it is right again. */
-  #noteClock({ clockSkew }: Node): void {
-    if (clockSkew.isSkewed === this.#isClockSkewed) return
-    this.#isClockSkewed = clockSkew.isSkewed
-    const { logger } = this.#options.host
-    if (this.#isClockSkewed) logger.emit('problem.began', { kind: 'clock', problem: clockWarning(clockSkew.offsetMs) })
-    else logger.emit('problem.ended', { kind: 'clock', problem: "This machine's clock is in sync again" })
-  }
-
-  /** Returns what operators must know about this node. Requires a topology. */
-  #problems(): readonly NodeProblem[] {
-    const { host, name } = this.#options
-    const node = this.#node!
-    const own = this.#lifecycle.ownIn(node.topology!)
-    const isShown = (word: number, value: number): boolean =>
-      host.memories.some(({ control }) => Atomics.load(new Int32Array(control), word) === value)
-    const has: Readonly<Record<NodeProblem, boolean>> = {
-      diskFull: isShown(ControlWord.diskFull, 1) || isShown(ControlWord.writeRefusal, WriteRefusal.disk),
-      memoryFull: isShown(ControlWord.writeRefusal, WriteRefusal.memory),
-      keyTooLarge: node.oversized.countPartitions() > 0,
-      starting: own !== undefined && (own.acceptor === undefined || own.name !== (name ?? own.name)),
-    }
-    return nodeProblems.filter((problem) => has[problem])
-  }
-
-  /** Logs when a setting starts to make this node refuse data. The host logs a full disk. */
-  #logProblems(): void {
-    const problems = this.#problems().filter((problem) => problem === 'memoryFull' || problem === 'keyTooLarge')
-    const log = (name: 'problem.began' | 'problem.ended', kind: NodeProblem): void =>
-      this.#options.host.logger.emit(name, { kind, problem: `this node ${problemTexts[kind]}` })
-    for (const kind of problems) if (!this.#loggedProblems.includes(kind)) log('problem.began', kind)
-    for (const kind of this.#loggedProblems) if (!problems.some((each) => each === kind)) log('problem.ended', kind)
-    this.#loggedProblems = problems
-  }
-
-  /** Publishes and logs each change in the warning about barred voters. */
-  #noteBarred({ barredVoters }: Node): void {
-    if (barredVoters?.why === this.#sharedStatus.barredWarning) return
-    this.#sharedStatus.barredWarning = barredVoters?.why
-    const problem = barredVoters?.why ?? 'the cluster can be changed again'
-    this.#options.host.logger.emit(barredVoters ? 'problem.began' : 'problem.ended', { kind: 'barred', problem })
   }
 
   /** Logs a forked topology once per epoch. Nodes report it repeatedly. */
@@ -603,7 +560,6 @@ export class ClusterMember {
   /** Uses a new epoch of the topology, and updates the metadata of the workers. */
   #adopt(topology: Topology): void {
     this.#isMoving = !isAtRest(topology)
-    this.#moves.adopt(topology, this.#runtime.clock.monotonicMs())
     this.#lifecycle.adopt(topology)
     const { metadata, logger, identity } = this.#options.host
     logger.identify(this.#lifecycle.ownIn(topology)?.name ?? identity.nodeId)
@@ -700,9 +656,6 @@ export class ClusterMember {
     if (nowMs >= this.#nextStatusMs && this.#node?.topology !== undefined) {
       this.#nextStatusMs = nowMs + statusIntervalMs
       this.#sharedStatus.update(this.#node)
-      this.#noteClock(this.#node)
-      this.#logProblems()
-      this.#noteBarred(this.#node)
       this.#proposeOwnUsers(nowMs)
     }
     this.#loop.schedule()
@@ -777,17 +730,6 @@ export class ClusterMember {
 
 function identityOf({ identity }: NodeHost): ClusterIdentity {
   return { clusterId: identity.clusterId, clusterKey: Buffer.from(identity.clusterKey, 'base64') }
-}
-
-/**
- * Returns the bytes that the node holds in memory and in tables, and the free bytes on its disk.
- */
-function storageOf({ memories }: NodeHost): { readonly dataBytes: number; readonly diskFreeBytes: number } {
-  const controls = memories.map(({ control }) => new Int32Array(control))
-  const sumOf = (word: number): number =>
-    1024 * controls.reduce((sum, control) => sum + (Atomics.load(control, word) >>> 0), 0)
-  const diskFreeBytes = 1024 * Atomics.load(controls[0]!, ControlWord.diskFreeKiB)
-  return { dataBytes: sumOf(ControlWord.liveKiB) + sumOf(ControlWord.tableKiB), diskFreeBytes }
 }
 
 function storedTopology(host: NodeHost): Topology | undefined {

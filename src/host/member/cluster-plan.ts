@@ -10,7 +10,6 @@ import { digestOfStaged } from '../../cluster/topology/topology-codec.ts'
 import { forceRemove, type MemberChange } from '../../cluster/topology/transitions.ts'
 import type { GatheredReports } from '../../replication/repair/reports.ts'
 import { changeDocument } from './cluster-report.ts'
-import { silentOf } from './cluster-work.ts'
 
 export type PlanContext = {
   readonly topology: Topology
@@ -33,7 +32,7 @@ export function planDocument(
     plan: digestOfStaged(topology),
     changes: changes.map(changeDocument),
     movesLeft: movesLeft(topology),
-    silent: silentOf({ topology, reports }),
+    silent: silentOf(topology, reports),
   }
   const plan = planOf(topology, changes, isAlive)
   if (isRefusal(plan)) return { ...head, isPossible: false, ...plan }
@@ -71,6 +70,11 @@ export function forcePlanDocument(
   return { epoch, isPossible: true, isSafe: false, risks, movesLeft: movesLeft(after) }
 }
 
+/** Returns the members that sent no report. */
+export function silentOf({ members }: Topology, reports: GatheredReports): readonly string[] {
+  return members.map(({ nodeId }) => nodeId).filter((nodeId) => !reports.has(nodeId))
+}
+
 /**
  * Returns the average bytes of a partition's replica on the nodes that reported. Undefined if they
  * hold none.
@@ -78,7 +82,7 @@ export function forcePlanDocument(
 function replicaBytesOf({ partitions }: Topology, reports: GatheredReports): number | undefined {
   let replicas = 0
   for (const { old } of partitions) for (const nodeId of old) if (reports.has(nodeId)) replicas++
-  const bytes = [...reports.values()].reduce((sum, { dataBytes }) => sum + dataBytes, 0)
+  const bytes = [...reports.values()].reduce((sum, { figures }) => sum + (figures['dataBytes'] ?? 0), 0)
   return replicas === 0 ? undefined : bytes / replicas
 }
 
@@ -86,7 +90,7 @@ function diskRisk(
   { nodeId, bytes }: { readonly nodeId: string; readonly bytes: number | null },
   reports: GatheredReports,
 ): readonly Risk[] {
-  const free = reports.get(nodeId)?.diskFreeBytes ?? 0
+  const free = reports.get(nodeId)?.figures['diskFreeBytes'] ?? 0
   if (free === 0 || bytes === null || bytes <= free) return []
   const why = `${nodeId} would get about ${mebibytes(bytes)} MiB, and its disk has ${mebibytes(free)} MiB free`
   return [{ risk: 'DISK_SPACE', why }]

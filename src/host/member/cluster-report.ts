@@ -55,11 +55,6 @@ export function blockedPart(topology: Topology, isAlive: IsAlive): { readonly bl
   return blocked === undefined ? {} : { blocked }
 }
 
-/** Returns the document of `/v1/nodes`. */
-export function nodesDocument(topology: Topology, known: PeerObservations): Record<string, unknown> {
-  return { epoch: topology.epoch, nodes: nodesOf(topology, known) }
-}
-
 /**
  * Returns the document of `/v1/ring`: the replicas of each partition, preferred first, and the
  * planned ones.
@@ -123,12 +118,16 @@ export function changeDocument(change: MemberChange): Record<string, unknown> {
   return fields
 }
 
-function nodesOf(
-  { members, voters, partitions }: Topology,
-  { isAlive, protocolWith }: PeerObservations,
-): readonly Record<string, unknown>[] {
+/** Returns how many partitions each node holds. */
+export function partitionCountsOf({ partitions }: Topology): ReadonlyMap<string, number> {
   const held = new Map<string, number>()
   for (const { old } of partitions) for (const nodeId of old) held.set(nodeId, (held.get(nodeId) ?? 0) + 1)
+  return held
+}
+
+function nodesOf(topology: Topology, { isAlive, protocolWith }: PeerObservations): readonly Record<string, unknown>[] {
+  const { members, voters } = topology
+  const held = partitionCountsOf(topology)
   return members.map(({ nodeId, name, address, zone, weight, state, joinedAt, replaces }) => {
     const protocol = protocolWith(address)
     return {

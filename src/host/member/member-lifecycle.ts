@@ -327,7 +327,7 @@ export class MemberLifecycle {
     this.#isFetchingEpoch = true
     // It is not known yet which members respond, so query all.
     const nodes = members.map(({ nodeId }) => nodeId)
-    node.reports.gather(nodes, 'know', (reports) => {
+    node.reports.gather(nodes, {}, (reports) => {
       this.#isFetchingEpoch = false
       if (reports.size < Math.min(2, nodes.length)) return
       const latest = Math.max(...[...reports.values()].map((report) => report.epoch))

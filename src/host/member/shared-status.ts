@@ -3,10 +3,8 @@
  * writes. Readers never wait for it. While it is busy, they get slightly stale values.
  *
  * The array holds 64-bit floats, in the order of the getters. On 64-bit machines a number is never
- * half written. The warning about barred voters follows as text.
+ * half written.
  */
-import { SharedText } from '../../base/shared-text.ts'
-import { quorumsMissing } from '../../cluster/topology/replica-sets.ts'
 import type { Node } from '../../node.ts'
 
 /**
@@ -16,49 +14,23 @@ import type { Node } from '../../node.ts'
 export const memberStatuses = ['waiting', 'member', 'removed', 'noCluster'] as const
 export type MemberStatus = (typeof memberStatuses)[number]
 
-const valueCount = 7
-const warningBytesMax = 2048
-
-export const oversizedWarning =
-  'this node cannot store a key that other nodes hold: restart it with a --value-max as high as theirs'
-
-/**
- * Returns the warning about this machine's clock. `offsetMs`: how far the other nodes' clocks are
- * ahead.
- */
-export function clockWarning(offsetMs: number): string {
-  const exact = Math.abs(offsetMs) / 1000
-  const seconds = exact < 10 ? exact.toFixed(1) : Math.round(exact)
-  const way = offsetMs < 0 ? 'ahead of' : 'behind'
-  return `this machine's clock is ${seconds} s ${way} those of the other nodes: correct it. Until then, other replicas stamp its writes that expire or go to an lww bucket. Such a write fails if none of them has a correct clock`
-}
+const valueCount = 4
 
 export class SharedStatus {
   readonly #values: Float64Array
-  readonly #barredWarning: SharedText
 
   /**
    * Allocates the memory. The node has not compared its clock yet, so the correction is
    * NaN.
    */
   static create(): SharedArrayBuffer {
-    const memory = new SharedArrayBuffer(8 * valueCount + warningBytesMax)
+    const memory = new SharedArrayBuffer(8 * valueCount)
     new SharedStatus(memory).clockCorrectionMs = Number.NaN
     return memory
   }
 
   constructor(memory: SharedArrayBuffer) {
     this.#values = new Float64Array(memory, 0, valueCount)
-    this.#barredWarning = new SharedText(memory, 8 * valueCount)
-  }
-
-  /** Says which barred voters keep the cluster from changing. Undefined if none do. */
-  get barredWarning(): string | undefined {
-    return this.#barredWarning.read() || undefined
-  }
-
-  set barredWarning(warning: string | undefined) {
-    this.#barredWarning.write(warning ?? '')
   }
 
   get memberStatus(): MemberStatus {
@@ -87,24 +59,9 @@ export class SharedStatus {
     this.#values[2] = untilMs
   }
 
-  /** Milliseconds by which the other nodes' clocks are ahead of this node's. */
-  get clockOffsetMs(): number {
-    return this.#values[3]!
-  }
-
-  /** Number of partitions for which the node reaches no majority of the replicas. */
-  get quorumsMissing(): number {
-    return this.#values[4]!
-  }
-
-  /** Whether this node refuses a key of other replicas as too large. */
-  get hasOversizedKeys(): boolean {
-    return this.#values[5]! > 0
-  }
-
   /** Whether every member is alive. False before the first update. */
   get areAllAlive(): boolean {
-    return this.#values[6] === 1
+    return this.#values[3] === 1
   }
 
   /** Updates all values. */
@@ -112,9 +69,6 @@ export class SharedStatus {
     const { members } = node.topology!
     // A single node has no other clock to compare with.
     this.clockCorrectionMs = members.length === 1 ? 0 : node.clockSkew.correctionMs
-    this.#values[3] = node.clockSkew.offsetMs
-    this.#values[4] = quorumsMissing(node.topology!, (nodeId) => node.isAlive(nodeId))
-    this.#values[5] = node.oversized.countPartitions()
-    this.#values[6] = Number(members.every(({ nodeId }) => node.membership.member(nodeId)?.state === 'alive'))
+    this.#values[3] = Number(members.every(({ nodeId }) => node.membership.member(nodeId)?.state === 'alive'))
   }
 }

@@ -1,5 +1,5 @@
 /** The figures of a node, on its node thread: as Prometheus text, as they are now, and over time. */
-import type { StatusSample } from '../../cluster/status.ts'
+import type { NodeFigures, StatusSample } from '../../cluster/status.ts'
 import {
   ClientTotals,
   type CounterMemory,
@@ -12,17 +12,6 @@ import { renderMetrics } from './metric.ts'
 import { allMetrics, type MetricSources, sumOverShards } from './metric-table.ts'
 
 type HostSources = Pick<MetricSources, 'controls' | 'disk' | 'memoryBytesMax' | 'crashes'>
-
-export type NodeFigures = {
-  /** An estimate, see `sunwise_shard_keys`. */
-  readonly keys: number
-  readonly diskBytes: number
-  /** 0 if the file system does not tell. */
-  readonly diskFreeBytes: number
-  /** Resident memory of the process. In an embedded store that includes the application. */
-  readonly memoryBytes: number
-  readonly memoryBytesMax: number
-}
 
 export class NodeMetrics {
   /** The threads that serve clients count in this memory (client-counters.ts). */
@@ -57,7 +46,7 @@ export class NodeMetrics {
     return { clients: this.clientCertificateExpiryMs(), peers: this.member().peers?.certificateExpiryMs }
   }
 
-  figures(): NodeFigures {
+  figures(): Omit<NodeFigures, 'startedMs' | 'dataBytes'> {
     const { controls, disk, memoryBytesMax } = this.#host()
     return {
       keys: sumOverShards('sunwise_shard_keys', controls),

@@ -30,8 +30,6 @@ type Loaded = {
   readonly own: X509Certificate
 }
 
-/** Time before the expiry of a certificate at which warnings start. */
-const expiryWarningMs = 14 * 86_400_000
 const warningIntervalMs = 3_600_000
 
 export class ReloadingCertificate {
@@ -109,7 +107,7 @@ export class ReloadingCertificate {
     const { files, clock } = this.#options
     const expires = this.own.validToDate
     const leftMs = expires.getTime() - clock.epochMs()
-    if (leftMs >= expiryWarningMs) return
+    if (leftMs >= Limits.certificateWarningMs) return
     const when = `${leftMs < 0 ? 'expired' : 'expires'} at ${expires.toISOString()}`
     const advice = `Replace its files: they are read every ${Limits.certificateReloadMs / 1000} s`
     this.#warn('expiry', `The certificate "${files.certificate}" ${when}. ${advice}`)

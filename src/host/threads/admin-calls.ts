@@ -1,4 +1,4 @@
-/** Sends this thread's changes of buckets and users to the node thread, which owns the catalog. */
+/** Sends changes of buckets and users, and requests for status and metrics, to the node thread. */
 import { SunwiseError } from '../../base/errors.ts'
 import type { Callback } from '../../replication/requests.ts'
 import type { AdminRequest, ErrorMessage, FromThread } from './messages.ts'
@@ -23,8 +23,10 @@ export class AdminCalls {
 
   send<Result>(request: AdminRequest, done: Callback<Result>): void {
     if (this.#failure !== undefined) return done(this.#failure, undefined)
-    if (this.#waiting.size >= waitingMax) {
-      const message = `Cannot change buckets or users now: ${waitingMax} changes are in progress; try again`
+    // Every user may poll the status, which must not keep admins from making changes.
+    if (this.#waiting.size >= (request.op === 'status' ? waitingMax / 2 : waitingMax)) {
+      const what = request.op === 'status' ? 'gather the status' : 'change buckets or users'
+      const message = `Cannot ${what} now: ${this.#waiting.size} such requests are in progress; try again`
       return done(new SunwiseError('OVERLOADED', message), undefined)
     }
     const id = this.#nextId++

@@ -103,6 +103,8 @@ export type ServingInit = {
   /** The command that founds a cluster at this node, for messages. */
   readonly initCommand: string
   readonly nodeId: string
+  /** A `SharedText` with the warnings of `/readyz`, one per line. */
+  readonly warnings: SharedArrayBuffer
   readonly limits: ServerLimits
   readonly allowedHosts: readonly string[]
   /** Shared memory of the authenticators. */
@@ -161,6 +163,7 @@ export type AdminRequest = { readonly requester?: Requester | undefined } & (
   | { readonly op: 'deleteBucket'; readonly name: string }
   | { readonly op: 'changeUsers'; readonly change: UserChange }
   | { readonly op: 'metrics' }
+  | { readonly op: 'status'; readonly sinceMs: number | undefined }
 )
 
 export type FromThread =

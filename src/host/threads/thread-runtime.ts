@@ -50,7 +50,7 @@ export class ThreadRuntime {
   readonly #toNode: RequestLink | undefined
   readonly buckets: BucketTable
   readonly users: UserTable
-  readonly #adminCalls: AdminCalls
+  readonly adminCalls: AdminCalls
   readonly readers: ShardReader[]
   readonly #memories: ShardMemory[]
   readonly #blockingReaders: (ShardReader | undefined)[] = []
@@ -75,9 +75,9 @@ export class ThreadRuntime {
     this.#memories = [...init.memories]
     this.readers = init.memories.map((memory) => this.#readerOf(memory, this.readPolicy))
     this.links = new ThreadLinks(init.shards, this.bell, (shard) => this.readers[shard]!.isUp)
-    this.#adminCalls = new AdminCalls(post)
-    this.buckets = new BucketTable(init.buckets, this.#adminCalls)
-    this.users = new UserTable(init, this.#adminCalls)
+    this.adminCalls = new AdminCalls(post)
+    this.buckets = new BucketTable(init.buckets, this.adminCalls)
+    this.users = new UserTable(init, this.adminCalls)
     const { clock, links } = this
     const { member, hashSeed, clusterKey, durability } = init
     // On the node thread the ring buffers belong to the `Node`, which gets all their responses.
@@ -109,7 +109,7 @@ export class ThreadRuntime {
   /** Whether a request of this thread waits for its response. */
   get isWaiting(): boolean {
     const others = (this.#quorums ?? this.#toNode)?.pendingCount ?? 0
-    return this.localShards.pendingCount + others + this.#adminCalls.waitingCount > 0
+    return this.localShards.pendingCount + others + this.adminCalls.waitingCount > 0
   }
 
   /** Handles a response of a shard or of the node thread. */
@@ -124,7 +124,7 @@ export class ThreadRuntime {
    */
   metrics(): Promise<string> {
     this.#metrics ??= new Promise<string>((resolve, reject) =>
-      this.#adminCalls.send<string>({ op: 'metrics' }, (error, text) => (error ? reject(error) : resolve(text!))),
+      this.adminCalls.send<string>({ op: 'metrics' }, (error, text) => (error ? reject(error) : resolve(text!))),
     ).finally(() => {
       this.#metrics = undefined
     })
@@ -142,7 +142,7 @@ export class ThreadRuntime {
   close(error: SunwiseError): void {
     this.localShards.close()
     this.#toNode?.close()
-    this.#adminCalls.fail(error)
+    this.adminCalls.fail(error)
   }
 
   /**
@@ -194,7 +194,7 @@ export class ThreadRuntime {
         this.users.replace(message)
         return true
       case 'adminResponse':
-        this.#adminCalls.settle(message.id, message.error, message.result)
+        this.adminCalls.settle(message.id, message.error, message.result)
         return true
       default:
         return false

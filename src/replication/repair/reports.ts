@@ -1,20 +1,71 @@
 /**
- * Collects the work reports of the members (node-report.ts), so that any node can respond for the
- * whole cluster.
+ * The report in which a node describes itself, and how members collect each other's, so that any of
+ * them can respond for the whole cluster. Times are milliseconds since 1970.
  *
- * Concurrent callers with the same intent and the same nodes share one round of messages. Nodes
- * that do not respond in time are missing from the result.
+ * Concurrent callers with the same request and the same nodes share one round of messages.
  */
+import * as v from 'valibot'
+import { Codec } from '../../base/codec.ts'
+import { flag, hex64, type Infer, maybe, u32, uint } from '../../base/shape.ts'
+import { taskKinds } from '../../cluster/status.ts'
 import type { PeerCalls, SideCalls } from '../replica/peer-calls.ts'
-import { type NodeReport, type ReportIntent, reportCodec, shortened } from './node-report.ts'
+
+const backlogShape = v.object({
+  kind: v.picklist(taskKinds),
+  /** The node that the work is about. Undefined: the whole cluster. */
+  target: maybe(hex64),
+  total: uint,
+  left: uint,
+  /** How much of what is left needs a node that is down. */
+  blocked: uint,
+  waitsFor: v.array(hex64),
+  sinceMs: uint,
+  /** When it last made progress. */
+  progressMs: uint,
+  etaMs: maybe(uint),
+})
+export type Backlog = Infer<typeof backlogShape>
+
+const figures = v.record(v.string(), v.number())
+const text = v.string()
+
+/** What the host adds to a report (host/status/status-monitor.ts). */
+const descriptionShape = v.object({
+  version: text,
+  url: maybe(text),
+  figures,
+  /** The topology still lacks the node's name or its vote. */
+  isStarting: flag,
+  findings: v.array(v.object({ kind: text, detail: text, sinceMs: uint })),
+  samples: maybe(v.array(figures)),
+  events: maybe(v.array(v.object({ atMs: uint, level: text, event: text, node: text, message: text }))),
+})
+export type NodeDescription = Infer<typeof descriptionShape>
+
+const reportShape = v.object({ ...descriptionShape.entries, epoch: u32, backlogs: v.array(backlogShape) })
+export type NodeReport = Infer<typeof reportShape>
+
+const requestShape = v.object({
+  /** Also starts to compare everything that the node holds with the other replicas. */
+  startsRepair: v.optional(flag),
+  /** Asks for the samples and events after this time. */
+  sinceMs: v.optional(uint),
+})
+export type ReportRequest = Infer<typeof requestShape>
+
+export const reportCodec = new Codec(
+  5,
+  v.variant('type', [
+    v.object({ type: v.literal('request'), requestId: u32, request: requestShape }),
+    v.object({ type: v.literal('response'), requestId: u32, report: reportShape }),
+  ]),
+)
 
 export type ReportsOptions = {
   readonly self: string
   readonly calls: Pick<PeerCalls, 'side'>
-  /** Returns the report of this node. */
-  readonly report: () => NodeReport
-  /** Starts a comparison of everything that this node holds with the other replicas. */
-  readonly repair: () => void
+  /** Carries out a request on this node. */
+  readonly report: (request: ReportRequest) => NodeReport
   readonly send: (nodeId: string, bytes: Uint8Array) => void
 }
 
@@ -26,7 +77,7 @@ const responseTimeoutMs = 1000
 export class Reports {
   readonly #options: ReportsOptions
   readonly #calls: SideCalls<NodeReport>
-  /** The callers that wait for each round, by intent and nodes. */
+  /** The callers that wait for each round, by request and nodes. */
   readonly #rounds = new Map<string, ((reports: GatheredReports) => void)[]>()
 
   constructor(options: ReportsOptions) {
@@ -38,14 +89,14 @@ export class Reports {
    * Collects the reports of these nodes, which may include this one. `done` is called once, after
    * about a second at the latest.
    */
-  gather(nodes: readonly string[], intent: ReportIntent, done: (reports: GatheredReports) => void): void {
-    const name = `${intent} ${nodes.join()}`
+  gather(nodes: readonly string[], request: ReportRequest, done: (reports: GatheredReports) => void): void {
+    const name = `${request.startsRepair} ${request.sinceMs} ${nodes.join()}`
     const present = this.#rounds.get(name)
     if (present !== undefined) {
       present.push(done)
       return
     }
-    const { self, repair, report, send } = this.#options
+    const { self, report, send } = this.#options
     const waiting = [done]
     this.#rounds.set(name, waiting)
     const reports = new Map<string, NodeReport>()
@@ -56,11 +107,10 @@ export class Reports {
       this.#rounds.delete(name)
       for (const each of waiting) each(reports)
     }
-    if (intent === 'repair') repair()
-    if (nodes.includes(self)) reports.set(self, report())
+    if (nodes.includes(self)) reports.set(self, report(request))
     for (const nodeId of others) {
       const sendRequest = (requestId: number): void =>
-        send(nodeId, reportCodec.encode({ type: 'request', requestId, intent }))
+        send(nodeId, reportCodec.encode({ type: 'request', requestId, request }))
       this.#calls.request(nodeId, responseTimeoutMs, sendRequest, (_error, response) => {
         if (response !== undefined) reports.set(nodeId, response)
         settle()
@@ -74,8 +124,7 @@ export class Reports {
     if (message === undefined) return
     const { requestId } = message
     if (message.type !== 'request') return this.#calls.receive(from, requestId, message.report)
-    const { repair, report, send } = this.#options
-    if (message.intent === 'repair') repair()
-    send(from, reportCodec.encode({ type: 'response', requestId, report: shortened(report()) }))
+    const { report, send } = this.#options
+    send(from, reportCodec.encode({ type: 'response', requestId, report: report(message.request) }))
   }
 }

@@ -9,7 +9,7 @@
  *   4 moves        cluster/topology/move-messages.ts
  *   5 admission    cluster/membership/admission.ts; from nodes that have not joined yet
  *   6 clock        cluster/clock-skew.ts
- *   7 reports      replication/repair/node-report.ts
+ *   7 reports      replication/repair/reports.ts
  *   8 catchUp      replication/coordinator/catch-up.ts
  *   9 rollback     replication/repair/rollback-check.ts
  *  10 epochs       cluster/topology/epoch-sync.ts

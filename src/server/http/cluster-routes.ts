@@ -131,7 +131,6 @@ function memberChange(intent: MemberIntent, mode: ChangeMode = 'now'): ClusterCh
 
 export const clusterRoutes: readonly Route[] = [
   queryRoute('getCluster', 'cluster', 'Returns the members, and whether data moves'),
-  queryRoute('getNodes', 'nodes', 'Returns the nodes, and whether they are alive'),
   queryRoute('getRing', 'ring', 'Returns the replicas of every partition'),
   explainKey,
   queryRoute('getClusterPlan', 'plan', 'Returns the staged changes, what they move, and their risks'),
@@ -208,16 +207,15 @@ export const clusterRoutes: readonly Route[] = [
     optional: ['nodeId'],
     changeOf: ({ nodeId }) => ({ type: 'clear', nodeId }),
   }),
-  queryRoute('getTasks', 'tasks', 'Returns the long-running work of all nodes'),
-  queryRoute('getTransfers', 'transfers', 'Returns the partitions and writes in transfer between nodes'),
-  queryRoute('getRepair', 'repair', 'Returns how far replicas differ, the worst first'),
   {
     operationId: 'repair',
     method: 'POST',
     path: '/v1/repair',
     access: 'admin',
     summary: 'Compares all replicas now',
-    responses: { 200: jsonResponse('The comparison has started', documents.repair) },
+    responses: {
+      200: jsonResponse('The comparison has started. `/v1/status` lists it until it ends', documents.repair),
+    },
     errors,
     handle: (request) => clusterOf(request).change({ type: 'repair' }, request.requester, responding(request)),
   },

@@ -1,5 +1,6 @@
 /** The schemas of the documents about the cluster. */
-import { integer, named, object, text } from './schemas.ts'
+import { healthLevels, taskKinds } from '../../cluster/status.ts'
+import { integer, listOf, named, type ObjectSchema, object, type Schema, text } from './schemas.ts'
 
 const node = object({
   nodeId: text,
@@ -19,21 +20,6 @@ const integerOrNull = { type: ['integer', 'null'] }
 const objects = { type: 'array', items: { type: 'object' } }
 const nodeIds = { type: 'array', items: text }
 const blocked = object({ partitions: integer, nodes: nodeIds, why: text }, ['partitions', 'nodes', 'why'])
-const task = object(
-  {
-    task: { enum: ['moves', 'repair', 'resync', 'hints', 'leftOver'] },
-    about: text,
-    unit: text,
-    done: integer,
-    total: integer,
-    left: integer,
-    beganMs: integer,
-    ratePerSecond: { type: ['number', 'null'] },
-    etaMs: integerOrNull,
-    waitsOn: { type: 'array', items: object({ nodeId: text, name: text, why: text }, ['nodeId', 'why']) },
-  },
-  ['task', 'about', 'unit', 'left', 'waitsOn'],
-)
 
 const cluster = named(
   'Cluster',
@@ -55,8 +41,6 @@ const cluster = named(
     ['clusterId', 'epoch', 'nodeId', 'isAtRest', 'voters', 'members'],
   ),
 )
-
-const nodes = named('Nodes', object({ epoch: integer, nodes: { type: 'array', items: node } }, ['epoch', 'nodes']))
 
 const ring = named(
   'Ring',
@@ -101,36 +85,32 @@ const plan = named(
   ),
 )
 
-const tasks = named(
-  'Tasks',
-  object({ epoch: integer, silent: nodeIds, tasks: { type: 'array', items: task } }, ['epoch', 'silent', 'tasks']),
-)
+const repair = object({ epoch: integer, silent: nodeIds }, ['epoch', 'silent'])
 
-const transfers = named(
-  'Transfers',
-  object({ epoch: integer, silent: nodeIds, stage: text, transfers: objects, hints: objects, leftOver: objects }, [
-    'epoch',
-    'silent',
-    'transfers',
-  ]),
-)
+/** Returns the schema of a list of objects. `required` are all fields but the `optional` ones. */
+function rows(required: ObjectSchema['properties'], optional: ObjectSchema['properties']): Schema {
+  return listOf(object({ ...required, ...optional }, Object.keys(required)))
+}
 
-const repair = named(
-  'Repair',
-  object(
-    {
-      epoch: integer,
-      silent: nodeIds,
-      pairs: { type: 'object', additionalProperties: integer },
-      resyncing: integer,
-      oldestEqualMs: integerOrNull,
-      run: { type: ['object', 'null'] },
-      worst: objects,
-    },
-    ['epoch', 'silent', 'pairs'],
+/** cluster/status.ts explains the fields. */
+const statusFields = {
+  atMs: integer,
+  node: text,
+  epoch: integer,
+  health: { enum: healthLevels },
+  summary: text,
+  problems: rows({ kind: text, severity: text, sinceMs: integer, message: text, advice: text }, { node: text }),
+  tasks: rows(
+    { kind: { enum: taskKinds }, about: text, done: integer, total: integer, unit: text, waitsOn: listOf(text) },
+    { sinceMs: integer, etaMs: integer },
   ),
-)
+  nodes: rows(
+    { name: text, nodeId: text, state: text, liveness: { enum: ['up', 'down'] }, sinceMs: integer, zone: text },
+    { problems: listOf(text), version: text, url: text, samples: objects, events: objects },
+  ),
+}
+const status = named('Status', object(statusFields, Object.keys(statusFields)))
 
 const changed = { anyOf: [object({ epoch: integer, clusterId: text, blocked }, ['epoch']), plan] }
 
-export const documents = { cluster, nodes, ring, explanation, plan, tasks, transfers, repair, changed }
+export const documents = { cluster, ring, explanation, plan, status, repair, changed }

@@ -42,6 +42,7 @@ export type FrontOptions = RequestServices & {
 /** The shared state of one server's requests. */
 export class Front {
   readonly health: HealthSource
+  readonly status: RequestServices['status']
   readonly metrics: () => Promise<string>
   readonly version: string
   readonly nodeId: string
@@ -73,6 +74,7 @@ export class Front {
   constructor(options: FrontOptions, listener: Listener) {
     this.listener = listener
     this.health = options.health
+    this.status = options.status
     this.metrics = options.metrics
     this.version = options.version
     this.nodeId = options.nodeId

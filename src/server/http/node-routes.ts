@@ -1,8 +1,9 @@
 /** Information about the node itself: its health, metrics, version and limits. */
 import { Limits } from '../../config.ts'
+import { documents } from './cluster-schemas.ts'
 import type { NodeRequest } from './node-request.ts'
 import { pipelineDepthMax } from './pipeline.ts'
-import { jsonResponse, type Route, respondWith } from './route.ts'
+import { jsonResponse, type Route, responding, respondWith } from './route.ts'
 import { flag, integer, listOf, named, object, text } from './schemas.ts'
 
 const health = named('Health', object({ ok: flag, reasons: listOf(text), warnings: listOf(text) }, ['ok', 'reasons']))
@@ -53,6 +54,17 @@ export const nodeRoutes: readonly Route[] = [
       const headers = ['Keep-Alive', `pipeline=${pipelineDepthMax}`]
       respondWithHealth(request, reasonsNotReady(request), request.front.health.readyWarnings?.(), headers)
     },
+  },
+  {
+    operationId: 'getStatus',
+    method: 'GET',
+    path: '/v1/status',
+    access: 'monitor',
+    summary: 'Returns the health, problems, tasks and figures of all nodes',
+    query: ['since'],
+    responses: { 200: jsonResponse('The status, as this node sees it', documents.status) },
+    errors: ['OVERLOADED'],
+    handle: (request, { query }) => request.front.status(query.sinceMs, request.requester, responding(request)),
   },
   {
     operationId: 'getMetrics',

@@ -33,6 +33,7 @@ export type QueryName =
   | 'limit'
   | 'cursor'
   | 'values'
+  | 'since'
 
 /** The parameters of one request. Missing ones are undefined, or false for flags. */
 export type Query = {
@@ -51,6 +52,7 @@ export type Query = {
   limit: number | undefined
   cursor: Uint8Array | undefined
   values: boolean
+  sinceMs: number | undefined
 }
 
 function emptyQuery(): Query {
@@ -69,6 +71,7 @@ function emptyQuery(): Query {
     limit: undefined,
     cursor: undefined,
     values: false,
+    sinceMs: undefined,
   }
 }
 
@@ -285,6 +288,13 @@ export const queryParameters: Readonly<Record<QueryName, Parameter>> = {
     schema: { const: '1', description: 'Also returns values, etags and contexts' },
     assign(query, text, name) {
       query.values = flagOf(name, text)
+    },
+  },
+  since: {
+    schema: { type: 'integer', description: 'Adds the samples and events after this time, in milliseconds since 1970' },
+    assign(query, text, name) {
+      if (!/^\d{1,15}$/.test(text)) refuse('BAD_REQUEST', name, text, 'milliseconds since 1970')
+      query.sinceMs = Number(text)
     },
   },
 }

@@ -37,8 +37,6 @@ export type DiskReserveOptions = {
   readonly report: (error: SunwiseError) => void
 }
 
-/** Warning in the readiness response while the disk is full. */
-export const diskFullWarning = 'the disk is full: writes that add data are refused'
 /** Name of the reserve in the data directory. */
 export const reservePath = 'reserve'
 const sectorBytes = 4096

@@ -4,7 +4,6 @@ import { test } from 'node:test'
 import {
   beginMoves,
   blockedMovesOf,
-  MoveMonitor,
   type MoveProgress,
   missingOf,
   movesLeft,
@@ -14,7 +13,7 @@ import {
 } from '../../../src/cluster/topology/moves.ts'
 import type { PartitionState, Stage, Topology } from '../../../src/cluster/topology/topology.ts'
 import { changeMembers } from '../../../src/cluster/topology/transitions.ts'
-import { clusterOf, idOf, joinOf, nextMove, settled, stepped } from './topology-fixture.ts'
+import { clusterOf, idOf, joinOf, nextMove, stepped } from './topology-fixture.ts'
 
 function movingAt(stage: Stage): Topology {
   const planned = stepped(clusterOf(3), (before) => changeMembers(before, [joinOf(3)]))
@@ -71,31 +70,6 @@ test('blockedMovesOf() lists the down nodes that block moves, and suggests a rem
     new RegExp(`${idOf(1)} and ${idOf(2)} are down.*start them, or .*cluster remove NODE --force`),
   )
   assert.equal(blockedMovesOf(clusterOf(4), without(1, 2)), undefined, 'A cluster without moves is not blocked')
-})
-
-test('MoveMonitor tracks the progress of moves since they were planned', () => {
-  const watch = new MoveMonitor()
-  const planned = stepped(clusterOf(3, 64), (before) => changeMembers(before, [joinOf(3)]))
-  watch.adopt(planned, 1000)
-  const total = movesLeft(planned)
-  assert.deepEqual([watch.total, watch.left, watch.beganMs], [total, total, 1000])
-  const seen: number[] = []
-  const end = settled(
-    planned,
-    (topology) => {
-      watch.adopt(topology, 2000)
-      seen.push(watch.total - watch.left)
-    },
-    16,
-  )
-  assert.deepEqual(
-    seen,
-    seen.toSorted((a, b) => a - b),
-  )
-  assert.deepEqual([watch.total, watch.left, watch.beganMs], [total, 0, 1000])
-  const again = stepped(end, (before) => changeMembers(before, [joinOf(4)]))
-  watch.adopt(again, 3000)
-  assert.deepEqual([watch.total, watch.beganMs], [movesLeft(again), 3000])
 })
 
 const moving = (stage: PartitionState['stage']): PartitionState => ({

@@ -306,7 +306,9 @@ test('A member cut off from the others stays ready and warns that some keys are 
   }
   await until('both are connected', async () => (await warnings()) === undefined)
   peers.cut.add('beyond:1')
-  await until('it is reported', async () => /too few of the other nodes respond/.test((await warnings())?.[0] ?? ''))
+  await until('it is reported', async () =>
+    /cannot reach .*, so reads and writes at a quorum fail/.test((await warnings())?.[0] ?? ''),
+  )
   peers.cut.clear()
   await until('all is well again', async () => (await warnings()) === undefined)
 })
@@ -648,7 +650,7 @@ test('Nodes join by themselves, serve every key and share all buckets (slow)', a
     new Set(servers.map((server) => server.nodeId)),
   )
   assert.ok(voters.length > 0)
-  assert.equal((await reported('/v1/nodes')).nodes.length, 3)
+  assert.equal((await reported('/v1/status')).nodes.length, 3)
   assert.equal((await reported('/v1/ring')).partitions.length, 1024)
   const explained = await reported('/v1/explain/shared/key')
   assert.deepEqual([explained.read.needed, explained.read.replicas.length], [2, 3])

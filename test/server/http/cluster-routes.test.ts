@@ -26,29 +26,34 @@ test('Cluster routes query the node, and return 409 on a standalone node', async
   const cluster = new DoorDouble()
   await using harness = await Harness.start({ cluster })
   assert.equal((await harness.json('GET', '/v1/cluster'))['requested'], 1)
-  await harness.json('GET', '/v1/nodes')
   await harness.json('GET', '/v1/ring')
   await harness.json('GET', '/v1/explain/default/a%2Fb/c')
-  assert.deepEqual(cluster.requested.slice(0, 3), [{ about: 'cluster' }, { about: 'nodes' }, { about: 'ring' }])
-  const { key, ...target } = cluster.requested[3] as { key: Uint8Array; about: string; bucketId: number }
+  assert.deepEqual(cluster.requested.slice(0, 2), [{ about: 'cluster' }, { about: 'ring' }])
+  const { key, ...target } = cluster.requested[2] as { key: Uint8Array; about: string; bucketId: number }
   assert.deepEqual(target, { about: 'key', bucketId: harness.buckets.find('default')!.id })
   assert.equal(Buffer.from(key).toString(), 'a/b/c')
   assert.equal((await harness.call('GET', '/v1/explain/none/key')).status, 404)
   await using alone = await Harness.start()
-  for (const path of ['/v1/cluster', '/v1/nodes', '/v1/ring', '/v1/tasks', '/v1/explain/default/key']) {
+  for (const path of ['/v1/cluster', '/v1/ring', '/v1/explain/default/key']) {
     const response = await alone.call('GET', path)
     assert.equal(response.status, 409)
     assert.match(response.body.toString(), /--peer/)
   }
 })
 
-test('Work routes query the node, and POST /v1/repair needs no body', async () => {
+test('The plan route queries the node, and POST /v1/repair needs no body', async () => {
   const cluster = new DoorDouble()
   await using harness = await Harness.start({ cluster })
-  for (const path of ['/v1/cluster/plan', '/v1/tasks', '/v1/transfers', '/v1/repair']) await harness.json('GET', path)
+  await harness.json('GET', '/v1/cluster/plan')
   assert.equal((await harness.call('POST', '/v1/repair')).status, 200)
-  const requested = ['plan', 'tasks', 'transfers', 'repair'].map((about) => ({ about }))
-  assert.deepEqual(cluster.requested, [...requested, { type: 'repair' }])
+  assert.deepEqual(cluster.requested, [{ about: 'plan' }, { type: 'repair' }])
+})
+
+test('GET /v1/status works without a cluster, and takes only a time as `since`', async () => {
+  await using harness = await Harness.start()
+  assert.equal((await harness.json('GET', '/v1/status?since=17'))['atMs'], 17)
+  for (const since of ['', '-1', '1.5', '9'.repeat(16)])
+    assert.equal((await harness.call('GET', `/v1/status?since=${since}`)).status, 400)
 })
 
 test('Cluster changes are validated before the node is queried', async () => {

@@ -51,6 +51,8 @@ export function limitsFor(valueBytesMax: number): ServerLimits {
   return serverLimitsOf({ memoryBytes: 2 ** 30, shards: 1, valueBytesMax })
 }
 
+const emptyStatus = { node: 'n1', epoch: 0, health: 'ok', problems: [], tasks: [], nodes: [] } as const
+
 export class Harness {
   readonly coordinator = new FakeCoordinator()
   readonly buckets = new FakeBuckets()
@@ -83,6 +85,7 @@ export class Harness {
       logger: plainLogger((message) => this.logged.push(message)),
       requestIdPrefix: 'test-',
       health: { liveProblems: () => this.live, readyProblems: () => this.ready, readyWarnings: () => this.warnings },
+      status: (sinceMs, { name }, done) => done(undefined, { ...emptyStatus, atMs: sinceMs ?? 0, summary: name }),
       metrics: async () => 'metric 1\n',
       version: '1.2.3',
       nodeId: 'n1',

@@ -298,7 +298,7 @@ test('Regression: repair for ever. After many incarnations, replicas converge an
     'No repairs',
   )
   for (const { node } of sim.nodes) {
-    const states = node.repairStatus().map(({ state, equalAsOfMs }) => [state, equalAsOfMs! > 0])
+    const states = node.backlogs.repairStatus().map(({ state, equalAsOfMs }) => [state, equalAsOfMs! > 0])
     assert.ok(states.length >= 6 && states.every(([state, isProved]) => state === 'equal' && isProved))
   }
 })
@@ -393,7 +393,9 @@ test('Regression: a repair run includes a node that has only just started', () =
   start(client, late!)
   const nodes = sim.nodes.map(({ nodeId }) => nodeId)
   let reports = 0
-  requested!.act(({ reports: reported }) => reported.gather(nodes, 'repair', ({ size }) => (reports = size)))
+  requested!.act(({ reports: reported }) =>
+    reported.gather(nodes, { startsRepair: true }, ({ size }) => (reports = size)),
+  )
   assert.ok(
     sim.passUntil(() => reports === nodes.length, 2000),
     'Every node sends a report',
@@ -403,7 +405,7 @@ test('Regression: a repair run includes a node that has only just started', () =
     replicaManager.hasScanned && repairs.dirtyCount === 0
   assert.ok(sim.passUntil(() => sim.nodes.every(({ node }) => isThrough(node)), 60_000))
   for (const { name, node } of sim.nodes) {
-    const statuses = node.repairStatus()
+    const statuses = node.backlogs.repairStatus()
     assert.ok(statuses.length >= 30, name)
     assert.ok(
       statuses.every(({ state, equalAsOfMs = 0 }) => state === 'equal' && equalAsOfMs > 0),
@@ -424,7 +426,7 @@ test('Regression: hint storm. Hints are handed over slowly, and exchanges repair
   assert.ok(kept > 50 && dropped > 50, `${kept} kept, ${dropped} dropped`)
   assert.ok(sumOf(client, ({ hints }) => hints.bytes) <= 2 * 60_000)
   assert.ok(sumOf(client, ({ repairs }) => repairs.dirtyCount) > 0)
-  const dirty = sim.nodes[0]!.node.repairStatus().filter(({ peer }) => peer === sleeper.nodeId)
+  const dirty = sim.nodes[0]!.node.backlogs.repairStatus().filter(({ peer }) => peer === sleeper.nodeId)
   assert.ok(dirty.some(({ state }) => state === 'dirty'))
   const most = watchHintsTo(client, sleeper)
   start(client, sleeper)

@@ -120,7 +120,7 @@ export class RepairCostFixture {
     const nowMs = this.#sim.nodes[0]!.clock.epochMs()
     const isThrough = (): boolean =>
       this.#sim.nodes.every(({ node }) => {
-        const statuses = node.repairStatus()
+        const statuses = node.backlogs.repairStatus()
         return statuses.length >= tags && statuses.every(({ equalAsOfMs = 0 }) => equalAsOfMs > nowMs)
       })
     assert.ok(this.#sim.passUntil(isThrough, roundMsMax), 'The replicas become equal')

@@ -117,7 +117,9 @@ export class SimClient {
       if (repaired === before) return
       before = repaired
       const targets = up().map(({ node }) => {
-        const pairs = node.repairStatus().filter(({ partition }) => node.replicaManager.isTouched(partition)).length
+        const pairs = node.backlogs
+          .repairStatus()
+          .filter(({ partition }) => node.replicaManager.isTouched(partition)).length
         return node.exchanges.ended - node.exchanges.partial + 2 * pairs
       })
       const isThrough = (): boolean =>

@@ -1,0 +1,163 @@
+/** Finds the problems of a member and of its cluster, and collects the reports for the status. */
+import { SunwiseError } from '../../base/errors.ts'
+import { quorumsMissing } from '../../cluster/topology/replica-sets.ts'
+import type { Topology, TopologyMember } from '../../cluster/topology/topology.ts'
+import type { Clock } from '../../env.ts'
+import type { Node } from '../../node.ts'
+import type { GatheredReports, NodeReport } from '../../replication/repair/reports.ts'
+import { type DatedFinding, dated, type Finding, listOf } from '../status/problems.ts'
+import type { ClusterView } from '../status/status-document.ts'
+import type { MemberView } from '../status/status-monitor.ts'
+import { partitionCountsOf } from './cluster-report.ts'
+import type { MemberSettings } from './member-lifecycle.ts'
+import type { MemberStatus } from './shared-status.ts'
+
+export type MemberObserverOptions = {
+  readonly wanted: Pick<MemberSettings, 'name'>
+  readonly nodeId: string
+  readonly clock: Clock
+  readonly address: () => string | undefined
+  /** Returns undefined until the node may show its cluster to clients. */
+  readonly node: () => Node | undefined
+  readonly memberStatus: () => MemberStatus
+  readonly waitsFor: () => string
+}
+
+/** How often, and from how many members, reports are collected in case they go down. */
+const refresh = { intervalMs: 10_000, members: 4 }
+/** A node that misses two requests within this time has been down since the first. */
+const continuityMs = 5_000
+
+export class MemberObserver implements MemberView {
+  readonly #options: MemberObserverOptions
+  readonly clock: Clock
+  /** The latest report of each member, oldest first. */
+  readonly #lastReports = new Map<string, NodeReport>()
+  #nextRefreshMs = 0
+  #shown: { readonly atMs: number; readonly findings: readonly DatedFinding[] } = { atMs: 0, findings: [] }
+
+  constructor(options: MemberObserverOptions) {
+    this.#options = options
+    this.clock = options.clock
+  }
+
+  get #own(): TopologyMember | undefined {
+    return this.#options.node()?.topology?.members.find(({ nodeId }) => nodeId === this.#options.nodeId)
+  }
+
+  get name(): string {
+    return this.#own?.name ?? this.#options.wanted.name ?? this.#options.nodeId
+  }
+
+  get address(): string | undefined {
+    return this.#options.address()
+  }
+
+  get isStarting(): boolean {
+    const own = this.#own
+    const isRegistered = own?.acceptor !== undefined && own.name === (this.#options.wanted.name ?? own.name)
+    return own !== undefined && (!isRegistered || this.#options.memberStatus() !== 'member')
+  }
+
+  findings(): readonly Finding[] {
+    const node = this.#options.node()
+    const memberStatus = this.#options.memberStatus()
+    const { name } = this
+    if (memberStatus === 'removed') return [{ kind: 'removed', node: name }]
+    if (node === undefined || this.#own === undefined)
+      return [{ kind: 'waiting', node: name, detail: `it is ${this.#options.waitsFor()}` }]
+    const own: readonly (Finding | false)[] = [
+      node.oversized.countPartitions() > 0 && { kind: 'keyTooLarge', node: name },
+      node.clockSkew.isSkewed && { kind: 'clock', node: name, detail: offsetText(node.clockSkew.offsetMs) },
+    ]
+    // A node that has just started has not heard from the others yet.
+    const ofCluster = memberStatus === 'member' ? this.#clusterFindings(node, (nodeId) => node.isAlive(nodeId)) : []
+    return [...own.filter((finding) => finding !== false), ...ofCluster]
+  }
+
+  tick(): void {
+    const node = this.#options.node()
+    if (node === undefined || this.clock.monotonicMs() < this.#nextRefreshMs) return
+    const members = new Set(node.topology!.members.map(({ nodeId }) => nodeId))
+    for (const nodeId of this.#lastReports.keys()) if (!members.has(nodeId)) this.#lastReports.delete(nodeId)
+    const unknown = [...members].filter((nodeId) => !this.#lastReports.has(nodeId))
+    const oldest = [...unknown, ...this.#lastReports.keys()].filter((nodeId) => node.isAlive(nodeId))
+    this.#nextRefreshMs = this.clock.monotonicMs() + refresh.intervalMs
+    node.reports.gather(oldest.slice(0, refresh.members), {}, (reports) => this.#remember(reports))
+  }
+
+  async gather(
+    sinceMs: number | undefined,
+    known: readonly DatedFinding[],
+    alone: () => ClusterView,
+  ): Promise<ClusterView> {
+    const node = this.#options.node()
+    if (node === undefined) return alone()
+    // The members as of the request: one that joins meanwhile was not asked, and is not down.
+    const topology = node.topology!
+    const { members, partitions, epoch, staged } = topology
+    const reports = await gatherAt(node, sinceMs)
+    this.#remember(reports)
+    const atMs = this.clock.epochMs()
+    const earlier = atMs - this.#shown.atMs < continuityMs ? [...known, ...this.#shown.findings] : known
+    const findings = dated(
+      this.#clusterFindings(node, (nodeId) => reports.has(nodeId), topology),
+      earlier,
+      atMs,
+    )
+    this.#shown = { atMs, findings }
+    const held = partitionCountsOf(topology)
+    const nodes = members.map(({ nodeId, name = nodeId, state, address, zone }) => {
+      const [report, lastReport] = [reports.get(nodeId), this.#lastReports.get(nodeId)]
+      return { name, nodeId, state, address, zone, partitions: held.get(nodeId) ?? 0, report, lastReport }
+    })
+    const moving = partitions.filter(({ old, new: added }) => added !== old)
+    return {
+      node: this.name,
+      epoch,
+      nodes: members.some(({ nodeId }) => nodeId === this.#options.nodeId) ? nodes : [...nodes, ...alone().nodes],
+      findings,
+      receivers: new Set(moving.flatMap(({ old, new: added }) => added.filter((nodeId) => !old.includes(nodeId)))),
+      planned: staged.length,
+    }
+  }
+
+  #remember(reports: GatheredReports): void {
+    for (const [nodeId, report] of reports) {
+      this.#lastReports.delete(nodeId)
+      this.#lastReports.set(nodeId, { ...report, samples: undefined, events: undefined })
+    }
+  }
+
+  #clusterFindings(node: Node, isUp: (nodeId: string) => boolean, topology: Topology = node.topology!): Finding[] {
+    const down = topology.members.flatMap(({ nodeId, name = nodeId }) => (isUp(nodeId) ? [] : name))
+    const missing = down.length === 0 ? 0 : quorumsMissing(topology, isUp)
+    const keys =
+      missing === topology.partitions.length ? 'all keys' : `${missing} of ${topology.partitions.length} partitions`
+    const barred = node.barredVoters
+    const findings: readonly (Finding | false)[] = [
+      missing > 0 && {
+        kind: 'noQuorum',
+        detail: `${this.name} cannot reach ${listOf(down)}, so reads and writes at a quorum fail for ${keys}`,
+      },
+      barred !== undefined && { kind: 'barred', detail: barred.why },
+      ...down.map((name) => ({ kind: 'down', node: name }) as const),
+    ]
+    return findings.filter((finding) => finding !== false)
+  }
+}
+
+/** Rejects if the node stops meanwhile, because its requests then never time out. */
+function gatherAt(node: Node, sinceMs: number | undefined): Promise<GatheredReports> {
+  const { promise, resolve, reject } = Promise.withResolvers<GatheredReports>()
+  const stopped = (): void => reject(new SunwiseError('NOT_READY', 'Cannot gather the status: the node is stopping'))
+  const timer = setTimeout(stopped, continuityMs).unref()
+  node.gather({ sinceMs }, resolve)
+  return promise.finally(() => clearTimeout(timer))
+}
+
+/** `offsetMs`: how far the clocks of the other nodes are ahead. */
+function offsetText(offsetMs: number): string {
+  const seconds = Math.abs(offsetMs) / 1000
+  return `${seconds < 10 ? seconds.toFixed(1) : Math.round(seconds)} s ${offsetMs < 0 ? 'ahead of' : 'behind'}`
+}

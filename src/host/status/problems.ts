@@ -1,0 +1,122 @@
+/** The words for everything that can be wrong. The status, `/readyz` and the log all use them. */
+import type { Problem } from '../../cluster/status.ts'
+
+type Wording = {
+  readonly severity: Problem['severity']
+  /** `who` lists the nodes, and `are` is "is" or "are". */
+  readonly message: (words: { readonly who: string; readonly are: string; readonly detail: string }) => string
+  /** Default: the detail of the finding. */
+  readonly advice?: string
+}
+
+const removeLost = 'Remove a node that will not come back: sunwise cluster remove NODE'
+
+/** Causes come before their effects, because the summary names the first problem. */
+const wordings = {
+  waiting: { severity: 'critical', message: ({ who }) => `${who} is not yet a member of a cluster` },
+  noQuorum: {
+    severity: 'critical',
+    message: ({ detail }) => detail,
+    advice: `Start the missing nodes, or check the network. ${removeLost} --force`,
+  },
+  diskFull: {
+    severity: 'critical',
+    message: ({ who }) => `the disk is full on ${who}`,
+    advice: 'Free some space, or delete data. Until then, writes that add data are refused there',
+  },
+  memoryFull: {
+    severity: 'critical',
+    message: ({ who }) => `memory is used up on ${who}`,
+    advice: 'Restart with more --memory. Until then, writes that add data are refused there',
+  },
+  certificateExpired: {
+    severity: 'critical',
+    message: ({ who, detail }) => `a certificate of ${who} expired at ${detail}`,
+    advice: 'Replace its files. No restart is needed',
+  },
+  barred: { severity: 'warning', message: () => 'barred voters keep the cluster from changing' },
+  down: {
+    severity: 'warning',
+    message: ({ who, are }) => `${who} ${are} down`,
+    advice: `Check the process and the network. ${removeLost}`,
+  },
+  damage: {
+    severity: 'warning',
+    message: ({ who }) => `tables are damaged on ${who}`,
+    advice: 'Check the disk. A cluster repairs them from other replicas. On a single node, restore a backup',
+  },
+  keyTooLarge: {
+    severity: 'warning',
+    message: ({ who }) => `${who} cannot store a key that other nodes hold`,
+    advice: 'Restart with a --value-max as high as theirs',
+  },
+  clock: {
+    severity: 'warning',
+    message: ({ who, detail }) => `the clock of ${who} is ${detail} the others`,
+    advice:
+      'Correct it. Until then, other replicas stamp its writes that expire or go to an lww bucket. ' +
+      'Such a write fails if none of them has a correct clock',
+  },
+  certificateExpires: {
+    severity: 'warning',
+    message: ({ who, detail }) => `a certificate of ${who} expires at ${detail}`,
+    advice: 'Replace its files. No restart is needed',
+  },
+  removed: {
+    severity: 'warning',
+    message: ({ who }) => `${who} is no longer a member of its cluster`,
+    advice: 'Send clients to other nodes, and stop it',
+  },
+  stalled: {
+    severity: 'warning',
+    message: ({ detail }) => detail,
+    advice: 'The work continues by itself once the cause is gone. The logs of these nodes say more',
+  },
+} as const satisfies Readonly<Record<string, Wording>>
+
+export type ProblemKind = keyof typeof wordings
+const kinds: readonly string[] = Object.keys(wordings)
+
+/** A problem before it is put into words. `node` is a name, and is left out for the whole cluster. */
+export type Finding = { readonly kind: ProblemKind; readonly node?: string | undefined; readonly detail?: string }
+export type DatedFinding = Finding & { readonly sinceMs: number }
+
+export function isProblemKind(kind: string): kind is ProblemKind {
+  return kinds.includes(kind)
+}
+
+export function isSameProblem(a: Finding, b: Finding): boolean {
+  return a.kind === b.kind && a.node === b.node
+}
+
+/** Dates each finding to its earliest entry in `known`, or to now. */
+export function dated(found: readonly Finding[], known: readonly DatedFinding[], nowMs: number): DatedFinding[] {
+  return found.map((finding) => {
+    const earlier = known.filter((other) => isSameProblem(finding, other))
+    return { ...finding, sinceMs: Math.min(nowMs, ...earlier.map(({ sinceMs }) => sinceMs)) }
+  })
+}
+
+export function worstFirst(findings: readonly DatedFinding[]): DatedFinding[] {
+  return findings.toSorted((a, b) => kinds.indexOf(a.kind) - kinds.indexOf(b.kind) || a.sinceMs - b.sinceMs)
+}
+
+/** Puts a finding into words. `names` are all nodes that have the same problem. */
+export function problemOf({ kind, node, detail = '', sinceMs }: DatedFinding, names = [node ?? '']): Problem {
+  const { severity, message, advice = detail }: Wording = wordings[kind]
+  const words = { who: listOf(names), are: names.length === 1 ? 'is' : 'are', detail }
+  return { kind, severity, node, sinceMs, message: message(words), advice: capitalized(advice) }
+}
+
+const namesMax = 5
+
+/** Returns "a", "a and b", or "a, b and c". Counts the names that are too many. */
+export function listOf(names: readonly string[]): string {
+  const shown =
+    names.length > namesMax ? [...names.slice(0, namesMax - 1), `${names.length - namesMax + 1} more`] : names
+  return shown.length < 2 ? shown.join('') : `${shown.slice(0, -1).join(', ')} and ${shown.at(-1)}`
+}
+
+function capitalized(text: string): string {
+  return text.charAt(0).toUpperCase() + text.slice(1)
+}

@@ -1,0 +1,197 @@
+/**
+ * Watches a node from its node thread. It is the one detector of problems: the status, the warnings
+ * of `/readyz` and the log all show what it finds.
+ */
+import { hostname } from 'node:os'
+import { isForAdmins } from '../../base/events.ts'
+import { SharedText } from '../../base/shared-text.ts'
+import type { ClusterStatus, NodeFigures, Problem } from '../../cluster/status.ts'
+import type { Requester } from '../../cluster/topology/requester.ts'
+import { Limits } from '../../config.ts'
+import type { Clock } from '../../env.ts'
+import type { NodeDescription } from '../../replication/repair/reports.ts'
+import { ControlWord, type ShardMemory, WriteRefusal } from '../../storage/shard-memory.ts'
+import type { EventLog } from '../event-log.ts'
+import { sumOverShards } from '../metrics/metric-table.ts'
+import type { NodeMetrics } from '../metrics/node-metrics.ts'
+import { HostClock } from '../os/clock.ts'
+import { version } from '../version.ts'
+import {
+  type DatedFinding,
+  dated,
+  type Finding,
+  isSameProblem,
+  type ProblemKind,
+  problemOf,
+  worstFirst,
+} from './problems.ts'
+import { type ClusterView, statusDocument } from './status-document.ts'
+
+export type StatusMonitorOptions = {
+  readonly nodeId: string
+  readonly memories: () => readonly ShardMemory[]
+  readonly metrics: Pick<NodeMetrics, 'figures' | 'samples' | 'certificateExpiryMs'>
+  readonly logger: Pick<EventLog, 'emit' | 'node' | 'recentEvents'>
+}
+
+/** What a cluster member adds to the status (member/member-observer.ts). */
+export type MemberView = {
+  readonly name: string
+  readonly address: string | undefined
+  /** Corrected if the clock of this machine is far off, so that all nodes give the same times. */
+  readonly clock: Clock
+  readonly isStarting: boolean
+  /** Returns the problems of this node and of its cluster. */
+  findings(): readonly Finding[]
+  tick(): void
+  /** `known` are the current problems. `alone` is the view of this node without a cluster. */
+  gather(sinceMs: number | undefined, known: readonly DatedFinding[], alone: () => ClusterView): Promise<ClusterView>
+}
+
+/** `/readyz` has reasons for these, or they are not about this node. Other code logs them. */
+const unwarned: readonly ProblemKind[] = ['waiting', 'removed', 'down']
+/** The code that meets these problems logs them, with more detail. */
+const unlogged: readonly ProblemKind[] = [...unwarned, 'diskFull', 'damage', 'certificateExpires', 'certificateExpired']
+const warningsBytesMax = 4096
+
+export class StatusMonitor {
+  readonly #options: StatusMonitorOptions
+  readonly #hostClock = new HostClock()
+  readonly #startedMs = this.#hostClock.monotonicMs()
+  readonly #hostName = hostname()
+  /** A `SharedText` with the warnings of `/readyz`, one per line. */
+  readonly warnings = new SharedArrayBuffer(warningsBytesMax)
+  readonly #sharedWarnings = new SharedText(this.warnings, 0)
+  #findings: readonly DatedFinding[] = []
+  /** Set on a cluster member. */
+  member: MemberView | undefined
+  /** Set if the node serves HTTP. */
+  http: { readonly scheme: string; readonly host: string; readonly port: number } | undefined
+
+  constructor(options: StatusMonitorOptions) {
+    this.#options = options
+  }
+
+  get #name(): string {
+    const { logger, nodeId } = this.#options
+    return this.member?.name ?? (logger.node === nodeId ? undefined : logger.node) ?? this.#hostName
+  }
+
+  get #nowMs(): number {
+    return (this.member?.clock ?? this.#hostClock).epochMs()
+  }
+
+  /** Must be called regularly. */
+  tick(): void {
+    this.#detect()
+    this.member?.tick()
+  }
+
+  /** Describes this node. With `sinceMs`, adds its samples and events after that time. */
+  describe(sinceMs: number | undefined): NodeDescription {
+    this.#detect()
+    const controls = this.#controls()
+    const bytesOf = (word: number): number =>
+      1024 * controls.reduce((sum, control) => sum + (Atomics.load(control, word) >>> 0), 0)
+    const figures: NodeFigures = {
+      ...this.#options.metrics.figures(),
+      dataBytes: bytesOf(ControlWord.liveKiB) + bytesOf(ControlWord.tableKiB),
+      startedMs: 1000 * Math.floor((this.#nowMs - this.#hostClock.monotonicMs() + this.#startedMs) / 1000),
+    }
+    const own = this.#findings.filter(({ node }) => node === this.#name)
+    return {
+      version,
+      url: this.#url(),
+      figures,
+      isStarting: this.member?.isStarting ?? false,
+      findings: own.map(({ kind, detail = '', sinceMs }) => ({ kind, detail, sinceMs })),
+      ...(sinceMs === undefined ? { samples: undefined, events: undefined } : this.#historySince(sinceMs)),
+    }
+  }
+
+  /** Returns the status of the whole cluster, after about a second at the latest. */
+  async gather(sinceMs?: number, requester?: Requester): Promise<ClusterStatus> {
+    const alone = (): ClusterView => {
+      const report = { ...this.describe(sinceMs), epoch: 0, backlogs: [] }
+      const state = this.member === undefined ? 'standalone' : 'waiting'
+      const partitions = this.member === undefined ? Limits.partitions : 0
+      const self = { name: this.#name, nodeId: this.#options.nodeId, state, zone: '', partitions, report } as const
+      return { node: this.#name, epoch: 0, nodes: [self], findings: [], receivers: new Set(), planned: 0 }
+    }
+    const status = statusDocument((await this.member?.gather(sinceMs, this.#findings, alone)) ?? alone(), this.#nowMs)
+    if (requester === undefined || (requester.role === 'admin' && requester.buckets === undefined)) return status
+    // Some events name buckets and users.
+    const nodes = status.nodes.map((node) => ({
+      ...node,
+      events: node.events?.filter(({ event }) => !isForAdmins(event)),
+    }))
+    return { ...status, nodes }
+  }
+
+  #historySince(sinceMs: number): Pick<NodeDescription, 'samples' | 'events'> {
+    const { metrics, logger } = this.#options
+    // Both have the time of this machine, even if that is far off.
+    const offsetMs = 1000 * Math.round((this.#nowMs - Date.now()) / 1000)
+    return {
+      samples: metrics.samples(sinceMs - offsetMs).map((sample) => ({ ...sample, atMs: sample.atMs + offsetMs })),
+      events: logger.recentEvents(sinceMs - offsetMs).map(({ atMs, level, event, node, message }) => {
+        return { atMs: atMs + offsetMs, level, event, node, message: message.toWellFormed() }
+      }),
+    }
+  }
+
+  #controls(): readonly Int32Array[] {
+    return this.#options.memories().map(({ control }) => new Int32Array(control))
+  }
+
+  #detect(): void {
+    const controls = this.#controls()
+    const shows = (word: number, value: number): boolean =>
+      controls.some((control) => Atomics.load(control, word) === value)
+    const damaged = sumOverShards(
+      'sunwise_shard_tables_damaged',
+      this.#options.memories().map(({ control }) => control),
+    )
+    const expiryMs = Math.min(...Object.values(this.#options.metrics.certificateExpiryMs()).map((ms) => ms ?? Infinity))
+    const own: readonly (Finding | false)[] = [
+      (shows(ControlWord.diskFull, 1) || shows(ControlWord.writeRefusal, WriteRefusal.disk)) && { kind: 'diskFull' },
+      shows(ControlWord.writeRefusal, WriteRefusal.memory) && { kind: 'memoryFull' },
+      damaged > 0 && { kind: 'damage' },
+      expiryMs - this.#nowMs < Limits.certificateWarningMs && {
+        kind: expiryMs < this.#nowMs ? 'certificateExpired' : 'certificateExpires',
+        detail: new Date(expiryMs).toISOString(),
+      },
+    ]
+    const found = own.flatMap((finding) => (finding === false ? [] : { ...finding, node: this.#name }))
+    const before = this.#findings
+    this.#findings = worstFirst(dated([...found, ...(this.member?.findings() ?? [])], before, this.#nowMs))
+    if (before.length + this.#findings.length > 0) this.#publish(before, this.#findings)
+  }
+
+  /** Logs the problems that began or ended, and updates the warnings. */
+  #publish(before: readonly DatedFinding[], now: readonly DatedFinding[]): void {
+    const { logger } = this.#options
+    const onlyIn = (some: readonly DatedFinding[], others: readonly DatedFinding[]): Problem[] =>
+      some
+        .filter((each) => !unlogged.includes(each.kind) && !others.some((other) => isSameProblem(each, other)))
+        .map((each) => problemOf(each))
+    for (const { kind, message, advice } of onlyIn(now, before))
+      logger.emit('problem.began', { kind, problem: message, advice })
+    for (const { kind, message } of onlyIn(before, now)) logger.emit('problem.ended', { kind, problem: message })
+    const warnings = now.flatMap((finding) => (unwarned.includes(finding.kind) ? [] : lineOf(finding))).join('\n')
+    if (warnings !== this.#sharedWarnings.read()) this.#sharedWarnings.write(warnings)
+  }
+
+  /** A listener on all interfaces is reached where other nodes reach this one. */
+  #url(): string | undefined {
+    if (this.http === undefined) return undefined
+    const { scheme, host, port } = this.http
+    if (host !== '0.0.0.0' && host !== '::') return `${scheme}://${host.includes(':') ? `[${host}]` : host}:${port}`
+    return `${scheme}://${this.member?.address?.replace(/:\d+$/, '') ?? this.#hostName}:${port}`
+  }
+}
+
+function lineOf(finding: DatedFinding): string {
+  const { message, advice } = problemOf(finding)
+  return `${message}. ${advice}`
+}

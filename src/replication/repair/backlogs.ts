@@ -1,0 +1,170 @@
+/** Tracks the long-running work of this node: how much is left, how fast it goes, what blocks it. */
+import type { Task } from '../../cluster/status.ts'
+import { durationMsOf, type MoveDriver } from '../../cluster/topology/move-driver.ts'
+import { blockedMovesOf, movesLeft, waitsOf } from '../../cluster/topology/moves.ts'
+import type { Clock } from '../../env.ts'
+import type { TopologyRouting } from '../replica/topology-routing.ts'
+import type { HintStore } from './hint-store.ts'
+import type { RepairBudget } from './repair-budget.ts'
+import type { RepairStatus, RepairTracker } from './repair-tracker.ts'
+import type { ReplicaManager } from './replica-manager.ts'
+import type { Backlog } from './reports.ts'
+
+export type BacklogsOptions = {
+  readonly self: string
+  readonly clock: Clock
+  readonly routing: () => TopologyRouting
+  readonly replicaManager: Pick<ReplicaManager, 'held' | 'hasScanned' | 'isTouched' | 'leftOver' | 'resyncing'>
+  readonly tracker: Pick<RepairTracker, 'statusOf' | 'markDirty'>
+  readonly hints: Pick<HintStore, 'counts'>
+  readonly budget: Pick<RepairBudget, 'used'>
+  readonly moves: Pick<MoveDriver, 'reported'>
+}
+
+type Pair = { readonly partition: number; readonly peer: string }
+/** Repair state of a partition with one peer. */
+export type PartitionRepairStatus = RepairStatus & Pair
+
+type Count = Pick<Backlog, 'kind' | 'target' | 'left' | 'blocked' | 'waitsFor'>
+/** `steady`: the last time that the backlog grew or was blocked. The rate counts from there. */
+type Tracked = Backlog & { readonly steady: { readonly atMs: number; readonly left: number } }
+
+const countIntervalMs = 1_000
+/** An estimate needs steady progress for this time, and over this share of the work. */
+const estimateAfter = { ms: 5_000, share: 0.05 }
+
+export class Backlogs {
+  readonly #options: BacklogsOptions
+  #tracked: readonly Tracked[] = []
+  #nextCountMs = 0
+  #movedBytes = 0
+  /**
+   * The pairs that `repairAll` still waits for. Each is compared once, so a later join or missed
+   * write does not make a finished repair look unfinished.
+   */
+  #repair: { readonly beganMs: number; pending: readonly Pair[] } = { beganMs: 0, pending: [] }
+
+  constructor(options: BacklogsOptions) {
+    this.#options = options
+  }
+
+  tick(nowMs: number): void {
+    if (nowMs < this.#nextCountMs) return
+    this.#nextCountMs = nowMs + countIntervalMs
+    this.list()
+  }
+
+  /** Returns the backlogs that are not empty. */
+  list(): readonly Backlog[] {
+    const { clock, budget } = this.#options
+    const nowMs = clock.epochMs()
+    // A large partition takes long, but its bytes show that it moves.
+    const isCopying = budget.used.moves !== this.#movedBytes
+    this.#movedBytes = budget.used.moves
+    const counts = this.#count().filter(({ left }) => left > 0)
+    this.#tracked = counts.map((count) => {
+      const before = this.#tracked.find(({ kind, target }) => kind === count.kind && target === count.target)
+      return track(before, count, isCopying, nowMs)
+    })
+    return this.#tracked
+  }
+
+  /**
+   * Marks everything that this node shares with others for comparison. Includes partitions that are
+   * empty here, because the others may have data.
+   */
+  repairAll(): void {
+    const { replicaManager, tracker, clock } = this.#options
+    const pending = replicaManager.held.flatMap(({ partition, others }) => others.map((peer) => ({ partition, peer })))
+    this.#repair = { beganMs: clock.epochMs(), pending }
+    this.#tracked = this.#tracked.filter(({ kind }) => kind !== 'repair')
+    for (const { partition, peer } of pending) tracker.markDirty(partition, peer)
+  }
+
+  /**
+   * Returns the repair state of each held partition with each other replica. Leaves out empty
+   * partitions. After a start, all partitions are included until they were checked for data.
+   */
+  repairStatus(): readonly PartitionRepairStatus[] {
+    const { replicaManager, tracker } = this.#options
+    return replicaManager.held
+      .filter(({ partition }) => !replicaManager.hasScanned || replicaManager.isTouched(partition))
+      .flatMap(({ partition, others }) =>
+        others.map((peer) => ({ partition, peer, ...tracker.statusOf(partition, peer) })),
+      )
+  }
+
+  #count(): readonly Count[] {
+    const { self, routing, replicaManager, hints } = this.#options
+    const down = routing().topology.members.flatMap(({ nodeId }) => (routing().isAlive(nodeId) ? [] : [nodeId]))
+    const count = (kind: Task['kind'], target: string, left: number, waitsFor: readonly string[]): Count => ({
+      kind,
+      target,
+      left,
+      blocked: waitsFor.length === 0 ? 0 : left,
+      waitsFor,
+    })
+    return [
+      this.#countMoves(),
+      this.#countRepair(down),
+      // A resync needs every other replica.
+      count('resync', self, replicaManager.resyncing, down),
+      count('leftOver', self, replicaManager.leftOver.length, []),
+      ...hints.counts().map(([target, left]) => count('hints', target, left, down.includes(target) ? [target] : [])),
+    ]
+  }
+
+  #countMoves(): Count {
+    const { routing, moves } = this.#options
+    const { topology } = routing()
+    const isAlive = (nodeId: string): boolean => routing().isAlive(nodeId)
+    const left = movesLeft(topology)
+    const count = { kind: 'moves', target: undefined, left, blocked: 0, waitsFor: [] } as const
+    if (left === 0) return count
+    // Without a majority of the voters, no step of a move can be decided.
+    const lacking = topology.voters.filter((voter) => !isAlive(voter))
+    if (lacking.length * 2 >= topology.voters.length) return { ...count, blocked: left, waitsFor: lacking }
+    const blocked = blockedMovesOf(topology, isAlive)
+    if (blocked !== undefined) return { ...count, blocked: blocked.partitions, waitsFor: blocked.nodes }
+    // Only the node that drives the moves receives the others' progress.
+    const waits = moves.reported.size === 0 ? [] : waitsOf(topology, moves.reported, isAlive)
+    return { ...count, waitsFor: waits.map(({ nodeId }) => nodeId) }
+  }
+
+  #countRepair(down: readonly string[]): Count {
+    const repair = this.#repair
+    if (repair.pending.length > 0) {
+      const keyOf = ({ partition, peer }: Pair): string => `${partition} ${peer}`
+      const isOpen = ({ state, equalAsOfMs = -1 }: RepairStatus): boolean =>
+        state === 'dirty' || equalAsOfMs < repair.beganMs
+      const pending = new Set(repair.pending.map(keyOf))
+      repair.pending = this.repairStatus().filter((pair) => isOpen(pair) && pending.has(keyOf(pair)))
+    }
+    const blocked = repair.pending.filter(({ peer }) => down.includes(peer))
+    const waitsFor = [...new Set(blocked.map(({ peer }) => peer))]
+    return { kind: 'repair', target: undefined, left: repair.pending.length, blocked: blocked.length, waitsFor }
+  }
+}
+
+/** Returns a backlog after a new count. `isCopying`: data has moved since the last count. */
+export function track(before: Tracked | undefined, count: Count, isCopying: boolean, nowMs: number): Tracked {
+  const { kind, left, blocked } = count
+  const growth = left - (before?.left ?? 0)
+  const steady = before === undefined || growth > 0 || before.blocked > 0 ? { atMs: nowMs, left } : before.steady
+  const [done, elapsedMs] = [steady.left - left, nowMs - steady.atMs]
+  const isKnown = elapsedMs >= estimateAfter.ms && done >= steady.left * estimateAfter.share
+  // Batches of moves grow while they are fast, and each has a fixed cost.
+  const etaMs = (): number =>
+    kind === 'moves'
+      ? durationMsOf(left, Math.max(0, elapsedMs - durationMsOf(done, 0)) / done)
+      : (elapsedMs / done) * left
+  const isUnblocked = before !== undefined && before.blocked > 0 && blocked === 0
+  return {
+    ...count,
+    total: (before?.total ?? 0) + Math.max(0, growth),
+    sinceMs: before?.sinceMs ?? nowMs,
+    progressMs: before === undefined || growth < 0 || isCopying || isUnblocked ? nowMs : before.progressMs,
+    etaMs: isKnown ? Math.round(etaMs()) : undefined,
+    steady,
+  }
+}
