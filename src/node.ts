@@ -11,6 +11,7 @@ import { Codec } from './base/codec.ts'
 import type { HashSeed } from './base/key-hash.ts'
 import { uint } from './base/shape.ts'
 import { ClockSkewMonitor } from './cluster/clock-skew.ts'
+import { MemberEvents } from './cluster/member-events.ts'
 import { admissionCodec } from './cluster/membership/admission.ts'
 import { Membership, type MembershipParameters } from './cluster/membership/membership.ts'
 import { type BarredVoters, barredError, barredVotersOf } from './cluster/topology/barred-voters.ts'
@@ -23,7 +24,7 @@ import { isRetiredBucket, type Topology } from './cluster/topology/topology.ts'
 import { TopologyLog } from './cluster/topology/topology-log.ts'
 import { CatalogTopologyLogStore } from './cluster/topology/topology-log-store.ts'
 import { type Durability, Limits } from './config.ts'
-import type { Catalog, Clock, Network, Random, Shards } from './env.ts'
+import type { Catalog, Clock, Logger, Network, Random, Shards } from './env.ts'
 import { CatchUp } from './replication/coordinator/catch-up.ts'
 import { Coordinator } from './replication/coordinator/coordinator.ts'
 import { Quorums } from './replication/coordinator/quorums.ts'
@@ -75,6 +76,7 @@ export type NodeOptions = {
   /** The clock of this machine, without correction. Default: `clock`. */
   readonly wallClock?: Clock
   readonly random: Random
+  readonly logger: Logger
   readonly catalog: Catalog
   readonly network: Network
   readonly shards: Shards
@@ -127,8 +129,6 @@ export type NodeOptions = {
   readonly isCatchingUp?: () => boolean
   /** Called when this node has switched to another epoch. */
   readonly adopted?: (topology: Topology) => void
-  /** Called when a member shows that the files of this node are from an earlier time. */
-  readonly rolledBack?: () => void
   /** Called each time another node shows a different topology for the same epoch. */
   readonly forked?: (epoch: number, nodeId: string) => void
 }
@@ -162,6 +162,7 @@ export class Node {
   readonly repairBudget: RepairBudget
   readonly hintCredit: HintCredit
   readonly membership: Membership
+  readonly #memberEvents: MemberEvents
   readonly topologyLog: TopologyLog
   readonly replicaManager: ReplicaManager
   readonly #resyncList: ResyncList
@@ -212,6 +213,7 @@ export class Node {
       isWanted: (other) => this.#routing === undefined || this.#peers.members.has(other),
       expected: () => this.#peers.members,
     })
+    this.#memberEvents = new MemberEvents({ self: nodeId, membership: this.membership, logger: options.logger })
     const routing = (): TopologyRouting => this.#routing!
     const send = (to: string, bytes: Uint8Array): boolean => {
       // Asks a member that has not responded to the rollback check. Otherwise its response would be
@@ -396,7 +398,7 @@ export class Node {
 
   /** Treats all data and all votes as incomplete. Calls `stored` once the catalog says so. */
   #rolledBack(stored: () => void): void {
-    this.#options.rolledBack?.()
+    this.#options.logger.emit('node.rolledBack', {})
     this.topologyLog.renewAcceptor()
     // Serve nothing until the loss is in the catalog. Otherwise a restart would forget it.
     this.#resyncList.addAll(() => {
@@ -630,6 +632,7 @@ export class Node {
   tick(): void {
     const nowMs = this.#options.clock.monotonicMs()
     this.membership.tick(nowMs)
+    this.#memberEvents.tick(nowMs)
     this.#resyncList.tick()
     this.#rollback.tick()
     if (this.#isChecking) {
@@ -688,6 +691,7 @@ export class Node {
 
   #noteMembers({ members }: Topology): void {
     this.#peers.adopt(members)
+    this.#memberEvents.adopt(members)
     this.#rollback.adopt([...this.#peers.members.keys()].filter((nodeId) => nodeId !== this.#options.nodeId))
   }
 }

@@ -25,6 +25,7 @@ import {
   summaryTable,
 } from '../../native-free-bench/report/tables.ts'
 import { type ErrorCode, ErrorTable } from '../../src/base/errors.ts'
+import { EventTable } from '../../src/base/events.ts'
 import { freePort } from '../../src/cli/dev-ports.ts'
 import { runCommandLine } from '../../src/cli/program.ts'
 import { formatBytes } from '../../src/cli/quantity.ts'
@@ -115,6 +116,17 @@ export function errorTable(): string {
       return [`\`${code}\``, String(status), outcome, retryable ? 'yes' : 'no', String(exit), meaning]
     }),
   )
+}
+
+// Events.
+
+function eventTable(): string {
+  const rows = Object.entries(EventTable).map(([name, { level, isSummed, summary }]) => [
+    `\`${name}\``,
+    isSummed ? `${level}, summed` : level,
+    summary,
+  ])
+  return table(['Event', 'Level', 'Meaning'], rows)
 }
 
 // Limits.
@@ -636,6 +648,7 @@ export async function generatedSections(): Promise<Readonly<Record<string, strin
     'bench-setups': setupTable(benchmarks),
     sizing: sizingTable(benchmarks),
     errors: errorTable(),
+    events: eventTable(),
     limits: limitTable(),
     settings: settingTable(),
     commands: await commandTable(),

@@ -151,8 +151,8 @@ export const EventTable = {
   ),
   'member.down': error(
     'a member has not responded for seconds',
-    (f: Member & { address: string; downMs: number }) =>
-      `${f.member} is down: no response from ${f.address} for ${duration(f.downMs)}. Start it, or check the network. ` +
+    (f: Member & { address: string }) =>
+      `${f.member} is down: it does not respond at ${f.address}. Start it, or check the network. ` +
       `If it is lost for good: sunwise cluster remove ${f.member}`,
   ),
   'member.stopped': warn(

@@ -26,6 +26,10 @@ const terminal: Terminal = {
   },
   serveOthers: () => {
     servesOthers = true
+    // Node waits for a terminal, so Ctrl-S or a frozen SSH session would stop the server at its next
+    // line. It has no public method for this.
+    for (const stream of [process.stdout, process.stderr].filter(({ isTTY }) => isTTY))
+      (stream as { _handle?: { setBlocking?(isBlocking: boolean): void } })._handle?.setBlocking?.(false)
   },
   exit: (code) => process.exit(code),
 }

@@ -1,6 +1,8 @@
 /** Tests that a server keeps serving if its output cannot be written, or if its terminal closes. */
 import assert from 'node:assert/strict'
-import { closeSync, openSync } from 'node:fs'
+import { execFileSync } from 'node:child_process'
+import { closeSync, constants, openSync, writeSync } from 'node:fs'
+import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
@@ -46,6 +48,42 @@ test('a server whose output goes to a full disk keeps serving and exits with 0 (
 }, async (t) => {
   const full = openSync('/dev/full', 'w')
   await survives(t, full, () => closeSync(full))
+})
+
+test('a server whose log nobody reads keeps serving and exits with 0 (slow)', async (t) => {
+  const path = join(temporaryDirectory(t), 'pipe')
+  execFileSync('mkfifo', [path])
+  const pipe = openSync(path, constants.O_RDWR | constants.O_NONBLOCK)
+  t.after(() => closeSync(pipe))
+  assert.throws(() => {
+    for (let bytes = 0; bytes < 2 ** 24; ) bytes += writeSync(pipe, Buffer.alloc(4096))
+  }, /EAGAIN/)
+  await survives(t, pipe, () => {})
+})
+
+test('a server keeps serving while its terminal is stopped with Ctrl-S (slow)', {
+  skip: process.platform === 'linux' ? false : 'needs the script command of util-linux',
+}, async (t) => {
+  const port = await unusedPort()
+  const flags = `--data-dir '${temporaryDirectory(t)}' --http 127.0.0.1:${port} --shards 1 --memory 128mb`
+  const command = `exec '${process.execPath}' '${program}' start ${flags}`
+  await using terminal = new TestProcess(['script', '-qefc', command, '/dev/null'], { stdio: 'pipe' })
+  await until('the server is ready', () => / ready .* pid=/.test(terminal.stdout))
+  const create = async (bucket: string): Promise<void> => {
+    const request = { method: 'PUT', signal: AbortSignal.timeout(20_000) }
+    assert.ok((await fetch(`http://127.0.0.1:${port}/v1/buckets/${bucket}`, request)).ok)
+  }
+  try {
+    terminal.child.stdin!.write('\x13')
+    await sleep(500)
+    for (const bucket of ['first', 'second']) await create(bucket)
+    assert.doesNotMatch(terminal.stdout, /"second"/)
+  } finally {
+    terminal.child.stdin!.write('\x11')
+  }
+  await until('the terminal shows the lines', () => terminal.stdout.includes('Created the bucket "second"'))
+  terminal.child.stdin!.write('\x03')
+  assert.equal((await terminal.end()).code, 0)
 })
 
 test('a server keeps serving after its output pipe and its terminal close (slow)', async (t) => {

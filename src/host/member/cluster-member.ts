@@ -543,7 +543,7 @@ export class ClusterMember {
       allocate: Buffer.allocUnsafe,
       isCatchingUp: () => this.#gateOf()?.isCatchingUp === true,
       adopted: (topology) => this.#adopt(topology),
-      rolledBack: () => host.logger.emit('node.rolledBack', {}),
+      logger: host.logger,
       forked: (epoch, nodeId) => this.#noteFork(epoch, nodeId),
     })
     this.#loop.schedule()

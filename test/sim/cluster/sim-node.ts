@@ -5,6 +5,7 @@
  */
 import assert from 'node:assert/strict'
 import type { SunwiseError } from '../../../src/base/errors.ts'
+import type { EventName } from '../../../src/base/events.ts'
 import { plantedBug } from '../../../src/base/planted-bug.ts'
 import type { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfSlot } from '../../../src/cluster/slots.ts'
@@ -28,6 +29,7 @@ import { ShardReader } from '../../../src/storage/shard-reader.ts'
 import type { StoreOptions } from '../../../src/storage/store.ts'
 import { commitTables, loadTables, strayFiles } from '../../../src/storage/tables/table-catalog.ts'
 import { TableFinder } from '../../../src/storage/tables/table-finder.ts'
+import { plainLogger } from '../../support/event-log.ts'
 import { crc32, logSecret, tableJobs } from '../../support/sim-store.ts'
 import { SimCatalog, type SimCatalogImage } from '../sim-catalog.ts'
 import { SimClock } from '../sim-clock.ts'
@@ -149,6 +151,8 @@ export class SimNode {
   #snapshot: Snapshot | undefined
   /** Number of times that the node learned that its files are old. */
   rollbacksNoticed = 0
+  /** What the node has logged, in all its runs. */
+  readonly events: { readonly event: EventName; readonly message: string }[] = []
   /** Whether bits of the disk were flipped. */
   isRotten = false
   readonly #whilePaused: (() => void)[] = []
@@ -260,7 +264,10 @@ export class SimNode {
         this.#needsNewActor = false
         Atomics.store(new Int32Array(thread.memory.control), ControlWord.needsNewActor, 0)
       },
-      rolledBack: () => this.rollbacksNoticed++,
+      logger: plainLogger((message, event) => {
+        if (event === 'node.rolledBack') this.rollbacksNoticed++
+        this.events.push({ event, message })
+      }),
       mayLackWrites,
       seeds,
       clusterKey: new Uint8Array(16).fill(7),

@@ -1,0 +1,95 @@
+/** Logs what happens to the members of a cluster, as this node sees it. */
+import type { Logger } from '../env.ts'
+import type { Membership } from './membership/membership.ts'
+import type { MemberState } from './membership/messages.ts'
+import type { TopologyMember } from './topology/topology.ts'
+
+export type MemberEventsOptions = {
+  readonly self: string
+  readonly membership: Pick<Membership, 'member'>
+  readonly logger: Logger
+}
+
+/** `sinceMs`: when the member stopped responding. State undefined: nobody has heard of it yet. */
+type Logged = { readonly state: MemberState | undefined; readonly sinceMs: number }
+
+const checkIntervalMs = 200
+/** A member that was down before this node started is never probed. It is down after this time. */
+const unheardMsMax = 10_000
+/** A longer time between two ticks is a pause of this process that is worth a line. */
+const pauseMsMin = 5_000
+
+const labelOf = ({ name, nodeId }: TopologyMember): string => name ?? nodeId
+
+export class MemberEvents {
+  readonly #options: MemberEventsOptions
+  #members: readonly TopologyMember[] | undefined
+  /** The other members that did not respond at the last check. */
+  readonly #absent = new Map<string, Logged>()
+  #checkedMs: number | undefined
+
+  constructor(options: MemberEventsOptions) {
+    this.#options = options
+  }
+
+  /** Logs how the members differ from those of the last call. */
+  adopt(members: readonly TopologyMember[]): void {
+    const before = this.#members
+    this.#members = members
+    if (before === undefined || before === members) return
+    const old = new Map(before.map((member) => [member.nodeId, member]))
+    for (const member of members) {
+      this.#logChange(old.get(member.nodeId), member)
+      old.delete(member.nodeId)
+    }
+    for (const member of old.values()) {
+      this.#absent.delete(member.nodeId)
+      this.#options.logger.emit('member.left', { member: labelOf(member) })
+    }
+  }
+
+  tick(nowMs: number): void {
+    const passedMs = nowMs - (this.#checkedMs ?? nowMs - checkIntervalMs)
+    if (passedMs < checkIntervalMs) return
+    this.#checkedMs = nowMs
+    if (passedMs >= pauseMsMin) this.#options.logger.emit('node.paused', { pausedMs: Math.round(passedMs) })
+    for (const member of this.#members ?? []) if (member.nodeId !== this.#options.self) this.#check(member, nowMs)
+  }
+
+  #check(entry: TopologyMember, nowMs: number): void {
+    const { membership, logger } = this.#options
+    const { nodeId, address } = entry
+    const member = labelOf(entry)
+    const logged = this.#absent.get(nodeId)
+    const sinceMs = logged?.sinceMs ?? nowMs
+    const state = membership.member(nodeId)?.state ?? (nowMs - sinceMs >= unheardMsMax ? 'dead' : undefined)
+    if (state === 'alive') {
+      this.#absent.delete(nodeId)
+      if (logged?.state !== undefined) logger.emit('member.up', { member, downMs: Math.round(nowMs - sinceMs) })
+      return
+    }
+    if (logged !== undefined && logged.state === state) return
+    this.#absent.set(nodeId, { state, sinceMs })
+    if (state === 'suspect') logger.emit('member.suspected', { member })
+    if (state === 'dead') logger.emit('member.down', { member, address })
+    if (state === 'left') logger.emit('member.stopped', { member })
+  }
+
+  #logChange(old: TopologyMember | undefined, entry: TopologyMember): void {
+    const { logger } = this.#options
+    const { state, address, name, zone, weight } = entry
+    const member = labelOf(entry)
+    const changed = (change: string): void => logger.emit('member.changed', { member: labelOf(old!), change })
+    if (old !== undefined) {
+      if (name !== old.name && name !== undefined) changed(`is now named ${name}`)
+      if (address !== old.address) changed(`has moved from ${old.address} to ${address}`)
+      if (zone !== old.zone) changed(`is now in the zone "${zone}"`)
+      if (weight !== old.weight) changed(`now has the weight ${weight}`)
+    }
+    if (state === old?.state) return
+    if (state === 'leaving') logger.emit('member.leaving', { member })
+    else if (old?.state === 'leaving') changed('stays in the cluster')
+    else if (state === 'joining') logger.emit('member.joining', { member, address })
+    else logger.emit('member.joined', { member })
+  }
+}
