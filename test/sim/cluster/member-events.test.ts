@@ -55,10 +55,10 @@ test('A node logs a member that was down before it started', (t) => {
 test('Members log a node that joins and leaves (slow)', (t) => {
   const sim = started(t, 4)
   const [first] = sim.nodes as [SimNode]
-  const joiner = { nodeId: idOf('n4') }
-  sim.join('n4')
+  const joiner = { nodeId: idOf('d') }
+  sim.join('d')
   untilLogged(sim, first, joiner, 'member.joined')
-  sim.leave('n4')
+  sim.leave('d')
   untilLogged(sim, first, joiner, 'member.left')
   assert.deepEqual(about(first, joiner), ['member.joining', 'member.joined', 'member.leaving', 'member.left'])
 })
