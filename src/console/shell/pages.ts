@@ -1,7 +1,12 @@
 import type { FunctionComponent } from 'preact'
 import type { IconName } from '../components/icon.tsx'
+import { BucketsPage } from '../pages/buckets/buckets-page.tsx'
+import { KeysPage } from '../pages/keys/keys-page.tsx'
+import { MembersPage } from '../pages/members/members-page.tsx'
 import { OverviewPage } from '../pages/overview/overview-page.tsx'
 import { RingPage } from '../pages/ring/ring-page.tsx'
+import { UsersPage } from '../pages/users/users-page.tsx'
+import { currentUser } from '../state/session.ts'
 
 export type PageEntry = {
   /** The first part of the address. */
@@ -17,4 +22,8 @@ export type PageEntry = {
 export const pages: readonly PageEntry[] = [
   { name: 'overview', title: 'Overview', icon: 'overview', component: OverviewPage },
   { name: 'ring', title: 'Ring', icon: 'ring', component: RingPage },
+  { name: 'keys', title: 'Keys', icon: 'key', component: KeysPage, isOffered: () => currentUser()?.role !== 'monitor' },
+  { name: 'members', title: 'Members', icon: 'server', component: MembersPage },
+  { name: 'buckets', title: 'Buckets', icon: 'bucket', component: BucketsPage },
+  { name: 'users', title: 'Users', icon: 'user', component: UsersPage },
 ]

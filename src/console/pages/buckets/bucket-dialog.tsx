@@ -1,0 +1,112 @@
+/** Creates or changes a bucket, and shows what it will guarantee while the user chooses. */
+import { useState } from 'preact/hooks'
+import { bucketNameRule, isBucketName } from '../../../cluster/names.ts'
+import { Limits } from '../../../config.ts'
+import { request, sendJson } from '../../api.ts'
+import { Dialog } from '../../components/dialog.tsx'
+import { Field } from '../../components/field.tsx'
+import { GuaranteeList } from './guarantee-list.tsx'
+import type { Bucket } from './guarantees.ts'
+
+const defaults: Bucket = {
+  name: '',
+  n: 3,
+  r: 'quorum',
+  w: 'quorum',
+  sloppy: false,
+  conflict: 'siblings',
+  durability: null,
+  ttl: null,
+  valueBytesMax: 0,
+}
+
+type Props = { before: Bucket | undefined; onDone(text: string): void; onClose(): void }
+
+const countsUpTo = (length: number): number[] => Array.from({ length }, (_, index) => index + 1)
+
+export function BucketDialog({ before, onDone, onClose }: Props) {
+  const [bucket, setBucket] = useState(before ?? defaults)
+  const { name, ...properties } = bucket
+  // Sending the others would undo a concurrent change, and would pin the server's size limit.
+  const changes = Object.entries(properties).filter(
+    ([property, value]) => value !== 0 && value !== (before ?? defaults)[property as keyof Bucket],
+  )
+  const save = async (): Promise<void> => {
+    if (!isBucketName(name)) throw new Error(`The name of a bucket is ${bucketNameRule}`)
+    // The same request creates a bucket and changes one.
+    const path = `/v1/buckets/${name}`
+    if (before === undefined && (await request('GET', path, { allow: [404] })).ok)
+      throw new Error(`The bucket ${name} exists already`)
+    await sendJson('PUT', path, Object.fromEntries(changes))
+    onDone(`The bucket ${name} is ${before ? 'changed' : 'created'}.`)
+  }
+  const choice = <Name extends keyof Bucket>(
+    property: Name,
+    options: readonly Bucket[Name][],
+    texts?: readonly string[],
+  ) => (
+    <select
+      disabled={before !== undefined && (property === 'n' || property === 'conflict')}
+      value={options.indexOf(bucket[property])}
+      onChange={({ currentTarget }) => setBucket({ ...bucket, [property]: options[Number(currentTarget.value)] })}
+    >
+      {options.map((option, at) => (
+        <option value={at}>{texts?.[at] ?? String(option)}</option>
+      ))}
+    </select>
+  )
+  const levels = ['one', 'quorum', 'all', ...countsUpTo(bucket.n)] as const
+  return (
+    <Dialog
+      isWide
+      title={before ? `Edit the bucket ${name}` : 'New bucket'}
+      submitLabel={before ? 'Save changes' : 'Create bucket'}
+      canSubmit={before ? changes.length > 0 : name !== ''}
+      onSubmit={save}
+      onClose={onClose}
+    >
+      {before === undefined && (
+        <Field label="Name">
+          <input
+            value={name}
+            autocapitalize="off"
+            onInput={({ currentTarget }) => setBucket({ ...bucket, name: currentTarget.value })}
+          />
+        </Field>
+      )}
+      <div class="fields">
+        <Field label="Replicas (n)" hint="Cannot change later.">
+          {choice('n', countsUpTo(Limits.replicasMax))}
+        </Field>
+        <Field label="Concurrent writes" hint="Cannot change later.">
+          {choice('conflict', ['siblings', 'lww'], ['Keep siblings', 'Last write wins'])}
+        </Field>
+        <Field label="Read quorum (r)">{choice('r', levels)}</Field>
+        <Field label="Write quorum (w)">{choice('w', levels)}</Field>
+        <Field label="Sloppy writes">{choice('sloppy', [false, true], ['No', 'Yes'])}</Field>
+        <Field label="Durability">{choice('durability', [null, 'sync', 'interval', 'os'], ['As the server'])}</Field>
+        <Field label="Time to live">
+          <input
+            placeholder="None, or 30s, 2h, 7d"
+            value={bucket.ttl ?? ''}
+            onInput={({ currentTarget }) => setBucket({ ...bucket, ttl: currentTarget.value.trim() || null })}
+          />
+        </Field>
+        <Field label="Largest value, in bytes">
+          <input
+            type="number"
+            min={1}
+            placeholder="As the server"
+            required={before !== undefined}
+            value={bucket.valueBytesMax || ''}
+            onInput={({ currentTarget }) => setBucket({ ...bucket, valueBytesMax: Number(currentTarget.value) })}
+          />
+        </Field>
+      </div>
+      <section class="outcome stack" aria-live="polite">
+        <h3>What this bucket will guarantee</h3>
+        <GuaranteeList bucket={bucket} before={before} />
+      </section>
+    </Dialog>
+  )
+}

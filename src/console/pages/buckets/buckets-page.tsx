@@ -1,0 +1,111 @@
+import { useState } from 'preact/hooks'
+import { sendJson } from '../../api.ts'
+import { Badge } from '../../components/badge.tsx'
+import { Button } from '../../components/button.tsx'
+import { Dialog } from '../../components/dialog.tsx'
+import { Field } from '../../components/field.tsx'
+import { Notice } from '../../components/notice.tsx'
+import { Page } from '../../components/page.tsx'
+import { Loaded } from '../../components/states.tsx'
+import { toast } from '../../components/toast.tsx'
+import { formatBytes } from '../../format.ts'
+import { useLoad } from '../../state/requests.ts'
+import { linkTo } from '../../state/router.ts'
+import { may } from '../../state/session.ts'
+import { listBuckets } from './bucket-api.ts'
+import { BucketDialog } from './bucket-dialog.tsx'
+import { GuaranteeList } from './guarantee-list.tsx'
+import type { Bucket } from './guarantees.ts'
+
+type Opened =
+  | { readonly dialog: 'edit'; readonly bucket?: Bucket }
+  | { readonly dialog: 'delete'; readonly bucket: Bucket }
+
+export function BucketsPage() {
+  const buckets = useLoad(listBuckets, [])
+  const [opened, open] = useState<Opened>()
+  const onClose = (): void => open(undefined)
+  const onDone = (text: string): void => {
+    toast(text)
+    onClose()
+    buckets.reload()
+  }
+  const create = may('admin') && (
+    <Button kind="primary" icon="plus" onClick={() => open({ dialog: 'edit' })}>
+      New bucket
+    </Button>
+  )
+  return (
+    <Page title="Buckets" description="Sets of keys, and what each of them guarantees." actions={create}>
+      <Loaded load={buckets}>
+        {(all) => (
+          <div class="buckets">
+            {all.map((bucket) => (
+              <BucketCard key={bucket.name} bucket={bucket} open={open} />
+            ))}
+          </div>
+        )}
+      </Loaded>
+      {opened?.dialog === 'edit' && <BucketDialog before={opened.bucket} onDone={onDone} onClose={onClose} />}
+      {opened?.dialog === 'delete' && <DeleteDialog name={opened.bucket.name} onDone={onDone} onClose={onClose} />}
+    </Page>
+  )
+}
+
+function BucketCard({ bucket, open }: { bucket: Bucket; open(opened: Opened): void }) {
+  const { name, n, r, w, sloppy, conflict, valueBytesMax } = bucket
+  const properties = [`n ${n}`, `r ${r}`, `w ${w}`, ...(sloppy ? ['sloppy'] : []), conflict]
+  return (
+    <section class="card" aria-label={name}>
+      <header class="card-header">
+        <h2>{name}</h2>
+        <div class="row">
+          {may('read', name) && (
+            <a class="button small" href={linkTo('keys', { bucket: name })}>
+              Keys
+            </a>
+          )}
+          {may('admin', name) && (
+            <Button isSmall icon="edit" label={`Edit ${name}`} onClick={() => open({ dialog: 'edit', bucket })} />
+          )}
+          {may('admin', name) && name !== 'default' && (
+            <Button isSmall icon="trash" label={`Delete ${name}`} onClick={() => open({ dialog: 'delete', bucket })} />
+          )}
+        </div>
+      </header>
+      <div class="card-body stack">
+        <div class="row">
+          {[...properties, `values up to ${formatBytes(valueBytesMax)}`].map((text) => (
+            <Badge key={text}>{text}</Badge>
+          ))}
+        </div>
+        <GuaranteeList bucket={bucket} />
+      </div>
+    </section>
+  )
+}
+
+function DeleteDialog({ name, onDone, onClose }: { name: string; onDone(text: string): void; onClose(): void }) {
+  const [typed, setTyped] = useState('')
+  const remove = async (): Promise<void> => {
+    await sendJson('DELETE', `/v1/buckets/${name}`)
+    onDone(`The bucket ${name} is deleted.`)
+  }
+  return (
+    <Dialog
+      isDangerous
+      title={`Delete the bucket ${name}?`}
+      submitLabel="Delete bucket"
+      canSubmit={typed === name}
+      onSubmit={remove}
+      onClose={onClose}
+    >
+      <Notice tone="warning" title="All its keys are deleted, on every node">
+        Only a backup can bring them back. Requests for this bucket fail from then on.
+      </Notice>
+      <Field label="Type the name of the bucket to confirm">
+        <input value={typed} autocapitalize="off" onInput={({ currentTarget }) => setTyped(currentTarget.value)} />
+      </Field>
+    </Dialog>
+  )
+}

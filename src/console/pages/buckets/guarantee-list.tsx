@@ -1,0 +1,27 @@
+import { Icon } from '../../components/icon.tsx'
+import { useStatus } from '../../state/status.ts'
+import { type Bucket, guaranteesOf } from './guarantees.ts'
+
+/** With `before`, it also shows the guarantees that a change ends. */
+export function GuaranteeList({ bucket, before }: { bucket: Bucket; before?: Bucket | undefined }) {
+  const nodes =
+    useStatus()?.nodes.filter(({ state }) => state === 'standalone' || state === 'normal').length || bucket.n
+  const earlier = guaranteesOf(before ?? bucket, nodes)
+  return (
+    <dl class="guarantees">
+      {guaranteesOf(bucket, nodes).map(({ topic, text, isRisk }, at) => (
+        <div key={topic} class={isRisk ? 'warning' : 'ok'}>
+          <dt>
+            <Icon name={isRisk ? 'warning' : 'check'} />
+            {topic}
+            {isRisk && <span class="visually-hidden">, a risk</span>}
+          </dt>
+          <dd>
+            {earlier[at]!.text !== text && <del>{earlier[at]!.text}</del>}
+            {text}
+          </dd>
+        </div>
+      ))}
+    </dl>
+  )
+}

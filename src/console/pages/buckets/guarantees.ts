@@ -1,0 +1,81 @@
+/** Says in words what the properties of a bucket guarantee. docs/consistency.md is the reference. */
+
+export type Level = 'one' | 'quorum' | 'all' | number
+
+/** A bucket as `/v1/buckets` returns it. */
+export type Bucket = {
+  readonly name: string
+  readonly n: number
+  readonly r: Level
+  readonly w: Level
+  readonly sloppy: boolean
+  readonly conflict: 'siblings' | 'lww'
+  readonly durability: 'sync' | 'interval' | 'os' | null
+  readonly ttl: string | null
+  readonly valueBytesMax: number
+}
+
+export type Guarantee = {
+  readonly topic: 'Reads' | 'Failures' | 'Conflicts' | 'Durability' | 'Expiry'
+  readonly text: string
+  /** Whether the bucket gives up something that users may expect. */
+  readonly isRisk: boolean
+}
+
+type Statement = readonly [text: string, isRisk: boolean]
+
+function countOf(level: Level, replicas: number): number {
+  return typeof level === 'number' ? level : { one: 1, quorum: Math.floor(replicas / 2) + 1, all: replicas }[level]
+}
+
+function reads({ sloppy }: Bucket, replicas: number, r: number, w: number): Statement {
+  if (r + w <= replicas) return ['A read may miss an acknowledged write, unless both are in one session.', true]
+  if (sloppy) return ['A read may miss a write that another node accepted while a replica was down.', true]
+  return ['A read sees every write that was acknowledged before it.', false]
+}
+
+function failures({ sloppy }: Bucket, replicas: number, r: number, w: number): Statement {
+  if (Math.max(r, w) > replicas)
+    return [`${r > replicas ? 'Reads' : 'Writes'} fail: they need more replicas than there are nodes.`, true]
+  if (replicas === 1 && !sloppy) return ['A key is unavailable while its one node is down.', true]
+  const survive = (needed: number): string =>
+    needed === replicas ? 'need every replica' : `work with ${replicas - needed} of ${replicas} replicas down`
+  if (sloppy) return [`Reads ${survive(r)}. Other nodes accept writes for replicas that are down.`, r === replicas]
+  const text = r === w ? `Reads and writes ${survive(r)}.` : `Reads ${survive(r)}. Writes ${survive(w)}.`
+  return [text, Math.max(r, w) === replicas]
+}
+
+function conflicts({ conflict }: Bucket): Statement {
+  return conflict === 'lww'
+    ? ['Of concurrent writes, only the last by the clock is kept. The others are lost.', true]
+    : ['Concurrent writes with a context are all kept, as siblings.', false]
+}
+
+function durability(bucket: Bucket, w: number): Statement {
+  const written = `An acknowledged write is on ${w === 1 ? 'one node' : `${w} nodes`}`
+  switch (bucket.durability) {
+    case 'sync':
+      return [`${written}, and survives a power cut.`, w === 1]
+    case 'interval':
+      return [`${written}. A power cut may lose the last sync interval.`, true]
+    case 'os':
+      return [`${written}. A power cut may lose it.`, true]
+    case null:
+      return [`${written}. It survives a power cut unless the server's --durability is lower than sync.`, w === 1]
+  }
+}
+
+/** `nodes`: the number of nodes that hold data. A key cannot have more replicas than that. */
+export function guaranteesOf(bucket: Bucket, nodes: number): readonly Guarantee[] {
+  const replicas = Math.min(bucket.n, nodes)
+  const [r, w] = [countOf(bucket.r, replicas), countOf(bucket.w, replicas)]
+  const expiry = bucket.ttl === null ? 'Values do not expire' : `Values expire after ${bucket.ttl}`
+  const statements: readonly [Guarantee['topic'], Statement][] = [
+    ['Reads', reads(bucket, replicas, r, w)],
+    ['Failures', failures(bucket, replicas, r, w)],
+    ['Conflicts', conflicts(bucket)],
+    ['Durability', durability(bucket, w)],
+    ['Expiry', [`${expiry}, unless their write sets a time.`, false]],
+  ]
+  return statements.map(([topic, [text, isRisk]]) => ({ topic, text, isRisk }))
+}

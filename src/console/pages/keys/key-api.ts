@@ -1,0 +1,130 @@
+/** Requests for keys. Keys always travel as `key64`, because a browser resolves `..` in a path. */
+import { ApiError, errorOf, getJson, request } from '../../api.ts'
+import type { Bucket } from '../buckets/guarantees.ts'
+import { type Bytes, decodeBase64, formatKey, key64Of, parseKey, utf8Of } from './bytes.ts'
+
+/** `key` is in the notation of `formatKey`. */
+export type Target = { readonly bucket: Bucket; readonly key: string }
+
+export type StoredValue = {
+  readonly bytes: Bytes
+  readonly contentType: string
+  readonly expiresAtMs?: number | undefined
+}
+
+/** What a read returned. A key without a value may still have a context. */
+export type Version = {
+  readonly values: readonly StoredValue[]
+  readonly context: string | null
+  readonly etag: string | null
+}
+
+export type ListedKey = {
+  readonly key: string
+  readonly siblings: number
+  readonly bytes: number
+  readonly expiresAtMs: number | undefined
+}
+
+type JsonValue = { value?: string; value64?: string; contentType: string; expiresAtMs?: number }
+type JsonKey = JsonValue & { key?: string; key64?: string; values?: JsonValue[] }
+
+const pageKeys = 100
+
+const bytesOf = (text: string | undefined, base64: string | undefined): Bytes =>
+  text === undefined ? decodeBase64(base64!) : utf8Of(text)
+
+/** Returns one page, sorted. Only the values show which keys have siblings. The node bounds their size. */
+export async function listKeys(bucket: string, prefix: string, cursor: string | undefined, signal: AbortSignal) {
+  const query = { prefix64: key64Of(parseKey(prefix)) || undefined, cursor, limit: pageKeys, values: 1 }
+  const page = await getJson<{ keys: JsonKey[]; cursor?: string }>(`/v1/kv/${bucket}`, { query, signal })
+  const keys = page.keys.map(
+    (listed): ListedKey => ({
+      key: formatKey(bytesOf(listed.key, listed.key64)),
+      siblings: listed.values?.length ?? 1,
+      bytes: (listed.values ?? [listed]).reduce((sum, { value, value64 }) => sum + bytesOf(value, value64).length, 0),
+      expiresAtMs: listed.expiresAtMs,
+    }),
+  )
+  const { compare } = new Intl.Collator('en', { numeric: true })
+  return { keys: keys.sort((a, b) => compare(a.key, b.key)), cursor: page.cursor }
+}
+
+const pathOf = ({ bucket, key }: Target, route = 'kv'): string =>
+  `/v1/${route}/${bucket.name}/${key64Of(parseKey(key))}`
+
+const etagOf = ({ headers }: Response): string | null => headers.get('ETag')?.replace(/^W\/|"/g, '') ?? null
+
+export async function readKey(target: Target, signal: AbortSignal): Promise<Version> {
+  const response = await request('GET', pathOf(target), { query: { key64: 1, siblings: 'all' }, allow: [404], signal })
+  const error = response.ok ? undefined : await errorOf(response)
+  if (error !== undefined && error.code !== 'NOT_FOUND') throw error
+  const listed: JsonValue[] = response.ok ? await response.json() : []
+  const values = listed.map(({ value64, ...rest }) => ({ ...rest, bytes: decodeBase64(value64!) }))
+  return { values, context: response.headers.get('Sunwise-Context'), etag: etagOf(response) }
+}
+
+export async function hasChanged(target: Target, { etag }: Version): Promise<boolean> {
+  const query = { key64: 1, siblings: 'winner' }
+  return etagOf(await request('HEAD', pathOf(target), { query, allow: [404] })) !== etag
+}
+
+/**
+ * Returns the headers with which a write replaces only what was read. A bucket that keeps the last
+ * write would drop a newer value despite the context, so it also gets a precondition.
+ */
+function conditionsOf({ bucket }: Target, { values, context, etag }: Version): Record<string, string> {
+  return {
+    ...(context !== null && { 'Sunwise-Context': context }),
+    ...(values.length === 0 && { 'If-None-Match': '*' }),
+    ...(bucket.conflict === 'lww' && etag !== null && { 'If-Match': `"${etag}"` }),
+  }
+}
+
+/** `ttl` replaces `expiresAtMs`. It is a duration, `none`, or empty for the bucket's default. */
+export type NewValue = StoredValue & { readonly ttl?: string | undefined }
+
+/** Replaces the values of `read`. Returns whether the key has siblings afterwards. */
+export async function writeKey(target: Target, read: Version, value: NewValue): Promise<boolean> {
+  const { bytes, contentType, expiresAtMs } = value
+  // Without `none`, a value that never expired would get the bucket's time to live.
+  const { ttl = expiresAtMs === undefined ? 'none' : undefined } = value
+  if (ttl === undefined && expiresAtMs! <= Date.now())
+    throw new Error('The value has expired meanwhile. Choose a new expiry to save it')
+  if (bytes.length > target.bucket.valueBytesMax)
+    throw new Error(`The value has ${bytes.length} bytes, and this bucket takes at most ${target.bucket.valueBytesMax}`)
+  const response = await request('PUT', pathOf(target), {
+    query: { key64: 1, ...(ttl === undefined ? { expiresAtMs } : { ttl: ttl || undefined }) },
+    headers: { ...conditionsOf(target, read), ...(contentType && { 'Content-Type': contentType }) },
+    body: bytes,
+  })
+  return response.headers.has('Sunwise-Siblings')
+}
+
+/** Deletes the values of `read`. Returns whether a newer value has survived. */
+export async function deleteKey(target: Target, read: Version): Promise<boolean> {
+  await request('DELETE', pathOf(target), { query: { key64: 1 }, headers: conditionsOf(target, read), allow: [412] })
+  return hasChanged(target, { ...read, etag: null })
+}
+
+export const isPreconditionFailure = (error: unknown): boolean =>
+  error instanceof ApiError && error.code === 'PRECONDITION_FAILED'
+
+export type Replica = {
+  readonly nodeId: string
+  readonly etag?: string
+  readonly values?: number
+  readonly isDurable?: boolean
+  readonly error?: string
+}
+
+export type Explanation = {
+  readonly partition: number
+  readonly read: { readonly needed: number }
+  readonly write: readonly { readonly needed: number }[]
+  readonly versions: readonly Replica[]
+}
+
+export function explainKey(target: Target, signal: AbortSignal): Promise<Explanation> {
+  return getJson(pathOf(target, 'explain'), { query: { key64: 1 }, signal })
+}

@@ -1,0 +1,121 @@
+/** The open key: its value or its siblings, and what its replicas hold. */
+import { useLayoutEffect, useRef, useState } from 'preact/hooks'
+import { Badge } from '../../components/badge.tsx'
+import { Button } from '../../components/button.tsx'
+import { Dialog } from '../../components/dialog.tsx'
+import { Icon } from '../../components/icon.tsx'
+import { Notice } from '../../components/notice.tsx'
+import { Empty, Loaded } from '../../components/states.tsx'
+import { toast } from '../../components/toast.tsx'
+import { useLoad } from '../../state/requests.ts'
+import { linkTo, navigate, useRoute } from '../../state/router.ts'
+import { may } from '../../state/session.ts'
+import { deleteKey, readKey, type Target, type Version } from './key-api.ts'
+import { Replicas } from './replicas.tsx'
+import { Siblings } from './siblings.tsx'
+import { ValueEditor } from './value-form.tsx'
+import { ValueView } from './value-view.tsx'
+
+export function KeyView({ target, onChange }: { target: Target; onChange(): void }) {
+  const { params } = useRoute()
+  // A new round drops all edits, so a draft is never saved with a context that is newer than it.
+  const [round, setRound] = useState(0)
+  const read = useLoad((signal) => readKey(target, signal), [round])
+  const [mode, setMode] = useState<'view' | 'edit' | 'delete'>('view')
+  const [notice, setNotice] = useState<string>()
+  const heading = useRef<HTMLHeadingElement>(null)
+  // On a phone this view hides the list, and the focus with it.
+  useLayoutEffect(() => void (matchMedia('(max-width: 1000px)').matches && heading.current!.focus()), [])
+  const mayWrite = may('write', target.bucket.name)
+  const count = read.value?.values.length
+  const isEditing = mayWrite && (mode === 'edit' || (count === 0 && params.new !== undefined))
+
+  const close = (): void => {
+    setMode('view')
+    if (params.new) navigate(linkTo('keys', { ...params, new: undefined }), { replace: true })
+    heading.current?.focus()
+  }
+  const reload = (text?: string): void => {
+    close()
+    setNotice(text)
+    setRound((last) => last + 1)
+    onChange()
+  }
+  const onSaved = (hasSiblings: boolean): void => {
+    if (!hasSiblings) toast('The value is saved.')
+    reload(hasSiblings ? 'Your value is saved. Their write is kept beside it.' : undefined)
+  }
+  const remove = async (): Promise<void> => {
+    const hasSurvivor = await deleteKey(target, read.value!)
+    if (!hasSurvivor) toast('The key is deleted.')
+    reload(hasSurvivor ? 'Their value was not deleted.' : undefined)
+  }
+  const content = (version: Version) => {
+    const props = { target, version, onSaved, onReload: () => reload() }
+    if (version.values.length > 1) return <Siblings {...props} mayWrite={mayWrite} />
+    if (isEditing) return <ValueEditor {...props} onCancel={close} />
+    if (version.values.length === 1) return <ValueView value={version.values[0]!} name={target.key} />
+    const action = mayWrite && <Button onClick={() => setMode('edit')}>Write a value</Button>
+    return (
+      <Empty icon="key" title="This key has no value" action={action}>
+        It was deleted, has expired, or was never written.
+      </Empty>
+    )
+  }
+  return (
+    <div class="stack">
+      <a class="back" href={linkTo('keys', { ...params, key: undefined, new: undefined })}>
+        <Icon name="left" />
+        All keys
+      </a>
+      <section class="card key-view">
+        <header class="card-header">
+          <div class="row">
+            <h2 ref={heading} class="mono" tabIndex={-1}>
+              {target.key}
+            </h2>
+            {count! > 1 && <Badge tone="warning">{count} siblings</Badge>}
+            {!mayWrite && <Badge>read only</Badge>}
+          </div>
+          {!isEditing && (
+            <div class="row">
+              <Button isSmall kind="quiet" icon="refresh" label="Reload" onClick={() => reload()} />
+              {mayWrite && count === 1 && (
+                <Button isSmall icon="edit" onClick={() => setMode('edit')}>
+                  Edit
+                </Button>
+              )}
+              {mayWrite && count! > 0 && (
+                <Button isSmall icon="trash" onClick={() => setMode('delete')}>
+                  Delete
+                </Button>
+              )}
+            </div>
+          )}
+        </header>
+        <div class="card-body stack">
+          <div class="announcement" role="status">
+            {notice && (
+              <Notice tone="warning" title="Another client wrote this key meanwhile">
+                {notice}
+              </Notice>
+            )}
+          </div>
+          <Loaded key={round} load={read}>
+            {content}
+          </Loaded>
+        </div>
+      </section>
+      <Replicas target={target} round={round} />
+      {mode === 'delete' && (
+        <Dialog title="Delete this key?" submitLabel="Delete key" isDangerous onSubmit={remove} onClose={close}>
+          <p class="value mono">{target.key}</p>
+          <p>
+            This deletes {count === 1 ? 'the value' : `all ${count} siblings`} that you see, and cannot be undone. A
+            value that another client has written since then stays.
+          </p>
+        </Dialog>
+      )}
+    </div>
+  )
+}

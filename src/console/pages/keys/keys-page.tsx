@@ -1,0 +1,101 @@
+/** The list of keys beside the open key. The address has the bucket, the prefix, the page and the key. */
+import { useState } from 'preact/hooks'
+import { Button } from '../../components/button.tsx'
+import { Dialog } from '../../components/dialog.tsx'
+import { Field } from '../../components/field.tsx'
+import { Card, Page } from '../../components/page.tsx'
+import { Empty, Loaded } from '../../components/states.tsx'
+import { useLoad } from '../../state/requests.ts'
+import { linkTo, navigate, useRoute } from '../../state/router.ts'
+import { may } from '../../state/session.ts'
+import { listBuckets } from '../buckets/bucket-api.ts'
+import type { Bucket } from '../buckets/guarantees.ts'
+import { formatKey, parseKey } from './bytes.ts'
+import { KeyList } from './key-list.tsx'
+import { KeyView } from './key-view.tsx'
+
+export function KeysPage() {
+  const buckets = useLoad(listBuckets, [])
+  return <Loaded load={buckets}>{(all) => <KeyBrowser buckets={all} />}</Loaded>
+}
+
+function KeyBrowser({ buckets }: { buckets: readonly Bucket[] }) {
+  const { params } = useRoute()
+  const [changes, setChanges] = useState(0)
+  const [isCreating, setCreating] = useState(false)
+  const name = params.bucket ?? (buckets.find((each) => each.name === 'default') ?? buckets[0])?.name
+  const bucket = buckets.find((each) => each.name === name)
+  const key = params.key && formatKey(parseKey(params.key))
+  const actions = (
+    <>
+      <label class="row muted">
+        Bucket
+        <select
+          class="bucket-choice"
+          value={name}
+          onChange={({ currentTarget }) => navigate(linkTo('keys', { bucket: currentTarget.value }))}
+        >
+          {buckets.map((each) => (
+            <option key={each.name}>{each.name}</option>
+          ))}
+        </select>
+      </label>
+      {bucket && may('write', name) && (
+        <Button kind="primary" icon="plus" onClick={() => setCreating(true)}>
+          New key
+        </Button>
+      )}
+    </>
+  )
+  return (
+    <Page title="Keys" description="Browse values, edit them, and resolve conflicts." actions={actions}>
+      {bucket === undefined ? (
+        <Card>
+          <Empty icon="bucket" title="There is no such bucket">
+            It was deleted, or you have no role in it.
+          </Empty>
+        </Card>
+      ) : (
+        <div class={key ? 'key-browser has-key' : 'key-browser'}>
+          <KeyList key={name} bucket={bucket.name} selected={key} changes={changes} />
+          {key ? (
+            <KeyView
+              key={`${name}/${key}`}
+              target={{ bucket, key }}
+              onChange={() => setChanges((count) => count + 1)}
+            />
+          ) : (
+            <Card>
+              <Empty icon="key" title="Select a key">
+                Its value, its expiry and its replicas appear here.
+              </Empty>
+            </Card>
+          )}
+        </div>
+      )}
+      {isCreating && <NewKeyDialog onClose={() => setCreating(false)} />}
+    </Page>
+  )
+}
+
+function NewKeyDialog({ onClose }: { onClose(): void }) {
+  const { params } = useRoute()
+  const [key, setKey] = useState(params.prefix ?? '')
+  const open = (): void => {
+    navigate(linkTo('keys', { ...params, key, new: '1' }))
+    onClose()
+  }
+  return (
+    <Dialog title="New key" submitLabel="Continue" canSubmit={key !== ''} onSubmit={open} onClose={onClose}>
+      <Field label="Key" hint={'Write any byte as \\xff, and a backslash as \\\\.'}>
+        <input
+          class="mono"
+          value={key}
+          autocapitalize="off"
+          spellcheck={false}
+          onInput={({ currentTarget }) => setKey(currentTarget.value)}
+        />
+      </Field>
+    </Dialog>
+  )
+}

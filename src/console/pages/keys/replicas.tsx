@@ -1,0 +1,54 @@
+/** Shows what each replica holds of a key. A node outside a cluster has no replicas to compare. */
+import { Badge } from '../../components/badge.tsx'
+import { NodeName } from '../../components/node-name.tsx'
+import { Card } from '../../components/page.tsx'
+import { Loaded } from '../../components/states.tsx'
+import { type Column, Table } from '../../components/table.tsx'
+import { useLoad } from '../../state/requests.ts'
+import { useStatus } from '../../state/status.ts'
+import { nameOf } from '../members/cluster-api.ts'
+import { explainKey, type Replica, type Target } from './key-api.ts'
+
+function contentOf({ etag, values = 0, error }: Replica) {
+  if (error !== undefined) return <Badge tone="critical">{error === 'TIMEOUT' ? 'no response' : error}</Badge>
+  if (values > 0) return values === 1 ? 'one value' : `${values} siblings`
+  return etag === undefined ? 'nothing' : 'a deleted or expired value'
+}
+
+function Verdict({ replicas }: { replicas: readonly Replica[] }) {
+  const known = replicas.filter(({ error }) => error === undefined)
+  if (new Set(known.map(({ etag }) => etag)).size > 1) return <Badge tone="warning">They differ</Badge>
+  if (known.length === replicas.length) return <Badge tone="ok">All agree</Badge>
+  return <Badge tone="warning">{`${known.length} of ${replicas.length} respond`}</Badge>
+}
+
+const columns: readonly Column<Replica>[] = [
+  { title: 'Node', cell: ({ nodeId }) => <NodeName node={{ nodeId, name: nameOf(nodeId) }} /> },
+  { title: 'Holds', cell: contentOf },
+  { title: 'Version', cell: ({ etag }) => etag && <code title={etag}>{etag.slice(0, 8)}</code> },
+  { title: 'On disk', cell: ({ etag, isDurable }) => etag && (isDurable ? 'synced' : 'not yet synced') },
+]
+
+type Props = { target: Target; round: number }
+
+export function Replicas(props: Props) {
+  return useStatus()?.epoch ? <ReplicaCard {...props} /> : null
+}
+
+function ReplicaCard({ target, round }: Props) {
+  const load = useLoad((signal) => explainKey(target, signal), [round])
+  const { value } = load
+  const writes = value?.write.map(({ needed }) => needed).join(' and ')
+  return (
+    <Card
+      isFlush
+      title="Replicas"
+      description={value && `Partition ${value.partition}. A read needs ${value.read.needed}, a write ${writes}.`}
+      actions={value && <Verdict replicas={value.versions} />}
+    >
+      <Loaded load={load}>
+        {({ versions }) => <Table label="Replicas" columns={columns} rows={versions} keyOf={({ nodeId }) => nodeId} />}
+      </Loaded>
+    </Card>
+  )
+}

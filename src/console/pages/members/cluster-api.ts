@@ -1,0 +1,86 @@
+/** The documents about members and their changes, as far as the console reads them. */
+import { sendJson } from '../../api.ts'
+import { feed } from '../../state/status.ts'
+
+export type Joiner = {
+  readonly nodeId: string
+  readonly name?: string
+  readonly address: string
+  readonly weight: number
+  readonly zone: string
+}
+
+export type Member = Joiner & {
+  readonly state: 'joining' | 'normal' | 'leaving'
+  readonly isAlive: boolean
+  readonly isVoter: boolean
+  readonly partitions: number
+}
+
+export type StagedChange =
+  | ({ readonly type: 'join' } & Joiner)
+  | { readonly type: 'leave'; readonly nodeId: string }
+  | { readonly type: 'replace'; readonly leaver: string; readonly joiner: Joiner }
+  | { readonly type: 'adjust'; readonly nodeId: string; readonly weight: number; readonly zone: string }
+
+export type Cluster = {
+  readonly epoch: number
+  readonly partitions: number
+  readonly members: readonly Member[]
+  readonly planned: readonly StagedChange[]
+  readonly barred?: { readonly why: string }
+}
+
+export type Share = {
+  readonly nodeId: string
+  readonly before: number
+  readonly after: number
+  readonly receives: number
+  readonly bytes: number | null
+}
+
+/** The plan of a forced removal has only risks. An impossible one has only `why`. */
+export type Plan = {
+  readonly isPossible: boolean
+  readonly why?: string
+  /** Identifies the staged changes. */
+  readonly plan?: string
+  readonly changes?: readonly StagedChange[]
+  readonly risks?: readonly { readonly why: string }[]
+  readonly nodes?: readonly Share[]
+  readonly replicasToMove?: number
+  readonly bytesToMove?: number | null
+  readonly etaMs?: number | null
+}
+
+export function changeCluster<Result>(name: string, body: object = {}): Promise<Result> {
+  return sendJson('POST', `/v1/cluster/${name}`, body)
+}
+
+export function joinerOf(change: StagedChange): Joiner | undefined {
+  return change.type === 'join' ? change : change.type === 'replace' ? change.joiner : undefined
+}
+
+export const labelOf = ({ name, address }: Joiner): string => name ?? address
+
+/** Returns the name of a member, or of a node that joins in `changes`. */
+export function nameOf(nodeId: string, changes: readonly StagedChange[] = []): string {
+  const member = feed.value.status?.nodes.find((node) => node.nodeId === nodeId)
+  const joiner = changes.map(joinerOf).find((each) => each?.nodeId === nodeId)
+  return member?.name ?? (joiner ? labelOf(joiner) : nodeId)
+}
+
+export function describeChange(change: StagedChange): string {
+  const place = ({ weight, zone }: Pick<Joiner, 'weight' | 'zone'>): string =>
+    `weight ${weight}${zone === '' ? '' : ` in zone ${zone}`}`
+  switch (change.type) {
+    case 'join':
+      return `${labelOf(change)} joins, with ${place(change)}`
+    case 'leave':
+      return `${nameOf(change.nodeId)} leaves`
+    case 'replace':
+      return `${labelOf(change.joiner)} replaces ${nameOf(change.leaver)}`
+    case 'adjust':
+      return `${nameOf(change.nodeId)} gets ${place(change)}`
+  }
+}

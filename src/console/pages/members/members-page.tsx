@@ -1,0 +1,233 @@
+import type { ComponentChildren } from 'preact'
+import { useEffect, useState } from 'preact/hooks'
+import type { ClusterStatus } from '../../../cluster/status.ts'
+import { getJson, sendJson } from '../../api.ts'
+import { Button } from '../../components/button.tsx'
+import { Meter } from '../../components/meter.tsx'
+import { NodeName, NodeState } from '../../components/node-name.tsx'
+import { ErrorNotice, Notice } from '../../components/notice.tsx'
+import { Card, Page } from '../../components/page.tsx'
+import { Empty, Loaded, Loading } from '../../components/states.tsx'
+import { type Column, Table } from '../../components/table.tsx'
+import { TaskList } from '../../components/task-list.tsx'
+import { toast } from '../../components/toast.tsx'
+import { formatCount, sentence } from '../../format.ts'
+import { useAction, useLoad } from '../../state/requests.ts'
+import { may } from '../../state/session.ts'
+import { useStatus } from '../../state/status.ts'
+import {
+  AddDialog,
+  AdjustDialog,
+  CommitDialog,
+  ConfirmDialog,
+  type DialogProps,
+  JoinDialog,
+  RemoveDialog,
+  ReplaceDialog,
+  StayDialog,
+} from './change-dialogs.tsx'
+import { type Cluster, changeCluster, describeChange, joinerOf, type Member, nameOf } from './cluster-api.ts'
+
+type OpenDialog = (props: DialogProps) => ComponentChildren
+type Props = { cluster: Cluster; status: ClusterStatus; open(dialog: OpenDialog): void }
+
+const confirmations = {
+  init: {
+    title: 'Found a cluster at this node?',
+    submitLabel: 'Found cluster',
+    text: 'Do this only once, and at only one node. If the other nodes are in a cluster already, this makes a second one.',
+    done: 'The cluster is founded.',
+    act: () => changeCluster('init'),
+  },
+  repair: {
+    title: 'Compare all replicas now?',
+    submitLabel: 'Start repair',
+    text: 'The nodes compare every partition, and copy what a replica lacks. They also do this by themselves. Requests go on meanwhile.',
+    done: 'The repair has started.',
+    act: () => sendJson('POST', '/v1/repair'),
+  },
+  recover: {
+    title: 'Give the barred voters their votes back?',
+    submitLabel: 'Recover',
+    text: 'All members stay. A change of members, buckets or users that only the nodes that are down know of is lost.',
+    done: 'The barred voters vote again.',
+    act: () => changeCluster('recover'),
+  },
+}
+const confirming =
+  (name: keyof typeof confirmations): OpenDialog =>
+  (props) => <ConfirmDialog {...props} {...confirmations[name]} />
+
+export function MembersPage() {
+  const status = useStatus()
+  const isMember = (status?.epoch ?? 0) > 0
+  const cluster = useLoad(
+    async (signal) => (isMember ? getJson<Cluster>('/v1/cluster', { signal }) : undefined),
+    [isMember],
+  )
+  // The status is polled anyway, and shows when the members may have changed.
+  const changes = JSON.stringify([status?.epoch, status?.nodes.map(({ liveness, problems }) => [liveness, problems])])
+  useEffect(cluster.reload, [changes])
+  const [opened, setOpened] = useState<{ dialog: OpenDialog }>()
+  const open = (dialog: OpenDialog): void => setOpened({ dialog })
+  const onClose = (): void => setOpened(undefined)
+  const onDone = (text: string): void => {
+    toast(text)
+    onClose()
+    cluster.reload()
+  }
+  const { value } = cluster
+  const actions = value && may('admin') && (
+    <>
+      <Button icon="refresh" onClick={() => open(confirming('repair'))}>
+        Repair
+      </Button>
+      <Button kind="primary" icon="plus" onClick={() => open((props) => <AddDialog {...props} cluster={value} />)}>
+        Add a node
+      </Button>
+    </>
+  )
+  return (
+    <Page title="Members" description="Every change shows its plan and its risks first." actions={actions}>
+      {status === undefined ? (
+        <Loading />
+      ) : isMember ? (
+        <Loaded load={cluster}>{(loaded) => <Members cluster={loaded!} status={status} open={open} />}</Loaded>
+      ) : (
+        <NoCluster status={status} open={open} />
+      )}
+      {opened?.dialog({ onDone, onClose })}
+    </Page>
+  )
+}
+
+function NoCluster({ status, open }: Omit<Props, 'cluster'>) {
+  const isWaiting = status.nodes[0]?.state === 'waiting'
+  const action = isWaiting && may('admin') && <Button onClick={() => open(confirming('init'))}>Found a cluster</Button>
+  return (
+    <Card>
+      <Empty icon="server" title="This node is not part of a cluster" action={action}>
+        {isWaiting ? status.summary : 'It runs alone. To make it a member, start it with --peer.'}
+      </Empty>
+    </Card>
+  )
+}
+
+function Members(props: Props) {
+  const { cluster, status, open } = props
+  const most = Math.max(1, ...cluster.members.map(({ partitions }) => partitions))
+  const statusOf = ({ nodeId }: Member) => status.nodes.find((node) => node.nodeId === nodeId)
+  const columns: Column<Member>[] = [
+    {
+      title: 'Node',
+      cell: (member) => (
+        <>
+          <NodeName node={statusOf(member)!} />
+          <small class="muted address">{member.address}</small>
+        </>
+      ),
+    },
+    { title: 'State', cell: (member) => <NodeState node={statusOf(member)!} /> },
+    { title: 'Zone', cell: ({ zone }) => zone || <span class="muted">none</span> },
+    { title: 'Weight', cell: ({ weight }) => weight },
+    { title: 'Votes', cell: ({ isVoter }) => (isVoter ? 'yes' : 'no') },
+    {
+      title: 'Partitions',
+      cell: ({ partitions }) => (
+        <div class="share">
+          {formatCount(partitions)}
+          <Meter share={partitions / most} />
+        </div>
+      ),
+    },
+  ]
+  if (may('admin'))
+    columns.push({ title: '', isRight: true, cell: (member) => <MemberActions {...props} member={member} /> })
+  return (
+    <>
+      {cluster.barred && (
+        <Notice tone="critical" title="The cluster cannot change">
+          <p>{sentence(cluster.barred.why)}</p>
+          {may('admin') && (
+            <Button isSmall onClick={() => open(confirming('recover'))}>
+              Recover
+            </Button>
+          )}
+        </Notice>
+      )}
+      {cluster.planned.length > 0 && <PlannedChanges {...props} />}
+      <Card isFlush>
+        <Table
+          label="Members"
+          columns={columns}
+          rows={cluster.members.filter(statusOf)}
+          keyOf={({ nodeId }) => nodeId}
+        />
+      </Card>
+      <TaskList tasks={status.tasks} />
+    </>
+  )
+}
+
+function MemberActions({ member, cluster, open }: Props & { member: Member }) {
+  const joiners = cluster.planned.flatMap((change) => joinerOf(change) ?? [])
+  const action = (text: string, dialog: OpenDialog) => (
+    <Button isSmall label={`${text} ${nameOf(member.nodeId)}`} onClick={() => open(dialog)}>
+      {text}
+    </Button>
+  )
+  const isLeaving = member.state === 'leaving'
+  return (
+    <div class="row">
+      {isLeaving && action('Keep', (props) => <StayDialog {...props} member={member} />)}
+      {!isLeaving && action('Adjust', (props) => <AdjustDialog {...props} member={member} />)}
+      {!isLeaving &&
+        joiners.length > 0 &&
+        action('Replace', (props) => <ReplaceDialog {...props} member={member} joiners={joiners} />)}
+      {!(isLeaving && member.isAlive) && action('Remove', (props) => <RemoveDialog {...props} member={member} />)}
+    </div>
+  )
+}
+
+function PlannedChanges({ cluster: { planned }, open }: Props) {
+  const clear = useAction((nodeId?: string) => changeCluster('clear', { nodeId }))
+  const actions = may('admin') && (
+    <>
+      <Button isSmall onClick={() => clear.run()}>
+        Drop all
+      </Button>
+      <Button isSmall kind="primary" onClick={() => open((props) => <CommitDialog {...props} />)}>
+        Review and commit
+      </Button>
+    </>
+  )
+  return (
+    <Card title="Planned changes" description="Nothing moves until they are committed." actions={actions}>
+      <ul class="staged">
+        {planned.map((change) => {
+          const nodeId = change.type === 'replace' ? change.leaver : change.nodeId
+          return (
+            <li key={nodeId} class="row">
+              <span>{describeChange(change)}</span>
+              {may('admin') && change.type === 'join' && (
+                <Button isSmall onClick={() => open((props) => <JoinDialog {...props} joiner={change} />)}>
+                  Add only this node
+                </Button>
+              )}
+              {may('admin') && (
+                <Button
+                  isSmall
+                  kind="quiet"
+                  icon="close"
+                  label={`Drop the change of ${nameOf(nodeId, planned)}`}
+                  onClick={() => clear.run(nodeId)}
+                />
+              )}
+            </li>
+          )
+        })}
+      </ul>
+      <ErrorNotice error={clear.error} />
+    </Card>
+  )
+}

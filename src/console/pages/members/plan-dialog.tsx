@@ -1,0 +1,110 @@
+/** Shows what a change of members would do, and makes it only after the user has accepted its risks. */
+import type { ComponentChildren } from 'preact'
+import { useState } from 'preact/hooks'
+import { Dialog } from '../../components/dialog.tsx'
+import { Meter } from '../../components/meter.tsx'
+import { NodeName } from '../../components/node-name.tsx'
+import { ErrorNotice, Notice } from '../../components/notice.tsx'
+import { Loading } from '../../components/states.tsx'
+import { type Column, Table } from '../../components/table.tsx'
+import { formatBytes, formatCount, formatDuration, sentence } from '../../format.ts'
+import { useLoad } from '../../state/requests.ts'
+import { useStatus } from '../../state/status.ts'
+import { nameOf, type Plan, type Share } from './cluster-api.ts'
+
+type Props = {
+  title: string
+  submitLabel: string
+  /** Returns the plan, and changes nothing. It runs again when `inputs` or the members change. */
+  preview(): Promise<Plan>
+  inputs: unknown
+  onSubmit(plan: Plan): Promise<void>
+  onClose(): void
+  children(plan: Plan | undefined): ComponentChildren
+}
+
+export function PlanDialog({ preview, inputs, onSubmit, children, ...dialog }: Props) {
+  const members = useStatus()?.nodes.map(({ nodeId, state, liveness }) => [nodeId, state, liveness])
+  const { value: plan, error } = useLoad(preview, [inputs, members])
+  const risks = plan?.risks?.map(({ why }) => why) ?? []
+  // The consent is for these risks, and does not cover one that appears later.
+  const [accepted, setAccepted] = useState<string>()
+  const isAccepted = risks.length === 0 || accepted === risks.join()
+  return (
+    <Dialog
+      {...dialog}
+      isWide
+      isDangerous={risks.length > 0}
+      canSubmit={plan?.isPossible === true && isAccepted}
+      onSubmit={() => onSubmit(plan!)}
+    >
+      {children(plan)}
+      <div class="plan stack" aria-live="polite">
+        {plan ? <PlanView plan={plan} /> : error ? <ErrorNotice error={error} /> : <Loading />}
+      </div>
+      {risks.length > 0 && (
+        <label class="check">
+          <input
+            type="checkbox"
+            checked={isAccepted}
+            onChange={() => setAccepted(isAccepted ? undefined : risks.join())}
+          />
+          I accept {risks.length === 1 ? 'this risk' : 'these risks'}
+        </label>
+      )}
+    </Dialog>
+  )
+}
+
+function PlanView({ plan }: { plan: Plan }) {
+  const { nodes, risks = [], changes, replicasToMove = 0, bytesToMove, etaMs } = plan
+  if (!plan.isPossible) return <Notice tone="neutral">{sentence(plan.why!)}</Notice>
+  const most = Math.max(1, ...(nodes ?? []).map(({ after }) => after))
+  const columns: readonly Column<Share>[] = [
+    { title: 'Node', cell: ({ nodeId }) => <NodeName node={{ nodeId, name: nameOf(nodeId, changes) }} /> },
+    { title: 'Partitions now', isRight: true, cell: ({ before }) => formatCount(before) },
+    {
+      title: 'Afterwards',
+      cell: ({ before, after }) => (
+        <div class="share">
+          {formatCount(after)}
+          <Meter share={after / most} tone={before === after ? 'neutral' : 'busy'} />
+        </div>
+      ),
+    },
+    {
+      title: 'Receives',
+      isRight: true,
+      cell: ({ receives, bytes }) => (receives === 0 ? 'nothing' : bytes ? formatBytes(bytes) : formatCount(receives)),
+    },
+  ]
+  return (
+    <>
+      {nodes && (
+        <div class="outcome flush">
+          <dl class="value-facts">
+            <div>
+              <dt>Replicas that move</dt>
+              <dd>{formatCount(replicasToMove)}</dd>
+            </div>
+            <div>
+              <dt>Data, about</dt>
+              <dd>{typeof bytesToMove === 'number' ? formatBytes(bytesToMove) : 'unknown'}</dd>
+            </div>
+            <div>
+              <dt>Time, about</dt>
+              <dd>{typeof etaMs === 'number' ? formatDuration(etaMs) : 'unknown'}</dd>
+            </div>
+          </dl>
+          <Table label="Plan" columns={columns} rows={nodes} keyOf={({ nodeId }) => nodeId} />
+        </div>
+      )}
+      {risks.length === 0 && <Notice tone="ok">No risks found.</Notice>}
+      {risks.map(({ why }) => (
+        <Notice key={why} tone="warning">
+          {sentence(why)}
+        </Notice>
+      ))}
+    </>
+  )
+}

@@ -1,0 +1,161 @@
+/** An admin of all buckets manages all users and tokens here. Other users see only their own. */
+import type { ComponentChildren } from 'preact'
+import { useState } from 'preact/hooks'
+import { getJson } from '../../api.ts'
+import { Badge } from '../../components/badge.tsx'
+import { Button } from '../../components/button.tsx'
+import { Card, Page } from '../../components/page.tsx'
+import { Empty, Loaded } from '../../components/states.tsx'
+import { type Column, Table } from '../../components/table.tsx'
+import { formatDateTime } from '../../format.ts'
+import { useLoad } from '../../state/requests.ts'
+import { currentUser, may } from '../../state/session.ts'
+import {
+  type DialogProps,
+  PasswordDialog,
+  RemoveUserDialog,
+  RevokeDialog,
+  rightsOf,
+  type Token,
+  TokenDialog,
+  type User,
+  UserDialog,
+} from './user-dialogs.tsx'
+
+type OpenDialog = (props: DialogProps) => ComponentChildren
+type Accounts = { readonly users: readonly User[]; readonly tokens: readonly Token[] }
+type Props = Accounts & { open(dialog: OpenDialog): void }
+
+async function loadAccounts(signal: AbortSignal): Promise<Accounts> {
+  const [{ users }, { tokens }] = await Promise.all([
+    may('admin') ? getJson<Accounts>('/v1/users', { signal }) : { users: [currentUser()!] },
+    getJson<Accounts>('/v1/tokens', { signal }),
+  ])
+  return { users, tokens }
+}
+
+export function UsersPage() {
+  const accounts = useLoad(loadAccounts, [may('admin')])
+  const [opened, setOpened] = useState<{ dialog: OpenDialog }>()
+  const open = (dialog: OpenDialog): void => setOpened({ dialog })
+  const users = accounts.value?.users ?? []
+  const create = may('admin') && users.length > 0 && (
+    <Button kind="primary" icon="plus" onClick={() => open((props) => <UserDialog {...props} users={users} />)}>
+      New user
+    </Button>
+  )
+  const description = may('admin') ? 'Who may use the store, and their tokens.' : 'Your user and your tokens.'
+  return (
+    <Page title="Users" description={description} actions={create}>
+      <Loaded load={accounts}>
+        {(loaded) =>
+          users.length === 0 ? (
+            <Card>
+              <Empty icon="lock" title="This store has no users, so every client may do everything">
+                The first admin cannot be created over HTTP. On a node, run{' '}
+                <code>sunwise user add NAME --role admin --data-dir DIR</code>.
+              </Empty>
+            </Card>
+          ) : (
+            <>
+              <Users {...loaded} open={open} />
+              <Tokens {...loaded} open={open} />
+            </>
+          )
+        }
+      </Loaded>
+      {opened?.dialog({ onChanged: accounts.reload, onClose: () => setOpened(undefined) })}
+    </Page>
+  )
+}
+
+function Users({ users, tokens, open }: Props) {
+  const tokensOf = (name: string): number => tokens.filter(({ user }) => user === name).length
+  const actions = (user: User, { name } = user) => (
+    <div class="row">
+      <Button
+        isSmall
+        label={`Set password of ${name}`}
+        onClick={() => open((props) => <PasswordDialog {...props} name={name} />)}
+      >
+        Set password
+      </Button>
+      {may('admin') && (
+        <>
+          <Button
+            isSmall
+            icon="edit"
+            label={`Edit ${name}`}
+            onClick={() => open((props) => <UserDialog {...props} before={user} users={users} />)}
+          />
+          <Button
+            isSmall
+            icon="trash"
+            label={`Remove ${name}`}
+            onClick={() => open((props) => <RemoveUserDialog {...props} name={name} tokens={tokensOf(name)} />)}
+          />
+        </>
+      )}
+    </div>
+  )
+  const columns: readonly Column<User>[] = [
+    {
+      title: 'User',
+      cell: ({ name }) => (
+        <>
+          <strong>{name}</strong> {name === currentUser()?.name && <span class="muted">(you)</span>}
+        </>
+      ),
+    },
+    { title: 'Role', cell: ({ role }) => <Badge>{role}</Badge> },
+    { title: 'May', cell: rightsOf },
+    { title: 'Tokens', isRight: true, cell: ({ name }) => tokensOf(name) },
+    { title: '', isRight: true, cell: (user) => actions(user) },
+  ]
+  return (
+    <Card isFlush>
+      <Table label="Users" columns={columns} rows={users} keyOf={({ name }) => name} />
+    </Card>
+  )
+}
+
+function Tokens({ users, tokens, open }: Props) {
+  const columns: readonly Column<Token>[] = [
+    {
+      title: 'Description',
+      cell: ({ description }) => (description ? <strong>{description}</strong> : <span class="muted">none</span>),
+    },
+    { title: 'User', cell: ({ user }) => user },
+    { title: 'Id', cell: ({ id }) => <code>{id}</code> },
+    { title: 'Created', cell: ({ createdAtMs }) => formatDateTime(createdAtMs) },
+    {
+      title: '',
+      isRight: true,
+      cell: (token) => (
+        <Button
+          isSmall
+          label={`Revoke ${token.description ?? token.id}`}
+          onClick={() => open((props) => <RevokeDialog {...props} token={token} />)}
+        >
+          Revoke
+        </Button>
+      ),
+    },
+  ]
+  const create = (
+    <Button isSmall icon="plus" onClick={() => open((props) => <TokenDialog {...props} users={users} />)}>
+      New token
+    </Button>
+  )
+  const empty = <Empty icon="key" title="No tokens" />
+  return (
+    <Card
+      isFlush
+      title="Tokens"
+      description="Programs log in with a token. It has the role of its user."
+      actions={create}
+    >
+      <Table label="Tokens" columns={columns} rows={tokens} keyOf={({ id }) => id} empty={empty} />
+    </Card>
+  )
+}

@@ -1,0 +1,142 @@
+/** The pages for members, buckets and users. */
+import assert from 'node:assert/strict'
+import type { Page } from 'playwright-core'
+import { browserTest } from './browser-test.ts'
+import { authorizationOf } from './console-cluster.ts'
+
+const button = (page: Page, name: string) => page.getByRole('button', { name, exact: true })
+
+browserTest(
+  'Console: says what a bucket guarantees, and creates, changes and deletes it (slow)',
+  async ({ page, open, node }) => {
+    const dialog = page.getByRole('dialog')
+    const stored = async () => {
+      const { r, ttl, conflict } = await node.json<Record<string, unknown>>('GET', '/v1/buckets/views')
+      return { r, ttl, conflict }
+    }
+    await open('/#/buckets')
+    await button(page, 'New bucket').click()
+    await dialog.getByText('A read sees every write that was acknowledged before it').waitFor()
+    await dialog.getByLabel('Read quorum').selectOption({ label: 'one' })
+    await dialog.getByText('A read may miss an acknowledged write').waitFor()
+    await dialog.getByLabel('Concurrent writes').selectOption({ label: 'Last write wins' })
+    await dialog.getByLabel('Name').fill('default')
+    await page.keyboard.press('Enter')
+    await dialog.getByText('The bucket default exists already').waitFor()
+    await dialog.getByLabel('Name').fill('views')
+    await page.keyboard.press('Enter')
+    await button(page, 'Edit views').click()
+    assert.deepEqual(await stored(), { r: 'one', ttl: null, conflict: 'lww' })
+
+    await node.json('PUT', '/v1/buckets/views', { r: 'all' })
+    await dialog.getByLabel('Time to live').fill('7d')
+    await button(page, 'Save changes').click()
+    await dialog.waitFor({ state: 'detached' })
+    await page.getByRole('region', { name: 'views' }).getByText('Values expire after 7d').waitFor()
+    assert.deepEqual(await stored(), { r: 'all', ttl: '7d', conflict: 'lww' })
+
+    await button(page, 'Delete views').click()
+    assert.ok(await button(page, 'Delete bucket').isDisabled())
+    await dialog.getByRole('textbox').fill('views')
+    await button(page, 'Delete bucket').click()
+    await page.getByRole('region', { name: 'views' }).waitFor({ state: 'detached' })
+    assert.equal((await node.request('GET', '/v1/buckets/views')).status, 404)
+  },
+)
+
+browserTest('Console: manages a user, and shows its token only once (slow)', async ({ page, open, node }) => {
+  const dialog = page.getByRole('dialog')
+  const login = { user: 'shop@example', password: 'password of the shop' }
+  const statusOf = async (authorization: string) =>
+    (await node.request('PUT', '/v1/kv/default/by-shop', 'v', { authorization })).status
+  await open('/#/users')
+  await button(page, 'New user').click()
+  await dialog.getByLabel('Name').fill(login.user)
+  await dialog.getByLabel('Password').fill(login.password)
+  await dialog.getByLabel('Role').selectOption('write')
+  await dialog.getByLabel('Applies to').selectOption('some')
+  await dialog.getByRole('checkbox', { name: 'default' }).check()
+  await dialog.getByText('May read, write and delete the keys of default').waitFor()
+  await button(page, 'Create user').click()
+  await button(page, `Edit ${login.user}`).waitFor()
+  assert.equal(await statusOf(authorizationOf(login)), 204)
+
+  await button(page, 'New token').click()
+  await dialog.getByLabel('Description').fill('checkout')
+  await dialog.getByRole('combobox').selectOption(login.user)
+  await button(page, 'Create token').click()
+  const token = await dialog.getByRole('textbox', { name: 'Token', exact: true }).inputValue()
+  assert.equal(await statusOf(`Bearer ${token}`), 204)
+  await page.keyboard.press('Escape')
+  await dialog.waitFor({ state: 'detached' })
+  const kept = await page.evaluate<string>('JSON.stringify([sessionStorage, localStorage, location.href])')
+  assert.ok(!(kept + (await page.content())).includes(token))
+
+  await button(page, `Edit ${login.user}`).click()
+  await dialog.getByLabel('Role').selectOption('read')
+  await button(page, 'Save changes').click()
+  await button(page, 'Revoke checkout').click()
+  assert.equal(await statusOf(`Bearer ${token}`), 403)
+  await button(page, 'Revoke token').click()
+  await button(page, `Remove ${login.user}`).click()
+  assert.equal(await statusOf(`Bearer ${token}`), 401)
+  await button(page, 'Remove user').click()
+  await dialog.waitFor({ state: 'detached' })
+  assert.equal(await statusOf(authorizationOf(login)), 401)
+})
+
+browserTest(
+  'Console: lets a monitor change only its own password, and stay logged in (slow)',
+  async ({ page, open, node }) => {
+    const login = { user: 'watcher', password: 'password of the watcher' }
+    await node.json('PUT', `/v1/users/${login.user}`, { role: 'monitor', password: login.password })
+    await open('/#/members', login)
+    await page.getByRole('table', { name: 'Members' }).waitFor()
+    assert.equal(await page.getByRole('main').getByRole('button').count(), 0)
+    await page.getByRole('link', { name: 'Users' }).click()
+    await button(page, 'Set password of watcher').click()
+    await page.getByLabel('New password').fill('another password')
+    await page.keyboard.press('Enter')
+    await page.getByRole('dialog').waitFor({ state: 'detached' })
+    await button(page, 'New token').click()
+    await button(page, 'Create token').click()
+    await page.getByText('It is shown only this once').waitFor()
+    const authorization = authorizationOf({ ...login, password: 'another password' })
+    assert.equal((await node.request('GET', '/version', undefined, { authorization })).status, 200)
+  },
+)
+
+browserTest('Console: shows the plan and the risks before members change (slow)', async ({ page, open, node }) => {
+  const dialog = page.getByRole('dialog')
+  type Cluster = { planned: unknown[]; members: { name: string; nodeId: string; state: string; weight: number }[] }
+  const cluster = () => node.json<Cluster>('GET', '/v1/cluster')
+  const third = async () => (await cluster()).members.find(({ name }) => name === 'db3')!
+  await open('/#/members')
+  await button(page, 'Remove db3').click()
+  await dialog.getByText('Only 2 of 3 nodes would be left').waitFor()
+  await dialog.getByRole('row', { name: /db3 1,024 0/ }).waitFor()
+  assert.ok(await button(page, 'Remove node').isDisabled())
+  await dialog.getByLabel('I accept this risk').check()
+  assert.ok(await button(page, 'Remove node').isEnabled())
+  await page.keyboard.press('Escape')
+  assert.equal((await third()).state, 'normal')
+
+  await button(page, 'Adjust db3').click()
+  await dialog.getByLabel('Weight').fill('1.01')
+  await dialog.getByLabel('Only add it to the plan').check()
+  await button(page, 'Add to plan').click()
+  await button(page, 'Review and commit').click()
+  await dialog.getByText('db3 gets weight 1.01').waitFor()
+  const { nodeId, weight } = await third()
+  assert.equal(weight, 1)
+  await node.json('POST', '/v1/cluster/adjust', { nodeId, weight: 1.02, mode: 'stage' })
+  await button(page, 'Commit plan').click()
+  await dialog.getByText('it has changed since it was shown').waitFor()
+  await page.keyboard.press('Escape')
+  await button(page, 'Review and commit').click()
+  await dialog.getByText('db3 gets weight 1.02').waitFor()
+  await button(page, 'Commit plan').click()
+  await page.getByText('Planned changes').waitFor({ state: 'detached' })
+  assert.equal((await third()).weight, 1.02)
+  await node.json('POST', '/v1/cluster/adjust', { nodeId, weight: 1 })
+})

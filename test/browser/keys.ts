@@ -1,0 +1,163 @@
+/** The page for keys: browsing, editing and siblings. */
+import assert from 'node:assert/strict'
+import type { Page } from 'playwright-core'
+import { browserTest } from './browser-test.ts'
+import type { ConsoleNode } from './console-cluster.ts'
+
+const pathOf = (bucket: string, key: string | Buffer): string =>
+  `/v1/kv/${bucket}/${Buffer.from(key).toString('base64url')}?key64=1`
+
+type Stored = { value: string; contentType: string; expiresAtMs?: number }
+
+/** Returns all values of a key, as Latin-1 so that every byte counts. */
+async function valuesOf(node: ConsoleNode, path: string): Promise<Stored[]> {
+  const { status, body } = await node.request('GET', `${path}&siblings=all`)
+  if (status === 404) return []
+  const values: (Omit<Stored, 'value'> & { value64: string })[] = JSON.parse(body.toString())
+  return values.map(({ value64, ...rest }) => ({ value: atob(value64), ...rest }))
+}
+
+const textsOf = async (node: ConsoleNode, path: string): Promise<string[]> =>
+  (await valuesOf(node, path)).map(({ value }) => value).sort()
+
+/** Writes values that have all seen the same version. */
+async function writeSiblings(node: ConsoleNode, path: string, type: string, values: readonly (string | Buffer)[]) {
+  const context = String((await node.request('PUT', path, 'first')).headers['sunwise-context'])
+  for (const value of values) await node.json('PUT', path, value, { 'content-type': type, 'sunwise-context': context })
+}
+
+const button = (page: Page, name: string) => page.getByRole('button', { name, exact: true })
+const shownValue = (page: Page, text: string) => page.getByRole('region', { name: 'Value' }).getByText(text)
+const editor = (page: Page) => page.getByRole('textbox', { name: 'Value', exact: true })
+
+browserTest(
+  'Console: merges siblings, and keeps a write that arrives meanwhile (slow)',
+  async ({ page, open, node }) => {
+    const path = pathOf('default', 'merge:cart')
+    const cart = (rest: string): string => `{"id":9007199254740993,${rest}}`
+    await writeSiblings(node, path, 'application/json', [cart('"count":1,"gift":true'), cart('"count":2')])
+    await open('/#/keys?prefix=merge:')
+    await page.getByRole('link', { name: 'merge:cart 2 siblings' }).press('Enter')
+    await page.getByText('They differ in 2 places').waitFor()
+    await page.getByText('All agree').waitFor()
+    for (const count of [1, 2]) {
+      const box = page.getByRole('checkbox', { name: `"count": ${count}` })
+      if (!(await box.isChecked())) await box.press('Space')
+    }
+    // Another client resolves the same siblings first.
+    const { headers } = await node.request('GET', path)
+    await node.json('PUT', path, 'late', { 'sunwise-context': String(headers['sunwise-context']) })
+    await page.getByText('Another client has changed this key since you opened it').waitFor()
+    await button(page, 'Save merged value').click()
+    await page.getByText('Their write is kept beside it').waitFor()
+    const merged = cart('"count":2,"gift":true')
+    assert.deepEqual(await textsOf(node, path), ['late', merged])
+
+    const column = (await valuesOf(node, path)).findIndex(({ value }) => value === merged)
+    await button(page, `Keep sibling ${column + 1}`).click()
+    await button(page, 'Keep it').click()
+    await shownValue(page, '9007199254740993').waitFor()
+    assert.deepEqual(await valuesOf(node, path), [{ value: merged, contentType: 'application/json' }])
+  },
+)
+
+browserTest(
+  'Console: edits and deletes any key, and keeps its type and expiry (slow)',
+  async ({ page, open, node }) => {
+    await node.json('PUT', '/v1/buckets/edits', { ttl: '1d' })
+    const [dots, binary] = [pathOf('edits', '..'), pathOf('edits', Buffer.of(0xff, 0))]
+    const expiresAtMs = Date.now() + 3_600_000
+    await node.json('PUT', `${dots}&expiresAtMs=${expiresAtMs}`, 'a\r\nb', { 'content-type': 'text/csv' })
+    await node.json('PUT', `${binary}&ttl=none`, Buffer.of(0xca, 0xfe), { 'content-type': 'image/x-test' })
+    await open('/#/keys?bucket=edits')
+    const edit = async (key: string, text: string, shown: string): Promise<void> => {
+      await page.getByTitle(key, { exact: true }).click()
+      await page.getByRole('heading', { name: key }).waitFor()
+      await button(page, 'Edit').click()
+      await editor(page).fill(text)
+      await page.keyboard.press('Control+Enter')
+      await shownValue(page, shown).waitFor()
+    }
+    await edit('..', 'a\nchanged', 'changed')
+    assert.deepEqual(await valuesOf(node, dots), [{ value: 'a\r\nchanged', contentType: 'text/csv', expiresAtMs }])
+    await edit(String.raw`\xff\x00`, 'ca fe 00', 'ca fe 00')
+    assert.deepEqual(await valuesOf(node, binary), [{ value: '\xca\xfe\0', contentType: 'image/x-test' }])
+
+    await button(page, 'Delete').click()
+    await node.json('PUT', binary, 'unseen')
+    await button(page, 'Delete key').click()
+    await page.getByText('Their value was not deleted').waitFor()
+    await shownValue(page, 'unseen').waitFor()
+    await button(page, 'Delete').click()
+    await button(page, 'Delete key').click()
+    await page.getByText('This key has no value').waitFor()
+    assert.deepEqual(await valuesOf(node, binary), [])
+
+    await button(page, 'New key').click()
+    await page.keyboard.type('a/../b\n')
+    await editor(page).fill('created')
+    await button(page, 'Save').click()
+    await shownValue(page, 'created').waitFor()
+    const [created] = await valuesOf(node, pathOf('edits', 'a/../b'))
+    assert.ok(created!.expiresAtMs! > expiresAtMs, 'a new value gets the time to live of its bucket')
+  },
+)
+
+browserTest(
+  'Console: asks before it overwrites a newer value in an lww bucket (slow)',
+  async ({ page, open, node }) => {
+    await node.json('PUT', '/v1/buckets/last-write', { conflict: 'lww' })
+    const path = pathOf('last-write', 'flag')
+    await node.json('PUT', path, 'old')
+    // Without the early warning, only the precondition protects the newer value.
+    await page.route(/siblings=winner/, (route) => route.abort())
+    await open('/#/keys?bucket=last-write&key=flag')
+    await button(page, 'Edit').click()
+    await editor(page).fill('mine')
+    await node.json('PUT', path, 'theirs')
+    await button(page, 'Save').click()
+    await page.getByText('The value was not saved').waitFor()
+    assert.deepEqual(await textsOf(node, path), ['theirs'])
+    await button(page, 'Overwrite').click()
+    await shownValue(page, 'mine').waitFor()
+    assert.deepEqual(await textsOf(node, path), ['mine'])
+  },
+)
+
+browserTest(
+  'Console: lets a reader page through keys, and see huge and hostile ones (slow)',
+  async ({ page, open, node }) => {
+    const reader = { user: 'keys-reader', password: 'password of the reader' }
+    await node.json('PUT', '/v1/buckets/reads', {})
+    await node.json('PUT', `/v1/users/${reader.user}`, { role: 'read', buckets: ['reads'], password: reader.password })
+    const puts = Array.from({ length: 130 }, (_, index) => ({ op: 'put', key: `page:${index}`, value: 'v' }))
+    await node.json('POST', '/v1/batch/reads', puts)
+    const hostile = '<img src=x onerror=alert(1)><script>alert(2)</script>'
+    await writeSiblings(node, pathOf('reads', hostile), 'text/html', [`${hostile} a`, `${hostile} b`])
+    const huge = 'x'.repeat(500_000)
+    await writeSiblings(node, pathOf('reads', 'huge'), 'text/plain', [`${huge}a`, `${huge}b`])
+
+    await open('/#/keys?prefix=page:', reader)
+    const seen: string[] = []
+    for (let isLast = false; !isLast; ) {
+      const links = page.getByRole('region', { name: 'Keys' }).locator('li .mono')
+      if (seen.length > 0) await links.getByText(seen.at(-1)!, { exact: true }).waitFor({ state: 'detached' })
+      await links.first().waitFor()
+      seen.push(...(await links.allInnerTexts()))
+      isLast = await button(page, 'Next page').isDisabled()
+      if (!isLast) await button(page, 'Next page').click()
+    }
+    assert.deepEqual(seen.sort(), puts.map(({ key }) => key).sort())
+
+    await page.goto(`${node.origin}/#/keys?prefix=<&key=${encodeURIComponent(hostile)}`)
+    await page.getByRole('region', { name: 'Siblings' }).getByText(`${hostile} a`).waitFor()
+    assert.equal(await page.locator('main img, main script').count(), 0)
+    assert.equal(await page.getByRole('button', { name: /New key|Edit|Delete|Keep|Save/ }).count(), 0)
+
+    await page.goto(`${node.origin}/#/keys?prefix=<&key=huge`)
+    await page.getByText('The first difference is at byte 500,000').waitFor()
+    const [download] = await Promise.all([page.waitForEvent('download'), button(page, 'Download sibling 1').click()])
+    const chunks = await (await download.createReadStream()).toArray()
+    assert.equal(Buffer.concat(chunks).toString(), (await valuesOf(node, pathOf('reads', 'huge')))[0]!.value)
+  },
+)
