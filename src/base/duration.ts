@@ -44,3 +44,8 @@ export function durationExpected(text: string, range = ''): string {
   const example = isBare && Number(text) > 0 ? `${text}${Number(text) < 1000 ? 's' : 'ms'}` : '5s'
   return `a duration with a unit${range}, such as ${example}`
 }
+
+/** Whether a number is a time in milliseconds since 1970. Fewer digits would be seconds. */
+export function isExpiryMs(atMs: number): boolean {
+  return Number.isInteger(atMs) && atMs >= 1e11 && atMs < 1e13
+}

@@ -7,26 +7,36 @@
  *   {"key":"a","value":{"any":1}}                         other JSON, stored exactly as written
  *   ... ,"ttl":"5m"                                       a duration with its unit
  *   ... ,"expiresAtMs":1790000000000                      milliseconds since 1970
+ *   ... ,"siblings":[{"value":"b","expiresAtMs":...}]     further values of the key
  *
- * Expired records are skipped. An `expiresAtMs` in seconds or microseconds is refused.
+ * Expired values are skipped. An `expiresAtMs` in seconds or microseconds is refused.
  *
  * With a key field, the value is the whole record, byte for byte, and the key is that field.
  * Nothing is guessed: unknown members, unpaired surrogates and invalid base64 are refused.
  */
 
 import type { PlainValue } from '../api/results.ts'
-import { durationExpected, parseDurationMs } from '../base/duration.ts'
+import { durationExpected, isExpiryMs, parseDurationMs } from '../base/duration.ts'
 import { suggestionFor } from '../base/suggestion.ts'
+import { isObject } from '../client/http-response.ts'
 import { keyMember, textOfBytes, valueMember } from '../client/key-bytes.ts'
 import { Limits } from '../config.ts'
 
-/** A value to store under a key. */
-export type ImportRecord = {
-  readonly key: Uint8Array
+export type ImportValue = {
   readonly value: Uint8Array
   readonly contentType: string | undefined
+  /** Without this and `expiresAtMs`, the value gets the bucket's time to live. */
   readonly ttlMs: number | undefined
+  readonly expiresAtMs?: number | undefined
 }
+
+/** A value to store under a key, and the values that lose against it. */
+export type ImportRecord = ImportValue & {
+  readonly key: Uint8Array
+  readonly siblings?: readonly ImportValue[] | undefined
+}
+
+type Members = Readonly<Record<string, unknown>>
 
 /** A record, a record that has expired already, or the reason why it is invalid. */
 export type ParsedRecord =
@@ -34,14 +44,10 @@ export type ParsedRecord =
   | { readonly kind: 'expired' }
   | { readonly kind: 'problem'; readonly problem: string }
 
-const MEMBERS = ['key', 'key64', 'value', 'value64', 'contentType', 'ttl', 'expiresAtMs', 'etag', 'siblings']
+const VALUE_MEMBERS = ['value', 'value64', 'contentType', 'ttl', 'expiresAtMs']
+const MEMBERS = ['key', 'key64', ...VALUE_MEMBERS, 'etag', 'siblings']
 /** Deeper nesting is refused before JSON.parse runs. */
 const DEPTH_MAX = 64
-/**
- * Smaller numbers are probably seconds. As milliseconds, they would be before March 1973. As
- * seconds, they reach the year 5138.
- */
-const millisecondsMin = 1e11
 
 const problem = (text: string): ParsedRecord => ({ kind: 'problem', problem: text })
 
@@ -98,25 +104,48 @@ export function decodeBase64(text: string): Uint8Array | undefined {
   return bytes.toString('base64url') === digits.replaceAll('+', '-').replaceAll('/', '_') ? bytes : undefined
 }
 
-function ttlOf(members: Readonly<Record<string, unknown>>, nowMs: number): number | 'expired' | undefined | string {
+/** Returns the expiry of a value, or what is wrong with it. */
+function expiryOf(members: Members): Pick<ImportValue, 'ttlMs' | 'expiresAtMs'> | string {
   const ttl = members['ttl'] ?? undefined
   const expiresAtMs = members['expiresAtMs'] ?? undefined
   if (ttl !== undefined && expiresAtMs !== undefined) return 'has both ttl and expiresAtMs'
   if (expiresAtMs !== undefined) {
-    if (typeof expiresAtMs !== 'number' || !Number.isSafeInteger(expiresAtMs)) {
-      return 'expiresAtMs must be milliseconds since 1970'
-    }
-    if (Math.abs(expiresAtMs) < millisecondsMin) {
-      return `expiresAtMs is ${expiresAtMs}, which looks like seconds: it must be milliseconds since 1970`
-    }
-    if (expiresAtMs - nowMs > Limits.ttlMsMax) {
-      return `expiresAtMs is ${expiresAtMs}, more than 100 years ahead: it must be milliseconds since 1970`
-    }
-    return expiresAtMs <= nowMs ? 'expired' : expiresAtMs - nowMs
+    if (typeof expiresAtMs !== 'number') return 'expiresAtMs must be milliseconds since 1970'
+    if (isExpiryMs(expiresAtMs)) return { ttlMs: undefined, expiresAtMs }
+    return `expiresAtMs is ${expiresAtMs}: it must be milliseconds since 1970, not seconds or microseconds`
   }
-  if (ttl === undefined) return undefined
+  if (ttl === undefined) return { ttlMs: undefined }
   const ttlMs = typeof ttl === 'string' ? parseDurationMs(ttl) : undefined
-  return ttlMs || `ttl must be ${durationExpected(String(ttl))}`
+  return ttlMs ? { ttlMs } : `ttl must be ${durationExpected(String(ttl))}`
+}
+
+/** Returns a value, or what is wrong with it. `text` is the source of a record, but not of a sibling. */
+function valueIn(members: Members, text: string | undefined): ImportValue | string {
+  const { value, value64 } = members
+  if ((value === undefined) === (value64 === undefined)) return 'needs either value or value64'
+  let bytes: Uint8Array | undefined
+  let { contentType } = members
+  if (value64 !== undefined) {
+    bytes = typeof value64 === 'string' ? decodeBase64(value64) : undefined
+    if (bytes === undefined) return 'value64 is not base64'
+  } else if (typeof value === 'string') {
+    if (!value.isWellFormed()) return 'the value has an unpaired surrogate'
+    bytes = Buffer.from(value)
+  } else {
+    if (text === undefined) return 'the value of a sibling is not text'
+    bytes = Buffer.from(sourceOfMember(text, 'value'))
+    contentType ??= 'application/json'
+  }
+  if (contentType !== undefined && (typeof contentType !== 'string' || !/^[\x20-\x7e]{1,255}$/.test(contentType))) {
+    return 'contentType must be 1 to 255 characters of ASCII'
+  }
+  const expiry = expiryOf(members)
+  return typeof expiry === 'string' ? expiry : { value: bytes, contentType, ...expiry }
+}
+
+function siblingIn(sibling: unknown): ImportValue | string {
+  const isValid = isObject(sibling) && Object.keys(sibling).every((name) => VALUE_MEMBERS.includes(name))
+  return isValid ? valueIn(sibling, undefined) : `a sibling may have only the fields ${VALUE_MEMBERS.join(', ')}`
 }
 
 function keyProblem(key: Uint8Array): string | undefined {
@@ -124,7 +153,7 @@ function keyProblem(key: Uint8Array): string | undefined {
   return `the key has ${key.length} bytes; expected 1 to ${Limits.keyBytesMax}`
 }
 
-function keyedBy(field: string, text: string, members: Readonly<Record<string, unknown>>): ParsedRecord {
+function keyedBy(field: string, text: string, members: Members): ParsedRecord {
   if (!Object.hasOwn(members, field)) return problem(`has no field ${JSON.stringify(field)}`)
   const value = members[field]
   if (typeof value !== 'string' && typeof value !== 'number') {
@@ -153,8 +182,8 @@ export function parseImportRecord(bytes: Uint8Array, keyField: string | undefine
   } catch {
     return problem('is not JSON')
   }
-  if (typeof parsed !== 'object' || parsed === null || Array.isArray(parsed)) return problem('is not a JSON object')
-  const members = parsed as Readonly<Record<string, unknown>>
+  if (!isObject(parsed)) return problem('is not a JSON object')
+  const members = parsed
   if (keyField !== undefined) return keyedBy(keyField, text, members)
 
   for (const name of Object.keys(members)) {
@@ -163,9 +192,8 @@ export function parseImportRecord(bytes: Uint8Array, keyField: string | undefine
       return problem(`has an unknown field ${JSON.stringify(name.slice(0, 40))}${suggestion}`)
     }
   }
-  const { key, key64, value, value64, contentType } = members
+  const { key, key64, siblings = [] } = members
   if ((key === undefined) === (key64 === undefined)) return problem('needs either key or key64')
-  if ((value === undefined) === (value64 === undefined)) return problem('needs either value or value64')
   const keyText = key ?? key64
   if (typeof keyText !== 'string') return problem('the key is not text')
   if (!keyText.isWellFormed()) return problem('the key has an unpaired surrogate')
@@ -174,32 +202,20 @@ export function parseImportRecord(bytes: Uint8Array, keyField: string | undefine
   const wrong = keyProblem(keyBytes)
   if (wrong !== undefined) return problem(wrong)
 
-  let valueBytes: Uint8Array | undefined
-  let type = contentType
-  if (value64 !== undefined) {
-    valueBytes = typeof value64 === 'string' ? decodeBase64(value64) : undefined
-    if (valueBytes === undefined) return problem('value64 is not base64')
-  } else if (typeof value === 'string') {
-    if (!value.isWellFormed()) return problem('the value has an unpaired surrogate')
-    valueBytes = Buffer.from(value)
-  } else {
-    valueBytes = Buffer.from(sourceOfMember(text, 'value'))
-    type ??= 'application/json'
+  if (!Array.isArray(siblings)) return problem('siblings is not a list')
+  const live: ImportValue[] = []
+  for (const value of [valueIn(members, text), ...siblings.map(siblingIn)]) {
+    if (typeof value === 'string') return problem(value)
+    if ((value.expiresAtMs ?? Number.POSITIVE_INFINITY) > nowMs) live.push(value)
   }
-  if (type !== undefined && (typeof type !== 'string' || !/^[\x20-\x7e]{1,255}$/.test(type))) {
-    return problem('contentType must be 1 to 255 characters of ASCII')
-  }
-  const ttl = ttlOf(members, nowMs)
-  if (ttl === 'expired') return { kind: 'expired' }
-  if (typeof ttl === 'string') return problem(ttl)
-  const record = { key: keyBytes, value: valueBytes, contentType: type, ttlMs: ttl }
-  return { kind: 'record', record }
+  const [winner, ...others] = live
+  if (winner === undefined) return { kind: 'expired' }
+  return { kind: 'record', record: { key: keyBytes, ...winner, siblings: others.length === 0 ? undefined : others } }
 }
 
 /**
- * Formats an NDJSON line, including its newline. `parseImportRecord` reads it back as the first
- * value. Other siblings are included for information only. The context is omitted,
- * because it is valid only in this cluster.
+ * Formats an NDJSON line, including its newline. The context is omitted, because it is valid only in
+ * this cluster.
  */
 export function exportLine(key: Uint8Array, [winner, ...others]: readonly PlainValue[]): string {
   const row = (stored: PlainValue | undefined): Record<string, unknown> =>

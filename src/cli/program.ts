@@ -74,7 +74,7 @@ const commandsOf =
     return (await module[name](context, ...operands)) ?? 0
   }
 
-const ofBackups = commandsOf(() => import('./backup-commands.ts'))
+const ofBackups = commandsOf(() => import('./backup/backup-commands.ts'))
 const ofBuckets = commandsOf(() => import('./bucket-commands.ts'))
 const ofChanges = commandsOf(() => import('./cluster-changes.ts'))
 const ofClusters = commandsOf(() => import('./cluster-commands.ts'))
@@ -284,28 +284,29 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     .option('--dir <directory>', 'directory of the authority and the certificates (default: certs)')
     .option('--days <count>', `days until the certificates expire (default: ${certificateDaysDefault})`)
     .option('--clients-only', 'the certificates can serve clients, such as at a proxy, but cannot join a cluster')
-  const backup = program.command('backup').description('back up a data directory. Its node may be running')
+  const backup = program.command('backup').description('back up a running cluster or server, and restore it')
   backup.showHelpAfterError('(use --help to see all commands and options)')
-  const create = ofBackups('backupCreateCommand')
-  add('create <directory>', 'add a backup to a directory', ['dataDir'], devDirectory, create, backup).option(
-    '--keep <count>',
-    `backups to keep; older ones are removed (default: ${backupsKeptDefault})`,
-  )
+  const addBackup = (name: string, description: string, run: Action): Command =>
+    add(name, description, [...connectionSettings, 'dataDir'], {}, run, backup)
+  addBackup('create <directory>', 'add a backup of all buckets and users to a directory', ofBackups('backupCreateCommand'))
+    .option('--keep <count>', `backups to keep; older ones are removed (default: ${backupsKeptDefault})`)
+    .option('--files', 'copy the files of the one node in --data-dir instead. It may be stopped')
   add('list <directory>', 'list the backups in a directory', [], {}, ofBackups('backupListCommand'), backup)
   const number = ['--number <number>', 'number of the backup in "backup list" (default: the latest)'] as const
   add('verify <directory>', 'check a backup for damage', [], {}, ofBackups('backupVerifyCommand'), backup).option(
     ...number,
   )
-  const restore = ofBackups('backupRestoreCommand')
-  add('restore <directory>', 'create a data directory from a backup', ['dataDir'], {}, restore, backup).option(
-    ...number,
-  )
+  addBackup('restore <directory>', 'restore a backup into a running cluster or server', ofBackups('backupRestoreCommand'))
+    .option(...number)
+    .option('--overwrite', 'restore although the store has keys, and replace those that are in the backup')
+    .option('--no-users', 'leave out users and tokens')
+    .option('--files', 'create the data directory --data-dir from a backup that was made with --files')
   add(
     'verify',
     'check all tables and logs of a data directory for damage',
     ['dataDir'],
     devDirectory,
-    ofBackups('verifyCommand'),
+    commandsOf(() => import('./backup/file-backup-commands.ts'))('verifyCommand'),
   )
   const bucket = program.command('bucket').description('list, create, change and delete buckets')
   bucket.showHelpAfterError('(use --help to see all commands and options)')

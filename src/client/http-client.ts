@@ -88,14 +88,14 @@ export class HttpClient {
     })
   }
 
-  /** Returns the bucket of the options. */
-  bucket(): Bucket {
-    return new StoreBucket(this.state, this.#bucket)
+  /** Returns a bucket. The default is that of the options. */
+  bucket(name = this.#bucket): Bucket {
+    return new StoreBucket(this.state, name)
   }
 
-  /** Returns the requests of that bucket, for callers that need more of a response than an entry. */
-  transport(): HttpTransport {
-    return new HttpTransport(this.#sender, this.#bucket)
+  /** Returns the requests of a bucket, for callers that need more of a response than an entry. */
+  transport(bucket = this.#bucket): HttpTransport {
+    return new HttpTransport(this.#sender, bucket)
   }
 
   /** Returns the server's description of all buckets, or of the bucket `name`. */
@@ -186,6 +186,12 @@ export class HttpClient {
       options,
     })
     return parseJson(response.body)
+  }
+
+  /** Returns the size of the largest value that the server accepts. */
+  async valueBytesMax(): Promise<number> {
+    const call = { method: 'GET', path: '/v1/limits', isRead: true, accepted: [200], options: {} } as const
+    return Number((parseJson((await this.#sender.call(call)).body) as Json)['valueBytesMax'])
   }
 
   /** Returns the server's version document. */

@@ -113,6 +113,7 @@ export class HttpTransport implements Transport {
       ...keyMember(typeof key === 'string' && key.isWellFormed() ? key : bytesOfAnyKey(key)),
       ...(value === undefined ? {} : valueMember(value)),
       ttl: ttlOf(write.ttlMs),
+      expiresAtMs: write.expiresAtMs,
       contentType: write.contentType,
       context: write.context,
       ifMatch: write.ifMatch,

@@ -136,6 +136,6 @@ export function messageOf(code: ErrorCode): string {
 
 /** The error for a cursor that was modified or belongs to another list. */
 export function badCursor(): SunwiseError {
-  const advice = 'send it unchanged, with the same bucket and the same prefix, values and r as for the first page'
+  const advice = 'send it unchanged, with the same bucket, prefix and values as for the first page'
   return new SunwiseError('BAD_CURSOR', `The cursor does not belong to this list: ${advice}`)
 }

@@ -172,7 +172,7 @@ export type ListOptions = {
   /** How many replicas of each partition are queried. Undefined: the bucket's `r`. */
   readonly r?: QuorumLevel | undefined
   readonly prefix?: Uint8Array | undefined
-  /** From an earlier page. BAD_CURSOR unless `prefix`, `values` and `r` are the same. */
+  /** From an earlier page. BAD_CURSOR unless `prefix` and `values` are the same. */
   readonly cursor?: Uint8Array | undefined
   readonly limit: number
   /**

@@ -42,7 +42,7 @@ test('exportLine() output parses back to the same record, for any bytes', () => 
         assert.deepEqual(Buffer.from(parsed.record.key), Buffer.from(key))
         assert.deepEqual(Buffer.from(parsed.record.value), Buffer.from(value))
         assert.equal(parsed.record.contentType, contentType)
-        assert.equal(parsed.record.ttlMs, expiresAtMs === undefined ? undefined : expiresAtMs - NOW_MS)
+        assert.deepEqual([parsed.record.ttlMs, parsed.record.expiresAtMs], [undefined, expiresAtMs])
       }
     }),
   )
@@ -71,13 +71,20 @@ test('parseImportRecord() reads text, bytes, JSON, expiry', () => {
   assert.deepEqual(recordOf('{"key64":"/+8=","value64":""}'), { key: '\xff\xef', value: '', ...plain })
   assert.equal(recordOf('{"key":"a","value":"b","ttl":"5m"}').ttlMs, 300_000)
   assert.equal(recordOf('{"key":"a","value":"b","ttl":"7ms"}').ttlMs, 7)
-  assert.equal(recordOf(`{"key":"a","value":"b","expiresAtMs":${NOW_MS + 9}}`).ttlMs, 9)
   assert.equal(recordOf('{"key":"a","value":"b","expiresAtMs":null,"ttl":null,"etag":"x"}').ttlMs, undefined)
   assert.deepEqual(parse(`{"key":"a","value":"b","expiresAtMs":${NOW_MS}}`), { kind: 'expired' })
   for (const wrong of [0, 1, -1, NOW_MS / 1000 - 60, NOW_MS / 1000 + 60, NOW_MS * 1000]) {
     const parsed = parse(`{"key":"a","value":"b","expiresAtMs":${wrong}}`)
     assert.match(parsed.kind === 'problem' ? parsed.problem : parsed.kind, /it must be milliseconds since 1970/)
   }
+})
+
+test('parseImportRecord() keeps the siblings that have not expired, even if the winner has', () => {
+  const stored = (text: string, expiresAtMs: number) => ({ value: Buffer.from(text), contentType: 'a/b', expiresAtMs })
+  const values = [stored('gone', NOW_MS), stored('b', NOW_MS + 1), stored('c', 1e13 - 1)]
+  const [, winner, other] = values.map((value) => ({ ...value, ttlMs: undefined }))
+  const key = Buffer.from('a')
+  assert.deepEqual(parse(exportLine(key, values)), { kind: 'record', record: { key, ...winner, siblings: [other] } })
 })
 
 test('parseImportRecord() keeps JSON values exactly as they are written', () => {
@@ -142,6 +149,10 @@ test('parseImportRecord() refuses hostile lines and says why', () => {
     ['{"key":"a","value":"b","expiresAtMs":"tomorrow"}', /expiresAtMs/],
     ['{"key":"a","value":"b","contentType":"a\\r\\nb: c"}', /contentType/],
     ['{"key":"a","value":"b","contentType":7}', /contentType/],
+    ['{"key":"a","value":"b","siblings":2}', /not a list/],
+    ['{"key":"a","value":"b","siblings":[null]}', /a sibling may have only/],
+    ['{"key":"a","value":"b","siblings":[{"key":"c","value":"d"}]}', /a sibling may have only/],
+    ['{"key":"a","value":"b","siblings":[{"value":{}}]}', /not text/],
     [`{"key":"a","value":${'['.repeat(100_000)}${']'.repeat(100_000)}}`, /nested deeper/],
   ]
   for (const [line, message] of hostile) {

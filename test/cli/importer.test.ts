@@ -157,6 +157,20 @@ test('Importer counts a batch without a response as unknown, and does not retry 
   assert.equal(importer.resumeAfter, 0)
 })
 
+test('Importer repeats a batch without a response in a restore, and asks for a synced majority', async () => {
+  await using server = await FakeServer.start()
+  await using client = new HttpClient({ endpoint: server.origin })
+  server.intercept = (_, response) => {
+    if (server.requests.length > 1) return false
+    response.socket!.destroy()
+    return true
+  }
+  const importer = new Importer(client, { ...options, isRestore: true })
+  await addAll(importer, numbered(3))
+  assert.deepEqual([importer.counts.stored, importer.counts.unknown, server.values.size], [3, 0, 3])
+  assert.match(String(server.requests[1]!.query), /w=quorum&durability=sync&sloppy=0/)
+})
+
 test('Importer does not retry a record after a later one of the same key was stored', async () => {
   await using server = await FakeServer.start()
   await using client = new HttpClient({ endpoint: server.origin })

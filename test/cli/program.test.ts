@@ -355,7 +355,7 @@ test('export creates its file only when it is complete', async () => {
     's',
     [1, 2].map(() => ({ value: Buffer.from('v'), contentType: 'a/b', etag: '1' })),
   )
-  assert.match((await run(server, ['export', '-', '--prefix', 's'])).errors, /1 keys have siblings/)
+  assert.equal(JSON.parse((await run(server, ['export', '-', '--prefix', 's'])).output).siblings.length, 1)
 })
 
 test('export creates a file that only its owner can read', { skip: process.platform === 'win32' }, async () => {

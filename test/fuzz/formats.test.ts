@@ -102,7 +102,7 @@ fuzz('a session token is accepted only as it was given out', () => {
 
 fuzz('a cursor is accepted only as it was given out', () => {
   const codec = new CursorCodec(siphash)
-  const scopeOf = (bucketId: number) => ({ bucketId, prefix: bytesOf('a'), values: false, r: undefined })
+  const scopeOf = (bucketId: number) => ({ bucketId, prefix: bytesOf('a'), values: false })
   const inputs = [
     codec.encode(scopeOf(3), { partition: 0, after: undefined }),
     codec.encode(scopeOf(3), { partition: 1023, after: bytesOf('a') }),

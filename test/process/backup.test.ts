@@ -47,7 +47,7 @@ test('sunwise backup: killing the backup process or the server under load damage
   const [data, backups] = [join(root, 'data'), join(root, 'backups')]
   const witness = new ForkedWitness()
   const flags = ['--durability', 'os', '--shards', '2', '--memory', '140mb']
-  const create = ['backup', 'create', backups, '--data-dir', data, '-o', 'json'] as const
+  const create = ['backup', 'create', backups, '--files', '--data-dir', data, '-o', 'json'] as const
   const tally = { cutShort: 0, wentThrough: 0, nodeKills: 0, restored: 0 }
   for (let round = 0; round < Math.ceil(2 * scale); round++) {
     await using server = await ServerProcess.start(data, { flags })
@@ -80,7 +80,7 @@ test('sunwise backup: killing the backup process or the server under load damage
     const number = String(made.number)
     await run('backup', 'verify', backups, '--number', number)
     const restored = join(root, `restored-${round}`)
-    await run('backup', 'restore', backups, '--number', number, '--data-dir', restored)
+    await run('backup', 'restore', backups, '--number', number, '--files', '--data-dir', restored)
     await using copy = await ServerProcess.start(restored, { flags: ['--shards', '1', '--memory', '96mb'] })
     assert.deepEqual(await readBack(copy, before), [], `Round ${round}; ${root} is kept`)
     assert.equal((await copy.stop()).code, 0)

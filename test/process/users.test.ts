@@ -37,7 +37,7 @@ test('Users: the control socket adds the first admin and resets a password, and 
   const assertLogins = async (): Promise<void> =>
     assert.deepEqual(await Promise.all(logins.map((login) => statusAt(server, login))), [401, 401, 404, 404])
   await assertLogins()
-  await succeed(`backup create ${backups} ${local}`)
+  await succeed(`backup create ${backups} --files ${local}`)
   await server.kill()
   const files = readdirSync(join(directory!, 'catalog')).map((name) => readFileSync(join(directory!, 'catalog', name)))
   for (const secret of ['sesame', token.slice(-43)]) assert.ok(!`${files}${server.stderr}`.includes(secret))
@@ -49,7 +49,7 @@ test('Users: the control socket adds the first admin and resets a password, and 
   await assertLogins()
 
   // The restored node also founds a cluster.
-  await succeed(`backup restore ${backups} --data-dir ${restored}`)
+  await succeed(`backup restore ${backups} --files --data-dir ${restored}`)
   server = await start(restored!, '--peer', '127.0.0.1:0')
   await assertLogins()
 })

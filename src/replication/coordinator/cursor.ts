@@ -2,34 +2,29 @@
  * The cursor of a list: an opaque position where the next page starts. Only this cluster can create
  * one.
  *
- *     0 u8 version (2)   1 u8 flags (1: after `key`, 0: start of the partition)   2 u16 partition
+ *     0 u8 version (3)   1 u8 flags (1: after `key`, 0: start of the partition)   2 u16 partition
  *     4 key bytes ...    last 8: mac
  *
  *     mac = SipHash under the cluster's key of
- *           { u32 'CUR2', u32 bucket id, u32 values, u32 r, u32 prefix length, prefix,
+ *           { u32 'CUR3', u32 bucket id, u32 values, u32 prefix length, prefix,
  *             the previous bytes }
  *
  * The mac ties a cursor to its list. With another prefix, a loop that deletes what it lists would
- * delete other keys. Only the page size and the timeout may differ between pages.
+ * delete other keys. The page size, the timeout and `r` may differ between pages.
  */
 import { copyOf } from '../../base/bytes.ts'
 import type { SipHash } from '../../base/siphash.ts'
-import type { QuorumLevel } from '../requests.ts'
 
-const version = 2
+const version = 3
 const headBytes = 4
 const macBytes = 8
-const macDomain = 0x32525543
-/** Numbers for the levels that have a name. No count of replicas is this high. */
-const levelNumbers = { one: 0x100, quorum: 0x101, all: 0x102 } as const
+const macDomain = 0x33525543
 
 /** The parameters that all pages of a list share. */
 export type CursorScope = {
   readonly bucketId: number
   readonly prefix: Uint8Array
   readonly values: boolean
-  /** As the client gave it. The default of the bucket may change during a list. */
-  readonly r: QuorumLevel | undefined
 }
 
 export type CursorPosition = {
@@ -73,10 +68,9 @@ export class CursorCodec {
     return { partition, after: view.getUint8(1) === 1 ? copyOf(bytes, headBytes, end) : undefined }
   }
 
-  #sign({ bucketId, prefix, values, r = 0 }: CursorScope, bytes: Uint8Array, end: number): void {
+  #sign({ bucketId, prefix, values }: CursorScope, bytes: Uint8Array, end: number): void {
     this.#mac.start()
-    const level = typeof r === 'number' ? r : levelNumbers[r]
-    for (const word of [macDomain, bucketId, values ? 1 : 0, level, prefix.length]) this.#mac.updateU32(word)
+    for (const word of [macDomain, bucketId, values ? 1 : 0, prefix.length]) this.#mac.updateU32(word)
     this.#mac.update(prefix, 0, prefix.length)
     this.#mac.update(bytes, 0, end)
     this.#mac.finish()

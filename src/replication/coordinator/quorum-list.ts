@@ -173,7 +173,7 @@ export class QuorumList {
     const level = options.r ?? bucket.r
     const problem = this.#overloadError()
     if (problem !== undefined) return done(problem, undefined)
-    const scope = { bucketId: bucket.id, prefix, values: options.values, r: options.r }
+    const scope = { bucketId: bucket.id, prefix, values: options.values }
     let partition = 0
     let after: Uint8Array | undefined
     if (options.cursor !== undefined) {

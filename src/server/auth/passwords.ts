@@ -94,6 +94,13 @@ export async function matchesHash(password: string, hash: string): Promise<boole
   return timingSafeEqual(derived, Buffer.from(key, 'base64'))
 }
 
+/** Whether a hash from a backup has this format, and costs no more to check than a new one. */
+export function isPasswordHash(hash: string): boolean {
+  const [, ln, r, p] = hashPattern.exec(hash) ?? []
+  const isUpTo = (text: string | undefined, most: number): boolean => Number(text) >= 1 && Number(text) <= most
+  return isUpTo(ln, currentCost.ln) && isUpTo(r, currentCost.r) && isUpTo(p, currentCost.p)
+}
+
 function formatHash(salt: Buffer, key: Buffer): string {
   const { ln, r, p } = currentCost
   const text = (bytes: Buffer): string => bytes.toString('base64').replaceAll('=', '')

@@ -10,7 +10,7 @@
  * UTF-8 bytes of the text. A string with an unpaired surrogate is refused. An invalid operation
  * gets its own problem document and does not stop the others.
  */
-import { durationExpected } from '../../base/duration.ts'
+import { durationExpected, isExpiryMs } from '../../base/duration.ts'
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import { quote, suggest } from '../../base/suggestion.ts'
 import type { BatchOperation, WriteOptions } from '../../replication/requests.ts'
@@ -24,7 +24,7 @@ const fieldsOfWrite = [...fieldsOfKey, 'context', 'ifMatch', 'ifNoneMatch'] as c
 const fieldsOf: Readonly<Record<BatchOperation['op'], readonly string[]>> = {
   get: fieldsOfKey,
   delete: fieldsOfWrite,
-  put: [...fieldsOfWrite, 'value', 'value64', 'ttl', 'contentType'],
+  put: [...fieldsOfWrite, 'value', 'value64', 'ttl', 'expiresAtMs', 'contentType'],
 }
 
 function refuse(detail: string, code: ErrorCode = 'UNPROCESSABLE'): never {
@@ -73,10 +73,16 @@ function ttlMsOf(value: unknown): number {
   return refuse(`The field ttl is not ${durationExpected(String(value))}`, 'BAD_TTL')
 }
 
+/** @throws SunwiseError `BAD_TTL` */
+function expiryOf(value: unknown): number {
+  if (typeof value === 'number' && isExpiryMs(value)) return value
+  return refuse('The field expiresAtMs is not a number of milliseconds since 1970', 'BAD_TTL')
+}
+
 function writeOptionsOf(object: Readonly<Record<string, unknown>>): WriteOptions {
   const context = textOf(object, 'context', 'BAD_CONTEXT')
   const contentType = textOf(object, 'contentType', 'BAD_REQUEST')
-  const { ifMatch, ifNoneMatch, ttl } = object
+  const { ifMatch, ifNoneMatch, ttl, expiresAtMs } = object
   if (ifNoneMatch !== undefined && ifNoneMatch !== '*') refuse('The field ifNoneMatch is not "*"')
   let tags: readonly string[] | '*' | undefined
   if (ifMatch === '*') tags = '*'
@@ -88,6 +94,7 @@ function writeOptionsOf(object: Readonly<Record<string, unknown>>): WriteOptions
     ifMatch: tags,
     ifNoneMatch: ifNoneMatch === undefined ? undefined : '*',
     ttlMs: ttl === undefined ? undefined : ttlMsOf(ttl),
+    ...(expiresAtMs === undefined ? {} : { expiresAtMs: expiryOf(expiresAtMs) }),
     contentType: contentType === undefined ? undefined : checkContentType(contentType),
   }
 }

@@ -137,6 +137,7 @@ const operationSchema = named(
       value64: base64,
       context: base64url,
       ttl,
+      expiresAtMs: integer,
       contentType: text,
       ifMatch: { oneOf: [text, { type: 'array', items: text }] },
       ifNoneMatch: { const: '*' },

@@ -1,14 +1,14 @@
 /**
  * Users and their tokens. An admin of all buckets manages all of them. Other users manage only their
- * own password and tokens. No response has a hash, and only the one that creates a token has its
- * secret.
+ * own password and tokens. Only the routes for backups have hashes, and only the response that
+ * creates a token has its secret.
  */
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import { bucketNameRule, type Role, roles } from '../../cluster/names.ts'
-import { describeToken, describeUser, type UserChange, type UserChangeResult } from '../../cluster/topology/users.ts'
+import { describeToken, describeUser, type Token, type UserChange, type UserChangeResult } from '../../cluster/topology/users.ts'
 import { Limits } from '../../config.ts'
 import { Caller } from '../auth/caller.ts'
-import { hashPassword } from '../auth/passwords.ts'
+import { hashPassword, isPasswordHash } from '../auth/passwords.ts'
 import { createToken } from '../auth/tokens.ts'
 import { authorize, forbidden, withCaller } from './access.ts'
 import { bodySchema } from './json-body.ts'
@@ -217,6 +217,68 @@ const revokeToken: Route = {
     }),
 }
 
+const passwordHash = { ...text, description: 'the hash of a password, as in a backup' }
+const tokenHash = { ...text, pattern: '^[0-9a-f]{64}$', description: 'the hash of a token, as in a backup' }
+
+const backUpUsers: Route = {
+  operationId: 'backUpUsers',
+  method: 'GET',
+  path: '/v1/backup/users',
+  access: 'admin',
+  summary: 'Returns all users and tokens with their hashes',
+  responses: {
+    200: jsonResponse(
+      'Keep this secret: passwords can be guessed against their hashes',
+      whole({
+        users: listOf(whole({ ...userMembers, passwordHash })),
+        tokens: listOf(whole({ ...tokenMembers, hash: tokenHash })),
+      }),
+    ),
+  },
+  handle(request) {
+    const users = request.front.users.all().map((user) => ({ ...describeUser(user), passwordHash: user.passwordHash }))
+    const tokens = request.front.users.tokens().map((token) => ({ ...describeToken(token), hash: token.hash }))
+    request.respondJson(200, ['Cache-Control', 'no-store'], JSON.stringify({ users, tokens }))
+  },
+}
+
+const restoreUser: Route<{ readonly role: Role; readonly buckets?: string[] | null; readonly passwordHash: string }> = {
+  operationId: 'restoreUser',
+  method: 'PUT',
+  path: '/v1/backup/users/{name}',
+  access: 'admin',
+  summary: 'Creates or replaces a user with the hash of its password',
+  body: bodySchema({ role: userMembers.role, buckets: userMembers.buckets, passwordHash }, ['role', 'passwordHash']),
+  responses: { 200: jsonResponse('Replaced', changed), 201: jsonResponse('Created', changed) },
+  errors,
+  handle(request, { params: { name }, body: { role, buckets, passwordHash } }) {
+    if (!isPasswordHash(passwordHash))
+      throw new SunwiseError('BAD_USER', 'Cannot restore the user: the hash of its password has an unknown format')
+    change(request, { type: 'putUser', name, role, buckets: buckets ?? undefined, passwordHash })
+  },
+}
+
+const restoreToken: Route<Pick<Token, 'user' | 'createdAtMs' | 'hash'> & { readonly description?: string | null }> = {
+  operationId: 'restoreToken',
+  method: 'PUT',
+  path: '/v1/backup/tokens/{id}',
+  access: 'admin',
+  summary: 'Creates a token with the hash of its secret',
+  body: bodySchema(
+    {
+      user: { ...text, description: 'the name of a user' },
+      description: { ...tokenMembers.description, description: 'a text or null' },
+      createdAtMs: { ...integer, description: 'milliseconds since 1970' },
+      hash: tokenHash,
+    },
+    ['user', 'createdAtMs', 'hash'],
+  ),
+  responses: { 201: jsonResponse('Created, or it exists already', changed) },
+  errors: [...errors, 'USER_NOT_FOUND'],
+  handle: (request, { params: { id }, body }) =>
+    change(request, { type: 'createToken', token: { ...body, id, description: body.description ?? undefined } }),
+}
+
 export const userRoutes: readonly Route[] = [
   getMe,
   listUsers,
@@ -226,4 +288,7 @@ export const userRoutes: readonly Route[] = [
   listTokens,
   postToken,
   revokeToken,
+  backUpUsers,
+  restoreUser,
+  restoreToken,
 ]

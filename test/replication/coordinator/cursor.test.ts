@@ -9,12 +9,12 @@ import { scale } from '../../tier.ts'
 
 const clusterKey = Uint8Array.from({ length: 16 }, (_, index) => index)
 const codec = new CursorCodec(new SipHash(clusterKey))
-const scopeOf = (bucketId: number) => ({ bucketId, prefix: bytesOf('k'), values: false, r: undefined })
+const scopeOf = (bucketId: number) => ({ bucketId, prefix: bytesOf('k'), values: false })
 
 test('CursorCodec: cursors have a fixed encoding', () => {
   assert.equal(
     codec.encode(scopeOf(0x8000_0001), { partition: 0x3ff, after: bytesOf('key') }).toHex(),
-    ['02', '01', 'ff03', '6b6579', '3d6e942a39829675'].join(''),
+    ['03', '01', 'ff03', '6b6579', '68c5f716f20442de'].join(''),
   )
   assert.equal(
     codec.encode(scopeOf(1), { partition: 2, after: undefined }).toHex(),
@@ -66,12 +66,11 @@ test('CursorCodec reads a view into a larger buffer', () => {
   assert.deepEqual(decoded, { partition: 5, after: bytesOf('k') })
 })
 
-test('CursorCodec refuses a cursor with another prefix, values or r', () => {
+test('CursorCodec refuses a cursor with another prefix or values', () => {
   const changes = [
     {},
     ...['', 'K', 'ke'].map((prefix) => ({ prefix: bytesOf(prefix) })),
     { values: true },
-    ...([1, 2, 'one', 'quorum', 'all'] as const).map((r) => ({ r })),
   ]
   const scopes = changes.map((change) => ({ ...scopeOf(1), ...change }))
   for (const own of scopes) {

@@ -1,17 +1,15 @@
 /**
- * `backup create|list|verify|restore DIRECTORY`, and `verify`. The engine is loaded only when one
- * of them runs, because client commands do not need it. SIGINT aborts a running backup and keeps
- * earlier ones. A second SIGINT ends the process at once.
+ * The commands for backups of one node's files, and `verify`. The engine is loaded only when one of
+ * them runs, because client commands do not need it.
  */
-import { SunwiseError } from '../base/errors.ts'
-import { backupsKeptDefault } from '../config.ts'
-import type { BackupProgress } from '../host/backup/backup.ts'
-import { type CommandContext, integerFrom, parsedOption } from './command-context.ts'
-import { devNodeDirectories } from './dev-ports.ts'
-import type { ExitCode } from './failure.ts'
-import { ProgressBar, type ProgressState } from './progress.ts'
-import { formatBytes, formatCount, formatDuration } from './quantity.ts'
-import { note, print } from './terminal.ts'
+import { SunwiseError } from '../../base/errors.ts'
+import type { BackupProgress } from '../../host/backup/backup.ts'
+import type { CommandContext } from '../command-context.ts'
+import { devNodeDirectories } from '../dev-ports.ts'
+import type { ExitCode } from '../failure.ts'
+import { ProgressBar, type ProgressState } from '../progress.ts'
+import { formatBytes, formatCount, formatDuration } from '../quantity.ts'
+import { note, print } from '../terminal.ts'
 
 /** Shows progress while `work` runs. Returns its result and its duration. */
 async function followed<Result>(
@@ -56,24 +54,20 @@ function directoryOf({ settings }: CommandContext): string {
 }
 
 /** Adds a backup of --data-dir to `directory`. */
-export async function backupCreateCommand(context: CommandContext, directory: string): Promise<void> {
+export async function createFileBackup(
+  context: CommandContext,
+  directory: string,
+  keep: number,
+  signal: AbortSignal,
+): Promise<void> {
   const { terminal, output } = context
-  const keep = parsedOption(context, 'keep', '--keep', integerFrom(1, 1_000_000), 'a positive number of backups')
-  const { createBackup } = await import('../host/backup/backup-source.ts')
-  const aborting = new AbortController()
-  const release = terminal.onSignal(() => (aborting.signal.aborted ? terminal.exit(1) : aborting.abort()))
+  const { createBackup } = await import('../../host/backup/backup-source.ts')
   const { result, elapsedMs } = await followed(context, 'backup', (onProgress) =>
-    createBackup({
-      dataDirectory: directoryOf(context),
-      directory,
-      keep: keep ?? backupsKeptDefault,
-      onProgress,
-      signal: aborting.signal,
-    }),
-  ).finally(release)
+    createBackup({ dataDirectory: directoryOf(context), directory, keep, onProgress, signal }),
+  )
   const { number, files, bytes, bytesCopied, isMember, damaged } = result
   for (const message of damaged) note(terminal, `warning: ${message}; unused tables are not removed until then`)
-  if (isMember) note(terminal, 'this node is a member of a cluster: the backup contains only the data on this node')
+  if (isMember) note(terminal, 'warning: this backup has only the data of this member; leave out --files to back up the cluster')
   if (output === 'json') {
     await print(
       terminal.stdout,
@@ -86,9 +80,9 @@ export async function backupCreateCommand(context: CommandContext, directory: st
 }
 
 /** Lists the backups in `directory`, oldest first. Returns 1 if one of them is unusable. */
-export async function backupListCommand(context: CommandContext, directory: string): Promise<ExitCode> {
+export async function listFileBackups(context: CommandContext, directory: string): Promise<ExitCode> {
   const { terminal, output } = context
-  const { eachBackup } = await import('../host/backup/backup-manifest.ts')
+  const { eachBackup } = await import('../../host/backup/backup-manifest.ts')
   let exitCode: ExitCode = 0
   for (const backup of eachBackup(directory)) {
     const { number } = backup
@@ -112,22 +106,11 @@ export async function backupListCommand(context: CommandContext, directory: stri
   return exitCode
 }
 
-/** Returns the backup number of --number, or the latest one. @throws BAD_CONFIG */
-async function numberOf(context: CommandContext, directory: string): Promise<number> {
-  const { backupNumbers } = await import('../host/backup/backup-manifest.ts')
-  const numbers = backupNumbers(directory)
-  const wanted = parsedOption(context, 'number', '--number', integerFrom(1), 'a backup number from "backup list"')
-  const number = wanted ?? numbers.at(-1)
-  if (number !== undefined && numbers.includes(number)) return number
-  const which = wanted === undefined ? 'no backup' : `no backup ${wanted}`
-  throw new SunwiseError('BAD_CONFIG', `There is ${which} in "${directory}"`)
-}
-
 /** Checks all tables and logs of the data directory. Returns 1 if something is damaged. */
 export async function verifyCommand(context: CommandContext): Promise<ExitCode> {
   const { terminal, output } = context
   const dataDirectory = directoryOf(context)
-  const { checkDirectory } = await import('../host/backup/directory-check.ts')
+  const { checkDirectory } = await import('../../host/backup/directory-check.ts')
   const aborting = new AbortController()
   const release = terminal.onSignal(() => aborting.abort())
   const { result, elapsedMs } = await followed(context, 'verify', (onProgress) =>
@@ -152,10 +135,9 @@ export async function verifyCommand(context: CommandContext): Promise<ExitCode> 
 }
 
 /** Checks all files of a backup. Returns 1 if something is damaged. */
-export async function backupVerifyCommand(context: CommandContext, directory: string): Promise<ExitCode> {
+export async function verifyFileBackup(context: CommandContext, directory: string, number: number): Promise<ExitCode> {
   const { terminal, output } = context
-  const { verifyBackup } = await import('../host/backup/backup.ts')
-  const number = await numberOf(context, directory)
+  const { verifyBackup } = await import('../../host/backup/backup.ts')
   const { result: findings, elapsedMs } = await followed(context, 'verify', (onProgress) =>
     verifyBackup(directory, number, onProgress),
   )
@@ -172,11 +154,10 @@ export async function backupVerifyCommand(context: CommandContext, directory: st
 }
 
 /** Restores a backup to --data-dir. */
-export async function backupRestoreCommand(context: CommandContext, directory: string): Promise<void> {
+export async function restoreFileBackup(context: CommandContext, directory: string, number: number): Promise<void> {
   const { terminal, output } = context
   const dataDirectory = directoryOf(context)
-  const { restoreBackup } = await import('../host/backup/backup.ts')
-  const number = await numberOf(context, directory)
+  const { restoreBackup } = await import('../../host/backup/backup.ts')
   const { result: manifest, elapsedMs } = await followed(context, 'restore', (onProgress) =>
     restoreBackup(directory, number, dataDirectory, onProgress),
   )

@@ -1,0 +1,150 @@
+/**
+ * `backup create|list|verify|restore DIRECTORY`. A backup holds a whole store, read through its API.
+ * With `--files`, it holds the files of one node instead (file-backup-commands.ts). A directory has
+ * backups of only one kind, and `create` and `restore` refuse the other kind. So `--data-dir` never
+ * changes its meaning unless the command line says so.
+ */
+import { SunwiseError } from '../../base/errors.ts'
+import { backupsKeptDefault } from '../../config.ts'
+import { backupNumbers as fileBackupNumbers } from '../../host/backup/backup-manifest.ts'
+import { type CommandContext, integerFrom, parsedOption } from '../command-context.ts'
+import type { ExitCode } from '../failure.ts'
+import { formatBytes, formatCount, formatDuration } from '../quantity.ts'
+import { note, print } from '../terminal.ts'
+import { backupNumbers, type Manifest, readBackup, readBackups, totalsOf } from './backup-directory.ts'
+import { createBackup } from './create-backup.ts'
+import { createFileBackup, listFileBackups, restoreFileBackup, verifyFileBackup } from './file-backup-commands.ts'
+import { restoreBackup, verifyBackup } from './restore-backup.ts'
+
+const hasFileBackups = (directory: string): boolean => fileBackupNumbers(directory).length > 0
+const counted = (count: number, noun: string): string => `${formatCount(count)} ${noun}${count === 1 ? '' : 's'}`
+
+/** Returns whether the command has `--files`. @throws BAD_CONFIG if the directory has the other kind */
+function wantsFiles({ options }: CommandContext, directory: string): boolean {
+  const isWanted = options['files'] === true
+  if (!isWanted && hasFileBackups(directory)) {
+    const advice = 'Add --files, or use another directory'
+    throw new SunwiseError('BAD_CONFIG', `"${directory}" has backups of the files of one node. ${advice}`)
+  }
+  if (isWanted && backupNumbers(directory).length > 0) {
+    const advice = 'Leave out --files, or use another directory'
+    throw new SunwiseError('BAD_CONFIG', `"${directory}" has backups of a whole store. ${advice}`)
+  }
+  if (isWanted && (options['endpoint'] !== undefined || options['overwrite'] === true || options['users'] === false))
+    throw new SunwiseError('BAD_CONFIG', '--files works on --data-dir alone: leave out --endpoint, --overwrite, --no-users')
+  return isWanted
+}
+
+/** Returns the backup number of --number, or the latest one. @throws BAD_CONFIG */
+function numberOf(context: CommandContext, directory: string): number {
+  const numbers = hasFileBackups(directory) ? fileBackupNumbers(directory) : backupNumbers(directory)
+  const wanted = parsedOption(context, 'number', '--number', integerFrom(1), 'a backup number from "backup list"')
+  const number = wanted ?? numbers.at(-1)
+  if (number !== undefined && numbers.includes(number)) return number
+  const which = wanted === undefined ? 'no backup' : `no backup ${wanted}`
+  throw new SunwiseError('BAD_CONFIG', `There is ${which} in "${directory}"`)
+}
+
+function summaryOf(number: number, manifest: Manifest) {
+  const { createdMs, buckets, users } = manifest
+  const { records: keys, bytes } = totalsOf(manifest)
+  const read = buckets.every(({ read }) => read === 'all') ? 'all' : 'quorum'
+  const created = new Date(createdMs).toISOString()
+  const parts = [counted(buckets.length, 'bucket'), counted(keys, 'key'), counted(users.length, 'user')]
+  return {
+    fields: { number, created, buckets: buckets.length, keys, users: users.length, bytes, read },
+    text: `${parts.join(', ')}, ${formatBytes(bytes)}`,
+  }
+}
+
+/** Returns what a backup may lack because a replica was not read, or undefined. */
+function warningOf({ buckets }: Manifest): string | undefined {
+  const affected = buckets.filter(({ read }) => read === 'quorum').map(({ settings }) => settings)
+  if (affected.length === 0) return undefined
+  const weak = affected.filter(({ n, w, sloppy }) => sloppy || w === 'one' || (typeof w === 'number' && w < n / 2))
+  const names = weak.length === 0 ? '' : ` These buckets write that way: ${weak.map(({ name }) => name).join(', ')}`
+  return (
+    'warning: not all replicas responded, so a majority was read. The backup may lack writes that were sloppy, ' +
+    `or acknowledged by less than a majority.${names}`
+  )
+}
+
+/** Prints the result of a command that has run since `startedMs`. */
+async function report(context: CommandContext, fields: object, text: string, startedMs: number): Promise<void> {
+  const elapsedMs = Math.round(performance.now() - startedMs)
+  if (context.output === 'json') await print(context.terminal.stdout, `${JSON.stringify({ ...fields, elapsedMs })}\n`)
+  else note(context.terminal, `${text} in ${formatDuration(elapsedMs)}`)
+}
+
+/** Adds a backup to `directory`. SIGINT aborts it, and a second one ends the process at once. */
+export async function backupCreateCommand(context: CommandContext, directory: string): Promise<void> {
+  const { terminal } = context
+  const keep =
+    parsedOption(context, 'keep', '--keep', integerFrom(1, 1_000_000), 'a positive number of backups') ??
+    backupsKeptDefault
+  const aborting = new AbortController()
+  const aborted = new SunwiseError('ABORTED', 'The backup was interrupted; earlier ones are intact', { outcome: 'none' })
+  const release = terminal.onSignal(() => (aborting.signal.aborted ? terminal.exit(1) : aborting.abort(aborted)))
+  try {
+    if (wantsFiles(context, directory)) return await createFileBackup(context, directory, keep, aborting.signal)
+    const startedMs = performance.now()
+    const { number, manifest } = await createBackup(context, directory, keep, aborting.signal)
+    const warning = warningOf(manifest)
+    if (warning !== undefined) note(terminal, warning)
+    const { fields, text } = summaryOf(number, manifest)
+    await report(context, fields, `backup ${number}: ${text}`, startedMs)
+  } finally {
+    release()
+  }
+}
+
+/** Lists the backups in `directory`, oldest first. Returns 1 if one of them is unusable. */
+export async function backupListCommand(context: CommandContext, directory: string): Promise<ExitCode> {
+  if (hasFileBackups(directory)) return await listFileBackups(context, directory)
+  const backups = readBackups(directory)
+  for (const backup of backups) {
+    const { number } = backup
+    const { fields, text } =
+      'error' in backup
+        ? { fields: { number, error: backup.error.message, code: backup.error.code }, text: backup.error.message }
+        : summaryOf(number, backup.manifest)
+    const line = 'created' in fields ? `${fields.created}  ${text}  read from ${replicasText[fields.read]}` : text
+    await print(context.terminal.stdout, context.output === 'json' ? `${JSON.stringify(fields)}\n` : `${number}  ${line}\n`)
+  }
+  return backups.some((backup) => 'error' in backup) ? 1 : 0
+}
+
+const replicasText: Readonly<Record<string, string>> = { all: 'all replicas', quorum: 'a majority' }
+
+/** Checks all files of a backup. Returns 1 if something is damaged. */
+export async function backupVerifyCommand(context: CommandContext, directory: string): Promise<ExitCode> {
+  const number = numberOf(context, directory)
+  if (hasFileBackups(directory)) return await verifyFileBackup(context, directory, number)
+  const startedMs = performance.now()
+  const findings = (await verifyBackup(context, readBackup(directory, number))).map(({ message }) => message)
+  const ok = findings.length === 0
+  if (context.output !== 'json') for (const finding of findings) await print(context.terminal.stdout, `${finding}\n`)
+  await report(context, { number, ok, findings }, `backup ${number} is ${ok ? 'intact' : 'damaged'}; read`, startedMs)
+  return ok ? 0 : 1
+}
+
+/** Restores a backup. Returns 1 if the store has refused a key. */
+export async function backupRestoreCommand(context: CommandContext, directory: string): Promise<ExitCode> {
+  const isOfFiles = wantsFiles(context, directory)
+  const number = numberOf(context, directory)
+  if (isOfFiles) {
+    await restoreFileBackup(context, directory, number)
+    return 0
+  }
+  const startedMs = performance.now()
+  const backup = readBackup(directory, number)
+  const counts = await restoreBackup(context, backup)
+  const { created, buckets } = summaryOf(number, backup.manifest).fields
+  const parts = [counted(buckets, 'bucket'), counted(counts.stored, 'key')]
+  if (counts.expired > 0) parts.push(`${formatCount(counts.expired)} more had expired`)
+  if (counts.failed > 0) parts.push(`${formatCount(counts.failed)} more FAILED`)
+  parts.push(counted(counts.users, 'user'), counted(counts.tokens, 'token'))
+  const text = `backup ${number} of ${created}: ${parts.join(', ')}; restored`
+  await report(context, { number, created, buckets, ...counts }, text, startedMs)
+  return counts.failed === 0 ? 0 : 1
+}

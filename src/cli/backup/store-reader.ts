@@ -1,0 +1,124 @@
+/**
+ * Reads a store for a backup while its nodes fail. A failed request is repeated, at another node if
+ * one is known. Any member can continue a list from its cursor.
+ *
+ * Lists read all replicas, so they see even a write that only one replica has acknowledged. Once that
+ * fails, they read a majority, which has every write that a majority has acknowledged.
+ */
+import { setTimeout as delay } from 'node:timers/promises'
+import type { Page, PageRequest } from '../../api/transport.ts'
+import { SunwiseError } from '../../base/errors.ts'
+import type { HttpClient } from '../../client/http-client.ts'
+import { isLoopback } from '../../server/address.ts'
+import { type CommandContext, clientOf, textOption } from '../command-context.ts'
+import { type Row, rowsOf } from '../document.ts'
+
+const RETRY_PAUSE_MS = 250
+
+/** Returns how long a backup or a restore tries without progress: a minute by default. */
+export const patienceMsOf = ({ settings }: CommandContext): number => 12 * settings.timeout
+
+export type StoreFacts = {
+  /** Id of the cluster, or of a node outside a cluster. */
+  readonly id: string
+  readonly nodes: number
+  readonly areAllUp: boolean
+}
+
+export async function storeFactsOf(client: HttpClient): Promise<StoreFacts> {
+  try {
+    const cluster = (await client.cluster('cluster')) as Row
+    const members = rowsOf(cluster, 'members')
+    return { id: String(cluster['clusterId']), nodes: members.length, areAllUp: members.every(({ isAlive }) => isAlive) }
+  } catch (error) {
+    if (!(error instanceof SunwiseError) || error.code !== 'CONFLICT') throw error
+    return { id: String(((await client.version()) as Row)['nodeId']), nodes: 1, areAllUp: true }
+  }
+}
+
+/**
+ * Returns the addresses of other nodes that may get the credentials of `given`. They must be as well
+ * protected, and must not lead to this machine if the cluster is elsewhere.
+ */
+export function spareEndpoints(given: URL, urls: readonly unknown[]): URL[] {
+  return urls.flatMap((text) => {
+    const url = typeof text === 'string' ? URL.parse(text) : null
+    if (url === null || url.protocol !== given.protocol || url.origin === given.origin) return []
+    if (isLoopback(url.hostname) !== isLoopback(given.hostname)) return []
+    return Object.assign(url, { username: given.username, password: given.password })
+  })
+}
+
+export class StoreReader implements Disposable {
+  /** How many replicas the lists read now. It never rises again. */
+  level: 'all' | 'quorum' = 'all'
+  readonly #context: CommandContext
+  readonly #signal: AbortSignal
+  readonly #note: (line: string) => void
+  /** The first one reaches the endpoints that the user gave. The others are spares. */
+  readonly #clients: HttpClient[]
+  #current = 0
+  #storeId = ''
+
+  constructor(context: CommandContext, signal: AbortSignal, note: (line: string) => void) {
+    this.#context = context
+    this.#signal = signal
+    this.#note = note
+    this.#clients = [clientOf(context)]
+  }
+
+  /** Asks the store who it is, and for its other nodes. Fails at once if it cannot be reached. */
+  async open(): Promise<StoreFacts> {
+    const context = this.#context
+    const client = this.#clients[0]!
+    const facts = await storeFactsOf(client)
+    this.#storeId = facts.id
+    if (!facts.areAllUp) this.level = 'quorum'
+    // With a data directory there are no credentials for other nodes.
+    if (facts.nodes > 1 && textOption(context, 'dataDir') === undefined) {
+      const urls = rowsOf(await client.cluster('status'), 'nodes').map(({ url }) => url)
+      for (const url of spareEndpoints(context.settings.endpoint[0]!, urls))
+        this.#clients.push(clientOf({ ...context, settings: { ...context.settings, endpoint: [url] } }))
+    }
+    return facts
+  }
+
+  list(bucket: string, request: PageRequest): Promise<Page> {
+    return this.read((client, failures) => {
+      // A single failure may be a hiccup.
+      if (failures >= 2) this.level = 'quorum'
+      return client.transport(bucket).list({ ...request, r: this.level, signal: this.#signal })
+    })
+  }
+
+  /** Repeats `request` until it succeeds, fails for good, or has taken too long. */
+  async read<Result>(request: (client: HttpClient, failures: number) => Promise<Result>): Promise<Result> {
+    const endMs = performance.now() + patienceMsOf(this.#context)
+    for (let failures = 0; ; failures++) {
+      this.#signal.throwIfAborted()
+      try {
+        return await request(this.#clients[this.#current]!, failures)
+      } catch (error) {
+        const mayPass = error instanceof SunwiseError && error.retryable && error.code !== 'ABORTED'
+        if (!mayPass || (failures >= 2 && performance.now() > endMs)) throw error
+        if (failures === 0) this.#note(`trying again: ${error.message}`)
+      }
+      await delay(RETRY_PAUSE_MS)
+      await this.#nextNode()
+    }
+  }
+
+  /** Skips spares that fail, or at whose address another store responds. */
+  async #nextNode(): Promise<void> {
+    for (;;) {
+      this.#current = (this.#current + 1) % this.#clients.length
+      if (this.#current === 0 || this.#signal.aborted) return
+      const facts = await storeFactsOf(this.#clients[this.#current]!).catch(() => undefined)
+      if (facts?.id === this.#storeId) return
+    }
+  }
+
+  [Symbol.dispose](): void {
+    for (const client of this.#clients) client.close()
+  }
+}

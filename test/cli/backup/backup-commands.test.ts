@@ -1,0 +1,186 @@
+/** `sunwise backup` against servers that fail on purpose. restore-backup.test.ts uses real ones. */
+import assert from 'node:assert/strict'
+import { existsSync, fstatSync, mkdirSync, readdirSync, readFileSync, statSync, utimesSync, writeFileSync } from 'node:fs'
+import { type FileHandle, open } from 'node:fs/promises'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { spareEndpoints } from '../../../src/cli/backup/store-reader.ts'
+import { FakeServer } from '../../client/fake-server.ts'
+import { temporaryDirectory } from '../../support/temporary-directory.ts'
+import { FakeTerminal } from '../fake-terminal.ts'
+import { runCommand, succeed } from './run-command.ts'
+
+const settings = {
+  name: 'default',
+  n: 3,
+  r: 'quorum',
+  w: 'one',
+  sloppy: false,
+  conflict: 'siblings',
+  durability: null,
+  ttl: null,
+  valueBytesMax: 1024,
+}
+
+/** Starts a member of a cluster of three. `onList` may respond to a list instead of the server. */
+async function startMember(keys: number, clusterId = 'c1') {
+  const server = await FakeServer.start()
+  for (let index = 0; index < keys; index++)
+    server.values.set(`k${index}`, [{ value: Buffer.from('v'), contentType: 'a/b', etag: '1' }])
+  const member = Object.assign(server, {
+    env: { SUNWISE_ENDPOINT: server.origin },
+    urls: [] as string[],
+    onList: undefined as FakeServer['intercept'],
+    lists: () => server.requests.filter(({ path }) => path === '/v1/kv/default').map(({ query }) => query),
+  })
+  server.intercept = (request, response) => {
+    const documents: Record<string, object> = {
+      '/v1/cluster': { clusterId, members: Array(3).fill({ isAlive: true }) },
+      '/v1/status': { nodes: member.urls.map((url) => ({ url })) },
+      '/v1/buckets': { buckets: [settings] },
+      '/v1/limits': { valueBytesMax: 1024 },
+      '/v1/users': { users: [] },
+      '/v1/backup/users': { users: [], tokens: [] },
+    }
+    const document = documents[request.path]
+    if (document === undefined) return member.onList?.(request, response) ?? false
+    response.end(JSON.stringify(document))
+    return true
+  }
+  return member
+}
+
+test('A backup has a fixed format, and only its owner can read it', async (t) => {
+  await using member = await startMember(1)
+  const directory = join(temporaryDirectory(t), 'new', 'backups')
+  t.mock.method(Date, 'now', () => 1_790_000_000_000)
+  await succeed(`backup create ${directory}`, member.env)
+  const backup = join(directory, 'backup-000001')
+  const files = ['1-default.ndjson', 'manifest.json']
+  assert.deepEqual(readdirSync(backup), files)
+  assert.deepEqual(
+    files.map((name) => readFileSync(join(backup, name), 'utf8')),
+    [
+      '{"key":"k0","value":"v","contentType":"a/b"}\n',
+      `{"format":1,"createdMs":1790000000000,"storeId":"c1","buckets":[{"settings":${JSON.stringify(settings)},` +
+        '"read":"all","records":1,"largestValueBytes":1,"bytes":45,' +
+        '"sha256":"35ed4bcaac608a421d212dbbb245b5d6d34a484083a2e70e85962693967c01b8"}],"users":[],"tokens":[]}\n' +
+        '7a7468d936c0c62e40e7c68313794848f9b407ee4363f6493daef7ab942667ed\n',
+    ],
+  )
+  const paths = [directory, backup, ...files.map((name) => join(backup, name))]
+  assert.deepEqual(
+    paths.map((path) => statSync(path).mode & 0o777),
+    [0o700, 0o700, 0o600, 0o600],
+  )
+})
+
+test('A backup gets its number only after all its files are synced', async (t) => {
+  await using member = await startMember(1)
+  const directory = temporaryDirectory(t)
+  const backup = join(directory, 'backup-000001')
+  const [before, after] = [new Set<number>(), new Set<number>()]
+  await using any = await open(directory)
+  t.mock.method(Object.getPrototypeOf(any), 'sync', async function (this: FileHandle) {
+    ;(existsSync(backup) ? after : before).add(fstatSync(this.fd).ino)
+  })
+  await succeed(`backup create ${directory}`, member.env)
+  for (const name of ['.', ...readdirSync(backup)]) assert.ok(before.has(statSync(join(backup, name)).ino), name)
+  assert.ok(after.has(statSync(directory).ino))
+})
+
+test('A backup that fails or is interrupted leaves nothing, and removes no earlier one', async (t) => {
+  await using member = await startMember(1001)
+  const directory = temporaryDirectory(t)
+  await succeed(`backup create ${directory}`, member.env)
+  const terminal = new FakeTerminal()
+  for (const code of ['TABLE_CORRUPT', 'ABORTED'] as const) {
+    member.onList = ({ query }, response) => {
+      if (!query.has('cursor')) return false
+      assert.match(readdirSync(directory).sort().join(), /^(\w+\.part,backup-000001|backup-000001,\w+\.part)$/)
+      if (code === 'ABORTED') terminal.signal('SIGINT')
+      else FakeServer.problem(response, code)
+      return true
+    }
+    const { code: exitCode, errors } = await runCommand(`backup create ${directory} --keep 1`, member.env, terminal)
+    assert.notEqual(exitCode, 0)
+    assert.match(errors, new RegExp(code))
+    assert.deepEqual(readdirSync(directory), ['backup-000001'])
+  }
+})
+
+test('backup create keeps the latest backups of one store, and removes what killed commands left', async (t) => {
+  await using member = await startMember(1)
+  await using other = await startMember(0, 'c2')
+  const directory = temporaryDirectory(t)
+  const [abandoned, active] = ['0000000000000000.part', '1111111111111111.part']
+  for (const name of [abandoned, active]) mkdirSync(join(directory, name))
+  utimesSync(join(directory, abandoned), 0, 0)
+  for (let count = 0; count < 3; count++) await succeed(`backup create ${directory} --keep 2`, member.env)
+  assert.match((await runCommand(`backup create ${directory} --keep 1`, other.env)).errors, /of another cluster/)
+  assert.deepEqual(readdirSync(directory), [active, 'backup-000002', 'backup-000003'])
+  const { output } = await succeed(`backup list ${directory}`)
+  assert.match(output, /^2 .*\n3 {2}\S+Z {2}1 bucket, 1 key, 0 users, 45 B {2}read from all replicas\n$/)
+})
+
+test('A backup continues its list at another node of the same cluster, and says if it read only a majority', async (t) => {
+  await using first = await startMember(1001)
+  await using stranger = await startMember(0, 'c2')
+  await using second = await startMember(1001)
+  first.urls = [first.origin, stranger.origin, second.origin]
+  const failIf = (isLost: (query: URLSearchParams) => boolean): FakeServer['intercept'] => {
+    return ({ query }, response) => {
+      // The client itself does not repeat after this error, which keeps the test short.
+      if (isLost(query)) FakeServer.problem(response, 'RESPONSE_LIMIT')
+      return isLost(query)
+    }
+  }
+  first.onList = failIf((query) => query.has('cursor'))
+  second.onList = failIf((query) => query.get('r') === 'all')
+  const { output, errors } = await succeed(`backup create ${temporaryDirectory(t)} -o json`, first.env)
+  assert.deepEqual([JSON.parse(output).keys, JSON.parse(output).read], [1001, 'quorum'])
+  assert.match(errors, /a majority was read.*These buckets write that way: default/)
+  assert.equal(first.lists()[0]!.get('r'), 'all')
+  assert.deepEqual(
+    second.lists().map((query) => `${query.get('r')} ${query.has('cursor')}`),
+    ['all true', 'quorum true'],
+  )
+  assert.deepEqual(stranger.lists(), [])
+})
+
+test('spareEndpoints() sends credentials neither without TLS nor to this machine instead of the cluster', () => {
+  const urls = ['https://a:1', 'https://b:1', 'http://c:1', 'https://127.0.0.1:1', 'https://localhost:1', undefined, '?']
+  assert.deepEqual(spareEndpoints(new URL('https://me:secret@a:1'), urls).map(String), ['https://me:secret@b:1/'])
+})
+
+test('backup verify finds damage, and backup restore then changes nothing', async (t) => {
+  await using source = await startMember(3)
+  await using target = await startMember(0)
+  const directory = temporaryDirectory(t)
+  await succeed(`backup create ${directory}`, source.env)
+  for (const name of ['1-default.ndjson', 'manifest.json']) {
+    const file = join(directory, 'backup-000001', name)
+    const text = readFileSync(file, 'utf8')
+    for (const changed of [text.replace('2', '7'), text.slice(0, text.indexOf('\n') + 1)]) {
+      writeFileSync(file, changed)
+      for (const command of ['verify', 'restore']) {
+        const { code, output, errors } = await runCommand(`backup ${command} ${directory}`, target.env)
+        assert.equal(code, 1)
+        assert.match(output + errors, new RegExp(`${name}" is damaged`))
+      }
+    }
+    writeFileSync(file, text)
+  }
+  assert.deepEqual([...new Set(target.requests.map(({ method }) => method))], ['GET'])
+  assert.match((await succeed(`backup verify ${directory}`)).errors, /backup 1 is intact/)
+})
+
+test('backup create and restore refuse a directory with the other kind of backups', async (t) => {
+  const [ofStore, ofFiles] = [temporaryDirectory(t), temporaryDirectory(t)]
+  mkdirSync(join(ofStore, 'backup-000001'))
+  writeFileSync(join(ofFiles, 'manifest-000001.json'), '')
+  for (const command of ['create', 'restore']) {
+    assert.match((await runCommand(`backup ${command} ${ofFiles} --data-dir d`)).errors, /Add --files/)
+    assert.match((await runCommand(`backup ${command} ${ofStore} --files --data-dir d`)).errors, /Leave out --files/)
+  }
+})

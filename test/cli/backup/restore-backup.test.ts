@@ -1,0 +1,104 @@
+import assert from 'node:assert/strict'
+import { randomBytes } from 'node:crypto'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { type Client, connect } from '../../../src/client/connect.ts'
+import { HttpClient } from '../../../src/client/http-client.ts'
+import { ServerProcess } from '../../process/server-process.ts'
+import { temporaryDirectory } from '../../support/temporary-directory.ts'
+import { until } from '../../support/wait.ts'
+import { runCommand, succeed } from './run-command.ts'
+
+/** Starts a server. With a password, it has the user `admin`. */
+async function start(held: AsyncDisposableStack, directory: string, password: string | undefined, valueMax: string) {
+  const flags = ['--shards', '1', '--memory', '512mb', '--value-max', valueMax]
+  if (password !== undefined) {
+    writeFileSync(`${directory}.admin`, `admin:${password}`)
+    flags.push('--admin-file', `${directory}.admin`)
+  }
+  const server = held.use(await ServerProcess.start(directory, { flags }))
+  const endpoint = `http://127.0.0.1:${server.ready.port}`
+  const credentials = password === undefined ? {} : { user: 'admin', password }
+  const login = password === undefined ? {} : { SUNWISE_USER: 'admin', SUNWISE_PASSWORD: password }
+  return {
+    endpoint,
+    env: { SUNWISE_ENDPOINT: endpoint, SUNWISE_TIMEOUT: '30s', ...login },
+    store: held.use(connect({ endpoints: [endpoint], timeoutMs: 30_000, ...credentials })),
+    http: held.use(new HttpClient({ endpoint, timeoutMs: 30_000, credentials })),
+  }
+}
+
+/** Returns the settings of all buckets, and all values of their keys in order. */
+async function contentOf(store: Client) {
+  const buckets = (await store.buckets()).toSorted((a, b) => a.name.localeCompare(b.name))
+  const keys = new Map<string, unknown>()
+  for (const { name } of buckets)
+    for await (const { keyBytes, values } of store.bucket(name).list())
+      keys.set(`${name} ${keyBytes.toHex()}`, values.map(({ value, ...others }) => ({ ...others, value: value.toBase64() })))
+  return { buckets, keys }
+}
+
+test('A restore brings back settings, siblings, expiry and users, and can be repeated (slow)', async (t) => {
+  const root = temporaryDirectory(t)
+  const backups = join(root, 'backups')
+  await using held = new AsyncDisposableStack()
+  const [old, fresh, open] = await Promise.all([
+    start(held, join(root, 'old'), 'the old password', '4mb'),
+    start(held, join(root, 'new'), 'the new password', '4mb'),
+    start(held, join(root, 'open'), undefined, '1mb'),
+  ])
+  const { store } = old
+  await store.put(Uint8Array.of(0, 255, 47), Uint8Array.of(255, 0), { contentType: 'a/b' })
+  await store.put('empty', '')
+  await store.put('large', randomBytes(3_000_000), { ttlMs: 3_600_000 })
+  await store.put('deleted', 'x')
+  await store.delete('deleted')
+  await store.putBucket('carts', { n: 5, w: 'all', sloppy: true, durability: 'os', ttlMs: 7_200_000 })
+  const carts = store.bucket('carts')
+  await carts.put('forever', 'x'.repeat(500), { ttlMs: Number.POSITIVE_INFINITY })
+  await carts.put('expiring', { a: 1 })
+  const { context } = await carts.put('cart', 'base')
+  for (const [index, value] of ['pear', 'plum', 'plum'].entries())
+    await carts.put('cart', value, { context, ttlMs: index === 0 ? Number.POSITIVE_INFINITY : index * 3_600_000 })
+  await store.putBucket('carts', { valueBytesMax: 100 })
+  await store.putBucket('Carts', { conflict: 'lww' })
+  await old.http.users('PUT', 'users/shop', { role: 'write', buckets: ['carts'], password: 'the shop password' })
+  await old.http.users('PUT', 'users/guest', { role: 'read', password: 'the guest password' })
+  const tokenOf = async (user: string) => String((await old.http.users('POST', 'tokens', { user })).document['token'])
+  const tokens = { shop: await tokenOf('shop'), guest: await tokenOf('guest'), admin: await tokenOf('admin') }
+  const expected = await contentOf(store)
+  assert.equal((await carts.get('cart'))?.values.length, 3)
+
+  const asShop = { SUNWISE_ENDPOINT: old.endpoint, SUNWISE_TOKEN: tokens.shop }
+  assert.match((await runCommand(`backup create ${backups}`, asShop)).errors, /FORBIDDEN/)
+  await store.put('brief', 'x', { ttlMs: 1_500 })
+  await succeed(`backup create ${backups}`, old.env)
+  await until('a key expires', async () => (await store.get('brief')) === undefined)
+
+  const restore = `backup restore ${backups}`
+  assert.match((await runCommand(restore, open.env)).errors, /this store is open to all/)
+  assert.match((await runCommand(`${restore} --no-users`, open.env)).errors, /Raise --value-max/)
+  assert.equal((await open.store.buckets()).length, 1)
+  await fresh.store.putBucket('Carts')
+  assert.match((await runCommand(restore, fresh.env)).errors, /not with --conflict lww/)
+  await fresh.store.deleteBucket('Carts')
+
+  await fresh.http.users('PUT', 'users/guest', { role: 'admin', password: 'another password' })
+  assert.match((await succeed(restore, fresh.env)).errors, /user admin exists, and keeps.*guest exists with other/s)
+  assert.deepEqual(await contentOf(fresh.store), expected)
+  const login = async (env: object) =>
+    (await runCommand('get cart --bucket carts', { SUNWISE_ENDPOINT: fresh.endpoint, SUNWISE_TIMEOUT: '30s', ...env })).errors
+  for (const env of [{ SUNWISE_TOKEN: tokens.shop }, { SUNWISE_TOKEN: tokens.admin }, { SUNWISE_USER: 'shop', SUNWISE_PASSWORD: 'the shop password' }])
+    assert.doesNotMatch(await login(env), /error/)
+  assert.match(await login({ SUNWISE_TOKEN: tokens.guest }), /UNAUTHENTICATED/)
+
+  await fresh.store.put('empty', 'changed')
+  assert.match((await runCommand(restore, fresh.env)).errors, /is not empty.*--overwrite/)
+  assert.equal((await fresh.store.get('empty'))?.text(), 'changed')
+  await succeed(`${restore} --overwrite`, fresh.env)
+  assert.deepEqual(await contentOf(fresh.store), expected)
+
+  const costly = { role: 'read', passwordHash: `$scrypt$ln=30,r=8,p=1$${'A'.repeat(22)}$${'A'.repeat(43)}` }
+  await assert.rejects(fresh.http.users('PUT', 'backup/users/slow', costly), { code: 'BAD_USER' })
+})
