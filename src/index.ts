@@ -174,7 +174,7 @@ export class LocalStore extends LocalBucket implements Store {
   }
 
   /**
-   * Adds a backup of the running store to `directory`. It contains everything acknowledged before
+   * Adds a backup of this node's files to `directory`. It contains everything acknowledged before
    * the call. Tables from earlier backups are not copied again.
    *
    * Rejects with OVERLOADED if another backup is running, with TABLE_CORRUPT if a table is damaged,

@@ -306,7 +306,7 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     'check all tables and logs of a data directory for damage',
     ['dataDir'],
     devDirectory,
-    commandsOf(() => import('./backup/file-backup-commands.ts'))('verifyCommand'),
+    commandsOf<'verifyCommand'>(() => import('./backup/file-backup-commands.ts'))('verifyCommand'),
   )
   const bucket = program.command('bucket').description('list, create, change and delete buckets')
   bucket.showHelpAfterError('(use --help to see all commands and options)')

@@ -42,6 +42,8 @@ function textOrBase64(name: string, bytes: Buffer, encoding: 'base64' | 'base64u
 export class FakeServer {
   readonly buckets = new Map<string, Map<string, FakeValue[]>>([['default', new Map()]])
   readonly requests: FakeRequest[] = []
+  /** Replaces the response of `/v1/cluster`. */
+  clusterDocument: object | undefined
   intercept: Interceptor | undefined
   /** What the server reports about its cluster: its own id, the epoch and the replicas. */
   cluster: { nodeId: string; epoch: number; partitions: readonly (readonly string[])[] } | undefined
@@ -139,6 +141,7 @@ export class FakeServer {
     this.asides.push(path)
     if (this.pipelines) response.setHeader('keep-alive', 'pipeline=256')
     if (path === '/readyz') return this.#json(response, this.isReady ? 200 : 503, { ok: this.isReady })
+    if (path === '/v1/cluster' && this.clusterDocument) return this.#json(response, 200, this.clusterDocument)
     if (this.cluster === undefined) return FakeServer.problem(response, 'CONFLICT')
     const { nodeId, epoch } = this.cluster
     if (path === '/v1/cluster') return this.#json(response, 200, { nodeId, epoch })

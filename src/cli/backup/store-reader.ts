@@ -76,7 +76,11 @@ export class StoreReader implements Disposable {
     if (!facts.areAllUp) this.level = 'quorum'
     // With a data directory there are no credentials for other nodes.
     if (facts.nodes > 1 && textOption(context, 'dataDir') === undefined) {
-      const urls = rowsOf(await client.cluster('status'), 'nodes').map(({ url }) => url)
+      const status = await client.cluster('status').catch(({ message }: Error) => {
+        this.#note(`warning: the backup depends on --endpoint, because the other nodes are unknown: ${message}`)
+        return { nodes: [] }
+      })
+      const urls = rowsOf(status, 'nodes').map(({ url }) => url)
       for (const url of spareEndpoints(context.settings.endpoint[0]!, urls))
         this.#clients.push(clientOf({ ...context, settings: { ...context.settings, endpoint: [url] } }))
     }

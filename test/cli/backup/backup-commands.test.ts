@@ -33,9 +33,9 @@ async function startMember(keys: number, clusterId = 'c1') {
     onList: undefined as FakeServer['intercept'],
     lists: () => server.requests.filter(({ path }) => path === '/v1/kv/default').map(({ query }) => query),
   })
+  server.clusterDocument = { clusterId, members: Array(3).fill({ isAlive: true }) }
   server.intercept = (request, response) => {
     const documents: Record<string, object> = {
-      '/v1/cluster': { clusterId, members: Array(3).fill({ isAlive: true }) },
       '/v1/status': { nodes: member.urls.map((url) => ({ url })) },
       '/v1/buckets': { buckets: [settings] },
       '/v1/limits': { valueBytesMax: 1024 },

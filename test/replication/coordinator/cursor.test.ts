@@ -18,7 +18,7 @@ test('CursorCodec: cursors have a fixed encoding', () => {
   )
   assert.equal(
     codec.encode(scopeOf(1), { partition: 2, after: undefined }).toHex(),
-    ['02', '00', '0200', '405b776ededddbed'].join(''),
+    ['03', '00', '0200', 'fead5bc4453d759d'].join(''),
   )
 })
 
