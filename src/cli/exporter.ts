@@ -49,7 +49,8 @@ export async function exportRecords(
   sink: Sink,
   counts: ExportCounts,
 ): Promise<void> {
-  const pageAt = (cursor: Page['cursor']): Promise<Page> => list({ cursor, values: true, limit: Limits.listLimitDefault })
+  const pageAt = (cursor: Page['cursor']): Promise<Page> =>
+    list({ cursor, values: true, limit: Limits.listLimitDefault })
   try {
     for (let page: Page | undefined = await pageAt(undefined); page !== undefined; ) {
       // The server builds the next page while this one is written.

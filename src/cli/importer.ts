@@ -214,7 +214,9 @@ export class Importer {
   async #request(batch: readonly Pending[]): Promise<(SunwiseError | undefined)[]> {
     const { record } = batch[0]!
     if (batch.length > 1 || (record.value.length <= SINGLE_BYTES && record.siblings === undefined)) {
-      const operations = batch.map(({ record }) => new Operation('put', record.key, record.value, this.#writeOf(record)))
+      const operations = batch.map(
+        ({ record }) => new Operation('put', record.key, record.value, this.#writeOf(record)),
+      )
       const results = await this.#transport.batch(operations, this.#shared)
       const errors = results.map((result) => ('error' in result ? result.error : undefined))
       // All further records would be refused too.
@@ -242,7 +244,10 @@ export class Importer {
     for (const sibling of record.siblings.toReversed()) await put(sibling, context)
     if ((await put(record, context)).siblings <= record.siblings.length + 1) return undefined
     // A replica had values that the first write did not see. The next attempt sees them.
-    return new SunwiseError('NOT_READY', 'Cannot replace the values of the key: it has further ones. Stop other writers')
+    return new SunwiseError(
+      'NOT_READY',
+      'Cannot replace the values of the key: it has further ones. Stop other writers',
+    )
   }
 
   #writeOf({ ttlMs, expiresAtMs, contentType }: ImportValue): WriteRequest {

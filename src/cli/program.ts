@@ -287,8 +287,12 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
   const backup = program.command('backup').description('back up a running cluster or server, and restore it')
   backup.showHelpAfterError('(use --help to see all commands and options)')
   const addBackup = (name: string, description: string, run: Action): Command =>
-    add(name, description, [...connectionSettings, 'dataDir'], {}, run, backup)
-  addBackup('create <directory>', 'add a backup of all buckets and users to a directory', ofBackups('backupCreateCommand'))
+    add(name, description, connectionSettings, {}, run, backup)
+  addBackup(
+    'create <directory>',
+    'add a backup of all buckets and users to a directory',
+    ofBackups('backupCreateCommand'),
+  )
     .option('--keep <count>', `backups to keep; older ones are removed (default: ${backupsKeptDefault})`)
     .option('--files', 'copy the files of the one node in --data-dir instead. It may be stopped')
   add('list <directory>', 'list the backups in a directory', [], {}, ofBackups('backupListCommand'), backup)
@@ -296,7 +300,11 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
   add('verify <directory>', 'check a backup for damage', [], {}, ofBackups('backupVerifyCommand'), backup).option(
     ...number,
   )
-  addBackup('restore <directory>', 'restore a backup into a running cluster or server', ofBackups('backupRestoreCommand'))
+  addBackup(
+    'restore <directory>',
+    'restore a backup into a running cluster or server',
+    ofBackups('backupRestoreCommand'),
+  )
     .option(...number)
     .option('--overwrite', 'restore although the store has keys, and replace those that are in the backup')
     .option('--no-users', 'leave out users and tokens')

@@ -20,14 +20,20 @@ const megabytes = Number(process.env['SUNWISE_TEST_BACKUP_MB'] ?? 20)
 const valueBytes = 4096
 const keys = (megabytes * 1024 * 1024) / valueBytes
 const limitMs = 120_000 + megabytes * 2_000
-const storedValue = (index: number): Buffer => hash('shake128', `${index}`, { outputEncoding: 'buffer', outputLength: valueBytes })
+const storedValue = (index: number): Buffer =>
+  hash('shake128', `${index}`, { outputEncoding: 'buffer', outputLength: valueBytes })
 
-test('A backup of five nodes under load survives the death of its endpoint, and is restored onto two (slow)', { timeout: 3 * limitMs }, async (t) => {
+test('A backup of five nodes under load survives the death of its endpoint, and is restored onto two (slow)', {
+  timeout: 3 * limitMs,
+}, async (t) => {
   const root = temporaryDirectory(t)
   const backups = join(root, 'backups')
   await using held = new AsyncDisposableStack()
   const found = async (name: string, length: number) => {
-    const founders = Array.from({ length }, (_, index) => ({ directory: join(root, name + index), flags: ['--shards', '1'] }))
+    const founders = Array.from({ length }, (_, index) => ({
+      directory: join(root, name + index),
+      flags: ['--shards', '1'],
+    }))
     const nodes = await foundCluster(held, founders)
     return { nodes, endpoints: nodes.map(({ ready }) => `http://127.0.0.1:${ready.port}`) }
   }
@@ -35,7 +41,12 @@ test('A backup of five nodes under load survives the death of its endpoint, and 
   const http = held.use(new HttpClient({ endpoint: endpoints, timeoutMs: 30_000 }))
   const importer = new Importer(http, { concurrency: 4, retryMs: 120_000, isRestore: true })
   for (let index = 0; index < keys; index++) {
-    const record = { key: Buffer.from(`k${index}`), value: storedValue(index), contentType: undefined, ttlMs: undefined }
+    const record = {
+      key: Buffer.from(`k${index}`),
+      value: storedValue(index),
+      contentType: undefined,
+      ttlMs: undefined,
+    }
     await importer.add(index + 1, record)
   }
   await importer.finish()
@@ -61,7 +72,10 @@ test('A backup of five nodes under load survives the death of its endpoint, and 
   const words = ['backup', 'create', backups, '--endpoint', endpoints[0]!, '-o', 'json']
   await using backup = new TestProcess([process.execPath, program, ...words])
   const writtenBytes = (): number =>
-    globSync(join(backups, '*.part', '*')).reduce((sum, file) => sum + (statSync(file, { throwIfNoEntry: false })?.size ?? 0), 0)
+    globSync(join(backups, '*.part', '*')).reduce(
+      (sum, file) => sum + (statSync(file, { throwIfNoEntry: false })?.size ?? 0),
+      0,
+    )
   // The pauses of `until` grow too long to hit the middle of a small backup. Base64 adds a third.
   for (const endMs = performance.now() + limitMs; writtenBytes() < (keys * valueBytes * 4) / 3 / 2; await sleep(5))
     assert.ok(!backup.isGone && performance.now() < endMs, backup.stderr)
@@ -88,5 +102,8 @@ test('A backup of five nodes under load survives the death of its endpoint, and 
   assert.equal(count, keys)
   assert.deepEqual((await store.get('cart'))?.values.map((value) => value.text()).sort(), ['pear', 'plum'])
   for (const [key, least] of before)
-    assert.ok((await store.get(key))?.values.some((value) => value.json<number>() >= least), key)
+    assert.ok(
+      (await store.get(key))?.values.some((value) => value.json<number>() >= least),
+      key,
+    )
 })

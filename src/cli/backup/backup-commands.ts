@@ -31,7 +31,10 @@ function wantsFiles({ options }: CommandContext, directory: string): boolean {
     throw new SunwiseError('BAD_CONFIG', `"${directory}" has backups of a whole store. ${advice}`)
   }
   if (isWanted && (options['endpoint'] !== undefined || options['overwrite'] === true || options['users'] === false))
-    throw new SunwiseError('BAD_CONFIG', '--files works on --data-dir alone: leave out --endpoint, --overwrite, --no-users')
+    throw new SunwiseError(
+      'BAD_CONFIG',
+      '--files works on --data-dir alone: leave out --endpoint, --overwrite, --no-users',
+    )
   return isWanted
 }
 
@@ -83,7 +86,9 @@ export async function backupCreateCommand(context: CommandContext, directory: st
     parsedOption(context, 'keep', '--keep', integerFrom(1, 1_000_000), 'a positive number of backups') ??
     backupsKeptDefault
   const aborting = new AbortController()
-  const aborted = new SunwiseError('ABORTED', 'The backup was interrupted; earlier ones are intact', { outcome: 'none' })
+  const aborted = new SunwiseError('ABORTED', 'The backup was interrupted; earlier ones are intact', {
+    outcome: 'none',
+  })
   const release = terminal.onSignal(() => (aborting.signal.aborted ? terminal.exit(1) : aborting.abort(aborted)))
   try {
     if (wantsFiles(context, directory)) return await createFileBackup(context, directory, keep, aborting.signal)
@@ -109,7 +114,10 @@ export async function backupListCommand(context: CommandContext, directory: stri
         ? { fields: { number, error: backup.error.message, code: backup.error.code }, text: backup.error.message }
         : summaryOf(number, backup.manifest)
     const line = 'created' in fields ? `${fields.created}  ${text}  read from ${replicasText[fields.read]}` : text
-    await print(context.terminal.stdout, context.output === 'json' ? `${JSON.stringify(fields)}\n` : `${number}  ${line}\n`)
+    await print(
+      context.terminal.stdout,
+      context.output === 'json' ? `${JSON.stringify(fields)}\n` : `${number}  ${line}\n`,
+    )
   }
   return backups.some((backup) => 'error' in backup) ? 1 : 0
 }

@@ -56,7 +56,12 @@ export async function createBackup(
         const label = `backup ${name} (${buckets.length + 1}/${all.length})`
         current = { label, counts: new ExportCounts(), startedMs: performance.now() }
         try {
-          const sha256 = await writeBucket(reader, name, join(part, bucketFileName(buckets.length, name)), current.counts)
+          const sha256 = await writeBucket(
+            reader,
+            name,
+            join(part, bucketFileName(buckets.length, name)),
+            current.counts,
+          )
           const { records, largestValueBytes, bytes } = current.counts
           // A majority of two replicas is both.
           const read = Math.min(settings.n, store.nodes) <= 2 ? 'all' : reader.level

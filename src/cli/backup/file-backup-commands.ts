@@ -67,7 +67,8 @@ export async function createFileBackup(
   )
   const { number, files, bytes, bytesCopied, isMember, damaged } = result
   for (const message of damaged) note(terminal, `warning: ${message}; unused tables are not removed until then`)
-  if (isMember) note(terminal, 'warning: this backup has only the data of this member; leave out --files to back up the cluster')
+  if (isMember)
+    note(terminal, 'warning: this backup has only the data of this member; leave out --files to back up the cluster')
   if (output === 'json') {
     await print(
       terminal.stdout,

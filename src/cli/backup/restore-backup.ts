@@ -102,7 +102,10 @@ function checkBuckets(manifest: Manifest, present: readonly BucketSettings[], se
     const { name, conflict } = settings
     if (largestValueBytes > serverMax) {
       const what = `it has a value of ${formatBytes(largestValueBytes)}`
-      throw new SunwiseError('VALUE_TOO_LARGE', `Cannot restore bucket "${name}": ${what}. Raise --value-max on all nodes`)
+      throw new SunwiseError(
+        'VALUE_TOO_LARGE',
+        `Cannot restore bucket "${name}": ${what}. Raise --value-max on all nodes`,
+      )
     }
     if (present.some((bucket) => bucket.name === name && bucket.conflict !== conflict)) {
       const what = `it exists, but not with --conflict ${conflict}`

@@ -29,7 +29,11 @@ export async function storeFactsOf(client: HttpClient): Promise<StoreFacts> {
   try {
     const cluster = (await client.cluster('cluster')) as Row
     const members = rowsOf(cluster, 'members')
-    return { id: String(cluster['clusterId']), nodes: members.length, areAllUp: members.every(({ isAlive }) => isAlive) }
+    return {
+      id: String(cluster['clusterId']),
+      nodes: members.length,
+      areAllUp: members.every(({ isAlive }) => isAlive),
+    }
   } catch (error) {
     if (!(error instanceof SunwiseError) || error.code !== 'CONFLICT') throw error
     return { id: String(((await client.version()) as Row)['nodeId']), nodes: 1, areAllUp: true }

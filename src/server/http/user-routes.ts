@@ -5,7 +5,13 @@
  */
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import { bucketNameRule, type Role, roles } from '../../cluster/names.ts'
-import { describeToken, describeUser, type Token, type UserChange, type UserChangeResult } from '../../cluster/topology/users.ts'
+import {
+  describeToken,
+  describeUser,
+  type Token,
+  type UserChange,
+  type UserChangeResult,
+} from '../../cluster/topology/users.ts'
 import { Limits } from '../../config.ts'
 import { Caller } from '../auth/caller.ts'
 import { hashPassword, isPasswordHash } from '../auth/passwords.ts'

@@ -1,6 +1,15 @@
 /** `sunwise backup` against servers that fail on purpose. restore-backup.test.ts uses real ones. */
 import assert from 'node:assert/strict'
-import { existsSync, fstatSync, mkdirSync, readdirSync, readFileSync, statSync, utimesSync, writeFileSync } from 'node:fs'
+import {
+  existsSync,
+  fstatSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  statSync,
+  utimesSync,
+  writeFileSync,
+} from 'node:fs'
 import { type FileHandle, open } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
@@ -149,7 +158,15 @@ test('A backup continues its list at another node of the same cluster, and says 
 })
 
 test('spareEndpoints() sends credentials neither without TLS nor to this machine instead of the cluster', () => {
-  const urls = ['https://a:1', 'https://b:1', 'http://c:1', 'https://127.0.0.1:1', 'https://localhost:1', undefined, '?']
+  const urls = [
+    'https://a:1',
+    'https://b:1',
+    'http://c:1',
+    'https://127.0.0.1:1',
+    'https://localhost:1',
+    undefined,
+    '?',
+  ]
   assert.deepEqual(spareEndpoints(new URL('https://me:secret@a:1'), urls).map(String), ['https://me:secret@b:1/'])
 })
 

@@ -35,7 +35,10 @@ async function contentOf(store: Client) {
   const keys = new Map<string, unknown>()
   for (const { name } of buckets)
     for await (const { keyBytes, values } of store.bucket(name).list())
-      keys.set(`${name} ${keyBytes.toHex()}`, values.map(({ value, ...others }) => ({ ...others, value: value.toBase64() })))
+      keys.set(
+        `${name} ${keyBytes.toHex()}`,
+        values.map(({ value, ...others }) => ({ ...others, value: value.toBase64() })),
+      )
   return { buckets, keys }
 }
 
@@ -74,6 +77,7 @@ test('A restore brings back settings, siblings, expiry and users, and can be rep
   assert.match((await runCommand(`backup create ${backups}`, asShop)).errors, /FORBIDDEN/)
   await store.put('brief', 'x', { ttlMs: 1_500 })
   await succeed(`backup create ${backups}`, old.env)
+  await succeed(`backup create ${backups} --data-dir ${join(root, 'old')} --timeout 30s`)
   await until('a key expires', async () => (await store.get('brief')) === undefined)
 
   const restore = `backup restore ${backups}`
@@ -88,15 +92,20 @@ test('A restore brings back settings, siblings, expiry and users, and can be rep
   assert.match((await succeed(restore, fresh.env)).errors, /user admin exists, and keeps.*guest exists with other/s)
   assert.deepEqual(await contentOf(fresh.store), expected)
   const login = async (env: object) =>
-    (await runCommand('get cart --bucket carts', { SUNWISE_ENDPOINT: fresh.endpoint, SUNWISE_TIMEOUT: '30s', ...env })).errors
-  for (const env of [{ SUNWISE_TOKEN: tokens.shop }, { SUNWISE_TOKEN: tokens.admin }, { SUNWISE_USER: 'shop', SUNWISE_PASSWORD: 'the shop password' }])
+    (await runCommand('get cart --bucket carts', { SUNWISE_ENDPOINT: fresh.endpoint, SUNWISE_TIMEOUT: '30s', ...env }))
+      .errors
+  for (const env of [
+    { SUNWISE_TOKEN: tokens.shop },
+    { SUNWISE_TOKEN: tokens.admin },
+    { SUNWISE_USER: 'shop', SUNWISE_PASSWORD: 'the shop password' },
+  ])
     assert.doesNotMatch(await login(env), /error/)
   assert.match(await login({ SUNWISE_TOKEN: tokens.guest }), /UNAUTHENTICATED/)
 
   await fresh.store.put('empty', 'changed')
   assert.match((await runCommand(restore, fresh.env)).errors, /is not empty.*--overwrite/)
   assert.equal((await fresh.store.get('empty'))?.text(), 'changed')
-  await succeed(`${restore} --overwrite`, fresh.env)
+  await succeed(`${restore} --number 1 --overwrite --data-dir ${join(root, 'new')} --timeout 30s`)
   assert.deepEqual(await contentOf(fresh.store), expected)
 
   const costly = { role: 'read', passwordHash: `$scrypt$ln=30,r=8,p=1$${'A'.repeat(22)}$${'A'.repeat(43)}` }

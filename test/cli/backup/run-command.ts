@@ -3,7 +3,11 @@ import { runCommandLine } from '../../../src/cli/program.ts'
 import { FakeTerminal } from '../fake-terminal.ts'
 
 /** Runs a command line, whose words have no spaces, in this process. */
-export async function runCommand(line: string, environment: FakeTerminal['environment'] = {}, terminal = new FakeTerminal()) {
+export async function runCommand(
+  line: string,
+  environment: FakeTerminal['environment'] = {},
+  terminal = new FakeTerminal(),
+) {
   terminal.environment = environment
   const startServer = () => assert.fail('The command must not start a server')
   const code = await runCommandLine(line.split(' '), terminal, { startServer })

@@ -67,11 +67,7 @@ test('CursorCodec reads a view into a larger buffer', () => {
 })
 
 test('CursorCodec refuses a cursor with another prefix or values', () => {
-  const changes = [
-    {},
-    ...['', 'K', 'ke'].map((prefix) => ({ prefix: bytesOf(prefix) })),
-    { values: true },
-  ]
+  const changes = [{}, ...['', 'K', 'ke'].map((prefix) => ({ prefix: bytesOf(prefix) })), { values: true }]
   const scopes = changes.map((change) => ({ ...scopeOf(1), ...change }))
   for (const own of scopes) {
     const cursor = codec.encode(own, { partition: 5, after: bytesOf('key') })
