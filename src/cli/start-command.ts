@@ -224,10 +224,11 @@ export function printExamples(context: CommandContext, writtenAt: string, readAt
   const endpointOf = (http: string): string => (http === 'http://127.0.0.1:7070' ? '' : ` --endpoint ${http}${ca}`)
   const [write, read] = [endpointOf(writtenAt), endpointOf(readAt)]
   note(terminal, '')
-  note(terminal, `  ${bold('write')}  ${curl} -X PUT --data-binary 'hello' ${writtenAt}/v1/kv/default/greeting`)
-  note(terminal, `  ${bold('read')}   ${curl} -i ${readAt}/v1/kv/default/greeting`)
-  note(terminal, `  ${bold('or')}     ${program} put greeting hello${write} && ${program} get greeting${read}`)
-  note(terminal, `  ${bold('stop')}   Ctrl-C; the data stays in ${context.settings.dataDir}`)
+  note(terminal, `  ${bold('console')}  ${writtenAt}/`)
+  note(terminal, `  ${bold('write')}    ${curl} -X PUT --data-binary 'hello' ${writtenAt}/v1/kv/default/greeting`)
+  note(terminal, `  ${bold('read')}     ${curl} -i ${readAt}/v1/kv/default/greeting`)
+  note(terminal, `  ${bold('or')}       ${program} put greeting hello${write} && ${program} get greeting${read}`)
+  note(terminal, `  ${bold('stop')}     Ctrl-C; the data stays in ${context.settings.dataDir}`)
   note(terminal, '')
 }
 

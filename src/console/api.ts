@@ -40,7 +40,7 @@ export function setCredentials(next: Credentials | undefined): void {
  */
 export async function request(method: string, path: string, options: RequestOptions = {}): Promise<Response> {
   const { query = {}, headers, body = null, signal, timeoutMs = 60_000, allow } = options
-  const sent = credentials
+  const sent = headers?.['Authorization'] === undefined ? credentials : undefined
   const parameters = Object.entries(query).flatMap(([name, value]) =>
     value === undefined ? [] : [`${name}=${encodeURIComponent(value)}`],
   )

@@ -32,14 +32,20 @@ export function formatDuration(ms: number): string {
   return minutes % 60 === 0 ? `${hours} h` : `${hours} h ${minutes % 60} min`
 }
 
-/** 14:03:59, in the time zone of the browser. */
-export const formatTime = (atMs: number): string => new Date(atMs).toTimeString().slice(0, 8)
+/** 14:03:59. All times are in UTC, as in the log and in the summary of the status. */
+export const formatTime = (atMs: number): string => new Date(atMs).toISOString().slice(11, 19)
 
-/** 2026-03-01 14:03:59, in the time zone of the browser. */
-export const formatDateTime = (atMs: number): string => new Date(atMs).toLocaleString('sv-SE')
+/** 2026-03-01 14:03:59 UTC */
+export const formatDateTime = (atMs: number): string => new Date(atMs).toISOString().replace('T', ' ').replace(/\.\d+Z/, ' UTC')
 
 /** 1 key, 2 keys */
 export const plural = (count: number, noun: string): string => `${formatCount(count)} ${noun}${count === 1 ? '' : 's'}`
 
 /** Ends a message of the API with a full stop. */
 export const sentence = (text: string): string => (/[.!?]$/.test(text) ? text : `${text}.`)
+
+/** Starts a clause of the status with a capital, unless its first word is the name of a node. */
+export function capitalized(clause: string, nodes: readonly { readonly name: string }[]): string {
+  const isName = nodes.some(({ name }) => name === clause.split(/[ ,]/, 1)[0])
+  return isName ? clause : clause.charAt(0).toUpperCase() + clause.slice(1)
+}

@@ -1,5 +1,6 @@
 import type { Task } from '../../cluster/status.ts'
-import { formatCount, formatDuration, formatTime } from '../format.ts'
+import { capitalized, formatCount, formatDuration, formatTime } from '../format.ts'
+import { feed } from '../state/status.ts'
 import { Badge } from './badge.tsx'
 import { Meter } from './meter.tsx'
 import { Card } from './page.tsx'
@@ -23,10 +24,10 @@ function TaskItem({ task: { about, done, total, unit, sinceMs, etaMs, waitsOn } 
   return (
     <li class="task">
       <div class="row spread">
-        <strong>{about}</strong>
+        <strong>{capitalized(about, feed.value.status?.nodes ?? [])}</strong>
         <small class="muted">
-          {formatCount(done)} of {formatCount(total)} {unit} · since {formatTime(sinceMs)}
-          {etaMs !== undefined && ` · about ${formatDuration(etaMs)} left`}
+          {formatCount(done)} of {formatCount(total)} {unit} ·{' '}
+{etaMs === undefined ? `since ${formatTime(sinceMs)}` : `about ${formatDuration(etaMs)} left`}
         </small>
       </div>
       <Meter share={total === 0 ? 0 : done / total} tone={isWaiting ? 'warning' : 'busy'} />

@@ -23,7 +23,7 @@ export function LostNode() {
       >
         <p>
           {!isSilent && `${sentence(error.message)} `}
-          You see the state of {formatTime(status.atMs)}. The page continues when the node returns.
+          You see the state of {formatTime(status.atMs)} UTC. The page continues when the node returns.
         </p>
         {others.length > 0 && (
           <div class="row">

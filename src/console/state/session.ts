@@ -33,7 +33,6 @@ export function basicAuthorization(name: string, password: string): string {
  * @throws ApiError
  */
 export async function logIn(authorization: string): Promise<void> {
-  setCredentials(undefined)
   const user = await getJson<User>('/v1/me', { headers: authorization ? { Authorization: authorization } : {} })
   const reason = user.isOpen ? 'This store has users now.' : 'Your password or token is no longer valid.'
   setCredentials({ authorization, onRefused: () => logOut(reason) })

@@ -6,7 +6,7 @@ import { Shared, useShared } from './shared.ts'
 
 const pollMs = 1000
 /** A paused node accepts connections, and never responds. */
-const timeoutMs = 2500
+const timeoutMs = 4000
 /** The first response has ten minutes of samples, which takes a while on a slow network. */
 const firstTimeoutMs = 15_000
 

@@ -91,6 +91,7 @@ export function Chart({ title, value, note, lines, format, base = 1000, startMs,
             <LinePaths key={line.name} line={line} x={x} y={y} />
           ))}
         </svg>
+        {max === 0 && <span class="plot-empty">Nothing in this period</span>}
         {pointedMs !== undefined && (
           <div class="plot-cursor" style={{ left: `${x(shownMs)}%` }}>
             {shown.map(
@@ -118,6 +119,8 @@ export function Chart({ title, value, note, lines, format, base = 1000, startMs,
 type Scale = (value: number) => number
 
 function LinePaths({ line: { points, color, isFilled }, x, y }: { line: Line; x: Scale; y: Scale }) {
+  // A red line along the axis would look like an alarm.
+  if (isFilled && points.every(({ value }) => value === 0)) return null
   const stretches = stretchesOf(points).map((stretch) => {
     const path = `M${stretch.map(({ atMs, value }) => `${x(atMs).toFixed(2)} ${y(value).toFixed(2)}`).join('L')}`
     return { path, area: `${path}V100H${x(stretch[0]!.atMs)}z` }

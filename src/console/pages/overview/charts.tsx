@@ -23,7 +23,8 @@ export function Charts({ status: { nodes, atMs: endMs }, history }: { status: Cl
     }))
   const total = (name: string, color: string, field: keyof StatusSample): Line => {
     const series = byNode(field).map(({ points }) => points)
-    return { name, color, points: sumOf(series, endMs), isFilled: true }
+    // The first sum may lack the nodes whose first sample came a moment later.
+    return { name, color, points: sumOf(series, endMs).slice(1), isFilled: true }
   }
   const latest = (lines: readonly Line[]): number[] => lines.map(({ points }) => valueAt(points, endMs) ?? 0)
   const sum = (lines: readonly Line[]): number => latest(lines).reduce((a, b) => a + b, 0)
@@ -32,7 +33,8 @@ export function Charts({ status: { nodes, atMs: endMs }, history }: { status: Cl
   const writes = total('Writes', 'var(--ok)', 'writesPerSecond')
   const operations = [reads, writes, total('Errors', 'var(--critical)', 'errorsPerSecond')]
   const [p99, disk, memory] = [byNode('p99Ms'), byNode('diskBytes'), byNode('memoryBytes')]
-  const bytes = { format: formatBytes, base: 1024, note: 'on all nodes', ...time }
+  const note = nodes.every(({ liveness }) => liveness === 'up') ? 'on all nodes' : 'on the nodes that are up'
+  const bytes = { format: formatBytes, base: 1024, note, ...time }
   return (
     <div class="charts">
       <Chart

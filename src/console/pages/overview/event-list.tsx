@@ -14,6 +14,7 @@ import { type MergedEvent, mergeEvents } from './merged-events.ts'
 
 const filters = { all: 'All', problems: 'Warnings and errors' }
 const levelTones: Readonly<Record<string, Tone>> = { warn: 'warning', error: 'critical' }
+const dayMs = 86_400_000
 const firstCount = 10
 const moreCount = 50
 
@@ -48,7 +49,7 @@ export function EventList({ history, nowMs }: { history: History; nowMs: number 
 
 function EventItem({ event: { atMs, level, event, message, nodes }, nowMs }: { event: MergedEvent; nowMs: number }) {
   const tone = levelTones[level] ?? 'neutral'
-  const isToday = new Date(atMs).toDateString() === new Date(nowMs).toDateString()
+  const isToday = Math.floor(atMs / dayMs) === Math.floor(nowMs / dayMs)
   return (
     <li class={`event ${tone}`}>
       <time class="muted figures" title={formatDateTime(atMs)}>

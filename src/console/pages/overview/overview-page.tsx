@@ -12,7 +12,7 @@ export function OverviewPage() {
   const last = useStatus()
   const source = last && (
     <small class="muted figures">
-      As seen by {last.node} at {formatTime(last.atMs)}
+      As seen by {last.node} at {formatTime(last.atMs)} UTC
     </small>
   )
   return (

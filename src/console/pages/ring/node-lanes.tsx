@@ -9,7 +9,7 @@ import type { Partition, ReplicaState } from './partitions.ts'
 type Props = { nodes: readonly NodeStatus[]; partitions: readonly Partition[]; chosen: NodeStatus | undefined }
 type Counts = Record<ReplicaState, number>
 
-const noReplicas: Counts = { held: 0, leaving: 0, copying: 0, planned: 0, down: 0 }
+const noReplicas: Counts = { held: 0, behind: 0, leaving: 0, copying: 0, planned: 0, down: 0 }
 
 /** Shows the share of the partitions that each node holds. A click singles out a node in the ring. */
 export function NodeLanes({ nodes, partitions, chosen }: Props) {
@@ -54,8 +54,8 @@ function countReplicas(partitions: readonly Partition[]): Map<string, Counts> {
   return countsByNode
 }
 
-function describe({ held, leaving, copying, planned, down }: Counts): string {
-  const present = held + leaving + down
-  const future = held + copying + planned + down
+function describe({ held, behind, leaving, copying, planned, down }: Counts): string {
+  const present = held + behind + leaving + down
+  const future = held + behind + copying + planned + down
   return `${present === future ? '' : `${formatCount(present)} → `}${plural(future, 'partition')}`
 }

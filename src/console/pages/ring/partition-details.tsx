@@ -9,6 +9,7 @@ const replicaTexts: Readonly<Record<ReplicaState, string>> = {
   planned: 'will get a replica',
   copying: 'is copying the data',
   leaving: 'hands its replica over',
+  behind: 'may lack recent writes',
   down: 'is down',
 }
 

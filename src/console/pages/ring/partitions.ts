@@ -11,13 +11,16 @@ export type RingDocument = {
   }[]
 }
 
-export type RingNode = Pick<NodeStatus, 'nodeId' | 'name' | 'liveness'>
+export type RingNode = Pick<NodeStatus, 'nodeId' | 'name' | 'liveness'> & {
+  /** Whether it still receives writes that it missed. The status does not say in which partitions. */
+  readonly isBehind?: boolean
+}
 
 /** `planned` and `copying`: the node does not have the data yet. `leaving`: it will delete it. */
-export type ReplicaState = 'held' | 'planned' | 'copying' | 'leaving' | 'down'
+export type ReplicaState = 'held' | 'behind' | 'planned' | 'copying' | 'leaving' | 'down'
 export type Replica = { readonly node: RingNode; readonly state: ReplicaState }
 
-export type PartitionState = 'healthy' | 'moving' | 'degraded' | 'unavailable'
+export type PartitionState = 'healthy' | 'moving' | 'recovering' | 'degraded' | 'unavailable'
 
 export type Partition = {
   readonly id: number
@@ -43,7 +46,7 @@ export function partitionsOf(ring: RingDocument, nodes: readonly RingNode[]): Pa
   const isDown = (nodeId: string): boolean => nodeOf(nodeId).liveness === 'down'
   const replicaOf = (nodeId: string, state: ReplicaState): Replica => ({
     node: nodeOf(nodeId),
-    state: isDown(nodeId) ? 'down' : state,
+    state: isDown(nodeId) ? 'down' : state === 'held' && nodeOf(nodeId).isBehind ? 'behind' : state,
   })
   const orderOf = (nodeIds: readonly string[]): string =>
     String.fromCharCode(...nodeIds.map((id) => ranks.get(id) ?? -1))
@@ -55,7 +58,7 @@ export function partitionsOf(ring: RingDocument, nodes: readonly RingNode[]): Pa
     const isMoving = leaving.length > 0 || planned.some((nodeId) => !holders.includes(nodeId))
     const partition: Partition = {
       id,
-      state: stateOf(holders.length, holders.filter(isDown).length, isMoving),
+      state: stateOf(holders.map(nodeOf), isMoving),
       replicas: planned.map((nodeId) => replicaOf(nodeId, holders.includes(nodeId) ? 'held' : arriving)),
       leaving: leaving.map((nodeId) => replicaOf(nodeId, 'leaving')),
     }
@@ -65,9 +68,11 @@ export function partitionsOf(ring: RingDocument, nodes: readonly RingNode[]): Pa
   return entries.sort((a, b) => (a.order < b.order ? -1 : Number(a.order > b.order))).map(({ partition }) => partition)
 }
 
-function stateOf(replicas: number, down: number, isMoving: boolean): PartitionState {
-  if (down === 0) return isMoving ? 'moving' : 'healthy'
-  return replicas - down > replicas / 2 ? 'degraded' : 'unavailable'
+function stateOf(holders: readonly RingNode[], isMoving: boolean): PartitionState {
+  const up = holders.filter(({ liveness }) => liveness === 'up').length
+  if (up < holders.length) return up > holders.length / 2 ? 'degraded' : 'unavailable'
+  if (holders.some(({ isBehind }) => isBehind)) return 'recovering'
+  return isMoving ? 'moving' : 'healthy'
 }
 
 export type Run<Item> = { readonly item: Item; readonly start: number; end: number }

@@ -79,7 +79,7 @@ export function RingPicture({ partitions, shown, chosenNodeId, onPoint, onSelect
             d={arcPath(radii.hole - 6, radii.picture - 2, (position - 0.3) / count, (position + 1.3) / count)}
           />
         )}
-        <Centre partitions={partitions} />
+        <Centre partitions={partitions} shown={shown} />
       </svg>
     </div>
   )
@@ -133,20 +133,18 @@ function NodeArc({ run: { item, start, end }, replicas, inner, outer, isFaded }:
   const radius = (inner + outer) / 2
   const length = ((end - start) / count) * 2 * Math.PI * radius
   const name = item.node.name.length > 14 ? `…${item.node.name.slice(-13)}` : item.node.name
-  const middle = (start + end) / 2
-  const turn = middle / count
+  const turn = (start + end) / 2 / count
+  const edge = (at: number): string => `M${pointAt(inner - 1, at / count)}L${pointAt(outer + 1, at / count)}`
   const degrees = turn * 360 + (turn > 0.25 && turn < 0.75 ? 180 : 0)
   return (
-    <g class={isFaded ? 'faded' : undefined} style={{ color: nodeColor(item.node.nodeId) }}>
+    <g class={isFaded ? 'faded' : undefined} style={{ '--node': nodeColor(item.node.nodeId) }}>
       {parts.map((part) => (
         <path key={part.start} class={`replica ${part.item.state}`} d={arc(start + part.start, start + part.end)} />
       ))}
-      {length > 8 && (
-        <path class="ring-gap" d={`M${pointAt(inner - 1, start / count)}L${pointAt(outer + 1, start / count)}`} />
-      )}
+      {length > 12 && end - start < count && <path class="ring-gap" d={edge(start) + edge(end)} />}
       {length > name.length * letterWidth + 12 && (
         <text
-          class={`ring-name on-${replicas[Math.floor(middle)]?.state}`}
+          class={`ring-name ${item.node.liveness}`}
           transform={`translate(${pointAt(radius, turn)}) rotate(${degrees})`}
         >
           {name}
@@ -156,16 +154,17 @@ function NodeArc({ run: { item, start, end }, replicas, inner, outer, isFaded }:
   )
 }
 
-/** Counts the partitions in the worst state. */
-function Centre({ partitions }: Pick<Props, 'partitions'>) {
-  const worst = partitionStates.findLast(({ state }) => partitions.some((partition) => partition.state === state))!
-  const count = partitions.filter(({ state }) => state === worst.state).length
+/** Names the partition under the pointer, or else counts the partitions in the worst state. */
+function Centre({ partitions, shown }: Pick<Props, 'partitions' | 'shown'>) {
+  const about = shown ? [shown] : partitions
+  const worst = partitionStates.findLast(({ state }) => about.some((partition) => partition.state === state))!
+  const count = about.filter(({ state }) => state === worst.state).length
   return (
     <g class={`ring-centre ${worst.tone}`}>
       <text class="ring-count" y="-6">
-        {formatCount(count)}
+        {shown ? `#${shown.id}` : formatCount(count)}
       </text>
-      <text y="22">{count === 1 ? 'partition is' : 'partitions are'}</text>
+      <text y="22">{shown ? 'This partition is' : count === 1 ? 'partition is' : 'partitions are'}</text>
       <text class="ring-state" y="47">
         {worst.title.toLowerCase()}
       </text>

@@ -8,6 +8,7 @@ type Description = { state: PartitionState; tone: Tone; title: string; meaning: 
 export const partitionStates: readonly Description[] = [
   { state: 'healthy', tone: 'ok', title: 'Healthy', meaning: 'All replicas are up' },
   { state: 'moving', tone: 'busy', title: 'Moving', meaning: 'Gets a new replica' },
+  { state: 'recovering', tone: 'busy', title: 'Catching up', meaning: 'A node is behind' },
   { state: 'degraded', tone: 'warning', title: 'Degraded', meaning: 'A replica is down' },
   { state: 'unavailable', tone: 'critical', title: 'Without quorum', meaning: 'No majority is up' },
 ]

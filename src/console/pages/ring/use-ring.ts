@@ -5,11 +5,17 @@ import { type Load, useLoad } from '../../state/requests.ts'
 import { type Partition, partitionsOf, type RingDocument } from './partitions.ts'
 
 /** Returns the partitions. The ring is large, so it is loaded again only when the epoch changes. */
-export function useRing({ atMs, epoch, nodes }: ClusterStatus): Load<Partition[]> {
+export function useRing({ atMs, epoch, nodes, tasks }: ClusterStatus): Load<Partition[]> {
   const ring = useLoad((signal) => getJson<RingDocument>('/v1/ring', { signal, timeoutMs: 10_000 }), [])
   useEffect(() => {
     if (!ring.isLoading && (ring.value?.epoch ?? -1) < epoch) ring.reload()
   }, [atMs])
-  const liveness = nodes.map((node) => node.nodeId + node.liveness).join()
-  return { ...ring, value: useMemo(() => ring.value && partitionsOf(ring.value, nodes), [ring.value, liveness]) }
+  const ringNodes = nodes.map(({ nodeId, name, liveness }) => ({
+    nodeId,
+    name,
+    liveness,
+    isBehind: tasks.some(({ kind, node }) => node === name && (kind === 'hints' || kind === 'resync')),
+  }))
+  const value = useMemo(() => ring.value && partitionsOf(ring.value, ringNodes), [ring.value, JSON.stringify(ringNodes)])
+  return { ...ring, value }
 }
