@@ -113,11 +113,12 @@ async function withServer(node: string, flags: string[], work: (http: string, pr
   assert.equal((await server.stop()).code, 0, server.stderr)
 }
 
-/** Puts and gets a value with the installed program. */
+/** Puts and gets a value with the installed program, and loads its console. */
 async function putAndGet(node: string, http: string): Promise<void> {
   const client = (...words: string[]) => run(node, [program, ...words, '--endpoint', http], { cwd: app })
   await client('put', 'greeting', 'hello')
   assert.equal((await client('get', 'greeting')).stdout, 'hello')
+  for (const path of ['/', '/console/main.js']) assert.match(await (await fetch(http + path)).text(), /Sunwise/)
 }
 
 test('Package: the installed server serves requests within its memory limit and stops cleanly (slow)', async (t) => {

@@ -31,6 +31,8 @@ export type Task = {
   readonly kind: (typeof taskKinds)[number]
   /** A clause: "n4 is joining". */
   readonly about: string
+  /** Name of the node that catches up or hands over. Undefined for work of the whole cluster. */
+  readonly node?: string | undefined
   readonly done: number
   readonly total: number
   readonly unit: string

@@ -36,7 +36,11 @@ export function formatDuration(ms: number): string {
 export const formatTime = (atMs: number): string => new Date(atMs).toISOString().slice(11, 19)
 
 /** 2026-03-01 14:03:59 UTC */
-export const formatDateTime = (atMs: number): string => new Date(atMs).toISOString().replace('T', ' ').replace(/\.\d+Z/, ' UTC')
+export const formatDateTime = (atMs: number): string =>
+  new Date(atMs)
+    .toISOString()
+    .replace('T', ' ')
+    .replace(/\.\d+Z/, ' UTC')
 
 /** 1 key, 2 keys */
 export const plural = (count: number, noun: string): string => `${formatCount(count)} ${noun}${count === 1 ? '' : 's'}`

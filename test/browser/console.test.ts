@@ -6,6 +6,7 @@ import assert from 'node:assert/strict'
 import { browserTest } from './browser-test.ts'
 import './keys.ts'
 import './administration.ts'
+import './polling.ts'
 
 browserTest(
   'Console: a browser reaches every node, and needs a login for the API (slow)',

@@ -657,6 +657,7 @@ test('dev has a default data directory and prints how to use the store', async (
   const running = runCommandLine(['dev'], terminal, fakeStart(fake))
   await until('the command explains how to use the store', () => terminal.errorText.includes('Ctrl-C'))
   assert.equal(fake.options.directory, './data/dev')
+  assert.match(terminal.errorText, /console +http:\/\/127\.0\.0\.1:4321\/\n/)
   assert.match(
     terminal.errorText,
     /curl -X PUT --data-binary 'hello' http:\/\/127\.0\.0\.1:4321\/v1\/kv\/default\/greeting/,

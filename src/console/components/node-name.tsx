@@ -28,12 +28,10 @@ const states: Readonly<Record<NodeStatus['state'], readonly [Tone, string]>> = {
   standalone: ['ok', 'Up'],
   joining: ['busy', 'Joining'],
   leaving: ['busy', 'Leaving'],
-  removing: ['warning', 'Being removed'],
   waiting: ['warning', 'Waiting'],
 }
 
 export function NodeState({ node }: { node: Pick<NodeStatus, 'state' | 'liveness'> }) {
-  const isDown = node.liveness === 'down' && node.state !== 'removing'
-  const [tone, text] = isDown ? (['critical', 'Down'] as const) : states[node.state]
+  const [tone, text] = node.liveness === 'down' ? (['critical', 'Down'] as const) : states[node.state]
   return <Badge tone={tone}>{text}</Badge>
 }

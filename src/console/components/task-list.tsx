@@ -27,7 +27,7 @@ function TaskItem({ task: { about, done, total, unit, sinceMs, etaMs, waitsOn } 
         <strong>{capitalized(about, feed.value.status?.nodes ?? [])}</strong>
         <small class="muted">
           {formatCount(done)} of {formatCount(total)} {unit} ·{' '}
-{etaMs === undefined ? `since ${formatTime(sinceMs)}` : `about ${formatDuration(etaMs)} left`}
+          {etaMs === undefined ? `since ${formatTime(sinceMs)}` : `about ${formatDuration(etaMs)} left`}
         </small>
       </div>
       <Meter share={total === 0 ? 0 : done / total} tone={isWaiting ? 'warning' : 'busy'} />

@@ -106,9 +106,11 @@ function taskOf(parts: readonly Backlog[], view: ClusterView, findings: readonly
     causes.length > 0 ? isHopeless || idleMs >= stalledAfterMs.explained : idleMs >= stalledAfterMs.unexplained
   const etas = parts.flatMap(({ etaMs }) => etaMs ?? [])
   const hasEta = !isStalled && causes.length === 0 && etas.length >= (kind === 'moves' ? 1 : parts.length)
+  const [node] = namesOf((nodeId) => nodeId === target)
   return {
     kind,
-    ...taskWords(kind, namesOf((nodeId) => nodeId === target)[0] ?? 'a former member', view),
+    node,
+    ...taskWords(kind, node ?? 'a former member', view),
     done: amountOf('total') - amountOf('left'),
     total: amountOf('total'),
     sinceMs: Math.min(...parts.map(({ sinceMs }) => sinceMs)),

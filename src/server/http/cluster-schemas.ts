@@ -102,7 +102,7 @@ const statusFields = {
   problems: rows({ kind: text, severity: text, sinceMs: integer, message: text, advice: text }, { node: text }),
   tasks: rows(
     { kind: { enum: taskKinds }, about: text, done: integer, total: integer, unit: text, waitsOn: listOf(text) },
-    { sinceMs: integer, etaMs: integer },
+    { node: text, sinceMs: integer, etaMs: integer },
   ),
   nodes: rows(
     { name: text, nodeId: text, state: text, liveness: { enum: ['up', 'down'] }, sinceMs: integer, zone: text },

@@ -33,7 +33,7 @@ export function Charts({ status: { nodes, atMs: endMs }, history }: { status: Cl
   const writes = total('Writes', 'var(--ok)', 'writesPerSecond')
   const operations = [reads, writes, total('Errors', 'var(--critical)', 'errorsPerSecond')]
   const [p99, disk, memory] = [byNode('p99Ms'), byNode('diskBytes'), byNode('memoryBytes')]
-  const note = nodes.every(({ liveness }) => liveness === 'up') ? 'on all nodes' : 'on the nodes that are up'
+  const note = nodes.every(({ liveness }) => liveness === 'up') ? 'on all nodes' : 'on live nodes'
   const bytes = { format: formatBytes, base: 1024, note, ...time }
   return (
     <div class="charts">

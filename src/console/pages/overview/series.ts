@@ -41,6 +41,6 @@ export function stretchesOf(points: readonly Point[]): Point[][] {
 export function axisTicks(max: number, base: number): number[] {
   const leastStep = Math.max(max, 1) / 4
   const unit = base ** Math.max(0, Math.floor(Math.log(leastStep * 2) / Math.log(base)))
-  const step = unit * [0.5, 1, 2, 5, 10, 20, 50, 100, 200, 500, base / 2].find((factor) => factor * unit >= leastStep)!
+  const step = unit * [0.5, 1, 2, 5, 10, 20, 50, 100, 200, base / 2].find((factor) => factor * unit >= leastStep)!
   return Array.from({ length: Math.ceil(Math.max(max, 1) / step) + 1 }, (_, index) => index * step)
 }

@@ -16,6 +16,9 @@ export function useRing({ atMs, epoch, nodes, tasks }: ClusterStatus): Load<Part
     liveness,
     isBehind: tasks.some(({ kind, node }) => node === name && (kind === 'hints' || kind === 'resync')),
   }))
-  const value = useMemo(() => ring.value && partitionsOf(ring.value, ringNodes), [ring.value, JSON.stringify(ringNodes)])
+  const value = useMemo(
+    () => ring.value && partitionsOf(ring.value, ringNodes),
+    [ring.value, JSON.stringify(ringNodes)],
+  )
   return { ...ring, value }
 }

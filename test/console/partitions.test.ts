@@ -1,0 +1,52 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { stages } from '../../src/cluster/topology/topology.ts'
+import { partitionsOf, type RingNode, runsOf } from '../../src/console/pages/ring/partitions.ts'
+
+function nodes(down = '', behind = ''): RingNode[] {
+  return [...'abcd'].map((name) => ({
+    nodeId: name,
+    name,
+    liveness: down.includes(name) ? 'down' : 'up',
+    isBehind: behind.includes(name),
+  }))
+}
+
+/** Describes a partition on a, b and c as "state: replica replica ...". */
+function describe(stage: string, planned: string, all = nodes()): string {
+  const ring = { epoch: 1, partitions: [{ partition: 0, stage, replicas: [...'abc'], planned: [...planned] }] }
+  const { state, replicas, leaving } = partitionsOf(ring, all)[0]!
+  return `${state}: ${[...replicas, ...leaving].map(({ node, state }) => `${node.name}=${state}`).join(' ')}`
+}
+
+test('Ring: the state of a partition follows from the replicas that have its data', () => {
+  assert.equal(describe('stable', 'abc', nodes('d')), 'healthy: a=held b=held c=held')
+  assert.equal(describe('stable', 'abc', nodes('', 'b')), 'recovering: a=held b=behind c=held')
+  assert.equal(describe('stable', 'abc', nodes('b', 'b')), 'degraded: a=held b=down c=held')
+  assert.equal(describe('stable', 'abc', nodes('bc')), 'unavailable: a=held b=down c=down')
+  assert.equal(describe('streaming', 'abd', nodes('bc')), 'unavailable: a=held b=down d=copying c=down')
+})
+
+test('Ring: every stage of a move shows where the data is', () => {
+  assert.deepEqual(Object.fromEntries(stages.map((stage) => [stage, describe(stage, 'abd')])), {
+    stable: 'moving: a=held b=held d=planned c=leaving',
+    writeBothReadOld: 'moving: a=held b=held d=copying c=leaving',
+    streaming: 'moving: a=held b=held d=copying c=leaving',
+    writeBothReadNew: 'healthy: a=held b=held d=held',
+    cleanUp: 'healthy: a=held b=held d=held',
+  })
+})
+
+test('Ring: partitions with the same replicas are neighbours, and those that have moved come first', () => {
+  const partitions = [
+    { stage: 'stable', replicas: ['a'], planned: ['b'] },
+    { stage: 'stable', replicas: ['a'] },
+    { stage: 'streaming', replicas: ['a'], planned: ['b'] },
+    { stage: 'stable', replicas: ['b'] },
+    { stage: 'stable', replicas: ['a'] },
+  ].map((entry, partition) => ({ ...entry, partition }))
+  const sorted = partitionsOf({ epoch: 1, partitions }, nodes())
+  assert.equal(sorted.map(({ id }) => id).join(), '1,4,3,2,0')
+  const runs = runsOf(sorted, ({ state }) => state).map(({ item, start, end }) => `${item.state} ${start}-${end}`)
+  assert.deepEqual(runs, ['healthy 0-3', 'moving 3-5'])
+})
