@@ -15,6 +15,7 @@ import { globSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync
 import { tmpdir } from 'node:os'
 import { delimiter, dirname, join } from 'node:path'
 import { PassThrough } from 'node:stream'
+import { parse } from 'yaml'
 import { drawChart } from '../../native-free-bench/report/chart.ts'
 import { readPublished } from '../../native-free-bench/report/published.ts'
 import {
@@ -32,6 +33,7 @@ import { formatBytes } from '../../src/cli/quantity.ts'
 import { CONFIG_VARIABLE, type SettingName, SettingTable } from '../../src/cli/settings.ts'
 import type { Terminal } from '../../src/cli/terminal.ts'
 import { Limits } from '../../src/config.ts'
+import { metricTable } from '../../src/host/metrics/metric-table.ts'
 import { routes } from '../../src/server/http/routes.ts'
 import { evidenceTable, readEvidence } from './evidence.ts'
 import { readRepair, readScale, repairTable, scaleTables } from './scale.ts'
@@ -429,6 +431,28 @@ export function routeTable(): string {
   return table(['Route', 'What', 'Role', 'Query', 'Responses'], rows)
 }
 
+// Metrics.
+
+function metricTables(): string {
+  const sections = Object.entries(metricTable).map(([section, metrics]) => {
+    const rows = metrics.map(({ name, type, labelNames, help }) => [
+      `\`${name}\``,
+      type,
+      labelNames.map((label) => `\`${label}\``).join(' '),
+      help.replace(/--[a-z-]+/g, '`$&`'),
+    ])
+    return `## ${section}\n\n${table(['Metric', 'Type', 'Labels', 'What'], rows)}`
+  })
+  return sections.join('\n\n')
+}
+
+function alertTable(): string {
+  type Rule = { alert: string; for: string; labels: { severity: string }; annotations: { summary: string } }
+  const rules: Rule[] = parse(readFileSync(join(root, 'deploy', 'prometheus', 'alerts.yaml'), 'utf8')).groups[0].rules
+  const rows = rules.map((rule) => [`\`${rule.alert}\``, rule.labels.severity, rule.annotations.summary, rule.for])
+  return table(['Alert', 'Severity', 'What', 'For'], rows)
+}
+
 // Shell sessions.
 
 /** One shell command and its output. */
@@ -653,6 +677,8 @@ export async function generatedSections(): Promise<Readonly<Record<string, strin
     settings: settingTable(),
     commands: await commandTable(),
     routes: routeTable(),
+    metrics: metricTables(),
+    alerts: alertTable(),
     evidence: evidenceTable(readEvidence(root)),
     scale: scaleTables(readScale(root)),
     repair: repairTable(readRepair(root)),

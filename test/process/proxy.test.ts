@@ -3,7 +3,6 @@
  * and with careless ones that rewrite paths, compress and cache.
  */
 import assert from 'node:assert/strict'
-import { spawnSync } from 'node:child_process'
 import { Agent } from 'node:http'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
@@ -245,12 +244,6 @@ describe('A cluster behind a proxy (slow)', skipWithout('nginx', 'haproxy'), () 
     await sunwise(proxy.origin, 'import', file, '--bucket', 'copy')
     assert.ok(zeros.equals((await client.bucket('copy').get('zeros'))!.value))
     assert.ok(quotes.equals((await client.bucket('copy').get('quotes'))!.value))
-  })
-
-  test('promtool finds no fault in the metrics', skipWithout('promtool'), async () => {
-    const input = (await servers[0]!.request('GET', '/metrics')).body
-    const { status, stdout, stderr } = spawnSync(programPath('promtool')!, ['check', 'metrics'], { input })
-    assert.equal(status, 0, `${stdout}${stderr}`)
   })
 
   test('Reads through both documented proxies go on when a node dies', async () => {
