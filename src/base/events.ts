@@ -52,8 +52,8 @@ type Member = { member: string }
 type Shard = { shard: number }
 /** `by`: the name of a user, `(anonymous)` in a store without users, or `(local)`. */
 type By = { by: string }
-/** `task`: what the work is, as a noun phrase. */
-type Task = { task: string; unit: string }
+/** `about`: what the work is, as a clause. */
+type Task = { about: string; unit: string; left: number }
 
 /** Returns a duration in the largest unit that keeps it above 2. */
 function duration(ms: number): string {
@@ -65,26 +65,26 @@ function duration(ms: number): string {
 const free = ({ freeBytes, directory }: { freeBytes: number; directory: string }): string =>
   `${Math.floor(freeBytes / 2 ** 20)} MiB are free in "${directory}"`
 
-/** Returns the four events of long-running work. */
-function taskRows(what: string) {
+/** Returns the four events of long-running work. `doing` says what it does, `count` what it counts. */
+function taskRows(what: string, doing: string, count: string) {
   return {
-    started: info(`${what} began`, (f: Task & { left: number }) => `Started ${f.task}: ${f.left} ${f.unit}`),
+    started: info(`${what} began`, (f: { left: number }) => `Started ${doing}: ${f.left} ${count}`),
     stalled: warn(
       `${what} makes no progress, and why`,
-      (f: Task & Reason & { left: number; stalledMs: number }) =>
-        `No progress in ${f.task} for ${duration(f.stalledMs)}, with ${f.left} ${f.unit} left: ${f.reason}`,
+      (f: Task & Reason & { advice: string }) =>
+        `${f.about}, but this has stalled with ${f.left} ${f.unit} left: ${f.reason}. ${f.advice}`,
     ),
-    resumed: info(
-      `${what} makes progress again`,
-      (f: Task & { left: number }) => `Resumed ${f.task}: ${f.left} ${f.unit} left`,
-    ),
-    finished: info(`${what} ended`, (f: Task & { tookMs: number }) => `Finished ${f.task} in ${duration(f.tookMs)}`),
+    resumed: info(`${what} continues`, (f: Task) => `${f.about}, and this continues with ${f.left} ${f.unit} left`),
+    finished: info(`${what} ended`, (f: { tookMs: number }) => `Finished ${doing} in ${duration(f.tookMs)}`),
   }
 }
-const moves = taskRows('a move of partitions to other nodes')
-const resync = taskRows('the comparison of partitions that may lack data')
-const repair = taskRows('a repair that an operator requested')
-const hints = taskRows('the delivery of writes that a member missed')
+const moves = taskRows('a move of data', 'moving data between nodes', 'partitions')
+const resync = taskRows(
+  'the resync of a node that may lack data',
+  'comparing the data of this node with all other replicas',
+  'partitions may lack data, and serve no reads here until then',
+)
+const repair = taskRows('a repair that an operator requested', 'the repair', 'pairs of replicas to compare')
 
 export const EventTable = {
   'node.ready': info(
@@ -110,6 +110,12 @@ export const EventTable = {
   ),
   'node.stopped': info('the node has stopped', (f: { tookMs: number }) => `stopped cleanly in ${duration(f.tookMs)}`),
   'node.failed': error('an error ends the node', (f: Failure & { code: string }) => `${f.error} (${f.code})`),
+  'node.moved': warn(
+    'the data directory is a copy',
+    (f: { directory: string }) =>
+      `"${f.directory}" is a copy, and may lack recent writes. ` +
+      'This node serves each partition again once it has compared it with all other replicas',
+  ),
   'node.rolledBack': warn(
     'the disk is an old snapshot',
     (_: None) =>
@@ -139,7 +145,7 @@ export const EventTable = {
   ),
 
   'problem.began': warn(
-    'the status shows a new problem of this node',
+    'the status shows a problem with the quorum, the voters, memory, the clock or a key',
     (f: { kind: string; problem: string; advice?: string | undefined }) =>
       f.advice === undefined ? f.problem : `${f.problem}. ${f.advice}`,
   ),
@@ -180,17 +186,9 @@ export const EventTable = {
     (f: { clusterId: string; members: number }) => `Founded the cluster ${f.clusterId} with ${f.members} members`,
   ),
   'cluster.changed': info(
-    'an operator changed the members or the plan',
-    (f: By & { change: string }) => `Changed the cluster: ${f.change}, by ${f.by}`,
+    'an operator changed the members or the plan, or requested a repair',
+    (f: By & { change: string }) => `Accepted the command "${f.change}", by ${f.by}`,
     forAdmins,
-  ),
-  'cluster.quorumLost': error(
-    'too many replicas of some keys are down',
-    (_: None) => 'too few of the other nodes respond: some keys cannot be read or written until they do',
-  ),
-  'cluster.quorumRestored': info(
-    'all keys are available again',
-    (_: None) => 'Enough nodes respond again: all keys can be read and written',
   ),
   'cluster.uneven': warn('the members cannot get equal shares', (f: Reason) => f.reason),
   'cluster.forked': error(
@@ -213,10 +211,14 @@ export const EventTable = {
   'repair.stalled': repair.stalled,
   'repair.resumed': repair.resumed,
   'repair.finished': repair.finished,
-  'hints.started': hints.started,
-  'hints.stalled': hints.stalled,
-  'hints.resumed': hints.resumed,
-  'hints.finished': hints.finished,
+  'hints.started': info(
+    'this node keeps writes for a member',
+    (f: Member) => `Keeping the writes that ${f.member} misses, to deliver them later`,
+  ),
+  'hints.finished': info(
+    'no such write is left',
+    (f: Member & { total: number }) => `No longer keeping writes for ${f.member}, which had missed ${f.total}`,
+  ),
 
   'disk.full': error(
     'the disk is full',

@@ -219,7 +219,7 @@ export class NodeHost {
       const before = record.actor
       const wasInterrupted =
         before !== undefined && record.log !== undefined && record.cleanEnds(record.log.generation) === undefined
-      const actor = await loadActor(record, config.directory, options.salvage)
+      const actor = await loadActor(record, config.directory, options.salvage, options.logger)
       const shortage = checkTableMemory(catalog, record.log?.shards ?? 0, config, options.frontEnd)
       if (shortage !== undefined) options.logger.emit('memory.low', { reason: shortage })
       const logRow = await prepareLog(catalog, record, disk, config, options.salvage, options.logger)

@@ -95,7 +95,12 @@ export function directoryIdOf(directory: string): Omit<ActorRow, 'low' | 'high'>
  * actor, unless some of its writes may be lost. Writes may be lost after a crash with unsynced
  * writes, in a copied directory, or after a salvage. When in doubt, creates a new actor.
  */
-export async function loadActor(record: NodeRecord, directory: string, salvage: boolean): Promise<ActorRow> {
+export async function loadActor(
+  record: NodeRecord,
+  directory: string,
+  salvage: boolean,
+  logger: Logger,
+): Promise<ActorRow> {
   const directoryId = directoryIdOf(directory)
   const present = record.actor
   const isSame =
@@ -110,6 +115,7 @@ export async function loadActor(record: NodeRecord, directory: string, salvage: 
   // device number and birth time can also change for other reasons.
   const isCopy = present?.inode !== directoryId.inode || present.catalogInode !== directoryId.catalogInode
   await record.putActor(actor, isCopy && record.isMember ? [resyncAllEdit()] : [])
+  if (isCopy && record.isMember) logger.emit('node.moved', { directory })
   return actor
 }
 

@@ -113,6 +113,7 @@ export class ClusterAdmin {
       case 'clear':
         return propose((before) => unstage(before, change.nodeId))
       case 'repair':
+        this.#options.logger.emit('cluster.changed', { change: 'repair', by: requesterName(requester) })
         return node.gather({ startsRepair: true }, (reports) =>
           done(undefined, { epoch: topology.epoch, silent: silentOf(topology, reports) }),
         )

@@ -269,7 +269,6 @@ export class MemberLifecycle {
     const canServe = this.#isCurrent(node) && quorumsMissing(node.topology!, (nodeId) => node.isAlive(nodeId)) === 0
     if (!canServe && nowMs < this.#admittedMs + reachMs) return
     const { logger, noteMember } = this.#options
-    if (!canServe) logger.emit('cluster.quorumLost', {})
     this.#warnOfPlacement(own)
     // If this record is lost and an operator removes the node, it joins again by itself at its next
     // start with --join.

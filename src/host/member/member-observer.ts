@@ -4,7 +4,7 @@ import { quorumsMissing } from '../../cluster/topology/replica-sets.ts'
 import type { Topology, TopologyMember } from '../../cluster/topology/topology.ts'
 import type { Clock } from '../../env.ts'
 import type { Node } from '../../node.ts'
-import type { GatheredReports, NodeReport } from '../../replication/repair/reports.ts'
+import type { Backlog, GatheredReports, NodeReport } from '../../replication/repair/reports.ts'
 import { type DatedFinding, dated, type Finding, listOf } from '../status/problems.ts'
 import type { ClusterView } from '../status/status-document.ts'
 import type { MemberView } from '../status/status-monitor.ts'
@@ -57,6 +57,10 @@ export class MemberObserver implements MemberView {
     const own = this.#own
     const isRegistered = own?.acceptor !== undefined && own.name === (this.#options.wanted.name ?? own.name)
     return own !== undefined && (!isRegistered || this.#options.memberStatus() !== 'member')
+  }
+
+  get backlogs(): readonly Backlog[] {
+    return this.#options.node()?.backlogs.latest ?? []
   }
 
   findings(): readonly Finding[] {

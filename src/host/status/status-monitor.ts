@@ -9,7 +9,7 @@ import type { ClusterStatus, NodeFigures, Problem } from '../../cluster/status.t
 import type { Requester } from '../../cluster/topology/requester.ts'
 import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
-import type { NodeDescription } from '../../replication/repair/reports.ts'
+import type { Backlog, NodeDescription } from '../../replication/repair/reports.ts'
 import { ControlWord, type ShardMemory, WriteRefusal } from '../../storage/shard-memory.ts'
 import type { EventLog } from '../event-log.ts'
 import { sumOverShards } from '../metrics/metric-table.ts'
@@ -25,6 +25,7 @@ import {
   problemOf,
   worstFirst,
 } from './problems.ts'
+import { StallEvents } from './stall-events.ts'
 import { type ClusterView, statusDocument } from './status-document.ts'
 
 export type StatusMonitorOptions = {
@@ -41,6 +42,8 @@ export type MemberView = {
   /** Corrected if the clock of this machine is far off, so that all nodes give the same times. */
   readonly clock: Clock
   readonly isStarting: boolean
+  /** The long-running work of this node. */
+  readonly backlogs: readonly Backlog[]
   /** Returns the problems of this node and of its cluster. */
   findings(): readonly Finding[]
   tick(): void
@@ -62,6 +65,7 @@ export class StatusMonitor {
   /** A `SharedText` with the warnings of `/readyz`, one per line. */
   readonly warnings = new SharedArrayBuffer(warningsBytesMax)
   readonly #sharedWarnings = new SharedText(this.warnings, 0)
+  readonly #stalls: StallEvents
   #findings: readonly DatedFinding[] = []
   /** Set on a cluster member. */
   member: MemberView | undefined
@@ -70,6 +74,7 @@ export class StatusMonitor {
 
   constructor(options: StatusMonitorOptions) {
     this.#options = options
+    this.#stalls = new StallEvents({ logger: options.logger, gather: () => this.gather() })
   }
 
   get #name(): string {
@@ -85,6 +90,7 @@ export class StatusMonitor {
   tick(): void {
     this.#detect()
     this.member?.tick()
+    void this.#stalls.tick(this.member?.backlogs ?? [], this.#nowMs)
   }
 
   /** Describes this node. With `sinceMs`, adds its samples and events after that time. */

@@ -2,7 +2,8 @@
 import type { Task } from '../../cluster/status.ts'
 import { durationMsOf, type MoveDriver } from '../../cluster/topology/move-driver.ts'
 import { blockedMovesOf, movesLeft, waitsOf } from '../../cluster/topology/moves.ts'
-import type { Clock } from '../../env.ts'
+import { memberLabel } from '../../cluster/topology/topology.ts'
+import type { Clock, Logger } from '../../env.ts'
 import type { TopologyRouting } from '../replica/topology-routing.ts'
 import type { HintStore } from './hint-store.ts'
 import type { RepairBudget } from './repair-budget.ts'
@@ -13,6 +14,7 @@ import type { Backlog } from './reports.ts'
 export type BacklogsOptions = {
   readonly self: string
   readonly clock: Clock
+  readonly logger: Logger
   readonly routing: () => TopologyRouting
   readonly replicaManager: Pick<ReplicaManager, 'held' | 'hasScanned' | 'isTouched' | 'leftOver' | 'resyncing'>
   readonly tracker: Pick<RepairTracker, 'statusOf' | 'markDirty'>
@@ -30,12 +32,16 @@ type Count = Pick<Backlog, 'kind' | 'target' | 'left' | 'blocked' | 'waitsFor'>
 type Tracked = Backlog & { readonly steady: { readonly atMs: number; readonly left: number } }
 
 const countIntervalMs = 1_000
+/** Under load, a few hints come and go all the time. The log has only those that stay. */
+const loggedHintsMsMin = 5_000
 /** An estimate needs steady progress for this time, and over this share of the work. */
 const estimateAfter = { ms: 5_000, share: 0.05 }
 
 export class Backlogs {
   readonly #options: BacklogsOptions
   #tracked: readonly Tracked[] = []
+  /** The members whose hints were logged. */
+  readonly #loggedHints = new Set<string>()
   #nextCountMs = 0
   #movedBytes = 0
   /**
@@ -54,6 +60,11 @@ export class Backlogs {
     this.list()
   }
 
+  /** The result of the latest `list`, at most a second old. */
+  get latest(): readonly Backlog[] {
+    return this.#tracked
+  }
+
   /** Returns the backlogs that are not empty. */
   list(): readonly Backlog[] {
     const { clock, budget } = this.#options
@@ -62,11 +73,30 @@ export class Backlogs {
     const isCopying = budget.used.moves !== this.#movedBytes
     this.#movedBytes = budget.used.moves
     const counts = this.#count().filter(({ left }) => left > 0)
-    this.#tracked = counts.map((count) => {
-      const before = this.#tracked.find(({ kind, target }) => kind === count.kind && target === count.target)
-      return track(before, count, isCopying, nowMs)
-    })
+    const before = this.#tracked
+    this.#tracked = counts.map((count) => track(sameIn(before, count), count, isCopying, nowMs))
+    this.#log(before, nowMs)
     return this.#tracked
+  }
+
+  /** Logs the work that has begun or ended since the backlogs were `before`. */
+  #log(before: readonly Backlog[], nowMs: number): void {
+    const { logger, routing } = this.#options
+    const memberOf = (target: string): string => memberLabel(routing().topology.members, target)
+    for (const backlog of this.#tracked) {
+      const { kind, target = '', left, sinceMs } = backlog
+      if (kind === 'hints') {
+        if (nowMs - sinceMs < loggedHintsMsMin || this.#loggedHints.has(target)) continue
+        this.#loggedHints.add(target)
+        logger.emit('hints.started', { member: memberOf(target) })
+      } else if (kind !== 'leftOver' && sameIn(before, backlog) === undefined) logger.emit(`${kind}.started`, { left })
+    }
+    for (const backlog of before) {
+      const { kind, target = '', total, sinceMs } = backlog
+      if (kind === 'leftOver' || sameIn(this.#tracked, backlog) !== undefined) continue
+      if (kind !== 'hints') logger.emit(`${kind}.finished`, { tookMs: Math.round(nowMs - sinceMs) })
+      else if (this.#loggedHints.delete(target)) logger.emit('hints.finished', { member: memberOf(target), total })
+    }
   }
 
   /**
@@ -144,6 +174,10 @@ export class Backlogs {
     const waitsFor = [...new Set(blocked.map(({ peer }) => peer))]
     return { kind: 'repair', target: undefined, left: repair.pending.length, blocked: blocked.length, waitsFor }
   }
+}
+
+function sameIn<Each extends Count>(backlogs: readonly Each[], { kind, target }: Count): Each | undefined {
+  return backlogs.find((each) => each.kind === kind && each.target === target)
 }
 
 /** Returns a backlog after a new count. `isCopying`: data has moved since the last count. */

@@ -97,7 +97,8 @@ test('open() with `join` makes applications members: each serves all keys, and w
 
 test('A reopened member catches up on missed writes, and a leaving member hands over its data (slow)', async () => {
   const log: string[] = []
-  await using first = await openAt('stays', { peer: '127.0.0.1:0', logger: applicationLogger(log) })
+  const logger = { ...applicationLogger(log), info: () => {} }
+  await using first = await openAt('stays', { peer: '127.0.0.1:0', logger })
   const joinIt = { join: [first.peerAddress!] }
   let second = await openAt('comes and goes', joinIt)
   await until('Both have a replica of every key', () => haveAll([first, second]))
@@ -126,8 +127,16 @@ test('A reopened member catches up on missed writes, and a leaving member hands 
     await second.close()
   }
   // A connection attempt may meet the close of the other node. The log may say so.
-  const troubles = log.filter((line) => !line.includes('it closed the connection without a reason'))
-  assert.deepEqual(troubles, [], 'No warning is logged')
+  const expected = /it closed the connection without a reason| was stopped| does not respond| cannot reach /
+  assert.deepEqual(
+    log.filter((line) => !expected.test(line)),
+    [],
+    'The only warnings are about the stop of the other',
+  )
+  assert.ok(
+    log.some((line) => line.includes(`${second.nodeId} was stopped`)),
+    log.join('\n'),
+  )
   for (const key of ['kept', 'missed', 'last']) assert.ok(first.getSync(key) !== undefined, key)
 })
 

@@ -42,6 +42,24 @@ test('open() rejects when the node thread ends before it has started', { timeout
   await rejectsWith(opening, 'INTERNAL')
 })
 
+test('open() calls the logger of the application as pino expects, and survives its exceptions', async () => {
+  await rejectsWith(open({ ...options(), logger: (() => {}) as never }), 'BAD_CONFIG')
+  const logger = {
+    calls: [] as [Record<string, unknown>, string][],
+    info(fields: object, message: string): void {
+      this.calls.push([{ ...fields }, message])
+      throw new Error('The log is broken')
+    },
+    warn: () => {},
+    error: () => {},
+  }
+  await using store = await open({ ...options(), logger })
+  await store.putBucket('carts')
+  await store.deleteBucket('carts')
+  const fields = { event: 'bucket.deleted', node: store.nodeId, bucket: 'carts', by: '(local)' }
+  assert.deepEqual(logger.calls[1], [fields, 'Deleted the bucket "carts", by (local)'])
+})
+
 test('When the node thread ends, pending calls settle, later calls fail, and close() resolves', {
   timeout: 120_000,
 }, async () => {

@@ -1,7 +1,8 @@
-/** Tests what the nodes of a simulated cluster log about each other. */
+/** Tests what the nodes of a simulated cluster log about each other, and about their work. */
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import { ClusterSim, idOf } from './cluster-sim.ts'
+import { SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
 
 function started(t: TestContext, nodes = 3): ClusterSim {
@@ -16,6 +17,10 @@ function started(t: TestContext, nodes = 3): ClusterSim {
 function about(at: SimNode, { nodeId }: Pick<SimNode, 'nodeId'>): string[] {
   const events = at.events.filter(({ event, message }) => event.startsWith('member.') && message.startsWith(nodeId))
   return events.map(({ event }) => event)
+}
+
+function named({ events }: SimNode, prefix: string): string[] {
+  return events.map(({ event }) => event).filter((event) => event.startsWith(prefix))
 }
 
 function untilLogged(sim: ClusterSim, at: SimNode, other: Pick<SimNode, 'nodeId'>, event: string): void {
@@ -52,13 +57,38 @@ test('A node logs a member that was down before it started', (t) => {
   assert.deepEqual(about(first, second), ['member.down'])
 })
 
+test('Nodes log the writes that they keep for a member, and its resync on a copied directory (slow)', (t) => {
+  const sim = started(t)
+  const [first, , third] = sim.nodes as [SimNode, SimNode, SimNode]
+  third.stop()
+  sim.passUntilNoticed()
+  new SimClient(sim).put(first, 'key', 'value')
+  const keeps = (event: string): boolean => sim.nodes.some((node) => named(node, event).length > 0)
+  assert.ok(sim.passUntil(() => keeps('hints.started'), 10_000))
+  third.moveDirectory()
+  third.start()
+  assert.ok(sim.passUntil(() => keeps('hints.finished') && keeps('resync.finished'), 120_000))
+  assert.deepEqual(named(third, 'resync.'), ['resync.started', 'resync.finished'])
+})
+
+test('Nodes log a repair that an operator requests (slow)', (t) => {
+  const sim = started(t)
+  const [first] = sim.nodes as [SimNode]
+  new SimClient(sim).put(first, 'key', 'value')
+  first.act((node) => node.gather({ startsRepair: true }, () => {}))
+  assert.ok(sim.passUntil(() => sim.nodes.every((node) => named(node, 'repair.').length === 2), 60_000))
+  assert.deepEqual(named(first, 'repair.'), ['repair.started', 'repair.finished'])
+})
+
 test('Members log a node that joins and leaves (slow)', (t) => {
   const sim = started(t, 4)
   const [first] = sim.nodes as [SimNode]
-  const joiner = { nodeId: idOf('d') }
-  sim.join('d')
+  const joiner = { nodeId: idOf('n3') }
+  sim.join('n3')
   untilLogged(sim, first, joiner, 'member.joined')
-  sim.leave('d')
+  sim.pass(2000)
+  sim.leave('n3')
   untilLogged(sim, first, joiner, 'member.left')
   assert.deepEqual(about(first, joiner), ['member.joining', 'member.joined', 'member.leaving', 'member.left'])
+  assert.deepEqual(named(first, 'moves.').slice(0, 2), ['moves.started', 'moves.finished'])
 })
