@@ -25,15 +25,16 @@ test('Ring: the state of a partition follows from the replicas that have its dat
   assert.equal(describe('stable', 'abc', nodes('b', 'b')), 'degraded: a=held b=down c=held')
   assert.equal(describe('stable', 'abc', nodes('bc')), 'unavailable: a=held b=down c=down')
   assert.equal(describe('streaming', 'abd', nodes('bc')), 'unavailable: a=held b=down d=copying c=down')
+  assert.equal(describe('writeBothReadNew', 'abd', nodes('bc')), 'degraded: a=held b=down d=copying c=down')
 })
 
-test('Ring: every stage of a move shows where the data is', () => {
+test('Ring: a partition is moving in every stage of its move', () => {
   assert.deepEqual(Object.fromEntries(stages.map((stage) => [stage, describe(stage, 'abd')])), {
     stable: 'moving: a=held b=held d=planned c=leaving',
     writeBothReadOld: 'moving: a=held b=held d=copying c=leaving',
     streaming: 'moving: a=held b=held d=copying c=leaving',
-    writeBothReadNew: 'healthy: a=held b=held d=held',
-    cleanUp: 'healthy: a=held b=held d=held',
+    writeBothReadNew: 'moving: a=held b=held d=copying c=leaving',
+    cleanUp: 'moving: a=held b=held d=copying c=leaving',
   })
 })
 

@@ -15,11 +15,12 @@ const healthTexts: Readonly<Record<Health, string>> = {
 export function HealthLink() {
   const { status, error } = useShared(feed)
   if (status === undefined) return null
+  const all = status.nodes.length
   const up = status.nodes.filter(({ liveness }) => liveness === 'up').length
   return (
     <a class={`health ${error ? 'neutral' : status.health}`} href={linkTo('overview')} title={status.summary}>
       <strong>{error ? 'No connection' : healthTexts[status.health]}</strong>
-      <small>{error ? `to ${status.node}` : `${up} of ${plural(status.nodes.length, 'node')} up`}</small>
+      <small>{error ? `to ${status.node}` : `${up < all ? `${up} of ` : ''}${plural(all, 'node')} up`}</small>
     </a>
   )
 }

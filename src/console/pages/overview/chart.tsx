@@ -78,7 +78,7 @@ export function Chart({ title, value, note, lines, format, base = 1000, startMs,
       >
         {ticks.map((tick) => (
           <div key={tick} class="plot-value" style={{ top: `${y(tick)}%` }}>
-            <span>{tick === 0 ? 0 : format(tick)}</span>
+            <span>{tick === 0 ? 0 : max > 0 && format(tick)}</span>
           </div>
         ))}
         {timeTicks(startMs, endMs).map((atMs) => (
@@ -119,8 +119,8 @@ export function Chart({ title, value, note, lines, format, base = 1000, startMs,
 type Scale = (value: number) => number
 
 function LinePaths({ line: { points, color, isFilled }, x, y }: { line: Line; x: Scale; y: Scale }) {
-  // A red line along the axis would look like an alarm.
-  if (isFilled && points.every(({ value }) => value === 0)) return null
+  // A line along the axis says nothing, and a red one would look like an alarm.
+  if (points.every(({ value }) => value === 0)) return null
   const stretches = stretchesOf(points).map((stretch) => {
     const path = `M${stretch.map(({ atMs, value }) => `${x(atMs).toFixed(2)} ${y(value).toFixed(2)}`).join('L')}`
     return { path, area: `${path}V100H${x(stretch[0]!.atMs)}z` }

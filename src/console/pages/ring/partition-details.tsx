@@ -7,7 +7,7 @@ import { partitionStates } from './state-legend.tsx'
 const replicaTexts: Readonly<Record<ReplicaState, string>> = {
   held: 'holds a replica',
   planned: 'will get a replica',
-  copying: 'is copying the data',
+  copying: 'is receiving a replica',
   leaving: 'hands its replica over',
   behind: 'may lack recent writes',
   down: 'is down',
@@ -19,7 +19,7 @@ export function PartitionDetails({ partition }: { partition: Partition | undefin
       <Card title="How to read the ring">
         <p class="muted ring-help">
           A partition is a thin wedge. Each track is one of its replicas, in the colour of its node, and the rim is its
-          state. Pale replicas have yet to be copied, and hatched ones are down. Point at a partition, or use the arrow
+          state. Faint replicas have yet to be copied, and hatched ones are down. Point at a partition, or use the arrow
           keys, to see its replicas.
         </p>
       </Card>

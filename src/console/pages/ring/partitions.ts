@@ -16,7 +16,7 @@ export type RingNode = Pick<NodeStatus, 'nodeId' | 'name' | 'liveness'> & {
   readonly isBehind?: boolean
 }
 
-/** `planned` and `copying`: the node does not have the data yet. `leaving`: it will delete it. */
+/** `planned` and `copying`: the node's move has yet to begin, or to end. `leaving`: it will delete it. */
 export type ReplicaState = 'held' | 'behind' | 'planned' | 'copying' | 'leaving' | 'down'
 export type Replica = { readonly node: RingNode; readonly state: ReplicaState }
 
@@ -54,12 +54,12 @@ export function partitionsOf(ring: RingDocument, nodes: readonly RingNode[]): Pa
   const entries = ring.partitions.map(({ partition: id, stage, replicas, planned = replicas }) => {
     const holders = copiedStages.includes(stage) ? planned : replicas
     const arriving = stage === 'stable' ? 'planned' : 'copying'
-    const leaving = holders.filter((nodeId) => !planned.includes(nodeId))
-    const isMoving = leaving.length > 0 || planned.some((nodeId) => !holders.includes(nodeId))
+    const leaving = replicas.filter((nodeId) => !planned.includes(nodeId))
+    const isMoving = planned.join() !== replicas.join()
     const partition: Partition = {
       id,
       state: stateOf(holders.map(nodeOf), isMoving),
-      replicas: planned.map((nodeId) => replicaOf(nodeId, holders.includes(nodeId) ? 'held' : arriving)),
+      replicas: planned.map((nodeId) => replicaOf(nodeId, replicas.includes(nodeId) ? 'held' : arriving)),
       leaving: leaving.map((nodeId) => replicaOf(nodeId, 'leaving')),
     }
     const progress = !isMoving ? 0 : arriving === 'copying' ? 1 : 2
