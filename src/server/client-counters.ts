@@ -131,6 +131,11 @@ export class ClientCounters {
     return performance.now()
   }
 
+  /** Makes `beginCall` time the next call. Called regularly, so that rare calls have durations too. */
+  timeNextCall(): void {
+    this.#untimedCalls = 0
+  }
+
   /** Counts a completed call of an application. */
   call(operation: number, error: SunwiseError | undefined, startedAtMs: number): void {
     this.add(requestsAt + operation * resultCount + (error === undefined ? 0 : resultOf(error.status)))

@@ -47,6 +47,10 @@ test('Client counters: every call of an application is counted, and some of each
     counters.call(Operation.get, undefined, counters.beginCall())
     counters.call(Operation.put, new SunwiseError('DISK_FULL', 'full'), counters.beginCall())
   }
+  counters.beginCall()
+  assert.equal(counters.beginCall(), 0)
+  counters.timeNextCall()
+  assert.ok(counters.beginCall() > 0)
   const totals = new ClientTotals(memory, 'one')
   assert.deepEqual([totals.requests('get', 'ok'), totals.requests('put', 'server_error')], [17, 17])
   assert.equal(totals.errors('DISK_FULL'), 17)

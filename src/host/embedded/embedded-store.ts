@@ -349,6 +349,7 @@ export class EmbeddedStore {
     this.runtime.links.drain(() => true)
     this.runtime.tick()
     this.runtime.links.publish()
+    this.counters.timeNextCall()
     if (!this.runtime.isWaiting && this.#isTimerRefed && this.#failure === undefined) {
       this.#isTimerRefed = false
       this.#timer.unref()

@@ -147,12 +147,12 @@ export const metricTable = {
     ),
     shard(
       'sunwise_shard_keys',
-      'Estimated number of keys. A key counts again in each table that has a version of it',
+      'Estimated number of keys. Overwritten and deleted keys in tables count until they are compacted',
       ({ store }) => store.index.entries - store.live.tombstones + store.tables.liveRecords,
     ),
     shard(
       'sunwise_shard_disk_bytes',
-      'Bytes of the commit log and the tables on disk',
+      'Bytes of the tables and of the live part of the commit log',
       ({ store }) => store.log.liveBytes + store.tables.fileBytes,
     ),
     shard(

@@ -16,7 +16,7 @@ export class AdminCalls {
     this.#post = post
   }
 
-  /** Changes in progress. */
+  /** Requests in progress. */
   get waitingCount(): number {
     return this.#waiting.size
   }

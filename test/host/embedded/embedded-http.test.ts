@@ -27,7 +27,7 @@ for (const [kind, options] of [
     const headers = { authorization: `Basic ${btoa('root:open sesame')}` }
     const read = async (path: string): Promise<string> => (await fetch(`${store.url}${path}`, { headers })).text()
     assert.equal(await read('/v1/kv/default/a'), 'b')
-    assert.match(await read('/metrics'), /^sunwise_http_requests_total/m)
+    assert.match(await read('/metrics'), /^sunwise_requests_total/m)
     await store.close()
     await assert.rejects(read('/readyz'))
   })

@@ -10,6 +10,7 @@ import { text as readText } from 'node:stream/consumers'
 import { describe, test } from 'node:test'
 import { parse } from 'yaml'
 import { connect } from '../../../src/client/connect.ts'
+import type { ClusterStatus } from '../../../src/cluster/status.ts'
 import { allMetrics } from '../../../src/host/metrics/metric-table.ts'
 import { open } from '../../../src/index.ts'
 import { programPath } from '../../process/proxy-process.ts'
@@ -100,6 +101,13 @@ test('Metrics: a node counts the requests of its application and its clients, an
   assert.equal(sumOf(series, 'sunwise_shard_up'), 2)
   assert.ok(sumOf(series, 'sunwise_shard_disk_bytes') > 0)
   assert.ok(![...series.keys()].some((name) => /cluster|peer|certificate/.test(name)))
+
+  await until('a sample shows the writes of the application, and no poll as a read', async () => {
+    await store.put('embedded-a', 'value')
+    const { nodes } = (await (await fetch(`${store.url}/v1/status?since=0`)).json()) as ClusterStatus
+    const sample = nodes[0]!.samples!.at(-1)
+    return sample?.readsPerSecond === 0 && sample.writesPerSecond > 0 && sample.p99Ms > 0 && sample.diskBytes > 0
+  })
 })
 
 const promtool = programPath('promtool')
