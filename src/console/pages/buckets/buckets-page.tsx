@@ -54,7 +54,7 @@ export function BucketsPage() {
 
 function BucketCard({ bucket, open }: { bucket: Bucket; open(opened: Opened): void }) {
   const { name, n, r, w, sloppy, conflict, valueBytesMax } = bucket
-  const properties = [`n ${n}`, `r ${r}`, `w ${w}`, ...(sloppy ? ['sloppy'] : []), conflict]
+  const properties = [`n = ${n}`, `r = ${r}`, `w = ${w}`, ...(sloppy ? ['sloppy'] : []), conflict]
   return (
     <section class="card" aria-label={name}>
       <header class="card-header">

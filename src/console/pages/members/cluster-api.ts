@@ -70,6 +70,10 @@ export function nameOf(nodeId: string, changes: readonly StagedChange[] = []): s
   return member?.name ?? (joiner ? labelOf(joiner) : nodeId)
 }
 
+export function byName<Node extends { nodeId: string }>(nodes: readonly Node[], changes?: readonly StagedChange[]) {
+  return nodes.toSorted((a, b) => nameOf(a.nodeId, changes).localeCompare(nameOf(b.nodeId, changes), 'en', { numeric: true }))
+}
+
 export function describeChange(change: StagedChange): string {
   const place = ({ weight, zone }: Pick<Joiner, 'weight' | 'zone'>): string =>
     `weight ${weight}${zone === '' ? '' : ` in zone ${zone}`}`

@@ -26,7 +26,7 @@ import {
   ReplaceDialog,
   StayDialog,
 } from './change-dialogs.tsx'
-import { type Cluster, changeCluster, describeChange, joinerOf, type Member, nameOf } from './cluster-api.ts'
+import { byName, type Cluster, changeCluster, describeChange, joinerOf, type Member, nameOf } from './cluster-api.ts'
 
 type OpenDialog = (props: DialogProps) => ComponentChildren
 type Props = { cluster: Cluster; status: ClusterStatus; open(dialog: OpenDialog): void }
@@ -160,7 +160,7 @@ function Members(props: Props) {
         <Table
           label="Members"
           columns={columns}
-          rows={cluster.members.filter(statusOf)}
+          rows={byName(cluster.members.filter(statusOf))}
           keyOf={({ nodeId }) => nodeId}
         />
       </Card>

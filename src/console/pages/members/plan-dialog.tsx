@@ -10,7 +10,7 @@ import { type Column, Table } from '../../components/table.tsx'
 import { formatBytes, formatCount, formatDuration, sentence } from '../../format.ts'
 import { useLoad } from '../../state/requests.ts'
 import { useStatus } from '../../state/status.ts'
-import { nameOf, type Plan, type Share } from './cluster-api.ts'
+import { byName, nameOf, type Plan, type Share } from './cluster-api.ts'
 
 type Props = {
   title: string
@@ -30,6 +30,12 @@ export function PlanDialog({ preview, inputs, onSubmit, children, ...dialog }: P
   // The consent is for these risks, and does not cover one that appears later.
   const [accepted, setAccepted] = useState<string>()
   const isAccepted = risks.length === 0 || accepted === risks.join()
+  const consent = (
+    <label class="check">
+      <input type="checkbox" checked={isAccepted} onChange={() => setAccepted(isAccepted ? undefined : risks.join())} />
+      I accept {risks.length === 1 ? 'this risk' : 'these risks'}
+    </label>
+  )
   return (
     <Dialog
       {...dialog}
@@ -40,23 +46,14 @@ export function PlanDialog({ preview, inputs, onSubmit, children, ...dialog }: P
     >
       {children(plan)}
       <div class="plan stack" aria-live="polite">
-        {plan ? <PlanView plan={plan} /> : error ? <ErrorNotice error={error} /> : <Loading />}
+        {plan ? <PlanView plan={plan}>{consent}</PlanView> : error ? <ErrorNotice error={error} /> : <Loading />}
       </div>
-      {risks.length > 0 && (
-        <label class="check">
-          <input
-            type="checkbox"
-            checked={isAccepted}
-            onChange={() => setAccepted(isAccepted ? undefined : risks.join())}
-          />
-          I accept {risks.length === 1 ? 'this risk' : 'these risks'}
-        </label>
-      )}
     </Dialog>
   )
 }
 
-function PlanView({ plan }: { plan: Plan }) {
+/** `children` follow the risks, if there are any. */
+function PlanView({ plan, children }: { plan: Plan; children: ComponentChildren }) {
   const { nodes, risks = [], changes, replicasToMove = 0, bytesToMove, etaMs } = plan
   if (!plan.isPossible) return <Notice tone="neutral">{sentence(plan.why!)}</Notice>
   const most = Math.max(1, ...(nodes ?? []).map(({ after }) => after))
@@ -80,11 +77,18 @@ function PlanView({ plan }: { plan: Plan }) {
   ]
   return (
     <>
+      {risks.length === 0 && <Notice tone="ok">No risks found.</Notice>}
+      {risks.map(({ why }) => (
+        <Notice key={why} tone="warning">
+          {sentence(why)}
+        </Notice>
+      ))}
+      {risks.length > 0 && children}
       {nodes && (
         <div class="outcome flush">
           <dl class="value-facts">
             <div>
-              <dt>Replicas that move</dt>
+              <dt>Replicas to move</dt>
               <dd>{formatCount(replicasToMove)}</dd>
             </div>
             <div>
@@ -96,15 +100,9 @@ function PlanView({ plan }: { plan: Plan }) {
               <dd>{typeof etaMs === 'number' ? formatDuration(etaMs) : 'unknown'}</dd>
             </div>
           </dl>
-          <Table label="Plan" columns={columns} rows={nodes} keyOf={({ nodeId }) => nodeId} />
+          <Table label="Plan" columns={columns} rows={byName(nodes, changes)} keyOf={({ nodeId }) => nodeId} />
         </div>
       )}
-      {risks.length === 0 && <Notice tone="ok">No risks found.</Notice>}
-      {risks.map(({ why }) => (
-        <Notice key={why} tone="warning">
-          {sentence(why)}
-        </Notice>
-      ))}
     </>
   )
 }
