@@ -182,6 +182,9 @@ describe('buckets in the console', () => {
   it('counts only the replicas that the nodes can hold', () => {
     assert.equal(guaranteesOf(plain, 5)[1]!.text, 'Reads and writes work with 1 of 3 replicas down.')
     assert.equal(guaranteesOf(plain, 2)[1]!.text, 'Reads and writes need every replica.')
+    const acceptsElsewhere = (nodes: number) =>
+      /Other nodes/.test(guaranteesOf({ ...plain, sloppy: true }, nodes)[1]!.text)
+    assert.deepEqual([3, 4].map(acceptsElsewhere), [false, true])
     assert.match(guaranteesOf({ ...plain, w: 3 }, 2)[1]!.text, /^Writes fail/)
   })
 })

@@ -34,7 +34,7 @@ function reads({ sloppy }: Bucket, replicas: number, r: number, w: number): Stat
   return ['A read sees every write that was acknowledged before it.', false]
 }
 
-function failures({ sloppy }: Bucket, replicas: number, r: number, w: number): Statement {
+function failures(sloppy: boolean, replicas: number, r: number, w: number): Statement {
   if (Math.max(r, w) > replicas)
     return [`${r > replicas ? 'Reads' : 'Writes'} fail: they need more replicas than there are nodes.`, true]
   if (replicas === 1 && !sloppy) return ['A key is unavailable while its one node is down.', true]
@@ -72,7 +72,8 @@ export function guaranteesOf(bucket: Bucket, nodes: number): readonly Guarantee[
   const expiry = bucket.ttl === null ? 'Values do not expire' : `Values expire after ${bucket.ttl}`
   const statements: readonly [Guarantee['topic'], Statement][] = [
     ['Reads', reads(bucket, replicas, r, w)],
-    ['Failures', failures(bucket, replicas, r, w)],
+    // A sloppy write needs a node that is no replica of the key.
+    ['Failures', failures(bucket.sloppy && nodes > replicas, replicas, r, w)],
     ['Conflicts', conflicts(bucket)],
     ['Durability', durability(bucket, w)],
     ['Expiry', [`${expiry}, unless their write sets a time.`, false]],

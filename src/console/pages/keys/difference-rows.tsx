@@ -4,6 +4,7 @@ import { plural } from '../../format.ts'
 import { formatOffset } from './bytes.ts'
 import { hexRowBytes, isTaken, marksOf, type Row, type Selection } from './differences.ts'
 import type { Format } from './formats.ts'
+import { JsonText } from './value-view.tsx'
 
 type Props = {
   rows: readonly Row[]
@@ -16,6 +17,8 @@ type Props = {
 
 /** Equal lines that stay visible on each side of a fold. */
 const contextLines = 3
+/** Colours take several elements per line, in every column. */
+const coloredLinesMax = 200
 
 export function DifferenceRows({ rows, format, selection, isLocked, onToggle }: Props) {
   const marks = useMemo(() => rows.map((row) => (row.isSame ? undefined : marksOf(row, format))), [rows])
@@ -27,7 +30,9 @@ export function DifferenceRows({ rows, format, selection, isLocked, onToggle }: 
     if (row.isSame) {
       while (rows[at]?.isSame) at++
       const text = rows.slice(start, at).map(({ cells }, index) => offsetOf(start + index) + cells[0])
-      result.push(<SameRows key={start} lines={text.join('\n').split('\n')} columns={row.cells.length} />)
+      result.push(
+        <SameRows key={start} format={format} lines={text.join('\n').split('\n')} columns={row.cells.length} />,
+      )
       continue
     }
     const cells = marks[start]!.map((cell, column) => {
@@ -65,13 +70,19 @@ export function DifferenceRows({ rows, format, selection, isLocked, onToggle }: 
   return <>{result}</>
 }
 
-function SameRows({ lines, columns }: { lines: readonly string[]; columns: number }) {
+function SameRows({ lines, columns, format }: { lines: readonly string[]; columns: number; format: Format }) {
   const [isOpen, setOpen] = useState(false)
   const rowOf = (part: readonly string[]) => (
     <tr class="same">
       {Array.from({ length: columns }, () => (
         <td>
-          <pre>{`${part.join('\n')}\n`}</pre>
+          <pre>
+            {format === 'json' && part.length <= coloredLinesMax ? (
+              <JsonText text={part.join('\n')} />
+            ) : (
+              `${part.join('\n')}\n`
+            )}
+          </pre>
         </td>
       ))}
     </tr>

@@ -142,7 +142,7 @@ export function compare(values: readonly Bytes[], format: Format): Row[] {
   return Array.from({ length }, (_, row) => rowOf(lists.map((lines) => lines[row])))
 }
 
-/** Takes each part from the first sibling that has it, so that no addition is lost unnoticed. */
+/** Takes each part from the first sibling that has it. So a part that only one sibling has is kept. */
 export function initialSelection(rows: readonly Row[]): Selection {
   return rows.map(({ cells }) => [cells.findIndex((cell) => cell !== undefined)])
 }

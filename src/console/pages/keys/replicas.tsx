@@ -1,4 +1,5 @@
 /** Shows what each replica holds of a key. A node outside a cluster has no replicas to compare. */
+import { useEffect } from 'preact/hooks'
 import { Badge } from '../../components/badge.tsx'
 import { NodeName } from '../../components/node-name.tsx'
 import { Card } from '../../components/page.tsx'
@@ -9,16 +10,21 @@ import { useStatus } from '../../state/status.ts'
 import { nameOf } from '../members/cluster-api.ts'
 import { explainKey, type Replica, type Target } from './key-api.ts'
 
+const followMs = 2000
+
 function contentOf({ etag, values = 0, error }: Replica) {
   if (error !== undefined) return <Badge tone="critical">{error === 'TIMEOUT' ? 'no response' : error}</Badge>
   if (values > 0) return values === 1 ? 'one value' : `${values} siblings`
   return etag === undefined ? 'nothing' : 'a deleted or expired value'
 }
 
+const agree = (replicas: readonly Replica[]): boolean =>
+  replicas.every(({ etag, error }) => error === undefined && etag === replicas[0]!.etag)
+
 function Verdict({ replicas }: { replicas: readonly Replica[] }) {
   const known = replicas.filter(({ error }) => error === undefined)
   if (new Set(known.map(({ etag }) => etag)).size > 1) return <Badge tone="warning">They differ</Badge>
-  if (known.length === replicas.length) return <Badge tone="ok">All agree</Badge>
+  if (agree(replicas)) return <Badge tone="ok">All agree</Badge>
   return <Badge tone="warning">{`${known.length} of ${replicas.length} respond`}</Badge>
 }
 
@@ -38,6 +44,12 @@ export function Replicas(props: Props) {
 function ReplicaCard({ target, round }: Props) {
   const load = useLoad((signal) => explainKey(target, signal), [round])
   const { value } = load
+  // Right after a write, the last replica may not have it yet. Follow until it has.
+  useEffect(() => {
+    if (value === undefined || agree(value.versions)) return
+    const timer = setTimeout(load.reload, followMs)
+    return () => clearTimeout(timer)
+  }, [value])
   const writes = value?.write.map(({ needed }) => needed).join(' and ')
   return (
     <Card

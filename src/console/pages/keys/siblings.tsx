@@ -6,7 +6,16 @@ import { Dialog } from '../../components/dialog.tsx'
 import { formatBytes, formatCount, plural } from '../../format.ts'
 import { type Bytes, hexLines } from './bytes.ts'
 import { DifferenceRows } from './difference-rows.tsx'
-import { compare, firstDifference, hexRowBytes, initialSelection, merge, type Row, toggle } from './differences.ts'
+import {
+  compare,
+  firstDifference,
+  hexRowBytes,
+  initialSelection,
+  isTaken,
+  merge,
+  type Row,
+  toggle,
+} from './differences.ts'
 import { editableBytesMax, editFormatsOf, type Format, parseDraft } from './formats.ts'
 import { type StoredValue, writeKey } from './key-api.ts'
 import { DraftArea, type KeyProps, ValueForm } from './value-form.tsx'
@@ -84,6 +93,9 @@ function Merge({ rows, format, ...props }: Props & { rows: readonly Row[]; forma
   const [selection, setSelection] = useState(() => initialSelection(rows))
   const [edited, setEdited] = useState<string>()
   const text = edited ?? merge(rows, selection, format)
+  const leftOut = rows.flatMap((row, at) =>
+    row.cells.filter((cell, column) => cell !== undefined && !isTaken(row, selection[at]!, column)),
+  ).length
   const onToggle = (row: number, column: number): void =>
     setSelection(selection.with(row, toggle(rows[row]!, selection[row]!, column, format)))
   // The merged value has parts of every sibling, so it must not expire before any of them.
@@ -111,8 +123,10 @@ function Merge({ rows, format, ...props }: Props & { rows: readonly Row[]; forma
             <div>
               <h3>Merged value</h3>
               <p class="muted">
-                {edited === undefined ? 'Made of the ticked parts. You can also edit it.' : 'Edited by hand.'} It
-                replaces the {values.length} siblings above.
+                {edited === undefined
+                  ? `It has the ticked parts${leftOut > 0 ? ` and leaves out ${leftOut}` : ''}. You can also edit it.`
+                  : 'Edited by hand.'}{' '}
+                It replaces the {values.length} siblings above.
               </p>
             </div>
             {edited !== undefined && (

@@ -141,7 +141,7 @@ export function DraftArea({ label, text, takesFocus, onInput }: AreaProps) {
       ref={area}
       class="draft mono"
       aria-label={label}
-      rows={Math.min(20, Math.max(4, text.split('\n', 20).length + 1))}
+      rows={Math.max(4, text.split('\n', 18).length)}
       autocapitalize="off"
       spellcheck={false}
       value={text}

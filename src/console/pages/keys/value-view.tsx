@@ -14,6 +14,7 @@ const shownHexBytesMax = 16 * 1024
 type ChoiceProps = { formats: readonly Format[]; value: Format; onChange(format: Format): void }
 
 export function FormatChoice({ formats, value, onChange }: ChoiceProps) {
+  if (formats.length === 1) return null
   const names = { json: 'JSON', text: 'Text', hex: 'Hex' }
   const options = Object.fromEntries(formats.map((format) => [format, names[format]])) as typeof names
   return <Segments label="Format" options={options} value={value} onChange={onChange} />

@@ -105,7 +105,7 @@ export function AdjustDialog({ member, ...props }: MemberProps) {
 }
 
 /** A node that responds leaves, and hands over its data. One that is down is removed. */
-export function RemoveDialog({ member: { nodeId, isAlive }, ...props }: MemberProps) {
+export function RemoveDialog({ member: { nodeId }, isAlive, ...props }: MemberProps & { isAlive: boolean }) {
   const [force, setForce] = useState(false)
   const name = nameOf(nodeId)
   const change = isAlive ? { name: 'leave', body: { nodeId } } : { name: 'remove', body: { nodeId, force } }

@@ -12,7 +12,6 @@ export type Joiner = {
 
 export type Member = Joiner & {
   readonly state: 'joining' | 'normal' | 'leaving'
-  readonly isAlive: boolean
   readonly isVoter: boolean
   readonly partitions: number
 }
@@ -71,7 +70,9 @@ export function nameOf(nodeId: string, changes: readonly StagedChange[] = []): s
 }
 
 export function byName<Node extends { nodeId: string }>(nodes: readonly Node[], changes?: readonly StagedChange[]) {
-  return nodes.toSorted((a, b) => nameOf(a.nodeId, changes).localeCompare(nameOf(b.nodeId, changes), 'en', { numeric: true }))
+  return nodes.toSorted((a, b) =>
+    nameOf(a.nodeId, changes).localeCompare(nameOf(b.nodeId, changes), 'en', { numeric: true }),
+  )
 }
 
 export function describeChange(change: StagedChange): string {

@@ -169,13 +169,14 @@ function Members(props: Props) {
   )
 }
 
-function MemberActions({ member, cluster, open }: Props & { member: Member }) {
+function MemberActions({ member, cluster, status, open }: Props & { member: Member }) {
   const joiners = cluster.planned.flatMap((change) => joinerOf(change) ?? [])
   const action = (text: string, dialog: OpenDialog) => (
     <Button isSmall label={`${text} ${nameOf(member.nodeId)}`} onClick={() => open(dialog)}>
       {text}
     </Button>
   )
+  const isAlive = status.nodes.some(({ nodeId, liveness }) => nodeId === member.nodeId && liveness === 'up')
   const isLeaving = member.state === 'leaving'
   return (
     <div class="row">
@@ -184,7 +185,8 @@ function MemberActions({ member, cluster, open }: Props & { member: Member }) {
       {!isLeaving &&
         joiners.length > 0 &&
         action('Replace', (props) => <ReplaceDialog {...props} member={member} joiners={joiners} />)}
-      {!(isLeaving && member.isAlive) && action('Remove', (props) => <RemoveDialog {...props} member={member} />)}
+      {!(isLeaving && isAlive) &&
+        action('Remove', (props) => <RemoveDialog {...props} member={member} isAlive={isAlive} />)}
     </div>
   )
 }
