@@ -373,9 +373,9 @@ function helpEntries(help: string, title: string): [string, string][] {
   return entries
 }
 
-/** Returns true for `--help` and for options that the table of settings describes. */
+/** Returns true for `--help`, `--data-dir` and the options that the table of settings describes. */
 const isShared = ([option, what]: readonly [string, string]): boolean =>
-  flagOf(option) === '--help' || what.includes('env: SUNWISE_')
+  ['--help', '--data-dir'].includes(flagOf(option)) || what.includes('env: SUNWISE_')
 
 const flagOf = (term: string): string => /--[a-z0-9-]+/.exec(term)?.[0] ?? term
 

@@ -9,34 +9,19 @@ import { SunwiseError } from '../base/errors.ts'
 import type { HttpClient } from '../client/http-client.ts'
 import { type CommandContext, clientOf, hasSeveralNodes } from './command-context.ts'
 import { blockedText, type Row, rowsOf, show } from './document.ts'
+import { NodeNames } from './node-names.ts'
 import { formatBytes, formatCount, formatDuration } from './quantity.ts'
 import { note, readLine, styled } from './terminal.ts'
 import { textTable } from './text-table.ts'
 
-/**
- * Returns the id of the node that `word` names. @throws SunwiseError `CONFLICT` unless exactly one
- * matches
- */
-async function nodeOf(client: HttpClient, word: string): Promise<string> {
-  const cluster = await client.cluster('cluster')
-  const members = rowsOf(cluster, 'members')
-  const named = members.filter(({ name }) => name === word)
-  if (named.length === 1) return String(named[0]!['nodeId'])
-  const nodes = [...members, ...rowsOf(cluster, 'planned')].flatMap(({ nodeId, address, joiner }) =>
-    [{ nodeId, address }, (joiner ?? {}) as Row].map(
-      (node) => [String(node['nodeId']), String(node['address'])] as const,
-    ),
-  )
-  const found = new Set(
-    nodes.filter(([nodeId, address]) => nodeId.startsWith(word) || address === word).map(([nodeId]) => nodeId),
-  )
-  if (found.size === 1) return [...found][0]!
-  const quoted = JSON.stringify(word)
-  const list = 'see "sunwise cluster members"'
-  // A waiting node gets its name when it joins.
-  const unknown = `There is no node ${quoted}: ${list}. A node that waits to join has no name yet: give its id, which "sunwise cluster plan" shows`
-  const why = found.size === 0 ? unknown : `More than one node matches ${quoted}: give the full id, ${list}`
-  throw new SunwiseError('CONFLICT', why)
+/** Returns the node that a word names. See `NodeNames.idOf`. */
+async function nodeOf(
+  client: HttpClient,
+  ...wanted: Parameters<NodeNames['idOf']>
+): Promise<{ readonly nodeId: string; readonly name: string }> {
+  const names = await NodeNames.of(client)
+  const nodeId = names.idOf(...wanted)
+  return { nodeId, name: names.nameOf(nodeId) }
 }
 
 /**
@@ -69,7 +54,7 @@ async function change(
   const isStaged = context.options['staged'] === true
   if (!isStaged) await confirm(context, (await client.changeCluster(name, { ...body, mode: 'preview' })) as Row)
   const changed = (await client.changeCluster(name, { ...body, mode: isStaged ? 'stage' : 'now' })) as Row
-  const next = isStaged ? 'planned; review it with "cluster plan"' : 'see "cluster status" or "tasks" for progress'
+  const next = isStaged ? 'planned; review it with "cluster plan"' : 'see "sunwise status" for progress'
   await show(
     context,
     changed,
@@ -83,7 +68,7 @@ export async function clusterInitCommand(context: CommandContext): Promise<void>
     throw new SunwiseError('BAD_CONFIG', 'Cannot tell which node should found the cluster: give one --endpoint')
   await using client = clientOf(context)
   const founded = (await client.changeCluster('init')) as Row
-  const next = 'the other nodes join it now: see sunwise cluster status'
+  const next = 'the other nodes join it now: see sunwise status'
   await show(context, founded, () => `founded cluster ${founded['clusterId']}; ${next}\n`)
 }
 
@@ -91,7 +76,7 @@ export async function clusterInitCommand(context: CommandContext): Promise<void>
 export async function clusterRecoverCommand(context: CommandContext): Promise<void> {
   await using client = clientOf(context)
   const changed = (await client.changeCluster('recover')) as Row
-  const next = 'see "cluster status" for nodes that still wait for a member'
+  const next = 'see "sunwise status" for nodes that still wait for a member'
   await show(context, changed, () => `the barred voters vote again from epoch ${changed['epoch']} on; ${next}\n`)
 }
 
@@ -101,37 +86,45 @@ export async function clusterAddCommand(context: CommandContext, node: string | 
     throw new SunwiseError('BAD_CONFIG', 'Cannot tell which node should join: name it, or give only its --endpoint')
   }
   await using client = clientOf(context)
-  const body = node === undefined ? {} : { nodeId: await nodeOf(client, node) }
-  await change(context, client, 'join', body, `${node ?? 'the node'} joins`)
+  if (node === undefined) return await change(context, client, 'join', {}, 'the node joins')
+  const { nodeId, name } = await nodeOf(client, node, 'waiting')
+  await change(context, client, 'join', { nodeId }, `${name} joins`)
 }
 
 /** Lets a node hand over its data and leave. */
 export async function clusterLeaveCommand(context: CommandContext, node: string): Promise<void> {
   await using client = clientOf(context)
-  const nodeId = await nodeOf(client, node)
-  await change(context, client, 'leave', { nodeId }, `${node} leaves`)
+  const { nodeId, name } = await nodeOf(client, node, 'normal')
+  await change(context, client, 'leave', { nodeId }, `${name} leaves`)
 }
 
 /** Cancels the removal or replacement of a node. */
 export async function clusterStayCommand(context: CommandContext, node: string): Promise<void> {
   await using client = clientOf(context)
-  const nodeId = await nodeOf(client, node)
-  await change(context, client, 'stay', { nodeId }, `${node} stays`)
+  const { nodeId, name } = await nodeOf(client, node, 'leaving')
+  await change(context, client, 'stay', { nodeId }, `${name} stays`)
 }
 
 /** Replaces a node with a waiting one. */
 export async function clusterReplaceCommand(context: CommandContext, node: string, by: string): Promise<void> {
   await using client = clientOf(context)
-  const [nodeId, joiner] = [await nodeOf(client, node), await nodeOf(client, by)]
-  await change(context, client, 'replace', { nodeId, by: joiner }, `${by} replaces ${node}`)
+  const [leaver, joiner] = [await nodeOf(client, node, 'normal'), await nodeOf(client, by, 'waiting')]
+  await change(
+    context,
+    client,
+    'replace',
+    { nodeId: leaver.nodeId, by: joiner.nodeId },
+    `${joiner.name} replaces ${leaver.name}`,
+  )
 }
 
 /** Removes a node that is down and will not come back. */
 export async function clusterRemoveCommand(context: CommandContext, node: string): Promise<void> {
   await using client = clientOf(context)
-  const nodeId = await nodeOf(client, node)
+  // If two nodes share the name, guessing could lose the wrong one's data.
+  const { nodeId, name } = await nodeOf(client, node)
   const force = context.options['force'] === true
-  await change(context, client, 'remove', { nodeId, force }, `${node} will be removed`)
+  await change(context, client, 'remove', { nodeId, force }, `${name} will be removed`)
 }
 
 /** Changes the weight or the zone of a node. */
@@ -140,38 +133,38 @@ export async function clusterAdjustCommand(context: CommandContext, node: string
   const { weight, zone } = context.options
   if (weight === undefined && zone === undefined)
     throw new SunwiseError('BAD_CONFIG', 'Nothing to change: give --weight or --zone')
-  const nodeId = await nodeOf(client, node)
+  const { nodeId, name } = await nodeOf(client, node, 'normal')
   const body = {
     nodeId,
     ...(weight === undefined ? {} : { weight: context.settings.weight }),
     ...(zone === undefined ? {} : { zone: context.settings.zone }),
   }
-  await change(context, client, 'adjust', body, `${node} is adjusted`)
+  await change(context, client, 'adjust', body, `${name} is adjusted`)
 }
 
-function changeText({ type, nodeId, leaver, joiner, address, weight, zone }: Row): string {
+function changeText({ type, nodeId, leaver, joiner, address, weight, zone }: Row, { nameOf }: NodeNames): string {
   const zoneText = zone === '' || zone === undefined ? '' : ` in zone ${zone}`
   switch (type) {
     case 'join':
-      return `${nodeId} joins (${address}, weight ${weight}${zoneText})`
+      return `${nameOf(nodeId)} joins (${address}, weight ${weight}${zoneText})`
     case 'replace': {
       const next = joiner as Row
-      return `${next['nodeId']} (${next['address']}) replaces ${leaver}`
+      return `${nameOf(next['nodeId'])} (${next['address']}) replaces ${nameOf(leaver)}`
     }
     case 'adjust':
-      return `${nodeId} gets weight ${weight}${zoneText}`
+      return `${nameOf(nodeId)} gets weight ${weight}${zoneText}`
     default:
-      return `${nodeId} leaves`
+      return `${nameOf(nodeId)} leaves`
   }
 }
 
-function planText(plan: Row): string {
+function planText(plan: Row, names: NodeNames): string {
   const changes = rowsOf(plan, 'changes')
   if (changes.length === 0) return 'nothing is planned\n'
-  const head = `${changes.map((each) => `${changeText(each)}\n`).join('')}`
+  const head = `${changes.map((each) => `${changeText(each, names)}\n`).join('')}`
   if (plan['isPossible'] !== true) return `${head}\ncannot be committed now: ${plan['why']}\n`
   const nodes = rowsOf(plan, 'nodes').map(({ nodeId, before, after, receives, bytes }) => [
-    String(nodeId),
+    names.nameOf(nodeId),
     String(before),
     String(after),
     String(receives),
@@ -191,24 +184,25 @@ function planText(plan: Row): string {
 export async function clusterPlanCommand(context: CommandContext): Promise<void> {
   await using client = clientOf(context)
   const plan = (await client.cluster('plan')) as Row
-  await show(context, plan, () => planText(plan))
+  const names = await NodeNames.of(client)
+  await show(context, plan, () => planText(plan, names))
 }
 
 /** Makes the planned changes, unless the plan has changed since it was shown. */
 export async function clusterCommitCommand(context: CommandContext): Promise<void> {
   await using client = clientOf(context)
   const plan = (await client.cluster('plan')) as Row
-  if (context.output === 'text') note(context.terminal, planText(plan).trimEnd())
+  if (context.output === 'text') note(context.terminal, planText(plan, await NodeNames.of(client)).trimEnd())
   await confirm(context, plan)
   const changed = (await client.changeCluster('commit', { plan: plan['plan'] })) as Row
-  const text = `committed in epoch ${changed['epoch']}; see "cluster status" or "tasks" for progress\n`
+  const text = `committed in epoch ${changed['epoch']}; see "sunwise status" for progress\n`
   await show(context, changed, () => `${text}${blockedText(changed)}`)
 }
 
 /** Drops all planned changes, or those of one node. */
 export async function clusterClearCommand(context: CommandContext, node: string | undefined): Promise<void> {
   await using client = clientOf(context)
-  const body = node === undefined ? {} : { nodeId: await nodeOf(client, node) }
+  const body = node === undefined ? {} : { nodeId: (await nodeOf(client, node, 'waiting')).nodeId }
   const changed = (await client.changeCluster('clear', body)) as Row
   await show(context, changed, () => `dropped from the plan in epoch ${changed['epoch']}\n${blockedText(changed)}`)
 }

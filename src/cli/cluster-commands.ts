@@ -1,6 +1,7 @@
-/** `cluster status|members|ring|explain`: shows a cluster as tables, or as the server's JSON. */
+/** `cluster members|ring|explain`: shows a cluster as tables, or as the server's JSON. */
 import { type CommandContext, clientOf } from './command-context.ts'
 import { type Row, rowsOf, show } from './document.ts'
+import { NodeNames } from './node-names.ts'
 import { textTable } from './text-table.ts'
 
 /** Maximum partition ranges per row of `cluster ring`. */
@@ -19,18 +20,7 @@ function membersTable(members: readonly Row[]): string {
     String(partitions),
     protocol === undefined ? '-' : String(protocol),
   ])
-  return textTable(
-    ['name', 'node', 'address', 'zone', 'weight', 'state', 'is', 'votes', 'partitions', 'protocol'],
-    rows,
-  )
-}
-
-/** Shows the members, their problems, and whether data moves or changes are planned. */
-export async function clusterStatusCommand(context: CommandContext): Promise<void> {
-  await using client = clientOf(context)
-  const status = (await client.cluster('status')) as Row
-  const cluster = await client.cluster('cluster')
-  await show(context, status, () => `${status['summary']}\n${membersTable(rowsOf(cluster, 'members'))}`)
+  return textTable(['name', 'id', 'address', 'zone', 'weight', 'state', 'is', 'votes', 'partitions', 'protocol'], rows)
 }
 
 /** Shows the members. */
@@ -47,18 +37,19 @@ export async function clusterMembersCommand(context: CommandContext): Promise<vo
 export async function clusterRingCommand(context: CommandContext): Promise<void> {
   await using client = clientOf(context)
   const document = await client.cluster('ring')
+  const { nameOf } = await NodeNames.of(client)
   await show(context, document, () => {
-    const textOf = ({ replicas }: Row): string => (Array.isArray(replicas) ? replicas.join(' ') : '')
-    const groups = Map.groupBy(rowsOf(document, 'partitions'), (row) => `${row['stage']} ${textOf(row)}`)
+    const listOf = (nodes: unknown): string => (Array.isArray(nodes) ? nodes.map(nameOf).join(' ') : '-')
+    const cellsOf = ({ replicas, planned }: Row): string[] => [listOf(replicas), listOf(planned)]
+    const groups = Map.groupBy(rowsOf(document, 'partitions'), (row) => cellsOf(row).join())
     const rows = [...groups.values()]
       .sort((a, b) => b.length - a.length)
       .map((group) => [
         String(group.length),
-        String(group[0]!['stage']),
-        textOf(group[0]!),
+        ...cellsOf(group[0]!),
         rangesText(group.map(({ partition }) => Number(partition))),
       ])
-    return textTable(['partitions', 'stage', 'replicas', 'which'], rows)
+    return textTable(['partitions', 'replicas', 'moving to', 'which'], rows)
   })
 }
 
@@ -78,12 +69,13 @@ function rangesText(numbers: readonly number[]): string {
 export async function clusterExplainCommand(context: CommandContext, key: string): Promise<void> {
   await using client = clientOf(context)
   const document = (await client.explain(key)) as Row
+  const { nameOf } = await NodeNames.of(client)
   await show(context, document, () => {
     const needs = (group: unknown): string => `${(group as Row)['needed']} of ${rowsOf(group, 'replicas').length}`
     const reads = needs(document['read'])
     const writes = rowsOf(document, 'write').map(needs).join(' and ')
     const rows = rowsOf(document, 'versions').map(({ nodeId, error, values, etag }) => [
-      String(nodeId),
+      nameOf(nodeId),
       String(error ?? values ?? 0),
       String(etag ?? '-'),
     ])

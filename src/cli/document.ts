@@ -1,5 +1,7 @@
 /** Reads and prints the JSON documents of a server. */
 import { SunwiseError } from '../base/errors.ts'
+import type { HttpClient } from '../client/http-client.ts'
+import type { ClusterStatus } from '../cluster/status.ts'
 import type { CommandContext } from './command-context.ts'
 import { print } from './terminal.ts'
 
@@ -12,16 +14,17 @@ export function rowsOf(document: unknown, name: string): readonly Row[] {
   return rows as readonly Row[]
 }
 
+/** Rejects with the server's error, or with `INTERNAL` if its document is no status. */
+export async function readStatus(client: HttpClient): Promise<ClusterStatus> {
+  const document = await client.cluster('status')
+  rowsOf(document, 'nodes')
+  return document as ClusterStatus
+}
+
 /** Returns a line about what blocks the cluster's changes, and one about its moves, if anything does. */
 export function blockedText(document: Row): string {
   const { barred, blocked } = document as Readonly<Record<string, Row | undefined>>
   return (barred ? `${barred['why']}\n` : '') + (blocked ? `waiting: ${blocked['why']}\n` : '')
-}
-
-/** Returns a line for each problem of a node that a document lists. */
-export function problemsText(document: Row): string {
-  const problems = (document['problems'] ?? []) as readonly Row[]
-  return problems.map(({ nodeId, name = nodeId, why }) => `${name} ${why}\n`).join('')
 }
 
 /** Prints a document as JSON with `-o json`, else the result of `text`. */

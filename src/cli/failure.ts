@@ -3,8 +3,8 @@ import { ErrorTable, SunwiseError } from '../base/errors.ts'
 import type { OutputFormat } from './settings.ts'
 import { escapeCommands, jsonText, note, styled, type Terminal } from './terminal.ts'
 
-/** 0 ok, 1 error, 2 usage, 3 not found, 4 conflict, 5 unavailable, 6 unknown outcome. */
-export type ExitCode = 0 | 1 | 2 | 3 | 4 | 5 | 6
+/** 0 ok, 1 error, 2 usage, 3 not found, 4 conflict, 5 unavailable, 6 unknown outcome, 7 unwell. */
+export type ExitCode = 0 | 1 | 2 | 3 | 4 | 5 | 6 | 7
 
 /**
  * Returns `error` as an Error. System errors stay unchanged, since they name the file and the

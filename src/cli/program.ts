@@ -80,7 +80,6 @@ const ofChanges = commandsOf(() => import('./cluster-changes.ts'))
 const ofClusters = commandsOf(() => import('./cluster-commands.ts'))
 const ofData = commandsOf(() => import('./data-commands.ts'))
 const ofUsers = commandsOf(() => import('./users/user-commands.ts'))
-const ofWork = commandsOf(() => import('./work-commands.ts'))
 
 function addSettings(command: Command, names: readonly SettingName[]): void {
   for (const name of [...names, 'output'] as const) {
@@ -213,6 +212,16 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
       return nodes === 1 ? devCommand(context, machinery.startServer) : devClusterCommand(context, nodes)
     },
   ).option('--nodes <count>', `number of nodes, 1 to ${devNodesMax} (default: 1)`)
+  add(
+    'status',
+    'say whether all is well, and show each node and all work in progress',
+    connectionSettings,
+    {},
+    commandsOf(() => import('./status-command.ts'))('statusCommand'),
+  )
+    .alias('info')
+    .option('--wait <duration>', 'wait at most this long until all is well and no work is left')
+    .option('--watch', 'show each change, until Ctrl-C')
   addKey64(add('get <key>', 'print a value', clientSettings, {}, ofData('getCommand')))
     .option('--all', 'print all values of the key, as JSON')
     .option('--r <level>', 'replicas that must respond: one, quorum, all or a number')
@@ -377,8 +386,18 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
   cluster.showHelpAfterError('(use --help to see all commands and options)')
   const addCluster = (name: string, description: string, run: Action): Command =>
     add(name, description, clientSettings, {}, run, cluster)
-  addCluster('status', 'show the members, and whether data moves', ofClusters('clusterStatusCommand'))
-  addCluster('members', 'show the members, and whether they are alive', ofClusters('clusterMembersCommand'))
+  // Users of other stores try this. Commander would suggest `stay`.
+  cluster
+    .command('status', { hidden: true })
+    .helpOption(false)
+    .allowUnknownOption()
+    .allowExcessArguments()
+    .action(() => cluster.error(`error: unknown command 'status'. Use "sunwise status"`))
+  addCluster(
+    'members',
+    'show the ids, addresses, weights and votes of the members',
+    ofClusters('clusterMembersCommand'),
+  )
   addCluster(
     'ring',
     'show the replicas of the partitions. -o json lists each partition',
@@ -439,12 +458,12 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
   )
   addCluster('commit', 'apply the planned changes', ofChanges('clusterCommitCommand')).option(...yes)
   addCluster('clear [node]', 'drop the planned changes, or those of one node', ofChanges('clusterClearCommand'))
-  const addWork = (name: string, description: string, run: Action): Command =>
-    add(name, description, clientSettings, {}, run)
-  addWork(
+  add(
     'repair',
     'compare all replicas, repair differences, and wait until that is done',
-    ofWork('repairCommand'),
+    connectionSettings,
+    {},
+    commandsOf(() => import('./repair-command.ts'))('repairCommand'),
   ).option('--no-wait', 'return at once')
   add('version', 'print versions', [], {}, commandsOf(() => import('./version-command.ts'))('versionCommand'))
   return program

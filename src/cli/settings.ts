@@ -216,7 +216,7 @@ export const SettingTable: { readonly [Name in SettingName]: Setting<SettingValu
     flag: '--name',
     argument: '<name>',
     env: 'SUNWISE_NAME',
-    help: 'name of this node in "cluster status", and in commands that take a node',
+    help: 'name of this node in "sunwise status", and in commands that take a node',
     expected: `up to ${Limits.memberNameBytesMax} letters, digits, dots, dashes or underscores`,
     fallback: '',
     parse: (text) => (text === '' || isMemberName(text) ? text : undefined),

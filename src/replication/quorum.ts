@@ -85,7 +85,7 @@ export type ReplicaRefusal = { readonly node: string; readonly code: ErrorCode }
 /** Returns the message for a write that missed its quorum because replicas refused it. */
 export function refusalsText(needed: number, replicas: number, refusals: readonly ReplicaRefusal[]): string {
   const reasons = refusals.map(({ node, code }) => `${node} ${capacityTexts[code]}`).join(', ')
-  return `Cannot write to ${needed} of the key's ${replicas} replicas: ${reasons}. See "sunwise cluster status"`
+  return `Cannot write to ${needed} of the key's ${replicas} replicas: ${reasons}. See "sunwise status"`
 }
 
 export function quorumNotMet(

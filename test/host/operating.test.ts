@@ -6,6 +6,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ExitCode } from '../../src/cli/failure.ts'
 import { runCommandLine } from '../../src/cli/program.ts'
+import type { Task } from '../../src/cluster/status.ts'
 import { type ClusterOptions, type RunningServer, startServer } from '../../src/host/server.ts'
 import { FakeTerminal } from '../cli/fake-terminal.ts'
 import { pathOf, requestAt } from '../process/server-process.ts'
@@ -115,7 +116,11 @@ test('A node joins by plan and commit, is removed by force, and rejoins only on 
   assert.deepEqual(join, { type: 'join', nodeId: b.nodeId, address: 'b:1', weight: 0.5, zone: '' })
   assert.deepEqual([plan['replicasToMove'], plan['isSafe'], plan['risks']], [1024, true, []])
   assert.ok((plan['bytesToMove'] as number) > 0 && (plan['etaMs'] as number) > 0)
-  assert.match(await sunwise(a, 'cluster status'), /at rest {2}1 planned/, 'Nothing moves')
+  assert.match(
+    await sunwise(a, 'status --wait 1m'),
+    /^All is well: the node is up\. Planned changes wait/,
+    'Nothing moves',
+  )
   await sunwise(a, 'cluster commit')
   await b.joined
   assert.equal(b.memberStatus, 'member')
@@ -135,7 +140,7 @@ test('A node joins by plan and commit, is removed by force, and rejoins only on 
   )
   await sunwise(a, 'cluster remove b:1 --force --yes')
   await atRest(a, 1)
-  assert.match(await sunwise(a, 'cluster ring'), new RegExp(`^1024 +stable +${a.nodeId} +0-1023$`, 'm'))
+  assert.match(await sunwise(a, 'cluster ring'), new RegExp(`^1024 +${a.nodeId} +- +0-1023$`, 'm'))
 
   const again = await cluster.start('b', ['a:1'])
   await again.joined
@@ -161,23 +166,19 @@ test('Three nodes report tasks, repair on demand, change weights and zones, and 
   const b = await cluster.start('rb', ['ra:1'], { zone: 'two' })
   const c = await cluster.start('rc', ['ra:1'], { zone: 'two' })
   await Promise.all([b.joined, c.joined])
-  const tasksOf = async (server: RunningServer): Promise<readonly Document[]> =>
-    (await get(server, '/v1/tasks'))['tasks'] as readonly Document[]
-  const moves = (await tasksOf(b)).find(({ task }) => task === 'moves')
-  assert.ok(moves !== undefined, 'Data moves')
-  assert.equal((moves['done'] as number) + (moves['left'] as number), moves['total'])
-  assert.equal(moves['unit'], 'partitions')
-  await atRest(a, 3)
-  await until('nothing is left to do', async () => (await sunwise(c, 'tasks')) === 'the cluster has nothing to do\n')
+  const tasksOf = async (server: RunningServer): Promise<readonly Task[]> =>
+    (await get(server, '/v1/status'))['tasks'] as readonly Task[]
+  const moves = (await tasksOf(b)).find(({ kind }) => kind === 'moves')
+  assert.ok(moves !== undefined && moves.done < moves.total, 'Data moves')
+  assert.equal(moves.unit, 'partitions')
+  assert.match(await sunwise(c, 'status --wait 2m'), /^All is well: all 3 nodes are up\.\n/)
 
   // A slow node may be taken for down. Then the command says so, and is retried.
   await until('all replicas are compared', async () => (await run(b, 'repair')).code === 0)
-  const { run: compared } = (await get(c, '/v1/repair')) as { run: Readonly<Record<string, number>> }
-  assert.ok(compared['pairs']! >= 6 * 20, JSON.stringify(compared))
 
   const placementOf = async (nodeId: string): Promise<readonly unknown[]> => {
-    const { nodes } = (await get(a, '/v1/nodes')) as { nodes: readonly Document[] }
-    const { zone, weight, state } = nodes.find((node) => node['nodeId'] === nodeId)!
+    const { members } = (await get(a, '/v1/cluster')) as { members: readonly Document[] }
+    const { zone, weight, state } = members.find((node) => node['nodeId'] === nodeId)!
     return [zone, weight, state]
   }
   await sunwise(a, 'cluster adjust rb:1 --weight 2 --staged')
@@ -207,14 +208,13 @@ test('Three nodes report tasks, repair on demand, change weights and zones, and 
   let missed = 0
   await until('it is missed', async () => {
     await requestAt(a.address.port, false, 'PUT', pathOf(`missed ${missed++}`), 'x')
-    const hints = (await tasksOf(later)).find(({ task }) => task === 'hints')
-    return (hints?.['waitsOn'] as readonly Document[] | undefined)?.[0]?.['nodeId'] === c.nodeId
+    const hints = (await tasksOf(later)).find(({ kind }) => kind === 'hints')
+    return hints?.waitsOn.includes(`${c.nodeId} is down`) === true
   })
-  assert.match(
-    await sunwise(a, 'transfers'),
-    new RegExp(`writes for ${c.nodeId}\n(.*\n)*these nodes did not respond: .*${c.nodeId}`),
-  )
-  assert.match(await sunwise(a, 'repair', 5), /pairs of replicas were not compared: not all nodes respond/)
+  const { code, terminal } = await run(a, 'status')
+  assert.equal(code, 7)
+  assert.match(terminal.output, new RegExp(`keep writes that ${c.nodeId} missed.*\n  no progress: ${c.nodeId} is down`))
+  assert.match(await sunwise(a, 'repair', 5), new RegExp(`Cannot compare all replicas: .*${c.nodeId} is down`))
   const metrics = async (): Promise<string> =>
     (await requestAt(a.address.port, false, 'GET', '/metrics')).body.toString()
   await until('metrics show it', async () =>

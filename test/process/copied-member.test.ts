@@ -256,18 +256,15 @@ describe('Three members with restored or moved disks (slow)', () => {
     const warnings = async (): Promise<string> =>
       String(JSON.parse((await nodes.b.request('GET', '/readyz')).body.toString()).warnings)
     await until('/readyz names the barred voters', async () => (await warnings()).includes(advice))
-    for (const words of [
-      ['cluster', 'status'],
-      ['bucket', 'create', 'one'],
-    ]) {
+    for (const words of [['status'], ['bucket', 'create', 'one']]) {
       const { text } = await command(nodes.b, ...words)
       assert.ok(text.includes(advice), text)
     }
     assert.equal((await command(nodes.b, 'cluster', 'recover')).code, 0)
     assert.equal((await command(nodes.b, 'bucket', 'create', 'one')).code, 0)
-    const waits = `${b} serves no reads of the partitions that it must still compare with ${c}: start each, or remove`
+    const waits = new RegExp(`^${b} may lack data .*\\n  no progress: ${c} is down$`, 'm')
     await until('the status names the member that the resync waits for', async () =>
-      (await command(nodes.b, 'cluster', 'status')).text.includes(waits),
+      waits.test((await command(nodes.b, 'status')).text),
     )
 
     await start('c')

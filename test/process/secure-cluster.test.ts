@@ -70,7 +70,7 @@ test('Secure a cluster: the commands of the page give three nodes with TLS and u
   const script = [
     `node "${join(import.meta.dirname, 'host-network.ts')}" 10.0.0`,
     ...scriptOf(setUp, '1 2 3'),
-    `await '${commandsOf(check)[0]} > status; grep -q "at rest" status && [ $(grep -c " up " status) = 3 ]'`,
+    `await '${commandsOf(check)[0]} > status && grep -q "all 3 nodes are up" status'`,
     ...steps.map(([command], index) => `${command} > step${index}`),
     `! sunwise bucket create other --token-file shop.token 2> refused`,
     'echo "$SUNWISE_PASSWORD" > password',

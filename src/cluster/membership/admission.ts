@@ -210,7 +210,7 @@ export class Admission {
 /** The sender of a message, as the transport knows it. */
 type Sender = { readonly nodeId: string; readonly address: string }
 
-const otherFounds = 'another node is founding one. If "sunwise cluster status" shows none in 10 seconds, try again'
+const otherFounds = 'another node is founding one. If "sunwise status" shows none in 10 seconds, try again'
 
 function refused(why: string): SunwiseError {
   return new SunwiseError('CONFLICT', `Cannot found a cluster: ${why}`)

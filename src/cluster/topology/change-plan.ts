@@ -88,8 +88,8 @@ function stagedOf({ members, staged }: Topology, change: StageableChange): Stage
   }
 }
 
-function stagedMemberOf({ nodeId, address, weight = 1, zone = '', acceptor }: NewMember): StagedMember {
-  return { nodeId, address, weight, zone, acceptor }
+function stagedMemberOf({ nodeId, name, address, weight = 1, zone = '', acceptor }: NewMember): StagedMember {
+  return { nodeId, address, weight, zone, acceptor, ...(name === undefined ? {} : { name }) }
 }
 
 /** How many partitions a node holds, before and after the changes. */

@@ -23,12 +23,12 @@ export const stagedMemberShape = v.object({
    * takes a new one. Undefined: it has not announced one yet.
    */
   acceptor: maybe(hexId),
+  /** A name for people. Unique among the members that are not leaving. */
+  name: v.exactOptional(textWhere(isMemberName, 'it is not a valid name')),
 })
 
 export const memberShape = v.object({
   ...stagedMemberShape.entries,
-  /** A name for people. Unique among the members that are not leaving. */
-  name: v.exactOptional(textWhere(isMemberName, 'it is not a valid name')),
   /** The epoch in which it became a member. */
   joinedAt: u32,
   /**

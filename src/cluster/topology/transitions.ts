@@ -258,7 +258,7 @@ function bucketThatMisses(topology: Topology, nodeId: string): TopologyBucket | 
 function nameTaken(members: Members, { nodeId, name }: TopologyMember): Refusal | undefined {
   const other = name === undefined ? undefined : memberNamed(members, name)
   if (other === undefined || other.nodeId === nodeId) return undefined
-  return refusal('BAD_MEMBER', `Cannot name ${nodeId} "${name}": member ${other.nodeId} has that name`)
+  return refusal('BAD_MEMBER', `Cannot use the name "${name}": the member at ${other.address} has that name`)
 }
 
 function adjusted(members: Members, change: MemberChange & { readonly type: 'adjust' }): Members | Refusal {

@@ -154,7 +154,7 @@ export class ClusterAdmin {
 
   #recover({ barredVoters, topologyLog }: Node, done: ChangeDone): void {
     if (barredVoters?.canRecover === true) return topologyLog.recover(done)
-    const needless = 'Nothing to recover: no barred voter keeps the cluster from changing. See "sunwise cluster status"'
+    const needless = 'Nothing to recover: no barred voter keeps the cluster from changing. See "sunwise status"'
     done({ type: 'failed', error: barredVoters ? barredError(barredVoters) : new SunwiseError('CONFLICT', needless) })
   }
 }

@@ -61,6 +61,7 @@ import { ClusterAdmin } from './cluster-admin.ts'
 import { isAtRest } from './cluster-report.ts'
 import { EpochGate } from './epoch-gate.ts'
 import { MemberLifecycle, type MemberSettings } from './member-lifecycle.ts'
+import { errorWithNames } from './member-names.ts'
 import { MemberObserver } from './member-observer.ts'
 import { type MemberStatus, SharedStatus } from './shared-status.ts'
 
@@ -710,9 +711,10 @@ export class ClusterMember {
     const node = this.#node
     if (node?.topology === undefined || !this.#hasClusterUsers)
       return done(new SunwiseError('NOT_READY', this.#whyNotReady()), undefined)
-    if (request.op === 'query') return this.#admin.query(node, request.query, done)
-    if (request.op === 'change') return this.#admin.change(node, request.change, request.requester, done)
-    this.#gateOf()!.run(request, done)
+    const respond: typeof done = (error, result) => done(error && errorWithNames(error, node.topology!), result)
+    if (request.op === 'query') return this.#admin.query(node, request.query, respond)
+    if (request.op === 'change') return this.#admin.change(node, request.change, request.requester, respond)
+    this.#gateOf()!.run(request, respond)
   }
 
   /** Proposes a change of metadata. Resolves when every reachable member uses the result. */

@@ -10,6 +10,7 @@ import { digestOfStaged } from '../../cluster/topology/topology-codec.ts'
 import { forceRemove, type MemberChange } from '../../cluster/topology/transitions.ts'
 import type { GatheredReports } from '../../replication/repair/reports.ts'
 import { changeDocument } from './cluster-report.ts'
+import { explainedWithNames } from './member-names.ts'
 
 export type PlanContext = {
   readonly topology: Topology
@@ -35,12 +36,14 @@ export function planDocument(
     silent: silentOf(topology, reports),
   }
   const plan = planOf(topology, changes, isAlive)
-  if (isRefusal(plan)) return { ...head, isPossible: false, ...plan }
+  if (isRefusal(plan)) return { ...head, isPossible: false, ...explainedWithNames(plan, topology) }
   const replicaBytes = replicaBytesOf(topology, reports)
   const bytesOf = (replicas: number): number | null =>
     replicaBytes === undefined ? null : Math.round(replicas * replicaBytes)
   const nodes = plan.nodes.map((share) => ({ ...share, bytes: bytesOf(share.receives) }))
-  const risks = [...plan.risks, ...nodes.flatMap((node) => diskRisk(node, reports))]
+  const risks = [...plan.risks, ...nodes.flatMap((node) => diskRisk(node, reports))].map((risk) =>
+    explainedWithNames(risk, topology),
+  )
   const most = Math.max(0, ...plan.nodes.map(({ receives }) => receives))
   return {
     ...head,
@@ -65,8 +68,10 @@ export function forcePlanDocument(
 ): Record<string, unknown> {
   const { epoch } = topology
   const after = forceRemove(topology, nodeId)
-  if (isRefusal(after)) return { epoch, isPossible: false, ...after }
-  const risks = [...forceRisks(topology, nodeId), ...blockedRisks(after, isAlive)]
+  if (isRefusal(after)) return { epoch, isPossible: false, ...explainedWithNames(after, topology) }
+  const risks = [...forceRisks(topology, nodeId), ...blockedRisks(after, isAlive)].map((risk) =>
+    explainedWithNames(risk, topology),
+  )
   return { epoch, isPossible: true, isSafe: false, risks, movesLeft: movesLeft(after) }
 }
 

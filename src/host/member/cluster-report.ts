@@ -10,6 +10,7 @@ import type { MemberChange } from '../../cluster/topology/transitions.ts'
 import type { InspectedReplica } from '../../replication/coordinator/key-inspector.ts'
 import { acksNeeded } from '../../replication/quorum.ts'
 import type { Bucket } from '../../replication/requests.ts'
+import { explainedWithNames } from './member-names.ts'
 
 type IsAlive = (nodeId: string) => boolean
 
@@ -52,7 +53,7 @@ export function clusterDocument(
  */
 export function blockedPart(topology: Topology, isAlive: IsAlive): { readonly blocked?: BlockedMoves } {
   const blocked = blockedMovesOf(topology, isAlive)
-  return blocked === undefined ? {} : { blocked }
+  return blocked === undefined ? {} : { blocked: explainedWithNames(blocked, topology) }
 }
 
 /**

@@ -20,6 +20,7 @@ import { changeMembers, type MemberChange, type NewMember } from '../../cluster/
 import type { Clock, Logger } from '../../env.ts'
 import type { Node } from '../../node.ts'
 import { waitsForCluster, waitsForResponse } from './bootstrap-messages.ts'
+import { withNames } from './member-names.ts'
 import type { MemberStatus } from './shared-status.ts'
 
 /** The operator's settings for this node as a member. */
@@ -78,10 +79,10 @@ const firstNoteMs = 5_000
 const reachMs = 5_000
 
 /**
- * Another member with this node's address or name. `shares` says which of the two. `otherwise` is
+ * Another member with this node's address or name. `problem` says which of the two. `otherwise` is
  * the advice in case it really is a different node.
  */
-type OtherMember = { readonly nodeId: string; readonly shares: string; readonly otherwise: string }
+type OtherMember = { readonly nodeId: string; readonly problem: string; readonly otherwise: string }
 
 export class MemberLifecycle {
   readonly #options: MemberLifecycleOptions
@@ -192,13 +193,13 @@ export class MemberLifecycle {
     }
     const lost = this.#conflictingMember(topology)
     if (lost !== undefined) {
-      const problem = `another member, ${lost.nodeId}, already has ${lost.shares}`
-      const advice = `if its disk is lost, start with --replaces ${lost.nodeId} to take its place; if not, ${lost.otherwise}`
-      return this.#note(nowMs, `cannot join the cluster yet: ${problem}; ${advice}`)
+      const label = withNames(lost.nodeId, topology)
+      const advice = `if its disk is lost, start with --replaces ${label} to take its place; if not, ${lost.otherwise}`
+      return this.#note(nowMs, `cannot join the cluster yet: ${withNames(lost.problem, topology)}; ${advice}`)
     }
     this.#note(nowMs, `waiting for ${join.join(', ')} to let this node join the cluster`)
     const { name } = wanted
-    const named = name === undefined || isStaged ? {} : { name }
+    const named = name === undefined ? {} : { name }
     const change = this.#joining(node, { ...self(), ...named, acceptor: node.topologyLog.acceptor })
     this.#change(node, (before) => (isStaged ? stage(before, change) : changeMembers(before, [change])), nowMs)
   }
@@ -215,9 +216,19 @@ export class MemberLifecycle {
     const others = members.filter((member) => member.state !== 'leaving' && !own.includes(member.nodeId))
     const atAddress = others.find((member) => member.address === address)
     if (atAddress !== undefined)
-      return { nodeId: atAddress.nodeId, shares: 'this address', otherwise: 'start that member at its new address' }
+      return {
+        nodeId: atAddress.nodeId,
+        problem: `another member, ${atAddress.nodeId}, already has this address`,
+        otherwise: 'start that member at its new address',
+      }
     const named = name === undefined ? undefined : memberNamed(others, name)
-    return named && { nodeId: named.nodeId, shares: `the name "${name}"`, otherwise: 'choose another --name' }
+    return (
+      named && {
+        nodeId: named.nodeId,
+        problem: `another member, at ${named.address}, already has the name "${name}"`,
+        otherwise: 'choose another --name',
+      }
+    )
   }
 
   /** Returns the member to replace. Undefined if there is none, or if it has already left. */
@@ -246,7 +257,9 @@ export class MemberLifecycle {
       if (outcome.type === 'decided') return
       if (outcome.type === 'refused' && ['MEMBER_EXISTS', 'NO_CHANGE'].includes(outcome.refusal.refused)) return
       const why =
-        outcome.type === 'failed' ? `cannot join the cluster yet: ${outcome.error.message}` : outcome.refusal.why
+        outcome.type === 'failed'
+          ? `cannot join the cluster yet: ${outcome.error.message}`
+          : withNames(outcome.refusal.why, node.topology!)
       if (why !== this.#refusal) logger.emit('node.waiting', { reason: why })
       this.#refusal = why
     })

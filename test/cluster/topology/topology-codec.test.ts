@@ -84,11 +84,14 @@ test('Topology codec: one declared field of a bucket is checked, compared, encod
 
 test('Topology codec: the longest lists and texts fit the limits of the codec', () => {
   const base = created(2)
-  const longest = { address: 'a'.repeat(Limits.memberAddressBytesMax), zone: 'z'.repeat(Limits.zoneBytesMax) }
+  const longest = {
+    name: 'n'.repeat(Limits.memberNameBytesMax),
+    address: 'a'.repeat(Limits.memberAddressBytesMax),
+    zone: 'z'.repeat(Limits.zoneBytesMax),
+  }
   const nodeOf = (node: number) => ({ ...longest, nodeId: idOf(node), weight: 0.01, acceptor: idOf(node) })
   const members = Array.from({ length: Limits.clusterMembersMax }, (_, node) => ({
     ...nodeOf(node),
-    name: 'n'.repeat(Limits.memberNameBytesMax),
     joinedAt: 1,
     state: 'normal' as const,
     replaces: undefined,

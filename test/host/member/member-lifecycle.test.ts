@@ -119,10 +119,7 @@ test('A node does not join under the name of another member unless it replaces t
   const named: Topology = { ...founded, members: [{ ...first!, name: 'db1' }] }
   const { changes, said } = joining('10.0.0.3:7071', { name: 'db1' }, named)
   assert.equal(changes, 0)
-  assert.match(
-    said.join('\n'),
-    /000000000000000b, already has the name "db1".*--replaces 000000000000000b .*choose another --name/,
-  )
+  assert.match(said.join('\n'), /member, at \S+, already has the name "db1".*--replaces db1 .*choose another --name/)
   assert.equal(joining('10.0.0.3:7071', { name: 'db1', replaces: '000000000000000b' }, named).changes, 1)
   assert.equal(joining('10.0.0.3:7071', { name: 'db2' }, named).changes, 1)
   assert.equal(joining('10.0.0.3:7071', { name: 'db1', replaces: 'db1' }, named).changes, 1, 'by name')
