@@ -58,7 +58,6 @@ test('The logs explain a join that stalls on a full disk, and a node that is kil
   await logged(first, 'member.up', /^n3 is up again/)
 
   for (const { stderr } of [first, second, third, again]) {
-    t.diagnostic(stderr)
     assert.doesNotMatch(stderr, /private value/)
     for (const line of stderr.split('\n').slice(0, -1))
       assert.ok(eventOfLine(line) ?? line.startsWith('fault hook'), line)
