@@ -337,7 +337,7 @@ test('import restores the bucket content that export wrote', async () => {
 
 test('export creates its file only when it is complete', async () => {
   await using server = await FakeServer.start()
-  for (let index = 0; index < 100; index++)
+  for (let index = 0; index < 1001; index++)
     server.values.set(`k${index}`, [{ value: Buffer.from('v'), contentType: 'a/b', etag: '1' }])
   const file = join(folder, 'export.ndjson')
   server.intercept = (request, response) => {
@@ -349,8 +349,8 @@ test('export creates its file only when it is complete', async () => {
   assert.equal(existsSync(file) || existsSync(`${file}.part`), false)
   server.intercept = undefined
   const { code, output } = await run(server, ['export', file, '-o', 'json', '--prefix', 'k1'])
-  assert.deepEqual([code, JSON.parse(output).records], [0, 11])
-  assert.equal(readFileSync(file, 'utf8').trimEnd().split('\n').length, 11)
+  assert.deepEqual([code, JSON.parse(output).records], [0, 112])
+  assert.equal(readFileSync(file, 'utf8').trimEnd().split('\n').length, 112)
   server.values.set(
     's',
     [1, 2].map(() => ({ value: Buffer.from('v'), contentType: 'a/b', etag: '1' })),

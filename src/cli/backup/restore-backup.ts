@@ -162,7 +162,7 @@ class Restore {
     const capped = (level: string | number) => (typeof level === 'number' ? Math.min(level, n) : level)
     let limit = (await put({ ...settings, n, r: capped(settings.r), w: capped(settings.w) })).valueBytesMax
     // Values may be older than the bucket's limit. A limit equal to the server's is not pinned.
-    if (limit < bucket.largestValueBytes) limit = (await put({ valueBytesMax: serverMax })).valueBytesMax
+    if (limit < serverMax) limit = (await put({ valueBytesMax: serverMax })).valueBytesMax
     await this.#restoreKeys(index)
     if (limit !== Math.min(valueBytesMax, serverMax)) await put({ valueBytesMax: Math.min(valueBytesMax, serverMax) })
     for (const warning of warningsOf(bucket, n, nodes, serverMax)) this.note(`warning: bucket ${name} ${warning}`)

@@ -31,7 +31,7 @@ const settings = {
   valueBytesMax: 1024,
 }
 
-/** Starts a member of a cluster of three. `onList` may respond to a list instead of the server. */
+/** Starts a member of a cluster of three. `onData` may respond to a request for keys instead of the server. */
 async function startMember(keys: number, clusterId = 'c1') {
   const server = await FakeServer.start()
   for (let index = 0; index < keys; index++)
@@ -39,7 +39,7 @@ async function startMember(keys: number, clusterId = 'c1') {
   const member = Object.assign(server, {
     env: { SUNWISE_ENDPOINT: server.origin },
     urls: [] as string[],
-    onList: undefined as FakeServer['intercept'],
+    onData: undefined as FakeServer['intercept'],
     lists: () => server.requests.filter(({ path }) => path === '/v1/kv/default').map(({ query }) => query),
   })
   server.clusterDocument = { clusterId, members: Array(3).fill({ isAlive: true }) }
@@ -47,12 +47,13 @@ async function startMember(keys: number, clusterId = 'c1') {
     const documents: Record<string, object> = {
       '/v1/status': { nodes: member.urls.map((url) => ({ url })) },
       '/v1/buckets': { buckets: [settings] },
+      '/v1/buckets/default': settings,
       '/v1/limits': { valueBytesMax: 1024 },
       '/v1/users': { users: [] },
       '/v1/backup/users': { users: [], tokens: [] },
     }
     const document = documents[request.path]
-    if (document === undefined) return member.onList?.(request, response) ?? false
+    if (document === undefined) return member.onData?.(request, response) ?? false
     response.end(JSON.stringify(document))
     return true
   }
@@ -104,7 +105,7 @@ test('A backup that fails or is interrupted leaves nothing, and removes no earli
   await succeed(`backup create ${directory}`, member.env)
   const terminal = new FakeTerminal()
   for (const code of ['TABLE_CORRUPT', 'ABORTED'] as const) {
-    member.onList = ({ query }, response) => {
+    member.onData = ({ query }, response) => {
       if (!query.has('cursor')) return false
       assert.match(readdirSync(directory).sort().join(), /^(\w+\.part,backup-000001|backup-000001,\w+\.part)$/)
       if (code === 'ABORTED') terminal.signal('SIGINT')
@@ -144,8 +145,8 @@ test('A backup continues its list at another node of the same cluster, and says 
       return isLost(query)
     }
   }
-  first.onList = failIf((query) => query.has('cursor'))
-  second.onList = failIf((query) => query.get('r') === 'all')
+  first.onData = failIf((query) => query.has('cursor'))
+  second.onData = failIf((query) => query.get('r') === 'all')
   const { output, errors } = await succeed(`backup create ${temporaryDirectory(t)} -o json`, first.env)
   assert.deepEqual([JSON.parse(output).keys, JSON.parse(output).read], [1001, 'quorum'])
   assert.match(errors, /a majority was read.*These buckets write that way: default/)
@@ -190,6 +191,21 @@ test('backup verify finds damage, and backup restore then changes nothing', asyn
   }
   assert.deepEqual([...new Set(target.requests.map(({ method }) => method))], ['GET'])
   assert.match((await succeed(`backup verify ${directory}`)).errors, /backup 1 is intact/)
+})
+
+test('backup restore names a key that the store refuses, restores the others, and fails', async (t) => {
+  await using source = await startMember(2)
+  await using target = await startMember(0)
+  source.values.get('k0')!.push({ value: Buffer.from('w'), contentType: 'a/b', etag: '2' })
+  const directory = temporaryDirectory(t)
+  await succeed(`backup create ${directory}`, source.env)
+  target.onData = ({ method }, response) => {
+    if (method === 'PUT') FakeServer.problem(response, 'TOO_MANY_SIBLINGS')
+    return method === 'PUT'
+  }
+  const { code, errors } = await runCommand(`backup restore ${directory}`, target.env)
+  assert.deepEqual([code, [...target.values.keys()]], [1, ['k1']])
+  assert.match(errors, /key "k0".*TOO_MANY_SIBLINGS.*1 key, 1 more FAILED/s)
 })
 
 test('backup create and restore refuse a directory with the other kind of backups', async (t) => {

@@ -5,22 +5,20 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { type Client, connect } from '../../../src/client/connect.ts'
 import { HttpClient } from '../../../src/client/http-client.ts'
+import { open } from '../../../src/index.ts'
 import { ServerProcess } from '../../process/server-process.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { until } from '../../support/wait.ts'
 import { runCommand, succeed } from './run-command.ts'
 
-/** Starts a server. With a password, it has the user `admin`. */
-async function start(held: AsyncDisposableStack, directory: string, password: string | undefined, valueMax: string) {
-  const flags = ['--shards', '1', '--memory', '512mb', '--value-max', valueMax]
-  if (password !== undefined) {
-    writeFileSync(`${directory}.admin`, `admin:${password}`)
-    flags.push('--admin-file', `${directory}.admin`)
-  }
+/** Starts a server with the user `admin`. */
+async function start(held: AsyncDisposableStack, directory: string, password: string) {
+  writeFileSync(`${directory}.admin`, `admin:${password}`)
+  const flags = ['--shards', '1', '--memory', '512mb', '--value-max', '4mb', '--admin-file', `${directory}.admin`]
   const server = held.use(await ServerProcess.start(directory, { flags }))
   const endpoint = `http://127.0.0.1:${server.ready.port}`
-  const credentials = password === undefined ? {} : { user: 'admin', password }
-  const login = password === undefined ? {} : { SUNWISE_USER: 'admin', SUNWISE_PASSWORD: password }
+  const credentials = { user: 'admin', password }
+  const login = { SUNWISE_USER: 'admin', SUNWISE_PASSWORD: password }
   return {
     endpoint,
     env: { SUNWISE_ENDPOINT: endpoint, SUNWISE_TIMEOUT: '30s', ...login },
@@ -46,10 +44,9 @@ test('A restore brings back settings, siblings, expiry and users, and can be rep
   const root = temporaryDirectory(t)
   const backups = join(root, 'backups')
   await using held = new AsyncDisposableStack()
-  const [old, fresh, open] = await Promise.all([
-    start(held, join(root, 'old'), 'the old password', '4mb'),
-    start(held, join(root, 'new'), 'the new password', '4mb'),
-    start(held, join(root, 'open'), undefined, '1mb'),
+  const [old, fresh] = await Promise.all([
+    start(held, join(root, 'old'), 'the old password'),
+    start(held, join(root, 'new'), 'the new password'),
   ])
   const { store } = old
   await store.put(Uint8Array.of(0, 255, 47), Uint8Array.of(255, 0), { contentType: 'a/b' })
@@ -81,9 +78,13 @@ test('A restore brings back settings, siblings, expiry and users, and can be rep
   await until('a key expires', async () => (await store.get('brief')) === undefined)
 
   const restore = `backup restore ${backups}`
-  assert.match((await runCommand(restore, open.env)).errors, /this store is open to all/)
-  assert.match((await runCommand(`${restore} --no-users`, open.env)).errors, /Raise --value-max/)
-  assert.equal((await open.store.buckets()).length, 1)
+  await using embedded = await open({ dir: join(root, 'embedded'), shards: 1 })
+  const inEmbedded = `--data-dir ${join(root, 'embedded')} --timeout 30s`
+  assert.match((await runCommand(`${restore} ${inEmbedded}`)).errors, /this store is open to all/)
+  assert.match((await runCommand(`${restore} --no-users ${inEmbedded}`)).errors, /Raise --value-max/)
+  assert.equal((await embedded.buckets()).length, 1)
+  await embedded.put('a', 'b')
+  assert.match((await succeed(`backup create ${join(root, 'other')} ${inEmbedded}`)).errors, /1 bucket, 1 key/)
   await fresh.store.putBucket('Carts')
   assert.match((await runCommand(restore, fresh.env)).errors, /not with --conflict lww/)
   await fresh.store.deleteBucket('Carts')
