@@ -54,13 +54,15 @@ export async function request(method: string, path: string, options: RequestOpti
     credentials: 'omit',
     cache: 'no-store',
     signal: AbortSignal.any([AbortSignal.timeout(timeoutMs), ...(signal ? [signal] : [])]),
-  }).catch(() => {
-    const advice = method === 'GET' ? '' : '. Check whether the change was made before you repeat it'
-    throw new ApiError(0, 'UNREACHABLE', `The node at ${location.host} did not respond${advice}`)
-  })
+  }).catch(() => failUnreachable(method))
   if (response.ok || allow?.includes(response.status)) return response
   if (response.status === 401 && sent === credentials) sent?.onRefused()
   throw await errorOf(response)
+}
+
+function failUnreachable(method: string): never {
+  const advice = method === 'GET' ? '' : '. Check whether the change was made before you repeat it'
+  throw new ApiError(0, 'UNREACHABLE', `The node at ${location.host} did not respond${advice}`)
 }
 
 export async function errorOf(response: Response): Promise<ApiError> {
@@ -71,12 +73,12 @@ export async function errorOf(response: Response): Promise<ApiError> {
 }
 
 export async function getJson<Result>(path: string, options?: RequestOptions): Promise<Result> {
-  return (await request('GET', path, options)).json()
+  return (await request('GET', path, options)).json().catch(() => failUnreachable('GET'))
 }
 
 /** Sends a change, with `document` as its body. An empty response gives undefined. */
 export async function sendJson<Result>(method: string, path: string, document?: object): Promise<Result> {
   const content = document && { body: JSON.stringify(document), headers: { 'Content-Type': 'application/json' } }
-  const text = await (await request(method, path, content)).text()
+  const text = await (await request(method, path, content)).text().catch(() => failUnreachable(method))
   return text === '' ? (undefined as Result) : JSON.parse(text)
 }

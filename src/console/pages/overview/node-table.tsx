@@ -30,14 +30,14 @@ export function NodeTable({ status: { nodes, atMs } }: { status: ClusterStatus }
     { title: 'Partitions', isRight: true, cell: ({ partitions }) => formatCount(partitions) },
     { title: 'Keys', isRight: true, cell: ({ keys }) => (keys === undefined ? unknown : formatCount(keys)) },
     {
-      title: 'Disk',
-      cell: ({ diskBytes: used, diskFreeBytes: free = 0 }) =>
-        used === undefined ? unknown : <Usage used={used} max={used + free} note={`${formatBytes(free)} free`} />,
+      title: 'Memory',
+      isRight: true,
+      cell: ({ memoryBytes }) => (memoryBytes === undefined ? unknown : formatBytes(memoryBytes)),
     },
     {
-      title: 'Memory',
-      cell: ({ memoryBytes: used, memoryBytesMax: max = 0 }) =>
-        used === undefined ? unknown : <Usage used={used} max={max} note={`of ${formatBytes(max)}`} />,
+      title: 'Disk',
+      cell: ({ diskBytes: used, diskFreeBytes: free = 0 }) =>
+        used === undefined ? unknown : <DiskUsage used={used} free={free} />,
     },
   ]
   return (
@@ -47,11 +47,11 @@ export function NodeTable({ status: { nodes, atMs } }: { status: ClusterStatus }
   )
 }
 
-function Usage({ used, max, note }: { used: number; max: number; note: string }) {
-  const share = max > 0 ? used / max : 0
+function DiskUsage({ used, free }: { used: number; free: number }) {
+  const share = used / (used + free || 1)
   return (
     <div class="usage figures">
-      {formatBytes(used)} <small class="muted">{note}</small>
+      {formatBytes(used)} <small class="muted">{formatBytes(free)} free</small>
       <Meter share={share} tone={share > 0.9 ? 'warning' : 'busy'} />
     </div>
   )
