@@ -74,6 +74,7 @@ export type NodeFigures = {
   readonly diskFreeBytes: number
   /** Resident memory of the process. In an embedded store that includes the application. */
   readonly memoryBytes: number
+  /** Resident memory to plan for: `--memory` plus the runtime, without an application. */
   readonly memoryBytesMax: number
 }
 

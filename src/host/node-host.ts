@@ -16,7 +16,7 @@ import { assert } from '../base/assert.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { shardOfPartition } from '../cluster/slots.ts'
 import { anonymous } from '../cluster/topology/requester.ts'
-import { type Config, shardHeapBytesMax } from '../config.ts'
+import { type Config, residentBytesMax, shardHeapBytesMax } from '../config.ts'
 import type { Catalog } from '../env.ts'
 import { readResyncList } from '../replication/repair/resync-list.ts'
 import { SharedRouting } from '../replication/replica/shared-routing.ts'
@@ -176,7 +176,7 @@ export class NodeHost {
     this.metrics = new NodeMetrics(options.config.shards, () => ({
       controls: this.memories.map(({ control }) => control),
       disk: this.#diskMonitor.space,
-      memoryBytesMax: options.config.memoryBytes,
+      memoryBytesMax: residentBytesMax(options.config.memoryBytes),
       crashes: this.crashes,
     }))
     this.status = new StatusMonitor({

@@ -134,7 +134,11 @@ export const metricTable = {
       'Bytes kept for flushes and compactions on a full disk',
       ({ disk }) => disk.reserveBytes,
     ),
-    host('sunwise_memory_limit_bytes', 'Memory that the node may use', ({ memoryBytesMax }) => memoryBytesMax),
+    host(
+      'sunwise_memory_limit_bytes',
+      'Resident memory to plan for: --memory plus the runtime, without an application',
+      ({ memoryBytesMax }) => memoryBytesMax,
+    ),
     host('sunwise_shard_crashes_total', 'Crashes of shard threads', ({ crashes }) => crashes),
     host('process_resident_memory_bytes', 'Resident memory of the process', () => process.memoryUsage.rss()),
     host('process_cpu_seconds_total', 'Processor time of all threads', () => cpuSeconds()),
