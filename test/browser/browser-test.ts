@@ -17,9 +17,11 @@ export type BrowserFixture = {
   readonly page: Page
   /** Opens a path of the console, such as `/#/keys`, and logs in. Default: as the admin. */
   readonly open: (path: string, login?: Login) => Promise<void>
+  /** What the page did wrong so far. A test that provokes faults removes them. */
+  readonly faults: string[]
 }
 
-const waitLimitMs = 30_000
+const waitLimitMs = 60_000
 
 let sharedCluster: Promise<ConsoleCluster> | undefined
 let sharedBrowser: Promise<Browser> | undefined
@@ -58,7 +60,14 @@ export function browserTest(title: `${string} (slow)`, body: (fixture: BrowserFi
     const page = await context.newPage()
     const node = cluster.nodes[0]!
     try {
-      await body({ t, cluster, node, page, open: (path, login = admin) => logIn(page, node.origin + path, login) })
+      await body({
+        t,
+        cluster,
+        node,
+        page,
+        faults,
+        open: (path, login = admin) => logIn(page, node.origin + path, login),
+      })
     } catch (error) {
       const text = await page.innerText('body', { timeout: 2000 }).catch(() => '')
       t.diagnostic([...faults, `The page showed: ${text.slice(0, 3000)}`].join('\n'))

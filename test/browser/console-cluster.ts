@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import type { ClusterStatus } from '../../src/cluster/status.ts'
 import { requestAt, ServerProcess } from '../process/server-process.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { unusedPort } from '../support/unused-port.ts'
@@ -92,6 +93,18 @@ export class ConsoleCluster implements AsyncDisposable {
     const isFounded = async () => (await first.request('POST', '/v1/cluster/init')).status === 200
     await until('the cluster is founded', isFounded, first.process.waiting())
     for (const node of this.nodes) await node.untilServing()
+    await this.untilHealthy()
+  }
+
+  /** Waits until the first node knows all nodes by their names, and reports no problem and no task. */
+  async untilHealthy(): Promise<void> {
+    let status: ClusterStatus | undefined
+    const isHealthy = async (): Promise<boolean> => {
+      status = await this.nodes[0]!.json<ClusterStatus>('GET', '/v1/status')
+      const names = status.nodes.map(({ name }) => name)
+      return status.health === 'ok' && this.nodes.every(({ name }) => names.includes(name))
+    }
+    await until('the cluster is healthy', isHealthy, { explain: () => status?.summary ?? '' })
   }
 
   /** Starts one more node, which joins the others. Does not wait for it. */

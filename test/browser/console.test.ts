@@ -1,17 +1,13 @@
 /**
  * Runs all browser tests in one process, so that they share a cluster. Each imported file also runs
- * alone: `node --test test/browser/FILE`.
+ * alone: `node --test test/browser/FILE`. All of their titles end in (slow), which tells the runner
+ * to give this file its own process.
  */
-import assert from 'node:assert/strict'
-import { browserTest } from './browser-test.ts'
+import './login.ts'
+import './pages.ts'
+import './hostile-values.ts'
 import './keys.ts'
 import './administration.ts'
 import './polling.ts'
-
-browserTest(
-  'Console: a browser reaches every node, and needs a login for the API (slow)',
-  async ({ cluster, page }) => {
-    for (const { origin } of cluster.nodes) assert.equal((await page.goto(`${origin}/readyz`))?.status(), 200)
-    assert.equal((await page.request.get(`${cluster.nodes[0]!.origin}/v1/cluster`)).status(), 401)
-  },
-)
+// Last, because it adds a node.
+import './node-changes.ts'

@@ -1,0 +1,77 @@
+/** What holds for every page. */
+import assert from 'node:assert/strict'
+import type { Page } from 'playwright-core'
+import { until } from '../support/wait.ts'
+import { browserTest } from './browser-test.ts'
+
+/** The title of each page, and a text that it shows when its data has arrived. */
+const pages = { Overview: 'db3', Ring: 'db3', Keys: 'pages:', Members: 'db3', Buckets: 'default', Users: 'admin' }
+
+async function untilShown(page: Page, title: string, text: string): Promise<void> {
+  const main = page.getByRole('main')
+  await main.getByRole('heading', { name: title, level: 1 }).waitFor()
+  await main.getByText(text).filter({ visible: true }).first().waitFor()
+}
+
+browserTest('Console: the keyboard opens every page, and all of them load under 80 KB (slow)', async (fixture) => {
+  const { node, page, open } = fixture
+  await node.json('PUT', '/v1/kv/default/pages:one', 'one')
+  const sizes: Promise<number>[] = []
+  page.on('requestfinished', (request) => {
+    if (request.resourceType() !== 'fetch') sizes.push(request.sizes().then((sent) => sent.responseBodySize))
+  })
+  await open('/')
+  assert.deepEqual(await page.getByRole('navigation').getByRole('link').allInnerTexts(), Object.keys(pages))
+  for (const [title, text] of Object.entries(pages)) {
+    const focused = page.getByRole('navigation').locator(':focus', { hasText: title })
+    for (let presses = 0; presses < 20 && (await focused.count()) === 0; presses++)
+      await page.keyboard.press('Shift+Tab')
+    await page.keyboard.press('Enter')
+    if (title === 'Keys')
+      await page
+        .getByLabel('Prefix')
+        .fill('pages:')
+        .then(() => page.keyboard.press('Enter'))
+    await untilShown(page, title, text)
+    assert.equal(await page.title(), `${title} · Sunwise`)
+    assert.deepEqual(await page.getByRole('alert').allInnerTexts(), [], title)
+    const controls = await page.getByRole('main').ariaSnapshot()
+    assert.doesNotMatch(controls, /^ *- (button|link|textbox|searchbox|combobox|checkbox)(:| \[|$)/m, 'All have a name')
+    await page.getByRole('main').focus()
+  }
+  const bytes = (await Promise.all(sizes)).reduce((sum, size) => sum + size, 0)
+  assert.ok(bytes > 10_000 && bytes < 80_000, `${bytes} bytes`)
+})
+
+browserTest('Console: every page has an address, and fits a phone (slow)', async ({ node, page, open }) => {
+  await node.json('PUT', `/v1/kv/default/pages:${'long'.repeat(50)}`, 'long'.repeat(500))
+  await page.setViewportSize({ width: 360, height: 700 })
+  await open('/')
+  const views = Object.entries(pages).map(([title, text]) => [`${title.toLowerCase()}?prefix=pages:`, title, text])
+  views.push([`keys?key=pages:${'long'.repeat(50)}`, 'Keys', 'Replicas'])
+  for (const [address, title, text] of views) {
+    await page.goto(`${node.origin}/#/${address}`)
+    await untilShown(page, title!, text!)
+    assert.equal(await page.evaluate('document.documentElement.scrollWidth'), 360, `${address} scrolls sideways`)
+    for (const link of await page.getByRole('navigation').getByRole('link').all()) {
+      const { x, y, width, height } = (await link.boundingBox())!
+      assert.ok(x >= 0 && x + width <= 361 && y >= 0 && y + height <= 701, 'The navigation is on the screen')
+    }
+  }
+})
+
+browserTest('Console: the theme follows the system until the user chooses one (slow)', async ({ page, open }) => {
+  const untilBackground = (theme: 'light' | 'dark') =>
+    until(`the page is ${theme}`, async () => {
+      const color = await page.evaluate<string>('getComputedStyle(document.body).backgroundColor')
+      return Number(/\d+/.exec(color)![0]) > 128 === (theme === 'light')
+    })
+  await open('/')
+  await untilBackground('light')
+  await page.emulateMedia({ colorScheme: 'dark' })
+  await untilBackground('dark')
+  await page.getByRole('button', { name: 'Light theme' }).click()
+  await page.reload()
+  await page.getByRole('button', { name: 'Dark theme' }).waitFor()
+  await untilBackground('light')
+})
