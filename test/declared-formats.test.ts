@@ -151,7 +151,7 @@ format(
     { type: 'claim', nonce, clusterId },
     { type: 'vote', nonce, isGranted: true, placement: undefined },
     { type: 'vote', nonce, isGranted: false, placement: undefined },
-    { type: 'vote', nonce, isGranted: true, placement: { weight: 1.5, zone: 'east' } },
+    { type: 'vote', nonce, isGranted: true, placement: { name: 'db2', weight: 1.5, zone: 'east' } },
   ],
   [
     { type: 'request', nonce: nonce.subarray(1) },

@@ -34,8 +34,8 @@ const nonceBytes = 16
 const identityShape = v.object({ clusterId: hexId, clusterKey: binary(clusterKeyBytes, clusterKeyBytes) })
 export type ClusterIdentity = Infer<typeof identityShape>
 
-/** The weight and zone of a founding member. */
-const placementShape = v.pick(stagedMemberShape, ['weight', 'zone'])
+/** The name, weight and zone of a founding member. */
+const placementShape = v.pick(stagedMemberShape, ['name', 'weight', 'zone'])
 export type FounderPlacement = Infer<typeof placementShape>
 
 /**
@@ -65,7 +65,7 @@ export type AdmissionMessage = Infer<typeof messageShape>
 type ClaimMessage = Extract<AdmissionMessage, { readonly type: 'claim' }>
 type VoteMessage = Extract<AdmissionMessage, { readonly type: 'vote' }>
 
-export const admissionCodec = new Codec(3, messageShape)
+export const admissionCodec = new Codec(4, messageShape)
 
 const requestIntervalMs = 500
 /** Used while a cluster is being founded. */

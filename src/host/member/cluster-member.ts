@@ -474,11 +474,11 @@ export class ClusterMember {
   }
 
   #requestAdmission(admitted: ConstructorParameters<typeof Admission>[0]['admitted']): Admission {
-    const { host, zone, weight = 1, isStaged = false } = this.#options
+    const { host, name, zone, weight = 1, isStaged = false } = this.#options
     return new Admission({
       clusterId: host.identity.clusterId,
       // A staged node waits until an operator admits it.
-      placement: isStaged ? undefined : { weight, zone },
+      placement: isStaged ? undefined : { weight, zone, ...(name === undefined ? {} : { name }) },
       seeds: this.#seeds,
       random: new HostRandom(),
       send: (address, bytes) => this.#peers?.send(address, admissionMessage(bytes), 'bulk'),
