@@ -71,7 +71,7 @@ test('`sunwise get` loads neither a server nor other commands', async () => {
   assert.ok(urls.some((url) => url.endsWith('/src/client/http-client.ts')))
   assert.deepEqual(packagesIn(urls, 'valibot'), [])
   assert.deepEqual(packagesIn(urls, '@peculiar'), [])
-  const others = /\/src\/(host\/(node-host|server)|cli\/(start|doctor|export)-command)\.ts$/
+  const others = /\/src\/(host\/(node-host|server)|cli\/\w+\/(start|doctor|export)-command)\.ts$/
   assert.deepEqual(
     urls.filter((url) => isOfServer(url) || others.test(url)),
     [],
@@ -82,8 +82,8 @@ test('Only `sunwise cert` imports the library that creates certificates', () => 
   const importersOf = (pattern: RegExp): string[] =>
     globSync('src/**/*.ts', { cwd: root }).filter((file) => pattern.test(readFileSync(join(root, file), 'utf8')))
   assert.deepEqual(importersOf(/^(?!import type).*'(@peculiar\/.*|reflect-metadata)'$/m), [
-    'src/cli/certificate-authority.ts',
+    'src/cli/node/certificate-authority.ts',
   ])
-  assert.deepEqual(importersOf(/\/certificate-authority\.ts'/), ['src/cli/cert-command.ts'])
+  assert.deepEqual(importersOf(/\/certificate-authority\.ts'/), ['src/cli/node/cert-command.ts'])
   assert.deepEqual(importersOf(/from '.*\/cert-command\.ts'/), [])
 })

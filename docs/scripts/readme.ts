@@ -27,7 +27,7 @@ import {
 } from '../../native-free-bench/report/tables.ts'
 import { type ErrorCode, ErrorTable } from '../../src/base/errors.ts'
 import { EventTable } from '../../src/base/events.ts'
-import { freePort } from '../../src/cli/dev-ports.ts'
+import { freePort } from '../../src/cli/node/dev-ports.ts'
 import { runCommandLine } from '../../src/cli/program.ts'
 import { formatBytes } from '../../src/cli/quantity.ts'
 import { CONFIG_VARIABLE, type SettingName, SettingTable } from '../../src/cli/settings.ts'

@@ -1,8 +1,8 @@
 /** Connects the command line to the real process. */
 import { isatty } from 'node:tty'
-import type { DeepCheck } from './doctor-command.ts'
+import type { DeepCheck } from './node/doctor-command.ts'
+import type { StartServer } from './node/start-command.ts'
 import { runCommandLine } from './program.ts'
-import type { StartServer } from './start-command.ts'
 import type { Terminal } from './terminal.ts'
 
 /**
@@ -54,7 +54,7 @@ const startServer: StartServer = async (options) => {
   return start(options)
 }
 const deepCheck: DeepCheck = async (directory) => {
-  const { deepCheck: check } = await import('./deep-check.ts')
+  const { deepCheck: check } = await import('./node/deep-check.ts')
   return check(directory)
 }
 

@@ -8,11 +8,11 @@ import { SunwiseError } from '../base/errors.ts'
 import { backupsKeptDefault, certificateDaysDefault } from '../config.ts'
 import { version } from '../host/version.ts'
 import type { CommandContext } from './command-context.ts'
-import { devNodesMax } from './dev-ports.ts'
-import type { DeepCheck } from './doctor-command.ts'
 import { type ExitCode, exitCodeOf, reportFailure } from './failure.ts'
+import { devNodesMax } from './node/dev-ports.ts'
+import type { DeepCheck } from './node/doctor-command.ts'
+import type { StartServer } from './node/start-command.ts'
 import { CONFIG_VARIABLE, type OutputFormat, resolveSettings, type SettingName, SettingTable } from './settings.ts'
-import type { StartServer } from './start-command.ts'
 import { note, type Terminal } from './terminal.ts'
 
 /** Dependencies of the command line on lower layers. */
@@ -75,10 +75,10 @@ const commandsOf =
   }
 
 const ofBackups = commandsOf(() => import('./backup/backup-commands.ts'))
-const ofBuckets = commandsOf(() => import('./bucket-commands.ts'))
-const ofChanges = commandsOf(() => import('./cluster-changes.ts'))
-const ofClusters = commandsOf(() => import('./cluster-commands.ts'))
-const ofData = commandsOf(() => import('./data-commands.ts'))
+const ofBuckets = commandsOf(() => import('./data/bucket-commands.ts'))
+const ofChanges = commandsOf(() => import('./cluster/cluster-changes.ts'))
+const ofClusters = commandsOf(() => import('./cluster/cluster-commands.ts'))
+const ofData = commandsOf(() => import('./data/data-commands.ts'))
 const ofUsers = commandsOf(() => import('./users/user-commands.ts'))
 
 function addSettings(command: Command, names: readonly SettingName[]): void {
@@ -197,7 +197,7 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     command.option('--key64', 'the keys are in base64url, for keys that are not text')
 
   add('start', 'run a server', serverSettings, {}, async (context) => {
-    const { startCommand } = await import('./start-command.ts')
+    const { startCommand } = await import('./node/start-command.ts')
     return startCommand(context, machinery.startServer)
   })
   add(
@@ -206,8 +206,8 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     serverSettings,
     devDirectory,
     async (context) => {
-      const { devClusterCommand, devNodesOf } = await import('./dev-cluster.ts')
-      const { devCommand } = await import('./start-command.ts')
+      const { devClusterCommand, devNodesOf } = await import('./node/dev-cluster.ts')
+      const { devCommand } = await import('./node/start-command.ts')
       const nodes = devNodesOf(context)
       return nodes === 1 ? devCommand(context, machinery.startServer) : devClusterCommand(context, nodes)
     },
@@ -217,7 +217,7 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     'say whether all is well, and show each node and all work in progress',
     connectionSettings,
     {},
-    commandsOf(() => import('./status-command.ts'))('statusCommand'),
+    commandsOf(() => import('./cluster/status-command.ts'))('statusCommand'),
   )
     .alias('info')
     .option('--wait <duration>', 'wait at most this long until all is well and no work is left')
@@ -261,7 +261,7 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     'write records from a file with NDJSON or a JSON array. Use - for standard input',
     clientSettings,
     {},
-    commandsOf(() => import('./import-command.ts'))('importCommand'),
+    commandsOf(() => import('./data/import-command.ts'))('importCommand'),
   )
     .option('--key-field <name>', 'field that contains the key. The whole record is stored as the value')
     .option('--skip <count>', 'records to skip at the beginning')
@@ -271,7 +271,7 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     'write all records of a bucket to a file, as NDJSON. Use - for standard output',
     clientSettings,
     {},
-    commandsOf(() => import('./export-command.ts'))('exportCommand'),
+    commandsOf(() => import('./data/export-command.ts'))('exportCommand'),
   ).option('--prefix <prefix>', 'only keys with this prefix')
   add(
     'doctor',
@@ -279,7 +279,7 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     serverSettings,
     devDirectory,
     async (context) => {
-      const { doctorCommand } = await import('./doctor-command.ts')
+      const { doctorCommand } = await import('./node/doctor-command.ts')
       return doctorCommand(context, machinery.deepCheck)
     },
   )
@@ -288,7 +288,7 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     'create a TLS certificate for each host, and an authority if there is none. A host is its comma-separated names and IP addresses',
     [],
     {},
-    commandsOf(() => import('./cert-command.ts'))('certCommand'),
+    commandsOf(() => import('./node/cert-command.ts'))('certCommand'),
   )
     .option('--dir <directory>', 'directory of the authority and the certificates (default: certs)')
     .option('--days <count>', `days until the certificates expire (default: ${certificateDaysDefault})`)
@@ -463,7 +463,7 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     'compare all replicas, repair differences, and wait until that is done',
     connectionSettings,
     {},
-    commandsOf(() => import('./repair-command.ts'))('repairCommand'),
+    commandsOf(() => import('./cluster/repair-command.ts'))('repairCommand'),
   ).option('--no-wait', 'return at once')
   add('version', 'print versions', [], {}, commandsOf(() => import('./version-command.ts'))('versionCommand'))
   return program

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { createAuthority, issueCertificate } from '../../src/cli/certificate-authority.ts'
+import { createAuthority, issueCertificate } from '../../src/cli/node/certificate-authority.ts'
 import { type Client, type ConnectOptions, connect } from '../../src/client/connect.ts'
 import { rejectsWith } from '../support/errors.ts'
 import { runProcess } from '../support/test-process.ts'

@@ -4,7 +4,7 @@
  */
 import { createServer, type Server, type Socket } from 'node:net'
 import { createServer as createTlsServer } from 'node:tls'
-import type { PemPair } from '../../src/cli/certificate-authority.ts'
+import type { PemPair } from '../../src/cli/node/certificate-authority.ts'
 import { listen } from '../support/listen.ts'
 
 export type ScriptedRequest = {

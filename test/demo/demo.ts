@@ -8,7 +8,7 @@
  */
 import { parseArgs } from 'node:util'
 import type { Page } from '../../src/api/transport.ts'
-import { Importer } from '../../src/cli/importer.ts'
+import { Importer } from '../../src/cli/data/importer.ts'
 import { ProgressBar } from '../../src/cli/progress.ts'
 import { formatCount, formatDuration } from '../../src/cli/quantity.ts'
 import type { Terminal } from '../../src/cli/terminal.ts'

@@ -6,8 +6,8 @@ import assert from 'node:assert/strict'
 import { isUtf8 } from 'node:buffer'
 import { SunwiseError } from '../../src/base/errors.ts'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
-import { ImportReader } from '../../src/cli/import-reader.ts'
-import { parseImportRecord } from '../../src/cli/import-record.ts'
+import { ImportReader } from '../../src/cli/data/import-reader.ts'
+import { parseImportRecord } from '../../src/cli/data/import-record.ts'
 import {
   entryIn,
   errorOfResponse,

@@ -5,7 +5,7 @@
  * that asks, even to the same one. These ports lie below the range from which the system chooses.
  */
 import { randomInt } from 'node:crypto'
-import { freePort } from '../../src/cli/dev-ports.ts'
+import { freePort } from '../../src/cli/node/dev-ports.ts'
 
 const lowest = 12_000
 const count = 20_000

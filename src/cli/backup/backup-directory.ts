@@ -24,7 +24,7 @@ import { otherFormat } from '../../base/other-format.ts'
 import { flag, hex64, type Infer, oneOf, problemOf, textWhere, uint } from '../../base/shape.ts'
 import { bucketNameRule, isBucketName, isUserName, roles, userNameRule } from '../../cluster/names.ts'
 import { existingParent, makeDirectories } from '../../host/os/make-directory.ts'
-import { openFileSink, syncDirectory } from '../exporter.ts'
+import { openFileSink, syncDirectory } from '../data/exporter.ts'
 
 const formatVersion = 1
 const manifestName = 'manifest.json'

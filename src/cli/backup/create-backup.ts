@@ -6,8 +6,8 @@ import { SunwiseError } from '../../base/errors.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import { Limits } from '../../config.ts'
 import type { CommandContext } from '../command-context.ts'
+import { ExportCounts, exportRecords, openFileSink } from '../data/exporter.ts'
 import { rowsOf } from '../document.ts'
-import { ExportCounts, exportRecords, openFileSink } from '../exporter.ts'
 import { ProgressBar, type ProgressState } from '../progress.ts'
 import {
   type BackedUpBucket,

@@ -1,6 +1,6 @@
 /**
  * Finds the elements of JSON text while it arrives in chunks, and checks their limits. It does not
- * parse them. Request bodies (json-elements.ts) and imports (cli/import-reader.ts) use it.
+ * parse them. Request bodies (json-elements.ts) and imports (cli/data/import-reader.ts) use it.
  *
  *     [ {...} , {...} ]          array
  *     {...} \n {...} \n          lines; blank lines are skipped

@@ -1,0 +1,208 @@
+/**
+ * `cluster init|add|leave|stay|replace|remove|adjust|plan|commit|clear|recover`: changes the members
+ * of a cluster. Each change is previewed first. If it has risks, it needs a confirmation, typed or
+ * given by `--yes`. With `--staged`, a change is only added to the plan, for `commit`.
+ *
+ * A node is given by its name, its id, a prefix of its id, or its address.
+ */
+import { SunwiseError } from '../../base/errors.ts'
+import type { HttpClient } from '../../client/http-client.ts'
+import { type CommandContext, clientOf, hasSeveralNodes } from '../command-context.ts'
+import { blockedText, type Row, rowsOf, show } from '../document.ts'
+import { formatBytes, formatCount, formatDuration } from '../quantity.ts'
+import { note, readLine, styled } from '../terminal.ts'
+import { textTable } from '../text-table.ts'
+import { NodeNames } from './node-names.ts'
+
+/** Returns the node that a word names. See `NodeNames.idOf`. */
+async function nodeOf(
+  client: HttpClient,
+  ...wanted: Parameters<NodeNames['idOf']>
+): Promise<{ readonly nodeId: string; readonly name: string }> {
+  const names = await NodeNames.of(client)
+  const nodeId = names.idOf(...wanted)
+  return { nodeId, name: names.nameOf(nodeId) }
+}
+
+/**
+ * Shows the risks of a change and asks for a confirmation. @throws SunwiseError `BAD_CONFIG`
+ * without one
+ */
+async function confirm(context: CommandContext, plan: Row): Promise<void> {
+  const { terminal, output, options } = context
+  const risks = plan['isPossible'] === true ? rowsOf(plan, 'risks') : []
+  if (risks.length === 0) return
+  if (output === 'text') {
+    const label = styled(terminal, terminal.stderr, 'yellow', 'risk:')
+    for (const { why } of risks) note(terminal, `${label} ${why}`)
+  }
+  if (options['yes'] === true) return
+  if ((await readLine(terminal, 'Type yes to continue: ')) === 'yes') return
+  throw new SunwiseError('BAD_CONFIG', 'Nothing was changed: pass --yes to accept these risks', { extra: { risks } })
+}
+
+type Change = Parameters<HttpClient['changeCluster']>[0]
+
+/** Makes or stages a change and prints the result. */
+async function change(
+  context: CommandContext,
+  client: HttpClient,
+  name: Change,
+  body: Row,
+  done: string,
+): Promise<void> {
+  const isStaged = context.options['staged'] === true
+  if (!isStaged) await confirm(context, (await client.changeCluster(name, { ...body, mode: 'preview' })) as Row)
+  const changed = (await client.changeCluster(name, { ...body, mode: isStaged ? 'stage' : 'now' })) as Row
+  const next = isStaged ? 'planned; review it with "cluster plan"' : 'see "sunwise status" for progress'
+  await show(
+    context,
+    changed,
+    () => `${done}, committed in epoch ${changed['epoch']}; ${next}\n${blockedText(changed)}`,
+  )
+}
+
+/** Founds a cluster at one node. */
+export async function clusterInitCommand(context: CommandContext): Promise<void> {
+  if (hasSeveralNodes(context))
+    throw new SunwiseError('BAD_CONFIG', 'Cannot tell which node should found the cluster: give one --endpoint')
+  await using client = clientOf(context)
+  const founded = (await client.changeCluster('init')) as Row
+  const next = 'the other nodes join it now: see sunwise status'
+  await show(context, founded, () => `founded cluster ${founded['clusterId']}; ${next}\n`)
+}
+
+/** Gives barred voters their votes back. */
+export async function clusterRecoverCommand(context: CommandContext): Promise<void> {
+  await using client = clientOf(context)
+  const changed = (await client.changeCluster('recover')) as Row
+  const next = 'see "sunwise status" for nodes that still wait for a member'
+  await show(context, changed, () => `the barred voters vote again from epoch ${changed['epoch']} on; ${next}\n`)
+}
+
+/** Adds a waiting node, or the node at the endpoint. */
+export async function clusterAddCommand(context: CommandContext, node: string | undefined): Promise<void> {
+  if (node === undefined && hasSeveralNodes(context)) {
+    throw new SunwiseError('BAD_CONFIG', 'Cannot tell which node should join: name it, or give only its --endpoint')
+  }
+  await using client = clientOf(context)
+  if (node === undefined) return await change(context, client, 'join', {}, 'the node joins')
+  const { nodeId, name } = await nodeOf(client, node, 'waiting')
+  await change(context, client, 'join', { nodeId }, `${name} joins`)
+}
+
+/** Lets a node hand over its data and leave. */
+export async function clusterLeaveCommand(context: CommandContext, node: string): Promise<void> {
+  await using client = clientOf(context)
+  const { nodeId, name } = await nodeOf(client, node, 'normal')
+  await change(context, client, 'leave', { nodeId }, `${name} leaves`)
+}
+
+/** Cancels the removal or replacement of a node. */
+export async function clusterStayCommand(context: CommandContext, node: string): Promise<void> {
+  await using client = clientOf(context)
+  const { nodeId, name } = await nodeOf(client, node, 'leaving')
+  await change(context, client, 'stay', { nodeId }, `${name} stays`)
+}
+
+/** Replaces a node with a waiting one. */
+export async function clusterReplaceCommand(context: CommandContext, node: string, by: string): Promise<void> {
+  await using client = clientOf(context)
+  const [leaver, joiner] = [await nodeOf(client, node, 'normal'), await nodeOf(client, by, 'waiting')]
+  await change(
+    context,
+    client,
+    'replace',
+    { nodeId: leaver.nodeId, by: joiner.nodeId },
+    `${joiner.name} replaces ${leaver.name}`,
+  )
+}
+
+/** Removes a node that is down and will not come back. */
+export async function clusterRemoveCommand(context: CommandContext, node: string): Promise<void> {
+  await using client = clientOf(context)
+  // If two nodes share the name, guessing could lose the wrong one's data.
+  const { nodeId, name } = await nodeOf(client, node)
+  const force = context.options['force'] === true
+  await change(context, client, 'remove', { nodeId, force }, `${name} will be removed`)
+}
+
+/** Changes the weight or the zone of a node. */
+export async function clusterAdjustCommand(context: CommandContext, node: string): Promise<void> {
+  await using client = clientOf(context)
+  const { weight, zone } = context.options
+  if (weight === undefined && zone === undefined)
+    throw new SunwiseError('BAD_CONFIG', 'Nothing to change: give --weight or --zone')
+  const { nodeId, name } = await nodeOf(client, node, 'normal')
+  const body = {
+    nodeId,
+    ...(weight === undefined ? {} : { weight: context.settings.weight }),
+    ...(zone === undefined ? {} : { zone: context.settings.zone }),
+  }
+  await change(context, client, 'adjust', body, `${name} is adjusted`)
+}
+
+function changeText({ type, nodeId, leaver, joiner, address, weight, zone }: Row, { nameOf }: NodeNames): string {
+  const zoneText = zone === '' || zone === undefined ? '' : ` in zone ${zone}`
+  switch (type) {
+    case 'join':
+      return `${nameOf(nodeId)} joins (${address}, weight ${weight}${zoneText})`
+    case 'replace': {
+      const next = joiner as Row
+      return `${nameOf(next['nodeId'])} (${next['address']}) replaces ${nameOf(leaver)}`
+    }
+    case 'adjust':
+      return `${nameOf(nodeId)} gets weight ${weight}${zoneText}`
+    default:
+      return `${nameOf(nodeId)} leaves`
+  }
+}
+
+function planText(plan: Row, names: NodeNames): string {
+  const changes = rowsOf(plan, 'changes')
+  if (changes.length === 0) return 'nothing is planned\n'
+  const head = `${changes.map((each) => `${changeText(each, names)}\n`).join('')}`
+  if (plan['isPossible'] !== true) return `${head}\ncannot be committed now: ${plan['why']}\n`
+  const nodes = rowsOf(plan, 'nodes').map(({ nodeId, before, after, receives, bytes }) => [
+    names.nameOf(nodeId),
+    String(before),
+    String(after),
+    String(receives),
+    typeof bytes === 'number' ? formatBytes(bytes) : '?',
+  ])
+  const { replicasToMove, bytesToMove, etaMs } = plan
+  const bytes = typeof bytesToMove === 'number' ? `, about ${formatBytes(bytesToMove)}` : ''
+  const time = typeof etaMs === 'number' ? ` in about ${formatDuration(etaMs)}` : ''
+  const risks = rowsOf(plan, 'risks').map(({ why }) => `risk: ${why}\n`)
+  const verdict = risks.length === 0 ? 'no risks found\n' : risks.join('')
+  const table = textTable(['node', 'partitions', 'then', 'to receive', 'bytes'], nodes)
+  const moves = `${formatCount(Number(replicasToMove))} partition replicas move${bytes}${time}`
+  return `${head}\n${table}\n${moves}\n${verdict}`
+}
+
+/** Shows the effects of the planned changes. */
+export async function clusterPlanCommand(context: CommandContext): Promise<void> {
+  await using client = clientOf(context)
+  const plan = (await client.cluster('plan')) as Row
+  const names = await NodeNames.of(client)
+  await show(context, plan, () => planText(plan, names))
+}
+
+/** Makes the planned changes, unless the plan has changed since it was shown. */
+export async function clusterCommitCommand(context: CommandContext): Promise<void> {
+  await using client = clientOf(context)
+  const plan = (await client.cluster('plan')) as Row
+  if (context.output === 'text') note(context.terminal, planText(plan, await NodeNames.of(client)).trimEnd())
+  await confirm(context, plan)
+  const changed = (await client.changeCluster('commit', { plan: plan['plan'] })) as Row
+  const text = `committed in epoch ${changed['epoch']}; see "sunwise status" for progress\n`
+  await show(context, changed, () => `${text}${blockedText(changed)}`)
+}
+
+/** Drops all planned changes, or those of one node. */
+export async function clusterClearCommand(context: CommandContext, node: string | undefined): Promise<void> {
+  await using client = clientOf(context)
+  const body = node === undefined ? {} : { nodeId: (await nodeOf(client, node, 'waiting')).nodeId }
+  const changed = (await client.changeCluster('clear', body)) as Row
+  await show(context, changed, () => `dropped from the plan in epoch ${changed['epoch']}\n${blockedText(changed)}`)
+}

@@ -1,0 +1,85 @@
+/** `cluster members|ring|explain`: shows a cluster as tables, or as the server's JSON. */
+import { type CommandContext, clientOf } from '../command-context.ts'
+import { type Row, rowsOf, show } from '../document.ts'
+import { textTable } from '../text-table.ts'
+import { NodeNames } from './node-names.ts'
+
+/** Maximum partition ranges per row of `cluster ring`. */
+const rangesShown = 8
+
+function membersTable(members: readonly Row[]): string {
+  const rows = members.map(({ name, nodeId, address, zone, weight, state, isAlive, isVoter, partitions, protocol }) => [
+    name === undefined ? '-' : String(name),
+    String(nodeId),
+    String(address),
+    zone === '' ? '-' : String(zone),
+    String(weight),
+    String(state),
+    isAlive === true ? 'up' : 'down',
+    isVoter === true ? 'yes' : 'no',
+    String(partitions),
+    protocol === undefined ? '-' : String(protocol),
+  ])
+  return textTable(['name', 'id', 'address', 'zone', 'weight', 'state', 'is', 'votes', 'partitions', 'protocol'], rows)
+}
+
+/** Shows the members. */
+export async function clusterMembersCommand(context: CommandContext): Promise<void> {
+  await using client = clientOf(context)
+  const document = await client.cluster('cluster')
+  await show(context, document, () => membersTable(rowsOf(document, 'members')))
+}
+
+/**
+ * Shows how many and which partitions each set of replicas has. Partitions with the same replicas
+ * share a row, which keeps the table short.
+ */
+export async function clusterRingCommand(context: CommandContext): Promise<void> {
+  await using client = clientOf(context)
+  const document = await client.cluster('ring')
+  const { nameOf } = await NodeNames.of(client)
+  await show(context, document, () => {
+    const listOf = (nodes: unknown): string => (Array.isArray(nodes) ? nodes.map(nameOf).join(' ') : '-')
+    const cellsOf = ({ replicas, planned }: Row): string[] => [listOf(replicas), listOf(planned)]
+    const groups = Map.groupBy(rowsOf(document, 'partitions'), (row) => cellsOf(row).join())
+    const rows = [...groups.values()]
+      .sort((a, b) => b.length - a.length)
+      .map((group) => [
+        String(group.length),
+        ...cellsOf(group[0]!),
+        rangesText(group.map(({ partition }) => Number(partition))),
+      ])
+    return textTable(['partitions', 'replicas', 'moving to', 'which'], rows)
+  })
+}
+
+/** Formats ascending numbers as `0-3, 7, 9`. Cuts long lists, which the JSON output has in full. */
+function rangesText(numbers: readonly number[]): string {
+  const ranges: [first: number, last: number][] = []
+  for (const number of numbers) {
+    const range = ranges.at(-1)
+    if (range !== undefined && range[1] === number - 1) range[1] = number
+    else ranges.push([number, number])
+  }
+  const shown = ranges.slice(0, rangesShown).map(([first, last]) => (first === last ? `${first}` : `${first}-${last}`))
+  return `${shown.join(', ')}${ranges.length > rangesShown ? ', ...' : ''}`
+}
+
+/** Shows the replicas of a key and what each of them has. */
+export async function clusterExplainCommand(context: CommandContext, key: string): Promise<void> {
+  await using client = clientOf(context)
+  const document = (await client.explain(key)) as Row
+  const { nameOf } = await NodeNames.of(client)
+  await show(context, document, () => {
+    const needs = (group: unknown): string => `${(group as Row)['needed']} of ${rowsOf(group, 'replicas').length}`
+    const reads = needs(document['read'])
+    const writes = rowsOf(document, 'write').map(needs).join(' and ')
+    const rows = rowsOf(document, 'versions').map(({ nodeId, error, values, etag }) => [
+      nameOf(nodeId),
+      String(error ?? values ?? 0),
+      String(etag ?? '-'),
+    ])
+    const head = `partition ${document['partition']}  reads need ${reads} replicas  writes need ${writes}\n`
+    return `${head}${textTable(['node', 'values', 'etag'], rows)}`
+  })
+}

@@ -1,0 +1,117 @@
+/** `status`: says whether all is well, and shows each node, each problem and all work in progress. */
+import { setTimeout as delay } from 'node:timers/promises'
+import { SunwiseError } from '../../base/errors.ts'
+import type { HttpClient } from '../../client/http-client.ts'
+import type { ClusterStatus, Health, NodeStatus, Task } from '../../cluster/status.ts'
+import { type CommandContext, clientOf, durationOption } from '../command-context.ts'
+import { readStatus, show } from '../document.ts'
+import { type ExitCode, reportFailure } from '../failure.ts'
+import { formatBytes, formatCount, formatDuration } from '../quantity.ts'
+import { escapeCommands, print, styled, type Terminal } from '../terminal.ts'
+import { textTable } from '../text-table.ts'
+
+const pollMs = { wait: 250, watch: 1000 }
+const unwell: ExitCode = 7
+const clearScreen = '\x1b[H\x1b[2J'
+const colors = { ok: 'green', busy: 'green', warning: 'yellow', critical: 'red' } as const satisfies Record<
+  Health,
+  string
+>
+
+export async function statusCommand(context: CommandContext): Promise<ExitCode> {
+  const waitMs = durationOption(context, 'wait', '--wait')
+  const watches = context.options['watch'] === true
+  if (watches && waitMs !== undefined)
+    throw new SunwiseError('BAD_CONFIG', '--watch never ends and --wait does: give only one of them')
+  await using client = clientOf(context)
+  if (watches) return await watch(context, client)
+  const status = waitMs === undefined ? await readStatus(client) : await waitForRest(client, waitMs)
+  await show(context, status, () => statusText(context.terminal, status))
+  return status.health === 'ok' || (status.health === 'busy' && waitMs === undefined) ? 0 : unwell
+}
+
+/** Returns a failure that may pass, such as that of a node that restarts, instead of rejecting. */
+function tryStatus(client: HttpClient): Promise<ClusterStatus | SunwiseError> {
+  return readStatus(client).catch((error: unknown) => {
+    if (error instanceof SunwiseError && error.retryable) return error
+    throw error
+  })
+}
+
+/** Returns the first status without problems and work, or else the one at the end of the time. */
+async function waitForRest(client: HttpClient, limitMs: number): Promise<ClusterStatus> {
+  const endMs = performance.now() + limitMs
+  for (;;) {
+    const status = await tryStatus(client)
+    const isLate = performance.now() >= endMs
+    if (status instanceof SunwiseError) {
+      if (isLate) throw status
+    } else if (isLate || status.health === 'ok') return status
+    await delay(pollMs.wait)
+  }
+}
+
+/** Redraws a terminal. Other readers get a new status whenever its sentence or its work changes. */
+async function watch(context: CommandContext, client: HttpClient): Promise<ExitCode> {
+  const { terminal, output } = context
+  const redraws = output === 'text' && terminal.stdout.isTTY === true && terminal.environment['TERM'] !== 'dumb'
+  const stopped = new AbortController()
+  const { signal } = stopped
+  const release = terminal.onSignal(() => {
+    stopped.abort()
+    client.close()
+  })
+  try {
+    for (let shown = ''; !signal.aborted; await delay(pollMs.watch, undefined, { signal })) {
+      const status = await tryStatus(client)
+      const gist = status instanceof SunwiseError ? status.code : status.summary + status.tasks.map(taskText).join('')
+      if (signal.aborted || (!redraws && gist === shown)) continue
+      if (redraws) await print(terminal.stdout, clearScreen)
+      if (status instanceof SunwiseError) reportFailure(terminal, status, output)
+      else await show(context, status, () => `${statusText(terminal, status)}${redraws ? '' : '\n'}`)
+      shown = gist
+    }
+  } catch (error) {
+    if (!signal.aborted) throw error
+  } finally {
+    release()
+  }
+  return 0
+}
+
+function statusText(terminal: Terminal, { atMs, health, summary, nodes, problems, tasks }: ClusterStatus): string {
+  const ago = (sinceMs: number): string => formatDuration(Math.max(0, atMs - sinceMs))
+  const heads = ['name', 'state', 'for', 'version', 'zone', 'keys', 'disk', 'disk free', 'memory']
+  const sections = [
+    textTable(
+      heads,
+      nodes.map((node) => [node.name, stateOf(node), ago(node.sinceMs), ...factsOf(node)]),
+    ),
+    // The first sentence says all about a single problem.
+    (problems.length > 1 ? problems : [])
+      .map(({ severity, message, sinceMs, advice }) => `${severity} for ${ago(sinceMs)}: ${message}\n  ${advice}\n`)
+      .join(''),
+    tasks.map(taskText).join(''),
+  ]
+  const sentence = styled(terminal, terminal.stdout, colors[health], escapeCommands(summary))
+  return `${sentence}\n\n${escapeCommands(sections.filter((text) => text !== '').join('\n'))}`
+}
+
+function stateOf({ state, liveness }: NodeStatus): string {
+  if (state === 'normal' || state === 'standalone') return liveness
+  return liveness === 'up' ? state : `${state}, down`
+}
+
+function factsOf({ version, zone, keys, diskBytes, diskFreeBytes, memoryBytes }: NodeStatus): string[] {
+  const size = (bytes: number | undefined): string => (bytes === undefined ? '-' : formatBytes(bytes))
+  const count = keys === undefined ? '-' : formatCount(keys)
+  return [version ?? '-', zone || '-', count, size(diskBytes), size(diskFreeBytes), size(memoryBytes)]
+}
+
+/** Formats the progress of a task with its time left, or with why it makes none. */
+function taskText({ about, done, total, unit, etaMs, waitsOn }: Task): string {
+  const percent = Math.floor((100 * done) / Math.max(1, total))
+  const progress = `${about}: ${percent}%, ${formatCount(done)} of ${formatCount(total)} ${unit}`
+  if (waitsOn.length > 0) return `${progress}\n${waitsOn.map((cause) => `  no progress: ${cause}\n`).join('')}`
+  return `${progress}${etaMs === undefined ? '' : `, about ${formatDuration(etaMs)} left`}\n`
+}

@@ -1,0 +1,61 @@
+/** `bucket list|create|delete`: shows and changes the buckets of a server. */
+import { formatDurationMs } from '../../base/duration.ts'
+import { SunwiseError } from '../../base/errors.ts'
+import {
+  type CommandContext,
+  clientOf,
+  durabilityOption,
+  durationOption,
+  integerFrom,
+  levelOption,
+  parsedOption,
+  textOption,
+} from '../command-context.ts'
+import { type Row, rowsOf, show } from '../document.ts'
+import { parseBytes } from '../quantity.ts'
+import { note, readLine } from '../terminal.ts'
+import { textTable } from '../text-table.ts'
+
+const text = (value: unknown): string => (value === null || value === undefined ? '-' : String(value))
+
+/** Lists the buckets with their properties. */
+export async function bucketListCommand(context: CommandContext): Promise<void> {
+  await using client = clientOf(context)
+  const document = (await client.buckets()) as Row
+  await show(context, document, () => {
+    const columns = ['name', 'n', 'r', 'w', 'sloppy', 'conflict', 'durability', 'ttl', 'valueBytesMax']
+    const rows = rowsOf(document, 'buckets').map((bucket) => columns.map((column) => text(bucket[column])))
+    return textTable(columns, rows)
+  })
+}
+
+/** Creates a bucket, or changes its properties. */
+export async function bucketCreateCommand(context: CommandContext, name: string): Promise<void> {
+  const { options, terminal } = context
+  const ttl = textOption(context, 'ttl')
+  const ttlMs = ttl === 'none' ? undefined : durationOption(context, 'ttl', '--ttl')
+  const properties = {
+    n: parsedOption(context, 'n', '--n', integerFrom(1), 'a positive integer'),
+    r: levelOption(context, 'r', '--r'),
+    w: levelOption(context, 'w', '--w'),
+    sloppy: typeof options['sloppy'] === 'boolean' ? options['sloppy'] : undefined,
+    conflict: textOption(context, 'conflict'),
+    durability: durabilityOption(context),
+    ttl: ttlMs === undefined ? ttl : formatDurationMs(ttlMs),
+    valueBytesMax: parsedOption(context, 'valueMax', '--value-max', parseBytes, 'a size such as 64kb'),
+  }
+  await using client = clientOf(context)
+  const { isNew } = await client.putBucket(name, properties)
+  note(terminal, `bucket ${name} ${isNew ? 'created' : 'changed'}`)
+}
+
+/** Deletes a bucket with all its keys, after a confirmation. */
+export async function bucketDeleteCommand(context: CommandContext, name: string): Promise<void> {
+  const what = `This permanently deletes all keys of bucket "${name}"`
+  const isConfirmed =
+    context.options['yes'] === true || (await readLine(context.terminal, `${what}. Type yes to continue: `)) === 'yes'
+  if (!isConfirmed) throw new SunwiseError('BAD_REQUEST', `${what}; pass --yes to confirm`)
+  await using client = clientOf(context)
+  await client.deleteBucket(name)
+  note(context.terminal, `bucket ${name} deleted`)
+}

@@ -1,0 +1,185 @@
+/**
+ * `get`, `put`, `delete` and `list`. Each sends one request, and `list` sends one per page. `get`
+ * writes exactly the bytes of the value. It adds a newline only on a terminal. `-o json` prints
+ * `value` for text, and `value64` for other bytes.
+ */
+import { open } from 'node:fs/promises'
+import type { Readable } from 'node:stream'
+import type { PlainValue, WriteResponse } from '../../api/results.ts'
+import type { ListedEntry, ListedKey } from '../../api/store.ts'
+import { unchanged, type WriteRequest } from '../../api/transport.ts'
+import { SunwiseError } from '../../base/errors.ts'
+import { keyMember, textOfBytes, valueMember } from '../../client/key-bytes.ts'
+import { Limits } from '../../config.ts'
+import {
+  type CommandContext,
+  clientOf,
+  durabilityOption,
+  durationOption,
+  integerFrom,
+  levelOption,
+  parsedOption,
+  textOption,
+} from '../command-context.ts'
+import { decodeBase64 } from './import-record.ts'
+import { isPlainLine, jsonText, note, print } from '../terminal.ts'
+
+/**
+ * Node puts U+FFFD in arguments for bytes that are not UTF-8. The original bytes are then unknown.
+ */
+const replacement = '\ufffd'
+
+/** Returns the key in an argument: its UTF-8 bytes, or with `--key64` the decoded bytes. */
+function keyOf(context: CommandContext, argument: string): string | Uint8Array {
+  if (context.options['key64'] !== true) {
+    if (!argument.includes(replacement)) return argument
+    throw new SunwiseError('BAD_KEY', 'The key is not UTF-8 or has U+FFFD; give it in base64url with --key64')
+  }
+  const key = decodeBase64(argument)
+  if (key === undefined) throw new SunwiseError('BAD_KEY', `${jsonText(argument)} is not base64url`)
+  return key
+}
+
+const valueMembers = (stored: PlainValue): Record<string, unknown> => ({
+  ...valueMember(stored.value),
+  contentType: stored.contentType,
+  expiresAtMs: stored.expiresAtMs,
+})
+
+/** Prints the value of a key. @throws SunwiseError `NOT_FOUND` */
+export async function getCommand(context: CommandContext, argument: string): Promise<void> {
+  const key = keyOf(context, argument)
+  const wantsAll = context.options['all'] === true
+  const { terminal } = context
+  const r = levelOption(context, 'r', '--r')
+  await using client = clientOf(context)
+  const entry = await client.transport().get(key, { r, siblings: wantsAll ? undefined : 'winner' }, unchanged)
+  const [winner] = entry.values
+  if (winner === undefined) {
+    const extra = entry.context === undefined ? {} : { context: entry.context }
+    throw new SunwiseError('NOT_FOUND', `There is no key ${jsonText(argument)}`, { extra })
+  }
+  const { etag, context: causal, siblings, receipt } = entry
+  if (wantsAll) {
+    const all = { ...keyMember(key), etag, context: causal, siblings, receipt, values: entry.values.map(valueMembers) }
+    await print(terminal.stdout, `${jsonText(all, context.output === 'json' ? 0 : 2)}\n`)
+    return
+  }
+  if (siblings > 1) note(terminal, `${siblings} siblings; this is the winner, --all shows all`)
+  if (context.output === 'text') {
+    await print(terminal.stdout, winner.value)
+    // Otherwise the shell prompt would follow the value on the same line.
+    if (terminal.stdout.isTTY === true) await print(terminal.stdout, '\n')
+  } else {
+    const all = { ...keyMember(key), ...valueMembers(winner), etag, context: causal, siblings, receipt }
+    await print(terminal.stdout, `${jsonText(all)}\n`)
+  }
+}
+
+/**
+ * Reads all of `stream`. @throws SunwiseError `VALUE_TOO_LARGE` as soon as it exceeds the limit of
+ * any server
+ */
+async function readValue(stream: Readable): Promise<Uint8Array> {
+  const chunks: Buffer[] = []
+  let bytes = 0
+  for await (const chunk of stream as AsyncIterable<Buffer>) {
+    bytes += chunk.length
+    if (bytes > Limits.valueBytesMax) {
+      throw new SunwiseError('VALUE_TOO_LARGE', `The value is larger than ${Limits.valueBytesMax} bytes`)
+    }
+    chunks.push(chunk)
+  }
+  return Buffer.concat(chunks)
+}
+
+async function valueArgument(context: CommandContext, argument: string | undefined): Promise<Uint8Array> {
+  const file = textOption(context, 'file')
+  if ((argument === undefined) === (file === undefined)) {
+    throw new SunwiseError('BAD_REQUEST', 'put needs exactly one of: a value, - for standard input, or --file')
+  }
+  if (file !== undefined) {
+    await using handle = await open(file)
+    return await readValue(handle.createReadStream({ autoClose: false }))
+  }
+  if (argument === '-') return await readValue(context.terminal.stdin)
+  if (argument!.includes(replacement)) {
+    throw new SunwiseError(
+      'BAD_REQUEST',
+      'The value is not UTF-8 or has U+FFFD; give it with --file, or - for standard input',
+    )
+  }
+  return Buffer.from(argument!)
+}
+
+async function printReceipt(context: CommandContext, key: string | Uint8Array, written: WriteResponse): Promise<void> {
+  const { receipt, expiresAtMs, siblings, etag, context: causal } = written
+  if (context.output === 'text') {
+    if (siblings > 1) note(context.terminal, `the key now has ${siblings} siblings`)
+    return
+  }
+  const all = { ...keyMember(key), receipt, expiresAtMs, siblings, etag, context: causal }
+  await print(context.terminal.stdout, `${jsonText(all)}\n`)
+}
+
+/** Returns the preconditions of a write, and its options that concern replicas. */
+function writeRequestOf(context: CommandContext): WriteRequest {
+  const ifMatch = textOption(context, 'ifMatch')
+  const { ifNoneMatch, sloppy } = context.options
+  return {
+    context: textOption(context, 'context'),
+    ifMatch: ifMatch === undefined || ifMatch === '*' ? ifMatch : [ifMatch],
+    ifNoneMatch: ifNoneMatch === true ? '*' : undefined,
+    w: levelOption(context, 'w', '--w'),
+    durability: durabilityOption(context),
+    sloppy: typeof sloppy === 'boolean' ? sloppy : undefined,
+  }
+}
+
+/** Writes a value. Prints nothing on success, except with JSON output. */
+export async function putCommand(context: CommandContext, argument: string, value?: string): Promise<void> {
+  const key = keyOf(context, argument)
+  const ttlMs = durationOption(context, 'ttl', '--ttl')
+  const contentType = textOption(context, 'contentType')
+  const bytes = await valueArgument(context, value)
+  await using client = clientOf(context)
+  const request = { ...writeRequestOf(context), ttlMs, contentType }
+  await printReceipt(context, key, await client.transport().put(key, bytes, request, unchanged))
+}
+
+/** Deletes a key. Succeeds if it does not exist. */
+export async function deleteCommand(context: CommandContext, argument: string): Promise<void> {
+  const key = keyOf(context, argument)
+  await using client = clientOf(context)
+  await printReceipt(context, key, await client.transport().delete(key, writeRequestOf(context), unchanged))
+}
+
+/**
+ * Formats `bytes` for a line of a listing: as text, or quoted if a terminal would not show the text
+ * unchanged.
+ */
+function lineText(bytes: Uint8Array): string {
+  const text = textOfBytes(bytes)
+  if (text === undefined) return `base64url:${Buffer.from(bytes).toString('base64url')}`
+  return isPlainLine(text) ? text : jsonText(text)
+}
+
+/** Prints one key per line. With `--values`, the winning value follows after a tab. */
+export async function listCommand(context: CommandContext, prefix?: string): Promise<void> {
+  const limit = parsedOption(context, 'limit', '--limit', integerFrom(1), 'a positive integer')
+  const values = context.options['values'] === true
+  await using client = clientOf(context)
+  const listed: AsyncIterable<ListedKey & Partial<ListedEntry>> = client.bucket().list({
+    values,
+    ...(prefix === undefined || prefix === '' ? {} : { prefix: keyOf(context, prefix) }),
+    ...(limit === undefined ? {} : { limit }),
+  })
+  for await (const { keyBytes: key, values: stored, etag } of listed) {
+    const winner = stored?.[0]
+    let line = lineText(key)
+    if (context.output === 'json') {
+      line = jsonText({ ...keyMember(key), ...(winner && valueMembers(winner)), etag, siblings: stored?.length })
+    } else if (winner !== undefined) line += `\t${lineText(winner.value)}`
+    await print(context.terminal.stdout, `${line}\n`)
+  }
+}

@@ -1,0 +1,56 @@
+/**
+ * `export FILE|-` writes every key of a bucket as a line of NDJSON, which `import` can read. The
+ * output goes to `FILE.part`, which is renamed to `FILE` when it is complete and on stable storage.
+ * The export is not a snapshot: each page is consistent, but concurrent writes may or may not be
+ * included.
+ */
+import { ownBytesOfKey } from '../../base/to-bytes.ts'
+import { type CommandContext, clientOf, textOption } from '../command-context.ts'
+import { ExportCounts, exportRecords, openFileSink, type Sink } from './exporter.ts'
+import { ProgressBar, type ProgressState } from '../progress.ts'
+import { formatBytes, formatCount, formatDuration } from '../quantity.ts'
+import { note, print } from '../terminal.ts'
+
+async function openSink(context: CommandContext, file: string): Promise<Sink> {
+  if (file !== '-') return await openFileSink(file)
+  const nothing = async (): Promise<void> => {}
+  return { write: (bytes) => print(context.terminal.stdout, bytes), complete: nothing, abandon: nothing }
+}
+
+/** Exports all keys, or those with the prefix, and prints a summary on stderr. */
+export async function exportCommand(context: CommandContext, file: string): Promise<void> {
+  const { terminal, output } = context
+  const text = textOption(context, 'prefix')
+  const prefix = text === undefined ? undefined : ownBytesOfKey(text)
+  const started = performance.now()
+  const counts = new ExportCounts()
+  await using client = clientOf(context)
+  const sink = await openSink(context, file)
+  const progress = new ProgressBar(
+    terminal,
+    (): ProgressState => ({
+      label: 'export',
+      count: counts.records,
+      unit: 'records',
+      bytes: counts.bytes,
+      bytesTotal: undefined,
+      failures: 0,
+      elapsedMs: performance.now() - started,
+    }),
+  )
+  try {
+    const transport = client.transport()
+    await exportRecords((request) => transport.list({ ...request, prefix }), sink, counts)
+  } finally {
+    progress.stop()
+  }
+  const elapsedMs = performance.now() - started
+  const { records, bytes, withSiblings } = counts
+  if (output === 'json') {
+    const summary = JSON.stringify({ records, bytes, withSiblings, elapsedMs: Math.round(elapsedMs) })
+    if (file === '-') note(terminal, summary)
+    else await print(terminal.stdout, `${summary}\n`)
+  } else {
+    note(terminal, `${formatCount(records)} records exported; ${formatBytes(bytes)} in ${formatDuration(elapsedMs)}`)
+  }
+}

@@ -1,0 +1,227 @@
+/**
+ * Parses the records of an import and formats the lines of an export. Each is the inverse of the
+ * other.
+ *
+ *   {"key":"user:42","value":"text"}                      text, as its UTF-8 bytes
+ *   {"key64":"...","value64":"...","contentType":"..."}   bytes: keys base64url, values base64
+ *   {"key":"a","value":{"any":1}}                         other JSON, stored exactly as written
+ *   ... ,"ttl":"5m"                                       a duration with its unit
+ *   ... ,"expiresAtMs":1790000000000                      milliseconds since 1970
+ *   ... ,"siblings":[{"value":"b","expiresAtMs":...}]     further values of the key
+ *
+ * Expired values are skipped. An `expiresAtMs` in seconds or microseconds is refused.
+ *
+ * With a key field, the value is the whole record, byte for byte, and the key is that field.
+ * Nothing is guessed: unknown members, unpaired surrogates and invalid base64 are refused.
+ */
+
+import type { PlainValue } from '../../api/results.ts'
+import { durationExpected, isExpiryMs, parseDurationMs } from '../../base/duration.ts'
+import { suggestionFor } from '../../base/suggestion.ts'
+import { isObject } from '../../client/http-response.ts'
+import { keyMember, textOfBytes, valueMember } from '../../client/key-bytes.ts'
+import { Limits } from '../../config.ts'
+
+export type ImportValue = {
+  readonly value: Uint8Array
+  readonly contentType: string | undefined
+  /** Without this and `expiresAtMs`, the value gets the bucket's time to live. */
+  readonly ttlMs: number | undefined
+  readonly expiresAtMs?: number | undefined
+}
+
+/** A value to store under a key, and the values that lose against it. */
+export type ImportRecord = ImportValue & {
+  readonly key: Uint8Array
+  readonly siblings?: readonly ImportValue[] | undefined
+}
+
+type Members = Readonly<Record<string, unknown>>
+
+/** A record, a record that has expired already, or the reason why it is invalid. */
+export type ParsedRecord =
+  | { readonly kind: 'record'; readonly record: ImportRecord }
+  | { readonly kind: 'expired' }
+  | { readonly kind: 'problem'; readonly problem: string }
+
+const VALUE_MEMBERS = ['value', 'value64', 'contentType', 'ttl', 'expiresAtMs']
+const MEMBERS = ['key', 'key64', ...VALUE_MEMBERS, 'etag', 'siblings']
+/** Deeper nesting is refused before JSON.parse runs. */
+const DEPTH_MAX = 64
+
+const problem = (text: string): ParsedRecord => ({ kind: 'problem', problem: text })
+
+/** Whether brackets nest deeper than `DEPTH_MAX`. Ignores brackets in strings. */
+function isTooDeep(text: string): boolean {
+  let depth = 0
+  for (let at = 0; at < text.length; at++) {
+    const code = text.charCodeAt(at)
+    if (code === 0x22) {
+      for (at++; at < text.length && text.charCodeAt(at) !== 0x22; at++) if (text.charCodeAt(at) === 0x5c) at++
+    } else if (code === 0x7b || code === 0x5b) {
+      if (++depth > DEPTH_MAX) return true
+    } else if (code === 0x7d || code === 0x5d) depth--
+  }
+  return false
+}
+
+/**
+ * Returns the source text of the last member `name` in `text`, which must be a valid JSON object.
+ */
+function sourceOfMember(text: string, name: string): string {
+  let source = ''
+  let depth = 0
+  let start = -1
+  let label = ''
+  for (let at = 0; at < text.length; at++) {
+    const character = text[at]!
+    if (character === '"') {
+      const begin = at
+      for (at++; text[at] !== '"'; at++) if (text[at] === '\\') at++
+      if (depth === 1 && start === -1) label = JSON.parse(text.slice(begin, at + 1))
+    } else if (character === '{' || character === '[') depth++
+    else if (character === ':' && depth === 1) start = at + 1
+    else if (character === '}' || character === ']' || character === ',') {
+      if (depth === 1 && start !== -1) {
+        if (label === name) source = text.slice(start, at).trim()
+        start = -1
+      }
+      if (character !== ',') depth--
+    }
+  }
+  return source
+}
+
+/**
+ * Decodes base64 in either alphabet, with or without padding. Returns undefined if the text is
+ * invalid.
+ */
+export function decodeBase64(text: string): Uint8Array | undefined {
+  if (!/^[A-Za-z0-9+/_-]*={0,2}$/.test(text)) return undefined
+  if (text.endsWith('=') && text.length % 4 !== 0) return undefined
+  const bytes = Buffer.from(text, 'base64')
+  const digits = text.replace(/=+$/, '')
+  return bytes.toString('base64url') === digits.replaceAll('+', '-').replaceAll('/', '_') ? bytes : undefined
+}
+
+/** Returns the expiry of a value, or what is wrong with it. */
+function expiryOf(members: Members): Pick<ImportValue, 'ttlMs' | 'expiresAtMs'> | string {
+  const ttl = members['ttl'] ?? undefined
+  const expiresAtMs = members['expiresAtMs'] ?? undefined
+  if (ttl !== undefined && expiresAtMs !== undefined) return 'has both ttl and expiresAtMs'
+  if (expiresAtMs !== undefined) {
+    if (typeof expiresAtMs !== 'number') return 'expiresAtMs must be milliseconds since 1970'
+    if (isExpiryMs(expiresAtMs)) return { ttlMs: undefined, expiresAtMs }
+    return `expiresAtMs is ${expiresAtMs}: it must be milliseconds since 1970, not seconds or microseconds`
+  }
+  if (ttl === undefined) return { ttlMs: undefined }
+  const ttlMs = typeof ttl === 'string' ? parseDurationMs(ttl) : undefined
+  return ttlMs ? { ttlMs } : `ttl must be ${durationExpected(String(ttl))}`
+}
+
+/** Returns a value, or what is wrong with it. `text` is the source of a record, but not of a sibling. */
+function valueIn(members: Members, text: string | undefined): ImportValue | string {
+  const { value, value64 } = members
+  if ((value === undefined) === (value64 === undefined)) return 'needs either value or value64'
+  let bytes: Uint8Array | undefined
+  let { contentType } = members
+  if (value64 !== undefined) {
+    bytes = typeof value64 === 'string' ? decodeBase64(value64) : undefined
+    if (bytes === undefined) return 'value64 is not base64'
+  } else if (typeof value === 'string') {
+    if (!value.isWellFormed()) return 'the value has an unpaired surrogate'
+    bytes = Buffer.from(value)
+  } else {
+    if (text === undefined) return 'the value of a sibling is not text'
+    bytes = Buffer.from(sourceOfMember(text, 'value'))
+    contentType ??= 'application/json'
+  }
+  if (contentType !== undefined && (typeof contentType !== 'string' || !/^[\x20-\x7e]{1,255}$/.test(contentType))) {
+    return 'contentType must be 1 to 255 characters of ASCII'
+  }
+  const expiry = expiryOf(members)
+  return typeof expiry === 'string' ? expiry : { value: bytes, contentType, ...expiry }
+}
+
+function siblingIn(sibling: unknown): ImportValue | string {
+  const isValid = isObject(sibling) && Object.keys(sibling).every((name) => VALUE_MEMBERS.includes(name))
+  return isValid ? valueIn(sibling, undefined) : `a sibling may have only the fields ${VALUE_MEMBERS.join(', ')}`
+}
+
+function keyProblem(key: Uint8Array): string | undefined {
+  if (key.length >= 1 && key.length <= Limits.keyBytesMax) return undefined
+  return `the key has ${key.length} bytes; expected 1 to ${Limits.keyBytesMax}`
+}
+
+function keyedBy(field: string, text: string, members: Members): ParsedRecord {
+  if (!Object.hasOwn(members, field)) return problem(`has no field ${JSON.stringify(field)}`)
+  const value = members[field]
+  if (typeof value !== 'string' && typeof value !== 'number') {
+    return problem(`${JSON.stringify(field)} is neither text nor a number`)
+  }
+  if (typeof value === 'string' && !value.isWellFormed()) return problem('the key has an unpaired surrogate')
+  // Use the source text of a number: 1e3 and 12345678901234567890 stay as written.
+  const key = Buffer.from(typeof value === 'string' ? value : sourceOfMember(text, field))
+  const wrong = keyProblem(key)
+  if (wrong !== undefined) return problem(wrong)
+  const record = { key, value: Buffer.from(text), contentType: 'application/json', ttlMs: undefined }
+  return { kind: 'record', record }
+}
+
+/**
+ * Parses a record. With `keyField`, the value is the whole record and the key is that member.
+ * `nowMs` is the wall-clock time, for expiry.
+ */
+export function parseImportRecord(bytes: Uint8Array, keyField: string | undefined, nowMs: number): ParsedRecord {
+  const text = textOfBytes(bytes)
+  if (text === undefined) return problem('is not UTF-8')
+  if (isTooDeep(text)) return problem(`is nested deeper than ${DEPTH_MAX}`)
+  let parsed: unknown
+  try {
+    parsed = JSON.parse(text)
+  } catch {
+    return problem('is not JSON')
+  }
+  if (!isObject(parsed)) return problem('is not a JSON object')
+  const members = parsed
+  if (keyField !== undefined) return keyedBy(keyField, text, members)
+
+  for (const name of Object.keys(members)) {
+    if (!MEMBERS.includes(name)) {
+      const suggestion = suggestionFor(name, MEMBERS) || '; use --key-field to store whole records'
+      return problem(`has an unknown field ${JSON.stringify(name.slice(0, 40))}${suggestion}`)
+    }
+  }
+  const { key, key64, siblings = [] } = members
+  if ((key === undefined) === (key64 === undefined)) return problem('needs either key or key64')
+  const keyText = key ?? key64
+  if (typeof keyText !== 'string') return problem('the key is not text')
+  if (!keyText.isWellFormed()) return problem('the key has an unpaired surrogate')
+  const keyBytes = key === undefined ? decodeBase64(keyText) : Buffer.from(keyText)
+  if (keyBytes === undefined) return problem('key64 is not base64')
+  const wrong = keyProblem(keyBytes)
+  if (wrong !== undefined) return problem(wrong)
+
+  if (!Array.isArray(siblings)) return problem('siblings is not a list')
+  const live: ImportValue[] = []
+  for (const value of [valueIn(members, text), ...siblings.map(siblingIn)]) {
+    if (typeof value === 'string') return problem(value)
+    if ((value.expiresAtMs ?? Number.POSITIVE_INFINITY) > nowMs) live.push(value)
+  }
+  const [winner, ...others] = live
+  if (winner === undefined) return { kind: 'expired' }
+  return { kind: 'record', record: { key: keyBytes, ...winner, siblings: others.length === 0 ? undefined : others } }
+}
+
+/**
+ * Formats an NDJSON line, including its newline. The context is omitted, because it is valid only in
+ * this cluster.
+ */
+export function exportLine(key: Uint8Array, [winner, ...others]: readonly PlainValue[]): string {
+  const row = (stored: PlainValue | undefined): Record<string, unknown> =>
+    stored === undefined
+      ? {}
+      : { ...valueMember(stored.value), contentType: stored.contentType, expiresAtMs: stored.expiresAtMs }
+  const siblings = others.length === 0 ? {} : { siblings: others.map(row) }
+  return `${JSON.stringify({ ...keyMember(key), ...row(winner), ...siblings })}\n`
+}

@@ -1,0 +1,274 @@
+/**
+ * Writes many records in concurrent batches and tracks the result of each.
+ *
+ * - Records with the same key are written in the order of the file. The server applies a batch in
+ *   order, and a batch waits for earlier ones that share a key with it.
+ * - A record is retried only if the server said that it was not written and can be retried.
+ *   In a restore, it is also retried if its outcome is unknown.
+ * - If the server fails as a whole, no more records are sent. `resumeAfter` is the number of
+ *   leading records that need not be sent again.
+ * - Memory is bounded: at most `concurrency` batches plus the one being filled, each of at most
+ * `BATCH_BYTES` plus one record.
+ */
+
+import { writtenOf } from '../../api/results.ts'
+import { Operation, type Transport, type WriteRequest } from '../../api/transport.ts'
+import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
+import type { HttpClient } from '../../client/http-client.ts'
+import type { ImportRecord, ImportValue } from './import-record.ts'
+import { SeenKeys } from './seen-keys.ts'
+
+/**
+ * Maximum size of a batch. It is large enough to share a sync, and small enough to run several at
+ * once.
+ */
+const BATCH_RECORDS = 250
+const BATCH_BYTES = 1024 * 1024
+/** A larger value is sent alone, because its base64 could exceed the body limit of a batch. */
+const SINGLE_BYTES = 2 * 1024 * 1024
+/** Bounds of the pause before refused records are retried. */
+const RETRY_PAUSE_MS = { first: 50, max: 2_000 } as const
+
+/** Errors that concern only one record. */
+const recordErrors: readonly ErrorCode[] = ['VALUE_TOO_LARGE', 'VERSION_SET_TOO_LARGE', 'TOO_MANY_SIBLINGS']
+
+type Pending = { readonly ordinal: number; readonly name: string; readonly record: ImportRecord }
+
+function bytesOf({ key, value, siblings = [] }: ImportRecord): number {
+  return siblings.reduce((sum, sibling) => sum + sibling.value.length, key.length + value.length)
+}
+
+/** The results so far. */
+export type ImportCounts = {
+  stored: number
+  /** Certainly not written. */
+  failed: number
+  /** Possibly written. */
+  unknown: number
+  /** Size of the stored keys and values. */
+  bytes: number
+}
+
+export type ImporterOptions = {
+  /** Maximum concurrent batches. */
+  readonly concurrency: number
+  /** Maximum records per batch. Default 250. */
+  readonly batchRecords?: number
+  /** How long temporarily refused records are retried. */
+  readonly retryMs: number
+  /** Default: the bucket of the client. */
+  readonly bucket?: string
+  /**
+   * The input has each key once, and says when each value expires. So a write can be repeated, and
+   * the bucket's time to live does not apply. Each write is synced on a majority of its replicas.
+   */
+  readonly isRestore?: boolean
+  readonly signal?: AbortSignal
+  /** Called once per record, in any order. `error` is undefined if the record was stored. */
+  readonly onResult?: (ordinal: number, record: ImportRecord, error: SunwiseError | undefined) => void
+  /** Called after each request with its number of records and its duration. */
+  readonly onRequest?: (records: number, elapsedMs: number) => void
+}
+
+/** An import. Call `add` for each record in order, then `finish`. */
+export class Importer {
+  readonly counts: ImportCounts = { stored: 0, failed: 0, unknown: 0, bytes: 0 }
+  readonly #transport: Transport
+  readonly #options: ImporterOptions
+  /** The options of every request. */
+  readonly #shared: WriteRequest
+  readonly #inFlight = new Set<Promise<void>>()
+  /** The latest running batch for each key. */
+  readonly #underWay = new Map<string, Promise<void>>()
+  readonly #seen = new SeenKeys()
+  /** Number of records whose key occurred before. */
+  repeated = 0
+  /** Ordinals of records without a final result, oldest first. */
+  readonly #unsettled = new Set<number>()
+  #building: Pending[] = []
+  #buildingBytes = 0
+  #lastOrdinal = 0
+  #fatal: SunwiseError | undefined
+
+  constructor(client: HttpClient, options: ImporterOptions) {
+    this.#transport = client.transport(options.bucket)
+    this.#options = options
+    const { signal, isRestore } = options
+    this.#shared = isRestore ? { signal, r: 'quorum', w: 'quorum', sloppy: false, durability: 'sync' } : { signal }
+  }
+
+  /** All records up to this ordinal are settled: sending them again would not help. */
+  get resumeAfter(): number {
+    for (const ordinal of this.#unsettled) return ordinal - 1
+    return this.#lastOrdinal
+  }
+
+  /**
+   * Adds a record. Waits if too many batches are running. @throws SunwiseError if the server failed
+   * as a whole
+   */
+  async add(ordinal: number, record: ImportRecord): Promise<void> {
+    const name = Buffer.from(record.key).toString('latin1')
+    const bytes = bytesOf(record)
+    const isAlone = record.siblings !== undefined
+    if (isAlone || this.#buildingBytes + bytes > BATCH_BYTES) await this.#flush()
+    this.#check()
+    if (!this.#options.isRestore && this.#seen.note(record.key)) this.repeated++
+    this.#unsettled.add(ordinal)
+    this.#lastOrdinal = ordinal
+    this.#building.push({ ordinal, name, record })
+    this.#buildingBytes += bytes
+    if (isAlone || this.#building.length >= (this.#options.batchRecords ?? BATCH_RECORDS)) await this.#flush()
+  }
+
+  /** Marks a record as settled without sending it. */
+  skip(ordinal: number): void {
+    this.#lastOrdinal = ordinal
+  }
+
+  /**
+   * Sends the last batch and waits for all responses. @throws SunwiseError if the server failed as
+   * a whole
+   */
+  async finish(): Promise<void> {
+    if (this.#fatal === undefined) await this.#flush()
+    await Promise.all(this.#inFlight)
+    this.#check()
+  }
+
+  #check(): void {
+    if (this.#fatal !== undefined) throw this.#fatal
+  }
+
+  async #flush(): Promise<void> {
+    while (this.#inFlight.size >= this.#options.concurrency) await Promise.race(this.#inFlight)
+    this.#check()
+    if (this.#building.length === 0) return
+    const batch = this.#building
+    this.#building = []
+    this.#buildingBytes = 0
+    const earlier = new Set(batch.flatMap(({ name }) => this.#underWay.get(name) ?? []))
+    const sending: Promise<void> = this.#sendBehind(earlier, batch).finally(() => {
+      this.#inFlight.delete(sending)
+      for (const { name } of batch) if (this.#underWay.get(name) === sending) this.#underWay.delete(name)
+    })
+    this.#inFlight.add(sending)
+    for (const { name } of batch) this.#underWay.set(name, sending)
+  }
+
+  async #sendBehind(earlier: ReadonlySet<Promise<void>>, batch: Pending[]): Promise<void> {
+    if (earlier.size > 0) await Promise.all(earlier)
+    if (this.#fatal === undefined) await this.#send(batch)
+  }
+
+  async #send(batch: Pending[]): Promise<void> {
+    const giveUpAt = performance.now() + this.#options.retryMs
+    let pauseMs: number = RETRY_PAUSE_MS.first
+    for (let left = batch; ; pauseMs = Math.min(RETRY_PAUSE_MS.max, pauseMs * 2)) {
+      const refused: Pending[] = []
+      let refusal: SunwiseError | undefined
+      const started = performance.now()
+      try {
+        const errors = await this.#request(left).catch((error) => {
+          if (this.#options.isRestore && this.#mayRetry(error)) return left.map((): SunwiseError => error)
+          throw error
+        })
+        this.#options.onRequest?.(left.length, performance.now() - started)
+        // Go backwards: a refused record is not retried if a later one with the same key was
+        // stored.
+        const stored = new Set<string>()
+        for (let index = left.length - 1; index >= 0; index--) {
+          const pending = left[index]!
+          const error = errors[index]
+          const isRefused = this.#mayRetry(error)
+          if (error === undefined) stored.add(pending.name)
+          if (isRefused && !stored.has(pending.name)) {
+            refused.unshift(pending)
+            refusal = error
+          } else {
+            this.#unsettled.delete(pending.ordinal)
+            this.#settle(pending, isRefused ? undefined : error)
+          }
+        }
+      } catch (caught) {
+        this.#fail(left, caught)
+        return
+      }
+      if (refusal === undefined) return
+      if (this.#options.signal?.aborted || performance.now() + pauseMs > giveUpAt) {
+        // A refusal that lasts this long is caused by the server, not by the record.
+        this.#fail(refused, refusal)
+        return
+      }
+      left = refused
+      await new Promise((resolve) => setTimeout(resolve, pauseMs * (0.5 + Math.random())))
+    }
+  }
+
+  #mayRetry(error: unknown): boolean {
+    if (!(error instanceof SunwiseError) || !error.retryable) return false
+    return error.outcome === 'none' || this.#options.isRestore === true
+  }
+
+  /** Returns one result per record, undefined for success. Rejects if the whole request failed. */
+  async #request(batch: readonly Pending[]): Promise<(SunwiseError | undefined)[]> {
+    const { record } = batch[0]!
+    if (batch.length > 1 || (record.value.length <= SINGLE_BYTES && record.siblings === undefined)) {
+      const operations = batch.map(
+        ({ record }) => new Operation('put', record.key, record.value, this.#writeOf(record)),
+      )
+      const results = await this.#transport.batch(operations, this.#shared)
+      const errors = results.map((result) => ('error' in result ? result.error : undefined))
+      // All further records would be refused too.
+      if (errors[0]?.code === 'FORBIDDEN') throw errors[0]
+      return errors
+    }
+    try {
+      return [await this.#putAlone(record)]
+    } catch (error) {
+      if (error instanceof SunwiseError && recordErrors.includes(error.code)) return [error]
+      throw error
+    }
+  }
+
+  /**
+   * Writes a record with its siblings. A first write without a context replaces all that the key has,
+   * also the siblings of an earlier attempt. All values are then written with its context: they
+   * replace it, but not each other. The winner goes last, because the latest write of a node wins.
+   */
+  async #putAlone(record: ImportRecord): Promise<SunwiseError | undefined> {
+    const put = (value: ImportValue, context?: string) =>
+      this.#transport.put(record.key, value.value, { ...this.#shared, ...this.#writeOf(value), context }, writtenOf)
+    const { context } = await put(record)
+    if (record.siblings === undefined) return undefined
+    for (const sibling of record.siblings.toReversed()) await put(sibling, context)
+    if ((await put(record, context)).siblings <= record.siblings.length + 1) return undefined
+    // A replica had values that the first write did not see. The next attempt sees them.
+    return new SunwiseError(
+      'NOT_READY',
+      'Cannot replace the values of the key: it has further ones. Stop other writers',
+    )
+  }
+
+  #writeOf({ ttlMs, expiresAtMs, contentType }: ImportValue): WriteRequest {
+    const isForever = this.#options.isRestore && expiresAtMs === undefined
+    return { ttlMs: ttlMs ?? (isForever ? Number.POSITIVE_INFINITY : undefined), expiresAtMs, contentType }
+  }
+
+  #settle(pending: Pending, error: SunwiseError | undefined): void {
+    if (error === undefined) {
+      this.counts.stored++
+      this.counts.bytes += bytesOf(pending.record)
+    } else if (error.outcome === 'none') this.counts.failed++
+    else this.counts.unknown++
+    this.#options.onResult?.(pending.ordinal, pending.record, error)
+  }
+
+  /** Handles a failure of the server as a whole. `batch` and all later records stay unsettled. */
+  #fail(batch: readonly Pending[], caught: unknown): void {
+    const error =
+      caught instanceof SunwiseError ? caught : new SunwiseError('INTERNAL', String(caught), { cause: caught })
+    this.#fatal ??= error
+    for (const pending of batch) this.#settle(pending, error)
+  }
+}

@@ -1,0 +1,30 @@
+/**
+ * The part of `doctor` that reads all logs of a data directory, with one verdict per shard, and
+ * checks the metadata of its tables.
+ */
+import { checkTablesQuickly } from '../../host/backup/directory-check.ts'
+import { checkLogs } from '../../host/directory/log-check.ts'
+import { formatBytes, formatCount } from '../quantity.ts'
+import type { DeepCheck, Verdict } from './doctor-command.ts'
+
+export const deepCheck: DeepCheck = async (directory) => {
+  const findings = await checkLogs(directory)
+  const logs = findings.map(({ shard, records, bytes, droppedBytes, error }): Verdict => {
+    const check = `log of shard ${shard}`
+    if (error !== undefined) return { check, state: 'bad', detail: error.message }
+    const detail = `${formatCount(records)} records, ${formatBytes(bytes)}`
+    if (droppedBytes === 0) return { check, state: 'ok', detail }
+    const torn = `${detail}; ${formatBytes(droppedBytes)} of a torn tail`
+    return { check, state: 'ok', detail: `${torn} that was never synced: the next start drops it` }
+  })
+  return [...logs, await tablesVerdict(directory)]
+}
+
+async function tablesVerdict(directory: string): Promise<Verdict> {
+  const check = 'tables'
+  const { tables, findings } = await checkTablesQuickly(directory)
+  const detail = `${formatCount(tables)} tables`
+  if (findings.length === 0) return { check, state: 'ok', detail: `${detail}; "sunwise verify" checks them in full` }
+  const advice = 'restore a backup; "sunwise verify" lists all damage'
+  return { check, state: 'bad', detail: `${detail}, ${findings.length} damaged: ${findings[0]}`, advice }
+}

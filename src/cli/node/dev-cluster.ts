@@ -1,0 +1,366 @@
+/**
+ * `dev --nodes N`: a cluster of N processes on this machine (dev-process.ts), for experiments.
+ * Their data is in n1, n2, ... below the data directory.
+ *
+ * All nodes start at the same time and list each other as seeds. Their ports are chosen before any
+ * node starts (dev-ports.ts). If there is no cluster yet, n1 founds one with all nodes.
+ *
+ * A node that crashes or is killed is restarted after a few seconds, while the others keep serving.
+ * If it keeps failing, or fails before the cluster is ready, all nodes stop with exit code 1.
+ * `<data directory>/n1.pid` has the process id of n1, so that users can kill it.
+ */
+import { existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
+import { availableParallelism } from 'node:os'
+import { join } from 'node:path'
+import { setTimeout as delay } from 'node:timers/promises'
+import { SunwiseError } from '../../base/errors.ts'
+import type { HttpClient } from '../../client/http-client.ts'
+import { EventLog, type LoggedEvent } from '../../host/event-log.ts'
+import { version } from '../../host/version.ts'
+import { type CommandContext, integerFrom, parsedOption } from '../command-context.ts'
+import { directoryClient } from '../directory-client.ts'
+import type { ExitCode } from '../failure.ts'
+import { formatAddress } from '../quantity.ts'
+import { type SettingName, SettingTable } from '../settings.ts'
+import { printLine } from '../terminal.ts'
+import { devNodesMax, freePort, peerHost, readPeerPorts, writePeerPorts } from './dev-ports.ts'
+import { DevProcess, type NodeReady } from './dev-process.ts'
+import { eventOfLine, logWriter } from './log-lines.ts'
+import { printExamples, printsJson } from './start-command.ts'
+
+/** Pause before a restart. It gives users time to see how the others react. */
+const restartMs = 5000
+/** The cluster stops if a node exits this many times in a row within `steadyMs` of starting. */
+const endsMax = 3
+const steadyMs = 30_000
+const foundRetryMs = 50
+/** Longest wait for the data to spread before the cluster is reported as ready. */
+const spreadMsMax = 30_000
+
+/** Returns the number of nodes that `dev` should run. @throws SunwiseError `BAD_CONFIG` */
+export function devNodesOf(context: CommandContext): number {
+  const parse = (text: string): number | undefined => {
+    const count = integerFrom(1)(text)
+    return count !== undefined && count <= devNodesMax ? count : undefined
+  }
+  return parsedOption(context, 'nodes', '--nodes', parse, `a number from 1 to ${devNodesMax}`) ?? 1
+}
+
+/** Settings that differ between the nodes. */
+const ownSettings: readonly SettingName[] = ['dataDir', 'name', 'http', 'peer', 'join', 'output', 'logFormat']
+
+/** Returns the command-line options that all nodes share. They inherit the environment anyway. */
+function commonWords({ options, settings }: CommandContext, count: number): string[] {
+  // The nodes share the cores of one machine.
+  const words = settings.shards === 0 ? [`--shards=${Math.max(1, Math.floor(availableParallelism() / count))}`] : []
+  for (const name of Object.keys(SettingTable) as SettingName[]) {
+    const value = options[name]
+    if (value === undefined || ownSettings.includes(name)) continue
+    const { flag } = SettingTable[name]
+    words.push(value === true ? flag : `${flag}=${value}`)
+  }
+  if (options['config'] !== undefined) words.push(`--config=${options['config']}`)
+  return words
+}
+
+function checkSettings({ settings }: CommandContext, count: number): void {
+  const { peer, advertise, name, zone, staged, replaces, http, dataDir } = settings
+  const isOwn = settings.join.length > 0 || staged || [advertise, name, zone, replaces].some((text) => text !== '')
+  if (peer !== undefined || isOwn)
+    throw new SunwiseError(
+      'BAD_CONFIG',
+      '--nodes cannot be combined with --peer, --join, --staged, --replaces, --advertise, --name or --zone: ' +
+        'use "sunwise start" for those',
+    )
+  if (http.port !== 0 && http.port + count - 1 > 65_535)
+    throw new SunwiseError(
+      'BAD_CONFIG',
+      `--http ${formatAddress(http)} does not leave ${count} consecutive ports; choose a lower port`,
+    )
+  if (existsSync(join(dataDir!, nameOf(count))))
+    throw new SunwiseError(
+      'BAD_CONFIG',
+      `The cluster in ${dataDir} has more nodes than ${count}: give a higher --nodes, or another --data-dir`,
+    )
+}
+
+const nameOf = (index: number): string => `n${index + 1}`
+
+class DevCluster {
+  readonly #context: CommandContext
+  readonly #write: (event: LoggedEvent) => void
+  /** For the events of this process. */
+  readonly logger: EventLog
+  readonly #directory: string
+  readonly #words: readonly string[]
+  readonly #ports: (number | undefined)[]
+  /** Running nodes by index. */
+  readonly #nodes: (DevProcess | undefined)[] = []
+  /** First HTTP port of each node. It keeps the port after a restart. */
+  readonly #httpPorts: (number | undefined)[] = []
+  /** Number of early exits in a row, by node. */
+  readonly #ends: number[] = []
+  readonly #restarts = new Set<NodeJS.Timeout>()
+  readonly #settled: () => void
+  /** Resolves when no node runs and none will be restarted. */
+  readonly #allEnded: Promise<void>
+  #isReady = false
+  #isAnnounced = false
+  #isStopping = false
+  #hasFailed = false
+
+  constructor(context: CommandContext, count: number) {
+    this.#context = context
+    this.#write = logWriter(context.terminal, context.settings.logFormat)
+    this.logger = new EventLog(this.#write, 'dev')
+    this.#directory = context.settings.dataDir!
+    this.#words = commonWords(context, count)
+    this.#ports = [...readPeerPorts(this.#directory)]
+    const { promise, resolve } = Promise.withResolvers<void>()
+    this.#allEnded = promise
+    this.#settled = resolve
+  }
+
+  /**
+   * Starts all nodes. Returns undefined if they were stopped or one of them ended in the meantime.
+   * @throws SunwiseError
+   */
+  async start(count: number): Promise<readonly NodeReady[] | undefined> {
+    const ports = await this.#settledPorts(count)
+    if (this.#isStopping) return undefined
+    this.#ports[0] = ports[0]!
+    writePeerPorts(this.#directory, this.#ports)
+    const seeds = ports.map((port) => formatAddress({ host: peerHost, port })).join(',')
+    for (let index = 0; index < count; index++) this.#spawn(index, ports[index]!, seeds)
+    const all = Promise.all(this.#nodes.map((node) => node?.ready))
+    await this.#found(this.#nodes[0]!.ready)
+    const ready = await all
+    this.#isReady = !this.#isStopping && ready.every((node) => node !== undefined)
+    if (!this.#isReady) return undefined
+    await this.#untilSpread(count)
+    this.#isAnnounced = true
+    return this.#isStopping ? undefined : (ready as readonly NodeReady[])
+  }
+
+  /**
+   * Makes n1 found the cluster. n1 refuses while too few other nodes respond, or if it is already
+   * in a cluster.
+   */
+  async #found(ready: DevProcess['ready']): Promise<void> {
+    let isDone = false
+    ready.then(() => {
+      isDone = true
+    })
+    await using client = this.#firstNode()
+    while (!isDone && !this.#isStopping) {
+      try {
+        await client.changeCluster('init')
+        return
+      } catch {
+        await delay(foundRetryMs)
+      }
+    }
+  }
+
+  /**
+   * Waits until every partition has all its replicas. Earlier writes would be on fewer nodes than
+   * users expect.
+   */
+  async #untilSpread(count: number): Promise<void> {
+    const byMs = performance.now() + spreadMsMax
+    await using client = this.#firstNode()
+    while (!this.#isStopping && performance.now() < byMs) {
+      try {
+        const { isAtRest, members } = (await client.cluster('cluster')) as {
+          readonly isAtRest: boolean
+          readonly members: readonly unknown[]
+        }
+        if (isAtRest && members.length >= count) break
+      } catch {
+        // The node has ended or is busy. Both cases are handled elsewhere.
+      }
+      await delay(100)
+    }
+  }
+
+  /** Returns a client of n1 that needs neither credentials nor an authority. */
+  #firstNode(): HttpClient {
+    return directoryClient(join(this.#directory, nameOf(0)), { attemptsMax: 1 })
+  }
+
+  /** Lets all nodes finish their running requests and stop. */
+  stop(): void {
+    this.#end('SIGTERM')
+  }
+
+  kill(): void {
+    this.#end('SIGKILL')
+  }
+
+  #end(signal: 'SIGTERM' | 'SIGKILL'): void {
+    this.#isStopping = true
+    for (const restart of this.#restarts) clearTimeout(restart)
+    this.#restarts.clear()
+    for (const node of this.#nodes) node?.signal(signal)
+    this.#settle()
+  }
+
+  #settle(): void {
+    if (this.#isStopping && this.#nodes.every((node) => node === undefined)) this.#settled()
+  }
+
+  /** Resolves when all nodes have ended. Returns false if one of them failed. */
+  async ended(): Promise<boolean> {
+    await this.#allEnded
+    return !this.#hasFailed
+  }
+
+  /**
+   * Chooses the peer ports of all nodes before the first one starts, so that no node takes
+   * another's port.
+   */
+  async #settledPorts(count: number): Promise<number[]> {
+    const isThere = (index: number): boolean => existsSync(join(this.#directory, nameOf(index)))
+    if (this.#ports[0] === undefined && isThere(1))
+      throw new SunwiseError(
+        'DIRECTORY_UNUSABLE',
+        `The nodes in ${this.#directory} cannot find each other: dev.json, which lists their ports, is missing or damaged`,
+      )
+    const ports: number[] = []
+    const taken: number[] = []
+    for (let index = 0; index < count; index++) {
+      const kept = this.#ports[index]
+      let port = await freePort(kept)
+      if (port === undefined) taken.push(kept!)
+      while (port === undefined || ports.includes(port)) port = await freePort()
+      ports.push(port)
+    }
+    if (taken.length > 1)
+      throw new SunwiseError(
+        'ADDRESS_IN_USE',
+        `Peer ports ${taken.join(', ')} of the nodes in ${this.#directory} are in use: check whether the nodes are already running`,
+      )
+    return ports
+  }
+
+  #spawn(index: number, peerPort: number, seeds: string): DevProcess {
+    const { host, port } = this.#context.settings.http
+    const name = nameOf(index)
+    const own = [
+      `--data-dir=${join(this.#directory, name)}`,
+      `--name=${name}`,
+      `--http=${formatAddress({ host, port: this.#httpPorts[index] ?? (port === 0 ? 0 : port + index) })}`,
+      `--peer=${formatAddress({ host: peerHost, port: peerPort })}`,
+      `--join=${seeds}`,
+    ]
+    const node = new DevProcess(name, [...this.#words, ...own], (line) => this.#relay(name, line))
+    this.#nodes[index] = node
+    const pidFile = join(this.#directory, `${name}.pid`)
+    writeFileSync(pidFile, `${node.pid}\n`)
+    const startedMs = performance.now()
+    node.ready.then((ready) => this.#keepPort(index, ready))
+    node.ended.then((how) => {
+      rmSync(pidFile, { force: true })
+      this.#nodes[index] = undefined
+      this.#noteEnd(index, how, performance.now() - startedMs)
+      this.#settle()
+    })
+    return node
+  }
+
+  /** Logs a line of a node. The routine events of the start would only hide the examples. */
+  #relay(name: string, line: string): void {
+    const event = eventOfLine(line)
+    if (event === undefined) this.logger.emit('dev.output', { line: `${name}: ${line}` })
+    else if (event.level !== 'info' || this.#isAnnounced || this.#isStopping) this.#write(event)
+  }
+
+  #keepPort(index: number, ready: NodeReady | undefined): void {
+    if (ready === undefined) return
+    this.#httpPorts[index] = Number(new URL(ready.http).port)
+    this.#ports[index] = Number(ready.peer.slice(ready.peer.lastIndexOf(':') + 1))
+    try {
+      writePeerPorts(this.#directory, this.#ports)
+    } catch (error) {
+      this.logger.emit('node.error', { what: `cannot save the port of ${nameOf(index)}`, error: String(error) })
+      this.#hasFailed = true
+      this.stop()
+    }
+  }
+
+  #noteEnd(index: number, how: string, ranMs: number): void {
+    const name = nameOf(index)
+    const log = (reason: string): void => this.logger.emit('dev.exited', { member: name, reason })
+    if (this.#isStopping) {
+      if (how !== 'code 0') log(`ended (${how})`)
+      return
+    }
+    const ends = ranMs < steadyMs ? (this.#ends[index] ?? 0) + 1 : 1
+    this.#ends[index] = ends
+    if (!this.#isReady || ends >= endsMax) {
+      log(`exited unexpectedly (${how}): stopping the other nodes`)
+      this.#hasFailed = true
+      return this.stop()
+    }
+    log(`exited unexpectedly (${how}): restarting it in ${restartMs / 1000} s`)
+    const restart = setTimeout(() => {
+      this.#restarts.delete(restart)
+      this.#startAgain(index).catch((error: unknown) => {
+        this.logger.emit('node.error', { what: `cannot restart ${name}`, error: String(error) })
+        this.#hasFailed = true
+        this.stop()
+      })
+    }, restartMs)
+    this.#restarts.add(restart)
+  }
+
+  /** Restarts a node on its known port if it is free, with any running node as the seed. */
+  async #startAgain(index: number): Promise<void> {
+    const port = this.#ports[index] ?? 0
+    const isFree = port !== 0 && (await freePort(port)) !== undefined
+    const other = this.#nodes.findIndex((node) => node !== undefined)
+    const seed = formatAddress({ host: peerHost, port: this.#ports[Math.max(0, other)]! })
+    if (!this.#isStopping) this.#spawn(index, isFree ? port : 0, seed)
+  }
+}
+
+function readyLine(context: CommandContext, nodes: readonly NodeReady[]): string {
+  const { settings } = context
+  const { pid } = process
+  if (printsJson(context)) {
+    const named = nodes.map((node, index) => ({ name: nameOf(index), ...node }))
+    return JSON.stringify({ event: 'ready', version, nodes: named, dataDir: settings.dataDir, pid })
+  }
+  const http = nodes.map((node) => node.http).join(',')
+  return `sunwise ${version} ready nodes=${nodes.length} http=${http} data=${settings.dataDir} pid=${pid}`
+}
+
+/** Runs a cluster of `count` nodes until it is stopped or fails. */
+export async function devClusterCommand(context: CommandContext, count: number): Promise<ExitCode> {
+  const { terminal, settings } = context
+  checkSettings(context, count)
+  mkdirSync(settings.dataDir!, { recursive: true })
+  terminal.serveOthers()
+  const cluster = new DevCluster(context, count)
+  let signals = 0
+  const release = terminal.onSignal((signal) => {
+    signals++
+    if (signals > 1) {
+      cluster.kill()
+      terminal.exit(1)
+    } else {
+      cluster.logger.emit('node.stopping', { signal })
+      cluster.stop()
+    }
+  })
+  try {
+    const nodes = await cluster.start(count)
+    if (nodes !== undefined) {
+      printLine(terminal.stdout, readyLine(context, nodes))
+      printExamples(context, nodes[0]!.http, nodes.at(-1)!.http)
+    }
+    return (await cluster.ended()) ? 0 : 1
+  } finally {
+    release()
+  }
+}

@@ -1,0 +1,370 @@
+/**
+ * `doctor` checks a server's environment for common problems and suggests fixes. It changes
+ * nothing. A check that fails with an error reports that as its verdict, so the other checks still
+ * run.
+ *
+ * `DeepCheck` checks the content of logs and tables.
+ */
+
+import { accessSync, constants, existsSync, readdirSync, readFileSync, statfsSync, statSync } from 'node:fs'
+import type { IncomingMessage } from 'node:http'
+import { createServer } from 'node:net'
+import { availableParallelism, freemem, totalmem } from 'node:os'
+import { join, resolve } from 'node:path'
+import { json } from 'node:stream/consumers'
+import { messageOf } from '../../base/events.ts'
+import { ConfigDefaults, httpBytesMax, Limits, residentBytesMax } from '../../config.ts'
+import { refuseBackups } from '../../host/backup/backup-manifest.ts'
+import { type ClientSecurity, checkEncryption } from '../../host/client-security.ts'
+import { accessError, checkAccess } from '../../host/directory/directory-access.ts'
+import { holderOf } from '../../host/directory/directory-lock.ts'
+import { NodeRecord } from '../../host/directory/node-record.ts'
+import { segmentBytesOf } from '../../host/memory-plan.ts'
+import { isNodeTooOld, nodeVersionMin } from '../../host/node-version.ts'
+import { HostClock } from '../../host/os/clock.ts'
+import { machineMemoryBytes } from '../../host/os/machine-memory.ts'
+import { existingParent } from '../../host/os/make-directory.ts'
+import { isLoopback } from '../../server/address.ts'
+import { type CommandContext, tlsFilesOf } from '../command-context.ts'
+import type { ExitCode } from '../failure.ts'
+import { type Address, formatAddress, formatBytes, formatCount } from '../quantity.ts'
+import { print, styled } from '../terminal.ts'
+import { devNodeDirectories } from './dev-ports.ts'
+
+/**
+ * The result of a check. `bad` prevents a server from working. `warning` can cause problems later.
+ */
+export type Verdict = {
+  readonly check: string
+  readonly state: 'ok' | 'warning' | 'bad'
+  readonly detail: string
+  /** How to fix the problem. */
+  readonly advice?: string
+}
+
+/** Checks the log and the tables of a data directory that no process uses. */
+export type DeepCheck = (directory: string) => Promise<readonly Verdict[]>
+
+const lockIsFree = 'free'
+/** Time limit for the response of the process that has the HTTP address. */
+const PROBE_MS = 2000
+const OPEN_FILES_MIN = 1024
+/** Space for a few log segments and compactions. */
+const FREE_BYTES_MIN = 1024 ** 3
+
+function checkNode(version: string): Verdict {
+  return isNodeTooOld(version)
+    ? { check: 'node', state: 'bad', detail: version, advice: `install Node ${nodeVersionMin} or later` }
+    : { check: 'node', state: 'ok', detail: version }
+}
+
+function checkDirectory(directory: string): Verdict {
+  const check = 'data directory'
+  const path = resolve(directory)
+  if (!existsSync(path)) {
+    const parent = existingParent(path)
+    try {
+      accessSync(parent, constants.W_OK | constants.X_OK)
+    } catch (cause) {
+      throw accessError(directory, parent, cause)
+    }
+    return { check, state: 'ok', detail: `${path} does not exist yet; ${parent} is writable` }
+  }
+  const stats = statSync(path)
+  if (!stats.isDirectory()) return { check, state: 'bad', detail: `${path} is not a directory` }
+  checkAccess(path)
+  const mode = (stats.mode & 0o777).toString(8)
+  if ((stats.mode & 0o022) !== 0) {
+    const advice = `chmod go-w ${path}`
+    return { check, state: 'warning', detail: `${path} can be changed by other users (mode ${mode})`, advice }
+  }
+  return { check, state: 'ok', detail: `${path} (mode ${mode})` }
+}
+
+async function checkLock(directory: string): Promise<Verdict> {
+  const check = 'lock'
+  const holder = existsSync(directory) ? await holderOf(directory) : undefined
+  if (holder === undefined) return { check, state: 'ok', detail: lockIsFree }
+  const { ControlClient } = await import('../../host/directory/control-socket.ts')
+  const client = await ControlClient.connect(directory)
+  client?.close()
+  if (client !== undefined) return { check, state: 'ok', detail: `held by a running node, process ${holder}` }
+  return {
+    check,
+    state: 'warning',
+    detail: `held by process ${holder}`,
+    advice: 'a second server cannot use this directory',
+  }
+}
+
+function checkContent(directory: string): Verdict {
+  const check = 'content'
+  if (!existsSync(directory)) return { check, state: 'ok', detail: 'no data yet' }
+  const names = readdirSync(directory)
+  if (names.length === 0) return { check, state: 'ok', detail: 'empty' }
+  refuseBackups(directory)
+  const nodes = devNodeDirectories(directory)
+  if (nodes.length > 0) {
+    const advice = `check each node separately: sunwise doctor --data-dir ${nodes[0]}`
+    return { check, state: 'ok', detail: `the data of ${nodes.length} nodes, created by npm start`, advice }
+  }
+  if (!names.includes('catalog')) {
+    const advice = 'use an empty directory, or the one that the server used before'
+    return { check, state: 'bad', detail: `not empty, and without a catalog (${names.slice(0, 3).join(', ')})`, advice }
+  }
+  let segments = 0
+  let bytes = 0
+  // DeepCheck knows which logs should exist.
+  const entries = names.includes('log')
+    ? readdirSync(join(directory, 'log'), { withFileTypes: true, recursive: true })
+    : []
+  for (const entry of entries) {
+    if (!entry.isFile()) continue
+    segments++
+    bytes += statSync(join(entry.parentPath, entry.name)).size
+  }
+  const detail = `catalog and ${formatCount(segments)} log files (${formatBytes(bytes)})`
+  return { check, state: 'ok', detail }
+}
+
+/** Queries the running server for known damage. Its reads, compactions and scrubs record what they find. */
+async function checkRunning(directory: string): Promise<Verdict> {
+  const check = 'tables'
+  const { ControlClient } = await import('../../host/directory/control-socket.ts')
+  const client = await ControlClient.connect(directory)
+  if (client === undefined) return { check, state: 'ok', detail: 'not known: the server does not respond yet' }
+  try {
+    const damage = await client.damage()
+    if (damage.length === 0)
+      return { check, state: 'ok', detail: 'no damage is known; "sunwise verify" checks them in full' }
+    const advice = 'a cluster repairs this from other replicas; on a single node, restore a backup'
+    return { check, state: 'bad', detail: `${damage.length} damaged: ${damage[0]}`, advice }
+  } finally {
+    client.close()
+  }
+}
+
+/**
+ * Opens the catalog and reads the identity of the node. No server may use the directory, but other
+ * readers may.
+ */
+async function checkFormat(directory: string): Promise<Verdict> {
+  const check = 'format'
+  // Loaded only here, because no other client command needs the engine.
+  const { HostCatalog } = await import('../../host/os/catalog.ts')
+  const catalog = await HostCatalog.open(join(directory, 'catalog'))
+  try {
+    const { identity, log } = NodeRecord.open(catalog, directory)
+    if (identity === undefined) return { check, state: 'ok', detail: 'no server has finished its first start here' }
+    const { format, nodeId } = identity
+    return { check, state: 'ok', detail: `format ${format}, node ${nodeId}, ${log?.shards ?? 0} shards` }
+  } finally {
+    await catalog.close()
+  }
+}
+
+function checkSpace(directory: string): Verdict {
+  const check = 'free space'
+  const path = resolve(directory)
+  const { bavail, bsize, type } = statfsSync(existsSync(path) ? path : existingParent(path))
+  const bytes = bavail * bsize
+  // File systems on a network or in memory: nfs, smb2, tmpfs.
+  const kind = { 26985: 'NFS', [0xfe534d42]: 'SMB', 16914836: 'tmpfs' }[type]
+  if (bytes < FREE_BYTES_MIN) {
+    const advice = `free some space: at least ${formatBytes(FREE_BYTES_MIN)} should be free`
+    return { check, state: bytes < FREE_BYTES_MIN / 16 ? 'bad' : 'warning', detail: formatBytes(bytes), advice }
+  }
+  if (kind !== undefined) {
+    const advice = 'use a local disk: syncs here are slow or not durable'
+    return { check, state: 'warning', detail: `${formatBytes(bytes)} on ${kind}`, advice }
+  }
+  return { check, state: 'ok', detail: formatBytes(bytes) }
+}
+
+async function checkAddress({ http: address, tls }: Examined): Promise<Verdict> {
+  const verdict = await checkPort(address)
+  const node = verdict.state === 'warning' ? await nodeAt(address, tls !== undefined) : undefined
+  if (node === undefined) return verdict
+  return { check: verdict.check, state: 'ok', detail: `${formatAddress(address)} is served by ${node}` }
+}
+
+/** Names the Sunwise node that listens at an address, if there is one. */
+async function nodeAt({ host, port }: Address, isTls: boolean): Promise<string | undefined> {
+  const reachable = { '0.0.0.0': '127.0.0.1', '::': '::1' }[host] ?? host
+  const { get } = isTls ? await import('node:https') : await import('node:http')
+  // The request has no secret, and the certificate need not name this address.
+  const options = { host: reachable, port, path: '/version', agent: false, rejectUnauthorized: false }
+  try {
+    const response = await new Promise<IncomingMessage>((resolve, reject) => {
+      get({ ...options, signal: AbortSignal.timeout(PROBE_MS) }, resolve).on('error', reject)
+    })
+    const { name, nodeId, code } = (await json(response)) as Readonly<Record<string, unknown>>
+    if (code === 'UNAUTHENTICATED') return 'a node that has users'
+    return name === 'sunwise' ? `node ${nodeId}` : undefined
+  } catch {
+    return undefined
+  }
+}
+
+/** Throws if `start` would refuse the address or the certificate. */
+async function checkTls(settings: Examined): Promise<Verdict> {
+  const check = 'client tls'
+  const { tls, http, behindTlsProxy, insecure = false } = settings
+  checkEncryption({ ...settings, insecure })
+  if (tls === undefined) {
+    if (behindTlsProxy === true) return { check, state: 'ok', detail: 'ends at a proxy' }
+    if (isLoopback(http.host)) return { check, state: 'ok', detail: 'not needed on loopback' }
+    const advice = 'give --tls-cert and --tls-key from "sunwise cert"'
+    return { check, state: 'warning', detail: 'off: data and passwords cross the network unencrypted', advice }
+  }
+  const { ReloadingCertificate } = await import('../../host/os/reloading-certificate.ts')
+  const warnings: string[] = []
+  const { own } = await ReloadingCertificate.read({
+    files: tls,
+    clock: new HostClock(),
+    logger: { emit: (name, fields) => warnings.push(messageOf(name, fields)) },
+  })
+  if (warnings.length === 0) return { check, state: 'ok', detail: `valid until ${own.validToDate.toISOString()}` }
+  return { check, state: own.validToDate.getTime() < Date.now() ? 'bad' : 'warning', detail: warnings.join('. ') }
+}
+
+function checkPort(address: Address): Promise<Verdict> {
+  const check = 'http address'
+  const detail = formatAddress(address)
+  return new Promise((settle) => {
+    const probe = createServer()
+    probe.on('error', (error: NodeJS.ErrnoException) => {
+      const isTaken = error.code === 'EADDRINUSE'
+      settle({
+        check,
+        state: isTaken ? 'warning' : 'bad',
+        detail: isTaken ? `${detail} is in use` : `${detail}: ${error.message}`,
+        advice: isTaken ? 'stop the process that listens there, or choose another --http' : 'choose another --http',
+      })
+    })
+    probe.listen({ ...address, exclusive: true }, () => {
+      probe.close(() => settle({ check, state: 'ok', detail: `${detail} is free` }))
+    })
+  })
+}
+
+function checkOpenFiles(): Verdict {
+  const check = 'open files'
+  // Only Linux has the limit in a file, and Node has no API for it.
+  if (!existsSync('/proc/self/limits')) return { check, state: 'ok', detail: 'limit not known on this system' }
+  const limit = /^Max open files\s+(\S+)/m.exec(readFileSync('/proc/self/limits', 'utf8'))?.[1] ?? 'unknown'
+  if (Number(limit) >= OPEN_FILES_MIN || limit === 'unlimited') return { check, state: 'ok', detail: `limit ${limit}` }
+  return {
+    check,
+    state: 'warning',
+    detail: `limit ${limit}`,
+    advice: `raise it to ${OPEN_FILES_MIN} or more: ulimit -n`,
+  }
+}
+
+/** The settings that `doctor` checks. */
+type Examined = Partial<Omit<ClientSecurity, 'http'>> & {
+  readonly dataDir: string
+  readonly http: Address
+  readonly memory: number
+  readonly shards: number
+  readonly valueMax?: number
+}
+
+/** A running node already has its memory, so free memory says nothing about it. */
+function checkMemory(
+  { memory: budgetBytes, shards, valueMax = ConfigDefaults.valueBytesMax }: Examined,
+  isRunning: boolean,
+): Verdict {
+  const check = 'memory'
+  // Throws if `start` would refuse the budget as too small.
+  segmentBytesOf({ segmentBytes: 0, memoryBytes: budgetBytes, shards: Math.max(1, shards), valueBytesMax: valueMax })
+  const total = machineMemoryBytes()
+  const threads = shards === 0 ? availableParallelism() : shards
+  // Large request bodies in flight need memory beyond the budget.
+  const bodies = httpBytesMax(Limits.requestBodiesShare, { memoryBytes: budgetBytes, shards: threads })
+  const needed = residentBytesMax(budgetBytes) + threads * bodies
+  const detail = `budget ${formatBytes(budgetBytes)}, up to ${formatBytes(needed)} resident, of ${formatBytes(total)}`
+  if (needed > total) return { check, state: 'bad', detail, advice: 'lower --memory' }
+  if (!isRunning && total === totalmem() && needed > freemem() + FREE_BYTES_MIN / 4) {
+    const advice = `only ${formatBytes(freemem())} are free now; lower --memory if other programs need the rest`
+    return { check, state: 'warning', detail, advice }
+  }
+  return { check, state: 'ok', detail }
+}
+
+function checkShards(shards: number): Verdict {
+  const check = 'threads'
+  const cores = availableParallelism()
+  const detail = `${shards === 0 ? 'one per core' : `${shards} shards`}, ${cores} cores`
+  if (shards <= 2 * cores) return { check, state: 'ok', detail }
+  return {
+    check,
+    state: 'warning',
+    detail,
+    advice: `use at most ${2 * cores} shards; more would compete for the cores`,
+  }
+}
+
+async function verdictOf(check: string, run: () => Verdict | Promise<Verdict>): Promise<Verdict> {
+  try {
+    return await run()
+  } catch (error) {
+    return { check, state: 'bad', detail: error instanceof Error ? error.message : String(error) }
+  }
+}
+
+/**
+ * Runs all checks. `deepCheck` runs last, and only if the directory exists and no process uses it.
+ */
+export async function examine(settings: Examined, deepCheck: DeepCheck | undefined): Promise<readonly Verdict[]> {
+  const { dataDir } = settings
+  const lock = await verdictOf('lock', () => checkLock(dataDir))
+  const isFree = lock.detail === lockIsFree
+  const verdicts = [
+    await verdictOf('node', () => checkNode(process.version)),
+    await verdictOf('data directory', () => checkDirectory(dataDir)),
+    lock,
+    await verdictOf('content', () => checkContent(dataDir)),
+    await verdictOf('free space', () => checkSpace(dataDir)),
+    await verdictOf('http address', () => checkAddress(settings)),
+    await verdictOf('client tls', () => checkTls(settings)),
+    await verdictOf('open files', () => checkOpenFiles()),
+    await verdictOf('memory', () => checkMemory(settings, !isFree)),
+    await verdictOf('threads', () => checkShards(settings.shards)),
+  ]
+  const isUsable = verdicts.every(
+    ({ check, state }) => !['data directory', 'content'].includes(check) || state !== 'bad',
+  )
+  if (!isFree && isUsable) return [...verdicts, await verdictOf('tables', () => checkRunning(dataDir))]
+  if (!isFree || !isUsable || !existsSync(join(dataDir, 'catalog'))) return verdicts
+  verdicts.push(await verdictOf('format', () => checkFormat(dataDir)))
+  if (deepCheck === undefined || verdicts.at(-1)?.state === 'bad') return verdicts
+  try {
+    return [...verdicts, ...(await deepCheck(dataDir))]
+  } catch (error) {
+    return [...verdicts, { check: 'log', state: 'bad', detail: error instanceof Error ? error.message : String(error) }]
+  }
+}
+
+/** Prints the verdicts. Returns 1 if one of them is bad. */
+export async function doctorCommand(context: CommandContext, deepCheck: DeepCheck | undefined): Promise<ExitCode> {
+  const { terminal, settings, output } = context
+  const { dataDir = './data/dev' } = settings
+  const verdicts = await examine({ ...settings, dataDir, tls: tlsFilesOf(settings) }, deepCheck)
+  const isWell = verdicts.every(({ state }) => state !== 'bad')
+  if (output === 'json') {
+    await print(terminal.stdout, `${JSON.stringify({ ok: isWell, verdicts })}\n`)
+    return isWell ? 0 : 1
+  }
+  const styles = { ok: 'green', warning: 'yellow', bad: 'red' } as const
+  const width = Math.max(...verdicts.map(({ check }) => check.length))
+  for (const { check, state, detail, advice } of verdicts) {
+    const shown = styled(terminal, terminal.stdout, styles[state], state.padEnd(7))
+    await print(
+      terminal.stdout,
+      `${shown}  ${check.padEnd(width)}  ${detail}${advice === undefined ? '' : `; ${advice}`}\n`,
+    )
+  }
+  return isWell ? 0 : 1
+}

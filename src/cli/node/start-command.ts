@@ -1,0 +1,238 @@
+/**
+ * `start` and `dev` run one server in the foreground. One line on stdout says that it is ready, and
+ * where. Its log goes to stderr. The first SIGTERM or SIGINT drains the server and ends it
+ * with exit code 0. The second ends it at once.
+ */
+import { existsSync } from 'node:fs'
+import { dirname, join as joinPath } from 'node:path'
+import { SunwiseError } from '../../base/errors.ts'
+import { stackOf } from '../../base/events.ts'
+import type { CertificateFiles } from '../../config.ts'
+import { EventLog } from '../../host/event-log.ts'
+import type { RunningServer, ServerOptions } from '../../host/server.ts'
+import { version } from '../../host/version.ts'
+import { type CommandContext, tlsFilesOf } from '../command-context.ts'
+import { type ExitCode, exitCodeOf, reportFailure } from '../failure.ts'
+import { formatAddress } from '../quantity.ts'
+import { note, printLine, styled } from '../terminal.ts'
+import { devNodeDirectories } from './dev-ports.ts'
+import { logWriter } from './log-lines.ts'
+
+/** Starts a server. Tests pass their own function, to run the commands without threads. */
+export type StartServer = (options: ServerOptions) => Promise<RunningServer>
+
+/** Only members warm up, because other nodes can serve their clients meanwhile. */
+const memberWarmUpMs = 2000
+
+function originOf({ settings }: CommandContext, server: RunningServer): string {
+  return `${settings.tlsCert === '' ? 'http' : 'https'}://${formatAddress(server.address)}`
+}
+
+/** Log collectors often merge stdout and stderr, so a log in JSON makes the ready line JSON, too. */
+export function printsJson({ output, settings }: CommandContext): boolean {
+  return output === 'json' || settings.logFormat === 'json'
+}
+
+function readyLine(context: CommandContext, server: RunningServer, directory: string): string {
+  const http = originOf(context, server)
+  const { nodeId, shards, recoveredRecords, peerAddress } = server
+  const { pid } = process
+  if (printsJson(context)) {
+    return JSON.stringify({
+      event: 'ready',
+      version,
+      http,
+      ...server.address,
+      nodeId,
+      ...(peerAddress === undefined ? {} : { peer: peerAddress, memberStatus: server.memberStatus }),
+      shards,
+      recoveredRecords,
+      dataDir: directory,
+      pid,
+    })
+  }
+  const peer = peerAddress === undefined ? {} : { peer: peerAddress }
+  // A removed member serves requests but has no data. The operator must know.
+  const member = server.memberStatus === 'removed' ? { member: 'removed' } : {}
+  const words = { http, data: directory, node: nodeId, ...peer, ...member, shards, recovered: recoveredRecords, pid }
+  const pairs = Object.entries(words).map(([name, value]) => `${name}=${value}`)
+  return `sunwise ${version} ready ${pairs.join(' ')}`
+}
+
+const isSet = (text: string): boolean => text !== ''
+
+/** Returns the files for TLS between nodes. Either all of them are given or none. */
+function certificatesOf({ peerCert, peerKey, peerCa }: CommandContext['settings']): CertificateFiles | undefined {
+  const files = [peerCert, peerKey, peerCa]
+  if (!files.some(isSet)) return undefined
+  if (files.every(isSet)) return { certificate: peerCert, key: peerKey, authority: peerCa }
+  throw new SunwiseError('BAD_CONFIG', '--peer-cert, --peer-key and --peer-ca must be used together: give all three')
+}
+
+async function serve(
+  context: CommandContext,
+  startServer: StartServer,
+  hello?: (http: string) => void,
+): Promise<ExitCode> {
+  const { terminal, settings } = context
+  const { dataDir } = settings
+  if (dataDir === undefined) {
+    throw new SunwiseError(
+      'BAD_CONFIG',
+      'start needs --data-dir (or SUNWISE_DATA_DIR, or "dataDir" in the --config file)',
+    )
+  }
+  const nodes = devNodeDirectories(dataDir)
+  if (nodes.length > 0)
+    throw new SunwiseError(
+      'BAD_CONFIG',
+      `"${dataDir}" has the data of ${nodes.length} nodes: run them with dev --nodes ${nodes.length}, or give another --data-dir`,
+    )
+  const { peer, advertise, join, name, zone, weight, staged, replaces } = settings
+  const certificates = certificatesOf(settings)
+  const hasPlacement = weight !== undefined || [advertise, zone, replaces].some(isSet)
+  const isForMembers = hasPlacement || staged || certificates !== undefined
+  const isMember = peer !== undefined || join.length > 0
+  if (!isMember && isForMembers)
+    throw new SunwiseError(
+      'BAD_CONFIG',
+      '--staged, --replaces, --advertise, --zone, --weight and --peer-cert are for members of a cluster: give --join or --peer, too',
+    )
+  if (staged && join.length === 0)
+    throw new SunwiseError('BAD_CONFIG', '--staged is for nodes that join a cluster: give --join, too')
+  terminal.serveOthers()
+  const logger = new EventLog(logWriter(terminal, settings.logFormat), name === '' ? undefined : name)
+  const logFailure = (error: unknown): void => {
+    logger.flush()
+    const code = error instanceof SunwiseError ? error.code : 'INTERNAL'
+    logger.emit('node.failed', { code, error: code === 'INTERNAL' ? stackOf(error) : (error as Error).message })
+  }
+  let stop: (code: ExitCode) => void = () => {}
+  const stopped = new Promise<ExitCode>((resolve) => {
+    stop = resolve
+  })
+  let signals = 0
+  const release = terminal.onSignal((signal) => {
+    signals++
+    if (signals > 1) terminal.exit(1)
+    else {
+      logger.emit('node.stopping', { signal })
+      stop(0)
+    }
+  })
+  const options: ServerOptions = {
+    directory: dataDir,
+    http: settings.http,
+    tls: tlsFilesOf(settings),
+    behindTlsProxy: settings.behindTlsProxy,
+    shards: settings.shards,
+    memoryBytes: settings.memory,
+    durability: settings.durability,
+    syncIntervalMs: settings.syncInterval,
+    valueBytesMax: settings.valueMax,
+    compression: settings.compression,
+    scrubBytesPerSecond: settings.scrubRate,
+    repairBytesPerSecond: settings.repairRate,
+    adminFile: isSet(settings.adminFile) ? settings.adminFile : undefined,
+    insecure: settings.insecure,
+    allowedHosts: settings.allowedHosts,
+    salvage: settings.salvage,
+    warmUpMs: isMember ? memberWarmUpMs : 0,
+    cluster: !isMember
+      ? undefined
+      : {
+          openPeers: async (options) => {
+            const { tcpPeers } = await import('../../host/member/tcp-peers.ts')
+            const { insecure } = settings
+            return tcpPeers({ listen: peer, listed: join, advertise, certificates, insecure })(options)
+          },
+          join,
+          name: name === '' ? undefined : name,
+          zone,
+          weight,
+          isStaged: staged,
+          replaces: replaces === '' ? undefined : replaces,
+        },
+    logger,
+    onFatal: (error) => {
+      logFailure(error)
+      // With `-o json`, the last line on stderr is JSON.
+      if (context.output === 'json' && settings.logFormat === 'text') reportFailure(terminal, error, 'json')
+      stop(1)
+    },
+  }
+  let server: RunningServer | undefined
+  try {
+    server = await startServer(options)
+    // A joining node may have to wait. It can be stopped in the meantime.
+    const hasJoined = await Promise.race([
+      server.joined.then(
+        () => true,
+        () => false,
+      ),
+      stopped.then(() => false),
+    ])
+    // After a signal during the start, do not report that the server is ready.
+    if (signals === 0 && hasJoined) {
+      logger.emit('node.ready', { version, http: originOf(context, server), nodeId: server.nodeId })
+      printLine(terminal.stdout, readyLine(context, server, dataDir))
+      hello?.(originOf(context, server))
+    }
+    const code = await stopped
+    if (code === 0) {
+      const started = performance.now()
+      await server.drain(settings.drainTimeout)
+      await server.close()
+      logger.flush()
+      logger.emit('node.stopped', { tookMs: Math.round(performance.now() - started) })
+    }
+    return code
+  } catch (error) {
+    if (settings.logFormat === 'text') throw error
+    logFailure(error)
+    return exitCodeOf(error)
+  } finally {
+    release()
+  }
+}
+
+/** The command that runs this program, from the repository or from an installed package. */
+const program = import.meta.url.includes('/node_modules/') ? 'npx sunwise' : 'npm run -s sunwise --'
+
+/** Runs a server until it is stopped. */
+export function startCommand(context: CommandContext, startServer: StartServer): Promise<ExitCode> {
+  return serve(context, startServer)
+}
+
+/**
+ * Returns the file that clients must trust, or undefined without TLS. `sunwise cert` puts it beside
+ * the certificate. Any other certificate for experiments is probably self-signed.
+ */
+function authorityOf({ tlsCert }: CommandContext['settings']): string | undefined {
+  if (tlsCert === '') return undefined
+  const beside = joinPath(dirname(tlsCert), 'ca.pem')
+  return existsSync(beside) ? beside : tlsCert
+}
+
+/** Prints example commands on stderr. They write to `writtenAt` and read from `readAt`. */
+export function printExamples(context: CommandContext, writtenAt: string, readAt: string): void {
+  const { terminal } = context
+  if (printsJson(context)) return
+  const bold = (text: string): string => styled(terminal, terminal.stderr, 'bold', text)
+  const authority = authorityOf(context.settings)
+  const [curl, ca] = authority === undefined ? ['curl', ''] : [`curl --cacert ${authority}`, ` --ca ${authority}`]
+  const endpointOf = (http: string): string => (http === 'http://127.0.0.1:7070' ? '' : ` --endpoint ${http}${ca}`)
+  const [write, read] = [endpointOf(writtenAt), endpointOf(readAt)]
+  note(terminal, '')
+  note(terminal, `  ${bold('console')}  ${writtenAt}/`)
+  note(terminal, `  ${bold('write')}    ${curl} -X PUT --data-binary 'hello' ${writtenAt}/v1/kv/default/greeting`)
+  note(terminal, `  ${bold('read')}     ${curl} -i ${readAt}/v1/kv/default/greeting`)
+  note(terminal, `  ${bold('or')}       ${program} put greeting hello${write} && ${program} get greeting${read}`)
+  note(terminal, `  ${bold('stop')}     Ctrl-C; the data stays in ${context.settings.dataDir}`)
+  note(terminal, '')
+}
+
+/** Runs a server for experiments and prints examples on stderr. */
+export function devCommand(context: CommandContext, startServer: StartServer): Promise<ExitCode> {
+  return serve(context, startServer, (http) => printExamples(context, http, http))
+}

@@ -1,0 +1,192 @@
+/**
+ * Runs `cluster` and related commands against a fake server. Checks requests, output and
+ * confirmations.
+ */
+import assert from 'node:assert/strict'
+import { Readable } from 'node:stream'
+import { test } from 'node:test'
+import { runCommandLine } from '../../../src/cli/program.ts'
+import { FakeTerminal } from '../fake-terminal.ts'
+import { type Documents, FakeServer } from './fake-server.ts'
+
+const member = {
+  nodeId: '00000000000000aa',
+  address: '127.0.0.1:7071',
+  zone: '',
+  weight: 1,
+  state: 'normal',
+  isAlive: true,
+  isVoter: true,
+  partitions: 1024,
+}
+const other = {
+  ...member,
+  nodeId: '00000000000000bb',
+  name: 'db2',
+  address: '127.0.0.1:7072',
+  isAlive: false,
+  isVoter: false,
+}
+const joiner = { nodeId: 'cc00000000000000', name: 'db3', address: '127.0.0.1:7073', weight: 1, zone: 'b' }
+const plan = {
+  epoch: 7,
+  plan: '1122334455667788',
+  changes: [{ type: 'join', ...joiner }],
+  isPossible: true,
+  isSafe: true,
+  risks: [],
+  replicasToMove: 1024,
+  bytesToMove: 3 * 1024 ** 3,
+  etaMs: 65_000,
+  nodes: [{ nodeId: joiner.nodeId, before: 0, after: 341, receives: 341, bytes: 1024 ** 3 }],
+}
+const replicas = [member, other].map(({ nodeId, isAlive }) => ({ nodeId, isAlive }))
+const explained = {
+  partition: 9,
+  read: { level: 'quorum', needed: 2, replicas },
+  write: [{ level: 'quorum', needed: 2, replicas }],
+  versions: [
+    { nodeId: member.nodeId, etag: 'ca361c2e897b4bb4', values: 1, isDurable: true },
+    { nodeId: other.nodeId, error: 'TIMEOUT' },
+    { nodeId: joiner.nodeId, isDurable: true },
+  ],
+}
+const risks = [{ risk: 'TOO_FEW_NODES', why: '2 of 3 nodes would be left' }]
+
+const documents: Documents = {
+  'GET /v1/cluster': {
+    clusterId: '00000000000000cc',
+    epoch: 7,
+    isAtRest: true,
+    movesLeft: 0,
+    members: [member, other],
+    planned: plan.changes,
+  },
+  'GET /v1/ring': {
+    epoch: 7,
+    partitions: [0, 1, 2].map((partition) => ({
+      partition,
+      stage: 'stable',
+      replicas: partition === 2 ? [other.nodeId] : [member.nodeId, other.nodeId],
+      planned: partition === 2 ? [joiner.nodeId] : undefined,
+    })),
+  },
+  'GET /v1/explain/default/YS9i': explained,
+  'GET /v1/cluster/plan': plan,
+}
+
+const serving = (replaced: Documents = {}): FakeServer => new FakeServer({ ...documents, ...replaced })
+
+test('cluster members, ring and explain print the data of the node, with names', async () => {
+  await using stand = serving()
+  const members = await stand.print('cluster', 'members')
+  assert.match(members, /^- +00000000000000aa {2}127\.0\.0\.1:7071 {2}- +1 +normal {2}up {2,}yes {4}1024/m)
+  assert.match(members, /^db2 {3}00000000000000bb .* down {2}no/m)
+  assert.match(await stand.print('cluster', 'ring'), /\n2 +00000000000000aa db2 +- +0-1\n1 +db2 +db3 +2\n/)
+  assert.deepEqual(JSON.parse(await stand.print('cluster', 'explain', 'a/b', '-o', 'json')), explained)
+  const lines = (await stand.print('cluster', 'explain', 'a/b')).split('\n')
+  assert.deepEqual(lines, [
+    'partition 9  reads need 2 of 2 replicas  writes need 2 of 2',
+    'node              values   etag',
+    '00000000000000aa  1        ca361c2e897b4bb4',
+    'db2               TIMEOUT  -',
+    'db3               0        -',
+    '',
+  ])
+})
+
+test('cluster commands print what blocks a change and how to unblock it', async () => {
+  const blocked = { partitions: 5, nodes: ['bb'], why: '5 of 9 partitions cannot move while bb is down; start it' }
+  const changes = ['join', 'leave', 'stay', 'replace', 'remove', 'adjust', 'commit', 'clear']
+  const changed = Object.fromEntries(changes.map((name) => [`POST /v1/cluster/${name}`, { epoch: 8, blocked }]))
+  await using stand = serving(changed)
+  const { nodeId } = member
+  for (const words of [
+    ['join'],
+    ['leave', nodeId],
+    ['stay', nodeId],
+    ['replace', nodeId, 'cc'],
+    ['remove', nodeId],
+    ['adjust', nodeId, '--weight', '2'],
+    ['commit'],
+    ['clear'],
+  ]) {
+    assert.match(await stand.print('cluster', ...words), /^waiting: 5 of 9 partitions cannot .* start it$/m)
+  }
+})
+
+test('cluster accepts members by name, id, id prefix or address, and stages with --staged', async () => {
+  await using stand = serving()
+  const { nodeId } = member
+  assert.match(await stand.print('cluster', 'leave', nodeId), /epoch 8/)
+  const staged = await stand.print('cluster', 'leave', other.address, '--staged')
+  assert.ok(staged.startsWith('db2 leaves, '), staged)
+  await stand.print('cluster', 'remove', nodeId, '--force')
+  await stand.print('cluster', 'replace', nodeId, 'cc')
+  await stand.print('cluster', 'stay', 'db2')
+  await stand.print('cluster', 'adjust', nodeId, '--weight', '1.5', '--zone', 'b')
+  await stand.print('cluster', 'add')
+  await stand.print('cluster', 'add', 'db3')
+  await stand.print('cluster', 'clear')
+  assert.deepEqual(stand.bodies, [
+    `/v1/cluster/leave {"nodeId":"${nodeId}","mode":"now"}`,
+    `/v1/cluster/leave {"nodeId":"${other.nodeId}","mode":"stage"}`,
+    `/v1/cluster/remove {"nodeId":"${nodeId}","force":true,"mode":"now"}`,
+    `/v1/cluster/replace {"nodeId":"${nodeId}","by":"${joiner.nodeId}","mode":"now"}`,
+    `/v1/cluster/stay {"nodeId":"${other.nodeId}","mode":"now"}`,
+    `/v1/cluster/adjust {"nodeId":"${nodeId}","weight":1.5,"zone":"b","mode":"now"}`,
+    '/v1/cluster/join {"mode":"now"}',
+    `/v1/cluster/join {"nodeId":"${joiner.nodeId}","mode":"now"}`,
+    '/v1/cluster/clear {}',
+  ])
+  for (const [word, reason] of [
+    ['00', /More than one node matches "00"/],
+    ['ff', /no node "ff"/],
+  ] as const) {
+    const { code, terminal } = await stand.run(['cluster', 'replace', nodeId, word])
+    assert.equal(code, 4)
+    assert.match(terminal.errorText, reason)
+  }
+  const ambiguous = new FakeTerminal()
+  const two = ['cluster', 'add', '--endpoint', 'http://127.0.0.1:1,http://127.0.0.1:2']
+  assert.equal(
+    await runCommandLine(two, ambiguous, { startServer: () => assert.fail('The command must not start a server') }),
+    2,
+  )
+  assert.match(ambiguous.errorText, /which node should join/)
+  const { code, terminal } = await stand.run(['cluster', 'remove', nodeId, '--forse'])
+  assert.equal(code, 2)
+  assert.match(terminal.errorText, /Did you mean --force\?/)
+})
+
+test('cluster plan prints moves and duration, and commit applies the plan that was shown', async () => {
+  await using stand = serving()
+  const text = await stand.print('cluster', 'plan')
+  assert.match(text, /^db3 joins \(127\.0\.0\.1:7073, weight 1 in zone b\)\n/)
+  assert.match(text, /1,024 partition replicas move, about 3\.0 GiB in about 1m05s\nno risks found\n$/)
+  assert.deepEqual(JSON.parse(await stand.print('cluster', 'plan', '-o', 'json')), plan)
+  await stand.print('cluster', 'commit')
+  assert.deepEqual(stand.bodies, ['/v1/cluster/commit {"plan":"1122334455667788"}'])
+})
+
+test('cluster requires --yes or a typed yes before it makes a risky change', async () => {
+  await using stand = serving({ preview: { isPossible: true, risks }, 'GET /v1/cluster/plan': { ...plan, risks } })
+  const leave = ['cluster', 'leave', member.nodeId]
+  for (const words of [leave, ['cluster', 'commit'], ['cluster', 'remove', member.nodeId, '--force']]) {
+    const { code, terminal } = await stand.run(words)
+    assert.equal(code, 2)
+    assert.match(terminal.errorText, /risk: 2 of 3 nodes would be left\n.*pass --yes/)
+  }
+  const { terminal: reported } = await stand.run([...leave, '-o', 'json'])
+  assert.deepEqual(JSON.parse(reported.errorText).risks, risks)
+  const typing = (line: string): FakeTerminal => {
+    const terminal = new FakeTerminal({ isTTY: true })
+    terminal.stdin = Object.assign(Readable.from([line]), { isTTY: true })
+    return terminal
+  }
+  assert.equal((await stand.run(leave, typing('no\n'))).code, 2)
+  assert.deepEqual(stand.bodies, [])
+  assert.equal((await stand.run(leave, typing('yes\n'))).code, 0)
+  assert.equal((await stand.run([...leave, '--yes'])).code, 0)
+  assert.equal(stand.bodies.length, 2)
+})
