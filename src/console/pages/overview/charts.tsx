@@ -23,8 +23,8 @@ export function Charts({ status: { nodes, atMs: endMs }, history }: { status: Cl
     }))
   const total = (name: string, color: string, field: keyof StatusSample): Line => {
     const series = byNode(field).map(({ points }) => points)
-    // The first sum may lack the nodes whose first sample came a moment later.
-    return { name, color, points: sumOf(series, endMs).slice(1), isFilled: true }
+    // The first sums may lack the nodes whose first sample came a moment later.
+    return { name, color, points: sumOf(series, endMs).slice(2), isFilled: true }
   }
   const latest = (lines: readonly Line[]): number[] => lines.map(({ points }) => valueAt(points, endMs) ?? 0)
   const sum = (lines: readonly Line[]): number => latest(lines).reduce((a, b) => a + b, 0)
