@@ -4,6 +4,7 @@
  * The node thread reads all rows, except those of `shard`. Each shard thread reads these itself,
  * and publishes their values in its control block.
  */
+import { getHeapStatistics } from 'node:v8'
 import { assert } from '../../base/assert.ts'
 import { errorNumberOf } from '../../base/errors.ts'
 import { type MemberState, memberStates } from '../../cluster/membership/messages.ts'
@@ -23,6 +24,7 @@ import {
 import type { Shard } from '../../shard/shard.ts'
 import { ControlWord, ShardState, shardMetricsOf, WriteRefusal } from '../../storage/shard-memory.ts'
 import type { DiskReserve } from '../../storage/space/disk-reserve.ts'
+import { residentBytes } from '../os/resident-memory.ts'
 import type { PeerTraffic } from '../peer/peer-counters.ts'
 import { version } from '../version.ts'
 import { type Histogram, type Metric, rowsOf } from './metric.ts'
@@ -140,10 +142,10 @@ export const metricTable = {
       ({ memoryBytesMax }) => memoryBytesMax,
     ),
     host('sunwise_shard_crashes_total', 'Crashes of shard threads', ({ crashes }) => crashes),
-    host('process_resident_memory_bytes', 'Resident memory of the process', () => process.memoryUsage.rss()),
+    host('process_resident_memory_bytes', 'Resident memory of the process', () => residentBytes()),
     host('process_cpu_seconds_total', 'Processor time of all threads', () => cpuSeconds()),
     host('process_start_time_seconds', 'When the process started', () => Math.round(performance.timeOrigin / 1000)),
-    host('nodejs_heap_used_bytes', 'JavaScript heap of the node thread', () => process.memoryUsage().heapUsed),
+    host('nodejs_heap_used_bytes', 'JavaScript heap of the node thread', () => getHeapStatistics().used_heap_size),
   ],
   Storage: [
     control('sunwise_shard_up', '1 if the shard serves', (words) =>

@@ -7,6 +7,7 @@ import {
   embeddedProtocol,
 } from '../../server/client-counters.ts'
 import { protocols } from '../../server/protocols.ts'
+import { residentBytes } from '../os/resident-memory.ts'
 import { History } from './history.ts'
 import { renderMetrics } from './metric.ts'
 import { allMetrics, type MetricSources, sumOverShards } from './metric-table.ts'
@@ -52,7 +53,7 @@ export class NodeMetrics {
       keys: sumOverShards('sunwise_shard_keys', controls),
       diskBytes: sumOverShards('sunwise_shard_disk_bytes', controls),
       diskFreeBytes: Number.isFinite(disk.freeBytes) ? disk.freeBytes : 0,
-      memoryBytes: process.memoryUsage.rss(),
+      memoryBytes: residentBytes(),
       memoryBytesMax,
     }
   }

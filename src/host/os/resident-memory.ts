@@ -1,0 +1,16 @@
+/** Measures the memory of this process. */
+
+let latestBytes = 0
+
+/**
+ * Returns the resident memory. Linux has it in a file, so without a free file descriptor this
+ * returns the previous value.
+ */
+export function residentBytes(): number {
+  try {
+    latestBytes = process.memoryUsage.rss()
+  } catch {
+    // A figure for operators must not end the node.
+  }
+  return latestBytes
+}
