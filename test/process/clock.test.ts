@@ -36,7 +36,7 @@ test('A member whose clock is 3 hours ahead keeps unexpired values and warns abo
   const warnings = async (): Promise<string> => (await third.request('GET', '/readyz')).body.toString()
   await until('the third one knows of its clock', async () => /10800 s ahead/.test(await warnings()))
   // The log has only the first measurement. A slow round trip makes it up to 2 s too small.
-  await until('it says so in its log', () => /clock is (1079[89]|10800) s ahead/.test(third.stderr))
+  await until('it says so in its log', () => /clock of \w+ is (1079[89]|10800) s ahead/.test(third.stderr))
   for (const at of all) {
     const { status, body } = await at.request('GET', `${path}?r=one`)
     assert.deepEqual([status, body.toString()], [200, 'Ada'], `Read at ${all.indexOf(at)}`)

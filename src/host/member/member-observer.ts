@@ -81,12 +81,13 @@ export class MemberObserver implements MemberView {
 
   tick(): void {
     const node = this.#options.node()
-    if (node === undefined || this.clock.monotonicMs() < this.#nextRefreshMs) return
+    if (node === undefined) return
     const members = new Set(node.topology!.members.map(({ nodeId }) => nodeId))
     for (const nodeId of this.#lastReports.keys()) if (!members.has(nodeId)) this.#lastReports.delete(nodeId)
-    const unknown = [...members].filter((nodeId) => !this.#lastReports.has(nodeId))
-    const oldest = [...unknown, ...this.#lastReports.keys()].filter((nodeId) => node.isAlive(nodeId))
+    const unknown = [...members].filter((nodeId) => !this.#lastReports.has(nodeId) && node.isAlive(nodeId))
+    if (unknown.length === 0 && this.clock.monotonicMs() < this.#nextRefreshMs) return
     this.#nextRefreshMs = this.clock.monotonicMs() + refresh.intervalMs
+    const oldest = [...unknown, ...this.#lastReports.keys()].filter((nodeId) => node.isAlive(nodeId))
     node.reports.gather(oldest.slice(0, refresh.members), {}, (reports) => this.#remember(reports))
   }
 

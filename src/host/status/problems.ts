@@ -13,7 +13,7 @@ const removeLost = 'Remove a node that will not come back: sunwise cluster remov
 
 /** Causes come before their effects, because the summary names the first problem. */
 const wordings = {
-  waiting: { severity: 'critical', message: ({ who }) => `${who} is not yet a member of a cluster` },
+  waiting: { severity: 'critical', message: ({ who }) => `${who} serves no requests yet` },
   noQuorum: {
     severity: 'critical',
     message: ({ detail }) => detail,

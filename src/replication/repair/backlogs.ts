@@ -1,5 +1,4 @@
 /** Tracks the long-running work of this node: how much is left, how fast it goes, what blocks it. */
-import type { Task } from '../../cluster/status.ts'
 import { durationMsOf, type MoveDriver } from '../../cluster/topology/move-driver.ts'
 import { blockedMovesOf, movesLeft, waitsOf } from '../../cluster/topology/moves.ts'
 import { memberLabel } from '../../cluster/topology/topology.ts'
@@ -16,7 +15,7 @@ export type BacklogsOptions = {
   readonly clock: Clock
   readonly logger: Logger
   readonly routing: () => TopologyRouting
-  readonly replicaManager: Pick<ReplicaManager, 'held' | 'hasScanned' | 'isTouched' | 'leftOver' | 'resyncing'>
+  readonly replicaManager: Pick<ReplicaManager, 'held' | 'hasScanned' | 'isTouched' | 'leftOver'>
   readonly tracker: Pick<RepairTracker, 'statusOf' | 'markDirty'>
   readonly hints: Pick<HintStore, 'counts'>
   readonly budget: Pick<RepairBudget, 'used'>
@@ -127,20 +126,15 @@ export class Backlogs {
   #count(): readonly Count[] {
     const { self, routing, replicaManager, hints } = this.#options
     const down = routing().topology.members.flatMap(({ nodeId }) => (routing().isAlive(nodeId) ? [] : [nodeId]))
-    const count = (kind: Task['kind'], target: string, left: number, waitsFor: readonly string[]): Count => ({
-      kind,
-      target,
-      left,
-      blocked: waitsFor.length === 0 ? 0 : left,
-      waitsFor,
-    })
+    const resyncing = replicaManager.held.filter(({ isResyncing }) => isResyncing).map(({ others }) => others)
     return [
       this.#countMoves(),
-      this.#countRepair(down),
-      // A resync needs every other replica.
-      count('resync', self, replicaManager.resyncing, down),
-      count('leftOver', self, replicaManager.leftOver.length, []),
-      ...hints.counts().map(([target, left]) => count('hints', target, left, down.includes(target) ? [target] : [])),
+      { kind: 'repair', target: undefined, ...countOf(this.#pendingPairs().map(({ peer }) => [peer]), down) },
+      { kind: 'resync', target: self, ...countOf(resyncing, down) },
+      { kind: 'leftOver', target: self, left: replicaManager.leftOver.length, blocked: 0, waitsFor: down },
+      ...hints.counts().map(([target, left]) => {
+        return { kind: 'hints', target, left, blocked: down.includes(target) ? left : 0, waitsFor: [target] } as const
+      }),
     ]
   }
 
@@ -161,7 +155,7 @@ export class Backlogs {
     return { ...count, waitsFor: waits.map(({ nodeId }) => nodeId) }
   }
 
-  #countRepair(down: readonly string[]): Count {
+  #pendingPairs(): readonly Pair[] {
     const repair = this.#repair
     if (repair.pending.length > 0) {
       const keyOf = ({ partition, peer }: Pair): string => `${partition} ${peer}`
@@ -170,9 +164,7 @@ export class Backlogs {
       const pending = new Set(repair.pending.map(keyOf))
       repair.pending = this.repairStatus().filter((pair) => isOpen(pair) && pending.has(keyOf(pair)))
     }
-    const blocked = repair.pending.filter(({ peer }) => down.includes(peer))
-    const waitsFor = [...new Set(blocked.map(({ peer }) => peer))]
-    return { kind: 'repair', target: undefined, left: repair.pending.length, blocked: blocked.length, waitsFor }
+    return repair.pending
   }
 }
 
@@ -180,8 +172,15 @@ function sameIn<Each extends Count>(backlogs: readonly Each[], { kind, target }:
   return backlogs.find((each) => each.kind === kind && each.target === target)
 }
 
+/** Counts items of work. Each item is the list of the nodes that it needs. */
+function countOf(items: readonly (readonly string[])[], down: readonly string[]): Omit<Count, 'kind' | 'target'> {
+  const missing = items.map((needed) => needed.filter((nodeId) => down.includes(nodeId)))
+  const blocked = missing.filter(({ length }) => length > 0).length
+  return { left: items.length, blocked, waitsFor: [...new Set(missing.flat())] }
+}
+
 /** Returns a backlog after a new count. `isCopying`: data has moved since the last count. */
-export function track(before: Tracked | undefined, count: Count, isCopying: boolean, nowMs: number): Tracked {
+function track(before: Tracked | undefined, count: Count, isCopying: boolean, nowMs: number): Tracked {
   const { kind, left, blocked } = count
   const growth = left - (before?.left ?? 0)
   const steady = before === undefined || growth > 0 || before.blocked > 0 ? { atMs: nowMs, left } : before.steady

@@ -1,21 +1,14 @@
 /** What operators see of members that are not in their normal state. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { runCommandLine } from '../../../src/cli/program.ts'
-import { FakeTerminal } from '../../cli/fake-terminal.ts'
+import type { ClusterStatus } from '../../../src/cluster/status.ts'
 import { problemOf } from '../../process/server-process.ts'
 import { until } from '../../support/wait.ts'
 import { MemberFixture } from './member-fixture.ts'
 
 const MiB = 1024 * 1024
 
-async function sunwise(fixture: MemberFixture, name: string, ...words: readonly string[]): Promise<string> {
-  const terminal = new FakeTerminal()
-  const endpoint = `http://127.0.0.1:${fixture.server(name).address.port}`
-  const machinery = { startServer: () => assert.fail('The command must not start a server') }
-  assert.equal(await runCommandLine([...words, '--endpoint', endpoint], terminal, machinery), 0, terminal.errorText)
-  return terminal.output
-}
+const statusAt = (fixture: MemberFixture, name: string): Promise<ClusterStatus> => fixture.read(name, '/v1/status')
 
 test('A node whose --value-max stops its join is named everywhere, and a restart ends the join (slow)', async () => {
   await using fixture = new MemberFixture()
@@ -25,10 +18,11 @@ test('A node whose --value-max stops its join is named everywhere, and a restart
   await (await fixture.start('a', [], large)).joined
   assert.equal((await fixture.request('a', 'PUT', path, value)).status, 204)
   const { nodeId } = await fixture.start('b', ['a'])
-  const named = new RegExp(`${nodeId},? (which )?cannot store a key .* --value-max`)
-  await until('the task names it', async () => named.test(await sunwise(fixture, 'a', 'tasks')))
-  assert.doesNotMatch(await sunwise(fixture, 'a', 'tasks'), /about .* left/)
-  assert.match(await sunwise(fixture, 'a', 'cluster', 'status'), named)
+  const cause = `${nodeId} cannot store a key that other nodes hold`
+  await until('the task names it', async () => (await statusAt(fixture, 'a')).tasks[0]?.waitsOn[0] === cause)
+  const { summary, tasks } = await statusAt(fixture, 'a')
+  assert.equal(tasks[0]!.etaMs, undefined)
+  assert.match(summary, new RegExp(`${cause}. Restart with a --value-max`))
   await until('it logs it', () => fixture.log.some((line) => /^b: .*--value-max/.test(line)))
   assert.match((await fixture.request('b', 'GET', '/readyz')).body.toString(), /--value-max/)
   const { detail } = problemOf(await fixture.request('a', 'PUT', path, value))
@@ -36,20 +30,19 @@ test('A node whose --value-max stops its join is named everywhere, and a restart
 
   await fixture.stop('b')
   await fixture.start('b', ['a'], large)
-  await until('the join ends', async () => / at rest\n/.test(await sunwise(fixture, 'a', 'cluster', 'status')))
+  await until('the join ends', async () => (await statusAt(fixture, 'a')).health === 'ok')
   assert.equal((await fixture.request('b', 'GET', `${path}&r=2`)).body.length, value.length)
 })
 
-test('cluster status says "at rest" after "cluster init" only when all voters are known (slow)', async () => {
+test('The status says that a node waits for a cluster, and is ok only when all voters are known (slow)', async () => {
   await using fixture = new MemberFixture()
   const names = ['a', 'b', 'c']
   await Promise.all(names.map((name) => fixture.start(name, names)))
+  const advice = /serves no requests yet\. It is waiting for a cluster of a:1, b:1, c:1/
+  await until('it says what to do', async () => advice.test((await statusAt(fixture, 'a')).summary))
+  const { health, nodes } = await statusAt(fixture, 'a')
+  assert.deepEqual([health, ...nodes.map(({ state }) => state)], ['critical', 'waiting'])
   assert.equal((await fixture.request('a', 'POST', '/v1/cluster/init')).status, 200)
-  await until('it has a topology', async () => (await fixture.request('a', 'GET', '/v1/cluster')).status === 200)
-  let status = ''
-  await until('it is at rest', async () => {
-    status = await sunwise(fixture, 'a', 'cluster', 'status')
-    return status.includes('at rest')
-  })
-  assert.equal(status.match(/ up +yes /g)?.length, 3, status)
+  await until('all is well', async () => (await statusAt(fixture, 'a')).health === 'ok')
+  assert.equal((await fixture.read<{ voters: readonly string[] }>('a', '/v1/cluster')).voters.length, 3)
 })

@@ -1,0 +1,102 @@
+/** Tests what the status says, for reports that are given. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { ClusterStatus } from '../../../src/cluster/status.ts'
+import { type ClusterView, type NodeView, statusDocument } from '../../../src/host/status/status-document.ts'
+import type { Backlog, NodeReport } from '../../../src/replication/repair/reports.ts'
+import { reportWith } from '../../support/node-report.ts'
+
+const nowMs = Date.parse('2030-05-06T12:00:00Z')
+const sinceMs = nowMs - 90_000
+
+type Case = Partial<NodeReport> & Partial<Pick<NodeView, 'state'>>
+
+/** Returns the status of db1 to db3. Their ids are `id of db1` and so on. `db3` receives moves. */
+function statusOf(cases: Readonly<Record<string, Case | 'down'>> = {}, view: Partial<ClusterView> = {}): ClusterStatus {
+  const names = ['db1', 'db2', 'db3']
+  const nodes = names.map((name): NodeView => {
+    const given = cases[name] ?? {}
+    const node = { name, nodeId: `id of ${name}`, state: 'normal', zone: '', partitions: 1024 } as const
+    if (given === 'down') return { ...node, report: undefined, lastReport: reportWith({ url: `http://${name}:7070` }) }
+    return { ...node, state: given.state ?? 'normal', report: reportWith(given) }
+  })
+  const findings = names.flatMap((node) => (cases[node] === 'down' ? ({ kind: 'down', node, sinceMs } as const) : []))
+  const receivers = new Set(['id of db3'])
+  return statusDocument({ node: 'db1', epoch: 1, nodes, findings, receivers, planned: 0, ...view }, nowMs)
+}
+
+const having = (kind: string, detail = ''): Case => ({ findings: [{ kind, detail, sinceMs }] })
+
+function working(fields: Partial<Backlog> = {}): Case {
+  const counts = { total: 100, left: 60, blocked: 0, waitsFor: [] }
+  return { backlogs: [{ kind: 'moves', target: undefined, ...counts, sinceMs, progressMs: nowMs, etaMs: 9000, ...fields }] }
+}
+
+test('The status is ok only if all nodes respond in the same epoch, without a task or a problem', () => {
+  const { health, summary } = statusOf()
+  assert.deepEqual([health, summary], ['ok', 'All is well: all 3 nodes are up.'])
+  for (const db2 of [{ epoch: 2 }, { isStarting: true }, { state: 'leaving' as const }, working()])
+    assert.equal(statusOf({ db2 }).health, 'busy', JSON.stringify(db2))
+  assert.match(statusOf({}, { planned: 1 }).summary, /sunwise cluster plan/)
+})
+
+test('A node that is down is named with the time and a remedy, and keeps its last facts', () => {
+  const { health, summary, nodes } = statusOf({ db2: 'down' })
+  assert.equal(health, 'warning')
+  assert.match(summary, /^Since 11:58:30 UTC, db2 is down\. Check the process .* sunwise cluster remove NODE\.$/)
+  const { liveness, url, problems, sinceMs: downMs } = nodes[1]!
+  assert.deepEqual([liveness, url, problems, downMs], ['down', 'http://db2:7070', ['down'], sinceMs])
+  const findings = [{ kind: 'down', node: 'db2', sinceMs: nowMs - 86_400_000 }] as const
+  assert.match(statusOf({ db2: 'down' }, { findings }).summary, /^Since 2030-05-05 12:00:00 UTC/)
+})
+
+test('The summary names all nodes with the worst problem, and counts the other problems', () => {
+  const { health, summary, problems } = statusOf({ db1: 'down', db2: having('diskFull'), db3: having('diskFull') })
+  assert.equal(health, 'critical')
+  assert.match(summary, /^Since 11:58:30 UTC, the disk is full on db2 and db3\. Free some .* Also, db1 is down\.$/)
+  assert.deepEqual(
+    problems.map(({ kind, node }) => `${kind} ${node}`),
+    ['diskFull db2', 'diskFull db3', 'down db1'],
+  )
+  const mixed = statusOf({ db1: having('damage'), db2: having('clock', '9.0 s behind'), db3: having('clock', '3.0 s behind') })
+  assert.match(mixed.summary, /tables are damaged on db1\. .* Also, the clock of db2 is 9\.0 s behind the others \(and 1 more\)/)
+  assert.equal(statusOf({ db2: having('of a later version') }).health, 'ok')
+})
+
+test('A task adds up the parts of all nodes, except moves, which each node counts in full', () => {
+  const amountsOf = (part: Case): unknown[] =>
+    statusOf({ db1: part, db2: part }).tasks.map(({ done, total, etaMs }) => [done, total, etaMs])
+  assert.deepEqual(amountsOf(working()), [[40, 100, 9000]])
+  assert.deepEqual(amountsOf(working({ kind: 'repair' })), [[80, 200, 9000]])
+  assert.match(statusOf({ db3: { ...working(), state: 'joining' } }).summary, /^All is well: .* db3 is joining\.$/)
+  const resync = working({ kind: 'resync', target: 'id of db2' })
+  assert.match(statusOf({ db2: resync }).summary, /db2 may lack data and is comparing/)
+})
+
+test('A task that makes no progress says why, and has no time left', () => {
+  const waitsOf = (cases: Parameters<typeof statusOf>[0], view?: Partial<ClusterView>): readonly string[] => {
+    const { tasks, problems } = statusOf(cases, view)
+    const { waitsOn, etaMs } = tasks[0]!
+    assert.equal(etaMs, undefined)
+    assert.equal(problems.at(-1)?.kind === 'stalled', waitsOn.length > 0)
+    return waitsOn
+  }
+  const waitsFor = ['id of db2']
+  assert.deepEqual(waitsOf({ db1: working({ blocked: 60, waitsFor }), db2: 'down' }), ['db2 is down'])
+  // The rest of the work goes on for a while.
+  assert.deepEqual(waitsOf({ db1: working({ blocked: 9, waitsFor }), db2: 'down' }), [])
+  const idle = { blocked: 9, waitsFor, progressMs: nowMs - 5000 }
+  assert.deepEqual(waitsOf({ db1: working(idle), db2: 'down' }), ['db2 is down'])
+  assert.deepEqual(waitsOf({ db1: working(), db3: having('diskFull') }), ['the disk is full on db3'])
+  assert.deepEqual(waitsOf({ db1: working(), db3: having('memoryFull') }), ['memory is used up on db3'])
+  assert.deepEqual(waitsOf({ db1: working({ waitsFor, progressMs: sinceMs }) }), ['it waits for db2'])
+  const findings = [{ kind: 'barred', detail: 'Start db3', sinceMs }] as const
+  assert.match(waitsOf({ db1: working(idle) }, { findings })[0]!, /barred voters/)
+  assert.equal(statusOf({ db1: working(), db2: having('diskFull') }).tasks[0]!.etaMs, 9000, 'db2 receives nothing')
+})
+
+test('Writes that wait for a node that is down are no further problem', () => {
+  const hints = working({ kind: 'hints', target: 'id of db2', blocked: 60, waitsFor: ['id of db2'] })
+  const { tasks, problems } = statusOf({ db1: hints, db2: 'down' })
+  assert.deepEqual([tasks[0]!.waitsOn, problems.length], [['db2 is down'], 1])
+})
