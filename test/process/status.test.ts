@@ -30,5 +30,5 @@ test('The next status after a node pauses or dies names it, and so does a lost q
   assert.equal(lost.health, 'critical')
   assert.match(lost.summary, /db1 cannot reach db[23] and db[23], so reads and writes at a quorum fail for all keys/)
   assert.ok(rowOf(lost).sinceMs <= sinceMs, 'The time of the failure does not advance')
-  await until('the log says so', () => /problem\.began .*cannot reach/.test(db1.process.stderr))
+  await until('the log says so', () => /problem\.began: db1 cannot reach/.test(db1.process.stderr))
 })

@@ -9,15 +9,15 @@ type Wording = {
   readonly advice?: string
 }
 
-const removeLost = 'Remove a node that will not come back: sunwise cluster remove NODE'
-
 /** Causes come before their effects, because the summary names the first problem. */
 const wordings = {
   waiting: { severity: 'critical', message: ({ who }) => `${who} serves no requests yet` },
   noQuorum: {
     severity: 'critical',
     message: ({ detail }) => detail,
-    advice: `Start the missing nodes, or check the network. ${removeLost} --force`,
+    advice:
+      'Start the missing nodes, or check the network. Only if they are lost for good, remove each: ' +
+      'sunwise cluster remove NODE --force --data-dir DIR',
   },
   diskFull: {
     severity: 'critical',
@@ -38,7 +38,7 @@ const wordings = {
   down: {
     severity: 'warning',
     message: ({ who, are }) => `${who} ${are} down`,
-    advice: `Check the process and the network. ${removeLost}`,
+    advice: 'Check the process and the network. Remove a node that will not come back: sunwise cluster remove NODE',
   },
   damage: {
     severity: 'warning',
@@ -70,7 +70,7 @@ const wordings = {
   stalled: {
     severity: 'warning',
     message: ({ detail }) => detail,
-    advice: 'The work continues by itself once the cause is gone. The logs of these nodes say more',
+    advice: 'The work continues by itself once the cause is gone. The logs of the nodes say more',
   },
 } as const satisfies Readonly<Record<string, Wording>>
 

@@ -48,7 +48,7 @@ export class StallEvents {
   #compare(kind: Kind, { node, tasks, problems }: ClusterStatus): void {
     const { logger } = this.#options
     // Each node has its own resync.
-    const task = tasks.find((each) => each.kind === kind && (kind !== 'resync' || each.about.startsWith(`${node} `)))
+    const task = tasks.find((each) => each.kind === kind && (kind !== 'resync' || each.node === node))
     if (task === undefined || this.#backlogOf(kind) === undefined) return
     const { about, unit, total, done, waitsOn } = task
     const fields = { about, unit, left: total - done }

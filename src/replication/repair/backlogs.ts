@@ -27,14 +27,16 @@ type Pair = { readonly partition: number; readonly peer: string }
 export type PartitionRepairStatus = RepairStatus & Pair
 
 type Count = Pick<Backlog, 'kind' | 'target' | 'left' | 'blocked' | 'waitsFor'>
-/** `steady`: the last time that the backlog grew or was blocked. The rate counts from there. */
+/** `steady`: the last time that the backlog grew, paused or was blocked. The rate counts from there. */
 type Tracked = Backlog & { readonly steady: { readonly atMs: number; readonly left: number } }
 
 const countIntervalMs = 1_000
 /** Under load, a few hints come and go all the time. The log has only those that stay. */
 const loggedHintsMsMin = 5_000
 /** An estimate needs steady progress for this time, and over this share of the work. */
-const estimateAfter = { ms: 5_000, share: 0.05 }
+const estimateAfter = { ms: 5_000, share: 0.1 }
+/** Progress is not steady if it pauses for this time. */
+const pauseMsMax = 20_000
 
 export class Backlogs {
   readonly #options: BacklogsOptions
@@ -129,7 +131,14 @@ export class Backlogs {
     const resyncing = replicaManager.held.filter(({ isResyncing }) => isResyncing).map(({ others }) => others)
     return [
       this.#countMoves(),
-      { kind: 'repair', target: undefined, ...countOf(this.#pendingPairs().map(({ peer }) => [peer]), down) },
+      {
+        kind: 'repair',
+        target: undefined,
+        ...countOf(
+          this.#pendingPairs().map(({ peer }) => [peer]),
+          down,
+        ),
+      },
       { kind: 'resync', target: self, ...countOf(resyncing, down) },
       { kind: 'leftOver', target: self, left: replicaManager.leftOver.length, blocked: 0, waitsFor: down },
       ...hints.counts().map(([target, left]) => {
@@ -183,7 +192,8 @@ function countOf(items: readonly (readonly string[])[], down: readonly string[])
 function track(before: Tracked | undefined, count: Count, isCopying: boolean, nowMs: number): Tracked {
   const { kind, left, blocked } = count
   const growth = left - (before?.left ?? 0)
-  const steady = before === undefined || growth > 0 || before.blocked > 0 ? { atMs: nowMs, left } : before.steady
+  const hasPaused = before === undefined || before.blocked > 0 || nowMs - before.progressMs >= pauseMsMax
+  const steady = hasPaused || growth > 0 ? { atMs: nowMs, left } : before.steady
   const [done, elapsedMs] = [steady.left - left, nowMs - steady.atMs]
   const isKnown = elapsedMs >= estimateAfter.ms && done >= steady.left * estimateAfter.share
   // Batches of moves grow while they are fast, and each has a fixed cost.

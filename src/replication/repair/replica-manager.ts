@@ -161,11 +161,6 @@ export class ReplicaManager implements ComparedPartitions {
     return numbersOf(this.#leftOver)
   }
 
-  /** Number of held partitions that lost data and are still resyncing. */
-  get resyncing(): number {
-    return this.held.filter(({ isResyncing }) => isResyncing).length
-  }
-
   /** Whether all partitions were checked for data since the start. */
   get hasScanned(): boolean {
     return !this.#isScanning && this.#nextToScan >= Limits.partitions

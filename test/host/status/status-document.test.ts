@@ -29,7 +29,9 @@ const having = (kind: string, detail = ''): Case => ({ findings: [{ kind, detail
 
 function working(fields: Partial<Backlog> = {}): Case {
   const counts = { total: 100, left: 60, blocked: 0, waitsFor: [] }
-  return { backlogs: [{ kind: 'moves', target: undefined, ...counts, sinceMs, progressMs: nowMs, etaMs: 9000, ...fields }] }
+  return {
+    backlogs: [{ kind: 'moves', target: undefined, ...counts, sinceMs, progressMs: nowMs, etaMs: 9000, ...fields }],
+  }
 }
 
 test('The status is ok only if all nodes respond in the same epoch, without a task or a problem', () => {
@@ -58,8 +60,15 @@ test('The summary names all nodes with the worst problem, and counts the other p
     problems.map(({ kind, node }) => `${kind} ${node}`),
     ['diskFull db2', 'diskFull db3', 'down db1'],
   )
-  const mixed = statusOf({ db1: having('damage'), db2: having('clock', '9.0 s behind'), db3: having('clock', '3.0 s behind') })
-  assert.match(mixed.summary, /tables are damaged on db1\. .* Also, the clock of db2 is 9\.0 s behind the others \(and 1 more\)/)
+  const mixed = statusOf({
+    db1: having('damage'),
+    db2: having('clock', '9.0 s behind'),
+    db3: having('clock', '3.0 s behind'),
+  })
+  assert.match(
+    mixed.summary,
+    /tables are damaged on db1\. .* Also, the clock of db2 is 9\.0 s behind the others \(and 1 more\)/,
+  )
   assert.equal(statusOf({ db2: having('of a later version') }).health, 'ok')
 })
 
@@ -70,6 +79,7 @@ test('A task adds up the parts of all nodes, except moves, which each node count
   assert.deepEqual(amountsOf(working({ kind: 'repair' })), [[80, 200, 9000]])
   assert.match(statusOf({ db3: { ...working(), state: 'joining' } }).summary, /^All is well: .* db3 is joining\.$/)
   const resync = working({ kind: 'resync', target: 'id of db2' })
+  assert.equal(statusOf({ db2: resync }).tasks[0]!.node, 'db2')
   assert.match(statusOf({ db2: resync }).summary, /db2 may lack data and is comparing/)
 })
 

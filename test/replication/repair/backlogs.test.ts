@@ -24,6 +24,7 @@ class Fixture {
     const options = {
       self: idOf(0),
       clock: this.clock,
+      logger: { emit: () => {} },
       routing: () => ({ topology: this.topology, isAlive: (nodeId: string) => !this.down.has(nodeId) }),
       replicaManager: {
         get held() {
@@ -60,6 +61,7 @@ test('A backlog has a time left only after steady progress, which excludes the t
   assert.equal(fixture.after(60_000)!.progressMs, fixture.clock.epochMs())
   assert.equal(fixture.after(1000, 90)!.etaMs, undefined)
   assert.partialDeepStrictEqual(fixture.after(4000, 50), { total: 100, left: 50, etaMs: 5000, sinceMs })
+  assert.equal(fixture.after(20_000)!.etaMs, undefined, 'Work that has paused has no time left')
   assert.equal(fixture.after(1000, 0), undefined)
 })
 
