@@ -35,7 +35,7 @@ function createBuckets({ buckets }: Harness): void {
 const lowestRoles: Readonly<Record<Exclude<Role, 'admin'> | 'public', string>> = {
   public: 'getLiveness getReadiness getConsole getConsoleScript getConsoleStyles getConsoleIcon',
   monitor: `getMetrics getVersion getLimits getOpenApi listBuckets getBucket listTokens getMe
-    getCluster getNodes getRing getClusterPlan getTasks getTransfers getRepair`,
+    getCluster getRing getClusterPlan getStatus`,
   read: 'getKey headKey listKeys batch explainKey',
   write: 'putKey deleteKey',
 }
