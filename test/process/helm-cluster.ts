@@ -67,9 +67,9 @@ function preparePod(pod: Yaml, name: string): Record<string, string> {
 const containers: TestProcess[] = []
 const waiting = { explain: () => containers.map(({ stdout, stderr }) => stdout + stderr).join('\n---\n') }
 
-function startContainer(pod: Yaml, name: string, enterNetwork: readonly string[] = []): TestProcess {
+function startContainer(pod: Yaml, name: string, enterNetwork: readonly string[] = [], words = ['start']): TestProcess {
   const variables = preparePod(pod, name)
-  const command = (at(pod, 'containers', 0, 'command') as string[] | undefined) ?? ['node', program, 'start']
+  const command = (at(pod, 'containers', 0, 'command') as string[] | undefined) ?? ['node', program, ...words]
   const confine = 'mount --bind "$0" "$0" && mount -o remount,bind,ro / && exec "$@"'
   const container = new TestProcess([
     ...[...enterNetwork, 'unshare', '-m', 'sh', '-c', confine, resolve('pods', name)],
@@ -164,6 +164,12 @@ const { clusterId, members } = await clusterAt(0)
 assert.equal((await send(0, { ...asClient, method: 'PUT', path: key }, 'hello')).status, 401)
 const written = await send(0, { ...asClient, auth: admin, method: 'PUT', path: `${key}?w=all` }, 'hello')
 assert.ok(written.status >= 200 && written.status < 300, written.body)
+
+console.log('The command of the page works in a pod, without a login')
+const [, line] = /^kubectl .* exec sunwise-0 -- sunwise (.*)$/m.exec(textOf('docs/operations/kubernetes.md'))!
+const words = line!.replace('/var/lib/sunwise', resolve('pods/sunwise-0/data')).split(' ')
+const { stdout, stderr } = await startContainer(pod, 'sunwise-0', [], words).end()
+assert.match(stdout, /^sunwise-2 .*zone-2/m, stderr)
 
 console.log('Prometheus logs in as the service monitor says, and can read no keys')
 release = runPage('helm upgrade')
