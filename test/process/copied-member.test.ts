@@ -44,7 +44,7 @@ async function ready(server: ServerProcess): Promise<ServerProcess> {
 }
 
 function copy(from: string, to: string): void {
-  const isSocket = (path: string): boolean => /^(lock\.|control$)/.test(basename(path))
+  const isSocket = (path: string): boolean => /^(lock\.|control$|api$)/.test(basename(path))
   cpSync(join(root, from), join(root, to), { recursive: true, filter: (path) => !isSocket(path) })
 }
 
