@@ -535,7 +535,8 @@ export class NodeHost {
       logger,
       becameFull: () => {
         this.#backupLease?.diskIsFull()
-        this.status.tick()
+        // The disk may be full from the start, before there is a status.
+        if (this.#supervisor !== undefined) this.status.tick()
       },
     })
   }

@@ -4,7 +4,13 @@ import { SharedText } from '../../../src/base/shared-text.ts'
 import type { Requester } from '../../../src/cluster/topology/requester.ts'
 import { EventLog } from '../../../src/host/event-log.ts'
 import { StatusMonitor } from '../../../src/host/status/status-monitor.ts'
-import { ControlWord, controlWords, type ShardMemory, WriteRefusal } from '../../../src/storage/shard-memory.ts'
+import {
+  ControlWord,
+  controlWords,
+  type ShardMemory,
+  shardMetricsOf,
+  WriteRefusal,
+} from '../../../src/storage/shard-memory.ts'
 
 const dayMs = 86_400_000
 
@@ -51,6 +57,12 @@ test('A problem begins and ends at once in the status, the warnings and the log'
     logger.recentEvents(0).map(({ event }) => event),
     ['problem.began', 'problem.ended'],
   )
+})
+
+test('Damaged tables that a shard counts are a warning', async () => {
+  const { monitor, control } = monitored()
+  shardMetricsOf(control.buffer).fill(1)
+  assert.match((await monitor.gather()).summary, /tables are damaged on db1\. Check the disk/)
 })
 
 test('A certificate is a warning for two weeks before it expires, and then critical', async () => {
