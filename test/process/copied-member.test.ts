@@ -257,8 +257,8 @@ describe('Three members with restored or moved disks (slow)', () => {
       String(JSON.parse((await nodes.b.request('GET', '/readyz')).body.toString()).warnings)
     await until('/readyz names the barred voters', async () => (await warnings()).includes(advice))
     for (const words of [['status'], ['bucket', 'create', 'one']]) {
-      const { text } = await command(nodes.b, ...words)
-      assert.ok(text.includes(advice), text)
+      // A member that has just started may be suspected for a moment, which changes the advice.
+      await until(`${words[0]} names them`, async () => (await command(nodes.b, ...words)).text.includes(advice))
     }
     assert.equal((await command(nodes.b, 'cluster', 'recover')).code, 0)
     assert.equal((await command(nodes.b, 'bucket', 'create', 'one')).code, 0)

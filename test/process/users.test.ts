@@ -81,8 +81,8 @@ test('Users: a revoked token fails on all nodes when the command returns (slow)'
   const login = { SUNWISE_ENDPOINT: servers[0]!.ready.http, SUNWISE_USER: 'root', SUNWISE_PASSWORD: 'open sesame' }
   const admin = (line: string, input = ''): Promise<Outcome> => succeed(line, input, login)
   await until('all vote, and have their names', async () => {
-    const { nodes } = JSON.parse((await admin('cluster members -o json')).output)
-    return nodes.filter(({ isVoter, name }: { isVoter: boolean; name?: string }) => isVoter && name).length === 3
+    const { members } = JSON.parse((await admin('cluster members -o json')).output)
+    return members.filter(({ isVoter, name }: { isVoter: boolean; name?: string }) => isVoter && name).length === 3
   })
   /** Four connections to each node stay open between the calls. */
   const statuses = async (authorization: string): Promise<readonly number[]> => {
