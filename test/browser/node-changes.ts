@@ -45,14 +45,11 @@ browserTest('Console: a killed node shows within three seconds, and so does its 
 browserTest('Console: the ring shows data that moves to a new node (slow)', async ({ cluster, page, open }) => {
   await open('/#/ring')
   await partitions(page, 'healthy', 'all').waitFor()
-  // A small share moves for some seconds: long enough to be seen.
-  const { name } = await cluster.addNode(['--weight', '0.25'])
-  await Promise.all([
-    partitions(page, 'moving', 'some').waitFor(),
-    page.getByText(`${name} is joining`).first().waitFor(),
-  ])
-  await partitions(page, 'healthy', 'all').waitFor({ timeout: 120_000 })
+  const { name } = await cluster.addNode()
+  await partitions(page, 'moving', 'some').waitFor()
+  await page.getByText(`${name} is joining`).first().waitFor()
+  // The first partitions have arrived. The whole move would take most of a minute.
   await nodeIn(page, name, 'up')
-    .getByText(/^[1-9]\d* partitions$/)
+    .getByText(/^[1-9]\d* → 768 partitions$/)
     .waitFor()
 })
