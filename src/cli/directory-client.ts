@@ -1,6 +1,6 @@
 /**
  * Reaches a running node through its data directory, for `--data-dir`. The node serves its whole
- * HTTP API on a socket there. Whoever can open the directory is an admin, and needs no login.
+ * HTTP API on a socket there. The owner of the directory is an admin, and needs no login.
  */
 import type { Socket } from 'node:net'
 import { join } from 'node:path'

@@ -74,8 +74,8 @@ export async function startListeners(options: ThreadListenersOptions, mode: List
 }
 
 /**
- * Serves HTTP on the socket `api` in the data directory, for commands with `--data-dir`. Only those
- * who can open the directory reach it, so it needs no login. Rejects with DIRECTORY_UNUSABLE.
+ * Serves HTTP on the socket `api` in the data directory, for commands with `--data-dir`. Only the
+ * owner of the directory and root reach it, so it needs no login. Rejects with DIRECTORY_UNUSABLE.
  */
 export async function listenInDirectory(
   options: Omit<ThreadListenersOptions, 'thread'>,

@@ -1,6 +1,6 @@
 /**
  * Lets other processes of the same user talk to a running node, over the Unix socket `control` in
- * the data directory. The directory's permissions (mode 700) protect it. The holder of the
+ * the data directory. Only its owner may connect (socket-file.ts). The holder of the
  * directory lock owns the name and replaces a socket left by a dead node.
  *
  *   request   one line of JSON, at most 8 KiB:

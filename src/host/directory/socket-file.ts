@@ -1,5 +1,5 @@
 /** The Unix sockets on which a node listens in its data directory. */
-import { renameSync } from 'node:fs'
+import { chmodSync, lstatSync, renameSync } from 'node:fs'
 import { join } from 'node:path'
 import { SunwiseError } from '../../base/errors.ts'
 import { inheritOwner } from '../os/file-owner.ts'
@@ -22,6 +22,10 @@ export async function listenAtName(
     // Closing a server removes the path that it was bound to, even if another store is there now.
     const path = join(short.directory, newSocketName())
     await listen(path)
+    // Whoever may write to it is an admin, and the directory may be open to others. The check keeps
+    // root from following a symbolic link.
+    const stats = lstatSync(path)
+    if (stats.isSocket() && (stats.mode & 0o022) !== 0) chmodSync(path, 0o600)
     inheritOwner(path)
     renameSync(path, join(short.directory, name))
   } catch (cause) {
