@@ -124,7 +124,12 @@ export class EventLog implements Logger {
   }
 
   #record(logged: LoggedEvent): void {
-    if (this.#recent.push(logged) > Limits.eventsKeptMax) this.#recent.shift()
+    const recent = this.#recent
+    if (recent.push(logged) > Limits.eventsKeptMax) {
+      // Hours of repeats must not displace the changes of state that explain them.
+      const summed = recent.filter(({ event }) => EventTable[event].isSummed === true)
+      recent.splice(summed.length > recent.length / 2 ? recent.indexOf(summed[0]!) : 0, 1)
+    }
     this.#write(logged)
   }
 }

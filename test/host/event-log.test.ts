@@ -80,3 +80,14 @@ test('EventLog keeps a limited number of events, and cuts long messages', (t) =>
   )
   assert.equal(latest[0]?.message.length, Limits.eventCharactersMax)
 })
+
+test('Events that keep repeating do not displace the kept changes of state', () => {
+  const log = new EventLog(() => {}, 'db1')
+  log.emit('member.down', { member: 'db2', address: 'db2:7071' })
+  for (let period = 0; period < 2 * Limits.eventsKeptMax; period++) {
+    log.emit('peer.failed', { address: 'db2:7071', reason: 'refused' })
+    log.flush()
+  }
+  const kept = log.recentEvents(0)
+  assert.deepEqual([kept.length, kept[0]!.event], [Limits.eventsKeptMax, 'member.down'])
+})

@@ -121,7 +121,8 @@ export function eventWriterOf(logger: ApplicationLogger | undefined): ((event: L
     throw new SunwiseError('BAD_CONFIG', "The option 'logger' needs the methods info, warn and error, as pino has them")
   return ({ level, event, node, message, fields }) => {
     try {
-      logger[level]({ event, node, ...(fields as object) }, message)
+      const result: unknown = logger[level]({ event, node, ...(fields as object) }, message)
+      if (result instanceof Promise) result.catch(() => {})
     } catch {
       // A broken log must not stop the store, and there is no other place to report it.
     }
