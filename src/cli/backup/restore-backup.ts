@@ -94,6 +94,9 @@ export async function restoreBackup(context: CommandContext, backup: Backup): Pr
   }
 }
 
+const loginsAreBack =
+  'warning: the users and tokens of the backup can log in, even those that were removed since. ' +
+  'Check "sunwise user list" and "sunwise token list"'
 const incomplete = 'the restore is incomplete; run it again with --overwrite'
 
 /** @throws CONFLICT, or VALUE_TOO_LARGE, if the store cannot take the backup */
@@ -218,6 +221,7 @@ class Restore {
         this.counts.tokens++
       }
     }
+    if (this.counts.users + this.counts.tokens > 0) this.note(loginsAreBack)
   }
 }
 

@@ -90,7 +90,8 @@ test('A restore brings back settings, siblings, expiry and users, and can be rep
   await fresh.store.deleteBucket('Carts')
 
   await fresh.http.users('PUT', 'users/guest', { role: 'admin', password: 'another password' })
-  assert.match((await succeed(restore, fresh.env)).errors, /user admin exists, and keeps.*guest exists with other/s)
+  const { errors } = await succeed(restore, fresh.env)
+  assert.match(errors, /user admin exists, and keeps.*guest exists with other.*even those that were removed since/s)
   assert.deepEqual(await contentOf(fresh.store), expected)
   const login = async (env: object) =>
     (await runCommand('get cart --bucket carts', { SUNWISE_ENDPOINT: fresh.endpoint, SUNWISE_TIMEOUT: '30s', ...env }))
