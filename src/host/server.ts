@@ -149,6 +149,7 @@ export async function startListeningNode(
   let member: ClusterMember | undefined
   let stopWatching: (() => void) | undefined
   const isLocked = (): boolean => !allowsOpenStore(options) && !node.metadata.hasUsers
+  node.status.lacksUsers = () => member?.memberStatus === 'member' && isLocked()
   try {
     const { cluster, adminFile, logger, onFatal } = options
     const joins = (cluster?.join.length ?? 0) > 0

@@ -67,6 +67,8 @@ test('A node that needs users and joins a cluster without any accepts nobody unt
   assert.equal((await node.request('PUT', pathOf('key'), 'value')).status, 401)
   assert.match((await readiness())!, /the cluster has no users.*sunwise user add/)
   await until('it logs why', () => node.stderr.includes('the cluster has no users'))
+  const status = await runProcess([process.execPath, program, 'status', '--data-dir', directory, '--timeout', '30s'])
+  assert.match(status.stdout, /is refusing all requests, because the cluster has no users/)
   await sunwise('user', 'add', admin.user, '--role', 'admin')
   await node.untilServing()
   assert.equal((await node.request('PUT', pathOf('key'), 'value', asAdmin)).status, 204)

@@ -19,6 +19,16 @@ const wordings = {
       'Start the missing nodes, or check the network. Only if they are lost for good, remove each: ' +
       'sunwise cluster remove NODE --force --data-dir DIR',
   },
+  noUsers: {
+    severity: 'critical',
+    message: ({ who, are }) => `${who} ${are} refusing all requests, because the cluster has no users`,
+    advice: 'Add an admin: sunwise user add NAME --role admin --data-dir DIR',
+  },
+  shardDown: {
+    severity: 'critical',
+    message: ({ who }) => `a shard of ${who} has crashed, and does not serve its keys`,
+    advice: 'It restarts by itself. If this lasts, the log of the node says why',
+  },
   diskFull: {
     severity: 'critical',
     message: ({ who }) => `the disk is full on ${who}`,
@@ -66,6 +76,11 @@ const wordings = {
     severity: 'warning',
     message: ({ who }) => `${who} is no longer a member of its cluster`,
     advice: 'Send clients to other nodes, and stop it',
+  },
+  unknown: {
+    severity: 'warning',
+    message: ({ who, detail }) => `${who} reports the problem "${detail}", which this version does not know`,
+    advice: 'Ask that node for its status',
   },
   stalled: {
     severity: 'warning',

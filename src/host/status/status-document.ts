@@ -28,8 +28,11 @@ const refusals: readonly string[] = ['diskFull', 'memoryFull', 'keyTooLarge']
 
 export function statusDocument(view: ClusterView, atMs: number): ClusterStatus {
   const reported = view.nodes.flatMap(({ name, report }) =>
-    (report?.findings ?? []).flatMap(({ kind, ...rest }) =>
-      isProblemKind(kind) ? [{ ...rest, kind, node: name }] : [],
+    (report?.findings ?? []).map(
+      ({ kind, detail, sinceMs }): DatedFinding =>
+        isProblemKind(kind)
+          ? { kind, detail, sinceMs, node: name }
+          : { kind: 'unknown', detail: kind, sinceMs, node: name },
     ),
   )
   const causes = [...view.findings, ...reported]
@@ -66,12 +69,13 @@ function nodeStatusOf(
   const known = report ?? lastReport
   const figures = known?.figures as NodeFigures | undefined
   return {
+    // First, because a peer chooses their names.
+    ...figures,
     ...node,
     liveness: report === undefined ? 'down' : 'up',
     sinceMs: findings.find(({ kind }) => kind === 'down')?.sinceMs ?? figures?.startedMs ?? atMs,
     version: known?.version as string,
     url: known?.url,
-    ...figures,
     problems: findings.map(({ kind }) => kind),
     samples: report?.samples as readonly StatusSample[] | undefined,
     events: report?.events,
@@ -167,6 +171,6 @@ function problemSummary(findings: readonly DatedFinding[], atMs: number): string
 
 /** Formats a time in UTC, as the log does. Leaves out the date of today. */
 function timeOf(timeMs: number, nowMs: number): string {
-  const [date, time] = new Date(timeMs).toISOString().slice(0, 19).split('T')
+  const [date, time] = new Date(Math.min(timeMs, nowMs)).toISOString().slice(0, 19).split('T')
   return `${new Date(nowMs).toISOString().startsWith(date!) ? '' : `${date} `}${time} UTC`
 }

@@ -10,7 +10,7 @@ import type { Requester } from '../../cluster/topology/requester.ts'
 import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import type { Backlog, NodeDescription } from '../../replication/repair/reports.ts'
-import { ControlWord, type ShardMemory, WriteRefusal } from '../../storage/shard-memory.ts'
+import { ControlWord, type ShardMemory, ShardState, WriteRefusal } from '../../storage/shard-memory.ts'
 import type { EventLog } from '../event-log.ts'
 import { sumOverShards } from '../metrics/metric-table.ts'
 import type { NodeMetrics } from '../metrics/node-metrics.ts'
@@ -52,7 +52,7 @@ export type MemberView = {
 }
 
 /** `/readyz` has reasons for these, or they are not about this node. Other code logs them. */
-const unwarned: readonly ProblemKind[] = ['waiting', 'removed', 'down']
+const unwarned: readonly ProblemKind[] = ['waiting', 'noUsers', 'shardDown', 'removed', 'down']
 /** The code that meets these problems logs them, with more detail. */
 const unlogged: readonly ProblemKind[] = [...unwarned, 'diskFull', 'damage', 'certificateExpires', 'certificateExpired']
 const warningsBytesMax = 4096
@@ -69,6 +69,8 @@ export class StatusMonitor {
   #findings: readonly DatedFinding[] = []
   /** Set on a cluster member. */
   member: MemberView | undefined
+  /** A server that needs users replaces this function. */
+  lacksUsers = (): boolean => false
   /** Set if the node serves HTTP. */
   http: { readonly scheme: string; readonly host: string; readonly port: number } | undefined
 
@@ -160,6 +162,8 @@ export class StatusMonitor {
     )
     const expiryMs = Math.min(...Object.values(this.#options.metrics.certificateExpiryMs()).map((ms) => ms ?? Infinity))
     const own: readonly (Finding | false)[] = [
+      this.lacksUsers() && { kind: 'noUsers' },
+      controls.some((control) => Atomics.load(control, ControlWord.state) !== ShardState.up) && { kind: 'shardDown' },
       (shows(ControlWord.diskFull, 1) || shows(ControlWord.writeRefusal, WriteRefusal.disk)) && { kind: 'diskFull' },
       shows(ControlWord.writeRefusal, WriteRefusal.memory) && { kind: 'memoryFull' },
       damaged > 0 && { kind: 'damage' },

@@ -69,7 +69,6 @@ test('The summary names all nodes with the worst problem, and counts the other p
     mixed.summary,
     /tables are damaged on db1\. .* Also, the clock of db2 is 9\.0 s behind the others \(and 1 more\)/,
   )
-  assert.equal(statusOf({ db2: having('of a later version') }).health, 'ok')
 })
 
 test('A task adds up the parts of all nodes, except moves, which each node counts in full', () => {
@@ -109,4 +108,17 @@ test('Writes that wait for a node that is down are no further problem', () => {
   const hints = working({ kind: 'hints', target: 'id of db2', blocked: 60, waitsFor: ['id of db2'] })
   const { tasks, problems } = statusOf({ db1: hints, db2: 'down' })
   assert.deepEqual([tasks[0]!.waitsOn, problems.length], [['db2 is down'], 1])
+})
+
+test('A problem that only a newer version knows is still a warning', () => {
+  const { health, summary } = statusOf({ db2: having('overheated') })
+  assert.equal(health, 'warning')
+  assert.match(summary, /db2 reports the problem "overheated"/)
+})
+
+test('A report with absurd times and figures neither breaks the status nor renames its node', () => {
+  const findings = [{ kind: 'diskFull', detail: '', sinceMs: Number.MAX_SAFE_INTEGER }]
+  const { summary, nodes } = statusOf({ db2: { findings, figures: { name: 1, liveness: 2, url: 3 } } })
+  assert.match(summary, /^Since 12:00:00 UTC, the disk is full on db2/)
+  assert.deepEqual([nodes[1]!.name, nodes[1]!.liveness, nodes[1]!.url === (3 as unknown)], ['db2', 'up', false])
 })

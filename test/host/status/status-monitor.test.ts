@@ -8,6 +8,7 @@ import {
   ControlWord,
   controlWords,
   type ShardMemory,
+  ShardState,
   shardMetricsOf,
   WriteRefusal,
 } from '../../../src/storage/shard-memory.ts'
@@ -16,6 +17,7 @@ const dayMs = 86_400_000
 
 function monitored() {
   const control = new Int32Array(new SharedArrayBuffer(4 * controlWords))
+  control[ControlWord.state] = ShardState.up
   const logger = new EventLog(() => {}, 'db1')
   const expiryMs = { clients: undefined as number | undefined, peers: Date.now() + 99 * dayMs }
   const monitor = new StatusMonitor({
@@ -87,4 +89,22 @@ test('Only admins of all buckets see the events that may name buckets or users',
     (await monitor.gather(0, { name: 'bob', role, buckets })).nodes[0]!.events!.length
   assert.deepEqual([await countFor('admin'), await countFor('admin', ['own']), await countFor('write')], [2, 1, 1])
   assert.deepEqual((await monitor.gather(Date.now())).nodes[0]!.events, [])
+})
+
+test('A shard that does not serve is critical', async () => {
+  const { monitor, control } = monitored()
+  for (const state of [ShardState.down, ShardState.starting, ShardState.recovering]) {
+    control[ControlWord.state] = state
+    const { health, summary } = await monitor.gather()
+    assert.equal(health, 'critical')
+    assert.match(summary, /a shard of db1 has crashed/)
+  }
+})
+
+test('A node that refuses all clients for lack of users is critical', async () => {
+  const { monitor } = monitored()
+  monitor.lacksUsers = () => true
+  const { health, summary } = await monitor.gather()
+  assert.equal(health, 'critical')
+  assert.match(summary, /db1 is refusing all requests.*sunwise user add/)
 })
