@@ -242,14 +242,6 @@ function hasMajority(list: readonly string[], n: number, isCounted: (nodeId: str
 
 export type MoveProgress = Infer<typeof moveProgressShape>
 
-/**
- * `silent`: the node does not respond, and some partition cannot move without it. `epoch`: it still
- * uses an earlier epoch. `data`: it is copying the data that it will hold, or handing over what it
- * has lost.
- */
-export const waitReasons = ['silent', 'epoch', 'data'] as const
-export type WaitReason = (typeof waitReasons)[number]
-
 /** Partitions that cannot move until nodes that are down come back, or are removed by force. */
 export type BlockedMoves = {
   readonly partitions: number
@@ -257,8 +249,6 @@ export type BlockedMoves = {
   /** The problem and what to do about it, for people. */
   readonly why: string
 }
-
-export type MoveWait = { readonly nodeId: string; readonly reason: WaitReason }
 
 /** Returns what cannot move while some nodes are down, or undefined. */
 export function blockedMovesOf(
@@ -292,22 +282,21 @@ export function waitsOf(
   topology: Topology,
   reported: ReadonlyMap<string, MoveProgress>,
   isResponsive: (nodeId: string) => boolean,
-): readonly MoveWait[] {
+): readonly string[] {
   const counts = replicaCountsOf(topology)
-  const reasonOf = (partition: PartitionState, nodeId: string): WaitReason | undefined => {
-    if (!isResponsive(nodeId)) return missingOf(partition, counts, isResponsive).includes(nodeId) ? 'silent' : undefined
+  const isAwaited = (partition: PartitionState, nodeId: string): boolean => {
+    if (!isResponsive(nodeId)) return missingOf(partition, counts, isResponsive).includes(nodeId)
     const progress = reported.get(nodeId)
-    if (progress === undefined || progress.epoch < partition.since) return 'epoch'
+    if (progress === undefined || progress.epoch < partition.since) return true
     const isDone = progress.epoch === topology.epoch && progress.isDone
-    return workOf(partition, nodeId, counts) === undefined || isDone ? undefined : 'data'
+    return workOf(partition, nodeId, counts) !== undefined && !isDone
   }
-  const waits = new Map<string, MoveWait>()
+  const waits = new Set<string>()
   for (const partition of topology.partitions) {
     if (topology.batch === 0 ? isSettled(partition) : partition.stage === 'stable') continue
     for (const nodeId of new Set([...partition.old, ...partition.new])) {
-      const reason = waits.has(nodeId) ? undefined : reasonOf(partition, nodeId)
-      if (reason !== undefined) waits.set(nodeId, { nodeId, reason })
+      if (!waits.has(nodeId) && isAwaited(partition, nodeId)) waits.add(nodeId)
     }
   }
-  return [...waits.values()]
+  return [...waits]
 }

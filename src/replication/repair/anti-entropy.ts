@@ -348,7 +348,7 @@ export class AntiEntropy {
     this.keysRepaired += repaired
     if (exchange.isDiffering) this.differing++
     if (!isPartial && !isPeerResyncing) {
-      tracker.equal(begun, repaired)
+      tracker.equal(begun)
       // Do not wait for the next tick: moves and recoveries may need thousands of exchanges.
       return this.#beginSome(nowMs)
     }

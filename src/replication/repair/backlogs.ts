@@ -160,8 +160,7 @@ export class Backlogs {
     const blocked = blockedMovesOf(topology, isAlive)
     if (blocked !== undefined) return { ...count, blocked: blocked.partitions, waitsFor: blocked.nodes }
     // Only the node that drives the moves receives the others' progress.
-    const waits = moves.reported.size === 0 ? [] : waitsOf(topology, moves.reported, isAlive)
-    return { ...count, waitsFor: waits.map(({ nodeId }) => nodeId) }
+    return { ...count, waitsFor: moves.reported.size === 0 ? [] : waitsOf(topology, moves.reported, isAlive) }
   }
 
   #pendingPairs(): readonly Pair[] {

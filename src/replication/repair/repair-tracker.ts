@@ -27,8 +27,6 @@ export type RepairStatus = {
   readonly equalAsOfMs: number | undefined
   /** Epoch in which the exchange that proved it began. 0: none. */
   readonly epoch: number
-  /** Number of keys that this exchange repaired. */
-  readonly keysRepaired: number
 }
 
 type Entry = {
@@ -45,7 +43,6 @@ type Entry = {
    */
   receivedIn: number
   sentIn: number
-  keysRepaired: number
   /**
    * Sequence numbers of the last missed write and of the last `markDirty`. 0: none since the last
    * complete exchange.
@@ -66,7 +63,7 @@ export type Begun = {
 
 export type DirtyPair = { readonly partition: number; readonly peer: string }
 
-const unknown: RepairStatus = { state: 'unknown', equalAsOfMs: undefined, epoch: 0, keysRepaired: 0 }
+const unknown: RepairStatus = { state: 'unknown', equalAsOfMs: undefined, epoch: 0 }
 
 export class RepairTracker {
   readonly #clock: Clock
@@ -167,7 +164,7 @@ export class RepairTracker {
   }
 
   /** Records a complete exchange. */
-  equal({ partition, peer, epoch, number, asOfMs, monotonicMs }: Begun, keysRepaired: number): void {
+  equal({ partition, peer, epoch, number, asOfMs, monotonicMs }: Begun): void {
     const name = nameOf(partition, peer)
     const entry = this.#entryOf(name)
     entry.equalAsOfMs = asOfMs
@@ -175,7 +172,6 @@ export class RepairTracker {
     entry.epoch = epoch
     entry.receivedIn = epoch
     entry.sentIn = epoch
-    entry.keysRepaired = keysRepaired
     if (entry.missed < number) entry.missed = 0
     if (entry.dirtiedAt >= number) return
     entry.dirtiedAt = 0
@@ -193,10 +189,10 @@ export class RepairTracker {
   statusOf(partition: number, peer: string): RepairStatus {
     const entry = this.#entries.get(nameOf(partition, peer))
     if (entry === undefined) return unknown
-    const { equalAsOfMs, epoch, keysRepaired, missed, dirtiedAt } = entry
+    const { equalAsOfMs, epoch, missed, dirtiedAt } = entry
     const proved = equalAsOfMs === undefined ? 'unknown' : 'equal'
     const state = dirtiedAt > 0 ? 'dirty' : missed > 0 ? 'behind' : proved
-    return { state, equalAsOfMs, epoch, keysRepaired }
+    return { state, equalAsOfMs, epoch }
   }
 
   #entryOf(name: string): Entry {
@@ -208,7 +204,6 @@ export class RepairTracker {
         epoch: 0,
         receivedIn: 0,
         sentIn: 0,
-        keysRepaired: 0,
         missed: 0,
         dirtiedAt: 0,
       }

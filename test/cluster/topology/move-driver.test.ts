@@ -82,7 +82,7 @@ class Drivers {
   get waits(): readonly string[] {
     const { epoch, members } = this.topology
     const reported = new Map(members.map(({ nodeId }) => [nodeId, { epoch, isDone: true }]))
-    return waitsOf(this.topology, reported, (nodeId) => !this.silent.has(nodeId)).map(({ nodeId }) => nodeId)
+    return waitsOf(this.topology, reported, (nodeId) => !this.silent.has(nodeId))
   }
 }
 

@@ -31,10 +31,10 @@ test('waitsOf() lists nodes with an old epoch, then nodes that lack data', () =>
   const streaming = movingAt('streaming')
   const { epoch } = streaming
   assert.deepEqual(
-    waitsOf(streaming, reportedBy(epoch - 1, true), isUp).map(({ reason }) => reason),
-    ['epoch', 'epoch', 'epoch', 'epoch'],
+    waitsOf(streaming, reportedBy(epoch - 1, true), isUp).toSorted(),
+    [0, 1, 2, 3].map(idOf).toSorted(),
   )
-  assert.deepEqual(waitsOf(streaming, reportedBy(epoch, false), isUp), [{ nodeId: idOf(3), reason: 'data' }])
+  assert.deepEqual(waitsOf(streaming, reportedBy(epoch, false), isUp), [idOf(3)])
   assert.deepEqual(waitsOf(streaming, reportedBy(epoch, true), isUp), [])
   assert.deepEqual(waitsOf(clusterOf(3), new Map(), isUp), [])
 })
@@ -46,7 +46,7 @@ test('waitsOf() lists an unreachable node only if the move needs it', () => {
     (...nodes: number[]) =>
     (nodeId: string): boolean =>
       !nodes.map(idOf).includes(nodeId)
-  assert.deepEqual(waitsOf(streaming, reported, without(3)), [{ nodeId: idOf(3), reason: 'silent' }])
+  assert.deepEqual(waitsOf(streaming, reported, without(3)), [idOf(3)])
   assert.deepEqual(
     waitsOf(streaming, reported, without(1)),
     [],

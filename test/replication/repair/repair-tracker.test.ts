@@ -19,19 +19,18 @@ test('RepairTracker: records equality with the start time and epoch of the excha
   const beganMs = clock.epochMs()
   const begun = tracker.begin(partition, peer, 4)
   clock.advance(500)
-  tracker.equal(begun, 3)
+  tracker.equal(begun)
   assert.deepEqual(tracker.statusOf(partition, peer), {
     state: 'equal',
     equalAsOfMs: beganMs,
     epoch: 4,
-    keysRepaired: 3,
   })
   assert.equal(tracker.statusOf(partition, 'n2').state, 'unknown')
 })
 
 test('RepairTracker: a peer that missed a write is behind until a later exchange succeeds', () => {
   const { clock, tracker, state } = fixture()
-  tracker.equal(tracker.begin(partition, peer, 1), 0)
+  tracker.equal(tracker.begin(partition, peer, 1))
   const asOfMs = tracker.statusOf(partition, peer).equalAsOfMs
   tracker.missed(partition, peer)
   assert.equal(state(), 'behind')
@@ -39,9 +38,9 @@ test('RepairTracker: a peer that missed a write is behind until a later exchange
   clock.advance(1000)
   const begun = tracker.begin(partition, peer, 1)
   tracker.missed(partition, peer)
-  tracker.equal(begun, 0)
+  tracker.equal(begun)
   assert.equal(state(), 'behind', 'An exchange that began earlier may have missed the write')
-  tracker.equal(tracker.begin(partition, peer, 1), 0)
+  tracker.equal(tracker.begin(partition, peer, 1))
   assert.equal(state(), 'equal')
 })
 
@@ -49,7 +48,7 @@ test('RepairTracker: a write missed during the first exchange still counts after
   const { tracker, state } = fixture()
   const begun = tracker.begin(partition, peer, 1)
   tracker.missed(partition, peer)
-  tracker.equal(begun, 0)
+  tracker.equal(begun)
   assert.equal(state(), 'behind')
 })
 
@@ -58,7 +57,7 @@ test('RepairTracker: a dirty flag survives exchanges that fail or started before
   const before = tracker.begin(partition, peer, 1)
   tracker.markDirty(partition, peer)
   tracker.markDirty(8, peer)
-  tracker.equal(before, 0)
+  tracker.equal(before)
   assert.equal(state(), 'dirty')
   assert.deepEqual(
     [...tracker.dirtyPairs],
@@ -70,7 +69,7 @@ test('RepairTracker: a dirty flag survives exchanges that fail or started before
   tracker.postpone({ partition, peer }, true)
   assert.deepEqual([...tracker.dirtyPairs][0], { partition: 8, peer }, 'A failed repair moves to the end of the queue')
   assert.equal(state(), 'dirty')
-  tracker.equal(tracker.begin(partition, peer, 1), 5)
+  tracker.equal(tracker.begin(partition, peer, 1))
   assert.equal(state(), 'equal')
   assert.equal(tracker.dirtyCount, 1)
   tracker.postpone({ partition: 8, peer }, false)
@@ -84,7 +83,7 @@ test('RepairTracker: peersThatMissed() leaves out pairs that are dirty without a
   tracker.missed(partition, peer)
   tracker.markDirty(partition, 'n2')
   assert.deepEqual([...tracker.peersThatMissed()], [peer])
-  tracker.equal(tracker.begin(partition, peer, 1), 0)
+  tracker.equal(tracker.begin(partition, peer, 1))
   assert.deepEqual([...tracker.peersThatMissed()], [])
 })
 
@@ -94,7 +93,7 @@ test('RepairTracker: hasReceivedSince() uses the monotonic clock', () => {
   assert.equal(isSince(0), false)
   clock.advance(1000)
   const sinceMs = clock.monotonicMs()
-  tracker.equal(tracker.begin(partition, peer, 1), 0)
+  tracker.equal(tracker.begin(partition, peer, 1))
   assert.ok(isSince(sinceMs))
   clock.advance(1)
   assert.equal(isSince(clock.monotonicMs()), false)
