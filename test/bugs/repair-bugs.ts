@@ -154,9 +154,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'clears a dirty flag that is newer than the exchange',
     plant: () =>
-      wrap(RepairTracker, 'equal', (original, begun, keys) =>
-        original({ ...begun, number: Number.POSITIVE_INFINITY }, keys),
-      ),
+      wrap(RepairTracker, 'equal', (original, begun) => original({ ...begun, number: Number.POSITIVE_INFINITY })),
     test: ledgerTest('a dirty flag survives exchanges that fail or started before it'),
   },
   {

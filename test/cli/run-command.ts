@@ -7,8 +7,12 @@ import { FakeTerminal } from './fake-terminal.ts'
 export type Outcome = { readonly code: number; readonly output: string; readonly errors: string }
 
 /** `input` is the standard input of the command. */
-export async function sunwise(line: string, input = '', environment: Record<string, string> = {}): Promise<Outcome> {
-  const terminal = new FakeTerminal()
+export async function sunwise(
+  line: string,
+  input = '',
+  environment: FakeTerminal['environment'] = {},
+  terminal = new FakeTerminal(),
+): Promise<Outcome> {
   terminal.stdin = Readable.from([Buffer.from(input)])
   terminal.environment = environment
   const code = await runCommandLine(line.split(' '), terminal, { startServer: () => assert.fail('No server starts') })

@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict'
 import { cpSync, lstatSync, readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { before, test } from 'node:test'
+import { test } from 'node:test'
 import { checkLogs } from '../../src/host/directory/log-check.ts'
 import { startServer } from '../../src/host/server.ts'
 import { open } from '../../src/index.ts'
@@ -28,11 +28,12 @@ const serverOptions = {
 const keys = Array.from({ length: 50 }, (_, index) => `key ${index}`)
 const recordsMagic = Buffer.from('SWG1')
 
-before(async () => {
+// Not in a `before` hook, whose requests would time out while other test files load.
+{
   const store = await open({ ...options, dir: stopped })
   for (const key of keys) await store.put(key, key)
   await store.close()
-})
+}
 
 /** Excludes the socket of the lock and the lock file of the catalog. */
 const isData = (path: string): boolean => !lstatSync(path).isSocket() && !path.endsWith('lock.mdb')

@@ -17,7 +17,7 @@ import { spareEndpoints } from '../../../src/cli/backup/store-reader.ts'
 import { FakeServer } from '../../client/fake-server.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { FakeTerminal } from '../fake-terminal.ts'
-import { runCommand, succeed } from './run-command.ts'
+import { succeed, sunwise } from '../run-command.ts'
 
 const settings = {
   name: 'default',
@@ -64,7 +64,7 @@ test('A backup has a fixed format, and only its owner can read it', async (t) =>
   await using member = await startMember(1)
   const directory = join(temporaryDirectory(t), 'new', 'backups')
   t.mock.method(Date, 'now', () => 1_790_000_000_000)
-  await succeed(`backup create ${directory}`, member.env)
+  await succeed(`backup create ${directory}`, '', member.env)
   const backup = join(directory, 'backup-000001')
   const files = ['1-default.ndjson', 'manifest.json']
   assert.deepEqual(readdirSync(backup), files)
@@ -94,7 +94,7 @@ test('A backup gets its number only after all its files are synced', async (t) =
   t.mock.method(Object.getPrototypeOf(any), 'sync', async function (this: FileHandle) {
     ;(existsSync(backup) ? after : before).add(fstatSync(this.fd).ino)
   })
-  await succeed(`backup create ${directory}`, member.env)
+  await succeed(`backup create ${directory}`, '', member.env)
   for (const name of ['.', ...readdirSync(backup)]) assert.ok(before.has(statSync(join(backup, name)).ino), name)
   assert.ok(after.has(statSync(directory).ino))
 })
@@ -102,7 +102,7 @@ test('A backup gets its number only after all its files are synced', async (t) =
 test('A backup that fails or is interrupted leaves nothing, and removes no earlier one', async (t) => {
   await using member = await startMember(1001)
   const directory = temporaryDirectory(t)
-  await succeed(`backup create ${directory}`, member.env)
+  await succeed(`backup create ${directory}`, '', member.env)
   const terminal = new FakeTerminal()
   for (const code of ['TABLE_CORRUPT', 'ABORTED'] as const) {
     member.onData = ({ query }, response) => {
@@ -112,7 +112,7 @@ test('A backup that fails or is interrupted leaves nothing, and removes no earli
       else FakeServer.problem(response, code)
       return true
     }
-    const { code: exitCode, errors } = await runCommand(`backup create ${directory} --keep 1`, member.env, terminal)
+    const { code: exitCode, errors } = await sunwise(`backup create ${directory} --keep 1`, '', member.env, terminal)
     assert.notEqual(exitCode, 0)
     assert.match(errors, new RegExp(code))
     assert.deepEqual(readdirSync(directory), ['backup-000001'])
@@ -126,8 +126,8 @@ test('backup create keeps the latest backups of one store, and removes what kill
   const [abandoned, active] = ['0000000000000000.part', '1111111111111111.part']
   for (const name of [abandoned, active]) mkdirSync(join(directory, name))
   utimesSync(join(directory, abandoned), 0, 0)
-  for (let count = 0; count < 3; count++) await succeed(`backup create ${directory} --keep 2`, member.env)
-  assert.match((await runCommand(`backup create ${directory} --keep 1`, other.env)).errors, /of another cluster/)
+  for (let count = 0; count < 3; count++) await succeed(`backup create ${directory} --keep 2`, '', member.env)
+  assert.match((await sunwise(`backup create ${directory} --keep 1`, '', other.env)).errors, /of another cluster/)
   assert.deepEqual(readdirSync(directory), [active, 'backup-000002', 'backup-000003'])
   const { output } = await succeed(`backup list ${directory}`)
   assert.match(output, /^2 .*\n3 {2}\S+Z {2}1 bucket, 1 key, 0 users, 45 B {2}read from all replicas\n$/)
@@ -147,7 +147,7 @@ test('A backup continues its list at another node of the same cluster, and says 
   }
   first.onData = failIf((query) => query.has('cursor'))
   second.onData = failIf((query) => query.get('r') === 'all')
-  const { output, errors } = await succeed(`backup create ${temporaryDirectory(t)} -o json`, first.env)
+  const { output, errors } = await succeed(`backup create ${temporaryDirectory(t)} -o json`, '', first.env)
   assert.deepEqual([JSON.parse(output).keys, JSON.parse(output).read], [1001, 'quorum'])
   assert.match(errors, /a majority was read.*These buckets write that way: default/)
   assert.equal(first.lists()[0]!.get('r'), 'all')
@@ -175,14 +175,14 @@ test('backup verify finds damage, and backup restore then changes nothing', asyn
   await using source = await startMember(3)
   await using target = await startMember(0)
   const directory = temporaryDirectory(t)
-  await succeed(`backup create ${directory}`, source.env)
+  await succeed(`backup create ${directory}`, '', source.env)
   for (const name of ['1-default.ndjson', 'manifest.json']) {
     const file = join(directory, 'backup-000001', name)
     const text = readFileSync(file, 'utf8')
     for (const changed of [text.replace('2', '7'), text.slice(0, text.indexOf('\n') + 1)]) {
       writeFileSync(file, changed)
       for (const command of ['verify', 'restore']) {
-        const { code, output, errors } = await runCommand(`backup ${command} ${directory}`, target.env)
+        const { code, output, errors } = await sunwise(`backup ${command} ${directory}`, '', target.env)
         assert.equal(code, 1)
         assert.match(output + errors, new RegExp(`${name}" is damaged`))
       }
@@ -198,12 +198,12 @@ test('backup restore names a key that the store refuses, restores the others, an
   await using target = await startMember(0)
   source.values.get('k0')!.push({ value: Buffer.from('w'), contentType: 'a/b', etag: '2' })
   const directory = temporaryDirectory(t)
-  await succeed(`backup create ${directory}`, source.env)
+  await succeed(`backup create ${directory}`, '', source.env)
   target.onData = ({ method }, response) => {
     if (method === 'PUT') FakeServer.problem(response, 'TOO_MANY_SIBLINGS')
     return method === 'PUT'
   }
-  const { code, errors } = await runCommand(`backup restore ${directory}`, target.env)
+  const { code, errors } = await sunwise(`backup restore ${directory}`, '', target.env)
   assert.deepEqual([code, [...target.values.keys()]], [1, ['k1']])
   assert.match(errors, /key "k0".*TOO_MANY_SIBLINGS.*1 key, 1 more FAILED/s)
 })
@@ -213,7 +213,7 @@ test('backup create and restore refuse a directory with the other kind of backup
   mkdirSync(join(ofStore, 'backup-000001'))
   writeFileSync(join(ofFiles, 'manifest-000001.json'), '')
   for (const command of ['create', 'restore']) {
-    assert.match((await runCommand(`backup ${command} ${ofFiles} --data-dir d`)).errors, /Add --files/)
-    assert.match((await runCommand(`backup ${command} ${ofStore} --files --data-dir d`)).errors, /Leave out --files/)
+    assert.match((await sunwise(`backup ${command} ${ofFiles} --data-dir d`)).errors, /Add --files/)
+    assert.match((await sunwise(`backup ${command} ${ofStore} --files --data-dir d`)).errors, /Leave out --files/)
   }
 })

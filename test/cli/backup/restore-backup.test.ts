@@ -9,7 +9,7 @@ import { open } from '../../../src/index.ts'
 import { ServerProcess } from '../../process/server-process.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { until } from '../../support/wait.ts'
-import { runCommand, succeed } from './run-command.ts'
+import { succeed, sunwise } from '../run-command.ts'
 
 /** Starts a server with the user `admin`. */
 async function start(held: AsyncDisposableStack, directory: string, password: string) {
@@ -71,30 +71,30 @@ test('A restore brings back settings, siblings, expiry and users, and can be rep
   assert.equal((await carts.get('cart'))?.values.length, 3)
 
   const asShop = { SUNWISE_ENDPOINT: old.endpoint, SUNWISE_TOKEN: tokens.shop }
-  assert.match((await runCommand(`backup create ${backups}`, asShop)).errors, /FORBIDDEN/)
+  assert.match((await sunwise(`backup create ${backups}`, '', asShop)).errors, /FORBIDDEN/)
   await store.put('brief', 'x', { ttlMs: 1_500 })
-  await succeed(`backup create ${backups}`, old.env)
+  await succeed(`backup create ${backups}`, '', old.env)
   await succeed(`backup create ${backups} --data-dir ${join(root, 'old')} --timeout 30s`)
   await until('a key expires', async () => (await store.get('brief')) === undefined)
 
   const restore = `backup restore ${backups}`
   await using embedded = await open({ dir: join(root, 'embedded'), shards: 1 })
   const inEmbedded = `--data-dir ${join(root, 'embedded')} --timeout 30s`
-  assert.match((await runCommand(`${restore} ${inEmbedded}`)).errors, /this store is open to all/)
-  assert.match((await runCommand(`${restore} --no-users ${inEmbedded}`)).errors, /Raise --value-max/)
+  assert.match((await sunwise(`${restore} ${inEmbedded}`)).errors, /this store is open to all/)
+  assert.match((await sunwise(`${restore} --no-users ${inEmbedded}`)).errors, /Raise --value-max/)
   assert.equal((await embedded.buckets()).length, 1)
   await embedded.put('a', 'b')
   assert.match((await succeed(`backup create ${join(root, 'other')} ${inEmbedded}`)).errors, /1 bucket, 1 key/)
   await fresh.store.putBucket('Carts')
-  assert.match((await runCommand(restore, fresh.env)).errors, /not with --conflict lww/)
+  assert.match((await sunwise(restore, '', fresh.env)).errors, /not with --conflict lww/)
   await fresh.store.deleteBucket('Carts')
 
   await fresh.http.users('PUT', 'users/guest', { role: 'admin', password: 'another password' })
-  const { errors } = await succeed(restore, fresh.env)
+  const { errors } = await succeed(restore, '', fresh.env)
   assert.match(errors, /user admin exists, and keeps.*guest exists with other.*even those that were removed since/s)
   assert.deepEqual(await contentOf(fresh.store), expected)
   const login = async (env: object) =>
-    (await runCommand('get cart --bucket carts', { SUNWISE_ENDPOINT: fresh.endpoint, SUNWISE_TIMEOUT: '30s', ...env }))
+    (await sunwise('get cart --bucket carts', '', { SUNWISE_ENDPOINT: fresh.endpoint, SUNWISE_TIMEOUT: '30s', ...env }))
       .errors
   for (const env of [
     { SUNWISE_TOKEN: tokens.shop },
@@ -105,7 +105,7 @@ test('A restore brings back settings, siblings, expiry and users, and can be rep
   assert.match(await login({ SUNWISE_TOKEN: tokens.guest }), /UNAUTHENTICATED/)
 
   await fresh.store.put('empty', 'changed')
-  assert.match((await runCommand(restore, fresh.env)).errors, /is not empty.*--overwrite/)
+  assert.match((await sunwise(restore, '', fresh.env)).errors, /is not empty.*--overwrite/)
   assert.equal((await fresh.store.get('empty'))?.text(), 'changed')
   await succeed(`${restore} --number 1 --overwrite --data-dir ${join(root, 'new')} --timeout 30s`)
   assert.deepEqual(await contentOf(fresh.store), expected)

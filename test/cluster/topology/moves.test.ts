@@ -30,10 +30,7 @@ const isUp = (): boolean => true
 test('waitsOf() lists nodes with an old epoch, then nodes that lack data', () => {
   const streaming = movingAt('streaming')
   const { epoch } = streaming
-  assert.deepEqual(
-    waitsOf(streaming, reportedBy(epoch - 1, true), isUp).toSorted(),
-    [0, 1, 2, 3].map(idOf).toSorted(),
-  )
+  assert.deepEqual(waitsOf(streaming, reportedBy(epoch - 1, true), isUp).toSorted(), [0, 1, 2, 3].map(idOf).toSorted())
   assert.deepEqual(waitsOf(streaming, reportedBy(epoch, false), isUp), [idOf(3)])
   assert.deepEqual(waitsOf(streaming, reportedBy(epoch, true), isUp), [])
   assert.deepEqual(waitsOf(clusterOf(3), new Map(), isUp), [])

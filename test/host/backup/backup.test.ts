@@ -17,7 +17,7 @@ import {
 } from 'node:fs'
 import { open as openFile } from 'node:fs/promises'
 import { basename, join } from 'node:path'
-import { before, mock, test } from 'node:test'
+import { mock, test } from 'node:test'
 import type { ErrorCode, SunwiseError } from '../../../src/base/errors.ts'
 import { runCommandLine } from '../../../src/cli/program.ts'
 import { restoreBackup, verifyBackup } from '../../../src/host/backup/backup.ts'
@@ -88,13 +88,14 @@ async function wholeTableOf(directory: string): Promise<string> {
 const present = { data: temporaryPath(), backups: temporaryPath() }
 const keys = 5000
 
-before(async () => {
+// Not in a `before` hook, whose requests would time out while other test files load.
+{
   await using store = await openStore(present.data)
   await fill(store, 0, keys, 1)
   await store.putBucket('other', { ttlMs: 3_600_000 })
   await store.bucket('other').put('a', 'b')
   await store.backup(present.backups)
-})
+}
 
 test('Store.backup() contains every write acknowledged before it, despite concurrent writes', async () => {
   const [data, backups, restored] = [temporaryPath(), temporaryPath(), temporaryPath()]

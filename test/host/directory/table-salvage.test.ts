@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict'
 import { cpSync, lstatSync, readdirSync, readFileSync, unlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { before, test } from 'node:test'
+import { test } from 'node:test'
 import { ConfigDefaults } from '../../../src/config.ts'
 import { createBackup } from '../../../src/host/backup/backup-source.ts'
 import { checkDirectory } from '../../../src/host/backup/directory-check.ts'
@@ -23,13 +23,14 @@ const keys = 16_000
 const options = { shards: 1, memoryBytes: 72 * MiB, durability: 'os' } as const
 const contentOf = (key: number): string => `${key}/${'x'.repeat(4000 + (key % 5) * 400)}`
 
-before(async () => {
+// Not in a `before` hook, whose requests would time out while other test files load.
+{
   await using store = await open({ ...options, dir: whole })
   for (let first = 0; first < keys; first += 250) {
     const portion = Array.from({ length: 250 }, (_, index) => first + index)
     await Promise.all(portion.map((key) => store.put(`key ${key}`, contentOf(key))))
   }
-})
+}
 
 let copies = 0
 
