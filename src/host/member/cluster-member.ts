@@ -282,6 +282,7 @@ export class ClusterMember {
       node: () => (this.topology !== undefined && this.#hasClusterUsers ? this.#node : undefined),
       memberStatus: () => this.memberStatus,
       waitsFor: () => this.waitsFor,
+      isForked: () => this.#forkedEpoch === this.topology?.epoch,
     })
     this.#appliedUsersVersion = host.metadata.usersVersion
     host.metrics.member = () => ({ node: this.#node, peers: this.#peers?.traffic() })

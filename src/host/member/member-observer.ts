@@ -21,6 +21,8 @@ export type MemberObserverOptions = {
   readonly node: () => Node | undefined
   readonly memberStatus: () => MemberStatus
   readonly waitsFor: () => string
+  /** Whether another node has a different topology for the current epoch. */
+  readonly isForked: () => boolean
 }
 
 /** How often, and from how many members, reports are collected in case they go down. */
@@ -71,6 +73,7 @@ export class MemberObserver implements MemberView {
     if (node === undefined || this.#own === undefined)
       return [{ kind: 'waiting', node: name, detail: `it is ${this.#options.waitsFor()}` }]
     const own: readonly (Finding | false)[] = [
+      this.#options.isForked() && { kind: 'forked', node: name },
       node.oversized.countPartitions() > 0 && { kind: 'keyTooLarge', node: name },
       node.clockSkew.isSkewed && { kind: 'clock', node: name, detail: offsetText(node.clockSkew.offsetMs) },
     ]

@@ -44,6 +44,11 @@ const wordings = {
     message: ({ who, detail }) => `a certificate of ${who} expired at ${detail}`,
     advice: 'Replace its files. No restart is needed',
   },
+  forked: {
+    severity: 'critical',
+    message: ({ who, are }) => `${who} ${are} in conflict with another node about the members of the cluster`,
+    advice: 'Follow the advice of the event cluster.forked in the log',
+  },
   barred: { severity: 'warning', message: () => 'barred voters keep the cluster from changing' },
   down: {
     severity: 'warning',
@@ -54,6 +59,11 @@ const wordings = {
     severity: 'warning',
     message: ({ who }) => `tables are damaged on ${who}`,
     advice: 'Check the disk. A cluster repairs them from other replicas. On a single node, restore a backup',
+  },
+  storageFails: {
+    severity: 'warning',
+    message: ({ who }) => `flushes, compactions or checks of tables fail on ${who}`,
+    advice: 'Check the disk. The event storage.error in the log says what failed',
   },
   keyTooLarge: {
     severity: 'warning',

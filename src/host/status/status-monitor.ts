@@ -54,7 +54,15 @@ export type MemberView = {
 /** `/readyz` has reasons for these, or they are not about this node. Other code logs them. */
 const unwarned: readonly ProblemKind[] = ['waiting', 'noUsers', 'shardDown', 'removed', 'down']
 /** The code that meets these problems logs them, with more detail. */
-const unlogged: readonly ProblemKind[] = [...unwarned, 'diskFull', 'damage', 'certificateExpires', 'certificateExpired']
+const unlogged: readonly ProblemKind[] = [
+  ...unwarned,
+  'diskFull',
+  'forked',
+  'damage',
+  'storageFails',
+  'certificateExpires',
+  'certificateExpired',
+]
 const warningsBytesMax = 4096
 
 export class StatusMonitor {
@@ -152,6 +160,12 @@ export class StatusMonitor {
     return this.#options.memories().map(({ control }) => new Int32Array(control))
   }
 
+  /** An error that repeats is logged once per period. A full disk is a problem of its own. */
+  #hasStorageErrors(): boolean {
+    const recent = this.#options.logger.recentEvents(Date.now() - 2 * Limits.eventPeriodMs)
+    return recent.some(({ event, fields }) => event === 'storage.error' && fields['code'] !== 'DISK_FULL')
+  }
+
   #detect(): void {
     const controls = this.#controls()
     const shows = (word: number, value: number): boolean =>
@@ -167,6 +181,7 @@ export class StatusMonitor {
       (shows(ControlWord.diskFull, 1) || shows(ControlWord.writeRefusal, WriteRefusal.disk)) && { kind: 'diskFull' },
       shows(ControlWord.writeRefusal, WriteRefusal.memory) && { kind: 'memoryFull' },
       damaged > 0 && { kind: 'damage' },
+      this.#hasStorageErrors() && { kind: 'storageFails' },
       expiryMs - this.#nowMs < Limits.certificateWarningMs && {
         kind: expiryMs < this.#nowMs ? 'certificateExpired' : 'certificateExpires',
         detail: new Date(expiryMs).toISOString(),

@@ -713,6 +713,7 @@ test('A member logs once that another node has a different topology of the same 
   const reported = log.filter((line) => line.includes(sender))
   assert.equal(reported.length, 1)
   assert.match(reported[0]!, new RegExp(`different topologies for epoch ${epoch}: .* "sunwise cluster members" `))
+  assert.match((await request(server, 'GET', '/v1/status')).body.toString(), /"kind":"forked"/)
 })
 
 test('A member that warms up is not ready, stores nothing, and stops for the first client', async (t) => {

@@ -67,6 +67,17 @@ test('Damaged tables that a shard counts are a warning', async () => {
   assert.match((await monitor.gather()).summary, /tables are damaged on db1\. Check the disk/)
 })
 
+test('Failed flushes and compactions are a warning until they have stopped for two minutes', async (t) => {
+  t.mock.timers.enable({ apis: ['Date'], now: Date.now() })
+  const { monitor, logger } = monitored()
+  logger.emit('storage.error', { shard: 0, code: 'DISK_FULL', error: 'no space' })
+  assert.equal((await monitor.gather()).health, 'ok')
+  logger.emit('storage.error', { shard: 0, code: 'DISK_FAILED', error: 'EIO' })
+  assert.match((await monitor.gather()).summary, /compactions or checks of tables fail on db1/)
+  t.mock.timers.tick(120_000)
+  assert.equal((await monitor.gather()).health, 'ok')
+})
+
 test('A certificate is a warning for two weeks before it expires, and then critical', async () => {
   const { monitor, expiryMs } = monitored()
   for (const [days, health, summary] of [
