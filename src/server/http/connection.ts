@@ -158,6 +158,8 @@ export class Connection implements ProtocolConnection, HandoverConnection {
 
   /** The client has gone, or has only closed its side and still waits for the responses. */
   #onEnd(): void {
+    // Under TLS the end can come with the requests. They did not wait, so nobody gave them up.
+    if (this.isScheduled) this.advance()
     this.hasEnded = true
     this.advance()
     const { socket } = this
