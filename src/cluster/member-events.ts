@@ -10,12 +10,14 @@ export type MemberEventsOptions = {
   readonly logger: Logger
 }
 
-/** `sinceMs`: when the member stopped responding. State undefined: nobody has heard of it yet. */
+/** `sinceMs`: when the member stopped responding. State undefined: nothing was logged yet. */
 type Logged = { readonly state: MemberState | undefined; readonly sinceMs: number }
 
 const checkIntervalMs = 200
 /** A member that was down before this node started is never probed. It is down after this time. */
 const unheardMsMax = 10_000
+/** Nodes that start together miss probes while they warm up. Such a short suspicion gets no line. */
+const warmUp = { periodMs: 10_000, suspicionMsMax: 2_000 }
 /** A longer time between two ticks is a pause of this process that is worth a line. */
 const pauseMsMin = 5_000
 
@@ -27,6 +29,8 @@ export class MemberEvents {
   /** The other members that did not respond at the last check. */
   readonly #absent = new Map<string, Logged>()
   #checkedMs: number | undefined
+  /** When this node first checked a member. */
+  #beganMs: number | undefined
 
   constructor(options: MemberEventsOptions) {
     this.#options = options
@@ -62,7 +66,10 @@ export class MemberEvents {
     const member = labelOf(entry)
     const logged = this.#absent.get(nodeId)
     const sinceMs = logged?.sinceMs ?? nowMs
-    const state = membership.member(nodeId)?.state ?? (nowMs - sinceMs >= unheardMsMax ? 'dead' : undefined)
+    this.#beganMs ??= nowMs
+    const known = membership.member(nodeId)?.state ?? (nowMs - sinceMs >= unheardMsMax ? 'dead' : undefined)
+    const isWarmingUp = sinceMs - this.#beganMs < warmUp.periodMs && nowMs - sinceMs < warmUp.suspicionMsMax
+    const state = known === 'suspect' && isWarmingUp ? logged?.state : known
     if (state === 'alive') {
       this.#absent.delete(nodeId)
       if (logged?.state !== undefined) logger.emit('member.up', { member, downMs: Math.round(nowMs - sinceMs) })

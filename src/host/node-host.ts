@@ -10,6 +10,7 @@
 
 import { randomBytes } from 'node:crypto'
 import { existsSync } from 'node:fs'
+import { hostname } from 'node:os'
 import { join } from 'node:path'
 import type { Worker } from 'node:worker_threads'
 import { assert } from '../base/assert.ts'
@@ -215,7 +216,8 @@ export class NodeHost {
       if (options.isMember !== true) refuseMember(record, config.directory)
       else if (options.salvage) refuseSalvage(record, config.directory)
       const identity = await loadIdentity(record)
-      options.logger.identify(identity.nodeId)
+      // Members may share a host, so only a node on its own can go by the name of its host.
+      options.logger.identify(options.isMember === true ? identity.nodeId : hostname())
       const before = record.actor
       const wasInterrupted =
         before !== undefined && record.log !== undefined && record.cleanEnds(record.log.generation) === undefined

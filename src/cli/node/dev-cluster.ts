@@ -272,7 +272,7 @@ class DevCluster {
   #relay(name: string, line: string): void {
     const event = eventOfLine(line)
     if (event === undefined) this.logger.emit('dev.output', { line: `${name}: ${line}` })
-    else if (event.level !== 'info' || this.#isAnnounced || this.#isStopping) this.#write(event)
+    else if (!isRoutine(event) || this.#isAnnounced || this.#isStopping) this.#write(event)
   }
 
   #keepPort(index: number, ready: NodeReady | undefined): void {
@@ -363,4 +363,9 @@ export async function devClusterCommand(context: CommandContext, count: number):
   } finally {
     release()
   }
+}
+
+/** An event that ends a warning is not routine: without it, the warning would seem to hold. */
+function isRoutine({ level, event }: LoggedEvent): boolean {
+  return level === 'info' && event !== 'member.up' && event !== 'problem.ended'
 }

@@ -95,8 +95,13 @@ function diskRisk(
   { nodeId, bytes }: { readonly nodeId: string; readonly bytes: number | null },
   reports: GatheredReports,
 ): readonly Risk[] {
-  const free = reports.get(nodeId)?.figures['diskFreeBytes'] ?? 0
-  if (free === 0 || bytes === null || bytes <= free) return []
+  const report = reports.get(nodeId)
+  if (report === undefined || bytes === null || bytes === 0) return []
+  if (report.findings.some(({ kind }) => kind === 'diskFull'))
+    return [{ risk: 'DISK_SPACE', why: `${nodeId} would get data, but its disk is full` }]
+  // Zero without a full disk means that the free space is unknown.
+  const free = report.figures['diskFreeBytes'] ?? 0
+  if (free === 0 || bytes <= free) return []
   const why = `${nodeId} would get about ${mebibytes(bytes)} MiB, and its disk has ${mebibytes(free)} MiB free`
   return [{ risk: 'DISK_SPACE', why }]
 }

@@ -5,8 +5,8 @@ type Wording = {
   readonly severity: Problem['severity']
   /** `who` lists the nodes, and `are` is "is" or "are". */
   readonly message: (words: { readonly who: string; readonly are: string; readonly detail: string }) => string
-  /** Default: the detail of the finding. */
-  readonly advice?: string
+  /** Default: the detail of the finding. A function gets what a command should name as the node. */
+  readonly advice?: string | ((node: string) => string)
 }
 
 /** Causes come before their effects, because the summary names the first problem. */
@@ -15,9 +15,9 @@ const wordings = {
   noQuorum: {
     severity: 'critical',
     message: ({ detail }) => detail,
-    advice:
-      'Start the missing nodes, or check the network. Only if they are lost for good, remove each: ' +
-      'sunwise cluster remove NODE --force --data-dir DIR',
+    // One missed probe can cause this, and a forced removal would then split the cluster in two.
+    // `cluster remove` names `--force` when it is refused.
+    advice: 'Start the missing nodes, or check the network',
   },
   noUsers: {
     severity: 'critical',
@@ -53,7 +53,7 @@ const wordings = {
   down: {
     severity: 'warning',
     message: ({ who, are }) => `${who} ${are} down`,
-    advice: 'Check the process and the network. Remove a node that will not come back: sunwise cluster remove NODE',
+    advice: (node) => `Check the process and the network. Only if a node is lost for good: sunwise cluster remove ${node}`,
   },
   damage: {
     severity: 'warning',
@@ -130,7 +130,8 @@ export function worstFirst(findings: readonly DatedFinding[]): DatedFinding[] {
 export function problemOf({ kind, node, detail = '', sinceMs }: DatedFinding, names = [node ?? '']): Problem {
   const { severity, message, advice = detail }: Wording = wordings[kind]
   const words = { who: listOf(names), are: names.length === 1 ? 'is' : 'are', detail }
-  return { kind, severity, node, sinceMs, message: message(words), advice: capitalized(advice) }
+  const remedy = typeof advice === 'string' ? advice : advice(names.length === 1 ? words.who : 'NODE')
+  return { kind, severity, node, sinceMs, message: message(words), advice: capitalized(remedy) }
 }
 
 const namesMax = 5

@@ -145,7 +145,8 @@ function moversOf(nodes: readonly NodeView[]): string[] {
 
 /** Returns what keeps a healthy cluster from being at rest. */
 function activitiesOf({ nodes, epoch }: ClusterView, tasks: readonly Task[]): string[] {
-  if (tasks.length > 0) return tasks.map(({ about }) => about)
+  if (tasks.length > 0)
+    return tasks.map(({ kind, node, about }) => (kind === 'hints' && node ? `${node} is catching up` : about))
   const starting = nodes.filter(({ report }) => report?.isStarting).map(({ name }) => `${name} is starting`)
   const isAgreed = nodes.every(({ report }) => report?.epoch === epoch)
   return [...moversOf(nodes), ...starting, ...(isAgreed ? [] : ['the nodes are applying a change'])]

@@ -88,8 +88,7 @@ export class StatusMonitor {
   }
 
   get #name(): string {
-    const { logger, nodeId } = this.#options
-    return this.member?.name ?? (logger.node === nodeId ? undefined : logger.node) ?? this.#hostName
+    return this.member?.name ?? this.#options.logger.node ?? this.#hostName
   }
 
   get #nowMs(): number {

@@ -45,7 +45,8 @@ test('The status is ok only if all nodes respond in the same epoch, without a ta
 test('A node that is down is named with the time and a remedy, and keeps its last facts', () => {
   const { health, summary, nodes } = statusOf({ db2: 'down' })
   assert.equal(health, 'warning')
-  assert.match(summary, /^Since 11:58:30 UTC, db2 is down\. Check the process .* sunwise cluster remove NODE\.$/)
+  assert.match(summary, /^Since 11:58:30 UTC, db2 is down\. Check the process .* sunwise cluster remove db2\.$/)
+  assert.match(statusOf({ db2: 'down', db3: 'down' }).summary, /db2 and db3 are down.* cluster remove NODE\.$/)
   const { liveness, url, problems, sinceMs: downMs } = nodes[1]!
   assert.deepEqual([liveness, url, problems, downMs], ['down', 'http://db2:7070', ['down'], sinceMs])
   const findings = [{ kind: 'down', node: 'db2', sinceMs: nowMs - 86_400_000 }] as const
@@ -121,4 +122,16 @@ test('A report with absurd times and figures neither breaks the status nor renam
   const { summary, nodes } = statusOf({ db2: { findings, figures: { name: 1, liveness: 2, url: 3 } } })
   assert.match(summary, /^Since 12:00:00 UTC, the disk is full on db2/)
   assert.deepEqual([nodes[1]!.name, nodes[1]!.liveness, nodes[1]!.url === (3 as unknown)], ['db2', 'up', false])
+})
+
+test('A node that is back and receives the writes that it missed is catching up', () => {
+  const { summary } = statusOf({ db1: working({ kind: 'hints', target: 'id of db2' }) })
+  assert.equal(summary, 'All is well: all 3 nodes are up and db2 is catching up.')
+})
+
+test('A missing quorum never advises a removal, because one missed probe can cause it', () => {
+  const findings = [{ kind: 'noQuorum', detail: 'db1 cannot reach db2', sinceMs }] as const
+  const { summary } = statusOf({ db2: 'down' }, { findings })
+  assert.match(summary, /db1 cannot reach db2\. Start the missing nodes/)
+  assert.doesNotMatch(summary, /remove|--force/)
 })

@@ -6,7 +6,8 @@ import { capitalized, formatDuration, formatTime, sentence } from '../../format.
 /** The summary of the status, which covers the worst problem, and then the other problems. */
 export function Verdict({ status: { health, summary, problems, nodes, atMs } }: { status: ClusterStatus }) {
   const [headline = '', ...rest] = summary.split(/(?<=\.) /)
-  const others = problems.filter(({ message }) => !headline.includes(message))
+  // A headline about several nodes has only the earliest time, so each of them keeps its row.
+  const others = problems.filter(({ message }) => !headline.endsWith(`, ${message}.`))
   return (
     <section class={`verdict card ${health}`} aria-label="Status">
       <div class="verdict-summary">

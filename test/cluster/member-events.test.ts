@@ -1,0 +1,25 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { MemberEvents, type MemberEventsOptions } from '../../src/cluster/member-events.ts'
+import type { TopologyMember } from '../../src/cluster/topology/topology.ts'
+
+/** Returns what a node logs in its first 20 seconds about a member that is suspected for a while. */
+function loggedFor(fromMs: number, toMs: number): string[] {
+  const logged: string[] = []
+  let nowMs = 0
+  const membership = { member: () => ({ state: nowMs >= fromMs && nowMs < toMs ? 'suspect' : 'alive' }) }
+  const events = new MemberEvents({
+    self: 'a',
+    membership: membership as unknown as MemberEventsOptions['membership'],
+    logger: { emit: (event) => void logged.push(event) },
+  })
+  events.adopt([{ nodeId: 'b' } as TopologyMember])
+  for (; nowMs < 20_000; nowMs += 200) events.tick(nowMs)
+  return logged
+}
+
+test('A short suspicion is logged, except while the nodes warm up', () => {
+  assert.deepEqual(loggedFor(1000, 1600), [])
+  assert.deepEqual(loggedFor(1000, 4000), ['member.suspected', 'member.up'])
+  assert.deepEqual(loggedFor(15_000, 15_600), ['member.suspected', 'member.up'])
+})
