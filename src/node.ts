@@ -503,10 +503,14 @@ export class Node {
     respond?.(admissionMessage(admissionCodec.encode({ type: 'welcome', nonce: message.nonce, clusterId, clusterKey })))
   }
 
-  /** Collects the reports of all members that are alive and respond. Requires a topology. */
-  gather(request: ReportRequest, done: (reports: GatheredReports) => void): void {
+  /**
+   * Collects the reports of all members that are alive and respond, and of `waiting`, which are no
+   * members yet. Requires a topology.
+   */
+  gather(request: ReportRequest, done: (reports: GatheredReports) => void, waiting: readonly Peer[] = []): void {
     const alive = this.topology!.members.map(({ nodeId }) => nodeId).filter((nodeId) => this.isAlive(nodeId))
-    this.reports.gather(alive, request, done)
+    for (const peer of waiting) this.#peers.remember(peer)
+    this.reports.gather([...alive, ...waiting.map(({ nodeId }) => nodeId)], request, done)
   }
 
   /** Returns a bucket of the current topology. */

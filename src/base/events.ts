@@ -183,7 +183,8 @@ export const EventTable = {
 
   'cluster.founded': info(
     'this node founded a cluster',
-    (f: { clusterId: string; members: number }) => `Founded the cluster ${f.clusterId} with ${f.members} members`,
+    (f: { clusterId: string; members: number }) =>
+      `Founded the cluster ${f.clusterId} with ${f.members} ${f.members === 1 ? 'member' : 'members'}`,
   ),
   'cluster.changed': info(
     'an operator changed the members or the plan, or requested a repair',

@@ -2,6 +2,7 @@
  * Handles the queries of operators about a cluster, and proposes their changes. `Node` does the
  * actual work, and pure functions build the documents.
  */
+
 import { SunwiseError } from '../../base/errors.ts'
 import type { ClusterChange, ClusterQuery } from '../../cluster/admin-requests.ts'
 import { barredError } from '../../cluster/topology/barred-voters.ts'
@@ -14,11 +15,13 @@ import { errorOfRefusal, isRefusal, memberLabel, type Refusal, type Topology } f
 import { changeMembers, forceRemove, type MemberChange, type NewMember } from '../../cluster/topology/transitions.ts'
 import type { Logger } from '../../env.ts'
 import type { Node } from '../../node.ts'
+import type { GatheredReports } from '../../replication/repair/reports.ts'
 import type { Callback } from '../../replication/requests.ts'
 import { describeChange, logChanges, requesterName } from '../change-events.ts'
 import { forcePlanDocument, planDocument, silentOf } from './cluster-plan.ts'
 import { blockedPart, clusterDocument, keyDocument, ringDocument } from './cluster-report.ts'
 import { memberChangeOf } from './member-change.ts'
+import { waitingNodesOf } from './member-names.ts'
 
 export type ClusterAdminOptions = {
   readonly nodeId: string
@@ -73,10 +76,12 @@ export class ClusterAdmin {
   #plan(node: Node, changes: readonly MemberChange[] | undefined, done: Callback<unknown>): void {
     const { bytesPerSecond } = node.repairBudget
     const isAlive = (nodeId: string): boolean => node.isAlive(nodeId)
-    node.gather({}, (reports) => {
+    const respond = (reports: GatheredReports): void => {
       const topology = node.topology!
       done(undefined, planDocument({ topology, reports, isAlive, bytesPerSecond }, changes ?? topology.staged))
-    })
+    }
+    // The waiting nodes receive most of the data, so their disks matter most.
+    node.gather({}, respond, waitingNodesOf(node.topology!))
   }
 
   /** Handles every change except `init`. */

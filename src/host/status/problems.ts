@@ -53,7 +53,8 @@ const wordings = {
   down: {
     severity: 'warning',
     message: ({ who, are }) => `${who} ${are} down`,
-    advice: (node) => `Check the process and the network. Only if a node is lost for good: sunwise cluster remove ${node}`,
+    advice: (node) =>
+      `Check the process and the network. Only if a node is lost for good: sunwise cluster remove ${node}`,
   },
   damage: {
     severity: 'warning',

@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { syncBuiltinESMExports } from 'node:module'
-import { totalmem } from 'node:os'
+import { hostname, totalmem } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { promisify } from 'node:util'
@@ -56,7 +56,7 @@ test('open() calls the logger of the application as pino expects, and survives i
   await using store = await open({ ...options(), logger })
   await store.putBucket('carts')
   await store.deleteBucket('carts')
-  const fields = { event: 'bucket.deleted', node: store.nodeId, bucket: 'carts', by: '(local)' }
+  const fields = { event: 'bucket.deleted', node: hostname(), bucket: 'carts', by: '(local)' }
   assert.deepEqual(logger.calls[1], [fields, 'Deleted the bucket "carts", by (local)'])
 })
 
