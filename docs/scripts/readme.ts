@@ -654,7 +654,6 @@ export function masked(text: string): string {
       .replace(/("expiresAtMs":|Sunwise-Expires: )\d{13}/g, '$1TIME')
       .replace(/Content-Length: \d+/g, 'Content-Length: BYTES')
       // Only a key's first replica reports the current ETag, and random ids decide which that is.
-      .replace(/ \([0-9a-f]{16}\)/g, '')
       .replace(/("instance":"[^"]*"),"etag":ETAG/g, '$1')
       // One more replica may have responded at the same moment.
       .replace(/(Sunwise-Acks: |"acks":")[123]\/3/g, '$1ACKS')

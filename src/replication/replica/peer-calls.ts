@@ -166,9 +166,11 @@ export class PeerCalls {
     else {
       const credit = response.type === 'writeResponse' ? response.credit : 0
       const { code, quorum } = failure
+      // Every replica would refuse a precondition, so its name does not help.
+      const origin = code === 'PRECONDITION_FAILED' ? '' : ` (${from})`
       const message =
         quorum?.refusals === undefined
-          ? `${messageOf(code)} (${from})`
+          ? `${messageOf(code)}${origin}`
           : refusalsText(quorum.needed, quorum.replicas, quorum.refusals)
       call.done(new CallError('refused', message, failure, credit), undefined)
     }
