@@ -158,7 +158,8 @@ function changeText({ type, nodeId, leaver, joiner, address, weight, zone }: Row
   }
 }
 
-function planText(plan: Row, names: NodeNames): string {
+/** `namesRisks` is false if `confirm` will show them. */
+function planText(plan: Row, names: NodeNames, namesRisks = true): string {
   const changes = rowsOf(plan, 'changes')
   if (changes.length === 0) return 'nothing is planned\n'
   const head = `${changes.map((each) => `${changeText(each, names)}\n`).join('')}`
@@ -174,7 +175,7 @@ function planText(plan: Row, names: NodeNames): string {
   const bytes = typeof bytesToMove === 'number' ? `, about ${formatBytes(bytesToMove)}` : ''
   const time = typeof etaMs === 'number' ? ` in about ${formatDuration(etaMs)}` : ''
   const risks = rowsOf(plan, 'risks').map(({ why }) => `risk: ${why}\n`)
-  const verdict = risks.length === 0 ? 'no risks found\n' : risks.join('')
+  const verdict = risks.length === 0 ? 'no risks found\n' : namesRisks ? risks.join('') : ''
   const table = textTable(['node', 'partitions', 'then', 'to receive', 'bytes'], nodes)
   const moves = `${formatCount(Number(replicasToMove))} partition replicas move${bytes}${time}`
   return `${head}\n${table}\n${moves}\n${verdict}`
@@ -192,7 +193,7 @@ export async function clusterPlanCommand(context: CommandContext): Promise<void>
 export async function clusterCommitCommand(context: CommandContext): Promise<void> {
   await using client = clientOf(context)
   const plan = (await client.cluster('plan')) as Row
-  if (context.output === 'text') note(context.terminal, planText(plan, await NodeNames.of(client)).trimEnd())
+  if (context.output === 'text') note(context.terminal, planText(plan, await NodeNames.of(client), false).trimEnd())
   await confirm(context, plan)
   const changed = (await client.changeCluster('commit', { plan: plan['plan'] })) as Row
   const text = `committed in epoch ${changed['epoch']}; see "sunwise status" for progress\n`
