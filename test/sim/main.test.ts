@@ -8,7 +8,7 @@ function run(...words: string[]): { readonly status: number | null; readonly std
   return spawnSync(process.execPath, [join(import.meta.dirname, 'main.ts'), ...words], { encoding: 'utf8' })
 }
 
-test('npm run sim: the last line is a JSON result, and equal arguments give equal runs', () => {
+test('npm run sim: the last line is a JSON result, and equal arguments give equal runs (slow)', () => {
   const words = ['--seed', '7', '--nodes', '4', '--ops', '60', '--faults', 'loss,kill']
   const [first, second] = [run(...words), run(...words)]
   assert.equal(first.status, 0, first.stdout + first.stderr)

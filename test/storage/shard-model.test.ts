@@ -671,7 +671,7 @@ runModel('writes below sync alone lose no more than they may (slow)', 10, 1500, 
   preallocate: false,
   durabilities: ['os'],
 })
-runModel('syncs that end later change nothing', 20, 1500, {
+runModel('syncs that end later change nothing (slow)', 20, 1500, {
   ...common,
   completions: 'queued',
   durabilities: ['sync', 'os'],
@@ -701,7 +701,7 @@ runModel('data beyond memory, dealt to one to three shards at starts, loses no m
   changesShards: true,
   durabilities: ['sync', 'os'],
 })
-runModel('two shards equal the model', 10, 1500, {
+runModel('two shards equal the model (slow)', 10, 1500, {
   ...common,
   shards: 2,
   durabilities: ['sync', 'os'],

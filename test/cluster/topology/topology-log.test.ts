@@ -187,7 +187,7 @@ function heal(sim: TopologyLogSim): void {
   assert.ok(sim.runUntil(() => sim.isConverged, 10 * seconds) !== undefined, 'All nodes learn the new topology')
 }
 
-test('TopologyLog: nodes agree on every epoch and apply changes once, despite faults and crashes', (t) => {
+test('TopologyLog: nodes agree on every epoch and apply changes once, despite faults and crashes (slow)', (t) => {
   let epochs = 0
   let messages = 0
   let wiped = 0

@@ -97,7 +97,7 @@ const keys = 5000
   await store.backup(present.backups)
 }
 
-test('Store.backup() contains every write acknowledged before it, despite concurrent writes', async () => {
+test('Store.backup() contains every write acknowledged before it, despite concurrent writes (slow)', async () => {
   const [data, backups, restored] = [temporaryPath(), temporaryPath(), temporaryPath()]
   const deleted = 200
   const rewritten = 1500
@@ -540,7 +540,7 @@ test('damage in the restored backup of a member fails only the keys of the damag
   assert.deepEqual([...(await failures())], ['TABLE_CORRUPT'])
 })
 
-test('a backup fails if a table is missing or truncated, and reports the table', async () => {
+test('a backup fails if a table is missing or truncated, and reports the table (slow)', async () => {
   const data = temporaryPath()
   cpSync(present.data, data, { recursive: true, filter: (path) => !/\/(lock\.|control)/.test(path) })
   const table = await wholeTableOf(data)

@@ -32,7 +32,7 @@ async function makeData(directory: string): Promise<void> {
   assert.deepEqual(findings, [])
 }
 
-test('checkDirectory() and doctor report damaged files, and nothing if all is intact', async () => {
+test('checkDirectory() and doctor report damaged files, and nothing if all is intact (slow)', async () => {
   const data = join(root, 'data')
   await makeData(data)
   const progress: number[] = []

@@ -6,7 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { open } from '../../../src/index.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 
-test('A reopened store has a disk reserve in proportion to its data', { timeout: 60_000 }, async (context) => {
+test('A reopened store has a disk reserve in proportion to its data (slow)', { timeout: 60_000 }, async (context) => {
   const dir = temporaryDirectory(context)
   const options = { dir, shards: 1, memoryBytes: 512 * 1024 * 1024 }
   const reserve = join(dir, 'reserve')

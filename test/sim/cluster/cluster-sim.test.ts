@@ -63,7 +63,9 @@ test('ClusterSim: all faults together cause no lost writes, resurrected deletes 
   assert.ok(acked > 60 * 40 * scale, `${acked} writes were acknowledged`)
 })
 
-test('ClusterSim: seeds of the sweep break no promise', () => sweep(firstSeed, 40 * scale))
+test('ClusterSim: seeds of the sweep break no promise (slow)', () => sweep(firstSeed, 40 * scale))
+
+test('ClusterSim: a few seeds of the sweep break no promise', () => sweep(firstSeed + 260 * scale, 8 * scale))
 
 for (const part of [0, 1]) {
   test(`ClusterSim: further seeds of the sweep break no promise, part ${part + 1} (slow)`, () =>

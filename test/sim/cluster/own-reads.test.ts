@@ -68,7 +68,7 @@ test('Own reads: during moves, nodes respond locally only for partitions that th
   }
 })
 
-test('Own reads: a node that lost data serves nothing locally until it is repaired', () => {
+test('Own reads: a node that lost data serves nothing locally until it is repaired (slow)', () => {
   for (const isEmpty of [false, true]) {
     const client = simCluster(`own reads of losses ${isEmpty}`)
     const { sim } = client

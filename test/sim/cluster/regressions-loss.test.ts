@@ -128,7 +128,7 @@ test('Regression: a read never returns nothing because a replica lost its disk',
   for (const node of [first!, second!, third!]) assert.equal(seen(client, node), 'value')
 })
 
-test('Regression: after a lost disk, a move waits until a majority has the acknowledged writes', () => {
+test('Regression: after a lost disk, a move waits until a majority has the acknowledged writes (slow)', () => {
   const client = simCluster('lost disk and move', { nodes: 4, members: 3 })
   const { sim } = client
   const [first, second, third] = sim.replicasOf(key)

@@ -178,7 +178,7 @@ test('Topology cases: a forced removal during a move loses no quorum writes', ()
   load.checkAll(sim.nodes[4]!)
 })
 
-test('Topology cases: a node removed while it was down catches up and hands over its own writes', () => {
+test('Topology cases: a node removed while it was down catches up and hands over its own writes (slow)', () => {
   const client = simCluster('away', { nodes: 4, exchangePauseMs: 1e9 })
   const { sim } = client
   const away = sim.nodes[3]!

@@ -81,7 +81,7 @@ test('Deletes free space on a full disk even if all tombstones fit into memory (
   fixture.verify([...keys, 'more'])
 })
 
-test('Deletes release disk space within a minute, even if the node is idle and the disk not full', () => {
+test('Deletes release disk space within a minute, even if the node is idle and the disk not full (slow)', () => {
   const fixture = new DiskFullFixture({
     seed: 5,
     capacityBytes: 32_768 * KiB,
@@ -170,7 +170,7 @@ test('Compactions on a full disk stop even if other programs use the space that 
   assert.equal(passTicks(500), 0, 'Nothing is left to compact')
 })
 
-test('A disk too full for deletes refuses them, loses nothing, and recovers within 2 s', () => {
+test('A disk too full for deletes refuses them, loses nothing, and recovers within 2 s (slow)', () => {
   const fixture = new DiskFullFixture({ seed: 2, capacityBytes: 2048 * KiB, reserveBytes: 64 * KiB })
   fixture.pass(1000)
   const keys = fill(fixture)
