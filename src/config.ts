@@ -386,8 +386,8 @@ export const Limits = {
    */
   peerFrameBytesMax: 256 * KiB,
   /**
-   * Bytes that can wait for one peer. `send` refuses more, but accepts a single longer message if
-   * nothing else waits.
+   * Bytes that can wait for one peer. `send` refuses more, but accepts one message that is longer
+   * by itself.
    */
   peerQueueBytesMax: 16 * MiB,
   /** The same for a probe connection. */

@@ -1,0 +1,11 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { ByteBudget } from '../../../src/base/byte-budget.ts'
+import { SendQueue } from '../../../src/host/peer/send-queue.ts'
+
+test('SendQueue accepts one message beyond its limit, also behind others', () => {
+  const limits = { frameBytesMax: 8192, messageBytesMax: 100_000, queueBytesMax: 20_000 }
+  const queue = new SendQueue(limits, new ByteBudget(Number.POSITIVE_INFINITY))
+  const accepted = [10_000, 15_000, 30_000, 30_000].map((bytes) => queue.push(new Uint8Array(bytes), 0))
+  assert.deepEqual(accepted, [true, false, true, false])
+})
