@@ -42,10 +42,8 @@ test('The logs explain a join that stalls on a full disk, and a node that is kil
   await logged(second, 'moves.started', /\d+ partitions/)
   await logged(third, 'disk.full', /Free some space/)
   await logged(second, 'moves.stalled', /^n3 is joining, but .*: the disk is full on n3\. Free some space/)
-  await giveOrder(paths.orders, 0, 'full 0')
-  await logged(third, 'disk.freed', /space again/)
-  await logged(second, 'moves.resumed', /^n3 is joining/)
 
+  // Killed while its disk is full, because the join could otherwise finish first.
   const killedMs = Date.now()
   await third.kill()
   const down = await logged(first, 'member.down', /^n3 is down.* sunwise cluster remove n3$/)
@@ -56,6 +54,8 @@ test('The logs explain a join that stalls on a full disk, and a node that is kil
   await logged(again, 'node.recovered', /did not stop cleanly/)
   await logged(again, 'node.moved', /is a copy/)
   await logged(first, 'member.up', /^n3 is up again/)
+  await logged(second, 'member.joined', /^n3 has joined/)
+  await logged(second, 'moves.finished', /^Finished moving data/)
 
   for (const { stderr } of [first, second, third, again]) {
     assert.doesNotMatch(stderr, /private value/)
