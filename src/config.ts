@@ -386,8 +386,8 @@ export const Limits = {
    */
   peerFrameBytesMax: 256 * KiB,
   /**
-   * Bytes that can wait for one peer. `send` refuses more, but accepts one message that is longer
-   * by itself.
+   * Bytes that can wait for one peer. `send` refuses more, except for one message that is larger
+   * than this limit.
    */
   peerQueueBytesMax: 16 * MiB,
   /** The same for a probe connection. */

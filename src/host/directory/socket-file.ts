@@ -22,8 +22,8 @@ export async function listenAtName(
     // Closing a server removes the path that it was bound to, even if another store is there now.
     const path = join(short.directory, newSocketName())
     await listen(path)
-    // Whoever may write to it is an admin, and the directory may be open to others. The check keeps
-    // root from following a symbolic link.
+    // Write access to the socket grants admin rights, and other users may be able to enter the
+    // directory. chmod follows symbolic links, so check the file type first.
     const stats = lstatSync(path)
     if (stats.isSocket() && (stats.mode & 0o022) !== 0) chmodSync(path, 0o600)
     inheritOwner(path)

@@ -13,7 +13,7 @@ import { continuationBit, entryHeaderBytes, MessageReader } from './message-read
 export type SendQueueLimits = {
   readonly frameBytesMax: number
   readonly messageBytesMax: number
-  /** Maximum bytes of all queued messages. One message that is longer by itself may exceed it. */
+  /** Maximum bytes of all queued messages. One oversized message may exceed this limit. */
   readonly queueBytesMax: number
 }
 
@@ -72,7 +72,7 @@ export class SendQueue {
     const pieceBytesMax = frameBytesMax - entriesStart - entryHeaderBytes
     const pieces = Math.max(1, Math.ceil(message.length / pieceBytesMax))
     const bytes = message.length + pieces * entryHeaderBytes
-    // A message that can never fit must not depend on the luck of an empty queue.
+    // An oversized message never fits, so accept it unless the queue is already over its limit.
     if (this.bytes + (bytes > queueBytesMax ? 0 : bytes) > queueBytesMax) return false
     if (!this.#budget.tryReserve(bytes, this.bytes)) return false
     this.bytes += bytes

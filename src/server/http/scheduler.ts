@@ -4,14 +4,14 @@
  *
  * A system call evicts much of the processor's caches and branch history. A request that is served
  * between its own read and write therefore takes longer than one that follows another request.
- * A lone request would only wait, so it is served at once while iterations have just one.
+ * Under low load, batching only adds latency, so connections are served immediately.
  */
 
-/** After an iteration with one connection, so many are served at once before the next try. */
+/** Number of `serve` calls that skip batching after a batch with only one connection. */
 const servedAtOnceMax = 16
 
 export type ScheduledConnection = {
-  /** Belongs to the scheduler. */
+  /** Set and cleared by the scheduler. */
   isScheduled: boolean
   /** Starts the requests of the fast path that have arrived. */
   startRequests(): void
@@ -20,7 +20,7 @@ export type ScheduledConnection = {
 }
 
 export class Scheduler {
-  /** Has each connection at most once. */
+  /** Contains each connection at most once. */
   #ready: ScheduledConnection[] = []
   #servedAtOnceLeft = 0
 
