@@ -423,9 +423,12 @@ export const Limits = {
   peerHandshakeMs: 5_000,
   /**
    * If a message arrives from a peer that this node has been dialing for longer than this, the node
-   * aborts the attempt and dials again.
+   * aborts the attempt and dials again. After `peerSilenceMs`, an open connection gets this long to
+   * show that it works.
    */
   peerRedialMs: 500,
+  /** If a peer sends nothing for this long after a message to it, its connection may have stalled. */
+  peerSilenceMs: 1_500,
   /** Time between two pings on a bulk connection. */
   peerPingMs: 5_000,
   /**

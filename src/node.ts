@@ -14,6 +14,7 @@ import { ClockSkewMonitor } from './cluster/clock-skew.ts'
 import { MemberEvents } from './cluster/member-events.ts'
 import { admissionCodec } from './cluster/membership/admission.ts'
 import { Membership, type MembershipParameters } from './cluster/membership/membership.ts'
+import { Reachability } from './cluster/membership/reachability.ts'
 import { type BarredVoters, barredError, barredVotersOf } from './cluster/topology/barred-voters.ts'
 import { bucketInForce } from './cluster/topology/buckets.ts'
 import { MoveDriver, type MoveParameters } from './cluster/topology/move-driver.ts'
@@ -142,6 +143,7 @@ const noDescription: NodeDescription = {
   samples: undefined,
   events: undefined,
 }
+const noBytes = new Uint8Array(0)
 const incarnationKey = 'incarnation'
 export const incarnationCodec = new Codec(1, uint)
 /** Time in which barred voters get their votes back if all members are up. Changes wait for it. */
@@ -162,6 +164,7 @@ export class Node {
   readonly repairBudget: RepairBudget
   readonly hintCredit: HintCredit
   readonly membership: Membership
+  readonly reachability: Reachability
   readonly #memberEvents: MemberEvents
   readonly topologyLog: TopologyLog
   readonly replicaManager: ReplicaManager
@@ -213,7 +216,13 @@ export class Node {
       isWanted: (other) => this.#routing === undefined || this.#peers.members.has(other),
       expected: () => this.#peers.members,
     })
-    this.#memberEvents = new MemberEvents({ self: nodeId, membership: this.membership, logger: options.logger })
+    this.reachability = new Reachability({
+      self: nodeId,
+      membership: this.membership,
+      nowMs,
+      ping: (to) => this.#peers.send(to, Channel.ping, noBytes),
+    })
+    this.#memberEvents = new MemberEvents({ self: nodeId, reachability: this.reachability, logger: options.logger })
     const routing = (): TopologyRouting => this.#routing!
     const send = (to: string, bytes: Uint8Array): boolean => {
       // Asks a member that has not responded to the rollback check. Otherwise its response would be
@@ -234,7 +243,14 @@ export class Node {
       othersOf: (each) => this.replicaManager.othersOf(each),
     })
     const repair = { tracker: this.repairs, budget: this.repairBudget, oversized: this.oversized }
-    this.calls = new PeerCalls({ clock, random, send })
+    this.calls = new PeerCalls({
+      clock,
+      random,
+      send: (to, bytes) => {
+        this.reachability.requested(to)
+        return send(to, bytes)
+      },
+    })
     this.localShards = new LocalShards({
       ...options,
       isResyncPending: (partition) => this.replicaManager.isResyncPending(partition),
@@ -253,8 +269,7 @@ export class Node {
     this.clockSkew = new ClockSkewMonitor({
       clock: options.wallClock ?? clock,
       random,
-      peers: () =>
-        [...this.#peers.members.keys()].filter((other) => this.membership.isAlive(other) && other !== nodeId),
+      peers: () => [...this.#peers.members.keys()].filter((other) => this.isAlive(other) && other !== nodeId),
       send: (to, bytes) => this.#peers.send(to, Channel.clock, bytes),
     })
     const isClockSkewed = (): boolean => this.clockSkew.isSkewed
@@ -323,7 +338,7 @@ export class Node {
       calls: this.calls,
       localShards,
       hints,
-      isUrgent: (other) => this.#peers.members.has(nodeId) && this.membership.isAlive(other),
+      isUrgent: (other) => this.#peers.members.has(nodeId) && this.isAlive(other),
       lacksData: () => this.#lacksData(),
       send: (to, bytes) => this.#peers.send(to, Channel.rollback, bytes),
       concluded: (verdict) => {
@@ -356,7 +371,7 @@ export class Node {
       nodeId,
       topology: () => this.topologyLog.topology,
       progress: () => this.replicaManager.progress,
-      isAlive: (other) => this.membership.isAlive(other),
+      isAlive: (other) => this.isAlive(other),
       change: (apply, done) => this.topologyLog.change(apply, done),
       send: (to, bytes) => this.#peers.send(to, Channel.moves, bytes),
       ...(options.moves === undefined ? {} : { parameters: options.moves }),
@@ -483,6 +498,12 @@ export class Node {
       case Channel.rollback:
         this.#peers.remember(from)
         return this.#rollback.receive(from.nodeId, body)
+      case Channel.ping:
+        // The pong takes the same way as a response to a request, so `respond` is not used.
+        this.#peers.remember(from)
+        return void this.#peers.send(from.nodeId, Channel.pong, noBytes)
+      case Channel.pong:
+        return this.reachability.responded(from.nodeId)
       case Channel.admission:
         return this.#welcome(body, respond)
       default:
@@ -518,9 +539,9 @@ export class Node {
     return this.#buckets.get(id)
   }
 
-  /** Whether a node is alive, as far as this one knows. */
+  /** Whether this node can reach a node now. */
   isAlive(nodeId: string): boolean {
-    return nodeId === this.#options.nodeId || this.membership.isAlive(nodeId)
+    return this.reachability.isAlive(nodeId)
   }
 
   /**
@@ -571,6 +592,7 @@ export class Node {
       this.malformed++
       return
     }
+    if (!isRequest(message)) this.reachability.responded(from.nodeId)
     const progress = new ByteReader(bytes, 1, dataBodyStart)
     this.#rollback.peers.notePosition(from.nodeId, progress.u32(), progress.u64())
     // The sender may have been told that nothing was done, so a later copy must not be applied.
@@ -602,6 +624,7 @@ export class Node {
   lost(address: string, hasEnded: boolean): void {
     const nodeId = this.#peers.memberAt(address)
     if (nodeId === undefined) return
+    this.reachability.lost(nodeId)
     this.calls.lost(nodeId, hasEnded)
     this.#catchUp.lost(nodeId)
   }
@@ -636,6 +659,7 @@ export class Node {
   tick(): void {
     const nowMs = this.#options.clock.monotonicMs()
     this.membership.tick(nowMs)
+    this.reachability.tick(nowMs)
     this.#memberEvents.tick(nowMs)
     this.#resyncList.tick()
     this.#rollback.tick()
@@ -682,7 +706,7 @@ export class Node {
     sharedRouting.clear()
     if (topology.buckets !== before?.buckets)
       this.#buckets = new Map(topology.buckets.map((bucket) => [bucket.id, bucketInForce(bucket, valueBytesMax)]))
-    this.#routing = new TopologyRouting(topology, this.#options.nodeId, this.membership)
+    this.#routing = new TopologyRouting(topology, this.#options.nodeId, this.reachability)
     this.#noteMembers(topology)
     this.replicaManager.adopt(topology)
     this.transfers.adopt(topology)
@@ -695,6 +719,7 @@ export class Node {
 
   #noteMembers({ members }: Topology): void {
     this.#peers.adopt(members)
+    this.reachability.adopt([...this.#peers.members.keys()])
     this.#memberEvents.adopt(members)
     this.#rollback.adopt([...this.#peers.members.keys()].filter((nodeId) => nodeId !== this.#options.nodeId))
   }

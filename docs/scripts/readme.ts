@@ -266,6 +266,7 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   peerUnidentifiedMax: undefined,
   peerHandshakeMs: undefined,
   peerRedialMs: undefined,
+  peerSilenceMs: undefined,
   peerPingMs: undefined,
   peerDeadMs: undefined,
   peerIdleMs: undefined,

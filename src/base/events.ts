@@ -152,7 +152,7 @@ export const EventTable = {
   'problem.ended': info('such a problem is over', (f: { kind: string; problem: string }) => `Resolved: ${f.problem}`),
 
   'member.suspected': warn(
-    'a member missed a probe',
+    'a member cannot be reached from this node',
     (f: Member) => `${f.member} does not respond. Requests go to other replicas meanwhile`,
   ),
   'member.down': error(

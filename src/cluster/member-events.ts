@@ -1,12 +1,12 @@
 /** Logs what happens to the members of a cluster, as this node sees it. */
 import type { Logger } from '../env.ts'
-import type { Membership } from './membership/membership.ts'
 import type { MemberState } from './membership/messages.ts'
+import type { Reachability } from './membership/reachability.ts'
 import type { TopologyMember } from './topology/topology.ts'
 
 export type MemberEventsOptions = {
   readonly self: string
-  readonly membership: Pick<Membership, 'member'>
+  readonly reachability: Pick<Reachability, 'stateOf'>
   readonly logger: Logger
 }
 
@@ -61,15 +61,17 @@ export class MemberEvents {
   }
 
   #check(entry: TopologyMember, nowMs: number): void {
-    const { membership, logger } = this.#options
+    const { reachability, logger } = this.#options
     const { nodeId, address } = entry
     const member = labelOf(entry)
     const logged = this.#absent.get(nodeId)
     const sinceMs = logged?.sinceMs ?? nowMs
     this.#beganMs ??= nowMs
-    const known = membership.member(nodeId)?.state ?? (nowMs - sinceMs >= unheardMsMax ? 'dead' : undefined)
+    const known = reachability.stateOf(nodeId) ?? (nowMs - sinceMs >= unheardMsMax ? 'dead' : undefined)
     const isWarmingUp = sinceMs - this.#beganMs < warmUp.periodMs && nowMs - sinceMs < warmUp.suspicionMsMax
-    const state = known === 'suspect' && isWarmingUp ? logged?.state : known
+    // A node that returns is suspect until its connections work.
+    const isReturning = logged?.state === 'dead' || logged?.state === 'left'
+    const state = known === 'suspect' && (isWarmingUp || isReturning) ? logged?.state : known
     if (state === 'alive') {
       this.#absent.delete(nodeId)
       if (logged?.state !== undefined) logger.emit('member.up', { member, downMs: Math.round(nowMs - sinceMs) })

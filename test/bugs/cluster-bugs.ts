@@ -1,6 +1,7 @@
 /** Deliberate bugs in membership, the topology log, and moves. */
 
 import { Membership } from '../../src/cluster/membership/membership.ts'
+import { Reachability } from '../../src/cluster/membership/reachability.ts'
 import { commitStaged } from '../../src/cluster/topology/change-plan.ts'
 import { MoveDriver } from '../../src/cluster/topology/move-driver.ts'
 import { advanceMoves, canRollBack, stageOfMoves, workOf } from '../../src/cluster/topology/moves.ts'
@@ -260,6 +261,14 @@ export const bugs: readonly Bug[] = [
         parameters: { ...parameters, pauseMs: Number.POSITIVE_INFINITY },
       })),
     test: topologyRegression('slow member. A node that stalls for 5 s does not make others look dead'),
+  },
+  {
+    name: 'lets gossip alone decide which nodes get requests',
+    plant: () => wrap(Reachability, 'adopt', (original) => original([])),
+    test: {
+      file: 'test/sim/cluster/reachability.test.ts',
+      name: 'Reachability: a healed node is not alive before its data connection works, and its gossip does no harm',
+    },
   },
   {
     name: 'never contacts members that were silent since its start',

@@ -1,16 +1,15 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { MemberEvents, type MemberEventsOptions } from '../../src/cluster/member-events.ts'
+import { MemberEvents } from '../../src/cluster/member-events.ts'
 import type { TopologyMember } from '../../src/cluster/topology/topology.ts'
 
 /** Returns what a node logs in its first 20 seconds about a member that is suspected for a while. */
 function loggedFor(fromMs: number, toMs: number): string[] {
   const logged: string[] = []
   let nowMs = 0
-  const membership = { member: () => ({ state: nowMs >= fromMs && nowMs < toMs ? 'suspect' : 'alive' }) }
   const events = new MemberEvents({
     self: 'a',
-    membership: membership as unknown as MemberEventsOptions['membership'],
+    reachability: { stateOf: () => (nowMs >= fromMs && nowMs < toMs ? 'suspect' : 'alive') },
     logger: { emit: (event) => void logged.push(event) },
   })
   events.adopt([{ nodeId: 'b' } as TopologyMember])

@@ -226,12 +226,12 @@ export class Membership {
 
   /** Whether a member is known, and neither suspected nor down. */
   isAlive(nodeId: string): boolean {
-    return this.#members.get(nodeId)?.state === 'alive'
+    return this.stateOf(nodeId) === 'alive'
   }
 
-  /** Whether a member did not respond recently. It is soon found to be alive, or declared dead. */
-  isSuspect(nodeId: string): boolean {
-    return this.#members.get(nodeId)?.state === 'suspect'
+  /** Returns what gossip says of a member. To choose a node, use reachability.ts instead. */
+  stateOf(nodeId: string): MemberState | undefined {
+    return this.#members.get(nodeId)?.state
   }
 
   /** Returns the address that a member announced, unless it is dead or has left. */

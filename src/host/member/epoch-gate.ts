@@ -45,8 +45,8 @@ export class EpochGate {
     this.sync = new EpochSync({
       ...options,
       topology: () => node.topology!,
-      isAlive: (nodeId) => node.membership.isAlive(nodeId),
-      isSuspect: (nodeId) => node.membership.isSuspect(nodeId),
+      isAlive: (nodeId) => node.isAlive(nodeId),
+      isSuspect: (nodeId) => node.reachability.isSuspect(nodeId),
       send: (nodeId, bytes) => options.send(addressOf(nodeId), framed(Channel.epochs, bytes)),
       noteEpoch: (epoch, nodeId) => node.topologyLog.noteEpoch(epoch, addressOf(nodeId)),
     })

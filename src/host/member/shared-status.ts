@@ -69,6 +69,6 @@ export class SharedStatus {
     const { members } = node.topology!
     // A single node has no other clock to compare with.
     this.clockCorrectionMs = members.length === 1 ? 0 : node.clockSkew.correctionMs
-    this.#values[3] = Number(members.every(({ nodeId }) => node.membership.member(nodeId)?.state === 'alive'))
+    this.#values[3] = Number(members.every(({ nodeId }) => node.isAlive(nodeId)))
   }
 }

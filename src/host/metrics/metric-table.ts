@@ -405,8 +405,8 @@ export function sumOverShards(name: string, controls: readonly SharedArrayBuffer
 }
 
 /** Counts only members. A removed node that has stopped would otherwise count as dead forever. */
-function membersIn({ topology, membership }: Node, state: MemberState): number {
-  return topology!.members.filter(({ nodeId }) => (membership.member(nodeId)?.state ?? 'dead') === state).length
+function membersIn({ topology, reachability }: Node, state: MemberState): number {
+  return topology!.members.filter(({ nodeId }) => (reachability.stateOf(nodeId) ?? 'dead') === state).length
 }
 
 function durationsOf(totals: ClientTotals, operation: OperationName): Histogram {

@@ -22,6 +22,10 @@
  * follows its messages. If that ping or a step of the handshake is overdue (stall-timeout.ts), the
  * next message drops the connection and its queue, and dials again. TCP doubles its pause after
  * each lost packet, so after a partition the old connection may stay silent for minutes.
+ *
+ * A link of the bulk lane is more patient, because a new connection loses its messages. It is
+ * replaced early only if the peer fell silent on all connections, is heard again, and still does
+ * not respond on this one.
  */
 
 import type { Socket } from 'node:net'
@@ -89,6 +93,10 @@ export class OutboundConnection {
   #pings = 0
   #pingDueMs = 0
   #progressMs = 0
+  /** Time of the first message that was queued since the peer was last heard. Infinite if none. */
+  #unheardSinceMs = Number.POSITIVE_INFINITY
+  /** When to replace the connection, unless a pong arrives first. */
+  #replaceAtMs = Number.POSITIVE_INFINITY
   #usedMs: number
   #whenDrained: (() => void) | undefined
   /**
@@ -146,6 +154,7 @@ export class OutboundConnection {
       return false
     }
     this.#usedMs = nowMs
+    this.#unheardSinceMs = Math.min(this.#unheardSinceMs, nowMs)
     counters.messagesSent++
     this.#flushSoon()
     return true
@@ -186,6 +195,14 @@ export class OutboundConnection {
   heard(): void {
     this.#backoffUntilMs = 0
     if (this.#state === 'dialing' && this.#context.nowMs() - this.#sinceMs > Limits.peerRedialMs) this.#dialAgain()
+    const sinceMs = this.#unheardSinceMs
+    if (sinceMs === Number.POSITIVE_INFINITY) return
+    this.#unheardSinceMs = Number.POSITIVE_INFINITY
+    if (this.#lane !== 'bulk' || this.#state !== 'up') return
+    const nowMs = this.#context.nowMs()
+    if (nowMs - sinceMs <= Limits.peerSilenceMs) return
+    this.#replaceAtMs = nowMs + Limits.peerRedialMs + 2 * (this.roundTripMs ?? 0)
+    if (this.#ping === undefined) this.#sendPing(nowMs)
   }
 
   /**
@@ -325,6 +342,8 @@ export class OutboundConnection {
     if (payload.length !== 4 || ping === undefined) return 'content'
     if (new DataView(payload.buffer, payload.byteOffset).getUint32(0, true) !== ping.sequence) return 'content'
     this.#ping = undefined
+    this.#replaceAtMs = Number.POSITIVE_INFINITY
+    this.#unheardSinceMs = Number.POSITIVE_INFINITY
     this.roundTripMs = this.#context.nowMs() - ping.atMs
     this.#stallTimeout.measured(this.roundTripMs)
     return undefined
@@ -345,6 +364,10 @@ export class OutboundConnection {
   #tickUp(nowMs: number): void {
     const idleMs = this.#lane === 'probe' ? Limits.peerProbeIdleMs : Limits.peerIdleMs
     if (this.#queue.isEmpty && nowMs - this.#usedMs > idleMs) return this.#leave()
+    if (nowMs >= this.#replaceAtMs) {
+      this.#isSilent = true
+      return this.close()
+    }
     const ping = this.#ping
     if (ping !== undefined) {
       const sinceMs = ping.isWritten ? ping.atMs : this.#progressMs
@@ -480,6 +503,8 @@ export class OutboundConnection {
     this.#state = 'down'
     this.#socket = undefined
     this.#ping = undefined
+    this.#replaceAtMs = Number.POSITIVE_INFINITY
+    this.#unheardSinceMs = Number.POSITIVE_INFINITY
     this.roundTripMs = undefined
     this.#decoder.end()
   }

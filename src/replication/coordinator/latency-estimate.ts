@@ -14,9 +14,10 @@ const refreshEvery = 32
 const percentile = 0.95
 /** Used until there is an estimate. */
 const firstMs = 50
-/** Below the minimum is timer noise. Above the maximum, hedging would not help. */
+/** Anything shorter is timer noise. */
 const leastMs = 2
-const mostMs = 1000
+/** Bounds what a silent node adds to a request, even after a time of slow responses. */
+const mostMs = 150
 
 export class LatencyEstimate {
   readonly #samples = new Float64Array(samplesMax)

@@ -10,7 +10,8 @@
  * If nodes are slower than usual, one more replica of each pending partition is queried, as for
  * reads (quorum-read.ts). Slow nodes are queried last for the rest of the list. An error concerns
  * only the first partition of a request. The others are read from other replicas, or in the next
- * round.
+ * round. A node that cannot be reached is not queried. If a partition has no quorum without a
+ * suspected node, the list waits briefly for it, as a read does.
  *
  * Dead keys are included because another replica may not know of the delete. Lists repair nothing:
  * reads and exchanges do. So a list shows the merged state of R replicas, like a read. But
@@ -38,7 +39,7 @@ import type { ActorRegistry } from '../../versions/actor-registry.ts'
 import { decodeSet } from '../../versions/set-codec.ts'
 import { liveVersions, resolveLastWriteWins, sync, type VersionSet } from '../../versions/version-set.ts'
 import { badCursor } from '../checks.ts'
-import { acksNeeded, isTransientForRead, retryDelayMs } from '../quorum.ts'
+import { acksNeeded, isTransientForRead, retryDelayMs, suspectWaitMs } from '../quorum.ts'
 import type { StoredPage } from '../replica/local-shards.ts'
 import { mergePages, type PageRange, type ReplicaPage, readPages } from '../replica/replica-pages.ts'
 import type { Replicas } from '../replica/replicas.ts'
@@ -46,7 +47,7 @@ import type { Routing } from '../replica/routing.ts'
 import type { Bucket, Callback, ListOptions, ListPage, QuorumLevel, Receipt, ReceiptNode } from '../requests.ts'
 import { CursorCodec, type CursorScope } from './cursor.ts'
 import { LatencyEstimate } from './latency-estimate.ts'
-import type { Found } from './quorum-read.ts'
+import { admitReturned, type Found } from './quorum-read.ts'
 
 export type QuorumListOptions = {
   /** This node. */
@@ -76,6 +77,8 @@ type PartitionRead = {
   readonly epoch: number
   /** Replicas that were not queried yet, preferred first. */
   readonly others: string[]
+  /** Replicas that could not be reached so far. They join `others` once they can. */
+  unreachable: readonly string[]
   readonly waiting: Set<string>
   readonly pages: Map<string, ReplicaPage>
 }
@@ -102,6 +105,8 @@ type List = {
   readonly deadlineMs: number
   /** After this time, the page ends with the keys that it has. */
   readonly softDeadlineMs: number
+  /** Until when the page waits for suspected nodes that it needs. */
+  readonly suspectsUntilMs: number
   /** The list ends before this partition. */
   readonly endPartition: number
   /** Where the current round begins. `after` is the last key before it in `partition`. */
@@ -120,7 +125,7 @@ type List = {
   againAtMs: number
   /** Pending requests of the round. */
   readonly queries: Set<PageQuery>
-  /** Nodes that were slow. */
+  /** Nodes that were slow, and whose response did not arrive within its round. */
   readonly slow: Set<string>
   readonly keys: Uint8Array[]
   readonly found: Found[]
@@ -200,6 +205,7 @@ export class QuorumList {
       level,
       deadlineMs: nowMs + timeoutMs,
       softDeadlineMs: nowMs + timeoutMs / 2,
+      suspectsUntilMs: nowMs + Math.min(suspectWaitMs, timeoutMs / 2),
       endPartition,
       partition,
       after,
@@ -242,10 +248,26 @@ export class QuorumList {
     for (let next = partition; next < Math.min(partition + window, endPartition); next++) {
       const read = this.#readOf(list, next)
       if (read.others.length >= read.needed) list.round.push(read)
-      else if (next === partition) return this.#fail(list, notMet(read, read.others.length))
+      else if (next === partition) return this.#lacksReplicas(list, read)
       else break
     }
     this.#query(list, list.round)
+  }
+
+  /** Handles a first partition with too few reachable replicas. */
+  #lacksReplicas(list: List, read: PartitionRead): void {
+    const { clock, routing } = this.#options
+    const suspects = read.unreachable.filter((node) => routing().isSuspect(node))
+    const mayWait = read.others.length + suspects.length >= read.needed && clock.monotonicMs() < list.suspectsUntilMs
+    if (!mayWait) return this.#fail(list, notMet(read, read.others.length))
+    list.round = [read]
+    this.#repeatRound(list)
+  }
+
+  #repeatRound(list: List): void {
+    list.queries.clear()
+    list.hedgeAtMs = Number.POSITIVE_INFINITY
+    list.againAtMs = this.#options.clock.monotonicMs() + retryDelayMs
   }
 
   #readOf({ bucket, level, slow }: List, partition: number): PartitionRead {
@@ -254,12 +276,20 @@ export class QuorumList {
     const readers = routing.readersOf(partition, bucket.n)
     // Querying this node's own replica is cheapest.
     const rankOf = (node: string): number => (slow.has(node) ? 2 : node === self ? 0 : 1)
-    const others = readers
-      .filter((node) => node === self || routing.isAlive(node))
-      .sort((a, b) => rankOf(a) - rankOf(b))
+    const others = readers.filter((node) => routing.isAlive(node)).sort((a, b) => rankOf(a) - rankOf(b))
+    const unreachable = readers.filter((node) => !others.includes(node))
     const needed = acksNeeded(level, readers.length)
     const { epoch } = routing
-    return { partition, needed, replicas: readers.length, epoch, others, waiting: new Set(), pages: new Map() }
+    return {
+      partition,
+      needed,
+      replicas: readers.length,
+      epoch,
+      others,
+      unreachable,
+      waiting: new Set(),
+      pages: new Map(),
+    }
   }
 
   /** Queries one more replica for each response that a partition still needs, and at least one. */
@@ -314,6 +344,8 @@ export class QuorumList {
     const pages = response instanceof SunwiseError ? response : (readPages(range, response) ?? unreadable(node))
     if (pages instanceof SunwiseError) return this.#queryOthers(list, reads, pages)
     if (node !== this.#options.self) this.#latency.record(this.#options.clock.monotonicMs() - sentMs)
+    // Otherwise a silent node would rank no lower than one that was late once.
+    list.slow.delete(node)
     for (const [index, page] of pages.entries()) reads[index]!.pages.set(node, page)
     const last = reads[pages.length - 1]!
     const isCut = pages.at(-1)!.end !== undefined
@@ -340,12 +372,7 @@ export class QuorumList {
    */
   #failRound(list: List, read: PartitionRead, failure: SunwiseError): void {
     // A node that timed out may still be alive, so ask it again over a new connection.
-    if (isTransientForRead(failure) || failure.code === 'TIMEOUT') {
-      list.queries.clear()
-      list.hedgeAtMs = Number.POSITIVE_INFINITY
-      list.againAtMs = this.#options.clock.monotonicMs() + retryDelayMs
-      return
-    }
+    if (isTransientForRead(failure) || failure.code === 'TIMEOUT') return this.#repeatRound(list)
     const isNotMet = failure.code === 'QUORUM_NOT_MET'
     this.#fail(list, isNotMet ? notMet(read, read.pages.size) : ofPartition(read.partition, failure))
   }
@@ -353,10 +380,9 @@ export class QuorumList {
   #hedge(list: List, nowMs: number): void {
     list.hedgeAtMs = nowMs + this.#latency.hedgeMs
     for (const query of list.queries) list.slow.add(query.node)
-    this.#query(
-      list,
-      list.round.filter((read) => !isEnough(read)),
-    )
+    const lacking = list.round.filter((read) => !isEnough(read))
+    for (const read of lacking) admitReturned(read, this.#options.routing())
+    this.#query(list, lacking)
   }
 
   /** Once all partitions of the round get responses, moves their keys to the page. */

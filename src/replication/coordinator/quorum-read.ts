@@ -62,9 +62,10 @@ export type QuorumReadsOptions = {
   readonly refusal: (bytes: number) => SunwiseError | undefined
 }
 
+const noNodes: readonly string[] = []
 const noDots: readonly ContextEntry[] = []
 /** If repairs take longer than this, other replicas are read instead. */
-const repairMs = 500
+const repairMs = 200
 
 /** The versions that a quorum of replicas holds, and the consistency that the read achieved. */
 export type Found = { readonly set: VersionSet; readonly receipt: Receipt }
@@ -99,6 +100,8 @@ type Read = {
   readonly waiting: NodeMap<number>
   /** Replicas that can still be queried, preferred first. */
   readonly others: string[]
+  /** Replicas that could not be reached so far. They join `others` once they can. */
+  unreachable: readonly string[]
   failure: SunwiseError | undefined
   hedgeAtMs: number
   /**
@@ -200,6 +203,10 @@ export class QuorumReads {
       responses: new NodeMap(),
       waiting: new NodeMap(),
       others,
+      unreachable:
+        reachable.length === readers.length
+          ? noNodes
+          : readers.filter((node) => !reachable.includes(node) && !without.includes(node)),
       failure: undefined,
       hedgeAtMs: this.#options.clock.monotonicMs() + this.#latency.hedgeMs,
       againAtMs: Number.POSITIVE_INFINITY,
@@ -264,6 +271,7 @@ export class QuorumReads {
    * first replica is slow or has failed.
    */
   #queryNext(id: number, read: Read): void {
+    if (read.others.length === 0) admitReturned(read, this.#options.routing())
     const node = read.others.shift()
     if (node === undefined) {
       // If there are enough sets, ignore replicas that sent a digest but not their set.
@@ -496,6 +504,13 @@ export class QuorumReads {
   #remove(id: number, read: Read): void {
     if (this.#reads.delete(id)) this.#options.budget.leave(read.heldBytes)
   }
+}
+
+/** Lets a request query the replicas that have become reachable since it began. */
+export function admitReturned(read: Pick<Read, 'others' | 'unreachable'>, routing: Routing): void {
+  if (read.unreachable.length === 0) return
+  read.others.push(...read.unreachable.filter((node) => routing.isAlive(node)))
+  read.unreachable = read.unreachable.filter((node) => !routing.isAlive(node))
 }
 
 function tooFullToAgree({ needed, responses, replicas, failed, failure }: Read): SunwiseError {

@@ -297,7 +297,7 @@ export function isRequest(message: PeerMessage): message is RequestMessage {
 
 /** Returns the response that reports a failure of a request. `epoch` is that of this node. */
 export function failedResponse(
-  { type, requestId }: RequestMessage,
+  { type, requestId }: Pick<RequestMessage, 'type' | 'requestId'>,
   epoch: number,
   failure: PeerFailure,
 ): ResponseMessage {

@@ -13,6 +13,8 @@
  *   8 catchUp      replication/coordinator/catch-up.ts
  *   9 rollback     replication/repair/rollback-check.ts
  *  10 epochs       cluster/topology/epoch-sync.ts
+ *  11 ping         no body; cluster/membership/reachability.ts
+ *  12 pong         no body; the response to a ping
  *
  * In a data message, the sender's progress (replication/repair/run-history.ts) precedes the body:
  *
@@ -46,6 +48,8 @@ export const Channel = {
   catchUp: 8,
   rollback: 9,
   epochs: 10,
+  ping: 11,
+  pong: 12,
 } as const
 /** Offset of the body in a data message. */
 export const dataBodyStart = 13

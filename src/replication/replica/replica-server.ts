@@ -56,6 +56,12 @@ export type ReplicaServerOptions = {
   readonly send: (node: string, bytes: Uint8Array) => boolean
 }
 
+/** The requests that change nothing, by the type of their response. */
+const readTypes: Partial<Record<ResponseMessage['type'], RequestMessage['type']>> = {
+  readResponse: 'read',
+  listResponse: 'list',
+  compareResponse: 'compare',
+}
 const nothing = new Uint8Array(0)
 
 export class ReplicaServer {
@@ -239,9 +245,14 @@ export class ReplicaServer {
     this.#respond(to, failedResponse(request, this.#options.routing().epoch, failureOf(error)))
   }
 
-  /** Sends a response. If that fails, the request times out at its sender. */
+  /** Sends a response. If the send queue is too full for its data, a short failure may still fit. */
   #respond(to: string, message: ResponseMessage): void {
-    this.#options.send(to, encodePeerMessage(message))
+    const { send } = this.#options
+    if (send(to, encodePeerMessage(message)) || message.failure !== undefined) return
+    const type = readTypes[message.type]
+    if (type === undefined) return
+    const request = { type, requestId: message.requestId }
+    send(to, encodePeerMessage(failedResponse(request, message.epoch, { code: 'OVERLOADED', outcome: 'none' })))
   }
 }
 

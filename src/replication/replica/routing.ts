@@ -19,12 +19,9 @@ export type Routing = {
    * zone come first. Otherwise they are in ring order.
    */
   fallbacksOf(partition: number, n: number, missing: string): readonly string[]
-  /** Returns whether a node is believed to respond. */
+  /** Returns whether this node can reach a node now. It can always reach itself. */
   isAlive(node: string): boolean
-  /**
-   * Returns whether a node is only suspected of being down. A suspicion is soon confirmed or
-   * refuted.
-   */
+  /** Returns whether a node cannot be reached now, but is not known to be down. */
   isSuspect(node: string): boolean
   /** Returns the epoch in which a partition last changed its replicas, or the stage of its move. */
   changedAt(partition: number): number

@@ -11,7 +11,7 @@ import type { Topology } from '../../cluster/topology/topology.ts'
 import { Limits } from '../../config.ts'
 import type { Routing } from './routing.ts'
 
-/** Whether other nodes respond (membership.ts). */
+/** Which nodes this one can reach (reachability.ts). */
 type PeersAlive = Pick<Routing, 'isAlive' | 'isSuspect'>
 
 const cacheKeysOfPartition = Limits.replicasMax + 1
@@ -89,11 +89,11 @@ export class TopologyRouting implements Routing {
   }
 
   isAlive(node: string): boolean {
-    return node === this.#self || this.#peers.isAlive(node)
+    return this.#peers.isAlive(node)
   }
 
   isSuspect(node: string): boolean {
-    return node !== this.#self && this.#peers.isSuspect(node)
+    return this.#peers.isSuspect(node)
   }
 
   changedAt(partition: number): number {

@@ -10,7 +10,7 @@ test('LatencyEstimate: estimates the 95th percentile within its bounds', () => {
   for (let index = 0; index < 128; index++) estimate.record(0.1)
   assert.equal(estimate.hedgeMs, 2)
   for (let index = 0; index < 128; index++) estimate.record(60_000)
-  assert.equal(estimate.hedgeMs, 1000)
+  assert.equal(estimate.hedgeMs, 150)
 })
 
 test('LatencyEstimate: ignores a single slow operation, and needs only a few samples', () => {

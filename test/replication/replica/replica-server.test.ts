@@ -13,6 +13,8 @@ import { replicasOf } from '../replicas-double.ts'
 class Fixture {
   drops = 0
   bootId = 1
+  /** Number of next messages that the send queue refuses. */
+  refusals = 0
   /** Pending requests to the shard. */
   readonly queries: (() => void)[] = []
   readonly said: CompareResponseMessage[] = []
@@ -30,7 +32,8 @@ class Fixture {
     routing: () => ({ epoch: 1, accepts: () => true, holds: () => true }) as unknown as Routing,
     localShards: this.#shards,
     replicas: replicasOf('n0', this.#shards),
-    send: (_to, bytes) => this.said.push(decodePeerMessage(bytes) as CompareResponseMessage) > 0,
+    send: (_to, bytes) =>
+      this.refusals-- <= 0 && this.said.push(decodePeerMessage(bytes) as CompareResponseMessage) > 0,
   } as Partial<ReplicaServerOptions> as ReplicaServerOptions)
 
   request(): void {
@@ -58,6 +61,17 @@ test('ReplicaServer responds to a comparison after a second check with the shard
   assert.deepEqual(
     fixture.said.map(({ failure }) => failure),
     [undefined],
+  )
+})
+
+test('ReplicaServer sends a short failure if its response does not fit the send queue', () => {
+  const fixture = new Fixture()
+  fixture.refusals = 1
+  fixture.request()
+  fixture.respondToAll()
+  assert.deepEqual(
+    fixture.said.map(({ requestId, failure }) => [requestId, failure]),
+    [[0xc000_0001, { code: 'OVERLOADED', outcome: 'none' }]],
   )
 })
 

@@ -441,7 +441,11 @@ export class ClusterSim {
       if (!node.isUp) return true
       // A member that lost its disk must first learn the topology.
       if (node.node.topology === undefined) return !this.memberNames.includes(node.name)
-      return this.nodes.every((other) => other === node || node.node.membership.isAlive(other.nodeId) === other.isUp)
+      return this.nodes.every(
+        (other) =>
+          other === node ||
+          (node.node.membership.isAlive(other.nodeId) === other.isUp && node.node.isAlive(other.nodeId) === other.isUp),
+      )
     })
   }
 

@@ -6,6 +6,7 @@ import { test } from 'node:test'
 import type { SunwiseError } from '../../../src/base/errors.ts'
 import { seed as firstSeed, scale } from '../../tier.ts'
 import { ClusterSim, type ClusterSimOptions, changeKinds, faultKinds } from './cluster-sim.ts'
+import { Channel, tap } from './message-tap.ts'
 import { clientsOf } from './profile.ts'
 import { SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
@@ -93,6 +94,8 @@ test('Sessions: a replica that missed a write queries the others, or fails and n
   c.kill()
   client.sim.passUntilNoticed()
   const again = client.put(a, 'key', 'newer', { session })
+  // An exchange would repair the replica.
+  tap(client.sim, ({ channel }) => channel !== Channel.data)
   c.start()
   client.sim.passUntilNoticed()
   for (const node of [a, b]) node.kill()

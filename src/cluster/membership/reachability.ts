@@ -1,0 +1,146 @@
+/**
+ * Decides which members this node can reach now. Everything that chooses a node asks here.
+ *
+ * Gossip (membership.ts) cannot decide that. Its probes have their own connections and may go
+ * through a third node, and its news may come from a node that was itself cut off. So this node
+ * trusts what it observes on the bulk lane, which carries its requests and their responses:
+ *
+ *   response   only a response or a pong shows that both directions work. A request does not
+ *   ping       a member is pinged if a response is overdue, or if it has not responded for a while
+ *   silent     a member is silent if it has not responded for `silenceMs`, or if its connection was
+ *              lost. It stays silent until it responds, whatever gossip says
+ *   gossip     a member that gossip suspects or declares dead stays alive while it responds here
+ *
+ * The object has no thread, clock or socket of its own: its caller reports events and calls `tick`.
+ */
+import type { Membership } from './membership.ts'
+import type { MemberState } from './messages.ts'
+
+export type ReachabilityOptions = {
+  readonly self: string
+  readonly membership: Pick<Membership, 'stateOf'>
+  readonly nowMs: number
+  /** Sends a ping on the bulk lane. It may be lost. */
+  readonly ping: (nodeId: string) => void
+}
+
+/** Time without an expected response after which a member is silent. */
+export const silenceMs = 1500
+/** Time until an expected response is overdue, and between the pings that follow. */
+const overdueMs = 250
+/** Time without a response after which an idle member is pinged. */
+const idleMs = 1000
+/** Maximum number of idle members that are pinged per `idleMs`. Larger clusters take longer. */
+const idlePingsMax = 8
+/**
+ * Maximum time that one tick counts for. If this process was paused or busy, responses may still be
+ * unread, so their absence proves nothing.
+ */
+const tickMsMax = 200
+
+/** Times are on the clock of `#awakeMs`. */
+type Peer = {
+  isSilent: boolean
+  respondedMs: number
+  /** Since when a response is expected. Infinite if none is. */
+  expectedMs: number
+  pingedMs: number
+}
+
+export class Reachability {
+  readonly #options: ReachabilityOptions
+  /** The other members of the topology. */
+  #peers = new Map<string, Peer>()
+  /** A clock that stands still while this process is paused. */
+  #awakeMs = 0
+  #tickMs: number
+
+  constructor(options: ReachabilityOptions) {
+    this.#options = options
+    this.#tickMs = options.nowMs
+  }
+
+  /** Sets the members to observe. For other nodes, gossip alone decides. */
+  adopt(members: readonly string[]): void {
+    const others = members.filter((nodeId) => nodeId !== this.#options.self)
+    const intervalMs = idleIntervalMs(others.length)
+    const added = (index: number): Peer => ({
+      isSilent: false,
+      respondedMs: Number.NEGATIVE_INFINITY,
+      expectedMs: Number.POSITIVE_INFINITY,
+      // Spreads the first pings over one interval.
+      pingedMs: this.#awakeMs - (intervalMs * index) / others.length,
+    })
+    this.#peers = new Map(others.map((nodeId, index) => [nodeId, this.#peers.get(nodeId) ?? added(index)]))
+  }
+
+  /**
+   * Returns the state of a node as this one sees it. A silent node is `suspect` until gossip
+   * declares it dead. Undefined if gossip has not reported the node.
+   */
+  stateOf(nodeId: string): MemberState | undefined {
+    if (nodeId === this.#options.self) return 'alive'
+    const gossiped = this.#options.membership.stateOf(nodeId)
+    const peer = this.#peers.get(nodeId)
+    if (peer === undefined || gossiped === undefined || gossiped === 'left') return gossiped
+    if (peer.isSilent) return gossiped === 'dead' ? 'dead' : 'suspect'
+    return this.#awakeMs - peer.respondedMs < idleMs + silenceMs ? 'alive' : gossiped
+  }
+
+  /** Returns whether this node can reach a node now. It can always reach itself. */
+  isAlive(nodeId: string): boolean {
+    return this.stateOf(nodeId) === 'alive'
+  }
+
+  /** Returns whether a node cannot be reached now, but is not known to be down. */
+  isSuspect(nodeId: string): boolean {
+    return this.stateOf(nodeId) === 'suspect'
+  }
+
+  /** Call this with each request to a node. */
+  requested(nodeId: string): void {
+    const peer = this.#peers.get(nodeId)
+    if (peer !== undefined && peer.expectedMs > this.#awakeMs) peer.expectedMs = this.#awakeMs
+  }
+
+  /** Call this with each response or pong of a node, even a late one. */
+  responded(nodeId: string): void {
+    const peer = this.#peers.get(nodeId)
+    if (peer === undefined) return
+    peer.isSilent = false
+    peer.respondedMs = this.#awakeMs
+    peer.expectedMs = Number.POSITIVE_INFINITY
+  }
+
+  /** Call this when the connection to a node was lost. */
+  lost(nodeId: string): void {
+    const peer = this.#peers.get(nodeId)
+    if (peer !== undefined) peer.isSilent = true
+  }
+
+  /** Called every 20 to 100 ms. */
+  tick(nowMs: number): void {
+    this.#awakeMs += Math.min(nowMs - this.#tickMs, tickMsMax)
+    this.#tickMs = nowMs
+    for (const [nodeId, peer] of this.#peers) {
+      const gossiped = this.#options.membership.stateOf(nodeId)
+      if (gossiped === 'left' || this.#awakeMs - peer.expectedMs >= silenceMs) peer.isSilent = true
+      // Gossip finds out when a node returns.
+      const isDown = gossiped === undefined || gossiped === 'left' || (gossiped === 'dead' && peer.isSilent)
+      if (isDown || this.#awakeMs < this.#pingDueMs(peer, gossiped)) continue
+      peer.pingedMs = this.#awakeMs
+      this.requested(nodeId)
+      this.#options.ping(nodeId)
+    }
+  }
+
+  #pingDueMs({ isSilent, respondedMs, expectedMs, pingedMs }: Peer, gossiped: MemberState): number {
+    if (isSilent) return pingedMs + overdueMs
+    if (expectedMs <= this.#awakeMs) return Math.max(expectedMs, pingedMs) + overdueMs
+    return Math.max(respondedMs, pingedMs) + (gossiped === 'alive' ? idleIntervalMs(this.#peers.size) : idleMs)
+  }
+}
+
+function idleIntervalMs(peers: number): number {
+  return idleMs * Math.max(1, peers / idlePingsMax)
+}

@@ -1,0 +1,98 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { MemberState } from '../../../src/cluster/membership/messages.ts'
+import { Reachability, silenceMs } from '../../../src/cluster/membership/reachability.ts'
+
+const tickMs = 25
+
+/** A node with peers `p0`, `p1` and so on. They respond to pings at once, unless they are `mute`. */
+class Fixture {
+  readonly mute = new Set<string>()
+  readonly gossip = new Map<string, MemberState>()
+  pings = 0
+  nowMs = 0
+  readonly reachability: Reachability = new Reachability({
+    self: 'self',
+    membership: { stateOf: (nodeId) => this.gossip.get(nodeId) ?? 'alive' },
+    nowMs: 0,
+    ping: (nodeId) => {
+      this.pings++
+      if (!this.mute.has(nodeId)) this.reachability.responded(nodeId)
+    },
+  })
+
+  constructor(peers: number) {
+    this.reachability.adopt(['self', ...Array.from({ length: peers }, (_, index) => `p${index}`)])
+    this.pass(2000)
+    this.pings = 0
+  }
+
+  pass(durationMs: number, each = (): void => {}): void {
+    for (let passedMs = 0; passedMs < durationMs; passedMs += tickMs) {
+      this.nowMs += tickMs
+      this.reachability.tick(this.nowMs)
+      each()
+    }
+  }
+}
+
+test('Reachability: an idle node sends at most eight pings a second, however large its cluster is', () => {
+  for (const peers of [2, 8, 999]) {
+    const fixture = new Fixture(peers)
+    fixture.pass(10_000)
+    assert.ok(Math.abs(fixture.pings - 10 * Math.min(peers, 8)) <= 1, `${fixture.pings} pings to ${peers} peers`)
+  }
+})
+
+test('Reachability: responses make pings unnecessary', () => {
+  const fixture = new Fixture(1)
+  fixture.pass(10_000, () => {
+    fixture.reachability.responded('p0')
+    fixture.reachability.requested('p0')
+  })
+  assert.equal(fixture.pings, 0)
+})
+
+test('Reachability: in a large cluster, a request without a response reveals a silent member', () => {
+  const fixture = new Fixture(999)
+  fixture.mute.add('p1')
+  for (const peer of ['p1', 'p2']) fixture.reachability.requested(peer)
+  fixture.pass(silenceMs)
+  assert.equal(fixture.reachability.stateOf('p1'), 'suspect')
+  assert.equal(fixture.reachability.stateOf('p2'), 'alive', 'A slow request is harmless if pings get responses')
+})
+
+test('Reachability: a pause of this node makes no member silent', () => {
+  const fixture = new Fixture(1)
+  fixture.mute.add('p0')
+  fixture.reachability.requested('p0')
+  fixture.nowMs += 60_000
+  fixture.pass(silenceMs / 2)
+  assert.ok(fixture.reachability.isAlive('p0'))
+})
+
+test('Reachability: a member that responds stays alive, unless it has left', () => {
+  const fixture = new Fixture(3)
+  fixture.gossip.set('p0', 'suspect').set('p1', 'dead').set('p2', 'left')
+  fixture.pass(5000, () => {
+    assert.deepEqual(
+      ['p0', 'p1', 'p2'].map((peer) => fixture.reachability.stateOf(peer)),
+      ['alive', 'alive', 'left'],
+    )
+  })
+})
+
+test('Reachability: a lost member is suspect at once, gets no pings while dead, and returns by responding', () => {
+  const fixture = new Fixture(1)
+  fixture.mute.add('p0')
+  fixture.reachability.lost('p0')
+  assert.ok(fixture.reachability.isSuspect('p0'))
+  fixture.gossip.set('p0', 'dead')
+  fixture.pass(5000)
+  assert.deepEqual([fixture.reachability.stateOf('p0'), fixture.pings], ['dead', 0])
+  fixture.gossip.clear()
+  fixture.pass(5000, () => assert.ok(fixture.reachability.isSuspect('p0')))
+  fixture.mute.clear()
+  fixture.pass(250)
+  assert.ok(fixture.reachability.isAlive('p0'))
+})
