@@ -85,6 +85,10 @@ export const Limits = {
   contentTypeBytesMax: 255,
   /** A longer If-Match list is 400 BAD_REQUEST. Frames hold its length in one byte. */
   ifMatchETagsMax: 255,
+  /** Writes to one key with the same idempotency key count once for at least this long. */
+  idempotencyMs: 600_000,
+  /** Unexpired idempotency keys of one key. One more is 429 TOO_MANY_IDEMPOTENCY_KEYS. */
+  idempotencyKeysMax: 100,
   /** A write that leaves at least this many siblings counts as a warning. */
   siblingsWarn: 25,
   /**

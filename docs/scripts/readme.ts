@@ -165,6 +165,8 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   contentTypeBytesMax: 'Length of a content type. Above it: `BAD_REQUEST`',
   ifMatchETagsMax: 'ETags in one `If-Match` header. Above it: `BAD_REQUEST`',
   siblingsWarn: 'Siblings of a key at which each write counts in `sunwise_shard_sibling_warnings_total`',
+  idempotencyMs: 'Minimum time for which writes to one key with the same idempotency key count once',
+  idempotencyKeysMax: 'Idempotency keys of one key within that time. One more: `TOO_MANY_IDEMPOTENCY_KEYS`',
   siblingsMax: 'Siblings of a key. A write that would add one more: `TOO_MANY_SIBLINGS`',
   contextBytesMax: 'Length of a context. Above it: `BAD_CONTEXT`',
   sessionBytesMax: 'Length of a session token, enough for about 60 keys. Above it: `BAD_SESSION`',

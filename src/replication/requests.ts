@@ -31,6 +31,9 @@ export type ETag = string
  */
 export type SessionTokens = readonly Uint8Array[]
 
+/** Says whether the client of a request has gone. It is polled, so an `AbortSignal` fits too. */
+export type ClientSignal = { readonly aborted: boolean }
+
 export type ReadOptions = {
   readonly r?: QuorumLevel | undefined
   readonly timeoutMs?: number | undefined
@@ -48,6 +51,7 @@ export type BatchOptions = {
   readonly durability?: Durability | undefined
   readonly timeoutMs?: number | undefined
   readonly session?: SessionTokens | undefined
+  readonly signal?: ClientSignal | undefined
 }
 
 export type WriteOptions = {
@@ -86,6 +90,17 @@ export type WriteOptions = {
   readonly ownsKey?: boolean | undefined
   /** Ignored for an operation of a batch, which uses the batch's session. */
   readonly session?: SessionTokens | undefined
+  /** The client's random id of this write, from 1 to 2^53 - 1. All its attempts have the same. */
+  readonly id?: number | undefined
+  /** An earlier attempt with this `id` may have been applied. */
+  readonly isRepeat?: boolean | undefined
+  /**
+   * Writes to one key with the same text count once, for at least `Limits.idempotencyMs`. It has 1
+   * to 255 visible ASCII characters, and takes precedence over `id`.
+   */
+  readonly idempotencyKey?: string | undefined
+  /** Ignored for an operation of a batch, which uses the batch's signal. */
+  readonly signal?: ClientSignal | undefined
 }
 
 /** One node's part in a response. */
@@ -152,21 +167,22 @@ export type WriteResponse = {
   readonly session?: Uint8Array | undefined
 }
 
-export type BatchOperation =
-  | { readonly op: 'get'; readonly key: Uint8Array }
-  | {
-      readonly op: 'put'
-      readonly key: Uint8Array
-      readonly value: Uint8Array
-      readonly options?: WriteOptions | undefined
-    }
-  | { readonly op: 'delete'; readonly key: Uint8Array; readonly options?: WriteOptions | undefined }
+/** A change of one key. */
+export type WriteOperation = {
+  readonly op: 'put' | 'delete'
+  readonly key: Uint8Array
+  /** Absent for a delete. */
+  readonly value?: Uint8Array | undefined
+  readonly options?: WriteOptions | undefined
+}
+
+export type BatchOperation = { readonly op: 'get'; readonly key: Uint8Array } | WriteOperation
 
 /** One result for each operation, in the order of the request. */
 export type BatchResult =
   | { readonly op: 'get'; readonly response: ReadResponse }
-  | { readonly op: 'put' | 'delete'; readonly response: WriteResponse }
-  | { readonly op: 'get' | 'put' | 'delete'; readonly error: SunwiseError }
+  | { readonly op: WriteOperation['op']; readonly response: WriteResponse }
+  | { readonly op: BatchOperation['op']; readonly error: SunwiseError }
 
 export type ListOptions = {
   /** How many replicas of each partition are queried. Undefined: the bucket's `r`. */
@@ -212,8 +228,7 @@ export type Callback<Response> = (error: SunwiseError | undefined, response: Res
  */
 export type DataRequests = {
   get(bucket: Bucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadResponse>): void
-  put(bucket: Bucket, key: Uint8Array, value: Uint8Array, options: WriteOptions, done: Callback<WriteResponse>): void
-  delete(bucket: Bucket, key: Uint8Array, options: WriteOptions, done: Callback<WriteResponse>): void
+  mutate(bucket: Bucket, write: WriteOperation, done: Callback<WriteResponse>): void
   /**
    * Not atomic. Operations on the same key apply in the order of the request. `done` is called when
    * all have ended. `timeoutMs` is one deadline for all.

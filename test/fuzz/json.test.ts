@@ -153,7 +153,7 @@ fuzz('operations of a batch are whole, or refused with a code', () => ({
       return false
     }
     assert.ok(operation.key.length >= 1 && operation.key.length <= Limits.keyBytesMax)
-    if (operation.op === 'put') assert.ok(operation.value.length <= 64)
+    if (operation.op === 'put') assert.ok(operation.value!.length <= 64)
     if (operation.op !== 'get') {
       const ttlMs = operation.options?.ttlMs
       assert.ok(ttlMs === undefined || ttlMs === Number.POSITIVE_INFINITY || (ttlMs > 0 && ttlMs <= Limits.ttlMsMax))

@@ -215,8 +215,8 @@ class Scenario {
     }
     const { bucket } = this.#cluster
     const said = this.#wait<WriteResponse>(at, ({ coordinator }, done) => {
-      if (value === undefined) coordinator.delete(bucket, bytesOf(key), options, done)
-      else coordinator.put(bucket, bytesOf(key), bytesOf(value), options, done)
+      if (value === undefined) coordinator.mutate(bucket, { op: 'delete', key: bytesOf(key), options }, done)
+      else coordinator.mutate(bucket, { op: 'put', key: bytesOf(key), value: bytesOf(value), options }, done)
     })
     if (typeof said === 'string') return [said]
     return [`ok${said.siblings > 1 ? `, ${said.siblings} siblings` : ''}; ${receiptText(said.receipt)}`]

@@ -135,7 +135,7 @@ class Run {
         const seen = result.op === 'get' ? result.response.values.map(({ value }) => textOf(value)) : []
         assert.deepEqual(seen, before === undefined ? [] : [before], where)
         this.verified++
-      } else if (operation.op === 'put') this.model.set(key, textOf(operation.value))
+      } else if (operation.op === 'put') this.model.set(key, textOf(operation.value!))
       else this.model.delete(key)
     }
   }

@@ -93,16 +93,25 @@ test('Command: a put with all options has a fixed encoding', () => {
   const fixture = new CoordinatorFixture()
   // The context of a first write, as its response shows it.
   let context: Uint8Array | undefined
-  fixture.coordinator.put(bucket, key, bytesOf('v'), {}, (_, response) => {
+  fixture.coordinator.mutate(bucket, { op: 'put', key, value: bytesOf('v') }, (_, response) => {
     context = response!.context
   })
   fixture.respondToWrite(fixture.sent[0]!)
   fixture.clock.jumpEpoch(0x0000_0200_0000_1000 - fixture.clock.epochMs())
-  fixture.coordinator.put(
+  fixture.coordinator.mutate(
     bucket,
-    key,
-    bytesOf('value'),
-    { context, ttlMs: 0x100, contentType: 'x/own', durability: 'interval', ifMatch: ['0123456789abcdef', 'no digest'] },
+    {
+      op: 'put',
+      key,
+      value: bytesOf('value'),
+      options: {
+        context,
+        ttlMs: 0x100,
+        contentType: 'x/own',
+        durability: 'interval',
+        ifMatch: ['0123456789abcdef', 'no digest'],
+      },
+    },
     ignored,
   )
   assertFrame(fixture.sent[1]!, [
@@ -137,10 +146,9 @@ function padding(frame: SentFrame, at: number, bytes: number): string {
 
 test('Command: deletes, reads and lists have a fixed encoding', () => {
   const fixture = new CoordinatorFixture()
-  fixture.coordinator.delete(
+  fixture.coordinator.mutate(
     bucketOf({ ...bucket, conflict: 'lww' }),
-    key,
-    { durability: 'os', ifNoneMatch: '*' },
+    { op: 'delete', key, options: { durability: 'os', ifNoneMatch: '*' } },
     ignored,
   )
   assertFrame(fixture.sent[0]!, [
@@ -228,11 +236,15 @@ test('Command: responses of a shard have a fixed encoding', () => {
   const id = (index: number): string => u32(fixture.sent[index]!.i32[1]!)
   const dot = (counter: string): string => `11111111 22222292 ${counter} 00000000`
   const expiresAt = u32(clock.epochMs() + 1000) + u32(Math.floor((clock.epochMs() + 1000) / 2 ** 32))
-  fixture.coordinator.put(bucket, key, bytesOf('value'), {}, ignored)
-  fixture.coordinator.put(bucket, key, bytesOf('soon'), { ttlMs: 1000 }, ignored)
-  fixture.coordinator.put(bucket, key, bytesOf('never'), { ifNoneMatch: '*' }, ignored)
-  fixture.coordinator.delete(bucket, key, {}, ignored)
-  fixture.coordinator.delete(bucket, bytesOf('absent'), {}, ignored)
+  fixture.coordinator.mutate(bucket, { op: 'put', key, value: bytesOf('value') }, ignored)
+  fixture.coordinator.mutate(bucket, { op: 'put', key, value: bytesOf('soon'), options: { ttlMs: 1000 } }, ignored)
+  fixture.coordinator.mutate(
+    bucket,
+    { op: 'put', key, value: bytesOf('never'), options: { ifNoneMatch: '*' } },
+    ignored,
+  )
+  fixture.coordinator.mutate(bucket, { op: 'delete', key }, ignored)
+  fixture.coordinator.mutate(bucket, { op: 'delete', key: bytesOf('absent') }, ignored)
   fixture.readResult = ReadResult.contended
   fixture.coordinator.get(bucket, bytesOf('absent'), {}, ignored)
   for (const frame of fixture.sent) report(shard, frame)
@@ -258,9 +270,13 @@ test('Command: responses of a shard have a fixed encoding', () => {
 test('Command: a write that reaches its shard after the deadline changes nothing', () => {
   const fixture = new CoordinatorFixture(1)
   const { shard, responses, clock } = openShard()
-  fixture.coordinator.put(bucket, key, bytesOf('late'), { timeoutMs: 1000 }, ignored)
-  fixture.coordinator.delete(bucket, key, { timeoutMs: 1000 }, ignored)
-  fixture.coordinator.put(bucket, key, bytesOf('in time'), { timeoutMs: 2000 }, ignored)
+  fixture.coordinator.mutate(bucket, { op: 'put', key, value: bytesOf('late'), options: { timeoutMs: 1000 } }, ignored)
+  fixture.coordinator.mutate(bucket, { op: 'delete', key, options: { timeoutMs: 1000 } }, ignored)
+  fixture.coordinator.mutate(
+    bucket,
+    { op: 'put', key, value: bytesOf('in time'), options: { timeoutMs: 2000 } },
+    ignored,
+  )
   clock.advance(1001)
   for (const frame of fixture.sent) report(shard, frame)
   const late = `8100${u16(errorNumberOf.get('TIMEOUT')!)}`
@@ -284,7 +300,8 @@ test('Command: a list response contains version sets and the cursor to continue'
   const { shard, responses } = openShard()
   const tag = tagInPartitionBelow(64)
   const names = [`${tag}a`, `${tag}b`, `${tag}c`]
-  for (const name of names) fixture.coordinator.put(bucket, bytesOf(name), bytesOf('val'), {}, ignored)
+  for (const name of names)
+    fixture.coordinator.mutate(bucket, { op: 'put', key: bytesOf(name), value: bytesOf('val') }, ignored)
   fixture.coordinator.list(bucket, { limit: 2, values: false }, ignored)
   fixture.coordinator.list(bucket, { limit: 1, values: true }, ignored)
   fixture.coordinator.list(bucket, { limit: 9, values: false, prefix: bytesOf('none') }, ignored)

@@ -305,7 +305,13 @@ test('Shard: hints are flushed to tables and read from them, and merges remove d
   assert.equal(list(), 0)
   // Other data makes the shard flush and merge.
   for (let index = 0; index < 1500; index++) {
-    go((done) => fixture.coordinator.put(bucketOf(), bytesOf(`other ${index % 50}`), new Uint8Array(1000), {}, done))
+    go((done) =>
+      fixture.coordinator.mutate(
+        bucketOf(),
+        { op: 'put', key: bytesOf(`other ${index % 50}`), value: new Uint8Array(1000) },
+        done,
+      ),
+    )
   }
   assert.ok(tables!.fileBytes < fullBytes / 4, `${tables!.fileBytes} of ${fullBytes} bytes are left`)
   assert.equal(list(), 0)

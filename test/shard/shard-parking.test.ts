@@ -34,7 +34,9 @@ test('Shard.receive() keeps all commands of a batch when one of them waits for a
   const { fixture, settle } = openFixture()
   // These need several segments. The first command that waits is in the middle of a batch.
   const results = Array.from({ length: 60 }, (_, index) =>
-    send<WriteResponse>((done) => fixture.coordinator.put(bucketOf(), bytesOf(`key-${index}`), value(index), {}, done)),
+    send<WriteResponse>((done) =>
+      fixture.coordinator.mutate(bucketOf(), { op: 'put', key: bytesOf(`key-${index}`), value: value(index) }, done),
+    ),
   )
   settle()
   for (const [index, { error, calls }] of results.entries()) {
@@ -49,8 +51,10 @@ test('Shard.receive() applies commands on one key in order while they wait for a
   const key = bytesOf('key')
   const results = Array.from({ length: 60 }, (_, index) =>
     index % 7 === 2
-      ? send<WriteResponse>((done) => fixture.coordinator.delete(bucketOf(), key, {}, done))
-      : send<WriteResponse>((done) => fixture.coordinator.put(bucketOf(), key, value(index), {}, done)),
+      ? send<WriteResponse>((done) => fixture.coordinator.mutate(bucketOf(), { op: 'delete', key }, done))
+      : send<WriteResponse>((done) =>
+          fixture.coordinator.mutate(bucketOf(), { op: 'put', key, value: value(index) }, done),
+        ),
   )
   settle()
   assert.ok(results.every(({ error, calls }) => error === undefined && calls === 1))
@@ -62,7 +66,9 @@ test('Shard.receive() refuses each waiting command exactly once when the disk is
   const { fixture, disk, settle } = openFixture()
   disk.fail({ kind: 'create', error: 'ENOSPC', times: Number.POSITIVE_INFINITY })
   const results = Array.from({ length: 60 }, (_, index) =>
-    send<WriteResponse>((done) => fixture.coordinator.put(bucketOf(), bytesOf(`key-${index}`), value(index), {}, done)),
+    send<WriteResponse>((done) =>
+      fixture.coordinator.mutate(bucketOf(), { op: 'put', key: bytesOf(`key-${index}`), value: value(index) }, done),
+    ),
   )
   settle()
   const refused = results.filter(({ error }) => error !== undefined)

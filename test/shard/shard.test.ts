@@ -30,9 +30,9 @@ function openFixture(options: Partial<ShardFixtureOptions> = {}): {
 }
 
 const sendPut = (fixture: ShardFixture, text: string, options: WriteOptions = {}, of = key): Result<WriteResponse> =>
-  send((done) => fixture.coordinator.put(bucket, of, bytesOf(text), options, done))
+  send((done) => fixture.coordinator.mutate(bucket, { op: 'put', key: of, value: bytesOf(text), options }, done))
 const sendDelete = (fixture: ShardFixture, options: WriteOptions = {}): Result<WriteResponse> =>
-  send((done) => fixture.coordinator.delete(bucket, key, options, done))
+  send((done) => fixture.coordinator.mutate(bucket, { op: 'delete', key, options }, done))
 const textsOf = ({ values }: ReadResponse): string[] => values.map(({ value }) => textOf(value)).sort()
 /** Reads without running an iteration. */
 const readNow = (fixture: ShardFixture): ReadResponse =>

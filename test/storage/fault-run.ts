@@ -132,7 +132,11 @@ export class FaultRun {
     for (const key of this.#keys.keys()) {
       const write = this.#next(key, 'x'.repeat(this.#random.below(100)))
       const result = send<WriteResponse>((done) =>
-        fixture.coordinator.put(bucketOf(), bytesOf(key), bytesOf(write.text!), { durability: 'sync' }, done),
+        fixture.coordinator.mutate(
+          bucketOf(),
+          { op: 'put', key: bytesOf(key), value: bytesOf(write.text!), options: { durability: 'sync' } },
+          done,
+        ),
       )
       this.#sent.push({ key, write, result })
       this.#settle()
@@ -293,8 +297,8 @@ export class FaultRun {
     const { coordinator } = this.fixture
     const result = send<WriteResponse>((done) =>
       isDelete
-        ? coordinator.delete(bucketOf(), bytesOf(key), options, done)
-        : coordinator.put(bucketOf(), bytesOf(key), bytesOf(write.text!), options, done),
+        ? coordinator.mutate(bucketOf(), { op: 'delete', key: bytesOf(key), options }, done)
+        : coordinator.mutate(bucketOf(), { op: 'put', key: bytesOf(key), value: bytesOf(write.text!), options }, done),
     )
     this.#sent.push({ key, write, result })
   }

@@ -352,8 +352,8 @@ class ModelRun {
     if (live(next, nowMs).length > 1) this.tally.siblings++
     const result = send<WriteResponse>((done) =>
       isDelete
-        ? this.fixture.coordinator.delete(bucketOf(), name, options, done)
-        : this.fixture.coordinator.put(bucketOf(), name, bytesOf(text), options, done),
+        ? this.fixture.coordinator.mutate(bucketOf(), { op: 'delete', key: name, options }, done)
+        : this.fixture.coordinator.mutate(bucketOf(), { op: 'put', key: name, value: bytesOf(text), options }, done),
     )
     model.pending = { result, next, durability }
     if (random.chance(1, 3)) this.iterate(false)
@@ -380,7 +380,11 @@ class ModelRun {
     if (kind === 'etag' && state.versions.some(({ expiresAtMs }) => expiresAtMs > 0)) return
     const options: WriteOptions = kind === 'none' ? { ifNoneMatch: '*' } : { ifMatch: kind === 'any' ? '*' : etags }
     const result = send<WriteResponse>((done) =>
-      this.fixture.coordinator.put(bucketOf(), name, bytesOf(text), { ...options, durability: 'sync' }, done),
+      this.fixture.coordinator.mutate(
+        bucketOf(),
+        { op: 'put', key: name, value: bytesOf(text), options: { ...options, durability: 'sync' } },
+        done,
+      ),
     )
     this.settle()
     this.tally.preconditions++

@@ -368,11 +368,11 @@ export class ShardFixture {
   // Requests that run iterations until they get responses.
 
   put(key: Uint8Array, value: Uint8Array, options: WriteOptions = {}, bucket = bucketOf()): Result<WriteResponse> {
-    return this.wait((done) => this.coordinator.put(bucket, key, value, options, done))
+    return this.wait((done) => this.coordinator.mutate(bucket, { op: 'put', key, value, options }, done))
   }
 
   delete(key: Uint8Array, options: WriteOptions = {}, bucket = bucketOf()): Result<WriteResponse> {
-    return this.wait((done) => this.coordinator.delete(bucket, key, options, done))
+    return this.wait((done) => this.coordinator.mutate(bucket, { op: 'delete', key, options }, done))
   }
 
   get(key: Uint8Array, bucket = bucketOf()): ReadResponse {

@@ -69,11 +69,9 @@ export class LocalTransport implements Transport {
     return new Promise((resolve, reject) => {
       const options = writeOptionsOf(request, typeof key === 'string')
       const { coordinator } = this.embedded
-      coordinator.put(
+      coordinator.mutate(
         this.bucket(),
-        bytesOfKey(key),
-        value,
-        options,
+        { op: 'put', key: bytesOfKey(key), value, options },
         this.#settling(Counted.put, request, resultOf, resolve, reject),
       )
     })
@@ -83,10 +81,9 @@ export class LocalTransport implements Transport {
     return new Promise((resolve, reject) => {
       const options = writeOptionsOf(request, typeof key === 'string')
       const { coordinator } = this.embedded
-      coordinator.delete(
+      coordinator.mutate(
         this.bucket(),
-        bytesOfKey(key),
-        options,
+        { op: 'delete', key: bytesOfKey(key), value: undefined, options },
         this.#settling(Counted.delete, request, resultOf, resolve, reject),
       )
     })

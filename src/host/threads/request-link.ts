@@ -174,5 +174,5 @@ function timeoutOf(request: NodeRequest): number {
 
 function isWrite(request: NodeRequest): boolean {
   if (request.op === 'batch') return request.operations.some(({ op }) => op !== 'get')
-  return request.op === 'put' || request.op === 'delete' || request.op === 'change'
+  return request.op !== 'get' && request.op !== 'list' && request.op !== 'query'
 }

@@ -149,7 +149,7 @@ class Batch {
       )
     }
     const options = this.#writeOptions(operation.options ?? noOptions, timeoutMs)
-    this.#target.write(op, key, op === 'put' ? operation.value : noBytes, options, (error, response) =>
+    this.#target.write(op, key, operation.value ?? noBytes, options, (error, response) =>
       this.#settle(index, error === undefined ? new WriteResult(op, response!) : { op, error }),
     )
   }
@@ -203,9 +203,7 @@ function copyOfOperation(operation: BatchOperation): BatchOperation {
   if (operation.op === 'get') return { op: 'get', key }
   const context = operation.options?.context
   const options = context === undefined ? operation.options : { ...operation.options, context: copyOf(context) }
-  return operation.op === 'put'
-    ? { op: 'put', key, value: copyOf(operation.value), options }
-    : { op: 'delete', key, options }
+  return { op: operation.op, key, value: operation.value && copyOf(operation.value), options }
 }
 
 function notStarted(): SunwiseError {

@@ -36,6 +36,7 @@ import type {
   ReadOptions,
   ReadResponse,
   SessionTokens,
+  WriteOperation,
   WriteOptions,
   WriteResponse,
 } from '../requests.ts'
@@ -71,6 +72,7 @@ type Write = {
 }
 
 const noBytes = new Uint8Array(0)
+const noOptions: WriteOptions = {}
 
 export class Coordinator implements DataRequests {
   readonly #options: CoordinatorOptions
@@ -83,14 +85,9 @@ export class Coordinator implements DataRequests {
 
   // Writes.
 
-  put(bucket: Bucket, key: Uint8Array, value: Uint8Array, options: WriteOptions, done: Callback<WriteResponse>): void {
-    const write: Write = { op: 'put', bucket, key, value, options }
-    if (options.session === undefined) this.#write(write, undefined, done)
-    else this.#writeInSession(write, done)
-  }
-
-  delete(bucket: Bucket, key: Uint8Array, options: WriteOptions, done: Callback<WriteResponse>): void {
-    const write: Write = { op: 'delete', bucket, key, value: noBytes, options }
+  mutate(bucket: Bucket, operation: WriteOperation, done: Callback<WriteResponse>): void {
+    const { op, key, value = noBytes, options = noOptions } = operation
+    const write: Write = { op, bucket, key, value, options }
     if (options.session === undefined) this.#write(write, undefined, done)
     else this.#writeInSession(write, done)
   }
@@ -285,9 +282,8 @@ export class Coordinator implements DataRequests {
       case 'get':
         return this.get(bucket, request.key, request.options, done)
       case 'put':
-        return this.put(bucket, request.key, request.value, request.options, done)
       case 'delete':
-        return this.delete(bucket, request.key, request.options, done)
+        return this.mutate(bucket, request, done)
       case 'batch':
         return this.batch(bucket, request.operations, request.options, done)
       case 'list':

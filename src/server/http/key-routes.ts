@@ -161,8 +161,7 @@ export function runKeyOperation(request: HttpRequest, operation: KeyOperation, v
   }
   try {
     if (request.safe) coordinator.get(bucket, key, options, done)
-    else if (value === undefined) coordinator.delete(bucket, key, options, done)
-    else coordinator.put(bucket, key, value, options, done)
+    else coordinator.mutate(bucket, { op: value === undefined ? 'delete' : 'put', key, value, options }, done)
   } catch (thrown) {
     request.crash(thrown)
   }

@@ -30,7 +30,7 @@ const value = bytesOf('value')
 const bucket = bucketOf()
 
 const put = (fixture: CoordinatorFixture, options: WriteOptions = {}, of = key): Result<WriteResponse> =>
-  send((done) => fixture.coordinator.put(bucket, of, value, options, done))
+  send((done) => fixture.coordinator.mutate(bucket, { op: 'put', key: of, value, options }, done))
 const list = (fixture: CoordinatorFixture, options: Partial<ListOptions> = {}): Result<ListPage> =>
   send((done) => fixture.coordinator.list(bucket, { limit: 10, values: false, ...options }, done))
 /** Starts a read that has to query the shard. */
@@ -60,11 +60,11 @@ test('Coordinator: tick() times out writes with outcome unknown and reads with o
   assert.equal(fixture.front.pendingCount, 0)
 })
 
-test('Coordinator.put() copies the value before it returns', () => {
+test('Coordinator.mutate() copies the value before it returns', () => {
   const disk = new SimDisk()
   const fixture = new ShardFixture({ disk, clock: new SimClock() }).open()
   const own = bytesOf('own value')
-  const result = send<WriteResponse>((done) => fixture.coordinator.put(bucket, key, own, {}, done))
+  const result = send<WriteResponse>((done) => fixture.coordinator.mutate(bucket, { op: 'put', key, value: own }, done))
   own.fill(0)
   for (let iterations = 0; result.calls === 0 && iterations < 100; iterations++) fixture.iterate()
   assert.equal(result.error, undefined)
@@ -205,28 +205,39 @@ const refusals: readonly Refused[] = [
   [
     'a key that is too long',
     'BAD_KEY',
-    (c) => send<WriteResponse>((done) => c.delete(bucket, new Uint8Array(Limits.keyBytesMax + 1), {}, done)),
+    (c) =>
+      send<WriteResponse>((done) =>
+        c.mutate(bucket, { op: 'delete', key: new Uint8Array(Limits.keyBytesMax + 1) }, done),
+      ),
   ],
   [
     'a value that is too large',
     'VALUE_TOO_LARGE',
-    (c) => send<WriteResponse>((done) => c.put(bucket, key, new Uint8Array(bucket.valueBytesMax + 1), {}, done)),
+    (c) =>
+      send<WriteResponse>((done) =>
+        c.mutate(bucket, { op: 'put', key, value: new Uint8Array(bucket.valueBytesMax + 1) }, done),
+      ),
   ],
   ...[0, -1, 1.5, Number.NaN, Number.POSITIVE_INFINITY, Number.NEGATIVE_INFINITY, 2].flatMap((level): Refused[] => [
     [`r=${level}`, 'BAD_QUORUM', (c) => send<ReadResponse>((done) => c.get(bucket, key, { r: level }, done))],
-    [`w=${level}`, 'BAD_QUORUM', (c) => send<WriteResponse>((d) => c.put(bucket, key, value, { w: level }, d))],
+    [
+      `w=${level}`,
+      'BAD_QUORUM',
+      (c) => send<WriteResponse>((d) => c.mutate(bucket, { op: 'put', key, value, options: { w: level } }, d)),
+    ],
   ]),
   [
     'w=2 of 3 where there is one replica',
     'QUORUM_NOT_MET',
-    (c) => send<WriteResponse>((done) => c.put(bucketOf({ n: 3 }), key, value, { w: 2 }, done)),
+    (c) =>
+      send<WriteResponse>((done) => c.mutate(bucketOf({ n: 3 }), { op: 'put', key, value, options: { w: 2 } }, done)),
   ],
   ...[0, -5, Number.NaN, Number.POSITIVE_INFINITY, Limits.timeoutMsMax + 1].flatMap((timeoutMs): Refused[] => [
     [`get in ${timeoutMs} ms`, 'BAD_TIMEOUT', (c) => send<ReadResponse>((d) => c.get(bucket, key, { timeoutMs }, d))],
     [
       `put in ${timeoutMs} ms`,
       'BAD_TIMEOUT',
-      (c) => send<WriteResponse>((d) => c.put(bucket, key, value, { timeoutMs }, d)),
+      (c) => send<WriteResponse>((d) => c.mutate(bucket, { op: 'put', key, value, options: { timeoutMs } }, d)),
     ],
     [
       `list in ${timeoutMs} ms`,
@@ -238,31 +249,37 @@ const refusals: readonly Refused[] = [
     (ttlMs): Refused => [
       `a time to live of ${ttlMs}`,
       'BAD_TTL',
-      (c) => send<WriteResponse>((d) => c.put(bucket, key, value, { ttlMs }, d)),
+      (c) => send<WriteResponse>((d) => c.mutate(bucket, { op: 'put', key, value, options: { ttlMs } }, d)),
     ],
   ),
   ...['a\nb', 'é', 'x'.repeat(Limits.contentTypeBytesMax + 1), '\x7f'].map(
     (contentType): Refused => [
       `content type ${contentType.slice(0, 5)}`,
       'BAD_REQUEST',
-      (c) => send<WriteResponse>((d) => c.put(bucket, key, value, { contentType }, d)),
+      (c) => send<WriteResponse>((d) => c.mutate(bucket, { op: 'put', key, value, options: { contentType } }, d)),
     ],
   ),
   [
     'one ETag too many',
     'BAD_REQUEST',
-    (c) => send<WriteResponse>((d) => c.put(bucket, key, value, { ifMatch: etags(Limits.ifMatchETagsMax + 1) }, d)),
+    (c) =>
+      send<WriteResponse>((d) =>
+        c.mutate(bucket, { op: 'put', key, value, options: { ifMatch: etags(Limits.ifMatchETagsMax + 1) } }, d),
+      ),
   ],
   [
     'one ETag too many to delete',
     'BAD_REQUEST',
-    (c) => send<WriteResponse>((d) => c.delete(bucket, key, { ifMatch: etags(Limits.ifMatchETagsMax + 1) }, d)),
+    (c) =>
+      send<WriteResponse>((d) =>
+        c.mutate(bucket, { op: 'delete', key, options: { ifMatch: etags(Limits.ifMatchETagsMax + 1) } }, d),
+      ),
   ],
   ...[new Uint8Array(0), new Uint8Array(5), new Uint8Array(Limits.contextBytesMax + 1)].map(
     (context): Refused => [
       `a context of ${context.length} bytes`,
       'BAD_CONTEXT',
-      (c) => send<WriteResponse>((d) => c.put(bucket, key, value, { context }, d)),
+      (c) => send<WriteResponse>((d) => c.mutate(bucket, { op: 'put', key, value, options: { context } }, d)),
     ],
   ),
   ...[0, -1, 1.5, Number.NaN, Limits.listLimitMax + 1].map(
@@ -309,7 +326,11 @@ test('Coordinator accepts requests that are exactly at the limits', () => {
   const longest = new Uint8Array(Limits.keyBytesMax)
   const requests = [
     send<WriteResponse>((done) =>
-      fixture.coordinator.put(bucket, longest, new Uint8Array(bucket.valueBytesMax), {}, done),
+      fixture.coordinator.mutate(
+        bucket,
+        { op: 'put', key: longest, value: new Uint8Array(bucket.valueBytesMax) },
+        done,
+      ),
     ),
     put(fixture, { ttlMs: Limits.ttlMsMax, timeoutMs: Limits.timeoutMsMax, w: 1 }),
     put(fixture, { ttlMs: Number.POSITIVE_INFINITY, w: 'all', contentType: 'x'.repeat(Limits.contentTypeBytesMax) }),
@@ -331,7 +352,7 @@ test('Coordinator: a context is valid only for its own key and bucket', () => {
   const other = bytesOf('other')
   assert.equal(failureOf(put(fixture, { context }, other)), 'BAD_CONTEXT none')
   const inBucket = send<WriteResponse>((done) =>
-    fixture.coordinator.put(bucketOf({ id: 2 as never }), key, value, { context }, done),
+    fixture.coordinator.mutate(bucketOf({ id: 2 as never }), { op: 'put', key, value, options: { context } }, done),
   )
   assert.equal(failureOf(inBucket), 'BAD_CONTEXT none')
   for (let byte = 0; byte < context.length; byte++) {
@@ -430,7 +451,7 @@ test('Coordinator.batch(): operations on the same key take effect in batch order
             const name = textOf(current.key)
             assert.equal(result.op, current.op)
             assert.ok('response' in result, 'error' in result ? result.error.message : '')
-            if (current.op === 'put') model.set(name, textOf(current.value))
+            if (current.op === 'put') model.set(name, textOf(current.value!))
             else if (current.op === 'delete') model.delete(name)
             else {
               const read = result.response as ReadResponse

@@ -78,7 +78,7 @@ function fixture(self: string, replicas: readonly string[] = ['a', 'b', 'c'], pe
   })
   const failures: (SunwiseError | undefined)[] = []
   const put = (bytes: number): void =>
-    coordinator.put(bucket, key, new Uint8Array(bytes), {}, (error) => failures.push(error))
+    coordinator.mutate(bucket, { op: 'put', key, value: new Uint8Array(bytes) }, (error) => failures.push(error))
   return { clock, calls, coordinator, quorums, writes, sent, targets, failures, put }
 }
 
@@ -110,8 +110,10 @@ test('Quorums copies the key and value before put() returns', () => {
   const shared = Buffer.from('key value')
   const contexts: (Uint8Array | undefined)[] = []
   const options = { w: 'one' } as const
-  coordinator.put(bucket, shared.subarray(0, 3), shared.subarray(4), options, (_, response) =>
-    contexts.push(response?.context),
+  coordinator.mutate(
+    bucket,
+    { op: 'put', key: shared.subarray(0, 3), value: shared.subarray(4), options },
+    (_, response) => contexts.push(response?.context),
   )
   shared.fill(0xff)
   writes.shift()!(undefined, { set: encodeSet(set, actors), isDurable: true, siblingIndex: 0 })
@@ -121,7 +123,9 @@ test('Quorums copies the key and value before put() returns', () => {
     ['key', 'key'],
   )
   // A context is valid only for its own key, so the coordinator has copied the key.
-  coordinator.put(bucket, key, new Uint8Array(1), { context: contexts[0] }, (error) => failures.push(error))
+  coordinator.mutate(bucket, { op: 'put', key, value: new Uint8Array(1), options: { context: contexts[0] } }, (error) =>
+    failures.push(error),
+  )
   assert.deepEqual(failures, [])
   assert.equal(writes.length, 1)
 })
@@ -142,7 +146,11 @@ test('Quorums: writes that wait for a hung replica retain only their own memory'
   const before = bytesQueued()
   const [count, waitingOfEach, valueBytes] = [20_000, 50, 200]
   for (let index = 0; index < count; index++) {
-    coordinator.put(bucket, Buffer.from(`key ${index}`), new Uint8Array(valueBytes), {}, () => {})
+    coordinator.mutate(
+      bucket,
+      { op: 'put', key: Buffer.from(`key ${index}`), value: new Uint8Array(valueBytes) },
+      () => {},
+    )
     const set = update(emptyVersionSet, undefined, { ...version, counter: 1, value: new Uint8Array(valueBytes) })
     writes.shift()!(undefined, { set: encodeSet(set, actors), isDurable: true, siblingIndex: 0 })
     for (const bytes of sent.splice(0)) {
@@ -201,9 +209,17 @@ test('Quorums: refuses writes with more ETags than the limit', () => {
     // With more replicas, it would first query the others for their versions.
     const { coordinator, sent, writes, failures } = fixture(self, ['a'])
     const put = (count: number): void =>
-      coordinator.put(bucket, key, new Uint8Array(1), { ifMatch: etags(count) }, (error) => failures.push(error))
+      coordinator.mutate(
+        bucket,
+        { op: 'put', key, value: new Uint8Array(1), options: { ifMatch: etags(count) } },
+        (error) => failures.push(error),
+      )
     put(Limits.ifMatchETagsMax + 1)
-    coordinator.delete(bucket, key, { ifMatch: etags(Limits.ifMatchETagsMax + 1) }, (error) => failures.push(error))
+    coordinator.mutate(
+      bucket,
+      { op: 'delete', key, options: { ifMatch: etags(Limits.ifMatchETagsMax + 1) } },
+      (error) => failures.push(error),
+    )
     assert.deepEqual(
       failures.map((error) => [error?.code, error?.outcome]),
       [

@@ -33,7 +33,7 @@ test('Sole writes: a thread that has not noticed a new member loses no write', (
   let count = 0
   const write = (): void => {
     const key = Buffer.from(`{${count % 20}}${count++}`)
-    worker.put(sim.bucket, key, key, {}, (error) => error ?? acknowledged.push(key))
+    worker.mutate(sim.bucket, { op: 'put', key, value: key }, (error) => error ?? acknowledged.push(key))
     sim.pass(100)
   }
   while (count < 10) write()

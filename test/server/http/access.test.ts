@@ -129,7 +129,7 @@ test('No odd target, and no earlier request of an admin, leads into another buck
   const ofAdmin = `${head('GET /v1/kv/default/k', harness.users.add('ada', 'admin').secret)}\r\n`
   const limited = harness.users.add('bea', 'admin', ['mine']).secret
   const { coordinator } = harness
-  const calls = (['get', 'put', 'delete', 'list', 'batch'] as const).map((name) => t.mock.method(coordinator, name))
+  const calls = (['get', 'mutate', 'list', 'batch'] as const).map((name) => t.mock.method(coordinator, name))
   const used = (): string[] => calls.flatMap(({ mock }) => mock.calls.map((call) => call.arguments[0]!.name))
   const joints = [
     '/',
@@ -245,7 +245,11 @@ test('A streamed list ends when its token is revoked', async () => {
   await using harness = await start()
   const { coordinator, users } = harness
   for (let index = 100; index < 200; index++)
-    coordinator.put(harness.buckets.find('mine')!, Buffer.from(`k${index}`), Buffer.from('v'), {}, () => {})
+    coordinator.mutate(
+      harness.buckets.find('mine')!,
+      { op: 'put', key: Buffer.from(`k${index}`), value: Buffer.from('v') },
+      () => {},
+    )
   const { id, secret } = users.add('ada', 'read')
   coordinator.holding = true
   const fields = `Host: localhost\r\nAccept: application/x-ndjson\r\nAuthorization: Bearer ${secret}\r\nConnection: close`

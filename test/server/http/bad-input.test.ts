@@ -379,7 +379,7 @@ testEveryPath('A request that does not arrive in time gets a 408', async (start)
 testEveryPath('A client that never reads its responses is disconnected', async (start) => {
   await using harness = await start({ timeouts: { idleMs: 100, checkMs: 50 } })
   const bucket = harness.buckets.find('default')!
-  harness.coordinator.put(bucket, Buffer.from('big'), Buffer.alloc(1024 * 1024), {}, () => {})
+  harness.coordinator.mutate(bucket, { op: 'put', key: Buffer.from('big'), value: Buffer.alloc(1024 * 1024) }, () => {})
   harness.coordinator.writes = 0
   const socket = harness.connect()
   socket.on('error', () => {})

@@ -21,6 +21,7 @@ import type {
   ReadResponse,
   Receipt,
   StoredValue,
+  WriteOperation,
   WriteOptions,
   WriteResponse,
 } from '../../../src/replication/requests.ts'
@@ -131,16 +132,11 @@ export class FakeCoordinator implements DataRequests {
     this.#settle(done, () => this.#read(this.#entryOf(bucket, key)))
   }
 
-  put(bucket: Bucket, key: Uint8Array, value: Uint8Array, options: WriteOptions, done: Callback<WriteResponse>): void {
+  mutate(bucket: Bucket, { key, value, options = {} }: WriteOperation, done: Callback<WriteResponse>): void {
     this.lastOptions = options
     // The caller may reuse the memory of the value once this returns.
-    const copy = Buffer.from(value)
+    const copy = value && Buffer.from(value)
     this.#settle(done, () => this.#write(bucket, key, copy, options))
-  }
-
-  delete(bucket: Bucket, key: Uint8Array, options: WriteOptions, done: Callback<WriteResponse>): void {
-    this.lastOptions = options
-    this.#settle(done, () => this.#write(bucket, key, undefined, options))
   }
 
   batch(

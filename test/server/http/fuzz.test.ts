@@ -10,6 +10,7 @@ import { type TestContext, test } from 'node:test'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import type { EpochMs, MonotonicMs } from '../../../src/base/ids.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import type { WriteOperation } from '../../../src/replication/requests.ts'
 import { RequestFields } from '../../../src/server/http/request-fields.ts'
 import { RequestParser } from '../../../src/server/http/request-parser.ts'
 import { scale, seed } from '../../tier.ts'
@@ -85,11 +86,14 @@ class Subject {
     this.harness = harness
     this.#server = server
     const { coordinator } = harness
-    for (const name of ['get', 'put', 'delete', 'batch', 'list'] as const) {
+    for (const name of ['get', 'mutate', 'batch', 'list'] as const) {
       const apply = coordinator[name].bind(coordinator) as (...parameters: unknown[]) => void
       coordinator[name] = (...parameters: unknown[]) => {
         const textOf = (each: unknown) => (each instanceof Uint8Array ? Buffer.from(each).toString('latin1') : each)
-        this.operations.push([name, ...parameters.slice(1, -1).map(textOf)])
+        const { op, key, value, options } = parameters[1] as WriteOperation
+        const given =
+          name === 'mutate' ? [op, key, ...(value ? [value] : []), options] : [name, ...parameters.slice(1, -1)]
+        this.operations.push(given.map(textOf))
         apply(...parameters)
       }
     }

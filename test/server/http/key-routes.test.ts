@@ -424,7 +424,11 @@ testEveryPath('Stored HTML is served sandboxed, and an invalid content type neve
   assert.equal(read.headers['content-security-policy'], 'sandbox')
   // A stored content type that is not a valid header value is not sent.
   const bucket = harness.buckets.find('default')!
-  harness.coordinator.put(bucket, Buffer.from('odd'), Buffer.from('v'), { contentType: 'a\r\nSet-Cookie: b' }, () => {})
+  harness.coordinator.mutate(
+    bucket,
+    { op: 'put', key: Buffer.from('odd'), value: Buffer.from('v'), options: { contentType: 'a\r\nSet-Cookie: b' } },
+    () => {},
+  )
   const odd = await harness.call('GET', '/v1/kv/default/odd')
   assert.equal(odd.headers['content-type'], 'application/octet-stream')
   assert.equal(odd.headers['set-cookie'], undefined)

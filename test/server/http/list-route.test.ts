@@ -12,7 +12,7 @@ function fill(harness: Harness, count: number, valueBytes = 1): void {
   const bucket = harness.buckets.find('default')!
   for (let index = 0; index < count; index++) {
     const key = Buffer.from(`key:${String(index).padStart(6, '0')}`)
-    harness.coordinator.put(bucket, key, Buffer.alloc(valueBytes, 'v'), {}, () => {})
+    harness.coordinator.mutate(bucket, { op: 'put', key, value: Buffer.alloc(valueBytes, 'v') }, () => {})
   }
 }
 

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { connect, Socket } from 'node:net'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import type { WriteOperation } from '../../../src/replication/requests.ts'
 import { until, untilSteady } from '../../support/wait.ts'
 import { scale, seed } from '../../tier.ts'
 import type { FakeCoordinator } from './fake-coordinator.ts'
@@ -23,11 +24,14 @@ function shuffleOperations(coordinator: FakeCoordinator, random: SeededRandom): 
     if (random.chance(1, 2)) setImmediate(applyOne)
     else waiting.splice(random.below(waiting.length), 1)[0]!()
   }
-  for (const name of ['get', 'put', 'delete', 'batch', 'list'] as const) {
+  for (const name of ['get', 'mutate', 'batch', 'list'] as const) {
     const apply = coordinator[name].bind(coordinator) as (...parameters: unknown[]) => void
     coordinator[name] = (...parameters: unknown[]) => {
       // The caller may reuse its buffers once the call returns.
-      const copies = parameters.map((each) => (each instanceof Uint8Array ? Uint8Array.from(each) : each))
+      const copy = (each: unknown) => (each instanceof Uint8Array ? Uint8Array.from(each) : each)
+      const copies = parameters.map(copy)
+      const write = parameters[1] as WriteOperation
+      if (name === 'mutate') copies[1] = { ...write, key: copy(write.key), value: copy(write.value) }
       seen.inFlightMax = Math.max(
         seen.inFlightMax,
         waiting.push(() => apply(...copies)),

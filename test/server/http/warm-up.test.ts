@@ -20,7 +20,7 @@ test('The warm-up uses the fast path of a store with users, and its server admit
     const harness = new Harness()
     const token = hasUsers ? harness.users.add('root', 'admin').secret : 'none'
     const gets = t.mock.method(harness.coordinator, 'get')
-    const puts = t.mock.method(harness.coordinator, 'put')
+    const puts = t.mock.method(harness.coordinator, 'mutate')
     let isOver = false
     const warming = warmUp(harness.options, { isOver: () => isOver, mayWrite: () => true })
     try {

@@ -95,11 +95,9 @@ test('Buckets: a forwarded write completes once the coordinator learns of the bu
   const other = create(client, origin)
   let said: string | undefined
   origin.act(({ coordinator }) =>
-    coordinator.put(
+    coordinator.mutate(
       other.bucketAt(origin),
-      Buffer.from(keys[0]!),
-      Buffer.from('value'),
-      { timeoutMs: 5000 },
+      { op: 'put', key: Buffer.from(keys[0]!), value: Buffer.from('value'), options: { timeoutMs: 5000 } },
       (error) => {
         said = error?.code ?? 'acked'
       },
@@ -131,9 +129,13 @@ test('Buckets: deleting a bucket removes all its data, and a new one of the same
   // Neither its old data nor new requests of clients bring anything back.
   let said: string | undefined
   late.act((node) =>
-    node.coordinator.put(node.bucket(id)!, Buffer.from(keys[1]!), Buffer.from('late'), { timeoutMs: 1000 }, (error) => {
-      said = error?.code ?? 'acked'
-    }),
+    node.coordinator.mutate(
+      node.bucket(id)!,
+      { op: 'put', key: Buffer.from(keys[1]!), value: Buffer.from('late'), options: { timeoutMs: 1000 } },
+      (error) => {
+        said = error?.code ?? 'acked'
+      },
+    ),
   )
   sim.pass(5000)
   assert.notEqual(said, 'acked')

@@ -128,7 +128,7 @@ test('ClusterSim: writes acknowledged by fallbacks survive rolling crashes and a
     for (const key of keys) {
       const bytes = Buffer.from(key)
       writer.act(({ coordinator }) =>
-        coordinator.put(sim.bucket, bytes, bytes, {}, (error, response) => {
+        coordinator.mutate(sim.bucket, { op: 'put', key: bytes, value: bytes }, (error, response) => {
           assert.equal(error, undefined)
           assert.ok(response!.receipt.durable)
           acked++
@@ -171,7 +171,9 @@ test('ClusterSim: a coordinator stores the hint for a down replica before it app
     last!.kill()
     sim.passUntilNoticed()
     // The node is killed before any response, and perhaps before it writes anything.
-    first!.act(({ coordinator }) => coordinator.put(sim.bucket, Buffer.from('key'), Buffer.from('value'), {}, () => {}))
+    first!.act(({ coordinator }) =>
+      coordinator.mutate(sim.bucket, { op: 'put', key: Buffer.from('key'), value: Buffer.from('value') }, () => {}),
+    )
     sim.pass(0.02 * seed)
     first!.kill()
     sim.pass(1000)
@@ -194,10 +196,14 @@ test('ClusterSim: hints reach their targets despite lost messages', () => {
     let begun = 0
     for (const key of keys.slice(0, 4)) {
       writer!.act(({ coordinator }) =>
-        coordinator.put(sim.bucket, Buffer.from(key), Buffer.from('first'), { w: 'all' }, (error) => {
-          assert.equal(error, undefined)
-          begun++
-        }),
+        coordinator.mutate(
+          sim.bucket,
+          { op: 'put', key: Buffer.from(key), value: Buffer.from('first'), options: { w: 'all' } },
+          (error) => {
+            assert.equal(error, undefined)
+            begun++
+          },
+        ),
       )
     }
     assert.ok(sim.passUntil(() => begun === 4, 5000))
@@ -210,7 +216,7 @@ test('ClusterSim: hints reach their targets despite lost messages', () => {
         assert.equal(error, undefined)
         acked++
       }
-      writer!.act(({ coordinator }) => coordinator.put(sim.bucket, bytes, bytes, {}, done))
+      writer!.act(({ coordinator }) => coordinator.mutate(sim.bucket, { op: 'put', key: bytes, value: bytes }, done))
     }
     assert.ok(sim.passUntil(() => acked === keys.length, 5000))
     assert.ok(writer!.node.hints.count + sim.nodes[1]!.node.hints.count >= keys.length, 'Each write left a hint')
@@ -235,10 +241,14 @@ test('ClusterSim: an exchange that fails to repair a key does not merge dot sets
   const put = (key: string, w: 'one' | 'all'): void => {
     let isAcked = false
     writer!.act(({ coordinator }) =>
-      coordinator.put(sim.bucket, Buffer.from(key), Buffer.from('value'), { w }, (error) => {
-        assert.equal(error, undefined)
-        isAcked = true
-      }),
+      coordinator.mutate(
+        sim.bucket,
+        { op: 'put', key: Buffer.from(key), value: Buffer.from('value'), options: { w } },
+        (error) => {
+          assert.equal(error, undefined)
+          isAcked = true
+        },
+      ),
     )
     assert.ok(sim.passUntil(() => isAcked, 5000))
   }
@@ -281,9 +291,13 @@ test('ClusterSim: a restarted node ignores late responses to its previous proces
   const put = (key: string): void => {
     const bytes = Buffer.from(key)
     first!.act(({ coordinator }) =>
-      coordinator.put(sim.bucket, bytes, bytes, { w: 'all', timeoutMs: 2500 }, (error) => {
-        if (error === undefined) acked++
-      }),
+      coordinator.mutate(
+        sim.bucket,
+        { op: 'put', key: bytes, value: bytes, options: { w: 'all', timeoutMs: 2500 } },
+        (error) => {
+          if (error === undefined) acked++
+        },
+      ),
     )
   }
   sim.start()
@@ -323,7 +337,7 @@ test('ClusterSim: a forwarded write that arrives twice is applied once', () => {
   const origin = sim.replicasOf('key')[1]!
   let isAcked = false
   origin.act(({ coordinator }) =>
-    coordinator.put(sim.bucket, Buffer.from('key'), Buffer.from('value'), {}, (error) => {
+    coordinator.mutate(sim.bucket, { op: 'put', key: Buffer.from('key'), value: Buffer.from('value') }, (error) => {
       assert.equal(error, undefined)
       isAcked = true
     }),

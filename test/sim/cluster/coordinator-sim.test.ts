@@ -30,10 +30,14 @@ function put(sim: ClusterSim, at: SimNode, options: WriteOptions, lww = false): 
   const said: { error: SunwiseError | undefined; isDone: boolean } = { error: undefined, isDone: false }
   const bucket = lww ? { ...sim.bucket, conflict: 'lww' as const } : sim.bucket
   at.act(({ coordinator }) =>
-    coordinator.put(bucket, Buffer.from('key'), Buffer.from('value'), options, (error) => {
-      said.error = error
-      said.isDone = true
-    }),
+    coordinator.mutate(
+      bucket,
+      { op: 'put', key: Buffer.from('key'), value: Buffer.from('value'), options },
+      (error) => {
+        said.error = error
+        said.isDone = true
+      },
+    ),
   )
   assert.ok(sim.passUntil(() => said.isDone, 10_000))
   return said.error
@@ -220,9 +224,13 @@ test('Coordinator: siblings too large for one record can still be read and repla
   const names = ['a', 'b', 'c', 'd']
   for (const [index, name] of names.entries()) {
     ;(index < 2 ? first! : second!).act(({ coordinator }) =>
-      coordinator.put(sim.bucket, Buffer.from('key'), Buffer.from(name + value), { context, timeoutMs: 5000 }, () => {
-        ended++
-      }),
+      coordinator.mutate(
+        sim.bucket,
+        { op: 'put', key: Buffer.from('key'), value: Buffer.from(name + value), options: { context, timeoutMs: 5000 } },
+        () => {
+          ended++
+        },
+      ),
     )
   }
   assert.ok(sim.passUntil(() => ended === names.length, 30_000))

@@ -17,7 +17,7 @@ test('Cluster: while a replica is down, tables with expired data are not rewritt
     first!.act(({ coordinator }) => {
       const value = new TextEncoder().encode(key.padEnd(100))
       const options = { timeoutMs: 5000, ...(index % 2 === 0 ? { ttlMs: 1000 } : {}) }
-      coordinator.put(sim.bucket, new TextEncoder().encode(key), value, options, () => done++)
+      coordinator.mutate(sim.bucket, { op: 'put', key: new TextEncoder().encode(key), value, options }, () => done++)
     })
     if (index % 10 === 0) sim.pass(20)
   }

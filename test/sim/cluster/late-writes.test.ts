@@ -30,8 +30,14 @@ function writeAgain(sim: ClusterSim, at: SimNode, key: string, value: string | u
       said = { error }
     }
     at.act(({ coordinator }) => {
-      if (value === undefined) coordinator.delete(sim.bucket, Buffer.from(key), { timeoutMs }, done)
-      else coordinator.put(sim.bucket, Buffer.from(key), Buffer.from(value), { timeoutMs }, done)
+      if (value === undefined)
+        coordinator.mutate(sim.bucket, { op: 'delete', key: Buffer.from(key), options: { timeoutMs } }, done)
+      else
+        coordinator.mutate(
+          sim.bucket,
+          { op: 'put', key: Buffer.from(key), value: Buffer.from(value), options: { timeoutMs } },
+          done,
+        )
     })
     assert.ok(
       sim.passUntil(() => said !== undefined, 2 * timeoutMs),
@@ -58,8 +64,10 @@ for (const conflict of ['siblings', 'lww'] as const) {
         const outcomes: (string | undefined)[] = []
         for (const key of keys) {
           second.act(({ coordinator }) =>
-            coordinator.put(sim.bucket, Buffer.from(key), Buffer.from('abandoned'), { timeoutMs }, (error) =>
-              outcomes.push(error?.outcome),
+            coordinator.mutate(
+              sim.bucket,
+              { op: 'put', key: Buffer.from(key), value: Buffer.from('abandoned'), options: { timeoutMs } },
+              (error) => outcomes.push(error?.outcome),
             ),
           )
         }

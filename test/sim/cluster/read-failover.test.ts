@@ -55,9 +55,13 @@ test('Coordinator: with two full disks a write names them, and reads go on', () 
   for (const at of sim.nodes) {
     let error: SunwiseError | undefined
     at.act(({ coordinator }) =>
-      coordinator.put(sim.bucket, Buffer.from('key'), Buffer.from('failed'), {}, (failure) => {
-        error = failure
-      }),
+      coordinator.mutate(
+        sim.bucket,
+        { op: 'put', key: Buffer.from('key'), value: Buffer.from('failed') },
+        (failure) => {
+          error = failure
+        },
+      ),
     )
     assert.ok(sim.passUntil(() => error !== undefined, 10_000))
     assert.deepEqual([error!.code, error!.outcome], ['QUORUM_NOT_MET', 'partial'])

@@ -49,11 +49,9 @@ function bucketChange(name: string): TopologyChange {
 function begin(client: SimClient, at: SimNode, key: string, value: string, options: WriteOptions = {}): Begun {
   const begun: Begun = { key, value, outcome: undefined, code: undefined }
   at.act(({ coordinator }) =>
-    coordinator.put(
+    coordinator.mutate(
       client.sim.bucket,
-      Buffer.from(key),
-      Buffer.from(value),
-      { timeoutMs: 1000, ...options },
+      { op: 'put', key: Buffer.from(key), value: Buffer.from(value), options: { timeoutMs: 1000, ...options } },
       (error) => {
         begun.outcome = error === undefined ? 'acked' : error.outcome
         begun.code = error?.code

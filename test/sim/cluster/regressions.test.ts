@@ -340,9 +340,13 @@ test('Regression: times to live that overflow. A large ttl expires neither early
       const each = `{tag${taken.length % 4}}${ttlMs}`
       let said: string | undefined
       sim.nodes[1]!.act(({ coordinator }) =>
-        coordinator.put(sim.bucket, Buffer.from(each), Buffer.from(each), { ttlMs, w: 'all' }, (error) => {
-          said = error?.code ?? 'taken'
-        }),
+        coordinator.mutate(
+          sim.bucket,
+          { op: 'put', key: Buffer.from(each), value: Buffer.from(each), options: { ttlMs, w: 'all' } },
+          (error) => {
+            said = error?.code ?? 'taken'
+          },
+        ),
       )
       assert.ok(sim.passUntil(() => said !== undefined, 5000))
       assert.equal(said, ttlMs > Limits.ttlMsMax ? 'BAD_TTL' : 'taken', `${ttlMs} ms`)
@@ -631,9 +635,13 @@ test('Regression: a write that a starting node refused is not applied when a cop
   second.refusalOneIn = 1
   let outcome: string | undefined
   second.act(({ coordinator }) =>
-    coordinator.put(sim.bucket, Buffer.from(key), Buffer.from('refused'), { timeoutMs: 2000 }, (error) => {
-      outcome = error?.outcome
-    }),
+    coordinator.mutate(
+      sim.bucket,
+      { op: 'put', key: Buffer.from(key), value: Buffer.from('refused'), options: { timeoutMs: 2000 } },
+      (error) => {
+        outcome = error?.outcome
+      },
+    ),
   )
   assert.ok(sim.passUntil(() => outcome !== undefined, 400))
   second.refusalOneIn = 0

@@ -77,10 +77,14 @@ test('Cluster: a shard that ends during a flush recovers the records from its lo
   const write = (number: number): void =>
     node!.act(({ coordinator }) => {
       const each = `{tag}key${number}`
-      coordinator.put(sim.bucket, bytesOf(each), bytesOf('value'.padEnd(1000)), { timeoutMs: 1000 }, (error) => {
-        if (error === undefined) written.push(each)
-        sim.events.after(5, () => write(number + 1))
-      })
+      coordinator.mutate(
+        sim.bucket,
+        { op: 'put', key: bytesOf(each), value: bytesOf('value'.padEnd(1000)), options: { timeoutMs: 1000 } },
+        (error) => {
+          if (error === undefined) written.push(each)
+          sim.events.after(5, () => write(number + 1))
+        },
+      )
     })
   write(0)
   for (let ends = 0; ends < 20; ends++) {

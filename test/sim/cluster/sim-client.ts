@@ -44,7 +44,11 @@ export class SimClient {
   put(at: SimNode, key: string, value: string, options: WriteOptions = {}): WriteResponse {
     return this.#write(at, (done) =>
       at.act(({ coordinator }) =>
-        coordinator.put(this.bucketAt(at), Buffer.from(key), Buffer.from(value), { timeoutMs: 5000, ...options }, done),
+        coordinator.mutate(
+          this.bucketAt(at),
+          { op: 'put', key: Buffer.from(key), value: Buffer.from(value), options: { timeoutMs: 5000, ...options } },
+          done,
+        ),
       ),
     )
   }
@@ -52,7 +56,11 @@ export class SimClient {
   delete(at: SimNode, key: string, options: WriteOptions = {}): WriteResponse {
     return this.#write(at, (done) =>
       at.act(({ coordinator }) =>
-        coordinator.delete(this.bucketAt(at), Buffer.from(key), { timeoutMs: 5000, ...options }, done),
+        coordinator.mutate(
+          this.bucketAt(at),
+          { op: 'delete', key: Buffer.from(key), options: { timeoutMs: 5000, ...options } },
+          done,
+        ),
       ),
     )
   }

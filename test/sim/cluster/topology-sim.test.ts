@@ -65,11 +65,15 @@ test('ClusterSim: a cluster grows from 1 to 3 members and shrinks to 1 while nod
         const at = sim.random.pick(sim.nodes.filter((node) => node.isUp && node.node.topology !== undefined))
         left++
         at.act(({ coordinator }) =>
-          coordinator.put(sim.bucket, Buffer.from(key), Buffer.from(value), { timeoutMs: 5000 }, (error) => {
-            left--
-            if (error === undefined) written.set(key, value)
-            else assert.fail(`${key} at ${at.name}: ${error.message}`)
-          }),
+          coordinator.mutate(
+            sim.bucket,
+            { op: 'put', key: Buffer.from(key), value: Buffer.from(value), options: { timeoutMs: 5000 } },
+            (error) => {
+              left--
+              if (error === undefined) written.set(key, value)
+              else assert.fail(`${key} at ${at.name}: ${error.message}`)
+            },
+          ),
         )
       }
       assert.ok(sim.passUntil(() => left === 0, 10_000))

@@ -227,8 +227,8 @@ export class Workload {
     const responded: Callback<WriteResponse> = (error, response) =>
       done(error === undefined ? { op, response: response! } : { op, error })
     const options = { ...operation.options, timeoutMs, session }
-    if (op === 'delete') coordinator.delete(bucket, key, options, responded)
-    else coordinator.put(bucket, key, operation.value, options, responded)
+    if (op === 'delete') coordinator.mutate(bucket, { op: 'delete', key, options }, responded)
+    else coordinator.mutate(bucket, { op: 'put', key, value: operation.value, options }, responded)
   }
 
   /** Returns a random bucket that the node knows, usually the default one. */

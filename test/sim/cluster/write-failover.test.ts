@@ -31,11 +31,9 @@ function simCluster(
 function put(sim: ClusterSim, at: SimNode, value: string, options: WriteOptions = {}, key = 'key'): Said {
   const said: Said = { error: undefined, response: undefined, isDone: false }
   at.act(({ coordinator }) =>
-    coordinator.put(
+    coordinator.mutate(
       sim.bucket,
-      Buffer.from(key),
-      Buffer.from(value),
-      { timeoutMs: 3000, ...options },
+      { op: 'put', key: Buffer.from(key), value: Buffer.from(value), options: { timeoutMs: 3000, ...options } },
       (error, response) => Object.assign(said, { error, response, isDone: true }),
     ),
   )
@@ -46,8 +44,10 @@ function put(sim: ClusterSim, at: SimNode, value: string, options: WriteOptions 
 function remove(sim: ClusterSim, at: SimNode, options: WriteOptions = {}): Said {
   const said: Said = { error: undefined, response: undefined, isDone: false }
   at.act(({ coordinator }) =>
-    coordinator.delete(sim.bucket, Buffer.from('key'), { timeoutMs: 3000, ...options }, (error, response) =>
-      Object.assign(said, { error, response, isDone: true }),
+    coordinator.mutate(
+      sim.bucket,
+      { op: 'delete', key: Buffer.from('key'), options: { timeoutMs: 3000, ...options } },
+      (error, response) => Object.assign(said, { error, response, isDone: true }),
     ),
   )
   assert.ok(sim.passUntil(() => said.isDone, 10_000))
@@ -118,10 +118,14 @@ test('Coordinator: exactly one of two concurrent creates succeeds, even if a ful
     })
     const create = (index: number): void =>
       first!.act(({ coordinator }) =>
-        coordinator.put(sim.bucket, Buffer.from('key'), Buffer.from(textOf(index)), { ifNoneMatch: '*' }, (error) => {
-          ended[index] = error
-          done++
-        }),
+        coordinator.mutate(
+          sim.bucket,
+          { op: 'put', key: Buffer.from('key'), value: Buffer.from(textOf(index)), options: { ifNoneMatch: '*' } },
+          (error) => {
+            ended[index] = error
+            done++
+          },
+        ),
       )
     let done = 0
     create(0)
@@ -166,9 +170,13 @@ test('Coordinator: an unacknowledged write fails at its deadline, not when its c
   const began = sim.events.nowMs
   let error: SunwiseError | undefined
   other.act(({ coordinator }) =>
-    coordinator.put(sim.bucket, Buffer.from('key'), Buffer.from('value'), { timeoutMs: 30_000 }, (failure) => {
-      error = failure
-    }),
+    coordinator.mutate(
+      sim.bucket,
+      { op: 'put', key: Buffer.from('key'), value: Buffer.from('value'), options: { timeoutMs: 30_000 } },
+      (failure) => {
+        error = failure
+      },
+    ),
   )
   assert.ok(sim.passUntil(() => !other.node.isAlive(first!.nodeId), 25_000))
   assert.equal(error, undefined, 'The paused node may still apply the write')

@@ -150,13 +150,13 @@ export class DiskFullFixture {
   /** Writes, and retries while the node is overloaded. Returns the code of a final refusal. */
   put(key: string, value: string): string | undefined {
     return this.#write(key, value, (done) =>
-      this.fixture.coordinator.put(bucketOf(), bytesOf(key), bytesOf(value), {}, done),
+      this.fixture.coordinator.mutate(bucketOf(), { op: 'put', key: bytesOf(key), value: bytesOf(value) }, done),
     )
   }
 
   delete(key: string, options: WriteOptions = {}): string | undefined {
     return this.#write(key, undefined, (done) =>
-      this.fixture.coordinator.delete(bucketOf(), bytesOf(key), options, done),
+      this.fixture.coordinator.mutate(bucketOf(), { op: 'delete', key: bytesOf(key), options }, done),
     )
   }
 

@@ -264,8 +264,8 @@ export class TableRun {
     const text = random.chance(1, 4) ? undefined : `${number} ${'v'.repeat(random.between(150, 900))}`
     const result = send<WriteResponse>((done) =>
       text === undefined
-        ? this.fixture.coordinator.delete(bucketOf(), bytesOf(key), {}, done)
-        : this.fixture.coordinator.put(bucketOf(), bytesOf(key), bytesOf(text), {}, done),
+        ? this.fixture.coordinator.mutate(bucketOf(), { op: 'delete', key: bytesOf(key) }, done)
+        : this.fixture.coordinator.mutate(bucketOf(), { op: 'put', key: bytesOf(key), value: bytesOf(text) }, done),
     )
     this.#sent.push({ key, text, result })
   }
