@@ -4,6 +4,7 @@
  */
 import { copyOf } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
+import { checkIdempotencyKey } from '../base/idempotency-key.ts'
 import { ownBytesOfKey } from '../base/to-bytes.ts'
 import { Limits } from '../config.ts'
 import type { OperationLimit } from './operation-limit.ts'
@@ -47,6 +48,7 @@ import {
   type ReadRequest,
   type Transport,
   unchanged,
+  type WriteKind,
   type WriteRequest,
 } from './transport.ts'
 import type { UpdatedBucket, UpdatePutOptions, Updates } from './updates.ts'
@@ -97,7 +99,10 @@ export class StoreBucket implements Bucket {
     try {
       if (options !== noOptions) optionsOfPut.check(options)
       this.#store.limit?.check(1)
-      return this.#tracked(1, this.#put(key, encodeValue(value), writeRequestOf(options, contentTypeOf(value))))
+      return this.#tracked(
+        1,
+        this.#write('put', key, encodeValue(value), writeRequestOf(options, contentTypeOf(value))),
+      )
     } catch (error) {
       return Promise.reject(error)
     }
@@ -107,7 +112,7 @@ export class StoreBucket implements Bucket {
     try {
       if (options !== noOptions) optionsOfDelete.check(options)
       this.#store.limit?.check(1)
-      return this.#tracked(1, this.#delete(key, writeRequestOf(options)))
+      return this.#tracked(1, this.#write('delete', key, undefined, writeRequestOf(options)))
     } catch (error) {
       return Promise.reject(error)
     }
@@ -117,13 +122,11 @@ export class StoreBucket implements Bucket {
     optionsOfUpdate.check(options)
     const { limit, updates, timeoutMs } = this.#store
     limit?.check(1)
-    // A repeated write could fail its precondition after it was applied, and hide the real failure.
-    const once = (write: UpdatePutOptions): WriteRequest => ({ ...writeRequestOf(write), isRepeatable: false })
     const bucket: UpdatedBucket = {
       name: this.name,
       find: (own, read) => this.#get(own, read, unchanged),
-      put: (own, value, write) => this.#put(own, value, once(write)),
-      delete: (own, write) => this.#delete(own, once(write)),
+      put: (own, value, write) => this.#write('put', own, value, writeRequestOf(write)),
+      delete: (own, write) => this.#write('delete', own, undefined, writeRequestOf(write)),
     }
     return await this.#tracked(1, updates.run(bucket, key, merge, options, timeoutMs))
   }
@@ -191,17 +194,10 @@ export class StoreBucket implements Bucket {
     return this.#inSession({ r, timeoutMs, signal }, send, sessionOf).then((found) => resultOf(found, key))
   }
 
-  #put(key: Key, value: Uint8Array, request: WriteRequest): Promise<Written> {
-    if (this.#session === undefined) return this.#transport.put(key, value, request, writtenOf)
-    const [ownKey, ownValue] = [ownKeyOf(key), copyOf(value)]
-    const send = (own: WriteRequest) => this.#transport.put(ownKey, ownValue, own, unchanged)
-    return this.#inSession(request, send, sessionOf).then(writtenOf)
-  }
-
-  #delete(key: Key, request: WriteRequest): Promise<Written> {
-    if (this.#session === undefined) return this.#transport.delete(key, request, writtenOf)
-    const ownKey = ownKeyOf(key)
-    const send = (own: WriteRequest) => this.#transport.delete(ownKey, own, unchanged)
+  #write(op: WriteKind, key: Key, value: Uint8Array | undefined, request: WriteRequest): Promise<Written> {
+    if (this.#session === undefined) return this.#transport.write(op, key, value, request, writtenOf)
+    const [ownKey, ownValue] = [ownKeyOf(key), value && copyOf(value)]
+    const send = (own: WriteRequest) => this.#transport.write(op, ownKey, ownValue, own, unchanged)
     return this.#inSession(request, send, sessionOf).then(writtenOf)
   }
 
@@ -273,9 +269,7 @@ function writeRequestOf(options: UpdatePutOptions, contentType?: string): WriteR
     ttlMs: options.ttlMs,
     expiresAtMs: options.expiresAtMs,
     contentType: options.contentType ?? contentType,
-    // A replaced etag never returns, so a second application fails. This does not hold for
-    // `ifNoneMatch`, because the first write may have been deleted since.
-    isRepeatable: ifMatch !== undefined && ifMatch !== '*',
+    idempotencyKey: checkIdempotencyKey(options.idempotencyKey),
   }
 }
 

@@ -23,7 +23,7 @@ const elsewhere = { deadline: 'timeoutMs', timeout: 'timeoutMs', ttl: 'ttlMs' }
 const call = { timeoutMs: true, signal: true } as const
 const write = { ...call, r: true, w: true, sloppy: true, durability: true } as const
 const value = { ttlMs: true, contentType: true } as const
-const preconditions = { context: true, ifMatch: true } as const
+const preconditions = { context: true, ifMatch: true, idempotencyKey: true } as const
 const remove = { ...write, ...preconditions } as const
 
 export const optionsOfGet = new OptionValidator<GetOptions>({ ...call, r: true }, elsewhere)

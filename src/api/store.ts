@@ -97,6 +97,11 @@ export type Preconditions = {
    * the call fails with PRECONDITION_FAILED.
    */
   readonly ifMatch?: string | readonly string[]
+  /**
+   * Writes to this key with the same text count once, for at least 10 minutes. It has 1 to 255
+   * visible ASCII characters. Use it if your own code repeats a write.
+   */
+  readonly idempotencyKey?: string
 }
 
 export type DeleteOptions = WriteOptions & Preconditions
@@ -187,7 +192,7 @@ export type BatchOperation =
   | { readonly op: 'get'; readonly key: Key }
   | ({ readonly op: 'put'; readonly key: Key; readonly value: Value } & Pick<
       PutOptions,
-      'context' | 'ifMatch' | 'ifNoneMatch' | 'ttlMs' | 'contentType'
+      'context' | 'ifMatch' | 'ifNoneMatch' | 'idempotencyKey' | 'ttlMs' | 'contentType'
     >)
   | ({ readonly op: 'delete'; readonly key: Key } & Preconditions)
 
@@ -231,11 +236,7 @@ export interface Bucket {
   /** Returns the entry of a key, or undefined if it has no value. */
   get(key: Key, options?: GetOptions): Promise<Entry | undefined>
 
-  /**
-   * Stores a value. With the client, its bytes must not change until the promise settles. The client
-   * retries a write with an etag in `ifMatch` even if it may have been applied. At worst it then
-   * fails with PRECONDITION_FAILED and outcome `unknown`.
-   */
+  /** Stores a value. With the client, its bytes must not change until the promise settles. */
   put(key: Key, value: Value, options?: PutOptions): Promise<Written>
 
   /** Deletes a key. Succeeds if it does not exist. */

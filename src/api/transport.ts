@@ -7,6 +7,7 @@
  * second promise.
  */
 import type { SunwiseError } from '../base/errors.ts'
+import type { WriteOperation } from '../replication/requests.ts'
 import type { Found, WriteResponse } from './results.ts'
 import type { BatchOptions, GetOptions, Key, ListOptions, PutOptions } from './store.ts'
 
@@ -18,6 +19,8 @@ type Checked<Options> = { readonly [Name in keyof Options]?: Options[Name] | und
   readonly session?: string | undefined
 }
 
+export type WriteKind = WriteOperation['op']
+
 export type ReadRequest = Checked<GetOptions>
 
 export type WriteRequest = Checked<
@@ -25,8 +28,6 @@ export type WriteRequest = Checked<
     readonly ifMatch: readonly string[] | '*'
     /** When the value expires, in milliseconds since 1970. An alternative to `ttlMs`. */
     readonly expiresAtMs: number
-    /** Whether the write may be sent again although it may have been applied. */
-    readonly isRepeatable: boolean
   }
 >
 
@@ -34,7 +35,7 @@ export type BatchRequest = Checked<BatchOptions>
 
 /** One operation of a batch. It is a class for the reason given in single-replica-write.ts. */
 export class Operation {
-  readonly op: 'get' | 'put' | 'delete'
+  readonly op: 'get' | WriteKind
   readonly key: string | Uint8Array
   /** Undefined unless the operation is a put. */
   readonly value: Uint8Array | undefined
@@ -50,7 +51,7 @@ export class Operation {
 
 export type OperationResult =
   | { readonly op: 'get'; readonly response: Found }
-  | { readonly op: 'put' | 'delete'; readonly response: WriteResponse }
+  | { readonly op: WriteKind; readonly response: WriteResponse }
   | { readonly error: SunwiseError }
 
 export type PageRequest = Checked<Omit<ListOptions, 'prefix'>> & {
@@ -73,13 +74,14 @@ export type Page = {
 /** The requests of one bucket. */
 export interface Transport {
   get<Result>(key: Key, request: ReadRequest, resultOf: (found: Found, key: Key) => Result): Promise<Result>
-  put<Result>(
+  /** Only a put has a `value`. */
+  write<Result>(
+    op: WriteKind,
     key: Key,
-    value: Uint8Array,
+    value: Uint8Array | undefined,
     request: WriteRequest,
     resultOf: (response: WriteResponse) => Result,
   ): Promise<Result>
-  delete<Result>(key: Key, request: WriteRequest, resultOf: (response: WriteResponse) => Result): Promise<Result>
   /** Returns one result per operation, in order. Rejects only if the whole batch failed. */
   batch(operations: readonly Operation[], request: BatchRequest): Promise<readonly OperationResult[]>
   list(request: PageRequest): Promise<Page>

@@ -1,5 +1,6 @@
 /** A request as callers describe it, and the parts of its text that depend on no server. */
 import { SunwiseError } from '../base/errors.ts'
+import type { HttpResponse } from './response-parser.ts'
 
 /** The limits of a request. */
 export type CallOptions = {
@@ -19,28 +20,44 @@ export type Call = {
   readonly body?: Uint8Array | undefined
   /** Reads can always be retried. */
   readonly isRead: boolean
-  /**
-   * Whether a write can be retried, because its precondition makes a second application fail. That
-   * failure then has an unknown outcome.
-   */
+  /** Whether a write may be sent again after an unknown outcome, as one with an id may. */
   readonly isRepeatable?: boolean | undefined
   /** Marks a get, put or delete of one key. Only these may share a connection with others. */
   readonly isPipelined?: boolean
-  /** Whether the route takes the parameter `timeout`. Each attempt then adds the time it has left. */
+  /**
+   * Whether the route takes the parameters `timeout` and, for writes, `repeat`. Each attempt then
+   * adds the time it has left, and whether an earlier attempt may have been applied.
+   */
   readonly sendsTimeout?: boolean
   /** The key of the request, used to find a server that holds it. */
   readonly key?: Uint8Array | undefined
   /**
    * Requests of one class take similar times. A read is hedged if it takes longer than most of its
-   * class.
+   * class. A request without a class never leaves a server for being slow.
    */
   readonly latencyClass?: LatencyClass
   /** Statuses that count as success. */
   readonly accepted: readonly number[]
   readonly options: CallOptions
+  /**
+   * Reads an accepted response, and returns what has to be sent again. `isUnsure` says that an
+   * earlier attempt may have been applied. @throws SunwiseError if the response is unreadable
+   */
+  readonly remainder?: (response: HttpResponse, isUnsure: boolean) => Remainder | undefined
 }
 
-export type LatencyClass = 'get' | 'batch'
+/** The part of a call that has failed, and the error that decides on its retry. */
+export type Remainder = { readonly call: Call; readonly error: SunwiseError }
+
+export type LatencyClass = 'get' | 'write' | 'batch' | 'list'
+
+/** Returns the error of an attempt that follows one which may have been applied. */
+export function unsure(error: SunwiseError): SunwiseError {
+  if (error.outcome !== 'none') return error
+  const { code, message, extra, cause } = error
+  const text = `${message} (an earlier attempt of this request may have been applied)`
+  return new SunwiseError(code, text, { outcome: 'unknown', cause, ...(extra === undefined ? {} : { extra }) })
+}
 
 /** Most time that the server's deadline leaves for its error to reach the client, in milliseconds. */
 const RESPONSE_MARGIN_MS = 250

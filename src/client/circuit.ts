@@ -41,7 +41,7 @@ export class Circuit {
     if (this.isOpen) this.#pause(nowMs)
   }
 
-  /** Call this when the endpoint announced that it is stopping. */
+  /** Call this when the endpoint announced that it is stopping, or has stalled. */
   leaves(nowMs: number): void {
     if (this.isOpen) return
     this.#failures = failuresMax

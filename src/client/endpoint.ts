@@ -6,6 +6,9 @@
  * other request has a connection to itself, and so has a large value. A connection whose oldest
  * request is late takes no new ones. Neither reads nor the other requests can take all connections.
  *
+ * Writes that cannot be repeated have their own connections, so that a connection of the others can
+ * be reset at any time without failing a call.
+ *
  * Proxies serve the requests of a connection one by one. So connections are shared only after the
  * server has said that it runs them concurrently, in headers that proxies remove.
  */
@@ -47,10 +50,13 @@ export class Endpoint {
   /** Scheme, host, port and the path prefix of a proxy. */
   readonly origin: string
   readonly circuit = new Circuit(Math.random)
-  readonly latency: Readonly<Record<LatencyClass, LatencyEstimate>> = {
+  /** Durations of the classes whose reads are hedged. */
+  readonly latency: Readonly<Partial<Record<LatencyClass, LatencyEstimate>>> = {
     get: new LatencyEstimate(),
     batch: new LatencyEstimate(),
   }
+  /** When a request of each class last succeeded here. */
+  readonly progressAtMs: Record<LatencyClass, number> = { get: 0, write: 0, batch: 0, list: 0 }
   /** Id of the node at this endpoint, once it is known. */
   nodeId: string | undefined = undefined
   /**
@@ -70,8 +76,9 @@ export class Endpoint {
   readonly #gets = new Lane(true, true)
   readonly #repeatedGets = new Lane(false, true)
   readonly #writes = new Lane(true, false)
+  readonly #conditionalWrites = new Lane(true, false)
   readonly #others = new Lane(false, false)
-  readonly #lanes = [this.#gets, this.#repeatedGets, this.#writes, this.#others]
+  readonly #lanes = [this.#gets, this.#repeatedGets, this.#writes, this.#conditionalWrites, this.#others]
   /** The lane that is served first. It rotates, so that no lane starves. */
   #firstLane = 0
   #isScheduled = false
@@ -117,8 +124,9 @@ export class Endpoint {
    * repeated get has a connection to itself, so that it cannot be blocked again.
    */
   send(attempt: Attempt, isRepeat: boolean): void {
-    const { isPipelined, isRead, body } = attempt.call
-    let lane = isRepeat ? this.#repeatedGets : isRead ? this.#gets : this.#writes
+    const { isPipelined, isRead, isRepeatable, body } = attempt.call
+    const writes = isRepeatable === true ? this.#writes : this.#conditionalWrites
+    let lane = isRepeat ? this.#repeatedGets : isRead ? this.#gets : writes
     if (isPipelined !== true || (body !== undefined && body.length > PIPELINED_BODY_BYTES_MAX)) lane = this.#others
     attempt.queue = lane.queue
     lane.queue.push(attempt)
@@ -138,11 +146,15 @@ export class Endpoint {
     this.#schedule()
   }
 
-  /** Reports the gets that wait behind late requests, and closes late connections without callers. */
+  /**
+   * Reports the gets that wait behind late requests. Closes late connections without callers, and
+   * those with an abandoned write, which the server must not start any more.
+   */
   checkConnections(nowMs: number): void {
     for (const connection of this.#connections) {
       if (!isLate(connection, nowMs)) continue
       if (!connection.isAwaited) connection.close()
+      else if (connection.lane === this.#writes && connection.hasAbandonedWrite) connection.reset()
       else if (connection.lane === this.#gets) {
         for (let attempt = connection.oldest?.next; attempt !== undefined; attempt = attempt.next) {
           if (!attempt.isCancelled) attempt.blocked(nowMs)

@@ -3,9 +3,7 @@
  * http-sender.ts). Requests about keys are in http-transport.ts. It has no dependencies.
  *
  * - Every promise settles by its deadline, which covers all attempts, or when its signal aborts.
- * - A request is retried only if it is a read or certainly changed nothing: there was no
- *   connection, or the server returned `outcome: none` and retryable. A write whose response was lost
- *   fails with outcome `unknown`, unless the caller says that its precondition makes it repeatable.
+ * - A request is retried if that is safe: see http-sender.ts.
  * - Failures are SunwiseErrors, with the code and outcome of the server's problem document if there
  *   is one.
  *

@@ -3,8 +3,9 @@
  * responses to them by their order.
  *
  * A request that was sent cannot be taken back. If its caller gives up, its response is skipped.
- * After an abandoned write the connection takes no new requests, and is reset as soon as no caller
- * waits on it. The reset discards unsent bytes, and a server that was paused drops the write.
+ * After an abandoned write the connection takes no new requests. It is reset as soon as no caller
+ * waits on it, or earlier by its endpoint. The reset discards unsent bytes, and a server that was
+ * paused drops the write.
  *
  * The socket does not keep the process alive. The sender's timer does, while calls are pending.
  */
@@ -62,8 +63,11 @@ export abstract class Attempt {
   readonly headerLines: string
   /** When the client stops waiting for the response. */
   readonly endsAtMs: number
+  /** Whether an earlier attempt may have been applied. */
+  readonly isRepeat: boolean
 
-  constructor(call: Call, headerLines: string, endsAtMs: number) {
+  constructor(call: Call, headerLines: string, endsAtMs: number, isRepeat: boolean) {
+    this.isRepeat = isRepeat
     this.call = call
     this.headerLines = headerLines
     this.endsAtMs = endsAtMs
@@ -71,8 +75,11 @@ export abstract class Attempt {
 
   abstract responded(response: HttpResponse, nowMs: number): void
   abstract failed(error: SunwiseError): void
-  /** The connection has closed, and the server certainly did not process the request. */
-  abstract unprocessed(): void
+  /**
+   * The connection has closed through no fault of this request, which may be sent again at once.
+   * `outcome` says whether the server may have processed it.
+   */
+  abstract displaced(outcome: Outcome): void
   /** This read waits behind a late request. Called repeatedly. */
   abstract blocked(nowMs: number): void
   /**
@@ -195,8 +202,7 @@ export class HttpConnection {
       attempt.sentAtMs = nowMs
       this.#sent.push(attempt)
       const { method, path, body, sendsTimeout } = attempt.call
-      const timeout = sendsTimeout ? timeoutParameter(path, attempt.endsAtMs - nowMs) : ''
-      text += `${method} ${pathPrefix}${path}${timeout}${commonLines}${attempt.headerLines}\r\n`
+      text += `${method} ${pathPrefix}${path}${sendsTimeout ? parametersOf(attempt, nowMs) : ''}${commonLines}${attempt.headerLines}\r\n`
       if (body === undefined || body.length === 0) continue
       if (body.length <= PIPELINED_BODY_BYTES_MAX) {
         text += Buffer.from(body.buffer, body.byteOffset, body.length).toString('latin1')
@@ -220,6 +226,11 @@ export class HttpConnection {
       this.bodyBytes -= attempt.call.body?.length ?? 0
     }
     if (!this.isAwaited && (this.hasAbandonedWrite || this.isConnecting || !attempt.call.isPipelined)) this.close()
+  }
+
+  /** Resets the connection, so that the server drops its requests. All of them must be repeatable. */
+  reset(): void {
+    for (const attempt of this.close()) if (!attempt.isCancelled) attempt.displaced(attempt.outcome)
   }
 
   /** Closes the connection. Returns the attempts that callers still wait for, oldest first. */
@@ -274,7 +285,7 @@ export class HttpConnection {
   }
 
   #closeUnprocessed(): void {
-    for (const attempt of this.close()) if (!attempt.isCancelled) attempt.unprocessed()
+    for (const attempt of this.close()) if (!attempt.isCancelled) attempt.displaced('none')
   }
 
   #onUnreadable(failure: ParseFailure): void {
@@ -326,6 +337,7 @@ function fail(attempt: Attempt, code: ErrorCode, message: string, cause?: Error)
   if (!attempt.isCancelled) attempt.failed(new SunwiseError(code, message, { outcome: attempt.outcome, cause }))
 }
 
-function timeoutParameter(path: string, leftMs: number): string {
-  return `${path.includes('?') ? '&' : '?'}timeout=${serverTimeoutMs(leftMs)}ms`
+function parametersOf({ call, endsAtMs, isRepeat }: Attempt, nowMs: number): string {
+  const timeout = `${call.path.includes('?') ? '&' : '?'}timeout=${serverTimeoutMs(endsAtMs - nowMs)}ms`
+  return isRepeat && call.isRepeatable === true && !call.isRead ? `${timeout}&repeat=1` : timeout
 }

@@ -3,14 +3,17 @@
  *
  * - Every promise settles by its deadline, which covers all attempts, or when its signal aborts.
  * - A request is retried only if it is a read, if it certainly changed nothing (there was no
- *   connection, or the server returned `outcome: none` and retryable), or if its precondition
- *   prevents a second application.
+ *   connection, or the server returned `outcome: none` and retryable), or if it is a write with an
+ *   id. After an unknown outcome such a write is marked as a repeat.
  * - The number of waiting requests and the size of their bodies are bounded. Beyond that, requests
  *   fail with `OVERLOADED` and outcome none.
  *
  * Servers that hold the key come first, if the ring is known, then the others in rotation. Servers
  * with an open circuit come last. If a server is not ready, the request goes to the next one at
  * once. After any other refusal, the retry waits for a random time.
+ *
+ * A request leaves a server that makes no progress (stall-limit.ts). The connection of a write is
+ * reset first, so that the server drops it.
  *
  * A read that takes longer than the server's 95th percentile for its kind of request is also sent
  * to a second server, and the first response wins (Dean and Barroso, "The tail at scale", 2013). At
@@ -22,12 +25,12 @@
  * A call costs one promise and no timer. One timer of the sender checks all calls in progress.
  */
 import { checkTimeout } from '../api/option-checks.ts'
-import { type ErrorCode, SunwiseError } from '../base/errors.ts'
+import { type ErrorCode, type Outcome, SunwiseError } from '../base/errors.ts'
 import { checkSignal } from '../base/option-validator.ts'
 import { plantedBug } from '../base/planted-bug.ts'
 import { roundMs } from '../base/round-ms.ts'
 import { Limits } from '../config.ts'
-import { type Call, type CallOptions, headerLinesOf } from './call.ts'
+import { type Call, type CallOptions, headerLinesOf, unsure } from './call.ts'
 import type { Credentials, Environment } from './credentials.ts'
 import { Endpoint, LATE_MS } from './endpoint.ts'
 import { Attempt, type HttpConnection, type Tunnel } from './http-connection.ts'
@@ -35,11 +38,14 @@ import { errorOfResponse, numberIn, parseJson } from './http-response.ts'
 import { LinkedList } from './linked-list.ts'
 import type { HttpResponse } from './response-parser.ts'
 import { identityIn, type Ring, replicasOf, ringIn } from './ring-routes.ts'
+import { StallLimit } from './stall-limit.ts'
 
 export type { Call, CallOptions }
 
 /** Bounds of the random pause before a retry. It doubles each time. */
 const RETRY_PAUSE_MS = { first: 50, max: 2_000 } as const
+/** Time that a retry at another server needs at most, in order to be worth starting. */
+const RETRY_MS_MAX = 500
 /** Longest wait for a connection if another server can be tried. */
 const CONNECT_MS_MAX = 1_000
 /** Budget for hedged reads: the share of reads, and how many can be saved up. */
@@ -79,14 +85,17 @@ const isAway = (error: SunwiseError): boolean =>
   error.code === 'NOT_READY' ||
   error.code === 'SHARD_UNAVAILABLE' ||
   error.code === 'SESSION_NOT_MET' ||
+  error.code === 'QUORUM_NOT_MET' ||
   error.code === 'TIMEOUT'
 
 /** A call in progress. Without an attempt, it waits for a retry or for an earlier write. */
 class Request {
   previous: Request | undefined = undefined
   next: Request | undefined = undefined
-  readonly call: Call
-  readonly headerLines: string
+  /** What is left to send. */
+  call: Call
+  headerLines: string
+  readonly bytes: number
   readonly startedAtMs: number
   readonly deadlineMs: number
   readonly resolve: (response: HttpResponse) => void
@@ -95,6 +104,8 @@ class Request {
   asideAt: Endpoint | undefined = undefined
   isSettled = false
   attempts = 0
+  /** How many servers it has left because they made no progress. */
+  moves = 0
   attempt: RequestAttempt | undefined = undefined
   /** A second attempt of a slow read, while the first one is still in progress. */
   hedge: RequestAttempt | undefined = undefined
@@ -109,6 +120,8 @@ class Request {
   refusal: SunwiseError | undefined = undefined
   /** The write of the same key that must be applied first. */
   earlier: Request | undefined = undefined
+  /** The next write of the same key. */
+  later: Request | undefined = undefined
   /** The write that waits for the result of this one. */
   waiting: Request | undefined = undefined
   onAbort: (() => void) | undefined = undefined
@@ -122,6 +135,7 @@ class Request {
   ) {
     this.call = call
     this.headerLines = headerLinesOf(call)
+    this.bytes = call.body?.length ?? 0
     this.startedAtMs = nowMs
     this.deadlineMs = nowMs + timeoutMs
     this.resolve = resolve
@@ -133,12 +147,19 @@ class Request {
     while (this.earlier?.isSettled) this.earlier = this.earlier.earlier
     return this.earlier
   }
+
+  /** Returns the connection on which later writes of the key have been sent. */
+  connectionOfLater(): HttpConnection | undefined {
+    let { later } = this
+    while (later?.isSettled) later = later.later
+    return later?.attempt?.isSent ? later.attempt.connection : undefined
+  }
 }
 
 /** How attempts report to their sender. */
 type AttemptEvents = {
   ended(attempt: RequestAttempt, result: HttpResponse | SunwiseError, nowMs: number): void
-  unprocessed(attempt: RequestAttempt): void
+  displaced(attempt: RequestAttempt, outcome: Outcome): void
   blocked(attempt: RequestAttempt, nowMs: number): void
 }
 
@@ -149,7 +170,7 @@ class RequestAttempt extends Attempt {
   readonly #events: AttemptEvents
 
   constructor(request: Request, endpoint: Endpoint, nowMs: number, endsAtMs: number, events: AttemptEvents) {
-    super(request.call, request.headerLines, endsAtMs)
+    super(request.call, request.headerLines, endsAtMs, request.isUnsure)
     this.request = request
     this.endpoint = endpoint
     this.startedAtMs = nowMs
@@ -164,8 +185,8 @@ class RequestAttempt extends Attempt {
     this.#events.ended(this, error, performance.now())
   }
 
-  unprocessed(): void {
-    this.#events.unprocessed(this)
+  displaced(outcome: Outcome): void {
+    this.#events.displaced(this, outcome)
   }
 
   blocked(nowMs: number): void {
@@ -193,6 +214,7 @@ export class HttpSender {
   readonly #requests = new LinkedList<Request>()
   /** The latest write of each key in this event loop iteration, by the hash of the key. */
   readonly #latestWrites = new Map<number, Request>()
+  readonly #stallLimit = new StallLimit()
   #pending = 0
   #pendingBytes = 0
   /** Keeps the process alive while calls are pending. */
@@ -267,7 +289,7 @@ export class HttpSender {
     if (this.#pending++ === 0) this.#timer?.ref()
     this.#pendingBytes += bytes
     if (signal !== undefined) {
-      request.onAbort = () => this.#interrupt(request, 'ABORTED', abortMessage, signal.reason)
+      request.onAbort = () => this.#abort(request, signal.reason)
       signal.addEventListener('abort', request.onAbort)
     }
     if (call.isRead) this.#hedgesLeft = Math.min(HEDGES.max, this.#hedgesLeft + HEDGES.perRead)
@@ -281,6 +303,7 @@ export class HttpSender {
     for (let index = 0; index < key.length; index++) hash = Math.imul(hash ^ key[index]!, 0x01000193)
     if (this.#latestWrites.size === 0) setImmediate(this.#forgetWrites)
     request.earlier = this.#latestWrites.get(hash)
+    if (request.earlier !== undefined) request.earlier.later = request
     this.#latestWrites.set(hash, request)
   }
 
@@ -303,7 +326,7 @@ export class HttpSender {
     // A silent server must leave enough time to try another one.
     const endsAtMs = hasOthers && call.isRead ? (nowMs + deadlineMs) / 2 : deadlineMs
     const mayHedge = hasOthers && call.isRead && this.#options.hedges && call.latencyClass !== undefined
-    request.actsAtMs = mayHedge ? nowMs + endpoint.latency[call.latencyClass].hedgeMs : NEVER
+    request.actsAtMs = mayHedge ? nowMs + (endpoint.latency[call.latencyClass]?.hedgeMs ?? NEVER) : NEVER
     request.isHedged = false
     request.attempts++
     request.attempt = new RequestAttempt(request, endpoint, nowMs, endsAtMs, this.#events)
@@ -349,10 +372,11 @@ export class HttpSender {
 
   readonly #events: AttemptEvents = {
     ended: (attempt, result, nowMs) => this.#onEnded(attempt, result, nowMs),
-    unprocessed: (attempt) => {
+    displaced: (attempt, outcome) => {
       const { request } = attempt
       if (detach(attempt) !== undefined) return
       request.attempts--
+      request.isUnsure ||= outcome !== 'none'
       this.#start(request, performance.now())
     },
     blocked: ({ request, endpoint, call }, nowMs) => {
@@ -369,7 +393,9 @@ export class HttpSender {
     const response = result instanceof SunwiseError ? undefined : result
     if (request.asideAt !== undefined) return this.#settle(request, result)
     const isAccepted = response !== undefined && call.accepted.includes(response.status)
-    const error = isAccepted ? undefined : response ? errorOfResponse(response, call.isRead) : (result as SunwiseError)
+    let error: SunwiseError | undefined
+    if (isAccepted) error = call.remainder && keepRemainder(request, response)
+    else error = response ? errorOfResponse(response, call.isRead) : (result as SunwiseError)
     this.#learn(attempt, response, error, nowMs)
     const isGood = response !== undefined && response.status < 500
     if (isGood && wasHedge && other!.endpoint !== endpoint) noteOvertaken(other!, nowMs)
@@ -386,7 +412,8 @@ export class HttpSender {
   }
 
   #retryOrFail(attempt: RequestAttempt, error: SunwiseError, response: HttpResponse | undefined, nowMs: number): void {
-    const { request, call } = attempt
+    const { request } = attempt
+    const { call } = request
     if (error.code === 'WRONG_EPOCH') this.#refreshRingSoon()
     const isElsewhere = this.#healthyOther(undefined, request.tried!) !== undefined
     // A certificate that is refused concerns only one server.
@@ -402,13 +429,17 @@ export class HttpSender {
     }
     // An attempt that cannot finish in time would only replace a known failure with a timeout of
     // unknown outcome.
-    const leastMs = isElsewhere && call.isRead ? 0 : 2 * (nowMs - attempt.startedAtMs)
+    const leastMs = Math.min(2 * (nowMs - attempt.startedAtMs), isElsewhere ? (call.isRead ? 0 : RETRY_MS_MAX) : NEVER)
     if (isOver || request.attempts >= this.#options.attemptsMax || nowMs + pauseMs + leastMs >= request.deadlineMs) {
       // The reason that a server gave says more than the silence of a last, short attempt.
       const isSilence = error.code === 'TIMEOUT' && error.outcome === 'none'
       return this.#fail(request, isSilence ? (request.refusal ?? error) : error)
     }
-    request.isUnsure ||= error.outcome !== 'none' && !call.isRead
+    if (error.outcome !== 'none' && !call.isRead) {
+      request.isUnsure = true
+      // The repeat would replace the later writes of its key, unless they are repeated after it.
+      request.connectionOfLater()?.reset()
+    }
     if (pauseMs === 0) return this.#start(request, nowMs)
     request.actsAtMs = nowMs + pauseMs
     this.#checkBy(request.actsAtMs, nowMs)
@@ -426,12 +457,23 @@ export class HttpSender {
       if (!response.isLast) endpoint.keepsConnections = true
       if (response.isLast && endpoint.keepsConnections) circuit.leaves(nowMs)
       else if (!isUnwell) circuit.succeeded()
-      if (response.status < 500 && call.latencyClass !== undefined && this.#endpoints.length > 1)
-        endpoint.latency[call.latencyClass].record(nowMs - startedAtMs)
+      const kind = call.latencyClass
+      if (kind !== undefined && this.#endpoints.length > 1 && (error?.status ?? 0) < 500) {
+        endpoint.latency[kind]?.record(nowMs - startedAtMs)
+        endpoint.progressAtMs[kind] = nowMs
+        this.#stallLimit.record(kind, nowMs - startedAtMs)
+      }
     }
     if (!isUnwell || error?.code === 'RESPONSE_LIMIT') return
     circuit.failed(nowMs)
     if (circuit.isOpen) this.#refreshRingSoon()
+  }
+
+  #abort(request: Request, reason: unknown): void {
+    const written = request.attempt?.outcome === 'unknown' ? request.attempt.endpoint : undefined
+    this.#interrupt(request, 'ABORTED', abortMessage, reason)
+    // The connection must be reset before the caller writes the key again.
+    written?.checkConnections(performance.now())
   }
 
   /** Ends a request that no server has ended. */
@@ -441,7 +483,7 @@ export class HttpSender {
 
   #fail(request: Request, error: SunwiseError): void {
     BUG: if (plantedBug === 'reports a failed retry as not applied') return this.#settle(request, error)
-    this.#settle(request, request.isUnsure && error.outcome === 'none' ? unsure(error) : error)
+    this.#settle(request, request.isUnsure ? unsure(error) : error)
   }
 
   #settle(request: Request, result: HttpResponse | SunwiseError): void {
@@ -452,7 +494,7 @@ export class HttpSender {
     this.#requests.remove(request)
     if (request.onAbort !== undefined) call.options.signal!.removeEventListener('abort', request.onAbort)
     if (request.asideAt === undefined) {
-      this.#pendingBytes -= call.body?.length ?? 0
+      this.#pendingBytes -= request.bytes
       if (--this.#pending === 0) this.#timer?.unref()
     }
     if (result instanceof SunwiseError) request.reject(result)
@@ -527,7 +569,8 @@ export class HttpSender {
     if (nowMs >= endsAtMs) {
       const message = `No response from ${endpoint.origin} within ${Math.round(endsAtMs - startedAtMs)} ms`
       error = new SunwiseError('TIMEOUT', message, { outcome })
-    } else {
+    } else if (this.#hasStalled(attempt, nowMs)) return this.#move(attempt, nowMs)
+    else {
       if (connection?.isConnecting !== true || this.#endpoints.length === 1) return
       const connectMs = Math.min(CONNECT_MS_MAX, (attempt.request.deadlineMs - startedAtMs) / 2)
       if (nowMs - connection.openedAtMs < connectMs) return
@@ -535,6 +578,38 @@ export class HttpSender {
     }
     attempt.cancel()
     this.#onEnded(attempt, error, nowMs)
+  }
+
+  /** Whether an attempt has waited too long without progress, and another server can take it. */
+  #hasStalled(attempt: RequestAttempt, nowMs: number): boolean {
+    const { request, call, endpoint, connection, startedAtMs } = attempt
+    const kind = call.latencyClass
+    if (kind === undefined || request.hedge !== undefined || this.#endpoints.length === 1) return false
+    if (attempt.outcome !== 'none' && call.isRepeatable !== true) return false
+    // A large response makes progress while its bytes arrive.
+    const sinceMs = Math.max(startedAtMs, attempt.sentAtMs, connection?.usedAtMs ?? 0, endpoint.progressAtMs[kind])
+    if (nowMs - sinceMs < this.#stallLimit.limitMs(kind, request.bytes, request.moves)) return false
+    // A late move would leave too little time for a request that is slow everywhere.
+    if (nowMs > (request.startedAtMs + request.deadlineMs) / 2) return false
+    const hasAttempts = request.attempts < this.#options.attemptsMax
+    return hasAttempts && this.#healthyOther(call.key, [endpoint, ...(request.tried ?? [])]) !== undefined
+  }
+
+  /** Gives up an attempt at a server that has stalled, and starts the next one elsewhere. */
+  #move(attempt: RequestAttempt, nowMs: number): void {
+    const { request, call, endpoint, connection, outcome } = attempt
+    // A batch or a list may be slow because of its size.
+    if (call.isPipelined) endpoint.circuit.leaves(nowMs)
+    else endpoint.circuit.failed(nowMs)
+    request.moves++
+    request.tried ??= []
+    if (!request.tried.includes(endpoint)) request.tried.push(endpoint)
+    request.isUnsure ||= outcome !== 'none'
+    attempt.cancel()
+    detach(attempt)
+    this.#start(request, nowMs)
+    // New attempts are sent at the end of this iteration, and so after the reset.
+    if (outcome !== 'none') connection!.reset()
   }
 
   #refreshRingSoon(): void {
@@ -606,6 +681,20 @@ export class HttpSender {
 
 const abortMessage = 'The caller aborted the request'
 
+/** Reduces a request to the part that its response has failed. Returns the error of that part. */
+function keepRemainder(request: Request, response: HttpResponse): SunwiseError | undefined {
+  try {
+    const remainder = request.call.remainder!(response, request.isUnsure)
+    if (remainder === undefined) return undefined
+    request.call = remainder.call
+    request.headerLines = headerLinesOf(remainder.call)
+    return remainder.error
+  } catch (thrown) {
+    if (thrown instanceof SunwiseError) return thrown
+    throw thrown
+  }
+}
+
 /** Removes an attempt that has ended from its request. Returns the attempt that is still running. */
 function detach(attempt: RequestAttempt): RequestAttempt | undefined {
   const { request } = attempt
@@ -631,13 +720,4 @@ function jsonOf(response: HttpResponse): unknown {
   } catch {
     return undefined
   }
-}
-
-/**
- * Changes the outcome of a failure to unknown. The failed attempt changed nothing, but an earlier
- * one may have.
- */
-function unsure({ code, message, extra, cause }: SunwiseError): SunwiseError {
-  const text = `${message} (an earlier attempt of this request may have been applied)`
-  return new SunwiseError(code, text, { outcome: 'unknown', cause, ...(extra === undefined ? {} : { extra }) })
 }

@@ -9,20 +9,26 @@ import {
   type PageRequest,
   type ReadRequest,
   type Transport,
+  type WriteKind,
   type WriteRequest,
 } from '../api/transport.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { plainETag } from '../base/etag.ts'
-import { roundMs } from '../base/round-ms.ts'
-import { bytesOfKey as bytesOfAnyKey } from '../base/to-bytes.ts'
+import { BatchRun } from './batch-run.ts'
 import type { CallHeaders } from './call.ts'
-import { bytesIn, entryIn, errorOfProblem, errorOfStatus, isObject, parseJson, stringIn } from './http-response.ts'
+import { bytesIn, entryIn, isObject, parseJson, stringIn } from './http-response.ts'
 import type { HttpSender } from './http-sender.ts'
-import { bucketSegment, bytesOfKey, keyMember, keyTarget, valueMember } from './key-bytes.ts'
+import { bucketSegment, bytesOfKey, keyTarget } from './key-bytes.ts'
 import { epochOf, foundIn, KeyResponse } from './key-response.ts'
 import type { HttpResponse } from './response-parser.ts'
+import { ttlOf, writeIdOf } from './write-fields.ts'
 
-const accepted = { get: [200, 300, 404], put: [200, 201, 204], delete: [200, 204], json: [200] } as const
+const accepted = { get: [200, 300, 404], json: [200] } as const
+/** `siblings` is the number of values after the write, unless the response names one. */
+const writeRoutes = {
+  put: { method: 'PUT', statuses: [200, 201, 204], siblings: 1 },
+  delete: { method: 'DELETE', statuses: [200, 204], siblings: 0 },
+} as const
 const noHeaders: CallHeaders = Object.freeze({})
 const bytesHeaders: CallHeaders = Object.freeze({ 'content-type': 'application/octet-stream' })
 const jsonHeaders: CallHeaders = Object.freeze({
@@ -64,96 +70,42 @@ export class HttpTransport implements Transport {
     return response.then((response) => resultOf(foundIn(this.#noted(response)), key))
   }
 
-  put<Result>(
+  write<Result>(
+    op: WriteKind,
     key: Key,
-    value: Uint8Array,
+    value: Uint8Array | undefined,
     request: WriteRequest,
     resultOf: (response: KeyResponse) => Result,
   ): Promise<Result> {
     const bytes = bytesOfKey(key)
     const { contentType } = request
+    const { method, statuses, siblings } = writeRoutes[op]
+    const bodyHeaders = contentType === undefined ? bytesHeaders : { 'content-type': contentType }
+    const writeId = writeIdOf(request)
     const response = this.#sender.call({
-      method: 'PUT',
-      path: this.#pathOf(key, queryOf(request)),
-      headers: headersOf(request, contentType === undefined ? bytesHeaders : { 'content-type': contentType }),
+      method,
+      path: this.#pathOf(key, writeId === undefined ? queryOf(request) : `${queryOf(request)}&writeId=${writeId}`),
+      headers: headersOf(request, value === undefined ? noHeaders : bodyHeaders),
       body: value,
       isRead: false,
-      isRepeatable: request.isRepeatable,
+      isRepeatable: writeId !== undefined,
       isPipelined: true,
       key: bytes,
-      accepted: accepted.put,
+      latencyClass: 'write',
+      accepted: statuses,
       sendsTimeout: true,
       options: request,
     })
-    return response.then((response) => resultOf(new KeyResponse(this.#noted(response), 1)))
+    return response.then((response) => resultOf(new KeyResponse(this.#noted(response), siblings)))
   }
 
-  delete<Result>(key: Key, request: WriteRequest, resultOf: (response: KeyResponse) => Result): Promise<Result> {
-    const bytes = bytesOfKey(key)
-    const response = this.#sender.call({
-      method: 'DELETE',
-      path: this.#pathOf(key, queryOf(request)),
-      headers: headersOf(request, noHeaders),
-      isRead: false,
-      isRepeatable: request.isRepeatable,
-      isPipelined: true,
-      key: bytes,
-      accepted: accepted.delete,
-      sendsTimeout: true,
-      options: request,
-    })
-    return response.then((response) => resultOf(new KeyResponse(this.#noted(response), 0)))
-  }
-
-  /** A batch of reads is retried like a read. It goes to a server that holds the first key. */
   async batch(operations: readonly Operation[], request: BatchRequest): Promise<readonly OperationResult[]> {
-    const isRead = operations.every(({ op }) => op === 'get')
-    const rows = operations.map(({ op, key, value, write }) => ({
-      op,
-      ...keyMember(typeof key === 'string' && key.isWellFormed() ? key : bytesOfAnyKey(key)),
-      ...(value === undefined ? {} : valueMember(value)),
-      ttl: ttlOf(write.ttlMs),
-      expiresAtMs: write.expiresAtMs,
-      contentType: write.contentType,
-      context: write.context,
-      ifMatch: write.ifMatch,
-      ifNoneMatch: write.ifNoneMatch,
-    }))
-    const [first] = operations
-    const response = await this.#sender.call({
-      method: 'POST',
-      path: `/v1/batch/${bucketSegment(this.#name)}?${queryOf(request)}`,
-      headers: headersOf(request, jsonHeaders),
-      body: Buffer.from(JSON.stringify(rows)),
-      isRead,
-      ...(first === undefined ? {} : { key: bytesOfAnyKey(first.key) }),
-      latencyClass: 'batch',
-      accepted: accepted.json,
-      sendsTimeout: true,
-      options: request,
-    })
-    const content = parseJson(response.body)
-    const results = isObject(content) ? content['results'] : content
-    if (!Array.isArray(results) || results.length !== operations.length) {
-      throw new SunwiseError('INTERNAL', 'The server returned an unreadable batch', {
-        outcome: isRead ? 'none' : 'unknown',
-      })
-    }
-    const session = response.header('sunwise-session')
-    return results.map((row: unknown, index): OperationResult => {
-      const { op } = operations[index]!
-      const result = isObject(row) ? row : {}
-      const status = typeof result['status'] === 'number' ? result['status'] : 500
-      const problem = result['problem']
-      if (isObject(problem) && problem['code'] !== 'NOT_FOUND') {
-        return { error: errorOfProblem(problem, status, op === 'get') }
-      }
-      if (status >= 400 && status !== 404)
-        return { error: errorOfStatus(status, `HTTP status ${status}`, op === 'get') }
-      const entry = entryIn(result, op === 'put' ? 1 : undefined, session)
-      this.#noteEpoch(entry.receipt.epoch)
-      return { op, response: entry }
-    })
+    const path = `/v1/batch/${bucketSegment(this.#name)}?${queryOf(request)}`
+    const run = new BatchRun(operations, { path, headers: headersOf(request, jsonHeaders), options: request })
+    await this.#sender.call(run.call()).catch((error: SunwiseError) => run.fail(error))
+    const { results } = run
+    for (const result of results) if ('response' in result) this.#noteEpoch(result.response.receipt.epoch)
+    return results
   }
 
   async list(request: PageRequest): Promise<Page> {
@@ -171,6 +123,7 @@ export class HttpTransport implements Transport {
       path: `/v1/kv/${bucketSegment(this.#name)}?${query.join('').slice(1)}`,
       headers: { accept: 'application/json' },
       isRead: true,
+      latencyClass: 'list',
       accepted: accepted.json,
       sendsTimeout: true,
       options: request,
@@ -224,24 +177,14 @@ function parameter(name: string, value: string | number | undefined): string {
   return value === undefined ? '' : `&${name}=${encodeURIComponent(value)}`
 }
 
-/** Formats a duration. Passes on anything that is not a number, for the server to refuse. */
-const durationOf = (durationMs: number): string =>
-  typeof durationMs === 'number' ? `${roundMs(durationMs)}ms` : durationMs
-
-/** Formats a time to live. Infinity is `none`. */
-function ttlOf(ttlMs: number | undefined): string | undefined {
-  if (ttlMs === undefined) return undefined
-  return ttlMs === Number.POSITIVE_INFINITY ? 'none' : durationOf(ttlMs)
-}
-
 /** Returns `others` with the headers for the session and the preconditions of a request. */
 function headersOf(request: WriteRequest, others: CallHeaders): CallHeaders {
-  const { session, context, ifMatch, ifNoneMatch } = request
-  if (session === undefined && context === undefined && ifMatch === undefined && ifNoneMatch === undefined)
-    return others
+  const { session, context, ifMatch, ifNoneMatch, idempotencyKey } = request
+  if ((session ?? context ?? ifMatch ?? ifNoneMatch ?? idempotencyKey) === undefined) return others
   const headers = { ...others }
   if (session !== undefined) headers['sunwise-session'] = session
   if (context !== undefined) headers['sunwise-context'] = context
+  if (idempotencyKey !== undefined) headers['idempotency-key'] = idempotencyKey
   if (ifNoneMatch !== undefined) headers['if-none-match'] = '*'
   if (ifMatch !== undefined) {
     headers['if-match'] = ifMatch === '*' ? '*' : ifMatch.map((etag) => `"${plainETag(String(etag))}"`).join(', ')

@@ -17,6 +17,7 @@ import {
   type ReadRequest,
   type Transport,
   unchanged,
+  type WriteKind,
   type WriteRequest,
 } from '../api/transport.ts'
 import type { SunwiseError } from '../base/errors.ts'
@@ -55,19 +56,15 @@ export class ProxyBatcher implements Transport {
     return this.#add('get', key, undefined, request).then((found) => resultOf(found as Found, key))
   }
 
-  put<Result>(
+  write<Result>(
+    op: WriteKind,
     key: Key,
-    value: Uint8Array,
+    value: Uint8Array | undefined,
     request: WriteRequest,
     resultOf: (response: WriteResponse) => Result,
   ): Promise<Result> {
-    if (!this.#gathers(request)) return this.#transport.put(key, value, request, resultOf)
-    return this.#add('put', key, value, request).then((response) => resultOf(response as WriteResponse))
-  }
-
-  delete<Result>(key: Key, request: WriteRequest, resultOf: (response: WriteResponse) => Result): Promise<Result> {
-    if (!this.#gathers(request)) return this.#transport.delete(key, request, resultOf)
-    return this.#add('delete', key, undefined, request).then((response) => resultOf(response as WriteResponse))
+    if (!this.#gathers(request)) return this.#transport.write(op, key, value, request, resultOf)
+    return this.#add(op, key, value, request).then((response) => resultOf(response as WriteResponse))
   }
 
   batch(operations: readonly Operation[], request: BatchRequest): Promise<readonly OperationResult[]> {
@@ -82,7 +79,7 @@ export class ProxyBatcher implements Transport {
     if (!this.#sender.isBehindProxy) return false
     for (const name in request) {
       const value = request[name as keyof WriteRequest]
-      if (value !== undefined && !batchedOptions.has(name) && (name !== 'isRepeatable' || value)) return false
+      if (value !== undefined && !batchedOptions.has(name)) return false
     }
     return true
   }
@@ -99,7 +96,7 @@ export class ProxyBatcher implements Transport {
     })
   }
 
-  /** Sends reads and writes apart, so that reads can be retried and never wait for writes. */
+  /** Sends reads and writes apart, so that reads never wait for writes. */
   #flush(): void {
     const reads = this.#gathered.filter(({ operation }) => operation.op === 'get')
     const writes = this.#gathered.filter(({ operation }) => operation.op !== 'get')
@@ -142,8 +139,7 @@ export class ProxyBatcher implements Transport {
     const { op, key, value, write } = gathered.operation
     const request = { ...write, timeoutMs: leftMs(gathered) }
     if (op === 'get') return await this.#transport.get(key, request, unchanged)
-    if (op === 'put') return await this.#transport.put(key, value!, request, unchanged)
-    return await this.#transport.delete(key, request, unchanged)
+    return await this.#transport.write(op, key, value, request, unchanged)
   }
 }
 

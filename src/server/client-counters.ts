@@ -116,7 +116,7 @@ export class ClientCounters {
   /** Counts the operations within a batch. */
   batch(outcomes: readonly BatchResult[]): void {
     for (const outcome of outcomes) {
-      const operation = outcome.op === 'get' ? Operation.get : outcome.op === 'put' ? Operation.put : Operation.delete
+      const operation = Operation[outcome.op]
       this.add(inBatchesAt + operation * resultCount + ('error' in outcome ? resultOf(outcome.error.status) : 0))
     }
   }

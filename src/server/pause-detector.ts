@@ -10,10 +10,10 @@
  * two iterations in a row without a new connection.
  */
 
-/** The shortest stall that counts, in milliseconds. */
-export const pauseMsMin = 1000
+/** The shortest stall that counts. The client library leaves a stalled node soon after. */
+export const pauseMsMin = 200
 /** Interval at which an idle thread updates the detector, in milliseconds. */
-const pollIntervalMs = 200
+const pollIntervalMs = 100
 const quietIterations = 2
 /**
  * New connections could keep the detector waiting forever. At most this many can have queued up during

@@ -123,6 +123,7 @@ export const FrameKind = {
   dropHint: 9,
   request: 10,
   drop: 11,
+  cancel: 30,
   writeResponse: 129,
   recordsResponse: 130,
   setResponse: 131,

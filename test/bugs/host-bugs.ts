@@ -81,9 +81,9 @@ export const bugs: readonly Bug[] = [
     },
   },
   {
-    name: 'repeats a write whose outcome is unknown',
+    name: 'repeats a conditional write whose outcome is unknown',
     plant: () => wrap(HttpSender, 'call', (original, call) => original({ ...call, isRepeatable: true })),
-    test: clientTest('Client never repeats a write whose outcome is unknown'),
+    test: clientTest('Client never repeats a conditional write whose outcome is unknown'),
   },
   {
     name: 'reports a write on a broken connection as not applied',
@@ -96,7 +96,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'reports a failed retry as not applied',
     hasSwitch: true,
-    test: clientTest('Client retries a write with an etag precondition, and reports a failed retry as unknown'),
+    test: clientTest('Client reports a write as unknown if its repeat fails'),
   },
   {
     name: 'updates a key without a precondition',

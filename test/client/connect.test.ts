@@ -182,57 +182,36 @@ test('Client retries a request that surely had no effect on another server', asy
   assert.equal(fixture.requests, 1, 'a permanent failure is not retried')
 })
 
-test('Client never repeats a write whose outcome is unknown', async () => {
-  // The hedge of a slow read would consume the failure that is meant for the write.
-  await using fixture = await Fixture.start(3, { hedges: false })
+test('Client never repeats a conditional write whose outcome is unknown', async () => {
+  await using fixture = await Fixture.start(3)
   const { client } = fixture
-  await client.get('k')
-  for (const code of ['QUORUM_NOT_MET', 'TIMEOUT', 'INTERNAL'] as const) {
-    fixture.failNext(1, code)
-    await rejectsWith(client.put('k', 'v'), code, 'unknown')
-    assert.equal(fixture.requests, 1, code)
+  for (const condition of [{ ifMatch: 'etag' }, { ifMatch: '*' }, { ifNoneMatch: '*' }] as const) {
+    for (const code of ['QUORUM_NOT_MET', 'TIMEOUT', 'INTERNAL'] as const) {
+      fixture.failNext(1, code)
+      await rejectsWith(client.put('k', 'v', condition), code, 'unknown')
+      assert.equal(fixture.requests, 1, code)
+    }
   }
   fixture.intercept((_, response) => {
     response.socket!.destroy()
     return true
   })
-  await rejectsWith(client.delete('k'), 'NOT_READY', 'unknown')
+  await rejectsWith(client.delete('k', { ifMatch: 'etag' }), 'NOT_READY', 'unknown')
   assert.equal(fixture.requests, 1)
-  fixture.intercept((_, response) => {
-    response.socket!.destroy()
-    return true
-  })
-  const writes = ['x', 'y'].map((key) => ({ op: 'put', key, value: 'v' }) as const)
-  await rejectsWith(client.batch(writes), 'NOT_READY', 'unknown')
-  assert.equal(fixture.requests, 1, 'a batch with such writes is not retried')
+  const write = { op: 'put', key: 'k', value: 'v' } as const
+  await rejectsWith(client.batch([write, { ...write, ifNoneMatch: '*' }]), 'NOT_READY', 'unknown')
+  assert.equal(fixture.requests, 2, 'a batch with such a write is not retried')
 })
 
-test('Client retries a write with an etag precondition, and reports a failed retry as unknown', async () => {
+test('Client reports a write as unknown if its repeat fails', async () => {
   await using fixture = await Fixture.start(2)
-  const { client } = fixture
-  const { etag: first } = await client.put('k', 'u')
-  fixture.failNext(1, 'QUORUM_NOT_MET')
-  const { etag } = await client.put('k', 'v', { ifMatch: first! })
+  fixture.intercept((_, response) => {
+    if (fixture.requests === 1) response.socket!.destroy()
+    else FakeServer.problem(response, 'STORE_FULL')
+    return true
+  })
+  await rejectsWith(fixture.client.put('k', 'v'), 'STORE_FULL', 'unknown')
   assert.equal(fixture.requests, 2)
-  /** Applies the next request, but drops its response. */
-  const loseNext = (): void => {
-    let left = 1
-    fixture.intercept((request, response) => {
-      if (left-- <= 0) return false
-      fixture.set('k', request.body.toString())
-      response.socket!.destroy()
-      return true
-    })
-  }
-  loseNext()
-  await rejectsWith(client.put('k', 'w', { ifMatch: etag! }), 'PRECONDITION_FAILED', 'unknown')
-  assert.equal(fixture.requests, 2)
-  loseNext()
-  await rejectsWith(client.put('k', 'w', { ifMatch: '*' }), 'NOT_READY', 'unknown')
-  assert.equal(fixture.requests, 1, 'a write with "If-Match: *" is not retried')
-  loseNext()
-  await rejectsWith(client.put('k', 'w', { ifNoneMatch: '*' }), 'NOT_READY', 'unknown')
-  assert.equal(fixture.requests, 1, 'a create is not retried: another client may have deleted its first attempt')
 })
 
 test('Client avoids a server that is not ready, and returns to it later', async () => {

@@ -64,7 +64,8 @@ test('HttpClient sends context, preconditions, TTL and deadline in the documente
     .put('a/b', bytesOf('1'), { context: 'c1', ttlMs: 1500, w: 'all', timeoutMs: 9000 })
   const sent = server.requests.at(-1)!
   assert.equal(sent.path, '/v1/kv/default/YS9i')
-  const { timeout, ...others } = Object.fromEntries(sent.query)
+  const { timeout, writeId, ...others } = Object.fromEntries(sent.query)
+  assert.match(writeId!, /^[1-9]\d*$/)
   const endsBeforeClient = (text: unknown): void => {
     const timeoutMs = Number(/^(\d+)ms$/.exec(String(text))![1])
     assert.ok(timeoutMs > 6000 && timeoutMs <= 8750, `${text}`)
@@ -118,7 +119,7 @@ test('HttpClient.batch() returns one result per operation, in order', async () =
     return true
   }
   const failures = await client.bucket().batch([
-    { op: 'put', key: 'a', value: raw },
+    { op: 'put', key: 'a', value: raw, ifMatch: '*' },
     { op: 'get', key: 'b' },
   ])
   assert.equal(failures[0]!.error?.code, 'QUORUM_NOT_MET')
@@ -170,7 +171,7 @@ test('HttpClient.list() requests smaller pages when a response was too large', a
   assert.equal(count, 20)
 })
 
-test('HttpClient retries only requests that surely had no effect', async () => {
+test('HttpClient retries only requests that are safe to repeat', async () => {
   await using server = await FakeServer.start()
   await using client = new HttpClient({ endpoint: server.origin, timeoutMs: 10_000 })
   const failFirst = (times: number, code: ErrorCode, extra: Record<string, unknown> = {}): void => {
@@ -186,8 +187,8 @@ test('HttpClient retries only requests that surely had no effect', async () => {
   await client.bucket().put('k', bytesOf('v'))
   assert.equal(server.requests.length, 3)
   failFirst(1, 'QUORUM_NOT_MET')
-  await rejectsWith(client.bucket().put('k', bytesOf('w')), 'QUORUM_NOT_MET', 'unknown')
-  assert.equal(server.requests.length, 1, 'a write with an unknown outcome is not repeated')
+  await rejectsWith(client.bucket().put('k', bytesOf('w'), { ifMatch: '*' }), 'QUORUM_NOT_MET', 'unknown')
+  assert.equal(server.requests.length, 1, 'a conditional write with an unknown outcome is not repeated')
   failFirst(1, 'QUORUM_NOT_MET', { outcome: 'none' })
   await client.bucket().put('k', bytesOf('x'))
   assert.equal(server.requests.length, 2)
@@ -269,7 +270,7 @@ test('HttpClient reports that nothing was written when no server listens', async
   await rejectsWith(client.bucket().put('k', bytesOf('v')), 'NOT_READY', 'none')
 })
 
-test('HttpClient reports a write as unknown after a lost connection, and retries a read', async () => {
+test('HttpClient reports a write as unknown if each attempt loses its connection, and retries a read', async () => {
   await using server = await FakeServer.start()
   await using client = new HttpClient({ endpoint: server.origin })
   server.intercept = (_, response) => {
@@ -277,7 +278,7 @@ test('HttpClient reports a write as unknown after a lost connection, and retries
     return true
   }
   await rejectsWith(client.bucket().put('k', bytesOf('v')), 'NOT_READY', 'unknown')
-  assert.equal(server.requests.length, 1)
+  assert.equal(server.requests.length, 5)
   let left = 2
   server.intercept = (_, response) => {
     if (left-- <= 0) return false
@@ -342,7 +343,11 @@ test('HttpClient rejects once and leaves no timer when Node refuses the request'
   await using server = await FakeServer.start()
   await using client = new HttpClient({ endpoint: server.origin })
   const bodyOfWrongType = new Float32Array([0.25]) as never
-  await rejectsWith(client.transport().put('k', bodyOfWrongType, { timeoutMs: 50 }, unchanged), 'BAD_REQUEST', 'none')
+  await rejectsWith(
+    client.transport().write('put', 'k', bodyOfWrongType, { timeoutMs: 50 }, unchanged),
+    'BAD_REQUEST',
+    'none',
+  )
   const signalOfWrongType = {} as never
   await rejectsWith(client.bucket().get('k', { timeoutMs: 50, signal: signalOfWrongType }), 'BAD_REQUEST', 'none')
   await sleep(100)

@@ -112,11 +112,11 @@ test('Waiting writes never hold all connections, and those that were not sent ha
   }
 })
 
-test('After a lost connection, reads are repeated, sent writes are unknown, and the others are sent', async () => {
+test('After a lost connection, reads are repeated, sent conditional writes are unknown, and the others are sent', async () => {
   await using server = await ScriptedServer.start()
   await using client = await clientOf(server, { connectionsMax: 2 })
   server.onRequest = () => {}
-  const writes = Promise.allSettled(keysOf(300, 'w').map((key) => client.put(key, 'v')))
+  const writes = Promise.allSettled(keysOf(300, 'w').map((key) => client.put(key, 'v', { ifMatch: '*' })))
   const reads = readAll(client, keysOf(10))
   await arrival(server, 266)
   server.onRequest = (request) => request.respond()
@@ -179,16 +179,17 @@ const certificateFor = (address: string) =>
 
 for (const isSecure of [false, true]) {
   const over = isSecure ? 'TLS' : 'TCP'
-  test(`An abandoned write fails no other call, and its ${over} connection is reset after the last one`, async () => {
+  test(`An abandoned conditional write fails no other call, and its ${over} connection is reset last`, async () => {
     await using server = await ScriptedServer.start(isSecure ? await certificateFor('127.0.0.1') : undefined)
     await using client = await clientOf(server, isSecure ? { ca: authority.certificate } : {})
     server.onRequest = holding('held')
     const controller = new AbortController()
     const { signal } = controller
-    const kept = client.put('held0', 'v')
+    const ifMatch = '*'
+    const kept = client.put('held0', 'v', { ifMatch })
     const abandoned = [
-      rejectsWith(client.put('held1', 'v', { signal }), 'ABORTED', 'unknown'),
-      rejectsWith(client.put('held2', 'v', { timeoutMs: 1000 }), 'TIMEOUT', 'unknown'),
+      rejectsWith(client.put('held1', 'v', { signal, ifMatch }), 'ABORTED', 'unknown'),
+      rejectsWith(client.put('held2', 'v', { timeoutMs: 1000, ifMatch }), 'TIMEOUT', 'unknown'),
       rejectsWith(client.get('held3', { signal }), 'ABORTED', 'none'),
     ]
     const read = client.get('k')
@@ -197,7 +198,7 @@ for (const isSecure of [false, true]) {
     controller.abort()
     server.requests.find(({ key }) => key === 'held3')!.respond()
     assert.equal((await read)?.text(), 'k')
-    await client.put('later', 'v')
+    await client.put('later', 'v', { ifMatch })
     await Promise.all(abandoned)
     const first = server.requests.find(({ key }) => key === 'held0')!
     const errors: unknown[] = []

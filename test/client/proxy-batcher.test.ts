@@ -56,23 +56,24 @@ test('Behind a proxy, calls that succeed alone succeed together', async () => {
   for (const entry of await Promise.all(keysOf(5).map((key) => client.get(key)))) assert.equal(entry?.text(), 'new')
 })
 
-test('Behind a proxy, no write of a batch is repeated if it may have been applied', async () => {
+test('Behind a proxy, a write of a batch that may have been applied is repeated only with its id', async () => {
   await using server = await FakeServer.start()
   await using client = await clientOf(server)
-  const outcomes = async (): Promise<unknown[]> => {
-    const results = await Promise.allSettled(keysOf(3).map((key) => client.put(key, 'v')))
-    return results.map((result) => (result.status === 'rejected' ? result.reason.outcome : 'done'))
-  }
-  server.intercept = (request, response) => {
+  server.intercept = (_, response) => {
     const rows = (['OVERLOADED', 'QUORUM_NOT_MET'] as const).map((code) => ({ problem: FakeServer.problemOf(code) }))
-    if (isBatch(request)) response.end(JSON.stringify([...rows, { status: 204 }]))
-    return isBatch(request)
+    if (server.requests.length === 1) response.end(JSON.stringify([...rows, { status: 204 }]))
+    if (server.requests.length === 2) response.socket!.destroy()
+    return server.requests.length <= 2
   }
-  assert.deepEqual(await outcomes(), ['done', 'unknown', 'done'])
-  assert.deepEqual([...server.values.keys()], ['k0'])
-  server.intercept = (request, response) => isBatch(request) && response.socket!.destroy() !== undefined
-  assert.deepEqual(await outcomes(), ['unknown', 'unknown', 'unknown'])
-  assert.deepEqual([...server.values.keys()], ['k0'])
+  await Promise.all(keysOf(3).map((key) => client.put(key, 'v')))
+  const [first, ...repeats] = server.requests.filter(isBatch)
+  const failed = JSON.parse(first!.body.toString())[1]
+  assert.ok(failed.writeId > 0)
+  assert.deepEqual(
+    repeats.map(({ body, query }) => [JSON.parse(body.toString()), query.get('repeat')]),
+    Array(2).fill([[failed], '1']),
+  )
+  assert.deepEqual([...server.values.keys()], ['k1', 'k0'])
 })
 
 test('Behind a proxy, writes of one key keep their order although they need several requests', async () => {

@@ -9,6 +9,7 @@ import type { PlainValue, WriteResponse } from '../../api/results.ts'
 import type { ListedEntry, ListedKey } from '../../api/store.ts'
 import { unchanged, type WriteRequest } from '../../api/transport.ts'
 import { SunwiseError } from '../../base/errors.ts'
+import { checkIdempotencyKey } from '../../base/idempotency-key.ts'
 import { keyMember, textOfBytes, valueMember } from '../../client/key-bytes.ts'
 import { Limits } from '../../config.ts'
 import {
@@ -130,6 +131,7 @@ function writeRequestOf(context: CommandContext): WriteRequest {
     context: textOption(context, 'context'),
     ifMatch: ifMatch === undefined || ifMatch === '*' ? ifMatch : [ifMatch],
     ifNoneMatch: ifNoneMatch === true ? '*' : undefined,
+    idempotencyKey: checkIdempotencyKey(textOption(context, 'idempotencyKey')),
     w: levelOption(context, 'w', '--w'),
     durability: durabilityOption(context),
     sloppy: typeof sloppy === 'boolean' ? sloppy : undefined,
@@ -144,14 +146,14 @@ export async function putCommand(context: CommandContext, argument: string, valu
   const bytes = await valueArgument(context, value)
   await using client = clientOf(context)
   const request = { ...writeRequestOf(context), ttlMs, contentType }
-  await printReceipt(context, key, await client.transport().put(key, bytes, request, unchanged))
+  await printReceipt(context, key, await client.transport().write('put', key, bytes, request, unchanged))
 }
 
 /** Deletes a key. Succeeds if it does not exist. */
 export async function deleteCommand(context: CommandContext, argument: string): Promise<void> {
   const key = keyOf(context, argument)
   await using client = clientOf(context)
-  await printReceipt(context, key, await client.transport().delete(key, writeRequestOf(context), unchanged))
+  await printReceipt(context, key, await client.transport().write('delete', key, undefined, writeRequestOf(context), unchanged))
 }
 
 /**

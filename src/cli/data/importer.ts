@@ -3,8 +3,8 @@
  *
  * - Records with the same key are written in the order of the file. The server applies a batch in
  *   order, and a batch waits for earlier ones that share a key with it.
- * - A record is retried only if the server said that it was not written and can be retried.
- *   In a restore, it is also retried if its outcome is unknown.
+ * - When the client has given up a record, it is retried only if it was not written and can be
+ *   retried. In a restore, it is also retried if its outcome is unknown.
  * - If the server fails as a whole, no more records are sent. `resumeAfter` is the number of
  *   leading records that need not be sent again.
  * - Memory is bounded: at most `concurrency` batches plus the one being filled, each of at most
@@ -238,7 +238,7 @@ export class Importer {
    */
   async #putAlone(record: ImportRecord): Promise<SunwiseError | undefined> {
     const put = (value: ImportValue, context?: string) =>
-      this.#transport.put(record.key, value.value, { ...this.#shared, ...this.#writeOf(value), context }, writtenOf)
+      this.#transport.write('put', record.key, value.value, { ...this.#shared, ...this.#writeOf(value), context }, writtenOf)
     const { context } = await put(record)
     if (record.siblings === undefined) return undefined
     for (const sibling of record.siblings.toReversed()) await put(sibling, context)

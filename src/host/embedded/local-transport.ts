@@ -11,6 +11,7 @@ import {
   type ReadRequest,
   type Transport,
   unchanged,
+  type WriteKind,
   type WriteRequest,
 } from '../../api/transport.ts'
 import { type Outcome, SunwiseError } from '../../base/errors.ts'
@@ -60,40 +61,28 @@ export class LocalTransport implements Transport {
     })
   }
 
-  put<Result>(
+  write<Result>(
+    op: WriteKind,
     key: Key,
-    value: Uint8Array,
+    value: Uint8Array | undefined,
     request: WriteRequest,
     resultOf: (response: WriteResponse) => Result,
   ): Promise<Result> {
     return new Promise((resolve, reject) => {
       const options = writeOptionsOf(request, typeof key === 'string')
-      const { coordinator } = this.embedded
-      coordinator.mutate(
+      this.embedded.coordinator.mutate(
         this.bucket(),
-        { op: 'put', key: bytesOfKey(key), value, options },
-        this.#settling(Counted.put, request, resultOf, resolve, reject),
-      )
-    })
-  }
-
-  delete<Result>(key: Key, request: WriteRequest, resultOf: (response: WriteResponse) => Result): Promise<Result> {
-    return new Promise((resolve, reject) => {
-      const options = writeOptionsOf(request, typeof key === 'string')
-      const { coordinator } = this.embedded
-      coordinator.mutate(
-        this.bucket(),
-        { op: 'delete', key: bytesOfKey(key), value: undefined, options },
-        this.#settling(Counted.delete, request, resultOf, resolve, reject),
+        { op, key: bytesOfKey(key), value, options },
+        this.#settling(Counted[op], request, resultOf, resolve, reject),
       )
     })
   }
 
   batch(operations: readonly Operation[], request: BatchRequest): Promise<readonly OperationResult[]> {
     return new Promise((resolve, reject) => {
-      const { r, w, sloppy, durability, timeoutMs, session } = request
+      const { r, w, sloppy, durability, timeoutMs, session, signal } = request
       const converted = operations.map((operation) => new CoordinatorOperation(operation) as BatchOperation)
-      const options = { r, w, sloppy, durability, timeoutMs, session: tokensOf(session) }
+      const options = { r, w, sloppy, durability, timeoutMs, session: tokensOf(session), signal }
       const bucket = this.bucket()
       checkQuorum('r', r, bucket)
       checkQuorum('w', w, bucket)
@@ -169,6 +158,8 @@ function writeOptionsOf(request: WriteRequest, ownsKey: boolean): WriteOptions {
     contentType: request.contentType,
     durability: request.durability,
     session: tokensOf(request.session),
+    idempotencyKey: request.idempotencyKey,
+    signal: request.signal,
   }
 }
 

@@ -13,6 +13,7 @@ import { tooLate } from '../../replication/quorum.ts'
 import { Channel, framed } from '../../replication/replica/peer-network.ts'
 import type { Callback, DataRequest } from '../../replication/requests.ts'
 import { decodeMessage, encodeMessage } from '../threads/request-codec.ts'
+import { signalOf } from '../threads/request-link.ts'
 
 export type EpochGateOptions = {
   readonly nodeId: string
@@ -99,6 +100,7 @@ export class EpochGate {
     this.#heldBytes += bytes.length
     // The caller may reuse the memory of the request.
     const copy = decodeMessage(bytes, 0, bytes.length) as DataRequest
+    Object.assign(copy.options, { signal: signalOf(request) })
     const { timeoutMs = Limits.timeoutMsDefault } = copy.options
     const beganMs = clock.monotonicMs()
     // Leave half of the time for the request itself.

@@ -39,8 +39,11 @@ const Name = { end: 0, spelled: 1, first: 2 } as const
 /** Frequent property names. Others work too, but take longer. */
 const names =
   `op bucketId key value options r w timeoutMs context ttlMs contentType session ownsKey response values etag
-  expiresAtMs siblings receipt acks replicas sloppy durable epoch repaired nodes node isFallback isDurable`.split(/\s+/)
+  expiresAtMs siblings receipt acks replicas sloppy durable epoch repaired nodes node isFallback isDurable
+  id signal`.split(/\s+/)
 const codeOfName = new Map(names.map((name, index) => [name, Name.first + index]))
+/** A signal is not plain data. Only its presence is encoded (request-link.ts). */
+const signalCode = codeOfName.get('signal')
 
 const asciiCharactersMax = 128
 const writerBytesKept = 64 * 1024
@@ -110,7 +113,7 @@ function writeObject(object: Record<string, unknown>): void {
     const code = codeOfName.get(name)
     writer.u8(code ?? Name.spelled)
     if (code === undefined) writeText(name)
-    write(value)
+    write(code === signalCode ? true : value)
   }
   writer.u8(Name.end)
 }

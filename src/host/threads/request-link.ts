@@ -1,12 +1,15 @@
 /**
  * Carries requests from other threads to the node thread of a cluster member, and responses back:
  *
- *    0 u8 kind (request, response)   4 u32 requestId   8 u32 messageBytes
+ *    0 u8 kind (request, response, cancel)   4 u32 requestId   8 u32 messageBytes
  *   12 i32 low bits of the monotonic send time in ms, which all threads of a process share
  *   16 the request, its response or its error (request-codec.ts)
  *
  * The node thread responds to every request by its deadline. If the ring buffer has no space for a
  * response, the request times out at its sender a little later.
+ *
+ * The sender polls the signals of its requests at each tick, and sends a cancel frame for each that
+ * has aborted. The node thread gives the coordinator a signal that reflects these frames.
  */
 import { pad4 } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
@@ -15,7 +18,8 @@ import { Limits } from '../../config.ts'
 import type { Clock, FrameTarget } from '../../env.ts'
 import { tooLate } from '../../replication/quorum.ts'
 import { PendingTable } from '../../replication/replica/pending.ts'
-import type { Callback, DataRequest } from '../../replication/requests.ts'
+import type { Callback, ClientSignal, DataRequest } from '../../replication/requests.ts'
+import { pauseMsMin } from '../../server/pause-detector.ts'
 import { FrameKind } from '../../shard/command.ts'
 import { decodeMessage, encodeMessage } from './request-codec.ts'
 import type { ThreadLinks } from './thread-links.ts'
@@ -30,8 +34,17 @@ const headBytes = 16
 const graceMs = 2000
 /** A change of the cluster takes several rounds between its voters. */
 const changeMs = 60_000
+/** After a pause, the time in which a sender notices that its clients have gone, and says so. */
+export const cancelWaitMs = 150
+const noMessage = new Uint8Array(0)
 
-type Pending = { readonly outcome: 'none' | 'unknown'; readonly done: Callback<unknown> }
+type Pending = {
+  readonly outcome: 'none' | 'unknown'
+  readonly done: Callback<unknown>
+  /** Undefined once the request was cancelled. */
+  signal: ClientSignal | undefined
+  id: number
+}
 
 /** The sending end. */
 export class RequestLink {
@@ -63,14 +76,9 @@ export class RequestLink {
       )
     }
     const nowMs = this.#clock.monotonicMs()
-    const pending: Pending = { outcome: isWrite(request) ? 'unknown' : 'none', done }
-    writeFrame(
-      target,
-      FrameKind.request,
-      this.#pending.add(pending, 0, nowMs + timeoutOf(request) + graceMs),
-      message,
-      nowMs,
-    )
+    const pending: Pending = { outcome: isWrite(request) ? 'unknown' : 'none', done, signal: signalOf(request), id: 0 }
+    pending.id = this.#pending.add(pending, 0, nowMs + timeoutOf(request) + graceMs)
+    writeFrame(target, FrameKind.request, pending.id, message, nowMs)
     this.#links.commitTo(nodeThread)
   }
 
@@ -83,8 +91,15 @@ export class RequestLink {
     else pending.done(undefined, response)
   }
 
-  /** Fails requests whose deadline has passed. */
+  /** Cancels requests whose client has gone, and fails those whose deadline has passed. */
   tick(): void {
+    for (const pending of this.#pending.requests()) {
+      const target = pending.signal?.aborted ? this.#links.beginTo(nodeThread, headBytes) : undefined
+      if (target === undefined) continue
+      pending.signal = undefined
+      writeFrame(target, FrameKind.cancel, pending.id, noMessage, 0)
+      this.#links.commitTo(nodeThread)
+    }
     this.#pending.sweep(this.#clock.monotonicMs(), ({ outcome, done }) =>
       done(new SunwiseError('TIMEOUT', 'The node did not respond before the deadline', { outcome }), undefined),
     )
@@ -104,8 +119,13 @@ export function requestServer(
   clock: Clock,
   run: NodeCall,
 ): (caller: number, u8: Uint8Array, i32: Int32Array, start: number) => void {
+  /** The slots of the senders' tables whose latest request was cancelled. */
+  const cancelled = new Set<number>()
   return (caller, u8, i32, start) => {
     const requestId = i32[(start >> 2) + 1]!
+    const slot = caller * Limits.pendingRequestsMax + (requestId & (Limits.pendingRequestsMax - 1))
+    if (u8[start] === FrameKind.cancel) return void cancelled.add(slot)
+    if (cancelled.size > 0) cancelled.delete(slot)
     const respond: Callback<unknown> = (error, response) => {
       const message = encodeMessage(error ?? response)
       const target = links.beginResponse(caller, pad4(headBytes + message.length))
@@ -114,15 +134,43 @@ export function requestServer(
       links.commitResponse(caller)
     }
     const request = messageAt(u8, i32, start) as NodeRequest
+    if (!('options' in request)) return run(request, respond)
+    const options: { timeoutMs?: number | undefined; signal?: ClientSignal | undefined } = request.options
+    const signal = options.signal && new LinkSignal(cancelled, slot)
+    if (signal !== undefined) options.signal = signal
     // The time in the ring buffer counts towards the deadline.
     const waitedMs = (Math.floor(clock.monotonicMs()) - i32[(start >> 2) + 3]!) | 0
-    if (waitedMs > 0 && 'options' in request) {
-      const timeoutMs = timeoutOf(request) - waitedMs
-      if (timeoutMs <= 0) return respond(tooLate(), undefined)
-      Object.assign(request.options, { timeoutMs })
+    // After a pause, the client may have repeated the write elsewhere, and made later ones.
+    const mayBeStale = waitedMs >= pauseMsMin && signal !== undefined && isWrite(request)
+    if (waitedMs > 0) {
+      options.timeoutMs = timeoutOf(request) - waitedMs - (mayBeStale ? cancelWaitMs : 0)
+      if (options.timeoutMs <= 0) return respond(tooLate(), undefined)
     }
-    run(request, respond)
+    if (!mayBeStale) return run(request, respond)
+    setTimeout(() => (signal.aborted ? respond(clientGone(), undefined) : run(request, respond)), cancelWaitMs)
   }
+}
+
+class LinkSignal implements ClientSignal {
+  readonly #cancelled: ReadonlySet<number>
+  readonly #slot: number
+
+  constructor(cancelled: ReadonlySet<number>, slot: number) {
+    this.#cancelled = cancelled
+    this.#slot = slot
+  }
+
+  get aborted(): boolean {
+    return this.#cancelled.has(this.#slot)
+  }
+}
+
+const clientGone = (): SunwiseError =>
+  new SunwiseError('ABORTED', 'The client closed its connection before the write started', { outcome: 'none' })
+
+/** Returns the signal of a request. An encoded copy of the request does not have it. */
+export function signalOf(request: NodeRequest): ClientSignal | undefined {
+  return 'options' in request ? (request.options as { readonly signal?: ClientSignal | undefined }).signal : undefined
 }
 
 /**

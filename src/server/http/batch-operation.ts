@@ -12,20 +12,25 @@
  */
 import { durationExpected, isExpiryMs } from '../../base/duration.ts'
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
+import { checkIdempotencyKey } from '../../base/idempotency-key.ts'
 import { quote, suggest } from '../../base/suggestion.ts'
 import type { BatchOperation, WriteOptions } from '../../replication/requests.ts'
 import { decodeBase64, decodeBase64Url } from './base64.ts'
-import { parseTtlMs } from './query.ts'
+import { isWriteId, parseTtlMs, writeIdRule } from './query.ts'
 import { checkContentType, parseContext } from './request-fields.ts'
 import { checkKeyBytes } from './target.ts'
 
 const fieldsOfKey = ['op', 'key', 'key64'] as const
-const fieldsOfWrite = [...fieldsOfKey, 'context', 'ifMatch', 'ifNoneMatch'] as const
+const fieldsOfWrite = [...fieldsOfKey, 'context', 'ifMatch', 'ifNoneMatch', 'idempotencyKey', 'writeId'] as const
 const fieldsOf: Readonly<Record<BatchOperation['op'], readonly string[]>> = {
   get: fieldsOfKey,
-  delete: fieldsOfWrite,
   put: [...fieldsOfWrite, 'value', 'value64', 'ttl', 'expiresAtMs', 'contentType'],
+  delete: fieldsOfWrite,
 }
+
+export const operationNames: readonly string[] = Object.keys(fieldsOf)
+
+const isOperationName = (op: unknown): op is BatchOperation['op'] => operationNames.includes(op as string)
 
 function refuse(detail: string, code: ErrorCode = 'UNPROCESSABLE'): never {
   throw new SunwiseError(code, detail)
@@ -79,10 +84,11 @@ function expiryOf(value: unknown): number {
   return refuse('The field expiresAtMs is not a number of milliseconds since 1970', 'BAD_TTL')
 }
 
-function writeOptionsOf(object: Readonly<Record<string, unknown>>): WriteOptions {
+function writeOptionsOf(object: Readonly<Record<string, unknown>>, isRepeat: boolean): WriteOptions {
   const context = textOf(object, 'context', 'BAD_CONTEXT')
   const contentType = textOf(object, 'contentType', 'BAD_REQUEST')
-  const { ifMatch, ifNoneMatch, ttl, expiresAtMs } = object
+  const { ifMatch, ifNoneMatch, ttl, expiresAtMs, idempotencyKey, writeId } = object
+  if (writeId !== undefined && !isWriteId(writeId)) refuse(`The field writeId is not ${writeIdRule}`)
   if (ifNoneMatch !== undefined && ifNoneMatch !== '*') refuse('The field ifNoneMatch is not "*"')
   let tags: readonly string[] | '*' | undefined
   if (ifMatch === '*') tags = '*'
@@ -96,21 +102,24 @@ function writeOptionsOf(object: Readonly<Record<string, unknown>>): WriteOptions
     ttlMs: ttl === undefined ? undefined : ttlMsOf(ttl),
     ...(expiresAtMs === undefined ? {} : { expiresAtMs: expiryOf(expiresAtMs) }),
     contentType: contentType === undefined ? undefined : checkContentType(contentType),
+    idempotencyKey: checkIdempotencyKey(idempotencyKey),
+    id: writeId,
+    isRepeat: (isRepeat && writeId !== undefined) || undefined,
   }
 }
 
 /**
- * Returns the operation described by a parsed JSON element.
+ * Returns the operation described by a parsed JSON element. `isRepeat` applies if it has an id.
  * @throws SunwiseError `UNPROCESSABLE`, or the code of a field (`BAD_KEY`, `BAD_CONTEXT`,
  * `BAD_TTL`, `VALUE_TOO_LARGE`)
  */
-export function batchOperationOf(element: unknown, valueBytesMax: number): BatchOperation {
+export function batchOperationOf(element: unknown, valueBytesMax: number, isRepeat = false): BatchOperation {
   if (typeof element !== 'object' || element === null || Array.isArray(element)) {
     refuse('The operation is not a JSON object')
   }
   const object = element as Readonly<Record<string, unknown>>
   const op = object['op']
-  if (op !== 'get' && op !== 'put' && op !== 'delete') refuse('The field op is not get, put or delete')
+  if (!isOperationName(op)) refuse(`The field op is not one of ${operationNames.join(', ')}`)
   for (const name in object) {
     if (!fieldsOf[op].includes(name)) {
       refuse(`The field ${quote(name)} is not valid in a ${op}${suggest(name, fieldsOf[op])}`)
@@ -118,6 +127,6 @@ export function batchOperationOf(element: unknown, valueBytesMax: number): Batch
   }
   const key = keyOf(object)
   if (op === 'get') return { op, key }
-  const options = writeOptionsOf(object)
+  const options = writeOptionsOf(object, isRepeat)
   return op === 'put' ? { op, key, value: putValueOf(object, valueBytesMax), options } : { op, key, options }
 }

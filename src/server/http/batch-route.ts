@@ -14,7 +14,7 @@ import type { BatchOperation, BatchResult } from '../../replication/requests.ts'
 import type { Caller } from '../auth/caller.ts'
 import { Operation } from '../client-counters.ts'
 import { authorize, forbidden, withCaller } from './access.ts'
-import { batchOperationOf } from './batch-operation.ts'
+import { batchOperationOf, operationNames } from './batch-operation.ts'
 import type { Front } from './front.ts'
 import { responseHeaders } from './header-names.ts'
 import { slowClientsDetail } from './http-request.ts'
@@ -26,7 +26,7 @@ import { checkBodyEncoding, readBody } from './request-body.ts'
 import { acceptsLines, mediaTypeOf, parseSession } from './request-fields.ts'
 import { ResponseStream } from './response-stream.ts'
 import { type Route, type RouteInput, writeErrors } from './route.ts'
-import { base64, base64url, integer, listOf, named, object, text, ttl, versionMembers } from './schemas.ts'
+import { base64, base64url, integer, listOf, named, object, text, ttl, versionMembers, writeId } from './schemas.ts'
 import { pushSession, readMembers, receiptMembers, valueBytesOf, writeMembers } from './stored-value.ts'
 
 /** Maximum number of members in one operation: a dozen fields and a list of etags. */
@@ -73,9 +73,11 @@ class BatchPlan {
   readonly #errors: (SunwiseError | undefined)[] = []
   readonly #valueBytesMax: number
   readonly #writeError: SunwiseError | undefined
+  readonly #isRepeat: boolean
 
   /** `writeError` refuses each put and delete. */
-  constructor(valueBytesMax: number, writeError: SunwiseError | undefined) {
+  constructor(valueBytesMax: number, writeError: SunwiseError | undefined, isRepeat: boolean) {
+    this.#isRepeat = isRepeat
     this.#writeError = writeError
     this.#valueBytesMax = valueBytesMax
   }
@@ -90,7 +92,7 @@ class BatchPlan {
       return new SunwiseError('REQUEST_TOO_LARGE', `A batch may have at most ${Limits.batchOperationsMax} operations`)
     }
     try {
-      const operation = batchOperationOf(element, this.#valueBytesMax)
+      const operation = batchOperationOf(element, this.#valueBytesMax, this.#isRepeat)
       if (operation.op !== 'get' && this.#writeError !== undefined) throw this.#writeError
       this.operations.push(operation)
       this.#errors.push(undefined)
@@ -130,7 +132,7 @@ const operationSchema = named(
   'BatchOperation',
   object(
     {
-      op: { enum: ['get', 'put', 'delete'] },
+      op: { enum: operationNames },
       key: text,
       key64: base64url,
       value: text,
@@ -141,6 +143,8 @@ const operationSchema = named(
       contentType: text,
       ifMatch: { oneOf: [text, { type: 'array', items: text }] },
       ifNoneMatch: { const: '*' },
+      idempotencyKey: text,
+      writeId,
     },
     ['op'],
   ),
@@ -167,7 +171,7 @@ export const batchRoute: Route = {
   // Each put and delete also needs `write`.
   access: 'read',
   summary: 'Runs up to 1,000 operations. Not atomic',
-  query: ['timeout', 'r', 'w', 'sloppy', 'durability', 'receipt'],
+  query: ['timeout', 'r', 'w', 'sloppy', 'durability', 'receipt', 'repeat'],
   headers: ['Content-Type', 'Accept', 'Sunwise-Session'],
   streamedBody: {
     'application/json': { ...listOf(operationSchema), maxItems: Limits.batchOperationsMax },
@@ -207,7 +211,7 @@ function handleBatch(request: NodeRequest, caller: Caller, { params, query }: Ro
   const session = request.fields.session === undefined ? undefined : parseSession(request.fields.session)
   const outLines = inLines || acceptsLines(request.fields.accept)
   const writeError = caller.may('write', bucket.name) ? undefined : forbidden(caller, 'write', bucket.name)
-  const plan = new BatchPlan(Math.min(front.limits.valueBytesMax, bucket.valueBytesMax), writeError)
+  const plan = new BatchPlan(Math.min(front.limits.valueBytesMax, bucket.valueBytesMax), writeError, query.isRepeat)
   const limits = { bytesMax: Limits.batchBytesMax, depthMax: Limits.jsonDepthMax, membersMax: operationMembersMax }
   const elements = new JsonElements(inLines ? 'lines' : 'array', limits, (element) => plan.add(element))
   /** Refuses the whole request and names the faulty operation. */
@@ -222,7 +226,7 @@ function handleBatch(request: NodeRequest, caller: Caller, { params, query }: Ro
       return
     }
     const { timeoutMs, r, w, sloppy, durability } = query
-    const options = { timeoutMs, r, w, sloppy, durability, session }
+    const options = { timeoutMs, r, w, sloppy, durability, session, signal: request.connection.signal }
     request.whenMemoryIsFree(bytesExpected(front, plan.operations), timeoutMs, (ended) =>
       front.coordinator.batch(bucket, plan.operations, options, (failure, results) => {
         try {

@@ -88,6 +88,7 @@ export class Connection implements ProtocolConnection, HandoverConnection {
   readonly socket: Socket
   readonly keepAliveEnd: string
   readonly remoteAddress: string | undefined
+  readonly signal = { aborted: false }
   hasEnded = false
   isScheduled = false
   isAdvancing = false
@@ -125,7 +126,12 @@ export class Connection implements ProtocolConnection, HandoverConnection {
     this.#trafficAtMs = front.clock.monotonicMs()
     socket.on('data', (chunk: Buffer) => this.#receive(chunk))
     socket.on('end', () => this.#onEnd())
+    // A reset is reported as an error one iteration before the socket closes.
+    socket.on('error', () => {
+      this.signal.aborted = true
+    })
     socket.on('close', () => {
+      this.signal.aborted = true
       this.dismiss()
       this.#pipeline.close()
       this.#handover?.destroy()
@@ -161,6 +167,7 @@ export class Connection implements ProtocolConnection, HandoverConnection {
     // Under TLS the end can come with the requests. They did not wait, so nobody gave them up.
     if (this.isScheduled) this.advance()
     this.hasEnded = true
+    this.signal.aborted = true
     this.advance()
     const { socket } = this
     if (!socket.writable) return

@@ -14,7 +14,9 @@ const parameterNames: readonly string[] = Object.values(keyParameters).flat()
 function adviceFor(name: string): string {
   const word = name.toLowerCase().replace(/^(x-)?sunwise./, '')
   if (word.startsWith('expir')) return "; use the query parameter 'ttl' or 'expiresAtMs'"
-  if (parameterNames.includes(word)) return `; use the query parameter '${word}'`
+  const parameter = parameterNames.find((each) => each.toLowerCase() === word.replaceAll('-', ''))
+  if (parameter !== undefined) return `; use the query parameter '${parameter}'`
+  if (word.startsWith('idempotency')) return "; use the header 'Idempotency-Key'"
   return suggest(name, ['Sunwise-Context', 'Sunwise-Session'])
 }
 
@@ -45,6 +47,7 @@ export function checkWriteFields(fields: RequestFields, route: Route): void {
     ['If-Match', fields.ifMatch, 'ifMatch'],
     ['If-None-Match', fields.ifNoneMatch, 'ifNoneMatch'],
     ['Sunwise-Context', fields.context, 'context'],
+    ['Idempotency-Key', fields.idempotencyKey, 'idempotencyKey'],
     ['Sunwise-Session', fields.session, undefined],
   ] as const) {
     if (value === undefined || route.headers?.includes(name)) continue

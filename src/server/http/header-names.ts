@@ -10,6 +10,8 @@ export const requestHeaders = {
   'If-Match': 'The request applies only if the key has one of these etags',
   'If-None-Match':
     'A read returns 304 if the key has one of these etags. A write supports only *, which requires that the key has no value',
+  'Idempotency-Key':
+    'Writes to one key with the same text count once, for at least 10 minutes. 1 to 255 visible ASCII characters',
   'Content-Type': 'Content type of the value; it is stored, and returned by reads',
   Prefer: 'return=representation makes a write return the value',
   Accept: 'application/x-ndjson returns one JSON object per line',
@@ -18,7 +20,7 @@ export type RequestHeaderName = keyof typeof requestHeaders
 
 export const responseHeaders = {
   ETag: 'Digest of the versions of the key. After a write that left siblings, it covers only the written version',
-  'Sunwise-Context': 'Causal context, opaque base64url; a deleted key has one, too',
+  'Sunwise-Context': 'Causal context, opaque base64url; an absent key has one, too',
   'Sunwise-Session': 'Token for the next request of the session, opaque base64url. Present if the request had a token',
   'Sunwise-Siblings': 'Number of values of the key, if there is more than one',
   'Sunwise-Expires': 'When the value expires, in milliseconds since 1970',

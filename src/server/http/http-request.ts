@@ -9,6 +9,7 @@ import { parseTimeoutMs } from '../../base/duration.ts'
 import { type ErrorCode, ErrorTable, type Outcome, type SunwiseError } from '../../base/errors.ts'
 import { stackOf } from '../../base/events.ts'
 import { Limits } from '../../config.ts'
+import type { ClientSignal } from '../../replication/requests.ts'
 import { Counter, Operation } from '../client-counters.ts'
 import type { Front } from './front.ts'
 import { errorOf, type ProblemFields, problemOf, problemType, retryAfterSeconds } from './problem.ts'
@@ -29,6 +30,8 @@ export type RequestConnection = {
   readonly remoteAddress: string | undefined
   /** Whether the client has closed its side. It may have given up its requests. */
   readonly hasEnded: boolean
+  /** Aborts when the client has closed its side, or the connection is lost. */
+  readonly signal: ClientSignal
   /** How long the input may have waited during a pause of this thread, or 0. */
   readonly pausedMs: number
   /** The Authorization field and the error of the latest token that was refused. */

@@ -6,6 +6,7 @@
  * replaces, and never makes it fail. `If-Match` and `If-None-Match` can.
  */
 import { SunwiseError } from '../../base/errors.ts'
+import { checkIdempotencyKey } from '../../base/idempotency-key.ts'
 import { checkQuorum } from '../../replication/quorum.ts'
 import type { Bucket, ReadOptions, ReadResponse, WriteOptions, WriteResponse } from '../../replication/requests.ts'
 import { Operation } from '../client-counters.ts'
@@ -71,6 +72,9 @@ function writeOptionsOf(
     }
     ifNoneMatch = '*'
   }
+  if (query.isRepeat && query.writeId === undefined) {
+    throw new SunwiseError('BAD_REQUEST', 'The parameter repeat needs the writeId of the first attempt')
+  }
   return {
     r: query.r,
     w: query.w,
@@ -85,6 +89,10 @@ function writeOptionsOf(
     durability: query.durability,
     ownsKey,
     session: fields.session === undefined ? undefined : parseSession(fields.session),
+    id: query.writeId,
+    isRepeat: query.isRepeat || undefined,
+    idempotencyKey: checkIdempotencyKey(fields.idempotencyKey),
+    signal: request.connection.signal,
   }
 }
 

@@ -13,7 +13,7 @@ import { quote, suggest } from '../../base/suggestion.ts'
 import { type Durability, Limits } from '../../config.ts'
 import type { QuorumLevel } from '../../replication/requests.ts'
 import { decodeBase64Url } from './base64.ts'
-import { base64url, duration, quorum, type Schema, ttl } from './schemas.ts'
+import { base64url, duration, quorum, type Schema, ttl, writeId } from './schemas.ts'
 import { decodePercent } from './target.ts'
 
 /** Every query parameter of the API. */
@@ -34,6 +34,8 @@ export type QueryName =
   | 'cursor'
   | 'values'
   | 'since'
+  | 'writeId'
+  | 'repeat'
 
 /** The parameters of one request. Missing ones are undefined, or false for flags. */
 export type Query = {
@@ -53,6 +55,8 @@ export type Query = {
   cursor: Uint8Array | undefined
   values: boolean
   sinceMs: number | undefined
+  writeId: number | undefined
+  isRepeat: boolean
 }
 
 function emptyQuery(): Query {
@@ -72,6 +76,8 @@ function emptyQuery(): Query {
     cursor: undefined,
     values: false,
     sinceMs: undefined,
+    writeId: undefined,
+    isRepeat: false,
   }
 }
 
@@ -128,6 +134,10 @@ export function parseTtlMs(text: string): number {
     ? Number.POSITIVE_INFINITY
     : durationMsOf('BAD_TTL', 'ttl', text, Limits.ttlMsMax, parseDurationMs(text))
 }
+
+export const writeIdRule = `an integer from 1 to ${Number.MAX_SAFE_INTEGER}`
+
+export const isWriteId = (id: unknown): id is number => Number.isSafeInteger(id) && (id as number) >= 1
 
 function flagOf(name: string, text: string): boolean {
   return text === '1' ? true : refuse('BAD_REQUEST', name, text, '1')
@@ -297,13 +307,27 @@ export const queryParameters: Readonly<Record<QueryName, Parameter>> = {
       query.sinceMs = Number(text)
     },
   },
+  // Not a header: the fast path parses the headers of a connection again only when they change.
+  writeId: {
+    schema: { ...writeId, description: 'A random id of this write, the same in all its attempts' },
+    assign(query, text, name) {
+      const id = /^[1-9]\d{0,15}$/.test(text) ? Number(text) : undefined
+      query.writeId = isWriteId(id) ? id : refuse('BAD_REQUEST', name, text, writeIdRule)
+    },
+  },
+  repeat: {
+    schema: { const: '1', description: 'An earlier attempt with the same writeId may have been applied' },
+    assign(query, text, name) {
+      query.isRepeat = flagOf(name, text)
+    },
+  },
 }
 
 /** The parameters of the requests for single keys. */
 export const keyParameters = {
   get: ['r', 'timeout', 'siblings', 'key64', 'receipt'],
-  put: ['w', 'r', 'sloppy', 'ttl', 'expiresAtMs', 'timeout', 'durability', 'key64', 'receipt'],
-  delete: ['w', 'r', 'sloppy', 'timeout', 'durability', 'key64', 'receipt'],
+  put: ['w', 'r', 'sloppy', 'ttl', 'expiresAtMs', 'timeout', 'durability', 'key64', 'receipt', 'writeId', 'repeat'],
+  delete: ['w', 'r', 'sloppy', 'timeout', 'durability', 'key64', 'receipt', 'writeId', 'repeat'],
 } as const satisfies Readonly<Record<string, readonly QueryName[]>>
 
 /**

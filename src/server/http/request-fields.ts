@@ -30,6 +30,7 @@ export class RequestFields {
   transferEncoding: string | undefined = undefined
   context: string | undefined = undefined
   session: string | undefined = undefined
+  idempotencyKey: string | undefined = undefined
   /** Name of a field that was repeated but must not be. */
   repeated: string | undefined = undefined
   /** Name of a field that is meant for Sunwise, but is not one of the above. */
@@ -111,6 +112,10 @@ export class RequestFields {
       case 'sunwise-context':
         if (this.context !== undefined) this.repeated = name
         this.context = value
+        break
+      case 'idempotency-key':
+        if (this.idempotencyKey !== undefined) this.repeated = name
+        this.idempotencyKey = value
         break
       case 'sunwise-session':
         this.session = this.session === undefined ? value : `${this.session}, ${value}`

@@ -102,6 +102,7 @@ export const writeErrors: readonly ErrorCode[] = [
   'BAD_SESSION',
   'PRECONDITION_FAILED',
   'TOO_MANY_SIBLINGS',
+  'TOO_MANY_IDEMPOTENCY_KEYS',
   'VERSION_SET_TOO_LARGE',
   'STORE_FULL',
   'DISK_FULL',

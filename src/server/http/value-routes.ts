@@ -20,7 +20,7 @@ const versionHeaders = [
   'Sunwise-Receipt',
 ] as const
 const valueHeaders = [...versionHeaders, 'Sunwise-Expires'] as const
-const writeHeaders = ['Sunwise-Context', 'Sunwise-Session', 'If-Match', 'If-None-Match'] as const
+const writeHeaders = ['Sunwise-Context', 'Sunwise-Session', 'If-Match', 'If-None-Match', 'Idempotency-Key'] as const
 
 const getKey: Route = {
   operationId: 'getKey',

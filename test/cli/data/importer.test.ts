@@ -75,7 +75,7 @@ test('Importer retries only records that were not written and are retryable', as
   await using client = new HttpClient({ endpoint: server.origin })
   const problems = new Map([
     ['k1', 'OVERLOADED'],
-    ['k2', 'QUORUM_NOT_MET'],
+    ['k2', 'DISK_FAILED'],
     ['k3', 'VALUE_TOO_LARGE'],
   ] as const)
   const sent: string[][] = []
@@ -103,7 +103,7 @@ test('Importer retries only records that were not written and are retryable', as
   assert.deepEqual(Object.fromEntries(results), {
     1: undefined,
     2: undefined,
-    3: 'QUORUM_NOT_MET',
+    3: 'DISK_FAILED',
     4: 'VALUE_TOO_LARGE',
     5: undefined,
   })
@@ -143,7 +143,7 @@ test('Importer stops at the first batch that its user may not write', async () =
   assert.equal(batches, 1)
 })
 
-test('Importer counts a batch without a response as unknown, and does not retry it', async () => {
+test('Importer counts a batch without a response as unknown when the client gives up', async () => {
   await using server = await FakeServer.start()
   await using client = new HttpClient({ endpoint: server.origin })
   server.intercept = (_, response) => {
@@ -153,13 +153,13 @@ test('Importer counts a batch without a response as unknown, and does not retry 
   const importer = new Importer(client, options)
   await assert.rejects(addAll(importer, numbered(3)), (error: SunwiseError) => error.outcome === 'unknown')
   assert.deepEqual(importer.counts, { stored: 0, failed: 0, unknown: 3, bytes: 0 })
-  assert.equal(server.requests.length, 1)
+  assert.equal(new Set(server.requests.map(({ body }) => String(body))).size, 1, 'Each attempt has the same ids')
   assert.equal(importer.resumeAfter, 0)
 })
 
 test('Importer repeats a batch without a response in a restore, and asks for a synced majority', async () => {
   await using server = await FakeServer.start()
-  await using client = new HttpClient({ endpoint: server.origin })
+  await using client = new HttpClient({ endpoint: server.origin, attemptsMax: 1 })
   server.intercept = (_, response) => {
     if (server.requests.length > 1) return false
     response.socket!.destroy()

@@ -9,11 +9,17 @@ import { created, idOf } from '../../cluster/topology/topology-fixture.ts'
 
 /** Holds back a read and a change at a member that has just started. Returns how they end. */
 async function outcomesOf(changesUsers: boolean): Promise<readonly unknown[]> {
+  const options = { timeoutMs: 5000, signal: { aborted: false } }
   const node = {
     topology: created(2),
     membership: { isAlive: () => true },
     bucket: () => ({}),
-    coordinator: { coordinate: (_bucket: unknown, _request: unknown, done: () => void) => done() },
+    coordinator: {
+      coordinate: (_bucket: unknown, request: { options: typeof options }, done: () => void) => {
+        assert.equal(request.options.signal, options.signal, 'The copy has the signal')
+        done()
+      },
+    },
     requestChange: (_apply: unknown, done: (outcome: object) => void) => done({ type: 'failed' }),
   }
   let usersVersion = 1
@@ -25,7 +31,7 @@ async function outcomesOf(changesUsers: boolean): Promise<readonly unknown[]> {
     usersVersion: () => usersVersion,
     send: () => {},
   })
-  const request = { op: 'get', bucketId: bucketIdOf(1), key: Uint8Array.of(1), options: {} } as const
+  const request = { op: 'get', bucketId: bucketIdOf(1), key: Uint8Array.of(1), options } as const
   const read = new Promise((resolve) => gate.run(request, (error) => resolve(error?.code ?? 'ran')))
   const change = gate
     .change((before) => before)

@@ -6,7 +6,13 @@ import { SunwiseError } from '../../../src/base/errors.ts'
 import type { EpochMs, MonotonicMs } from '../../../src/base/ids.ts'
 import { Limits } from '../../../src/config.ts'
 import type { FrameTarget } from '../../../src/env.ts'
-import { type NodeRequest, RequestLink, requestServer } from '../../../src/host/threads/request-link.ts'
+import {
+  cancelWaitMs,
+  type NodeRequest,
+  RequestLink,
+  requestServer,
+  signalOf,
+} from '../../../src/host/threads/request-link.ts'
 import type { Callback, WriteOptions } from '../../../src/replication/requests.ts'
 import { fc } from '../../support/property.ts'
 
@@ -140,6 +146,42 @@ test('RequestLink: the time that a request waited in its ring buffer counts towa
     [3000, 2000, 4000],
   )
   assert.deepEqual(fixture.takeErrors(), ['TIMEOUT none', 'TIMEOUT none'])
+})
+
+test('RequestLink: the node thread sees that the signal of a request has aborted, and of no other', () => {
+  const fixture = new Fixture()
+  const controller = new AbortController()
+  fixture.request(put({ signal: controller.signal }))
+  fixture.request({ op: 'batch', bucketId: 7, operations: [], options: { signal: controller.signal } })
+  fixture.request(put({ signal: { aborted: false } }))
+  fixture.request(put({}))
+  const seen = () => fixture.requested.map(({ request }) => signalOf(request)?.aborted)
+  fixture.link.tick()
+  assert.deepEqual(seen(), [false, false, false, undefined])
+  controller.abort()
+  fixture.link.tick()
+  assert.deepEqual(seen(), [true, true, false, undefined])
+  // The next request takes the slot of the first.
+  fixture.requested.shift()!.done(undefined, 'done')
+  fixture.request(put({ signal: { aborted: false } }))
+  assert.deepEqual(seen(), [true, false, undefined, false])
+})
+
+test('RequestLink: a write that waited out a pause starts only if its client is still there', (t) => {
+  t.mock.timers.enable({ apis: ['setTimeout'] })
+  const fixture = new Fixture()
+  const gone = { aborted: false }
+  fixture.waitMs = 300
+  fixture.request(put({ signal: gone, contentType: 'gone' }))
+  fixture.request(put({ signal: { aborted: false }, contentType: 'there' }))
+  gone.aborted = true
+  fixture.link.tick()
+  t.mock.timers.tick(cancelWaitMs)
+  assert.deepEqual(
+    fixture.requested.map(({ request }) => (request as { options: WriteOptions }).options.contentType),
+    ['there'],
+  )
+  assert.deepEqual(fixture.takeErrors(), ['ABORTED none'])
 })
 
 test('endingOnBugs: an error without a code ends the process after the caller has caught it', () => {

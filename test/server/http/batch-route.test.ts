@@ -249,7 +249,12 @@ test('A batch that fails as a whole returns a single problem document', async ()
   assert.equal(response['httpStatus'], 504)
   assert.equal(response['outcome'], 'partial')
   const levels = { r: 'one', w: 'all', sloppy: true, durability: 'os' }
-  assert.deepEqual(harness.coordinator.lastOptions, { timeoutMs: 2000, ...levels, session: undefined })
+  assert.deepEqual(harness.coordinator.lastOptions, {
+    timeoutMs: 2000,
+    ...levels,
+    session: undefined,
+    signal: { aborted: false },
+  })
   assert.equal((await harness.json('POST', `${path}?w=4`, { body, headers: json }))['code'], 'BAD_QUORUM')
 })
 

@@ -58,6 +58,7 @@ export class FakeCoordinator implements DataRequests {
   listReceipt: Receipt | undefined
   /** The options of the last call. */
   lastOptions: ReadOptions | WriteOptions | ListOptions | undefined
+  lastOperations: readonly BatchOperation[] = []
   /** Error of the next call. */
   nextError: SunwiseError | undefined
   /** While true, responses wait in `held`. */
@@ -146,6 +147,7 @@ export class FakeCoordinator implements DataRequests {
     done: Callback<readonly BatchResult[]>,
   ): void {
     this.lastOptions = options
+    this.lastOperations = operations
     this.#settle(done, () => operations.map((operation) => this.#apply(bucket, operation)))
   }
 

@@ -93,7 +93,10 @@ class Subject {
         const { op, key, value, options } = parameters[1] as WriteOperation
         const given =
           name === 'mutate' ? [op, key, ...(value ? [value] : []), options] : [name, ...parameters.slice(1, -1)]
-        this.operations.push(given.map(textOf))
+        // The signal changes later, when the connection closes.
+        const withoutSignal = (each: unknown) =>
+          Object.hasOwn(each as object, 'signal') ? { ...(each as object), signal: 0 } : each
+        this.operations.push(given.map(withoutSignal).map(textOf))
         apply(...parameters)
       }
     }

@@ -1,0 +1,136 @@
+/**
+ * The operations of one batch and their results, over all attempts. If a node responds but fails
+ * some operations for lack of replicas, only those are sent again.
+ */
+import type { Operation, OperationResult } from '../api/transport.ts'
+import { SunwiseError } from '../base/errors.ts'
+import { bytesOfKey } from '../base/to-bytes.ts'
+import { type Call, type Remainder, unsure } from './call.ts'
+import { entryIn, errorOfProblem, errorOfStatus, isObject, parseJson } from './http-response.ts'
+import { keyMember, valueMember } from './key-bytes.ts'
+import type { HttpResponse } from './response-parser.ts'
+import { ttlOf, writeIdOf } from './write-fields.ts'
+
+type Part = { readonly operation: Operation; readonly writeId: number | undefined; result: OperationResult | undefined }
+
+/** The parts of the call that do not depend on its operations. */
+type Common = Pick<Call, 'path' | 'headers' | 'options'>
+
+export class BatchRun {
+  readonly #common: Common
+  readonly #all: readonly Part[]
+  /** The operations of the latest call. */
+  #open: readonly Part[]
+
+  constructor(operations: readonly Operation[], common: Common) {
+    this.#common = common
+    this.#all = operations.map((operation) => {
+      const writeId = operation.op === 'get' ? undefined : writeIdOf(operation.write)
+      return { operation, writeId, result: undefined }
+    })
+    this.#open = this.#all
+  }
+
+  /** One result for each operation. Valid after the call has succeeded, or after `fail`. */
+  get results(): OperationResult[] {
+    return this.#all.map(({ result }) => result!)
+  }
+
+  /** Returns the call for the open operations. It goes to a server that holds the first key. */
+  call(): Call {
+    const open = this.#open
+    return {
+      ...this.#common,
+      method: 'POST',
+      body: Buffer.from(JSON.stringify(open.map(rowOf))),
+      isRead: !open.some(isWrite),
+      isRepeatable: open.every(isRepeatable),
+      key: open[0] && bytesOfKey(open[0].operation.key),
+      latencyClass: 'batch',
+      accepted: [200],
+      sendsTimeout: true,
+      remainder: (response, isUnsure) => this.#take(response, isUnsure),
+    }
+  }
+
+  /**
+   * Ends the batch after its call has failed. The open operations keep their latest errors.
+   * @throws `error` if they have none, or if the caller has ended the batch
+   */
+  fail(error: SunwiseError): void {
+    if (this.#open[0]?.result === undefined) throw error
+    if (error.code === 'ABORTED' || error.code === 'CLOSED') throw this.#all.some(isWrite) ? unsure(error) : error
+    if (error.outcome === 'none') return
+    for (const part of this.#open.filter(isWrite)) part.result = { error: unsure(errorOf(part)!) }
+  }
+
+  #take(response: HttpResponse, isUnsure: boolean): Remainder | undefined {
+    const open = this.#open
+    const content = parseJson(response.body)
+    const rows = isObject(content) ? content['results'] : content
+    if (!Array.isArray(rows) || rows.length !== open.length) {
+      const outcome = open.some(isWrite) ? 'unknown' : 'none'
+      throw new SunwiseError('INTERNAL', 'The server returned an unreadable batch', { outcome })
+    }
+    const session = response.header('sunwise-session')
+    for (const [index, part] of open.entries())
+      part.result = resultOf(part.operation.op, rows[index], session, isUnsure)
+    const again = partsToRepeat(open)
+    if (again.length === 0) return undefined
+    this.#open = again
+    const errors = again.map((part) => errorOf(part)!)
+    return { call: this.call(), error: errors.find(({ outcome }) => outcome !== 'none') ?? errors[0]! }
+  }
+}
+
+const isWrite = ({ operation }: Part): boolean => operation.op !== 'get'
+
+const isRepeatable = (part: Part): boolean => !isWrite(part) || part.writeId !== undefined
+
+const errorOf = ({ result }: Part): SunwiseError | undefined => (result && 'error' in result ? result.error : undefined)
+
+function mayRepeat(part: Part): boolean {
+  const error = errorOf(part)
+  if (error === undefined || (error.status !== 503 && error.status !== 504) || error.code === 'OVERLOADED') return false
+  return error.outcome === 'none' || isRepeatable(part)
+}
+
+/** An operation is not repeated after a later one of its key has ended, which would reorder them. */
+function partsToRepeat(parts: readonly Part[]): Part[] {
+  if (!parts.some(mayRepeat)) return []
+  const ended = new Set<string>()
+  const isRepeated = (part: Part): boolean => {
+    const name = Buffer.from(bytesOfKey(part.operation.key)).toString('latin1')
+    if (!mayRepeat(part)) ended.add(name)
+    return !ended.has(name)
+  }
+  return parts.toReversed().filter(isRepeated).reverse()
+}
+
+function rowOf({ operation: { op, key, value, write }, writeId }: Part): object {
+  return {
+    op,
+    ...keyMember(typeof key === 'string' && key.isWellFormed() ? key : bytesOfKey(key)),
+    ...(value === undefined ? {} : valueMember(value)),
+    ttl: ttlOf(write.ttlMs),
+    expiresAtMs: write.expiresAtMs,
+    contentType: write.contentType,
+    context: write.context,
+    ifMatch: write.ifMatch,
+    ifNoneMatch: write.ifNoneMatch,
+    idempotencyKey: write.idempotencyKey,
+    writeId,
+  }
+}
+
+function resultOf(op: Operation['op'], row: unknown, session: string | undefined, isUnsure: boolean): OperationResult {
+  const result = isObject(row) ? row : {}
+  const status = typeof result['status'] === 'number' ? result['status'] : 500
+  const problem = result['problem']
+  const isRead = op === 'get'
+  let error: SunwiseError
+  if (isObject(problem) && problem['code'] !== 'NOT_FOUND') error = errorOfProblem(problem, status, isRead)
+  else if (status >= 400 && status !== 404) error = errorOfStatus(status, `HTTP status ${status}`, isRead)
+  else return { op, response: entryIn(result, op === 'put' ? 1 : undefined, session) }
+  return { error: isUnsure && !isRead ? unsure(error) : error }
+}

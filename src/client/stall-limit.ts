@@ -1,0 +1,32 @@
+/**
+ * Decides how long a request waits for a server that makes no progress, before it moves to another.
+ * A paused server is silent. One that is cut off from its peers still responds to probes, but
+ * finishes no quorum. So progress is a success of the same kind of request, and nothing else.
+ */
+import type { LatencyClass } from './call.ts'
+
+/** Above `pauseMsMin` of the server, which must notice every pause that makes a client leave. */
+const LEAST_MS = 250
+/** Multiple of the usual duration, for slow disks and distant servers. */
+const USUAL_FACTOR = 3
+/** A body may travel this slowly. */
+const BYTES_PER_MS = 1000
+/** After this many moves of one request, all servers are probably slow. It then stays. */
+const MOVES_MAX = 2
+
+export class StallLimit {
+  /** Moving averages over all servers. 0 until the first success. */
+  readonly #usualMs: Record<LatencyClass, number> = { get: 0, write: 0, batch: 0, list: 0 }
+
+  /** Call this with the duration of each successful attempt. */
+  record(kind: LatencyClass, durationMs: number): void {
+    const usualMs = this.#usualMs[kind]
+    this.#usualMs[kind] = usualMs === 0 ? durationMs : usualMs + (durationMs - usualMs) / 8
+  }
+
+  /** Returns the limit for a request that has left `moves` servers already. */
+  limitMs(kind: LatencyClass, bodyBytes: number, moves: number): number {
+    if (moves >= MOVES_MAX) return Number.POSITIVE_INFINITY
+    return (Math.max(LEAST_MS, USUAL_FACTOR * this.#usualMs[kind]) + bodyBytes / BYTES_PER_MS) * 2 ** moves
+  }
+}

@@ -1,0 +1,247 @@
+/** How the client leaves a server that fails or stalls, and what it tells the next one. */
+import assert from 'node:assert/strict'
+import type { ServerResponse } from 'node:http'
+import { test } from 'node:test'
+import { setTimeout as delay } from 'node:timers/promises'
+import type { ErrorCode } from '../../src/base/errors.ts'
+import { type Client, connect } from '../../src/client/connect.ts'
+import { StallLimit } from '../../src/client/stall-limit.ts'
+import { pauseMsMin } from '../../src/server/pause-detector.ts'
+import { rejectsWith } from '../support/errors.ts'
+import { until } from '../support/wait.ts'
+import { type FakeRequest, FakeServer } from './fake-server.ts'
+import { type ScriptedRequest, ScriptedServer } from './scripted-server.ts'
+
+type Row = { readonly key: string; readonly writeId?: number }
+
+const rowsOf = ({ body }: FakeRequest): Row[] => JSON.parse(body.toString())
+const parametersOf = ({ head }: ScriptedRequest): URLSearchParams => new URLSearchParams(/\?(\S*)/.exec(head)![1])
+
+/** Two servers. `script` handles the requests of both, and returns false to let one succeed. */
+class Pair implements AsyncDisposable {
+  readonly servers: readonly FakeServer[]
+  readonly client: Client
+  readonly seen: (FakeRequest & { readonly server: FakeServer })[] = []
+  script: (count: number, response: ServerResponse) => unknown = () => false
+
+  private constructor(servers: readonly FakeServer[]) {
+    this.servers = servers
+    this.client = connect({ endpoints: servers.map(({ origin }) => origin), timeoutMs: 60_000, hedges: false })
+    for (const server of servers) {
+      server.pipelines = true
+      server.intercept = async (request, response) =>
+        (await this.script(this.seen.push({ ...request, server }), response)) !== false
+    }
+  }
+
+  static async start(): Promise<Pair> {
+    return new Pair([await FakeServer.start(), await FakeServer.start()])
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.client.close()
+    for (const server of this.servers) await server[Symbol.asyncDispose]()
+  }
+}
+
+const faults: Record<string, (response: ServerResponse) => unknown> = {
+  'loses the connection': (response) => response.socket!.destroy(),
+  'fails with an unknown outcome': (response) => FakeServer.problem(response, 'QUORUM_NOT_MET'),
+  'stays silent': () => {},
+}
+
+for (const [name, fault] of Object.entries(faults)) {
+  test(`Client repeats a write at another server, with its id, if the first one ${name}`, async () => {
+    const writes = [
+      (client: Client) => client.put('k', 'v'),
+      (client: Client) => client.delete('k', { context: 'seen' }),
+      (client: Client) => client.put('k', 'v', { ifNoneMatch: '*', idempotencyKey: 'once' }),
+      (client: Client) => client.batch([{ op: 'put', key: 'k', value: 'v' }]),
+    ]
+    const run = async (write: (client: Client) => Promise<unknown>): Promise<number> => {
+      await using pair = await Pair.start()
+      pair.script = (count, response) => count === 1 && fault(response)
+      await write(pair.client)
+      const [first, second] = pair.seen
+      assert.notEqual(first!.server, second!.server)
+      const idOf = (request: FakeRequest) => Number(request.query.get('writeId') ?? rowsOf(request)[0]!.writeId)
+      assert.ok(Number.isSafeInteger(idOf(first!)))
+      assert.equal(idOf(second!), idOf(first!))
+      assert.deepEqual([first!.query.get('repeat'), second!.query.get('repeat')], [null, '1'])
+      assert.equal(second!.headers['idempotency-key'], write === writes[2] ? 'once' : undefined)
+      return idOf(first!)
+    }
+    assert.equal(new Set(await Promise.all(writes.map(run))).size, writes.length)
+  })
+}
+
+test('Client marks no retry as a repeat if the first attempt surely had no effect', async () => {
+  await using pair = await Pair.start()
+  pair.script = (count, response) => count === 1 && FakeServer.problem(response, 'NOT_READY')
+  await pair.client.put('k', 'v')
+  assert.deepEqual(
+    pair.seen.map(({ query }) => query.has('repeat')),
+    [false, false],
+  )
+})
+
+test('Client moves a get, a list and a batch of reads away from a silent server', async () => {
+  const reads = [
+    (client: Client) => client.get('k'),
+    (client: Client) => client.list().next(),
+    (client: Client) => client.batch([{ op: 'get', key: 'k' }]),
+  ]
+  const run = async (read: (client: Client) => Promise<unknown>): Promise<void> => {
+    await using pair = await Pair.start()
+    pair.script = (count) => count === 1
+    const startedMs = performance.now()
+    await read(pair.client)
+    // Otherwise the first attempt would take half of the time limit.
+    assert.ok(performance.now() - startedMs < 15_000)
+  }
+  await Promise.all(reads.map(run))
+})
+
+test('Client waits for a slow server if a write is conditional, or no other server is left', async () => {
+  const slowly = async (): Promise<false> => await delay(700, false as const)
+  await using conditional = await Pair.start()
+  await using plain = await Pair.start()
+  await using lone = await FakeServer.start()
+  await using client = connect({ endpoints: [lone.origin], timeoutMs: 60_000 })
+  conditional.script = plain.script = lone.intercept = slowly
+  await Promise.all([
+    conditional.client.put('k', 'v', { ifNoneMatch: '*' }),
+    plain.client.put('k', 'v'),
+    client.put('k', 'v'),
+  ])
+  assert.deepEqual([conditional.seen.length, plain.seen.length, lone.requests.length], [1, 2, 1])
+  await plain.client.put('k', 'v')
+  assert.equal(plain.seen.length, 3, 'The client has learned that writes are slow')
+})
+
+test('StallLimit grows with the usual duration, the body and each move, and stays above the pause of a server', () => {
+  const limit = new StallLimit()
+  const least = limit.limitMs('write', 0, 0)
+  assert.ok(least > pauseMsMin && least < 500)
+  assert.ok(limit.limitMs('write', 1_000_000, 0) > 1000)
+  assert.deepEqual([limit.limitMs('write', 0, 1), limit.limitMs('write', 0, 2)], [2 * least, Infinity])
+  limit.record('write', 400)
+  assert.deepEqual([limit.limitMs('write', 0, 0), limit.limitMs('get', 0, 0)], [1200, least])
+})
+
+/** Returns a client that pipelines to all of `servers`. */
+async function pipeliningClient(servers: readonly ScriptedServer[]): Promise<Client> {
+  const client = connect({ endpoints: servers.map(({ origin }) => origin), timeoutMs: 60_000, hedges: false })
+  const read = () => Promise.all(['a', 'b', 'c', 'd'].map((key) => client.get(key)))
+  await until(
+    'the client has asked all servers',
+    async () => (await read()) && servers.every(({ probes }) => probes > 0),
+  )
+  await read()
+  return client
+}
+
+test('Client resets the connection to a stalled server, and repeats the writes of a key in order', async () => {
+  await using one = await ScriptedServer.start()
+  await using two = await ScriptedServer.start()
+  await using client = await pipeliningClient([one, two])
+  const held: ScriptedRequest[] = []
+  const repeated: ScriptedRequest[] = []
+  const errors: unknown[] = []
+  one.onRequest = two.onRequest = (request) => {
+    if (parametersOf(request).has('repeat')) {
+      repeated.push(request)
+      request.respond()
+    } else if (held.push(request) === 1)
+      request.socket.on('error', ({ code }: NodeJS.ErrnoException) => errors.push(code))
+  }
+  await Promise.all(['1', '2', '3'].map((value) => client.put('same', value)))
+  const shown = (request: ScriptedRequest) => [request.body, parametersOf(request).get('writeId')]
+  assert.deepEqual(repeated.map(shown), held.map(shown))
+  assert.deepEqual(errors, ['ECONNRESET'])
+  assert.notEqual(repeated[0]!.socket.localPort, held[0]!.socket.localPort)
+})
+
+test('A write that is repeated after an error does not overtake the later writes of its key', async () => {
+  await using server = await ScriptedServer.start()
+  await using client = await pipeliningClient([server])
+  server.requests.length = 0
+  server.onRequest = (request) => {
+    if (server.requests.length > 2) return request.respond()
+    // The first write times out at the server, and the second succeeds.
+    if (request.body === '2') {
+      request.socket.write('HTTP/1.1 504 Timeout\r\nContent-Length: 0\r\n\r\nHTTP/1.1 204 No Content\r\n\r\n')
+    }
+  }
+  await Promise.all([client.put('same', '1'), client.put('same', '2')])
+  assert.deepEqual(
+    server.requests.map(({ body }) => body),
+    ['1', '2', '1', '2'],
+  )
+})
+
+test('An aborted write resets its late connection at once, and the other writes on it are repeated', async () => {
+  await using server = await ScriptedServer.start()
+  await using client = await pipeliningClient([server])
+  server.requests.length = 0
+  server.onRequest = (request) => parametersOf(request).has('repeat') && request.respond()
+  const controller = new AbortController()
+  const kept = client.put('kept', 'v')
+  const aborted = rejectsWith(client.put('aborted', 'v', { signal: controller.signal }), 'ABORTED', 'unknown')
+  await until('both writes have arrived', () => server.requests.length === 2)
+  controller.abort()
+  await Promise.all([kept, aborted])
+  await until('the connection is closed', () => server.requests[0]!.socket.destroyed)
+  assert.deepEqual(
+    server.requests.map(({ key }) => key),
+    ['kept', 'aborted', 'kept'],
+  )
+})
+
+function respondWithRows(response: ServerResponse, codes: readonly (ErrorCode | undefined)[]): void {
+  const rows = codes.map((code) => (code === undefined ? { status: 204 } : { problem: FakeServer.problemOf(code) }))
+  response.end(JSON.stringify(rows))
+}
+
+test('Client repeats only the failed operations of a batch, and none behind a later one of its key', async () => {
+  await using pair = await Pair.start()
+  const unknown = 'QUORUM_NOT_MET'
+  pair.script = (count, response) =>
+    count === 1 &&
+    respondWithRows(response, [undefined, unknown, unknown, unknown, undefined, 'STORE_FULL', 'NOT_READY'])
+  const put = (key: string) => ({ op: 'put', key, value: 'v' }) as const
+  const results = await pair.client.batch([
+    put('done'),
+    put('failed'),
+    { ...put('conditional'), ifNoneMatch: '*' },
+    put('twice'),
+    put('twice'),
+    put('refused'),
+    { op: 'get', key: 'read' },
+  ])
+  assert.deepEqual(
+    results.map(({ error }) => error?.code),
+    [undefined, undefined, unknown, unknown, undefined, 'STORE_FULL', undefined],
+  )
+  const [first, second] = pair.seen
+  assert.deepEqual(rowsOf(second!), [rowsOf(first!)[1], rowsOf(first!)[6]])
+  assert.deepEqual([second!.query.get('repeat'), second!.server === first!.server], ['1', false])
+})
+
+test('An operation of a batch that fails in a repeat has an unknown outcome', async () => {
+  const operations = ['a', 'b'].map((key) => ({ op: 'put', key, value: 'v' }) as const)
+  const scripts: Pair['script'][] = [
+    (count, response) =>
+      count === 1 ? response.socket!.destroy() : respondWithRows(response, [undefined, 'STORE_FULL']),
+    (count, response) =>
+      count === 1 ? respondWithRows(response, [undefined, 'TIMEOUT']) : FakeServer.problem(response, 'FORBIDDEN'),
+  ]
+  for (const script of scripts) {
+    await using pair = await Pair.start()
+    pair.script = script
+    assert.deepEqual(
+      (await pair.client.batch(operations)).map(({ error }) => error?.outcome),
+      [undefined, 'unknown'],
+    )
+  }
+})
