@@ -163,6 +163,13 @@ export class Endpoint {
     }
   }
 
+  /** Whether the server is healthy, and has finished a request since `sinceMs` or has none to finish. */
+  mayBeFasterSince(sinceMs: number): boolean {
+    if (this.circuit.isOpen) return false
+    if (Object.values(this.progressAtMs).some((atMs) => atMs > sinceMs)) return true
+    return !this.#connections.some(({ isClosed, isAwaited }) => !isClosed && isAwaited)
+  }
+
   /** Closes all connections. The caller must have cancelled all attempts. */
   close(): void {
     for (const connection of this.#connections) connection.close()

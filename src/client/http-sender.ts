@@ -38,7 +38,7 @@ import { errorOfResponse, numberIn, parseJson } from './http-response.ts'
 import { LinkedList } from './linked-list.ts'
 import type { HttpResponse } from './response-parser.ts'
 import { identityIn, type Ring, replicasOf, ringIn } from './ring-routes.ts'
-import { StallLimit } from './stall-limit.ts'
+import { LEAST_STALL_MS, STUCK_FACTOR, StallLimit } from './stall-limit.ts'
 
 export type { Call, CallOptions }
 
@@ -587,19 +587,26 @@ export class HttpSender {
     if (kind === undefined || request.hedge !== undefined || this.#endpoints.length === 1) return false
     if (attempt.outcome !== 'none' && call.isRepeatable !== true) return false
     // A large response makes progress while its bytes arrive.
-    const sinceMs = Math.max(startedAtMs, attempt.sentAtMs, connection?.usedAtMs ?? 0, endpoint.progressAtMs[kind])
-    if (nowMs - sinceMs < this.#stallLimit.limitMs(kind, request.bytes, request.moves)) return false
+    const sinceMs = Math.max(startedAtMs, attempt.sentAtMs, connection?.usedAtMs ?? 0)
+    const limitMs = this.#stallLimit.limitMs(kind, request.bytes, request.moves)
+    if (nowMs - sinceMs < limitMs) return false
+    const isServerStalled = nowMs - endpoint.progressAtMs[kind] >= limitMs
+    if (!isServerStalled && (!attempt.isSent || nowMs - sinceMs < STUCK_FACTOR * limitMs)) return false
     // A late move would leave too little time for a request that is slow everywhere.
     if (nowMs > (request.startedAtMs + request.deadlineMs) / 2) return false
-    const hasAttempts = request.attempts < this.#options.attemptsMax
-    return hasAttempts && this.#healthyOther(call.key, [endpoint, ...(request.tried ?? [])]) !== undefined
+    if (request.attempts >= this.#options.attemptsMax) return false
+    // If all servers have stalled together, moves would only add to their load.
+    return this.#endpoints.some(
+      (other) => other !== endpoint && !request.tried?.includes(other) && other.mayBeFasterSince(sinceMs),
+    )
   }
 
   /** Gives up an attempt at a server that has stalled, and starts the next one elsewhere. */
   #move(attempt: RequestAttempt, nowMs: number): void {
     const { request, call, endpoint, connection, outcome } = attempt
     // A batch or a list may be slow because of its size.
-    if (call.isPipelined) endpoint.circuit.leaves(nowMs)
+    if (call.isPipelined && endpoint.progressAtMs[call.latencyClass!] < nowMs - LEAST_STALL_MS)
+      endpoint.circuit.leaves(nowMs)
     else endpoint.circuit.failed(nowMs)
     request.moves++
     request.tried ??= []

@@ -6,7 +6,9 @@
 import type { LatencyClass } from './call.ts'
 
 /** Above `pauseMsMin` of the server, which must notice every pause that makes a client leave. */
-const LEAST_MS = 250
+export const LEAST_STALL_MS = 250
+/** A request waits this many times its limit at a server that makes progress with other requests. */
+export const STUCK_FACTOR = 4
 /** Multiple of the usual duration, for slow disks and distant servers. */
 const USUAL_FACTOR = 3
 /** A body may travel this slowly. */
@@ -27,6 +29,6 @@ export class StallLimit {
   /** Returns the limit for a request that has left `moves` servers already. */
   limitMs(kind: LatencyClass, bodyBytes: number, moves: number): number {
     if (moves >= MOVES_MAX) return Number.POSITIVE_INFINITY
-    return (Math.max(LEAST_MS, USUAL_FACTOR * this.#usualMs[kind]) + bodyBytes / BYTES_PER_MS) * 2 ** moves
+    return (Math.max(LEAST_STALL_MS, USUAL_FACTOR * this.#usualMs[kind]) + bodyBytes / BYTES_PER_MS) * 2 ** moves
   }
 }

@@ -119,6 +119,32 @@ test('Client waits for a slow server if a write is conditional, or no other serv
   assert.equal(plain.seen.length, 3, 'The client has learned that writes are slow')
 })
 
+test('Client moves no write if all servers have stalled together', async () => {
+  await using pair = await Pair.start()
+  const stall = delay(700)
+  pair.script = () => stall.then(() => false)
+  await Promise.all(['a', 'b', 'c', 'd'].map((key) => pair.client.put(key, 'v')))
+  assert.equal(new Set(pair.seen.map(({ server }) => server)).size, 2)
+  assert.equal(pair.seen.length, 4)
+})
+
+test('Client moves a stuck write away from a server that finishes other writes', async () => {
+  await using pair = await Pair.start()
+  pair.script = (count) => count === 1
+  let isWritten = false
+  const stuck = pair.client.put('stuck', 'v').finally(() => {
+    isWritten = true
+  })
+  await until('the write has arrived', () => pair.seen.length > 0)
+  const others: Promise<unknown>[] = []
+  await until('the stuck write has moved', () => {
+    others.push(pair.client.put('a', 'v'), pair.client.put('b', 'v'))
+    return isWritten
+  })
+  await Promise.all([stuck, ...others])
+  assert.equal(pair.seen.filter(({ path }) => path.endsWith('/stuck')).length, 2)
+})
+
 test('StallLimit grows with the usual duration, the body and each move, and stays above the pause of a server', () => {
   const limit = new StallLimit()
   const least = limit.limitMs('write', 0, 0)
