@@ -100,7 +100,7 @@ export const Limits = {
    * A context token longer than this is 400 BAD_CONTEXT. This size fits 64 actors. With a session
    * token and a receipt, the headers of a response stay within the 4 KiB that nginx allows.
    */
-  contextBytesMax: 928,
+  contextBytesMax: 940,
   /**
    * A longer session token is 400 BAD_SESSION. This size fits about 60 keys. Reads of other keys
    * that the session used query more replicas (versions/session-token.ts). `sessionTokensMax`
@@ -123,6 +123,13 @@ export const Limits = {
    * cannot revive it.
    */
   expiryGraceMs: 60_000,
+  /**
+   * A replica refuses a write whose stamp is older than this by its own clock. So a tombstone need
+   * not wait much longer for late writes (versions/stability.ts). At most `expiryGraceMs`.
+   */
+  stampAgeMsMax: 60_000,
+  /** Ids of writes that one key keeps. Beyond that, it forgets those that it needs least. */
+  keptIdsMax: 256,
   /** Buckets of a cluster. Creating one more is 409 TOO_MANY_BUCKETS. */
   bucketsMax: 1000,
   /** Users of a cluster, and tokens of all users together. One more is 409 CONFLICT. */

@@ -26,7 +26,6 @@ import { TopologyLog } from './cluster/topology/topology-log.ts'
 import { CatalogTopologyLogStore } from './cluster/topology/topology-log-store.ts'
 import { type Durability, Limits } from './config.ts'
 import type { Catalog, Clock, Logger, Network, Random, Shards } from './env.ts'
-import { CatchUp } from './replication/coordinator/catch-up.ts'
 import { Coordinator } from './replication/coordinator/coordinator.ts'
 import { Quorums } from './replication/coordinator/quorums.ts'
 import { AntiEntropy } from './replication/repair/anti-entropy.ts'
@@ -176,7 +175,6 @@ export class Node {
   /** Changes when data may have been lost here, which invalidates this node's earlier responses. */
   #bootId: number
   readonly clockSkew: ClockSkewMonitor
-  readonly #catchUp: CatchUp
   /** Detects duplicates of writes that other nodes forwarded to this one. */
   readonly #repeated = new RepeatedRequests()
   /** Collects the reports of all members. */
@@ -272,22 +270,7 @@ export class Node {
       peers: () => [...this.#peers.members.keys()].filter((other) => this.isAlive(other) && other !== nodeId),
       send: (to, bytes) => this.#peers.send(to, Channel.clock, bytes),
     })
-    const isClockSkewed = (): boolean => this.clockSkew.isSkewed
-    this.#catchUp = new CatchUp({
-      self: nodeId,
-      partners: () => this.replicaManager.partners,
-      isAlive: (other) => this.membership.isAlive(other),
-      pendingNow: () => {
-        const dirty = this.repairs.peersThatMissed()
-        return (other) => this.hints.hasPendingFor(other) || dirty.has(other)
-      },
-      isCompared: (partition, other, sinceMs) => this.repairs.hasReceivedSince(partition, other, sinceMs),
-      clock,
-      send: (to, bytes) => this.#peers.send(to, Channel.catchUp, bytes),
-    })
-    if (options.mayLackWrites === true) this.#catchUp.markUncertain()
-    const isBehind = (partition: number, nodes: readonly string[]): boolean => this.#catchUp.isBehind(partition, nodes)
-    this.quorums = new Quorums({ ...common, hints: this.hints, isClockSkewed, isBehind })
+    this.quorums = new Quorums({ ...common, hints: this.hints })
     this.coordinator = new Coordinator({
       ...options,
       member: nodeId,
@@ -321,7 +304,7 @@ export class Node {
     const dropsOf = (partition: number): number => this.replicaManager.dropsOf(partition)
     this.#bootId = random.u32()
     const bootId = (): number => this.#bootId
-    const coordinate = this.quorums.coordinate.bind(this.quorums)
+    const coordinate = this.quorums.conditionalWrites.receive.bind(this.quorums.conditionalWrites)
     this.#server = new ReplicaServer({ ...common, coordinate, bootId, localShards, credit, repairFirst, dropsOf })
     const liveBuckets = (): Iterable<Bucket> => this.#buckets.values()
     this.transfers = new Transfers({ ...common, buckets: liveBuckets })
@@ -491,10 +474,10 @@ export class Node {
         return this.#moves.receive(from.nodeId, body)
       case Channel.clock:
         return this.clockSkew.receive(from.nodeId, body)
-      case Channel.catchUp:
-        return this.#receiveFromMember(from, body, this.#catchUp)
       case Channel.reports:
-        return this.#receiveFromMember(from, body, this.reports)
+        if (this.#routing === undefined) return
+        this.#peers.remember(from)
+        return this.reports.receive(from.nodeId, body)
       case Channel.rollback:
         this.#peers.remember(from)
         return this.#rollback.receive(from.nodeId, body)
@@ -558,7 +541,6 @@ export class Node {
     this.#bootId = this.#options.random.u32()
     this.exchanges.cut()
     this.repairs.invalidate()
-    this.#catchUp.markUncertain()
   }
 
   /**
@@ -626,7 +608,6 @@ export class Node {
     if (nodeId === undefined) return
     this.reachability.lost(nodeId)
     this.calls.lost(nodeId, hasEnded)
-    this.#catchUp.lost(nodeId)
   }
 
   /**
@@ -637,17 +618,10 @@ export class Node {
     const routing = this.#routing
     const nodeId = this.#peers.memberAt(address)
     if (routing === undefined || nodeId === undefined) return
-    if (bytes[0] === Channel.catchUp) this.#catchUp.lost(nodeId)
     if (bytes[0] !== Channel.data) return
     const message = decodePeerMessage(bytes.subarray(dataBodyStart))
     const refusal = message === undefined ? undefined : refusalOf(message, routing.epoch)
     if (refusal !== undefined) this.calls.receive(nodeId, refusal)
-  }
-
-  #receiveFromMember(from: Peer, bytes: Uint8Array, to: Pick<Reports | CatchUp, 'receive'>): void {
-    if (this.#routing === undefined) return
-    this.#peers.remember(from)
-    to.receive(from.nodeId, bytes)
   }
 
   /** Handles a response of a shard. */
@@ -687,7 +661,6 @@ export class Node {
     this.exchanges.tick()
     this.#moves.tick(nowMs)
     this.clockSkew.tick(nowMs)
-    this.#catchUp.tick(nowMs)
     this.backlogs.tick(nowMs)
   }
 

@@ -36,12 +36,15 @@ const versions: VersionSet = {
       counter: 12_345,
       tombstone: false,
       expiresAtMs: 0,
-      timestamp: 0,
+      stamp: undefined,
+      isBlind: false,
       contentType: 'application/octet-stream',
       value: data.value(1),
     },
   ],
   vector: [{ actor: 0, counter: 12_345 }],
+  cutoff: undefined,
+  keptIds: [],
 }
 const slot = slotOfKey(keys, 0, keyBytes)
 const recordWords = new Int32Array(1024)
@@ -49,7 +52,7 @@ const recordBytes = new Uint8Array(recordWords.buffer)
 encodeRecord(recordBytes, recordWords, 0, slot, bucketId, keys, 0, keyBytes, versions)
 const token = new Uint8Array(256)
 const partition = partitionOfSlot(slot)
-const tokenBytes = encodeContext(mac, token, 0, partition, bucketId, keys, 0, keyBytes, versions.vector, actors)
+const tokenBytes = encodeContext(mac, token, 0, partition, bucketId, keys, 0, keyBytes, versions, actors)
 
 const messageBytes = 48 + keyBytes + defaultValueBytes
 const region = createRing(1 << 20)
@@ -94,12 +97,12 @@ const functions: Readonly<Record<string, (index: number) => void>> = {
     sink += digestText(digest(versions, actors)).length
   },
   'encodeContext, one actor': () => {
-    sink += encodeContext(mac, token, 0, partition, bucketId, keys, 0, keyBytes, versions.vector, actors)
+    sink += encodeContext(mac, token, 0, partition, bucketId, keys, 0, keyBytes, versions, actors)
   },
   'decodeContext, one actor': () => {
     const entries = decodeContext(mac, token, 0, tokenBytes, partition, bucketId, keys, 0, keyBytes)
     if (typeof entries === 'string') throw new Error(`The context is refused: ${entries}`)
-    sink += entries.length
+    sink += entries.vector.length
   },
   [`zstd, decompress a record, ${sizesText(document, compressedDocument)}`]: () => {
     sink += zstd.decompress(compressedDocument, document.length).length

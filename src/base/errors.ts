@@ -79,7 +79,6 @@ export const ErrorTable = {
   NOT_READY: row(503, 'The node is starting or stopping', 'none', true, 5),
   WRONG_EPOCH: row(503, 'The nodes do not agree yet on where the key is stored', 'none', true, 5),
   RESYNCING: row(503, 'A replica may lack data and cannot respond until it is repaired', 'none', true, 5),
-  CLOCK_UNSURE: row(503, 'The clock of this node is too far from those of its peers', 'none', true, 5),
   TIMEOUT: row(504, 'The request timed out', 'unknown', true, 6),
   ABORTED: row(499, 'The caller aborted the request', 'unknown', true, 6),
   STORE_FULL: row(507, 'The memory budget of the node is used up', 'none', false, 5),

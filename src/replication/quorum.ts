@@ -103,6 +103,21 @@ export function quorumNotMet(
   return new SunwiseError('QUORUM_NOT_MET', message, { outcome, extra: { needed, acks, replicas } })
 }
 
+/** Returns why the reachable replicas cannot meet a level, or undefined if they can. */
+export function unreachable(
+  groups: readonly (readonly string[])[],
+  level: QuorumLevel,
+  routing: Routing,
+): SunwiseError | undefined {
+  for (const group of groups) {
+    let alive = 0
+    for (const node of group) if (routing.isAlive(node)) alive++
+    const needed = acksNeeded(level, group.length)
+    if (alive < needed) return quorumNotMet(needed, alive, group.length, 'none')
+  }
+  return undefined
+}
+
 export function wrongEpoch(): SunwiseError {
   return new SunwiseError('WRONG_EPOCH', 'The nodes disagree on the replicas of the key; try again')
 }
@@ -139,6 +154,24 @@ export function isTransient(failure: { readonly code: SunwiseError['code'] } | u
  */
 export function isTransientForRead(failure: { readonly code: SunwiseError['code'] } | undefined): boolean {
   return isTransient(failure) || failure?.code === 'RESYNCING'
+}
+
+const replicaErrors: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
+  'TABLE_CORRUPT',
+  'RESYNCING',
+  'DISK_FAILED',
+  'DISK_FULL',
+  'STORE_FULL',
+  'SHARD_UNAVAILABLE',
+  'VALUE_TOO_LARGE',
+  // The call did not reach it.
+  'QUORUM_NOT_MET',
+  'TIMEOUT',
+])
+
+/** Returns whether another replica may be able to take a write that one has refused. */
+export function concernsOneReplica(failure: { readonly code: ErrorCode }): boolean {
+  return replicaErrors.has(failure.code) || isTransient(failure)
 }
 
 /** Decodes the versions that a replica sent, or returns INTERNAL. */

@@ -14,6 +14,7 @@ import type { BucketProperties } from '../cluster/topology/buckets.ts'
 import type { Requester } from '../cluster/topology/requester.ts'
 import type { TopologyBucket } from '../cluster/topology/topology.ts'
 import type { Durability } from '../config.ts'
+import type { MutationKind } from '../versions/mutation.ts'
 
 /** A bucket as requests use it (cluster/topology/buckets.ts: bucketInForce). */
 export type Bucket = TopologyBucket & { readonly id: BucketId; readonly valueBytesMax: number }
@@ -55,7 +56,7 @@ export type BatchOptions = {
 }
 
 export type WriteOptions = {
-  /** Replicas that must respond if the write has to read first (prior-reads.ts). */
+  /** Replicas that must respond to the read before a conditional write. */
   readonly r?: QuorumLevel | undefined
   readonly w?: QuorumLevel | undefined
   /**
@@ -145,7 +146,7 @@ export type ReadResponse = {
   readonly values: readonly StoredValue[]
   /** Undefined if the key was never written. */
   readonly etag: ETag | undefined
-  /** Undefined if the key was never written. A deleted key has one. */
+  /** A key without a value has one, too. */
   readonly context: Uint8Array | undefined
   readonly receipt: Receipt
   /**
@@ -169,7 +170,7 @@ export type WriteResponse = {
 
 /** A change of one key. */
 export type WriteOperation = {
-  readonly op: 'put' | 'delete'
+  readonly op: MutationKind
   readonly key: Uint8Array
   /** Absent for a delete. */
   readonly value?: Uint8Array | undefined
@@ -246,7 +247,7 @@ export type DataRequests = {
 export type DataRequest = { readonly bucketId: number } & (
   | { readonly op: 'get'; readonly key: Uint8Array; readonly options: ReadOptions }
   | {
-      readonly op: 'put' | 'delete'
+      readonly op: MutationKind
       readonly key: Uint8Array
       readonly value: Uint8Array
       readonly options: WriteOptions

@@ -1,153 +1,68 @@
-/**
- * Encodes the commands of command.ts into reserved frames, and decodes their parts of variable
- * length.
- */
-import { pooledCopyOf } from '../base/byte-pool.ts'
+/** Encodes the commands of command.ts into reserved frames. */
 import { copyBytes, pad4 } from '../base/bytes.ts'
-import { hintBucketId } from '../config.ts'
+import { type Durability, DurabilityNumber, hintBucketId } from '../config.ts'
 import type { FrameTarget } from '../env.ts'
-import { ContentTypes, contentTypeSpelledOut } from '../storage/record.ts'
-import type { ContextEntry } from '../versions/context.ts'
-import type { ActorIndex, Digest, Vector, VectorEntry, Version } from '../versions/version-set.ts'
+import type { Mutation } from '../versions/mutation.ts'
+import { mutationBytes, writeMutation } from '../versions/mutation-codec.ts'
 import {
   compareCommandBytes,
-  dotBit,
   FrameKind,
   highHalf,
-  joinHalves,
   ListFlag,
   listCommandBytes,
   trackCommandBytes,
-  vectorEntryBytes,
   writeCommandBytes,
 } from './command.ts'
 
-const emptyBytes = new Uint8Array(0)
-
-/**
- * Returns the length of a content type that a command must spell out, or 0 if a code represents it.
- */
-export function spelledBytes(typeCode: number, contentType: string): number {
-  return typeCode === contentTypeSpelledOut ? contentType.length : 0
+/** A write for a shard of this node. */
+export type WriteCommand = {
+  readonly bucketId: number
+  readonly key: Uint8Array
+  /** A sole replica passes the mutation itself, which saves a copy of its operand. */
+  readonly mutation: Uint8Array | Mutation
+  /** Maximum combined size of the key's versions, in bytes. */
+  readonly versionSetBytesMax: number
+  readonly durability: Durability
 }
 
-/** Returns the size of a write command. */
-export function writeCommandSize(
-  keyBytes: number,
-  contextEntries: number,
-  matches: number,
-  typeBytes: number,
-  valueBytes: number,
-): number {
-  const context = contextEntries * vectorEntryBytes
-  return writeCommandBytes + pad4(keyBytes) + context + matches * 8 + pad4(typeBytes) + pad4(valueBytes)
+/** Returns the size of a write command's mutation. */
+export function mutationBytesOf({ mutation }: WriteCommand): number {
+  return mutation instanceof Uint8Array ? mutation.length : mutationBytes(mutation)
+}
+
+/** Returns the size of a write, merge or hint command. */
+export function keyCommandSize(keyBytes: number, payloadBytes: number, dotSetBytes = 0): number {
+  return writeCommandBytes + pad4(keyBytes) + pad4(payloadBytes) + pad4(dotSetBytes)
 }
 
 /**
- * Encodes a put or delete. `typeBytes` comes from `spelledBytes`. `notBeforeMs` is the minimum
- * timestamp for a last-write-wins bucket, else 0. `deadlineMs` is on the monotonic clock: the shard
- * refuses to start the write after it.
+ * Encodes a write. `deadlineMs` is on the monotonic clock: the shard refuses to start the write
+ * after it.
  */
 export function encodeWriteCommand(
   { u8, i32, start }: FrameTarget,
-  kind: number,
   flags: number,
   slot: number,
   requestId: number,
-  bucketId: number,
   hash: number,
-  versionSetBytesMax: number,
-  key: Uint8Array,
-  context: readonly ContextEntry[],
-  matches: readonly Digest[],
-  typeCode: number,
-  contentType: string,
-  typeBytes: number,
-  durability: number,
-  expiresAtMs: number,
-  notBeforeMs: number,
   deadlineMs: number,
-  value: Uint8Array,
+  write: WriteCommand,
 ): void {
+  const { key, mutation } = write
   const word = start >>> 2
-  i32[word] = kind | (flags << 8) | (slot << 16)
+  i32[word] = FrameKind.write | (flags << 8) | (slot << 16)
   i32[word + 1] = requestId
-  i32[word + 2] = bucketId
+  i32[word + 2] = write.bucketId
   i32[word + 3] = hash
-  i32[word + 4] = versionSetBytesMax
-  i32[word + 5] = key.length | (context.length << 16)
-  i32[word + 6] = value.length
-  i32[word + 7] = typeCode | (typeBytes << 8) | (durability << 16) | (matches.length << 24)
-  i32[word + 8] = expiresAtMs
-  i32[word + 9] = highHalf(expiresAtMs)
-  i32[word + 10] = notBeforeMs
-  i32[word + 11] = highHalf(notBeforeMs)
-  i32[word + 12] = deadlineMs
+  i32[word + 4] = write.versionSetBytesMax
+  i32[word + 5] = key.length | (DurabilityNumber[write.durability] << 16)
+  i32[word + 6] = mutationBytesOf(write)
+  i32[word + 7] = deadlineMs
+  i32[word + 8] = 0
   copyBytes(key, 0, u8, start + writeCommandBytes, key.length)
-  let at = start + writeCommandBytes + pad4(key.length)
-  for (const entry of context) {
-    i32[at >>> 2] = entry.low
-    i32[(at >>> 2) + 1] = entry.high
-    i32[(at >>> 2) + 2] = entry.counter
-    i32[(at >>> 2) + 3] = highHalf(entry.counter) | (entry.isDot === true ? dotBit : 0)
-    at += vectorEntryBytes
-  }
-  for (const match of matches) {
-    i32[at >>> 2] = match.low
-    i32[(at >>> 2) + 1] = match.high
-    at += 8
-  }
-  for (let index = 0; index < typeBytes; index++) u8[at + index] = contentType.charCodeAt(index)
-  copyBytes(value, 0, u8, at + pad4(typeBytes), value.length)
-}
-
-/** Maps the id of an actor to its index, or to -1 if the table is full. */
-type Actors = { indexOf(low: number, high: number): ActorIndex }
-
-/**
- * Decodes `count` entries of a write's context, and sorts them. Returns undefined if the actor
- * table is full.
- */
-export function readContext(actors: Actors, i32: Int32Array, at: number, count: number): Vector | undefined {
-  const entries: VectorEntry[] = []
-  for (let index = 0; index < count; index++) {
-    const word = (at >>> 2) + index * 4
-    const actor = actors.indexOf(i32[word]! >>> 0, i32[word + 1]! >>> 0)
-    if (actor < 0) return undefined
-    entries.push({ actor, counter: joinHalves(i32[word + 2]!, i32[word + 3]! & ~dotBit) })
-  }
-  return entries.sort((a, b) => a.actor - b.actor)
-}
-
-/** Decodes the version that a put or delete creates. Its content type begins at `at`. */
-export function readVersion(
-  u8: Uint8Array,
-  i32: Int32Array,
-  start: number,
-  at: number,
-  isDelete: boolean,
-  actor: ActorIndex,
-  counter: number,
-  timestamp: number,
-): Version {
-  const word = start >>> 2
-  const typeBytes = u8[start + 29]!
-  const code = u8[start + 28]!
-  let contentType = ContentTypes[code] ?? ContentTypes[0]!
-  if (code === contentTypeSpelledOut) {
-    contentType = ''
-    for (let index = 0; index < typeBytes; index++) contentType += String.fromCharCode(u8[at + index]!)
-  }
-  const valueStart = at + pad4(typeBytes)
-  return {
-    actor,
-    counter,
-    tombstone: isDelete,
-    expiresAtMs: isDelete ? 0 : joinHalves(i32[word + 8]!, i32[word + 9]!),
-    timestamp,
-    contentType: isDelete ? ContentTypes[0]! : contentType,
-    value: isDelete ? emptyBytes : pooledCopyOf(u8, valueStart, valueStart + (i32[word + 6]! >>> 0)),
-  }
+  const at = start + writeCommandBytes + pad4(key.length)
+  if (mutation instanceof Uint8Array) copyBytes(mutation, 0, u8, at, mutation.length)
+  else writeMutation(u8, at, mutation)
 }
 
 /**
@@ -173,11 +88,6 @@ export function encodeGetCommand(
   copyBytes(key, 0, u8, start + writeCommandBytes, key.length)
 }
 
-/** Returns the size of a merge command. */
-export function mergeCommandSize(keyBytes: number, setBytes: number, dotSetBytes: number): number {
-  return writeCommandBytes + pad4(keyBytes) + pad4(setBytes) + pad4(dotSetBytes)
-}
-
 /**
  * Encodes a merge command. `set` is another replica's version set for the key, from
  * versions/set-codec.ts.
@@ -200,20 +110,16 @@ export function encodeMergeCommand(
   i32[word + 1] = requestId
   i32[word + 2] = bucketId
   i32[word + 3] = hash
-  i32[word + 5] = key.length
+  i32[word + 5] = key.length | (durability << 16)
   i32[word + 6] = set.length
-  i32[word + 7] = durability << 16
-  i32[word + 8] = dotSet.length
+  i32[word + 7] = dotSet.length
   copyBytes(key, 0, u8, start + writeCommandBytes, key.length)
   const setStart = start + writeCommandBytes + pad4(key.length)
   copyBytes(set, 0, u8, setStart, set.length)
   copyBytes(dotSet, 0, u8, setStart + pad4(set.length), dotSet.length)
 }
 
-/**
- * Encodes a command that stores a hint, or removes it if `value` is undefined. Its size is that of
- * a merge command.
- */
+/** Encodes a command that stores a hint, or removes it if `value` is undefined. */
 export function encodeHintCommand(
   { u8, i32, start }: FrameTarget,
   slot: number,
@@ -230,11 +136,10 @@ export function encodeHintCommand(
   i32[word + 1] = requestId
   i32[word + 2] = hintBucketId
   i32[word + 3] = hash
-  i32[word + 5] = key.length
+  i32[word + 5] = key.length | (durability << 16)
   i32[word + 6] = value?.length ?? 0
-  i32[word + 7] = durability << 16
-  i32[word + 10] = storedAtMs
-  i32[word + 11] = highHalf(storedAtMs)
+  i32[word + 7] = storedAtMs
+  i32[word + 8] = highHalf(storedAtMs)
   copyBytes(key, 0, u8, start + writeCommandBytes, key.length)
   if (value !== undefined) copyBytes(value, 0, u8, start + writeCommandBytes + pad4(key.length), value.length)
 }

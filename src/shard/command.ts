@@ -3,32 +3,28 @@
  * numbers are little-endian, and frames start at a multiple of 4. Both sides run the same release,
  * so frames have no version, and they never reach a disk or another node.
  *
- * Write command (kinds put and delete):
+ * Write command:
  *
  *      0 u8 kind   1 u8 CommandFlag   2 u16 slot   4 u32 requestId   8 u32 bucketId
- *     12 u32 hash   16 u32 versionSetBytesMax   20 u16 keyBytes   22 u16 contextCount
- *     24 u32 valueBytes   28 u8 contentTypeCode   29 u8 contentTypeBytes   30 u8 durability
- *     31 u8 ifMatchCount   32 u32 x 2 expiresAtMs (0: never)   40 u32 x 2 timestamp (0: none)
- *     48 i32 deadline: low bits of the monotonic time in ms, which all threads share
- *        (0 in other commands)
- *     52 key padded
- *        | contextCount x { u32 actorLow, u32 actorHigh, u32 counterLow, u32 counterHigh | dotBit }
- *        | ifMatchCount x { u32 low, u32 high } | content type padded | value padded
+ *     12 u32 hash   16 u32 versionSetBytesMax   20 u16 keyBytes   22 u8 durability   23 u8 0
+ *     24 u32 mutationBytes
+ *     28 i32 deadline: low bits of the monotonic time in ms, which all threads share   32 u32 0
+ *     36 key padded | mutation (versions/mutation-codec.ts) padded
  *
  * Read command (kind get), for reads that only the shard thread can respond: the same fields up to
  * the key, with zeros for those it does not use. Byte 1 is 1 if the read must see all writes before
  * it.
  *
- * Merge command (merges the version set of another replica): the same header, with contextCount 0
+ * Merge command (merges the version set of another replica): the same header, but
  *
- *     24 u32 setBytes   32 u32 dotSetBytes (0: no dot set)
- *     52 key padded | set (versions/set-codec.ts) padded | earlier dot set of that replica, padded
+ *     24 u32 setBytes   28 u32 dotSetBytes (0: no dot set)
+ *     36 key padded | set (versions/set-codec.ts) padded | earlier dot set of that replica, padded
  *
  * Hint commands (hint-record.ts): keepHint stores a hint, merged with the one that exists. dropHint
  * removes it. The header is that of a merge command with `hintBucketId`, the slot of the key that
- * the hint is about, and for keepHint the time at 40.
+ * the hint is about, and for keepHint the time as u32 x 2 at 28.
  *
- *     52 key of the hint padded | (keepHint) its value padded
+ *     36 key of the hint padded | (keepHint) its value padded
  *
  * Track command: these partitions have replicas on other nodes from now on.
  *
@@ -84,13 +80,12 @@
  *     36 vectorCount x { u32 actorLow, u32 actorHigh, u32 counterLow, u32 counterHigh | dotBit }
  *
  * Response to a merge, hint, track, drop or compare command, and to a write with
- * CommandFlag.replicated. The set is empty, the response of a compare command, or the version set
- * after the write.
+ * CommandFlag.replicated. The set is the response of a compare command, or the version set after the
+ * write. After a merge with CommandFlag.checked that left more than the command had, it is the
+ * version set without its values. Otherwise it is empty.
  *
  *      0 u8 kind   1 u8 outcome   2 u16 error (0: none)   4 u32 requestId   8 u8 durable
- *      9 u8 1: the key has live values that the merge command did not contain
- *     10 u16 position of the written version in the set, from 1; 0 if it has no siblings
- *     12 u32 setBytes   16 set (versions/set-codec.ts) padded
+ *     12 u32 setBytes   16 u32 x 2 closedMs (shard-responses.ts)   24 set padded
  *
  * Response to a read or list:
  *
@@ -112,8 +107,7 @@
 
 /** First byte of a frame. */
 export const FrameKind = {
-  put: 1,
-  delete: 2,
+  write: 1,
   get: 3,
   list: 4,
   merge: 5,
@@ -144,28 +138,17 @@ export const ListEnd = {
   afterKey: 2,
 } as const
 
-/** Second byte of a write command. */
+/** Second byte of a write or merge command. */
 export const CommandFlag = {
-  /**
-   * The command has a context: replace the versions that it covers. Otherwise, replace all
-   * versions.
-   */
-  context: 1,
-  /** The key must have a live value. */
-  ifMatchAny: 2,
-  /** The key must have no live value. */
-  ifNoneMatch: 4,
-  /** The bucket keeps one version per key: the last write wins. */
-  lastWriteWins: 8,
-  /** The digest of the live versions must be one of those given. */
-  ifMatch: 16,
   /**
    * Other replicas will receive the result. So the response has the whole version set, and a delete
    * leaves a tombstone even if there was no value.
    */
-  replicated: 32,
+  replicated: 1,
   /** Refuse the write with WRONG_EPOCH if another node holds or ever held the partition. */
-  ifAlone: 64,
+  ifAlone: 2,
+  /** Of a merge: the response says whether this replica knows more than the command. */
+  checked: 4,
 } as const
 
 /** Second byte of a compare command. */
@@ -193,11 +176,11 @@ export const Trace = { alone: 0, untouched: 1, touched: 2 } as const
  */
 export const ResyncStep = { none: 0, end: 1, salvage: 2, discard: 3 } as const
 
-export const writeCommandBytes = 52
+export const writeCommandBytes = 36
 export const listCommandBytes = 32
 export const writeResponseBytes = 36
 export const recordsResponseBytes = 16
-export const setResponseBytes = 16
+export const setResponseBytes = 24
 export const trackCommandBytes = 12
 export const compareCommandBytes = 16
 export const vectorEntryBytes = 16

@@ -10,7 +10,7 @@
  *
  * The value is empty if this node is a replica of the key too. Its current versions are then sent
  * when the hint is delivered. Otherwise the value is a version set (versions/set-codec.ts). The
- * timestamp is the time when the hint was stored.
+ * stamp has the time when the hint was stored.
  *
  * Hints are local and are not versions of the partition. Their records name this run's actor with
  * the counter 0, which no write has. So they use up no dot, dot sets

@@ -161,6 +161,7 @@ export class PartitionCompare {
       const stable = decodeStable(payload, this.#indexOf)
       if (typeof stable === 'string') throw malformed(stable)
       this.#store.partitions.trees.joinStable(partition, stable)
+      this.#store.times.noteHorizon(stable.horizonMs)
     }
     // Attest only synced writes, because other replicas then discard the tombstones among them. A
     // replica that lost data cannot attest anything.

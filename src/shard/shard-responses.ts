@@ -7,13 +7,19 @@ import { errorNumberOf, OutcomeNumber, type SunwiseError } from '../base/errors.
 import { Limits } from '../config.ts'
 import type { FrameTarget } from '../env.ts'
 import { slabWordMask, wordsPerSlabBits } from '../storage/memory/arena.ts'
-import { RecordFlag, recordBytesAt, simpleActor, simpleCounter, simpleExpiry } from '../storage/record.ts'
+import {
+  RecordFlag,
+  recordBytesAt,
+  simpleActor,
+  simpleCounter,
+  simpleExpiry,
+  withoutValues,
+} from '../storage/record.ts'
 import type { Store } from '../storage/store.ts'
 import type { TableFinder } from '../storage/tables/table-finder.ts'
-import { encodeSet, siblingIndexOf } from '../versions/set-codec.ts'
+import { encodeSet } from '../versions/set-codec.ts'
 import {
   type ActorIndex,
-  counterOf,
   digest,
   liveVersions,
   type ShownSet,
@@ -46,9 +52,9 @@ export const noOrdinal = -1
 export const readOrdinal = -2
 /**
  * What a response says about the key's record: a summary for the client, nothing, the whole set, or
- * only that the key has live values that the sender did not send.
+ * the set without its values.
  */
-export const ResponseForm = { summary: 0, nothing: 1, set: 2, hasOthers: 3 } as const
+export const ResponseForm = { summary: 0, nothing: 1, set: 2, outline: 3 } as const
 const emptyBytes = new Uint8Array(0)
 const storeFullNumber = errorNumberOf.get('STORE_FULL')!
 
@@ -63,8 +69,11 @@ export class ShardResponses {
   readonly #thread = new Uint16Array(pendingMax)
   readonly #request = new Uint32Array(pendingMax)
   readonly #address = new Uint32Array(pendingMax)
-  /** Actor of the write. The node may have a new one when the response is sent. */
-  readonly #actor = new Uint16Array(pendingMax)
+  /**
+   * The write made the last version of this actor. The node may have a new one when the response is
+   * sent. -1: the write made no version.
+   */
+  readonly #actor = new Int32Array(pendingMax)
   readonly #error = new Uint16Array(pendingMax)
   readonly #durable = new Uint8Array(pendingMax)
   /** An ResponseForm. */
@@ -100,10 +109,10 @@ export class ShardResponses {
     errorNumber: number,
     durable: boolean,
     form: number = ResponseForm.summary,
+    actor: ActorIndex = this.#store.actor,
   ): void {
-    const { actor } = this.#store
     if (ordinal === noOrdinal && this.#head === this.#tail && this.#store.isPublished) {
-      if (form !== ResponseForm.summary) this.#respondWithSet(thread, requestId, form, address, durable, actor)
+      if (form !== ResponseForm.summary) this.#respondWithSet(thread, requestId, form, address, durable)
       else this.toWrite(thread, requestId, errorNumber, OutcomeNumber.none, address, durable, actor)
       return
     }
@@ -131,14 +140,7 @@ export class ShardResponses {
       const form = this.#form[at]!
       const actor = this.#actor[at]!
       if (form !== ResponseForm.summary) {
-        this.#respondWithSet(
-          this.#thread[at]!,
-          this.#request[at]!,
-          form,
-          this.#address[at]!,
-          this.#durable[at] === 1,
-          actor,
-        )
+        this.#respondWithSet(this.#thread[at]!, this.#request[at]!, form, this.#address[at]!, this.#durable[at] === 1)
         continue
       }
       this.toWrite(
@@ -169,44 +171,37 @@ export class ShardResponses {
     this.#tail = first
   }
 
-  /** Responds to a merge, hint or track command, or to a replicated write. */
-  #respondWithSet(
-    thread: number,
-    requestId: number,
-    form: number,
-    address: number,
-    durable: boolean,
-    actor: ActorIndex,
-  ): void {
-    if (form !== ResponseForm.set) {
-      return this.bytes(thread, requestId, emptyBytes, durable, form === ResponseForm.hasOthers)
-    }
-    const { actors } = this.#store
-    const set = this.#store.setAt(address)
-    // The new version has the latest dot of its actor.
-    const siblingIndex = siblingIndexOf(set, actor, counterOf(set.vector, actor), actors)
-    this.bytes(thread, requestId, encodeSet(set, actors), durable, false, siblingIndex)
+  /**
+   * The shard names no write with a stamp before this time, in milliseconds since 1970. A tombstone
+   * that would defeat such a write may be gone (versions/stability.ts).
+   */
+  get closedMs(): number {
+    return Math.max(this.#store.times.current.horizonMs, Math.floor(this.#clock.epochMs()) - Limits.stampAgeMsMax)
   }
 
-  /**
-   * Responds with `bytes`. `siblingIndex` is the position of the written version in the set, from 1,
-   * or 0 if it has no siblings.
-   */
-  bytes(
-    thread: number,
-    requestId: number,
-    bytes: Uint8Array,
-    durable: boolean,
-    hasOthers = false,
-    siblingIndex = 0,
-  ): void {
+  /** Responds to a merge, hint or track command, or to a replicated write. */
+  #respondWithSet(thread: number, requestId: number, form: number, address: number, durable: boolean): void {
+    const { actors, times } = this.#store
+    if (form === ResponseForm.set) {
+      return this.bytes(thread, requestId, encodeSet(this.#store.setAt(address), actors), durable, this.closedMs)
+    }
+    const set =
+      form === ResponseForm.outline ? encodeSet(this.#store.setAt(address, withoutValues), actors) : emptyBytes
+    // Only the horizon counts here. Otherwise one fast clock would push all stamps into the future.
+    this.bytes(thread, requestId, set, durable, times.current.horizonMs)
+  }
+
+  /** Responds with `bytes`. */
+  bytes(thread: number, requestId: number, bytes: Uint8Array, durable: boolean, closedMs = 0): void {
     const target = this.#responses.beginResponse(thread, setResponseBytes + pad4(bytes.length))
     if (target === undefined) return
     const word = target.start >>> 2
     target.i32[word] = FrameKind.setResponse
     target.i32[word + 1] = requestId
-    target.i32[word + 2] = (durable ? 1 : 0) | (hasOthers ? 1 << 8 : 0) | (siblingIndex << 16)
+    target.i32[word + 2] = durable ? 1 : 0
     target.i32[word + 3] = bytes.length
+    target.i32[word + 4] = closedMs
+    target.i32[word + 5] = highHalf(closedMs)
     copyBytes(bytes, 0, target.u8, target.start + setResponseBytes, bytes.length)
     this.#responses.commitResponse(thread)
   }
@@ -231,8 +226,8 @@ export class ShardResponses {
     const set = this.#store.setAt(address)
     const live = address === 0 ? [] : liveVersions(set, this.#clock.epochMs())
     // With an error, the client uses only the current ETag, not the context.
-    const shown: ShownSet =
-      errorNumber === 0 ? shownToWriter(set, { actor, counter: counterOf(set.vector, actor) }) : set
+    const written = set.versions.findLast((version) => version.actor === actor)
+    const shown: ShownSet = errorNumber === 0 ? shownToWriter(set, written) : set
     const count = shown.vector.length + (shown.dot === undefined ? 0 : 1)
     const target = this.#responses.beginResponse(thread, writeResponseBytes + count * vectorEntryBytes)
     if (target === undefined) return

@@ -3,18 +3,17 @@
  * and responds when the records are as durable as requested. It has no thread of its own: the host
  * calls `receive` for each frame, `flush` at the end of an iteration, and `tick`.
  *
- * A write takes these steps: find the newest version set, including staged ones. Check the
- * precondition and the context, and assign the dot, which happens only here. Encode the record into
- * the arena and stage it. The response is sent after the group is written, and synced if one of its
+ * A write takes these steps: find the newest version set, including staged ones. Apply the mutation
+ * with the next dot (versions/mutation.ts). Dots are assigned only here. Encode the record into the
+ * arena and stage it. The response is sent after the group is written, and synced if one of its
  * writes requires that.
  *
- * The common write has no context and no precondition, and replaces at most one version of the same
- * actor. It is encoded from the frame without allocating. All others use the version set.
+ * The common write of a sole replica has no stamp, context or condition, and replaces at most one
+ * version of the same actor. It is encoded from the frame without allocating.
  */
 import { assert } from '../base/assert.ts'
-import { pad4 } from '../base/bytes.ts'
-import { errorNumberOf, OutcomeNumber, SunwiseError } from '../base/errors.ts'
-import { plantedBug } from '../base/planted-bug.ts'
+import { pad4, u16At, u32At, u64At } from '../base/bytes.ts'
+import { type ErrorCode, errorNumberOf, OutcomeNumber, SunwiseError } from '../base/errors.ts'
 import { firstPartitionOfShard } from '../cluster/slots.ts'
 import { DurabilityNumber, hintBucketId, Limits } from '../config.ts'
 import { slabWordMask, wordsPerSlabBits } from '../storage/memory/arena.ts'
@@ -24,31 +23,28 @@ import {
   RecordFlag,
   recordBytesOf,
   simpleActor,
-  simpleCounter,
   simpleRecordBytes,
-  simpleTimestamp,
 } from '../storage/record.ts'
 import { ControlWord, type ShardMemory } from '../storage/shard-memory.ts'
 import { Store, type StoreOptions } from '../storage/store.ts'
 import { Seek } from '../storage/tables/table-finder.ts'
+import type { ContextEntry } from '../versions/context.ts'
 import { DotSet } from '../versions/dot-set.ts'
+import { apply, hasApplied, type Mutation, MutationKinds } from '../versions/mutation.ts'
+import { decodeMutation, MutationAt } from '../versions/mutation-codec.ts'
 import { decodeSet } from '../versions/set-codec.ts'
 import {
+  type ActorIndex,
+  agreesWith,
   counterOf,
-  digest,
-  hasLiveOthers,
-  latestOf,
+  covers,
+  forgetIds,
   liveVersions,
-  resolveLastWriteWins,
   syncWithDotSet,
   syncWithDotSets,
-  update,
-  type Vector,
-  type VectorEntry,
   type VersionSet,
 } from '../versions/version-set.ts'
-import { CommandFlag, dotBit, FrameKind, joinHalves, vectorEntryBytes, writeCommandBytes } from './command.ts'
-import { readContext, readVersion } from './command-codec.ts'
+import { CommandFlag, FrameKind, joinHalves, writeCommandBytes } from './command.ts'
 import { isHintValue, mergeHintValues } from './hint-record.ts'
 import { Lists } from './lists.ts'
 import { PartitionCommands } from './partition-commands.ts'
@@ -189,9 +185,8 @@ export class Shard {
     if (!this.#waiting.isEmpty && this.#waiting.takes(thread, u8, i32, start)) return
     const kind = u8[start]!
     switch (kind) {
-      case FrameKind.put:
-      case FrameKind.delete:
-        this.#write(thread, u8, i32, start, kind === FrameKind.delete)
+      case FrameKind.write:
+        this.#write(thread, u8, i32, start)
         return
       case FrameKind.get:
         this.#get(thread, u8, i32, start)
@@ -282,8 +277,8 @@ export class Shard {
     this.#responses.tableRecord(thread, requestId, tables.finder)
   }
 
-  /** Applies a put or delete. */
-  #write(thread: number, u8: Uint8Array, i32: Int32Array, start: number, isDelete: boolean): void {
+  /** Applies a mutation. */
+  #write(thread: number, u8: Uint8Array, i32: Int32Array, start: number): void {
     const word = start >>> 2
     const requestId = i32[word + 1]! >>> 0
     const slot = u8[start + 2]! | (u8[start + 3]! << 8)
@@ -297,7 +292,7 @@ export class Shard {
       return this.#refuse(thread, requestId, new SunwiseError('WRONG_EPOCH', 'The partition has other replicas now'))
     }
     if (this.#control[ControlWord.needsNewActor] === 1) return this.#refuseStale(thread, requestId)
-    if (((i32[word + 12]! - this.#clock.monotonicMs()) | 0) < 0) {
+    if (((i32[word + 7]! - this.#clock.monotonicMs()) | 0) < 0) {
       // The write waited in a ring buffer or for space. Its client may have written the key again
       // since.
       const message = 'The deadline passed before the write started'
@@ -309,22 +304,20 @@ export class Shard {
       const message = `Partition ${partition} has moved, and its old data is still being removed; try again`
       return this.#refuse(thread, requestId, new SunwiseError('NOT_READY', message))
     }
+    const at = keyStart + pad4(keyBytes)
+    const kind = u8[at + MutationAt.kind]
+    const isDelete = kind === MutationKinds.delete.code
+    const isOverwrite = (isDelete || kind === MutationKinds.put.code) && u16At(u8, at + MutationAt.flags) === 0
     let old = this.store.find(partition, hash, bucketId, u8, keyStart, keyBytes)
-    if (old === 0 && flags !== 0) {
+    if (old === 0 && (flags !== 0 || !isOverwrite || this.#mayKeepIds)) {
       old = this.#fetch(thread, requestId, u8, i32, start, partition, hash, bucketId, keyStart, keyBytes, isDelete)
       if (old < 0) return
     }
     this.counts.writes++
-    const isReplicated = (flags & CommandFlag.replicated) !== 0
-    const isBlind = (flags & ~(CommandFlag.lastWriteWins | CommandFlag.replicated | CommandFlag.ifAlone)) === 0
-    // A replicated delete leaves a tombstone even if there was no value. Other replicas may also
-    // know a counter that this node has lost.
-    const needsVersionSet = isReplicated && (isDelete || this.#isAhead(old, partition))
-    if (!isBlind || needsVersionSet || !this.#isPlain(old)) {
-      this.#writeGeneral(thread, requestId, u8, i32, start, isDelete, partition, old)
-      return
+    if (!isOverwrite || (flags & CommandFlag.replicated) !== 0 || !this.#isPlain(old)) {
+      return this.#writeGeneral(thread, requestId, u8, i32, start, partition, old)
     }
-    const durability = u8[start + 30]!
+    const durability = u8[start + 22]!
     const isGone =
       isDelete &&
       (old === 0 ? !this.store.mayBeInTables(partition, bucketId, u8, keyStart, keyBytes) : this.#isTombstone(old))
@@ -340,19 +333,10 @@ export class Shard {
       return
     }
     const sync = this.#mustSync(durability)
-    const valueBytes = isDelete ? 0 : i32[word + 6]! >>> 0
-    const typeBytes = isDelete ? 0 : u8[start + 29]!
-    const typeStart = keyStart + pad4(keyBytes)
-    const expiresAtMs = isDelete ? 0 : joinHalves(i32[word + 8]!, i32[word + 9]!)
-    const wanted = joinHalves(i32[word + 10]!, i32[word + 11]!)
-    const timestamp =
-      (flags & CommandFlag.lastWriteWins) !== 0
-        ? this.store.times.next(this.#clock.epochMs(), wanted, this.#plainTimestamp(old))
-        : wanted
-    const recordFlags =
-      (isDelete ? RecordFlag.tombstone : 0) |
-      (expiresAtMs > 0 ? RecordFlag.expiry : 0) |
-      (timestamp > 0 ? RecordFlag.timestamp : 0)
+    const valueBytes = isDelete ? 0 : u32At(u8, at + MutationAt.operandBytes)
+    const typeBytes = isDelete ? 0 : u8[at + MutationAt.typeBytes]!
+    const expiresAtMs = isDelete ? 0 : u64At(u8, at + MutationAt.expiresAtMs)
+    const recordFlags = (isDelete ? RecordFlag.tombstone : 0) | (expiresAtMs > 0 ? RecordFlag.expiry : 0)
     const bytes = simpleRecordBytes(recordFlags, keyBytes, typeBytes, valueBytes)
     const growth = bytes - (old === 0 ? 0 : this.store.bytesAt(old))
     const address = this.store.allocate(bytes, growth, isDelete || growth <= 0 ? 'delete' : 'grow')
@@ -367,156 +351,135 @@ export class Shard {
       slot,
       bucketId,
       recordFlags,
-      isDelete ? 0 : u8[start + 28]!,
+      isDelete ? 0 : u8[at + MutationAt.typeCode]!,
       this.store.actor,
       counter,
       expiresAtMs,
-      timestamp,
+      undefined,
       u8,
       keyStart,
       keyBytes,
       u8,
-      typeStart,
+      at + MutationAt.type,
       typeBytes,
       u8,
-      typeStart + pad4(typeBytes),
+      at + MutationAt.type + typeBytes,
       valueBytes,
     )
-    const form = isReplicated ? ResponseForm.set : ResponseForm.summary
-    this.#responses.whenPublished(thread, requestId, this.store.stage(address, hash, sync), address, 0, sync, form)
+    this.#responses.whenPublished(thread, requestId, this.store.stage(address, hash, sync), address, 0, sync)
   }
 
-  /** Applies any write, using the version set. */
+  /** Whether a record in the tables may keep the id of a write. */
+  get #mayKeepIds(): boolean {
+    const { keptIdsUntilMs } = this.store.times.current
+    return keptIdsUntilMs > 0 && keptIdsUntilMs > this.#clock.epochMs()
+  }
+
+  /** Applies any mutation, using the version set. */
   #writeGeneral(
     thread: number,
     requestId: number,
     u8: Uint8Array,
     i32: Int32Array,
     start: number,
-    isDelete: boolean,
     partition: number,
     old: number,
   ): void {
     const word = start >>> 2
-    const flags = u8[start + 1]!
+    const isReplicated = (u8[start + 1]! & CommandFlag.replicated) !== 0
     const keyBytes = i32[word + 5]! & 0xffff
-    const keyStart = start + writeCommandBytes
-    const set = this.store.setAt(old)
-    const nowMs = this.#clock.epochMs()
-    const live = liveVersions(set, nowMs)
-    const contextCount = i32[word + 5]! >>> 16
-    let at = keyStart + pad4(keyBytes)
-    const dotAt = at + (contextCount - 1) * vectorEntryBytes
-    const hasDot = contextCount > 0 && (i32[(dotAt >>> 2) + 3]! & dotBit) !== 0
-    // If there is no index left for the dot's actor, no version here has that dot.
-    const dot = hasDot ? readContext(this.store.actors, i32, dotAt, 1)?.[0] : undefined
-    let context: Vector | undefined
-    if (flags & CommandFlag.context) {
-      context = readContext(this.store.actors, i32, at, hasDot ? contextCount - 1 : contextCount)
-      if (context === undefined) {
-        this.#refuse(
-          thread,
-          requestId,
-          new SunwiseError('OVERLOADED', 'Cannot register the actors of the context now; try again'),
-        )
-        return
-      }
+    const at = start + writeCommandBytes + pad4(keyBytes)
+    const mutation = decodeMutation(u8, at, at + (i32[word + 6]! >>> 0))
+    if (mutation === undefined) {
+      return this.#refuse(thread, requestId, new SunwiseError('UNPROCESSABLE', 'The write is malformed'))
     }
-    at += contextCount * vectorEntryBytes
+    const nowMs = this.#clock.epochMs()
+    const set = this.#withoutOldIds(this.store.setAt(old), partition)
+    const dot = { actor: this.store.actor, counter: this.store.nextCounter(partition) }
     // Check this even if nothing will be written. Later writes must not get counters that the
     // client's context already covers.
-    const counter = this.store.nextCounter(partition)
-    const isAhead = (entry: VectorEntry): boolean => entry.actor === this.store.actor && entry.counter >= counter
-    if (context?.some(isAhead) || (dot !== undefined && isAhead(dot)) || set.vector.some(isAhead)) {
-      return this.#refuseStale(thread, requestId)
-    }
-    const ifMatchCount = u8[start + 31]!
-    if (!this.#preconditionHolds(flags, set, live.length, i32, at, ifMatchCount)) {
-      this.#responses.whenPublished(thread, requestId, noOrdinal, old, errorNumberOf.get('PRECONDITION_FAILED')!, true)
-      return
-    }
-    at += ifMatchCount * 8
-    // Expired versions still count: they would reappear if the clock were set back.
-    const isGone = set.versions.every((version) => version.tombstone)
-    const isReplicated = (flags & CommandFlag.replicated) !== 0
-    const isNothingToDo = isDelete && isGone && !isReplicated && (old === 0 || context === undefined)
-    if (isNothingToDo && this.#mayStayAsItIs(old, u8[start + 30]!)) {
-      this.#responses.whenPublished(
+    if (this.#isCounterKnown(dot.counter, set, mutation)) return this.#refuseStale(thread, requestId)
+    // The response tells the receiver that it needs a later stamp.
+    const isClosed = isReplicated && (mutation.stamp?.timeUs ?? 0) < 1000 * this.#responses.closedMs
+    const next = isClosed ? set : apply(set, mutation, dot, nowMs, this.store.actors)
+    if (next === 'OVERLOADED')
+      return this.#refuse(
         thread,
         requestId,
-        noOrdinal,
-        old,
-        0,
-        old === 0 || this.store.isDurableOncePublished,
+        new SunwiseError(next, 'Cannot register the actors of the context now; try again'),
       )
-      return
+    if (typeof next === 'string') return this.#refuseWithETag(thread, requestId, old, next)
+    const form = isReplicated ? ResponseForm.set : ResponseForm.summary
+    const writer = hasApplied(set, mutation) ? actorOfWrite(set, mutation) : dot.actor
+    // Other replicas may have a value, so a replicated delete always leaves a tombstone. Expired
+    // versions count as values: they would reappear if the clock were set back.
+    const staysDeleted =
+      !isReplicated &&
+      next.keptIds === set.keptIds &&
+      isDeleted(set) &&
+      isDeleted(next) &&
+      (old === 0 || !mutation.context)
+    if ((next === set || staysDeleted) && this.#mayStayAsItIs(old, u8[start + 22]!)) {
+      const isDurable = old === 0 || this.store.isDurableOncePublished
+      return this.#responses.whenPublished(thread, requestId, noOrdinal, old, 0, isDurable, form, writer)
     }
-    let timestamp = joinHalves(i32[word + 10]!, i32[word + 11]!)
-    if (flags & CommandFlag.lastWriteWins) {
-      timestamp = this.store.times.next(nowMs, timestamp, latestOf(set))
-    }
-    const version = readVersion(u8, i32, start, at, isDelete, this.store.actor, counter, timestamp)
-    let next = update(set, context, version, dot)
-    if (flags & CommandFlag.lastWriteWins) next = resolveLastWriteWins(next, this.store.actors)
-    const siblings = liveVersions(next, nowMs).length
-    if (siblings >= Limits.siblingsWarn) this.counts.siblingWarnings++
-    // Tombstones and expired versions count too. A client that repeats a delete with an old context
-    // adds one each time.
-    if (next.versions.length > Limits.siblingsMax && next.versions.length > set.versions.length) {
-      this.#responses.whenPublished(thread, requestId, noOrdinal, old, errorNumberOf.get('TOO_MANY_SIBLINGS')!, true)
-      return
-    }
+    if (liveVersions(next, nowMs).length >= Limits.siblingsWarn) this.counts.siblingWarnings++
     const bytes = recordBytesOf(next, keyBytes)
     const oldBytes = old === 0 ? 0 : this.store.bytesAt(old)
-    const bytesMax = Math.min(i32[word + 4]! >>> 0, this.store.recordBytesMax)
-    // A replicated put must not exceed the limit even if it shrinks the record. Otherwise the sets
-    // of all replicas would not fit into one record.
-    const isSmaller = bytes <= oldBytes && (isDelete || !isReplicated)
-    if (bytes > bytesMax && !isSmaller && next.versions.length > 1) {
-      this.#responses.whenPublished(
-        thread,
-        requestId,
-        noOrdinal,
-        old,
-        errorNumberOf.get('VERSION_SET_TOO_LARGE')!,
-        true,
-      )
-      return
+    const isNamed = covers(next.vector, dot.actor, dot.counter)
+    const isDelete = mutation.kind === 'delete'
+    if (isNamed) {
+      // A replicated put must not exceed the limit even if it shrinks the record. Otherwise the sets
+      // of all replicas would not fit into one record.
+      const isSmaller = bytes <= oldBytes && (isDelete || !isReplicated)
+      const limit = this.#limitExceeded(set, next, bytes, isSmaller ? Number.POSITIVE_INFINITY : i32[word + 4]! >>> 0)
+      if (limit !== undefined) return this.#refuseWithETag(thread, requestId, old, limit)
     }
+    if (mutation.keepsIdUntilUs > 0) this.store.times.noteKeptId(mutation.keepsIdUntilUs / 1000)
     const purpose = (isDelete && old !== 0) || bytes <= oldBytes ? 'delete' : 'grow'
     const address = this.store.allocate(bytes, bytes - oldBytes, purpose)
     if (address === 0) return this.#parkOrRefuse(thread, requestId, u8, start)
-    this.store.useCounter(partition, counter)
-    this.#stageSet(
-      thread,
-      requestId,
-      u8,
-      i32,
-      start,
-      address,
-      next,
-      isReplicated ? ResponseForm.set : ResponseForm.summary,
+    if (isNamed) this.store.useCounter(partition, dot.counter)
+    this.#stageSet(thread, requestId, u8, i32, start, address, next, form, writer)
+  }
+
+  /** Whether the key or the client knows a write of this run's actor with `counter` or above. */
+  #isCounterKnown(counter: number, set: VersionSet, { context }: Mutation): boolean {
+    const { actor, actors } = this.store
+    if (covers(set.vector, actor, counter)) return true
+    const isKnown = (entry: ContextEntry): boolean =>
+      entry.counter >= counter && actors.find(entry.low, entry.high) === actor
+    return (
+      context !== undefined && (context.vector.some(isKnown) || (context.dot !== undefined && isKnown(context.dot)))
     )
   }
 
-  #preconditionHolds(
-    flags: number,
-    set: VersionSet,
-    liveCount: number,
-    i32: Int32Array,
-    at: number,
-    count: number,
-  ): boolean {
-    if (flags & CommandFlag.ifNoneMatch && liveCount > 0) return false
-    if (flags & CommandFlag.ifMatchAny && liveCount === 0) return false
-    if ((flags & CommandFlag.ifMatch) === 0) return true
-    if (liveCount === 0) return false
-    const present = digest(set, this.store.actors)
-    for (let index = 0; index < count; index++) {
-      const word = (at >>> 2) + index * 2
-      if (i32[word]! >>> 0 === present.low && i32[word + 1]! >>> 0 === present.high) return true
-    }
-    return false
+  /** Returns the limit that a write exceeds, if it turns `set` into `next`, a record of `bytes`. */
+  #limitExceeded(set: VersionSet, next: VersionSet, bytes: number, bytesMax: number): ErrorCode | undefined {
+    // Tombstones and expired versions count too. A client that repeats a delete with an old context
+    // adds one each time.
+    if (next.versions.length > Math.max(Limits.siblingsMax, set.versions.length)) return 'TOO_MANY_SIBLINGS'
+    if (next.versions.length > 1 && bytes > Math.min(bytesMax, this.store.recordBytesMax))
+      return 'VERSION_SET_TOO_LARGE'
+    // The receiver may have a higher --value-max than this node.
+    if (bytes > this.store.recordBytesMax) return 'VALUE_TOO_LARGE'
+    if (next.keptIds.length <= Math.max(Limits.idempotencyKeysMax, set.keptIds.length)) return undefined
+    // Other ids are kept only until their write's own time, and never make a write fail.
+    const soonUs = 1000 * (this.#clock.epochMs() + Limits.clockOffsetMsMax)
+    const keysIn = ({ keptIds }: VersionSet): number => keptIds.filter(({ timeUs }) => timeUs > soonUs).length
+    return keysIn(next) > Math.max(Limits.idempotencyKeysMax, keysIn(set)) ? 'TOO_MANY_IDEMPOTENCY_KEYS' : undefined
+  }
+
+  /** Removes the kept ids that no late write or retry needs any longer. */
+  #withoutOldIds(set: VersionSet, partition: number): VersionSet {
+    if (set.keptIds.length === 0) return set
+    const beforeMs = this.store.partitions.stableMsOf(partition) ?? this.#clock.epochMs()
+    return forgetIds(set, 1000 * beforeMs, Limits.keptIdsMax)
+  }
+
+  /** Refuses a write because of what the key holds. The response shows that, so it must be durable. */
+  #refuseWithETag(thread: number, requestId: number, old: number, code: ErrorCode): void {
+    this.#responses.whenPublished(thread, requestId, noOrdinal, old, errorNumberOf.get(code)!, true)
   }
 
   /** Stages the key's new version set at `address`, and responds when it is published. */
@@ -529,6 +492,7 @@ export class Shard {
     address: number,
     set: VersionSet,
     form: number,
+    writer?: ActorIndex,
   ): void {
     const word = start >>> 2
     const slot = u8[start + 2]! | (u8[start + 3]! << 8)
@@ -538,9 +502,9 @@ export class Shard {
     const at = (address & slabWordMask) << 2
     const bucketId = i32[word + 2]! >>> 0
     encodeRecord(arena.u8[slab]!, arena.i32[slab]!, at, slot, bucketId, u8, start + writeCommandBytes, keyBytes, set)
-    const sync = this.#mustSync(u8[start + 30]!)
+    const sync = this.#mustSync(u8[start + 22]!)
     const ordinal = this.store.stage(address, i32[word + 3]! >>> 0, sync)
-    this.#responses.whenPublished(thread, requestId, ordinal, address, 0, sync, form)
+    this.#responses.whenPublished(thread, requestId, ordinal, address, 0, sync, form, writer)
   }
 
   /**
@@ -563,7 +527,7 @@ export class Shard {
       return this.#refuse(thread, requestId, new SunwiseError('NOT_READY', message))
     }
     let old = this.store.find(partition, hash, bucketId, u8, keyStart, keyBytes)
-    const dotSetBytes = i32[word + 8]! >>> 0
+    const dotSetBytes = i32[word + 7]! >>> 0
     if (old === 0) {
       old = this.#fetch(thread, requestId, u8, i32, start, partition, hash, bucketId, keyStart, keyBytes, false)
       if (old < 0) return
@@ -588,13 +552,14 @@ export class Shard {
     }
     this.counts.writes++
     const local = this.store.setAt(old)
-    let next =
-      theirs === undefined ? syncWithDotSet(local, incoming, dotSet) : syncWithDotSets(local, incoming, dotSet, theirs)
-    const form = hasLiveOthers(next, incoming, this.#clock.epochMs()) ? ResponseForm.hasOthers : ResponseForm.nothing
-    if (u8[start + 1]! & CommandFlag.lastWriteWins) next = resolveLastWriteWins(next, this.store.actors)
-    if (u8[start + 1]! & CommandFlag.lastWriteWins) this.#seeTimestamps(incoming)
+    const sent = this.#withoutOldIds(incoming, partition)
+    const merged =
+      theirs === undefined ? syncWithDotSet(local, sent, dotSet) : syncWithDotSets(local, sent, dotSet, theirs)
+    const next = merged === local ? local : this.#withoutOldIds(merged, partition)
+    const knowsMore = (u8[start + 1]! & CommandFlag.checked) !== 0 && !agreesWith(next, sent)
+    const form = knowsMore ? ResponseForm.outline : ResponseForm.nothing
     const isNothingToDo = next === local || (old === 0 && next.versions.length === 0)
-    if (isNothingToDo && this.#mayStayAsItIs(old, u8[start + 30]!)) {
+    if (isNothingToDo && this.#mayStayAsItIs(old, u8[start + 22]!)) {
       const isDurable = old === 0 || this.store.isDurableOncePublished
       return this.#responses.whenPublished(thread, requestId, noOrdinal, old, 0, isDurable, form)
     }
@@ -609,11 +574,6 @@ export class Shard {
     this.#stageSet(thread, requestId, u8, i32, start, address, next, form)
   }
 
-  #seeTimestamps({ versions }: VersionSet): void {
-    const nowMs = this.#clock.epochMs()
-    for (const { timestamp } of versions) this.store.times.see(nowMs, timestamp)
-  }
-
   /** Stores a hint, merged with an existing one for the same key and target. See hint-record.ts. */
   #keepHint(thread: number, u8: Uint8Array, i32: Int32Array, start: number): void {
     const word = start >>> 2
@@ -624,7 +584,7 @@ export class Shard {
     const keyBytes = i32[word + 5]! & 0xffff
     const keyStart = start + writeCommandBytes
     const valueStart = keyStart + pad4(keyBytes)
-    const durability = u8[start + 30]!
+    const durability = u8[start + 22]!
     assert(bucketId === hintBucketId, 'A hint must be in the hint bucket')
     const incoming = u8.slice(valueStart, valueStart + (i32[word + 6]! >>> 0))
     if (!isHintValue(incoming)) {
@@ -642,12 +602,12 @@ export class Shard {
       return this.#responses.whenPublished(thread, requestId, noOrdinal, old, 0, isDurable, ResponseForm.nothing)
     }
     const { recordBytesMax } = this.store
-    if (simpleRecordBytes(RecordFlag.timestamp, keyBytes, 0, value.length) > recordBytesMax) {
+    if (simpleRecordBytes(RecordFlag.stamp, keyBytes, 0, value.length) > recordBytesMax) {
       const message = `Cannot keep versions of ${value.length} bytes: a segment holds at most ${recordBytesMax}`
       return this.#refuse(thread, requestId, new SunwiseError('VERSION_SET_TOO_LARGE', message))
     }
     const sync = this.#mustSync(durability)
-    this.#stageHint(thread, u8, i32, start, old, RecordFlag.timestamp, value, sync)
+    this.#stageHint(thread, u8, i32, start, old, RecordFlag.stamp, value, sync)
   }
 
   /**
@@ -700,7 +660,7 @@ export class Shard {
       this.store.actor,
       noCounter,
       0,
-      joinHalves(i32[word + 10]!, i32[word + 11]!),
+      isDrop ? undefined : { timeUs: 1000 * joinHalves(i32[word + 7]!, i32[word + 8]!), id: 0 },
       u8,
       start + writeCommandBytes,
       keyBytes,
@@ -752,7 +712,7 @@ export class Shard {
   }
 
   /**
-   * Whether the key is absent or has one version of this run's actor. A blind write can then ignore
+   * Whether the key is absent or has one version of this run's actor. An overwrite can then ignore
    * the old record.
    */
   #isPlain(address: number): boolean {
@@ -760,21 +720,6 @@ export class Shard {
     const at = (address & slabWordMask) << 2
     const u8 = this.store.arena.u8[address >>> wordsPerSlabBits]!
     return (u8[at + 12]! & RecordFlag.simple) !== 0 && simpleActor(u8, at) === this.store.actor
-  }
-
-  /** Whether the single version at `address` has a counter that the next write would reuse. */
-  #isAhead(address: number, partition: number): boolean {
-    BUG: if (plantedBug === 'reuses a counter in a blind write') return false
-    if (address === 0) return false
-    const slab = address >>> wordsPerSlabBits
-    const { u8, i32 } = this.store.arena
-    return simpleCounter(u8[slab]!, i32[slab]!, (address & slabWordMask) << 2) >= this.store.nextCounter(partition)
-  }
-
-  #plainTimestamp(address: number): number {
-    if (address === 0) return 0
-    const slab = address >>> wordsPerSlabBits
-    return simpleTimestamp(this.store.arena.u8[slab]!, this.store.arena.i32[slab]!, (address & slabWordMask) << 2)
   }
 
   #isTombstone(address: number): boolean {
@@ -843,4 +788,14 @@ export class Shard {
 /** Returns the error for a write that had no effect. */
 function withoutOutcome(error: SunwiseError): SunwiseError {
   return new SunwiseError(error.code, error.message, { outcome: 'none', cause: error })
+}
+
+function isDeleted({ versions }: VersionSet): boolean {
+  return versions.every(({ tombstone }) => tombstone)
+}
+
+/** Returns the actor whose last version an earlier attempt of the mutation made, or -1. */
+function actorOfWrite({ versions }: VersionSet, { stamp }: Mutation): ActorIndex {
+  const made = versions.find((version) => version.stamp?.id === stamp?.id)
+  return made !== undefined && versions.findLast(({ actor }) => actor === made.actor) === made ? made.actor : -1
 }

@@ -1,6 +1,6 @@
 /**
  * What the log records about a shard besides its data: actors, counters, the dot sets of replicated
- * partitions, dropped partitions, and reserved timestamps. The head of each segment repeats all of
+ * partitions, dropped partitions, and two times. The head of each segment repeats all of
  * it, so that older segments can be retired. Recovery restores it from there.
  */
 import { SunwiseError } from '../base/errors.ts'
@@ -15,17 +15,17 @@ import {
   decodeCounters,
   decodeDropped,
   decodeSegmentHead,
-  decodeTimestamps,
+  decodeTimes,
   decodeTrackedDotSets,
   encodeActors,
   encodeCounters,
   encodeDropped,
   encodeSegmentHead,
-  encodeTimestamps,
+  encodeTimes,
   encodeTrackedDotSets,
   trackedDotSetsBytesMax,
 } from './log/log-control.ts'
-import type { TimestampReservation } from './log/timestamp-reservation.ts'
+import { type LoggedTimes, noTimes } from './log/logged-times.ts'
 import type { Arena } from './memory/arena.ts'
 import type { ShardPartitions } from './partitions/shard-partitions.ts'
 
@@ -34,7 +34,7 @@ export type LoggedStore = {
   readonly options: { readonly directory: string; readonly shard: number; readonly shards: number }
   readonly arena: Arena
   readonly actors: LogActors
-  readonly times: TimestampReservation
+  readonly times: LoggedTimes
   readonly partitions: ShardPartitions
 }
 
@@ -63,7 +63,7 @@ export function segmentHead(
     encodeCounters(dotSets.counters(oldestActor)),
     ...(tracked.length === 0 ? [] : [encodeTrackedDotSets(tracked)]),
     ...(gone.length === 0 ? [] : [encodeDropped(gone)]),
-    ...(times.reserved === 0 ? [] : [encodeTimestamps(times.reserved)]),
+    ...(times.current === noTimes ? [] : [encodeTimes(times.current)]),
   ]
   const head = new Uint8Array(parts.reduce((sum, part) => sum + part.length, 0))
   let at = 0
@@ -110,10 +110,10 @@ export function replayControl(
       if (dotSets.dotSetOf(partition) !== undefined) dotSets.untrack(partition)
       dropped.replay(partition)
     }
-  } else if (kind === ControlKind.timestamps) {
-    const through = decodeTimestamps(u8, i32, at)
-    if (through === undefined) return damaged(directory, 'timestamps')
-    times.replay(through)
+  } else if (kind === ControlKind.times) {
+    const logged = decodeTimes(u8, i32, at)
+    if (logged === undefined) return damaged(directory, 'times')
+    times.replay(logged)
   } else if (kind === ControlKind.segmentHead) {
     const { shard, shards } = store.options
     const head = decodeSegmentHead(u8, i32, at)

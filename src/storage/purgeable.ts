@@ -1,11 +1,13 @@
 /**
  * Decides which records may be purged. Such a record has only tombstones, and versions that have
  * expired on all clocks. Every replica has them and everything that they replaced
- * (versions/stability.ts). The decision depends only on the record and on what is stable. Replicas
+ * (versions/stability.ts), and no late write needs its cutoff or its kept ids.
+ * The decision depends only on the record and on what is stable. Replicas
  * that agree on what is stable therefore purge the same records.
  */
 import { hintBucketId } from '../config.ts'
 import type { Stable } from '../versions/stability.ts'
+import type { Stamp } from '../versions/stamp.ts'
 import { counterOf, descends, joinVectors, type Vector, type VersionSet } from '../versions/version-set.ts'
 import {
   decodeRecord,
@@ -14,6 +16,7 @@ import {
   simpleActor,
   simpleCounter,
   simpleExpiry,
+  simpleStamp,
   withoutValues,
 } from './record.ts'
 
@@ -26,19 +29,22 @@ export type PurgeCondition = {
 
 /** Whether a record may be purged, given what is stable. */
 export function isPurgeable(u8: Uint8Array, i32: Int32Array, at: number, stable: Stable): boolean {
-  const flags = u8[at + 12]!
-  if ((flags & (RecordFlag.tombstone | RecordFlag.expiry)) === 0) return false
-  const isDeleted = (flags & RecordFlag.tombstone) !== 0
-  // Hints exist only on this node.
-  if (recordBucket(i32, at) === hintBucketId) return isDeleted
-  const { vector, expiredBeforeMs } = stable
-  if (vector.length === 0) return false
-  if (flags & RecordFlag.simple) {
-    if (!isDeleted && simpleExpiry(u8, i32, at) >= expiredBeforeMs) return false
-    return counterOf(vector, simpleActor(u8, at)) >= simpleCounter(u8, i32, at)
+  if (!isLeftOut(u8, i32, at, stable)) return false
+  const horizonUs = 1000 * stable.horizonMs
+  if (u8[at + 12]! & RecordFlag.simple) {
+    return (u8[at + 12]! & RecordFlag.blind) === 0 || simpleStamp(u8, i32, at)!.timeUs < horizonUs
   }
-  const set = decodeRecord(u8, i32, at, withoutValues)
-  return descends(vector, set.vector) && isMet(purgeConditionOfSet(set), stable)
+  const { vector, cutoff, keptIds } = decodeRecord(u8, i32, at, withoutValues)
+  const isOver = ({ timeUs }: Stamp): boolean => timeUs < horizonUs
+  return descends(stable.vector, vector) && (cutoff === undefined || isOver(cutoff)) && keptIds.every(isOver)
+}
+
+/** Whether a record of a partition without other replicas may be purged at `nowMs`. */
+export function isPurgeableAlone(u8: Uint8Array, i32: Int32Array, at: number, nowMs: number): boolean {
+  const flags = u8[at + 12]!
+  if ((flags & RecordFlag.tombstone) === 0) return false
+  if (flags & RecordFlag.simple) return true
+  return decodeRecord(u8, i32, at, withoutValues).keptIds.every(({ timeUs }) => timeUs < 1000 * nowMs)
 }
 
 /**
@@ -48,13 +54,20 @@ export function isPurgeable(u8: Uint8Array, i32: Int32Array, at: number, stable:
  * forever.
  */
 export function isLeftOut(u8: Uint8Array, i32: Int32Array, at: number, stable: Stable): boolean {
-  if ((u8[at + 12]! & RecordFlag.simple) !== 0) return isPurgeable(u8, i32, at, stable)
-  return stable.vector.length > 0 && isMet(purgeConditionOf(u8, i32, at), stable)
+  const flags = u8[at + 12]!
+  if ((flags & (RecordFlag.tombstone | RecordFlag.expiry)) === 0) return false
+  const isDeleted = (flags & RecordFlag.tombstone) !== 0
+  // Hints exist only on this node.
+  if (recordBucket(i32, at) === hintBucketId) return isDeleted
+  if (stable.vector.length === 0) return false
+  if ((flags & RecordFlag.simple) === 0) return isMet(purgeConditionOf(u8, i32, at), stable)
+  if (!isDeleted && simpleExpiry(u8, i32, at) >= stable.horizonMs) return false
+  return counterOf(stable.vector, simpleActor(u8, at)) >= simpleCounter(u8, i32, at)
 }
 
-function isMet(condition: PurgeCondition | undefined, { vector, expiredBeforeMs }: Stable): boolean {
+function isMet(condition: PurgeCondition | undefined, { vector, horizonMs }: Stable): boolean {
   if (condition === undefined || !descends(vector, condition.vector)) return false
-  return condition.expiresAtMs === 0 || condition.expiresAtMs < expiredBeforeMs
+  return condition.expiresAtMs === 0 || condition.expiresAtMs < horizonMs
 }
 
 /**

@@ -8,27 +8,30 @@
  *      6 u16 keyBytes          1..2308 (up to 2048 except in hints); in a control record, its kind
  *      8 u32 bucketId
  *     12 u8  flags             RecordFlag; bits 4-5: bytes of padding after the value
- *     13 u8  contentTypeCode   ContentTypes; 1: stored as text
+ *     13 u8  contentTypeCode   versions/content-types.ts; 1: stored as text
  *     14 u16 actor             index into the log's actor table
  *     16 u32 counterLow
  *     20 u16 counterHigh       the dot's counter has 48 bits
  *     22 u16 contentTypeBytes  length of a content type stored as text
  *     24 key, padded to 4
  *        u32 x 2 expiry        milliseconds since 1970, if flagged
- *        u32 x 2 timestamp     hybrid logical clock, if flagged
+ *        u32 x 4 stamp         versions/stamp.ts, if flagged
  *        content type, padded to 4
  *        value, padded to 4
  *
- * This is the simple form: one version, whose dot is the whole vector. All other records lack the
- * flag `simple`. Their flag `expiry` means that some version expires, and `tombstone` that no
+ * This is the simple form: one version, whose dot is the whole vector, and whose stamp is the cutoff
+ * if it is blind. All other records lack the flag `simple`.
+ * Their flag `expiry` means that some version expires, and `tombstone` that no
  * version is live. Their fields from 13 on are:
  *
- *     13 u8 0   14 u16 versionCount   16 u16 vectorCount   18 u16 0   20 u32 0
+ *     13 u8 1: has a cutoff that no version has as its stamp   14 u16 versionCount
+ *     16 u16 vectorCount   18 u16 keptIdCount   20 u32 0
  *     24 key, padded to 4
  *        vectorCount  x { u16 actor, u16 counterHigh, u32 counterLow }
+ *        (cutoff) stamp | keptIdCount x stamp
  *        versionCount x { u16 actor, u16 counterHigh, u32 counterLow, u8 flags,
  *                         u8 contentTypeCode, u16 contentTypeBytes, u32 valueBytes,
- *                         expiry, timestamp, content type padded, value padded }
+ *                         expiry, stamp, content type padded, value padded }
  *
  * A control record (flag `control`) holds metadata about the log itself: see log-control.ts. The
  * format version is logFormatVersion in log-group.ts. Records have no checksums of their own, only
@@ -36,59 +39,24 @@
  */
 import { assert } from '../base/assert.ts'
 import { copyBytes, pad4 } from '../base/bytes.ts'
-import type { VectorEntry, Version, VersionSet } from '../versions/version-set.ts'
+import { ContentTypes, contentTypeCodeOf, contentTypeSpelledOut } from '../versions/content-types.ts'
+import { type Stamp, stampBytes } from '../versions/stamp.ts'
+import { noKeptIds, type VectorEntry, type Version, type VersionSet } from '../versions/version-set.ts'
 
 /** Bits of the flags byte. They are stored on disk: never change these values. */
 export const RecordFlag = {
   simple: 1,
   tombstone: 2,
   expiry: 4,
-  timestamp: 8,
+  stamp: 8,
   paddingMask: 0x30,
   control: 0x40,
+  blind: 0x80,
 } as const
 
 export const recordHeaderBytes = 24
 const paddingShift = 4
 const versionHeaderBytes = 16
-
-/**
- * Content types by code. The codes are stored on disk: only append. Code 0 is the default. Code 1
- * means that the type is stored as text.
- */
-export const ContentTypes: readonly string[] = [
-  'application/octet-stream',
-  '',
-  'text/plain',
-  'text/plain; charset=utf-8',
-  'text/plain;charset=UTF-8',
-  'application/json',
-  'application/json; charset=utf-8',
-  'text/html',
-  'text/html; charset=utf-8',
-  'text/css',
-  'application/xml',
-  'application/msgpack',
-  'application/cbor',
-  'application/x-www-form-urlencoded',
-  'application/protobuf',
-  'image/png',
-  'image/jpeg',
-  'image/webp',
-  'image/svg+xml',
-  'application/pdf',
-  'application/gzip',
-  'application/x-ndjson',
-]
-export const contentTypeSpelledOut = 1
-const codeOfType: ReadonlyMap<string, number> = new Map(
-  ContentTypes.map((type, code) => [type, code] as const).filter(([, code]) => code !== contentTypeSpelledOut),
-)
-
-/** Returns the code of a content type, or `contentTypeSpelledOut` if it has none. */
-export function contentTypeCodeOf(type: string): number {
-  return codeOfType.get(type) ?? contentTypeSpelledOut
-}
 
 function asciiInto(text: string, target: Uint8Array, at: number): void {
   for (let index = 0; index < text.length; index++) target[at + index] = text.charCodeAt(index)
@@ -102,7 +70,7 @@ function asciiOf(bytes: Uint8Array, start: number, end: number): string {
 
 /** Returns the size of a simple record, in bytes. */
 export function simpleRecordBytes(flags: number, keyBytes: number, typeBytes: number, valueBytes: number): number {
-  const optional = (flags & RecordFlag.expiry ? 8 : 0) + (flags & RecordFlag.timestamp ? 8 : 0)
+  const optional = (flags & RecordFlag.expiry ? 8 : 0) + (flags & RecordFlag.stamp ? stampBytes : 0)
   return recordHeaderBytes + pad4(keyBytes) + optional + pad4(typeBytes) + pad4(valueBytes)
 }
 
@@ -117,7 +85,7 @@ export function keyEndPadded(u8: Uint8Array, at: number): number {
  */
 export function simpleValueStart(u8: Uint8Array, at: number): number {
   const flags = u8[at + 12]!
-  const optional = (flags & RecordFlag.expiry ? 8 : 0) + (flags & RecordFlag.timestamp ? 8 : 0)
+  const optional = (flags & RecordFlag.expiry ? 8 : 0) + (flags & RecordFlag.stamp ? stampBytes : 0)
   const typeBytes = u8[at + 22]! | (u8[at + 23]! << 8)
   return at + keyEndPadded(u8, at) + optional + pad4(typeBytes)
 }
@@ -134,12 +102,11 @@ export function simpleExpiry(u8: Uint8Array, i32: Int32Array, at: number): numbe
   return (i32[word]! >>> 0) + (i32[word + 1]! >>> 0) * 0x1_0000_0000
 }
 
-/** Returns the hybrid logical clock of the simple record at `at`. 0: it has none. */
-export function simpleTimestamp(u8: Uint8Array, i32: Int32Array, at: number): number {
+/** Returns the stamp of the simple record at `at`, if it has one. */
+export function simpleStamp(u8: Uint8Array, i32: Int32Array, at: number): Stamp | undefined {
   const flags = u8[at + 12]!
-  if ((flags & RecordFlag.timestamp) === 0) return 0
-  const word = (at + keyEndPadded(u8, at) + (flags & RecordFlag.expiry ? 8 : 0)) >>> 2
-  return (i32[word]! >>> 0) + (i32[word + 1]! >>> 0) * 0x1_0000_0000
+  if ((flags & RecordFlag.stamp) === 0) return undefined
+  return stampAt(i32, (at + keyEndPadded(u8, at) + (flags & RecordFlag.expiry ? 8 : 0)) >>> 2)
 }
 
 export function recordBytesAt(i32: Int32Array, at: number): number {
@@ -188,8 +155,8 @@ function encodeHead(
 
 /**
  * Encodes a simple record at `at` without allocating. The parts may be in ring buffer memory.
- * `flags` needs only `tombstone`, `expiry` and `timestamp`: the padding bits and `simple` are added
- * here. Returns the record's size in bytes.
+ * `flags` needs only `tombstone`, `expiry`, `stamp` and `blind`: the padding bits and `simple` are
+ * added here. Returns the record's size in bytes.
  */
 export function encodeSimple(
   u8: Uint8Array,
@@ -202,7 +169,7 @@ export function encodeSimple(
   actor: number,
   counter: number,
   expiresAtMs: number,
-  timestamp: number,
+  stamp: Stamp | undefined,
   key: Uint8Array,
   keyStart: number,
   keyBytes: number,
@@ -226,11 +193,7 @@ export function encodeSimple(
     i32[(next >>> 2) + 1] = Math.floor(expiresAtMs / 0x1_0000_0000)
     next += 8
   }
-  if (flags & RecordFlag.timestamp) {
-    i32[next >>> 2] = timestamp
-    i32[(next >>> 2) + 1] = Math.floor(timestamp / 0x1_0000_0000)
-    next += 8
-  }
+  if (stamp !== undefined) next = putStamp(i32, next >>> 2, stamp) << 2
   if (typeBytes > 0) {
     i32[(next + pad4(typeBytes) - 4) >>> 2] = 0
     copyBytes(type, typeStart, u8, next, typeBytes)
@@ -247,14 +210,37 @@ function isSimpleSet(set: VersionSet): boolean {
   if (set.versions.length !== 1 || set.vector.length !== 1) return false
   const version = set.versions[0]!
   const entry = set.vector[0]!
+  if (set.keptIds.length > 0 || ownCutoffOf(set) !== undefined) return false
   return version.actor === entry.actor && version.counter === entry.counter
+}
+
+/** Returns the cutoff of a set, unless it is the stamp of one of its versions. */
+function ownCutoffOf({ versions, cutoff }: VersionSet): Stamp | undefined {
+  return cutoff === undefined || versions.some(({ isBlind }) => isBlind) ? undefined : cutoff
+}
+
+/** Writes a stamp at `word`, and returns the next word. */
+function putStamp(i32: Int32Array, word: number, { timeUs, id }: Stamp): number {
+  i32[word] = timeUs
+  i32[word + 1] = Math.floor(timeUs / 0x1_0000_0000)
+  i32[word + 2] = id
+  i32[word + 3] = Math.floor(id / 0x1_0000_0000)
+  return word + 4
+}
+
+function stampAt(i32: Int32Array, word: number): Stamp {
+  return {
+    timeUs: (i32[word]! >>> 0) + i32[word + 1]! * 0x1_0000_0000,
+    id: (i32[word + 2]! >>> 0) + i32[word + 3]! * 0x1_0000_0000,
+  }
 }
 
 function versionFlags(version: Version): number {
   return (
     (version.tombstone ? RecordFlag.tombstone : 0) |
     (version.expiresAtMs > 0 ? RecordFlag.expiry : 0) |
-    (version.timestamp > 0 ? RecordFlag.timestamp : 0)
+    (version.stamp === undefined ? 0 : RecordFlag.stamp) |
+    (version.isBlind ? RecordFlag.blind : 0)
   )
 }
 
@@ -270,8 +256,9 @@ export function recordBytesOf(set: VersionSet, keyBytes: number): number {
     return simpleRecordBytes(versionFlags(version), keyBytes, typeBytesOf(version), version.value.length)
   }
   let bytes = recordHeaderBytes + pad4(keyBytes) + 8 * set.vector.length
+  bytes += stampBytes * (set.keptIds.length + (ownCutoffOf(set) === undefined ? 0 : 1))
   for (const version of set.versions) {
-    const optional = (version.expiresAtMs > 0 ? 8 : 0) + (version.timestamp > 0 ? 8 : 0)
+    const optional = (version.expiresAtMs > 0 ? 8 : 0) + (version.stamp === undefined ? 0 : stampBytes)
     bytes += versionHeaderBytes + optional + pad4(typeBytesOf(version)) + pad4(version.value.length)
   }
   return bytes
@@ -308,7 +295,7 @@ export function encodeRecord(
       version.actor,
       version.counter,
       version.expiresAtMs,
-      version.timestamp,
+      version.stamp,
       key,
       keyStart,
       keyBytes,
@@ -327,14 +314,17 @@ export function encodeRecord(
   const flags =
     (set.versions.some((version) => version.expiresAtMs > 0) ? RecordFlag.expiry : 0) |
     (set.versions.every((version) => version.tombstone) ? RecordFlag.tombstone : 0)
-  i32[word + 3] = flags | (set.versions.length << 16)
-  i32[word + 4] = set.vector.length
+  const cutoff = ownCutoffOf(set)
+  i32[word + 3] = flags | (cutoff === undefined ? 0 : 1 << 8) | (set.versions.length << 16)
+  i32[word + 4] = set.vector.length | (set.keptIds.length << 16)
   i32[word + 5] = 0
   word = (at + recordHeaderBytes + pad4(keyBytes)) >>> 2
   for (const entry of set.vector) {
     i32[word++] = entry.actor | (Math.floor(entry.counter / 0x1_0000_0000) << 16)
     i32[word++] = entry.counter
   }
+  if (cutoff !== undefined) word = putStamp(i32, word, cutoff)
+  for (const kept of set.keptIds) word = putStamp(i32, word, kept)
   for (const version of set.versions) {
     const typeBytes = typeBytesOf(version)
     i32[word++] = version.actor | (Math.floor(version.counter / 0x1_0000_0000) << 16)
@@ -345,10 +335,7 @@ export function encodeRecord(
       i32[word++] = version.expiresAtMs
       i32[word++] = Math.floor(version.expiresAtMs / 0x1_0000_0000)
     }
-    if (version.timestamp > 0) {
-      i32[word++] = version.timestamp
-      i32[word++] = Math.floor(version.timestamp / 0x1_0000_0000)
-    }
+    if (version.stamp !== undefined) word = putStamp(i32, word, version.stamp)
     if (typeBytes > 0) {
       i32[word + (pad4(typeBytes) >>> 2) - 1] = 0
       asciiInto(version.contentType, u8, word << 2)
@@ -394,6 +381,10 @@ export function decodeRecord(
     vector.push({ actor: i32[word]! & 0xffff, counter: (i32[word]! >>> 16) * 0x1_0000_0000 + (i32[word + 1]! >>> 0) })
     word += 2
   }
+  let cutoff = u8[at + 13] === 1 ? stampAt(i32, word) : undefined
+  if (cutoff !== undefined) word += 4
+  const keptIds = keptIdsAt(i32, word, u8[at + 18]! | (u8[at + 19]! << 8))
+  word += 4 * keptIds.length
   const versions: Version[] = []
   for (let index = 0; index < versionCount; index++) {
     const head = i32[word]!
@@ -403,8 +394,10 @@ export function decodeRecord(
     word += 4
     const expiresAtMs = kinds & RecordFlag.expiry ? (i32[word]! >>> 0) + (i32[word + 1]! >>> 0) * 0x1_0000_0000 : 0
     if (kinds & RecordFlag.expiry) word += 2
-    const timestamp = kinds & RecordFlag.timestamp ? (i32[word]! >>> 0) + (i32[word + 1]! >>> 0) * 0x1_0000_0000 : 0
-    if (kinds & RecordFlag.timestamp) word += 2
+    const stamp = kinds & RecordFlag.stamp ? stampAt(i32, word) : undefined
+    if (stamp !== undefined) word += 4
+    const isBlind = (kinds & RecordFlag.blind) !== 0
+    if (isBlind) cutoff = stamp
     const typeBytes = kinds >>> 16
     const code = (kinds >>> 8) & 0xff
     const contentType =
@@ -417,13 +410,18 @@ export function decodeRecord(
       counter: (head >>> 16) * 0x1_0000_0000 + counterLow,
       tombstone: (kinds & RecordFlag.tombstone) !== 0,
       expiresAtMs,
-      timestamp,
+      stamp,
+      isBlind,
       contentType,
       value: copyOf(u8, word << 2, valueBytes, allocate),
     })
     word += pad4(valueBytes) >>> 2
   }
-  return { versions, vector }
+  return { versions, vector, cutoff, keptIds }
+}
+
+function keptIdsAt(i32: Int32Array, word: number, count: number): readonly Stamp[] {
+  return count === 0 ? noKeptIds : Array.from({ length: count }, (_, index) => stampAt(i32, word + 4 * index))
 }
 
 /** Returns the content type of the simple record at `at`. */
@@ -446,9 +444,8 @@ function decodeSimple(u8: Uint8Array, i32: Int32Array, at: number, allocate: All
   const flags = u8[at + 12]!
   const actor = simpleActor(u8, at)
   const counter = simpleCounter(u8, i32, at)
-  let word = (at + keyEndPadded(u8, at)) >>> 2
-  if (flags & RecordFlag.expiry) word += 2
-  const timestamp = flags & RecordFlag.timestamp ? (i32[word]! >>> 0) + (i32[word + 1]! >>> 0) * 0x1_0000_0000 : 0
+  const stamp = simpleStamp(u8, i32, at)
+  const isBlind = (flags & RecordFlag.blind) !== 0
   const valueStart = simpleValueStart(u8, at)
   const valueBytes = at + recordBytesAt(i32, at) - valuePadding(flags) - valueStart
   const value = copyOf(u8, valueStart, valueBytes, allocate)
@@ -457,11 +454,12 @@ function decodeSimple(u8: Uint8Array, i32: Int32Array, at: number, allocate: All
     counter,
     tombstone: (flags & RecordFlag.tombstone) !== 0,
     expiresAtMs: simpleExpiry(u8, i32, at),
-    timestamp,
+    stamp,
+    isBlind,
     contentType: simpleContentType(u8, at),
     value,
   }
-  return { versions: [version], vector: [{ actor, counter }] }
+  return { versions: [version], vector: [{ actor, counter }], cutoff: isBlind ? stamp : undefined, keptIds: noKeptIds }
 }
 
 /**
@@ -481,6 +479,7 @@ export function translateActors(u8: Uint8Array, i32: Int32Array, at: number, ind
   const keyStart = at + recordHeaderBytes
   const key = u8.slice(keyStart, keyStart + recordKeyBytes(u8, at))
   const bytes = encodeRecord(u8, i32, at, recordSlot(u8, at), recordBucket(i32, at), key, 0, key.length, {
+    ...set,
     versions: set.versions.map(renamed).sort(inOrder),
     vector: set.vector.map(renamed).sort(inOrder),
   })

@@ -129,7 +129,7 @@ export class ShardReader implements KeyReader {
   #copyValue(u8: Uint8Array, i32: Int32Array | undefined, at: number): number {
     const { u8: source, i32: words, at: record } = this.#finder
     const flags = source[record + 12]!
-    const special = RecordFlag.simple | RecordFlag.tombstone | RecordFlag.expiry | RecordFlag.timestamp
+    const special = RecordFlag.simple | RecordFlag.tombstone | RecordFlag.expiry
     if ((flags & special) !== RecordFlag.simple) return ReadResult.special
     const start = simpleValueStart(source, record)
     const bytes = record + recordBytesAt(words, record) - valuePadding(flags) - start

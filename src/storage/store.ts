@@ -28,10 +28,10 @@ import { emptyVersionSet, type VersionSet } from '../versions/version-set.ts'
 import { FilePin } from './file-pin.ts'
 import { CommitLog } from './log/commit-log.ts'
 import { LogActors } from './log/log-actors.ts'
-import { type ActorId, encodeActors, encodeTimestamps, isControl, recordBytesMaxOf } from './log/log-control.ts'
+import { type ActorId, encodeActors, encodeTimes, isControl, recordBytesMaxOf } from './log/log-control.ts'
 import type { LogPosition, LogSeal, LogSecret } from './log/log-group.ts'
 import { type RecoveredLog, recoverLog } from './log/log-recovery.ts'
-import { TimestampReservation } from './log/timestamp-reservation.ts'
+import { LoggedTimes } from './log/logged-times.ts'
 import { replayControl, segmentHead } from './log-metadata.ts'
 import { Arena, slabWordMask, wordsPerSlabBits } from './memory/arena.ts'
 import { ExpirySweep } from './memory/expiry-sweep.ts'
@@ -41,7 +41,15 @@ import { StagedRecords } from './memory/staged-records.ts'
 import { PartitionPasses } from './partitions/partition-passes.ts'
 import { RecordHasher } from './partitions/record-hasher.ts'
 import { ShardPartitions } from './partitions/shard-partitions.ts'
-import { decodeRecord, recordBucket, recordBytesAt, recordHeaderBytes, recordKeyBytes, recordSlot } from './record.ts'
+import {
+  type Allocate,
+  decodeRecord,
+  recordBucket,
+  recordBytesAt,
+  recordHeaderBytes,
+  recordKeyBytes,
+  recordSlot,
+} from './record.ts'
 import { ControlWord, type ShardMemory } from './shard-memory.ts'
 import { Flusher } from './space/flusher.ts'
 import { type AllocationKind, MemoryBudget } from './space/memory-budget.ts'
@@ -117,8 +125,7 @@ export class Store {
   readonly actors: LogActors
   /** Index of this run's actor among them. */
   actor = 0
-  /** Issues the timestamps of records in last-write-wins buckets. */
-  readonly times = new TimestampReservation()
+  readonly times = new LoggedTimes()
   /** Staged records with ordinals below this one are in the log. */
   #written = 0
   /** Records with ordinals below this one must be synced before they are published. */
@@ -296,7 +303,6 @@ export class Store {
           return done(cause as SunwiseError, undefined)
         }
         this.#adoptActor()
-        this.times.begin()
         this.#log = new CommitLog({
           disk,
           directory,
@@ -425,10 +431,10 @@ export class Store {
    * Decodes the version set of the record at `address`. Returns the empty set for 0. The values are
    * in short-lived memory (`pooledBytes`).
    */
-  setAt(address: number): VersionSet {
+  setAt(address: number, allocate: Allocate = pooledBytes): VersionSet {
     if (address === 0) return emptyVersionSet
     const slab = address >>> wordsPerSlabBits
-    return decodeRecord(this.arena.u8[slab]!, this.arena.i32[slab]!, (address & slabWordMask) << 2, pooledBytes)
+    return decodeRecord(this.arena.u8[slab]!, this.arena.i32[slab]!, (address & slabWordMask) << 2, allocate)
   }
 
   bytesAt(address: number): number {
@@ -469,7 +475,7 @@ export class Store {
     const groupsBefore = log.groups
     let address = 0
     try {
-      if (this.#defineActors() && this.#reserveTimestamps()) address = log.append(bytes)
+      if (this.#defineActors() && this.#logTimes()) address = log.append(bytes)
     } catch (error) {
       if (!(error instanceof SunwiseError)) throw error
       this.refusal = error
@@ -499,15 +505,11 @@ export class Store {
     return true
   }
 
-  /**
-   * Reserves timestamps in the open group, ahead of the first record that uses one. False if there
-   * is no space.
-   */
-  #reserveTimestamps(): boolean {
-    const through = this.times.wanted
-    if (through === undefined) return true
-    if (!this.#appendControl(encodeTimestamps(through))) return false
-    this.times.reserve(through)
+  /** Writes the times into the open group, if they have changed. False if there is no space. */
+  #logTimes(): boolean {
+    if (this.times.areLogged) return true
+    if (!this.#appendControl(encodeTimes(this.times.current))) return false
+    this.times.noteLogged()
     return true
   }
 
@@ -547,8 +549,7 @@ export class Store {
    */
   stage(address: number, hash: number, sync: boolean, isCopy = false): number {
     const ordinal = this.staged.add(address, hash, isCopy, this.#foundOld, this.index)
-    const needsTimestampSync = this.times.takeOrder()
-    if (sync || needsTimestampSync) this.#syncThrough = this.staged.end
+    if (sync) this.#syncThrough = this.staged.end
     return ordinal
   }
 
@@ -793,6 +794,8 @@ export class Store {
       if (log.unsyncedSegments > 0 && !log.syncing) this.sync()
     }
     log.prepare()
+    // A compaction may use a new horizon before the next write.
+    if (!this.times.areLogged && this.logControl(() => encodeTimes(this.times.current))) this.times.noteLogged()
     this.sweep.step(removalMs)
     this.partitions.trees.tick(monotonicMs)
     this.partitions.dropped.step()

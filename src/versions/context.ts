@@ -2,21 +2,20 @@
  * The causal context: an opaque token that says what a client has seen of a key, so that its next
  * write replaces exactly that. Little-endian:
  *
- *     0 u8  variant: 1 plain, 2 with a time, 3 with a dot
+ *     0 u8  flags: 1 always, 2 cutoff, 4 dot
  *     1 u16 partition
  *     3 u16 entries of the vector
- *    (variant 2: 5 u32 timeLow  9 u16 timeHigh: time of the latest write shown, in lww buckets)
- *    (variant 3: 5 the dot, in the form of an entry)
- *     5, 11 or 19 vector, each actor once, ascending by actor id as unsigned 64-bit numbers:
+ *     5 (cutoff) a stamp (stamp.ts) | (dot) the dot, in the form of an entry
+ *       vector, each actor once, ascending by actor id as unsigned 64-bit numbers:
  *         0 u32 actorLow  4 u32 actorHigh  8 u32 counterLow  12 u16 counterHigh
  *    -8 u32 macLow  u32 macHigh
  *
  *    mac = SipHash-2-4 under the cluster's key of
- *          { u32 'CTX1', the token before its mac, u32 bucket id, key bytes }
+ *          { u32 'CTX2', the token before its mac, u32 bucket id, key bytes }
  *
  * The invariant: a token covers only what its client has seen of this key. A forged context, or one
  * of another key, bucket or cluster, would cover writes that the client never saw, and silently
- * lose them. The mac prevents that. Its prefix 'CTX1' separates contexts from other tokens that are
+ * lose them. The mac prevents that. Its prefix 'CTX2' separates contexts from other tokens that are
  * signed with the same key. Tokens contain 64-bit actor ids, so every node can read them, and a
  * vector has the same token on every node.
  *
@@ -24,35 +23,35 @@
  * the siblings (version-set.ts: shownToWriter). A vector entry for the written version would also
  * cover earlier siblings of the same actor.
  *
- * The time: a write with a context must be later than everything that its client saw, on any node
- * and however far the clocks differ. Otherwise it could replace the version that the client saw,
- * and then lose to an older version that has a later timestamp.
+ * The cutoff: a write replaces the blind versions up to this stamp, even if its replica has them
+ * under other dots.
  *
  * The token is not encrypted: it holds only write counts and a time. It does not expire.
  */
+import { putU16, putU32, putU64, u16At, u32At, u64At } from '../base/bytes.ts'
 import type { SipHash } from '../base/siphash.ts'
-import type { ActorTable, Vector, VectorEntry, VersionSet } from './version-set.ts'
+import { type Stamp, stampBytes } from './stamp.ts'
+import type { ActorTable, Seen, ShownSet, Vector } from './version-set.ts'
 
-const plainVariant = 1
-const timeVariant = 2
-const dotVariant = 3
+const Flag = { always: 1, cutoff: 2, dot: 4 } as const
 
 /** A longer token is refused unread. Equals `Limits.contextBytesMax`, which a test checks. */
-export const contextTokenBytesMax = 928
+export const contextTokenBytesMax = 940
 
 const headerBytes = 5
-const timeBytes = 6
 const entryBytes = 14
 const macBytes = 8
 
 /**
- * Every mac of a context starts with this word: 'CTX1'. Other tokens under the same key use
+ * Every mac of a context starts with this word: 'CTX2'. Other tokens under the same key use
  * another.
  */
-const macDomain = 0x31585443
+const macDomain = 0x32585443
 
-/** Maximum number of actors in the vector of a token, with or without a dot: 64. */
-export const contextEntriesMax = Math.floor((contextTokenBytesMax - headerBytes - entryBytes - macBytes) / entryBytes)
+/** Maximum number of actors in the vector of a token, whatever else it has: 64. */
+export const contextEntriesMax = Math.floor(
+  (contextTokenBytesMax - contextBytes(0, Flag.cutoff | Flag.dot)) / entryBytes,
+)
 
 /**
  * One actor of a context: the halves of its 64-bit id, and the counter up to which its writes were
@@ -62,8 +61,14 @@ export type ContextEntry = {
   readonly high: number
   readonly low: number
   readonly counter: number
-  /** Set for a dot outside the vector: it covers only this write, not those before it. */
-  readonly isDot?: true
+}
+
+/** What a client has seen of a key. Like `Seen`, but with actors by their ids. */
+export type Context = {
+  readonly vector: readonly ContextEntry[]
+  readonly cutoff: Stamp | undefined
+  /** Covers only this write, not those before it. */
+  readonly dot: ContextEntry | undefined
 }
 
 /**
@@ -71,11 +76,12 @@ export type ContextEntry = {
  * token is forged, or belongs to another key, bucket or cluster. Clients get BAD_CONTEXT for all of
  * them.
  */
-export type ContextFault = 'length' | 'variant' | 'form' | 'partition' | 'code'
+export type ContextFault = 'length' | 'flags' | 'form' | 'partition' | 'code'
 
-/** Returns the size of a token with `entryCount` actors in its vector, by variant. */
-export function contextBytes(entryCount: number, variant = plainVariant): number {
-  return headerBytes + extraBytes(variant) + entryCount * entryBytes + macBytes
+/** Returns the size of a token with `entryCount` actors in its vector, by its flags. */
+export function contextBytes(entryCount: number, flags: number = Flag.always): number {
+  const extraBytes = (flags & Flag.cutoff ? stampBytes : 0) + (flags & Flag.dot ? entryBytes : 0)
+  return headerBytes + extraBytes + entryCount * entryBytes + macBytes
 }
 
 /**
@@ -87,7 +93,7 @@ export function contextBytes(entryCount: number, variant = plainVariant): number
  * replaced, and matter only to a replica that still has one. That replica keeps it as a sibling
  * until it is repaired. The latest actors are preferred, which have the highest indices.
  */
-export function contextVectorOf({ vector, versions }: VersionSet): Vector {
+export function contextVectorOf({ vector, versions }: ShownSet): Vector {
   if (vector.length <= contextEntriesMax) return vector
   const kept = new Set<number>()
   const values = versions.filter(({ tombstone }) => !tombstone)
@@ -97,28 +103,10 @@ export function contextVectorOf({ vector, versions }: VersionSet): Vector {
   return vector.filter(({ actor }) => kept.has(actor))
 }
 
-/** Bytes between the header and the vector. */
-function extraBytes(variant: number): number {
-  return variant === timeVariant ? timeBytes : variant === dotVariant ? entryBytes : 0
-}
-
-/** Whether a token has a dot in addition to its vector. */
-export function contextHasDot(token: Uint8Array): boolean {
-  return token[0] === dotVariant
-}
-
-/** Returns the time of the latest write that a valid token showed, or 0 if it has none. */
-export function contextTimeOf(token: Uint8Array): number {
-  return token[0] === timeVariant ? u16At(token, 9) * 0x1_0000_0000 + u32At(token, 5) : 0
-}
-
 /**
  * Writes the context of a key into `into` at `start`, and returns its size. Allocates nothing else.
  * Returns 0 and leaves `into` unchanged if the token does not fit there or exceeds
  * `contextTokenBytesMax`.
- *
- * `latestMs`: the time of the latest version in an lww bucket, else 0. `dot`: a write that is
- * covered in addition to the vector, only in buckets that keep siblings.
  */
 export function encodeContext(
   siphash: SipHash,
@@ -129,24 +117,23 @@ export function encodeContext(
   key: Uint8Array,
   keyStart: number,
   keyEnd: number,
-  vector: Vector,
+  { vector, cutoff, dot }: Seen,
   actors: ActorTable,
-  latestMs = 0,
-  dot?: VectorEntry,
 ): number {
-  const variant = dot !== undefined ? dotVariant : latestMs > 0 ? timeVariant : plainVariant
-  const bytes = contextBytes(vector.length, variant)
+  const flags = Flag.always | (cutoff === undefined ? 0 : Flag.cutoff) | (dot === undefined ? 0 : Flag.dot)
+  const bytes = contextBytes(vector.length, flags)
   if (bytes > contextTokenBytesMax || start + bytes > into.length) return 0
-  into[start] = variant
+  into[start] = flags
   putU16(into, start + 1, partition)
   putU16(into, start + 3, vector.length)
-  if (dot !== undefined) {
-    putEntry(into, start + headerBytes, actors.lowOf(dot.actor), actors.highOf(dot.actor), dot.counter)
-  } else if (latestMs > 0) {
-    putU32(into, start + 5, latestMs)
-    putU16(into, start + 9, Math.floor(latestMs / 0x1_0000_0000))
-  }
   const entriesStart = start + bytes - macBytes - vector.length * entryBytes
+  if (cutoff !== undefined) {
+    putU64(into, start + headerBytes, cutoff.timeUs)
+    putU64(into, start + headerBytes + 8, cutoff.id)
+  }
+  if (dot !== undefined) {
+    putEntry(into, entriesStart - entryBytes, actors.lowOf(dot.actor), actors.highOf(dot.actor), dot.counter)
+  }
   let end = entriesStart
   for (const { actor, counter } of vector) {
     const low = actors.lowOf(actor) >>> 0
@@ -166,8 +153,7 @@ export function encodeContext(
 }
 
 /**
- * Returns what the token `bytes[start, end)` covers, or why it is refused. The result is the
- * vector, sorted by actor id, then the dot if there is one.
+ * Returns what the token `bytes[start, end)` covers, or why it is refused.
  *
  * Safe for hostile bytes: never throws, reads at most `contextTokenBytesMax` bytes, and allocates
  * only for a genuine token.
@@ -182,13 +168,13 @@ export function decodeContext(
   key: Uint8Array,
   keyStart: number,
   keyEnd: number,
-): readonly ContextEntry[] | ContextFault {
+): Context | ContextFault {
   const length = end - start
   if (length < headerBytes + macBytes || length > contextTokenBytesMax) return 'length'
-  const variant = bytes[start]
-  if (variant !== plainVariant && variant !== timeVariant && variant !== dotVariant) return 'variant'
+  const flags = bytes[start]!
+  if ((flags & ~(Flag.cutoff | Flag.dot)) !== Flag.always) return 'flags'
   const count = u16At(bytes, start + 3)
-  if (length !== contextBytes(count, variant)) return 'length'
+  if (length !== contextBytes(count, flags)) return 'length'
   if (u16At(bytes, start + 1) !== partition) return 'partition'
   const macAt = end - macBytes
   authenticate(siphash, bytes, start, macAt, bucketId, key, keyStart, keyEnd)
@@ -205,12 +191,10 @@ export function decodeContext(
     }
     entries.push(entry)
   }
-  if (variant === dotVariant) {
-    const dot = entryAt(bytes, start + headerBytes)
-    if (dot.counter === 0) return 'form'
-    entries.push({ ...dot, isDot: true })
-  }
-  return entries
+  const cutoffAt = start + headerBytes
+  const cutoff = flags & Flag.cutoff ? { timeUs: u64At(bytes, cutoffAt), id: u64At(bytes, cutoffAt + 8) } : undefined
+  const dot = flags & Flag.dot ? entryAt(bytes, entriesStart - entryBytes) : undefined
+  return dot?.counter === 0 ? 'form' : { vector: entries, cutoff, dot }
 }
 
 /**
@@ -250,24 +234,4 @@ function putEntry(bytes: Uint8Array, at: number, low: number, high: number, coun
   putU32(bytes, at + 4, high)
   putU32(bytes, at + 8, counter)
   putU16(bytes, at + 12, Math.floor(counter / 0x1_0000_0000))
-}
-
-function putU16(bytes: Uint8Array, at: number, value: number): void {
-  bytes[at] = value
-  bytes[at + 1] = value >>> 8
-}
-
-function putU32(bytes: Uint8Array, at: number, value: number): void {
-  bytes[at] = value
-  bytes[at + 1] = value >>> 8
-  bytes[at + 2] = value >>> 16
-  bytes[at + 3] = value >>> 24
-}
-
-function u16At(bytes: Uint8Array, at: number): number {
-  return bytes[at]! | (bytes[at + 1]! << 8)
-}
-
-function u32At(bytes: Uint8Array, at: number): number {
-  return (bytes[at]! | (bytes[at + 1]! << 8) | (bytes[at + 2]! << 16) | (bytes[at + 3]! << 24)) >>> 0
 }

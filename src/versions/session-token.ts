@@ -1,14 +1,15 @@
 /**
  * The session token: what a client session has written and seen (Terry et al., "Session Guarantees
  * for Weakly Consistent Replicated Data", 1994). The client carries it from node to node. It tells
- * the node that serves a read which writes the response must include. Little-endian, version 1:
+ * the node that serves a read which writes the response must include. Little-endian, version 2:
  *
  *     0 u8  format version
  *     1 u8  dropped keys: 0 none, 1 only keys on a majority of their replicas, 2 others, too
  *     2 u8  number of actors
  *     3 u8  number of keys
  *     4 u32 epoch of the topology when the session began
- *     8 actors, each once, ascending by id as unsigned 64-bit numbers:
+ *     8 u64 time of the latest blind write that the session has seen, in microseconds since 1970
+ *    16 actors, each once, ascending by id as unsigned 64-bit numbers:
  *         0 u32 actorLow  4 u32 actorHigh
  *       keys, the one used last first:
  *         0 u32 hashLow  4 u32 hashHigh
@@ -36,12 +37,13 @@
  * expire, and names no node or replica. So any member can read it, even after moves and restarts.
  */
 
+import { putU64, u64At } from '../base/bytes.ts'
 import { plantedBug } from '../base/planted-bug.ts'
 import type { SipHash } from '../base/siphash.ts'
 import type { ContextEntry } from './context.ts'
 import { type ActorTable, covers, type Digest, type Vector, type VersionSet } from './version-set.ts'
 
-export const sessionFormatVersion = 1
+export const sessionFormatVersion = 2
 
 /**
  * Longer tokens are never issued, and are refused without being parsed. Equals
@@ -49,7 +51,7 @@ export const sessionFormatVersion = 1
  */
 export const sessionTokenBytesMax = 1024
 
-const headBytes = 8
+const headBytes = 16
 const actorBytes = 8
 const keyHeadBytes = 9
 const dotBytes = 7
@@ -84,6 +86,8 @@ export type SeenKey = {
 
 export type Session = {
   readonly epoch: number
+  /** The session's blind writes get later stamps than this, whatever their node's clock says. */
+  readonly latestUs: number
   readonly dropped: Dropped
   /** The key used last comes first. */
   readonly keys: readonly SeenKey[]
@@ -99,7 +103,7 @@ export type SessionFault = 'length' | 'version' | 'form' | 'code'
 export type SessionNeed = { readonly dots: readonly ContextEntry[]; readonly level: 'one' | 'quorum' | 'all' }
 
 export function newSession(epoch: number): Session {
-  return { epoch, dropped: 'nothing', keys: [] }
+  return { epoch, latestUs: 0, dropped: 'nothing', keys: [] }
 }
 
 /** Returns the hash that names a key in tokens. */
@@ -129,7 +133,7 @@ export function afterRead(
   actors: ActorTable,
   isOnMajority: boolean,
 ): Session {
-  return noted(session, { hash, dots: lastDots(set, actors), isOnMajority, mayBeMore: false })
+  return noted(session, set, { hash, dots: lastDots(set, actors), isOnMajority, mayBeMore: false })
 }
 
 /**
@@ -145,7 +149,7 @@ export function afterWrite(
 ): Session {
   const known = session.keys.find((each) => isSame(each.hash, hash))
   const missed = (known?.dots ?? []).filter((dot) => !vectorCovers(set.vector, actors, dot))
-  return noted(session, {
+  return noted(session, set, {
     hash,
     dots: joinDots(lastDots(set, actors), missed),
     isOnMajority: isOnMajority && (missed.length === 0 || known?.isOnMajority === true),
@@ -173,7 +177,8 @@ export function joinSessions(a: Session, b: Session): Session {
     take(a.keys[position], b, false)
     take(b.keys[position], a, true)
   }
-  return { epoch: Math.min(a.epoch, b.epoch), dropped: worse(a.dropped, b.dropped), keys }
+  const latestUs = Math.max(a.latestUs, b.latestUs)
+  return { epoch: Math.min(a.epoch, b.epoch), latestUs, dropped: worse(a.dropped, b.dropped), keys }
 }
 
 /** Whether a version vector covers a dot that names its actor by id. */
@@ -186,7 +191,7 @@ export function vectorCovers(vector: Vector, actors: ActorTable, { low, high, co
 
 /** Encodes a session. What does not fit into `bytesMax` is dropped, and the token says so. */
 export function encodeSession(siphash: SipHash, session: Session, bytesMax = sessionTokenBytesMax): Uint8Array {
-  const { epoch, dropped, keys } = bounded(session, bytesMax)
+  const { epoch, latestUs, dropped, keys } = bounded(session, bytesMax)
   const actors = actorsOf(keys)
   const bytes = new Uint8Array(bytesOf(keys, actors.length))
   const view = new DataView(bytes.buffer)
@@ -195,6 +200,7 @@ export function encodeSession(siphash: SipHash, session: Session, bytesMax = ses
   bytes[2] = actors.length
   bytes[3] = keys.length
   view.setUint32(4, epoch, true)
+  putU64(bytes, 8, latestUs)
   let at = headBytes
   for (const { low, high } of actors) {
     view.setUint32(at, low, true)
@@ -257,19 +263,19 @@ export function decodeSession(siphash: SipHash, bytes: Uint8Array): Session | Se
     })
     at = dotsEnd
   }
-  return at === end ? { epoch: view.getUint32(4, true), dropped, keys } : 'form'
+  return at === end ? { epoch: view.getUint32(4, true), latestUs: u64At(bytes, 8), dropped, keys } : 'form'
 }
 
 /** Puts a key first, and replaces what was known of it. */
-function noted({ epoch, dropped, keys }: Session, key: SeenKey): Session {
-  const others = keys.filter(({ hash }) => !isSame(hash, key.hash))
-  // There is nothing that a read must show, so the token need not name the key.
-  if (key.dots.length === 0) return { epoch, dropped, keys: others }
-  return { epoch, dropped, keys: [key, ...others] }
+function noted(session: Session, { cutoff }: VersionSet, key: SeenKey): Session {
+  const latestUs = Math.max(session.latestUs, cutoff?.timeUs ?? 0)
+  const others = session.keys.filter(({ hash }) => !isSame(hash, key.hash))
+  // Without dots there is nothing that a read must show, so the token need not name the key.
+  return { ...session, latestUs, keys: key.dots.length === 0 ? others : [key, ...others] }
 }
 
 /** Returns the part of a session that fits into a token. */
-function bounded({ epoch, dropped, keys }: Session, bytesMax: number): Session {
+function bounded({ epoch, latestUs, dropped, keys }: Session, bytesMax: number): Session {
   let worst = dropped
   const leaves = ({ isOnMajority }: SeenKey): void => {
     worst = worse(worst, isOnMajority ? 'onMajority' : 'onFew')
@@ -292,7 +298,7 @@ function bounded({ epoch, dropped, keys }: Session, bytesMax: number): Session {
     }
   }
   BUG: if (plantedBug === 'forgets that a session token dropped keys') worst = dropped
-  return { epoch, dropped: worst, keys: left.size === 0 ? short : short.filter((key) => !left.has(key)) }
+  return { epoch, latestUs, dropped: worst, keys: left.size === 0 ? short : short.filter((key) => !left.has(key)) }
 }
 
 function bytesOf(keys: readonly SeenKey[], actors: number): number {

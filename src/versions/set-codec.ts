@@ -1,16 +1,19 @@
 /**
  * The binary form of a version set. It travels between nodes, and between threads if one of them
  * has no actor table. Actors are named by their 64-bit ids. So every node can read it, and equal
- * sets have equal bytes. Little-endian, version 1:
+ * sets have equal bytes. Little-endian, version 2:
  *
- *     0 u8  format version  1 u8 0  2 u16 vectorCount  4 u16 versionCount  6 u16 0
+ *     0 u8  format version  1 u8 flags: 1 cutoff  2 u16 vectorCount  4 u16 versionCount
+ *     6 u16 keptIdCount
  *     8 vector, ascending by actor id as unsigned 64-bit numbers, each
  *         0 u32 actorLow  4 u32 actorHigh  8 u32 counterLow  12 u16 counterHigh
  *       versions, ascending by (actor id, counter), each
  *         0 u16 index of its actor in the vector  2 u16 counterHigh  4 u32 counterLow
- *         8 u8  flags: 1 tombstone, 2 expiry, 4 timestamp
+ *         8 u8  flags: 1 tombstone, 2 expiry, 4 stamp, 8 blind
  *         9 u8  typeBytes  10 u16 0  12 u32 valueBytes
- *        16 (expiry) u64 expiresAtMs | (timestamp) u64 | content type | value
+ *        16 (expiry) u64 expiresAtMs | (stamp) stamp | content type | value
+ *       (cutoff) stamp, left out if a version is blind: then it is that version's stamp
+ *       kept ids, ascending by id, each a stamp (stamp.ts)
  *
  * The vector contains the actor of every version, because it covers the dots of its set. The
  * transport is responsible for a checksum. The decoder accepts only this form and never throws,
@@ -20,15 +23,16 @@ import { AsciiStringCache } from '../base/ascii-string-cache.ts'
 import { pooledCopyOf } from '../base/byte-pool.ts'
 import { ByteReader, ByteWriter } from '../base/bytes.ts'
 import type { ActorIndexer } from './dot-set.ts'
-import type { ActorIndex, ActorTable, VectorEntry, Version, VersionSet } from './version-set.ts'
+import { compareStamps, readStamp, type Stamp, stampBytes, writeStamp } from './stamp.ts'
+import { type ActorTable, noKeptIds, type VectorEntry, type Version, type VersionSet } from './version-set.ts'
 
-export const setFormatVersion = 1
+export const setFormatVersion = 2
 
 const entryBytes = 14
 const versionBytes = 16
 const typeBytesMax = 0xff
-const Flag = { tombstone: 1, expiry: 2, timestamp: 4 } as const
-const flagsKnown = Flag.tombstone | Flag.expiry | Flag.timestamp
+const Flag = { tombstone: 1, expiry: 2, stamp: 4, blind: 8 } as const
+const flagsKnown = Flag.tombstone | Flag.expiry | Flag.stamp | Flag.blind
 /** Encoded as an empty content type. */
 const defaultContentType = 'application/octet-stream'
 
@@ -37,10 +41,6 @@ export type SetFault = 'version' | 'length' | 'order' | 'form' | 'actor'
 
 type Id = { readonly low: number; readonly high: number }
 type Draft = { -readonly [Name in keyof Version]: Version[Name] }
-
-function idOf({ actor }: VectorEntry, actors: ActorTable): Id {
-  return { low: actors.lowOf(actor) >>> 0, high: actors.highOf(actor) >>> 0 }
-}
 
 function compareIds(a: Id, b: Id): number {
   return a.high - b.high || a.low - b.low
@@ -56,47 +56,48 @@ const writer = new ByteWriter(scratchBytesMax)
 const contentTypes = new AsciiStringCache()
 
 export function encodeSet(set: VersionSet, actors: ActorTable): Uint8Array {
+  const cutoff = set.versions.some(({ isBlind }) => isBlind) ? undefined : set.cutoff
   writer.clear(scratchBytesMax)
   writer.u8(setFormatVersion)
-  writer.u8(0)
+  writer.u8(cutoff === undefined ? 0 : 1)
   writer.u16(set.vector.length)
   writer.u16(set.versions.length)
-  writer.u16(0)
-  // Most keys have a single writer, so there is nothing to sort.
-  if (set.vector.length === 1 && set.versions.length <= 1) {
-    writeEntry(set.vector[0]!, actors)
-    for (const version of set.versions) writeVersion(version, 0)
-  } else writeInOrder(set, actors)
+  writer.u16(set.keptIds.length)
+  // Indices of actors differ between nodes, so the format is sorted by their ids.
+  const byId = (a: VectorEntry, b: VectorEntry): number =>
+    (actors.highOf(a.actor) >>> 0) - (actors.highOf(b.actor) >>> 0) ||
+    (actors.lowOf(a.actor) >>> 0) - (actors.lowOf(b.actor) >>> 0) ||
+    a.counter - b.counter
+  const vector = sorted(set.vector, byId)
+  for (const entry of vector) writeEntry(entry, actors)
+  for (const version of sorted(set.versions, byId)) {
+    writeVersion(
+      version,
+      vector.findIndex(({ actor }) => actor === version.actor),
+    )
+  }
+  if (cutoff !== undefined) writeStamp(writer, cutoff)
+  for (const kept of set.keptIds) writeStamp(writer, kept)
   const bytes = pooledCopyOf(writer.written)
   writer.clear(scratchBytesMax)
   return bytes
 }
 
-/** Sorts by actor id, because the indices of actors differ between nodes. */
-function writeInOrder(set: VersionSet, actors: ActorTable): void {
-  const vector = [...set.vector].sort((a, b) => compareIds(idOf(a, actors), idOf(b, actors)))
-  for (const entry of vector) writeEntry(entry, actors)
-  const positionOf = (version: Version): number => vector.findIndex(({ actor }) => actor === version.actor)
-  for (const version of inOrder(set, actors)) writeVersion(version, positionOf(version))
+/** Sorts by insertion, which is several times faster than `sort` for so few entries. */
+function sorted<Item>(items: readonly Item[], compare: (a: Item, b: Item) => number): readonly Item[] {
+  if (items.length < 2) return items
+  const result = items.slice()
+  for (let next = 1; next < result.length; next++) {
+    const item = result[next]!
+    let at = next
+    for (; at > 0 && compare(result[at - 1]!, item) > 0; at--) result[at] = result[at - 1]!
+    result[at] = item
+  }
+  return result
 }
 
-/** Returns the versions in the order of the format. */
-function inOrder(set: VersionSet, actors: ActorTable): Version[] {
-  return [...set.versions].sort((a, b) => compareIds(idOf(a, actors), idOf(b, actors)) || a.counter - b.counter)
-}
-
-/**
- * Returns the position of a version in the encoded set, starting at 1. Unlike an actor index, it is
- * the same on every node. Returns 0 if the set has no other version, or lacks this one.
- */
-export function siblingIndexOf(set: VersionSet, actor: ActorIndex, counter: number, actors: ActorTable): number {
-  if (set.versions.length <= 1) return 0
-  return 1 + inOrder(set, actors).findIndex((version) => version.actor === actor && version.counter === counter)
-}
-
-/** Returns the dot at a position that `siblingIndexOf` returned, or undefined for any other. */
-export function dotOfSibling(set: VersionSet, siblingIndex: number, actors: ActorTable): VectorEntry | undefined {
-  return siblingIndex === 0 ? undefined : inOrder(set, actors)[siblingIndex - 1]
+function byDot(a: VectorEntry, b: VectorEntry): number {
+  return a.actor - b.actor || a.counter - b.counter
 }
 
 function writeEntry({ actor, counter }: VectorEntry, actors: ActorTable): void {
@@ -107,19 +108,22 @@ function writeEntry({ actor, counter }: VectorEntry, actors: ActorTable): void {
 }
 
 function writeVersion(version: Version, position: number): void {
-  const { counter, tombstone, expiresAtMs, timestamp, value } = version
+  const { counter, tombstone, expiresAtMs, stamp, isBlind, value } = version
   const contentType = version.contentType === defaultContentType ? '' : version.contentType
   writer.u16(position)
   writer.u16(Math.floor(counter / 0x1_0000_0000))
   writer.u32(counter >>> 0)
   writer.u8(
-    (tombstone ? Flag.tombstone : 0) | (expiresAtMs > 0 ? Flag.expiry : 0) | (timestamp > 0 ? Flag.timestamp : 0),
+    (tombstone ? Flag.tombstone : 0) |
+      (expiresAtMs > 0 ? Flag.expiry : 0) |
+      (stamp === undefined ? 0 : Flag.stamp) |
+      (isBlind ? Flag.blind : 0),
   )
   writer.u8(contentType.length)
   writer.u16(0)
   writer.u32(value.length)
   if (expiresAtMs > 0) writer.u64(expiresAtMs)
-  if (timestamp > 0) writer.u64(timestamp)
+  if (stamp !== undefined) writeStamp(writer, stamp)
   writer.rawText(contentType)
   writer.raw(value)
 }
@@ -137,15 +141,15 @@ export function decodeSet(
 ): VersionSet | SetFault {
   const reader = new ByteReader(bytes, start, end)
   const formatVersion = reader.u8()
-  const reserved = reader.u8()
+  const flags = reader.u8()
   const vectorCount = reader.u16()
   const versionCount = reader.u16()
-  const reservedToo = reader.u16()
+  const keptIdCount = reader.u16()
   if (reader.failed) return 'length'
   if (formatVersion !== setFormatVersion) return 'version'
-  if (reserved !== 0 || reservedToo !== 0) return 'form'
-  if (vectorCount * entryBytes + versionCount * versionBytes > reader.remaining) return 'length'
-  if (vectorCount === 1 && versionCount === 1) return readSingle(reader, actorIndex)
+  if (flags > 1) return 'form'
+  if (vectorCount * entryBytes + versionCount * versionBytes + keptIdCount * stampBytes > reader.remaining)
+    return 'length'
   const ids: (Id & { readonly counter: number })[] = []
   for (let position = 0; position < vectorCount; position++) {
     const low = reader.u32()
@@ -170,7 +174,12 @@ export function decodeSet(
     if (entry === undefined || version.counter === 0 || version.counter > entry.counter) return 'form'
     versions.push(version)
   }
-  if (reader.remaining !== 0) return 'length'
+  const blind = versions.find(({ isBlind }) => isBlind)
+  const cutoff = flags === 1 ? readStamp(reader) : blind?.stamp
+  const keptIds = keptIdCount === 0 ? noKeptIds : Array.from({ length: keptIdCount }, () => readStamp(reader))
+  if (reader.failed || reader.remaining !== 0) return 'length'
+  if (blind !== undefined && (flags === 1 || !areAllAt(versions, cutoff))) return 'form'
+  if (keptIdCount > 1 && keptIds.some(({ id }, at) => at > 0 && id <= keptIds[at - 1]!.id)) return 'order'
   const actors: number[] = []
   for (const { low, high } of ids) {
     const actor = actorIndex(low, high)
@@ -179,11 +188,12 @@ export function decodeSet(
   }
   for (const version of versions) version.actor = actors[version.actor]!
   const vector = ids.map(({ counter }, position): VectorEntry => ({ actor: actors[position]!, counter }))
-  if (vector.length > 1) {
-    vector.sort((a, b) => a.actor - b.actor)
-    versions.sort((a, b) => a.actor - b.actor || a.counter - b.counter)
-  }
-  return { versions, vector }
+  return { versions: sorted(versions, byDot), vector: sorted(vector, byDot), cutoff, keptIds }
+}
+
+/** Whether every blind version has the stamp `cutoff`. */
+function areAllAt(versions: readonly Version[], cutoff: Stamp | undefined): boolean {
+  return versions.every(({ isBlind, stamp }) => !isBlind || compareStamps(stamp, cutoff) === 0)
 }
 
 /** Returns the vector of an encoded set without reading the versions. Empty for other bytes. */
@@ -202,23 +212,6 @@ export function vectorOf(bytes: Uint8Array): readonly (Id & { readonly counter: 
   })
 }
 
-/** Reads a set with one version by one writer, as most keys have. There is no order to check. */
-function readSingle(reader: ByteReader, actorIndex: ActorIndexer): VersionSet | SetFault {
-  const low = reader.u32()
-  const high = reader.u32()
-  const counterLow = reader.u32()
-  const counter = reader.u16() * 0x1_0000_0000 + counterLow
-  if (counter === 0) return 'form'
-  const version = readVersion(reader)
-  if (typeof version === 'string') return version
-  if (version.actor !== 0 || version.counter === 0 || version.counter > counter) return 'form'
-  if (reader.remaining !== 0) return 'length'
-  const actor = actorIndex(low, high)
-  if (actor < 0) return 'actor'
-  version.actor = actor
-  return { versions: [version], vector: [{ actor, counter }] }
-}
-
 function readVersion(reader: ByteReader): Draft | SetFault {
   const position = reader.u16()
   const counterHigh = reader.u16()
@@ -229,11 +222,12 @@ function readVersion(reader: ByteReader): Draft | SetFault {
   const valueBytes = reader.u32()
   const tombstone = (flags & Flag.tombstone) !== 0
   const expiresAtMs = flags & Flag.expiry ? reader.u64() : 0
-  const timestamp = flags & Flag.timestamp ? reader.u64() : 0
+  const stamp = flags & Flag.stamp ? readStamp(reader) : undefined
+  const isBlind = (flags & Flag.blind) !== 0
   if (reader.failed || typeBytes + valueBytes > reader.remaining) return 'length'
   if ((flags & ~flagsKnown) !== 0 || reserved !== 0) return 'form'
   if ((flags & Flag.expiry) !== 0 && expiresAtMs === 0) return 'form'
-  if ((flags & Flag.timestamp) !== 0 && timestamp === 0) return 'form'
+  if (isBlind && stamp === undefined) return 'form'
   // A tombstone has no content, and does not expire.
   if (tombstone && (typeBytes > 0 || valueBytes > 0 || expiresAtMs > 0)) return 'form'
   const contentType = reader.text(contentTypes, typeBytesMax, typeBytes)
@@ -243,7 +237,8 @@ function readVersion(reader: ByteReader): Draft | SetFault {
     counter,
     tombstone,
     expiresAtMs,
-    timestamp,
+    stamp,
+    isBlind,
     contentType: contentType === '' ? defaultContentType : contentType,
     value: pooledCopyOf(reader.view(valueBytes)),
   }

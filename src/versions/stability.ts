@@ -4,14 +4,16 @@
  * version arrives late, every dot set covers it, so it is ignored. Age does not matter: tombstones
  * are kept as long as a replica is down.
  *
- * The same applies to versions with an expiry. A replica may forget one when every replica has it,
- * and it has expired by every replica's own clock.
+ * The **horizon** does the same for times. A version that expired before it has expired by every
+ * replica's clock. And no write with a stamp before it can still appear: the replicas refuse such
+ * stamps (`Limits.stampAgeMsMax`), and the dots that they gave out earlier are stable. Until then, a
+ * tombstone must stay to defeat late writes by its cutoff and its kept ids.
  *
  * The set of stable writes only grows, and is valid for all replicas. So two replicas merge their
  * stable sets before they compare their data. Then both count the same versions in their hash
  * trees.
  *
- *   stable    u64 expiredBeforeMs  a dot set with bases only (dot-set.ts)
+ *   stable    u64 horizonMs  a dot set with bases only (dot-set.ts)
  *   attested  u64 nowMs  u32 dotSetBytes  dotSet  stable
  *             dotSetBytes is 0 while not everything is on stable storage
  *
@@ -24,17 +26,14 @@ import { type ActorTable, counterOf, descends, joinVectors, type Vector } from '
 export type Stable = {
   /** Every replica has all writes up to here. */
   readonly vector: Vector
-  /**
-   * Every replica's clock has passed this time, by a grace period. Versions that expire before it,
-   * and that the vector covers, have expired everywhere.
-   */
-  readonly expiredBeforeMs: number
+  /** Every replica's clock has passed this time by a grace period. Milliseconds since 1970. */
+  readonly horizonMs: number
 }
 
-export const nothingStable: Stable = Object.freeze({ vector: Object.freeze([]), expiredBeforeMs: 0 })
+export const nothingStable: Stable = Object.freeze({ vector: Object.freeze([]), horizonMs: 0 })
 
-/** `expiredBeforeMs` moves in steps, so that it rarely changes. */
-const expiryStepMs = 60_000
+/** `horizonMs` moves in steps, so that it rarely changes. */
+const horizonStepMs = 60_000
 
 /** One replica's report of its own state. */
 export type Attested = {
@@ -44,34 +43,47 @@ export type Attested = {
   readonly nowMs: number
 }
 
-/** Computes the stable writes. `replicas` must include every replica of the partition. */
-export function stableOf(replicas: readonly Attested[], graceMs: number): Stable {
-  const [first, ...others] = replicas.map(({ dotSet }) => dotSet.bases())
-  if (first === undefined) return nothingStable
-  const vector = first
-    .map(({ actor, counter }) => ({
-      actor,
-      counter: others.reduce((least, bases) => Math.min(least, counterOf(bases, actor)), counter),
-    }))
+/**
+ * Computes the stable writes. `replicas` must include every replica of the partition.
+ *
+ * A time becomes the horizon once all dots that the replicas had then are stable. Under load that is
+ * never so at once. The result's `pending` then has the time and these dots: pass it to the next call.
+ */
+export function stableOf(
+  replicas: readonly Attested[],
+  graceMs: number,
+  pending?: Stable,
+): { readonly stable: Stable; readonly pending: Stable | undefined } {
+  const bases = replicas.map(({ dotSet }) => dotSet.bases())
+  const anywhere = bases.reduce<Vector>(joinVectors, [])
+  const vector = anywhere
+    .map(({ actor }) => ({ actor, counter: Math.min(...bases.map((each) => counterOf(each, actor))) }))
     .filter(({ counter }) => counter > 0)
   const earliestMs = Math.min(...replicas.map(({ nowMs }) => nowMs)) - graceMs
-  return { vector, expiredBeforeMs: Math.max(0, Math.floor(earliestMs / expiryStepMs) * expiryStepMs) }
+  const horizonMs = Math.max(0, Math.floor(earliestMs / horizonStepMs) * horizonStepMs)
+  if (descends(vector, anywhere)) return { stable: { vector, horizonMs }, pending: undefined }
+  // A dot that no replica has any longer was lost with a disk, and must not hold the horizon back.
+  const isThrough = pending?.vector.every(
+    ({ actor, counter }) => counterOf(vector, actor) >= Math.min(counter, counterOf(anywhere, actor)),
+  )
+  if (isThrough === false) return { stable: { vector, horizonMs: 0 }, pending }
+  return { stable: { vector, horizonMs: pending?.horizonMs ?? 0 }, pending: { vector: anywhere, horizonMs } }
 }
 
 /** Returns the union of both, or `a` itself if `b` adds nothing. */
 export function joinStable(a: Stable, b: Stable): Stable {
-  if (a.expiredBeforeMs >= b.expiredBeforeMs && descends(a.vector, b.vector)) return a
+  if (a.horizonMs >= b.horizonMs && descends(a.vector, b.vector)) return a
   return {
     vector: joinVectors(a.vector, b.vector),
-    expiredBeforeMs: Math.max(a.expiredBeforeMs, b.expiredBeforeMs),
+    horizonMs: Math.max(a.horizonMs, b.horizonMs),
   }
 }
 
-export function encodeStable({ vector, expiredBeforeMs }: Stable, actors: ActorTable): Uint8Array {
+export function encodeStable({ vector, horizonMs }: Stable, actors: ActorTable): Uint8Array {
   const dotSet = new DotSet()
   for (const { actor, counter } of vector) dotSet.raiseBase(actor, counter)
   const writer = new ByteWriter(64)
-  writer.u64(expiredBeforeMs)
+  writer.u64(horizonMs)
   writer.raw(dotSet.encode(actors))
   return writer.toBytes()
 }
@@ -79,10 +91,10 @@ export function encodeStable({ vector, expiredBeforeMs }: Stable, actors: ActorT
 /** Returns what `encodeStable` wrote, or why there is none. Never throws. */
 export function decodeStable(bytes: Uint8Array, actorIndex: ActorIndexer): Stable | DotSetFault {
   const reader = new ByteReader(bytes)
-  const expiredBeforeMs = reader.u64()
+  const horizonMs = reader.u64()
   if (reader.failed) return 'length'
   const dotSet = DotSet.decode(bytes, 8, bytes.length, actorIndex)
-  return typeof dotSet === 'string' ? dotSet : { vector: dotSet.bases(), expiredBeforeMs }
+  return typeof dotSet === 'string' ? dotSet : { vector: dotSet.bases(), horizonMs }
 }
 
 /** Encodes a replica's own state, and the writes that it knows to be stable. */

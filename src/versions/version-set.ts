@@ -10,8 +10,19 @@
  * among the versions, was replaced. So a write replaces exactly what its context covers, and
  * merging two sets needs no clock and no coordination.
  *
+ * **Blind versions.** A write without a context cannot name what it replaces. Such writes are ordered
+ * by their stamps instead (stamp.ts). The `cutoff` of a set is the latest stamp of a blind write
+ * that it has seen, and blind versions before it are dropped. A stamp never removes a version that
+ * was written with a context. Only dots do that.
+ *
+ * **Copies.** If a replica is slow, or a client repeats a write, two replicas may each give the same
+ * write a dot. These copies are shown once and replaced together. A copy may also arrive after the
+ * others were replaced. The set recognizes it by its cutoff or, if the write had a context, by
+ * `keptIds`.
+ *
  * Invariants:
  *
+ * - The stamp of every blind version is the cutoff.
  * - The vector covers every dot of the versions.
  * - Versions are sorted by (actor, counter) and vectors by actor, each once.
  * - A counter is 1 to 2^48 - 1.
@@ -28,6 +39,7 @@
  * dot-set.ts.
  */
 import { assert } from '../base/assert.ts'
+import { compareStamps, laterStamp, type Stamp } from './stamp.ts'
 
 /** Index of an actor in this node's actor table, a u16. An actor is one incarnation of one node. */
 export type ActorIndex = number
@@ -58,11 +70,10 @@ export type Version = {
   readonly tombstone: boolean
   /** Milliseconds since 1970; 0: never. */
   readonly expiresAtMs: number
-  /**
-   * The time of the write by the hybrid logical clock, in a bucket where the last write wins; 0:
-   * none.
-   */
-  readonly timestamp: number
+  /** Undefined for most writes to a sole replica, which orders them itself. */
+  readonly stamp: Stamp | undefined
+  /** The write had no context, so a blind write with a later stamp replaces it. */
+  readonly isBlind: boolean
   readonly contentType: string
   readonly value: Uint8Array
 }
@@ -72,6 +83,20 @@ export type VersionSet = {
   /** Sorted by (actor, counter). */
   readonly versions: readonly Version[]
   readonly vector: Vector
+  /** The latest stamp of a blind write that the set has seen. */
+  readonly cutoff: Stamp | undefined
+  /**
+   * Ids of writes that may arrive again, sorted by id. Each is kept at least until its `timeUs`.
+   */
+  readonly keptIds: readonly Stamp[]
+}
+
+/** The writes that someone has seen of a key, and that a write of theirs replaces. */
+export type Seen = {
+  readonly vector: Vector
+  readonly cutoff: Stamp | undefined
+  /** Kept outside the vector, where it would also cover earlier writes of the same actor. */
+  readonly dot?: VectorEntry | undefined
 }
 
 /** Anything that knows which dots it covers, such as a partition's dot set. */
@@ -80,8 +105,15 @@ export type DotCover = { covers(actor: ActorIndex, counter: number): boolean }
 /** A 64-bit digest as two u32 halves. Only the empty set has 0, 0. */
 export type Digest = { readonly low: number; readonly high: number }
 
+export const noKeptIds: readonly Stamp[] = Object.freeze([])
+
 /** A key that was never written. */
-export const emptyVersionSet: VersionSet = Object.freeze({ versions: Object.freeze([]), vector: Object.freeze([]) })
+export const emptyVersionSet: VersionSet = Object.freeze({
+  versions: Object.freeze([]),
+  vector: Object.freeze([]),
+  cutoff: undefined,
+  keptIds: noKeptIds,
+})
 
 /** Content type of a version whose value has expired. */
 const tombstoneContentType = 'application/octet-stream'
@@ -144,46 +176,94 @@ function compareDots(a: VectorEntry, b: VectorEntry): number {
   return a.actor !== b.actor ? a.actor - b.actor : a.counter - b.counter
 }
 
-/**
- * Returns the set after a write at its coordinator. `version` replaces what `context` covers. The
- * other versions stay as its siblings. Without a context the write replaces everything that the
- * coordinator sees, as if it had just read it.
- *
- * `dot` is a write that the context covers in addition to its vector. Its version is replaced if
- * `set` has it. Otherwise the dot is ignored: the vector of a set cannot name it without all
- * earlier writes of its actor.
- *
- * The dot of `version` must be new. The caller has checked that its counter is above what `set` and
- * `context` know of its actor.
- */
-export function update(set: VersionSet, context: Vector | undefined, version: Version, dot?: VectorEntry): VersionSet {
-  const { actor, counter } = version
-  assert(Number.isInteger(counter) && counter > 0 && counter <= counterMax, 'A counter must be 1 to 2^48 - 1')
-  const past = context === undefined ? set.vector : joinVectors(set.vector, context)
-  assert(!covers(past, actor, counter), 'A new write must have an unseen dot')
-  const replaced = context ?? set.vector
-  const versions: Version[] = []
-  let isPlaced = false
-  for (const held of set.versions) {
-    if (covers(replaced, held.actor, held.counter) || (dot !== undefined && compareDots(dot, held) === 0)) continue
-    if (!isPlaced && compareDots(version, held) < 0) {
-      versions.push(version)
-      isPlaced = true
-    }
-    versions.push(held)
-  }
-  if (!isPlaced) versions.push(version)
-  return { versions, vector: joinVectors(past, [{ actor, counter }]) }
+/** Whether two versions come from the same write. */
+export function areCopies(a: Version, b: Version): boolean {
+  if (a.stamp === undefined || b.stamp === undefined) return a === b
+  // A blind write may be stamped again. The later stamp then replaces the earlier one.
+  return a.stamp.id === b.stamp.id && (!a.isBlind || a.stamp.timeUs === b.stamp.timeUs)
+}
+
+/** Whether the set keeps the id of a write. */
+export function keepsId({ keptIds }: VersionSet, id: number): boolean {
+  return keptIds.some((kept) => kept.id === id)
+}
+
+/** Whether the set has replaced the write that made `version`, under any dot. */
+function hasReplaced(set: VersionSet, version: Version): boolean {
+  const { stamp } = version
+  if (stamp === undefined) return false
+  const isKnown = version.isBlind ? compareStamps(set.cutoff, stamp) >= 0 : keepsId(set, stamp.id)
+  return isKnown && !set.versions.some((held) => areCopies(held, version))
 }
 
 /**
- * The part of a set that a response reveals: the dots that its context covers, and the versions
- * that its ETag names.
+ * Returns the set without the writes that were seen. It then covers them, even those that it never
+ * held. The exception is `seen.dot`: a vector cannot name it without all earlier writes of its
+ * actor.
  */
-export type ShownSet = VersionSet & {
-  /** Kept outside the vector, where it would also cover earlier writes of the same actor. */
-  readonly dot?: VectorEntry | undefined
+export function replace(set: VersionSet, { vector, cutoff, dot }: Seen): VersionSet {
+  const seen = set.versions.filter(
+    (held) =>
+      covers(vector, held.actor, held.counter) ||
+      (dot !== undefined && compareDots(dot, held) === 0) ||
+      (held.isBlind && compareStamps(held.stamp, cutoff) <= 0),
+  )
+  const next = {
+    versions: set.versions.filter((held) => !seen.some((other) => areCopies(other, held))),
+    vector: joinVectors(set.vector, vector),
+    cutoff: laterStamp(set.cutoff, cutoff),
+    keptIds: set.keptIds,
+  }
+  return seen.length === 0 && next.vector === set.vector && next.cutoff === set.cutoff ? set : next
 }
+
+/**
+ * Returns the set with a new version, whose dot must be new. A blind version replaces the blind
+ * ones, unless it is not later than the cutoff: then it is not added.
+ */
+export function add(set: VersionSet, version: Version): VersionSet {
+  const { actor, counter, stamp, isBlind } = version
+  assert(Number.isInteger(counter) && counter > 0 && counter <= counterMax, 'A counter must be 1 to 2^48 - 1')
+  assert(!covers(set.vector, actor, counter), 'A new write must have an unseen dot')
+  if (isBlind && compareStamps(stamp, set.cutoff) <= 0) return set
+  const versions = set.versions.filter((held) => !(isBlind && held.isBlind))
+  versions.push(version)
+  if (versions.length > 1) versions.sort(compareDots)
+  const vector = joinVectors(set.vector, [{ actor, counter }])
+  return { versions, vector, cutoff: isBlind ? stamp : set.cutoff, keptIds: set.keptIds }
+}
+
+/** Returns the set that also keeps the id of a write, until `kept.timeUs`. */
+export function keepId(set: VersionSet, kept: Stamp): VersionSet {
+  const keptIds = joinKeptIds(set.keptIds, [kept])
+  return keptIds === set.keptIds ? set : { ...set, keptIds }
+}
+
+/**
+ * Returns the set without the ids that were to be kept until before `beforeUs`. Of the others, it
+ * keeps the latest `countMax`.
+ */
+export function forgetIds(set: VersionSet, beforeUs: number, countMax: number): VersionSet {
+  if (set.keptIds.length === 0) return set
+  const latest = set.keptIds.toSorted((a, b) => compareStamps(b, a)).slice(0, countMax)
+  const keptIds = latest.filter(({ timeUs }) => timeUs >= beforeUs).sort((a, b) => a.id - b.id)
+  return keptIds.length === set.keptIds.length ? set : { ...set, keptIds }
+}
+
+function joinKeptIds(a: readonly Stamp[], b: readonly Stamp[]): readonly Stamp[] {
+  if (b.length === 0) return a
+  const known = new Map(a.map((kept) => [kept.id, kept]))
+  const later = b.filter((kept) => compareStamps(kept, known.get(kept.id)) > 0)
+  if (later.length === 0) return a
+  for (const kept of later) known.set(kept.id, kept)
+  return [...known.values()].sort((first, second) => first.id - second.id)
+}
+
+/**
+ * The part of a set that a response reveals: what its context covers, and the versions that its
+ * ETag names.
+ */
+export type ShownSet = Seen & Pick<VersionSet, 'versions'>
 
 /**
  * Returns the part of the resulting set that the response to a write reveals. If there are no other
@@ -191,13 +271,11 @@ export type ShownSet = VersionSet & {
  * not have seen them. A write with the context of this response must not replace them, and a write
  * with its ETag must fail.
  *
- * `written` is the dot of the write. If it is unknown, all values are left out.
+ * `written` is a version of the write. Undefined: it has been replaced already.
  */
-export function shownToWriter(set: VersionSet, written: VectorEntry | undefined): ShownSet {
-  // This is usually the written version. Where the last write wins it may be another one, which the
-  // next write replaces in any case.
-  if (set.versions.length <= 1) return set
-  const own = set.versions.filter((version) => written !== undefined && compareDots(version, written) === 0)
+export function shownToWriter(set: VersionSet, written: Version | undefined): ShownSet {
+  if (set.versions.length === 1 && written !== undefined) return set
+  const own = set.versions.filter((version) => written !== undefined && areCopies(version, written))
   const others = set.versions.filter((version) => !version.tombstone && !own.includes(version))
   if (others.length === 0) return set
   const vector: VectorEntry[] = []
@@ -205,14 +283,16 @@ export function shownToWriter(set: VersionSet, written: VectorEntry | undefined)
     const unseen = others.find((version) => version.actor === actor)?.counter ?? counter + 1
     if (unseen > 1) vector.push({ actor, counter: Math.min(counter, unseen - 1) })
   }
+  // The vector covers what an unseen blind version replaced, so the cutoff must reach just below it.
+  const blind = others.find(({ isBlind }) => isBlind)?.stamp
+  const cutoff = blind === undefined ? set.cutoff : { timeUs: blind.timeUs, id: Math.max(0, blind.id - 1) }
   const isBeside = written !== undefined && !covers(vector, written.actor, written.counter)
-  return { versions: own, vector, dot: isBeside ? written : undefined }
+  return { versions: own, vector, cutoff, dot: isBeside ? written : undefined }
 }
 
 /**
  * Merges the sets that two replicas hold for one key. Keeps the versions that both hold, and those
- * of each that the other has not seen. Commutative, associative and idempotent, so sets may arrive
- * late, twice and in any order.
+ * of each that the other has not seen. Sets may arrive late, twice and in any order.
  */
 export function sync(a: VersionSet, b: VersionSet): VersionSet {
   return merge(a, b, undefined)
@@ -247,8 +327,8 @@ export function syncWithDotSets(
 
 function merge(a: VersionSet, b: VersionSet, dotSet: DotCover | undefined, theirDotSet?: DotCover): VersionSet {
   if (a === b) return a
-  const versions: Version[] = []
-  let isUnchanged = true
+  const unseen: Version[] = []
+  const replaced: Version[] = []
   let inA = 0
   let inB = 0
   while (inA < a.versions.length || inB < b.versions.length) {
@@ -258,27 +338,44 @@ function merge(a: VersionSet, b: VersionSet, dotSet: DotCover | undefined, their
     if (order === 0) {
       // Both are the same write. If one side has turned it into a tombstone by expiry, that is
       // final.
-      const kept = second!.tombstone && !first!.tombstone ? second! : first!
-      if (kept !== first) isUnchanged = false
-      versions.push(kept)
+      unseen.push(second!.tombstone && !first!.tombstone ? second! : first!)
       inA++
       inB++
     } else if (order < 0) {
       const { actor, counter } = first!
-      if (covers(b.vector, actor, counter) || theirDotSet?.covers(actor, counter)) isUnchanged = false
-      else versions.push(first!)
+      if (covers(b.vector, actor, counter) || theirDotSet?.covers(actor, counter)) replaced.push(first!)
+      else unseen.push(first!)
       inA++
     } else {
       const { actor, counter } = second!
-      if (!covers(a.vector, actor, counter) && !dotSet?.covers(actor, counter)) {
-        versions.push(second!)
-        isUnchanged = false
-      }
+      if (covers(a.vector, actor, counter) || dotSet?.covers(actor, counter)) replaced.push(second!)
+      else unseen.push(second!)
       inB++
     }
   }
+  const versions = unseen.filter(
+    (version) =>
+      !hasReplaced(a, version) && !hasReplaced(b, version) && !replaced.some((other) => areCopies(other, version)),
+  )
   const vector = joinVectors(a.vector, b.vector)
-  return isUnchanged && vector === a.vector ? a : { versions, vector }
+  const cutoff = laterStamp(a.cutoff, b.cutoff)
+  const keptIds = joinKeptIds(a.keptIds, b.keptIds)
+  const hasSameVersions = versions.length === a.versions.length && versions.every((each, at) => each === a.versions[at])
+  const isUnchanged = hasSameVersions && vector === a.vector && cutoff === a.cutoff && keptIds === a.keptIds
+  return isUnchanged ? a : { versions, vector, cutoff, keptIds }
+}
+
+/**
+ * Whether a replica that merged `sent` has exactly its versions, and has seen no other write of the
+ * key.
+ */
+export function agreesWith(merged: VersionSet, sent: VersionSet): boolean {
+  return (
+    merged.versions.length === sent.versions.length &&
+    merged.versions.every((version, at) => compareDots(version, sent.versions[at]!) === 0) &&
+    descends(sent.vector, merged.vector) &&
+    compareStamps(sent.cutoff, merged.cutoff) >= 0
+  )
 }
 
 /** Whether a version has a value to show at `nowMs`. At `expiresAtMs` itself it has expired. */
@@ -286,25 +383,14 @@ export function isLive(version: Version, nowMs: number): boolean {
   return !version.tombstone && (version.expiresAtMs === 0 || version.expiresAtMs > nowMs)
 }
 
-/** Returns the versions that are neither tombstones nor expired, in the order of the set. */
-export function liveVersions(set: VersionSet, nowMs: number): readonly Version[] {
-  return set.versions.every((version) => isLive(version, nowMs))
-    ? set.versions
-    : set.versions.filter((version) => isLive(version, nowMs))
-}
-
 /**
- * Whether `merged` contains a version of `written` and also a live value that is not in `written`.
+ * Returns the versions that are neither tombstones nor expired, in the order of the set. Of copies
+ * it returns one.
  */
-export function hasLiveOthers(merged: VersionSet, written: VersionSet, nowMs: number): boolean {
-  if (merged.versions.length < 2) return false
-  let isThere = false
-  let areOthers = false
-  for (const version of merged.versions) {
-    if (written.versions.some((each) => compareDots(each, version) === 0)) isThere = true
-    else if (isLive(version, nowMs)) areOthers = true
-  }
-  return isThere && areOthers
+export function liveVersions({ versions }: VersionSet, nowMs: number): readonly Version[] {
+  if (versions.length === 1 && isLive(versions[0]!, nowMs)) return versions
+  const live = versions.filter((version) => isLive(version, nowMs))
+  return live.filter((version) => live.find((other) => areCopies(other, version)) === version)
 }
 
 /**
@@ -321,15 +407,16 @@ export function expire(set: VersionSet, nowMs: number, graceMs: number): Version
       ? { ...version, tombstone: true, expiresAtMs: 0, contentType: tombstoneContentType, value: noBytes }
       : version,
   )
-  return { versions, vector: set.vector }
+  return { ...set, versions }
 }
 
 /**
- * Negative if `a` wins over `b`. The later timestamp wins, then the greater counter, then the
+ * Negative if `a` wins over `b`. The later stamp wins, then the greater counter, then the
  * greater actor id. A total order over distinct dots.
  */
 function compareForWin(a: Version, b: Version, actors: ActorTable): number {
-  if (a.timestamp !== b.timestamp) return b.timestamp - a.timestamp
+  const byStamp = compareStamps(b.stamp, a.stamp)
+  if (byStamp !== 0) return byStamp
   if (a.counter !== b.counter) return b.counter - a.counter
   const high = (actors.highOf(b.actor) >>> 0) - (actors.highOf(a.actor) >>> 0)
   return high !== 0 ? high : (actors.lowOf(b.actor) >>> 0) - (actors.lowOf(a.actor) >>> 0)
@@ -341,24 +428,6 @@ function compareForWin(a: Version, b: Version, actors: ActorTable): number {
  */
 export function winnerFirst(versions: readonly Version[], actors: ActorTable): Version[] {
   return [...versions].sort((a, b) => compareForWin(a, b, actors))
-}
-
-/** Returns the time of the latest version, or 0 outside last-write-wins buckets. */
-export function latestOf({ versions }: VersionSet): number {
-  let latest = 0
-  for (const { timestamp } of versions) if (timestamp > latest) latest = timestamp
-  return latest
-}
-
-/**
- * Keeps only the winning value or tombstone, for last-write-wins buckets. The vector is unchanged,
- * so the losers do not come back.
- */
-export function resolveLastWriteWins(set: VersionSet, actors: ActorTable): VersionSet {
-  if (set.versions.length <= 1) return set
-  let winner = set.versions[0]!
-  for (const version of set.versions) if (compareForWin(version, winner, actors) < 0) winner = version
-  return { versions: [winner], vector: set.vector }
 }
 
 // Digests.
@@ -407,10 +476,9 @@ export function addDotDigest(
  * with a probability of 2^-64. Clients do not choose dots, so they cannot force a collision.
  *
  * The digest does not include the values, because a dot names one write. Nor does it include the
- * vector: without `resolveLastWriteWins` the vector follows from the dots. The digest is a sum over
- * the dots.
+ * vector, the cutoff and the kept ids, which no read shows. The digest is a sum over the dots.
  */
-export function digest(set: VersionSet, actors: ActorTable): Digest {
+export function digest(set: Pick<VersionSet, 'versions'>, actors: ActorTable): Digest {
   const sum = { low: 0, high: 0 }
   for (const { actor, counter, tombstone } of set.versions) {
     addDotDigest(sum, actors.lowOf(actor), actors.highOf(actor), counter, tombstone)

@@ -14,12 +14,12 @@ import { CursorCodec } from '../../src/replication/coordinator/cursor.ts'
 import {
   decodeActors,
   decodeCounters,
+  decodeKeptIdsDeadline,
   decodeSegmentHead,
-  decodeTimestamps,
   encodeActors,
   encodeCounters,
+  encodeKeptIdsDeadline,
   encodeSegmentHead,
-  encodeTimestamps,
 } from '../../src/storage/log/log-control.ts'
 import {
   groupBytes,
@@ -211,7 +211,7 @@ fuzz('control records of any bytes are decoded within their bounds, or not', () 
   const copy = new Uint8Array(8192)
   const i32 = new Int32Array(copy.buffer)
   return {
-    inputs: [encodeSegmentHead(head), encodeActors(0, ids), encodeCounters(counters), encodeTimestamps(1.7e12)],
+    inputs: [encodeSegmentHead(head), encodeActors(0, ids), encodeCounters(counters), encodeKeptIdsDeadline(1.7e12)],
     check: (input) => {
       if (input.length < recordHeaderBytes) return false
       copy.set(input)
@@ -228,7 +228,7 @@ fuzz('control records of any bytes are decoded within their bounds, or not', () 
           assert.ok(partition <= 0xffff && actor <= 0xffff && counter >= 0)
         }
       }
-      const through = decodeTimestamps(copy, i32, 0)
+      const through = decodeKeptIdsDeadline(copy, i32, 0)
       if (through !== undefined) assert.ok(payload >= 8 && Number.isSafeInteger(through))
       const decoded = decodeSegmentHead(copy, i32, 0)
       assert.equal(decoded !== undefined, payload >= 28)

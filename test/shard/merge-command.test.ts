@@ -246,9 +246,9 @@ function joinStable(
 
 test('Shard: the stable vector and the stable expiry time never go backwards', () => {
   const { sim, node } = nodeAlone()
-  const report = (counter: number, expiredBeforeMs: number): number[] => {
-    const { stable } = joinStable(sim, node, { vector: [{ actor: 0, counter }], expiredBeforeMs })
-    return [stable.vector[0]!.counter, stable.expiredBeforeMs]
+  const report = (counter: number, horizonMs: number): number[] => {
+    const { stable } = joinStable(sim, node, { vector: [{ actor: 0, counter }], horizonMs })
+    return [stable.vector[0]!.counter, stable.horizonMs]
   }
   assert.deepEqual(report(5, 60_000), [5, 60_000])
   assert.deepEqual(report(3, 120_000), [5, 120_000])
@@ -261,9 +261,9 @@ test('Shard: the hash tree omits stable deletes and values that expired on all c
   const empty = lanesOf(sim, node)
   merge(sim, node, setOf([[0, 4, '']], [{ actor: 0, counter: 4 }]))
   assert.notEqual(lanesOf(sim, node), empty)
-  joinStable(sim, node, { vector: [{ actor: 0, counter: 3 }], expiredBeforeMs: 0 })
+  joinStable(sim, node, { vector: [{ actor: 0, counter: 3 }], horizonMs: 0 })
   assert.notEqual(lanesOf(sim, node), empty, 'The tombstone counts until all replicas have it')
-  joinStable(sim, node, { vector: [{ actor: 0, counter: 4 }], expiredBeforeMs: 0 })
+  joinStable(sim, node, { vector: [{ actor: 0, counter: 4 }], horizonMs: 0 })
   assert.equal(lanesOf(sim, node), empty)
   const expiring = {
     actor: 0,
@@ -275,9 +275,9 @@ test('Shard: the hash tree omits stable deletes and values that expired on all c
     value: Buffer.from('x'),
   }
   merge(sim, node, encodeSet({ versions: [expiring], vector: [{ actor: 0, counter: 5 }] }, actors))
-  joinStable(sim, node, { vector: [{ actor: 0, counter: 5 }], expiredBeforeMs: 60_000 })
+  joinStable(sim, node, { vector: [{ actor: 0, counter: 5 }], horizonMs: 60_000 })
   assert.notEqual(lanesOf(sim, node), empty, 'The value counts until it has expired on all nodes')
-  joinStable(sim, node, { vector: [{ actor: 0, counter: 5 }], expiredBeforeMs: 120_000 })
+  joinStable(sim, node, { vector: [{ actor: 0, counter: 5 }], horizonMs: 120_000 })
   assert.equal(lanesOf(sim, node), empty)
 })
 

@@ -8,7 +8,7 @@ import { ActorRegistry } from '../../src/versions/actor-registry.ts'
 import type { Vector, VersionSet } from '../../src/versions/version-set.ts'
 
 const key = new TextEncoder().encode('key')
-const stable = { vector: [{ actor: 0, counter: 5 }], expiredBeforeMs: 0 }
+const stable = { vector: [{ actor: 0, counter: 5 }], horizonMs: 0 }
 
 /** Returns the record of a delete by the first actor that replaced the versions in `vector`. */
 function recordOf(vector: Vector): { readonly u8: Uint8Array; readonly i32: Int32Array } {

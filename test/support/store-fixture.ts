@@ -90,13 +90,14 @@ export class StoreFixture {
       counter,
       tombstone,
       expiresAtMs,
-      timestamp: 0,
+      stamp: undefined,
+      isBlind: false,
       contentType: 'application/octet-stream',
       value,
     }
     return this.putSet(
       key,
-      { versions: [version], vector: [{ actor: this.store.actor, counter }] },
+      { versions: [version], vector: [{ actor: this.store.actor, counter }], cutoff: undefined, keptIds: [] },
       {
         sync,
         purpose,

@@ -26,11 +26,11 @@ function dotSetOf(bases: readonly (readonly [actor: number, counter: number])[])
 const arbitraryStable = fc
   .record({
     counters: fc.array(fc.integer({ min: 0, max: 5 }), { minLength: 3, maxLength: 3 }),
-    expiredBeforeMs: fc.constantFrom(0, 60_000, 120_000),
+    horizonMs: fc.constantFrom(0, 60_000, 120_000),
   })
-  .map(({ counters, expiredBeforeMs }): Stable => {
+  .map(({ counters, horizonMs }): Stable => {
     const vector = counters.flatMap((counter, actor) => (counter === 0 ? [] : [{ actor, counter }]))
-    return { vector, expiredBeforeMs }
+    return { vector, horizonMs }
   })
 
 test('stableOf() returns the lowest base per actor and omits actors unknown to a replica', () => {
@@ -44,7 +44,7 @@ test('stableOf() returns the lowest base per actor and omits actors unknown to a
     { actor: 1, counter: 2 },
   ])
   assert.equal(
-    stableOf([first, second], graceMs).expiredBeforeMs,
+    stableOf([first, second], graceMs).horizonMs,
     720_000,
     'The slowest dot set decides, minus the grace period',
   )
@@ -57,7 +57,7 @@ test('joinStable() is commutative and idempotent, and never goes back', () => {
       const joined = joinStable(a, b)
       for (const each of [a, b]) {
         assert.ok(descends(joined.vector, each.vector))
-        assert.ok(joined.expiredBeforeMs >= each.expiredBeforeMs)
+        assert.ok(joined.horizonMs >= each.horizonMs)
       }
       assert.deepEqual(joinStable(b, a), joined)
       assert.equal(joinStable(joined, a), joined, 'the same object is returned if nothing changes')
@@ -68,7 +68,7 @@ test('joinStable() is commutative and idempotent, and never goes back', () => {
 test('decodeStable() and decodeAttested() restore encoded values and never throw on bad bytes', () => {
   const actors = new ActorRegistry()
   const ids = [0, 1, 2].map((low) => actors.indexOf(low + 1, 7))
-  const stable = { vector: ids.map((actor) => ({ actor, counter: 3 + actor })), expiredBeforeMs: 1_700_000_040_000 }
+  const stable = { vector: ids.map((actor) => ({ actor, counter: 3 + actor })), horizonMs: 1_700_000_040_000 }
   const bytes = encodeStable(stable, actors)
   assert.deepEqual(decodeStable(bytes, actors.indexOf), stable)
   for (let end = 0; end < bytes.length; end++)
@@ -88,7 +88,7 @@ test('decodeStable() and decodeAttested() restore encoded values and never throw
 test('encodeStable() and encodeAttested() travel between nodes: their bytes never change', () => {
   const table = { lowOf: () => 0x0102_0304, highOf: () => 5 }
   const hexOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
-  const stable = encodeStable({ vector: [{ actor: 0, counter: 6 }], expiredBeforeMs: 7 }, table)
+  const stable = encodeStable({ vector: [{ actor: 0, counter: 6 }], horizonMs: 7 }, table)
   assert.equal(hexOf(stable), '0700000000000000 01000100 04030201 05000000 06000000 0000 0000'.replaceAll(' ', ''))
   assert.equal(
     hexOf(encodeAttested(Uint8Array.of(0xaa), 8, Uint8Array.of(0xbb))),

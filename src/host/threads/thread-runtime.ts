@@ -21,6 +21,7 @@ import { HostClock } from '../os/clock.ts'
 import { deviceBytesRead } from '../os/device-reads.ts'
 import { HostDisk } from '../os/disk.ts'
 import { nativeCrc32, zstd } from '../os/native-codecs.ts'
+import { HostRandom } from '../os/random.ts'
 import { AdminCalls } from './admin-calls.ts'
 import { BucketTable } from './bucket-table.ts'
 import { Doorbell } from './doorbell.ts'
@@ -84,7 +85,7 @@ export class ThreadRuntime {
     const shards = nodeCall === undefined ? links : new ThreadLinks(init.shards, this.bell, () => false)
     const readerOf = (shard: number): ShardReader => this.readers[shard]!
     this.localShards = new LocalShards({ clock, shards, hashSeed, readerOf, isStandalone: member === undefined })
-    const own = { clock, localShards: this.localShards, durability, allocate }
+    const own = { clock, random: new HostRandom(), localShards: this.localShards, durability, allocate }
     if (member === undefined) {
       const single = standalone({ ...own, clusterKey })
       this.#quorums = single.quorums

@@ -18,6 +18,7 @@ import type {
   Callback,
   ReadOptions,
   ReadResponse,
+  WriteOperation,
   WriteOptions,
   WriteResponse,
 } from '../requests.ts'
@@ -30,17 +31,10 @@ export type BatchTarget = {
    * order. The batch then starts all operations at once.
    */
   readonly getAfterWrites?: BatchTarget['get'] | undefined
-  write(
-    op: 'put' | 'delete',
-    key: Uint8Array,
-    value: Uint8Array,
-    options: WriteOptions,
-    done: Callback<WriteResponse>,
-  ): void
+  readonly write: (write: WriteOperation, done: Callback<WriteResponse>) => void
 }
 
 const noOptions: WriteOptions = {}
-const noBytes = new Uint8Array(0)
 /** Maximum number of operations of one batch in flight to other nodes. The others wait in order. */
 const underWayMax = 256
 
@@ -149,15 +143,15 @@ class Batch {
       )
     }
     const options = this.#writeOptions(operation.options ?? noOptions, timeoutMs)
-    this.#target.write(op, key, operation.value ?? noBytes, options, (error, response) =>
+    this.#target.write({ op, key, value: operation.value, options }, (error, response) =>
       this.#settle(index, error === undefined ? new WriteResult(op, response!) : { op, error }),
     )
   }
 
   /** Returns the write's own options, with those of the batch as defaults. */
   #writeOptions(own: WriteOptions, timeoutMs: number | undefined): WriteOptions {
-    const { r, w, sloppy, durability } = this.#options
-    if ((r ?? w ?? sloppy ?? durability ?? timeoutMs) === undefined) return own
+    const { r, w, sloppy, durability, signal } = this.#options
+    if ((r ?? w ?? sloppy ?? durability ?? timeoutMs ?? signal) === undefined) return own
     return {
       ...own,
       r: own.r ?? r,
@@ -165,6 +159,7 @@ class Batch {
       sloppy: own.sloppy ?? sloppy,
       durability: own.durability ?? durability,
       timeoutMs,
+      signal,
     }
   }
 
@@ -189,10 +184,10 @@ class Batch {
 
 /** A class instead of an object literal. single-replica-write.ts explains why. */
 class WriteResult {
-  readonly op: 'put' | 'delete'
+  readonly op: WriteOperation['op']
   readonly response: WriteResponse
 
-  constructor(op: 'put' | 'delete', response: WriteResponse) {
+  constructor(op: WriteOperation['op'], response: WriteResponse) {
     this.op = op
     this.response = response
   }
@@ -218,7 +213,7 @@ function responseLimit(): SunwiseError {
 }
 
 /** Converts a key to a string for use in a Map, one character per byte. */
-export function keyText(key: Uint8Array): string {
+function keyText(key: Uint8Array): string {
   let text = ''
   for (const byte of key) text += String.fromCharCode(byte)
   return text

@@ -16,9 +16,9 @@ import { pooledCopyOf } from '../../base/byte-pool.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { partitionOfKey, partitionOfSlot, slotOfKey } from '../../cluster/slots.ts'
 import { type Durability, Limits, versionSetBytesMax } from '../../config.ts'
-import type { Clock } from '../../env.ts'
+import type { Clock, Random } from '../../env.ts'
 import type { Allocate } from '../../storage/record.ts'
-import { checkBatch, checkList, checkRead, checkTimeout, checkWrite, parseETags } from '../checks.ts'
+import { checkBatch, checkList, checkRead, checkTimeout, checkWrite } from '../checks.ts'
 import { acksNeeded, checkLevel, decodedSet, isTransient } from '../quorum.ts'
 import type { LocalShards } from '../replica/local-shards.ts'
 import { isSoleHolder, replicasInRoute, type SharedRouting } from '../replica/shared-routing.ts'
@@ -41,7 +41,7 @@ import type {
   WriteResponse,
 } from '../requests.ts'
 import { type BatchTarget, runBatch } from './batch.ts'
-import { expiryOf, notBefore } from './quorum-write.ts'
+import { Mutations } from './mutations.ts'
 import type { Quorums } from './quorums.ts'
 import { ResponseBuilder } from './response-builder.ts'
 import { type OpenSession, readInSession, resultsInSession, writtenInSession } from './sessions.ts'
@@ -51,6 +51,7 @@ export type CoordinatorOptions = {
   /** Id of this node in its cluster. Undefined if it is in none. */
   readonly member: string | undefined
   readonly clock: Clock
+  readonly random: Random
   readonly localShards: LocalShards
   readonly sharedRouting: SharedRouting
   /** Durability for buckets that set none. */
@@ -62,62 +63,60 @@ export type CoordinatorOptions = {
   | { readonly quorums?: undefined; readonly nodeThread: Coordinate }
 )
 
-/** A put, or a delete with an empty value. */
-type Write = {
-  readonly op: 'put' | 'delete'
-  readonly bucket: Bucket
-  readonly key: Uint8Array
-  readonly value: Uint8Array
-  readonly options: WriteOptions
-}
-
 const noBytes = new Uint8Array(0)
 const noOptions: WriteOptions = {}
 
 export class Coordinator implements DataRequests {
   readonly #options: CoordinatorOptions
   readonly #responses: ResponseBuilder
+  readonly #mutations: Mutations
 
   constructor(options: CoordinatorOptions) {
     this.#options = options
     this.#responses = new ResponseBuilder(options)
+    this.#mutations = new Mutations({ ...options, mac: () => this.#responses.mac })
   }
 
   // Writes.
 
-  mutate(bucket: Bucket, operation: WriteOperation, done: Callback<WriteResponse>): void {
-    const { op, key, value = noBytes, options = noOptions } = operation
-    const write: Write = { op, bucket, key, value, options }
-    if (options.session === undefined) this.#write(write, undefined, done)
-    else this.#writeInSession(write, done)
+  mutate(bucket: Bucket, write: WriteOperation, done: Callback<WriteResponse>): void {
+    if (write.options?.session === undefined) this.#write(bucket, write, undefined, done)
+    else this.#writeInSession(bucket, write, done)
   }
 
-  #write(write: Write, session: OpenSession | undefined, done: Callback<WriteResponse>): void {
-    const { op, bucket, key, value, options } = write
+  #write(bucket: Bucket, write: WriteOperation, session: OpenSession | undefined, done: Callback<WriteResponse>): void {
+    const { op, key, value = noBytes, options = noOptions } = write
     const problem = checkWrite(bucket, key, value, options)
     if (problem !== undefined) return done(problem, undefined)
     const { sharedRouting, member, localShards } = this.#options
     const slot = slotOfKey(key, 0, key.length)
     const routeWord = sharedRouting.at(partitionOfSlot(slot))
-    if (member === undefined) return this.#writeAlone(write, slot, routeWord, done)
+    if (member === undefined) return this.#writeAlone(bucket, write, slot, routeWord, done)
     // A member that was started from old files may wrongly believe that it is alone. So writes that
-    // need a tombstone, a timestamp or a session token always use quorums.
-    const isPlain = op === 'put' && bucket.conflict !== 'lww' && (session ?? options.session) === undefined
+    // need a tombstone, a stamp or a session token always use quorums.
+    const isPlain = op !== 'delete' && bucket.conflict !== 'lww' && (session ?? options.session) === undefined
     if (isSoleHolder(routeWord) && isPlain && localShards.reaches(slot))
-      this.#tryAlone({ op, bucket, key: pooledCopyOf(key), value: pooledCopyOf(value), options }, slot, routeWord, done)
-    else this.#replicate(write, session, done)
+      this.#tryAlone(bucket, write, slot, routeWord, done)
+    else this.#replicate(bucket, write, session, done)
   }
 
   /** Writes to a quorum of the key's replicas. */
-  #replicate(write: Write, session: OpenSession | undefined, done: Callback<WriteResponse>): void {
-    const { op, bucket, key, value, options } = write
+  #replicate(
+    bucket: Bucket,
+    write: WriteOperation,
+    session: OpenSession | undefined,
+    done: Callback<WriteResponse>,
+  ): void {
+    const { op, key, value = noBytes, options = noOptions } = write
     const { quorums, nodeThread } = this.#options
     if (quorums === undefined) return nodeThread({ op, bucketId: bucket.id, key, value, options }, done)
+    const mutation = this.#mutations.replicated(bucket, write, session?.latestUs ?? 0)
+    if (mutation instanceof SunwiseError) return done(mutation, undefined)
     const ownKey = pooledCopyOf(key)
-    quorums.write(op, bucket, ownKey, value, options, (error, written) => {
+    quorums.write(bucket, ownKey, mutation, options, (error, written) => {
       if (written === undefined) return done(error, undefined)
       session?.recordWrite(bucket, ownKey, session.hashOf(bucket, ownKey), written)
-      done(undefined, this.#responses.ofWritten(bucket.id, ownKey, written, quorums.actors))
+      done(undefined, this.#responses.ofWritten(bucket, ownKey, written, quorums.actors))
     })
   }
 
@@ -125,39 +124,43 @@ export class Coordinator implements DataRequests {
    * Writes in a cluster of one. Another node may join before the shard gets the write. The shard
    * then refuses it, and it is replicated instead.
    */
-  #tryAlone(write: Write, slot: number, routeWord: number, done: Callback<WriteResponse>): void {
-    const { options } = write
+  #tryAlone(
+    bucket: Bucket,
+    write: WriteOperation,
+    slot: number,
+    routeWord: number,
+    done: Callback<WriteResponse>,
+  ): void {
+    const { op, key, value = noBytes, options = noOptions } = write
     const { clock } = this.#options
     const deadlineMs = clock.monotonicMs() + (options.timeoutMs ?? Limits.timeoutMsDefault)
+    const copy = { op, key: pooledCopyOf(key), value: pooledCopyOf(value), options }
     const context = options.context && pooledCopyOf(options.context)
-    this.#writeAlone(write, slot, routeWord, (error, response) => {
+    this.#writeAlone(bucket, copy, slot, routeWord, (error, response) => {
       if (!isTransient(error)) return done(error, response)
       const timeoutMs = Math.floor(deadlineMs - clock.monotonicMs())
-      if (timeoutMs > 0) this.#replicate({ ...write, options: { ...options, context, timeoutMs } }, undefined, done)
-      else done(error, undefined)
+      if (timeoutMs <= 0) return done(error, undefined)
+      this.#replicate(bucket, { ...copy, options: { ...options, context, timeoutMs } }, undefined, done)
     })
   }
 
   /** Writes to a partition that no other node holds. `routeWord` is its word in the shared routing. */
-  #writeAlone(write: Write, slot: number, routeWord: number, done: Callback<WriteResponse>): void {
-    const { op, bucket, key, value, options } = write
-    const { localShards, member, clock, durability } = this.#options
-    const context =
-      checkLevel(options.w ?? bucket.w, bucket.n, 1, 'w') ?? this.#responses.contextIn(bucket.id, key, options.context)
-    if (context instanceof SunwiseError) return done(context, undefined)
+  #writeAlone(
+    bucket: Bucket,
+    write: WriteOperation,
+    slot: number,
+    routeWord: number,
+    done: Callback<WriteResponse>,
+  ): void {
+    const { key, options = noOptions } = write
+    const { localShards, member, durability } = this.#options
+    const mutation = checkLevel(options.w ?? bucket.w, bucket.n, 1, 'w') ?? this.#mutations.alone(bucket, write)
+    if (mutation instanceof SunwiseError) return done(mutation, undefined)
     const command = {
-      isDelete: op === 'delete',
       bucketId: bucket.id,
-      versionSetBytesMax: versionSetBytesMax(bucket.valueBytesMax, member === undefined ? 1 : bucket.n),
-      lastWriteWins: bucket.conflict === 'lww',
       key,
-      value,
-      context,
-      ifMatch: parseETags(options.ifMatch),
-      ifNoneMatch: options.ifNoneMatch === '*',
-      contentType: options.contentType ?? '',
-      expiresAtMs: expiryOf(op, options, bucket, clock),
-      notBeforeMs: notBefore(options.context, bucket),
+      mutation,
+      versionSetBytesMax: versionSetBytesMax(bucket.valueBytesMax, member === undefined ? 1 : bucket.n),
       durability: options.durability ?? bucket.durability ?? durability,
     }
     const ownKey = options.ownsKey === true ? key : this.#responses.copyOf(key)
@@ -218,7 +221,7 @@ export class Coordinator implements DataRequests {
     if (quorums === undefined) return nodeThread({ op: 'get', bucketId: bucket.id, key, options }, done)
     const ownKey = pooledCopyOf(key)
     quorums.read(bucket, ownKey, options, session, (error, found) =>
-      done(error, found && this.#responses.ofFound(bucket.id, ownKey, found, quorums.actors)),
+      done(error, found && this.#responses.ofFound(bucket, ownKey, found, quorums.actors)),
     )
   }
 
@@ -243,8 +246,7 @@ export class Coordinator implements DataRequests {
         getAfterWrites:
           member === undefined ? (key, own, got) => this.#getAfterWrites(bucket, key, own, got) : undefined,
         get: (key, own, got) => this.#get(bucket, key, own, session, got),
-        write: (op, key, value, own, written) =>
-          this.#write({ op, bucket, key, value, options: own }, session, written),
+        write: (write, written) => this.#write(bucket, write, session, written),
       }
       runBatch(target, clock, operations, options, responded)
     })
@@ -260,7 +262,7 @@ export class Coordinator implements DataRequests {
       const set = error ?? decodedSet(held!.set, quorums!.actors)
       if (set instanceof SunwiseError) return done(set, undefined)
       const receipt = this.#responses.ownReceipt(sharedRouting.at(partitionOfKey(ownKey)), 1, held!.isDurable, 0)
-      done(undefined, this.#responses.ofFound(bucket.id, ownKey, { set, receipt }, quorums!.actors))
+      done(undefined, this.#responses.ofFound(bucket, ownKey, { set, receipt }, quorums!.actors))
     })
   }
 
@@ -272,7 +274,7 @@ export class Coordinator implements DataRequests {
     // A single node lists even a bucket whose default level needs more replicas.
     const r = options.r ?? (this.#options.member === undefined ? 'one' : bucket.r)
     quorums.list(bucket, { ...options, r }, (error, page) =>
-      done(error, page && this.#responses.ofPage(bucket.id, page, quorums.actors)),
+      done(error, page && this.#responses.ofPage(bucket, page, quorums.actors)),
     )
   }
 
@@ -281,21 +283,20 @@ export class Coordinator implements DataRequests {
     switch (request.op) {
       case 'get':
         return this.get(bucket, request.key, request.options, done)
-      case 'put':
-      case 'delete':
-        return this.mutate(bucket, request, done)
       case 'batch':
         return this.batch(bucket, request.operations, request.options, done)
       case 'list':
         return this.list(bucket, request.options, done)
+      default:
+        return this.mutate(bucket, request, done)
     }
   }
 
   // Sessions. These are separate methods, so that other requests allocate no closures.
 
-  #writeInSession(write: Write, done: Callback<WriteResponse>): void {
-    this.#inSession(write.options.session, writtenInSession, done, (session, responded) =>
-      this.#write(write, session, responded),
+  #writeInSession(bucket: Bucket, write: WriteOperation, done: Callback<WriteResponse>): void {
+    this.#inSession(write.options?.session, writtenInSession, done, (session, responded) =>
+      this.#write(bucket, write, session, responded),
     )
   }
 

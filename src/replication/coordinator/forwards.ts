@@ -1,5 +1,5 @@
 /**
- * Writes that another node coordinates for this one, with quorum-write.ts. Each write is sent once.
+ * Conditional writes that another node coordinates for this one. Each write is sent once.
  * If it is refused, the caller decides what to do.
  *
  * After the outcome `unknown`, a client may write the key again, so the first write must not start
@@ -19,7 +19,7 @@ import type { ForwardResponseMessage } from '../replica/peer-message.ts'
 import type { ForwardRequest } from '../replica/remote-replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Callback } from '../requests.ts'
-import type { WriteResult } from './quorum-write.ts'
+import type { Found } from './quorum-read.ts'
 
 export type ForwardsOptions = {
   readonly clock: Clock
@@ -43,9 +43,9 @@ export class Forwards {
    * Sends a write to its coordinator. Calls `done` once, unless it returns false: then the node is
    * unreachable and nothing was sent.
    */
-  send(to: string, request: ForwardRequest, deadlineMs: number, done: Callback<WriteResult>): boolean {
+  send(to: string, request: ForwardRequest, deadlineMs: number, done: Callback<Found>): boolean {
     const { clock, replicas, budget, refusal } = this.#options
-    const heldBytes = request.key.length + request.value.length
+    const heldBytes = request.key.length + request.mutation.length
     const full = refusal(heldBytes)
     if (full !== undefined) {
       done(full, undefined)
@@ -67,14 +67,14 @@ export class Forwards {
     return isSent
   }
 
-  #decode(response: ForwardResponseMessage, done: Callback<WriteResult>): void {
-    const { set, acks, replicas, sloppy, isDurable, epoch, repaired, siblingIndex } = response
+  #decode(response: ForwardResponseMessage, done: Callback<Found>): void {
+    const { set, acks, replicas, sloppy, isDurable, epoch, repaired } = response
     const decoded = set === undefined ? emptyVersionSet : decodedSet(set, this.#options.actors)
     if (decoded instanceof SunwiseError) {
       return done(new SunwiseError(decoded.code, decoded.message, { outcome: 'unknown' }), undefined)
     }
     const primaries = acks.filter(({ isFallback }) => !isFallback).length
     const receipt = { acks: primaries, replicas, sloppy, durable: isDurable, epoch, nodes: acks, repaired }
-    done(undefined, { set: decoded, receipt, siblingIndex })
+    done(undefined, { set: decoded, receipt })
   }
 }

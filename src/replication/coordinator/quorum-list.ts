@@ -37,7 +37,7 @@ import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import type { ActorRegistry } from '../../versions/actor-registry.ts'
 import { decodeSet } from '../../versions/set-codec.ts'
-import { liveVersions, resolveLastWriteWins, sync, type VersionSet } from '../../versions/version-set.ts'
+import { liveVersions, sync, type VersionSet } from '../../versions/version-set.ts'
 import { badCursor } from '../checks.ts'
 import { acksNeeded, isTransientForRead, retryDelayMs, suspectWaitMs } from '../quorum.ts'
 import type { StoredPage } from '../replica/local-shards.ts'
@@ -420,7 +420,7 @@ export class QuorumList {
       const { key, sets } = keys[index]!
       // If this node is the only replica, it leaves out the set of a key that it knows to be live.
       if (!mayLackSets || sets[0]!.length > 0) {
-        const set = this.#merged(bucket, sets)
+        const set = this.#merged(sets)
         if (set === undefined) {
           this.#fail(list, ofPartition(read.partition, unreadable('a replica')))
           return false
@@ -446,7 +446,7 @@ export class QuorumList {
     return reach === undefined
   }
 
-  #merged(bucket: Bucket, sets: readonly Uint8Array[]): VersionSet | undefined {
+  #merged(sets: readonly Uint8Array[]): VersionSet | undefined {
     const { actors } = this.#options
     let merged: VersionSet | undefined
     let before: Uint8Array | undefined
@@ -458,7 +458,7 @@ export class QuorumList {
       if (typeof set === 'string') return undefined
       merged = merged === undefined ? set : sync(merged, set)
     }
-    return merged !== undefined && bucket.conflict === 'lww' ? resolveLastWriteWins(merged, actors) : merged
+    return merged
   }
 
   // Ending a page.

@@ -31,14 +31,7 @@ import type { Clock } from '../../env.ts'
 import type { ActorRegistry } from '../../versions/actor-registry.ts'
 import type { ContextEntry } from '../../versions/context.ts'
 import { encodeSet } from '../../versions/set-codec.ts'
-import {
-  type Digest,
-  digest,
-  emptyVersionSet,
-  resolveLastWriteWins,
-  sync,
-  type VersionSet,
-} from '../../versions/version-set.ts'
+import { type Digest, digest, emptyVersionSet, sync, type VersionSet } from '../../versions/version-set.ts'
 import { acksNeeded, decodedSet, isTransientForRead, lacksCapacity, quorumNotMet, retryDelayMs } from '../quorum.ts'
 import { clientCall, type ReplicaReadResponse } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
@@ -60,6 +53,8 @@ export type QuorumReadsOptions = {
   readonly budget: ByteBudget
   /** Returns why a request of this size is refused, or undefined if it is accepted. */
   readonly refusal: (bytes: number) => SunwiseError | undefined
+  /** Whether every replica sends its set, so that the result has the kept ids of all. */
+  readonly fetchesAllSets?: boolean
 }
 
 const noNodes: readonly string[] = []
@@ -286,9 +281,15 @@ export class QuorumReads {
 
   #query(id: number, read: Read, node: string, wantsSet: boolean): void {
     const { bucket, key, deadlineMs, dots, partition } = read
-    const { clock, replicas } = this.#options
+    const { clock, replicas, fetchesAllSets = false } = this.#options
     read.waiting.set(node, clock.monotonicMs())
-    const request = { partition, bucketId: bucket.id, key, wantsSet, dots: dots.length === 0 ? undefined : dots }
+    const request = {
+      partition,
+      bucketId: bucket.id,
+      key,
+      wantsSet: wantsSet || fetchesAllSets,
+      dots: dots.length === 0 ? undefined : dots,
+    }
     replicas.of(node).read(request, clientCall(clock, deadlineMs), (error, response) => {
       if (this.#reads.get(id) === read) this.#take(id, read, node, error ?? this.#decode(response!))
     })
@@ -413,12 +414,10 @@ export class QuorumReads {
     const { bucket, key, responses, deadlineMs } = read
     let merged = emptyVersionSet
     for (const { set } of responses.values()) merged = sync(merged, set!)
-    if (bucket.conflict === 'lww') merged = resolveLastWriteWins(merged, this.#options.actors)
     read.merged = merged
     read.hedgeAtMs = this.#options.clock.monotonicMs() + repairMs
     const target = digest(merged, this.#options.actors)
     const bytes = encodeSet(merged, this.#options.actors)
-    const lastWriteWins = bucket.conflict === 'lww'
     const durability = bucket.durability ?? this.#options.durability
     const call = clientCall(this.#options.clock, deadlineMs)
     const stale = responses.nodes().filter((node) => !sameDigest(responses.get(node)!.digest, target))
@@ -426,7 +425,7 @@ export class QuorumReads {
     for (const node of stale) read.repairing.set(node, true)
     for (const node of stale) {
       const { partition } = read
-      const versions = { partition, bucketId: bucket.id, key, set: bytes, lastWriteWins, durability }
+      const versions = { partition, bucketId: bucket.id, key, set: bytes, durability }
       this.#options.replicas.of(node).merge(versions, call, (error, held) => {
         if (this.#reads.get(id) === read) this.#repairEnded(id, read, node, held ?? error!)
       })
@@ -479,7 +478,8 @@ export class QuorumReads {
     }
     const durable = nodes.every(({ isDurable }) => isDurable)
     const receipt = { acks: nodes.length, replicas, sloppy: false, durable, epoch, nodes, repaired }
-    read.done(undefined, { set, receipt })
+    const others = this.#options.fetchesAllSets === true ? responses.values() : []
+    read.done(undefined, { set: others.reduce((merged, other) => sync(merged, other.set ?? merged), set), receipt })
   }
 
   #end(id: number, read: Read, error: SunwiseError): void {

@@ -1,690 +1,319 @@
 /**
- * Coordinates writes. This node applies a write to its own replica and sends the resulting version
- * set to all others. It responds when enough of them have the set. While a partition moves, the
- * level must be reached among both the old and the new replicas. If the topology changes meanwhile,
- * the response waits for the current replicas. Replicas that missed the write get a hint.
+ * Coordinates a write on the node that received it. No step depends on a particular replica:
  *
- * informed   Versions that the write depends on are read from other replicas, if this node may lack
- *            them (prior-reads.ts).
- * applied    This node's shard has applied the write. Before this step, a failure has no effect.
- *            After it, the outcome can be unknown. If no replica responds and fallbacks are allowed,
- *            this node creates the version (fallback-versions.ts) and is a fallback itself.
- * responded  W replicas of each group have the write, or no further ack can come.
- * ended      No response is outstanding.
+ * 1. A replica names the write, and returns the key's version set (write-naming.ts).
+ * 2. The other replicas merge that set, until W of them have it (write-acks.ts).
  *
- * Two nodes may create the same key at the same moment, since neither sees a value. So each replica
- * reports whether it already has another value. Such an ack does not count for a create
- * (`If-None-Match: *`). Any two quorums share a replica, which receives one of the creates second.
- * So at most one succeeds. The other deletes its value and fails as `partial`, because a client may
- * have read that value in the meantime.
+ * **A blind write** has no context, and replaces older ones by its stamp. Clocks can be wrong, and a
+ * stamp does not replace versions that were written with a context. So this first pass is complete
+ * only if W replicas hold the new version alone, and have seen nothing beyond the set that was sent.
+ * Otherwise a second pass writes again, above their cutoffs and with their vectors as context. Any
+ * two quorums share a replica, so acknowledged writes keep their order whatever the clocks say.
  *
- * The outcome of a failure is exact: `none` only if nothing was sent or applied, `partial` if at
- * least one replica has the write.
+ * **A late write** keeps its stamp, so it loses to the writes that followed it. That is why a write
+ * takes a new stamp only while its client still waits.
+ *
+ * **A retry**, or a write with an idempotency key, first reads a quorum. If it finds its id, it only
+ * makes sure that W replicas have that set. Otherwise it writes above all that it read, in one pass.
+ *
+ * The outcome of a failure is exact: `none` only if no replica can have the write, `partial` if at
+ * least one has it.
  */
-
-import type { ByteBudget } from '../../base/byte-budget.ts'
-import { keptBytesOf } from '../../base/byte-pool.ts'
-import { SunwiseError } from '../../base/errors.ts'
-import { IntMap } from '../../base/int-map.ts'
-import { plantedBug } from '../../base/planted-bug.ts'
+import { type Outcome, SunwiseError } from '../../base/errors.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
-import { type Durability, versionSetBytesMax } from '../../config.ts'
-import type { Clock, Random } from '../../env.ts'
-import { type ContextEntry, contextTimeOf } from '../../versions/context.ts'
+import { Limits, versionSetBytesMax } from '../../config.ts'
+import type { ActorRegistry } from '../../versions/actor-registry.ts'
+import { hasApplied, type Mutation, seenIn } from '../../versions/mutation.ts'
+import { decodeMutation, encodeMutation } from '../../versions/mutation-codec.ts'
 import { encodeSet } from '../../versions/set-codec.ts'
-import type { VersionSet } from '../../versions/version-set.ts'
+import { laterStamp, type Stamp } from '../../versions/stamp.ts'
 import {
-  acksNeeded,
-  decodedSet,
-  isTransient,
-  lacksCapacity,
-  nodesOf,
-  quorumNotMet,
-  type ReplicaRefusal,
-  retryDelayMs,
-  tooLate,
-} from '../quorum.ts'
-import type { ForwardMessage } from '../replica/peer-message.ts'
-import { clientCall, type HintSink, type MergeResponse } from '../replica/replica.ts'
-import type { Routing } from '../replica/routing.ts'
-import type { Bucket, Callback, QuorumLevel, Receipt, ReceiptNode, WriteOptions } from '../requests.ts'
-import { FallbackVersions, type FallbackWrite } from './fallback-versions.ts'
-import { NodeMap } from './node-map.ts'
-import { PriorReads, type PriorReadsOptions } from './prior-reads.ts'
+  covers,
+  joinVectors,
+  keepId,
+  keepsId,
+  replace,
+  type Seen,
+  sync,
+  type VersionSet,
+} from '../../versions/version-set.ts'
+import { decodedSet, isTransient, nodesOf, tooLate, unreachable } from '../quorum.ts'
+import type { MergeResponse, ReplicaWriteResponse } from '../replica/replica.ts'
+import type { Callback, ClientSignal, Receipt } from '../requests.ts'
+import type { Postponed } from './postponed.ts'
+import type { Found, QuorumReads } from './quorum-read.ts'
+import { type AckCheck, type Acked, WriteAcks, type WriteAcksOptions, type WriteTarget } from './write-acks.ts'
+import { WriteNaming, type WriteNamingOptions } from './write-naming.ts'
 
-export type QuorumWritesOptions = PriorReadsOptions & {
-  readonly random: Random
-  readonly hints: HintSink
-  readonly budget: ByteBudget
-  /** Returns why a request of this size is refused, or undefined if it is accepted. */
-  readonly refusal: (bytes: number) => SunwiseError | undefined
-  /**
-   * Returns whether this node's wall clock is too far from the other nodes' clocks to compare
-   * timestamps.
-   */
-  readonly isClockSkewed: () => boolean
+export type QuorumWritesOptions = WriteNamingOptions &
+  WriteAcksOptions & {
+    readonly actors: ActorRegistry
+    /** Must fetch all sets, because digests do not include the kept ids. */
+    readonly reads: Pick<QuorumReads, 'read'>
+    readonly postponed: Pick<Postponed, 'add'>
+    /** Returns why a request of this size is refused, or undefined if it is accepted. */
+    readonly refusal: (bytes: number) => SunwiseError | undefined
+  }
+
+/** A write that was not applied yet, with everything that its coordinator needs. */
+export type QuorumWrite = WriteTarget & {
+  /** Encoded (versions/mutation-codec.ts), with a stamp. */
+  readonly mutation: Uint8Array
+  /** An earlier attempt with the same id may have been applied. */
+  readonly isRepeat: boolean
+  readonly signal: ClientSignal | undefined
+  /** Set if only this node may name the write, which has read what it needs (conditional-writes.ts). */
+  readonly ownOnly?: { readonly check: ((sent: VersionSet) => AckCheck) | undefined }
 }
 
 /** The versions of the key after a write, and the consistency that the write achieved. */
 export type WriteResult = {
   readonly set: VersionSet
   readonly receipt: Receipt
-  /**
-   * Position of the written version in the set (set-codec.ts: siblingIndexOf). Undefined or 0: it
-   * has no siblings, or its position is unknown.
-   */
-  readonly siblingIndex?: number
+  /** The id in the write's stamp. */
+  readonly id: number
+  /** The acks passed the check of `ownOnly`. Undefined: true. */
+  readonly isAgreed?: boolean
 }
 
-/** A put or delete that was not applied yet, with everything that its coordinator needs. */
-export type WriteRequest = Omit<
-  ForwardMessage,
-  'type' | 'requestId' | 'epoch' | 'minEpoch' | 'timeoutMs' | 'bucketId' | 'operation'
-> & {
-  readonly operation: 'put' | 'delete'
-}
-
-/** The options of a write, and the replicas of its key. */
-type PreparedWrite = {
-  readonly bucket: Bucket
-  readonly key: Uint8Array
+/** A write in progress. */
+type Write = {
+  readonly request: QuorumWrite
   readonly partition: number
-  readonly durability: Durability
-  readonly level: QuorumLevel
-  readonly sloppy: boolean
-  readonly deadlineMs: number
-  /**
-   * Whether the write must create the key. False for last-write-wins, which never leaves siblings.
-   */
-  readonly isCreate: boolean
-  readonly groups: readonly (readonly string[])[]
-  readonly epoch: number
-}
-
-/** A write that this node has applied, or created as a fallback. */
-type WriteOperation = Omit<PreparedWrite, 'groups' | 'epoch' | 'key'> & {
-  /** Set if this node created the version because no replica was reachable. */
-  readonly fallbackWrite: FallbackWrite | undefined
-  key: Uint8Array
-  set: VersionSet
-  /** Position of the written version in `set`. */
-  readonly siblingIndex: number
+  readonly beganMs: number
+  /** The mutation of the current pass, and its bytes. */
+  mutation: Mutation & { readonly stamp: Stamp }
   bytes: Uint8Array
-  readonly heldBytes: number
-  /**
-   * Whether the bytes are still slices of larger blocks. A write that takes longer gets copies
-   * (`keep`).
-   */
-  isPooled: boolean
-  groups: readonly (readonly string[])[]
-  epoch: number
-  /** Nodes that have the write. */
-  readonly acks: NodeMap<ReceiptNode>
-  /** For a create: replicas that already had another value. */
-  crossed: NodeMap<true> | undefined
-  /**
-   * Nodes that have not responded yet. For a fallback, the value is the replica that it replaces.
-   */
-  readonly waiting: NodeMap<string | undefined>
-  /** Replicas that missed the write and need a hint. */
-  readonly missed: NodeMap<true>
-  /** Replicas for which a fallback has the write. */
-  readonly covered: NodeMap<true>
-  /** Fallbacks that refused the write. */
-  readonly refusedFallbacks: NodeMap<true>
-  /** Replicas that have no capacity for the write. */
-  refusals: ReplicaRefusal[] | undefined
-  /** A node failed and may have applied the write. */
-  isOutcomeUnknown: boolean
-  /**
-   * When to resend the write, by node. These nodes refused it, because they did not yet agree on
-   * who holds the key.
-   */
-  readonly resendAtMs: NodeMap<number>
-  /**
-   * When replicas that are still silent get a hint, in case this node stops before the deadline. A
-   * create that conflicted with another one is deleted at this time.
-   */
-  hintAtMs: number
-  /** Undefined after the write got a response. */
-  done: Callback<WriteResult> | undefined
+  /** What a failure must report now. */
+  outcome: Outcome
+  readonly done: Callback<WriteResult>
 }
 
-const noBytes = new Uint8Array(0)
-/** A replica that is silent for this long gets a hint. */
-const silentMs = 1000
+/** A gap between ticks of this length means that the process was paused or starved. */
+const stallMsMin = 200
+/** The longest time that the listeners get after a stall to notice closed connections. */
+const catchUpMsMax = 1000
 
 export class QuorumWrites {
   readonly #options: QuorumWritesOptions
-  readonly #writes = new IntMap<WriteOperation>()
-  #lastId = 0
-  readonly #prior: PriorReads
-  readonly #fallbackVersions: FallbackVersions
+  readonly #naming: WriteNaming
+  readonly #acks: WriteAcks
+  #awakeMs: number
+  /** When the last stall ended, and from when on the signals of its writes are current again. */
+  #stall = { endedMs: 0, caughtUpMs: 0 }
 
   constructor(options: QuorumWritesOptions) {
     this.#options = options
-    this.#prior = new PriorReads(options)
-    this.#fallbackVersions = new FallbackVersions(options.clock, options.random, options.actors)
+    this.#naming = new WriteNaming(options)
+    this.#acks = new WriteAcks(options)
+    this.#awakeMs = options.clock.monotonicMs()
   }
 
-  /** Handles deadlines, retries and hints. */
+  /** Handles deadlines, hedges, retries and hints. */
   tick(): void {
+    this.#now()
+    this.#naming.tick()
+    this.#acks.tick()
+  }
+
+  /** Returns the monotonic time, and notes a stall that has just ended. */
+  #now(): number {
     const nowMs = this.#options.clock.monotonicMs()
-    for (const [id, operation] of this.#writes) {
-      if (operation.deadlineMs <= nowMs) this.#expire(id, operation)
-      else {
-        if (operation.isPooled) keep(operation)
-        if (operation.resendAtMs.size > 0) this.#resend(id, operation, nowMs)
-        BUG: if (plantedBug === 'leaves no hint before the deadline') continue
-        if (operation.hintAtMs > nowMs) continue
-        if (operation.done === undefined) this.#hintSilent(operation)
-        else if (operation.crossed !== undefined) this.#withdraw(operation)
-      }
-    }
+    const stalledMs = nowMs - this.#awakeMs
+    if (stalledMs >= stallMsMin) this.#stall = { endedMs: nowMs, caughtUpMs: nowMs + Math.min(stalledMs, catchUpMsMax) }
+    this.#awakeMs = nowMs
+    return nowMs
   }
 
-  /**
-   * Coordinates a write. This node must be a replica of the key, unless no replica is reachable.
-   * `done` is called once.
-   */
-  write(bucket: Bucket, request: WriteRequest, deadlineMs: number, done: Callback<WriteResult>): void {
-    if (!this.#prior.areNeeded(bucket, request)) return this.#coordinate(bucket, request, deadlineMs, done)
-    this.#prior.read(bucket, request, deadlineMs, (error) => {
-      if (error === undefined) this.#coordinate(bucket, request, deadlineMs, done)
-      else done(error, undefined)
-    })
-  }
-
-  #coordinate(bucket: Bucket, request: WriteRequest, deadlineMs: number, done: Callback<WriteResult>): void {
-    const { clock, isClockSkewed, refusal } = this.#options
-    // The write may have waited in a queue or for other replicas, or this process was suspended.
-    if (deadlineMs <= clock.monotonicMs()) return done(tooLate(), undefined)
+  /** Coordinates a write. `done` is called once. */
+  write(request: QuorumWrite, done: Callback<WriteResult>): void {
+    const { bucket, key, mutation: bytes, level, sloppy, isRepeat, ownOnly } = request
     const routing = this.#options.routing()
-    const { key } = request
-    const groups = routing.writersOf(partitionOfKey(key), bucket.n)
-    const sloppy = request.sloppy ?? bucket.sloppy
-    const level = request.level ?? bucket.w
+    const partition = partitionOfKey(key)
+    const groups = routing.writersOf(partition, bucket.n)
+    const beganMs = this.#now()
+    // Fallbacks can hold a write, but only a replica can name it.
     const problem =
-      refusal(key.length + request.value.length) ?? (sloppy ? undefined : unreachable(groups, level, routing))
+      whyTooLate(request, beganMs) ??
+      this.#options.refusal(key.length + bytes.length) ??
+      (sloppy ? unreachable([nodesOf(groups)], 'one', routing) : unreachable(groups, level, routing))
     if (problem !== undefined) return done(problem, undefined)
-    const context = this.#options.contextOf(bucket, key, request.context)
-    if (context instanceof SunwiseError) return done(context, undefined)
-    const expiresAtMs = expiryOf(request.operation, request, bucket, clock)
-    if ((expiresAtMs !== 0 || bucket.conflict === 'lww') && isClockSkewed()) return done(clockUnsure(), undefined)
-    const prepared = {
-      bucket,
-      key,
-      partition: partitionOfKey(key),
-      durability: request.durability ?? bucket.durability ?? this.#options.durability,
-      level,
-      sloppy,
-      deadlineMs,
-      isCreate: request.ifNoneMatch && bucket.conflict !== 'lww',
-      groups,
-      epoch: routing.epoch,
-    }
-    if (nodesOf(groups).includes(this.#options.self)) this.#apply(request, prepared, context, expiresAtMs, done)
-    else this.#applyAsFallback(request, prepared, context, expiresAtMs, done)
+    const mutation = decodeMutation(bytes) as Write['mutation']
+    const write: Write = { request, partition, beganMs, mutation, bytes, outcome: 'none', done }
+    // A single replica recognizes an earlier attempt by itself.
+    const mayBeApplied = (isRepeat || mutation.keepsIdUntilUs > 0) && nodesOf(groups).length > 1
+    if (mayBeApplied && ownOnly === undefined) this.#findEarlierAttempt(write)
+    else this.#name(write)
   }
 
-  /** Applies a write to this node's own replica, and sends the result to the others. */
-  #apply(
-    request: WriteRequest,
-    prepared: PreparedWrite,
-    context: readonly ContextEntry[] | undefined,
-    expiresAtMs: number,
-    done: Callback<WriteResult>,
-  ): void {
-    const { bucket, key, durability, groups, sloppy, deadlineMs } = prepared
-    const { self, budget, actors } = this.#options
-    const bytes = key.length + request.value.length
-    if (!sloppy) this.#hintBefore(bucket, key, groups)
-    budget.enter(bytes)
-    this.#options.replicas.own.write(
-      {
-        isDelete: request.operation === 'delete',
-        bucketId: bucket.id,
-        versionSetBytesMax: versionSetBytesMax(bucket.valueBytesMax, bucket.n),
-        lastWriteWins: bucket.conflict === 'lww',
-        key,
-        value: request.value,
-        context,
-        ifMatch: request.ifMatch,
-        ifNoneMatch: request.ifNoneMatch,
-        contentType: request.contentType,
-        expiresAtMs,
-        notBeforeMs: notBefore(request.context, bucket),
-        durability,
-      },
-      clientCall(this.#options.clock, deadlineMs),
-      (error, written) => {
-        budget.leave(bytes)
-        if (written === undefined) return done(error, undefined)
-        const set = decodedSet(written.set, actors)
-        if (set instanceof SunwiseError) return done(set, undefined)
-        const acks = new NodeMap<ReceiptNode>()
-        acks.set(self, { node: self, isFallback: false, isDurable: written.isDurable })
-        this.#begin(prepared, set, written.siblingIndex, written.set, acks, done)
-      },
-    )
-  }
-
-  /**
-   * Creates the version on this node, which is not a replica, because no replica is reachable. This
-   * node and other fallbacks keep it for the replicas.
-   */
-  #applyAsFallback(
-    request: WriteRequest,
-    prepared: PreparedWrite,
-    context: readonly ContextEntry[] | undefined,
-    expiresAtMs: number,
-    done: Callback<WriteResult>,
-  ): void {
-    const { bucket, partition, groups, level } = prepared
-    const isConditional = request.ifMatch !== undefined || request.ifNoneMatch
-    if (!prepared.sloppy || isConditional) {
-      const replicas = nodesOf(groups).length
-      return done(quorumNotMet(acksNeeded(level, replicas), 0, replicas, 'none'), undefined)
-    }
-    const tombstone = request.operation === 'delete'
-    BUG: if (plantedBug === 'accepts a blind delete on a fallback' && tombstone) context ??= []
-    if (tombstone && context === undefined && bucket.conflict !== 'lww') return done(deletesNothing(), undefined)
-    // A context with a dot covers the client's own last write only by its dot, which has no effect
-    // without a replica.
-    if (tombstone && context?.some(({ isDot }) => isDot === true)) return done(deletesNothing(), undefined)
-    const { contentType, value } = request
-    const version = { tombstone, expiresAtMs, contentType, value }
-    const made = this.#fallbackVersions.write(
-      partition,
-      bucket,
-      prepared.key,
-      context,
-      version,
-      notBefore(request.context, bucket),
-    )
-    if (made instanceof SunwiseError) return done(made, undefined)
-    this.#begin(
-      prepared,
-      made.set,
-      made.siblingIndex,
-      encodeSet(made.set, this.#options.actors),
-      new NodeMap(),
-      done,
-      made,
-    )
-  }
-
-  /** Sends an applied write to all replicas that lack it. The nodes in `acks` already have it. */
-  #begin(
-    prepared: PreparedWrite,
-    set: VersionSet,
-    siblingIndex: number,
-    bytes: Uint8Array,
-    acks: NodeMap<ReceiptNode>,
-    done: Callback<WriteResult>,
-    fallbackWrite?: FallbackWrite,
-  ): void {
-    const { bucket, key, partition, durability, level, sloppy, deadlineMs, isCreate, groups, epoch } = prepared
-    const operation: WriteOperation = {
-      bucket,
-      key,
-      partition,
-      durability,
-      level,
-      sloppy,
-      deadlineMs,
-      isCreate,
-      groups,
-      epoch,
-      fallbackWrite,
-      set,
-      siblingIndex,
-      bytes,
-      heldBytes: key.length + bytes.length,
-      isPooled: true,
-      acks,
-      crossed: undefined,
-      waiting: new NodeMap(),
-      missed: new NodeMap(),
-      covered: new NodeMap(),
-      refusedFallbacks: new NodeMap(),
-      refusals: undefined,
-      isOutcomeUnknown: false,
-      resendAtMs: new NodeMap(),
-      hintAtMs: this.#options.clock.monotonicMs() + silentMs,
-      done,
-    }
-    this.#lastId = (this.#lastId + 1) | 0
-    const id = this.#lastId
-    this.#writes.set(id, operation)
-    this.#options.budget.enter(operation.heldBytes)
-    this.#spread(id, operation)
-    this.#evaluate(id, operation)
-  }
-
-  /**
-   * Stores hints for unreachable replicas before the write is applied. So the hints precede the
-   * write in the shard's log, usually in the same group, and no crash can lose the hints but keep
-   * the write. If fallbacks are allowed, they store the hints instead.
-   */
-  #hintBefore(bucket: Bucket, key: Uint8Array, groups: readonly (readonly string[])[]): void {
-    BUG: if (plantedBug === 'stores hints only after the write') return
-    const routing = this.#options.routing()
-    for (const node of nodesOf(groups)) {
-      if (node !== this.#options.self && !routing.isAlive(node)) this.#options.hints.missed(node, bucket.id, key)
-    }
-  }
-
-  /** Sends a write to every replica that did not get it yet. */
-  #spread(id: number, operation: WriteOperation): void {
-    const routing = this.#options.routing()
-    for (const node of nodesOf(operation.groups)) {
-      if (operation.acks.has(node) || operation.waiting.has(node) || operation.missed.has(node)) continue
-      if (routing.isAlive(node) && this.#sendWrite(id, operation, node, undefined)) {
-        operation.waiting.set(node, undefined)
-      } else this.#miss(id, operation, node)
-    }
-  }
-
-  /** Sends a write to a replica or a fallback. Returns false if that fails at once. */
-  #sendWrite(id: number, operation: WriteOperation, node: string, hintFor: string | undefined): boolean {
-    const { replicas, clock } = this.#options
-    const { partition, bucket, key, bytes: set, durability, deadlineMs } = operation
-    const lastWriteWins = bucket.conflict === 'lww'
-    const request = { partition, bucketId: bucket.id, key, set, lastWriteWins, durability, hintFor }
-    let isSent: boolean | undefined
-    replicas.of(node).merge(request, clientCall(clock, deadlineMs), (error, response) => {
-      // A success needs a shard or a peer, so only a failure can come before `merge` returns.
-      if (isSent === undefined) isSent = false
-      else if (this.#writes.get(id) === operation) this.#receiveWritten(id, operation, node, error, response)
-    })
-    isSent ??= true
-    return isSent
-  }
-
-  /** Notes that a replica needs a hint. If fallbacks are allowed, sends the write to one. */
-  #miss(id: number, operation: WriteOperation, node: string): void {
-    operation.missed.set(node, true)
-    if (!operation.sloppy || operation.done === undefined) return
-    const { acks, waiting, refusedFallbacks, partition, bucket } = operation
-    const routing = this.#options.routing()
-    for (const fallback of routing.fallbacksOf(partition, bucket.n, node)) {
-      if (acks.has(fallback) || waiting.has(fallback) || refusedFallbacks.has(fallback)) continue
-      if (!routing.isAlive(fallback) || !this.#sendWrite(id, operation, fallback, node)) continue
-      waiting.set(fallback, node)
-      return
-    }
-  }
-
-  #receiveWritten(
-    id: number,
-    operation: WriteOperation,
-    from: string,
-    error?: SunwiseError,
-    response?: MergeResponse,
-  ): void {
-    if (!operation.waiting.has(from)) return
-    const hintFor = operation.waiting.get(from)
-    if (hintFor === undefined && operation.done !== undefined && isTransient(error)) {
-      // One of the nodes is an epoch behind, or does not keep the partition yet. They will soon
-      // agree.
-      operation.resendAtMs.set(from, this.#options.clock.monotonicMs() + retryDelayMs)
-      return
-    }
-    operation.waiting.delete(from)
-    BUG: if (plantedBug === 'counts a failure as an ack') error = undefined
-    if (error !== undefined) {
-      if (error.outcome !== 'none') operation.isOutcomeUnknown = true
-      if (hintFor !== undefined) operation.refusedFallbacks.set(from, true)
-      else if (lacksCapacity(error.code))
-        operation.refusals = [...(operation.refusals ?? []), { node: from, code: error.code }]
-      this.#miss(id, operation, hintFor ?? from)
-    } else {
-      operation.acks.set(from, {
-        node: from,
-        isFallback: hintFor !== undefined,
-        isDurable: response?.isDurable === true,
-      })
-      if (hintFor !== undefined) operation.covered.set(hintFor, true)
-      if (response?.hasOthers === true && operation.isCreate) {
-        operation.crossed ??= new NodeMap()
-        operation.crossed.set(from, true)
-      }
-    }
-    this.#evaluate(id, operation)
-  }
-
-  /** Retries replicas that failed transiently. Skips nodes that no longer own the key. */
-  #resend(id: number, operation: WriteOperation, nowMs: number): void {
-    const routing = this.#options.routing()
-    for (const node of operation.resendAtMs.nodes()) {
-      if (operation.resendAtMs.get(node)! > nowMs) continue
-      operation.resendAtMs.delete(node)
-      const isReplica = nodesOf(routing.writersOf(operation.partition, operation.bucket.n)).includes(node)
-      if (isReplica && routing.isAlive(node) && this.#sendWrite(id, operation, node, undefined)) continue
-      operation.waiting.delete(node)
-      this.#miss(id, operation, node)
-    }
-    this.#evaluate(id, operation)
-  }
-
-  /**
-   * Responds to a write when enough replicas have it, or when no further ack can come. Ends it when no
-   * response is outstanding.
-   */
-  #evaluate(id: number, operation: WriteOperation): void {
-    if (operation.done !== undefined) {
-      if (this.#isMet(operation)) {
-        const routing = this.#options.routing()
-        if (routing.epoch !== operation.epoch) {
-          // The current replicas must have the write, not the earlier ones.
-          operation.epoch = routing.epoch
-          operation.groups = routing.writersOf(operation.partition, operation.bucket.n)
-          this.#spread(id, operation)
-        }
-        if (this.#isMet(operation)) this.#respondToWrite(operation)
-      }
-      if (operation.done !== undefined && operation.waiting.size === 0) {
-        if (operation.crossed === undefined) this.#failWrite(operation)
-        else this.#withdraw(operation)
-      }
-    }
-    if (operation.waiting.size === 0) this.#endWrite(id, operation)
-  }
-
-  /** Returns whether every group of replicas has enough acks. */
-  #isMet({ groups, level, acks, crossed, covered, sloppy }: WriteOperation): boolean {
-    return groups.every((group) => {
-      let count = 0
-      for (const node of group) {
-        const ack = acks.get(node)
-        const isOwn = ack !== undefined && !ack.isFallback && crossed?.has(node) !== true
-        if (isOwn || (sloppy && covered.has(node))) count++
-      }
-      BUG: if (plantedBug === 'needs only one ack') return count >= 1
-      return count >= acksNeeded(level, group.length)
+  #findEarlierAttempt(write: Write): void {
+    this.#read(write, write.request.deadlineMs, (error, found) => {
+      if (found === undefined) return this.#fail(write, error!)
+      const { mutation } = write
+      const { set } = found
+      const isFound = mutation.isBlind ? isComplete(set, mutation.stamp.id) : hasApplied(set, mutation)
+      if (!isFound) return mutation.isBlind ? this.#stampAgain(write, set, 0) : this.#name(write)
+      write.outcome = 'partial'
+      this.#finish(write, withKeptId(set, mutation))
     })
   }
 
+  /** Reads a quorum. A write that can do without a quorum reads one replica if there is none. */
+  #read({ request, partition }: Write, deadlineMs: number, done: Callback<Found>): void {
+    const routing = this.#options.routing()
+    const hasQuorum = unreachable([routing.readersOf(partition, request.bucket.n)], 'quorum', routing) === undefined
+    this.#options.reads.read(request.bucket, request.key, hasQuorum ? 'quorum' : 'one', deadlineMs, done)
+  }
+
+  /** Has a replica name the current pass. `preferred` has just responded to an earlier one. */
+  #name(write: Write, preferred?: string): void {
+    const { request, partition, bytes } = write
+    const { bucket, key, durability, deadlineMs, ownOnly } = request
+    const nodes = ownOnly === undefined ? this.#naming.replicasOf(partition, bucket.n) : [this.#options.self]
+    if (preferred !== undefined) nodes.sort((a, b) => Number(b === preferred) - Number(a === preferred))
+    const setBytesMax = versionSetBytesMax(bucket.valueBytesMax, bucket.n)
+    const call = { partition, bucketId: bucket.id, key, mutation: bytes, versionSetBytesMax: setBytesMax, durability }
+    this.#naming.name(call, nodes, deadlineMs, ({ node, response, mayHaveCopies }) => {
+      if (mayHaveCopies && write.outcome === 'none') write.outcome = 'unknown'
+      if (!(response instanceof SunwiseError)) this.#named(write, node, response)
+      else if (!isTransient(response) || !this.#postpone(write, () => this.#name(write))) this.#fail(write, response)
+    })
+  }
+
+  #named(write: Write, node: string, response: ReplicaWriteResponse): void {
+    const { mutation } = write
+    const { stamp, isBlind, context } = mutation
+    const named = decodedSet(response.set, this.#options.actors)
+    if (named instanceof SunwiseError) return write.done(withOutcome(named, 'unknown'), undefined)
+    const isApplied = hasApplied(named, mutation)
+    if (!isApplied && stamp.timeUs < 1000 * response.closedMs) {
+      return this.#stampAgain(write, undefined, response.closedMs, node)
+    }
+    const set = write.outcome === 'unknown' ? withKeptId(named, mutation) : named
+    const isFirstPass = isBlind && context === undefined
+    if (isApplied || !isFirstPass) write.outcome = 'partial'
+    if (isFirstPass) return this.#checkFirstPass(write, set, node, response)
+    const dot = context?.dot && seenIn(context, this.#options.actors)?.dot
+    if (dot !== undefined && !covers(set.vector, dot.actor, dot.counter)) this.#replaceUnseen(write, set, dot)
+    else if (set === named) this.#finish(write, set, node, response)
+    else this.#finish(write, set)
+  }
+
+  /** Sends the first pass of a blind write to the other replicas, and starts a second one if needed. */
+  #checkFirstPass(write: Write, set: VersionSet, node: string, response: ReplicaWriteResponse): void {
+    const { id, timeUs } = write.mutation.stamp
+    const disputes = ({ outline, closedMs = 0 }: MergeResponse): boolean =>
+      outline !== undefined || timeUs < 1000 * closedMs
+    this.#acks.collect(write.request, response.set, node, response, { disputes, isPatient: false }, (error, acked) => {
+      if (acked === undefined) this.#fail(write, error!)
+      else if (acked.isAgreed && isComplete(set, id)) write.done(undefined, { set, receipt: acked.receipt, id })
+      else this.#secondPass(write, set, acked, node)
+    })
+  }
+
+  #secondPass(write: Write, set: VersionSet, { disputes }: Acked, node: string): void {
+    let { vector, cutoff } = set
+    let closedMs = 0
+    for (const response of disputes) {
+      closedMs = Math.max(closedMs, response.closedMs ?? 0)
+      const outline = response.outline === undefined ? set : decodedSet(response.outline, this.#options.actors)
+      if (outline instanceof SunwiseError) return this.#fail(write, outline)
+      vector = joinVectors(vector, outline.vector)
+      cutoff = laterStamp(cutoff, outline.cutoff)
+    }
+    this.#stampAgain(write, { vector, cutoff }, closedMs, node)
+  }
+
   /**
-   * Deletes the value of a create, because another node created the key, too. Then the create
-   * fails.
+   * Names the write again with a later stamp, unless its client has gone. The new pass replaces
+   * `seen`, or else what the last one would have replaced.
    */
-  #withdraw(operation: WriteOperation): void {
-    const { bucket, key, set, durability, level, sloppy, done } = operation
-    const { actors } = this.#options
-    operation.done = undefined
-    const seen = set.vector.map(({ actor, counter }) => ({
+  #stampAgain(write: Write, seen: Seen | undefined, closedMs: number, preferred?: string): void {
+    const { clock, actors } = this.#options
+    const nowMs = this.#now()
+    const problem = whyTooLate(write.request, nowMs)
+    if (problem !== undefined) return this.#fail(write, problem)
+    if (write.beganMs < this.#stall.endedMs && nowMs < this.#stall.caughtUpMs) {
+      // The client may have gone during the stall, and its signal may not say so yet.
+      if (!this.#postpone(write, () => this.#stampAgain(write, seen, closedMs, preferred))) this.#fail(write, tooLate())
+      return
+    }
+    const { stamp, context } = write.mutation
+    // A replica's closed time moves on while the write is on its way.
+    const openMs = closedMs + Limits.stampAgeMsMax / 2
+    const afterUs = Math.max(stamp.timeUs, seen?.cutoff?.timeUs ?? 0)
+    const timeUs = Math.max(1000 * Math.floor(Math.max(clock.epochMs(), openMs)), afterUs + 1)
+    const vector = seen?.vector.map(({ actor, counter }) => ({
       high: actors.highOf(actor),
       low: actors.lowOf(actor),
       counter,
     }))
-    const request: WriteRequest = {
-      operation: 'delete',
-      key,
-      value: noBytes,
-      contentType: '',
-      context: undefined,
-      ifMatch: undefined,
-      ifNoneMatch: false,
-      ttlMs: undefined,
-      durability,
-      sloppy,
-      level,
+    write.mutation = {
+      ...write.mutation,
+      stamp: { timeUs, id: stamp.id },
+      context: vector === undefined ? context : { vector, cutoff: seen?.cutoff, dot: undefined },
     }
-    const routing = this.#options.routing()
-    const groups = routing.writersOf(operation.partition, bucket.n)
-    const prepared = { ...operation, isCreate: false, groups, epoch: routing.epoch }
-    this.#apply(request, prepared, seen, 0, () => done?.(createdTwice(), undefined))
-  }
-
-  #respondToWrite(operation: WriteOperation): void {
-    const { done, set, siblingIndex } = operation
-    operation.done = undefined
-    done?.(undefined, { set, receipt: this.#receiptOf(operation), siblingIndex })
-  }
-
-  #receiptOf({ acks, groups, epoch }: WriteOperation): Receipt {
-    const replicaNodes = nodesOf(groups)
-    const nodes: ReceiptNode[] = []
-    let fallbacks = 0
-    let durable = true
-    for (const ack of acks.values()) {
-      BUG: if (
-        plantedBug === 'counts former replicas in a receipt' &&
-        !ack.isFallback &&
-        !replicaNodes.includes(ack.node)
-      )
-        nodes.push(ack)
-      // Ignore acks from nodes that lost the key in a later epoch.
-      if (!ack.isFallback && !replicaNodes.includes(ack.node)) continue
-      nodes.push(ack)
-      if (ack.isFallback) fallbacks++
-      if (!ack.isDurable) durable = false
-    }
-    return {
-      acks: nodes.length - fallbacks,
-      replicas: replicaNodes.length,
-      sloppy: fallbacks > 0,
-      durable,
-      epoch,
-      nodes,
-    }
-  }
-
-  #failWrite(operation: WriteOperation): void {
-    const { done, acks, level, groups, waiting, isOutcomeUnknown, fallbackWrite, bucket, key } = operation
-    operation.done = undefined
-    const needed = Math.max(...groups.map((group) => acksNeeded(level, group.length)))
-    // A coordinator that is a replica has an ack of its own. A fallback may end without any ack.
-    const isUntaken = acks.size === 0 && waiting.size === 0 && !isOutcomeUnknown
-    // A later write of the key may include this version. Then it can still appear.
-    const isNowhere =
-      isUntaken && (fallbackWrite === undefined || this.#fallbackVersions.takeBack(bucket.id, key, fallbackWrite))
-    const outcome = acks.size > 0 ? 'partial' : isNowhere ? 'none' : 'unknown'
-    done?.(quorumNotMet(needed, acks.size, nodesOf(groups).length, outcome, operation.refusals), undefined)
+    write.bytes = encodeMutation(write.mutation)
+    this.#name(write, preferred)
   }
 
   /**
-   * Stores hints for replicas that are still silent. The client has its response, and this node may
-   * stop before they respond.
+   * Replaces the client's last write, which its context names by a dot that the naming replica has
+   * not seen (version-set.ts: shownToWriter).
    */
-  #hintSilent(operation: WriteOperation): void {
-    const { bucket, key, waiting, missed, acks } = operation
-    operation.hintAtMs = Number.POSITIVE_INFINITY
-    if (acks.get(this.#options.self)?.isFallback !== false) return
-    const silent = waiting.nodes().filter((node) => waiting.get(node) === undefined)
-    for (const node of [...silent, ...missed.nodes()]) this.#options.hints.missed(node, bucket.id, key)
+  #replaceUnseen(write: Write, set: VersionSet, dot: Seen['dot']): void {
+    // Leave half of the time for the acks.
+    const halfMs = (this.#options.clock.monotonicMs() + write.request.deadlineMs) / 2
+    this.#read(write, halfMs, (error, found) => {
+      // Without it a value only gets a sibling, but a delete would not delete.
+      if (found === undefined && set.versions.some(({ tombstone }) => tombstone)) return this.#fail(write, error!)
+      this.#finish(write, replace(sync(set, found?.set ?? set), { vector: [], cutoff: undefined, dot }))
+    })
   }
 
-  /** Ends a write and stores hints for the replicas that did not acknowledge it. */
-  #endWrite(id: number, operation: WriteOperation): void {
-    this.#remove(id, operation)
-    const { bucket, key, bytes, missed, waiting, covered, acks } = operation
-    const { self, hints } = this.#options
-    for (const node of waiting.nodes()) if (waiting.get(node) === undefined) missed.set(node, true)
-    const isReplica = acks.get(self)?.isFallback === false
-    for (const node of missed.nodes()) {
-      // A hint is needed even if a fallback has the write. The replica will ask this node whether
-      // it missed anything (catch-up.ts).
-      if (isReplica) hints.missed(node, bucket.id, key)
-      else if (covered.has(node)) continue
-      // This node is not a replica, so the hint must contain the versions. A write without any ack
-      // has failed and needs no hint.
-      else if (acks.size > 0) hints.keep(node, bucket.id, key, bytes, 'os', () => {})
-    }
+  /** Responds once W replicas have `set`. If it is the `response` of `node`, that node has it. */
+  #finish(write: Write, set: VersionSet, node?: string, response?: ReplicaWriteResponse): void {
+    const { request, mutation, done } = write
+    const bytes = response?.set ?? encodeSet(set, this.#options.actors)
+    this.#acks.collect(request, bytes, node, response, request.ownOnly?.check?.(set), (error, acked) => {
+      if (acked === undefined) this.#fail(write, error!)
+      else done(undefined, { set, receipt: acked.receipt, id: mutation.stamp.id, isAgreed: acked.isAgreed })
+    })
   }
 
-  #expire(id: number, operation: WriteOperation): void {
-    if (operation.done !== undefined) this.#failWrite(operation)
-    this.#endWrite(id, operation)
+  #postpone({ request, bytes }: Write, begin: () => void): boolean {
+    return this.#options.postponed.add(request.key.length + bytes.length, request.deadlineMs, begin)
   }
 
-  #remove(id: number, operation: WriteOperation): void {
-    if (this.#writes.delete(id)) this.#options.budget.leave(operation.heldBytes)
+  #fail({ outcome, done }: Write, error: SunwiseError): void {
+    done(withOutcome(error, outcome), undefined)
   }
 }
 
-/** Returns why the live replicas cannot reach a level, or undefined if they can. */
-function unreachable(
-  groups: readonly (readonly string[])[],
-  level: QuorumLevel,
-  routing: Routing,
-): SunwiseError | undefined {
-  for (const group of groups) {
-    const alive = group.filter((node) => routing.isAlive(node)).length
-    const needed = acksNeeded(level, group.length)
-    if (alive < needed) return quorumNotMet(needed, alive, group.length, 'none')
-  }
-  return undefined
+/** Whether a blind write has replaced all that came before it, or is known to have done so. */
+function isComplete(set: VersionSet, id: number): boolean {
+  return keepsId(set, id) || (set.versions.length > 0 && set.versions.every(({ stamp }) => stamp?.id === id))
 }
 
-/**
- * Returns the earliest timestamp of the write. For last-write-wins, it is later than anything that
- * the client saw.
- */
-export function notBefore(context: Uint8Array | undefined, { conflict }: Bucket): number {
-  return context === undefined || conflict !== 'lww' ? 0 : contextTimeOf(context) + 1
+/** Returns the set that recognizes further copies of a write. For a blind one, its cutoff does. */
+function withKeptId(set: VersionSet, { isBlind, stamp }: Write['mutation']): VersionSet {
+  return isBlind ? set : keepId(set, stamp)
 }
 
-/** Returns when a value that is written now expires, in ms since 1970. 0: never. */
-export function expiryOf(
-  operation: 'put' | 'delete',
-  own: Pick<WriteOptions, 'ttlMs' | 'expiresAtMs'>,
-  bucket: Bucket,
-  clock: Clock,
-): number {
-  if (operation === 'put' && own.expiresAtMs !== undefined) return own.expiresAtMs
-  const ttlMs = own.ttlMs ?? bucket.ttlMs ?? Number.POSITIVE_INFINITY
-  return operation === 'put' && ttlMs !== Number.POSITIVE_INFINITY ? clock.epochMs() + Math.ceil(ttlMs) : 0
+/** Returns why a write must not take a stamp: its client may have written the key again since. */
+function whyTooLate({ deadlineMs, signal }: QuorumWrite, nowMs: number): SunwiseError | undefined {
+  if (deadlineMs <= nowMs) return tooLate()
+  if (signal?.aborted !== true) return undefined
+  return new SunwiseError('ABORTED', 'The client stopped waiting for the write', { outcome: 'none' })
 }
 
-function deletesNothing(): SunwiseError {
-  const message =
-    'Cannot delete the key without a context while none of its replicas responds. Send the context of a read, or try again'
-  return new SunwiseError('QUORUM_NOT_MET', message, { outcome: 'none' })
-}
-
-function createdTwice(): SunwiseError {
-  const message = 'Another client created the key at the same moment; read it, and try again if it has no value'
-  return new SunwiseError('PRECONDITION_FAILED', message, { outcome: 'partial' })
-}
-
-function clockUnsure(): SunwiseError {
-  const message =
-    'Cannot accept a write with a TTL or to an lww bucket: ' +
-    "this node's clock is too far from those of its peers. Correct the clock, or use another node"
-  return new SunwiseError('CLOCK_UNSURE', message)
-}
-
-/**
- * Copies the bytes of a slow write. Thousands of writes may wait for an unresponsive replica. Each
- * must retain only the bytes that it was charged for, not the pooled blocks that contain them.
- */
-function keep(operation: WriteOperation): void {
-  const { key, bytes, set } = operation
-  operation.isPooled = false
-  operation.key = keptBytesOf(key)
-  operation.bytes = keptBytesOf(bytes)
-  operation.set = { ...set, versions: set.versions.map((each) => ({ ...each, value: keptBytesOf(each.value) })) }
+function withOutcome(error: SunwiseError, outcome: Outcome): SunwiseError {
+  if (error.outcome === outcome) return error
+  // Such a message may say that nothing was changed.
+  const message = error.code === 'TIMEOUT' ? 'The deadline passed before the write was complete' : error.message
+  return new SunwiseError(
+    error.code,
+    message,
+    error.extra === undefined ? { outcome } : { outcome, extra: error.extra },
+  )
 }

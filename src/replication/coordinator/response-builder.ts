@@ -1,20 +1,17 @@
 /** Builds the responses for clients from version sets: live values, ETag, context and receipt. */
 import { assert } from '../../base/assert.ts'
 import { copyBytes } from '../../base/bytes.ts'
-import { SunwiseError } from '../../base/errors.ts'
 import { SipHash } from '../../base/siphash.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import type { Allocate } from '../../storage/record.ts'
 import type { KeyReader } from '../../storage/shard-reader.ts'
-import { type ContextEntry, contextVectorOf, decodeContext, encodeContext } from '../../versions/context.ts'
-import { dotOfSibling } from '../../versions/set-codec.ts'
+import { contextVectorOf, encodeContext } from '../../versions/context.ts'
 import {
   type ActorTable,
   digest,
   digestText,
-  latestOf,
   liveVersions,
   type ShownSet,
   shownToWriter,
@@ -51,7 +48,7 @@ export class ResponseBuilder {
   }
 
   /** Created on first use, because a joining node learns the cluster's key after its start. */
-  get #mac(): SipHash {
+  get mac(): SipHash {
     this.#knownMac ??= new SipHash(this.#options.sharedRouting.clusterKey)
     return this.#knownMac
   }
@@ -68,44 +65,42 @@ export class ResponseBuilder {
     reader: KeyReader,
     routeWord: number,
   ): ReadResponse {
-    const values = this.#valuesOf(set, reader.actors)
+    const values = this.#valuesOf(bucket, set, reader.actors)
     const receipt = this.ownReceipt(routeWord, bucket.n, !reader.mayHoldUnsynced, values.length)
     return this.#readResponse(bucket.id, key, partition, set, reader.actors, values, receipt)
   }
 
-  ofFound(bucketId: number, key: Uint8Array, { set, receipt }: Found, actors: ActorTable): ReadResponse {
-    const values = this.#valuesOf(set, actors)
+  ofFound(bucket: Bucket, key: Uint8Array, { set, receipt }: Found, actors: ActorTable): ReadResponse {
+    const values = this.#valuesOf(bucket, set, actors)
     const siblings = values.length
     const routeWord =
       this.#options.member === undefined
         ? this.#receipt(receipt.epoch, 1, receipt.durable, siblings)
         : { ...receipt, siblings }
-    return this.#readResponse(bucketId, key, partitionOfKey(key), set, actors, values, routeWord)
+    return this.#readResponse(bucket.id, key, partitionOfKey(key), set, actors, values, routeWord)
   }
 
-  ofWritten(
-    bucketId: number,
-    key: Uint8Array,
-    { set, receipt, siblingIndex = 0 }: WriteResult,
-    actors: ActorTable,
-  ): WriteResponse {
-    const live = this.#liveVersions(set)
+  ofWritten(bucket: Bucket, key: Uint8Array, { set, receipt, id }: WriteResult, actors: ActorTable): WriteResponse {
+    const live = this.#shownVersions(bucket, set, actors)
     const expiresAtMs = live.length === 1 ? live[0]!.expiresAtMs : 0
-    const visible = shownToWriter(set, dotOfSibling(set, siblingIndex, actors))
+    const visible = shownToWriter(
+      set,
+      set.versions.find(({ stamp }) => stamp?.id === id),
+    )
     return {
       etag: digestText(digest(visible, actors)),
-      context: this.contextOf(bucketId, key, partitionOfKey(key), visible, actors),
+      context: this.contextOf(bucket.id, key, partitionOfKey(key), visible, actors),
       siblings: live.length,
       expiresAtMs: expiresAtMs === 0 ? undefined : expiresAtMs,
       receipt: { ...receipt, siblings: live.length },
     }
   }
 
-  ofPage(bucketId: number, { keys, found, cursor, receipt }: FoundPage, actors: ActorTable): ListPage {
+  ofPage(bucket: Bucket, { keys, found, cursor, receipt }: FoundPage, actors: ActorTable): ListPage {
     const listed: ListedKey[] = []
     for (let index = 0; index < keys.length; index++) {
       const key = keys[index]!
-      const response = found.length === 0 ? undefined : this.ofFound(bucketId, key, found[index]!, actors)
+      const response = found.length === 0 ? undefined : this.ofFound(bucket, key, found[index]!, actors)
       // A value may have expired while the page was collected.
       if (response?.values.length !== 0) listed.push({ key, response })
     }
@@ -121,24 +116,26 @@ export class ResponseBuilder {
     values: readonly StoredValue[],
     receipt: Receipt,
   ): ReadResponse {
-    if (set.vector.length === 0) return { values, etag: undefined, context: undefined, receipt }
+    // An absent key has a context, too. Otherwise two clients that create it would write blindly.
     const context = this.contextOf(bucketId, key, partition, set, actors)
-    return { values, etag: digestText(digest(set, actors)), context, receipt }
+    return { values, etag: set.vector.length === 0 ? undefined : digestText(digest(set, actors)), context, receipt }
   }
 
-  #valuesOf(set: VersionSet, actors: ActorTable): readonly StoredValue[] {
-    const live = this.#liveVersions(set)
-    return (live.length > 1 ? winnerFirst(live, actors) : live).map(({ value, contentType, expiresAtMs }) => ({
+  #valuesOf(bucket: Bucket, set: VersionSet, actors: ActorTable): readonly StoredValue[] {
+    return this.#shownVersions(bucket, set, actors).map(({ value, contentType, expiresAtMs }) => ({
       value,
       contentType,
       expiresAtMs: expiresAtMs === 0 ? undefined : expiresAtMs,
     }))
   }
 
-  /** Reads the clock only if a version can expire. */
-  #liveVersions(set: VersionSet): readonly Version[] {
+  /** Returns the live versions, winner first. Reads the clock only if a version can expire. */
+  #shownVersions({ conflict }: Bucket, set: VersionSet, actors: ActorTable): readonly Version[] {
     const canExpire = set.versions.some(({ expiresAtMs }) => expiresAtMs !== 0)
-    return liveVersions(set, canExpire ? this.#options.clock.epochMs() : 0)
+    const live = liveVersions(set, canExpire ? this.#options.clock.epochMs() : 0)
+    if (live.length <= 1) return live
+    // An lww bucket can have siblings beside a conditional write, or beside one without a stamp.
+    return winnerFirst(live, actors).slice(0, conflict === 'lww' ? 1 : undefined)
   }
 
   /** Returns the receipt for a response of this node alone, in a bucket with `n` replicas. */
@@ -163,17 +160,10 @@ export class ResponseBuilder {
   contextOf(bucketId: number, key: Uint8Array, partition: number, set: ShownSet, actors: ActorTable): Uint8Array {
     const into = this.#contextScratch
     const vector = contextVectorOf(set)
-    const { dot } = set
-    const { length } = key
-    const latestMs = latestOf(set)
-    const bytes = encodeContext(this.#mac, into, 0, partition, bucketId, key, 0, length, vector, actors, latestMs, dot)
+    const seen = vector === set.vector ? set : { ...set, vector }
+    const bytes = encodeContext(this.mac, into, 0, partition, bucketId, key, 0, key.length, seen, actors)
     assert(bytes > 0, 'A bounded vector must fit into a context')
     return this.copyOf(into, bytes)
-  }
-
-  /** Decodes the context of an earlier response. */
-  contextIn(bucketId: number, key: Uint8Array, token: Uint8Array | undefined): ReturnType<typeof checkedContext> {
-    return token && checkedContext(this.#mac, bucketId, key, token)
   }
 
   copyOf(bytes: Uint8Array, length: number = bytes.length): Uint8Array {
@@ -181,18 +171,4 @@ export class ResponseBuilder {
     copyBytes(bytes, 0, copy, 0, length)
     return copy
   }
-}
-
-/** Decodes the context that a client sent for a key. Returns BAD_CONTEXT if it is invalid. */
-export function checkedContext(
-  mac: SipHash,
-  bucketId: number,
-  key: Uint8Array,
-  token: Uint8Array | undefined,
-): readonly ContextEntry[] | undefined | SunwiseError {
-  if (token === undefined) return undefined
-  const decoded = decodeContext(mac, token, 0, token.length, partitionOfKey(key), bucketId, key, 0, key.length)
-  if (typeof decoded !== 'string') return decoded
-  const message = `Cannot use the context (${decoded}): send the context from the last read of this key, unchanged`
-  return new SunwiseError('BAD_CONTEXT', message)
 }

@@ -74,6 +74,11 @@ export class OpenSession {
     this.#session = session
   }
 
+  /** The time of the latest blind write that the session has seen, in microseconds since 1970. */
+  get latestUs(): number {
+    return this.#session.latestUs
+  }
+
   hashOf(bucket: Bucket, key: Uint8Array): Digest {
     return sessionHashOf(this.#options.siphash, bucket.id, key)
   }

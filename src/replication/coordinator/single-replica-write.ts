@@ -121,7 +121,7 @@ class SummaryResponse implements WriteResponse {
       highOf: (index: number) => entries[index * 4 + 1]! >>> 0,
     }
     const { responses, bucketId, key } = this.#write
-    const visible = dot === undefined ? { versions: [], vector } : { versions: [], vector, dot }
+    const visible = { versions: [], vector, cutoff: undefined, dot }
     return responses.contextOf(bucketId, key, partitionOfKey(key), visible, actors)
   }
 }

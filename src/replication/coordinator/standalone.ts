@@ -50,8 +50,6 @@ export function standalone(
     listsMax: Limits.pendingRequestsMax,
     replicas: { own, of: () => own, remote: noPeers },
     hints,
-    isBehind: () => false,
-    isClockSkewed: () => false,
   })
   return { member: undefined, sharedRouting: SharedRouting.ofOne(options.clusterKey, epoch), quorums }
 }

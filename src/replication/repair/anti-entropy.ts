@@ -135,6 +135,7 @@ export class AntiEntropy {
       othersOf: (partition) => options.partitions.othersOf(partition),
       actors: this.#actors,
       attested: this.#attested,
+      pendingHorizons: new Map(),
       underWay: { keys: 0 },
       resyncing: (exchange) => this.#beginResync(exchange),
       ended: (exchange) => this.#ended(exchange),
@@ -176,7 +177,7 @@ export class AntiEntropy {
       if (typeof own === 'string' || own.attested === undefined) return
       // Another node may have become a replica meanwhile and may not have all data yet.
       if (partitions.othersOf(partition).length > 0) return
-      const stable = encodeStable(stableOf([own.attested], Limits.expiryGraceMs), this.#actors)
+      const stable = encodeStable(stableOf([own.attested], Limits.expiryGraceMs).stable, this.#actors)
       localShards.compare(CompareVerb.joinStable, partition, stable, responseTimeoutMs, () => {})
     })
   }

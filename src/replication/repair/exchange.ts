@@ -12,7 +12,7 @@ import { CompareVerb } from '../../shard/command.ts'
 import type { ActorRegistry } from '../../versions/actor-registry.ts'
 import { isLeaf, leafOfNode, treeArity } from '../../versions/hash-tree.ts'
 import { decodeSet } from '../../versions/set-codec.ts'
-import { type Attested, decodeAttested, encodeStable, stableOf } from '../../versions/stability.ts'
+import { type Attested, decodeAttested, encodeStable, type Stable, stableOf } from '../../versions/stability.ts'
 import { covers } from '../../versions/version-set.ts'
 import { lacksCapacity } from '../quorum.ts'
 import { emptySet, type LocalShards } from '../replica/local-shards.ts'
@@ -42,6 +42,8 @@ export type ExchangeOptions = {
   readonly actors: ActorRegistry
   /** The latest attestation, by partition and peer. */
   readonly attested: Map<string, Attested>
+  /** By partition: a time that becomes its horizon once some dots are stable. */
+  readonly pendingHorizons: Map<number, Stable | undefined>
   /** Number of keys that all exchanges of this node are repairing. */
   readonly underWay: { keys: number }
   /** Called when this node has lost data of the partition, before anything is compared. */
@@ -175,14 +177,15 @@ export class ReplicaExchange {
    * them can lose it then.
    */
   #noteStable(): void {
-    const { othersOf, attested, actors } = this.#options
+    const { othersOf, attested, pendingHorizons, actors } = this.#options
     this.#joinStable(nothing, (own) => {
       const others = othersOf(this.partition).map((other) => attested.get(`${this.partition} ${other}`))
       const all = [own, ...others].filter((each) => each !== undefined)
       // Skip this if the partition is no longer held here, or if an attestation is missing.
       if (others.length === 0 || all.length <= others.length) return this.#descend(root)
-      const stable = encodeStable(stableOf(all, Limits.expiryGraceMs), actors)
-      this.#joinStable(stable, () => this.#descend(root))
+      const { stable, pending } = stableOf(all, Limits.expiryGraceMs, pendingHorizons.get(this.partition))
+      pendingHorizons.set(this.partition, pending)
+      this.#joinStable(encodeStable(stable, actors), () => this.#descend(root))
     })
   }
 
@@ -337,7 +340,7 @@ export class ReplicaExchange {
     const peer = replicas.of(this.peer)
     const where = { partition: this.partition, bucketId: bucket.id, key: difference.key }
     const read = { ...where, wantsSet: true }
-    const merge = { ...where, lastWriteWins: bucket.conflict === 'lww', durability: bucket.durability ?? durability }
+    const merge = { ...where, durability: bucket.durability ?? durability }
     const push = (theirs: Uint8Array, isHere: boolean): void =>
       own.read(read, this.#call, (_error, held) => {
         if (held === undefined) return done(false, false)

@@ -170,14 +170,6 @@ export class HintStore implements HintSink {
     return this.#bytes
   }
 
-  /**
-   * Whether this node may have writes that the target missed, including hints of earlier runs. If
-   * loading is paused because memory is full, hints that are not loaded yet do not count.
-   */
-  hasPendingFor(target: string): boolean {
-    return this.#queues.has(target) || (this.isLoading && !this.#loader.isFull)
-  }
-
   /** Returns the number of hints by target. */
   counts(): readonly (readonly [target: string, count: number])[] {
     return [...this.#queues].map(([target, { count }]): [string, number] => [target, count])
@@ -394,7 +386,7 @@ export class HintStore implements HintSink {
 
   #mergeOf({ bucketId, key }: Hint, bucket: Bucket, set: Uint8Array): MergeRequest {
     const durability = bucket.durability ?? this.#options.durability
-    return { partition: partitionOfKey(key), bucketId, key, set, lastWriteWins: bucket.conflict === 'lww', durability }
+    return { partition: partitionOfKey(key), bucketId, key, set, durability }
   }
 
   /** Lowers the target's limit after a timeout, which suggests too many hints in flight. */

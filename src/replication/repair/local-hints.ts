@@ -13,7 +13,7 @@ import {
   encodeGetCommand,
   encodeHintCommand,
   encodeHintListCommand,
-  mergeCommandSize,
+  keyCommandSize,
 } from '../../shard/command-codec.ts'
 import { decodeHintKey, encodeHintKey, type HintKey } from '../../shard/hint-record.ts'
 import {
@@ -21,7 +21,7 @@ import {
   recordBytesAt,
   recordHeaderBytes,
   recordKeyBytes,
-  simpleTimestamp,
+  simpleStamp,
   simpleValueStart,
   valuePadding,
 } from '../../storage/record.ts'
@@ -112,7 +112,7 @@ export class LocalHints {
     const storedAtMs = Math.floor(this.#clock.epochMs())
     return {
       partition: partitionOfSlot(slot),
-      bytes: mergeCommandSize(key.length, value?.length ?? 0, 0),
+      bytes: keyCommandSize(key.length, value?.length ?? 0, 0),
       isRead: false,
       encode: (target, requestId) =>
         encodeHintCommand(target, slot, requestId, hash, key, value, DurabilityNumber[durability], storedAtMs),
@@ -146,7 +146,7 @@ function pageIn(u8: Uint8Array, i32: Int32Array, start: number): HintPage {
     last = u8.slice(keyStart, keyStart + recordKeyBytes(u8, at))
     const key = decodeHintKey(last)
     const set = u8.subarray(simpleValueStart(u8, at), at + recordBytesAt(i32, at) - valuePadding(u8[at + 12]!))
-    if (key !== undefined) hints.push({ ...key, storedAtMs: simpleTimestamp(u8, i32, at), set })
+    if (key !== undefined) hints.push({ ...key, storedAtMs: (simpleStamp(u8, i32, at)?.timeUs ?? 0) / 1000, set })
   }
   const partition = i32[word + 3]! & 0xffff
   const continues = (i32[word + 3]! >>> 16) & 0xff

@@ -85,13 +85,6 @@ export class RepairTracker {
     return this.#dirtyPairs.size
   }
 
-  /** Returns the peers that missed writes and are dirty, because there may be no hint. */
-  peersThatMissed(): ReadonlySet<string> {
-    const peers = new Set<string>()
-    for (const [name, { peer }] of this.#dirtyPairs) if (this.#entryOf(name).missed > 0) peers.add(peer)
-    return peers
-  }
-
   /** Notes that a peer missed a write for which there is a hint. */
   missed(partition: number, peer: string): void {
     this.#entryOf(nameOf(partition, peer)).missed = ++this.#number

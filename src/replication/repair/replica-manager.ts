@@ -62,9 +62,8 @@ export class ReplicaManager implements ComparedPartitions {
   #nextResync = 0
   #ticks = 0
 
-  /** The replicas that this node shares with other nodes, and these nodes. */
+  /** The replicas that this node shares with other nodes. */
   held: readonly PartitionReplica[] = []
-  partners: ReadonlySet<string> = new Set()
   /** The latest epoch in which this node has settled. 0: none. */
   epoch = 0
 
@@ -94,7 +93,6 @@ export class ReplicaManager implements ComparedPartitions {
       if (each.initialDotSet === 'all' || (wasAlone && each.initialDotSet !== undefined)) localShards.touch(partition)
     }
     this.held = this.#replicas.filter(({ others }) => others.length > 0)
-    this.partners = new Set(this.held.flatMap(({ others }) => others))
     this.#select()
     this.#before = localShards.underWay()
     this.#track()

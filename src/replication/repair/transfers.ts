@@ -288,7 +288,6 @@ export class Transfers {
     const { end } = page
     const { own } = this.#options.replicas
     const { partition } = transfer
-    const lastWriteWins = bucket.conflict === 'lww'
     const durability = bucket.durability ?? this.#options.durability
     let left = 1
     let failure: SunwiseError | undefined
@@ -305,7 +304,7 @@ export class Transfers {
     }
     for (const { key, set } of entries) {
       left++
-      own.merge({ partition, bucketId: bucket.id, key, set, lastWriteWins, durability }, this.#call, settle)
+      own.merge({ partition, bucketId: bucket.id, key, set, durability }, this.#call, settle)
     }
     settle(undefined)
   }

@@ -18,6 +18,7 @@ import {
   CommandFlag,
   CompareVerb,
   FrameKind,
+  joinHalves,
   ListEnd,
   recordsResponseBytes,
   setResponseBytes,
@@ -31,20 +32,20 @@ import {
   encodePartitionsCommand,
   encodeReplicaListCommand,
   encodeWriteCommand,
-  mergeCommandSize,
+  keyCommandSize,
+  mutationBytesOf,
   partitionsCommandSize,
   type ReplicaListRequest,
   replicaListSize,
-  spelledBytes,
-  writeCommandSize,
+  type WriteCommand,
 } from '../../shard/command-codec.ts'
 import type { ActorId } from '../../storage/log/log-control.ts'
 import { ReadResult } from '../../storage/memory/memtable-reader.ts'
-import { type Allocate, contentTypeCodeOf, decodeRecord } from '../../storage/record.ts'
+import { type Allocate, decodeRecord } from '../../storage/record.ts'
 import type { KeyReader } from '../../storage/shard-reader.ts'
-import type { ContextEntry } from '../../versions/context.ts'
+import { hasCondition } from '../../versions/mutation-codec.ts'
 import { encodeSet } from '../../versions/set-codec.ts'
-import { type Digest, emptyVersionSet, type VersionSet } from '../../versions/version-set.ts'
+import { emptyVersionSet, type VersionSet } from '../../versions/version-set.ts'
 import { messageOf } from '../checks.ts'
 import { PendingTable } from './pending.ts'
 
@@ -68,34 +69,14 @@ export type LocalShardsOptions = {
   readonly refused?: (partition: number) => void
 }
 
-/** A write that the coordinator applies to its own replica. */
-export type LocalWrite = {
-  readonly isDelete: boolean
-  readonly bucketId: number
-  /** Maximum combined size of the key's versions, in bytes. */
-  readonly versionSetBytesMax: number
-  readonly lastWriteWins: boolean
-  readonly key: Uint8Array
-  readonly value: Uint8Array
-  /** Undefined: replaces all current versions. */
-  readonly context: readonly ContextEntry[] | undefined
-  readonly ifMatch: readonly Digest[] | '*' | undefined
-  readonly ifNoneMatch: boolean
-  readonly contentType: string
-  readonly expiresAtMs: number
-  /** For last-write-wins: the earliest timestamp, later than any in the context. */
-  readonly notBeforeMs?: number
-  readonly durability: Durability
-}
-
 /** A replica's encoded version set of a key, and whether it is on stable storage. */
 export type StoredSet = { readonly set: Uint8Array; readonly isDurable: boolean }
 
-/**
- * A `StoredSet` with the position of the written version among its siblings (set-codec.ts:
- * siblingIndexOf).
- */
-export type WrittenSet = StoredSet & { readonly siblingIndex: number }
+/** The set after a write. */
+export type WrittenSet = StoredSet & {
+  /** A mutation with a stamp before this time was not applied. Milliseconds since 1970. */
+  readonly closedMs: number
+}
 
 /** Keys of partitions with this replica's version sets, ordered by partition and key. */
 export type StoredPage = {
@@ -108,8 +89,16 @@ export type StoredPage = {
   readonly isDurable: boolean
 }
 
-/** `hasOthers`: this replica has live values of the key that the merged set did not name. */
-export type Merged = { readonly isDurable: boolean; readonly hasOthers?: boolean }
+export type Merged = {
+  readonly isDurable: boolean
+  /**
+   * After a checked merge: the replica's set without its values, unless it agrees with the set that
+   * was sent (version-set.ts: agreesWith).
+   */
+  readonly outline?: Uint8Array | undefined
+  /** The replica may have forgotten tombstones with stamps before this time. Milliseconds since 1970. */
+  readonly closedMs?: number | undefined
+}
 
 type Done<Response> = (error: SunwiseError | undefined, response: Response | undefined) => void
 
@@ -149,8 +138,6 @@ type Pending = SummaryReader | Waiting<unknown>
 const noDotSet = new Uint8Array(0)
 /** The encoded set of a key that was never written. */
 export const emptySet = encodeSet(emptyVersionSet, { lowOf: () => 0, highOf: () => 0 })
-
-const none: readonly never[] = []
 
 export class LocalShards {
   readonly #options: LocalShardsOptions
@@ -239,12 +226,11 @@ export class LocalShards {
   }
 
   /** Applies a write and returns the resulting version set of the key. */
-  write(write: LocalWrite, timeoutMs: number, done: Done<WrittenSet>): void {
+  write(write: WriteCommand & { readonly mutation: Uint8Array }, timeoutMs: number, done: Done<WrittenSet>): void {
     const slot = slotOfKey(write.key, 0, write.key.length)
     const partition = partitionOfSlot(slot)
     // A precondition depends on earlier data, which may be missing here.
-    const isConditional = write.ifMatch !== undefined || write.ifNoneMatch
-    if (isConditional && this.isResyncing(partition)) return done(this.#refusal(partition), undefined)
+    if (hasCondition(write.mutation) && this.isResyncing(partition)) return done(this.#refusal(partition), undefined)
     this.touch(partition)
     this.#sendWrite(write, slot, CommandFlag.replicated, timeoutMs, { kind: 'write', decode: writtenIn, done })
   }
@@ -253,52 +239,17 @@ export class LocalShards {
    * Applies a write that no other replica will get. In a cluster (`isMember`), it fails with
    * WRONG_EPOCH if the partition has other replicas by the time that the shard gets it.
    */
-  writeAlone(write: LocalWrite, slot: number, isMember: boolean, timeoutMs: number, reader: SummaryReader): void {
+  writeAlone(write: WriteCommand, slot: number, isMember: boolean, timeoutMs: number, reader: SummaryReader): void {
     this.#sendWrite(write, slot, isMember ? CommandFlag.ifAlone : 0, timeoutMs, reader)
   }
 
-  #sendWrite(write: LocalWrite, slot: number, mode: number, timeoutMs: number, request: Pending): void {
-    const { key, value, contentType, ifMatch, ifNoneMatch } = write
-    const context = write.context ?? none
-    const matches = ifMatch === undefined || ifMatch === '*' ? none : ifMatch
-    const typeCode = contentType === '' ? 0 : contentTypeCodeOf(contentType)
-    const typeBytes = spelledBytes(typeCode, contentType)
+  #sendWrite(write: WriteCommand, slot: number, flags: number, timeoutMs: number, request: Pending): void {
     const shard = this.#shardOf(slot)
-    const target = this.#begin(
-      shard,
-      writeCommandSize(key.length, context.length, matches.length, typeBytes, value.length),
-    )
+    const target = this.#begin(shard, keyCommandSize(write.key.length, mutationBytesOf(write)))
     if (target instanceof SunwiseError) return request.done(target, undefined)
     const deadlineMs = this.#options.clock.monotonicMs() + timeoutMs
     const requestId = this.#pending.add(request, shard, deadlineMs)
-    const flags =
-      mode |
-      (write.context !== undefined ? CommandFlag.context : 0) |
-      (ifMatch === '*' ? CommandFlag.ifMatchAny : 0) |
-      (ifMatch !== undefined && ifMatch !== '*' ? CommandFlag.ifMatch : 0) |
-      (ifNoneMatch ? CommandFlag.ifNoneMatch : 0) |
-      (write.lastWriteWins ? CommandFlag.lastWriteWins : 0)
-    encodeWriteCommand(
-      target,
-      write.isDelete ? FrameKind.delete : FrameKind.put,
-      flags,
-      slot,
-      requestId,
-      write.bucketId,
-      this.hashOf(write.bucketId, key),
-      write.versionSetBytesMax,
-      key,
-      context,
-      matches,
-      typeCode,
-      contentType,
-      typeBytes,
-      DurabilityNumber[write.durability],
-      write.expiresAtMs,
-      write.notBeforeMs ?? 0,
-      deadlineMs,
-      value,
-    )
+    encodeWriteCommand(target, flags, slot, requestId, this.hashOf(write.bucketId, write.key), deadlineMs, write)
     this.#options.shards.commit(shard)
   }
 
@@ -310,7 +261,7 @@ export class LocalShards {
     bucketId: number,
     key: Uint8Array,
     set: Uint8Array,
-    lastWriteWins: boolean,
+    isChecked: boolean,
     durability: Durability,
     timeoutMs: number,
     done: Done<Merged>,
@@ -319,10 +270,10 @@ export class LocalShards {
     const slot = slotOfKey(key, 0, key.length)
     this.touch(partitionOfSlot(slot))
     const shard = this.#shardOf(slot)
-    const target = this.#begin(shard, mergeCommandSize(key.length, set.length, dotSet.length))
+    const target = this.#begin(shard, keyCommandSize(key.length, set.length, dotSet.length))
     if (target instanceof SunwiseError) return done(target, undefined)
     const requestId = this.#add({ kind: 'write', decode: mergedIn, done }, shard, timeoutMs)
-    const flags = lastWriteWins ? CommandFlag.lastWriteWins : 0
+    const flags = isChecked ? CommandFlag.checked : 0
     const level = DurabilityNumber[durability]
     encodeMergeCommand(target, flags, slot, requestId, bucketId, this.hashOf(bucketId, key), key, level, set, dotSet)
     this.#options.shards.commit(shard)
@@ -653,13 +604,18 @@ function bytesIn(u8: Uint8Array, i32: Int32Array, start: number): Uint8Array {
 }
 
 function writtenIn(u8: Uint8Array, i32: Int32Array, start: number): WrittenSet {
-  return { set: bytesIn(u8, i32, start), isDurable: u8[start + 8] === 1, siblingIndex: i32[(start >>> 2) + 2]! >>> 16 }
+  return { set: bytesIn(u8, i32, start), isDurable: u8[start + 8] === 1, closedMs: closedIn(i32, start) }
 }
 
-/** Decodes the response to a change that returns no set. */
-export function mergedIn(u8: Uint8Array, _: Int32Array, start: number): Merged {
+/** Decodes the response to a merge, hint, track or drop command. */
+export function mergedIn(u8: Uint8Array, i32: Int32Array, start: number): Merged {
   assert(u8[start] === FrameKind.setResponse, 'The command must get a set response')
-  return { isDurable: u8[start + 8] === 1, hasOthers: u8[start + 9] === 1 }
+  const outline = i32[(start >>> 2) + 3] === 0 ? undefined : bytesIn(u8, i32, start)
+  return { isDurable: u8[start + 8] === 1, outline, closedMs: closedIn(i32, start) }
+}
+
+function closedIn(i32: Int32Array, start: number): number {
+  return joinHalves(i32[(start >>> 2) + 4]!, i32[(start >>> 2) + 5]!)
 }
 
 function setIn(u8: Uint8Array, i32: Int32Array, start: number): VersionSet | undefined {

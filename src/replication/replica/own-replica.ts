@@ -4,7 +4,7 @@ import { CompareVerb } from '../../shard/command.ts'
 import type { ReplicaListRequest } from '../../shard/command-codec.ts'
 import { ActorRegistry } from '../../versions/actor-registry.ts'
 import type { Callback } from '../requests.ts'
-import type { LocalShards, LocalWrite, StoredPage, WrittenSet } from './local-shards.ts'
+import type { LocalShards, StoredPage } from './local-shards.ts'
 import type {
   Call,
   CompareRequest,
@@ -15,6 +15,8 @@ import type {
   ReadRequest,
   Replica,
   ReplicaReadResponse,
+  ReplicaWriteResponse,
+  WriteRequest,
 } from './replica.ts'
 import { readWithSeen } from './seen-dots.ts'
 
@@ -40,12 +42,13 @@ export class OwnReplica implements Replica {
     return this.#shards.isResyncing(partition)
   }
 
-  /**
-   * Applies a client's write and returns the key's versions. Remote replicas lack this call:
-   * the node that creates a version also coordinates the write.
-   */
-  write(write: LocalWrite, call: Call, done: Callback<WrittenSet>): void {
-    this.#shards.write(write, call.timeoutMs, done)
+  write(request: WriteRequest, call: Call, done: Callback<ReplicaWriteResponse>): void {
+    const isResyncing = this.isResyncing(request.partition)
+    this.#shards.write(request, call.timeoutMs, (error, written) => {
+      if (written === undefined) return done(error, undefined)
+      const { set, isDurable, closedMs } = written
+      done(undefined, { set, isDurable, closedMs, isResyncing })
+    })
   }
 
   /** Always returns the set. */
@@ -63,9 +66,13 @@ export class OwnReplica implements Replica {
 
   /** With the `dotSet` of the set's source, also removes the versions that were deleted there. */
   merge(request: MergeRequest, call: Call, done: Callback<MergeResponse>, dotSet?: Uint8Array): void {
-    const { bucketId, key, set, lastWriteWins, durability, hintFor } = request
+    const { partition, bucketId, key, set, isChecked = false, durability, hintFor } = request
     if (hintFor === undefined) {
-      return this.#shards.merge(bucketId, key, set, lastWriteWins, durability, call.timeoutMs, done, dotSet)
+      const respond: typeof done =
+        isChecked && this.isResyncing(partition)
+          ? (error, merged) => done(error, merged && { ...merged, isResyncing: true })
+          : done
+      return this.#shards.merge(bucketId, key, set, isChecked, durability, call.timeoutMs, respond, dotSet)
     }
     this.#hints.keep(hintFor, bucketId, key, set, durability, (error, isDurable) =>
       done(error, error === undefined ? { isDurable } : undefined),

@@ -19,6 +19,7 @@ import {
   encodeNumbered,
   type ForwardResponseMessage,
   type ListResponseMessage,
+  type MergeResponseMessage,
   type PeerFailure,
   type ReadResponseMessage,
   type RequestMessage,
@@ -31,6 +32,7 @@ import type { Call, Throttle } from './replica.ts'
 type RequestType = RequestMessage['type']
 type Responses = {
   readonly write: WriteResponseMessage
+  readonly merge: MergeResponseMessage
   readonly read: ReadResponseMessage
   readonly forward: ForwardResponseMessage
   readonly compare: CompareResponseMessage
@@ -82,6 +84,7 @@ export type PeerCallsOptions = {
 
 const responseTypes = {
   write: 'writeResponse',
+  merge: 'mergeResponse',
   read: 'readResponse',
   forward: 'forwardResponse',
   compare: 'compareResponse',
@@ -164,7 +167,7 @@ export class PeerCalls {
     const { failure } = response
     if (failure === undefined) call.done(undefined, response as never)
     else {
-      const credit = response.type === 'writeResponse' ? response.credit : 0
+      const credit = response.type === 'mergeResponse' ? response.credit : 0
       const { code, quorum } = failure
       // Every replica would refuse a precondition, so its name does not help.
       const origin = code === 'PRECONDITION_FAILED' ? '' : ` (${from})`
@@ -208,7 +211,8 @@ export class PeerCalls {
         ? `Lost the connection to ${to} before it responded`
         : `${to} did not respond before the deadline`
     // The node may have applied a write.
-    const outcome = expects === 'writeResponse' || expects === 'forwardResponse' ? 'unknown' : 'none'
+    const outcome =
+      expects === 'writeResponse' || expects === 'mergeResponse' || expects === 'forwardResponse' ? 'unknown' : 'none'
     done(new CallError(reason, message, { code: 'TIMEOUT', outcome }), undefined)
   }
 }

@@ -1,36 +1,36 @@
 /**
  * Messages about keys between the coordinators and replicas of different nodes. One message is one
  * operation. The transport packs many into a frame, and adds checksum, cluster and sender.
- * Little-endian, version 4:
+ * Little-endian, version 5:
  *
  *   0 u8 version   1 u8 type   2 u8 purpose: 0 client, 1 handoff, 2 repair   3 u8 0
  *   4 u32 requestId   8 u32 epoch   12 u32 minEpoch   16 u32 timeoutMs
  *   (purpose, minEpoch and timeoutMs are 0 in responses)
  *
- * 1 write     merge this version set, or keep it as a hint for another replica
- *   20 u32 bucketId   24 u8 flags: 1 last write wins, 2 hint   25 u8 durability   26 u16 0
+ * 1 merge     merge this version set, or keep it as a hint for another replica
+ *   20 u32 bucketId   24 u8 flags: 1 checked, 2 hint   25 u8 durability   26 u16 0
  *   28 key | set | (hint) target
  * 2 read      return the digest of a key's version set
  *   20 u32 bucketId   24 u8 flags: 1 also return the set, 2 dots   25 u8 0   26 u16 0   28 key
  *      | (2) u8 count, count x { u32 actorLow, u32 actorHigh, u32 counterLow, u16 counterHigh }:
  *        return which of these writes the replica has seen
- * 3 writeResponse
- *   20 failure | u8 flags: 1 durable, 2 the key has other live values here | u16 credit
- *      credit: limit of hints in flight to this replica from now on; 0 unless the write was a hint
+ * 3 mergeResponse
+ *   20 failure | u8 flags: 1 durable, 2 resyncing, 4 outline | u16 credit | u64 closedMs | (4) set
+ *      credit: limit of hints in flight to this replica from now on; 0 unless the set was a hint
  * 4 readResponse
  *   20 failure | u32 bootId | u8 flags: 1 the set, 2 durable, 4 dots | u32 digestLow
  *      | u32 digestHigh | (1) set | (4) u16 bits (seen-dots.ts)
- * 5 forward   coordinate this write
- *   20 u32 bucketId   24 u8 operation: 1 put, 2 delete   25 u8 durability
- *   26 u16 flags: 1 context, 2 ifMatch any, 4 ifMatch, 8 ifNoneMatch, 16 ttl, 32 durability,
- *      64 sloppy, 128 not sloppy, 256 time of expiry
- *   28 u8 level w   29 u8 level r   30 key | value | content type | (1) context
- *      | (4) u8 count, count x { u32 low, u32 high } | (16) u64 ttlMs, 0: none
- *      | (256) u64 expiresAtMs
+ * 11 write    name this write
+ *   20 u32 bucketId   24 u32 versionSetBytesMax   28 u8 durability   29 key | mutation
+ * 12 writeResponse
+ *   20 failure | u8 flags: 1 durable, 2 resyncing | u64 closedMs | set
+ *
+ * 5 forward   coordinate this conditional write
+ *   20 u32 bucketId   24 u8 durability   25 u8 1: sloppy   26 u8 level w   27 u8 level r
+ *   28 key | mutation
  * 6 forwardResponse
  *   20 failure | u8 flags: 1 set, 2 sloppy, 4 durable | u16 repaired | u16 replicas
- *      | u16 siblingIndex | u8 acks, each { u8 flags: 1 fallback, 2 durable; node } | (1) set
- *      siblingIndex: position of the written version in the set (set-codec.ts), 0 without siblings
+ *      | u8 acks, each { u8 flags: 1 fallback, 2 durable; node } | (1) set
  *
  * 7 compare   return part of a partition's hash tree
  *   20 u16 partition   22 u8 wants: 1 dot set, 2 children, 4 keys of leaves   23 u8 0
@@ -58,13 +58,12 @@
  * list names the replicas without capacity. Messages carry codes as text, because error numbers may
  * change between releases.
  *
- * Key, set, value, context, target, node, prefix, after, end, entries, content type, numbers,
+ * Key, set, mutation (versions/mutation-codec.ts), target, node, prefix, after, end, entries, numbers,
  * dot set, stable, attested (versions/stability.ts) and response are each a u32 length and the
- * bytes. Level: 0 the bucket's, 1 one, 2 quorum, 3 all, 4 + k: k replicas. The decoder accepts only
+ * bytes. Level: 1 one, 2 quorum, 3 all, 4 + k: k replicas. The decoder accepts only
  * this form and never throws.
  */
 import { AsciiStringCache } from '../../base/ascii-string-cache.ts'
-import { assert } from '../../base/assert.ts'
 import { pooledCopyOf } from '../../base/byte-pool.ts'
 import { ByteReader, ByteWriter } from '../../base/bytes.ts'
 import { type ErrorCode, ErrorTable, type Outcome, OutcomeNumber, outcomeOf } from '../../base/errors.ts'
@@ -75,7 +74,7 @@ import type { Digest } from '../../versions/version-set.ts'
 import { levelNumber, levelOfNumber, type ReplicaRefusal } from '../quorum.ts'
 import type { QuorumLevel, ReceiptNode } from '../requests.ts'
 
-export const peerMessageVersion = 4
+export const peerMessageVersion = 5
 
 /** Why a node sends a request: for a client, to hand over a hint, or to repair a replica. */
 export type Purpose = 'client' | 'handoff' | 'repair'
@@ -111,7 +110,24 @@ export type PeerFailure = {
 export type WriteMessage = Head & {
   readonly type: 'write'
   readonly bucketId: number
-  readonly lastWriteWins: boolean
+  readonly versionSetBytesMax: number
+  readonly durability: Durability
+  readonly key: Uint8Array
+  readonly mutation: Uint8Array
+}
+/** See replica.ts: ReplicaWriteResponse. */
+export type WriteResponseMessage = Head & {
+  readonly type: 'writeResponse'
+  readonly failure: PeerFailure | undefined
+  readonly isDurable: boolean
+  readonly isResyncing: boolean
+  readonly closedMs: number
+  readonly set: Uint8Array
+}
+export type MergeMessage = Head & {
+  readonly type: 'merge'
+  readonly bucketId: number
+  readonly isChecked: boolean
   readonly durability: Durability
   readonly key: Uint8Array
   readonly set: Uint8Array
@@ -126,8 +142,9 @@ export type ReadMessage = Head & {
   /** Writes that a client session saw. The response says which of them the replica has seen. */
   readonly dots?: readonly ContextEntry[] | undefined
 }
-export type WriteResponseMessage = Head & {
-  readonly type: 'writeResponse'
+/** See replica.ts: MergeResponse. */
+export type MergeResponseMessage = Head & {
+  readonly type: 'mergeResponse'
   readonly failure: PeerFailure | undefined
   readonly isDurable: boolean
   /**
@@ -135,11 +152,9 @@ export type WriteResponseMessage = Head & {
    * none for a while, or the write was not a hint.
    */
   readonly credit: number
-  /**
-   * The key has other live values at the sender, which the write did not replace. Never set for
-   * hints.
-   */
-  readonly hasOthers: boolean
+  readonly isResyncing: boolean
+  readonly closedMs: number
+  readonly outline: Uint8Array | undefined
 }
 export type ReadResponseMessage = Head & {
   readonly type: 'readResponse'
@@ -153,28 +168,17 @@ export type ReadResponseMessage = Head & {
 }
 export type ForwardMessage = Head & {
   readonly type: 'forward'
-  readonly operation: 'put' | 'delete'
   readonly bucketId: number
   readonly key: Uint8Array
-  readonly value: Uint8Array
-  readonly contentType: string
-  readonly context: Uint8Array | undefined
-  readonly ifMatch: readonly Digest[] | '*' | undefined
-  readonly ifNoneMatch: boolean
-  /** Undefined: the bucket's. Infinity: the value does not expire. */
-  readonly ttlMs: number | undefined
-  /** When the value expires, in ms since 1970. Takes precedence over `ttlMs`. */
-  readonly expiresAtMs?: number | undefined
-  readonly durability: Durability | undefined
-  readonly sloppy: boolean | undefined
-  readonly level: QuorumLevel | undefined
-  /** Level of the read before the write. Default: the bucket's. */
-  readonly r?: QuorumLevel | undefined
+  readonly mutation: Uint8Array
+  readonly durability: Durability
+  readonly sloppy: boolean
+  readonly level: QuorumLevel
+  /** Level of the read before the write. */
+  readonly r: QuorumLevel
 }
 export type ForwardResponseMessage = Head & {
   readonly type: 'forwardResponse'
-  /** Position of the written version among its siblings in `set`. */
-  readonly siblingIndex: number
   readonly failure: PeerFailure | undefined
   readonly set: Uint8Array | undefined
   readonly sloppy: boolean
@@ -232,9 +236,10 @@ export type ListResponseMessage = Head & {
   readonly end: Uint8Array | undefined
   readonly entries: Uint8Array
 }
-export type RequestMessage = WriteMessage | ReadMessage | ForwardMessage | CompareMessage | ListMessage
+export type RequestMessage = WriteMessage | MergeMessage | ReadMessage | ForwardMessage | CompareMessage | ListMessage
 export type ResponseMessage =
   | WriteResponseMessage
+  | MergeResponseMessage
   | ReadResponseMessage
   | ForwardResponseMessage
   | CompareResponseMessage
@@ -247,9 +252,9 @@ export type Unnumbered<Message extends PeerMessage = PeerMessage> = Message exte
   : never
 
 export const PeerMessageType = {
-  write: 1,
+  merge: 1,
   read: 2,
-  writeResponse: 3,
+  mergeResponse: 3,
   readResponse: 4,
   forward: 5,
   forwardResponse: 6,
@@ -257,24 +262,14 @@ export const PeerMessageType = {
   compareResponse: 8,
   list: 9,
   listResponse: 10,
+  write: 11,
+  writeResponse: 12,
 } as const
 const purposes = [undefined, 'handoff', 'repair'] as const
-const operations = ['put', 'delete'] as const
 const durabilityByNumber: (Durability | undefined)[] = []
 for (const durability of Object.keys(DurabilityNumber) as Durability[]) {
   durabilityByNumber[DurabilityNumber[durability]] = durability
 }
-const ForwardFlag = {
-  context: 1,
-  ifMatchAny: 2,
-  ifMatch: 4,
-  ifNoneMatch: 8,
-  ttl: 16,
-  durability: 32,
-  sloppy: 64,
-  strict: 128,
-  expiry: 256,
-} as const
 const nameBytesMax = 256
 /** Maximum number of tree nodes or leaves in one message. */
 export const comparedNodesMax = 64
@@ -291,8 +286,7 @@ const scratchBytesMax = 512 * 1024
 const writer = new ByteWriter(scratchBytesMax)
 
 export function isRequest(message: PeerMessage): message is RequestMessage {
-  const { type } = message
-  return type === 'write' || type === 'read' || type === 'forward' || type === 'compare' || type === 'list'
+  return !('failure' in message)
 }
 
 /** Returns the response that reports a failure of a request. `epoch` is that of this node. */
@@ -304,14 +298,15 @@ export function failedResponse(
   const head = { requestId, epoch, minEpoch: 0, timeoutMs: 0, failure, isDurable: false }
   switch (type) {
     case 'write':
-      return { ...head, type: 'writeResponse', credit: 0, hasOthers: false }
+      return { ...head, type: 'writeResponse', isResyncing: false, closedMs: 0, set: nothing }
+    case 'merge':
+      return { ...head, type: 'mergeResponse', credit: 0, isResyncing: false, closedMs: 0, outline: undefined }
     case 'read':
       return { ...head, type: 'readResponse', bootId: 0, digest: { low: 0, high: 0 }, set: undefined }
     case 'forward':
       return {
         ...head,
         type: 'forwardResponse',
-        siblingIndex: 0,
         set: undefined,
         sloppy: false,
         repaired: 0,
@@ -364,7 +359,20 @@ export function encodeNumbered(
   switch (message.type) {
     case 'write':
       writer.u32(message.bucketId)
-      writer.u8((message.lastWriteWins ? 1 : 0) | (message.hintFor === undefined ? 0 : 2))
+      writer.u32(message.versionSetBytesMax)
+      writer.u8(DurabilityNumber[message.durability])
+      writer.bytes(message.key)
+      writer.bytes(message.mutation)
+      break
+    case 'writeResponse':
+      writeFailure(writer, message.failure)
+      writer.u8((message.isDurable ? 1 : 0) | (message.isResyncing ? 2 : 0))
+      writer.u64(message.closedMs)
+      writer.bytes(message.set)
+      break
+    case 'merge':
+      writer.u32(message.bucketId)
+      writer.u8((message.isChecked ? 1 : 0) | (message.hintFor === undefined ? 0 : 2))
       writer.u8(DurabilityNumber[message.durability])
       writer.u16(0)
       writer.bytes(message.key)
@@ -379,10 +387,12 @@ export function encodeNumbered(
       writer.bytes(message.key)
       if (message.dots !== undefined) writeDots(writer, message.dots)
       break
-    case 'writeResponse':
+    case 'mergeResponse':
       writeFailure(writer, message.failure)
-      writer.u8((message.isDurable ? 1 : 0) | (message.hasOthers ? 2 : 0))
+      writer.u8((message.isDurable ? 1 : 0) | (message.isResyncing ? 2 : 0) | (message.outline === undefined ? 0 : 4))
       writer.u16(message.credit)
+      writer.u64(message.closedMs)
+      if (message.outline !== undefined) writer.bytes(message.outline)
       break
     case 'readResponse':
       writeFailure(writer, message.failure)
@@ -396,7 +406,13 @@ export function encodeNumbered(
       if (message.seen !== undefined) writer.u16(message.seen)
       break
     case 'forward':
-      writeForward(writer, message)
+      writer.u32(message.bucketId)
+      writer.u8(DurabilityNumber[message.durability])
+      writer.u8(message.sloppy ? 1 : 0)
+      writer.u8(levelNumber(message.level))
+      writer.u8(levelNumber(message.r))
+      writer.bytes(message.key)
+      writer.bytes(message.mutation)
       break
     case 'compare':
       writer.u16(message.partition)
@@ -436,7 +452,6 @@ export function encodeNumbered(
       writer.u8((message.set === undefined ? 0 : 1) | (message.sloppy ? 2 : 0) | (message.isDurable ? 4 : 0))
       writer.u16(message.repaired)
       writer.u16(message.replicas)
-      writer.u16(message.siblingIndex)
       writer.u8(message.acks.length)
       for (const ack of message.acks) {
         writer.u8((ack.isFallback ? 1 : 0) | (ack.isDurable ? 2 : 0))
@@ -478,6 +493,33 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
   switch (type) {
     case PeerMessageType.write: {
       const bucketId = reader.u32()
+      const versionSetBytesMax = reader.u32()
+      const durability = durabilityOf(reader.u8())
+      const key = reader.view()
+      const mutation = reader.view()
+      if (durability === undefined || !isKey(key) || !isBucket(bucketId)) return undefined
+      const type = 'write'
+      return { requestId, epoch, minEpoch, timeoutMs, type, bucketId, versionSetBytesMax, durability, key, mutation }
+    }
+    case PeerMessageType.writeResponse: {
+      const failure = readFailure(reader)
+      const flags = reader.u8()
+      if (failure === null || flags > 3) return undefined
+      return {
+        requestId,
+        epoch,
+        minEpoch,
+        timeoutMs,
+        type: 'writeResponse',
+        failure,
+        isDurable: (flags & 1) !== 0,
+        isResyncing: (flags & 2) !== 0,
+        closedMs: reader.u64(),
+        set: reader.view(),
+      }
+    }
+    case PeerMessageType.merge: {
+      const bucketId = reader.u32()
       const flags = reader.u8()
       const durability = durabilityOf(reader.u8())
       if (flags > 3 || durability === undefined || reader.u16() !== 0) return undefined
@@ -491,9 +533,9 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
         epoch,
         minEpoch,
         timeoutMs,
-        type: 'write',
+        type: 'merge',
         bucketId,
-        lastWriteWins: (flags & 1) !== 0,
+        isChecked: (flags & 1) !== 0,
         durability,
         key,
         set,
@@ -511,14 +553,23 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
       const request = { requestId, epoch, minEpoch, timeoutMs, type: 'read', bucketId, key, wantsSet } as const
       return dots === undefined ? request : { ...request, dots }
     }
-    case PeerMessageType.writeResponse: {
+    case PeerMessageType.mergeResponse: {
       const failure = readFailure(reader)
       const flags = reader.u8()
-      if (failure === null || flags > 3) return undefined
-      const isDurable = (flags & 1) !== 0
-      const hasOthers = (flags & 2) !== 0
-      const credit = reader.u16()
-      return { requestId, epoch, minEpoch, timeoutMs, type: 'writeResponse', failure, isDurable, hasOthers, credit }
+      if (failure === null || flags > 7) return undefined
+      return {
+        requestId,
+        epoch,
+        minEpoch,
+        timeoutMs,
+        type: 'mergeResponse',
+        failure,
+        isDurable: (flags & 1) !== 0,
+        isResyncing: (flags & 2) !== 0,
+        credit: reader.u16(),
+        closedMs: reader.u64(),
+        outline: (flags & 4) !== 0 ? reader.view() : undefined,
+      }
     }
     case PeerMessageType.readResponse: {
       const failure = readFailure(reader)
@@ -613,7 +664,6 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
       if (failure === null || flags > 7) return undefined
       const repaired = reader.u16()
       const replicas = reader.u16()
-      const siblingIndex = reader.u16()
       const count = reader.u8()
       const acks: ReceiptNode[] = []
       for (let index = 0; index < count && !reader.failed; index++) {
@@ -629,7 +679,6 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
         minEpoch,
         timeoutMs,
         type: 'forwardResponse',
-        siblingIndex,
         failure,
         set,
         sloppy: (flags & 2) !== 0,
@@ -672,93 +721,22 @@ function readDots(reader: ByteReader): readonly ContextEntry[] | undefined {
   })
 }
 
-function writeForward(writer: ByteWriter, message: Omit<ForwardMessage, 'requestId'>): void {
-  const { operation, context, ifMatch, ifNoneMatch, ttlMs, expiresAtMs, durability, sloppy } = message
-  writer.u32(message.bucketId)
-  writer.u8(operations.indexOf(operation) + 1)
-  writer.u8(durability === undefined ? 0 : DurabilityNumber[durability])
-  writer.u16(
-    (context === undefined ? 0 : ForwardFlag.context) |
-      (ifMatch === '*' ? ForwardFlag.ifMatchAny : 0) |
-      (ifMatch !== undefined && ifMatch !== '*' ? ForwardFlag.ifMatch : 0) |
-      (ifNoneMatch ? ForwardFlag.ifNoneMatch : 0) |
-      (ttlMs === undefined ? 0 : ForwardFlag.ttl) |
-      (durability === undefined ? 0 : ForwardFlag.durability) |
-      (sloppy === true ? ForwardFlag.sloppy : 0) |
-      (sloppy === false ? ForwardFlag.strict : 0) |
-      (expiresAtMs === undefined ? 0 : ForwardFlag.expiry),
-  )
-  writer.u8(levelNumber(message.level))
-  writer.u8(levelNumber(message.r))
-  writer.bytes(message.key)
-  writer.bytes(message.value)
-  writer.text(message.contentType)
-  if (context !== undefined) writer.bytes(context)
-  if (ifMatch !== undefined && ifMatch !== '*') {
-    assert(ifMatch.length <= Limits.ifMatchETagsMax, 'The number of ETags was checked before forwarding')
-    writer.u8(ifMatch.length)
-    for (const { low, high } of ifMatch) {
-      writer.u32(low)
-      writer.u32(high)
-    }
-  }
-  if (ttlMs !== undefined) writer.u64(ttlMs === Number.POSITIVE_INFINITY ? 0 : Math.ceil(ttlMs))
-  if (expiresAtMs !== undefined) writer.u64(expiresAtMs)
-}
-
-/** 4 would mean a level of 0 replicas. */
-function isLevelCode(code: number): boolean {
-  return code !== 4 && code <= 4 + Limits.replicasMax
+function readLevel(reader: ByteReader): QuorumLevel | undefined {
+  const code = reader.u8()
+  return code <= 4 + Limits.replicasMax ? levelOfNumber(code) : undefined
 }
 
 function readForward(reader: ByteReader, head: Head): ForwardMessage | undefined {
   const bucketId = reader.u32()
-  const operation = operations[reader.u8() - 1]
-  const durabilityCode = reader.u8()
-  const flags = reader.u16()
-  const levelCode = reader.u8()
-  const readCode = reader.u8()
-  if (flags >= 2 * ForwardFlag.expiry) return undefined
-  if (operation === undefined || !isLevelCode(levelCode) || !isLevelCode(readCode)) return undefined
-  const durability = (flags & ForwardFlag.durability) !== 0 ? durabilityOf(durabilityCode) : undefined
-  if ((flags & ForwardFlag.durability) !== 0 ? durability === undefined : durabilityCode !== 0) return undefined
+  const durability = durabilityOf(reader.u8())
+  const flags = reader.u8()
+  const level = readLevel(reader)
+  const r = readLevel(reader)
   const key = reader.view()
-  const value = reader.view()
-  const contentType = reader.text(texts, nameBytesMax)
-  if (!isKey(key) || !isBucket(bucketId) || contentType === undefined) return undefined
-  const context = (flags & ForwardFlag.context) !== 0 ? reader.view() : undefined
-  let ifMatch: readonly Digest[] | '*' | undefined = (flags & ForwardFlag.ifMatchAny) !== 0 ? '*' : undefined
-  if ((flags & ForwardFlag.ifMatch) !== 0) {
-    if (ifMatch !== undefined) return undefined
-    const digests: Digest[] = []
-    for (let left = reader.u8(); left > 0; left--) digests.push({ low: reader.u32(), high: reader.u32() })
-    ifMatch = digests
-  }
-  const ttl = (flags & ForwardFlag.ttl) !== 0 ? reader.u64() : undefined
-  const isBoth = (flags & ForwardFlag.sloppy) !== 0 && (flags & ForwardFlag.strict) !== 0
-  if (isBoth) return undefined
-  const { requestId, epoch, minEpoch, timeoutMs } = head
-  return {
-    requestId,
-    epoch,
-    minEpoch,
-    timeoutMs,
-    type: 'forward',
-    operation,
-    bucketId,
-    key,
-    value,
-    contentType,
-    context,
-    ifMatch,
-    ifNoneMatch: (flags & ForwardFlag.ifNoneMatch) !== 0,
-    ttlMs: ttl === 0 ? Number.POSITIVE_INFINITY : ttl,
-    ...((flags & ForwardFlag.expiry) === 0 ? {} : { expiresAtMs: reader.u64() }),
-    durability,
-    sloppy: (flags & ForwardFlag.sloppy) !== 0 ? true : (flags & ForwardFlag.strict) !== 0 ? false : undefined,
-    level: levelOfNumber(levelCode),
-    ...(readCode === 0 ? {} : { r: levelOfNumber(readCode) }),
-  }
+  const mutation = reader.view()
+  if (durability === undefined || flags > 1 || level === undefined || r === undefined) return undefined
+  if (!isKey(key) || !isBucket(bucketId)) return undefined
+  return { ...head, type: 'forward', bucketId, key, mutation, durability, sloppy: flags === 1, level, r }
 }
 
 function writeFailure(writer: ByteWriter, failure: PeerFailure | undefined): void {

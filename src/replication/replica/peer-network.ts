@@ -10,7 +10,6 @@
  *   5 admission    cluster/membership/admission.ts; from nodes that have not joined yet
  *   6 clock        cluster/clock-skew.ts
  *   7 reports      replication/repair/reports.ts
- *   8 catchUp      replication/coordinator/catch-up.ts
  *   9 rollback     replication/repair/rollback-check.ts
  *  10 epochs       cluster/topology/epoch-sync.ts
  *  11 ping         no body; cluster/membership/reachability.ts
@@ -45,7 +44,6 @@ export const Channel = {
   admission: 5,
   clock: 6,
   reports: 7,
-  catchUp: 8,
   rollback: 9,
   epochs: 10,
   ping: 11,

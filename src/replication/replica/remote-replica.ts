@@ -18,6 +18,8 @@ import type {
   ReadRequest,
   Replica,
   ReplicaReadResponse,
+  ReplicaWriteResponse,
+  WriteRequest,
 } from './replica.ts'
 import type { Routing } from './routing.ts'
 
@@ -38,6 +40,19 @@ export class RemoteReplica implements Replica {
     this.#options = options
   }
 
+  write(request: WriteRequest, call: Call, done: Callback<ReplicaWriteResponse>): void {
+    const { calls, routing } = this.#options
+    const { partition, bucketId, key, mutation, versionSetBytesMax, durability } = request
+    const { epoch, minEpoch } = routing().epochsAt(partition)
+    const { timeoutMs } = call
+    calls.request(
+      this.#node,
+      { type: 'write', epoch, minEpoch, timeoutMs, bucketId, versionSetBytesMax, durability, key, mutation },
+      call,
+      done,
+    )
+  }
+
   read(
     { partition, bucketId, key, wantsSet, dots }: ReadRequest,
     call: Call,
@@ -51,12 +66,12 @@ export class RemoteReplica implements Replica {
 
   merge(request: MergeRequest, call: Call, done: Callback<MergeResponse>): void {
     const { calls, routing } = this.#options
-    const { partition, bucketId, key, set, lastWriteWins, durability, hintFor } = request
+    const { partition, bucketId, key, set, isChecked = false, durability, hintFor } = request
     const { epoch, minEpoch } = routing().epochsAt(partition)
     const { timeoutMs } = call
     calls.request(
       this.#node,
-      { type: 'write', epoch, minEpoch, timeoutMs, bucketId, lastWriteWins, durability, key, set, hintFor },
+      { type: 'merge', epoch, minEpoch, timeoutMs, bucketId, isChecked, durability, key, set, hintFor },
       call,
       done,
     )
@@ -75,7 +90,7 @@ export class RemoteReplica implements Replica {
     calls.request(this.#node, { ...request, type: 'compare', epoch, minEpoch, timeoutMs: call.timeoutMs }, call, done)
   }
 
-  /** Asks the node to apply a client's write and to replicate it (coordinator/forwards.ts). */
+  /** Asks the node to coordinate a conditional write (coordinator/forwards.ts). */
   forward(request: ForwardRequest, call: Call, done: Callback<ForwardResponseMessage>): void {
     const { calls, routing } = this.#options
     const { epoch, minEpoch } = routing().epochsAt(partitionOfKey(request.key))

@@ -18,6 +18,7 @@ import {
   type ForwardMessage,
   failedResponse,
   type ListMessage,
+  type MergeMessage,
   type PeerFailure,
   type ReadMessage,
   type RequestMessage,
@@ -28,8 +29,8 @@ import type { Call, MergeResponse } from './replica.ts'
 import type { Replicas } from './replicas.ts'
 import type { Routing } from './routing.ts'
 
-/** The result of a forwarded request. `siblingIndex`: see set-codec.ts: siblingIndexOf. */
-export type Coordinated = { readonly set: Uint8Array; readonly receipt: Receipt; readonly siblingIndex: number }
+/** The result of a forwarded request. */
+export type Coordinated = { readonly set: Uint8Array; readonly receipt: Receipt }
 
 export type ReplicaServerOptions = {
   /** Runs a forwarded request on the replicas of its key (coordinator/quorums.ts). */
@@ -76,7 +77,8 @@ export class ReplicaServer {
   receive(from: string, message: RequestMessage, ageMs: number): void {
     if (message.type === 'forward') return this.#coordinate(from, message, ageMs)
     const call = { purpose: message.purpose ?? 'client', timeoutMs: message.timeoutMs } as const
-    if (message.type === 'write') this.#merge(from, message, call)
+    if (message.type === 'merge') this.#merge(from, message, call)
+    else if (message.type === 'write') this.#write(from, message, call)
     else if (message.type === 'read') this.#read(from, message, call)
     else if (message.type === 'list') this.#page(from, message, call)
     else this.#compare(from, message, call)
@@ -85,22 +87,47 @@ export class ReplicaServer {
   /** Returns why this node does not serve a request for a partition, or undefined if it does. */
   #refusal(message: RequestMessage, partition: number): SunwiseError | undefined {
     const routing = this.#options.routing()
-    const isHint = message.type === 'write' && message.hintFor !== undefined
+    const isHint = message.type === 'merge' && message.hintFor !== undefined
     if (!routing.accepts(message, partition) || !(isHint || routing.holds(partition))) return wrongEpoch()
     if (message.type === 'compare' || !this.#options.isRetiredBucket(message.bucketId)) return undefined
     return bucketNotHere(message.bucketId, true)
   }
 
-  #merge(from: string, message: WriteMessage, call: Call): void {
+  #write(from: string, message: WriteMessage, call: Call): void {
     const { replicas, routing } = this.#options
-    const { requestId, bucketId, key, set, lastWriteWins, durability, hintFor } = message
+    const { requestId, bucketId, key, mutation, versionSetBytesMax, durability } = message
+    const partition = partitionOfKey(key)
+    const refusal = this.#refusal(message, partition)
+    if (refusal !== undefined) return this.#fail(from, message, refusal)
+    const request = { partition, bucketId, key, mutation, versionSetBytesMax, durability }
+    replicas.own.write(request, call, (error, written) => {
+      if (written === undefined) return this.#fail(from, message, error!)
+      const { set, isDurable, isResyncing, closedMs } = written
+      this.#respond(from, {
+        type: 'writeResponse',
+        requestId,
+        epoch: routing().epoch,
+        minEpoch: 0,
+        timeoutMs: 0,
+        failure: undefined,
+        isDurable,
+        isResyncing,
+        closedMs,
+        set,
+      })
+    })
+  }
+
+  #merge(from: string, message: MergeMessage, call: Call): void {
+    const { replicas, routing } = this.#options
+    const { requestId, bucketId, key, set, isChecked, durability, hintFor } = message
     const isHandoff = call.purpose === 'handoff'
     const ended = isHandoff ? this.#options.credit.begin(from) : undefined
     const partition = partitionOfKey(key)
     const respond = (error: SunwiseError | undefined, merged?: MergeResponse): void => {
       if (error?.code === 'VERSION_SET_TOO_LARGE') this.#options.oversized?.note(partition)
       this.#respond(from, {
-        type: 'writeResponse',
+        type: 'mergeResponse',
         requestId,
         epoch: routing().epoch,
         minEpoch: 0,
@@ -109,7 +136,9 @@ export class ReplicaServer {
         isDurable: merged?.isDurable === true,
         // A hint that was misrouted or came too early is not a sign of overload.
         credit: ended?.(error === undefined || isTransient(error)) ?? 0,
-        hasOthers: !isHandoff && merged?.hasOthers === true,
+        isResyncing: merged?.isResyncing === true,
+        closedMs: merged?.closedMs ?? 0,
+        outline: merged?.outline,
       })
     }
     const refusal = this.#refusal(message, partition)
@@ -119,7 +148,7 @@ export class ReplicaServer {
       this.#options.repairFirst(partition)
       return respond(notCompared(partition))
     }
-    replicas.own.merge({ partition, bucketId, key, set, lastWriteWins, durability, hintFor }, call, respond)
+    replicas.own.merge({ partition, bucketId, key, set, isChecked, durability, hintFor }, call, respond)
   }
 
   #read(from: string, message: ReadMessage, call: Call): void {
@@ -162,7 +191,7 @@ export class ReplicaServer {
     if (bucket === undefined) return this.#fail(from, message, bucketNotHere(bucketId, isRetiredBucket(bucketId)))
     coordinate(bucket, message, ageMs, (error, result) => {
       if (result === undefined) return this.#fail(from, message, error!)
-      const { set, siblingIndex, receipt } = result
+      const { set, receipt } = result
       this.#respond(from, {
         type: 'forwardResponse',
         requestId,
@@ -170,7 +199,6 @@ export class ReplicaServer {
         minEpoch: 0,
         timeoutMs: 0,
         failure: undefined,
-        siblingIndex,
         set,
         sloppy: receipt.sloppy,
         isDurable: receipt.durable,

@@ -15,10 +15,15 @@ import type { ReplicaListRequest } from '../../shard/command-codec.ts'
 import type { ContextEntry } from '../../versions/context.ts'
 import type { Digest } from '../../versions/version-set.ts'
 import type { Callback } from '../requests.ts'
-import type { Merged, StoredPage } from './local-shards.ts'
+import type { Merged, StoredPage, WrittenSet } from './local-shards.ts'
 import type { Purpose } from './peer-message.ts'
 
 export type Replica = {
+  /**
+   * Names a client's write: applies the mutation with a dot of this replica, and returns the key's
+   * versions. The caller sends them to the other replicas.
+   */
+  write(request: WriteRequest, call: Call, done: Callback<ReplicaWriteResponse>): void
   /** Reads a key. Fails with RESYNCING if the partition lost data, unless the purpose is repair. */
   read(request: ReadRequest, call: Call, done: Callback<ReplicaReadResponse>): void
   /** Merges versions of a key. Merging the same versions twice is harmless. */
@@ -51,6 +56,19 @@ export function clientCall(clock: Clock, deadlineMs: number): Call {
 
 type ReplicaKey = { readonly partition: number; readonly bucketId: number; readonly key: Uint8Array }
 
+export type WriteRequest = ReplicaKey & {
+  /** Encoded (versions/mutation-codec.ts). */
+  readonly mutation: Uint8Array
+  /** Maximum combined size of the key's versions, in bytes. */
+  readonly versionSetBytesMax: number
+  readonly durability: Durability
+}
+
+export type ReplicaWriteResponse = WrittenSet & {
+  /** The replica lost data, so it may lack writes that it acknowledged. */
+  readonly isResyncing: boolean
+}
+
 export type ReadRequest = ReplicaKey & {
   /** If false, the replica may return only the digest. */
   readonly wantsSet: boolean
@@ -71,13 +89,16 @@ export type ReplicaReadResponse = {
 
 export type MergeRequest = ReplicaKey & {
   readonly set: Uint8Array
-  readonly lastWriteWins: boolean
   readonly durability: Durability
+  /** The response must say whether the replica knows more of the key than `set`. */
+  readonly isChecked?: boolean | undefined
   /** If set, the node is a fallback: it stores the versions as a hint for this replica. */
   readonly hintFor?: string | undefined
 }
 
 export type MergeResponse = Merged & {
+  /** After a checked merge: see `ReplicaWriteResponse`. */
+  readonly isResyncing?: boolean | undefined
   /** After a handoff to another node: the number of hints it accepts at a time (hint-credit.ts). */
   readonly credit?: number
 }

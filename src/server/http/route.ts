@@ -107,5 +107,4 @@ export const writeErrors: readonly ErrorCode[] = [
   'STORE_FULL',
   'DISK_FULL',
   'DISK_FAILED',
-  'CLOCK_UNSURE',
 ]

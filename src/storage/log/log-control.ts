@@ -15,10 +15,8 @@
  *   kind 4, tracked dot sets: u32 count, count x { u16 first, u16 partitions, u32 bytes, dotSet }
  *       For each partition with replicas on other nodes: the dots that had reached this node, or
  *       fewer (dot-set.ts). Adjacent partitions with the same dot set share an entry.
- *   kind 5, timestamps: u64 through
- *       Up to the next record of this kind, no last-write-wins record has a timestamp above this.
- *       It is written before those timestamps are assigned. The next run starts above it, and so
- *       never assigns a timestamp twice, whatever its clock says.
+ *   kind 5, times: u64 keptIdsUntilMs, u64 horizonMs
+ *       See logged-times.ts. The latest of each counts.
  *   kind 6, replaced dot sets: like kind 4, but replaces the earlier dot sets of these partitions.
  *       Written after damage, which destroyed data that the earlier dot sets cover.
  *   kind 7, dropped partitions: u8 x partitions / 8, bit p & 7 of byte p >> 3 for partition p
@@ -30,6 +28,7 @@ import { ByteReader, ByteWriter, pad4 } from '../../base/bytes.ts'
 import { Limits } from '../../config.ts'
 import { RecordFlag, recordBytesAt, recordHeaderBytes, recordKeyBytes } from '../record.ts'
 import { logFormatVersion } from './log-group.ts'
+import type { Times } from './logged-times.ts'
 
 /** Kinds of control records. On disk: never change these values. */
 export const ControlKind = {
@@ -37,7 +36,7 @@ export const ControlKind = {
   actors: 2,
   counters: 3,
   trackedDotSets: 4,
-  timestamps: 5,
+  times: 5,
   replacedDotSets: 6,
   dropped: 7,
 } as const
@@ -159,10 +158,11 @@ export function encodeTrackedDotSets(dotSets: readonly TrackedDotSet[], areRepla
   return controlRecord(areReplacements ? ControlKind.replacedDotSets : ControlKind.trackedDotSets, writer.toBytes())
 }
 
-export function encodeTimestamps(through: number): Uint8Array {
-  const writer = new ByteWriter(8)
-  writer.u64(through)
-  return controlRecord(ControlKind.timestamps, writer.toBytes())
+export function encodeTimes({ keptIdsUntilMs, horizonMs }: Times): Uint8Array {
+  const writer = new ByteWriter(16)
+  writer.u64(keptIdsUntilMs)
+  writer.u64(horizonMs)
+  return controlRecord(ControlKind.times, writer.toBytes())
 }
 
 export function encodeDropped(partitions: Iterable<number>): Uint8Array {
@@ -249,14 +249,11 @@ export function decodeTrackedDotSets(
   return dotSets
 }
 
-/**
- * Returns the greatest timestamp that may have been assigned, or undefined if the record is
- * malformed.
- */
-export function decodeTimestamps(u8: Uint8Array, i32: Int32Array, at: number): number | undefined {
+/** Returns undefined if the record is malformed. */
+export function decodeTimes(u8: Uint8Array, i32: Int32Array, at: number): Times | undefined {
   const reader = payloadReader(u8, i32, at)
-  const through = reader.u64()
-  return reader.failed || !Number.isSafeInteger(through) ? undefined : through
+  const times = { keptIdsUntilMs: reader.u64(), horizonMs: reader.u64() }
+  return reader.failed ? undefined : times
 }
 
 /** Returns undefined if the record is too short for all partitions. */

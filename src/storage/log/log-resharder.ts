@@ -38,13 +38,13 @@ import {
   decodeActors,
   decodeCounters,
   decodeDropped,
-  decodeTimestamps,
+  decodeTimes,
   decodeTrackedDotSets,
   encodeActors,
   encodeCounters,
   encodeDropped,
   encodeSegmentHead,
-  encodeTimestamps,
+  encodeTimes,
   encodeTrackedDotSets,
   isControl,
   recordBytesMaxOf,
@@ -53,6 +53,7 @@ import {
 } from './log-control.ts'
 import { groupHeaderBytes, type LogPosition, type LogSeal, sealGroup } from './log-group.ts'
 import { type LogDamage, recoverLog, segmentsOnDisk } from './log-recovery.ts'
+import { joinTimes, noTimes } from './logged-times.ts'
 import { fittingDotSets } from './partition-dot-sets.ts'
 
 /** Records are collected into groups of about this size. */
@@ -120,8 +121,8 @@ class LogResharder {
   readonly #tracked = new Map<number, DotSet>()
   /** Partitions that this node dropped and has not been assigned again. */
   readonly #dropped = new Set<number>()
-  /** The old shards may have assigned timestamps up to this one. */
-  #timestampsThrough = 0
+  /** The latest times of the old shards. */
+  #times = noTimes
   #records = 0
   #oldPosition = 0
 
@@ -175,7 +176,7 @@ class LogResharder {
       // Counters outlive their records, so a shard without records may still have counters.
       const hasMetadata =
         this.#countersOf(shard).length > 0 || this.#trackedOf(shard).length > 0 || this.#droppedOf(shard).length > 0
-      writer.finish(hasMetadata || this.#timestampsThrough > 0, (error) => {
+      writer.finish(hasMetadata || this.#times !== noTimes, (error) => {
         failed ??= error
         if (--left > 0) return
         if (failed !== undefined) return done(failed, undefined)
@@ -201,8 +202,8 @@ class LogResharder {
         if (this.#dropped.delete(tracked.partition))
           this.#writerOf(tracked.partition).append(encodeTrackedDotSets([tracked]))
       }
-    } else if (kind === ControlKind.timestamps) {
-      this.#timestampsThrough = Math.max(this.#timestampsThrough, decodeTimestamps(u8, i32, at) ?? 0)
+    } else if (kind === ControlKind.times) {
+      this.#times = joinTimes(this.#times, decodeTimes(u8, i32, at) ?? noTimes)
     } else if (kind === ControlKind.replacedDotSets) {
       for (const tracked of decodeTrackedDotSets(u8, i32, at) ?? []) {
         this.#tracked.delete(tracked.partition)
@@ -237,6 +238,7 @@ class LogResharder {
     }
     const set = decodeRecord(u8, i32, at)
     const mapped = {
+      ...set,
       versions: set.versions.map((version) => ({ ...version, actor: this.#mapped(actorMap, version.actor) })),
       vector: set.vector.map(({ actor, counter }) => ({ actor: this.#mapped(actorMap, actor), counter })),
     }
@@ -304,7 +306,7 @@ class LogResharder {
       encodeCounters(this.#countersOf(shard)),
       ...(tracked.length === 0 ? [] : [encodeTrackedDotSets(tracked)]),
       ...(dropped.length === 0 ? [] : [encodeDropped(dropped)]),
-      ...(this.#timestampsThrough === 0 ? [] : [encodeTimestamps(this.#timestampsThrough)]),
+      ...(this.#times === noTimes ? [] : [encodeTimes(this.#times)]),
     ]
   }
 

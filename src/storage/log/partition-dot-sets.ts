@@ -22,7 +22,7 @@ import { hintBucketId, Limits } from '../../config.ts'
 import { DotSet } from '../../versions/dot-set.ts'
 import type { Stable } from '../../versions/stability.ts'
 import type { ActorTable } from '../../versions/version-set.ts'
-import { decodeRecord, RecordFlag, recordBucket, simpleActor, simpleCounter } from '../record.ts'
+import { decodeRecord, RecordFlag, recordBucket, simpleActor, simpleCounter, withoutValues } from '../record.ts'
 import { type CounterEntry, type TrackedDotSet, trackedDotSetHeadBytes } from './log-control.ts'
 
 export class PartitionDotSets {
@@ -176,7 +176,7 @@ export class PartitionDotSets {
       dotSet?.add(actor, counter)
       return
     }
-    const set = decodeRecord(u8, i32, at)
+    const set = decodeRecord(u8, i32, at, withoutValues)
     for (const entry of set.vector) this.noteCounter(partition, entry.actor, entry.counter)
     if (dotSet !== undefined) for (const { actor, counter } of set.versions) dotSet.add(actor, counter)
   }
@@ -189,7 +189,7 @@ export class PartitionDotSets {
       this.#noteDot(partition, dotSet, simpleActor(u8, at), simpleCounter(u8, i32, at))
       return
     }
-    for (const { actor, counter } of decodeRecord(u8, i32, at).versions)
+    for (const { actor, counter } of decodeRecord(u8, i32, at, withoutValues).versions)
       this.#noteDot(partition, dotSet, actor, counter)
   }
 

@@ -143,7 +143,7 @@ export class MemtableReader {
 
   /**
    * Copies only the value to `u8[at...]`: the fast path for a single live version without expiry or
-   * timestamp. Returns its length, or `special` for any other record.
+   * stamp. Returns its length, or `special` for any other record.
    */
   readValue(
     partition: number,
@@ -165,7 +165,7 @@ export class MemtableReader {
         const typeBytes = source[word + 5]! >>> 16
         let result: number = ReadResult.special
         if (
-          (flags & (RecordFlag.simple | RecordFlag.tombstone | RecordFlag.expiry | RecordFlag.timestamp)) ===
+          (flags & (RecordFlag.simple | RecordFlag.tombstone | RecordFlag.expiry | RecordFlag.stamp)) ===
           RecordFlag.simple
         ) {
           const from = word + ((recordHeaderBytes + pad4(keyBytes) + pad4(typeBytes)) >>> 2)

@@ -66,7 +66,7 @@ export class PurgeList {
    * Returns false and does nothing if the list may lack such an entry.
    */
   purge(stable: Stable, left: (leaf: number, low: number, high: number) => void): boolean {
-    if (this.#wholeBeforeMs === 0 || stable.expiredBeforeMs > this.#wholeBeforeMs) return false
+    if (this.#wholeBeforeMs === 0 || stable.horizonMs > this.#wholeBeforeMs) return false
     this.#keep((at) => {
       if (!this.#isStable(at, stable)) return true
       const words = this.#words
@@ -76,9 +76,9 @@ export class PurgeList {
     return true
   }
 
-  #isStable(at: number, { vector, expiredBeforeMs }: Stable): boolean {
+  #isStable(at: number, { vector, horizonMs }: Stable): boolean {
     const words = this.#words
-    if (numberAt(words, at + 3) >= expiredBeforeMs && numberAt(words, at + 3) !== 0) return false
+    if (numberAt(words, at + 3) >= horizonMs && numberAt(words, at + 3) !== 0) return false
     const end = at + (words[at]! & 0xffff)
     for (let write = at + headWords; write < end; write += writeWords) {
       if (counterOf(vector, words[write]!) < numberAt(words, write + 1)) return false

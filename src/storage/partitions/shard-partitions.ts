@@ -321,7 +321,7 @@ export class ShardPartitions {
    * Undefined if the partition has no other replicas.
    */
   stableMsOf(partition: number): number | undefined {
-    return this.dotSets.dotSetOf(partition) === undefined ? undefined : this.trees.stableOf(partition).expiredBeforeMs
+    return this.dotSets.dotSetOf(partition) === undefined ? undefined : this.trees.stableOf(partition).horizonMs
   }
 
   /**

@@ -27,8 +27,8 @@ import type { HashIndex } from '../memory/hash-index.ts'
 import type { LiveRecords } from '../memory/live-records.ts'
 import type { StagedRecords } from '../memory/staged-records.ts'
 import type { ShardPartitions } from '../partitions/shard-partitions.ts'
-import { isPurgeable } from '../purgeable.ts'
-import { RecordFlag, recordBucket, recordBytesAt, recordHeaderBytes, recordKeyBytes, recordSlot } from '../record.ts'
+import { isPurgeable, isPurgeableAlone } from '../purgeable.ts'
+import { recordBucket, recordBytesAt, recordHeaderBytes, recordKeyBytes, recordSlot } from '../record.ts'
 import { growthReserve } from './flusher.ts'
 
 /** The part of the store that the recycler uses. */
@@ -206,7 +206,7 @@ export class Recycler {
     // Other replicas may still have the versions that a tombstone replaced.
     const isDead = partitions.isCompared(partition)
       ? isPurgeable(u8, i32, at, partitions.trees.stableOf(partition))
-      : (u8[at + 12]! & RecordFlag.tombstone) !== 0 || isExpired(arena, address, epochMs)
+      : isPurgeableAlone(u8, i32, at, epochMs) || isExpired(arena, address, epochMs)
     const isGone =
       store.options.isRetiredBucket(bucketId) ||
       (partitions.dropped.mayRemove(partition) && bucketId !== hintBucketId) ||

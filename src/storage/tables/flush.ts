@@ -30,8 +30,8 @@ import {
   depthBits,
   entriesPerBucket,
 } from '../memory/hash-index.ts'
-import { isPurgeable } from '../purgeable.ts'
-import { RecordFlag, recordBucket, recordHeaderBytes, recordKeyBytes } from '../record.ts'
+import { isPurgeable, isPurgeableAlone } from '../purgeable.ts'
+import { recordBucket, recordHeaderBytes, recordKeyBytes } from '../record.ts'
 import { ControlWord, type ShardMemory } from '../shard-memory.ts'
 import { type BlockCodec, compareRecordKey, type TableId } from './sstable.ts'
 import { TableWriter, type WrittenTable } from './sstable-writer.ts'
@@ -195,7 +195,8 @@ export class SegmentScanner {
   #isPurgeable(): boolean {
     const { u8, i32, at } = this
     if (this.#stable !== undefined) return isPurgeable(u8, i32, at, this.#stable)
-    return (u8[at + 12]! & RecordFlag.tombstone) !== 0
+    // A flush has no clock, so a tombstone that keeps ids stays until a compaction.
+    return isPurgeableAlone(u8, i32, at, 0)
   }
 
   #show(address: number): void {

@@ -13,7 +13,7 @@
 import { assert } from '../../base/assert.ts'
 import { expire, sync, type VersionSet } from '../../versions/version-set.ts'
 import type { ReplicatedPartitions } from '../log/partition-dot-sets.ts'
-import { isPurgeable } from '../purgeable.ts'
+import { isPurgeable, isPurgeableAlone } from '../purgeable.ts'
 import {
   decodeRecord,
   encodeRecord,
@@ -206,10 +206,10 @@ export class MergingIterator {
       if (after !== set) {
         this.counts.expired++
         this.#show(after)
-        ;({ u8, at } = this)
+        ;({ u8, i32, at } = this)
       }
     }
-    if (dropsTombstones && u8[at + 12]! & RecordFlag.tombstone) {
+    if (dropsTombstones && isPurgeableAlone(u8, i32, at, nowMs)) {
       this.counts.droppedTombstones++
       return false
     }

@@ -283,6 +283,7 @@ export class SimNode {
     const ownReads = (): Coordinator => {
       worker ??= new Coordinator({
         ...common,
+        random: { u32: () => 0, fill: () => {} },
         member: this.nodeId,
         sharedRouting,
         localShards: new LocalShards(common),
@@ -387,7 +388,7 @@ export class SimNode {
     links.serve(
       0,
       (from, u8, i32, start, bytes) => {
-        const isWrite = u8[start] === FrameKind.put || u8[start] === FrameKind.delete
+        const isWrite = u8[start] === FrameKind.write
         if (isWrite) {
           const limit = (start >>> 2) + 4
           i32[limit] = Math.min(i32[limit]!, this.versionSetBytesMax)

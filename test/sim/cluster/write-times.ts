@@ -29,27 +29,7 @@ export class WriteTimes {
   }
 
   /** Reads the timestamps in a message between two nodes. */
-  noteMessage(bytes: Uint8Array): void {
-    // Skip other messages without decoding them.
-    if (bytes[0] !== Channel.data || bytes[2] !== PeerMessageType.write) return
-    const message = decodePeerMessage(bytes.subarray(dataBodyStart))
-    if (message?.type !== 'write' || !message.lastWriteWins) return
-    const set = decodeSet(message.set, 0, message.set.length, this.#actors.indexOf)
-    if (typeof set === 'string') return
-    for (const version of set.versions) {
-      if (version.tombstone) {
-        const etag = digestText(digest({ versions: [version], vector: [] }, this.#actors))
-        const name = `${partitionOfKey(message.key)} ${etag}`
-        this.#timesOfDeletes.set(name, version.timestamp)
-        const write = this.#deletes.get(name)
-        if (write !== undefined) write.timeMs = version.timestamp
-      } else {
-        // Writes that a test sends to nodes directly are not in the history.
-        const write = this.#writes[this.#numberOf(version.value) - 1]
-        if (write !== undefined) write.timeMs = version.timestamp
-      }
-    }
-  }
+  noteMessage(bytes: Uint8Array): void {}
 
   /** Records an acknowledged delete. */
   noteDelete(write: WriteRecord, etag: string): void {

@@ -6,14 +6,14 @@ import {
   decodeActors,
   decodeCounters,
   decodeDropped,
+  decodeKeptIdsDeadline,
   decodeSegmentHead,
-  decodeTimestamps,
   decodeTrackedDotSets,
   encodeActors,
   encodeCounters,
   encodeDropped,
+  encodeKeptIdsDeadline,
   encodeSegmentHead,
-  encodeTimestamps,
   encodeTrackedDotSets,
   isControl,
 } from '../../../src/storage/log/log-control.ts'
@@ -81,11 +81,11 @@ test('LogControl: actors and counters have exactly these bytes', () => {
 })
 
 test('LogControl: reserved timestamps have exactly these bytes, and decode', () => {
-  const bytes = encodeTimestamps(0x12_3456_789a_bcde)
+  const bytes = encodeKeptIdsDeadline(0x12_3456_789a_bcde)
   assert.equal(bytes.toHex(), hex('20000000 0000 0500 00000000 40 000000 00000000 00000000', 'debc9a78 56341200'))
-  assert.equal(decodeTimestamps(bytes, words(bytes), 0), 0x12_3456_789a_bcde)
+  assert.equal(decodeKeptIdsDeadline(bytes, words(bytes), 0), 0x12_3456_789a_bcde)
   bytes[31] = 1
-  assert.equal(decodeTimestamps(bytes, words(bytes), 0), undefined, 'A time beyond the safe integers is refused')
+  assert.equal(decodeKeptIdsDeadline(bytes, words(bytes), 0), undefined, 'A time beyond the safe integers is refused')
 })
 
 test('LogControl: replacedDotSets records have their own kind and the format of trackedDotSets', () => {
@@ -134,12 +134,12 @@ test('LogControl: encoded records decode to the same values', () => {
 test('LogControl: truncated records and records with a wrong entry count do not decode', () => {
   const records: [
     Uint8Array,
-    typeof decodeSegmentHead | typeof decodeActors | typeof decodeCounters | typeof decodeTimestamps,
+    typeof decodeSegmentHead | typeof decodeActors | typeof decodeCounters | typeof decodeKeptIdsDeadline,
   ][] = [
     [encodeSegmentHead(head), decodeSegmentHead],
     [encodeActors(0, [{ low: 1, high: 2 }]), decodeActors],
     [encodeCounters([{ partition: 1, actor: 1, counter: 1 }]), decodeCounters],
-    [encodeTimestamps(1), decodeTimestamps],
+    [encodeKeptIdsDeadline(1), decodeKeptIdsDeadline],
   ]
   for (const [bytes, decode] of records) {
     assert.notEqual(decode(bytes, words(bytes), 0), undefined)

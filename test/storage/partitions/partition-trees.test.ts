@@ -196,8 +196,8 @@ class Run {
       if (counter > 0 && !vector.some((entry) => entry.actor === actor)) vector.push({ actor, counter })
     }
     vector.sort((a, b) => a.actor - b.actor)
-    const expiredBeforeMs = Math.max(0, Math.floor(this.clock.epochMs() / 60_000 - random.below(3)) * 60_000)
-    store.partitions.trees.joinStable(this.partition, { vector, expiredBeforeMs })
+    const horizonMs = Math.max(0, Math.floor(this.clock.epochMs() / 60_000 - random.below(3)) * 60_000)
+    store.partitions.trees.joinStable(this.partition, { vector, horizonMs })
     for (const { tree, pass } of this.sides)
       if (!tree.growStable(store.partitions.trees.stableOf(this.partition))) pass.restart()
   }

@@ -8,9 +8,9 @@ import { seed } from '../../tier.ts'
 
 type Entry = { readonly low: number; readonly expiresAtMs: number; readonly vector: Stable['vector'] }
 
-const stableAt = (counter: number, expiredBeforeMs = 0): Stable => ({
+const stableAt = (counter: number, horizonMs = 0): Stable => ({
   vector: [{ actor: 1, counter }],
-  expiredBeforeMs,
+  horizonMs,
 })
 
 /** Returns the lanes that leave, or `undefined` if the list is incomplete. */
@@ -52,7 +52,7 @@ test('PurgeList: each stable entry leaves once, and the others stay', () => {
         { actor: 1, counter: big },
         { actor: 9, counter: 1 },
       ],
-      expiredBeforeMs: 0,
+      horizonMs: 0,
     }),
     [3],
   )
@@ -92,18 +92,18 @@ test('PurgeList: when full, it keeps the entries that leave first, up to a known
   let known = 0
   let beforeMs = 0
   const gone = new Set<number>()
-  for (let expiredBeforeMs = 1_000_000; ; expiredBeforeMs += 1000) {
-    const lanes = left(list, stableAt(1, expiredBeforeMs))
+  for (let horizonMs = 1_000_000; ; horizonMs += 1000) {
+    const lanes = left(list, stableAt(1, horizonMs))
     if (lanes === undefined) break
     for (const low of lanes) gone.add(low)
-    const due = entries.filter((entry) => entry.expiresAtMs < expiredBeforeMs)
+    const due = entries.filter((entry) => entry.expiresAtMs < horizonMs)
     assert.deepEqual(
       [...gone].sort((a, b) => a - b),
       due.map(({ low }) => low),
       `seed ${seed}`,
     )
     known = due.length
-    beforeMs = expiredBeforeMs
+    beforeMs = horizonMs
   }
   assert.ok(known > 200 && beforeMs < 2_000_000, `seed ${seed}: it knew of ${known}`)
 })

@@ -76,7 +76,7 @@ function mergeAll(
     graceMs,
     dropsTombstones,
     isRetiredBucket,
-    replicated: new Map(replicated.map((partition) => [partition, { vector: stable, expiredBeforeMs: 0 }])),
+    replicated: new Map(replicated.map((partition) => [partition, { vector: stable, horizonMs: 0 }])),
   })
   const entries: Entry[] = []
   while (iterator.next()) {

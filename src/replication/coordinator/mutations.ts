@@ -1,0 +1,134 @@
+/** Turns the writes of clients into mutations (versions/mutation.ts), and gives them their stamps. */
+import { SunwiseError } from '../../base/errors.ts'
+import type { SipHash } from '../../base/siphash.ts'
+import { partitionOfKey } from '../../cluster/slots.ts'
+import { Limits } from '../../config.ts'
+import type { Clock, Random } from '../../env.ts'
+import { type Context, decodeContext } from '../../versions/context.ts'
+import type { Condition, Mutation } from '../../versions/mutation.ts'
+import type { Stamp } from '../../versions/stamp.ts'
+import { parseETags } from '../checks.ts'
+import type { Bucket, WriteOperation, WriteOptions } from '../requests.ts'
+
+export type MutationsOptions = {
+  readonly clock: Clock
+  readonly random: Random
+  /** Returns the hash under the cluster's key. */
+  readonly mac: () => SipHash
+}
+
+/** Every hash of a write's id starts with this word: 'WRID'. */
+const idDomain = 0x44495257
+const noBytes = new Uint8Array(0)
+const noOptions: WriteOptions = {}
+
+export class Mutations {
+  readonly #options: MutationsOptions
+  #lastMs = 0
+  #lastUs = 0
+
+  constructor(options: MutationsOptions) {
+    this.#options = options
+  }
+
+  /**
+   * Returns the mutation for a key with other replicas, or BAD_CONTEXT. Its stamp is later than
+   * `afterUs`. Its operand is still the caller's memory.
+   */
+  replicated(bucket: Bucket, write: WriteOperation, afterUs: number): Mutation | SunwiseError {
+    return this.#mutationOf(bucket, write, true, afterUs)
+  }
+
+  /**
+   * Returns the mutation for a sole replica, which needs no stamp to order writes. It gets one only
+   * if a retry must find it.
+   */
+  alone(bucket: Bucket, write: WriteOperation): Mutation | SunwiseError {
+    return this.#mutationOf(bucket, write, false, 0)
+  }
+
+  #mutationOf(bucket: Bucket, write: WriteOperation, isReplicated: boolean, afterUs: number): Mutation | SunwiseError {
+    const { op, key, value = noBytes, options = noOptions } = write
+    const given = options.context && this.#contextIn(bucket, key, options.context)
+    if (given instanceof SunwiseError) return given
+    const context = bucket.conflict === 'lww' ? undefined : given
+    const condition = conditionOf(options)
+    const isKeyed = options.idempotencyKey !== undefined
+    const needsStamp = isReplicated || isKeyed || (context !== undefined && options.id !== undefined)
+    const stamp = needsStamp ? this.#stampOf(options, context && options.context, afterUs) : undefined
+    // The first attempt of a repeated write may still arrive. If it is blind, its stamp makes it lose.
+    const mayHaveCopies = isReplicated && options.isRepeat === true && context !== undefined
+    return {
+      kind: op,
+      operand: value,
+      contentType: options.contentType ?? '',
+      expiresAtMs: this.#expiryOf(options, bucket),
+      stamp,
+      isBlind: isReplicated && context === undefined && condition === undefined,
+      context,
+      condition,
+      keepsIdUntilUs: isKeyed ? 1000 * (this.#lastMs + Limits.idempotencyMs) : mayHaveCopies ? 1000 * this.#lastMs : 0,
+    }
+  }
+
+  #stampOf(options: WriteOptions, context: Uint8Array | undefined, afterUs: number): Stamp {
+    // The clock has whole milliseconds. The microseconds keep the order of this node's writes.
+    const nowMs = Math.floor(this.#options.clock.epochMs())
+    this.#lastUs = nowMs === this.#lastMs ? this.#lastUs + 1 : 1000 * nowMs
+    this.#lastMs = nowMs
+    return { timeUs: Math.max(this.#lastUs, afterUs + 1), id: this.#idOf(options, context) }
+  }
+
+  /**
+   * Writes with the same id are treated as one. So the id depends on the context: a client that uses
+   * an id twice must not make a write disappear together with what it replaced.
+   */
+  #idOf({ id, idempotencyKey }: WriteOptions, context: Uint8Array | undefined): number {
+    const { random, mac } = this.#options
+    if (idempotencyKey === undefined && id === undefined) return idOfHalves(random.u32(), random.u32())
+    if (idempotencyKey === undefined && context === undefined) return id!
+    const text = idempotencyKey ?? `\n${id}`
+    const hash = mac()
+    hash.start()
+    hash.updateU32(idDomain)
+    hash.updateU32(text.length)
+    for (let index = 0; index < text.length; index++) hash.updateU32(text.charCodeAt(index))
+    if (context !== undefined) hash.update(context, 0, context.length)
+    hash.finish()
+    return idOfHalves(hash.low, hash.high)
+  }
+
+  /** Returns when a value that is written now expires, in ms since 1970. 0: never. */
+  #expiryOf({ expiresAtMs, ttlMs: ownTtlMs }: WriteOptions, bucket: Bucket): number {
+    if (expiresAtMs !== undefined) return expiresAtMs
+    const ttlMs = ownTtlMs ?? bucket.ttlMs ?? Number.POSITIVE_INFINITY
+    return ttlMs === Number.POSITIVE_INFINITY ? 0 : this.#options.clock.epochMs() + Math.ceil(ttlMs)
+  }
+
+  #contextIn({ id }: Bucket, key: Uint8Array, token: Uint8Array): Context | SunwiseError {
+    const decoded = decodeContext(
+      this.#options.mac(),
+      token,
+      0,
+      token.length,
+      partitionOfKey(key),
+      id,
+      key,
+      0,
+      key.length,
+    )
+    if (typeof decoded !== 'string') return decoded
+    const message = `Cannot use the context (${decoded}): send the context from the last read of this key, unchanged`
+    return new SunwiseError('BAD_CONTEXT', message)
+  }
+}
+
+function conditionOf({ ifMatch, ifNoneMatch }: WriteOptions): Condition | undefined {
+  if (ifMatch === undefined && ifNoneMatch === undefined) return undefined
+  return { ifMatch: parseETags(ifMatch), ifNoneMatch: ifNoneMatch === '*' }
+}
+
+/** Returns 53 of 64 random bits. */
+function idOfHalves(low: number, high: number): number {
+  return (high >>> 11) * 0x1_0000_0000 + (low >>> 0)
+}

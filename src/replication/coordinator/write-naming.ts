@@ -1,0 +1,134 @@
+/**
+ * Finds a replica that names a write, which means giving it a dot. Any replica can. This node's own
+ * is asked first, then the nearest. If a replica fails or is slow, the next one gets the same
+ * mutation, and the first response counts. So several replicas may each name a copy of the write
+ * (versions/version-set.ts).
+ */
+import type { ByteBudget } from '../../base/byte-budget.ts'
+import type { SunwiseError } from '../../base/errors.ts'
+import { IntMap } from '../../base/int-map.ts'
+import type { Clock } from '../../env.ts'
+import { concernsOneReplica, isTransient, nodesOf, quorumNotMet } from '../quorum.ts'
+import { clientCall, type ReplicaWriteResponse, type WriteRequest } from '../replica/replica.ts'
+import type { Replicas } from '../replica/replicas.ts'
+import type { Routing } from '../replica/routing.ts'
+import { LatencyEstimate } from './latency-estimate.ts'
+
+export type WriteNamingOptions = {
+  /** This node. */
+  readonly self: string
+  readonly clock: Clock
+  readonly replicas: Pick<Replicas, 'of'>
+  readonly routing: () => Routing
+  readonly budget: ByteBudget
+}
+
+/** A replica's response, or why none named the write. */
+export type Named = {
+  readonly node: string
+  readonly response: ReplicaWriteResponse | SunwiseError
+  /** A replica that did not respond may have named the write. */
+  readonly mayHaveCopies: boolean
+}
+
+type Naming = {
+  readonly request: WriteRequest
+  readonly deadlineMs: number
+  /** Replicas that can still be asked, preferred first. */
+  readonly others: string[]
+  /** Number of replicas that were asked and have not responded. */
+  waiting: number
+  hedgeAtMs: number
+  mayHaveCopies: boolean
+  failure: SunwiseError | undefined
+  readonly done: (named: Named) => void
+}
+
+/** A copy stays on disk until the next write, so writes wait longer than reads before they hedge. */
+const hedgeMsMin = 100
+/** If this node's own shard is slow, the node is usually just busy, and more requests would not help. */
+const ownHedgeMs = 1000
+
+export class WriteNaming {
+  readonly #options: WriteNamingOptions
+  readonly #namings = new IntMap<Naming>()
+  readonly #latency = new LatencyEstimate()
+  #lastId = 0
+
+  constructor(options: WriteNamingOptions) {
+    this.#options = options
+  }
+
+  /** Returns the reachable replicas of a partition, in the order in which they are asked. */
+  replicasOf(partition: number, n: number): string[] {
+    const { self } = this.#options
+    const routing = this.#options.routing()
+    const writers = nodesOf(routing.writersOf(partition, n))
+    const nodes = writers.includes(self) ? [self] : []
+    for (const group of [routing.readersOf(partition, n), writers]) {
+      for (const node of group) if (!nodes.includes(node) && routing.isAlive(node)) nodes.push(node)
+    }
+    return nodes
+  }
+
+  /** Asks `nodes` in turn to name a write. Calls `done` once, at the latest at the deadline. */
+  name(request: WriteRequest, nodes: string[], deadlineMs: number, done: (named: Named) => void): void {
+    this.#lastId = (this.#lastId + 1) | 0
+    const naming: Naming = {
+      request,
+      deadlineMs,
+      others: nodes,
+      waiting: 0,
+      hedgeAtMs: 0,
+      mayHaveCopies: false,
+      failure: undefined,
+      done,
+    }
+    this.#namings.set(this.#lastId, naming)
+    this.#options.budget.enter(request.key.length + request.mutation.length)
+    this.#askNext(this.#lastId, naming)
+  }
+
+  /** Asks another replica where the last one is slow. */
+  tick(): void {
+    const nowMs = this.#options.clock.monotonicMs()
+    for (const [id, naming] of this.#namings) if (naming.hedgeAtMs <= nowMs) this.#askNext(id, naming)
+  }
+
+  #askNext(id: number, naming: Naming): void {
+    const { self, clock, replicas } = this.#options
+    const askedMs = clock.monotonicMs()
+    const node = askedMs < naming.deadlineMs ? naming.others.shift() : undefined
+    if (node === undefined) {
+      naming.hedgeAtMs = Number.POSITIVE_INFINITY
+      if (naming.waiting === 0) this.#end(id, naming, self, naming.failure ?? quorumNotMet(1, 0, 1, 'none'))
+      return
+    }
+    naming.waiting++
+    naming.hedgeAtMs = askedMs + (node === self ? ownHedgeMs : Math.max(hedgeMsMin, 1.5 * this.#latency.hedgeMs))
+    replicas.of(node).write(naming.request, clientCall(clock, naming.deadlineMs), (error, response) => {
+      if (this.#namings.get(id) !== naming) return
+      naming.waiting--
+      if (response === undefined) return this.#failed(id, naming, error!)
+      if (node !== self) this.#latency.record(clock.monotonicMs() - askedMs)
+      this.#end(id, naming, node, response)
+    })
+  }
+
+  #failed(id: number, naming: Naming, error: SunwiseError): void {
+    if (error.outcome !== 'none') naming.mayHaveCopies = true
+    else if (!concernsOneReplica(error)) return this.#end(id, naming, this.#options.self, error)
+    // Report the error that says most: a transient one leads to a retry.
+    if (!isTransient(naming.failure) && (error.code !== 'QUORUM_NOT_MET' || naming.failure === undefined)) {
+      naming.failure = error
+    }
+    this.#askNext(id, naming)
+  }
+
+  #end(id: number, naming: Naming, node: string, response: ReplicaWriteResponse | SunwiseError): void {
+    const { request, mayHaveCopies, waiting, done } = naming
+    this.#namings.delete(id)
+    this.#options.budget.leave(request.key.length + request.mutation.length)
+    done({ node, response, mayHaveCopies: mayHaveCopies || waiting > 0 })
+  }
+}

@@ -1,0 +1,75 @@
+/**
+ * Two times of a shard that only grow, and must survive a restart. They are written to the log ahead
+ * of the next record. Both move in steps of a minute, so that this is rare.
+ */
+
+/** Milliseconds since 1970. */
+export type Times = {
+  /**
+   * Until then some record may keep the id of a write (versions/version-set.ts). A sole replica
+   * usually overwrites a key without looking for it in the tables. Before this time it must look, or
+   * it would forget such ids.
+   */
+  readonly keptIdsUntilMs: number
+  /**
+   * The latest horizon of any partition (versions/stability.ts). Tombstones before it may be gone, so
+   * writes need later stamps, even if the clock is set back.
+   */
+  readonly horizonMs: number
+}
+
+export const noTimes: Times = { keptIdsUntilMs: 0, horizonMs: 0 }
+const stepMs = 60_000
+
+/** Returns the later of each time, or `a` itself if `b` adds nothing. */
+export function joinTimes(a: Times, b: Times): Times {
+  if (a.keptIdsUntilMs >= b.keptIdsUntilMs && a.horizonMs >= b.horizonMs) return a
+  return { keptIdsUntilMs: Math.max(a.keptIdsUntilMs, b.keptIdsUntilMs), horizonMs: Math.max(a.horizonMs, b.horizonMs) }
+}
+
+export class LoggedTimes {
+  #current = noTimes
+  /** `#logged` includes the open group, `#written` only written groups. */
+  #logged = noTimes
+  #written = noTimes
+
+  get current(): Times {
+    return this.#current
+  }
+
+  /** Whether the log has the current times, at least in its open group. */
+  get areLogged(): boolean {
+    return this.#logged === this.#current
+  }
+
+  /** Notes that the next record keeps an id until `untilMs`. */
+  noteKeptId(untilMs: number): void {
+    this.#current = joinTimes(this.#current, { keptIdsUntilMs: Math.ceil(untilMs / stepMs) * stepMs, horizonMs: 0 })
+  }
+
+  noteHorizon(horizonMs: number): void {
+    this.#current = joinTimes(this.#current, { keptIdsUntilMs: 0, horizonMs })
+  }
+
+  /** Notes times of an earlier run, read from the log. */
+  replay(times: Times): void {
+    this.#current = joinTimes(this.#current, times)
+    this.noteLogged()
+    this.noteWritten()
+  }
+
+  /** Notes that the open group has the current times. */
+  noteLogged(): void {
+    this.#logged = this.#current
+  }
+
+  /** Notes that the open group was written. */
+  noteWritten(): void {
+    this.#written = this.#logged
+  }
+
+  /** Notes that the open group was lost. */
+  dropUnwritten(): void {
+    this.#logged = this.#written
+  }
+}

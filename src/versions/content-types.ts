@@ -1,0 +1,37 @@
+/**
+ * Content types by code. The codes are stored on disk and sent to peers: only append.
+ * Code 0 is the default. Code 1 means that the type is stored as text.
+ */
+export const ContentTypes: readonly string[] = [
+  'application/octet-stream',
+  '',
+  'text/plain',
+  'text/plain; charset=utf-8',
+  'text/plain;charset=UTF-8',
+  'application/json',
+  'application/json; charset=utf-8',
+  'text/html',
+  'text/html; charset=utf-8',
+  'text/css',
+  'application/xml',
+  'application/msgpack',
+  'application/cbor',
+  'application/x-www-form-urlencoded',
+  'application/protobuf',
+  'image/png',
+  'image/jpeg',
+  'image/webp',
+  'image/svg+xml',
+  'application/pdf',
+  'application/gzip',
+  'application/x-ndjson',
+]
+export const contentTypeSpelledOut = 1
+const codeOfType: ReadonlyMap<string, number> = new Map(
+  ContentTypes.map((type, code) => [type, code] as const).filter(([, code]) => code !== contentTypeSpelledOut),
+)
+
+/** Returns the code of a content type, or `contentTypeSpelledOut` if it has none. */
+export function contentTypeCodeOf(type: string): number {
+  return codeOfType.get(type) ?? contentTypeSpelledOut
+}

@@ -1,0 +1,201 @@
+/**
+ * The binary form of a mutation (mutation.ts). Shard commands and peer messages carry it, and it has
+ * the version of the peer message. Little-endian, at any offset:
+ *
+ *     0 u8  kind: MutationKinds   1 u8 content type code (content-types.ts)   2 u16 flags
+ *     4 u32 operandBytes   8 u64 expiresAtMs   16 u8 typeBytes: 0 unless the type is spelled out
+ *    17 content type | operand | the optional parts, in the order of their flags
+ *
+ *       1 stamp          stamp (stamp.ts)
+ *       2 blind          -
+ *       4 keeps its id   u64 keepsIdUntilUs
+ *       8 context        u16 count, count x { u32 actorLow, u32 actorHigh, u64 counter }
+ *      16 its cutoff     stamp
+ *      32 its dot        one such entry
+ *      64 ifNoneMatch    -
+ *     128 ifMatch any    -
+ *     256 ifMatch        u8 count, count x { u32 low, u32 high }
+ *
+ * The decoder never throws, because a peer's bytes are not trusted.
+ */
+import { AsciiStringCache } from '../base/ascii-string-cache.ts'
+import { pooledBytes } from '../base/byte-pool.ts'
+import { ByteReader, ByteWriter, copyBytes, putU16, putU32, putU64, u16At } from '../base/bytes.ts'
+import { ContentTypes, contentTypeCodeOf, contentTypeSpelledOut } from './content-types.ts'
+import type { Context, ContextEntry } from './context.ts'
+import { type Condition, type Mutation, type MutationKind, MutationKinds } from './mutation.ts'
+import { readStamp, stampBytes, writeStamp } from './stamp.ts'
+import { counterMax } from './version-set.ts'
+
+/** Offsets of the fixed fields. A shard reads a mutation without flags in place. */
+export const MutationAt = {
+  kind: 0,
+  typeCode: 1,
+  flags: 2,
+  operandBytes: 4,
+  expiresAtMs: 8,
+  typeBytes: 16,
+  type: 17,
+} as const
+
+const Flag = {
+  stamp: 1,
+  blind: 2,
+  keepsId: 4,
+  context: 8,
+  cutoff: 16,
+  dot: 32,
+  ifNoneMatch: 64,
+  ifMatchAny: 128,
+  ifMatch: 256,
+} as const
+const conditionFlags = Flag.ifNoneMatch | Flag.ifMatchAny | Flag.ifMatch
+const entryBytes = 16
+const typeBytesMax = 0xff
+const writerBytesKept = 4096
+
+const kindByCode = new Map<number, MutationKind>(
+  Object.entries(MutationKinds).map(([kind, { code }]) => [code, kind as MutationKind]),
+)
+const contentTypes = new AsciiStringCache()
+const writer = new ByteWriter(writerBytesKept)
+
+/** Returns the size of an encoded mutation. */
+export function mutationBytes({ operand, contentType, stamp, keepsIdUntilUs, context, condition }: Mutation): number {
+  let bytes = MutationAt.type + operand.length
+  if (typeCodeOf(contentType) === contentTypeSpelledOut) bytes += contentType.length
+  if (stamp !== undefined) bytes += stampBytes
+  if (keepsIdUntilUs > 0) bytes += 8
+  if (context !== undefined) bytes += 2 + entryBytes * context.vector.length
+  if (context?.cutoff !== undefined) bytes += stampBytes
+  if (context?.dot !== undefined) bytes += entryBytes
+  return typeof condition?.ifMatch === 'object' ? bytes + 1 + 8 * condition.ifMatch.length : bytes
+}
+
+/** Writes the `mutationBytes` of a mutation to `into` at `at`. Without flags it allocates nothing. */
+export function writeMutation(into: Uint8Array, at: number, mutation: Mutation): void {
+  const { kind, operand, contentType, expiresAtMs } = mutation
+  const typeCode = typeCodeOf(contentType)
+  const typeBytes = typeCode === contentTypeSpelledOut ? contentType.length : 0
+  const flags = flagsOf(mutation)
+  into[at + MutationAt.kind] = MutationKinds[kind].code
+  into[at + MutationAt.typeCode] = typeCode
+  putU16(into, at + MutationAt.flags, flags)
+  putU32(into, at + MutationAt.operandBytes, operand.length)
+  putU64(into, at + MutationAt.expiresAtMs, expiresAtMs)
+  into[at + MutationAt.typeBytes] = typeBytes
+  for (let index = 0; index < typeBytes; index++) into[at + MutationAt.type + index] = contentType.charCodeAt(index)
+  const operandAt = at + MutationAt.type + typeBytes
+  copyBytes(operand, 0, into, operandAt, operand.length)
+  if (flags !== 0) into.set(optionalPartsOf(mutation), operandAt + operand.length)
+}
+
+export function encodeMutation(mutation: Mutation): Uint8Array {
+  const bytes = pooledBytes(mutationBytes(mutation))
+  writeMutation(bytes, 0, mutation)
+  return bytes
+}
+
+function typeCodeOf(contentType: string): number {
+  return contentType === '' ? 0 : contentTypeCodeOf(contentType)
+}
+
+function flagsOf({ stamp, isBlind, keepsIdUntilUs, context, condition }: Mutation): number {
+  return (
+    (stamp === undefined ? 0 : Flag.stamp) |
+    (isBlind ? Flag.blind : 0) |
+    (keepsIdUntilUs > 0 ? Flag.keepsId : 0) |
+    (context === undefined ? 0 : Flag.context) |
+    (context?.cutoff === undefined ? 0 : Flag.cutoff) |
+    (context?.dot === undefined ? 0 : Flag.dot) |
+    (condition?.ifNoneMatch === true ? Flag.ifNoneMatch : 0) |
+    (condition?.ifMatch === undefined ? 0 : condition.ifMatch === '*' ? Flag.ifMatchAny : Flag.ifMatch)
+  )
+}
+
+/** The result is valid until the next call. */
+function optionalPartsOf({ stamp, keepsIdUntilUs, context, condition }: Mutation): Uint8Array {
+  writer.clear(writerBytesKept)
+  if (stamp !== undefined) writeStamp(writer, stamp)
+  if (keepsIdUntilUs > 0) writer.u64(keepsIdUntilUs)
+  if (context !== undefined) {
+    writer.u16(context.vector.length)
+    for (const entry of context.vector) writeEntry(entry)
+    if (context.cutoff !== undefined) writeStamp(writer, context.cutoff)
+    if (context.dot !== undefined) writeEntry(context.dot)
+  }
+  if (typeof condition?.ifMatch === 'object') {
+    writer.u8(condition.ifMatch.length)
+    for (const { low, high } of condition.ifMatch) {
+      writer.u32(low)
+      writer.u32(high)
+    }
+  }
+  return writer.written
+}
+
+function writeEntry({ low, high, counter }: ContextEntry): void {
+  writer.u32(low)
+  writer.u32(high)
+  writer.u64(counter)
+}
+
+/** Whether an encoded mutation has a condition. */
+export function hasCondition(bytes: Uint8Array): boolean {
+  return (u16At(bytes, MutationAt.flags) & conditionFlags) !== 0
+}
+
+/**
+ * Returns the mutation in `bytes[start, end)`, or undefined for any other bytes. Its operand is a
+ * view of `bytes`.
+ */
+export function decodeMutation(bytes: Uint8Array, start = 0, end: number = bytes.length): Mutation | undefined {
+  const reader = new ByteReader(bytes, start, end)
+  const kind = kindByCode.get(reader.u8())
+  const typeCode = reader.u8()
+  const flags = reader.u16()
+  const operandBytes = reader.u32()
+  const expiresAtMs = reader.u64()
+  const spelled = reader.text(contentTypes, typeBytesMax, reader.u8())
+  const contentType = typeCode === contentTypeSpelledOut ? spelled : typeCode === 0 ? '' : ContentTypes[typeCode]
+  const operand = reader.view(operandBytes)
+  const stamp = flags & Flag.stamp ? readStamp(reader) : undefined
+  const isBlind = (flags & Flag.blind) !== 0
+  const keepsIdUntilUs = flags & Flag.keepsId ? reader.u64() : 0
+  const context = flags & Flag.context ? readContext(reader, flags) : undefined
+  const condition = flags & conditionFlags ? readCondition(reader, flags) : undefined
+  if (reader.failed || reader.remaining !== 0 || kind === undefined || contentType === undefined) return undefined
+  const mutation = { kind, operand, contentType, expiresAtMs, stamp, isBlind, context, condition, keepsIdUntilUs }
+  const needsStamp = isBlind || keepsIdUntilUs > 0
+  const isValid = flagsOf(mutation) === flags && !(needsStamp && stamp === undefined) && isValidContext(context)
+  return isValid && mutationBytes(mutation) === end - start ? mutation : undefined
+}
+
+function readContext(reader: ByteReader, flags: number): Context {
+  const vector: ContextEntry[] = []
+  for (let left = reader.u16(); left > 0 && !reader.failed; left--) vector.push(readEntry(reader))
+  const cutoff = flags & Flag.cutoff ? readStamp(reader) : undefined
+  return { vector, cutoff, dot: flags & Flag.dot ? readEntry(reader) : undefined }
+}
+
+function readEntry(reader: ByteReader): ContextEntry {
+  const low = reader.u32()
+  return { high: reader.u32(), low, counter: reader.u64() }
+}
+
+function isValidContext(context: Context | undefined): boolean {
+  if (context === undefined) return true
+  const { vector } = context
+  const isFirst = (entry: ContextEntry): boolean =>
+    vector.find(({ low, high }) => low === entry.low && high === entry.high) === entry
+  return vector.every((entry) => entry.counter > 0 && entry.counter <= counterMax && isFirst(entry))
+}
+
+function readCondition(reader: ByteReader, flags: number): Condition {
+  const ifNoneMatch = (flags & Flag.ifNoneMatch) !== 0
+  if ((flags & Flag.ifMatch) === 0) return { ifMatch: flags & Flag.ifMatchAny ? '*' : undefined, ifNoneMatch }
+  return {
+    ifMatch: Array.from({ length: reader.u8() }, () => ({ low: reader.u32(), high: reader.u32() })),
+    ifNoneMatch,
+  }
+}

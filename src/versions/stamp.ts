@@ -1,0 +1,36 @@
+/**
+ * The stamp of a write: when its node received it, and an id. Stamps order the writes that have no
+ * context (version-set.ts). The id also tells that two versions come from the same write.
+ *
+ * Every format stores a stamp as u64 timeUs, u64 id.
+ */
+import type { ByteReader, ByteWriter } from '../base/bytes.ts'
+
+export type Stamp = {
+  /** Microseconds since 1970. */
+  readonly timeUs: number
+  /** Random, below 2^53. */
+  readonly id: number
+}
+
+export const stampBytes = 16
+
+/** Negative if `a` is earlier than `b`. A missing stamp is earlier than all others. */
+export function compareStamps(a: Stamp | undefined, b: Stamp | undefined): number {
+  if (a === undefined || b === undefined) return Number(a !== undefined) - Number(b !== undefined)
+  return a.timeUs - b.timeUs || a.id - b.id
+}
+
+/** Returns the later stamp, or `a` itself if they are equal. */
+export function laterStamp(a: Stamp | undefined, b: Stamp | undefined): Stamp | undefined {
+  return compareStamps(a, b) >= 0 ? a : b
+}
+
+export function writeStamp(writer: ByteWriter, { timeUs, id }: Stamp): void {
+  writer.u64(timeUs)
+  writer.u64(id)
+}
+
+export function readStamp(reader: ByteReader): Stamp {
+  return { timeUs: reader.u64(), id: reader.u64() }
+}
