@@ -407,7 +407,6 @@ export class QuorumList {
    * partition.
    */
   #takePartition(list: List, read: PartitionRead): boolean {
-    const { bucket } = list
     const receipt = receiptOf(read)
     list.receipt = list.receipt === undefined ? receipt : leastReceipt(list.receipt, receipt)
     const { keys, reach } = mergePages([...read.pages.values()])
