@@ -19,7 +19,14 @@ function historyOf(writes: readonly Partial<WriteRecord>[]): History {
   const history = new History()
   for (const [index, write] of writes.entries()) {
     const beganMs = 10 * index
-    const fresh = { space: defaultSpace, key: 'key', kind: 'put', seen: undefined, ttlMs: undefined, beganMs } as const
+    const fresh = {
+      space: defaultSpace,
+      key: 'key',
+      kind: 'put',
+      context: undefined,
+      ttlMs: undefined,
+      beganMs,
+    } as const
     Object.assign(history.begin(fresh), { outcome: 'acked', endedMs: beganMs + 5, acks: 2, ...write })
   }
   return history
@@ -28,7 +35,7 @@ function historyOf(writes: readonly Partial<WriteRecord>[]): History {
 /** Returns the verdict of the checker if the replicas have these values at the end. */
 function verdictOf(history: History, ...replicas: readonly (readonly number[])[]): string {
   try {
-    history.check([agreedObservation('key', replicas, 1000, 1001)], true, { earliestMs: 0, latestMs: 0 })
+    history.check([agreedObservation('key', replicas, 1000, 1001)], true, { apartMs: 0 })
     return 'right'
   } catch (error) {
     return (error as Error).message.split(':')[0]!
@@ -36,12 +43,13 @@ function verdictOf(history: History, ...replicas: readonly (readonly number[])[]
 }
 
 test('The torture checker finds lost writes, revived deletes, false outcomes and differing replicas', () => {
+  const context = { shown: [1], beganMs: 7, acks: 2 }
   const all = (...values: readonly number[]) => [values, values, values]
-  const replaced = historyOf([{}, { seen: new Set([1]) }])
+  const replaced = historyOf([{}, { context }])
   assert.equal(verdictOf(replaced, ...all(2)), 'right')
   assert.equal(verdictOf(replaced, ...all()), 'lost write')
   assert.equal(verdictOf(replaced, ...all(1)), 'resurrection')
-  const deleted = historyOf([{}, { kind: 'delete', seen: new Set([1]) }])
+  const deleted = historyOf([{}, { kind: 'delete', context }])
   assert.equal(verdictOf(deleted, ...all()), 'right')
   assert.equal(verdictOf(deleted, ...all(1)), 'resurrection')
   const refused = historyOf([{}, { outcome: 'none', endedMs: Infinity }])
@@ -49,7 +57,7 @@ test('The torture checker finds lost writes, revived deletes, false outcomes and
   assert.equal(verdictOf(refused, ...all(2)), 'invented', 'A write with outcome "none" must not be visible')
   const falselyRefused = historyOf([{}, { kind: 'delete', outcome: 'none', endedMs: Infinity }])
   assert.equal(verdictOf(falselyRefused, ...all()), 'lost write', 'A delete with outcome "none" must not take effect')
-  const siblings = historyOf([{}, { seen: new Set([1]) }, { seen: new Set([1]) }])
+  const siblings = historyOf([{}, { context }, { context }])
   assert.equal(verdictOf(siblings, ...all(2, 3)), 'right')
   assert.equal(verdictOf(siblings, ...all(3)), 'lost write')
   assert.equal(verdictOf(siblings, [2, 3], [3, 2], [3]), 'replicas')

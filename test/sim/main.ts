@@ -6,7 +6,7 @@
  *   npm run sim -- --scenario NAME
  *
  * The same arguments give the same run. The seed decides all that is not given: nodes, faults,
- * durability, and features (what clients do, see ring/workload.ts). The last line of output is
+ * durability, and features (what clients do, see cluster/workload.ts). The last line of output is
  * a JSON object:
  * `{seed, nodes, ops, acked, faults, hash, violations, simulatedSeconds, wallSeconds}`.
  * If a guarantee was broken, the lines before it name the violation, and the shortest command found
@@ -33,7 +33,9 @@ import {
   imageKinds,
   losingKinds,
   moveKinds,
+  oneNodeKinds,
   outageKinds,
+  timeKinds,
 } from './cluster/cluster-sim.ts'
 import { profileOf } from './cluster/profile.ts'
 import { kindOf, shrink, type Trial } from './cluster/shrink.ts'
@@ -47,6 +49,8 @@ const knownFaults: readonly FaultKind[] = [
   ...changeKinds,
   ...moveKinds,
   ...outageKinds,
+  ...timeKinds,
+  ...oneNodeKinds,
 ]
 const scenarios = join(import.meta.dirname, '..', 'scenarios')
 const shrinkSecondsDefault = 30

@@ -1,7 +1,7 @@
 /**
  * Clients of a cluster under fault injection. They write, read and delete through any node, mostly
- * with the context of their last read. They record each operation and its outcome
- * (test/sim/cluster/history.ts).
+ * with the context of their last read. They give up some writes early, and repeat some at other
+ * nodes. They record each operation and its outcome (test/sim/cluster/history.ts).
  *
  * They rely on the outcome that an error reports: after `none`, the write must not have had any
  * effect.
@@ -14,6 +14,7 @@ import type { QuorumLevel, Receipt } from '../../src/replication/requests.ts'
 import { type HttpResponse, problemOf, requestAt } from '../process/server-process.ts'
 import { acksAt, acksOf } from '../sim/cluster/acks.ts'
 import {
+  type Context,
   type History,
   HistoryViolation,
   type Observation,
@@ -26,13 +27,19 @@ import type { TorturedCluster, TorturedNode } from './tortured-cluster.ts'
 /** Timeout of a request at the node. Clients wait a little longer, to receive the timeout error. */
 const timeoutMs = 1_500
 const patienceMs = 2_500
+/** One in this many writes is given up after a few milliseconds. */
+const impatientOneIn = 10
+const impatienceMsMax = 8
+/** A busy node may take this long to see that a client has closed its connection. */
+const noticeMs = 1_000
+const repeatsMax = 2
 const thinkMsMax = 60
 /** Some values expire before they are read, others outlive the run. */
 export const shortTtlMsMax = 2_000
 const ttlsMs = [300, shortTtlMsMax, 36_000_000]
 /** Errors that are expected while nodes are killed, disconnected and paused. */
 const expectedCodes =
-  /^(OVERLOADED|SHARD_UNAVAILABLE|QUORUM_NOT_MET|NOT_READY|WRONG_EPOCH|RESYNCING|CLOCK_UNSURE|TIMEOUT|DISK_FULL|TOO_MANY_SIBLINGS|SESSION_NOT_MET)$/
+  /^(OVERLOADED|SHARD_UNAVAILABLE|QUORUM_NOT_MET|NOT_READY|WRONG_EPOCH|RESYNCING|CLOCK_UNSURE|TIMEOUT|DISK_FULL|TOO_MANY_SIBLINGS|TOO_MANY_IDEMPOTENCY_KEYS|SESSION_NOT_MET)$/
 
 /** The default bucket, with three replicas per key. */
 export const defaultSpace: Space = { prefix: '', copies: 3, lastWriteWins: false, deletionMs: Infinity }
@@ -46,7 +53,18 @@ const sessionsOneIn = 3
 /** The latest token of a session, and its id in the history. */
 type Session = { readonly id: number; token: string }
 
-type Seen = { readonly context: string | undefined; readonly values: readonly number[] }
+type Seen = { readonly context: string | undefined; readonly response: Context }
+
+/** The request of a write, for all its attempts. */
+type WriteRequest = {
+  readonly write: WriteRecord
+  readonly level: QuorumLevel
+  readonly query: string
+  readonly headers: Readonly<Record<string, string>>
+  readonly body: string | undefined
+  /** How a repeat is recognized. Undefined: the client does not repeat the write. */
+  readonly identity: 'id' | 'key' | undefined
+}
 
 /** Totals of all rounds. */
 export type ClientStats = { writes: number; acked: number; none: number; unknown: number; reads: number }
@@ -95,7 +113,7 @@ export class TortureClients {
 
   /** Returns a function that sends the next request of a client. */
   #newClient(client: number, random: SeededRandom): () => Promise<void> {
-    const { cluster, keys } = this.#options
+    const { cluster, keys, history, nowMs } = this.#options
     const seen = new Map<string, Seen>()
     // Several clients share each key, and each client returns to keys that it has seen.
     const own = keys.filter((_, position) => (position + client) % 3 === 0)
@@ -118,18 +136,31 @@ export class TortureClients {
         return
       }
       seen.delete(key)
-      const isBlind = draw >= 82 && draw % 2 === 0
-      const ttlMs = random.chance(1, 12) ? random.pick(ttlsMs) : undefined
-      await this.#write(
-        at,
-        client,
+      const isBlind = draw >= 70 && draw % 2 === 0
+      const kind = draw < 90 ? 'put' : 'delete'
+      const ttlMs = kind === 'put' && random.chance(1, 12) ? random.pick(ttlsMs) : undefined
+      const { context, response } = isBlind ? {} : (known ?? {})
+      const beganMs = nowMs()
+      const write = history.begin({
+        space: defaultSpace,
         key,
-        draw < 90 ? 'put' : 'delete',
-        isBlind ? undefined : known,
-        level,
+        kind,
+        context: context ? response : undefined,
         ttlMs,
-        session,
-      )
+        beganMs,
+      })
+      const identity = random.pick(['id', 'key', undefined] as const)
+      await this.#write(at, random, session, {
+        write,
+        level,
+        identity,
+        query: `&w=${level}${ttlMs === undefined ? '' : `&ttl=${ttlMs}ms`}${identity === 'id' ? `&writeId=${write.id}` : ''}`,
+        headers: {
+          ...(context === undefined ? {} : { 'sunwise-context': context }),
+          ...(identity === 'key' ? { 'idempotency-key': `write-${write.id}` } : {}),
+        },
+        body: kind === 'put' ? textOf(write.id, `client ${client} through ${at.name}`) : undefined,
+      })
     }
   }
 
@@ -164,58 +195,70 @@ export class TortureClients {
     const acks = acksOf(receiptOf(response), level, defaultSpace)
     // A read from less than a quorum does not repair replicas, so later reads may miss its values.
     const isRead = acks >= acksAt('quorum', defaultSpace)
-    const of = { space: defaultSpace, key, session: session?.id }
-    history.observations.push({ ...of, shown: values, beganMs, endedMs, acks, isRead })
-    return { context: contextOf(response), values }
+    const observation = {
+      space: defaultSpace,
+      key,
+      session: session?.id,
+      shown: values,
+      beganMs,
+      endedMs,
+      acks,
+      isRead,
+    }
+    history.observations.push(observation)
+    return { context: contextOf(response), response: observation }
   }
 
+  /** Sends a write. If it has an identity, repeats it at any node while its outcome is unknown. */
   async #write(
-    at: TorturedNode,
-    client: number,
-    key: string,
-    kind: 'put' | 'delete',
-    known: Seen | undefined,
-    level: QuorumLevel,
-    ttlMs: number | undefined,
+    first: TorturedNode,
+    random: SeededRandom,
     session: Session | undefined,
+    request: WriteRequest,
   ): Promise<void> {
-    const { history, nowMs, stats } = this.#options
-    const context = known?.context
-    const lifetimeMs = kind === 'put' ? ttlMs : undefined
-    const seen = context === undefined ? undefined : history.coveredBy(known!.values)
-    const write = history.begin({ space: defaultSpace, key, kind, seen, ttlMs: lifetimeMs, beganMs: nowMs() })
-    const path = `${pathOf(key)}&w=${level}${lifetimeMs === undefined ? '' : `&ttl=${lifetimeMs}ms`}`
-    const headers = { ...headersOf(session), ...(context === undefined ? {} : { 'sunwise-context': context }) }
-    const body = kind === 'put' ? textOf(write.id, `client ${client} through ${at.name}`) : undefined
+    const { cluster, history, stats } = this.#options
+    const { write, query, body, identity } = request
+    const method = write.kind === 'put' ? 'PUT' : 'DELETE'
     stats.writes++
-    const response = await this.#sendRequest(at, kind === 'put' ? 'PUT' : 'DELETE', path, body, headers)
-    this.#verify(write, response, level, session)
+    for (let repeats = 0, at = first; ; repeats++) {
+      const path = `${pathOf(write.key)}${query}${repeats > 0 && identity === 'id' ? '&repeat=1' : ''}`
+      const headers = { ...headersOf(session), ...request.headers }
+      const waitMs = random.chance(1, impatientOneIn) ? random.between(1, impatienceMsMax) : patienceMs
+      this.#record(request, await this.#sendRequest(at, method, path, body, headers, waitMs), session)
+      const mayRepeat = identity !== undefined && repeats < repeatsMax && session?.token !== ''
+      if (write.outcome !== 'maybe' || !mayRepeat || cluster.up.length === 0) break
+      at = random.pick(cluster.up)
+      history.repeat(write)
+    }
     stats[write.outcome === 'maybe' ? 'unknown' : write.outcome]++
   }
 
-  #verify(
-    write: WriteRecord,
+  #record(
+    { write, level, identity }: WriteRequest,
     response: HttpResponse | 'unsent' | undefined,
-    level: QuorumLevel,
     session: Session | undefined,
   ): void {
+    const { history, nowMs } = this.#options
+    write.stampedMs = nowMs() + (response === undefined ? noticeMs : 0)
     if (response === undefined) return
-    if (response === 'unsent') {
-      write.outcome = 'none'
-      return
-    }
+    if (response === 'unsent') return history.refuse(write)
     if (response.status !== 204) {
-      if (this.#refused(response, session) === 'none') write.outcome = 'none'
+      if (this.#refused(response, session) === 'none') history.refuse(write)
       return
     }
     goOn(session, response)
     if (session !== undefined) write.session = session.id
     const acks = acksOf(receiptOf(response), level, defaultSpace)
+    const majority = acksAt('quorum', defaultSpace)
     write.outcome = 'acked'
-    write.endedMs = this.#options.nowMs()
+    write.endedMs = nowMs()
     // A write on less than a majority may be lost with one disk, or still be in transfer to new
     // replicas.
-    write.acks = acks >= acksAt('quorum', defaultSpace) ? acks : 0
+    if (acks < majority) return
+    write.acks = acks
+    // A write that reads first has only the replicas of that read as witnesses.
+    const witnesses = Math.min(acksAt(level, defaultSpace), identity === undefined ? acks : majority)
+    write.witnesses = witnesses < majority ? 0 : witnesses
   }
 
   /** Returns the outcome of an error. Throws if it is unexpected. */
@@ -235,10 +278,11 @@ export class TortureClients {
     path: string,
     body?: string,
     headers = {},
+    waitMs = patienceMs,
   ): Promise<HttpResponse | 'unsent' | undefined> {
     if (server === undefined) return 'unsent'
     try {
-      return await requestAt(server.ready.port, this.#agent, method, path, body, headers, patienceMs)
+      return await requestAt(server.ready.port, this.#agent, method, path, body, headers, waitMs)
     } catch (error) {
       return (error as NodeJS.ErrnoException).code === 'ECONNREFUSED' ? 'unsent' : undefined
     }

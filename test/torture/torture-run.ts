@@ -13,7 +13,7 @@ import { appendFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
-import { History, HistoryViolation } from '../sim/cluster/history.ts'
+import { type Clocks, History, HistoryViolation } from '../sim/cluster/history.ts'
 import { cutsOf, partitionShapes } from '../sim/cluster/partition-shapes.ts'
 import {
   type ClientStats,
@@ -152,7 +152,7 @@ export class TortureRun implements AsyncDisposable {
       cluster.links.mend()
       await sleep(Math.min(3_000, this.#options.strikeMs / 4))
       await clients.end()
-      const expiredMs = this.nowMs + shortTtlMsMax + this.#clocks.latestMs
+      const expiredMs = this.nowMs + shortTtlMsMax + this.#clocks.apartMs / 2
       await this.#recover()
       // Waits until short-lived values have expired on all clocks. Until then, replicas may differ.
       await sleep(Math.max(0, expiredMs - this.nowMs))
@@ -194,9 +194,9 @@ export class TortureRun implements AsyncDisposable {
   }
 
   /** Maximum difference between the wall clocks of nodes and clients. */
-  get #clocks(): { readonly earliestMs: number; readonly latestMs: number } {
-    const apartMs = this.#options.faults.includes('skew') ? skewMsMax : 0
-    return { earliestMs: -apartMs, latestMs: apartMs }
+  get #clocks(): Clocks {
+    // After its clock has jumped, a node applies its old correction for a while.
+    return { apartMs: this.#options.faults.includes('skew') ? 3 * skewMsMax : 0 }
   }
 
   #violated(error: unknown): void {

@@ -22,10 +22,12 @@ import {
 import { encodeTopology } from '../../../src/cluster/topology/topology-codec.ts'
 import { changeMembers, type MemberChange, type NewMember } from '../../../src/cluster/topology/transitions.ts'
 import { type Durability, Limits } from '../../../src/config.ts'
+import { PeerMessageType } from '../../../src/replication/replica/peer-message.ts'
+import { Channel, dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
 import type { Bucket, ReadResponse } from '../../../src/replication/requests.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { decodeSet } from '../../../src/versions/set-codec.ts'
-import type { Version } from '../../../src/versions/version-set.ts'
+import { liveVersions, sync, type Version, type VersionSet } from '../../../src/versions/version-set.ts'
 import { isAtRest } from '../../cluster/topology/step-invariants.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { acksAt } from './acks.ts'
@@ -37,8 +39,7 @@ import { cutsOf, partitionShapes } from './partition-shapes.ts'
 import { bytesQueuedMax, noFaults, SimNetwork } from './sim-network.ts'
 import { SimNode } from './sim-node.ts'
 import { TraceHash } from './trace-hash.ts'
-import { type Feature, Workload, writeIdOf } from './workload.ts'
-import { WriteTimes } from './write-times.ts'
+import { type Feature, Workload } from './workload.ts'
 
 /** Faults that lose no write acknowledged with durability `sync`. */
 export const faultKinds = [
@@ -88,7 +89,20 @@ export const moveKinds = ['moves'] as const
  * of them have.
  */
 export const outageKinds = ['outage'] as const
+/**
+ * `offset` sets one clock a little off, too little for its node to correct it. `leap` sets all
+ * clocks forward by a minute or two. That ages tombstones and messages at no cost. `late` holds
+ * single messages back for seconds.
+ */
+export const timeKinds = ['offset', 'leap', 'late'] as const
+/**
+ * One node, always the same, is killed, paused or cut off. Without other faults but `offset`, no
+ * request at another node may fail.
+ */
+export const oneNodeKinds = ['oneNode'] as const
 export type FaultKind = (
+  | typeof timeKinds
+  | typeof oneNodeKinds
   | typeof faultKinds
   | typeof losingKinds
   | typeof imageKinds
@@ -124,6 +138,10 @@ export type ClusterSimOptions = {
   readonly valueBytes?: number
   /** Maximum milliseconds between a response and the client's next operation. Default: a few. */
   readonly thinkMsMax?: number
+  /** Share of deletes among the writes. Default: 25. */
+  readonly deletePercent?: number
+  /** Maximum offset of a clock with the fault `offset`. Default: 240. */
+  readonly offsetMsMax?: number
   /** What clients do beside reads, writes and deletes. Default: nothing. */
   readonly features?: readonly Feature[]
   /**
@@ -185,11 +203,17 @@ const mendMs = 600_000
 const oldNewsMs = 3000
 /** Ranges of clock jumps, from the furthest back to the furthest ahead. */
 const jumpsMs = [2000, 7_200_000, 172_800_000]
+/** Two clocks then differ by less than `Limits.clockOffsetMsMax`. */
+const offsetMsMaxDefault = 240
+/** With this pause between leaps, no idempotency key expires while its client repeats the write. */
+const leapMs = { least: 65_000, most: 125_000, pause: 4000 }
 const manyKeys = 500
 /** Length of an outage. An exchange with the missing node blocks the next ones for 3 s. */
 const outageMs = { least: 5000, most: 8000 }
 /** Interval at which a started node is checked for whether it serves. */
 const servesMs = 200
+/** Errors that clients cause, whatever the nodes do. */
+const limitCodes = new Set(['TOO_MANY_SIBLINGS', 'VERSION_SET_TOO_LARGE', 'TOO_MANY_IDEMPOTENCY_KEYS'])
 
 export class ClusterSim {
   readonly options: ClusterSimOptions
@@ -203,7 +227,6 @@ export class ClusterSim {
   readonly keys: readonly string[]
   readonly workload: Workload
   readonly listers: Listers
-  readonly times: WriteTimes
   readonly #dots = new DotLedger()
   readonly #hash = new TraceHash()
   /** Faults and load are over. */
@@ -211,9 +234,8 @@ export class ClusterSim {
   #changesRequested = 0
   /** No fault strikes while a node starts from an old image. */
   #isRollingBack = false
-  /** Wall time at the start, by the clocks that were ever furthest behind and ahead. */
-  #earliestMs = Infinity
-  #latestMs = -Infinity
+  readonly #leaps: { readonly atMs: number; readonly byMs: number }[] = []
+  readonly #actors = new ActorRegistry()
   readonly #victim: number
   readonly violations: string[] = []
   readonly #byName = new Map<string, SimNode>()
@@ -244,7 +266,6 @@ export class ClusterSim {
       )
     this.workload = new Workload(this)
     this.listers = new Listers(this)
-    this.times = new WriteTimes(this.history.writes, numberOf)
     const names = Array.from({ length: options.nodes }, (_, index) => `n${index}`)
     const members = names.slice(0, options.members ?? names.length)
     this.#founds = topologyOf(members, this.bucket, (name) => this.#zoneOf(name))
@@ -267,7 +288,6 @@ export class ClusterSim {
           syncIntervalMs: options.syncIntervalMs ?? 100,
           isSteady: options.isSteady ?? false,
           died: (node) => this.#startLater(node),
-          applying: (command) => this.history.applied(writeIdOf(command), this.events.nowMs, idOf(name)),
         }),
       )
     }
@@ -275,9 +295,10 @@ export class ClusterSim {
       this.#byName.set(node.name, node)
       node.exchangePauseMs = options.exchangePauseMs ?? exchangePauseMs
     }
+    // The transport never repeats a message. Only a request to name a write relies on that.
+    this.network.mayRepeat = (bytes) => bytes[0] !== Channel.data || bytes[dataBodyStart + 1] !== PeerMessageType.write
     this.network.deliver = (from, to, bytes, sentMs) => {
       this.note('m', from, to, bytes.length)
-      this.times.noteMessage(bytes)
       this.#byName.get(to)?.receive({ nodeId: idOf(from), address: from }, bytes, sentMs)
     }
   }
@@ -288,28 +309,20 @@ export class ClusterSim {
     try {
       this.start()
       this.passUntilNoticed()
-      this.#noteClocks()
+      if (this.options.faults.includes('offset')) for (const node of this.nodes) this.#setOffset(node)
       this.workload.begin(this.options.clients ?? clientsDefault)
       this.listers.begin(this.options.listers ?? 0)
       if (this.options.faults.length > 0) this.#planFault()
       this.#runUntil(() => this.workload.finished >= this.options.operations, 3_600_000)
       this.#heal()
-      const isLossNoticed = !unnoticedKinds.some((kind) => this.options.faults.includes(kind))
       const hinted = this.#isLeftToHints ? this.#ownObservations() : []
-      const early = isLossNoticed ? this.#earlyObservations() : []
+      const early = this.#isLossNoticed ? this.#earlyObservations() : []
       this.#compareOften()
       this.#settle()
-      this.#noteClocks()
-      const mayMiss = this.bucket.sloppy || !isLossNoticed
-      const acked = this.history.writes.filter(({ outcome }) => outcome === 'acked')
-      const isSeen = acked.length === 0 || acked.some(({ appliedMs }) => appliedMs !== undefined)
-      assert.ok(isSeen, 'Writes are seen on their way to a shard')
       const final = this.#finalObservations()
       if ((this.options.listers ?? 0) > 0) this.listers.checkFinal(final)
-      this.history.check(final, !mayMiss, { earliestMs: this.#earliestMs, latestMs: this.#latestMs }, [
-        ...hinted,
-        ...early,
-      ])
+      const { least, most } = this.#offsetsMs
+      this.history.check(final, this.isStrict, { apartMs: most - least, leaps: this.#leaps }, [...hinted, ...early])
     } catch (error) {
       if (!(error instanceof Error)) throw error
       this.violations.push(error instanceof HistoryViolation ? error.message : (error.stack ?? error.message))
@@ -398,6 +411,35 @@ export class ClusterSim {
     return [...changeKinds, ...moveKinds].some((kind) => this.options.faults.includes(kind))
   }
 
+  /** Whether quorums surely see the writes that quorums acknowledged. */
+  get isStrict(): boolean {
+    return !this.bucket.sloppy && this.#isLossNoticed
+  }
+
+  get #isLossNoticed(): boolean {
+    return !unnoticedKinds.some((kind) => this.options.faults.includes(kind))
+  }
+
+  /** Number of times that any shard has stopped. */
+  get shardStops(): number {
+    return this.nodes.reduce((sum, { shardStops }) => sum + shardStops, 0)
+  }
+
+  /** Whether requests at a node must succeed, because only one other node is ever faulty. */
+  mustServe(at: SimNode): boolean {
+    const { faults } = this.options
+    const hasOneFault = faults.includes('oneNode') && faults.every((kind) => kind === 'oneNode' || kind === 'offset')
+    return hasOneFault && this.bucket.n >= 3 && at !== this.nodes[this.#victim]
+  }
+
+  /** Records that a request for a majority failed. That is a violation at a node that must serve. */
+  noteFailure(at: SimNode, request: string, reason: string): void {
+    if (!this.mustServe(at) || limitCodes.has(reason)) return
+    this.violations.push(
+      `unavailable: ${request} failed on ${at.name} at ${this.events.nowMs.toFixed(1)} ms: ${reason}`,
+    )
+  }
+
   /** The node that may lose acknowledged writes, or undefined. */
   get victimId(): string | undefined {
     const isLosing = [...losingKinds, ...imageKinds].some((kind) => this.options.faults.includes(kind))
@@ -482,13 +524,46 @@ export class ClusterSim {
 
   // Observations during the run.
 
-  /** Reads a key on some node, including writes that no client may ever see. */
+  /**
+   * Records what each pair of replicas would respond to a read now. Unlike a read, this repairs
+   * nothing. It also sees states that last too briefly for any client.
+   */
   observe(ofBucket: number, key: string): void {
-    this.random.pick(this.nodes).act((node) =>
-      node.localShards.read(ofBucket, bytesOf(key), 1000, (_, found) => {
-        if (found !== undefined) this.#noteDots(ofBucket, key, found.set)
-      }),
-    )
+    const { topology, events } = this
+    const bucket = topology.buckets.find(({ id }) => id === ofBucket)
+    if (bucket === undefined) return
+    const space = this.workload.spaceOf(bucket)
+    const beganMs = events.nowMs
+    const sets = new Map<string, VersionSet>()
+    const recorded = new Set<string>()
+    const record = (set: VersionSet, replicas: string, nowMs: number): void => {
+      const live = liveVersions(set, nowMs).map(({ value }) => numberOf(value))
+      if (recorded.has(String(live)) || (space.lastWriteWins && live.length > 1)) return
+      recorded.add(String(live))
+      const times = { beganMs, endedMs: events.nowMs }
+      this.history.observations.push({
+        space,
+        key: space.prefix + key,
+        shown: live,
+        ...times,
+        acks: 2,
+        isRead: false,
+        replicas,
+      })
+    }
+    const isStable = (node: SimNode): boolean =>
+      node.node.topology?.epoch === topology.epoch && topology.partitions[partitionOf(key)]!.stage === 'stable'
+    // After a rollback, a node has old data until it serves.
+    const mayBeOld = (node: SimNode): boolean => this.#isRollingBack && node.nodeId === this.victimId
+    for (const node of this.replicasOf(key, bucket.n)) {
+      node.inspect(ofBucket, bytesOf(key), (bytes) => {
+        if (sets.size === 0) this.#noteDots(ofBucket, key, bytes)
+        const set = decodeSet(bytes, 0, bytes.length, this.#actors.indexOf)
+        if (typeof set === 'string' || !node.isUp || !isStable(node) || mayBeOld(node)) return
+        for (const [name, other] of sets) record(sync(set, other), `${name} and ${node.name}`, node.clock.epochMs())
+        sets.set(node.name, set)
+      })
+    }
   }
 
   #noteDots(ofBucket: number, key: string, set: Uint8Array): void {
@@ -498,17 +573,15 @@ export class ClusterSim {
 
   /** Whether a value has not expired by any clock. */
   #isLasting(expiresAtMs: number | undefined): boolean {
-    return expiresAtMs === undefined || expiresAtMs > this.#latestMs + this.events.nowMs
+    const { clock, offsetMs } = this.nodes[0]!
+    return expiresAtMs === undefined || expiresAtMs > clock.epochMs() - offsetMs + this.#offsetsMs.most
   }
 
-  /** Updates the range of clock offsets. Call it when a clock jumps or changes its rate. */
-  #noteClocks(): void {
-    for (const { clock } of this.nodes) {
-      clock.advanceTo(this.events.nowMs)
-      const beganMs = clock.epochMs() - this.events.nowMs
-      this.#earliestMs = Math.min(this.#earliestMs, beganMs)
-      this.#latestMs = Math.max(this.#latestMs, beganMs)
-    }
+  /** How far any clock was ever behind and ahead. */
+  get #offsetsMs(): { readonly least: number; readonly most: number } {
+    for (const node of this.nodes) node.noteOffset()
+    const all = this.nodes.flatMap(({ offsetsMs }) => [offsetsMs.least, offsetsMs.most])
+    return { least: Math.min(...all), most: Math.max(...all) }
   }
 
   /** Checks that all queues are within their limits. */
@@ -630,11 +703,52 @@ export class ClusterSim {
         this.#moveSome()
         break
       case 'skew':
-        this.#noteClocks()
-        node.clock.jumpEpoch((random.fraction() - 0.5) * random.pick(jumpsMs))
-        node.clock.setRate(random.pick([1, 0.9 + random.fraction() * 0.2, 0.5 + random.fraction() * 1.5]))
-        this.#noteClocks()
+        node.jumpClock(
+          (random.fraction() - 0.5) * random.pick(jumpsMs),
+          random.pick([1, 0.9 + random.fraction() * 0.2, 0.5 + random.fraction() * 1.5]),
+        )
         break
+      case 'offset':
+        this.#setOffset(node)
+        break
+      case 'leap':
+        this.#leap()
+        break
+      case 'late':
+        this.network.faults.lateOneIn = random.pick([0, 0, 10, 50])
+        break
+      case 'oneNode':
+        this.#disturb(this.nodes[this.#victim]!)
+        break
+    }
+  }
+
+  #setOffset(node: SimNode): void {
+    const offsetMs = (2 * this.random.fraction() - 1) * (this.options.offsetMsMax ?? offsetMsMaxDefault)
+    node.jumpClock(offsetMs - node.offsetMs)
+  }
+
+  #leap(): void {
+    const atMs = this.events.nowMs
+    if (atMs < (this.#leaps.at(-1)?.atMs ?? -Infinity) + leapMs.pause) return
+    const byMs = this.random.between(leapMs.least, leapMs.most)
+    this.#leaps.push({ atMs, byMs })
+    for (const node of this.nodes) node.leap(byMs)
+  }
+
+  /** Kills or pauses a node, or cuts some of its links. Often does nothing, so that it recovers. */
+  #disturb(node: SimNode): void {
+    const { random, network } = this
+    const how = random.below(16)
+    if (how === 0) this.#stop(node, () => node.kill())
+    else if (how === 1 && node.isUp) node.pause(this.#drawAbsenceMs(4000))
+    else if (how === 2) {
+      const isIsolated = random.chance(1, 2)
+      for (const { name } of this.nodes.filter((other) => other !== node)) {
+        if (isIsolated || random.chance(1, 2)) network.cut(node.name, name)
+        if (isIsolated || random.chance(1, 2)) network.cut(name, node.name)
+      }
+      this.events.after(this.#drawAbsenceMs(6000), () => network.mend())
     }
   }
 
@@ -1017,7 +1131,6 @@ export class ClusterSim {
             if (error !== undefined)
               throw new Error(`A read of all replicas failed when all was healed: ${error.message}`)
             // Replicas may drop tombstones and expired values at different times.
-            this.#noteClocks()
             if (response!.values.every(({ expiresAtMs }) => !this.#isLasting(expiresAtMs))) return
             assert.equal(response!.receipt.repaired ?? 0, 0, `A read found ${key} to repair after the exchanges ended`)
           },
@@ -1105,7 +1218,7 @@ export class ClusterSim {
         const set = decodeSet(bytes, 0, bytes.length, actors.indexOf)
         assert.ok(typeof set !== 'string')
         const versions = set.versions.filter(({ expiresAtMs }) => this.#isLasting(expiresAtMs || undefined))
-        const shown = versions.filter(({ tombstone }) => !tombstone).map(({ value }) => numberOf(value))
+        const shown = liveVersions({ ...set, versions }, 0).map(({ value }) => numberOf(value))
         const text = shown.length === 0 ? 'deleted' : versionsText(versions, actors)
         // Every replica must have every acknowledged write by now.
         const times = { beganMs: nowMs, endedMs: nowMs }

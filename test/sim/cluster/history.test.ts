@@ -4,12 +4,19 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { History, type Observation, type Space, type WriteRecord } from './history.ts'
+import { type Clocks, type Context, History, type Observation, type Space, type WriteRecord } from './history.ts'
 
 const siblings: Space = { prefix: '', copies: 3, lastWriteWins: false, deletionMs: Infinity }
 const lastWins: Space = { ...siblings, prefix: '2/', lastWriteWins: true }
 
 type Written = Partial<Omit<WriteRecord, 'id'>>
+
+/** Returns the context of a quorum read. */
+function seenAt(beganMs: number, ...shown: readonly number[]): { readonly context: Context } {
+  return { context: { shown, beganMs, acks: 2 } }
+}
+
+const unknown = { outcome: 'maybe', endedMs: Infinity, acks: 0, witnesses: 0 } as const
 
 /** A history of one key, in whole milliseconds. */
 class Story {
@@ -24,9 +31,17 @@ class Story {
 
   /** Adds a put that two of three replicas acknowledged. Returns its id. */
   put(fromMs: number, toMs: number, more: Written = {}): number {
-    const fresh = { space: this.#space, key: this.#key, kind: 'put', seen: undefined, ttlMs: undefined } as const
+    const fresh = { space: this.#space, key: this.#key, kind: 'put', context: undefined, ttlMs: undefined } as const
     const write = this.#history.begin({ ...fresh, beganMs: fromMs, ...more })
-    Object.assign(write, { outcome: 'acked', endedMs: toMs, acks: 2, ...more })
+    Object.assign(write, {
+      outcome: 'acked',
+      endedMs: toMs,
+      stampedMs: toMs,
+      acks: 2,
+      witnesses: 2,
+      ...more,
+      context: write.context,
+    })
     return write.id
   }
 
@@ -34,12 +49,11 @@ class Story {
     return this.put(fromMs, toMs, { kind: 'delete', ...more })
   }
 
-  /** Adds a put with the context of the response to another put. `nodeId` coordinates it. */
-  continue(previousId: number, fromMs: number, toMs: number, nodeId: string): number {
-    const previous = this.#history.writes[previousId - 1]!
-    const id = this.put(fromMs, toMs, { previous, seen: new Set(previous.seen).add(previousId) })
-    this.#history.applied(id, fromMs, nodeId)
-    return id
+  /** Repeats a write whose outcome was unknown. The repeat is acknowledged. */
+  repeat(id: number, toMs: number): void {
+    const write = this.#history.writes[id - 1]!
+    this.#history.repeat(write)
+    Object.assign(write, { outcome: 'acked', endedMs: toMs, acks: 2, witnesses: 2 })
   }
 
   /** Adds a read that two of three replicas responded. */
@@ -58,15 +72,18 @@ class Story {
   }
 
   /** Checks the history with these final values. Returns the kind of violation, if any. */
-  ends(shown: readonly number[], { isStrict = true, clocksApartMs = 0 } = {}): string | undefined {
+  ends(
+    shown: readonly number[],
+    { isStrict = true, clocksApartMs = 0, leaps = [] as Clocks['leaps'] & {} } = {},
+  ): string | undefined {
     const final = [this.#observe(1_000_000, 1_000_000, shown, { acks: Infinity, isRead: false })]
-    return this.#problemOf(() => this.#history.check(final, isStrict, { earliestMs: 0, latestMs: clocksApartMs }))
+    return this.#problemOf(() => this.#history.check(final, isStrict, { apartMs: clocksApartMs, leaps }))
   }
 
   /** The same for values that a quorum read before the replicas were compared. */
   showsEarly(shown: readonly number[], isAfterHints: boolean): string | undefined {
     const early = [this.#observe(1_000_000, 1_000_000, shown, { isAfterHints })]
-    return this.#problemOf(() => this.#history.check([], true, { earliestMs: 0, latestMs: 0 }, early))
+    return this.#problemOf(() => this.#history.check([], true, { apartMs: 0 }, early))
   }
 
   #problemOf(check: () => void): string | undefined {
@@ -84,51 +101,146 @@ test('History: a missing acknowledged value is a lost write, unless another writ
   const one = lost.put(0, 10)
   assert.equal(lost.ends([]), 'lost write')
   assert.equal(lost.ends([one]), undefined)
-  lost.put(20, 30, { seen: new Set([one]) })
+  lost.put(20, 30, seenAt(15, one))
   assert.equal(lost.ends([2]), undefined)
   assert.equal(lost.ends([one, 2]), 'resurrection')
   const before = new Story()
   before.put(0, 10)
   before.put(20, 30)
-  assert.equal(before.ends([1]), 'lost write', 'A blind write does not replace a later write')
+  assert.equal(before.ends([]), 'lost write')
   assert.equal(before.ends([2]), undefined)
   const both = new Story()
   both.put(0, 10)
   both.put(5, 15)
   for (const shown of [[1], [2]]) assert.equal(both.ends(shown), undefined)
   assert.equal(both.ends([]), 'lost write', 'One of two concurrent writes must survive')
-  const uncertain = new Story()
-  uncertain.put(0, 10, { outcome: 'maybe', endedMs: Infinity })
-  uncertain.put(20, 30)
-  assert.equal(uncertain.ends([1]), undefined, 'A write with an unknown outcome may appear at any time')
 })
 
-test('History: an abandoned write applied late may become a sibling, but replaces nothing', () => {
-  const late = new Story()
-  late.put(0, Infinity, { outcome: 'maybe', abandonedMs: 100, appliedMs: 5000 })
-  late.put(200, 300)
-  assert.equal(late.ends([2]), undefined)
-  assert.equal(late.ends([1, 2]), undefined)
-  assert.equal(late.ends([1]), 'lost write')
-  late.delete(400, 500)
-  assert.equal(late.ends([]), undefined)
-  assert.equal(late.ends([1]), 'resurrection')
-})
-
-test('History: two writes of one client may be siblings if the coordinator lacked the first', () => {
-  for (const [nodeId, expected] of [
-    ['a', 'resurrection'],
-    ['c', undefined],
-  ] as const) {
+test('History: a blind quorum write replaces acknowledged writes, whatever the clocks say', () => {
+  const clocksApartMs = 5000
+  for (const first of [{}, seenAt(0)]) {
     const story = new Story()
-    const read = story.put(0, 10)
-    const previous = story.put(20, 30, { seen: new Set([read]), holders: ['a', 'b'] })
-    const next = story.continue(previous, 40, 50, nodeId)
-    assert.equal(story.ends([next]), undefined)
-    assert.equal(story.ends([previous, next]), expected)
-    assert.equal(story.ends([previous]), expected ?? 'lost write')
-    assert.equal(story.ends([read, next]), 'resurrection', 'The client had read this one')
+    story.put(0, 10, first)
+    story.put(20, 30)
+    assert.equal(story.ends([2], { clocksApartMs }), undefined)
+    assert.equal(story.ends([1], { clocksApartMs }), 'resurrection')
+    story.delete(40, 50)
+    assert.equal(story.ends([], { clocksApartMs }), undefined)
+    assert.equal(story.ends([2], { clocksApartMs }), 'resurrection')
   }
+  const deleted = new Story()
+  deleted.delete(0, 10)
+  deleted.put(20, 30)
+  assert.equal(deleted.ends([], { clocksApartMs }), 'lost write')
+})
+
+test('History: below a majority, clocks order blind writes, but a session keeps its order', () => {
+  const verdictOf = (clocksApartMs: number, more: Written = {}): string | undefined => {
+    const story = new Story()
+    story.put(0, 10, { acks: 1, witnesses: 1, ...more })
+    story.put(20, 30, { acks: 1, witnesses: 1, ...more })
+    return story.ends([1], { clocksApartMs })
+  }
+  assert.equal(verdictOf(50), undefined)
+  assert.equal(verdictOf(0), 'resurrection')
+  assert.equal(verdictOf(50, { session: 1 }), 'resurrection')
+})
+
+test('History: a blind quorum write replaces what a quorum read had shown', () => {
+  const verdictOf = (isRead: boolean): string | undefined => {
+    const story = new Story()
+    story.put(0, 1, { ...seenAt(0), acks: 1, hasOneVersion: true })
+    story.read(10, 11, [1], { isRead }).put(20, 30)
+    return story.ends([1, 2])
+  }
+  assert.equal(verdictOf(true), 'resurrection')
+  assert.equal(verdictOf(false), undefined)
+})
+
+test('History: blind writes leave no siblings, and no value is shown twice', () => {
+  const story = new Story()
+  story.put(0, 10)
+  story.put(5, 15)
+  assert.equal(story.ends([1, 2]), 'siblings')
+  assert.equal(story.ends([1, 1]), 'twice')
+  assert.equal(story.read(6, 7, [1, 2]).ends([1]), undefined, 'They may be siblings while they run')
+})
+
+test('History: no clock removes a write with a context, and two creators keep both values', () => {
+  const story = new Story()
+  story.put(0, 10, unknown)
+  story.put(20, 30, seenAt(15))
+  assert.equal(story.ends([1, 2], { clocksApartMs: 5000 }), undefined)
+  assert.equal(story.ends([1], { clocksApartMs: 5000 }), 'lost write')
+  const creators = new Story()
+  creators.put(5, 10, seenAt(0))
+  creators.put(5, 10, seenAt(0))
+  assert.equal(creators.ends([1, 2]), undefined)
+  assert.equal(creators.ends([2]), 'lost write')
+})
+
+test('History: an abandoned write wins over a later one only within the clock offset', () => {
+  const story = new Story()
+  story.put(0, 100, unknown)
+  story.delete(200, 300)
+  assert.equal(story.ends([]), undefined)
+  assert.equal(story.ends([1]), 'resurrection')
+  assert.equal(story.ends([1], { clocksApartMs: 100 }), undefined)
+  assert.equal(story.ends([1], { clocksApartMs: 100, leaps: [{ atMs: 150, byMs: 60_000 }] }), 'resurrection')
+  const deleted = new Story()
+  deleted.delete(0, 100, unknown)
+  deleted.put(200, 300)
+  assert.equal(deleted.ends([]), 'lost write')
+  assert.equal(deleted.ends([], { clocksApartMs: 100 }), undefined)
+})
+
+test('History: a repeat may apply a write again, unless its first attempt counted', () => {
+  const verdictOf = (isRepeated: boolean, shown: readonly number[]): string | undefined => {
+    const story = new Story()
+    story.put(0, 10, isRepeated ? unknown : {})
+    story.put(20, 30)
+    if (isRepeated) story.repeat(1, 50)
+    return story.ends(shown)
+  }
+  for (const shown of [[1], [2]]) assert.equal(verdictOf(true, shown), undefined)
+  assert.equal(verdictOf(false, [1]), 'resurrection')
+})
+
+test('History: a context replaces a value for good only if it saw all versions of it', () => {
+  const verdictOf = (readMs: number, hasOneVersion: boolean): string | undefined => {
+    const story = new Story()
+    story.put(0, 10, { ...seenAt(0), hasOneVersion })
+    story.put(20, 30, seenAt(readMs, 1))
+    story.delete(40, 50, seenAt(35, 2))
+    return story.ends([1])
+  }
+  assert.equal(verdictOf(15, false), 'resurrection')
+  assert.equal(verdictOf(5, true), 'resurrection')
+  assert.equal(verdictOf(5, false), undefined)
+})
+
+test('History: a value does not return after a read has shown that it was replaced', () => {
+  const verdictOf = (isRead: boolean): string | undefined => {
+    const story = new Story()
+    story.put(0, 10, seenAt(0))
+    story.delete(5, 15, unknown)
+    return story.read(20, 30, [], { isRead }).ends([1])
+  }
+  assert.equal(verdictOf(true), 'resurrection')
+  assert.equal(verdictOf(false), undefined)
+})
+
+test("History: the context of a write's response does not cover a value that outlived the write", () => {
+  const verdictOf = (hasOutlived: boolean): string | undefined => {
+    const story = new Story()
+    story.put(0, 10)
+    story.put(0, 10)
+    if (hasOutlived) story.read(11, 11, [1], { isRead: false })
+    story.put(20, 30, seenAt(15, 2))
+    return story.ends([3])
+  }
+  assert.equal(verdictOf(true), 'lost write')
+  assert.equal(verdictOf(false), undefined)
 })
 
 test('History: a sloppy write must be readable once all hints are delivered', () => {
@@ -195,24 +307,19 @@ test('History: a value must be readable until it expires, and not afterwards', (
 
 test('History: with lww, only the latest write may remain', () => {
   const story = new Story(lastWins)
-  story.put(0, 10, { timeMs: 100 })
-  story.put(0, 10, { timeMs: 200 })
-  story.put(20, 30, { timeMs: 150 })
-  assert.equal(story.ends([2]), undefined)
-  assert.equal(story.ends([3]), 'lost write')
+  story.put(0, 10)
+  story.put(20, 30, seenAt(0))
+  story.put(20, 30, seenAt(0))
+  for (const shown of [[2], [3]]) assert.equal(story.ends(shown), undefined, 'Contexts are ignored')
+  assert.equal(story.ends([1]), 'resurrection')
   assert.equal(story.ends([]), 'lost write')
-  assert.equal(story.ends([2, 3]), 'siblings')
-  story.delete(40, 50, { timeMs: 300 })
-  assert.equal(story.ends([]), undefined)
-  assert.equal(story.ends([2]), 'resurrection')
-  story.put(60, 70, { outcome: 'maybe', endedMs: Infinity })
-  assert.equal(story.ends([5]), undefined)
+  assert.equal(story.read(25, 26, [2, 3]).ends([2]), 'siblings')
 })
 
 test('History: a precondition is checked like a read that ignores its own write', () => {
   const held = new Story()
   held.put(0, 10)
-  held.put(20, 30, { seen: new Set() })
+  held.put(20, 30, { ...seenAt(0), isConditional: true })
   assert.equal(held.read(20, 30, [], { by: 2, isRead: false }).ends([1, 2]), 'stale read')
   const refused = new Story()
   refused.put(20, 30, { outcome: 'none' })
@@ -245,14 +352,14 @@ test('History: a session must see its own writes, and must not see replaced valu
   )
   assert.equal(missed.read(20, 30, [], own).ends([1]), 'session')
   const back = new Story()
-  back.put(0, 10, { acks: 1 })
-  back.put(20, 30, { acks: 1, seen: new Set([1]) })
+  back.put(0, 1, { ...seenAt(0), acks: 1, hasOneVersion: true })
+  back.put(20, 30, { acks: 1, ...seenAt(15, 1) })
   back.read(40, 50, [1], own)
   assert.equal(back.read(60, 70, [2], own).ends([2]), undefined)
   assert.equal(back.read(80, 90, [1], own).ends([2]), 'session')
   const deleted = new Story()
-  deleted.put(0, 10, { acks: 1 })
-  deleted.delete(20, 30, { acks: 1, seen: new Set([1]), session: 1 })
+  deleted.put(0, 1, { ...seenAt(0), acks: 1, hasOneVersion: true })
+  deleted.delete(20, 30, { acks: 1, ...seenAt(15, 1), session: 1 })
   assert.equal(deleted.read(40, 50, [], own).ends([]), undefined)
   assert.equal(deleted.read(60, 70, [1], own).ends([]), 'session')
 })
@@ -260,7 +367,7 @@ test('History: a session must see its own writes, and must not see replaced valu
 test('History: a value that a read showed may vanish only if its create was withdrawn', () => {
   const verdictOf = (isWithdrawn: boolean): string | undefined => {
     const story = new Story()
-    const id = story.put(0, Infinity, { outcome: 'maybe', acks: 0, seen: new Set(), isWithdrawn })
+    const id = story.put(0, Infinity, { outcome: 'maybe', acks: 0, ...seenAt(0), isWithdrawn })
     return story.read(10, 11, [id]).read(20, 21, []).ends([])
   }
   assert.equal(verdictOf(false), 'stale read')
@@ -271,7 +378,7 @@ test('History: a value that a session saw may vanish only if its create was with
   const own = { session: 1, acks: 1 }
   const verdictOf = (isWithdrawn: boolean): string | undefined => {
     const story = new Story()
-    const id = story.put(0, Infinity, { outcome: 'maybe', acks: 0, seen: new Set(), isWithdrawn })
+    const id = story.put(0, Infinity, { outcome: 'maybe', acks: 0, ...seenAt(0), isWithdrawn })
     return story.read(10, 11, [id], own).read(20, 21, [], own).ends([])
   }
   assert.equal(verdictOf(false), 'session')

@@ -1,31 +1,34 @@
 /**
  * Records what clients did and saw, and checks it against the guarantees of the store. The checker
- * is independent of the product. It knows values, when they were written, and which values a writer
- * had seen. It knows no vectors, dots or merges.
+ * is independent of the product. It knows values, times, receipts, and how far clocks differ. It
+ * knows no vectors, dots, stamps or merges.
  *
- * Every put has a unique value. A write with the context of a read *covers* what that read showed,
- * and what those writes covered. A write without a context replaces what its coordinator sees. It
- * *may* cover anything that began before it ended. Where the last write wins, the write with the
- * highest timestamp replaces all others.
+ * Every put has a unique value. Two relations between writes decide everything:
+ *
+ * - A write *may cover* another. With a context, it may cover what that context's response showed.
+ *   A blind write may cover any write that began before its last stamp. By a wrong clock it may
+ *   also win over a blind write that began within the clock offset after that.
+ * - A write *replaces* another for good. With a context, it replaces what the response showed. A
+ *   blind write replaces the writes that one of its witnesses had. It also replaces blind writes
+ *   that are older by more than the clock offset, or that its session made before.
  *
  *   lost write     an acknowledged value is gone, although it has not expired and no write may have
  *                  covered it
- *   resurrection   a value is there although an acknowledged write covered it, or came later where
- *                  the last write wins
+ *   stale read     the same in a read, or a read misses what an earlier read showed, although the
+ *                  two had a replica in common
+ *   resurrection   a value is there although it was replaced, or a read had shown it to be gone
+ *   session        one of these, where only the client's session links the two
  *   invented       a value that was never written to this key of this bucket, or whose write was
  *                  reported to have done nothing, or began only after the observation
- *   stale read     a read misses what was acknowledged before it began, or shown by an earlier
- *                  read, although the two had a replica in common
  *   expired        a value is there although it has expired on all clocks
- *   siblings       two values where the last write wins
- *   session        a client session was shown less than it had written or seen of a key, or a value
- *                  that it had replaced or seen replaced
+ *   siblings       values of two blind writes that have ended, or two values with `lww`
+ *   twice          one value is shown twice
  *
  * The number of replicas of a write or read comes from its receipt, so receipts are checked, too.
  *
- * If a client abandons a write, its outcome is unknown. The write may take effect until
- * `abandonedMs`. If it is applied later, it may remain as a sibling. But it must not replace a
- * write that began later, nor undo a later delete.
+ * One write can have several versions: two passes, copies named by two replicas, or two attempts.
+ * A client that saw only one of them does not replace the others. So a value counts as replaced
+ * only if its write was complete, or surely has one version.
  */
 
 /** The guarantees of a bucket. */
@@ -33,6 +36,7 @@ export type Space = {
   /** Prefix of its keys in the history. Empty for the default bucket. */
   readonly prefix: string
   readonly copies: number
+  /** Contexts are ignored, and responses show one value. */
   readonly lastWriteWins: boolean
   /**
    * When its deletion was requested, or Infinity. From then on its data may be missing, but must
@@ -41,354 +45,432 @@ export type Space = {
   deletionMs: number
 }
 
+/** What decides which writes a request must reflect. */
+type Viewpoint = {
+  readonly beganMs: number
+  /** Number of replicas that responded and had no other values. */
+  readonly acks: number
+  /** All hints had been delivered when it began. */
+  readonly isAfterHints?: boolean
+  /** Writes that precede it although their times overlap, such as earlier ones of its batch. */
+  readonly after?: ReadonlySet<number> | undefined
+  /** Its client session. */
+  readonly session?: number | undefined
+}
+
+/** The response that a context came with. The response to a write shows only that write. */
+export type Context = Viewpoint & { readonly shown: readonly number[] }
+
 export type WriteRecord = {
   readonly id: number
   readonly space: Space
   /** With the prefix of its bucket. */
   readonly key: string
   readonly kind: 'put' | 'delete'
-  /** Writes that its context surely covers. Undefined: it had no context. */
-  seen: ReadonlySet<number> | undefined
-  /** The client's previous write, if the context came with the response to it. */
-  readonly previous?: WriteRecord | undefined
+  /** Undefined: the write is blind. */
+  readonly context: Context | undefined
+  /** It has a precondition. Such writes are best effort against plain writes. */
+  readonly isConditional?: boolean
   /** Time to live in milliseconds. Undefined: for ever. */
   readonly ttlMs: number | undefined
+  /** When its first attempt began. */
   readonly beganMs: number
-  /** Infinity: it may take effect at any time. */
+  /** When it was acknowledged, or Infinity. */
   endedMs: number
   outcome: 'acked' | 'none' | 'maybe'
-  /** Unless it was acknowledged, this write must not replace writes that begin after this time. */
-  abandonedMs: number
-  /** A create that failed after it was applied. Its coordinator deletes the value again. */
-  isWithdrawn?: boolean
-  /** When a replica first applied it as a client's write. Undefined: none did. */
-  appliedMs: number | undefined
+  /** The latest attempt gets no stamp after this time. It may become visible much later. */
+  stampedMs: number
+  /** The same for earlier attempts that may have been applied. Undefined: there are none. */
+  strayMs?: number
   /** Number of replicas that surely have it when it is acknowledged. */
   acks: number
-  /** Ids of the replicas that had the write when it was acknowledged. */
-  holders?: readonly string[] | undefined
   /** Number of replicas that surely have it once all hints are delivered. */
   acksAfterHints: number
-  /** Its timestamp where the last write wins, if known. */
-  timeMs: number | undefined
+  /** Number of replicas whose values it replaces, if it is blind and acknowledged. */
+  witnesses: number
+  /** It had a context, and ended too quickly for its node to ask a second replica. */
+  hasOneVersion?: boolean
+  /** A create that failed after it was applied. Its coordinator deletes the value again. */
+  isWithdrawn?: boolean
+  /** Acknowledged writes that precede it in its batch. */
+  after?: ReadonlySet<number> | undefined
   /** The client session that received the acknowledgement. */
   session?: number
 }
 
 /** One observation of a key: its values, or only that it has some. */
-export type Observation = {
+export type Observation = Viewpoint & {
   readonly space: Space
   readonly key: string
   readonly shown: readonly number[] | 'present'
-  readonly beganMs: number
   readonly endedMs: number
-  /** Number of replicas that responded and had no other values. */
-  readonly acks: number
-  /** All hints had been delivered when it began. */
-  readonly isAfterHints?: boolean
   /**
    * Whether it repaired the replicas, as reads do and lists do not. Later observations must then
-   * show its values, too.
+   * agree with it.
    */
   readonly isRead: boolean
-  /**
-   * Earlier writes of the same batch. They precede this observation, although their times overlap.
-   */
-  readonly after?: ReadonlySet<number>
   /** The write whose precondition saw this. */
   readonly by?: number
-  /** The client session that saw it. */
-  readonly session?: number | undefined
+  /** The replicas that were inspected, if no client made this observation. */
+  readonly replicas?: string
 }
 
 export class HistoryViolation extends Error {
   override name = 'HistoryViolation'
 }
 
-/**
- * Clock readings at simulated time 0: of the clock that was ever furthest behind, and of the one
- * that was ever furthest ahead.
- */
-export type Clocks = { readonly earliestMs: number; readonly latestMs: number }
+export type Clocks = {
+  /** Maximum difference between two clocks, or between two states of one clock. */
+  readonly apartMs: number
+  /** Times at which all clocks were set forward together. */
+  readonly leaps?: readonly { readonly atMs: number; readonly byMs: number }[]
+}
 
 /** Rounding error of a clock, in milliseconds. */
 const roundingMs = 2
-/**
- * How long after its deadline a write may be applied. Nodes do not know exactly how long a message
- * took.
- */
-export const lateMsMax = 500
 
 export class History {
   /** Ordered by id, from 1. */
   readonly writes: WriteRecord[] = []
   readonly observations: Observation[] = []
 
-  /** Adds a write. Its id is its value. Its client waits for at most `timeoutMs`. */
+  /** Adds a write with an unknown outcome. Its id is its value. */
   begin(
-    write: Pick<WriteRecord, 'space' | 'key' | 'kind' | 'seen' | 'previous' | 'ttlMs' | 'beganMs'>,
-    timeoutMs = Infinity,
+    write: Pick<WriteRecord, 'space' | 'key' | 'kind' | 'context' | 'isConditional' | 'ttlMs' | 'beganMs'>,
   ): WriteRecord {
-    const record: WriteRecord = {
-      ...write,
-      id: this.writes.length + 1,
-      endedMs: Infinity,
-      outcome: 'maybe',
-      abandonedMs: write.beganMs + timeoutMs + lateMsMax,
-      appliedMs: undefined,
-      acks: 0,
-      acksAfterHints: 0,
-      timeMs: undefined,
-    }
+    const context = write.space.lastWriteWins ? undefined : write.context
+    const record: WriteRecord = { ...write, context, id: this.writes.length + 1, ...unknownOutcome }
     this.writes.push(record)
     return record
   }
 
-  /** The client was told that the outcome is unknown. From now on it may write the key again. */
-  abandon(write: WriteRecord, nowMs: number): void {
-    write.abandonedMs = Math.min(write.abandonedMs, nowMs + lateMsMax)
+  /** Begins another attempt of a write, which may apply it again. */
+  repeat(write: WriteRecord): void {
+    if (write.outcome !== 'none') write.strayMs = lastStampOf(write)
+    Object.assign(write, unknownOutcome)
   }
 
-  /** A coordinator applies the write to its own replica. */
-  applied(id: number, nowMs: number, nodeId: string): void {
-    const write = this.writes[id - 1]
-    if (write === undefined) return
-    write.appliedMs ??= nowMs
-    let { previous } = write
-    if (previous === undefined || write.space.lastWriteWins || previous.holders?.includes(nodeId) === true) return
-    // This replica may lack the client's previous write, and may have failed to read it from
-    // others. Then both remain as siblings. Only values that the client read are surely replaced.
-    while (previous.previous !== undefined) previous = previous.previous
-    write.seen = previous.seen ?? new Set()
-  }
-
-  /**
-   * Returns what a context covers that came with these values: the values, and all that their
-   * writers had seen.
-   */
-  coveredBy(values: readonly number[]): ReadonlySet<number> {
-    const covered = new Set<number>()
-    const queue = [...values]
-    for (;;) {
-      const id = queue.pop()
-      if (id === undefined) return covered
-      if (covered.has(id)) continue
-      covered.add(id)
-      queue.push(...(this.writes[id - 1]?.seen ?? []))
-    }
+  /** Records that the latest attempt of a write did nothing. */
+  refuse(write: WriteRecord): void {
+    if (write.strayMs === undefined) write.outcome = 'none'
+    else write.stampedMs = write.strayMs
   }
 
   /**
    * Checks what all replicas hold at the end, what quorums read before the replicas were compared
-   * (`early`), and all observations during the run. Without `isStrict`, observations during the run
-   * may miss acknowledged writes, because a node lost them and has not recovered them yet.
+   * (`early`), and all observations during the run. Without `isStrict`, quorums during the run may
+   * miss acknowledged writes, because a node lost them and has not recovered them yet.
    */
   check(final: readonly Observation[], isStrict: boolean, clocks: Clocks, early: readonly Observation[] = []): void {
-    const writes = Map.groupBy(this.writes, ({ key }) => key)
-    const checkerOf = (key: string): KeyChecker => new KeyChecker(this.writes, writes.get(key) ?? [], clocks)
-    for (const observation of early)
-      checkerOf(observation.key).verify(observation, true, 'before replicas were compared')
-    for (const observation of final) checkerOf(observation.key).verify(observation, true, 'in the end')
-    for (const [key, observations] of Map.groupBy(this.observations, (observation) => observation.key)) {
-      const checker = checkerOf(key)
-      for (const observation of observations)
-        checker.verify(observation, isStrict, `at ${observation.beganMs.toFixed(1)} ms`)
-      if (!isStrict) continue
-      checker.checkOrder(observations)
-      for (const [session, ofSession] of Map.groupBy(observations, (observation) => observation.session)) {
-        if (session !== undefined) checker.checkSession(session, ofSession, (values) => this.coveredBy(values))
-      }
+    const byKey = <Item extends { readonly key: string }>(items: readonly Item[]) =>
+      Map.groupBy(items, ({ key }) => key)
+    const [writes, during, before, after] = [byKey(this.writes), byKey(this.observations), byKey(early), byKey(final)]
+    for (const key of new Set([...during.keys(), ...before.keys(), ...after.keys()])) {
+      const observations = during.get(key) ?? []
+      const checker = new KeyChecker(writes.get(key) ?? [], observations, isStrict, clocks)
+      for (const observation of observations) checker.verify(observation, 'during')
+      for (const observation of before.get(key) ?? []) checker.verify(observation, 'early')
+      for (const observation of after.get(key) ?? []) checker.verify(observation, 'final')
     }
   }
 }
 
-/** Checks the looks at one key against the writes to it. */
+const unknownOutcome = {
+  outcome: 'maybe',
+  endedMs: Infinity,
+  stampedMs: Infinity,
+  acks: 0,
+  acksAfterHints: 0,
+  witnesses: 0,
+  hasOneVersion: false,
+} as const
+
+type Phase = 'during' | 'early' | 'final'
+type ValueObservation = Observation & Context
+
+/** A write that replaces a value. `isByContext`: any replica with the write lacks the value. */
+type Replacement = { readonly by: WriteRecord; readonly isByContext: boolean }
+
+/** Checks the observations of one key against the writes to it. */
 class KeyChecker {
-  readonly #all: readonly WriteRecord[]
   readonly #writes: readonly WriteRecord[]
-  readonly #earliestMs: number
-  /** Maximum difference between two clocks, or between two states of one clock. */
+  readonly #byId: ReadonlyMap<number, WriteRecord>
+  readonly #isStrict: boolean
   readonly #apartMs: number
+  readonly #leaps: NonNullable<Clocks['leaps']>
+  /** Observations that repaired replicas. */
+  readonly #reads: readonly ValueObservation[]
+  /** By value, the observations that showed it. */
+  readonly #sightings = new Map<number, ValueObservation[]>()
+  /** By value, the writes whose context showed it. */
+  readonly #successors = new Map<number, WriteRecord[]>()
+  /** By value, when a majority last showed it after its write had ended. */
+  readonly #shownUntilMs = new Map<number, number>()
+  readonly #replacements = new Map<WriteRecord, readonly Replacement[]>()
+  readonly #absences = new Map<WriteRecord, readonly ValueObservation[]>()
 
-  constructor(all: readonly WriteRecord[], writes: readonly WriteRecord[], { earliestMs, latestMs }: Clocks) {
-    this.#all = all
-    this.#writes = writes
-    this.#earliestMs = earliestMs - roundingMs
-    this.#apartMs = latestMs - earliestMs + roundingMs
+  constructor(writes: readonly WriteRecord[], observations: readonly Observation[], isStrict: boolean, clocks: Clocks) {
+    this.#writes = writes.filter(({ outcome }) => outcome !== 'none')
+    this.#byId = new Map(writes.map((write) => [write.id, write]))
+    this.#isStrict = isStrict
+    this.#apartMs = clocks.apartMs + roundingMs
+    this.#leaps = clocks.leaps ?? []
+    for (const write of this.#writes) for (const id of write.context?.shown ?? []) append(this.#successors, id, write)
+    const valued = observations.filter(
+      (each): each is ValueObservation =>
+        isStrict && each.shown !== 'present' && each.by === undefined && each.endedMs < each.space.deletionMs,
+    )
+    this.#reads = valued.filter(({ isRead }) => isRead)
+    for (const observation of valued) {
+      const { shown, beganMs, acks, space } = observation
+      for (const id of shown) {
+        append(this.#sightings, id, observation)
+        if (2 * acks <= space.copies || beganMs <= (this.#byId.get(id)?.endedMs ?? Infinity)) continue
+        this.#shownUntilMs.set(id, Math.max(beganMs, this.#shownUntilMs.get(id) ?? 0))
+      }
+    }
   }
 
-  verify(observation: Observation, isStrict: boolean, when: string): void {
-    const { key, shown, space } = observation
-    if (shown === 'present') return this.#checkPresence(observation, isStrict, when)
-    for (const id of shown) this.#checkOrigin(observation, id, when)
-    if (space.lastWriteWins && shown.length > 1)
-      throw new HistoryViolation(`siblings: ${key} showed ${shown.join(', ')} ${when}, where the last write wins`)
-    if (!isStrict || observation.endedMs >= space.deletionMs) return
-    for (const id of shown) {
-      const by = this.#writes.find((write) => this.#isKnownTo(write, observation) && this.#hasReplaced(write, id))
+  verify(observation: Observation, phase: Phase): void {
+    const { key, shown, space, beganMs, endedMs, replicas } = observation
+    const fail = (kind: string, problem: string): never => {
+      const when = { during: `at ${ms(beganMs)}`, early: 'before replicas were compared', final: 'in the end' }[phase]
+      const where = replicas === undefined ? '' : ` on ${replicas}`
+      throw new HistoryViolation(`${kind}: ${key} showed [${shown}] ${when}${where}: ${problem}`)
+    }
+    const isStrict = (this.#isStrict || phase !== 'during') && endedMs < space.deletionMs
+    if (shown === 'present') {
+      const isPossible = endedMs >= space.deletionMs || this.#mayBePresent(observation, isStrict)
+      if (!isPossible) fail('invented', 'it has no value')
+      return
+    }
+    const values = shown.map((id) => this.#originOf(id, observation, fail))
+    if (new Set(shown).size < shown.length) fail('twice', 'one write has two values')
+    if (space.lastWriteWins && shown.length > 1) fail('siblings', 'the last write wins')
+    if (values.filter((write) => isBlind(write) && lastStampOf(write) < beganMs).length > 1)
+      fail('siblings', 'two of them are from blind writes that have ended')
+    if (!isStrict) return
+    // A replica that only hints have repaired may lack what reads showed.
+    const followsReads = phase !== 'early'
+    for (const value of values) {
+      const by = this.#replacerOf(value, observation)
       if (by !== undefined) {
-        throw new HistoryViolation(
-          `resurrection: ${key} showed ${id} ${when}, which ${by.kind} ${by.id} had replaced at ${by.endedMs.toFixed(1)} ms`,
-        )
+        const kind = isOnAReplicaOf(by, observation) || shown.includes(by.id) ? 'resurrection' : 'session'
+        fail(kind, `${describe(value)} was replaced by ${describe(by)}`)
       }
+      const read = followsReads ? this.#absencesOf(value).find((each) => repairsFor(each, observation)) : undefined
+      if (read !== undefined) fail('resurrection', `${describe(value)} was gone in a read at ${ms(read.beganMs)}`)
     }
-    const settled = this.#settledIn(observation, shown)
-    for (const write of this.#writes) {
-      if (settled.has(write) || !this.#isKnownTo(write, observation)) continue
-      const what = when === 'in the end' ? 'lost write' : 'stale read'
-      throw new HistoryViolation(
-        `${what}: ${key} ${when} without ${write.id}, acknowledged at ${write.endedMs.toFixed(1)} ms`,
-      )
-    }
-  }
-
-  /**
-   * Checks that later observations show what a read showed, unless something replaced it. After a
-   * read, all replicas that it queried have its values.
-   */
-  checkOrder(observations: readonly Observation[]): void {
-    for (const observation of observations) {
-      const { key, shown, space } = observation
-      if (shown === 'present' || observation.endedMs >= space.deletionMs) continue
-      const settled = this.#settledIn(observation, shown)
-      for (const earlier of observations) {
-        if (!earlier.isRead || earlier.shown === 'present' || earlier.endedMs >= observation.beganMs) continue
-        if (earlier.acks + observation.acks <= space.copies) continue
-        for (const id of earlier.shown) {
-          if (settled.has(this.#all[id - 1]!)) continue
-          throw new HistoryViolation(
-            `stale read: ${key} at ${observation.beganMs.toFixed(1)} ms without ${id}, which a read had shown at ${earlier.endedMs.toFixed(1)} ms`,
-          )
-        }
-      }
+    for (const write of this.#unaccountedIn(observation, shown)) {
+      const kind = phase === 'final' ? 'lost write' : 'stale read'
+      if (isOnAReplicaOf(write, observation)) fail(kind, `${describe(write)} is missing`)
+      if (isOfSession(write, observation) || this.#wasShownToSession(write, observation))
+        fail('session', `${describe(write)} is missing for client ${observation.session}`)
+      const sightings = followsReads ? this.#sightings.get(write.id) : undefined
+      const read = sightings?.find((each) => repairsFor(each, observation))
+      if (read !== undefined) fail(kind, `${describe(write)} is missing, which a read showed at ${ms(read.beganMs)}`)
     }
   }
 
-  /**
-   * Checks what a session was shown, whatever replicas it queried. It must see what it has written
-   * and seen, unless that was replaced. It must not see what it has replaced or seen replaced.
-   */
-  checkSession(
-    session: number,
-    observations: readonly Observation[],
-    coveredBy: (values: readonly number[]) => ReadonlySet<number>,
-  ): void {
-    const own = this.#writes.filter((write) => write.session === session)
-    for (const observation of observations) {
-      const { key, shown, space, beganMs, endedMs, after } = observation
-      if (shown === 'present' || endedMs >= space.deletionMs) continue
-      const due = new Set<number>()
-      const gone = new Set<number>()
-      for (const write of own) {
-        if (write.endedMs >= beganMs && after?.has(write.id) !== true) continue
-        if (write.kind === 'put') due.add(write.id)
-        for (const id of write.seen ?? []) gone.add(id)
-      }
-      for (const earlier of observations) {
-        if (earlier.shown === 'present' || earlier.endedMs >= beganMs) continue
-        for (const id of coveredBy(earlier.shown)) (earlier.shown.includes(id) ? due : gone).add(id)
-      }
-      const when = `to client ${session} at ${beganMs.toFixed(1)} ms`
-      const back = shown.find((id) => gone.has(id))
-      if (back !== undefined) {
-        throw new HistoryViolation(`session: ${key} showed ${back} ${when}, which it knew to be replaced`)
-      }
-      const settled = this.#settledIn(observation, shown)
-      const missing = [...due].find((id) => !settled.has(this.#all[id - 1]!))
-      if (missing !== undefined) {
-        throw new HistoryViolation(`session: ${key} showed ${shown} ${when} without ${missing}, which it had seen`)
-      }
-    }
-  }
-
-  #checkOrigin(observation: Observation, id: number, when: string): void {
-    const { key } = observation
-    const write = this.#all[id - 1]
-    if (write === undefined || write.key !== key || write.kind !== 'put' || write.beganMs > observation.endedMs)
-      throw new HistoryViolation(`invented: ${key} showed ${id} ${when}`)
-    if (write.outcome === 'none')
-      throw new HistoryViolation(`invented: ${key} showed ${id} ${when}, whose write had failed with outcome none`)
+  /** Returns the write of a shown value. */
+  #originOf(id: number, observation: Observation, fail: (kind: string, problem: string) => never): WriteRecord {
+    const write = this.#byId.get(id)
+    if (write?.kind !== 'put' || write.beganMs > observation.endedMs) return fail('invented', `no client wrote ${id}`)
+    if (write.outcome === 'none') fail('invented', `${describe(write)} failed with outcome none`)
     // A precondition names earlier values, and holds as long as one of them lives.
     if (observation.by === undefined && this.#isSurelyOver(write, observation))
-      throw new HistoryViolation(
-        `expired: ${key} showed ${id} ${when}, written for ${write.ttlMs} ms at ${write.endedMs}`,
-      )
+      fail('expired', `${describe(write)} was written for ${write.ttlMs} ms`)
+    return write
   }
 
-  #checkPresence(observation: Observation, isStrict: boolean, when: string): void {
-    const mayBeThere = this.#writes.some(({ id, kind, outcome, beganMs }, index) => {
-      if (kind !== 'put' || outcome === 'none' || id === observation.by || beganMs > observation.endedMs) return false
-      if (this.#isSurelyOver(this.#writes[index]!, observation)) return false
-      return !isStrict || !this.#writes.some((by) => this.#isKnownTo(by, observation) && this.#hasReplaced(by, id))
+  #mayBePresent(observation: Observation, isStrict: boolean): boolean {
+    return this.#writes.some((write) => {
+      if (write.kind !== 'put' || write.id === observation.by || write.beganMs > observation.endedMs) return false
+      if (this.#isSurelyOver(write, observation)) return false
+      return !isStrict || this.#replacerOf(write, observation) === undefined
     })
-    if (!mayBeThere && observation.endedMs < observation.space.deletionMs)
-      throw new HistoryViolation(`invented: ${observation.key} was there ${when}, and has no value`)
   }
+
+  // What must be gone.
+
+  /** Returns a write that an observation must reflect, and that has replaced a value. */
+  #replacerOf(value: WriteRecord, observation: Observation): WriteRecord | undefined {
+    const { shown } = observation
+    // Without the complete write, a replica cannot tell that a late copy was replaced.
+    const knowsValue = value.hasOneVersion === true || isKnownTo(value, observation)
+    return this.#replacementsOf(value).find(({ by, isByContext }) => {
+      if (by.id === observation.by || (isByContext && !knowsValue)) return false
+      if (isKnownTo(by, observation)) return true
+      if (!isByContext) return false
+      return (shown !== 'present' && shown.includes(by.id)) || this.#wasShownToSession(by, observation)
+    })?.by
+  }
+
+  #replacementsOf(value: WriteRecord): readonly Replacement[] {
+    let replacements = this.#replacements.get(value)
+    if (replacements !== undefined) return replacements
+    const byContext = new Set(
+      this.#successors
+        .get(value.id)
+        ?.filter(
+          ({ context }) => value.hasOneVersion || (isComplete(value) && this.#isStrict && isKnownTo(value, context!)),
+        ),
+    )
+    // A context also covers all that the writers of its values had seen.
+    for (const { id } of byContext) for (const next of this.#successors.get(id) ?? []) byContext.add(next)
+    const blind = this.#writes.filter(
+      (by) => by.outcome === 'acked' && isBlind(by) && (this.#follows(by, value) || this.#replacesUnseen(by, value)),
+    )
+    replacements = [
+      ...[...byContext].map((by) => ({ by, isByContext: true })),
+      ...blind.map((by) => ({ by, isByContext: false })),
+    ]
+    this.#replacements.set(value, replacements)
+    return replacements
+  }
+
+  /** Whether a blind write is ordered after a complete write, whatever the clocks say. */
+  #follows(later: WriteRecord, earlier: WriteRecord): boolean {
+    if (!isComplete(earlier) || !precedes(earlier, later)) return false
+    if (this.#isStrict && earlier.acks + later.witnesses > earlier.space.copies) return true
+    return isBlind(earlier) && earlier.session !== undefined && earlier.session === later.session
+  }
+
+  /** Whether a blind write replaces a value that need not have been acknowledged to a quorum. */
+  #replacesUnseen(by: WriteRecord, value: WriteRecord): boolean {
+    if (isBlind(value)) return !this.#mayOutrank(value, by)
+    const viewpoint = { beganMs: by.beganMs, acks: by.witnesses }
+    const sightings = value.hasOneVersion === true ? this.#sightings.get(value.id) : undefined
+    return sightings?.some((read) => repairsFor(read, viewpoint)) === true
+  }
+
+  /** Returns the reads that showed the value of a complete write to be replaced. */
+  #absencesOf(value: WriteRecord): readonly ValueObservation[] {
+    let absences = this.#absences.get(value)
+    if (absences !== undefined) return absences
+    const isAbsent = (read: ValueObservation): boolean =>
+      isOnAReplicaOf(value, read) && !read.shown.includes(value.id) && !this.#mayBeOver(value, read)
+    absences = isComplete(value) ? this.#reads.filter(isAbsent) : []
+    this.#absences.set(value, absences)
+    return absences
+  }
+
+  #wasShownToSession({ id }: WriteRecord, { session, beganMs }: Observation): boolean {
+    if (session === undefined) return false
+    return this.#sightings.get(id)?.some((each) => each.session === session && each.endedMs < beganMs) === true
+  }
+
+  // What may be gone.
 
   /**
-   * Whether a write was acknowledged before an observation, and by a replica that the observation
-   * queried.
+   * Returns the writes that an observation does not account for. It accounts for those that it
+   * shows, deletes, values that may have expired, and all that these may have covered, directly or
+   * indirectly. Withdrawn creates are accounted for, too, but cover nothing.
    */
-  #isKnownTo({ id, outcome, endedMs, acks, acksAfterHints, space }: WriteRecord, observation: Observation): boolean {
-    const holders = observation.isAfterHints === true ? acksAfterHints : acks
-    const isBefore = endedMs < observation.beganMs || observation.after?.has(id) === true
-    return outcome === 'acked' && isBefore && id !== observation.by && holders + observation.acks > space.copies
-  }
-
-  /** Whether an acknowledged write has replaced a value for good. */
-  #hasReplaced(write: WriteRecord, id: number): boolean {
-    if (write.id === id) return false
-    if (write.seen?.has(id) === true) return true
-    const replaced = this.#all[id - 1]!
-    if (isTooLateFor(write, replaced)) return write.space.lastWriteWins || write.kind === 'delete'
-    return write.space.lastWriteWins && replaced.endedMs < write.beganMs && this.#isEarlier(replaced, write)
-  }
-
-  /**
-   * Returns the writes that an observation accounts for: those that it shows, deletes, values that
-   * may have expired, and all that these may have covered, directly or indirectly. Withdrawn
-   * creates are accounted for, too, but cover nothing.
-   */
-  #settledIn(observation: Observation, shown: readonly number[]): ReadonlySet<WriteRecord> {
-    const possible = this.#writes.filter(
-      ({ outcome, beganMs, id }) => outcome !== 'none' && beganMs <= observation.endedMs && id !== observation.by,
-    )
-    const queue = possible.filter(
-      (write) => write.kind === 'delete' || shown.includes(write.id) || this.#mayBeOver(write, observation),
-    )
-    const settled = new Set(queue)
-    for (let by = queue.pop(); by !== undefined; by = queue.pop()) {
-      for (const write of possible) {
-        if (settled.has(write) || !this.#mayCover(by, write)) continue
-        settled.add(write)
-        queue.push(write)
-      }
+  #unaccountedIn(observation: Observation, shown: readonly number[]): readonly WriteRecord[] {
+    const stack: WriteRecord[] = []
+    let open: WriteRecord[] = []
+    for (const write of this.#writes) {
+      if (write.beganMs > observation.endedMs || write.id === observation.by) continue
+      const isRoot = write.kind === 'delete' || shown.includes(write.id) || this.#mayBeOver(write, observation)
+      if (isRoot) stack.push(write)
+      else open.push(write)
     }
-    for (const write of possible) if (write.isWithdrawn === true) settled.add(write)
-    return settled
+    // The latest writes cover the most, so they come first.
+    for (let by = stack.pop(); by !== undefined && open.length > 0; by = stack.pop()) {
+      const left: WriteRecord[] = []
+      for (const write of open) (this.#mayCover(by, write, observation) ? stack : left).push(write)
+      open = left
+    }
+    return open.filter(({ isWithdrawn }) => isWithdrawn !== true)
   }
 
-  #mayCover(by: WriteRecord, write: WriteRecord): boolean {
-    if (by.seen?.has(write.id) === true || by.previous === write) return true
-    if (write.space.lastWriteWins) return !this.#isEarlier(by, write) && !isTooLateFor(write, by)
-    return by.seen === undefined && Math.min(by.endedMs, by.abandonedMs) >= write.beganMs
+  #mayCover(by: WriteRecord, write: WriteRecord, observation: Observation): boolean {
+    if (by.context !== undefined) return by.context.shown.includes(write.id)
+    const isInReach = write.beganMs <= lastStampOf(by) || (write.context === undefined && this.#mayOutrank(by, write))
+    if (!isInReach || (isBlind(write) && isBlind(by) && this.#follows(write, by))) return false
+    return !this.#hasOutlived(write, by, observation)
   }
 
-  #mayBeOver({ ttlMs, beganMs }: WriteRecord, observation: Observation): boolean {
-    return ttlMs !== undefined && observation.endedMs + this.#apartMs >= beganMs + ttlMs
+  /** Whether a write may have a higher stamp than another, judging by times and clocks alone. */
+  #mayOutrank(write: WriteRecord, other: WriteRecord): boolean {
+    return this.#wallOf(lastStampOf(write)) + this.#apartMs >= this.#wallOf(other.beganMs)
   }
 
-  #isSurelyOver({ ttlMs, endedMs }: WriteRecord, observation: Observation): boolean {
-    return ttlMs !== undefined && observation.beganMs > endedMs + ttlMs + this.#apartMs
+  /** Whether a majority showed a value after a blind write had ended, which thus did not cover it. */
+  #hasOutlived(value: WriteRecord, blind: WriteRecord, observation: Observation): boolean {
+    if (blind.endedMs >= (this.#shownUntilMs.get(value.id) ?? 0) || 2 * blind.acks <= blind.space.copies) return false
+    return [value, blind].every((write) => isComplete(write) && isOnAReplicaOf(write, observation))
   }
 
-  /** Whether one write surely has a lower timestamp than another. */
-  #isEarlier({ timeMs }: WriteRecord, than: WriteRecord): boolean {
-    return timeMs !== undefined && timeMs < (than.timeMs ?? this.#earliestMs + than.beganMs)
+  #mayBeOver({ ttlMs, beganMs }: WriteRecord, { endedMs }: Observation): boolean {
+    return ttlMs !== undefined && this.#wallOf(endedMs) + this.#apartMs >= this.#wallOf(beganMs) + ttlMs
+  }
+
+  #isSurelyOver(write: WriteRecord, { beganMs }: Observation): boolean {
+    const { ttlMs } = write
+    return ttlMs !== undefined && this.#wallOf(beganMs) > this.#wallOf(lastStampOf(write)) + ttlMs + this.#apartMs
+  }
+
+  /** Converts a time of the history to the time of a clock without an offset. */
+  #wallOf(timeMs: number): number {
+    let wallMs = timeMs
+    for (const { atMs, byMs } of this.#leaps) if (atMs <= timeMs) wallMs += byMs
+    return wallMs
   }
 }
 
-/** Whether an abandoned write was first applied after a later write had been acknowledged. */
-function isTooLateFor(later: WriteRecord, { abandonedMs, appliedMs = 0 }: WriteRecord): boolean {
-  return later.outcome === 'acked' && later.beganMs > abandonedMs && appliedMs > later.endedMs
+function isBlind({ context, isConditional }: WriteRecord): boolean {
+  return context === undefined && isConditional !== true
+}
+
+/** Returns the time after which no attempt of a write gets a stamp. */
+export function lastStampOf({ stampedMs, endedMs, strayMs = -Infinity }: WriteRecord): number {
+  return Math.max(Math.min(stampedMs, endedMs), strayMs)
+}
+
+/**
+ * Whether the acknowledged version of a write stands for all its versions. An earlier attempt of a
+ * blind write may have a higher stamp.
+ */
+function isComplete({ outcome, context, strayMs }: WriteRecord): boolean {
+  return outcome === 'acked' && (context !== undefined || strayMs === undefined)
+}
+
+function precedes({ id, outcome, endedMs }: WriteRecord, later: Pick<Viewpoint, 'beganMs' | 'after'>): boolean {
+  return outcome === 'acked' && (endedMs < later.beganMs || later.after?.has(id) === true)
+}
+
+function isKnownTo(write: WriteRecord, viewpoint: Viewpoint): boolean {
+  return isOnAReplicaOf(write, viewpoint) || isOfSession(write, viewpoint)
+}
+
+/** Whether a write was acknowledged before a request, and by a replica that the request queried. */
+function isOnAReplicaOf(write: WriteRecord, viewpoint: Viewpoint): boolean {
+  const holders = viewpoint.isAfterHints === true ? write.acksAfterHints : write.acks
+  return precedes(write, viewpoint) && holders + viewpoint.acks > write.space.copies
+}
+
+function isOfSession(write: WriteRecord, viewpoint: Viewpoint): boolean {
+  return viewpoint.session !== undefined && write.session === viewpoint.session && precedes(write, viewpoint)
+}
+
+/** Whether a read left its result on a replica that a later request queried. */
+function repairsFor({ isRead, endedMs, acks, space }: Observation, later: Viewpoint): boolean {
+  return isRead && endedMs < later.beganMs && acks + later.acks > space.copies
+}
+
+function append<Item>(lists: Map<number, Item[]>, id: number, item: Item): void {
+  const list = lists.get(id)
+  if (list === undefined) lists.set(id, [item])
+  else list.push(item)
+}
+
+function describe({ id, kind, context, isConditional, beganMs, endedMs }: WriteRecord): string {
+  const manner = isConditional === true ? 'conditional' : context === undefined ? 'blind' : 'context'
+  return `${manner} ${kind} ${id} (${ms(beganMs)} to ${endedMs === Infinity ? 'unknown' : ms(endedMs)})`
+}
+
+function ms(timeMs: number): string {
+  return `${timeMs.toFixed(1)} ms`
 }

@@ -10,7 +10,7 @@ import type { ListPage } from '../../../src/replication/requests.ts'
 import { acksAt } from './acks.ts'
 import type { ClusterSim } from './cluster-sim.ts'
 import { HistoryViolation, type Observation } from './history.ts'
-import { patienceMs } from './workload.ts'
+import { graceMs } from './workload.ts'
 
 type Shown = Map<string, Observation['shown']>
 type ListRequest = {
@@ -28,6 +28,7 @@ const pagesMax = 32
 /** Maximum pause between two lists of a client once all faults are healed and only moves remain. */
 const quietPauseMsMax = 10_000
 const triesMax = 10
+const timeoutMs = 1000
 const encoder = new TextEncoder()
 const decoder = new TextDecoder()
 
@@ -85,6 +86,7 @@ export class Listers {
     const shown: Shown = new Map()
     let triesLeft = triesMax
     const page = (cursor: Uint8Array | undefined): void => {
+      const at = this.#sim.anyServing()
       let hasResponse = false
       const responded = (error: SunwiseError | undefined, response: ListPage | undefined): void => {
         if (hasResponse) return
@@ -92,6 +94,8 @@ export class Listers {
         this.#sim.note('l', prefix, error?.code ?? '', response?.keys.length ?? 0)
         if (response === undefined) {
           if (error !== undefined) assert.equal(error.outcome, 'none')
+          if (at !== undefined && bucket.id === this.#sim.bucket.id)
+            this.#sim.noteFailure(at, 'list', error?.code ?? 'no response')
           if (triesLeft-- === 0) return done(undefined)
           events.after(random.fraction() * 500, () => page(cursor))
           return
@@ -105,11 +109,11 @@ export class Listers {
         if (response.cursor === undefined) done(shown)
         else page(response.cursor)
       }
-      events.after(patienceMs, () => responded(undefined, undefined))
+      events.after(timeoutMs + graceMs, () => responded(undefined, undefined))
       const least = Math.ceil(this.#sim.keys.length / pagesMax)
       const limit = random.between(least, Math.max(least, limitMax))
-      const options = { prefix: encoder.encode(prefix), limit, values, cursor, timeoutMs: 1000 }
-      this.#sim.anyServing()?.act((node) => {
+      const options = { prefix: encoder.encode(prefix), limit, values, cursor, timeoutMs }
+      at?.act((node) => {
         const present = node.bucket(bucket.id)
         if (present !== undefined) node.coordinator.list(present, options, responded)
       })

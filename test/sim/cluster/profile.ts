@@ -43,11 +43,58 @@ const outages = {
 } satisfies Partial<ClusterSimOptions>
 
 /**
- * Draws the run of a seed. Each run has few kinds of faults, which strike often: many kinds would
+ * Keys stay deleted while minutes pass, so their tombstones are purged. Meanwhile copies of earlier
+ * writes are held up in the network, or on a replica that is away.
+ */
+const purges = {
+  faults: ['leap', 'leap', 'late', 'late', 'oneNode'],
+  thinkMsMax: 4000,
+  valueBytes: 3000,
+  deletePercent: 50,
+  keys: keysInTwoPartitions(24),
+} satisfies Partial<ClusterSimOptions>
+/** One in this many seeds is about purges, and as many check that no request fails. */
+const themeOneIn = 10
+
+/** Draws the run of a seed. */
+export function profileOf(seed: string, operations: number): ClusterSimOptions {
+  const random = new SeededRandom(`theme ${seed}`)
+  const theme = random.below(themeOneIn)
+  // The checker is sharpest with equal clocks. Wrong ones test that order does not rely on them.
+  const offsetMsMax = random.pick([0, 0, 5, 240, 240])
+  const profile = theme > 1 ? mixedProfileOf(seed, operations) : themedProfileOf(seed, operations, theme === 0, random)
+  const faults: FaultKind[] = [...profile.faults]
+  if (offsetMsMax > 0) faults.push('offset')
+  if (theme > 1) for (const kind of ['leap', 'late'] as const) if (random.chance(1, 6)) faults.push(kind)
+  return { ...profile, faults, offsetMsMax }
+}
+
+function themedProfileOf(
+  seed: string,
+  operations: number,
+  hasPurges: boolean,
+  random: SeededRandom,
+): ClusterSimOptions {
+  const common = { seed, operations, nodes: random.between(3, 5) }
+  const { features, conflict } = clientsOf(seed, [
+    'ttl',
+    'batches',
+    'blindWrites',
+    'impatience',
+    'retries',
+    'ownResponses',
+  ])
+  if (hasPurges) return { ...common, features, conflict, ...purges }
+  const keys = keysInTwoPartitions(8)
+  return { ...common, features, conflict, keys, faults: ['oneNode'], valueBytes: 100, thinkMsMax: 800, listers: 1 }
+}
+
+/**
+ * Draws a run with mixed faults. Each run has few kinds of faults, which strike often: many kinds would
  * hide each other's damage. Runs whose members change lose no disks. Voters that lose their disks
  * during a change are tested in test/cluster/topology/topology-log.test.ts.
  */
-export function profileOf(seed: string, operations: number): ClusterSimOptions {
+function mixedProfileOf(seed: string, operations: number): ClusterSimOptions {
   const random = new SeededRandom(`profile ${seed}`)
   const hasChanges = random.chance(1, changesOneIn)
   const isLosing = !hasChanges && random.chance(1, 5)

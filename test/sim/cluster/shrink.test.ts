@@ -45,9 +45,9 @@ test('shrink: reduces a run with a falsified history to one operation without fa
     const sim = new ClusterSim({ seed: 'broken history', ...trial })
     // Adds a write that no client made, but that the history records as acknowledged.
     const space = sim.workload.spaceOf(sim.bucket)
-    const put = { kind: 'put', seen: undefined, ttlMs: undefined } as const
+    const put = { kind: 'put', context: undefined, ttlMs: undefined } as const
     const record = sim.history.begin({ space, key: '{tag0}key0', ...put, beganMs: 0 })
-    Object.assign(record, { outcome: 'acked', appliedMs: 1, endedMs: 1, acks: 1 })
+    Object.assign(record, { outcome: 'acked', endedMs: 1, acks: 1 })
     const { violations } = sim.run()
     sim.dispose()
     return violations.length > 0 && kindOf(violations[0]!) === 'lost write'

@@ -15,9 +15,12 @@ export type NetworkFaults = {
   flipOneIn: number
   /** Maximum delay in addition to the usual one. */
   delayMsMax: number
+  /** One in this many messages arrives seconds late, as from an old connection. 0: none. */
+  lateOneIn: number
 }
 
 const usualDelayMs = 0.2
+const lateMsMax = 20_000
 /** Maximum number of bytes in transit. `send` refuses more. */
 export const bytesQueuedMax = 16 * 1024 * 1024
 const checksumBytes = 4
@@ -26,17 +29,26 @@ const checksumBytes = 4
  */
 const flipsMax = 4
 
-export const noFaults: Readonly<NetworkFaults> = { lossOneIn: 0, repeatOneIn: 0, flipOneIn: 0, delayMsMax: 0 }
+export const noFaults: Readonly<NetworkFaults> = {
+  lossOneIn: 0,
+  repeatOneIn: 0,
+  flipOneIn: 0,
+  delayMsMax: 0,
+  lateOneIn: 0,
+}
 
 export class SimNetwork {
   readonly #events: EventQueue
   readonly #random: SeededRandom
   readonly #cut = new Set<string>()
   readonly #cloggedUntilMs = new Map<string, number>()
+  #lateUntilMs = 0
   bytesUnderWay = 0
   faults: NetworkFaults = { ...noFaults }
   /** Called for each message that arrives. `sentMs` is when it was sent, by default now. */
   deliver: (from: string, to: string, bytes: Uint8Array, sentMs?: number) => void = () => {}
+  /** Whether a message may arrive twice. */
+  mayRepeat: (bytes: Uint8Array) => boolean = () => true
   sent = 0
   lost = 0
   repeated = 0
@@ -56,7 +68,7 @@ export class SimNetwork {
     this.sent++
     this.bytesSent += bytes.length
     const { lossOneIn, repeatOneIn, flipOneIn } = this.faults
-    const copies = this.#draws(repeatOneIn) ? 2 : 1
+    const copies = this.#draws(repeatOneIn) && this.mayRepeat(bytes) ? 2 : 1
     if (copies === 2) this.repeated++
     for (let copy = 0; copy < copies; copy++) {
       if (this.#draws(lossOneIn) || this.isCut(from, to)) this.lost++
@@ -70,7 +82,9 @@ export class SimNetwork {
   #carry(from: string, to: string, bytes: Uint8Array | undefined): void {
     const cloggedUntilMs = this.#cloggedUntilMs.size > 0 ? (this.#cloggedUntilMs.get(linkOf(from, to)) ?? 0) : 0
     const clogMs = Math.max(0, cloggedUntilMs - this.#events.nowMs)
-    const delayMs = clogMs + usualDelayMs + this.#random.fraction() ** 4 * this.faults.delayMsMax
+    const lateMs = this.#draws(this.faults.lateOneIn) ? this.#random.fraction() * lateMsMax : 0
+    if (lateMs > 0) this.#lateUntilMs = Math.max(this.#lateUntilMs, this.#events.nowMs + lateMs)
+    const delayMs = clogMs + lateMs + usualDelayMs + this.#random.fraction() ** 4 * this.faults.delayMsMax
     const size = bytes?.length ?? 0
     const sentMs = this.#events.nowMs
     this.bytesUnderWay += size
@@ -109,8 +123,9 @@ export class SimNetwork {
     this.#cloggedUntilMs.set(linkOf(from, to), this.#events.nowMs + forMs)
   }
 
-  /** Whether any link is clogged. */
+  /** Whether any link is clogged, or a late message is under way. */
   get isClogged(): boolean {
+    if (this.#lateUntilMs > this.#events.nowMs) return true
     return this.#cloggedUntilMs.values().some((untilMs) => untilMs > this.#events.nowMs)
   }
 

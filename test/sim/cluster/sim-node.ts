@@ -8,7 +8,7 @@ import type { SunwiseError } from '../../../src/base/errors.ts'
 import type { EventName } from '../../../src/base/events.ts'
 import { plantedBug } from '../../../src/base/planted-bug.ts'
 import type { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { partitionOfSlot } from '../../../src/cluster/slots.ts'
+import { partitionOfKey, partitionOfSlot } from '../../../src/cluster/slots.ts'
 import type { Topology } from '../../../src/cluster/topology/topology.ts'
 import { acceptorCodec } from '../../../src/cluster/topology/topology-log-store.ts'
 import { type Durability, Limits } from '../../../src/config.ts'
@@ -67,11 +67,6 @@ export type SimNodeOptions = {
   readonly isSteady: boolean
   /** Called when the process exits by itself, for example after a disk error. */
   readonly died: (node: SimNode) => void
-  /**
-   * Called when the shard applies a client's write. The command (shard/command.ts) ends with the
-   * content type and the value.
-   */
-  readonly applying: (command: Uint8Array) => void
 }
 
 /** Some dozens of writes fill this memory, so data is flushed to tables all the time. */
@@ -83,6 +78,7 @@ const memoryPlan = {
   tableCacheBytes: 3 * 16384,
 } satisfies MemoryPlan & { readonly budgetBytes: number }
 const jobMsMax = 30
+const inspectMs = 1000
 const tablesDirectory = 'tables'
 /** The longest tick interval that a node allows. It is short enough for readable transcripts. */
 const tickMs = 100
@@ -147,7 +143,14 @@ export class SimNode {
   /** Jobs of the running shard. */
   #jobs: SimJobs | undefined
   #iterationPlanned = false
-  #pausedUntilMs = 0
+  pausedUntilMs = 0
+  /** Length of the latest pause. */
+  pauseMs = 0
+  /** The reading of an exact clock at simulated time 0. */
+  #exactMs: number
+  /** How far the wall clock was ever behind and ahead, with or without the node's correction. */
+  readonly offsetsMs = { least: 0, most: 0 }
+  #correctionMs = 0
   #snapshot: Snapshot | undefined
   /** Number of times that the node learned that its files are old. */
   rollbacksNoticed = 0
@@ -159,6 +162,8 @@ export class SimNode {
   starts = 0
   /** Number of times that the shard was opened. */
   shardStarts = 0
+  /** Number of times that the shard stopped, alone or with the node. */
+  shardStops = 0
   /**
    * One in this many frames between threads is refused, as if the ring buffer were full. 0: none.
    */
@@ -180,6 +185,7 @@ export class SimNode {
     this.disk = new SimDisk({ random: options.random.fork('disk') })
     this.#catalog = new SimCatalog({ random: options.random.fork('catalog') })
     this.clock = new SimClock()
+    this.#exactMs = this.clock.epochMs()
     const acceptor = acceptorCodec.encode({ id: options.acceptor, directoryId: this.#directoryId })
     this.#catalog.commit([{ op: 'put', key: 'topology/acceptor', value: acceptor }], () => {})
     this.#actor = this.#newActor()
@@ -190,7 +196,7 @@ export class SimNode {
   }
 
   get isPaused(): boolean {
-    return this.#pausedUntilMs > this.#options.events.nowMs
+    return this.pausedUntilMs > this.#options.events.nowMs
   }
 
   /** The node. It must be up. */
@@ -392,7 +398,6 @@ export class SimNode {
         if (isWrite) {
           const limit = (start >>> 2) + 4
           i32[limit] = Math.min(i32[limit]!, this.versionSetBytesMax)
-          this.#options.applying(u8.subarray(start, start + bytes))
         }
         shard.receive(from, u8, i32, start, bytes)
       },
@@ -427,6 +432,7 @@ export class SimNode {
     const { node, links, thread } = run
     this.#checkTrees(before)
     thread.shard = undefined
+    this.shardStops++
     // Drop the callbacks of the old shard's jobs, like the host does. Their memory is reused here.
     if (plantedBug !== 'finishes the flush of a shard that has ended') this.#jobs = undefined
     Atomics.store(new Int32Array(thread.memory.control), ControlWord.state, ShardState.down)
@@ -514,6 +520,7 @@ export class SimNode {
     if (run === undefined) return
     this.#whenAwake(run, () => {
       run.node.receive(from, bytes, this.#options.events.nowMs - sentMs)
+      this.#noteCorrection(run)
       this.#planIteration()
     })
   }
@@ -554,12 +561,66 @@ export class SimNode {
   /** Pauses all threads of the node. Messages and requests wait. */
   pause(forMs: number): void {
     if (this.isPaused) return
-    this.#pausedUntilMs = this.#options.events.nowMs + forMs
+    this.pauseMs = forMs
+    this.pausedUntilMs = this.#options.events.nowMs + forMs
     this.#options.events.after(forMs, () => {
       this.clock.advanceTo(this.#options.events.nowMs)
       for (const action of this.#whilePaused.splice(0)) action()
       this.#planIteration()
     })
+  }
+
+  /** Milliseconds that the wall clock is ahead of an exact one. */
+  get offsetMs(): number {
+    const { nowMs } = this.#options.events
+    this.clock.advanceTo(nowMs)
+    return this.clock.epochMs() - nowMs - this.#exactMs
+  }
+
+  /** Sets the wall clock forward or back, and changes its rate. */
+  jumpClock(byMs: number, rate = 1): void {
+    this.noteOffset()
+    this.clock.jumpEpoch(byMs)
+    this.clock.setRate(rate)
+    this.noteOffset()
+  }
+
+  /** Sets the wall clock forward, as all other clocks are. Its offset stays the same. */
+  leap(byMs: number): void {
+    this.noteOffset()
+    this.clock.jumpEpoch(byMs)
+    this.#exactMs += byMs
+  }
+
+  /** Updates `offsetsMs`. */
+  noteOffset(): void {
+    const { offsetMs, offsetsMs } = this
+    offsetsMs.least = Math.min(offsetsMs.least, offsetMs, offsetMs + this.#correctionMs)
+    offsetsMs.most = Math.max(offsetsMs.most, offsetMs, offsetMs + this.#correctionMs)
+  }
+
+  #noteCorrection({ node }: Run): void {
+    const correctionMs = node.clockSkew.correctionMs || 0
+    if (correctionMs === this.#correctionMs) return
+    this.noteOffset()
+    this.#correctionMs = correctionMs
+    this.noteOffset()
+  }
+
+  /**
+   * Reads the encoded versions of a key, as for a client. Passes nothing if the node cannot serve
+   * it now.
+   */
+  inspect(bucketId: number, key: Uint8Array, done: (set: Uint8Array) => void): void {
+    if (this.#run?.thread.shard === undefined || this.isPaused) return
+    const { localShards } = this.#run.node
+    // A refused read would speed up the resync.
+    if (localShards.isResyncing(partitionOfKey(key))) return
+    this.clock.advanceTo(this.#options.events.nowMs)
+    localShards.read(bucketId, key, inspectMs, (_, found) => {
+      if (found !== undefined) done(found.set)
+    })
+    if (localShards.pendingCount > 0) this.#planIteration()
   }
 
   /** Makes one of the next disk calls fail permanently. */
@@ -705,9 +766,10 @@ export class SimNode {
     const { shard, memory } = thread
     if (shard !== undefined) this.#checkTrees(shard)
     this.#run = undefined
+    this.shardStops++
     giveMemory(memoryPlan, memory, shard?.store.index.chunksTaken ?? Number.POSITIVE_INFINITY)
     this.#whilePaused.length = 0
-    this.#pausedUntilMs = 0
+    this.pausedUntilMs = 0
   }
 
   #planTick(run: Run): void {
@@ -718,6 +780,7 @@ export class SimNode {
         this.clock.advanceTo(this.#options.events.nowMs)
         run.thread.shard?.tick()
         run.node.tick()
+        this.#noteCorrection(run)
         this.#planIteration()
       }
       this.#planTick(run)

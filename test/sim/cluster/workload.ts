@@ -12,30 +12,43 @@
  *   zones           nodes are in different zones
  *   sessions        clients use a session across nodes, and read one replica. Not drawn with the
  *                   others, since these reads are weak
- *   ownResponses      clients continue from the responses of their own writes, without a read in
+ *   ownResponses    clients continue from the responses of their own writes, without a read in
  *                   between
+ *   blindWrites     most writes have no context, and go to a few hot keys
+ *   impatience      clients give up early, with or without their node noticing it
+ *   retries         some responses are lost, and clients repeat writes at other nodes, with an id
+ *                   or an idempotency key
  */
 
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { refusal, type TopologyBucket } from '../../../src/cluster/topology/topology.ts'
+import type { Node } from '../../../src/node.ts'
 import type {
   BatchOperation,
+  BatchOptions,
   BatchResult,
-  Bucket,
-  Callback,
   QuorumLevel,
   Receipt,
   WriteOptions,
-  WriteResponse,
 } from '../../../src/replication/requests.ts'
 import { deleteBucket, putBucket } from '../../cluster/topology/bucket-changes.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { acksAt, acksOf } from './acks.ts'
 import type { ClusterSim } from './cluster-sim.ts'
-import type { Space, WriteRecord } from './history.ts'
+import { type Context, lastStampOf, type Space, type WriteRecord } from './history.ts'
 import type { SimNode } from './sim-node.ts'
 
-export const featureKinds = ['buckets', 'ttl', 'preconditions', 'batches', 'levels', 'zones'] as const
+export const featureKinds = [
+  'buckets',
+  'ttl',
+  'preconditions',
+  'batches',
+  'levels',
+  'zones',
+  'blindWrites',
+  'impatience',
+  'retries',
+] as const
 /** Features with their own rules in a profile, or that only `--features` enables. */
 export const otherFeatureKinds = ['sessions', 'ownResponses'] as const
 export type Feature = (typeof featureKinds)[number] | (typeof otherFeatureKinds)[number]
@@ -46,12 +59,8 @@ type Seen = {
   readonly etag: string | undefined
   /** Values that the client knows to exist. */
   readonly values: readonly number[]
-  /**
-   * Writes that the context may replace: those that the client saw or made, and their predecessors.
-   */
-  readonly covered: ReadonlySet<number>
-  /** The client's own write, if this was its response. */
-  readonly own?: WriteRecord
+  /** The response as the history knows it. */
+  readonly response: Context
 }
 
 type Client = {
@@ -69,43 +78,80 @@ type Client = {
   session: readonly Uint8Array[] | undefined
 }
 
-/** One operation, and the handler of its result. */
-type Drawn = {
-  readonly operation: BatchOperation
+/** One operation of a client, for all its attempts. */
+type Drawn = DrawnRead | DrawnWrite
+
+type DrawnRead = { readonly key: string; readonly r: QuorumLevel | undefined; readonly write?: undefined }
+
+type DrawnWrite = {
   readonly key: string
-  readonly r: QuorumLevel | undefined
-  /**
-   * `isInTime` is false if the client had stopped waiting. `batch` contains the writes of the same
-   * batch that were acknowledged before. Reads in a batch use the bucket's level.
-   */
-  readonly take: (result: BatchResult, isInTime: boolean, batch?: ReadonlySet<number>) => void
-  readonly write: WriteRecord | undefined
+  readonly write: WriteRecord
+  readonly options: WriteOptions
+  readonly guard: Guard | undefined
+  readonly known: Seen | undefined
+  /** Whether the client repeats the write if it fails. */
+  readonly isRepeated: boolean
+  /** The latest attempt. Results of earlier ones no longer change the history. */
+  attempt?: Attempt
+  /** Once a majority has the write's idempotency key, no later attempt may stamp the write. */
+  countedMs?: number
+}
+
+/** One request to a node: an operation or a batch. */
+type Attempt = {
+  readonly client: Client
+  readonly bucket: TopologyBucket
+  readonly drawn: readonly Drawn[]
+  readonly at: SimNode
+  /** Number of earlier attempts. */
+  readonly repeats: number
+  readonly beganMs: number
+  /** `ClusterSim.shardStops` when it began. */
+  readonly shardStops: number
+  readonly signal: { aborted: boolean }
+  isWaiting: boolean
+  /** The client has closed its connection. */
+  isClosed: boolean
 }
 
 /** The kind of a precondition. */
 type Guard = 'isAbsent' | 'isPresent' | 'isAsSeen'
 
 const thinkMsDefault = 200
-/** A client gets no error from a node that died. It stops waiting a little after its deadline. */
-export const patienceMs = 1200
+/** A client gets no error from a node that died. It stops waiting this long after its deadline. */
+export const graceMs = 200
+/** The longer one outlasts pauses of a node. */
+const timeoutsMs = [1000, 1000, 1000, 3000]
+/** Clients give up after up to one of these times: between two messages, or during a fault. */
+const impatiencesMs = [2, 30, 400]
+/** Pauses before a repeat. The long one lets other clients replace the first attempt. */
+const repeatPausesMs = [1, 50, 1500]
+const repeatsMax = 2
+/** After a pause of this length, a node looks for closed connections before it stamps a write. */
+const noticedPauseMs = 200
+/** A forwarded write may be applied this much after its deadline: its transit time is estimated. */
+const forwardLateMs = 500
+/** A node asks no second replica to name a write before this time. */
+const hedgeMsLeast = 100
+/** A write takes about this long without faults. */
+const calmWriteMs = 2
+const hotKeys = 2
+const deletePercentDefault = 25
 const usualKeys = 32
 const keyShares = 4
-const operationsPerObservation = 4
 const operationsPerBatch = 6
 /**
  * Large enough to fill the memory of nodes in short runs, and small enough for a dozen siblings in
  * one record.
  */
 const valueBytesDefault = 1000
-/** Digits of the write id at the end of a command. */
-const idDigits = 9
-const decoder = new TextDecoder()
-const timeoutMs = 1000
 /** Names of temporary buckets, and their maximum number in a run. */
 const fleetingNames = ['first', 'second']
 const fleetingMax = 6
 /** Some values expire before they are read, and some outlive any run. */
 const ttlsMs = [200, 1500, 6000, 36_000_000]
+/** What a write with `If-None-Match` replaces. */
+const nothingShown: Context = { shown: [], beganMs: 0, acks: 0 }
 
 export class Workload {
   readonly #sim: ClusterSim
@@ -153,13 +199,11 @@ export class Workload {
 
   /** Reads every key at one node. */
   readAll(at: SimNode): void {
-    const { bucket, keys, topology } = this.#sim
+    const { keys, topology } = this.#sim
     const client: Client = { index: -1, keys, key: '', seen: new Map(), session: undefined }
     for (const key of keys) {
-      const drawn = this.#drawRead(client, topology.buckets[0]!, key)
-      at.request(timeoutMs, ({ coordinator }, leftMs) =>
-        this.#send(client, coordinator, bucket, drawn, leftMs, (result) => drawn.take(result, true)),
-      )
+      const attempt = this.#newAttempt(client, topology.buckets[0]!, [{ key, r: undefined }], at, 0)
+      this.#send(attempt, timeoutsMs[0]!, (results) => this.#take(attempt, results))
     }
   }
 
@@ -173,62 +217,171 @@ export class Workload {
     const bucket = this.#bucketAt(at)
     const count = this.#features.has('batches') && random.chance(1, 8) ? random.between(2, operationsPerBatch) : 1
     const drawn = Array.from({ length: count }, () => this.#draw(client, bucket))
-    let isWaiting = true
-    const end = (): void => {
-      if (!isWaiting) return
-      isWaiting = false
-      this.finished++
-      if (this.finished % operationsPerObservation === 0) this.#sim.observe(bucket.id, drawn[0]!.key)
-      this.#next(client)
+    this.#run(this.#newAttempt(client, bucket, drawn, at, 0))
+  }
+
+  #newAttempt(client: Client, bucket: TopologyBucket, drawn: readonly Drawn[], at: SimNode, repeats: number): Attempt {
+    const { events, shardStops } = this.#sim
+    const state = { signal: { aborted: false }, isWaiting: true, isClosed: false }
+    return { client, bucket, drawn, at, repeats, beganMs: events.nowMs, shardStops, ...state }
+  }
+
+  /** Sends a request, and continues when the client has its response or has given up. */
+  #run(attempt: Attempt): void {
+    const { random, events } = this.#sim
+    const { drawn, bucket } = attempt
+    const timeoutMs = this.#sim.mustServe(attempt.at) ? timeoutsMs.at(-1)! : random.pick(timeoutsMs)
+    const writes = drawn.filter((each) => each.write !== undefined)
+    for (const each of writes) this.#beginAttempt(each, attempt, timeoutMs)
+    const observe = (): void => {
+      for (const { key } of writes) this.#sim.observe(bucket.id, key)
     }
-    events.after(patienceMs, end)
-    at.request(timeoutMs, (node, leftMs) => {
-      // Like a real client, look up the bucket by name at this node.
-      const present = node.bucket(bucket.id)
-      const responded = (results: readonly BatchResult[]): void => {
-        const acked = new Map<string, Set<number>>()
-        const token = results.flatMap((result) => ('response' in result ? (result.response.session ?? []) : [])).at(-1)
-        if (isWaiting && token !== undefined) client.session = [token]
-        for (const [index, { take, write, key }] of drawn.entries()) {
-          take(results[index]!, isWaiting, count === 1 ? undefined : (acked.get(key) ?? new Set()))
-          if (write?.outcome === 'acked') acked.set(key, new Set(acked.get(key)).add(write.id))
-        }
-        end()
-      }
-      if (present === undefined) {
-        const error = new SunwiseError('BUCKET_NOT_FOUND', `There is no bucket ${bucket.name} any more`)
-        responded(drawn.map(({ operation: { op } }) => ({ op, error })))
-      } else if (count === 1)
-        this.#send(client, node.coordinator, present, drawn[0]!, leftMs, (result) => responded([result]))
-      else {
-        const operations = drawn.map(({ operation }) => operation)
-        const { session } = client
-        node.coordinator.batch(present, operations, { timeoutMs: leftMs, session }, (error, results) =>
-          responded(results ?? operations.map(({ op }) => ({ op, error: error! }))),
-        )
-      }
+    const end = (failed: readonly DrawnWrite[]): void => {
+      if (!attempt.isWaiting) return
+      attempt.isWaiting = false
+      this.#continueAfter(attempt, failed)
+    }
+    events.after(timeoutMs + graceMs, () => {
+      if (attempt.isWaiting) for (const each of drawn) this.#noteFailure(attempt, each, 'no response')
+      end(writes)
+    })
+    if (this.#features.has('impatience') && random.chance(1, 4)) {
+      events.after(random.fraction() * random.pick(impatiencesMs), () => {
+        if (attempt.isWaiting && random.chance(3, 4)) this.#close(attempt, writes)
+        end(writes)
+      })
+    }
+    // Some faults show only between two messages of a write.
+    if (writes.length > 0) events.after(random.fraction() * calmWriteMs, observe)
+    this.#send(attempt, timeoutMs, (results) => {
+      if (writes.some(({ isRepeated }) => isRepeated) && random.chance(1, 4)) end(writes)
+      this.#take(attempt, results)
+      if (writes.length > 0) events.after(calmWriteMs / 100, observe)
+      end(writes.filter((each) => 'error' in results[drawn.indexOf(each)]!))
     })
   }
 
-  #send(
-    { session }: Client,
-    coordinator: SimNode['node']['coordinator'],
-    bucket: Bucket,
-    { operation, r }: Drawn,
-    timeoutMs: number,
-    done: (result: BatchResult) => void,
-  ): void {
-    const { op, key } = operation
-    if (op === 'get') {
-      return coordinator.get(bucket, key, { r, timeoutMs, session }, (error, response) =>
-        done(error === undefined ? { op, response: response! } : { op, error }),
+  #beginAttempt(drawn: DrawnWrite, attempt: Attempt, timeoutMs: number): void {
+    const { write, guard } = drawn
+    drawn.attempt = attempt
+    if (attempt.repeats > 0) {
+      if (drawn.countedMs === undefined && this.#canCountOnce(drawn, attempt.bucket) && this.#wasRead(write))
+        drawn.countedMs = lastStampOf(write)
+      if (write.outcome === 'acked') return
+      this.#sim.history.repeat(write)
+    }
+    write.stampedMs = drawn.countedMs ?? attempt.beganMs + timeoutMs + (guard === undefined ? 0 : forwardLateMs)
+  }
+
+  /** Whether a repeat surely finds an earlier attempt that a majority has. */
+  #canCountOnce({ options, write }: DrawnWrite, { w, sloppy }: TopologyBucket): boolean {
+    const needsQuorum =
+      acksAt(options.w ?? w, write.space) >= acksAt('quorum', write.space) && !(options.sloppy ?? sloppy)
+    // With clocks that are hours apart, idempotency keys may expire at once.
+    const isSound = this.#sim.isStrict && !this.#sim.options.faults.includes('skew')
+    return options.idempotencyKey !== undefined && needsQuorum && isSound
+  }
+
+  /** Whether a read has repaired a majority with a value. */
+  #wasRead({ id, space, beganMs }: WriteRecord): boolean {
+    const { observations } = this.#sim.history
+    for (let index = observations.length - 1; index >= 0 && observations[index]!.endedMs >= beganMs; index--) {
+      const { isRead, acks, shown } = observations[index]!
+      if (isRead && acks >= acksAt('quorum', space) && shown !== 'present' && shown.includes(id)) return true
+    }
+    return false
+  }
+
+  /** Closes the client's connection. A paused node sees that only after the work that waited. */
+  #close(attempt: Attempt, writes: readonly DrawnWrite[]): void {
+    const { events } = this.#sim
+    const { at, signal } = attempt
+    attempt.isClosed = true
+    const delayMs = at.isPaused ? at.pausedUntilMs - events.nowMs + calmWriteMs : 0
+    signal.aborted = delayMs === 0
+    events.after(delayMs, () => {
+      signal.aborted = true
+    })
+    const goneMs = events.nowMs + (at.pauseMs >= noticedPauseMs ? 0 : delayMs)
+    for (const { write, guard } of writes) if (guard === undefined) write.stampedMs = Math.min(write.stampedMs, goneMs)
+  }
+
+  /** Repeats failed writes at any node, or lets the client go on. */
+  #continueAfter({ client, bucket, repeats }: Attempt, failed: readonly DrawnWrite[]): void {
+    const { events, random } = this.#sim
+    const again = repeats < repeatsMax ? failed.filter(({ isRepeated }) => isRepeated) : []
+    const finish = (): void => {
+      this.finished++
+      this.#next(client)
+    }
+    if (again.length === 0) return finish()
+    events.after(random.fraction() * random.pick(repeatPausesMs), () => {
+      const at = this.#sim.anyServing()
+      if (at === undefined) finish()
+      else this.#run(this.#newAttempt(client, bucket, again, at, repeats + 1))
+    })
+  }
+
+  #send(attempt: Attempt, timeoutMs: number, done: (results: readonly BatchResult[]) => void): void {
+    const { at, signal } = attempt
+    const { session } = attempt.client
+    at.request(timeoutMs, (node, leftMs) => {
+      // After a pause, the host drops the requests of connections that were closed meanwhile.
+      if (!attempt.isClosed) this.#call(node, attempt, { timeoutMs: leftMs, session, signal }, done)
+    })
+  }
+
+  #call(node: Node, attempt: Attempt, common: BatchOptions, done: (results: readonly BatchResult[]) => void): void {
+    const { coordinator } = node
+    const operations = attempt.drawn.map((each) => this.#operationOf(each, attempt))
+    const fail = (error: SunwiseError): void => done(operations.map(({ op }) => ({ op, error })))
+    // Like a real client, look up the bucket at this node.
+    const bucket = node.bucket(attempt.bucket.id)
+    if (bucket === undefined) return fail(new SunwiseError('BUCKET_NOT_FOUND', 'There is no such bucket any more'))
+    if (operations.length > 1)
+      return coordinator.batch(bucket, operations, common, (error, results) => (error ? fail(error) : done(results!)))
+    const operation = operations[0]!
+    if (operation.op === 'get') {
+      const { r } = attempt.drawn[0] as DrawnRead
+      return coordinator.get(bucket, operation.key, { ...common, r }, (error, response) =>
+        error ? fail(error) : done([{ op: 'get', response: response! }]),
       )
     }
-    const responded: Callback<WriteResponse> = (error, response) =>
-      done(error === undefined ? { op, response: response! } : { op, error })
-    const options = { ...operation.options, timeoutMs, session }
-    if (op === 'delete') coordinator.mutate(bucket, { op: 'delete', key, options }, responded)
-    else coordinator.mutate(bucket, { op: 'put', key, value: operation.value, options }, responded)
+    coordinator.mutate(bucket, { ...operation, options: { ...operation.options, ...common } }, (error, response) =>
+      error ? fail(error) : done([{ op: operation.op, response: response! }]),
+    )
+  }
+
+  #operationOf(drawn: Drawn, { repeats }: Attempt): BatchOperation {
+    const key = bytesOf(drawn.key)
+    if (drawn.write === undefined) return { op: 'get', key }
+    const { kind, id } = drawn.write
+    const options = repeats > 0 && drawn.options.id !== undefined ? { ...drawn.options, isRepeat: true } : drawn.options
+    return kind === 'put' ? { op: kind, key, value: this.#valueOf(id), options } : { op: kind, key, options }
+  }
+
+  /** Records the results of a request. The client gets them only if it still waits. */
+  #take(attempt: Attempt, results: readonly BatchResult[]): void {
+    const token = results.flatMap((result) => ('response' in result ? (result.response.session ?? []) : [])).at(-1)
+    if (attempt.isWaiting && token !== undefined) attempt.client.session = [token]
+    let after: ReadonlySet<number> = new Set()
+    for (const [index, drawn] of attempt.drawn.entries()) {
+      const result = results[index]!
+      if ('error' in result) this.#noteFailure(attempt, drawn, result.error.code)
+      if (drawn.write === undefined) this.#takeRead(attempt, drawn, result, after)
+      else if (drawn.attempt === attempt) {
+        if (attempt.repeats === 0) drawn.write.after = after
+        this.#takeWrite(attempt, drawn, result)
+        if (drawn.write.outcome === 'acked') after = new Set(after).add(drawn.write.id)
+      }
+    }
+  }
+
+  /** Reports a failure of a request that needs only a majority of three replicas. */
+  #noteFailure({ at, bucket, client, signal }: Attempt, drawn: Drawn, reason: string): void {
+    const { w, ifMatch, ifNoneMatch } = drawn.write === undefined ? ({ w: drawn.r } as WriteOptions) : drawn.options
+    const isPlain = (w ?? ifMatch ?? ifNoneMatch ?? client.session) === undefined && bucket.id === this.#sim.bucket.id
+    if (isPlain && !signal.aborted) this.#sim.noteFailure(at, `${drawn.write?.kind ?? 'get'} of ${drawn.key}`, reason)
   }
 
   /** Returns a random bucket that the node knows, usually the default one. */
@@ -241,39 +394,38 @@ export class Workload {
   #draw(client: Client, bucket: TopologyBucket): Drawn {
     const { random } = this.#sim
     const space = this.spaceOf(bucket)
-    const keys = space.prefix === '' ? client.keys : this.#sim.keysOf(bucket)
+    const isMostlyBlind = this.#features.has('blindWrites')
+    const usual = space.prefix === '' ? client.keys : this.#sim.keysOf(bucket)
+    const keys = isMostlyBlind && random.chance(1, 2) ? this.#sim.keys.slice(0, hotKeys) : usual
     // Often use the same key again at another node, which may lack the last write.
-    const key = keys.includes(client.key) && random.chance(1, 2) ? client.key : random.pick(keys)
+    const key = usual.includes(client.key) && random.chance(1, 2) ? client.key : random.pick(keys)
     client.key = key
-    const draw = random.below(100)
     const known = client.seen.get(space.prefix + key)
-    if (draw < 45 || (known === undefined && draw < 70)) return this.#drawRead(client, bucket, key)
-    // Most writes have the context of the last read. Some replace any value.
-    const isBlind = draw >= 82 && draw % 2 === 0
-    return this.#drawWrite(client, bucket, key, draw < 80 ? 'put' : 'delete', isBlind ? undefined : known)
+    const isBlind = random.chance(isMostlyBlind ? 6 : 2, 10)
+    if (random.chance(known === undefined && !isBlind ? 8 : 4, 10))
+      return { key, r: client.session === undefined ? this.#drawLevel(space) : 'one' }
+    const kind = random.chance(this.#sim.options.deletePercent ?? deletePercentDefault, 100) ? 'delete' : 'put'
+    return this.#drawWrite(client, bucket, key, kind, isBlind ? undefined : known)
   }
 
-  #drawRead(client: Client, bucket: TopologyBucket, key: string): Drawn {
+  #takeRead(attempt: Attempt, { key, r }: DrawnRead, result: BatchResult, after: ReadonlySet<number>): void {
     const { history, events } = this.#sim
+    const { client, bucket, beganMs, drawn } = attempt
     const space = this.spaceOf(bucket)
     const name = space.prefix + key
-    const r = client.session === undefined ? this.#drawLevel(space) : 'one'
-    const beganMs = events.nowMs
-    const take: Drawn['take'] = (result, isInTime, batch) => {
-      if (!isInTime) return
-      if ('error' in result) return this.#sim.note('r', name, result.error.code, 0)
-      if (result.op !== 'get') return
-      const { receipt, context, etag } = result.response
-      const values = this.#sim.valuesOf(result.response)
-      this.#sim.note('r', name, '', values.length)
-      const acks = acksOf(receipt, (batch === undefined ? r : undefined) ?? bucket.r, space)
-      const session = client.session === undefined ? undefined : client.index
-      const observation = { space, key: name, shown: values, beganMs, endedMs: events.nowMs, acks, session }
-      const isRead = this.#staysWith(acks, space) && !this.#isOfVictimAlone(receipt)
-      history.observations.push({ ...observation, isRead, ...(batch === undefined ? {} : { after: batch }) })
-      client.seen.set(name, { context, etag, values, covered: history.coveredBy(values) })
-    }
-    return { operation: { op: 'get', key: bytesOf(key) }, key, r, take, write: undefined }
+    if (!attempt.isWaiting) return
+    if ('error' in result) return this.#sim.note('r', name, result.error.code, 0)
+    if (result.op !== 'get') return
+    const { receipt, context, etag } = result.response
+    const shown = this.#sim.valuesOf(result.response)
+    this.#sim.note('r', name, '', shown.length)
+    // Reads in a batch use the bucket's level.
+    const acks = acksOf(receipt, (drawn.length === 1 ? r : undefined) ?? bucket.r, space)
+    const session = client.session === undefined ? undefined : client.index
+    const isRead = this.#staysWith(acks, space) && !this.#isOfVictimAlone(receipt)
+    const response = { space, key: name, shown, beganMs, endedMs: events.nowMs, acks, session, isRead, after }
+    history.observations.push(response)
+    client.seen.set(name, { context, etag, values: shown, response })
   }
 
   /** Returns a value that ends with the write id. Leading spaces make it large. */
@@ -287,98 +439,87 @@ export class Workload {
     key: string,
     kind: 'put' | 'delete',
     known: Seen | undefined,
-  ): Drawn {
-    const { history, events } = this.#sim
+  ): DrawnWrite {
+    const { history, events, random } = this.#sim
     const space = this.spaceOf(bucket)
-    const name = space.prefix + key
     const guard = this.#drawGuard(known)
     const ttlMs = kind === 'put' ? this.#drawTtl() : undefined
-    const w = this.#drawLevel(space)
-    const context = guard === undefined ? known?.context : undefined
     const lifetimeMs = kind === 'put' ? (ttlMs ?? bucket.ttlMs) : undefined
-    const write = history.begin(
-      {
-        space,
-        key: name,
-        kind,
-        seen: this.#covered(guard, context, known),
-        previous: context === undefined ? undefined : known?.own,
-        ttlMs: lifetimeMs === Infinity ? undefined : lifetimeMs,
-        beganMs: events.nowMs,
-      },
-      timeoutMs,
-    )
-    client.seen.delete(name)
+    const write = history.begin({
+      space,
+      key: space.prefix + key,
+      kind,
+      context: guard === 'isAbsent' ? nothingShown : guard === 'isPresent' ? undefined : known?.response,
+      isConditional: guard !== undefined,
+      ttlMs: lifetimeMs === Infinity ? undefined : lifetimeMs,
+      beganMs: events.nowMs,
+    })
+    client.seen.delete(write.key)
+    const hasId = guard === undefined && this.#features.has('retries') && random.chance(3, 4)
     const options: WriteOptions = {
-      w,
-      context,
+      w: this.#drawLevel(space),
+      context: guard === undefined ? known?.context : undefined,
       ttlMs,
-      ...(kind === 'delete' ? { contentType: deleteLabel(write.id) } : {}),
-      ...(this.#features.has('levels') && this.#sim.random.chance(1, 8) ? { sloppy: true } : {}),
+      ...(hasId ? (random.chance(1, 3) ? { idempotencyKey: `write-${write.id}` } : { id: write.id }) : {}),
+      ...(this.#features.has('levels') && random.chance(1, 8) ? { sloppy: true } : {}),
       ...(guard === 'isAbsent' ? { ifNoneMatch: '*' } : {}),
       ...(guard === 'isPresent' ? { ifMatch: '*' } : {}),
       ...(guard === 'isAsSeen' ? { ifMatch: [known!.etag!] } : {}),
     }
-    const take: Drawn['take'] = (result, isInTime) => {
-      const error = 'error' in result ? result.error : undefined
-      if (error?.outcome === 'none') write.outcome = 'none'
-      else if (error !== undefined) history.abandon(write, events.nowMs)
+    return { key, write, options, guard, known, isRepeated: hasId && random.chance(3, 4) }
+  }
+
+  #takeWrite(attempt: Attempt, drawn: DrawnWrite, result: BatchResult): void {
+    const { history, events } = this.#sim
+    const { client, bucket } = attempt
+    const { write, guard, known } = drawn
+    const error = 'error' in result ? result.error : undefined
+    const response = 'response' in result && result.op !== 'get' ? result.response : undefined
+    // An earlier attempt that counts once may be acknowledged already.
+    if (write.outcome !== 'acked') {
+      write.stampedMs = Math.min(write.stampedMs, events.nowMs + (guard === undefined ? 0 : forwardLateMs))
       write.isWithdrawn = error?.code === 'PRECONDITION_FAILED' && error.outcome === 'partial'
-      if ('response' in result && result.op !== 'get') this.#acknowledged(write, result.response, w ?? bucket.w)
-      if (guard !== undefined) this.#noteGuard(write, guard, known, bucket, error?.code)
-      if (!isInTime) return
-      this.#sim.note('w', name, error?.code ?? '', write.id)
-      if (error !== undefined) return
-      this.acked++
-      if (client.session !== undefined) write.session = client.index
-      // A write with fewer acks may stay as a sibling of the next one, whose coordinator may not
-      // find it.
-      const isFound = write.acks >= acksAt('quorum', space)
-      if (this.#features.has('ownResponses') && isFound && 'response' in result && result.op !== 'get')
-        client.seen.set(name, this.#seenByWriter(write, result.response))
+      if (error?.outcome === 'none') history.refuse(write)
+      if (response !== undefined) this.#acknowledged(attempt, drawn, response.receipt)
     }
-    const target = { key: bytesOf(key), options }
-    const operation: BatchOperation =
-      kind === 'put' ? { op: 'put', ...target, value: this.#valueOf(write.id) } : { op: 'delete', ...target }
-    return { operation, key, r: undefined, take, write }
+    if (guard !== undefined) this.#noteGuard(write, guard, known, bucket, error?.code)
+    if (!attempt.isWaiting) return
+    this.#sim.note('w', write.key, error?.code ?? '', write.id)
+    if (response === undefined) return
+    this.acked++
+    if (client.session !== undefined) write.session = client.index
+    // A write that a quorum may miss may stay as a sibling of the next one.
+    const isFound = this.#sim.isStrict && write.acks >= acksAt('quorum', write.space)
+    if (!this.#features.has('ownResponses') || !isFound) return
+    const { context, etag } = response
+    const own = { shown: [write.id], beganMs: events.nowMs, acks: write.space.copies, after: new Set([write.id]) }
+    client.seen.set(write.key, { context, etag, values: write.kind === 'put' ? [write.id] : [], response: own })
   }
 
-  /**
-   * Returns the writes that a write certainly replaces. With `isAbsent` there are none. With
-   * `isAsSeen` these are the writes that the client knew.
-   */
-  #covered(
-    guard: Guard | undefined,
-    context: Uint8Array | undefined,
-    known: Seen | undefined,
-  ): ReadonlySet<number> | undefined {
-    if (guard === 'isAbsent') return new Set()
-    if (guard === 'isAsSeen' || context !== undefined) return known!.covered
-    return undefined
-  }
-
-  /**
-   * Returns what a client knows after its own write: that write, and all that its context covered,
-   * but no siblings.
-   */
-  #seenByWriter(own: WriteRecord, { context, etag }: WriteResponse): Seen {
-    const { id, kind, seen } = own
-    return { context, etag, values: kind === 'put' ? [id] : [], covered: new Set(seen).add(id), own }
-  }
-
-  #acknowledged(write: WriteRecord, { receipt, etag }: WriteResponse, level: QuorumLevel): void {
-    const { events } = this.#sim
+  #acknowledged(attempt: Attempt, drawn: DrawnWrite, receipt: Receipt): void {
+    const { events, victimId, shardStops } = this.#sim
+    const { write, options, guard } = drawn
+    const { space } = write
     if (this.#isOfVictimAlone(receipt)) return
-    const acks = acksOf(receipt, level, write.space)
+    const level = options.w ?? attempt.bucket.w
+    const majority = acksAt('quorum', space)
+    const acks = acksOf(receipt, level, space)
+    if (!attempt.isWaiting && drawn.isRepeated) {
+      // The client repeats the write, which may apply it again.
+      if (!this.#canCountOnce(drawn, attempt.bucket)) return
+      drawn.countedMs = events.nowMs
+    }
+    const lasting = (count: number): number => (this.#staysWith(count, space) ? count : 0)
     write.outcome = 'acked'
     write.endedMs = events.nowMs
-    write.acks = this.#staysWith(acks, write.space) ? acks : 0
-    const { victimId } = this.#sim
-    write.holders = receipt.nodes?.flatMap(({ node, isFallback }) => (isFallback || node === victimId ? [] : node))
+    write.acks = lasting(acks)
     // Each fallback hands the write over to its replica, unless it loses the write.
-    const handed = this.#sim.victimId === undefined ? Math.max(acks, acksAt(level, write.space)) : acks
-    write.acksAfterHints = this.#staysWith(handed, write.space) ? handed : 0
-    if (write.space.lastWriteWins && write.kind === 'delete') this.#sim.times.noteDelete(write, etag!)
+    write.acksAfterHints = lasting(victimId === undefined ? Math.max(acks, acksAt(level, space)) : acks)
+    const readsFirst = attempt.repeats > 0 || options.idempotencyKey !== undefined
+    const isSloppy = options.sloppy ?? attempt.bucket.sloppy
+    write.witnesses = isSloppy ? 0 : lasting(Math.min(acksAt(level, space), readsFirst ? majority : acks))
+    const isQuick = events.nowMs - write.beganMs < hedgeMsLeast && shardStops === attempt.shardStops
+    write.hasOneVersion = write.context !== undefined && (guard !== undefined || (isQuick && attempt.repeats === 0))
   }
 
   /** Whether only the node that may lose data has the write. */
@@ -486,16 +627,4 @@ export class Workload {
       ),
     )
   }
-}
-
-/** Labels a delete by its content type, which is not stored. A delete has no value. */
-function deleteLabel(id: number): string {
-  return `delete/${String(id).padStart(idDigits, '0')}`
-}
-
-/**
- * Returns the write id in a command to a shard, or NaN if the command is not from this workload.
- */
-export function writeIdOf(command: Uint8Array): number {
-  return Number(decoder.decode(command.subarray(-idDigits)))
 }
