@@ -17,7 +17,6 @@ import { topologyLogCodec } from '../src/cluster/topology/topology-log-messages.
 import { acceptorCodec, counterCodec, voteCodec } from '../src/cluster/topology/topology-log-store.ts'
 import { Limits } from '../src/config.ts'
 import { incarnationCodec } from '../src/node.ts'
-import { catchUpCodec } from '../src/replication/coordinator/catch-up.ts'
 import { peerProgressCodec } from '../src/replication/repair/peer-progress.ts'
 import { type NodeReport, reportCodec } from '../src/replication/repair/reports.ts'
 import { rollbackCodec } from '../src/replication/repair/rollback-messages.ts'
@@ -137,8 +136,6 @@ format(
   ],
   [{ type: 'request', sentMs: 2 ** 64 }],
 )
-
-format('catch-up messages', catchUpCodec, ['request', 'kept', 'nothing'])
 
 const nonce = new Uint8Array(16).fill(9)
 

@@ -4,7 +4,13 @@ import type { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { Limits } from '../../../src/config.ts'
 import { runBatch } from '../../../src/replication/coordinator/batch.ts'
-import type { BatchOperation, BatchResult, ReadResponse, WriteResponse } from '../../../src/replication/requests.ts'
+import type {
+  BatchOperation,
+  BatchResult,
+  ReadResponse,
+  WriteOperation,
+  WriteResponse,
+} from '../../../src/replication/requests.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { scale } from '../../tier.ts'
@@ -29,10 +35,7 @@ class SlowMap {
   }
 
   write(
-    op: 'put' | 'delete',
-    key: Uint8Array,
-    value: Uint8Array,
-    __: object,
+    { op, key, value = new Uint8Array(0) }: WriteOperation,
     done: (error: undefined, response: WriteResponse) => void,
   ): void {
     const [name, own] = [Buffer.from(key).toString(), value.slice()]
@@ -164,8 +167,10 @@ test('runBatch() copies the keys and values of waiting operations', () => {
 
 test('runBatch() applies the options of the batch unless an operation sets its own', () => {
   const seen: object[] = []
-  const noting = (_: string, key: Uint8Array, ...rest: unknown[]): void => {
-    const [done, options] = [rest.pop() as (error: undefined, response: WriteResponse) => void, rest.pop() as object]
+  const noting = (
+    { key, options }: WriteOperation,
+    done: (error: undefined, response: WriteResponse) => void,
+  ): void => {
     seen.push({ key: Buffer.from(key).toString(), ...options })
     done(undefined, written)
   }
@@ -181,9 +186,10 @@ test('runBatch() applies the options of the batch unless an operation sets its o
     { op: 'put', key: bytesOf('b'), value: bytesOf('v'), options: { w: 'one', contentType: 'text/plain' } },
     { op: 'delete', key: bytesOf('c') },
   ]
-  const levels = { r: 'all', w: 2, sloppy: true, durability: 'os', timeoutMs: 50 } as const
+  const signal = { aborted: false }
+  const levels = { r: 'all', w: 2, sloppy: true, durability: 'os', timeoutMs: 50, signal } as const
   runBatch(coordinator, new SimClock(), operations, levels, (error) => assert.equal(error, undefined))
-  const common = { r: 'all', sloppy: true, durability: 'os', timeoutMs: 50 }
+  const common = { r: 'all', sloppy: true, durability: 'os', timeoutMs: 50, signal }
   assert.deepEqual(seen, [
     { key: 'a', r: 'all', timeoutMs: 50 },
     { key: 'b', w: 'one', contentType: 'text/plain', ...common },

@@ -7,6 +7,7 @@ import type { Coordinator } from '../../../src/replication/coordinator/coordinat
 import type { BatchResult, Bucket } from '../../../src/replication/requests.ts'
 import type { MemtableReader } from '../../../src/storage/memory/memtable-reader.ts'
 import { encodeRecord } from '../../../src/storage/record.ts'
+import { add, emptyVersionSet } from '../../../src/versions/version-set.ts'
 import { SingleNode } from './single-node.ts'
 
 const bucket: Bucket = {
@@ -34,7 +35,8 @@ function coordinatorOver(valueBytes: number): { coordinator: Coordinator; copies
     counter: 1,
     tombstone: false,
     expiresAtMs: 0,
-    timestamp: 0,
+    stamp: undefined,
+    isBlind: false,
     contentType: 'application/octet-stream',
     value: new Uint8Array(valueBytes),
   }
@@ -46,7 +48,7 @@ function coordinatorOver(valueBytes: number): { coordinator: Coordinator; copies
       reader.neededBytes = valueBytes + 64
       if (i32.length << 2 < reader.neededBytes) return -5
       copies++
-      const set = { versions: [version], vector: [{ actor: 0, counter: 1 }] }
+      const set = add(emptyVersionSet, version)
       return encodeRecord(new Uint8Array(i32.buffer), i32, 0, 0, 1, key, 0, key.length, set)
     },
   }

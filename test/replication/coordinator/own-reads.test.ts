@@ -1,6 +1,7 @@
 /** Tests reads that a thread responds by itself, with a simulated topology and reader. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import type { Topology } from '../../../src/cluster/topology/topology.ts'
 import { create } from '../../../src/cluster/topology/transitions.ts'
@@ -61,6 +62,7 @@ class Fixture {
     this.coordinator = new Coordinator({
       member: self,
       clock: options.clock,
+      random: new SeededRandom('worker'),
       localShards: new LocalShards(options),
       sharedRouting: this.sharedRouting,
       durability: 'sync',

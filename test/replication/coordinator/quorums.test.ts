@@ -15,21 +15,33 @@ import type { LocalShards } from '../../../src/replication/replica/local-shards.
 import { PeerCalls } from '../../../src/replication/replica/peer-calls.ts'
 import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { SharedRouting } from '../../../src/replication/replica/shared-routing.ts'
-import type { Receipt } from '../../../src/replication/requests.ts'
+import type { Receipt, WriteOptions } from '../../../src/replication/requests.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
+import { apply } from '../../../src/versions/mutation.ts'
+import { decodeMutation } from '../../../src/versions/mutation-codec.ts'
 import { encodeSet } from '../../../src/versions/set-codec.ts'
-import { digest, emptyVersionSet, update, type VersionSet } from '../../../src/versions/version-set.ts'
+import { add, digest, emptyVersionSet, replace, type VersionSet } from '../../../src/versions/version-set.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { bucketOf } from '../../support/bucket.ts'
 import { replicasOf } from '../replicas-double.ts'
 
 const bucket = bucketOf({ name: 'some' })
 const key = Buffer.from('key')
-type Written = Parameters<LocalShards['write']>[2]
+type Write = { readonly mutation: Uint8Array; readonly done: Parameters<LocalShards['write']>[2] }
+
+/** Responds to a write like a shard that has nothing of the key. */
+function name({ mutation, done }: Write): void {
+  const actors = new ActorRegistry()
+  const set = apply(emptyVersionSet, decodeMutation(mutation)!, { actor: actors.indexOf(1, 2), counter: 1 }, 0, actors)
+  assert.ok(typeof set !== 'string')
+  done(undefined, { set: encodeSet(set, actors), isDurable: true, closedMs: 0 })
+}
+
+const noResponse = new SunwiseError('TIMEOUT', 'No response')
 
 function fixture(self: string, replicas: readonly string[] = ['a', 'b', 'c'], pendingBytesMax = 10_000) {
   const clock = new SimClock()
-  const writes: Written[] = []
+  const writes: Write[] = []
   const sent: Uint8Array[] = []
   const targets: string[] = []
   const random = new SeededRandom('coordinator')
@@ -42,7 +54,7 @@ function fixture(self: string, replicas: readonly string[] = ['a', 'b', 'c'], pe
     replicas: replicasOf(
       self,
       {
-        write: (_write: unknown, _timeoutMs: number, done: Written) => writes.push(done),
+        write: ({ mutation }, _timeoutMs, done) => void writes.push({ mutation, done }),
         isResyncing: () => false,
       },
       calls,
@@ -63,13 +75,12 @@ function fixture(self: string, replicas: readonly string[] = ['a', 'b', 'c'], pe
     }),
     clusterKey: new Uint8Array(16),
     durability: 'sync',
-    isClockSkewed: () => false,
-    isBehind: () => false,
     pendingBytesMax,
   })
   // The shared routing is empty, so every request needs the quorums.
   const coordinator = new Coordinator({
     member: self,
+    random,
     clock,
     localShards: {} as LocalShards,
     sharedRouting: new SharedRouting(),
@@ -77,16 +88,18 @@ function fixture(self: string, replicas: readonly string[] = ['a', 'b', 'c'], pe
     quorums,
   })
   const failures: (SunwiseError | undefined)[] = []
-  const put = (bytes: number): void =>
-    coordinator.mutate(bucket, { op: 'put', key, value: new Uint8Array(bytes) }, (error) => failures.push(error))
+  const put = (bytes: number, options: WriteOptions = {}): void =>
+    coordinator.mutate(bucket, { op: 'put', key, value: new Uint8Array(bytes), options }, (error) =>
+      failures.push(error),
+    )
   return { clock, calls, coordinator, quorums, writes, sent, targets, failures, put }
 }
 
 test('Quorums: limits the bytes of pending writes and releases them afterwards', () => {
-  const { quorums, writes, failures, put } = fixture('a')
+  const { quorums, writes, failures, put } = fixture('a', ['a'])
   put(20_000)
   assert.equal(writes.length, 1, 'A write of any size is admitted when none is pending')
-  writes.shift()!(new SunwiseError('TIMEOUT', 'No response'), undefined)
+  writes.shift()!.done(noResponse, undefined)
   assert.equal(failures.shift()?.code, 'TIMEOUT')
   assert.equal(quorums.pendingBytes, 0)
   put(6_000)
@@ -96,17 +109,14 @@ test('Quorums: limits the bytes of pending writes and releases them afterwards',
   assert.equal(writes.length, 1, 'A refused write does not reach the replica')
   put(3_000)
   assert.equal(writes.length, 2)
-  assert.equal(quorums.pendingBytes, 9_000 + 2 * key.length)
-  for (const done of writes) done(new SunwiseError('TIMEOUT', 'No response'), undefined)
+  assert.equal(quorums.pendingBytes, writes[0]!.mutation.length + writes[1]!.mutation.length + 2 * key.length)
+  for (const { done } of writes) done(noResponse, undefined)
   assert.equal(quorums.pendingBytes, 0)
   assert.equal(quorums.pendingCount, 0)
 })
 
 test('Quorums copies the key and value before put() returns', () => {
   const { coordinator, writes, sent, failures } = fixture('a')
-  const actors = new ActorRegistry()
-  const version = { actor: actors.indexOf(1, 2), counter: 1, tombstone: false, expiresAtMs: 0, timestamp: 0 }
-  const set = update(emptyVersionSet, undefined, { ...version, contentType: 'text/plain', value: Buffer.from('value') })
   const shared = Buffer.from('key value')
   const contexts: (Uint8Array | undefined)[] = []
   const options = { w: 'one' } as const
@@ -116,10 +126,11 @@ test('Quorums copies the key and value before put() returns', () => {
     (_, response) => contexts.push(response?.context),
   )
   shared.fill(0xff)
-  writes.shift()!(undefined, { set: encodeSet(set, actors), isDurable: true, siblingIndex: 0 })
+  assert.equal(Buffer.from(decodeMutation(writes[0]!.mutation)!.operand).toString(), 'value')
+  name(writes.shift()!)
   const messages = sent.map(decodePeerMessage)
   assert.deepEqual(
-    messages.map((message) => (message?.type === 'write' ? Buffer.from(message.key).toString() : message?.type)),
+    messages.map((message) => (message?.type === 'merge' ? Buffer.from(message.key).toString() : message?.type)),
     ['key', 'key'],
   )
   // A context is valid only for its own key, so the coordinator has copied the key.
@@ -133,10 +144,7 @@ test('Quorums copies the key and value before put() returns', () => {
 test('Quorums: writes that wait for a hung replica retain only their own memory', () => {
   setFlagsFromString('--expose-gc')
   const collect = runInNewContext('gc') as () => void
-  const actors = new ActorRegistry()
-  const actor = actors.indexOf(1, 2)
   const { calls, coordinator, quorums, writes, sent, targets } = fixture('a', ['a', 'b', 'c'], 1 << 20)
-  const version = { actor, tombstone: false, expiresAtMs: 0, timestamp: 0, contentType: '' }
   const bytesQueued = (): number => {
     // The first pass finds unused memory, the second one has released it.
     collect()
@@ -151,8 +159,7 @@ test('Quorums: writes that wait for a hung replica retain only their own memory'
       { op: 'put', key: Buffer.from(`key ${index}`), value: new Uint8Array(valueBytes) },
       () => {},
     )
-    const set = update(emptyVersionSet, undefined, { ...version, counter: 1, value: new Uint8Array(valueBytes) })
-    writes.shift()!(undefined, { set: encodeSet(set, actors), isDurable: true, siblingIndex: 0 })
+    name(writes.shift()!)
     for (const bytes of sent.splice(0)) {
       const { requestId } = decodePeerMessage(bytes)!
       const isSilent = index % waitingOfEach === 0 && targets[0] === 'c'
@@ -164,9 +171,11 @@ test('Quorums: writes that wait for a hung replica retain only their own memory'
         failure: undefined,
         isDurable: true,
         credit: 0,
-        hasOthers: false,
+        isResyncing: false,
+        closedMs: 0,
+        outline: undefined,
       }
-      if (!isSilent) calls.receive(targets[0]!, { ...response, type: 'writeResponse' })
+      if (!isSilent) calls.receive(targets[0]!, { ...response, type: 'mergeResponse' })
       targets.shift()
     }
     if (index % 100 === 0) quorums.tick()
@@ -179,8 +188,8 @@ test('Quorums: writes that wait for a hung replica retain only their own memory'
 
 test('Quorums: forwarded requests count as pending until the response or the deadline', () => {
   const { clock, calls, coordinator, quorums, sent, failures, put } = fixture('elsewhere')
-  put(6_000)
-  put(6_000)
+  put(6_000, { ifMatch: '*' })
+  put(6_000, { ifMatch: '*' })
   assert.deepEqual(
     failures.map((error) => [error?.code, error?.outcome]),
     [['OVERLOADED', 'none']],
@@ -233,17 +242,25 @@ test('Quorums: refuses writes with more ETags than the limit', () => {
     assert.equal(sent.length + writes.length, 1)
     if (self === 'a') continue
     const message = decodePeerMessage(sent[0]!)
-    assert.ok(message?.type === 'forward' && message.ifMatch !== '*')
-    assert.equal(message.ifMatch?.length, Limits.ifMatchETagsMax)
+    assert.ok(message?.type === 'forward')
+    assert.equal(decodeMutation(message.mutation)?.condition?.ifMatch?.length, Limits.ifMatchETagsMax)
   }
 })
 
 test('Quorums: a late, stale replica counts for a read only after it was repaired', () => {
   const actors = new ActorRegistry()
   const actor = actors.indexOf(1, 1)
-  const version = { actor, tombstone: false, expiresAtMs: 0, timestamp: 0, contentType: '', value: Buffer.from('v') }
-  const older = update(emptyVersionSet, undefined, { ...version, counter: 1 })
-  const newer = update(older, undefined, { ...version, counter: 2 })
+  const version = {
+    actor,
+    tombstone: false,
+    expiresAtMs: 0,
+    stamp: undefined,
+    isBlind: false,
+    contentType: '',
+    value: Buffer.from('v'),
+  }
+  const older = add(emptyVersionSet, { ...version, counter: 1 })
+  const newer = add(replace(older, older), { ...version, counter: 2 })
   for (const isRepaired of [true, false]) {
     const { clock, calls, coordinator, quorums, sent, targets } = fixture('elsewhere')
     let failure: SunwiseError | undefined
@@ -269,17 +286,19 @@ test('Quorums: a late, stale replica counts for a read only after it was repaire
     report('c', older, true)
     assert.deepEqual(
       sent.map((bytes, index) => `${decodePeerMessage(bytes)?.type} ${targets[index]}`),
-      ['read a', 'read b', 'read c', 'read c', 'write c'],
+      ['read a', 'read b', 'read c', 'read c', 'merge c'],
     )
     report('b', older, false)
     const problem = isRepaired ? undefined : ({ code: 'OVERLOADED', outcome: 'none' } as const)
     calls.receive('c', {
       ...headOf('c'),
-      type: 'writeResponse',
+      type: 'mergeResponse',
       failure: problem,
       isDurable: true,
       credit: 0,
-      hasOthers: false,
+      isResyncing: false,
+      closedMs: 0,
+      outline: undefined,
     })
     assert.deepEqual(
       receipt?.nodes?.map(({ node }) => node),

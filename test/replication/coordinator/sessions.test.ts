@@ -8,15 +8,22 @@ import type { Routing } from '../../../src/replication/replica/routing.ts'
 import type { QuorumLevel, Receipt } from '../../../src/replication/requests.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { encodeSession, newSession, type Session } from '../../../src/versions/session-token.ts'
-import { emptyVersionSet, update } from '../../../src/versions/version-set.ts'
+import { add, emptyVersionSet } from '../../../src/versions/version-set.ts'
 import { bucketOf } from '../../support/bucket.ts'
 
 const siphash = new SipHash(new Uint8Array(16))
 const bucket = bucketOf({ name: 'some' })
 const key = Uint8Array.of(1)
 const actors = new ActorRegistry()
-const version = { tombstone: false, expiresAtMs: 0, timestamp: 0, contentType: '', value: new Uint8Array(0) }
-const set = update(emptyVersionSet, undefined, { ...version, actor: actors.indexOf(5, 6), counter: 1 })
+const version = {
+  tombstone: false,
+  expiresAtMs: 0,
+  stamp: undefined,
+  isBlind: false,
+  contentType: '',
+  value: new Uint8Array(0),
+}
+const set = add(emptyVersionSet, { ...version, actor: actors.indexOf(5, 6), counter: 1 })
 
 /**
  * Opens a session in a cluster with these replica groups. Two groups mean that the key moves.
@@ -47,7 +54,7 @@ const receiptOf = (...nodes: readonly string[]): Receipt => ({
 
 test('OpenSession raises the read level only for keys that may have been dropped from its token', () => {
   assert.equal(levelOf(opened(newSession(1)), 'one'), 'one')
-  const left = (dropped: Session['dropped']): OpenSession => opened({ epoch: 1, dropped, keys: [] })
+  const left = (dropped: Session['dropped']): OpenSession => opened({ ...newSession(1), dropped })
   assert.deepEqual(
     (['one', 1, 'quorum', 2, 'all', 3] as const).map((level) => levelOf(left('onMajority'), level)),
     ['quorum', 'quorum', 'quorum', 2, 'all', 3],
@@ -59,7 +66,7 @@ test('OpenSession raises the read level only for keys that may have been dropped
 })
 
 test('OpenSession refuses a key seen on too few replicas after its replicas have changed', () => {
-  const session: Session = { epoch: 4, dropped: 'onFew', keys: [] }
+  const session: Session = { ...newSession(4), dropped: 'onFew' }
   assert.equal(levelOf(opened(session, undefined, 4), 'one'), 'all')
   assert.equal(levelOf(opened(session, undefined, 5), 'one'), 'SESSION_NOT_MET')
   assert.equal(levelOf(opened({ ...session, dropped: 'onMajority' }, undefined, 5), 'one'), 'quorum')

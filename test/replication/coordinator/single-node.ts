@@ -1,4 +1,5 @@
 /** The coordinator of a node that is in no cluster, with the parts that a test has to drive. */
+import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import type { Durability } from '../../../src/config.ts'
 import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
 import { standalone } from '../../../src/replication/coordinator/standalone.ts'
@@ -11,7 +12,12 @@ export class SingleNode extends LocalShards {
   constructor(options: LocalShardsOptions & { readonly clusterKey: Uint8Array; readonly durability: Durability }) {
     super(options)
     this.#standalone = standalone({ ...options, localShards: this })
-    this.coordinator = new Coordinator({ ...options, localShards: this, ...this.#standalone })
+    this.coordinator = new Coordinator({
+      ...options,
+      random: new SeededRandom('single node'),
+      localShards: this,
+      ...this.#standalone,
+    })
   }
 
   override tick(): void {

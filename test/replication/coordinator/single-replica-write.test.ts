@@ -1,6 +1,7 @@
 /** Writes that a thread sends straight to a shard, while a cluster of one gets more members. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { changeMembers, type MemberChange } from '../../../src/cluster/topology/transitions.ts'
 import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
 import { SharedRouting } from '../../../src/replication/replica/shared-routing.ts'
@@ -21,6 +22,7 @@ test('Sole writes: a thread that has not noticed a new member loses no write', (
   const worker = new Coordinator({
     member: founder.nodeId,
     clock: founder.clock,
+    random: new SeededRandom('worker'),
     localShards: founder.node.localShards,
     sharedRouting,
     durability: 'sync',

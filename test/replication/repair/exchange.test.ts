@@ -83,6 +83,7 @@ class Fixture {
       othersOf: () => ['n1'],
       actors,
       attested: new Map(),
+      pendingHorizons: new Map(),
       underWay: this.#underWay,
       resyncing: () => assert.fail('Nothing was lost'),
       ended: (each) => this.ended.push(each),
@@ -101,6 +102,7 @@ class Fixture {
       const result = of === 'children' ? childrenOf(theirTree, numbers) : keysOf(this.keys)
       done(undefined, { bootId: 1, isResyncing: false, dotSet, attested, result })
     },
+    write: () => assert.fail('An exchange names no writes'),
     merge: () => assert.fail('This node has nothing to send'),
     page: () => assert.fail('An exchange reads no pages'),
   }

@@ -12,10 +12,10 @@ import { HintStore } from '../../../src/replication/repair/hint-store.ts'
 import { RepairBudget } from '../../../src/replication/repair/repair-budget.ts'
 import { RepairTracker } from '../../../src/replication/repair/repair-tracker.ts'
 import { PeerCalls } from '../../../src/replication/replica/peer-calls.ts'
-import { decodePeerMessage, type WriteMessage } from '../../../src/replication/replica/peer-message.ts'
+import { decodePeerMessage, type MergeMessage } from '../../../src/replication/replica/peer-message.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { decodeSet, encodeSet } from '../../../src/versions/set-codec.ts'
-import { emptyVersionSet, update } from '../../../src/versions/version-set.ts'
+import { add, emptyVersionSet } from '../../../src/versions/version-set.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../../support/bytes.ts'
@@ -33,11 +33,12 @@ function setOf(value: string, actorLow: number): Uint8Array {
     counter: 1,
     tombstone: false,
     expiresAtMs: 0,
-    timestamp: 0,
+    stamp: undefined,
+    isBlind: false,
     contentType: 'text/plain',
     value: bytesOf(value),
   }
-  return encodeSet(update(emptyVersionSet, undefined, version), actors)
+  return encodeSet(add(emptyVersionSet, version), actors)
 }
 
 function valuesOf(set: Uint8Array): string[] {
@@ -46,7 +47,7 @@ function valuesOf(set: Uint8Array): string[] {
   return decoded.versions.map(({ value }) => textOf(value)).sort()
 }
 
-type Sent = { readonly to: string; readonly message: WriteMessage }
+type Sent = { readonly to: string; readonly message: MergeMessage }
 
 let starts = 0
 
@@ -82,7 +83,7 @@ class HintFixture {
   #newCalls(): PeerCalls {
     const send = (to: string, bytes: Uint8Array): boolean => {
       const message = decodePeerMessage(bytes)
-      assert.ok(message?.type === 'write')
+      assert.ok(message?.type === 'merge')
       this.sent.push({ to, message })
       return true
     }
@@ -170,12 +171,14 @@ class HintFixture {
     const { requestId } = message
     const head = { requestId, epoch: 1, minEpoch: 0, timeoutMs: 0 }
     this.calls.receive(to, {
-      type: 'writeResponse',
+      type: 'mergeResponse',
       ...head,
       failure,
       isDurable: true,
       credit: this.credit,
-      hasOthers: false,
+      isResyncing: false,
+      closedMs: 0,
+      outline: undefined,
     })
     this.fixture.settle()
   }
@@ -278,14 +281,16 @@ test('HintStore: keeps a write that arrives while an earlier hint for its key is
   node.pass()
   const { message } = node.sent.splice(0)[0]!
   const written = {
-    type: 'writeResponse',
+    type: 'mergeResponse',
     epoch: 1,
     minEpoch: 0,
     timeoutMs: 0,
     failure: undefined,
     isDurable: true,
     credit: 1,
-    hasOthers: false,
+    isResyncing: false,
+    closedMs: 0,
+    outline: undefined,
   } as const
   node.calls.receive('n1', { ...written, requestId: message.requestId })
   node.hints.missed('n1', bucketId, bytesOf('b'))

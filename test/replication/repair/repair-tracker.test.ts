@@ -76,17 +76,6 @@ test('RepairTracker: a dirty flag survives exchanges that fail or started before
   assert.equal(tracker.dirtyCount, 0)
 })
 
-test('RepairTracker: peersThatMissed() leaves out pairs that are dirty without a missed write', () => {
-  const { tracker } = fixture()
-  tracker.markDirty(partition, peer)
-  assert.deepEqual([...tracker.peersThatMissed()], [])
-  tracker.missed(partition, peer)
-  tracker.markDirty(partition, 'n2')
-  assert.deepEqual([...tracker.peersThatMissed()], [peer])
-  tracker.equal(tracker.begin(partition, peer, 1))
-  assert.deepEqual([...tracker.peersThatMissed()], [])
-})
-
 test('RepairTracker: hasReceivedSince() uses the monotonic clock', () => {
   const { clock, tracker } = fixture()
   const isSince = (sinceMs: number): boolean => tracker.hasReceivedSince(partition, peer, sinceMs)

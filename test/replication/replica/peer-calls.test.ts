@@ -14,18 +14,13 @@ const forward = {
   type: 'forward',
   ...epochs,
   timeoutMs: 100,
-  operation: 'put',
   bucketId: 1,
   key,
-  value: key,
-  contentType: '',
-  context: undefined,
-  ifMatch: undefined,
-  ifNoneMatch: false,
-  ttlMs: undefined,
-  durability: undefined,
-  sloppy: undefined,
-  level: undefined,
+  mutation: key,
+  durability: 'sync',
+  sloppy: false,
+  level: 'quorum',
+  r: 'quorum',
 } as const
 
 class Fixture {

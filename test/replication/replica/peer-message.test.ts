@@ -42,13 +42,26 @@ const failure = fc.option(
   { nil: undefined },
 )
 
+const ack = { failure, isDurable: fc.boolean(), isResyncing: fc.boolean(), closedMs: fc.maxSafeNat() }
+const level = fc.constantFrom('one', 'quorum', 'all', 1, 5)
+
 const arbitraryMessage = fc
   .oneof(
     fc.record({
       ...head,
       type: fc.constant('write'),
       bucketId,
-      lastWriteWins: fc.boolean(),
+      versionSetBytesMax: u32,
+      durability,
+      key,
+      mutation: bytes,
+    }),
+    fc.record({ ...head, ...ack, type: fc.constant('writeResponse'), set: bytes }),
+    fc.record({
+      ...head,
+      type: fc.constant('merge'),
+      bucketId,
+      isChecked: fc.boolean(),
       durability,
       key,
       set: bytes,
@@ -61,11 +74,10 @@ const arbitraryMessage = fc
     ),
     fc.record({
       ...head,
-      type: fc.constant('writeResponse'),
-      failure,
-      isDurable: fc.boolean(),
+      ...ack,
+      type: fc.constant('mergeResponse'),
       credit: fc.nat(0xffff),
-      hasOthers: fc.boolean(),
+      outline: fc.option(bytes, { nil: undefined }),
     }),
     fc.record({
       ...head,
@@ -89,23 +101,17 @@ const arbitraryMessage = fc
     fc.record({
       ...head,
       type: fc.constant('forward'),
-      operation: fc.constantFrom('put', 'delete'),
       bucketId,
       key,
-      value: bytes,
-      contentType: fc.constantFrom('', 'text/plain'),
-      context: fc.option(bytes, { nil: undefined }),
-      ifMatch: fc.option(fc.oneof(fc.constant('*'), fc.array(digest, { maxLength: 5 })), { nil: undefined }),
-      ifNoneMatch: fc.boolean(),
-      ttlMs: fc.constantFrom(undefined, 1, 2 ** 40, Number.POSITIVE_INFINITY),
-      durability: fc.option(durability, { nil: undefined }),
-      sloppy: fc.constantFrom(undefined, true, false),
-      level: fc.constantFrom(undefined, 'one', 'quorum', 'all', 1, 5),
+      mutation: bytes,
+      durability,
+      sloppy: fc.boolean(),
+      level,
+      r: level,
     }),
     fc.record({
       ...head,
       type: fc.constant('forwardResponse'),
-      siblingIndex: fc.nat(0xffff),
       failure,
       set: fc.option(bytes, { nil: undefined }),
       sloppy: fc.boolean(),
@@ -221,10 +227,10 @@ test('decodePeerMessage() refuses oversized comparisons and invalid hint targets
   assert.ok(isTaken({ ...compare, numbers: new Uint8Array(2 * comparedNodesMax) }))
   assert.ok(!isTaken({ ...compare, numbers: new Uint8Array(2 * comparedNodesMax + 1) }))
   const write = {
-    type: 'write',
+    type: 'merge',
     ...head,
     bucketId: 1,
-    lastWriteWins: false,
+    isChecked: false,
     durability: 'sync',
     key: Uint8Array.of(1),
   } as const
@@ -250,7 +256,7 @@ test('decodePeerMessage() refuses list requests with invalid limits, partitions 
 
 test('decodePeerMessage() decodes unknown error codes as INTERNAL', () => {
   const encoded = encodePeerMessage({
-    type: 'writeResponse',
+    type: 'mergeResponse',
     requestId: 1,
     epoch: 1,
     minEpoch: 1,
@@ -258,25 +264,27 @@ test('decodePeerMessage() decodes unknown error codes as INTERNAL', () => {
     failure: { code: 'TIMEOUT', outcome: 'unknown' },
     isDurable: false,
     credit: 0,
-    hasOthers: false,
+    isResyncing: false,
+    closedMs: 0,
+    outline: undefined,
   })
   encoded[21] = 'X'.charCodeAt(0)
   const decoded = decodePeerMessage(encoded)
-  assert.ok(decoded?.type === 'writeResponse')
+  assert.ok(decoded?.type === 'mergeResponse')
   assert.deepEqual(decoded.failure, { code: 'INTERNAL', outcome: 'unknown' })
 })
 
 test('encodePeerMessage() is the protocol between nodes: its bytes never change', () => {
   const hexOf = (message: PeerMessage): string => Buffer.from(encodePeerMessage(message)).toString('hex')
   const common = { requestId: 0x0102_0304, epoch: 5, minEpoch: 4, timeoutMs: 6 }
-  const start = '04TT0000 04030201 05000000 04000000 06000000'
+  const start = '05TT0000 04030201 05000000 04000000 06000000'
   const expected = (type: string, rest: string): string => (start.replace('TT', type) + rest).replaceAll(' ', '')
   assert.equal(
     hexOf({
       ...common,
-      type: 'write',
+      type: 'merge',
       bucketId: 7,
-      lastWriteWins: true,
+      isChecked: true,
       durability: 'sync',
       key: Uint8Array.of(0xaa),
       set: Uint8Array.of(0xbb, 0xcc),
@@ -296,7 +304,7 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
     key: Uint8Array.of(0xaa),
     wantsSet: true,
   })
-  assert.equal(ofRepair.slice(0, 8), '04020200')
+  assert.equal(ofRepair.slice(0, 8), '05020200')
   const dots = [{ high: 2, low: 1, counter: 2 ** 32 + 3 }]
   assert.equal(
     hexOf({ ...common, type: 'read', bucketId: 7, key: Uint8Array.of(0xaa), wantsSet: false, dots }),
@@ -310,22 +318,42 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
   assert.equal(
     hexOf({
       ...common,
-      type: 'writeResponse',
+      type: 'mergeResponse',
       failure: { code: 'CLOSED', outcome: 'none' },
       isDurable: false,
       credit: 3,
-      hasOthers: false,
+      isResyncing: false,
+      closedMs: 0,
+      outline: undefined,
     }),
-    expected('03', '06 434c4f534544 00 000000 00 00 0300'),
+    expected('03', '06 434c4f534544 00 000000 00 00 0300 0000000000000000'),
   )
   assert.equal(
-    hexOf({ ...common, type: 'writeResponse', failure: undefined, isDurable: true, credit: 0, hasOthers: true }),
-    expected('03', '00 03 0000'),
+    hexOf({
+      ...common,
+      type: 'mergeResponse',
+      failure: undefined,
+      isDurable: true,
+      credit: 0,
+      isResyncing: true,
+      closedMs: 2 ** 32 + 9,
+      outline: Uint8Array.of(0xbb),
+    }),
+    expected('03', '00 07 0000 0900000001000000 01000000 bb'),
   )
   const few = { code: 'CLOSED', outcome: 'partial', quorum: { needed: 3, acks: 1, replicas: 5 } } as const
   assert.equal(
-    hexOf({ ...common, type: 'writeResponse', failure: few, isDurable: false, credit: 3, hasOthers: false }),
-    expected('03', '06 434c4f534544 01 030105 00 00 0300'),
+    hexOf({
+      ...common,
+      type: 'mergeResponse',
+      failure: few,
+      isDurable: false,
+      credit: 3,
+      isResyncing: false,
+      closedMs: 0,
+      outline: undefined,
+    }),
+    expected('03', '06 434c4f534544 01 030105 00 00 0300 0000000000000000'),
   )
   assert.equal(
     hexOf({
@@ -378,69 +406,66 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
     }),
     expected('0a', '00 0200 03 01000000 aa 02000000 ccdd'),
   )
-  const put = { type: 'forward', operation: 'put', bucketId: 7, key: Uint8Array.of(0xaa), contentType: '' } as const
-  const unset = { context: undefined, ifMatch: undefined, ifNoneMatch: false, ttlMs: undefined, sloppy: undefined }
-  const options = { durability: 'sync', level: 'all', r: 2, expiresAtMs: 9 } as const
+  const write = { bucketId: 7, key: Uint8Array.of(0xaa), mutation: Uint8Array.of(0xbb), durability: 'sync' } as const
   assert.equal(
-    hexOf({ ...common, ...put, ...unset, ...options, value: Uint8Array.of(0xbb) }),
-    expected('05', '07000000 01 02 2001 03 06 01000000 aa 01000000 bb 00000000 0900000000000000'),
+    hexOf({ ...common, ...write, type: 'write', versionSetBytesMax: 0x100 }),
+    expected('0b', '07000000 00010000 02 01000000 aa 01000000 bb'),
+  )
+  const named = { type: 'writeResponse', failure: undefined, closedMs: 2 ** 32 + 9, set: Uint8Array.of(0xcc) } as const
+  assert.equal(
+    hexOf({ ...common, ...named, isDurable: true, isResyncing: false }),
+    expected('0c', '00 01 0900000001000000 01000000 cc'),
+  )
+  assert.equal(
+    hexOf({ ...common, ...named, isDurable: false, isResyncing: true }),
+    expected('0c', '00 02 0900000001000000 01000000 cc'),
+  )
+  assert.equal(
+    hexOf({ ...common, ...write, type: 'forward', sloppy: true, level: 'all', r: 2 }),
+    expected('05', '07000000 02 01 03 06 01000000 aa 01000000 bb'),
   )
   const receipt = { sloppy: false, isDurable: true, repaired: 0, replicas: 1, acks: [] }
   assert.equal(
-    hexOf({ ...common, ...receipt, type: 'forwardResponse', failure: undefined, siblingIndex: 3, set: undefined }),
-    expected('06', '00 04 0000 0100 0300 00'),
+    hexOf({ ...common, ...receipt, type: 'forwardResponse', failure: undefined, set: undefined }),
+    expected('06', '00 04 0000 0100 00'),
   )
 })
+
+const forward = {
+  ...epochs,
+  type: 'forward',
+  requestId: 1,
+  timeoutMs: 1,
+  bucketId: 1,
+  key: Uint8Array.of(1),
+  mutation: new Uint8Array(0),
+  durability: 'sync',
+  sloppy: false,
+  r: 'one',
+} as const
 
 test("decodePeerMessage() takes no message about a bucket that is another node's own", () => {
   const head = { requestId: 1, epoch: 1, minEpoch: 1, timeoutMs: 1000, key: bytesOf('key') }
   const isTaken = (bucketId: number): readonly boolean[] => {
-    const write = { lastWriteWins: false, durability: 'sync', set: emptySet, hintFor: undefined } as const
-    const nothing = { context: undefined, ifMatch: undefined, ifNoneMatch: false, ttlMs: undefined } as const
-    const asBucket = { durability: undefined, sloppy: undefined, level: undefined } as const
-    const value = { value: new Uint8Array(0), contentType: '' }
+    const write = { isChecked: false, durability: 'sync', set: emptySet, hintFor: undefined } as const
+    const mutation = new Uint8Array(0)
     return [
-      encodePeerMessage({ ...head, ...write, type: 'write', bucketId }),
+      encodePeerMessage({ ...head, ...write, type: 'merge', bucketId }),
+      encodePeerMessage({ ...head, type: 'write', bucketId, durability: 'sync', versionSetBytesMax: 1, mutation }),
       encodePeerMessage({ ...head, type: 'read', bucketId, wantsSet: true }),
-      encodePeerMessage({ ...head, ...nothing, ...asBucket, ...value, type: 'forward', operation: 'put', bucketId }),
+      encodePeerMessage({ ...head, ...forward, level: 'one', bucketId }),
     ].map((bytes) => decodePeerMessage(bytes) !== undefined)
   }
-  assert.deepEqual(isTaken(hintBucketId - 1), [true, true, true])
-  assert.deepEqual(isTaken(hintBucketId), [false, false, false])
-  assert.deepEqual(isTaken(0xffff_ffff), [false, false, false])
+  assert.deepEqual(isTaken(hintBucketId - 1), [true, true, true, true])
+  assert.deepEqual(isTaken(hintBucketId), [false, false, false, false])
+  assert.deepEqual(isTaken(0xffff_ffff), [false, false, false, false])
 })
 
-test('A forwarded put carries its time of expiry and its read level', () => {
-  const head = { ...epochs, type: 'forward', requestId: 1, timeoutMs: 1, bucketId: 1, operation: 'put' } as const
-  const value = { key: Uint8Array.of(1), value: Uint8Array.of(2), contentType: '', expiresAtMs: 1_790_000_000_000 }
-  const nothing = { context: undefined, ifMatch: undefined, ifNoneMatch: false, ttlMs: undefined }
-  const forward = { ...head, ...value, ...nothing, durability: undefined, sloppy: undefined, level: undefined }
-  for (const each of [forward, { ...forward, level: 5, r: 'one' } as const])
-    assert.deepEqual(decodePeerMessage(encodePeerMessage(each)), each)
-})
-
-test('decodePeerMessage() refuses a forwarded request with level 0', () => {
-  const forward = {
-    ...epochs,
-    type: 'forward',
-    requestId: 1,
-    timeoutMs: 1,
-    bucketId: 1,
-    operation: 'delete',
-    key: Uint8Array.of(1),
-    value: new Uint8Array(0),
-    contentType: '',
-    context: undefined,
-    ifMatch: undefined,
-    ifNoneMatch: false,
-    ttlMs: undefined,
-    durability: undefined,
-    sloppy: undefined,
-  } as const
+test('decodePeerMessage() refuses a forwarded request without a level, or with level 0', () => {
   const one = encodePeerMessage({ ...forward, level: 'one' })
   const all = encodePeerMessage({ ...forward, level: 'all' })
   const at = one.findIndex((byte, index) => byte !== all[index])
   assert.deepEqual([one[at], all[at]], [1, 3])
   assert.equal(decodePeerMessage(one.with(at, 5))?.type, 'forward')
-  assert.equal(decodePeerMessage(one.with(at, 4)), undefined)
+  for (const code of [0, 4, 5 + Limits.replicasMax]) assert.equal(decodePeerMessage(one.with(at, code)), undefined)
 })

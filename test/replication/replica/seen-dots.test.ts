@@ -6,13 +6,20 @@ import { allSeen, aloneBit, readWithSeen } from '../../../src/replication/replic
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { DotSet } from '../../../src/versions/dot-set.ts'
 import { encodeSet } from '../../../src/versions/set-codec.ts'
-import { emptyVersionSet, update, type VersionSet } from '../../../src/versions/version-set.ts'
+import { add, emptyVersionSet, replace, type VersionSet } from '../../../src/versions/version-set.ts'
 
 const actors = new ActorRegistry()
 const [a, b] = [actors.indexOf(1, 1), actors.indexOf(2, 1)]
-const version = { tombstone: false, expiresAtMs: 0, timestamp: 0, contentType: '', value: new Uint8Array(0) }
-const old = update(emptyVersionSet, undefined, { ...version, actor: a, counter: 3 })
-const latest = update(old, undefined, { ...version, actor: b, counter: 7 })
+const version = {
+  tombstone: false,
+  expiresAtMs: 0,
+  stamp: undefined,
+  isBlind: false,
+  contentType: '',
+  value: new Uint8Array(0),
+}
+const old = add(emptyVersionSet, { ...version, actor: a, counter: 3 })
+const latest = add(replace(old, old), { ...version, actor: b, counter: 7 })
 const dots = [
   { low: 1, high: 1, counter: 3 },
   { low: 2, high: 1, counter: 7 },
