@@ -36,8 +36,8 @@ export const Limits = {
   zoneBytesMax: 64,
   memberNameBytesMax: 64,
   /**
-   * Maximum offset between a node's clock and those of its peers. Beyond it, the clock is not used
-   * for timestamps, and timestamps from other nodes do not advance this node's clock.
+   * Maximum offset between a node's clock and those of its peers. Beyond it, the node reports a
+   * problem, and uses their time (cluster/clock-skew.ts).
    */
   clockOffsetMsMax: 500,
   /**

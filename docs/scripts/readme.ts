@@ -144,7 +144,7 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   memberAddressBytesMax: undefined,
   zoneBytesMax: undefined,
   memberNameBytesMax: undefined,
-  clockOffsetMsMax: 'Clock difference between nodes. Above it, some writes fail with `CLOCK_UNSURE`',
+  clockOffsetMsMax: 'Clock difference between nodes. Above it, a node warns and uses the time of the others',
   movingPartitionsMin: undefined,
   movingPartitionsMax: undefined,
   topologyChangesMax: undefined,

@@ -45,8 +45,8 @@ export type CallOptions = {
   /** Time limit of the call in milliseconds. Default 5,000. */
   readonly timeoutMs?: number
   /**
-   * Aborts the call, which then rejects with ABORTED. A write that has been sent may still be
-   * applied until its time limit ends.
+   * Aborts the call, which then rejects with ABORTED. A write that has been sent may still
+   * take effect, so its outcome is `unknown`.
    */
   readonly signal?: AbortSignal
 }
@@ -66,7 +66,7 @@ export type WriteOptions = CallOptions & {
   readonly w?: QuorumLevel
   /**
    * Whether other nodes may accept the write for unreachable replicas. The receipt says if they
-   * did.
+   * did. One replica must still respond.
    */
   readonly sloppy?: boolean
   /** How durable the write is on each replica when it is acknowledged. */
@@ -89,12 +89,13 @@ export type ValueOptions = {
 export type Preconditions = {
   /**
    * The context of an earlier result about the key. The write replaces exactly the values of that
-   * result, and leaves concurrent ones as siblings. A write without a context replaces all values.
+   * result, and leaves concurrent ones as siblings. A write without a context replaces all earlier
+   * values, and of concurrent ones only one stays. Buckets with `conflict: 'lww'` ignore contexts.
    */
   readonly context?: string | undefined
   /**
    * Applies the write only if the key has this etag, one of these, or (`*`) any value. Otherwise
-   * the call fails with PRECONDITION_FAILED.
+   * the call fails with PRECONDITION_FAILED. In a cluster, a condition can miss a concurrent write.
    */
   readonly ifMatch?: string | readonly string[]
   /**
@@ -218,7 +219,7 @@ export type BucketProperties = {
   readonly r?: QuorumLevel
   readonly w?: QuorumLevel
   readonly sloppy?: boolean
-  /** `siblings` keeps all concurrent values. `lww` keeps only the last written one. */
+  /** `siblings` keeps all concurrent values. `lww` ignores contexts, and keeps the last one. */
   readonly conflict?: 'siblings' | 'lww'
   /** Null uses the server's default. */
   readonly durability?: Durability | null
@@ -248,8 +249,9 @@ export interface Bucket {
    * Returns the resulting entry, or undefined if the key has no value. The key keeps its expiry and
    * its content type, unless `options` has `ttlMs` or `contentType`.
    *
-   * Concurrent updates through different nodes can both succeed and leave siblings, which the next
-   * update merges. `merge` can run several times, and should not depend on the order of the values.
+   * In a cluster, an update and a concurrent write can both succeed and leave siblings, which the
+   * next update merges. `merge` can run several times, and should not depend on the order of the
+   * values.
    */
   update(key: Key, merge: Merge, options?: UpdateOptions): Promise<Entry | undefined>
 

@@ -229,7 +229,7 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     command
       .option('--w <level>', 'replicas that must confirm: one, quorum, all or a number')
       .option('--durability <level>', 'when a replica confirms: sync, interval or os')
-      .option('--sloppy', 'other nodes may accept the write for replicas that are down')
+      .option('--sloppy', 'other nodes may accept the write for all replicas but one')
       .option('--no-sloppy', 'only replicas may accept the write')
   addLevels(
     addKey64(
@@ -342,7 +342,7 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     .option('--n <count>', 'number of replicas of each key. It cannot be changed later')
     .option('--r <level>', 'replicas that must respond to a read: one, quorum, all or a number')
     .option('--w <level>', 'replicas that must confirm a write')
-    .option('--sloppy', 'other nodes may accept writes for replicas that are down')
+    .option('--sloppy', 'other nodes may accept writes for all replicas but one')
     .option('--no-sloppy', 'only replicas may accept writes')
     .option('--conflict <kind>', 'siblings keeps concurrent writes, lww only the last one. It cannot be changed later')
     .option('--durability <level>', 'when a write is acknowledged: sync, interval or os')

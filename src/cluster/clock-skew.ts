@@ -1,8 +1,7 @@
 /**
- * Measures how far this node's wall clock is from those of the other nodes. Expiry and `lww`
- * compare timestamps of several nodes. If a node's clock were far off, its values would expire
- * early or win over every later write. Such a node reports the problem, and refuses `lww` and
- * expiring writes until its clock agrees again.
+ * Measures how far this node's wall clock is from those of the other nodes. Expiry and the stamps
+ * of writes compare times of several nodes. If a node's clock were far off, its values would expire
+ * early or win over concurrent writes. Such a node reports the problem, and corrects its time.
  *
  *   this node              peer
  *   request: own time t0  ->
@@ -14,8 +13,8 @@
  * reduced by its uncertainty. With three or more nodes only the node that is off notices. With two
  * nodes both distrust their clocks.
  *
- * A node that is off uses the time of the others to decide what has expired (`correctionMs`). With
- * two nodes each uses the earlier time: serving a value for too long is better than losing it.
+ * A node that is off uses the time of the others for stamps and expiry (`correctionMs`). With two
+ * nodes each uses the earlier time: serving a value for too long is better than losing it.
  *
  * The object has no thread or socket of its own: `receive` and `tick` drive it.
  */
@@ -96,7 +95,7 @@ export class ClockSkewMonitor {
   }
 
   /**
-   * Milliseconds to add to this node's time to decide what has expired. 0 if the clock can be
+   * Milliseconds to add to this node's time, for stamps and expiry. 0 if the clock can be
    * trusted. NaN until a first peer has responded: nothing should be removed before that. If all
    * peers fall silent, the last value stays.
    */

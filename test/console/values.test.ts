@@ -173,8 +173,10 @@ describe('buckets in the console', () => {
   it('warns of what a bucket gives up', () => {
     assert.deepEqual(risks({}), [])
     assert.deepEqual(risks({ r: 'one' }), ['Reads'])
-    assert.deepEqual(risks({ n: 4, r: 2, w: 2 }, 5), ['Reads'])
+    assert.deepEqual(risks({ n: 4, r: 2, w: 2 }, 5), ['Reads', 'Conflicts'])
     assert.deepEqual(risks({ sloppy: true }), ['Reads'])
+    assert.deepEqual(risks({ sloppy: true }, 4), ['Reads', 'Conflicts'])
+    assert.deepEqual(risks({ n: 1, sloppy: true }), ['Reads', 'Failures', 'Durability'])
     assert.deepEqual(risks({ r: 'one', w: 'all' }), ['Failures'])
     assert.deepEqual(risks({ conflict: 'lww', durability: 'os' }), ['Conflicts', 'Durability'])
   })

@@ -42,7 +42,7 @@ test('A member whose clock is 3 hours ahead keeps unexpired values and warns abo
     assert.deepEqual([status, body.toString()], [200, 'Ada'], `Read at ${all.indexOf(at)}`)
     assert.deepEqual(await keysAt(at), ['session'])
   }
-  assert.match(await warnings(), /other replicas stamp its writes that expire/)
+  assert.match(await warnings(), /Correct it with NTP/)
   for (let index = 0; index < 12; index++) {
     assert.equal((await third.request('PUT', `${path}${index}?ttl=1h`, 'Ada')).status, 204)
     const expires = (await first.request('GET', `${path}${index}`)).headers['sunwise-expires']

@@ -74,9 +74,7 @@ const wordings = {
   clock: {
     severity: 'warning',
     message: ({ who, detail }) => `the clock of ${who} is ${detail} the others`,
-    advice:
-      'Correct it. Until then, other replicas stamp its writes that expire or go to an lww bucket. ' +
-      'Such a write fails if none of them has a correct clock',
+    advice: 'Correct it with NTP. A wrong clock can change when values expire, and which of two writes wins',
   },
   certificateExpires: {
     severity: 'warning',

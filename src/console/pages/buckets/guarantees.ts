@@ -37,18 +37,19 @@ function reads({ sloppy }: Bucket, replicas: number, r: number, w: number): Stat
 function failures(sloppy: boolean, replicas: number, r: number, w: number): Statement {
   if (Math.max(r, w) > replicas)
     return [`${r > replicas ? 'Reads' : 'Writes'} fail: they need more replicas than there are nodes.`, true]
-  if (replicas === 1 && !sloppy) return ['A key is unavailable while its one node is down.', true]
+  if (replicas === 1) return ['A key is unavailable while its one node is down.', true]
   const survive = (needed: number): string =>
     needed === replicas ? 'need every replica' : `work with ${replicas - needed} of ${replicas} replicas down`
-  if (sloppy) return [`Reads ${survive(r)}. Other nodes accept writes for replicas that are down.`, r === replicas]
+  if (sloppy) return [`Reads ${survive(r)}. Other nodes accept writes while one replica is up.`, r === replicas]
   const text = r === w ? `Reads and writes ${survive(r)}.` : `Reads ${survive(r)}. Writes ${survive(w)}.`
   return [text, Math.max(r, w) === replicas]
 }
 
-function conflicts({ conflict }: Bucket): Statement {
-  return conflict === 'lww'
-    ? ['Of concurrent writes, only the last by the clock is kept. The others are lost.', true]
-    : ['Concurrent writes with a context are all kept, as siblings.', false]
+function conflicts({ conflict }: Bucket, isOrdered: boolean): Statement {
+  if (conflict === 'lww')
+    return ['Contexts are ignored. Of concurrent writes, only the last by the clock is kept.', true]
+  const kept = 'Concurrent writes with a context are all kept, as siblings.'
+  return isOrdered ? [kept, false] : [`${kept} Clocks order other writes, so a wrong clock can lose one.`, true]
 }
 
 function durability(bucket: Bucket, w: number): Statement {
@@ -70,11 +71,12 @@ export function guaranteesOf(bucket: Bucket, nodes: number): readonly Guarantee[
   const replicas = Math.min(bucket.n, nodes)
   const [r, w] = [countOf(bucket.r, replicas), countOf(bucket.w, replicas)]
   const expiry = bucket.ttl === null ? 'Values do not expire' : `Values expire after ${bucket.ttl}`
+  // A sloppy write needs a node that is no replica of the key.
+  const isSloppy = bucket.sloppy && nodes > replicas
   const statements: readonly [Guarantee['topic'], Statement][] = [
     ['Reads', reads(bucket, replicas, r, w)],
-    // A sloppy write needs a node that is no replica of the key.
-    ['Failures', failures(bucket.sloppy && nodes > replicas, replicas, r, w)],
-    ['Conflicts', conflicts(bucket)],
+    ['Failures', failures(isSloppy, replicas, r, w)],
+    ['Conflicts', conflicts(bucket, replicas === 1 || (2 * w > replicas && !isSloppy))],
     ['Durability', durability(bucket, w)],
     ['Expiry', [`${expiry}, unless their write sets a time.`, false]],
   ]
