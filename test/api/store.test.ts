@@ -1,6 +1,7 @@
 /** Runs one test suite against both the library and the client, each with a real store. */
+import assert from 'node:assert/strict'
 import { join } from 'node:path'
-import { after, before } from 'node:test'
+import { after, before, test } from 'node:test'
 import type { Store } from '../../src/api/store.ts'
 import { connect } from '../../src/client/connect.ts'
 import { open } from '../../src/index.ts'
@@ -31,5 +32,14 @@ after(async () => {
 
 storeSuite('open()', async () => embedded)
 storeSuite('connect()', async () => client)
+
+test('Two clients that create a key with the context of their 404 leave siblings', async () => {
+  const { status, headers } = await server.request('GET', '/v1/kv/default/unwritten')
+  assert.equal(status, 404)
+  const context = headers['sunwise-context'] as string
+  await client.put('unwritten', 'left', { context })
+  assert.equal((await client.put('unwritten', 'right', { context })).siblings, 2)
+})
+
 closedStoreSuite('open()', () => openAt('closed'))
 closedStoreSuite('connect()', async () => connected())

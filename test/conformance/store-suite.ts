@@ -130,6 +130,26 @@ export function storeSuite(name: string, open: () => Promise<Store>): void {
     assert.deepEqual(textsOf(await store.get('cart')), ['merged'])
   })
 
+  storeTest('a write with an idempotency key counts once, also after it was replaced', async (store) => {
+    const [put, remove] = [{ idempotencyKey: 'put-1' }, { idempotencyKey: 'delete-1' }]
+    await store.put('once', 'first', put)
+    await store.delete('once', remove)
+    await store.put('once', 'second')
+    await store.put('once', 'first', put)
+    await store.delete('once', remove)
+    const [repeated] = await store.batch([{ op: 'put', key: 'once', value: 'first', ...put }])
+    assert.equal(repeated!.error, undefined)
+    assert.deepEqual(textsOf(await store.get('once')), ['second'])
+    await store.put('once too', 'other key', put)
+    assert.deepEqual(textsOf(await store.get('once too')), ['other key'])
+    const create = { ifNoneMatch: '*', idempotencyKey: 'create-1' } as const
+    await store.put('created once', 'v', create)
+    await store.put('created once', 'v', create)
+    for (const idempotencyKey of ['', 'a b', 'x'.repeat(256), untyped(7)]) {
+      await rejectsWith(store.put('once', 'third', { idempotencyKey }), 'BAD_REQUEST', 'none')
+    }
+  })
+
   storeTest('preconditions hold, or nothing is written', async (store) => {
     const { etag } = await store.put('guarded', 'one', { ifNoneMatch: '*' })
     await rejectsWith(store.put('guarded', 'two', { ifNoneMatch: '*' }), 'PRECONDITION_FAILED', 'none')

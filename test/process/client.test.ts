@@ -7,6 +7,7 @@ import { connect } from '../../src/client/connect.ts'
 import { HttpSender } from '../../src/client/http-sender.ts'
 import { FakeTerminal } from '../cli/fake-terminal.ts'
 import { textOf } from '../support/bytes.ts'
+import { Load } from '../support/load.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { until } from '../support/wait.ts'
 import { union } from './client-load.ts'
@@ -122,6 +123,40 @@ test('One paused node of three fails no read on a healthy node, although writes 
   assert.ok(readWhileFull > 0, 'Reads succeeded while more writes waited than there are connections')
   await client.close()
   await Promise.all(stuck)
+})
+
+test('No call of a client fails while one node of three is paused, continues, and is killed (slow)', async () => {
+  await using held = new AsyncDisposableStack()
+  const founders = ['d', 'e', 'f'].map((name) => ({ directory: join(root, name), flags: common }))
+  const servers = await foundCluster(held, founders)
+  await using client = connect({ endpoints: servers.map(({ ready }) => ready.http), timeoutMs: 10_000 })
+  await until('all three take writes', () => client.put('all', 'x', { w: 'all' }).then(Boolean, () => false))
+  const failures: unknown[] = []
+  let rounds = 0
+  const round = async (key: string, value: string): Promise<void> => {
+    const { context } = await client.put(key, 'blind')
+    await client.put(key, value, { context })
+    assert.ok((await client.get(key))!.values.some((each) => each.text() === value))
+    const [put, get] = await client.batch([
+      { op: 'put', key, value: 'batched' },
+      { op: 'get', key },
+    ])
+    assert.deepEqual([put!.error, get!.entry?.values.map((each) => each.text())], [undefined, ['batched']])
+    await client.delete(key)
+    assert.equal(await client.get(key), undefined)
+    if (key.startsWith('0:')) assert.equal((await client.list({ prefix: 'all' }).next()).value?.key, 'all')
+  }
+  await using load = new Load(8, async (caller, count) => {
+    await round(`${caller}:${count % 5}`, `${count}`).catch((error) => failures.push(error))
+    rounds++
+  })
+  for (const signal of ['SIGSTOP', 'SIGCONT', 'SIGKILL', undefined] as const) {
+    const before = rounds
+    await until('the calls go on', () => rounds > before + 32)
+    if (signal !== undefined) servers[0]!.signal(signal)
+  }
+  await load.stop()
+  assert.deepEqual(failures, [])
 })
 
 test('Client tells a node from nginx and haproxy (slow)', {
