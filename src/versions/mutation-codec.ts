@@ -1,6 +1,6 @@
 /**
- * The binary form of a mutation (mutation.ts). Shard commands and peer messages carry it, and it has
- * the version of the peer message. Little-endian, at any offset:
+ * The binary form of a mutation (mutation.ts). Shard commands and peer messages carry it, and it
+ * has the version of the peer message. Little-endian, at any offset:
  *
  *     0 u8  kind: MutationKinds   1 u8 content type code (content-types.ts)   2 u16 flags
  *     4 u32 operandBytes   8 u64 expiresAtMs   16 u8 typeBytes: 0 unless the type is spelled out
@@ -24,7 +24,7 @@ import { ByteReader, ByteWriter, copyBytes, putU16, putU32, putU64, u16At } from
 import { ContentTypes, contentTypeCodeOf, contentTypeSpelledOut } from './content-types.ts'
 import type { Context, ContextEntry } from './context.ts'
 import { type Condition, type Mutation, type MutationKind, MutationKinds } from './mutation.ts'
-import { readStamp, stampBytes, writeStamp } from './stamp.ts'
+import { compareStamps, readStamp, stampBytes, writeStamp } from './stamp.ts'
 import { counterMax } from './version-set.ts'
 
 /** Offsets of the fixed fields. A shard reads a mutation without flags in place. */
@@ -166,9 +166,9 @@ export function decodeMutation(bytes: Uint8Array, start = 0, end: number = bytes
   const condition = flags & conditionFlags ? readCondition(reader, flags) : undefined
   if (reader.failed || reader.remaining !== 0 || kind === undefined || contentType === undefined) return undefined
   const mutation = { kind, operand, contentType, expiresAtMs, stamp, isBlind, context, condition, keepsIdUntilUs }
-  const needsStamp = isBlind || keepsIdUntilUs > 0
-  const isValid = flagsOf(mutation) === flags && !(needsStamp && stamp === undefined) && isValidContext(context)
-  return isValid && mutationBytes(mutation) === end - start ? mutation : undefined
+  const isCanonical =
+    flagsOf(mutation) === flags && typeCodeOf(contentType) === typeCode && mutationBytes(mutation) === end - start
+  return isCanonical && isValid(mutation) ? mutation : undefined
 }
 
 function readContext(reader: ByteReader, flags: number): Context {
@@ -183,12 +183,16 @@ function readEntry(reader: ByteReader): ContextEntry {
   return { high: reader.u32(), low, counter: reader.u64() }
 }
 
-function isValidContext(context: Context | undefined): boolean {
+function isValid({ stamp, isBlind, keepsIdUntilUs, context }: Mutation): boolean {
+  if (keepsIdUntilUs > 0 && stamp === undefined) return false
+  // A blind write without a stamp, or below its own cutoff, would replace versions and add none.
+  if (isBlind && compareStamps(stamp, context?.cutoff) <= 0) return false
   if (context === undefined) return true
-  const { vector } = context
-  const isFirst = (entry: ContextEntry): boolean =>
-    vector.find(({ low, high }) => low === entry.low && high === entry.high) === entry
-  return vector.every((entry) => entry.counter > 0 && entry.counter <= counterMax && isFirst(entry))
+  const isDot = ({ counter }: ContextEntry): boolean => counter > 0 && counter <= counterMax
+  const byActor = (a: ContextEntry, b: ContextEntry): number => a.high - b.high || a.low - b.low
+  const sorted = context.vector.toSorted(byActor)
+  const isVector = sorted.every((entry, at) => isDot(entry) && (at === 0 || byActor(sorted[at - 1]!, entry) < 0))
+  return isVector && (context.dot === undefined || isDot(context.dot))
 }
 
 function readCondition(reader: ByteReader, flags: number): Condition {

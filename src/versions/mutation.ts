@@ -7,8 +7,8 @@
  *
  *   context  isBlind
  *   yes      no       what the context covers
- *   no       yes      the blind versions before its stamp. This is the first pass of a write without
- *                     a context (replication/coordinator/quorum-write.ts)
+ *   no       yes      the blind versions before its stamp. This is the first pass of a write
+ *                     without a context (replication/coordinator/quorum-write.ts)
  *   yes      yes      both: its second pass
  *   no       no       all that the replica holds. Only for a sole replica, or with a condition
  */
@@ -47,8 +47,8 @@ export type Mutation = {
   readonly context: Context | undefined
   readonly condition: Condition | undefined
   /**
-   * The key keeps the id of the stamp until this time, in microseconds since 1970. Meanwhile a write
-   * with that id changes nothing. 0: the id is not kept.
+   * The key keeps the id of the stamp until this time, in microseconds since 1970. Meanwhile a
+   * write with that id changes nothing. 0: the id is not kept.
    */
   readonly keepsIdUntilUs: number
 }
@@ -84,9 +84,9 @@ export const MutationKinds = {
 export type MutationKind = keyof typeof MutationKinds
 
 /**
- * Returns the set after a mutation, whose version gets the unused `dot`. The dot stays unused if the
- * set has this write already, or if a blind write loses to a later stamp. Returns `set` itself if
- * nothing changes.
+ * Returns the set after a mutation, whose version gets the unused `dot`. The dot stays unused if
+ * the set has this write already, if a blind write loses to a later stamp, or if a first pass would
+ * have siblings. Returns `set` itself if nothing changes.
  */
 export function apply(
   set: VersionSet,

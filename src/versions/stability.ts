@@ -6,8 +6,8 @@
  *
  * The **horizon** does the same for times. A version that expired before it has expired by every
  * replica's clock. And no write with a stamp before it can still appear: the replicas refuse such
- * stamps (`Limits.stampAgeMsMax`), and the dots that they gave out earlier are stable. Until then, a
- * tombstone must stay to defeat late writes by its cutoff and its kept ids.
+ * stamps (`Limits.stampAgeMsMax`), and the dots that they assigned earlier are stable. A tombstone
+ * stays until the horizon has passed its cutoff and its kept ids, because they defeat late writes.
  *
  * The set of stable writes only grows, and is valid for all replicas. So two replicas merge their
  * stable sets before they compare their data. Then both count the same versions in their hash
@@ -46,14 +46,16 @@ export type Attested = {
 /**
  * Computes the stable writes. `replicas` must include every replica of the partition.
  *
- * A time becomes the horizon once all dots that the replicas had then are stable. Under load that is
- * never so at once. The result's `pending` then has the time and these dots: pass it to the next call.
+ * A time becomes the horizon once all dots that the replicas had at that time are stable. Under
+ * load some are always still on their way. The result's `pending` then has the time and these dots:
+ * pass it to the next call.
  */
 export function stableOf(
   replicas: readonly Attested[],
   graceMs: number,
   pending?: Stable,
 ): { readonly stable: Stable; readonly pending: Stable | undefined } {
+  if (replicas.length === 0) return { stable: nothingStable, pending: undefined }
   const bases = replicas.map(({ dotSet }) => dotSet.bases())
   const anywhere = bases.reduce<Vector>(joinVectors, [])
   const vector = anywhere

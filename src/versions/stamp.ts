@@ -26,6 +26,12 @@ export function laterStamp(a: Stamp | undefined, b: Stamp | undefined): Stamp | 
   return compareStamps(a, b) >= 0 ? a : b
 }
 
+/** Returns the latest stamp that is earlier than the given one, if there is any. */
+export function stampBefore({ timeUs, id }: Stamp): Stamp | undefined {
+  if (id > 0) return { timeUs, id: id - 1 }
+  return timeUs > 0 ? { timeUs: timeUs - 1, id: Number.MAX_SAFE_INTEGER } : undefined
+}
+
 export function writeStamp(writer: ByteWriter, { timeUs, id }: Stamp): void {
   writer.u64(timeUs)
   writer.u64(id)

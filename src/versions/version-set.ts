@@ -10,15 +10,16 @@
  * among the versions, was replaced. So a write replaces exactly what its context covers, and
  * merging two sets needs no clock and no coordination.
  *
- * **Blind versions.** A write without a context cannot name what it replaces. Such writes are ordered
- * by their stamps instead (stamp.ts). The `cutoff` of a set is the latest stamp of a blind write
- * that it has seen, and blind versions before it are dropped. A stamp never removes a version that
- * was written with a context. Only dots do that.
+ * **Blind versions.** A write without a context cannot name what it replaces. Such writes are
+ * ordered by their stamps instead (stamp.ts). The `cutoff` of a set is the latest stamp of a blind
+ * write that it has seen, and blind versions before it are dropped. A stamp never removes a version
+ * that was written with a context. Only dots do that.
  *
- * **Copies.** If a replica is slow, or a client repeats a write, two replicas may each give the same
- * write a dot. These copies are shown once and replaced together. A copy may also arrive after the
- * others were replaced. The set recognizes it by its cutoff or, if the write had a context, by
- * `keptIds`.
+ * **Copies.** If a replica is slow, or a client repeats a write, two replicas may each give the
+ * same write a dot. These copies are shown once and replaced together. A copy may also arrive after
+ * the others were replaced. The set recognizes it by its cutoff or, if the write had a context, by
+ * `keptIds`. If no replica kept the id, the order of merges decides whether such a copy stays as a
+ * sibling. Replicas still converge, because a dot that one of them dropped is dropped by all.
  *
  * Invariants:
  *
@@ -39,7 +40,7 @@
  * dot-set.ts.
  */
 import { assert } from '../base/assert.ts'
-import { compareStamps, laterStamp, type Stamp } from './stamp.ts'
+import { compareStamps, laterStamp, type Stamp, stampBefore } from './stamp.ts'
 
 /** Index of an actor in this node's actor table, a u16. An actor is one incarnation of one node. */
 export type ActorIndex = number
@@ -179,8 +180,9 @@ function compareDots(a: VectorEntry, b: VectorEntry): number {
 /** Whether two versions come from the same write. */
 export function areCopies(a: Version, b: Version): boolean {
   if (a.stamp === undefined || b.stamp === undefined) return a === b
+  if (a.stamp.id !== b.stamp.id || a.isBlind !== b.isBlind) return false
   // A blind write may be stamped again. The later stamp then replaces the earlier one.
-  return a.stamp.id === b.stamp.id && (!a.isBlind || a.stamp.timeUs === b.stamp.timeUs)
+  return !a.isBlind || a.stamp.timeUs === b.stamp.timeUs
 }
 
 /** Whether the set keeps the id of a write. */
@@ -285,7 +287,7 @@ export function shownToWriter(set: VersionSet, written: Version | undefined): Sh
   }
   // The vector covers what an unseen blind version replaced, so the cutoff must reach just below it.
   const blind = others.find(({ isBlind }) => isBlind)?.stamp
-  const cutoff = blind === undefined ? set.cutoff : { timeUs: blind.timeUs, id: Math.max(0, blind.id - 1) }
+  const cutoff = blind === undefined ? set.cutoff : stampBefore(blind)
   const isBeside = written !== undefined && !covers(vector, written.actor, written.counter)
   return { versions: own, vector, cutoff, dot: isBeside ? written : undefined }
 }
@@ -353,10 +355,15 @@ function merge(a: VersionSet, b: VersionSet, dotSet: DotCover | undefined, their
       inB++
     }
   }
-  const versions = unseen.filter(
+  let versions = unseen.filter(
     (version) =>
       !hasReplaced(a, version) && !hasReplaced(b, version) && !replaced.some((other) => areCopies(other, version)),
   )
+  if (versions.length === 0 && a.versions.length > 0 && b.versions.length > 0) {
+    // A copy cannot replace what replaced its write. So this is a new write with an old id: a
+    // client used an idempotency key again after its time.
+    versions = unseen.filter(({ isBlind }) => !isBlind)
+  }
   const vector = joinVectors(a.vector, b.vector)
   const cutoff = laterStamp(a.cutoff, b.cutoff)
   const keptIds = joinKeptIds(a.keptIds, b.keptIds)
@@ -385,12 +392,13 @@ export function isLive(version: Version, nowMs: number): boolean {
 
 /**
  * Returns the versions that are neither tombstones nor expired, in the order of the set. Of copies
- * it returns one.
+ * it returns one with the earliest stamp, so that every node shows the same.
  */
 export function liveVersions({ versions }: VersionSet, nowMs: number): readonly Version[] {
   if (versions.length === 1 && isLive(versions[0]!, nowMs)) return versions
   const live = versions.filter((version) => isLive(version, nowMs))
-  return live.filter((version) => live.find((other) => areCopies(other, version)) === version)
+  const earliestFirst = live.toSorted((a, b) => compareStamps(a.stamp, b.stamp))
+  return live.filter((version) => earliestFirst.find((other) => areCopies(other, version)) === version)
 }
 
 /**

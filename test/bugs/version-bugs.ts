@@ -1,14 +1,13 @@
-/** Deliberate bugs in version sets, contexts, session tokens and timestamps. */
+/** Deliberate bugs in version sets, contexts, session tokens and stability. */
 
 import { ByteReader } from '../../src/base/bytes.ts'
 import { decodeContext } from '../../src/versions/context.ts'
 import { afterWrite } from '../../src/versions/session-token.ts'
 import { stableOf } from '../../src/versions/stability.ts'
-import { TimestampClock } from '../../src/versions/timestamp-clock.ts'
-import { joinVectors, sync, syncWithDotSet, syncWithDotSets, update } from '../../src/versions/version-set.ts'
+import { joinVectors, replace, sync, syncWithDotSet, syncWithDotSets } from '../../src/versions/version-set.ts'
 import type { Bug } from './bug.ts'
 import { allFaults, regression, responses, sessionsTest } from './catchers.ts'
-import { overriding, wrap, wrapFunction } from './inject.ts'
+import { overriding, wrapFunction } from './inject.ts'
 
 export const bugs: readonly Bug[] = [
   {
@@ -44,27 +43,10 @@ export const bugs: readonly Bug[] = [
     },
   },
   {
-    name: 'lets timestamps go backwards with the clock',
-    plant: () =>
-      wrap(TimestampClock, 'next', (original, nowMs, wanted, latest) => {
-        original(nowMs, wanted, latest)
-        return Math.max(Math.floor(nowMs), wanted, latest + 1)
-      }),
-    test: regression('clock set back. The last write wins over an older one that arrives late'),
-  },
-  {
-    name: 'follows the time of a peer however far ahead',
-    plant: () => wrap(TimestampClock, 'see', (original, _nowMs, timestamp) => original(timestamp, timestamp)),
-    test: {
-      file: 'test/versions/timestamp-clock.test.ts',
-      name: 'TimestampClock: follows remote timestamps only up to the maximum clock difference',
-    },
-  },
-  {
     name: 'treats all writes before the last one of a client as seen',
     plant: () =>
-      wrapFunction(update, (original, set, context, version, dot) =>
-        original(set, context && dot ? joinVectors(context, [dot]) : context, version, dot),
+      wrapFunction(replace, (original, set, seen) =>
+        original(set, seen.dot ? { ...seen, vector: joinVectors(seen.vector, [seen.dot]) } : seen),
       ),
     test: responses('a replica that cannot fetch the last write of a client keeps it as a sibling'),
   },
@@ -83,8 +65,8 @@ export const bugs: readonly Bug[] = [
   {
     name: 'replaces versions that the context does not cover',
     plant: () =>
-      wrapFunction(update, (original, set, context, ...rest) =>
-        original(set, context && joinVectors(context, set.vector), ...rest),
+      wrapFunction(replace, (original, set, seen) =>
+        original(set, { ...seen, vector: joinVectors(seen.vector, set.vector) }),
       ),
     test: allFaults,
   },
@@ -93,10 +75,13 @@ export const bugs: readonly Bug[] = [
     plant: () =>
       wrapFunction(sync, (original, a, b) => {
         if (a.vector.length === 0) return b
-        const { versions } = original(a, b)
+        const merged = original(a, b)
         return {
-          versions,
-          vector: versions.reduce((vector, { actor, counter }) => joinVectors(vector, [{ actor, counter }]), a.vector),
+          ...merged,
+          vector: merged.versions.reduce(
+            (vector, { actor, counter }) => joinVectors(vector, [{ actor, counter }]),
+            a.vector,
+          ),
         }
       }),
     test: {
@@ -107,26 +92,27 @@ export const bugs: readonly Bug[] = [
   {
     name: 'forgets a delete that one replica still lacks',
     plant: () =>
-      wrapFunction(stableOf, (original, replicas, graceMs) => ({
-        ...original(replicas, graceMs),
-        vector: replicas.map(({ dotSet }) => dotSet.bases()).reduce(joinVectors, []),
-      })),
+      wrapFunction(stableOf, (original, replicas, ...rest) => {
+        const { stable, pending } = original(replicas, ...rest)
+        const vector = replicas.map(({ dotSet }) => dotSet.bases()).reduce(joinVectors, [])
+        return { stable: { ...stable, vector }, pending }
+      }),
     test: regression('gc grace. Deletes hold although a replica was down for weeks'),
     foundBySeed: 1_000_345,
   },
   {
     name: 'forgets expired values by the fastest clock',
     plant: () =>
-      wrapFunction(stableOf, (original, replicas, graceMs) => {
+      wrapFunction(stableOf, (original, replicas, ...rest) => {
         const nowMs = Math.max(...replicas.map((replica) => replica.nowMs))
         return original(
           replicas.map((replica) => ({ ...replica, nowMs })),
-          graceMs,
+          ...rest,
         )
       }),
     test: {
       file: 'test/versions/stability.test.ts',
-      name: 'stableOf() returns the lowest base per actor and omits actors unknown to a replica',
+      name: 'stableOf() takes the horizon from the slowest clock, minus the grace period',
     },
   },
 ]

@@ -14,12 +14,12 @@ import { CursorCodec } from '../../src/replication/coordinator/cursor.ts'
 import {
   decodeActors,
   decodeCounters,
-  decodeKeptIdsDeadline,
   decodeSegmentHead,
+  decodeTimes,
   encodeActors,
   encodeCounters,
-  encodeKeptIdsDeadline,
   encodeSegmentHead,
+  encodeTimes,
 } from '../../src/storage/log/log-control.ts'
 import {
   groupBytes,
@@ -50,8 +50,9 @@ const isAmong = (input: Uint8Array, inputs: readonly Uint8Array[]): boolean => i
 fuzz('a context is accepted only as it was given out', () => {
   const key = bytesOf('user:42')
   const tokenOf = (vector: Vector, dot?: VectorEntry): Uint8Array => {
-    const into = new Uint8Array(contextBytes(vector.length, dot === undefined ? 1 : 3))
-    assert.ok(encodeContext(siphash, into, 0, 12, 3, key, 0, key.length, vector, actors, 0, dot) > 0)
+    const into = new Uint8Array(contextBytes(vector.length, dot === undefined ? 1 : 7))
+    const seen = { vector, dot, cutoff: dot && { timeUs: 1.7e15, id: 5 } }
+    assert.ok(encodeContext(siphash, into, 0, 12, 3, key, 0, key.length, seen, actors) > 0)
     return into
   }
   const vectors = [[1], [1, 2], [2, 5, 9, 11]].map((all) =>
@@ -78,6 +79,7 @@ fuzz('a session token is accepted only as it was given out', () => {
   const inputs = [0, 1, 5].map((count) =>
     encodeSession(siphash, {
       epoch: count,
+      latestUs: count * 1e15,
       dropped: count === 1 ? 'onFew' : 'nothing',
       keys: dotsOf(count).map((_, low) => ({
         hash: { low, high: 9 },
@@ -211,7 +213,12 @@ fuzz('control records of any bytes are decoded within their bounds, or not', () 
   const copy = new Uint8Array(8192)
   const i32 = new Int32Array(copy.buffer)
   return {
-    inputs: [encodeSegmentHead(head), encodeActors(0, ids), encodeCounters(counters), encodeKeptIdsDeadline(1.7e12)],
+    inputs: [
+      encodeSegmentHead(head),
+      encodeActors(0, ids),
+      encodeCounters(counters),
+      encodeTimes({ keptIdsUntilMs: 1.7e12, horizonMs: 1.6e12 }),
+    ],
     check: (input) => {
       if (input.length < recordHeaderBytes) return false
       copy.set(input)
@@ -228,8 +235,8 @@ fuzz('control records of any bytes are decoded within their bounds, or not', () 
           assert.ok(partition <= 0xffff && actor <= 0xffff && counter >= 0)
         }
       }
-      const through = decodeKeptIdsDeadline(copy, i32, 0)
-      if (through !== undefined) assert.ok(payload >= 8 && Number.isSafeInteger(through))
+      const times = decodeTimes(copy, i32, 0)
+      if (times !== undefined) assert.ok(payload >= 16 && Object.values(times).every(Number.isSafeInteger))
       const decoded = decodeSegmentHead(copy, i32, 0)
       assert.equal(decoded !== undefined, payload >= 28)
       return decoded !== undefined

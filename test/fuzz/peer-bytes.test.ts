@@ -156,15 +156,31 @@ fuzz('news of members of any bytes are read as they would be written, or not at 
 fuzz('messages about keys of any bytes are read as they would be written, or not at all', () => {
   const head = { requestId: 1, epoch: 2, minEpoch: 3, timeoutMs: 4 }
   const key = Uint8Array.of(7, 8)
+  const ack = { isDurable: true, isResyncing: true, closedMs: 1.7e12 }
   const messages: readonly PeerMessage[] = [
     { ...head, type: 'read', bucketId: 1, key, wantsSet: true },
+    { ...head, type: 'write', bucketId: 1, versionSetBytesMax: 9, durability: 'sync', key, mutation: key },
+    { ...head, ...ack, type: 'writeResponse', failure: undefined, set: key },
+    { ...head, type: 'merge', bucketId: 1, isChecked: true, durability: 'os', key, set: key, hintFor: nodeId },
+    { ...head, ...ack, type: 'mergeResponse', failure: undefined, credit: 0, outline: key },
     {
       ...head,
-      type: 'writeResponse',
+      ...ack,
+      type: 'mergeResponse',
       failure: { code: 'OVERLOADED', outcome: 'none' },
-      isDurable: true,
       credit: 3,
-      hasOthers: false,
+      outline: undefined,
+    },
+    {
+      ...head,
+      type: 'forward',
+      bucketId: 1,
+      key,
+      mutation: key,
+      durability: 'sync',
+      sloppy: false,
+      level: 'quorum',
+      r: 2,
     },
     {
       ...head,

@@ -9,7 +9,6 @@ import {
   shownToWriter,
   sync,
   syncWithDotSet,
-  update,
   type Vector,
   type Version,
   type VersionSet,
@@ -27,6 +26,7 @@ import {
   type ViolationKind,
   violationOf,
 } from './causal-histories.ts'
+import { update, versionOf } from './sets.ts'
 
 function arbitraryOperations(kinds: readonly Operation[0][]): fc.Arbitrary<Operation[]> {
   const operation = fc.tuple(fc.constantFrom(...kinds), fc.nat(3), fc.nat(11), fc.nat(2))
@@ -73,6 +73,7 @@ const sameDot = (a: Version) => (b: Version) => byDot(a, b) === 0
 /** Returns a `sync` with another rule for versions that only one side holds. */
 function syncBy(keep: (version: Version, other: VersionSet) => boolean): typeof sync {
   return (a, b) => ({
+    ...a,
     versions: [
       ...a.versions.filter((version) => b.versions.some(sameDot(version)) || keep(version, b)),
       ...b.versions.filter((version) => !a.versions.some(sameDot(version)) && keep(version, a)),
@@ -91,12 +92,12 @@ type Bug = {
 
 const bugs: readonly Bug[] = [
   {
-    name: 'update() replaces siblings that the context does not cover',
+    name: 'a write replaces siblings that the context does not cover',
     change: { update: (set, context, version) => update(set, joinVectors(context ?? [], set.vector), version) },
     shows: ['lost write'],
   },
   {
-    name: 'update() keeps what the context covers',
+    name: 'a write keeps what the context covers',
     change: {
       update: (set, context, version) => ({
         ...update(set, context, version),
@@ -106,7 +107,7 @@ const bugs: readonly Bug[] = [
     shows: ['false sibling', 'resurrection'],
   },
   {
-    name: 'update() forgets the context once it has been applied',
+    name: 'a write forgets the context once it has been applied',
     change: {
       update: (set, context, version) => ({
         ...update(set, context, version),
@@ -116,7 +117,7 @@ const bugs: readonly Bug[] = [
     shows: ['false sibling', 'resurrection'],
   },
   {
-    name: 'update() leaves the new dot out of the vector',
+    name: 'a write leaves the new dot out of the vector',
     change: {
       update: (set, context, version) => ({
         ...update(set, context, version),
@@ -126,7 +127,7 @@ const bugs: readonly Bug[] = [
     shows: ['false sibling'],
   },
   {
-    name: 'update() takes a context to cover one counter less than it says',
+    name: 'a write takes a context to cover one counter less than it says',
     change: {
       update: (set, context, version) => {
         const shorter = (context ?? set.vector).map(({ actor, counter }) => ({ actor, counter: counter - 1 }))
@@ -136,7 +137,7 @@ const bugs: readonly Bug[] = [
     shows: ['false sibling', 'resurrection'],
   },
   {
-    name: 'update() puts a dot beside the context into the vector',
+    name: 'a write puts a dot beside the context into the vector',
     change: {
       update: (set, context, version, dot) =>
         update(set, dot === undefined ? context : joinVectors(context ?? [], [dot]), version),
@@ -144,7 +145,7 @@ const bugs: readonly Bug[] = [
     shows: ['lost write'],
   },
   {
-    name: 'update() does not replace the version of a dot beside the context',
+    name: 'a write does not replace the version of a dot beside the context',
     change: { update: (set, context, version) => update(set, context, version) },
     shows: ['false sibling'],
   },
@@ -257,11 +258,11 @@ test('riak kv679: a replica that lost its state needs a new actor to keep acknow
   // Replica 1 receives two writes of replica 0. Replica 0 loses its state and accepts a write. Then
   // both sync.
   const operations: Operation[] = [
-    ['putBlind', 0, 0, 0],
-    ['putBlind', 0, 0, 0],
+    ['putOverAll', 0, 0, 0],
+    ['putOverAll', 0, 0, 0],
     ['syncBoth', 0, 1, 0],
     ['forget', 0, 0, 0],
-    ['putBlind', 0, 0, 0],
+    ['putOverAll', 0, 0, 0],
     ['syncBoth', 0, 1, 0],
   ]
   const lost = violationOf(operations, { ...productComponents, reusesDots: true }, false)
@@ -270,17 +271,7 @@ test('riak kv679: a replica that lost its state needs a new actor to keep acknow
   assert.equal(violationOf(operations, productComponents, false), undefined)
 })
 
-function versionOf(actor: number, counter: number, write: number): Version {
-  return {
-    actor,
-    counter,
-    tombstone: false,
-    expiresAtMs: 0,
-    timestamp: write + 1,
-    contentType: 'text/plain',
-    value: new Uint8Array(0),
-  }
-}
+const numbered = (write: number): Partial<Version> => ({ stamp: { timeUs: write, id: write } })
 
 test('Two clients that read and write in turns never create more than two siblings', () => {
   let set = emptyVersionSet
@@ -291,7 +282,7 @@ test('Two clients that read and write in turns never create more than two siblin
     // The other client reads just before this one writes. This one uses the context of its own
     // earlier read.
     contexts[1 - client] = set.vector
-    set = update(set, contexts[client], versionOf(0, write + 1, write))
+    set = update(set, contexts[client], versionOf(0, write + 1, numbered(write)))
     siblingsMost = Math.max(siblingsMost, set.versions.length)
   }
   assert.equal(siblingsMost, 2)
@@ -304,7 +295,7 @@ test('Two clients on two rarely synced replicas never create more than two sibli
   for (let write = 0; write < 2000; write++) {
     const replica = write % 2
     const context = sets[replica]!.vector
-    sets[replica] = update(sets[replica]!, context, versionOf(replica, Math.floor(write / 2) + 1, write))
+    sets[replica] = update(sets[replica]!, context, versionOf(replica, Math.floor(write / 2) + 1, numbered(write)))
     if (write % 14 === 13) {
       sets[0] = sync(sets[0], sets[1])
       sets[1] = sync(sets[1], sets[0])

@@ -4,8 +4,10 @@
  * in its past. A replica must show exactly the maximal elements of the writes it has seen. The
  * model uses no vectors and no dots.
  *
- * Sets of writes are bit sets. The timestamp of a version is the number of its write. So the model
- * still tells two writes apart if a bug gives them the same dot.
+ * Sets of writes are bit sets. The id in the stamp of a version is the number of its write. So the
+ * model still tells two writes apart if a bug gives them the same dot.
+ *
+ * Blind writes and copies have their own model: stamped-writes.test.ts.
  */
 import { AssertionError } from '../../src/base/assert.ts'
 import { DotSet } from '../../src/versions/dot-set.ts'
@@ -18,12 +20,11 @@ import {
   shownToWriter,
   sync,
   syncWithDotSet,
-  update,
   type Vector,
-  type VectorEntry,
   type Version,
   type VersionSet,
 } from '../../src/versions/version-set.ts'
+import { update, versionOf } from './sets.ts'
 
 /** The functions under test. A planted bug replaces one member. */
 export type Components = {
@@ -50,11 +51,11 @@ export const productComponents: Components = {
 }
 
 const kinds = [
-  ...(['read', 'read', 'put', 'put', 'goOn', 'putBlind', 'putAsNew', 'delete', 'deleteBlind'] as const),
+  ...(['read', 'read', 'put', 'put', 'goOn', 'putOverAll', 'putAsNew', 'delete', 'deleteAll'] as const),
   ...(['send', 'send', 'deliver', 'deliver', 'deliver', 'syncBoth', 'skip', 'forget'] as const),
 ]
 const dotSetKinds = [
-  ...(['read', 'read', 'put', 'put', 'goOn', 'putBlind', 'putAsNew', 'delete', 'delete', 'deleteBlind'] as const),
+  ...(['read', 'read', 'put', 'put', 'goOn', 'putOverAll', 'putAsNew', 'delete', 'delete', 'deleteAll'] as const),
   ...(['send', 'send', 'deliver', 'deliver', 'exchange', 'meet', 'collect', 'collect'] as const),
 ]
 type Kind = (typeof kinds)[number] | (typeof dotSetKinds)[number]
@@ -109,7 +110,7 @@ export class CausalHistories {
   /** By write: the set of writes in its past, including itself. */
   readonly #pasts: bigint[] = []
   readonly #isDelete: boolean[] = []
-  readonly #dots: VectorEntry[] = []
+  readonly #dots: Version[] = []
   #actorCount = 0
   #collectedCount = 0
   /** By actor: the counter up to which every replica has all dots. Never decreases. */
@@ -150,9 +151,9 @@ export class CausalHistories {
           client.response = this.#write(replica, key, client.context, kind === 'delete')
         }
         return
-      case 'putBlind':
-      case 'deleteBlind':
-        client.response = this.#write(replica, key, undefined, kind === 'deleteBlind')
+      case 'putOverAll':
+      case 'deleteAll':
+        client.response = this.#write(replica, key, undefined, kind === 'deleteAll')
         return
       case 'putAsNew':
         client.response = this.#write(replica, key, { vector: [], history: nothing }, false)
@@ -273,15 +274,8 @@ export class CausalHistories {
     const isKnown = dot !== undefined && covers(held.set.vector, dot.actor, dot.counter)
     const past = (context ?? held).history | (isKnown ? this.#pasts[context!.own!]! : nothing)
     const write = this.#pasts.length
-    const version: Version = {
-      actor: replica.actor,
-      counter: ++replica.counter,
-      tombstone: isDelete,
-      expiresAtMs: 0,
-      timestamp: write + 1,
-      contentType: 'text/plain',
-      value: Uint8Array.of(write & 0xff),
-    }
+    const stamp = { timeUs: write, id: write }
+    const version = versionOf(replica.actor, ++replica.counter, { tombstone: isDelete, stamp })
     this.#pasts.push(past | (1n << BigInt(write)))
     this.#isDelete.push(isDelete)
     this.#dots.push(version)
@@ -366,7 +360,7 @@ export class CausalHistories {
     const expected = this.#maximal(history)
     let shown = nothing
     for (const [index, version] of set.versions.entries()) {
-      const write = version.timestamp - 1
+      const write = version.stamp!.id
       const before = set.versions[index - 1]
       if (before !== undefined && (before.actor - version.actor || before.counter - version.counter) >= 0) {
         throw new Violation('wrong form', `versions are not sorted: ${form(set)}`)
@@ -426,7 +420,7 @@ function writesOf(history: bigint): number[] {
 export function form(set: VersionSet): string {
   const versions = set.versions.map((version) => {
     const value = version.tombstone ? 'x' : ''
-    return `${version.actor}.${version.counter}=${version.timestamp - 1}${value}`
+    return `${version.actor}.${version.counter}=${version.stamp!.id}${value}`
   })
   return `{${versions.join(' ')} | ${set.vector.map(({ actor, counter }) => `${actor}:${counter}`).join(' ')}}`
 }

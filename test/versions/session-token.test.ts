@@ -16,9 +16,10 @@ import {
   sessionHashOf,
   sessionTokenBytesMax,
 } from '../../src/versions/session-token.ts'
-import { counterMax, emptyVersionSet, sync, update, type VersionSet } from '../../src/versions/version-set.ts'
+import { counterMax, emptyVersionSet, sync, type VersionSet } from '../../src/versions/version-set.ts'
 import { fc } from '../support/property.ts'
 import { scale } from '../tier.ts'
+import { update, versionOf } from './sets.ts'
 
 const siphash = new SipHash(Uint8Array.from({ length: 16 }, (_, index) => index))
 const actors = { lowOf: (index: number) => index + 1, highOf: (index: number) => (index % 2 === 0 ? 0x80000000 : 7) }
@@ -26,8 +27,7 @@ const hash = sessionHashOf(siphash, 7, new TextEncoder().encode('user:42'))
 
 /** Returns a key after writes that replace each other. */
 function writtenBy(...dots: readonly (readonly [actor: number, counter: number])[]): VersionSet {
-  const version = { tombstone: false, expiresAtMs: 0, timestamp: 0, contentType: '', value: new Uint8Array(0) }
-  return dots.reduce((set, [actor, counter]) => update(set, undefined, { ...version, actor, counter }), emptyVersionSet)
+  return dots.reduce((set, [actor, counter]) => update(set, undefined, versionOf(actor, counter)), emptyVersionSet)
 }
 
 const dotOf = (actor: number, counter: number) => ({
@@ -48,16 +48,16 @@ test('encodeSession() writes a stable format', () => {
     { hash, dots: [dotOf(1, 2 ** 40 + 9)], isOnMajority: false, mayBeMore: true },
   ]
   const expected = [
-    '01 02 02 02 09000000',
+    '02 02 02 02 09000000 03000000 00010000',
     '02000000 07000000',
     '01000000 00000080',
     '01000000 02000000 12 01 ffffffff ffff 00 05000000 0000',
     '1a54d0fc 5656da9f 21 00 09000000 0001',
-    'f4e9caa3 c0e522f4',
+    'a7253e8b6e288ab6',
   ]
-  const token = encodeSession(siphash, { epoch: 9, dropped: 'onFew', keys }).toHex()
+  const token = encodeSession(siphash, { epoch: 9, latestUs: 2 ** 40 + 3, dropped: 'onFew', keys }).toHex()
   assert.equal(token, expected.join('').replaceAll(' ', ''))
-  assert.equal(encodeSession(siphash, newSession(1)).toHex(), '0100000001000000f574d8ccfd3ee05d')
+  assert.equal(encodeSession(siphash, newSession(1)).toHex(), '020000000100000000000000000000004bc3fa8bd0bcf7fa')
 })
 
 const arbitraryDots = fc
@@ -80,18 +80,18 @@ const arbitrarySession = fc
   .uniqueArray(arbitraryKey, { selector: ({ hash: { low, high } }) => `${low} ${high}`, maxLength: 120 })
   .chain((keys) =>
     fc.record(
-      { epoch: fc.nat(), dropped: fc.constant('nothing' as const), keys: fc.constant(keys) },
+      { epoch: fc.nat(), latestUs: fc.maxSafeNat(), dropped: fc.constant('nothing' as const), keys: fc.constant(keys) },
       { noNullPrototype: true },
     ),
   )
 
 test('decodeSession() restores the session, and dropped keys are read from more replicas', () => {
   fc.assert(
-    fc.property(arbitrarySession, fc.integer({ min: 40, max: sessionTokenBytesMax }), (session, bytesMax) => {
+    fc.property(arbitrarySession, fc.integer({ min: 48, max: sessionTokenBytesMax }), (session, bytesMax) => {
       const token = encodeSession(siphash, session, bytesMax)
       assert.ok(token.length <= bytesMax)
       const back = decoded(token)
-      assert.equal(back.epoch, session.epoch)
+      assert.deepEqual([back.epoch, back.latestUs], [session.epoch, session.latestUs])
       for (const key of session.keys) {
         const kept = back.keys.find(({ hash: { low, high } }) => low === key.hash.low && high === key.hash.high)
         const need = requirementOf(back, key.hash)
@@ -134,7 +134,7 @@ test('afterWrite() keeps earlier dots that the new write does not replace', () =
 })
 
 test('After a write, a key dropped from the token still needs all replicas until the next read', () => {
-  const long: Session = { epoch: 1, dropped: 'onFew', keys: [] }
+  const long: Session = { epoch: 1, latestUs: 0, dropped: 'onFew', keys: [] }
   const written = afterWrite(long, hash, writtenBy([0, 5]), actors, true)
   assert.deepEqual(requirementOf(written, hash), { dots: [dotOf(0, 5)], level: 'all' })
   assert.equal(requirementOf(afterRead(written, hash, writtenBy([0, 5]), actors, false), hash).level, 'one')
@@ -146,10 +146,21 @@ test('joinSessions() covers everything that either session saw, including droppe
   const joined = joinSessions(one, other)
   assert.deepEqual(requirementOf(joined, hash), { dots: [dotOf(0, 5), dotOf(1, 1)], level: 'one' })
   assert.deepEqual([joined.epoch, joined.keys.length, joined.keys[0]!.isOnMajority], [2, 1, false])
-  const long: Session = { epoch: 1, dropped: 'onMajority', keys: [] }
+  const long: Session = { epoch: 1, latestUs: 0, dropped: 'onMajority', keys: [] }
   for (const both of [joinSessions(long, one), joinSessions(one, long)]) {
     assert.deepEqual(requirementOf(both, hash), { dots: [dotOf(0, 5)], level: 'quorum' })
   }
+})
+
+test('A session remembers the time of the latest blind write that it has seen, of any key', () => {
+  const blindAt = (timeUs: number): VersionSet => ({ ...writtenBy([0, 5]), cutoff: { timeUs, id: 1 } })
+  const read = afterRead(newSession(1), hash, blindAt(70), actors, true)
+  assert.equal(read.latestUs, 70)
+  assert.equal(afterWrite(read, { low: 1, high: 1 }, blindAt(60), actors, true).latestUs, 70)
+  const written = afterWrite(read, hash, blindAt(80), actors, true)
+  assert.deepEqual([joinSessions(read, written).latestUs, joinSessions(written, read).latestUs], [80, 80])
+  const { keys, latestUs } = decoded(encodeSession(siphash, written, 32))
+  assert.deepEqual([keys, latestUs], [[], 80], 'It outlasts the keys')
 })
 
 test('A key with more siblings than a session token can hold is read from all replicas', () => {

@@ -5,6 +5,7 @@ import type { ActorTable, Vector, Version, VersionSet } from '../../src/versions
 import { counterMax, emptyVersionSet } from '../../src/versions/version-set.ts'
 import { fc } from '../support/property.ts'
 import { scale } from '../tier.ts'
+import { setOf, versionOf } from './sets.ts'
 
 /** Two nodes with different indices for the same actors. */
 const idHigh = (actor: number): number => 0xa000_0000 - actor
@@ -13,10 +14,12 @@ const indexHere = (_low: number, high: number): number => 0xa000_0000 - high
 const there: ActorTable = { highOf: (index) => idHigh(9 - index), lowOf: (index) => (9 - index) * 7 }
 const indexThere = (_low: number, high: number): number => 9 - (0xa000_0000 - high)
 
+const arbitraryStamp = fc.record({ timeUs: fc.maxSafeNat(), id: fc.maxSafeNat() }, { noNullPrototype: true })
 const arbitraryVersion = fc.record({
   tombstone: fc.boolean(),
   expiresAtMs: fc.constantFrom(0, 1, 2 ** 40),
-  timestamp: fc.constantFrom(0, 7, 2 ** 52),
+  stamp: fc.option(arbitraryStamp, { nil: undefined }),
+  isBlind: fc.boolean(),
   contentType: fc.constantFrom('application/octet-stream', 'text/plain', 'x/y; z=1'),
   value: fc.uint8Array({ maxLength: 40 }),
 })
@@ -24,11 +27,15 @@ const arbitraryCounter = fc.oneof(fc.integer({ min: 1, max: 40 }), fc.constantFr
 
 /** Any set that satisfies the invariants of version-set.ts. */
 const arbitrarySet: fc.Arbitrary<VersionSet> = fc
-  .uniqueArray(fc.tuple(fc.nat(9), arbitraryCounter, fc.option(arbitraryVersion)), {
-    selector: ([actor, counter]) => `${actor}.${counter}`,
-    maxLength: 12,
-  })
-  .map((dots) => {
+  .tuple(
+    fc.uniqueArray(fc.tuple(fc.nat(9), arbitraryCounter, fc.option(arbitraryVersion)), {
+      selector: ([actor, counter]) => `${actor}.${counter}`,
+      maxLength: 12,
+    }),
+    fc.option(arbitraryStamp, { nil: undefined }),
+    fc.uniqueArray(arbitraryStamp, { selector: ({ id }) => id, maxLength: 3 }),
+  )
+  .map(([dots, cutoff, keptIds]) => {
     const sorted = [...dots].sort((a, b) => a[0] - b[0] || a[1] - b[1])
     const vector: Vector = [...new Map(sorted.map(([actor, counter]) => [actor, counter]))].map(([actor, counter]) => ({
       actor,
@@ -37,9 +44,12 @@ const arbitrarySet: fc.Arbitrary<VersionSet> = fc
     const versions = sorted.flatMap(([actor, counter, parts]): Version[] => {
       if (parts === null) return []
       const none = { expiresAtMs: 0, contentType: 'application/octet-stream', value: new Uint8Array(0) }
-      return [{ actor, counter, ...parts, ...(parts.tombstone ? none : {}) }]
+      const isBlind = parts.isBlind && cutoff !== undefined
+      return [
+        { actor, counter, ...parts, isBlind, stamp: isBlind ? cutoff : parts.stamp, ...(parts.tombstone ? none : {}) },
+      ]
     })
-    return { versions, vector }
+    return { versions, vector, cutoff, keptIds: keptIds.toSorted((a, b) => a.id - b.id) }
   })
 
 test('decodeSet() restores an encoded set and maps its actors to local indices', () => {
@@ -92,7 +102,7 @@ test('decodeSet() never throws on damaged bytes and accepts only the canonical f
 })
 
 test('decodeSet() returns an error if the actor table is full', () => {
-  const set = { versions: [], vector: [{ actor: 2, counter: 1 }] }
+  const set = setOf([], [{ actor: 2, counter: 1 }])
   const bytes = encodeSet(set, here)
   assert.equal(
     decodeSet(bytes, 0, bytes.length, () => -1),
@@ -101,7 +111,7 @@ test('decodeSet() returns an error if the actor table is full', () => {
 })
 
 test('encodeSet() is part of the peer protocol: its bytes never change', () => {
-  assert.equal(hex(encodeSet(emptyVersionSet, here)), '0100000000000000')
+  assert.equal(hex(encodeSet(emptyVersionSet, here)), '0200000000000000')
   const set: VersionSet = {
     versions: [
       {
@@ -109,7 +119,8 @@ test('encodeSet() is part of the peer protocol: its bytes never change', () => {
         counter: 3,
         tombstone: false,
         expiresAtMs: 5,
-        timestamp: 2 ** 33,
+        stamp: { timeUs: 2 ** 33, id: 6 },
+        isBlind: false,
         contentType: 'text/plain',
         value: Uint8Array.of(1, 2, 3),
       },
@@ -118,7 +129,8 @@ test('encodeSet() is part of the peer protocol: its bytes never change', () => {
         counter: 2 ** 32 + 9,
         tombstone: true,
         expiresAtMs: 0,
-        timestamp: 0,
+        stamp: undefined,
+        isBlind: false,
         contentType: 'application/octet-stream',
         value: new Uint8Array(0),
       },
@@ -127,21 +139,56 @@ test('encodeSet() is part of the peer protocol: its bytes never change', () => {
       { actor: 1, counter: 4 },
       { actor: 2, counter: 2 ** 32 + 9 },
     ],
+    cutoff: { timeUs: 7, id: 8 },
+    keptIds: [
+      { timeUs: 11, id: 6 },
+      { timeUs: 10, id: 2 ** 52 },
+    ],
   }
   assert.equal(
     hex(encodeSet(set, here)),
     [
-      '0100020002000000',
+      '0201020002000200',
       '0e000000feffff9f090000000100',
       '07000000ffffff9f040000000000',
       '00000100090000000100000000000000',
       '0100000003000000060a000003000000',
       '0500000000000000',
-      '0000000002000000',
+      '00000000020000000600000000000000',
       '746578742f706c61696e',
       '010203',
+      '07000000000000000800000000000000',
+      '0b000000000000000600000000000000',
+      '0a000000000000000000000000001000',
     ].join(''),
   )
+})
+
+const blindAt = (counter: number, timeUs: number): Version =>
+  versionOf(0, counter, { stamp: { timeUs, id: 8 }, isBlind: true, contentType: 'application/octet-stream' })
+
+test('encodeSet() stores the cutoff only once if a version is blind', () => {
+  const version = blindAt(3, 7)
+  const set = { ...setOf([version], [{ actor: 0, counter: 3 }]), cutoff: version.stamp }
+  const expected = [
+    '0200010001000000',
+    '00000000000000a0030000000000',
+    '00000000030000000c00000002000000',
+    '07000000000000000800000000000000',
+    '0003',
+  ]
+  assert.equal(hex(encodeSet(set, here)), expected.join(''))
+})
+
+test('decodeSet() rejects sets that break the rules of stamps', () => {
+  const vector = [{ actor: 0, counter: 3 }]
+  const faultOf = (bytes: Uint8Array) => decodeSet(bytes, 0, bytes.length, indexHere)
+  assert.equal(faultOf(encodeSet(setOf([blindAt(2, 6), blindAt(3, 7)], vector), here)), 'form', 'two blind writes')
+  assert.equal(faultOf(encodeSet(setOf([{ ...blindAt(3, 7), stamp: undefined }], vector), here)), 'form', 'no stamp')
+  const withCutoff = Uint8Array.of(...encodeSet(setOf([blindAt(3, 7)], vector), here).with(1, 1), ...new Uint8Array(16))
+  assert.equal(faultOf(withCutoff), 'form', 'a second cutoff')
+  const keptIds = [1, 2].map((timeUs) => ({ timeUs, id: 5 }))
+  assert.equal(faultOf(encodeSet({ ...emptyVersionSet, keptIds }, here)), 'order', 'an id twice')
 })
 
 function hex(bytes: Uint8Array): string {

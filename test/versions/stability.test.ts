@@ -1,8 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { Limits } from '../../src/config.ts'
 import { ActorRegistry } from '../../src/versions/actor-registry.ts'
 import { DotSet } from '../../src/versions/dot-set.ts'
 import {
+  type Attested,
   decodeAttested,
   decodeStable,
   encodeAttested,
@@ -39,16 +41,43 @@ test('stableOf() returns the lowest base per actor and omits actors unknown to a
   const second = { dotSet: dotSetOf([[0, 7], [1, 2]]), nowMs: nowMs - 200_000 } // biome-ignore format: one line
   // Dots above a gap do not count.
   second.dotSet.add(2, 4)
-  assert.deepEqual(stableOf([first, second], graceMs).vector, [
+  assert.deepEqual(stableOf([first, second], graceMs).stable.vector, [
     { actor: 0, counter: 5 },
     { actor: 1, counter: 2 },
   ])
-  assert.equal(
-    stableOf([first, second], graceMs).horizonMs,
-    720_000,
-    'The slowest dot set decides, minus the grace period',
-  )
-  assert.deepEqual(stableOf([], graceMs), nothingStable)
+  assert.deepEqual(stableOf([], graceMs).stable, nothingStable)
+})
+
+/** Returns replicas that have the dots of actor 0 up to `counters`. */
+function replicasAt(nowMs: number, ...counters: number[]): Attested[] {
+  return counters.map((counter) => ({ dotSet: dotSetOf(counter === 0 ? [] : [[0, counter]]), nowMs }))
+}
+
+test('stableOf() takes the horizon from the slowest clock, minus the grace period', () => {
+  const { stable, pending } = stableOf([...replicasAt(1_000_000, 5), ...replicasAt(800_000, 5)], graceMs)
+  assert.deepEqual([stable.horizonMs, pending], [720_000, undefined])
+  assert.ok(Limits.expiryGraceMs >= Limits.stampAgeMsMax, 'The horizon must not pass a stamp that is still accepted')
+})
+
+test('stableOf() holds a time back until the dots of that time are stable', () => {
+  const first = stableOf(replicasAt(660_000, 9, 5), graceMs)
+  assert.equal(first.stable.horizonMs, 0)
+  assert.deepEqual(first.pending, { vector: [{ actor: 0, counter: 9 }], horizonMs: 600_000 })
+  const second = stableOf(replicasAt(1_260_000, 20, 8), graceMs, first.pending)
+  assert.deepEqual([second.stable.horizonMs, second.pending], [0, first.pending])
+  // The replicas still differ, as they always do under load.
+  const third = stableOf(replicasAt(1_860_000, 30, 9), graceMs, second.pending)
+  assert.equal(third.stable.horizonMs, 600_000)
+  assert.deepEqual(third.pending, { vector: [{ actor: 0, counter: 30 }], horizonMs: 1_800_000 })
+  const idle = stableOf(replicasAt(2_460_000, 30, 30), graceMs, third.pending)
+  assert.deepEqual([idle.stable.horizonMs, idle.pending], [2_400_000, undefined])
+})
+
+test('stableOf() does not wait for a dot that was lost with a disk', () => {
+  const { pending } = stableOf(replicasAt(660_000, 9, 5), graceMs)
+  const later = replicasAt(1_260_000, 5, 5)
+  later[0]!.dotSet.add(1, 1)
+  assert.equal(stableOf(later, graceMs, pending).stable.horizonMs, 600_000)
 })
 
 test('joinStable() is commutative and idempotent, and never goes back', () => {

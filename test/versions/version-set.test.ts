@@ -12,20 +12,17 @@ import {
   digestText,
   emptyVersionSet,
   expire,
-  hasLiveOthers,
   isLive,
   joinVectors,
   liveVersions,
-  resolveLastWriteWins,
   sync,
   syncWithDotSet,
-  update,
   type Vector,
   type Version,
-  type VersionSet,
   winnerFirst,
 } from '../../src/versions/version-set.ts'
 import { fc } from '../support/property.ts'
+import { dotsOf, setOf, update, versionOf } from './sets.ts'
 
 /** Actors 0 to 3. The order of their ids differs from that of their indices. */
 const actors: ActorTable = {
@@ -33,21 +30,8 @@ const actors: ActorTable = {
   lowOf: (index) => [5, 0xfffffff0, 7, 0xffffffff][index]!,
 }
 
-function versionOf(actor: number, counter: number, change: Partial<Version> = {}): Version {
-  return {
-    actor,
-    counter,
-    tombstone: false,
-    expiresAtMs: 0,
-    timestamp: 0,
-    contentType: 'text/plain',
-    value: Uint8Array.of(actor, counter & 0xff),
-    ...change,
-  }
-}
-
 const vectorOf = (...entries: [number, number][]): Vector => entries.map(([actor, counter]) => ({ actor, counter }))
-const dots = (set: VersionSet): string[] => set.versions.map(({ actor, counter }) => `${actor}.${counter}`)
+const at = (timeUs: number) => ({ timeUs, id: 1 })
 
 const arbitraryVector: fc.Arbitrary<Vector> = fc
   .uniqueArray(fc.record({ actor: fc.nat(5), counter: fc.integer({ min: 1, max: 4 }) }), {
@@ -85,28 +69,28 @@ test('joinVectors() is the least vector that descends both', () => {
   )
 })
 
-test('update() replaces the versions that the context covers and keeps the others as siblings', () => {
+test('replace() removes the versions that the context covers and keeps the others as siblings', () => {
   let set = update(emptyVersionSet, undefined, versionOf(2, 1))
   set = update(set, [], versionOf(0, 1))
   set = update(set, [], versionOf(2, 2))
-  assert.deepEqual(dots(set), ['0.1', '2.1', '2.2'])
+  assert.deepEqual(dotsOf(set), ['0.1', '2.1', '2.2'])
   const next = update(set, vectorOf([2, 1], [3, 9]), versionOf(1, 4))
-  assert.deepEqual(dots(next), ['0.1', '1.4', '2.2'])
+  assert.deepEqual(dotsOf(next), ['0.1', '1.4', '2.2'])
   assert.deepEqual(next.vector, vectorOf([0, 1], [1, 4], [2, 2], [3, 9]))
-  assert.deepEqual(dots(set), ['0.1', '2.1', '2.2'], 'the argument is not changed')
+  assert.deepEqual(dotsOf(set), ['0.1', '2.1', '2.2'], 'the argument is not changed')
 })
 
-test('update() without a context replaces all versions that the coordinator holds', () => {
+test('replace() removes all versions if the writer has seen the whole set', () => {
   let set = update(emptyVersionSet, [], versionOf(2, 1))
   set = update(set, [], versionOf(0, 1))
   set = update(set, undefined, versionOf(0, 5, { tombstone: true }))
-  assert.deepEqual(dots(set), ['0.5'])
+  assert.deepEqual(dotsOf(set), ['0.5'])
   assert.deepEqual(set.vector, vectorOf([0, 5], [2, 1]))
 })
 
-test('update() accepts the maximum counter and throws on a reused or out-of-range dot', () => {
+test('add() accepts the maximum counter and throws on a reused or out-of-range dot', () => {
   const set = update(emptyVersionSet, undefined, versionOf(1, 3))
-  assert.deepEqual(dots(update(set, undefined, versionOf(1, counterMax))), [`1.${counterMax}`])
+  assert.deepEqual(dotsOf(update(set, undefined, versionOf(1, counterMax))), [`1.${counterMax}`])
   assert.throws(() => update(set, undefined, versionOf(1, 3)), /unseen dot/)
   assert.throws(() => update(set, vectorOf([1, 9]), versionOf(1, 9)), /unseen dot/)
   for (const counter of [0, -1, 1.5, counterMax + 1]) {
@@ -115,24 +99,24 @@ test('update() accepts the maximum counter and throws on a reused or out-of-rang
 })
 
 test('sync() keeps versions that both sides hold or that the other side has not seen', () => {
-  const a = { versions: [versionOf(0, 1), versionOf(1, 2)], vector: vectorOf([0, 1], [1, 2]) }
-  const b = { versions: [versionOf(0, 1), versionOf(2, 8)], vector: vectorOf([0, 1], [1, 2], [2, 8]) }
+  const a = setOf([versionOf(0, 1), versionOf(1, 2)], vectorOf([0, 1], [1, 2]))
+  const b = setOf([versionOf(0, 1), versionOf(2, 8)], vectorOf([0, 1], [1, 2], [2, 8]))
   assert.deepEqual(sync(a, b), b)
   assert.deepEqual(sync(b, a), b)
-  const c = { versions: [versionOf(3, 1)], vector: vectorOf([3, 1]) }
-  assert.deepEqual(dots(sync(b, c)), ['0.1', '2.8', '3.1'])
+  const c = setOf([versionOf(3, 1)], vectorOf([3, 1]))
+  assert.deepEqual(dotsOf(sync(b, c)), ['0.1', '2.8', '3.1'])
 })
 
 test('sync() returns its first argument, not a copy, if the second adds nothing', () => {
   const old = update(emptyVersionSet, undefined, versionOf(0, 1))
   const now = update(old, undefined, versionOf(1, 1))
-  const copy = { versions: [...now.versions], vector: [...now.vector] }
+  const copy = setOf([...now.versions], [...now.vector])
   assert.equal(sync(now, old), now)
   assert.equal(sync(now, copy), now)
   assert.equal(sync(now, now), now)
   assert.equal(sync(now, emptyVersionSet), now)
   assert.notEqual(sync(old, now), old)
-  const wider = { versions: now.versions, vector: vectorOf([0, 1], [1, 1], [2, 1]) }
+  const wider = setOf(now.versions, vectorOf([0, 1], [1, 1], [2, 1]))
   assert.deepEqual(sync(now, wider).vector, wider.vector, 'a larger vector alone is a change')
 })
 
@@ -145,21 +129,21 @@ test('sync() keeps the tombstone if one side has already expired the version', (
 
 test('syncWithDotSet() drops an incoming version that the dot set covers and the key no longer holds', () => {
   const dotSet = { covers: (actor: number, counter: number) => actor === 0 && counter <= 5 }
-  const incoming = { versions: [versionOf(0, 5), versionOf(0, 6), versionOf(1, 1)], vector: vectorOf([0, 6], [1, 1]) }
-  assert.deepEqual(dots(syncWithDotSet(emptyVersionSet, incoming, dotSet)), ['0.6', '1.1'])
-  const holding = { versions: [versionOf(0, 5)], vector: vectorOf([0, 5]) }
-  assert.deepEqual(dots(syncWithDotSet(holding, incoming, dotSet)), ['0.5', '0.6', '1.1'])
-  const seen = { versions: [versionOf(2, 1)], vector: vectorOf([1, 1], [2, 1]) }
-  assert.deepEqual(dots(syncWithDotSet(seen, incoming, dotSet)), ['0.6', '2.1'], 'the vector still counts')
-  const deleted = { versions: [versionOf(0, 4)], vector: vectorOf([0, 4]) }
+  const incoming = setOf([versionOf(0, 5), versionOf(0, 6), versionOf(1, 1)], vectorOf([0, 6], [1, 1]))
+  assert.deepEqual(dotsOf(syncWithDotSet(emptyVersionSet, incoming, dotSet)), ['0.6', '1.1'])
+  const holding = setOf([versionOf(0, 5)], vectorOf([0, 5]))
+  assert.deepEqual(dotsOf(syncWithDotSet(holding, incoming, dotSet)), ['0.5', '0.6', '1.1'])
+  const seen = setOf([versionOf(2, 1)], vectorOf([1, 1], [2, 1]))
+  assert.deepEqual(dotsOf(syncWithDotSet(seen, incoming, dotSet)), ['0.6', '2.1'], 'the vector still counts')
+  const deleted = setOf([versionOf(0, 4)], vectorOf([0, 4]))
   assert.deepEqual(syncWithDotSet(emptyVersionSet, deleted, dotSet).versions, [])
 })
 
 test('liveVersions() excludes tombstones and versions that expire at the given millisecond', () => {
-  const set = {
-    versions: [versionOf(0, 1), versionOf(1, 1, { tombstone: true }), versionOf(2, 1, { expiresAtMs: 1000 })],
-    vector: vectorOf([0, 1], [1, 1], [2, 1]),
-  }
+  const set = setOf(
+    [versionOf(0, 1), versionOf(1, 1, { tombstone: true }), versionOf(2, 1, { expiresAtMs: 1000 })],
+    vectorOf([0, 1], [1, 1], [2, 1]),
+  )
   assert.deepEqual(
     liveVersions(set, 999).map(({ actor }) => actor),
     [0, 2],
@@ -174,23 +158,8 @@ test('liveVersions() excludes tombstones and versions that expire at the given m
   assert.equal(liveVersions(simple, 1e15), simple.versions, 'nothing is copied if all versions are live')
 })
 
-test('hasLiveOthers() returns true only if the write has a live sibling', () => {
-  const held = update(emptyVersionSet, undefined, versionOf(0, 1, { expiresAtMs: 1000 }))
-  const beside = update(emptyVersionSet, undefined, versionOf(1, 1))
-  assert.equal(hasLiveOthers(sync(held, beside), beside, 999), true)
-  assert.equal(hasLiveOthers(sync(held, beside), beside, 1000), false, 'the other value has expired')
-  const above = update(held, undefined, versionOf(1, 1))
-  assert.equal(hasLiveOthers(sync(held, above), above, 999), false, 'it replaced the other value')
-  assert.equal(hasLiveOthers(sync(above, held), held, 999), false, 'the other value replaced it')
-  const deleted = update(emptyVersionSet, undefined, versionOf(0, 1, { tombstone: true }))
-  assert.equal(hasLiveOthers(sync(deleted, beside), beside, 999), false, 'the key was deleted there')
-})
-
 test('expire() turns an expired version into a tombstone with the same dot after the grace period', () => {
-  const set = {
-    versions: [versionOf(0, 1, { timestamp: 7, expiresAtMs: 1000 }), versionOf(1, 1)],
-    vector: vectorOf([0, 1], [1, 1]),
-  }
+  const set = setOf([versionOf(0, 1, { stamp: at(7), expiresAtMs: 1000 }), versionOf(1, 1)], vectorOf([0, 1], [1, 1]))
   assert.equal(expire(set, 1059, 60), set)
   const over = expire(set, 1060, 60)
   assert.deepEqual(over.versions[0], {
@@ -198,7 +167,8 @@ test('expire() turns an expired version into a tombstone with the same dot after
     counter: 1,
     tombstone: true,
     expiresAtMs: 0,
-    timestamp: 7,
+    stamp: at(7),
+    isBlind: false,
     contentType: 'application/octet-stream',
     value: new Uint8Array(0),
   })
@@ -207,14 +177,14 @@ test('expire() turns an expired version into a tombstone with the same dot after
   assert.equal(expire(over, 1e15, 60), over, 'a tombstone does not change again')
 })
 
-test('winnerFirst() orders by timestamp, then counter, then unsigned 64-bit actor id, all descending', () => {
+test('winnerFirst() orders by stamp, then counter, then unsigned 64-bit actor id, all descending', () => {
   const ordered = [
-    versionOf(3, 1, { timestamp: 2 ** 50 }),
-    versionOf(3, 9, { timestamp: 5 }),
-    versionOf(0, 8, { timestamp: 5 }),
-    versionOf(1, 8, { timestamp: 5 }),
-    versionOf(2, 8, { timestamp: 5 }),
-    versionOf(3, 8, { timestamp: 5 }),
+    versionOf(3, 1, { stamp: at(2 ** 50) }),
+    versionOf(3, 9, { stamp: at(5) }),
+    versionOf(0, 8, { stamp: at(5) }),
+    versionOf(1, 8, { stamp: at(5) }),
+    versionOf(2, 8, { stamp: at(5) }),
+    versionOf(3, 8, { stamp: at(5) }),
     versionOf(0, 99),
   ]
   fc.assert(
@@ -226,28 +196,16 @@ test('winnerFirst() orders by timestamp, then counter, then unsigned 64-bit acto
   )
 })
 
-test('resolveLastWriteWins() keeps only the winner, even a tombstone, and the whole vector', () => {
-  const set = {
-    versions: [versionOf(0, 1, { timestamp: 9, tombstone: true }), versionOf(1, 7, { timestamp: 8 })],
-    vector: vectorOf([0, 1], [1, 7]),
-  }
-  const resolved = resolveLastWriteWins(set, actors)
-  assert.deepEqual(dots(resolved), ['0.1'])
-  assert.equal(resolved.vector, set.vector)
-  assert.equal(resolveLastWriteWins(resolved, actors), resolved)
-  assert.equal(resolveLastWriteWins(emptyVersionSet, actors), emptyVersionSet)
-})
-
 test('digest() does not depend on actor indices', () => {
   const other: ActorTable = { highOf: (index) => actors.highOf(3 - index), lowOf: (index) => actors.lowOf(3 - index) }
-  const here = {
-    versions: [versionOf(0, 1), versionOf(1, 2 ** 40), versionOf(3, 2, { tombstone: true })],
-    vector: vectorOf([0, 1], [1, 2 ** 40], [3, 2]),
-  }
-  const there = {
-    versions: [versionOf(0, 2, { tombstone: true }), versionOf(2, 2 ** 40), versionOf(3, 1)],
-    vector: vectorOf([0, 2], [2, 2 ** 40], [3, 1]),
-  }
+  const here = setOf(
+    [versionOf(0, 1), versionOf(1, 2 ** 40), versionOf(3, 2, { tombstone: true })],
+    vectorOf([0, 1], [1, 2 ** 40], [3, 2]),
+  )
+  const there = setOf(
+    [versionOf(0, 2, { tombstone: true }), versionOf(2, 2 ** 40), versionOf(3, 1)],
+    vectorOf([0, 2], [2, 2 ** 40], [3, 1]),
+  )
   assert.deepEqual(digest(here, actors), digest(there, other))
   assert.notDeepEqual(digest(here, actors), digest(there, actors))
 })
@@ -257,7 +215,7 @@ test('digest() differs wherever dots or tombstone flags differ', () => {
   let sets = 0
   const add = (versions: Version[]): void => {
     sets++
-    seen.add(digestText(digest({ versions, vector: [] }, actors)))
+    seen.add(digestText(digest({ versions }, actors)))
   }
   add([])
   const counters = [1, 2, 3, 255, 256, 2 ** 31, 2 ** 32 - 1, 2 ** 32, 2 ** 32 + 1, 2 ** 47, counterMax]
@@ -288,8 +246,8 @@ test('digest() of consecutive writes spreads over all 64 bits', () => {
 })
 
 test('digest() is part of peer messages: its values never change', () => {
-  const one = { versions: [versionOf(0, 1)], vector: vectorOf([0, 1]) }
-  const two = { versions: [versionOf(1, 2 ** 33 + 5), versionOf(2, 9, { tombstone: true })], vector: [] }
+  const one = setOf([versionOf(0, 1)], vectorOf([0, 1]))
+  const two = setOf([versionOf(1, 2 ** 33 + 5), versionOf(2, 9, { tombstone: true })], [])
   assert.deepEqual(digest(emptyVersionSet, actors), { low: 0, high: 0 })
   assert.equal(digestText(digest(one, actors)), 'f6397bd6d5ad4dfa')
   assert.equal(digestText(digest(two, actors)), '6e06dea6da9454dc')
@@ -297,7 +255,7 @@ test('digest() is part of peer messages: its values never change', () => {
 
 test('digestOfDot() equals the digest of a set with only that version', () => {
   for (const tombstone of [false, true]) {
-    const set = { versions: [versionOf(1, 2 ** 41 + 3, { tombstone })], vector: [] }
+    const set = setOf([versionOf(1, 2 ** 41 + 3, { tombstone })], [])
     // Halves may come from signed views.
     assert.deepEqual(digestOfDot(0xfffffff0 | 0, 1, 2 ** 41 + 3, tombstone), digest(set, actors))
   }

@@ -250,7 +250,8 @@ export class QuorumWrites {
     }))
     write.mutation = {
       ...write.mutation,
-      stamp: { timeUs, id: stamp.id },
+      // The cutoff and the closed time come from peers, so they may be any number.
+      stamp: { timeUs: Math.min(timeUs, Number.MAX_SAFE_INTEGER), id: stamp.id },
       context: vector === undefined ? context : { vector, cutoff: seen?.cutoff, dot: undefined },
     }
     write.bytes = encodeMutation(write.mutation)

@@ -1,0 +1,61 @@
+/** Builds versions, sets and mutations for tests. */
+import type { Mutation } from '../../src/versions/mutation.ts'
+import {
+  add,
+  emptyVersionSet,
+  replace,
+  type Vector,
+  type VectorEntry,
+  type Version,
+  type VersionSet,
+} from '../../src/versions/version-set.ts'
+
+/** An actor table in which the id of an actor is its index. */
+export const plainActors = {
+  lowOf: (index: number): number => index,
+  highOf: (): number => 0,
+  indexOf: (low: number): number => low,
+}
+
+export function versionOf(actor: number, counter: number, change: Partial<Version> = {}): Version {
+  return {
+    actor,
+    counter,
+    tombstone: false,
+    expiresAtMs: 0,
+    stamp: undefined,
+    isBlind: false,
+    contentType: 'text/plain',
+    value: Uint8Array.of(actor, counter & 0xff),
+    ...change,
+  }
+}
+
+export function setOf(versions: readonly Version[], vector: Vector): VersionSet {
+  return { ...emptyVersionSet, versions, vector }
+}
+
+/** Adds a version that replaces what `vector` and `dot` cover. Without a vector it replaces all. */
+export function update(set: VersionSet, vector: Vector | undefined, version: Version, dot?: VectorEntry): VersionSet {
+  return add(replace(set, vector === undefined ? set : { vector, cutoff: undefined, dot }), version)
+}
+
+/** Returns a put without any optional part, except for those in `change`. */
+export function mutationOf(change: Partial<Mutation> = {}): Mutation {
+  return {
+    kind: 'put',
+    operand: Uint8Array.of(1, 2, 3),
+    contentType: '',
+    expiresAtMs: 0,
+    stamp: undefined,
+    isBlind: false,
+    context: undefined,
+    condition: undefined,
+    keepsIdUntilUs: 0,
+    ...change,
+  }
+}
+
+export function dotsOf({ versions }: Pick<VersionSet, 'versions'>): string[] {
+  return versions.map(({ actor, counter }) => `${actor}.${counter}`)
+}
