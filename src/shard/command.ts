@@ -11,7 +11,7 @@
  *     28 i32 deadline: low bits of the monotonic time in ms, which all threads share   32 u32 0
  *     36 key padded | mutation (versions/mutation-codec.ts) padded
  *
- * Read command (kind get), for reads that only the shard thread can respond: the same fields up to
+ * Read command (kind get), for reads that only the shard thread can serve: the same fields up to
  * the key, with zeros for those it does not use. Byte 1 is 1 if the read must see all writes before
  * it.
  *
@@ -80,8 +80,8 @@
  *     36 vectorCount x { u32 actorLow, u32 actorHigh, u32 counterLow, u32 counterHigh | dotBit }
  *
  * Response to a merge, hint, track, drop or compare command, and to a write with
- * CommandFlag.replicated. The set is the response of a compare command, or the version set after the
- * write. After a merge with CommandFlag.checked that left more than the command had, it is the
+ * CommandFlag.replicated. The set is the response of a compare command, or the version set after
+ * the write. After a merge with CommandFlag.checked that left more than the command had, it is the
  * version set without its values. Otherwise it is empty.
  *
  *      0 u8 kind   1 u8 outcome   2 u16 error (0: none)   4 u32 requestId   8 u8 durable
@@ -175,6 +175,22 @@ export const Trace = { alone: 0, untouched: 1, touched: 2 } as const
  * remove tables that could not be opened.
  */
 export const ResyncStep = { none: 0, end: 1, salvage: 2, discard: 3 } as const
+
+/** Offsets of the small fields in the header of a write, read, merge or hint command, in bytes. */
+export const CommandAt = { flags: 1, slot: 2, keyBytes: 20, durability: 22 } as const
+
+/** Positions of its other fields, in words. The kinds of commands use word 7 differently. */
+export const CommandWord = {
+  requestId: 1,
+  bucketId: 2,
+  hash: 3,
+  versionSetBytesMax: 4,
+  payloadBytes: 6,
+  deadline: 7,
+  dotSetBytes: 7,
+  storedAtLow: 7,
+  storedAtHigh: 8,
+} as const
 
 export const writeCommandBytes = 36
 export const listCommandBytes = 32

@@ -70,13 +70,13 @@ export class ShardResponses {
   readonly #request = new Uint32Array(pendingMax)
   readonly #address = new Uint32Array(pendingMax)
   /**
-   * The write made the last version of this actor. The node may have a new one when the response is
-   * sent. -1: the write made no version.
+   * The write made the last version of this actor. The node may have a new actor when the response
+   * is sent. -1: the write made no version.
    */
   readonly #actor = new Int32Array(pendingMax)
   readonly #error = new Uint16Array(pendingMax)
   readonly #durable = new Uint8Array(pendingMax)
-  /** An ResponseForm. */
+  /** A ResponseForm. */
   readonly #form = new Uint8Array(pendingMax)
   #head = 0
   #tail = 0

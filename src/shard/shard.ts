@@ -22,6 +22,7 @@ import {
   encodeSimple,
   RecordFlag,
   recordBytesOf,
+  recordFlags,
   simpleActor,
   simpleRecordBytes,
 } from '../storage/record.ts'
@@ -44,7 +45,7 @@ import {
   syncWithDotSets,
   type VersionSet,
 } from '../versions/version-set.ts'
-import { CommandFlag, FrameKind, joinHalves, writeCommandBytes } from './command.ts'
+import { CommandAt, CommandFlag, CommandWord, FrameKind, joinHalves, writeCommandBytes } from './command.ts'
 import { isHintValue, mergeHintValues } from './hint-record.ts'
 import { Lists } from './lists.ts'
 import { PartitionCommands } from './partition-commands.ts'
@@ -248,15 +249,15 @@ export class Shard {
   /** Handles a read that the caller could not serve from shared memory. */
   #get(thread: number, u8: Uint8Array, i32: Int32Array, start: number): void {
     const word = start >>> 2
-    const requestId = i32[word + 1]! >>> 0
-    const partition = this.#options.partitionOfSlot(u8[start + 2]! | (u8[start + 3]! << 8))
-    const bucketId = i32[word + 2]! >>> 0
-    const hash = i32[word + 3]! >>> 0
-    const keyBytes = i32[word + 5]! & 0xffff
+    const requestId = i32[word + CommandWord.requestId]! >>> 0
+    const partition = this.#options.partitionOfSlot(u16At(u8, start + CommandAt.slot))
+    const bucketId = i32[word + CommandWord.bucketId]! >>> 0
+    const hash = i32[word + CommandWord.hash]! >>> 0
+    const keyBytes = u16At(u8, start + CommandAt.keyBytes)
     const keyStart = start + writeCommandBytes
     const { tables } = this.store
     this.counts.shardThreadReads++
-    if (u8[start + 1] === 1 && !this.store.isPublished) {
+    if (u8[start + CommandAt.flags] === 1 && !this.store.isPublished) {
       // The read must see earlier writes, so it waits until their staged records are visible.
       const staged = this.store.find(partition, hash, bucketId, u8, keyStart, keyBytes)
       if (staged !== 0) {
@@ -280,19 +281,19 @@ export class Shard {
   /** Applies a mutation. */
   #write(thread: number, u8: Uint8Array, i32: Int32Array, start: number): void {
     const word = start >>> 2
-    const requestId = i32[word + 1]! >>> 0
-    const slot = u8[start + 2]! | (u8[start + 3]! << 8)
+    const requestId = i32[word + CommandWord.requestId]! >>> 0
+    const slot = u16At(u8, start + CommandAt.slot)
     const partition = this.#options.partitionOfSlot(slot)
-    const bucketId = i32[word + 2]! >>> 0
-    const hash = i32[word + 3]! >>> 0
-    const keyBytes = i32[word + 5]! & 0xffff
+    const bucketId = i32[word + CommandWord.bucketId]! >>> 0
+    const hash = i32[word + CommandWord.hash]! >>> 0
+    const keyBytes = u16At(u8, start + CommandAt.keyBytes)
     const keyStart = start + writeCommandBytes
-    const flags = u8[start + 1]!
+    const flags = u8[start + CommandAt.flags]!
     if ((flags & CommandFlag.ifAlone) !== 0 && this.store.partitions.isCompared(partition)) {
       return this.#refuse(thread, requestId, new SunwiseError('WRONG_EPOCH', 'The partition has other replicas now'))
     }
     if (this.#control[ControlWord.needsNewActor] === 1) return this.#refuseStale(thread, requestId)
-    if (((i32[word + 7]! - this.#clock.monotonicMs()) | 0) < 0) {
+    if (((i32[word + CommandWord.deadline]! - this.#clock.monotonicMs()) | 0) < 0) {
       // The write waited in a ring buffer or for space. Its client may have written the key again
       // since.
       const message = 'The deadline passed before the write started'
@@ -309,6 +310,7 @@ export class Shard {
     const isDelete = kind === MutationKinds.delete.code
     const isOverwrite = (isDelete || kind === MutationKinds.put.code) && u16At(u8, at + MutationAt.flags) === 0
     let old = this.store.find(partition, hash, bucketId, u8, keyStart, keyBytes)
+    // Only the overwrite of a sole replica can do without the key's record in the tables.
     if (old === 0 && (flags !== 0 || !isOverwrite || this.#mayKeepIds)) {
       old = this.#fetch(thread, requestId, u8, i32, start, partition, hash, bucketId, keyStart, keyBytes, isDelete)
       if (old < 0) return
@@ -317,27 +319,20 @@ export class Shard {
     if (!isOverwrite || (flags & CommandFlag.replicated) !== 0 || !this.#isPlain(old)) {
       return this.#writeGeneral(thread, requestId, u8, i32, start, partition, old)
     }
-    const durability = u8[start + 22]!
+    const durability = u8[start + CommandAt.durability]!
     const isGone =
       isDelete &&
       (old === 0 ? !this.store.mayBeInTables(partition, bucketId, u8, keyStart, keyBytes) : this.#isTombstone(old))
     if (isGone && this.#mayStayAsItIs(old, durability)) {
-      this.#responses.whenPublished(
-        thread,
-        requestId,
-        noOrdinal,
-        old,
-        0,
-        old === 0 || this.store.isDurableOncePublished,
-      )
-      return
+      const isDurable = old === 0 || this.store.isDurableOncePublished
+      return this.#responses.whenPublished(thread, requestId, noOrdinal, old, 0, isDurable)
     }
     const sync = this.#mustSync(durability)
     const valueBytes = isDelete ? 0 : u32At(u8, at + MutationAt.operandBytes)
     const typeBytes = isDelete ? 0 : u8[at + MutationAt.typeBytes]!
     const expiresAtMs = isDelete ? 0 : u64At(u8, at + MutationAt.expiresAtMs)
-    const recordFlags = (isDelete ? RecordFlag.tombstone : 0) | (expiresAtMs > 0 ? RecordFlag.expiry : 0)
-    const bytes = simpleRecordBytes(recordFlags, keyBytes, typeBytes, valueBytes)
+    const newFlags = (isDelete ? RecordFlag.tombstone : 0) | (expiresAtMs > 0 ? RecordFlag.expiry : 0)
+    const bytes = simpleRecordBytes(newFlags, keyBytes, typeBytes, valueBytes)
     const growth = bytes - (old === 0 ? 0 : this.store.bytesAt(old))
     const address = this.store.allocate(bytes, growth, isDelete || growth <= 0 ? 'delete' : 'grow')
     if (address === 0) return this.#parkOrRefuse(thread, requestId, u8, start)
@@ -350,7 +345,7 @@ export class Shard {
       (address & slabWordMask) << 2,
       slot,
       bucketId,
-      recordFlags,
+      newFlags,
       isDelete ? 0 : u8[at + MutationAt.typeCode]!,
       this.store.actor,
       counter,
@@ -386,10 +381,10 @@ export class Shard {
     old: number,
   ): void {
     const word = start >>> 2
-    const isReplicated = (u8[start + 1]! & CommandFlag.replicated) !== 0
-    const keyBytes = i32[word + 5]! & 0xffff
+    const isReplicated = (u8[start + CommandAt.flags]! & CommandFlag.replicated) !== 0
+    const keyBytes = u16At(u8, start + CommandAt.keyBytes)
     const at = start + writeCommandBytes + pad4(keyBytes)
-    const mutation = decodeMutation(u8, at, at + (i32[word + 6]! >>> 0))
+    const mutation = decodeMutation(u8, at, at + (i32[word + CommandWord.payloadBytes]! >>> 0))
     if (mutation === undefined) {
       return this.#refuse(thread, requestId, new SunwiseError('UNPROCESSABLE', 'The write is malformed'))
     }
@@ -399,15 +394,14 @@ export class Shard {
     // Check this even if nothing will be written. Later writes must not get counters that the
     // client's context already covers.
     if (this.#isCounterKnown(dot.counter, set, mutation)) return this.#refuseStale(thread, requestId)
-    // The response tells the receiver that it needs a later stamp.
+    // A stamp before the closed time is not applied. The response has that time, so the receiver
+    // can take a later stamp.
     const isClosed = isReplicated && (mutation.stamp?.timeUs ?? 0) < 1000 * this.#responses.closedMs
     const next = isClosed ? set : apply(set, mutation, dot, nowMs, this.store.actors)
-    if (next === 'OVERLOADED')
-      return this.#refuse(
-        thread,
-        requestId,
-        new SunwiseError(next, 'Cannot register the actors of the context now; try again'),
-      )
+    if (next === 'OVERLOADED') {
+      const message = 'Cannot register the actors of the context now; try again'
+      return this.#refuse(thread, requestId, new SunwiseError(next, message))
+    }
     if (typeof next === 'string') return this.#refuseWithETag(thread, requestId, old, next)
     const form = isReplicated ? ResponseForm.set : ResponseForm.summary
     const writer = hasApplied(set, mutation) ? actorOfWrite(set, mutation) : dot.actor
@@ -419,7 +413,7 @@ export class Shard {
       isDeleted(set) &&
       isDeleted(next) &&
       (old === 0 || !mutation.context)
-    if ((next === set || staysDeleted) && this.#mayStayAsItIs(old, u8[start + 22]!)) {
+    if ((next === set || staysDeleted) && this.#mayStayAsItIs(old, u8[start + CommandAt.durability]!)) {
       const isDurable = old === 0 || this.store.isDurableOncePublished
       return this.#responses.whenPublished(thread, requestId, noOrdinal, old, 0, isDurable, form, writer)
     }
@@ -432,10 +426,11 @@ export class Shard {
       // A replicated put must not exceed the limit even if it shrinks the record. Otherwise the sets
       // of all replicas would not fit into one record.
       const isSmaller = bytes <= oldBytes && (isDelete || !isReplicated)
-      const limit = this.#limitExceeded(set, next, bytes, isSmaller ? Number.POSITIVE_INFINITY : i32[word + 4]! >>> 0)
+      const bytesMax = isSmaller ? Number.POSITIVE_INFINITY : i32[word + CommandWord.versionSetBytesMax]! >>> 0
+      const limit = this.#limitExceeded(set, next, bytes, bytesMax)
       if (limit !== undefined) return this.#refuseWithETag(thread, requestId, old, limit)
     }
-    if (mutation.keepsIdUntilUs > 0) this.store.times.noteKeptId(mutation.keepsIdUntilUs / 1000)
+    this.#noteKeptIds(next)
     const purpose = (isDelete && old !== 0) || bytes <= oldBytes ? 'delete' : 'grow'
     const address = this.store.allocate(bytes, bytes - oldBytes, purpose)
     if (address === 0) return this.#parkOrRefuse(thread, requestId, u8, start)
@@ -459,8 +454,9 @@ export class Shard {
     // Tombstones and expired versions count too. A client that repeats a delete with an old context
     // adds one each time.
     if (next.versions.length > Math.max(Limits.siblingsMax, set.versions.length)) return 'TOO_MANY_SIBLINGS'
-    if (next.versions.length > 1 && bytes > Math.min(bytesMax, this.store.recordBytesMax))
+    if (next.versions.length > 1 && bytes > Math.min(bytesMax, this.store.recordBytesMax)) {
       return 'VERSION_SET_TOO_LARGE'
+    }
     // The receiver may have a higher --value-max than this node.
     if (bytes > this.store.recordBytesMax) return 'VALUE_TOO_LARGE'
     if (next.keptIds.length <= Math.max(Limits.idempotencyKeysMax, set.keptIds.length)) return undefined
@@ -470,6 +466,11 @@ export class Shard {
     return keysIn(next) > Math.max(Limits.idempotencyKeysMax, keysIn(set)) ? 'TOO_MANY_IDEMPOTENCY_KEYS' : undefined
   }
 
+  /** Call this before the record of `set` is allocated, so that the log has the time first. */
+  #noteKeptIds({ keptIds }: VersionSet): void {
+    for (const { timeUs } of keptIds) this.store.times.noteKeptId(timeUs / 1000)
+  }
+
   /** Removes the kept ids that no late write or retry needs any longer. */
   #withoutOldIds(set: VersionSet, partition: number): VersionSet {
     if (set.keptIds.length === 0) return set
@@ -477,7 +478,7 @@ export class Shard {
     return forgetIds(set, 1000 * beforeMs, Limits.keptIdsMax)
   }
 
-  /** Refuses a write because of what the key holds. The response shows that, so it must be durable. */
+  /** Refuses a write because of what the key holds. The response shows that, so it waits for it. */
   #refuseWithETag(thread: number, requestId: number, old: number, code: ErrorCode): void {
     this.#responses.whenPublished(thread, requestId, noOrdinal, old, errorNumberOf.get(code)!, true)
   }
@@ -495,15 +496,15 @@ export class Shard {
     writer?: ActorIndex,
   ): void {
     const word = start >>> 2
-    const slot = u8[start + 2]! | (u8[start + 3]! << 8)
-    const keyBytes = i32[word + 5]! & 0xffff
+    const slot = u16At(u8, start + CommandAt.slot)
+    const keyBytes = u16At(u8, start + CommandAt.keyBytes)
     const { arena } = this.store
     const slab = address >>> wordsPerSlabBits
     const at = (address & slabWordMask) << 2
-    const bucketId = i32[word + 2]! >>> 0
+    const bucketId = i32[word + CommandWord.bucketId]! >>> 0
     encodeRecord(arena.u8[slab]!, arena.i32[slab]!, at, slot, bucketId, u8, start + writeCommandBytes, keyBytes, set)
-    const sync = this.#mustSync(u8[start + 22]!)
-    const ordinal = this.store.stage(address, i32[word + 3]! >>> 0, sync)
+    const sync = this.#mustSync(u8[start + CommandAt.durability]!)
+    const ordinal = this.store.stage(address, i32[word + CommandWord.hash]! >>> 0, sync)
     this.#responses.whenPublished(thread, requestId, ordinal, address, 0, sync, form, writer)
   }
 
@@ -513,27 +514,27 @@ export class Shard {
    */
   #merge(thread: number, u8: Uint8Array, i32: Int32Array, start: number): void {
     const word = start >>> 2
-    const requestId = i32[word + 1]! >>> 0
-    const slot = u8[start + 2]! | (u8[start + 3]! << 8)
+    const requestId = i32[word + CommandWord.requestId]! >>> 0
+    const slot = u16At(u8, start + CommandAt.slot)
     const partition = this.#options.partitionOfSlot(slot)
-    const bucketId = i32[word + 2]! >>> 0
-    const hash = i32[word + 3]! >>> 0
-    const keyBytes = i32[word + 5]! & 0xffff
+    const bucketId = i32[word + CommandWord.bucketId]! >>> 0
+    const hash = i32[word + CommandWord.hash]! >>> 0
+    const keyBytes = u16At(u8, start + CommandAt.keyBytes)
     const keyStart = start + writeCommandBytes
     const setStart = keyStart + pad4(keyBytes)
+    const setEnd = setStart + (i32[word + CommandWord.payloadBytes]! >>> 0)
     const dotSet = this.store.dotSetOf(partition)
     if (dotSet === undefined) {
       const message = `Cannot merge into partition ${partition}: it is not marked as replicated`
       return this.#refuse(thread, requestId, new SunwiseError('NOT_READY', message))
     }
     let old = this.store.find(partition, hash, bucketId, u8, keyStart, keyBytes)
-    const dotSetBytes = i32[word + 7]! >>> 0
     if (old === 0) {
       old = this.#fetch(thread, requestId, u8, i32, start, partition, hash, bucketId, keyStart, keyBytes, false)
       if (old < 0) return
     }
     const indexOf = (low: number, high: number): number => this.store.actors.indexOf(low, high)
-    const incoming = decodeSet(u8, setStart, setStart + (i32[word + 6]! >>> 0), indexOf)
+    const incoming = decodeSet(u8, setStart, setEnd, indexOf)
     if (typeof incoming === 'string') {
       const isFull = incoming === 'actor'
       const message = isFull
@@ -544,7 +545,7 @@ export class Shard {
     if (counterOf(incoming.vector, this.store.actor) >= this.store.nextCounter(partition)) {
       return this.#refuseStale(thread, requestId)
     }
-    const setEnd = setStart + (i32[word + 6]! >>> 0)
+    const dotSetBytes = i32[word + CommandWord.dotSetBytes]! >>> 0
     const dotSetStart = setStart + pad4(setEnd - setStart)
     const theirs = dotSetBytes === 0 ? undefined : DotSet.decode(u8, dotSetStart, dotSetStart + dotSetBytes, indexOf)
     if (typeof theirs === 'string') {
@@ -556,10 +557,11 @@ export class Shard {
     const merged =
       theirs === undefined ? syncWithDotSet(local, sent, dotSet) : syncWithDotSets(local, sent, dotSet, theirs)
     const next = merged === local ? local : this.#withoutOldIds(merged, partition)
-    const knowsMore = (u8[start + 1]! & CommandFlag.checked) !== 0 && !agreesWith(next, sent)
+    const knowsMore = (u8[start + CommandAt.flags]! & CommandFlag.checked) !== 0 && !agreesWith(next, sent)
     const form = knowsMore ? ResponseForm.outline : ResponseForm.nothing
-    const isNothingToDo = next === local || (old === 0 && next.versions.length === 0)
-    if (isNothingToDo && this.#mayStayAsItIs(old, u8[start + 22]!)) {
+    // An id is kept even without versions. Otherwise a repeated delete would remove newer values.
+    const isNothingToDo = next === local || (old === 0 && next.versions.length === 0 && next.keptIds.length === 0)
+    if (isNothingToDo && this.#mayStayAsItIs(old, u8[start + CommandAt.durability]!)) {
       const isDurable = old === 0 || this.store.isDurableOncePublished
       return this.#responses.whenPublished(thread, requestId, noOrdinal, old, 0, isDurable, form)
     }
@@ -569,6 +571,7 @@ export class Shard {
       const message = `Cannot merge versions of ${bytes} bytes: a segment holds at most ${this.store.recordBytesMax}`
       return this.#refuse(thread, requestId, new SunwiseError('VERSION_SET_TOO_LARGE', message))
     }
+    this.#noteKeptIds(next)
     const address = this.store.allocate(bytes, bytes - oldBytes, bytes <= oldBytes ? 'delete' : 'grow')
     if (address === 0) return this.#parkOrRefuse(thread, requestId, u8, start)
     this.#stageSet(thread, requestId, u8, i32, start, address, next, form)
@@ -577,16 +580,16 @@ export class Shard {
   /** Stores a hint, merged with an existing one for the same key and target. See hint-record.ts. */
   #keepHint(thread: number, u8: Uint8Array, i32: Int32Array, start: number): void {
     const word = start >>> 2
-    const requestId = i32[word + 1]! >>> 0
-    const partition = this.#options.partitionOfSlot(u8[start + 2]! | (u8[start + 3]! << 8))
-    const bucketId = i32[word + 2]! >>> 0
-    const hash = i32[word + 3]! >>> 0
-    const keyBytes = i32[word + 5]! & 0xffff
+    const requestId = i32[word + CommandWord.requestId]! >>> 0
+    const partition = this.#options.partitionOfSlot(u16At(u8, start + CommandAt.slot))
+    const bucketId = i32[word + CommandWord.bucketId]! >>> 0
+    const hash = i32[word + CommandWord.hash]! >>> 0
+    const keyBytes = u16At(u8, start + CommandAt.keyBytes)
     const keyStart = start + writeCommandBytes
     const valueStart = keyStart + pad4(keyBytes)
-    const durability = u8[start + 22]!
+    const durability = u8[start + CommandAt.durability]!
     assert(bucketId === hintBucketId, 'A hint must be in the hint bucket')
-    const incoming = u8.slice(valueStart, valueStart + (i32[word + 6]! >>> 0))
+    const incoming = u8.slice(valueStart, valueStart + (i32[word + CommandWord.payloadBytes]! >>> 0))
     if (!isHintValue(incoming)) {
       return this.#refuse(thread, requestId, new SunwiseError('UNPROCESSABLE', 'The versions are malformed'))
     }
@@ -616,15 +619,23 @@ export class Shard {
    */
   #dropHint(thread: number, u8: Uint8Array, i32: Int32Array, start: number): void {
     const word = start >>> 2
-    const partition = this.#options.partitionOfSlot(u8[start + 2]! | (u8[start + 3]! << 8))
-    const bucketId = i32[word + 2]! >>> 0
-    const keyBytes = i32[word + 5]! & 0xffff
+    const partition = this.#options.partitionOfSlot(u16At(u8, start + CommandAt.slot))
+    const bucketId = i32[word + CommandWord.bucketId]! >>> 0
+    const keyBytes = u16At(u8, start + CommandAt.keyBytes)
     const keyStart = start + writeCommandBytes
-    const old = this.store.find(partition, i32[word + 3]! >>> 0, bucketId, u8, keyStart, keyBytes)
+    const old = this.store.find(partition, i32[word + CommandWord.hash]! >>> 0, bucketId, u8, keyStart, keyBytes)
     const isGone =
       old === 0 ? !this.store.mayBeInTables(partition, bucketId, u8, keyStart, keyBytes) : this.#isTombstone(old)
     if (isGone && this.store.failure === undefined) {
-      return this.#responses.whenPublished(thread, i32[word + 1]! >>> 0, noOrdinal, old, 0, false, ResponseForm.nothing)
+      return this.#responses.whenPublished(
+        thread,
+        i32[word + CommandWord.requestId]! >>> 0,
+        noOrdinal,
+        old,
+        0,
+        false,
+        ResponseForm.nothing,
+      )
     }
     this.#stageHint(thread, u8, i32, start, old, RecordFlag.tombstone, emptyBytes, false)
   }
@@ -641,10 +652,11 @@ export class Shard {
     sync: boolean,
   ): void {
     const word = start >>> 2
-    const requestId = i32[word + 1]! >>> 0
-    const keyBytes = i32[word + 5]! & 0xffff
+    const requestId = i32[word + CommandWord.requestId]! >>> 0
+    const keyBytes = u16At(u8, start + CommandAt.keyBytes)
     const bytes = simpleRecordBytes(flags, keyBytes, 0, value.length)
     const growth = bytes - (old === 0 ? 0 : this.store.bytesAt(old))
+    const storedAtMs = joinHalves(i32[word + CommandWord.storedAtLow]!, i32[word + CommandWord.storedAtHigh]!)
     const isDrop = (flags & RecordFlag.tombstone) !== 0
     const address = this.store.allocate(bytes, growth, isDrop || growth <= 0 ? 'delete' : 'grow')
     if (address === 0) return this.#parkOrRefuse(thread, requestId, u8, start)
@@ -653,14 +665,14 @@ export class Shard {
       this.store.arena.u8[slab]!,
       this.store.arena.i32[slab]!,
       (address & slabWordMask) << 2,
-      u8[start + 2]! | (u8[start + 3]! << 8),
-      i32[word + 2]! >>> 0,
+      u16At(u8, start + CommandAt.slot),
+      i32[word + CommandWord.bucketId]! >>> 0,
       flags,
       0,
       this.store.actor,
       noCounter,
       0,
-      isDrop ? undefined : { timeUs: 1000 * joinHalves(i32[word + 7]!, i32[word + 8]!), id: 0 },
+      isDrop ? undefined : { timeUs: 1000 * storedAtMs, id: 0 },
       u8,
       start + writeCommandBytes,
       keyBytes,
@@ -671,7 +683,7 @@ export class Shard {
       0,
       value.length,
     )
-    const ordinal = this.store.stage(address, i32[word + 3]! >>> 0, sync)
+    const ordinal = this.store.stage(address, i32[word + CommandWord.hash]! >>> 0, sync)
     this.#responses.whenPublished(thread, requestId, ordinal, address, 0, sync, ResponseForm.nothing)
   }
 
@@ -712,19 +724,19 @@ export class Shard {
   }
 
   /**
-   * Whether the key is absent or has one version of this run's actor. An overwrite can then ignore
-   * the old record.
+   * Whether the key is absent, or has one version of this run's actor and keeps no ids. An
+   * overwrite can then ignore the old record.
    */
   #isPlain(address: number): boolean {
     if (address === 0) return true
     const at = (address & slabWordMask) << 2
     const u8 = this.store.arena.u8[address >>> wordsPerSlabBits]!
-    return (u8[at + 12]! & RecordFlag.simple) !== 0 && simpleActor(u8, at) === this.store.actor
+    return (recordFlags(u8, at) & RecordFlag.simple) !== 0 && simpleActor(u8, at) === this.store.actor
   }
 
   #isTombstone(address: number): boolean {
     const u8 = this.store.arena.u8[address >>> wordsPerSlabBits]!
-    return (u8[((address & slabWordMask) << 2) + 12]! & RecordFlag.tombstone) !== 0
+    return (recordFlags(u8, (address & slabWordMask) << 2) & RecordFlag.tombstone) !== 0
   }
 
   /**
@@ -772,7 +784,7 @@ export class Shard {
 
   /** Handles a command for which a table block could not be read. */
   #failRead({ thread, u8, i32 }: WaitingCommand, error: SunwiseError): void {
-    const requestId = i32[1]! >>> 0
+    const requestId = i32[CommandWord.requestId]! >>> 0
     if (u8[0] === FrameKind.get) this.#responses.failedRead(thread, requestId, errorNumberOf.get(error.code)!)
     else this.#refuse(thread, requestId, withoutOutcome(error))
   }

@@ -1,9 +1,9 @@
 /**
  * Decides which records may be purged. Such a record has only tombstones, and versions that have
  * expired on all clocks. Every replica has them and everything that they replaced
- * (versions/stability.ts), and no late write needs its cutoff or its kept ids.
- * The decision depends only on the record and on what is stable. Replicas
- * that agree on what is stable therefore purge the same records.
+ * (versions/stability.ts), and no late write needs its cutoff or its kept ids. The decision depends
+ * only on the record and on what is stable. Replicas that agree on what is stable therefore purge
+ * the same records.
  */
 import { hintBucketId } from '../config.ts'
 import type { Stable } from '../versions/stability.ts'
@@ -13,6 +13,8 @@ import {
   decodeRecord,
   RecordFlag,
   recordBucket,
+  recordFlags,
+  recordKeptIdCount,
   simpleActor,
   simpleCounter,
   simpleExpiry,
@@ -31,8 +33,8 @@ export type PurgeCondition = {
 export function isPurgeable(u8: Uint8Array, i32: Int32Array, at: number, stable: Stable): boolean {
   if (!isLeftOut(u8, i32, at, stable)) return false
   const horizonUs = 1000 * stable.horizonMs
-  if (u8[at + 12]! & RecordFlag.simple) {
-    return (u8[at + 12]! & RecordFlag.blind) === 0 || simpleStamp(u8, i32, at)!.timeUs < horizonUs
+  if (recordFlags(u8, at) & RecordFlag.simple) {
+    return (recordFlags(u8, at) & RecordFlag.blind) === 0 || simpleStamp(u8, i32, at)!.timeUs < horizonUs
   }
   const { vector, cutoff, keptIds } = decodeRecord(u8, i32, at, withoutValues)
   const isOver = ({ timeUs }: Stamp): boolean => timeUs < horizonUs
@@ -41,9 +43,8 @@ export function isPurgeable(u8: Uint8Array, i32: Int32Array, at: number, stable:
 
 /** Whether a record of a partition without other replicas may be purged at `nowMs`. */
 export function isPurgeableAlone(u8: Uint8Array, i32: Int32Array, at: number, nowMs: number): boolean {
-  const flags = u8[at + 12]!
-  if ((flags & RecordFlag.tombstone) === 0) return false
-  if (flags & RecordFlag.simple) return true
+  if ((recordFlags(u8, at) & RecordFlag.tombstone) === 0) return false
+  if (recordKeptIdCount(u8, at) === 0) return true
   return decodeRecord(u8, i32, at, withoutValues).keptIds.every(({ timeUs }) => timeUs < 1000 * nowMs)
 }
 
@@ -54,7 +55,7 @@ export function isPurgeableAlone(u8: Uint8Array, i32: Int32Array, at: number, no
  * forever.
  */
 export function isLeftOut(u8: Uint8Array, i32: Int32Array, at: number, stable: Stable): boolean {
-  const flags = u8[at + 12]!
+  const flags = recordFlags(u8, at)
   if ((flags & (RecordFlag.tombstone | RecordFlag.expiry)) === 0) return false
   const isDeleted = (flags & RecordFlag.tombstone) !== 0
   // Hints exist only on this node.
@@ -75,7 +76,7 @@ function isMet(condition: PurgeCondition | undefined, { vector, horizonMs }: Sta
  * replaced.
  */
 export function purgeConditionOf(u8: Uint8Array, i32: Int32Array, at: number): PurgeCondition | undefined {
-  const flags = u8[at + 12]!
+  const flags = recordFlags(u8, at)
   if ((flags & (RecordFlag.tombstone | RecordFlag.expiry)) === 0) return undefined
   if (flags & RecordFlag.simple) {
     const vector = [{ actor: simpleActor(u8, at), counter: simpleCounter(u8, i32, at) }]

@@ -19,10 +19,10 @@
  *        content type, padded to 4
  *        value, padded to 4
  *
- * This is the simple form: one version, whose dot is the whole vector, and whose stamp is the cutoff
- * if it is blind. All other records lack the flag `simple`.
- * Their flag `expiry` means that some version expires, and `tombstone` that no
- * version is live. Their fields from 13 on are:
+ * This is the simple form: one version, whose dot is the whole vector, and whose stamp is the
+ * cutoff if it is blind. It keeps no ids. All other records lack the flag `simple`. Their flag
+ * `expiry` means that some version expires, and `tombstone` that no version is live. Their fields
+ * from 13 on are:
  *
  *     13 u8 1: has a cutoff that no version has as its stamp   14 u16 versionCount
  *     16 u16 vectorCount   18 u16 keptIdCount   20 u32 0
@@ -107,6 +107,16 @@ export function simpleStamp(u8: Uint8Array, i32: Int32Array, at: number): Stamp 
   const flags = u8[at + 12]!
   if ((flags & RecordFlag.stamp) === 0) return undefined
   return stampAt(i32, (at + keyEndPadded(u8, at) + (flags & RecordFlag.expiry ? 8 : 0)) >>> 2)
+}
+
+/** Returns the RecordFlag bits of the record at `at`. */
+export function recordFlags(u8: Uint8Array, at: number): number {
+  return u8[at + 12]!
+}
+
+/** Returns how many ids of writes the record at `at` keeps. */
+export function recordKeptIdCount(u8: Uint8Array, at: number): number {
+  return recordFlags(u8, at) & RecordFlag.simple ? 0 : u8[at + 18]! | (u8[at + 19]! << 8)
 }
 
 export function recordBytesAt(i32: Int32Array, at: number): number {
@@ -383,7 +393,7 @@ export function decodeRecord(
   }
   let cutoff = u8[at + 13] === 1 ? stampAt(i32, word) : undefined
   if (cutoff !== undefined) word += 4
-  const keptIds = keptIdsAt(i32, word, u8[at + 18]! | (u8[at + 19]! << 8))
+  const keptIds = keptIdsAt(i32, word, recordKeptIdCount(u8, at))
   word += 4 * keptIds.length
   const versions: Version[] = []
   for (let index = 0; index < versionCount; index++) {

@@ -5,11 +5,10 @@ import type { Disk, DiskFile, Done } from '../../src/env.ts'
 import { CommitLog } from '../../src/storage/log/commit-log.ts'
 import { endsInMarker, isGroup, retiredSynced } from '../../src/storage/log/log-group.ts'
 import { recoverLog } from '../../src/storage/log/log-recovery.ts'
+import { LoggedTimes } from '../../src/storage/log/logged-times.ts'
 import { PartitionDotSets } from '../../src/storage/log/partition-dot-sets.ts'
-import { TimestampReservation } from '../../src/storage/log/timestamp-reservation.ts'
 import { Recycler } from '../../src/storage/space/recycler.ts'
 import { Store } from '../../src/storage/store.ts'
-import { TimestampClock } from '../../src/versions/timestamp-clock.ts'
 import type { Bug } from './bug.ts'
 import {
   anyDurability,
@@ -17,7 +16,6 @@ import {
   diskFull,
   ioError,
   pinnedShards,
-  regression,
   retirement,
   synced,
   syncedLater,
@@ -274,20 +272,19 @@ export const bugs: readonly Bug[] = [
     test: pinnedShards,
   },
   {
-    name: 'forgets reserved timestamps in a restart',
-    plant: () => wrap(TimestampClock, 'begin', () => {}),
-    test: regression('clock set back. The last write wins over an older one that arrives late'),
+    name: 'forgets the horizon in a restart',
+    plant: () => wrap(LoggedTimes, 'replay', (original, times) => original({ ...times, horizonMs: 0 })),
+    test: {
+      file: 'test/shard/replicated-writes.test.ts',
+      name: 'Shard: the horizon stays closed after a restart with the clock set back',
+    },
   },
   {
-    name: 'acknowledges timestamps before their reservation is synced',
-    plant: () =>
-      wrap(TimestampReservation, 'takeOrder', (original) => {
-        original()
-        return false
-      }),
+    name: 'forgets in a restart that tables keep ids',
+    plant: () => wrap(LoggedTimes, 'replay', (original, times) => original({ ...times, keptIdsUntilMs: 0 })),
     test: {
-      file: 'test/shard/shard-last-write.test.ts',
-      name: 'Shard: with lww, timestamps keep increasing after a power cut with the clock set back',
+      file: 'test/shard/idempotency-keys.test.ts',
+      name: 'Shard: an idempotency key counts once after a flush, a restart and a plain overwrite',
     },
   },
 ]

@@ -1,7 +1,7 @@
 /** Deliberate bugs in the commands, lists and memory of a shard. */
 import { hintBucketId } from '../../src/config.ts'
 import { LocalShards } from '../../src/replication/replica/local-shards.ts'
-import { CommandFlag, FrameKind } from '../../src/shard/command.ts'
+import { FrameKind } from '../../src/shard/command.ts'
 import { mergeHintValues } from '../../src/shard/hint-record.ts'
 import { KeyLister } from '../../src/shard/key-lister.ts'
 import { Shard } from '../../src/shard/shard.ts'
@@ -13,13 +13,14 @@ import { HashIndex } from '../../src/storage/memory/hash-index.ts'
 import { SortedKeys } from '../../src/storage/memory/sorted-keys.ts'
 import { StagedRecords } from '../../src/storage/memory/staged-records.ts'
 import { ShardPartitions } from '../../src/storage/partitions/shard-partitions.ts'
-import { isPurgeable } from '../../src/storage/purgeable.ts'
+import { isLeftOut, isPurgeable, isPurgeableAlone } from '../../src/storage/purgeable.ts'
 import { recordBucket, simpleActor } from '../../src/storage/record.ts'
 import { Store } from '../../src/storage/store.ts'
 import { PageReads } from '../../src/storage/tables/page-reads.ts'
 import { Seek, TableFinder } from '../../src/storage/tables/table-finder.ts'
 import { TableReads } from '../../src/storage/tables/table-reads.ts'
-import { update } from '../../src/versions/version-set.ts'
+import { apply } from '../../src/versions/mutation.ts'
+import { covers } from '../../src/versions/version-set.ts'
 import type { Bug } from './bug.ts'
 import {
   beyondMemory,
@@ -32,25 +33,16 @@ import {
   mergeCommand,
   regression,
   synced,
-  topologyRegression,
 } from './catchers.ts'
 import { during, stubIf, wrap, wrapFunction } from './inject.ts'
 
-/** Returns a probe that Returns whether a shard is handling a command of one of these kinds. */
+/** Returns a probe that tells whether a shard is handling a command of one of these kinds. */
 function handling(...kinds: number[]): () => boolean {
   const receiving = during(Shard, 'receive')
   return () => {
     const args = receiving()
     return args !== undefined && kinds.includes(args[1][args[3]]!)
   }
-}
-
-/** Changes the flags of the commands of these kinds. */
-function changeFlags(kinds: readonly number[], change: (flags: number) => number): void {
-  wrap(Shard, 'receive', (original, thread, u8, i32, start, bytes) => {
-    if (kinds.includes(u8[start]!)) u8[start + 1] = change(u8[start + 1]!)
-    original(thread, u8, i32, start, bytes)
-  })
 }
 
 function ignoreUnknownOwnDots(): void {
@@ -76,27 +68,28 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'ignores If-Match',
-    plant: () => changeFlags([FrameKind.put, FrameKind.delete], (flags) => flags & ~CommandFlag.ifMatch),
+    plant: () =>
+      wrapFunction(apply, (original, set, { condition, ...mutation }, ...rest) =>
+        original(set, { ...mutation, condition: condition && { ...condition, ifMatch: undefined } }, ...rest),
+      ),
     test: synced,
   },
   {
     name: 'ignores the context of a write',
-    plant() {
-      const isWriting = handling(FrameKind.put, FrameKind.delete)
-      wrapFunction(update, (original, set, context, ...rest) =>
-        original(set, isWriting() ? undefined : context, ...rest),
-      )
-    },
+    plant: () =>
+      wrapFunction(apply, (original, set, mutation, ...rest) =>
+        original(set, { ...mutation, context: undefined }, ...rest),
+      ),
     test: synced,
   },
   {
     name: 'skips the delete of a key that is only in tables',
-    plant: () => stubIf(handling(FrameKind.delete), Store, 'mayBeInTables', false),
+    plant: () => stubIf(handling(FrameKind.write), Store, 'mayBeInTables', false),
     test: beyondMemory,
   },
   {
     name: 'checks preconditions and contexts against memory only',
-    plant: () => stubIf(handling(FrameKind.put, FrameKind.delete), TableFinder, 'seek', Seek.absent),
+    plant: () => stubIf(handling(FrameKind.write), TableFinder, 'seek', Seek.absent),
     test: beyondMemory,
   },
   {
@@ -174,7 +167,10 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'reuses a counter in a blind write',
-    hasSwitch: true,
+    plant() {
+      const isWriting = handling(FrameKind.write)
+      wrapFunction(covers, (original, ...args) => !isWriting() && original(...args))
+    },
     test: mergeCommand('a blind write that would reuse a counter is refused, and requests a new actor'),
   },
   {
@@ -220,9 +216,21 @@ export const bugs: readonly Bug[] = [
     test: mergeCommand('merging an unknown version of its own actor makes the shard take a new actor'),
   },
   {
-    name: 'lets the last write win in every merge',
-    plant: () => changeFlags([FrameKind.merge], (flags) => flags | CommandFlag.lastWriteWins),
-    test: topologyRegression('split brain with both sides writing. Acknowledged writes become siblings'),
+    name: 'purges a tombstone before the horizon has passed its stamp',
+    plant: () => wrapFunction(isPurgeable, (_, ...args) => isLeftOut(...args)),
+    test: {
+      file: 'test/shard/replicated-writes.test.ts',
+      name: 'Shard: a blind tombstone defeats late writes until the horizon has passed it, and is then purged',
+    },
+  },
+  {
+    name: 'purges the tombstone of a sole replica with its kept ids',
+    plant: () =>
+      wrapFunction(isPurgeableAlone, (original, u8, i32, at) => original(u8, i32, at, Number.POSITIVE_INFINITY)),
+    test: {
+      file: 'test/shard/idempotency-keys.test.ts',
+      name: 'Shard: an idempotency key counts once after its tombstone was recycled',
+    },
   },
   {
     name: 'hides dead keys from other replicas in a list',

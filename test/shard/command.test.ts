@@ -47,8 +47,7 @@ function assertFrame(frame: SentFrame, parts: readonly string[]): void {
 
 test('Command: frame kinds, flags and header sizes have fixed values', () => {
   const commands = {
-    put: 1,
-    delete: 2,
+    write: 1,
     get: 3,
     list: 4,
     merge: 5,
@@ -58,6 +57,7 @@ test('Command: frame kinds, flags and header sizes have fixed values', () => {
     dropHint: 9,
     request: 10,
     drop: 11,
+    cancel: 30,
   }
   assert.deepEqual(FrameKind, {
     ...commands,
@@ -66,18 +66,10 @@ test('Command: frame kinds, flags and header sizes have fixed values', () => {
     setResponse: 131,
     response: 132,
   })
-  assert.deepEqual(CommandFlag, {
-    context: 1,
-    ifMatchAny: 2,
-    ifNoneMatch: 4,
-    lastWriteWins: 8,
-    ifMatch: 16,
-    replicated: 32,
-    ifAlone: 64,
-  })
+  assert.deepEqual(CommandFlag, { replicated: 1, ifAlone: 2, checked: 4 })
   assert.deepEqual(
     [writeCommandBytes, listCommandBytes, writeResponseBytes, recordsResponseBytes, vectorEntryBytes],
-    [52, 32, 36, 16, 16],
+    [36, 32, 36, 16, 16],
   )
 })
 
@@ -115,25 +107,25 @@ test('Command: a put with all options has a fixed encoding', () => {
     ignored,
   )
   assertFrame(fixture.sent[1]!, [
-    `01 11 ${u16(slot)}`, // put; context and if-match
+    `01 00 ${u16(slot)}`, // write; no flags
     u32(fixture.sent[1]!.i32[1]!), // request id
     '07000080', // bucket
     u32(hashOf(key)),
     '00008000', // greatest version set
-    '0500 0100', // bytes of the key, entries of the context
-    '05000000', // bytes of the value
-    '01 05 01 01', // content type spelled out, its bytes; durability; digests
-    '00110000 00020000', // expiry
-    '00000000 00000000', // timestamp
+    '0500 01 00', // bytes of the key; durability
+    '36000000', // bytes of the mutation
     u32(fixture.clock.monotonicMs() + 5000), // deadline
+    '00000000',
     '6b65792d31', // key
-    padding(fixture.sent[1]!, 57, 3),
-    '01000000 02000000 09000000 00000000', // context: actor (1, 2) up to 9
-    'efcdab89 67452301', // digest
-    '782f6f776e', // content type
-    padding(fixture.sent[1]!, 89, 3),
+    padding(fixture.sent[1]!, 41, 3),
+    '01 01 0801', // put; content type spelled out; context and if-match
+    '05000000', // bytes of the value
+    '00110000 00020000', // expiry
+    '05 782f6f776e', // content type
     '76616c7565', // value
-    padding(fixture.sent[1]!, 97, 3),
+    '0100 01000000 02000000 09000000 00000000', // context: actor (1, 2) up to 9
+    '01 efcdab89 67452301', // digest
+    padding(fixture.sent[1]!, 98, 2),
   ])
 })
 
@@ -152,19 +144,19 @@ test('Command: deletes, reads and lists have a fixed encoding', () => {
     ignored,
   )
   assertFrame(fixture.sent[0]!, [
-    `02 0c ${u16(slot)}`, // delete; if-none-match, last write wins
+    `01 00 ${u16(slot)}`,
     u32(fixture.sent[0]!.i32[1]!),
     '07000080',
     u32(hashOf(key)),
     '00008000',
-    '0500 0000',
-    '00000000',
-    '00 00 00 00',
-    '00000000 00000000',
-    u32(fixture.sent[0]!.i32[10]!) + u32(fixture.sent[0]!.i32[11]!),
+    '0500 00 00',
+    '11000000',
     u32(fixture.clock.monotonicMs() + 5000),
+    '00000000',
     '6b65792d31',
-    padding(fixture.sent[0]!, 57, 3),
+    padding(fixture.sent[0]!, 41, 3),
+    '02 00 4000 00000000 00000000 00000000 00', // delete; if-none-match
+    padding(fixture.sent[0]!, 61, 3),
   ])
   fixture.readResult = ReadResult.contended
   fixture.coordinator.get(bucket, key, {}, ignored)
@@ -175,9 +167,9 @@ test('Command: deletes, reads and lists have a fixed encoding', () => {
     u32(hashOf(key)),
     '00000000',
     '0500 0000',
-    '00'.repeat(28),
+    '00'.repeat(12),
     '6b65792d31',
-    padding(fixture.sent[1]!, 57, 3),
+    padding(fixture.sent[1]!, 41, 3),
   ])
   fixture.clock.jumpEpoch(0x0000_0200_0000_1000 - fixture.clock.epochMs())
   fixture.coordinator.list(bucket, { limit: 77, values: true, prefix: bytesOf('ke') }, ignored)
@@ -314,7 +306,7 @@ test('Command: a list response contains version sets and the cursor to continue'
       u16(text.length),
       u32(38 + value.length),
       bytesOf(text).toHex(),
-      `0100 0100 01000000 11111111 22222292 ${u32(counter)} 00000000`, // head and vector of the set
+      `0200 0100 01000000 11111111 22222292 ${u32(counter)} 00000000`, // head and vector of the set
       `0000 ${u32(counter)} 00000000 ${u32(value.length)}`, // its version
       bytesOf(value).toHex(),
     ].join('')
@@ -352,33 +344,28 @@ test('Command: commands on hints have a fixed encoding', () => {
     'feffffff', // bucket of hints
     u32(hash.low),
     '00000000',
-    '0c00 0000', // bytes of the key
   ]
   const set = emptySet
   hints.keep(about, set, 'sync', 1000, ignored)
   assertFrame(fixture.sent[0]!, [
     ...head('08 00', fixture.sent[0]!),
+    '0c00 02 00', // bytes of the key; durability
     u32(set.length),
-    '00 00 02 00', // durability
-    '00000000 00000000',
     '00100000 00020000', // when it was left
-    '00000000',
     hintKey,
     set.toHex(),
   ])
   hints.drop(about, 1000, ignored)
   assertFrame(fixture.sent[1]!, [
     ...head('09 00', fixture.sent[1]!),
+    '0c00 00 00',
     '00000000',
-    '00 00 00 00',
-    '00000000 00000000',
     '00100000 00020000',
-    '00000000',
     hintKey,
   ])
   hints.read(about, 1000, ignored)
   // Ordered after the earlier changes.
-  assertFrame(fixture.sent[2]!, [...head('03 01', fixture.sent[2]!), '00000000'.repeat(7), hintKey])
+  assertFrame(fixture.sent[2]!, [...head('03 01', fixture.sent[2]!), '0c00 00 00', '00000000'.repeat(3), hintKey])
   hints.list({ partition: 7, after: Uint8Array.of(1, 2, 3, 4) }, true, 0x1000, 1000, ignored)
   assertFrame(fixture.sent[3]!, [
     '04 07 0700', // with values, behind a key, this partition alone

@@ -11,13 +11,14 @@ import { ActorRegistry } from '../../src/versions/actor-registry.ts'
 import type { ContextEntry } from '../../src/versions/context.ts'
 import { encodeSet } from '../../src/versions/set-codec.ts'
 import { type Attested, decodeAttested, decodeStable, encodeStable, type Stable } from '../../src/versions/stability.ts'
-import type { ActorTable, Vector, Version } from '../../src/versions/version-set.ts'
+import { type ActorTable, emptyVersionSet, type Vector, type Version } from '../../src/versions/version-set.ts'
 import { deleteBucket, putBucket } from '../cluster/topology/bucket-changes.ts'
 import { ClusterSim } from '../sim/cluster/cluster-sim.ts'
 import type { SimNode } from '../sim/cluster/sim-node.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { ShardFixture } from '../support/shard-fixture.ts'
+import { writeCommand } from './write-commands.ts'
 
 const key = Buffer.from('{tag}key')
 const partition = partitionOfSlot(slotOfKey(key, 0, key.length))
@@ -46,13 +47,13 @@ function setOf(
       counter,
       tombstone: value === '',
       expiresAtMs: 0,
-
-      timestamp: 0,
+      stamp: undefined,
+      isBlind: false,
       contentType: 'application/octet-stream',
       value: Buffer.from(value),
     }),
   )
-  return encodeSet({ versions, vector }, actors)
+  return encodeSet({ ...emptyVersionSet, versions, vector }, actors)
 }
 
 /** Merges and waits. Returns the error code, or 'ok'. */
@@ -119,14 +120,15 @@ test('Shard: merging an unknown version of its own actor makes the shard take a 
   const [low, high] = [store.actors.lowOf(store.actor), store.actors.highOf(store.actor)]
   const forged = encodeSet(
     {
+      ...emptyVersionSet,
       versions: [
         {
           actor: 0,
           counter: 9,
           tombstone: false,
           expiresAtMs: 0,
-
-          timestamp: 0,
+          stamp: undefined,
+          isBlind: false,
           contentType: 'application/octet-stream',
           value: Buffer.from('x'),
         },
@@ -270,11 +272,12 @@ test('Shard: the hash tree omits stable deletes and values that expired on all c
     counter: 5,
     tombstone: false,
     expiresAtMs: 100_000,
-    timestamp: 0,
+    stamp: undefined,
+    isBlind: false,
     contentType: 'text/plain',
     value: Buffer.from('x'),
   }
-  merge(sim, node, encodeSet({ versions: [expiring], vector: [{ actor: 0, counter: 5 }] }, actors))
+  merge(sim, node, encodeSet({ ...emptyVersionSet, versions: [expiring], vector: [{ actor: 0, counter: 5 }] }, actors))
   joinStable(sim, node, { vector: [{ actor: 0, counter: 5 }], horizonMs: 60_000 })
   assert.notEqual(lanesOf(sim, node), empty, 'The value counts until it has expired on all nodes')
   joinStable(sim, node, { vector: [{ actor: 0, counter: 5 }], horizonMs: 120_000 })
@@ -309,10 +312,14 @@ test('Shard: a put that leaves siblings above the size limit is refused, a delet
   const [first] = both.map(({ actor, counter }) => [{ low: 100 + actor, high: 5, counter }])
   const write = (isDelete: boolean, valueBytes: number, context: readonly ContextEntry[] | undefined): string => {
     let said = ''
-    const about = { isDelete, bucketId: 1, versionSetBytesMax: 1000, lastWriteWins: false, key, context }
-    const rest = { ifMatch: undefined, ifNoneMatch: false, contentType: 'text/plain', expiresAtMs: 0 } as const
+    const parts = {
+      kind: isDelete ? 'delete' : 'put',
+      operand: Buffer.alloc(valueBytes),
+      context: context && { vector: context, cutoff: undefined, dot: undefined },
+    } as const
+    const command = writeCommand(key, node.clock.epochMs(), parts, { versionSetBytesMax: 1000 })
     node.act(({ localShards }) =>
-      localShards.write({ ...about, ...rest, value: Buffer.alloc(valueBytes), durability: 'os' }, 1000, (error) => {
+      localShards.write(command, 1000, (error) => {
         said = error === undefined ? 'ok' : `${error.code} ${error.outcome}`
       }),
     )
@@ -350,18 +357,10 @@ test('Shard: the maximum siblings of all replicas fit into one record of the sma
 test('Shard: a blind write that would reuse a counter is refused, and requests a new actor', () => {
   const clock = new SimClock()
   const fixture = new ShardFixture({ disk: new SimDisk(), clock }).open()
-  const about = {
-    isDelete: false,
-    bucketId: 1,
-    versionSetBytesMax: 1024,
-    lastWriteWins: false,
-    key,
-    ifNoneMatch: false,
-  }
-  const rest = { context: undefined, ifMatch: undefined, contentType: '', expiresAtMs: 0, durability: 'sync' } as const
   const write = (text: string): string | undefined => {
     let said: string | undefined
-    fixture.replica.write({ ...about, ...rest, value: Buffer.from(text) }, 1000, (error) => {
+    const parts = { operand: Buffer.from(text), isBlind: true }
+    fixture.replica.write(writeCommand(key, clock.epochMs(), parts, { durability: 'sync' }), 1000, (error) => {
       said = error?.code ?? 'ok'
     })
     fixture.iterate()

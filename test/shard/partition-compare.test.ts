@@ -15,6 +15,7 @@ import { SimDisk } from '../sim/sim-disk.ts'
 import { visitPartition } from '../storage/partitions/partition-scan.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
 import { type Result, ShardFixture, send } from '../support/shard-fixture.ts'
+import { writeCommand } from './write-commands.ts'
 
 const partition = partitionOfSlot(slotOfKey(bytesOf('{tag}'), 0, 5))
 const hashSeed = { low: 5, high: 6 }
@@ -24,9 +25,10 @@ const sliceRecordsMax = 1500
 
 function write(fixture: ShardFixture, name: string, isDelete = false): void {
   const key = bytesOf(`{tag}${name}`)
-  const write = { isDelete, bucketId: 1, versionSetBytesMax: 1024, lastWriteWins: false, key, value: bytesOf('value') }
-  const rest = { context: undefined, ifMatch: undefined, ifNoneMatch: false, contentType: 'text/plain', expiresAtMs: 0 }
-  fixture.replica.write({ ...write, ...rest, durability: 'os' }, 1000, (error) => assert.equal(error, undefined))
+  const parts = isDelete ? ({ kind: 'delete' } as const) : { operand: bytesOf('value') }
+  fixture.replica.write(writeCommand(key, fixture.options.clock.epochMs(), parts), 1000, (error) =>
+    assert.equal(error, undefined),
+  )
 }
 
 function fixtureWithKeys(): ShardFixture {

@@ -1,8 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {
-  ContentTypes,
-  contentTypeCodeOf,
   decodeRecord,
   encodeRecord,
   encodeSimple,
@@ -11,6 +9,7 @@ import {
   recordBytesAt,
   recordBytesOf,
   recordHeaderBytes,
+  recordKeptIdCount,
   recordKeyBytes,
   recordSlot,
   simpleActor,
@@ -18,30 +17,37 @@ import {
   simpleCounter,
   simpleExpiry,
   simpleRecordBytes,
+  simpleStamp,
   simpleValueStart,
   valuePadding,
 } from '../../src/storage/record.ts'
+import { ContentTypes, contentTypeCodeOf } from '../../src/versions/content-types.ts'
 import { counterMax, type Version, type VersionSet } from '../../src/versions/version-set.ts'
 import { hex } from '../support/bytes.ts'
 import { fc } from '../support/property.ts'
 import { scale } from '../tier.ts'
 
 const ascii = (text: string): Uint8Array => new TextEncoder().encode(text)
-/** Joins the hexadecimal fields of a golden vector. Blanks are for readability. */
 
 const version = (parts: Partial<Version>): Version => ({
   actor: 0,
   counter: 1,
   tombstone: false,
   expiresAtMs: 0,
-  timestamp: 0,
+  stamp: undefined,
+  isBlind: false,
   contentType: 'application/octet-stream',
   value: new Uint8Array(0),
   ...parts,
 })
 const simpleSet = (parts: Partial<Version>): VersionSet => {
   const only = version(parts)
-  return { versions: [only], vector: [{ actor: only.actor, counter: only.counter }] }
+  return {
+    versions: [only],
+    vector: [{ actor: only.actor, counter: only.counter }],
+    cutoff: only.isBlind ? only.stamp : undefined,
+    keptIds: [],
+  }
 }
 
 /** Encodes at an offset into memory filled with 0xee, to detect bytes that are left unwritten. */
@@ -81,21 +87,22 @@ test('Record: a value with all optional fields has exactly these bytes', () => {
     actor: 0xffff,
     counter: 0x8765_4321_0fed,
     expiresAtMs: 0x0123_4567_89ab,
-    timestamp: 0x0019_9999_0000_0001,
+    stamp: { timeUs: 0x0019_9999_0000_0001, id: 0x001f_0000_8000_0002 },
+    isBlind: true,
     contentType: 'a/b+c',
     value: ascii('wxyz'),
   })
   assert.equal(
     encoded(set, ascii('k'), 16383, 0xffff_fffe).toHex(),
     hex(
-      '38000000', // bytes
+      '40000000', // bytes
       'ff3f 0100', // slot, bytes of the key
       'feffffff', // bucket
-      '0d 01 ffff', // simple, expiry, timestamp, no padding; spelled out; actor
+      '8d 01 ffff', // simple, expiry, stamp, blind, no padding; spelled out; actor
       'ed0f2143 6587 0500', // counter, bytes of the type
       '6b 000000',
       'ab896745 23010000',
-      '01000000 99991900',
+      '01000000 99991900 02000080 00001f00', // stamp: time, id
       '612f622b63 000000',
       '7778797a',
     ),
@@ -120,7 +127,7 @@ test('Record: siblings have exactly these bytes', () => {
         value: ascii('f'),
         contentType: 'x/y',
         expiresAtMs: 0x10_0000_0005,
-        timestamp: 6,
+        stamp: { timeUs: 6, id: 7 },
       }),
     ],
     vector: [
@@ -128,11 +135,13 @@ test('Record: siblings have exactly these bytes', () => {
       { actor: 2, counter: 0x1_0000_0002 },
       { actor: 3, counter: 9 },
     ],
+    cutoff: undefined,
+    keptIds: [],
   }
   assert.equal(
     encoded(set, ascii('ke'), 1, 1).toHex(),
     hex(
-      '84000000', // bytes
+      '8c000000', // bytes
       '0100 0200', // slot, bytes of the key
       '01000000', // bucket
       '04 00 0300', // some version expires; versions
@@ -143,9 +152,49 @@ test('Record: siblings have exactly these bytes', () => {
       '0300 0000 09000000',
       '0000 0000 03000000 00 02 0000 05000000 6162636465 000000',
       '0200 0100 02000000 02 00 0000 00000000',
-      '0300 0000 04000000 0c 01 0300 01000000 05000000 10000000 06000000 00000000 782f79 00 66 000000',
+      '0300 0000 04000000 0c 01 0300 01000000 05000000 10000000 06000000 00000000 07000000 00000000 782f79 00 66 000000',
     ),
   )
+})
+
+test('Record: a cutoff and kept ids have exactly these bytes', () => {
+  const set: VersionSet = {
+    ...simpleSet({ counter: 3, value: ascii('v') }),
+    cutoff: { timeUs: 0x1_0000_0004, id: 5 },
+    keptIds: [
+      { timeUs: 6, id: 7 },
+      { timeUs: 8, id: 0x2_0000_0009 },
+    ],
+  }
+  assert.equal(
+    encoded(set, ascii('k'), 1, 1).toHex(),
+    hex(
+      '68000000 0100 0100 01000000', // bytes, slot, bytes of the key, bucket
+      '00 01 0100', // no flags; has its own cutoff; versions
+      '0100 0200 00000000', // entries of the vector, kept ids
+      '6b 000000',
+      '0000 0000 03000000',
+      '04000000 01000000 05000000 00000000', // cutoff
+      '06000000 00000000 07000000 00000000', // kept ids
+      '08000000 00000000 09000000 02000000',
+      '0000 0000 03000000 00 00 0000 01000000 76 000000',
+    ),
+  )
+})
+
+test('Record: a cutoff that is the stamp of a blind version is stored once', () => {
+  const blind = simpleSet({ stamp: { timeUs: 4, id: 5 }, isBlind: true })
+  const set = { ...blind, vector: [...blind.vector, { actor: 1, counter: 2 }] }
+  const bytes = encoded(set, ascii('k'), 1, 1)
+  assert.equal(
+    bytes.toHex(),
+    hex(
+      '4c000000 0100 0100 01000000 00 00 0100 0200 0000 00000000 6b 000000',
+      '0000 0000 01000000 0100 0000 02000000',
+      '0000 0000 01000000 88 00 0000 00000000 04000000 00000000 05000000 00000000',
+    ),
+  )
+  assert.deepEqual(decoded(bytes), set)
 })
 
 test('Record: siblings that are all deleted are marked as a tombstone', () => {
@@ -155,12 +204,22 @@ test('Record: siblings that are all deleted are marked as a tombstone', () => {
       { actor: 0, counter: 1 },
       { actor: 1, counter: 1 },
     ],
+    cutoff: undefined,
+    keptIds: [],
   }
   assert.equal(encoded(set, ascii('k'))[12], RecordFlag.tombstone)
 })
 
 test('Record: flags and content type codes do not change, because they are stored on disk', () => {
-  assert.deepEqual(RecordFlag, { simple: 1, tombstone: 2, expiry: 4, timestamp: 8, paddingMask: 0x30, control: 0x40 })
+  assert.deepEqual(RecordFlag, {
+    simple: 1,
+    tombstone: 2,
+    expiry: 4,
+    stamp: 8,
+    paddingMask: 0x30,
+    control: 0x40,
+    blind: 0x80,
+  })
   assert.equal(recordHeaderBytes, 24)
   // A record stores the index in this list, so any other order is a new format.
   assert.deepEqual(ContentTypes.slice(0, 22), [
@@ -209,6 +268,7 @@ const counters = fc.oneof(
   fc.maxSafeInteger().map((value) => 1 + (Math.abs(value) % counterMax)),
 )
 const times = fc.oneof(fc.constant(0), fc.constantFrom(1, 0xffff_ffff, 0x1_0000_0000, 2 ** 53 - 1), fc.maxSafeNat())
+const stamps = fc.record({ timeUs: times, id: times }, { noNullPrototype: true })
 const types = fc.oneof(
   fc.constantFrom(...ContentTypes.filter((type) => type !== '')),
   fc.string({ minLength: 0, maxLength: 255, unit: 'grapheme-ascii' }),
@@ -220,13 +280,20 @@ const anyVersion = fc
       counter: counters,
       tombstone: fc.boolean(),
       expiresAtMs: times,
-      timestamp: times,
+      stamp: fc.option(stamps, { nil: undefined }),
+      isBlind: fc.boolean(),
       contentType: types,
       value: fc.uint8Array({ maxLength: 300 }),
     },
     { noNullPrototype: true },
   )
-  .map((drawn): Version => ({ ...drawn, value: Uint8Array.from(drawn.value) }))
+  .map(
+    (drawn): Version => ({
+      ...drawn,
+      isBlind: drawn.isBlind && drawn.stamp !== undefined,
+      value: Uint8Array.from(drawn.value),
+    }),
+  )
 const keys = fc.uint8Array({ minLength: 1, maxLength: 70 })
 const anySet = fc
   .tuple(
@@ -235,8 +302,15 @@ const anySet = fc
       maxLength: 6,
       selector: ({ actor }) => actor,
     }),
+    fc.option(stamps, { nil: undefined }),
+    fc.array(stamps, { maxLength: 3 }),
   )
-  .map(([versions, vector]): VersionSet => ({ versions, vector }))
+  .map(([drawn, vector, ownCutoff, keptIds]): VersionSet => {
+    // The stamp of every blind version is the cutoff.
+    const cutoff = drawn.find(({ isBlind }) => isBlind)?.stamp ?? ownCutoff
+    const versions = drawn.map((each) => (each.isBlind ? { ...each, stamp: cutoff } : each))
+    return { versions, vector, cutoff, keptIds }
+  })
 
 test('Record: encoded version sets decode to the same values', () => {
   const sets = fc.oneof(
@@ -253,6 +327,7 @@ test('Record: encoded version sets decode to the same values', () => {
       assert.equal(recordBucket(i32, 0), bucketId)
       assert.equal(recordKeyBytes(bytes, 0), key.length)
       assert.deepEqual(bytes.slice(24, 24 + key.length), Uint8Array.from(key))
+      assert.equal(recordKeptIdCount(bytes, 0), set.keptIds.length)
       assert.deepEqual(decoded(bytes), set)
     }),
     { numRuns: 1000 * scale },
@@ -270,6 +345,7 @@ test('Record: fields of a simple record can be read without decoding it', () => 
       assert.equal(simpleActor(bytes, 0), drawn.actor)
       assert.equal(simpleCounter(bytes, i32, 0), drawn.counter)
       assert.equal(simpleExpiry(bytes, i32, 0), drawn.expiresAtMs)
+      assert.deepEqual(simpleStamp(bytes, i32, 0), drawn.stamp)
       assert.equal(simpleContentType(bytes, 0), drawn.contentType)
       const start = simpleValueStart(bytes, 0)
       assert.equal(start % 4, 0, 'A value can be copied by words')
@@ -292,7 +368,8 @@ test('Record: encodeSimple() gives the same bytes as encodeRecord(), at any sour
       const flags =
         (drawn.tombstone ? RecordFlag.tombstone : 0) |
         (drawn.expiresAtMs > 0 ? RecordFlag.expiry : 0) |
-        (drawn.timestamp > 0 ? RecordFlag.timestamp : 0)
+        (drawn.stamp === undefined ? 0 : RecordFlag.stamp) |
+        (drawn.isBlind ? RecordFlag.blind : 0)
       const wanted = simpleRecordBytes(flags, key.length, type.length, drawn.value.length)
       const u8 = new Uint8Array(wanted).fill(0xdd)
       const i32 = new Int32Array(u8.buffer)
@@ -307,7 +384,7 @@ test('Record: encodeSimple() gives the same bytes as encodeRecord(), at any sour
         drawn.actor,
         drawn.counter,
         drawn.expiresAtMs,
-        drawn.timestamp,
+        drawn.stamp,
         embed(key, keyStart),
         keyStart,
         key.length,

@@ -36,7 +36,8 @@ test('Store.actorIndex() logs an actor again if the group that defined it was dr
     counter,
     tombstone: false,
     expiresAtMs: 0,
-    timestamp: 0,
+    stamp: undefined,
+    isBlind: false,
     contentType: 'application/octet-stream',
     value: bytesOf('value'),
   }
@@ -44,7 +45,7 @@ test('Store.actorIndex() logs an actor again if the group that defined it was dr
     { actor: own, counter },
     { actor: foreign, counter: 3 },
   ]
-  assert.equal(typeof fixture.putSet('kept', { versions: [version], vector }), 'number')
+  assert.equal(typeof fixture.putSet('kept', { versions: [version], vector, cutoff: undefined, keptIds: [] }), 'number')
   fixture.store.flush()
   assert.equal(fixture.value('kept'), 'value')
   disk.kill(new SeededRandom(1))

@@ -1,19 +1,19 @@
 /**
- * Two times of a shard that only grow, and must survive a restart. They are written to the log ahead
- * of the next record. Both move in steps of a minute, so that this is rare.
+ * Two times of a shard that only grow, and must survive a restart. They are written to the log
+ * ahead of the next record. Both move in steps of a minute, so that this is rare.
  */
 
 /** Milliseconds since 1970. */
 export type Times = {
   /**
    * Until then some record may keep the id of a write (versions/version-set.ts). A sole replica
-   * usually overwrites a key without looking for it in the tables. Before this time it must look, or
-   * it would forget such ids.
+   * usually overwrites a key without looking for it in the tables. Before this time it must look,
+   * or it would forget such ids.
    */
   readonly keptIdsUntilMs: number
   /**
-   * The latest horizon of any partition (versions/stability.ts). Tombstones before it may be gone, so
-   * writes need later stamps, even if the clock is set back.
+   * The latest horizon of any partition (versions/stability.ts). Tombstones before it may be gone,
+   * so writes need later stamps, even if the clock is set back.
    */
   readonly horizonMs: number
 }

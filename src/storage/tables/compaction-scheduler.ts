@@ -10,11 +10,12 @@
  *   over limit   The output would exceed the maximum table size. It waits a day, or for new inputs.
  *   cooling down A rewrite of the table removed almost nothing. The next one waits ten minutes.
  *
- * A compaction keeps tombstones that an absent replica still needs. Once all replicas have all
- * writes from before that compaction, the table is rewritten without the tombstones.
+ * A compaction keeps tombstones that an absent replica, a late write or a retry may still need. The
+ * table is rewritten without them once the horizon has passed that compaction and their kept ids.
  */
 import type { SunwiseError } from '../../base/errors.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
+import { Limits } from '../../config.ts'
 import type { KnownBuckets } from '../known-buckets.ts'
 import { ControlWord } from '../shard-memory.ts'
 import {
@@ -53,10 +54,12 @@ export type CompactionSchedulerOptions = {
   /** Finds keys that have a tombstone in memory and are still in tables. */
   readonly deletions: MemoryDeletions
   /**
-   * Returns the wall-clock time up to which all replicas of a partition have all writes. 0:
-   * unknown. Undefined: the partition has no other replicas.
+   * Returns the horizon of a partition (versions/stability.ts). 0: unknown. Undefined: the
+   * partition has no other replicas.
    */
   readonly stableMsOf: (partition: number) => number | undefined
+  /** Returns the time until which some record of the shard may keep the id of a write. */
+  readonly keptIdsUntilMs: () => number
 }
 
 /** What can be compacted. */
@@ -130,11 +133,14 @@ export class CompactionScheduler {
   /** Tables whose rewrite removed almost nothing, and when they may be rewritten again. */
   readonly #coolingDown = new Map<string, number>()
   /**
-   * Wall-clock time at which this process wrote each table. Infinite if the rewrite did not help.
+   * For each table that this process compacted, the wall-clock time until which its tombstones may
+   * be needed. Infinite if a rewrite after that time did not help.
    */
-  readonly #writtenMs = new Map<string, number>()
-  /** All other tables were written before this time. */
-  #beganMs = Number.POSITIVE_INFINITY
+  readonly #retainedUntilMs = new Map<string, number>()
+  /** The same time for all other tables. */
+  #othersRetainedUntilMs = Number.POSITIVE_INFINITY
+  /** Tables for which that time had passed at the last pick. */
+  #released: ReadonlySet<string> = new Set()
   /** Number of times that a needed compaction did not fit on the disk. */
   spaceShortages = 0
 
@@ -183,7 +189,7 @@ export class CompactionScheduler {
   /** Forgets a removed table. */
   forget(tableId: string): void {
     this.#coolingDown.delete(tableId)
-    this.#writtenMs.delete(tableId)
+    this.#retainedUntilMs.delete(tableId)
   }
 
   /** Retries compactions that lacked disk space at the next `look`. */
@@ -249,8 +255,9 @@ export class CompactionScheduler {
     const { rows, stats, damagedRanges, debt } = candidates
     const [isDiskFull, isLowOnSpace] = [this.#isDiskFull, this.#isLowOnSpace]
     const parameters = this.#parameters(freeBytes)
-    this.#beganMs = Math.min(this.#beganMs, epochMs)
-    const state = { ...this.#state(monotonicMs, removalMs), released: this.#released(rows, stats) }
+    this.#othersRetainedUntilMs = Math.min(this.#othersRetainedUntilMs, this.#neededUntilMs(epochMs))
+    this.#released = this.#releasedAt(removalMs, rows, stats)
+    const state = { ...this.#state(monotonicMs, removalMs), released: this.#released }
     this.#overLimit = this.#overLimit.filter(
       ({ compaction, againAtMs }) => monotonicMs < againAtMs && compaction.inputs.every((row) => isPresent(row, rows)),
     )
@@ -280,16 +287,22 @@ export class CompactionScheduler {
     return undefined
   }
 
-  /** Returns the tables whose tombstones no replica needs any more. */
-  #released(rows: TableManifest, stats: StatsById): ReadonlySet<string> {
+  /** Returns the time until which the tombstones that exist at `epochMs` may be needed. */
+  #neededUntilMs(epochMs: number): number {
+    const latestIdMs = epochMs + Limits.idempotencyMs + Limits.clockOffsetMsMax
+    return Math.max(epochMs, Math.min(this.#options.keptIdsUntilMs(), latestIdMs))
+  }
+
+  /** Returns the tables whose tombstones are not needed any more. */
+  #releasedAt(removalMs: number, rows: TableManifest, stats: StatsById): ReadonlySet<string> {
     const { stableMsOf } = this.#options
     const released = new Set<string>()
     const wanted = new Set<string>()
     for (const row of rows.rows) {
       const { tableId } = row
       if (stats.get(tableId)!.retainedTombstones === 0 || wanted.has(tableId)) continue
-      const writtenMs = this.#writtenMs.get(tableId) ?? this.#beganMs
-      const areStable = partitionsOf(row).every((partition) => (stableMsOf(partition) ?? 0) > writtenMs)
+      const untilMs = this.#retainedUntilMs.get(tableId) ?? this.#othersRetainedUntilMs
+      const areStable = partitionsOf(row).every((partition) => (stableMsOf(partition) ?? removalMs) > untilMs)
       if (areStable) released.add(tableId)
       else wanted.add(tableId)
     }
@@ -345,9 +358,12 @@ export class CompactionScheduler {
   ): void {
     const bytes = tables.reduce((sum, { fileBytes }) => sum + fileBytes, 0)
     const gainedLittle = compaction.reason === 'rewrite' && bytes > compaction.inputBytes * cooldownShare
+    // A first rewrite may come before the horizon. Only one that comes after it shows that waiting
+    // does not help.
+    const wasFutile = gainedLittle && compaction.inputs.every(({ tableId }) => this.#released.has(tableId))
     for (const { tableId } of tables) {
       if (gainedLittle) this.#coolingDown.set(tableId, monotonicMs + cooldownMs)
-      this.#writtenMs.set(tableId, gainedLittle ? Number.POSITIVE_INFINITY : beganEpochMs)
+      this.#retainedUntilMs.set(tableId, wasFutile ? Number.POSITIVE_INFINITY : this.#neededUntilMs(beganEpochMs))
     }
     this.#inFlight.delete(compaction)
     this.#show()

@@ -177,7 +177,7 @@ export function compact(input: CompactionInput, world: JobWorld, tools: StorageT
 }
 
 /**
- * Returns a function that Returns whether memory has a tombstone for a record's key. The tombstone
+ * Returns a function that tells whether memory has a tombstone for a record's key. The tombstone
  * replaces everything that tables have of the key. It stays in memory until a newer table has it,
  * or until no table has the key.
  *

@@ -8,10 +8,10 @@
  *
  * The iterator drops records of deleted buckets. It turns versions past expiry and grace into
  * tombstones. If the iterator covers all older data, it drops tombstones too, because nothing older
- * can reappear.
+ * can reappear. It removes kept ids whose time has passed, and keeps a tombstone that has others.
  */
 import { assert } from '../../base/assert.ts'
-import { expire, sync, type VersionSet } from '../../versions/version-set.ts'
+import { expire, forgetIds, sync, type VersionSet } from '../../versions/version-set.ts'
 import type { ReplicatedPartitions } from '../log/partition-dot-sets.ts'
 import { isPurgeable, isPurgeableAlone } from '../purgeable.ts'
 import {
@@ -22,6 +22,7 @@ import {
   recordBytesAt,
   recordBytesOf,
   recordHeaderBytes,
+  recordKeptIdCount,
   recordKeyBytes,
   recordSlot,
   simpleExpiry,
@@ -195,6 +196,12 @@ export class MergingIterator {
       return false
     }
     const stable = replicated?.get(this.partition)
+    if (recordKeptIdCount(u8, at) > 0) {
+      const set = decodeRecord(u8, i32, at)
+      const after = forgetIds(set, 1000 * (stable?.horizonMs ?? nowMs), set.keptIds.length)
+      if (after !== set) this.#show(after)
+      ;({ u8, i32, at } = this)
+    }
     if (stable !== undefined) {
       const isKept = !dropsTombstones || !isPurgeable(u8, i32, at, stable)
       if (!isKept) this.counts.droppedTombstones++

@@ -23,6 +23,7 @@ import { hintBucketId, Limits } from '../../config.ts'
 import type { CatalogEdit, Crc32, Disk, Jobs, Random } from '../../env.ts'
 import type { KnownBuckets } from '../known-buckets.ts'
 import type { LogActors } from '../log/log-actors.ts'
+import type { LoggedTimes } from '../log/logged-times.ts'
 import type { ReplicatedPartitions } from '../log/partition-dot-sets.ts'
 import type { ShardMemory } from '../shard-memory.ts'
 import type { CompactionInput, CompactionOutput } from './compaction.ts'
@@ -107,6 +108,7 @@ export type TabledStore = DeletionsSource & {
     readonly hashSeed: HashSeed
   }
   readonly actors: LogActors
+  readonly times: LoggedTimes
   readonly partitions: RewrittenPartitions & {
     replicated(): ReplicatedPartitions
     stableMsOf(partition: number): number | undefined
@@ -189,8 +191,15 @@ export class Tables {
     this.#deletions = deletions
     this.#health = new TableHealth(damaged, scrubBytesPerSecond, random)
     const control = new Int32Array(memory.control)
-    const stableMsOf = (partition: number): number | undefined => partitions.stableMsOf(partition)
-    this.#schedule = new CompactionScheduler({ control, idleThreads, sliceBytesMin, buckets, deletions, stableMsOf })
+    this.#schedule = new CompactionScheduler({
+      control,
+      idleThreads,
+      sliceBytesMin,
+      buckets,
+      deletions,
+      stableMsOf: (partition) => partitions.stableMsOf(partition),
+      keptIdsUntilMs: () => store.times.current.keptIdsUntilMs,
+    })
     this.#view = new TableView({
       disk,
       memory: memory.tables,

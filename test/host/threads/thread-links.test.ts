@@ -64,7 +64,7 @@ function connect(front: End, worker: End): void {
 function send(end: End, payload: number, bytes = 16): boolean {
   const target = end.links.begin(0, bytes)
   if (target === undefined) return false
-  target.i32[target.start >>> 2] = FrameKind.put
+  target.i32[target.start >>> 2] = FrameKind.write
   target.i32[(target.start >>> 2) + 1] = payload
   end.links.commit(0)
   return true
@@ -100,7 +100,7 @@ test('ThreadLinks carries commands to a shard and responses back, in order', () 
   assert.equal(worker.links.drain(always), 100)
   assert.deepEqual(
     worker.commands,
-    Array.from({ length: 100 }, (_, payload) => ({ from: 0, kind: FrameKind.put, payload })),
+    Array.from({ length: 100 }, (_, payload) => ({ from: 0, kind: FrameKind.write, payload })),
   )
   for (const { from, payload } of worker.commands) assert.ok(respond(worker, from, payload + 1000))
   worker.links.publish()
@@ -160,7 +160,7 @@ test('ThreadLinks delivers frames that a thread sends to itself', () => {
   assert.ok(send(end, 7))
   end.links.publish()
   assert.equal(end.links.drain(always), 1)
-  assert.deepEqual(end.commands, [{ from: 1, kind: FrameKind.put, payload: 7 }])
+  assert.deepEqual(end.commands, [{ from: 1, kind: FrameKind.write, payload: 7 }])
   assert.ok(respond(end, 1, 8))
   end.links.publish()
   assert.equal(end.links.drain(always), 1)

@@ -55,7 +55,7 @@ class Fixture implements Disposable {
 
   send(): void {
     const target = this.front.begin(0, 16)!
-    target.i32[target.start >>> 2] = FrameKind.put
+    target.i32[target.start >>> 2] = FrameKind.write
     this.front.commit(0)
     this.front.publish()
   }

@@ -6,14 +6,14 @@ import {
   decodeActors,
   decodeCounters,
   decodeDropped,
-  decodeKeptIdsDeadline,
   decodeSegmentHead,
+  decodeTimes,
   decodeTrackedDotSets,
   encodeActors,
   encodeCounters,
   encodeDropped,
-  encodeKeptIdsDeadline,
   encodeSegmentHead,
+  encodeTimes,
   encodeTrackedDotSets,
   isControl,
 } from '../../../src/storage/log/log-control.ts'
@@ -39,7 +39,7 @@ test('LogControl: control record kinds do not change, because they are stored on
     actors: 2,
     counters: 3,
     trackedDotSets: 4,
-    timestamps: 5,
+    times: 5,
     replacedDotSets: 6,
     dropped: 7,
   })
@@ -50,7 +50,7 @@ test('LogControl: a segment head has exactly these bytes', () => {
     encodeSegmentHead(head).toHex(),
     hex(
       '34000000 0000 0100 00000000 40 000000 00000000 00000000',
-      '03000000', // format version
+      '04000000', // format version
       '00000100', // segment bytes
       '0100ffff', // previous sequence
       '00800000', // previous bytes
@@ -80,12 +80,14 @@ test('LogControl: actors and counters have exactly these bytes', () => {
   )
 })
 
-test('LogControl: reserved timestamps have exactly these bytes, and decode', () => {
-  const bytes = encodeKeptIdsDeadline(0x12_3456_789a_bcde)
-  assert.equal(bytes.toHex(), hex('20000000 0000 0500 00000000 40 000000 00000000 00000000', 'debc9a78 56341200'))
-  assert.equal(decodeKeptIdsDeadline(bytes, words(bytes), 0), 0x12_3456_789a_bcde)
+test('LogControl: logged times have exactly these bytes, and decode', () => {
+  const times = { keptIdsUntilMs: 0x12_3456_789a_bcde, horizonMs: 0x1_0000_0002 }
+  const bytes = encodeTimes(times)
+  const head = '28000000 0000 0500 00000000 40 000000 00000000 00000000'
+  assert.equal(bytes.toHex(), hex(head, 'debc9a78 56341200', '02000000 01000000'))
+  assert.deepEqual(decodeTimes(bytes, words(bytes), 0), times)
   bytes[31] = 1
-  assert.equal(decodeKeptIdsDeadline(bytes, words(bytes), 0), undefined, 'A time beyond the safe integers is refused')
+  assert.equal(decodeTimes(bytes, words(bytes), 0), undefined, 'A time beyond the safe integers is refused')
 })
 
 test('LogControl: replacedDotSets records have their own kind and the format of trackedDotSets', () => {
@@ -128,18 +130,18 @@ test('LogControl: encoded records decode to the same values', () => {
     { numRuns: 200 * scale },
   )
   const bytes = encodeSegmentHead(head)
-  assert.deepEqual(decodeSegmentHead(bytes, words(bytes), 0), { ...head, formatVersion: 3 })
+  assert.deepEqual(decodeSegmentHead(bytes, words(bytes), 0), { ...head, formatVersion: 4 })
 })
 
 test('LogControl: truncated records and records with a wrong entry count do not decode', () => {
   const records: [
     Uint8Array,
-    typeof decodeSegmentHead | typeof decodeActors | typeof decodeCounters | typeof decodeKeptIdsDeadline,
+    typeof decodeSegmentHead | typeof decodeActors | typeof decodeCounters | typeof decodeTimes,
   ][] = [
     [encodeSegmentHead(head), decodeSegmentHead],
     [encodeActors(0, [{ low: 1, high: 2 }]), decodeActors],
     [encodeCounters([{ partition: 1, actor: 1, counter: 1 }]), decodeCounters],
-    [encodeKeptIdsDeadline(1), decodeKeptIdsDeadline],
+    [encodeTimes({ keptIdsUntilMs: 1, horizonMs: 2 }), decodeTimes],
   ]
   for (const [bytes, decode] of records) {
     assert.notEqual(decode(bytes, words(bytes), 0), undefined)
@@ -165,12 +167,15 @@ test('LogControl: isControl() is false for the record of a key', () => {
         counter: 1,
         tombstone: true,
         expiresAtMs: 1,
-        timestamp: 1,
+        stamp: { timeUs: 1, id: 1 },
+        isBlind: true,
         contentType: 'a',
         value: new Uint8Array(0),
       },
     ],
     vector: [{ actor: 0, counter: 1 }],
+    cutoff: { timeUs: 1, id: 1 },
+    keptIds: [],
   }
   encodeRecord(u8, words(u8), 0, 1, 1, Uint8Array.of(1), 0, 1, set)
   assert.equal(isControl(u8, 0), false)

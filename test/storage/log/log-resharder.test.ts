@@ -372,17 +372,26 @@ test('reshardLogs() creates no files for empty logs', () => {
   assert.deepEqual(disk.paths(), [])
 })
 
-test('reshardLogs() keeps timestamps increasing in every new shard, even if the clock went back', () => {
+test('reshardLogs() gives every new shard the latest logged times, and keeps the ids of records', () => {
   const disk = new SimDisk()
   const from = { shards: 2, segmentBytes: 8192 }
   const to = { shards: 3, segmentBytes: 16384 }
-  const bucket = bucketOf({ conflict: 'lww' })
   const fixture = openFixture(disk, from, 1)
-  fixture.put(bytesOf('key'), bytesOf('value'), {}, bucket)
-  const given = Math.max(...fixture.shards.map(({ store }) => store.times.next(0, 0, 0)))
-  assert.ok(given > 1e12)
+  const key = bytesOf('key')
+  fixture.put(key, bytesOf('once'), { idempotencyKey: 'id' })
+  fixture.put(key, bytesOf('later'))
+  const keptIdsUntilMs = Math.max(...fixture.shards.map(({ store }) => store.times.current.keptIdsUntilMs))
+  assert.ok(keptIdsUntilMs >= fixture.options.clock.epochMs() + Limits.idempotencyMs)
+  for (const [index, { store }] of fixture.shards.entries()) store.times.noteHorizon(120_000 - 60_000 * index)
+  fixture.tick()
   disk.kill(new SeededRandom(1))
   assert.equal(deal(disk, from, to).error, undefined)
   adopt(disk)
-  for (const { store } of openFixture(disk, to, 2).shards) assert.ok(store.times.next(0, 0, 0) > given)
+  const next = openFixture(disk, to, 2)
+  for (const { store } of next.shards) assert.deepEqual(store.times.current, { keptIdsUntilMs, horizonMs: 120_000 })
+  assert.equal(next.put(key, bytesOf('once'), { idempotencyKey: 'id' }).error, undefined)
+  assert.deepEqual(
+    next.get(key).values.map(({ value }) => textOf(value)),
+    ['later'],
+  )
 })

@@ -27,7 +27,7 @@ function recordOf(actor: number, counter: number): { readonly u8: Uint8Array; re
     actor,
     counter,
     0,
-    0,
+    undefined,
     Uint8Array.of(1, 2, 3, 4),
     0,
     4,

@@ -67,7 +67,7 @@ class Fixture {
       0,
       1,
       0,
-      0,
+      undefined,
       keyBytes,
       0,
       keyBytes.length,

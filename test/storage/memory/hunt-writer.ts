@@ -214,7 +214,7 @@ class HuntedStore {
       store.actor,
       counter,
       0,
-      0,
+      undefined,
       name,
       0,
       name.length,

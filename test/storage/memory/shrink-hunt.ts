@@ -138,7 +138,7 @@ class Writer {
     const slab = address >>> wordsPerSlabBits
     const at = (address & slabWordMask) << 2
     const { u8, i32 } = this.#arena
-    const head = [u8[slab]!, i32[slab]!, at, 0, bucketId, 0, 0, 0, 1, 0, 0] as const
+    const head = [u8[slab]!, i32[slab]!, at, 0, bucketId, 0, 0, 0, 1, 0, undefined] as const
     encodeSimple(...head, key, 0, key.length, noBytes, 0, 0, noBytes, 0, 0)
     this.#next += bytes
     this.#hash.update(bucketId, key, 0, key.length)

@@ -49,7 +49,7 @@ class Keys {
     const slab = address >>> wordsPerSlabBits
     const at = (address & slabWordMask) << 2
     const { u8, i32 } = this.arena
-    const head = [0, bucketId, 0, 0, 0, 1, 0, 0] as const
+    const head = [0, bucketId, 0, 0, 0, 1, 0, undefined] as const
     encodeSimple(u8[slab]!, i32[slab]!, at, ...head, key, 0, key.length, noBytes, 0, 0, noBytes, 0, 0)
     this.#next += bytes
     return address

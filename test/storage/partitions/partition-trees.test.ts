@@ -14,6 +14,7 @@ import { RecordTree } from '../../../src/storage/partitions/record-tree.ts'
 import type { Store } from '../../../src/storage/store.ts'
 import { encodeSet } from '../../../src/versions/set-codec.ts'
 import type { Version } from '../../../src/versions/version-set.ts'
+import { writeCommand } from '../../shard/write-commands.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
@@ -142,24 +143,17 @@ class Run {
     const { random, clock } = this
     const kind = random.below(10)
     const expiresAtMs = kind < 3 ? clock.epochMs() + random.between(1, 600_000) : 0
-    this.fixture.replica.write(
-      {
-        isDelete: kind >= 7,
-        bucketId: 1,
-        versionSetBytesMax: 1024,
-        lastWriteWins: false,
-        key: random.pick(this.keys),
-        value: new Uint8Array(kind >= 7 ? 0 : random.below(40)),
-        context: undefined,
-        ifMatch: undefined,
-        ifNoneMatch: false,
-        contentType: 'text/plain',
-        expiresAtMs: Math.floor(expiresAtMs),
-        durability: random.pick(['os', 'os', 'os', 'sync'] as const),
-      },
-      60_000,
-      okOrRefused,
-    )
+    const parts = {
+      kind: kind >= 7 ? 'delete' : 'put',
+      operand: new Uint8Array(kind >= 7 ? 0 : random.below(40)),
+      expiresAtMs: Math.floor(expiresAtMs),
+      // Records with a cutoff or kept ids stay longer than the trees count them.
+      isBlind: random.chance(1, 2),
+      keepsIdUntilUs: random.chance(1, 10) ? 1000 * Math.floor(clock.epochMs()) : 0,
+    } as const
+    const durability = random.pick(['os', 'os', 'os', 'sync'] as const)
+    const write = writeCommand(random.pick(this.keys), clock.epochMs(), parts, { durability })
+    this.fixture.replica.write(write, 60_000, okOrRefused)
   }
 
   /** Merges a write of another node. */
@@ -173,12 +167,13 @@ class Run {
       counter,
       tombstone: isDelete,
       expiresAtMs: !isDelete && random.chance(1, 3) ? Math.floor(clock.epochMs()) + random.below(600_000) : 0,
-      timestamp: 0,
+      stamp: undefined,
+      isBlind: false,
       contentType: 'application/octet-stream',
       value: new Uint8Array(isDelete ? 0 : random.below(40)),
     }
     const vector = [{ actor, counter }, ...(actor < 2 && random.chance(1, 2) ? [{ actor: 2, counter: 1 }] : [])]
-    const set = encodeSet({ versions: [version], vector }, others)
+    const set = encodeSet({ versions: [version], vector, cutoff: undefined, keptIds: [] }, others)
     this.tally.merges++
     this.fixture.replica.merge(1, random.pick(this.keys), set, false, 'os', 60_000, okOrRefused)
   }

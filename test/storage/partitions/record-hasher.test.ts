@@ -23,8 +23,21 @@ test('RecordHasher: hashes are invertible, so different dots of a key never coll
     const key = Buffer.from(`key${random.below(50)}`)
     const actor = actors.indexOf(random.below(100), 1)
     const counter = 1 + random.below(1e9)
-    const version = { actor, counter, tombstone: round % 2 === 0, expiresAtMs: 0, timestamp: 0, contentType: '' }
-    const set: VersionSet = { vector: [{ actor, counter }], versions: [{ ...version, value: new Uint8Array(0) }] }
+    const version = {
+      actor,
+      counter,
+      tombstone: round % 2 === 0,
+      expiresAtMs: 0,
+      stamp: undefined,
+      isBlind: false,
+      contentType: '',
+    }
+    const set: VersionSet = {
+      vector: [{ actor, counter }],
+      versions: [{ ...version, value: new Uint8Array(0) }],
+      cutoff: undefined,
+      keptIds: [],
+    }
     const u8 = new Uint8Array((recordBytesOf(set, key.length) + 7) & ~7)
     const i32 = new Int32Array(u8.buffer)
     encodeRecord(u8, i32, 0, 0, 1, key, 0, key.length, set)

@@ -4,6 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { Limits } from '../../../src/config.ts'
 import { ControlWord } from '../../../src/storage/shard-memory.ts'
 import { CompactionScheduler } from '../../../src/storage/tables/compaction-scheduler.ts'
 import type { MemoryDeletions } from '../../../src/storage/tables/memory-deletions.ts'
@@ -25,6 +26,8 @@ class Scene {
   readonly stableMs: (number | undefined)[] = [0, 0, 0, 0]
   readonly schedule: CompactionScheduler
   nowMs = 1_000_000
+  keptIdsUntilMs = 0
+  #tables = 1
 
   constructor() {
     this.schedule = new CompactionScheduler({
@@ -34,11 +37,12 @@ class Scene {
       buckets: () => ({ live: new Set(), below: 0 }),
       deletions: { restart: () => {}, step: () => false, of: () => 0 } as unknown as MemoryDeletions,
       stableMsOf: (partition) => this.stableMs[partition],
+      keptIdsUntilMs: () => this.keptIdsUntilMs,
     })
     this.write('0000000000000001', 50)
   }
 
-  write(tableId: string, tombstones: number): void {
+  write(tableId: string, tombstones: number, retainedTombstones = tombstones): void {
     const row = { tableId, sequence: 1, level: 1, ...partitions }
     const sizes = { fileBytes: 4000, bandBytes: [1000, 1000, 1000, 1000], records: 100 }
     this.rows = TableManifest.from(partitions, [row])
@@ -49,7 +53,7 @@ class Scene {
       ...sizes,
       tableId,
       tombstones,
-      retainedTombstones: tombstones,
+      retainedTombstones,
     })
   }
 
@@ -59,6 +63,28 @@ class Scene {
     assert.ok(this.schedule.update(this.nowMs, diskState))
     const scene = { rows: this.rows, stats: this.stats, damagedRanges: [], debt: 0 }
     return this.schedule.pick(scene, this.nowMs, this.nowMs, diskState)
+  }
+
+  /**
+   * Runs for an hour in which `horizonAt` gives the horizon. Rewrites remove the tombstones only
+   * once it has passed `neededUntilMs`. Returns the time of each rewrite, from the start.
+   */
+  rewrites(neededUntilMs: number, horizonAt: (nowMs: number) => number | undefined): number[] {
+    const times: number[] = []
+    for (const startMs = this.nowMs; this.nowMs < startMs + 3_600_000; ) {
+      const horizonMs = horizonAt(this.nowMs)
+      this.stableMs.fill(horizonMs)
+      const compaction = this.pick()
+      if (compaction === undefined) continue
+      times.push(this.nowMs - startMs)
+      const areGone = (horizonMs ?? this.nowMs) > neededUntilMs
+      const tableId = String(++this.#tables).padStart(16, '0')
+      this.schedule.begin(compaction)
+      this.write(tableId, areGone ? 0 : 50)
+      const fileBytes = compaction.inputBytes / (areGone ? 2 : 1)
+      this.schedule.ended(compaction, [{ tableId, fileBytes }], this.nowMs, this.nowMs)
+    }
+    return times
   }
 }
 
@@ -70,8 +96,6 @@ test('CompactionScheduler: drops retained tombstones once the replicas of all pa
   assert.equal(scene.pick(), undefined, 'One partition has a replica that is away')
   scene.stableMs[2] = scene.nowMs + 1
   assert.equal(scene.pick()?.reason, 'rewrite')
-  scene.stableMs[0] = undefined
-  assert.equal(scene.pick(), undefined, 'Tombstones without other replicas cause no compaction')
 })
 
 test('CompactionScheduler: does not rewrite a table again if the last rewrite removed no tombstones', () => {
@@ -87,5 +111,27 @@ test('CompactionScheduler: does not rewrite a table again if the last rewrite re
   for (let round = 0; round < 1000; round++) {
     scene.stableMs.fill(scene.nowMs)
     assert.equal(scene.pick(), undefined)
+  }
+})
+
+test('CompactionScheduler: tombstones that were flushed before the horizon cost one more rewrite', () => {
+  const scene = new Scene()
+  scene.write('0000000000000001', 50, 0)
+  const times = scene.rewrites(scene.nowMs, (nowMs) => nowMs - 120_000)
+  assert.equal(times.length, 2)
+  assert.equal([...scene.stats.values()][0]!.tombstones, 0)
+})
+
+test('CompactionScheduler: tombstones that keep ids are rewritten once, after the time of the ids', () => {
+  for (const horizonAt of [(nowMs: number) => nowMs - 120_000, () => undefined]) {
+    // Later writes with ids must not postpone the rewrite for ever.
+    for (const laterMs of [0, 86_400_000]) {
+      const scene = new Scene()
+      const neededUntilMs = scene.nowMs + Limits.idempotencyMs
+      scene.keptIdsUntilMs = neededUntilMs + laterMs
+      const times = scene.rewrites(neededUntilMs, horizonAt)
+      assert.equal(times.length, 1)
+      assert.ok(times[0]! > Limits.idempotencyMs && times[0]! < Limits.idempotencyMs + 180_000, `${times}`)
+    }
   }
 })

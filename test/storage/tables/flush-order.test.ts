@@ -64,6 +64,7 @@ class SlowStore {
     const counter = this.store.nextCounter(partition)
     const set = valueSet(bytesOf(text), { counter })
     const named = {
+      ...set,
       versions: set.versions.map((version) => ({ ...version, actor: this.store.actor })),
       vector: [{ actor: this.store.actor, counter }],
     }

@@ -14,6 +14,8 @@ import { compareEntries, type Entry, entryAt, recordOf, valueSet } from './table
 
 const nowMs = 1_800_000_000_000
 const graceMs = 60_000
+/** No value expires before the horizon. */
+const horizonMs = nowMs - 2 * graceMs
 
 /** A source over sorted entries. Each record overwrites the last one, as in an iterator. */
 class ListSource implements RecordSource {
@@ -76,7 +78,7 @@ function mergeAll(
     graceMs,
     dropsTombstones,
     isRetiredBucket,
-    replicated: new Map(replicated.map((partition) => [partition, { vector: stable, horizonMs: 0 }])),
+    replicated: new Map(replicated.map((partition) => [partition, { vector: stable, horizonMs }])),
   })
   const entries: Entry[] = []
   while (iterator.next()) {
@@ -102,6 +104,7 @@ function renamed(set: VersionSet, indices: Uint16Array | undefined): VersionSet 
   const inOrder = (a: { actor: number; counter: number }, b: { actor: number; counter: number }): number =>
     a.actor - b.actor || a.counter - b.counter
   return {
+    ...set,
     versions: set.versions.map((version) => ({ ...version, actor: indices[version.actor]! })).sort(inOrder),
     vector: set.vector.map((entry) => ({ ...entry, actor: indices[entry.actor]! })).sort(inOrder),
   }
@@ -130,10 +133,15 @@ function model(
     .map(({ entry }) =>
       replicated.includes(entry.partition) ? entry : { ...entry, set: expire(entry.set, nowMs, graceMs) },
     )
+    .map(({ set, ...entry }) => {
+      const beforeUs = 1000 * (replicated.includes(entry.partition) ? horizonMs : nowMs)
+      return { ...entry, set: { ...set, keptIds: set.keptIds.filter(({ timeUs }) => timeUs >= beforeUs) } }
+    })
     .filter(({ bucketId }) => !retired.includes(bucketId))
     .filter(
       ({ set, partition }) =>
         !dropsTombstones ||
+        set.keptIds.length > 0 ||
         !set.versions.every((version) => version.tombstone) ||
         (replicated.includes(partition) && !descends(stable, set.vector)),
     )
@@ -146,8 +154,9 @@ const versionSet: fc.Arbitrary<VersionSet> = fc
     vector: fc.array(fc.nat(6), { minLength: 3, maxLength: 3 }),
     shown: fc.array(fc.nat(2), { minLength: 1, maxLength: 3 }),
     kinds: fc.array(fc.nat(5), { minLength: 3, maxLength: 3 }),
+    keptUntilMs: fc.array(fc.constantFrom(horizonMs - 1, horizonMs, nowMs - 1, nowMs), { maxLength: 2 }),
   })
-  .map(({ vector, shown, kinds }) => {
+  .map(({ vector, shown, kinds, keptUntilMs }) => {
     const seen = vector.map((counter, actor) => ({ actor, counter })).filter(({ counter }) => counter > 0)
     if (seen.length === 0) return valueSet(bytesOf('alone'))
     const actors = [...new Set(shown.map((index) => seen[index % seen.length]!.actor))].sort()
@@ -160,12 +169,18 @@ const versionSet: fc.Arbitrary<VersionSet> = fc
         counter,
         tombstone,
         expiresAtMs: tombstone ? 0 : kind === 1 ? nowMs - graceMs - 1 : kind === 2 ? nowMs - graceMs + 1 : 0,
-        timestamp: 0,
+        stamp: undefined,
+        isBlind: false,
         contentType: 'application/octet-stream',
         value: tombstone ? new Uint8Array(0) : bytesOf(`${actor} ${counter}`),
       }
     })
-    return { versions, vector: seen }
+    return {
+      versions,
+      vector: seen,
+      cutoff: undefined,
+      keptIds: keptUntilMs.map((ms, id) => ({ timeUs: 1000 * ms, id })),
+    }
   })
 
 const entry = fc.record({

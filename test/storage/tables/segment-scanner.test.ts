@@ -25,7 +25,7 @@ test('SegmentScanner: returns each record once and in key order, even during a s
     const address = arena.address(0, at)
     const slab = address >>> wordsPerSlabBits
     const word = (address & slabWordMask) << 2
-    const head = [arena.u8[slab]!, arena.i32[slab]!, word, 0, 1, 0, 0, 0, 1, 0, 0] as const
+    const head = [arena.u8[slab]!, arena.i32[slab]!, word, 0, 1, 0, 0, 0, 1, 0, undefined] as const
     encodeSimple(...head, bytes, 0, bytes.length, noBytes, 0, 0, noBytes, 0, 0)
     at += simpleRecordBytes(0, bytes.length, 0, 0)
     const hash = random.u32() | 0

@@ -60,11 +60,12 @@ export function valueSet(
     counter,
     tombstone,
     expiresAtMs,
-    timestamp: 0,
+    stamp: undefined,
+    isBlind: false,
     contentType: 'application/octet-stream',
     value,
   }
-  return { versions: [version], vector: [{ actor: 0, counter }] }
+  return { versions: [version], vector: [{ actor: 0, counter }], cutoff: undefined, keptIds: [] }
 }
 
 export function recordOf(entry: Entry): { u8: Uint8Array; i32: Int32Array } {

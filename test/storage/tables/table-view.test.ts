@@ -130,7 +130,12 @@ test('TableView: remaps the actor indices of a table with 60,000 actors', () => 
   const keys = written.map((actor) => new TextEncoder().encode(`by ${String(actor).padStart(5, '0')}`))
   for (const [position, actor] of written.entries()) {
     const { versions } = valueSet(new Uint8Array(5))
-    const set = { versions: [{ ...versions[0]!, actor }], vector: [{ actor, counter: 1 }] }
+    const set = {
+      versions: [{ ...versions[0]!, actor }],
+      vector: [{ actor, counter: 1 }],
+      cutoff: undefined,
+      keptIds: [],
+    }
     const { u8, i32 } = recordOf({ partition: partitionOfTables, bucketId: 1, key: keys[position]!, set })
     writer.add(partitionOfTables, u8, i32, 0)
   }

@@ -1,0 +1,220 @@
+/** What a shard does for writes that other replicas also get: closed time, checks, kept ids. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { SeededRandom } from '../../src/base/seeded-random.ts'
+import { partitionOfKey } from '../../src/cluster/slots.ts'
+import { Limits } from '../../src/config.ts'
+import type { Merged, WrittenSet } from '../../src/replication/replica/local-shards.ts'
+import { CompareVerb } from '../../src/shard/command.ts'
+import { ActorRegistry } from '../../src/versions/actor-registry.ts'
+import type { Mutation } from '../../src/versions/mutation.ts'
+import { decodeSet, encodeSet } from '../../src/versions/set-codec.ts'
+import { encodeStable } from '../../src/versions/stability.ts'
+import type { Stamp } from '../../src/versions/stamp.ts'
+import { emptyVersionSet, type VersionSet } from '../../src/versions/version-set.ts'
+import { SimClock } from '../sim/sim-clock.ts'
+import { SimDisk } from '../sim/sim-disk.ts'
+import { bytesOf } from '../support/bytes.ts'
+import { ShardFixture } from '../support/shard-fixture.ts'
+import { writeCommand } from './write-commands.ts'
+
+const key = bytesOf('key')
+const partition = partitionOfKey(key)
+const hourMs = 3_600_000
+
+class Replica {
+  readonly disk = new SimDisk()
+  readonly clock = new SimClock()
+  /** Indices 0 and 1 are actors of other nodes. */
+  readonly #actors = new ActorRegistry()
+  #runs = 0
+  fixture = this.#open()
+
+  constructor() {
+    for (const low of [100, 101]) this.#actors.indexOf(low, 5)
+    this.fixture.wait((done) => this.fixture.replica.track([partition], true, 1000, (error) => done(error, true)))
+  }
+
+  #open(): ShardFixture {
+    const { disk, clock } = this
+    return new ShardFixture({
+      disk,
+      clock,
+      segmentBytes: 16384,
+      segments: 16,
+      actor: { low: ++this.#runs, high: 1 },
+    }).open()
+  }
+
+  restart(): void {
+    this.disk.kill(new SeededRandom(this.#runs))
+    this.fixture = this.#open()
+  }
+
+  get held(): VersionSet {
+    const { store, replica } = this.fixture
+    return store.setAt(store.find(partition, replica.hashOf(1, key), 1, key, 0, key.length))
+  }
+
+  decoded(bytes: Uint8Array): VersionSet {
+    const set = decodeSet(bytes, 0, bytes.length, this.#actors.indexOf)
+    assert.ok(typeof set !== 'string')
+    return set
+  }
+
+  write(parts: Partial<Mutation>): WrittenSet {
+    const command = writeCommand(key, this.clock.epochMs(), parts)
+    const { error, response } = this.fixture.wait<WrittenSet>((done) => this.fixture.replica.write(command, 1000, done))
+    assert.equal(error, undefined)
+    return response!
+  }
+
+  merge(set: VersionSet, isChecked = true): Merged {
+    const bytes = encodeSet(set, this.#actors)
+    const { replica } = this.fixture
+    const merged = this.fixture.wait<Merged>((done) => replica.merge(1, key, bytes, isChecked, 'sync', 1000, done))
+    assert.equal(merged.error, undefined)
+    return merged.response!
+  }
+
+  /** Tells the shard that the first write of the first actor is stable, and the horizon. */
+  joinStable(horizonMs: number): void {
+    const stable = encodeStable({ vector: [{ actor: 0, counter: 1 }], horizonMs }, this.#actors)
+    const { replica } = this.fixture
+    const { error } = this.fixture.wait((done) =>
+      replica.compare(CompareVerb.joinStable, partition, stable, 1000, done),
+    )
+    assert.equal(error, undefined)
+  }
+
+  /** Overwrites another key until all present segments are retired. */
+  recycle(): void {
+    for (let writes = 0; writes < 150; writes++) {
+      assert.equal(this.fixture.put(bytesOf('hot'), new Uint8Array(3000)).error, undefined)
+      this.fixture.tick()
+    }
+    assert.ok(this.fixture.store.recycler.segments > 16)
+  }
+}
+
+const stampAt = (ms: number, id = 1): Stamp => ({ timeUs: 1000 * ms, id })
+
+/** Returns the set of an actor's first write, which is blind if it has a stamp. An empty text deletes. */
+function setOf(actor: number, text: string, stamp?: Stamp): VersionSet {
+  const content = {
+    tombstone: text === '',
+    expiresAtMs: 0,
+    contentType: 'application/octet-stream',
+    value: bytesOf(text),
+  }
+  const version = { actor, counter: 1, stamp, isBlind: stamp !== undefined, ...content }
+  return { ...emptyVersionSet, versions: [version], vector: [{ actor, counter: 1 }], cutoff: stamp }
+}
+
+test('Shard: a stamp before the closed time is not applied, and the response has that time', () => {
+  const replica = new Replica()
+  const closedMs = replica.clock.epochMs() - Limits.stampAgeMsMax
+  const late = replica.write({ isBlind: true, stamp: stampAt(closedMs - 1) })
+  assert.equal(late.closedMs, closedMs)
+  assert.deepEqual([replica.decoded(late.set), replica.held], [emptyVersionSet, emptyVersionSet])
+  const inTime = replica.write({ isBlind: true, stamp: stampAt(closedMs) })
+  assert.deepEqual(replica.decoded(inTime.set).cutoff, stampAt(closedMs))
+})
+
+test('Shard: the horizon stays closed after a restart with the clock set back', () => {
+  for (const recycles of [false, true]) {
+    const replica = new Replica()
+    const horizonMs = replica.clock.epochMs() - Limits.expiryGraceMs
+    replica.joinStable(horizonMs)
+    // No record follows, so the tick must log the horizon. After recycling only segment heads have it.
+    replica.fixture.tick()
+    if (recycles) replica.recycle()
+    replica.clock.jumpEpoch(-hourMs)
+    replica.restart()
+    assert.equal(replica.write({ isBlind: true }).closedMs, horizonMs)
+    assert.deepEqual(replica.held, emptyVersionSet)
+    assert.equal(replica.merge(setOf(0, 'value')).closedMs, horizonMs)
+  }
+})
+
+test('Shard: the horizon is logged again after a failed write of the log', () => {
+  const replica = new Replica()
+  replica.joinStable(60_000)
+  replica.disk.fail({ kind: 'write', error: 'ENOSPC', times: 1 })
+  replica.fixture.tick()
+  assert.equal(replica.fixture.store.times.areLogged, false)
+  for (let ticks = 0; ticks < 10; ticks++) {
+    replica.clock.advance(1000)
+    replica.fixture.tick()
+  }
+  replica.restart()
+  assert.equal(replica.fixture.store.times.current.horizonMs, 60_000)
+})
+
+test('Shard: a checked merge returns the set without values only if the replica knows more', () => {
+  const nowMs = new SimClock().epochMs()
+  const sent = setOf(0, 'sent', stampAt(nowMs))
+  const outlineAfter = (held: VersionSet, isChecked = true): VersionSet | undefined => {
+    const replica = new Replica()
+    replica.merge(held)
+    const { outline } = replica.merge(sent, isChecked)
+    return outline && replica.decoded(outline)
+  }
+  assert.equal(outlineAfter(emptyVersionSet), undefined)
+  assert.equal(outlineAfter(sent), undefined)
+  assert.equal(outlineAfter(setOf(1, 'sibling'), false), undefined)
+  const valueBytes = outlineAfter(setOf(1, 'sibling'))?.versions.map(({ value }) => value.length)
+  assert.deepEqual(valueBytes, [0, 0])
+  assert.deepEqual(outlineAfter(setOf(1, 'later', stampAt(nowMs + 1)))?.cutoff, stampAt(nowMs + 1))
+  assert.equal(outlineAfter(setOf(1, 'earlier', stampAt(nowMs - 1)))?.vector.length, 2, 'A greater vector counts')
+})
+
+test('Shard: a blind tombstone defeats late writes until the horizon has passed it, and is then purged', () => {
+  const replica = new Replica()
+  const nowMs = replica.clock.epochMs()
+  replica.merge(setOf(0, '', stampAt(nowMs)))
+  replica.joinStable(nowMs)
+  replica.recycle()
+  replica.write({ isBlind: true, stamp: stampAt(nowMs, 0) })
+  assert.deepEqual(
+    replica.held.versions.map(({ tombstone }) => tombstone),
+    [true],
+  )
+  replica.joinStable(nowMs + 1)
+  replica.recycle()
+  assert.deepEqual(replica.held, emptyVersionSet)
+})
+
+test('Shard: a merge stores a kept id even if all versions of the key were purged', () => {
+  const replica = new Replica()
+  const nowMs = replica.clock.epochMs()
+  const deleted = setOf(0, '')
+  replica.merge(deleted)
+  replica.joinStable(nowMs - Limits.expiryGraceMs)
+  replica.recycle()
+  assert.deepEqual(replica.held, emptyVersionSet)
+  const keptIds = [stampAt(nowMs + Limits.idempotencyMs, 7)]
+  replica.merge({ ...deleted, keptIds })
+  replica.restart()
+  replica.write({ operand: bytesOf('newer') })
+  replica.write({ kind: 'delete', stamp: stampAt(nowMs, 7) })
+  assert.deepEqual(
+    replica.held.versions.map(({ tombstone }) => tombstone),
+    [false],
+  )
+})
+
+test('Shard: the ids of repeated writes are bounded, never refuse a write, and go with the horizon', () => {
+  const replica = new Replica()
+  const nowMs = replica.clock.epochMs()
+  const keyed = stampAt(nowMs + Limits.idempotencyMs, 0)
+  const repeats = Array.from({ length: Limits.keptIdsMax + 10 }, (_, index) => stampAt(nowMs - index, 1000 + index))
+  replica.merge({ ...setOf(0, 'value'), keptIds: [keyed, ...repeats] })
+  assert.deepEqual(replica.held.keptIds, [keyed, ...repeats.slice(0, Limits.keptIdsMax - 1)], 'The latest ids stay')
+  for (const id of [1, 2, 3]) replica.write({ stamp: stampAt(nowMs, id), keepsIdUntilUs: 1000 * nowMs })
+  assert.equal(replica.held.keptIds.length, Limits.keptIdsMax + 1)
+  replica.clock.advance(2 * Limits.expiryGraceMs)
+  replica.joinStable(nowMs + 1)
+  replica.write({})
+  assert.deepEqual(replica.held.keptIds, [keyed])
+})
