@@ -72,7 +72,7 @@ export function mutationBytes({ operand, contentType, stamp, keepsIdUntilUs, con
   return typeof condition?.ifMatch === 'object' ? bytes + 1 + 8 * condition.ifMatch.length : bytes
 }
 
-/** Writes the `mutationBytes` of a mutation to `into` at `at`. Without flags it allocates nothing. */
+/** Writes `mutationBytes` bytes to `into` at `at`. Without flags it allocates nothing. */
 export function writeMutation(into: Uint8Array, at: number, mutation: Mutation): void {
   const { kind, operand, contentType, expiresAtMs } = mutation
   const typeCode = typeCodeOf(contentType)

@@ -67,7 +67,7 @@ type Content = Pick<Version, 'tombstone' | 'expiresAtMs' | 'contentType' | 'valu
 
 const deleted: Content = { tombstone: true, expiresAtMs: 0, contentType: ContentTypes[0]!, value: new Uint8Array(0) }
 
-/** The kinds of mutations. `code` is sent to peers. `content` returns what the new version holds. */
+/** The kinds of mutations. `code` is sent to peers. `content` is what the new version holds. */
 export const MutationKinds = {
   put: {
     code: 1,

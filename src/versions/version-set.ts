@@ -285,7 +285,7 @@ export function shownToWriter(set: VersionSet, written: Version | undefined): Sh
     const unseen = others.find((version) => version.actor === actor)?.counter ?? counter + 1
     if (unseen > 1) vector.push({ actor, counter: Math.min(counter, unseen - 1) })
   }
-  // The vector covers what an unseen blind version replaced, so the cutoff must reach just below it.
+  // The vector covers what an unseen blind version replaced, so the cutoff is just below it.
   const blind = others.find(({ isBlind }) => isBlind)?.stamp
   const cutoff = blind === undefined ? set.cutoff : stampBefore(blind)
   const isBeside = written !== undefined && !covers(vector, written.actor, written.counter)

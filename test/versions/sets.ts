@@ -1,9 +1,11 @@
 /** Builds versions, sets and mutations for tests. */
+import type { Context } from '../../src/versions/context.ts'
 import type { Mutation } from '../../src/versions/mutation.ts'
 import {
   add,
   emptyVersionSet,
   replace,
+  type Seen,
   type Vector,
   type VectorEntry,
   type Version,
@@ -54,6 +56,12 @@ export function mutationOf(change: Partial<Mutation> = {}): Mutation {
     keepsIdUntilUs: 0,
     ...change,
   }
+}
+
+/** Returns what a client has seen, with the ids of `plainActors`. */
+export function contextOf({ vector, cutoff, dot }: Seen): Context {
+  const entryOf = ({ actor, counter }: VectorEntry) => ({ low: actor, high: 0, counter })
+  return { vector: vector.map(entryOf), cutoff, dot: dot && entryOf(dot) }
 }
 
 export function dotsOf({ versions }: Pick<VersionSet, 'versions'>): string[] {

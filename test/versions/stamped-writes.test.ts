@@ -12,16 +12,14 @@ import { compareStamps, laterStamp, type Stamp } from '../../src/versions/stamp.
 import {
   emptyVersionSet,
   liveVersions,
-  type Seen,
   shownToWriter,
   sync,
-  type VectorEntry,
   type Version,
   type VersionSet,
 } from '../../src/versions/version-set.ts'
 import { fc } from '../support/property.ts'
 import { scale } from '../tier.ts'
-import { dotsOf, mutationOf, plainActors } from './sets.ts'
+import { contextOf, dotsOf, mutationOf, plainActors } from './sets.ts'
 
 /** What a writer has seen. */
 type View = {
@@ -138,7 +136,10 @@ class StampedWrites {
     assert.ok(isSkipped || !stays, 'a replaced write stays')
     const written = set.versions.find(({ stamp }) => stamp?.id === pass.stamp.id)
     const own = this.#passesIn(written === undefined ? [] : [written])
-    const hidden = this.#passesIn(liveVersions(set, 0)).filter((each) => !own.includes(each))
+    // A copy may still be shown although its write was replaced. The response need not protect it.
+    const hidden = this.#passesIn(liveVersions(set, 0)).filter(
+      (each) => !own.includes(each) && !isReplaced(each, history),
+    )
     this.#lastResponse = {
       context: contextOf(this.#components.shownToWriter(set, written)),
       past: history.difference(new Set(hidden)),
@@ -169,14 +170,9 @@ class StampedWrites {
     if (new Set(held).size < held.length) this.copies++
     assert.ok(history.size === 0 || held.length > 0, 'no version is left')
     const floor = floorOf(history)
-    const passes = [...history]
-    for (const pass of passes) {
+    for (const pass of history) {
       const isOutdated = pass.mutation.isBlind && compareStamps(pass.stamp, floor) < 0
-      if (held.includes(pass) || isOutdated) continue
-      assert.ok(
-        passes.some(({ past }) => past.has(pass)),
-        'lost write',
-      )
+      assert.ok(held.includes(pass) || isOutdated || isReplaced(pass, history), 'lost write')
     }
     const heldBefore = this.#passesIn(before.set.versions)
     for (const pass of held) {
@@ -188,6 +184,10 @@ class StampedWrites {
     const live = this.#passesIn(liveVersions(set, 0))
     assert.equal(new Set(live).size, live.length, 'a write is shown twice')
   }
+}
+
+function isReplaced(pass: Pass, history: ReadonlySet<Pass>): boolean {
+  return history.values().some(({ past }) => past.has(pass))
 }
 
 /** Whether every copy of a pass can be recognized after the others were replaced. */
@@ -204,11 +204,6 @@ function floorOf(history: ReadonlySet<Pass>): Stamp | undefined {
   return [...history]
     .map(({ mutation, stamp, floor }) => (mutation.isBlind ? stamp : floor))
     .reduce(laterStamp, undefined)
-}
-
-function contextOf({ vector, cutoff, dot }: Seen): Context {
-  const entryOf = ({ actor, counter }: VectorEntry) => ({ low: actor, high: 0, counter })
-  return { vector: vector.map(entryOf), cutoff, dot: dot && entryOf(dot) }
 }
 
 function form(set: VersionSet): string {

@@ -1,0 +1,114 @@
+/**
+ * Fuzzes the mutations and version sets that peers send. Bytes that a decoder accepts must not
+ * break the code behind it, so they are also applied, merged and stored.
+ */
+import assert from 'node:assert/strict'
+import { partitionOfKey } from '../../src/cluster/slots.ts'
+import type { Merged, WrittenSet } from '../../src/replication/replica/local-shards.ts'
+import { ActorRegistry } from '../../src/versions/actor-registry.ts'
+import { apply } from '../../src/versions/mutation.ts'
+import { decodeMutation, encodeMutation } from '../../src/versions/mutation-codec.ts'
+import { decodeSet, encodeSet } from '../../src/versions/set-codec.ts'
+import { counterOf, emptyVersionSet, sync, type VersionSet } from '../../src/versions/version-set.ts'
+import { SimClock } from '../sim/sim-clock.ts'
+import { SimDisk } from '../sim/sim-disk.ts'
+import { ShardFixture } from '../support/shard-fixture.ts'
+import { mutationOf, plainActors, setOf, versionOf } from '../versions/sets.ts'
+import { fuzz } from './fuzzing.ts'
+
+const nowUs = 1000 * new SimClock().epochMs()
+const stamp = { timeUs: nowUs + 1, id: 7 }
+const cutoff = { timeUs: nowUs, id: 7 }
+const context = { vector: [1, 2].map((low) => ({ low, high: 0, counter: 3 })), cutoff, dot: undefined }
+
+const mutations = [
+  mutationOf({ contentType: 'a/b', expiresAtMs: 2 ** 42 }),
+  mutationOf({ stamp, isBlind: true, contentType: 'text/plain' }),
+  mutationOf({ kind: 'delete', operand: new Uint8Array(0), stamp, isBlind: true, context }),
+  mutationOf({ stamp, keepsIdUntilUs: nowUs, context: { ...context, dot: { low: 3, high: 0, counter: 1 } } }),
+  mutationOf({ stamp, condition: { ifMatch: [{ low: 1, high: 2 }], ifNoneMatch: false } }),
+  mutationOf({ stamp, condition: { ifMatch: undefined, ifNoneMatch: true } }),
+].map((mutation) => encodeMutation(mutation).slice())
+
+const vector = [1, 2].map((actor) => ({ actor, counter: 4 }))
+const sets: readonly VersionSet[] = [
+  emptyVersionSet,
+  { ...setOf([versionOf(1, 3, { stamp: cutoff, isBlind: true })], vector.slice(0, 1)), cutoff },
+  {
+    ...setOf(
+      [versionOf(2, 4, { stamp, isBlind: true }), versionOf(3, 1, { stamp })],
+      [...vector, { actor: 3, counter: 1 }],
+    ),
+    cutoff: stamp,
+  },
+  { ...setOf([versionOf(1, 4, { stamp }), versionOf(2, 2, { stamp })], vector), cutoff, keptIds: [stamp] },
+]
+const encodedSets = sets.map((set) => encodeSet(set, plainActors).slice())
+
+function decoded(bytes: Uint8Array, actors: ActorRegistry): VersionSet {
+  const set = decodeSet(bytes, 0, bytes.length, actors.indexOf)
+  assert.ok(typeof set !== 'string', `The resulting set is refused: ${set}`)
+  return set
+}
+
+/** Asserts that a set keeps its invariants, so that peers can read it. */
+function assertValid(set: VersionSet, actors: ActorRegistry): void {
+  assert.deepEqual(decoded(encodeSet(set, actors), actors).cutoff, set.cutoff)
+}
+
+fuzz('a mutation has one form in bytes, and applying it leaves a valid set', () => ({
+  inputs: mutations,
+  check: (input, random) => {
+    const mutation = decodeMutation(input)
+    if (mutation === undefined) return false
+    assert.equal(Buffer.compare(encodeMutation(mutation), input), 0)
+    const actors = new ActorRegistry()
+    const set = decoded(encodedSets[random.below(sets.length)]!, actors)
+    const actor = actors.indexOf(0x1234_5678, 0x9abc_def0)
+    const next = apply(set, mutation, { actor, counter: counterOf(set.vector, actor) + 1 }, nowUs / 1000, actors)
+    if (typeof next !== 'string') assertValid(next, actors)
+    return true
+  },
+}))
+
+fuzz('merging any version set that is accepted leaves a valid set', () => ({
+  inputs: encodedSets,
+  check: (input, random) => {
+    const actors = new ActorRegistry()
+    const incoming = decodeSet(input, 0, input.length, actors.indexOf)
+    if (typeof incoming === 'string') return false
+    const local = decoded(encodedSets[random.below(sets.length)]!, actors)
+    assertValid(sync(local, incoming), actors)
+    assertValid(sync(incoming, local), actors)
+    return true
+  },
+}))
+
+fuzz('a shard applies or refuses any mutation and any version set of a peer', () => {
+  const keys = Array.from({ length: 16 }, (_, index) => Buffer.from(`{tag}${index}`))
+  const open = (): ShardFixture => {
+    const opened = new ShardFixture({ disk: new SimDisk(), clock: new SimClock() }).open()
+    opened.replica.track([partitionOfKey(keys[0]!)], true, 1000, (error) => assert.equal(error, undefined))
+    opened.settle()
+    return opened
+  }
+  let fixture = open()
+  let executions = 0
+  return {
+    inputs: [...mutations, ...encodedSets],
+    check: (input, random) => {
+      // Extreme stamps and counters stay in a key, and then most writes would lose.
+      if (++executions % 500 === 0) fixture = open()
+      const key = keys[random.below(keys.length)]!
+      const write = { bucketId: 1, key, mutation: input, versionSetBytesMax: 2000, durability: 'os' } as const
+      const written = fixture.wait<WrittenSet>((done) => fixture.replica.write(write, 1000, done))
+      const merged = fixture.wait<Merged>((done) => fixture.replica.merge(1, key, input, true, 'os', 1000, done))
+      for (const { error } of [written, merged]) assert.notEqual(error?.code, 'INTERNAL')
+      for (const set of [written.response?.set, merged.response?.outline]) {
+        if (set !== undefined) decoded(set, new ActorRegistry())
+      }
+      assert.deepEqual(fixture.failures, [])
+      return written.error === undefined || merged.error === undefined
+    },
+  }
+})

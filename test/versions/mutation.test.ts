@@ -1,0 +1,223 @@
+/** What mutations do to version sets, and how the resulting sets merge. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { apply, type Condition, hasApplied, type Mutation } from '../../src/versions/mutation.ts'
+import {
+  agreesWith,
+  digest,
+  emptyVersionSet,
+  forgetIds,
+  keepId,
+  liveVersions,
+  type Seen,
+  shownToWriter,
+  sync,
+  syncWithDotSet,
+  type VersionSet,
+} from '../../src/versions/version-set.ts'
+import { contextOf, dotsOf, mutationOf, plainActors } from './sets.ts'
+
+const blind = (timeUs: number, id = timeUs, change: Partial<Mutation> = {}): Mutation =>
+  mutationOf({ stamp: { timeUs, id }, isBlind: true, ...change })
+
+/** Returns a write by a client that has seen `seen`. */
+const after = (seen: Seen, id: number, change: Partial<Mutation> = {}): Mutation =>
+  mutationOf({ stamp: { timeUs: 1, id }, context: contextOf(seen), ...change })
+
+/** Applies a mutation with a dot such as '2.1'. */
+function named(set: VersionSet, dot: string, mutation: Mutation): VersionSet {
+  const [actor, counter] = dot.split('.').map(Number) as [number, number]
+  const next = apply(set, mutation, { actor, counter }, 0, plainActors)
+  assert.ok(typeof next !== 'string', String(next))
+  return next
+}
+
+const first = (dot: string, mutation: Mutation): VersionSet => named(emptyVersionSet, dot, mutation)
+const create = (id: number, change: Partial<Mutation> = {}): Mutation => after(emptyVersionSet, id, change)
+
+/** Merges in both directions, and returns the dots that remain. */
+function mergedDots(a: VersionSet, b: VersionSet): string[] {
+  assert.deepEqual(sync(a, b), sync(b, a))
+  return dotsOf(sync(a, b))
+}
+
+test('apply() stores the content of a put, and none for a delete', () => {
+  const [put] = first('0.1', mutationOf({ expiresAtMs: 9 })).versions
+  assert.deepEqual(
+    [put!.tombstone, put!.value, put!.expiresAtMs, put!.contentType],
+    [false, Uint8Array.of(1, 2, 3), 9, 'application/octet-stream'],
+  )
+  const [deleted] = first('0.1', mutationOf({ kind: 'delete', expiresAtMs: 9, contentType: 'a/b' })).versions
+  assert.deepEqual(
+    [deleted!.tombstone, deleted!.value.length, deleted!.expiresAtMs, deleted!.contentType],
+    [true, 0, 0, 'application/octet-stream'],
+  )
+})
+
+test('apply() replaces what the context covers, or everything on a sole replica', () => {
+  const seen = first('0.1', create(1))
+  const siblings = named(seen, '1.1', create(2))
+  assert.deepEqual(dotsOf(named(siblings, '2.1', after(seen, 3))), ['1.1', '2.1'])
+  assert.deepEqual(dotsOf(named(siblings, '2.1', mutationOf())), ['2.1'])
+})
+
+test('apply() stores a first pass only if it is later than the cutoff and has no siblings', () => {
+  const set = first('0.1', blind(5))
+  assert.deepEqual(dotsOf(named(set, '1.1', blind(6))), ['1.1'])
+  assert.deepEqual(dotsOf(named(set, '1.1', blind(5, 6))), ['1.1'], 'the id breaks a tie')
+  assert.equal(named(set, '1.1', blind(4)), set)
+  const withContext = named(set, '0.2', after(set, 1))
+  assert.deepEqual(withContext.cutoff, { timeUs: 5, id: 5 })
+  assert.equal(named(withContext, '1.1', blind(6)), withContext)
+})
+
+test('apply() lets a second pass replace its first pass and what the replicas reported', () => {
+  const [reported, unseen] = [first('1.1', create(1)), first('2.1', create(2))]
+  const all = [first('0.1', blind(5, 9)), reported, unseen].reduce(sync)
+  const second = blind(6, 9, { context: contextOf(reported) })
+  assert.equal(hasApplied(all, second), false)
+  assert.deepEqual(dotsOf(named(all, '0.2', second)), ['0.2', '2.1'])
+})
+
+test('apply() checks a condition against the live versions', () => {
+  const set = first('0.1', mutationOf({ expiresAtMs: 100 }))
+  const holds = (held: VersionSet, nowMs: number, ifMatch: Condition['ifMatch'], ifNoneMatch = false): boolean => {
+    const mutation = mutationOf({ condition: { ifMatch, ifNoneMatch } })
+    return apply(held, mutation, { actor: 0, counter: 2 }, nowMs, plainActors) !== 'PRECONDITION_FAILED'
+  }
+  const [etag, other] = [digest(set, plainActors), { low: 1, high: 2 }]
+  assert.deepEqual(
+    [holds(set, 99, [other, etag]), holds(set, 99, [other]), holds(set, 100, [etag])],
+    [true, false, false],
+  )
+  assert.deepEqual([holds(set, 99, '*'), holds(set, 100, '*'), holds(emptyVersionSet, 0, '*')], [true, false, false])
+  assert.deepEqual([holds(set, 99, undefined, true), holds(set, 100, undefined, true)], [false, true])
+})
+
+test('apply() refuses a context whose actors do not fit into the actor table', () => {
+  const mutation = after(first('1.1', create(1)), 2)
+  const full = { ...plainActors, indexOf: () => -1 }
+  assert.equal(apply(emptyVersionSet, mutation, { actor: 0, counter: 1 }, 0, full), 'OVERLOADED')
+})
+
+test('apply() counts a write with a kept id once, even after it was replaced or its condition changed', () => {
+  const write = mutationOf({
+    stamp: { timeUs: 1, id: 7 },
+    keepsIdUntilUs: 50,
+    condition: { ifMatch: undefined, ifNoneMatch: true },
+  })
+  const replaced = named(first('0.1', write), '0.2', mutationOf())
+  assert.deepEqual(replaced.keptIds, [{ timeUs: 50, id: 7 }])
+  assert.equal(named(replaced, '0.3', { ...write, stamp: { timeUs: 9, id: 7 }, keepsIdUntilUs: 60 }), replaced)
+})
+
+test('apply() adds only the id if a repeat finds the version of the first attempt', () => {
+  const set = first('0.1', create(7))
+  assert.equal(named(set, '0.2', create(7)), set)
+  const repeated = named(set, '0.2', create(7, { keepsIdUntilUs: 50 }))
+  assert.deepEqual(repeated, { ...set, keptIds: [{ timeUs: 50, id: 7 }] })
+})
+
+test('Cutoff: a merge drops earlier blind versions, but never one that was written with a context', () => {
+  const later = first('0.1', blind(6))
+  assert.deepEqual(mergedDots(later, first('1.1', blind(5))), ['0.1'])
+  assert.deepEqual(mergedDots(later, first('1.1', create(1))), ['0.1', '1.1'])
+  const replaced = named(later, '0.2', after(later, 1))
+  assert.deepEqual(mergedDots(replaced, first('1.1', blind(5))), ['0.2'], 'the cutoff outlasts its version')
+})
+
+test('Copies are shown once, and every node shows the same one', () => {
+  const [early, late] = [create(7), create(7, { stamp: { timeUs: 2, id: 7 } })]
+  const shown = (a: Mutation, b: Mutation) =>
+    dotsOf({ versions: liveVersions(sync(first('0.1', a), first('1.1', b)), 0) })
+  assert.deepEqual([shown(early, late), shown(late, early), shown(blind(5), blind(5))], [['0.1'], ['1.1'], ['0.1']])
+})
+
+test('Copies are replaced together, whichever of them the client saw', () => {
+  for (const write of [create(7), blind(5)]) {
+    const [seen, other] = [first('0.1', write), first('1.1', write)]
+    assert.deepEqual(dotsOf(named(sync(seen, other), '2.1', after(seen, 8))), ['2.1'])
+    assert.deepEqual(mergedDots(named(other, '1.2', after(seen, 8)), seen), ['1.2'])
+  }
+  const both = sync(first('0.1', create(7)), first('1.1', create(7)))
+  assert.deepEqual(dotsOf(syncWithDotSet(emptyVersionSet, both, { covers: (actor) => actor === 0 })), [])
+})
+
+test('A copy that arrives after its write was replaced is recognized by the cutoff or the kept id', () => {
+  const withLateCopy = (write: Mutation): string[] => {
+    const set = first('0.1', write)
+    return mergedDots(named(set, '0.2', after(set, 8)), first('1.1', { ...write, keepsIdUntilUs: 0 }))
+  }
+  assert.deepEqual(withLateCopy(blind(5)), ['0.2'])
+  assert.deepEqual(withLateCopy(create(7, { keepsIdUntilUs: 50 })), ['0.2'])
+  assert.deepEqual(withLateCopy(create(7)), ['0.2', '1.1'])
+})
+
+test('A conditional write that uses a forgotten idempotency key again survives a merge with a stale replica', () => {
+  const createAt = (timeUs: number): Mutation =>
+    mutationOf({
+      stamp: { timeUs, id: 7 },
+      keepsIdUntilUs: timeUs + 10,
+      condition: { ifMatch: undefined, ifNoneMatch: true },
+    })
+  const created = first('0.1', createAt(1))
+  const deleted = named(created, '0.2', after(created, 8, { kind: 'delete' }))
+  const again = named(forgetIds(deleted, 20, 100), '0.3', createAt(30))
+  assert.deepEqual([mergedDots(again, created), mergedDots(again, deleted)], [['0.3'], ['0.3']])
+})
+
+test('A blind write is no copy of a write with the same id that was not blind', () => {
+  const other = sync(first('1.1', create(7, { stamp: { timeUs: 5, id: 7 } })), first('2.1', blind(6)))
+  assert.deepEqual(mergedDots(first('0.1', blind(5, 7)), other), ['1.1', '2.1'])
+})
+
+test('Kept ids merge to the later time, and the earliest are forgotten first', () => {
+  const keeping = (...ids: [id: number, timeUs: number][]): VersionSet =>
+    ids.map(([id, timeUs]) => ({ timeUs, id })).reduce(keepId, emptyVersionSet)
+  const set = sync(keeping([3, 10], [1, 30]), keeping([2, 20], [3, 40], [1, 5]))
+  assert.deepEqual(
+    set.keptIds.map(({ id, timeUs }) => `${id}@${timeUs}`),
+    ['1@30', '2@20', '3@40'],
+  )
+  assert.equal(sync(set, keeping([1, 30], [2, 1])), set)
+  assert.equal(forgetIds(set, 20, 3), set)
+  assert.deepEqual(forgetIds(set, 31, 3), keeping([3, 40]))
+  assert.deepEqual(forgetIds(set, 0, 2), keeping([1, 30], [3, 40]))
+})
+
+test('shownToWriter() shows the whole set if there are only copies of the write, and tombstones', () => {
+  const set = [first('0.1', create(7)), first('1.1', create(7)), first('2.1', create(8, { kind: 'delete' }))].reduce(
+    sync,
+  )
+  assert.equal(shownToWriter(set, set.versions[0]), set)
+})
+
+test('shownToWriter() covers the write, but not an earlier sibling of the same actor', () => {
+  const set = named(first('0.1', create(1)), '0.2', create(2))
+  const shown = shownToWriter(set, set.versions[1])
+  assert.deepEqual(dotsOf(shown), ['0.2'])
+  assert.deepEqual(dotsOf(named(set, '0.3', after(shown, 3))), ['0.1', '0.3'])
+})
+
+test('shownToWriter() covers a blind write that lost, but not the winner', () => {
+  for (const id of [0, 9]) {
+    const [lost, winner] = [first('0.1', blind(5)), first('1.1', blind(6, id))]
+    const next = after(shownToWriter(sync(lost, winner), undefined), 3)
+    assert.deepEqual(dotsOf(named(winner, '1.2', next)), ['1.1', '1.2'])
+    const elsewhere = named(first('2.1', blind(5)), '2.2', next)
+    assert.deepEqual(mergedDots(elsewhere, winner), ['1.1', '2.2'])
+  }
+})
+
+test('agreesWith() is true only if a replica holds the sent versions and knows nothing beyond them', () => {
+  const old = first('0.1', blind(4))
+  const sent = named(old, '0.2', blind(5))
+  const agrees = (local: VersionSet): boolean => agreesWith(sync(local, sent), sent)
+  assert.deepEqual([emptyVersionSet, old, sent].map(agrees), [true, true, true])
+  assert.equal(agrees(first('1.1', create(1))), false, 'a sibling')
+  assert.equal(agrees(first('1.1', blind(6))), false, 'a later blind write')
+  assert.equal(agrees(first('1.1', blind(3))), false, 'a greater vector')
+  assert.equal(agreesWith({ ...sent, cutoff: { timeUs: 6, id: 1 } }, sent), false, 'a later cutoff')
+  const purged = syncWithDotSet(emptyVersionSet, sent, { covers: () => true })
+  assert.equal(agreesWith(purged, sent), false, 'the version lost to a tombstone that was purged')
+})
