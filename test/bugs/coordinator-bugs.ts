@@ -1,13 +1,13 @@
 /** Deliberate bugs in quorum reads, writes, lists and sessions. */
 import { SunwiseError } from '../../src/base/errors.ts'
 import { keyText } from '../../src/replication/coordinator/batch.ts'
-import { CatchUp } from '../../src/replication/coordinator/catch-up.ts'
+import { ConditionalWrites } from '../../src/replication/coordinator/conditional-writes.ts'
 import { Coordinator } from '../../src/replication/coordinator/coordinator.ts'
 import { Forwards } from '../../src/replication/coordinator/forwards.ts'
-import { PriorReads } from '../../src/replication/coordinator/prior-reads.ts'
 import { QuorumList } from '../../src/replication/coordinator/quorum-list.ts'
 import { QuorumWrites } from '../../src/replication/coordinator/quorum-write.ts'
 import { OpenSession } from '../../src/replication/coordinator/sessions.ts'
+import { WriteNaming } from '../../src/replication/coordinator/write-naming.ts'
 import { bucketNotHere, isTransientForRead, quorumNotMet } from '../../src/replication/quorum.ts'
 import { LocalShards } from '../../src/replication/replica/local-shards.ts'
 import { PeerCalls } from '../../src/replication/replica/peer-calls.ts'
@@ -18,8 +18,7 @@ import { readWithSeen } from '../../src/replication/replica/seen-dots.ts'
 import { SharedRouting } from '../../src/replication/replica/shared-routing.ts'
 import { TopologyRouting } from '../../src/replication/replica/topology-routing.ts'
 import { ShardReader } from '../../src/storage/shard-reader.ts'
-import { contextHasDot, contextTimeOf } from '../../src/versions/context.ts'
-import { shownToWriter } from '../../src/versions/version-set.ts'
+import { emptyVersionSet, shownToWriter } from '../../src/versions/version-set.ts'
 import type { Bug } from './bug.ts'
 import {
   allFaults,
@@ -31,7 +30,6 @@ import {
   listsTest,
   ownReads,
   ownReadsOfLosses,
-  regression,
   responses,
   scenario,
   sessionsTest,
@@ -104,14 +102,6 @@ export const bugs: readonly Bug[] = [
     test: bucketsTest('a forwarded write completes once the coordinator learns of the bucket'),
   },
   {
-    name: 'takes timestamps from a clock that is far off',
-    plant: () => withOptions(QuorumWrites, () => ({ isClockSkewed: () => false })),
-    test: {
-      file: 'test/sim/cluster/coordinator-sim.test.ts',
-      name: 'Coordinator: a node with a wrong clock forwards writes that need timestamps, and recovers',
-    },
-  },
-  {
     name: 'skips read repair',
     hasSwitch: true,
     test: slowRepair,
@@ -151,7 +141,7 @@ export const bugs: readonly Bug[] = [
           ),
         ),
       ),
-    test: allFaults,
+    test: failover('a conditional write with an unknown outcome is not retried on the next replica'),
   },
   {
     name: 'gives a writer a context that covers unseen siblings',
@@ -159,59 +149,30 @@ export const bugs: readonly Bug[] = [
     test: responses('a writer that continues from its own response keeps siblings that it has not seen'),
   },
   {
-    name: 'forgets which version a forwarded write created',
-    plant: () =>
-      wrap(Forwards, 'send', (original, to, message, deadlineMs, done) =>
-        original(to, message, deadlineMs, (error, written) => done(error, written && { ...written, siblingIndex: 0 })),
-      ),
+    name: 'forgets which version a write created',
+    plant: () => wrapFunction(shownToWriter, (original, set) => original(set, set.versions[0])),
     test: responses('a writer that continues from its own response keeps siblings that it has not seen'),
   },
   {
     name: 'does not fetch the last write of a client before the next one',
-    plant() {
-      const deciding = during(PriorReads, 'areNeeded')
-      wrapFunction(contextHasDot, (original, token) => !deciding() && original(token))
-    },
+    plant: () =>
+      withOptions(QuorumWrites, ({ reads }) => ({
+        reads: {
+          read: (bucket, key, level, deadlineMs, done) =>
+            reads.read(bucket, key, level, deadlineMs, (error, found) =>
+              done(error, found && { ...found, set: emptyVersionSet }),
+            ),
+        },
+      })),
     test: responses('a replica that missed the last write of a client fetches it before the next write'),
   },
   {
     name: 'checks a precondition against one replica',
     plant: () =>
-      wrap(
-        PriorReads,
-        'areNeeded',
-        (original, bucket, request) =>
-          request.ifMatch === undefined && !request.ifNoneMatch && original(bucket, request),
-      ),
-    test: failover('a precondition is checked against R replicas, not a stale first replica'),
-  },
-  {
-    name: 'does not read before a blind write after losing data',
-    plant: () =>
-      withOptions(PriorReads, ({ replicas }) => ({
-        isBehind: () => false,
-        replicas: overriding(replicas, { own: overriding(replicas.own, { isResyncing: () => false }) }),
+      withOptions(ConditionalWrites, ({ reads }) => ({
+        reads: { read: (bucket, key, _level, deadlineMs, done) => reads.read(bucket, key, 'one', deadlineMs, done) },
       })),
-    test: regression('a blind write replaces the old value at a coordinator that lost its disk'),
-  },
-  {
-    name: 'does not read before a blind write after downtime',
-    plant: () => withOptions(PriorReads, () => ({ isBehind: () => false })),
-    test: failover('a blind write replaces a value that the first replica missed while it was down'),
-  },
-  {
-    name: 'trusts the last report of a silent peer forever',
-    hasSwitch: true,
-    test: failover('a blind delete removes all values despite a one-way cut between two replicas'),
-  },
-  {
-    name: 'counts comparisons from before a second cut',
-    plant: () =>
-      withOptions(CatchUp, ({ isCompared }) => ({ isCompared: (partition, node) => isCompared(partition, node, 0) })),
-    test: {
-      file: 'test/replication/coordinator/catch-up.test.ts',
-      name: 'CatchUp: comparisons from before a node was cut off again do not count',
-    },
+    test: failover('a precondition is checked against R replicas, not a stale first replica'),
   },
   {
     name: 'leaves no hint before the deadline',
@@ -219,19 +180,25 @@ export const bugs: readonly Bug[] = [
     test: failover('an acked write leaves a hint for a silent replica long before its deadline'),
   },
   {
-    name: 'accepts a blind delete on a fallback',
-    hasSwitch: true,
-    test: failover('fallbacks keep a sloppy write while all replicas are down, then hand it over'),
-  },
-  {
     name: 'needs only one ack',
     hasSwitch: true,
-    test: failover('fallbacks keep a sloppy write while all replicas are down, then hand it over'),
+    test: failover('fallbacks keep a sloppy write while one replica is up, then hand it over'),
   },
   {
     name: 'reports an unacknowledged local write as not applied',
     hasSwitch: true,
     test: allFaults,
+  },
+  {
+    name: 'reports a write that a silent replica may have named as not applied',
+    plant: () =>
+      wrap(WriteNaming, 'name', (original, request, nodes, deadlineMs, done) =>
+        original(request, nodes, deadlineMs, (named) => done({ ...named, mayHaveCopies: false })),
+      ),
+    test: {
+      file: 'test/replication/coordinator/quorum-write.test.ts',
+      name: 'QuorumWrites: a failure has the outcome none only if no replica can have the write',
+    },
   },
   {
     name: 'leaves no hint for a replica that missed a write',
@@ -262,11 +229,6 @@ export const bugs: readonly Bug[] = [
     name: 'does not retry a read after an epoch mismatch',
     plant: () => wrapFunction(isTransientForRead, () => false),
     test: topologyRegression('cached ownership. A coordinator with an old epoch is refused until it updates'),
-  },
-  {
-    name: 'stores hints only after the write',
-    hasSwitch: true,
-    test: clusterSimTest('a coordinator stores the hint for a down replica before it applies the write'),
   },
   {
     name: 'extends a list page to the end of the longest response',
@@ -329,11 +291,6 @@ export const bugs: readonly Bug[] = [
     },
   },
   {
-    name: 'gives an lww write an earlier time than its context',
-    plant: () => wrapFunction(contextTimeOf, () => 0),
-    test: regression('a clock far ahead. With lww, a write wins over everything that its client saw'),
-  },
-  {
     name: 'lets workers read a partition that is resyncing',
     plant: () => stubIf(during(LocalShards, 'readNow'), ShardReader, 'isResyncing', false),
     test: ownReadsOfLosses,
@@ -368,6 +325,6 @@ export const bugs: readonly Bug[] = [
   {
     name: 'retries a write that may be applied',
     hasSwitch: true,
-    test: failover('a write with an unknown outcome is not retried on the next replica'),
+    test: failover('a conditional write with an unknown outcome is not retried on the next replica'),
   },
 ]

@@ -116,7 +116,7 @@ export const bugs: readonly Bug[] = [
     name: 'accepts hints for a lost partition before it knows the deletes',
     plant() {
       const receiving = during(ReplicaServer, 'receive')
-      stubIf(() => receiving()?.[1].type === 'write', LocalShards, 'isResyncing', false)
+      stubIf(() => receiving()?.[1].type === 'merge', LocalShards, 'isResyncing', false)
     },
     test: regression('a very late hint to a replica that lost its disk does not undo a delete'),
   },

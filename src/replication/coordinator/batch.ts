@@ -213,7 +213,7 @@ function responseLimit(): SunwiseError {
 }
 
 /** Converts a key to a string for use in a Map, one character per byte. */
-function keyText(key: Uint8Array): string {
+export function keyText(key: Uint8Array): string {
   let text = ''
   for (const byte of key) text += String.fromCharCode(byte)
   return text

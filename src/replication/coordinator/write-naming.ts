@@ -107,11 +107,13 @@ export class WriteNaming {
     naming.waiting++
     naming.hedgeAtMs = askedMs + (node === self ? ownHedgeMs : Math.max(hedgeMsMin, 1.5 * this.#latency.hedgeMs))
     replicas.of(node).write(naming.request, clientCall(clock, naming.deadlineMs), (error, response) => {
-      if (this.#namings.get(id) !== naming) return
-      naming.waiting--
-      if (response === undefined) return this.#failed(id, naming, error!)
+      // Looked up again, so that a silent replica retains no write that another one has named.
+      const unnamed = this.#namings.get(id)
+      if (unnamed === undefined) return
+      unnamed.waiting--
+      if (response === undefined) return this.#failed(id, unnamed, error!)
       if (node !== self) this.#latency.record(clock.monotonicMs() - askedMs)
-      this.#end(id, naming, node, response)
+      this.#end(id, unnamed, node, response)
     })
   }
 

@@ -65,7 +65,6 @@ function fixture(self: string, replicas: readonly string[] = ['a', 'b', 'c'], pe
       readersOf: () => replicas,
       writersOf: () => [replicas],
       fallbacksOf: () => [],
-      isDown: () => false,
       isSuspect: () => false,
       isAlive: () => true,
       changedAt: () => 1,

@@ -1,0 +1,128 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { SunwiseError } from '../../../src/base/errors.ts'
+import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { partitionOfKey } from '../../../src/cluster/slots.ts'
+import { Limits } from '../../../src/config.ts'
+import { Mutations } from '../../../src/replication/coordinator/mutations.ts'
+import { ResponseBuilder } from '../../../src/replication/coordinator/response-builder.ts'
+import type { WriteOptions } from '../../../src/replication/requests.ts'
+import type { Mutation } from '../../../src/versions/mutation.ts'
+import { emptyVersionSet } from '../../../src/versions/version-set.ts'
+import { SimClock } from '../../sim/sim-clock.ts'
+import { bucketOf } from '../../support/bucket.ts'
+
+const key = Buffer.from('key')
+
+function accepted(mutation: Mutation | SunwiseError): Mutation {
+  assert.ok(!(mutation instanceof SunwiseError))
+  return mutation
+}
+
+function fixture(bucket = bucketOf({ n: 3 }), seed = 'node') {
+  const clock = new SimClock()
+  const responses = new ResponseBuilder({ member: 'a', clock, sharedRouting: { clusterKey: new Uint8Array(16) } })
+  const mutations = new Mutations({ clock, random: new SeededRandom(seed), mac: () => responses.mac })
+  const put = (options: WriteOptions) => ({ op: 'put', key, value: key, options }) as const
+  return {
+    clock,
+    replicated: (options: WriteOptions = {}, afterUs = 0) =>
+      accepted(mutations.replicated(bucket, put(options), afterUs)),
+    alone: (options: WriteOptions = {}) => accepted(mutations.alone(bucket, put(options))),
+    attempt: (options: WriteOptions) => mutations.replicated(bucket, put(options), 0),
+    contextOf(counter: number, ofKey = key): Uint8Array {
+      const set = { ...emptyVersionSet, vector: [{ actor: 0, counter }] }
+      return responses.contextOf(bucket.id, ofKey, partitionOfKey(ofKey), set, { lowOf: () => 1, highOf: () => 2 })
+    },
+  }
+}
+
+test('Mutations: stamps grow within a millisecond, and a session raises only its own', () => {
+  const { clock, replicated } = fixture()
+  const nowUs = 1000 * clock.epochMs()
+  const times = [0, 0, nowUs + 5000, 0].map((afterUs) => replicated({}, afterUs).stamp!.timeUs - nowUs)
+  assert.deepEqual(times, [0, 1, 5001, 3])
+})
+
+test('Mutations: a replicated write is blind without a context or condition, and an lww bucket ignores contexts', () => {
+  const { replicated, contextOf } = fixture()
+  const context = contextOf(1)
+  const options: WriteOptions[] = [{}, { context }, { ifMatch: '*' }, { ifNoneMatch: '*' }]
+  assert.deepEqual(
+    options.map((each) => replicated(each).isBlind),
+    [true, false, false, false],
+  )
+  const ofLww = fixture(bucketOf({ n: 3, conflict: 'lww' })).replicated({ context })
+  assert.deepEqual([ofLww.isBlind, ofLww.context], [true, undefined])
+})
+
+test('Mutations refuses the context of another key, also in an lww bucket', () => {
+  for (const conflict of ['siblings', 'lww'] as const) {
+    const { attempt, contextOf } = fixture(bucketOf({ n: 3, conflict }))
+    const refusal = attempt({ context: contextOf(1, Buffer.from('other')) })
+    assert.ok(refusal instanceof SunwiseError && refusal.code === 'BAD_CONTEXT')
+  }
+})
+
+test('Mutations: all nodes give a repeated write the same id, and other writes different ones', () => {
+  const idsAt = (node: string): number[] => {
+    const { replicated, contextOf } = fixture(undefined, node)
+    const [first, second] = [contextOf(1), contextOf(2)]
+    const repeatable: WriteOptions[] = [
+      { id: 5 },
+      { id: 5, context: first },
+      { id: 5, context: second },
+      { id: 6, context: first },
+      { idempotencyKey: '5' },
+      { idempotencyKey: '5', context: first },
+      { idempotencyKey: '6' },
+    ]
+    assert.equal(replicated({ idempotencyKey: '5', id: 9 }).stamp!.id, replicated({ idempotencyKey: '5' }).stamp!.id)
+    return [{}, {}, ...repeatable].map((options) => replicated(options).stamp!.id)
+  }
+  const [here, there] = [idsAt('a'), idsAt('b')]
+  assert.deepEqual(here.slice(2), there.slice(2))
+  assert.equal(new Set([...here, ...there]).size, here.length + 2)
+  assert.ok(here.every(Number.isSafeInteger))
+})
+
+test('Mutations keeps the id of an idempotency key and of a repeat with a context, and no other', () => {
+  const { clock, replicated, contextOf } = fixture()
+  const [context, nowUs] = [contextOf(1), 1000 * clock.epochMs()]
+  const options: WriteOptions[] = [
+    { id: 5, context },
+    { id: 5, isRepeat: true },
+    { id: 5, context, isRepeat: true },
+    { idempotencyKey: 'once' },
+  ]
+  assert.deepEqual(
+    options.map((each) => replicated(each).keepsIdUntilUs),
+    [0, 0, nowUs, nowUs + 1000 * Limits.idempotencyMs],
+  )
+})
+
+test('Mutations: a sole replica gets a stamp only if a retry must find the write', () => {
+  const { alone, contextOf } = fixture()
+  const context = contextOf(1)
+  const made = [{}, { id: 5 }, { context }, { id: 5, context }, { idempotencyKey: 'once' }].map((each) => alone(each))
+  assert.deepEqual(
+    made.map(({ stamp }) => stamp !== undefined),
+    [false, false, false, true, true],
+  )
+  assert.ok(made.every(({ isBlind }) => !isBlind))
+})
+
+test("Mutations: a time of expiry comes before the write's ttl, and that before the bucket's", () => {
+  const { clock, replicated } = fixture(bucketOf({ n: 3, ttlMs: 100 }))
+  const nowMs = clock.epochMs()
+  const options: WriteOptions[] = [
+    {},
+    { ttlMs: 4.5 },
+    { ttlMs: Number.POSITIVE_INFINITY },
+    { ttlMs: 5, expiresAtMs: 77 },
+  ]
+  assert.deepEqual(
+    options.map((each) => replicated(each).expiresAtMs),
+    [nowMs + 100, nowMs + 5, 0, 77],
+  )
+})

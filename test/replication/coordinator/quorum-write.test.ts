@@ -1,0 +1,135 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { Postponed } from '../../../src/replication/coordinator/postponed.ts'
+import { QuorumWrites } from '../../../src/replication/coordinator/quorum-write.ts'
+import { retryDelayMs } from '../../../src/replication/quorum.ts'
+import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
+import { apply } from '../../../src/versions/mutation.ts'
+import { decodeMutation, encodeMutation } from '../../../src/versions/mutation-codec.ts'
+import { encodeSet } from '../../../src/versions/set-codec.ts'
+import { emptyVersionSet } from '../../../src/versions/version-set.ts'
+import { failure, WriteFixture } from './write-fixture.ts'
+
+/** The coordinator of one blind put of a new key. */
+class Fixture extends WriteFixture {
+  readonly actors = new ActorRegistry()
+  readonly reads = { read: () => assert.fail('A first attempt reads nothing') }
+  readonly postponed: Postponed = new Postponed(this)
+  readonly coordinator: QuorumWrites = new QuorumWrites(this)
+  readonly signal = { aborted: false }
+  readonly results: string[] = []
+
+  put(): void {
+    const stamp = { timeUs: 1000 * this.clock.epochMs(), id: 7 }
+    const value = { kind: 'put', operand: Uint8Array.of(1), contentType: '', expiresAtMs: 0 } as const
+    const blind = { stamp, isBlind: true, context: undefined, condition: undefined, keepsIdUntilUs: 0 }
+    const mutation = encodeMutation({ ...value, ...blind })
+    this.coordinator.write({ ...this.target(), mutation, isRepeat: false, signal: this.signal }, (error) =>
+      this.results.push(error === undefined ? 'ok' : `${error.code} ${error.outcome}`),
+    )
+  }
+
+  /** Responds like a replica that has nothing of the key. Returns the time of the write's stamp. */
+  name(node: string, closedMs = 0): number {
+    const { request, done } = this.writes.take(node)
+    const mutation = decodeMutation(request.mutation)!
+    const dot = { actor: this.actors.indexOf(1, 2), counter: 1 }
+    const { timeUs } = mutation.stamp!
+    const set = timeUs < 1000 * closedMs ? emptyVersionSet : apply(emptyVersionSet, mutation, dot, 0, this.actors)
+    assert.ok(typeof set !== 'string')
+    done(undefined, { set: encodeSet(set, this.actors), isDurable: true, isResyncing: false, closedMs })
+    return timeUs
+  }
+
+  /** Both other replicas respond that they know more of the key. */
+  dispute(): void {
+    const outline = encodeSet(emptyVersionSet, this.actors)
+    for (const node of ['b', 'c']) this.merges.respond(node, { isDurable: true, outline })
+  }
+
+  refuseAll(): void {
+    while (this.writes.nodes.length > 0) this.writes.respond(this.writes.nodes[0]!, failure('DISK_FULL'))
+  }
+}
+
+test('QuorumWrites: a failure has the outcome none only if no replica can have the write', () => {
+  const resultOf = (run: (fixture: Fixture) => void): string => {
+    const fixture = new Fixture()
+    run(fixture)
+    fixture.assertReleased()
+    return fixture.results.join()
+  }
+  const withoutQuorum = resultOf((fixture) => {
+    fixture.down.add('b').add('c')
+    fixture.put()
+  })
+  assert.equal(withoutQuorum, 'QUORUM_NOT_MET none')
+  const abandoned = resultOf((fixture) => {
+    fixture.signal.aborted = true
+    fixture.put()
+  })
+  assert.equal(abandoned, 'ABORTED none')
+  const refused = resultOf((fixture) => {
+    fixture.put()
+    fixture.refuseAll()
+  })
+  assert.equal(refused, 'DISK_FULL none')
+  const refusedAfterSilence = resultOf((fixture) => {
+    fixture.put()
+    fixture.writes.respond('a', failure('TIMEOUT', 'unknown'))
+    fixture.refuseAll()
+  })
+  assert.equal(refusedAfterSilence, 'DISK_FULL unknown')
+  const secondPassRefused = resultOf((fixture) => {
+    fixture.put()
+    fixture.name('a')
+    fixture.dispute()
+    fixture.refuseAll()
+  })
+  assert.equal(secondPassRefused, 'DISK_FULL partial')
+  const abandonedAfterFirstPass = resultOf((fixture) => {
+    fixture.put()
+    fixture.name('a')
+    fixture.signal.aborted = true
+    fixture.dispute()
+  })
+  assert.equal(abandonedAfterFirstPass, 'ABORTED partial')
+})
+
+test('QuorumWrites keeps the stamp when it retries after the replicas were in another epoch', () => {
+  const fixture = new Fixture()
+  const stampedUs = 1000 * fixture.clock.epochMs()
+  fixture.put()
+  for (const node of ['a', 'b', 'c']) fixture.writes.respond(node, failure('WRONG_EPOCH'))
+  fixture.pass(retryDelayMs, fixture.coordinator, fixture.postponed)
+  assert.equal(fixture.name('a'), stampedUs)
+  for (const node of ['b', 'c']) fixture.merges.respond(node, { isDurable: true })
+  assert.deepEqual(fixture.results, ['ok'])
+  fixture.assertReleased()
+})
+
+test('QuorumWrites stamps a write again above the closed time of its replica', () => {
+  const fixture = new Fixture()
+  const closedMs = fixture.clock.epochMs() + 3_600_000
+  fixture.put()
+  fixture.name('a', closedMs)
+  assert.deepEqual(fixture.merges.nodes, [])
+  assert.ok(fixture.name('a', closedMs) > 1000 * closedMs)
+  for (const node of ['b', 'c']) fixture.merges.respond(node, { isDurable: true, closedMs })
+  assert.deepEqual(fixture.results, ['ok'])
+})
+
+test('QuorumWrites: after a stall, a second pass waits until the signal of its client is current', () => {
+  for (const hasGone of [false, true]) {
+    const fixture = new Fixture()
+    fixture.put()
+    fixture.name('a')
+    fixture.clock.advance(400)
+    fixture.dispute()
+    fixture.pass(390, fixture.coordinator, fixture.postponed)
+    assert.deepEqual(fixture.writes.nodes, [])
+    fixture.signal.aborted = hasGone
+    fixture.pass(retryDelayMs, fixture.coordinator, fixture.postponed)
+    assert.deepEqual([fixture.writes.nodes, fixture.results], hasGone ? [[], ['ABORTED partial']] : [['a'], []])
+  }
+})

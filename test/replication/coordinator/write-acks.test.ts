@@ -1,0 +1,128 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { type AckCheck, WriteAcks, type WriteTarget } from '../../../src/replication/coordinator/write-acks.ts'
+import { retryDelayMs } from '../../../src/replication/quorum.ts'
+import { failure, WriteFixture } from './write-fixture.ts'
+
+const ack = { isDurable: true }
+const dispute = { isDurable: true, outline: new Uint8Array(0) }
+const checkOf = (isPatient: boolean): AckCheck => ({ isPatient, disputes: ({ outline }) => outline !== undefined })
+
+/** Sends a set that replica a has named. */
+function start(fixture: WriteFixture, changes: Partial<WriteTarget> = {}, check?: AckCheck) {
+  const acks = new WriteAcks(fixture)
+  const results: string[] = []
+  acks.collect(fixture.target(changes), new Uint8Array(100), 'a', ack, check, (error, acked) => {
+    const nodes = acked?.receipt.nodes?.map(({ node }) => node).join('')
+    results.push(error ? `${error.code} ${error.outcome}` : `${nodes}${acked!.isAgreed ? '' : ' disputed'}`)
+  })
+  return { acks, results, merges: fixture.merges }
+}
+
+test('WriteAcks responds at W acks, and charges the budget until the last replica has responded', () => {
+  const fixture = new WriteFixture()
+  const { results, merges } = start(fixture)
+  assert.deepEqual([merges.nodes, results], [['b', 'c'], []])
+  merges.respond('c', ack)
+  assert.deepEqual([results, fixture.budget.bytes], [['ac'], 103])
+  merges.respond('b', ack)
+  assert.deepEqual([results, fixture.hinted], [['ac'], []])
+  fixture.assertReleased()
+})
+
+test('WriteAcks fails as partial at the deadline, or as soon as no further ack can come', () => {
+  for (const isSilent of [true, false]) {
+    const fixture = new WriteFixture()
+    const { acks, results, merges } = start(fixture)
+    merges.respond('b', failure('DISK_FULL'))
+    if (isSilent) {
+      fixture.pass(4990, acks)
+      assert.equal(results.length, 0)
+      fixture.pass(10, acks)
+    }
+    merges.respond('c', isSilent ? ack : failure('QUORUM_NOT_MET'))
+    assert.deepEqual([results, fixture.hinted], [['QUORUM_NOT_MET partial'], ['key for b', 'key for c']])
+    fixture.assertReleased()
+  }
+})
+
+test('WriteAcks leaves one hint for a silent replica after a second, with the set if this node has none', () => {
+  for (const [self, hint] of [
+    ['a', 'key for c'],
+    ['elsewhere', 'set for c'],
+  ] as const) {
+    const fixture = new WriteFixture(self)
+    const { acks, merges } = start(fixture)
+    merges.respond('b', ack)
+    fixture.pass(990, acks)
+    assert.equal(fixture.hinted.length, 0)
+    fixture.pass(10, acks)
+    assert.deepEqual(fixture.hinted, [hint])
+    fixture.pass(4000, acks)
+    assert.deepEqual(fixture.hinted, [hint])
+    fixture.assertReleased()
+  }
+})
+
+test('WriteAcks sends the set again to a replica that was in another epoch', () => {
+  const fixture = new WriteFixture()
+  const { acks, results, merges } = start(fixture, { level: 'all' })
+  merges.respond('b', failure('WRONG_EPOCH'))
+  merges.respond('c', ack)
+  fixture.pass(retryDelayMs, acks)
+  merges.respond('b', ack)
+  assert.deepEqual([results, fixture.hinted], [['acb'], []])
+  fixture.assertReleased()
+})
+
+test('WriteAcks needs W of the new replicas, too, if a move begins meanwhile', () => {
+  const fixture = new WriteFixture()
+  const { results, merges } = start(fixture)
+  fixture.epoch++
+  fixture.groups = [
+    ['a', 'b', 'c'],
+    ['a', 'c', 'd'],
+  ]
+  merges.respond('b', ack)
+  assert.equal(results.length, 0)
+  merges.respond('d', ack)
+  assert.deepEqual(results, ['abd'])
+})
+
+test('WriteAcks counts a fallback only for a sloppy write, and tries the next if one refuses', () => {
+  const fixture = new WriteFixture()
+  fixture.down.add('c')
+  const strict = start(fixture, { level: 'all' })
+  strict.merges.respond('b', ack)
+  assert.deepEqual([strict.results, fixture.hinted.splice(0)], [['QUORUM_NOT_MET partial'], ['key for c']])
+  const { results, merges } = start(fixture, { level: 'all', sloppy: true })
+  merges.respond('b', ack)
+  merges.respond('f', failure('OVERLOADED'))
+  assert.equal(merges.waiting[0]?.request.hintFor, 'c')
+  merges.respond('g', ack)
+  assert.deepEqual([results, fixture.hinted], [['abg'], []])
+  fixture.assertReleased()
+})
+
+test('WriteAcks reports a dispute at once, unless its check is patient', () => {
+  for (const isPatient of [false, true]) {
+    const { results, merges } = start(new WriteFixture(), {}, checkOf(isPatient))
+    assert.ok(merges.waiting.every(({ request }) => request.isChecked))
+    merges.respond('b', dispute)
+    merges.respond('c', ack)
+    assert.deepEqual(results, [isPatient ? 'abc' : 'ab disputed'])
+  }
+})
+
+test('WriteAcks: a check waits up to a second for another replica if one has lost data', () => {
+  for (const isSilent of [false, true]) {
+    const fixture = new WriteFixture()
+    const { acks, results, merges } = start(fixture, {}, checkOf(false))
+    merges.respond('b', { ...ack, isResyncing: true })
+    fixture.pass(990, acks)
+    assert.equal(results.length, 0)
+    if (isSilent) fixture.pass(10, acks)
+    else merges.respond('c', dispute)
+    assert.deepEqual(results, [isSilent ? 'ab' : 'abc disputed'])
+  }
+})

@@ -1,0 +1,124 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { setImmediate } from 'node:timers/promises'
+import { setFlagsFromString } from 'node:v8'
+import { runInNewContext } from 'node:vm'
+import { SunwiseError } from '../../../src/base/errors.ts'
+import { type Named, WriteNaming } from '../../../src/replication/coordinator/write-naming.ts'
+import { failure, WriteFixture } from './write-fixture.ts'
+
+const response = { set: new Uint8Array(0), isDurable: true, isResyncing: false, closedMs: 0 }
+const request = {
+  partition: 0,
+  bucketId: 1,
+  key: new Uint8Array(3),
+  versionSetBytesMax: 1000,
+  durability: 'sync',
+} as const
+
+function start(self: string, timeoutMs = 5000) {
+  const fixture = new WriteFixture(self)
+  const naming = new WriteNaming(fixture)
+  const results: unknown[] = []
+  const note = ({ node, response, mayHaveCopies }: Named) =>
+    results.push([response instanceof SunwiseError ? response.code : node, mayHaveCopies])
+  const mutation = new Uint8Array(100)
+  naming.name({ ...request, mutation }, naming.replicasOf(0, 3), fixture.clock.monotonicMs() + timeoutMs, note)
+  return { fixture, writes: fixture.writes, naming, results, mutation: new WeakRef(mutation) }
+}
+
+test('WriteNaming prefers its own replica, then those that serve reads, and skips unreachable ones', () => {
+  const fixture = new WriteFixture('c')
+  fixture.groups = [
+    ['b', 'a', 'c'],
+    ['d', 'a', 'c'],
+  ]
+  const naming = new WriteNaming(fixture)
+  assert.deepEqual(naming.replicasOf(0, 3), ['c', 'b', 'a', 'd'])
+  fixture.suspects.add('b')
+  assert.deepEqual(naming.replicasOf(0, 3), ['c', 'a', 'd'])
+})
+
+test('WriteNaming asks one replica, and charges the budget until it responds', () => {
+  const { fixture, writes, naming, results } = start('elsewhere')
+  assert.deepEqual([fixture.budget.requests, fixture.budget.bytes], [1, 103])
+  writes.respond('a', response)
+  fixture.pass(2000, naming)
+  assert.deepEqual([results, writes.nodes], [[['a', false]], []])
+  fixture.assertReleased()
+})
+
+test('WriteNaming asks the next replica after 100 ms, but waits a second for its own', () => {
+  for (const [self, waitMs] of [
+    ['elsewhere', 100],
+    ['a', 1000],
+  ] as const) {
+    const { fixture, writes, naming, results } = start(self)
+    fixture.pass(waitMs - 10, naming)
+    assert.deepEqual(writes.nodes, ['a'])
+    fixture.pass(10, naming)
+    assert.deepEqual(writes.nodes, ['a', 'b'])
+    fixture.pass(100, naming)
+    for (const node of ['b', 'a']) writes.respond(node, response)
+    writes.respond('c', failure('TIMEOUT', 'unknown'))
+    assert.deepEqual(results, [['b', true]], 'Only the first response counts')
+    fixture.assertReleased()
+  }
+})
+
+test('WriteNaming asks the next replica at once after a failure that concerns only one', () => {
+  for (const error of [
+    failure('DISK_FULL'),
+    failure('WRONG_EPOCH'),
+    failure('QUORUM_NOT_MET'),
+    failure('INTERNAL', 'unknown'),
+  ]) {
+    const { fixture, writes, results } = start('a')
+    writes.respond('a', error)
+    writes.respond('b', response)
+    assert.deepEqual(results, [['b', error.outcome === 'unknown']], error.code)
+    fixture.assertReleased()
+  }
+})
+
+test('WriteNaming stops at a refusal that every replica would give', () => {
+  const { fixture, writes, results } = start('a')
+  writes.respond('a', failure('TOO_MANY_IDEMPOTENCY_KEYS'))
+  assert.deepEqual([results, writes.nodes], [[['TOO_MANY_IDEMPOTENCY_KEYS', false]], []])
+  fixture.assertReleased()
+})
+
+test('WriteNaming reports the most useful failure if no replica names the write', () => {
+  for (const [codes, reported] of [
+    [['DISK_FULL', 'QUORUM_NOT_MET', 'QUORUM_NOT_MET'], 'DISK_FULL'],
+    [['DISK_FULL', 'WRONG_EPOCH', 'DISK_FULL'], 'WRONG_EPOCH'],
+    [['QUORUM_NOT_MET', 'QUORUM_NOT_MET', 'QUORUM_NOT_MET'], 'QUORUM_NOT_MET'],
+  ] as const) {
+    const { fixture, writes, results } = start('a')
+    for (const code of codes) writes.respond(writes.nodes[0]!, failure(code))
+    assert.deepEqual(results, [[reported, false]])
+    fixture.assertReleased()
+  }
+})
+
+test('WriteNaming asks no replica after the deadline', () => {
+  const { fixture, writes, naming, results } = start('elsewhere', 50)
+  fixture.pass(500, naming)
+  writes.respond('a', failure('TIMEOUT', 'unknown'))
+  assert.deepEqual([results, writes.nodes], [[['TIMEOUT', true]], []])
+  fixture.assertReleased()
+})
+
+test('WriteNaming: a call to a silent replica does not retain a write that another one named', async () => {
+  setFlagsFromString('--expose-gc')
+  const { fixture, writes, naming, mutation } = start('elsewhere')
+  const { done: silent } = writes.take('a')
+  fixture.pass(100, naming)
+  writes.respond('b', response)
+  // A weak reference holds its target until the current task ends.
+  await setImmediate()
+  runInNewContext('gc')()
+  assert.equal(mutation.deref(), undefined)
+  silent(failure('TIMEOUT', 'unknown'), undefined)
+  fixture.assertReleased()
+})
