@@ -93,6 +93,8 @@ type WriteOperation = Omit<WriteTarget, 'key'> & {
   readonly waiting: NodeMap<string | undefined>
   /** Replicas that missed the write and need a hint. */
   readonly missed: NodeMap<true>
+  /** Those of them that were not asked, because they could not be reached. */
+  unreached: string[] | undefined
   /** Replicas for which a fallback or a hint has the write. */
   readonly covered: NodeMap<true>
   /** Fallbacks that refused the write. */
@@ -135,6 +137,7 @@ export class WriteAcks {
       else {
         if (operation.isPooled) keep(operation)
         if (operation.resendAtMs.size > 0) this.#resend(id, operation, nowMs)
+        if (operation.unreached !== undefined && operation.done !== undefined) this.#sendToReturned(id, operation)
         if (operation.silentAtMs > nowMs) continue
         if (operation.done !== undefined) this.#evaluate(id, operation)
         BUG: if (plantedBug === 'leaves no hint before the deadline') continue
@@ -176,6 +179,7 @@ export class WriteAcks {
       resyncing: new NodeMap(),
       waiting: new NodeMap(),
       missed: new NodeMap(),
+      unreached: undefined,
       covered: new NodeMap(),
       refusedFallbacks: new NodeMap(),
       refusals: undefined,
@@ -199,8 +203,22 @@ export class WriteAcks {
       if (operation.acks.has(node) || operation.waiting.has(node) || operation.missed.has(node)) continue
       if (routing.isAlive(node) && this.#sendWrite(id, operation, node, undefined)) {
         operation.waiting.set(node, undefined)
-      } else this.#miss(id, operation, node)
+        continue
+      }
+      if (!routing.isAlive(node)) operation.unreached = [...(operation.unreached ?? []), node]
+      this.#miss(id, operation, node)
     }
+  }
+
+  /** Sends a write to replicas that can be reached again, because those that it waits for may have failed. */
+  #sendToReturned(id: number, operation: WriteOperation): void {
+    const routing = this.#options.routing()
+    operation.unreached = operation.unreached?.filter((node) => {
+      if (!routing.isAlive(node) || !this.#sendWrite(id, operation, node, undefined)) return true
+      operation.missed.delete(node)
+      operation.waiting.set(node, undefined)
+      return false
+    })
   }
 
   /** Sends a write to a replica or a fallback. Returns false if that fails at once. */
@@ -211,6 +229,8 @@ export class WriteAcks {
     const request = { partition, bucketId: bucket.id, key, set, isChecked, durability, hintFor }
     let isSent: boolean | undefined
     replicas.of(node).merge(request, clientCall(clock, deadlineMs), (error, response) => {
+      if (error !== undefined && hintFor === undefined && lacksCapacity(error.code))
+        operation.refusals = [...(operation.refusals ?? []), { node, code: error.code }]
       // A success needs a shard or a peer, so only a failure can come before `merge` returns.
       if (isSent === undefined) isSent = false
       else if (this.#writes.get(id) === operation) this.#receiveWritten(id, operation, node, error, response)
@@ -253,8 +273,6 @@ export class WriteAcks {
       [error, response] = [undefined, response ?? { isDurable: false }]
     if (error !== undefined) {
       if (hintFor !== undefined) operation.refusedFallbacks.set(from, true)
-      else if (lacksCapacity(error.code))
-        operation.refusals = [...(operation.refusals ?? []), { node: from, code: error.code }]
       this.#miss(id, operation, hintFor ?? from)
     } else {
       noteAck(operation, from, hintFor !== undefined, response!)

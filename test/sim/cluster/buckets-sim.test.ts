@@ -57,7 +57,7 @@ test('Buckets: comparing with a replica that does not know a new bucket loses no
   const inform = keepUninformed(client, late)
   const letIn = tap(sim, ({ channel, body, to }) => {
     const type = channel === Channel.data && to === late.name ? decodePeerMessage(body)?.type : undefined
-    return type !== 'compare' && type !== 'write'
+    return type !== 'compare' && type !== 'merge'
   })
   late.start()
   sim.passUntilNoticed()

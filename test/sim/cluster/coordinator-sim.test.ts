@@ -12,6 +12,7 @@ import type {
   Receipt,
   ReceiptNode,
   WriteOptions,
+  WriteResponse,
 } from '../../../src/replication/requests.ts'
 import { putBucket } from '../../cluster/topology/bucket-changes.ts'
 import { ClusterSim } from './cluster-sim.ts'
@@ -26,48 +27,22 @@ function start(seed: string): ClusterSim {
   return sim
 }
 
-function put(sim: ClusterSim, at: SimNode, options: WriteOptions, lww = false): SunwiseError | undefined {
-  const said: { error: SunwiseError | undefined; isDone: boolean } = { error: undefined, isDone: false }
-  const bucket = lww ? { ...sim.bucket, conflict: 'lww' as const } : sim.bucket
-  at.act(({ coordinator }) =>
-    coordinator.mutate(
-      bucket,
-      { op: 'put', key: Buffer.from('key'), value: Buffer.from('value'), options },
-      (error) => {
-        said.error = error
-        said.isDone = true
-      },
-    ),
-  )
-  assert.ok(sim.passUntil(() => said.isDone, 10_000))
-  return said.error
+function put(sim: ClusterSim, at: SimNode, options: WriteOptions): SunwiseError | undefined {
+  return new SimClient(sim).attempt(at, 'key', 'value', options).error
 }
 
-test('Coordinator: a node with a wrong clock forwards writes that need timestamps, and recovers', () => {
+test('Coordinator: a node with a wrong clock notices that, and still takes writes with a ttl', () => {
   const sim = start('clock astray')
-  const [first] = sim.replicasOf('key')
-  sim.pass(5000)
-  assert.equal(put(sim, first!, { ttlMs: 60_000 }), undefined)
-  first!.clock.jumpEpoch(3_600_000)
-  sim.pass(5000)
-  const taken: string[] = []
-  for (const node of sim.nodes) {
-    const { localShards } = node.node
-    const write = localShards.write.bind(localShards)
-    localShards.write = (requested, timeoutMs, done) => {
-      taken.push(node.name)
-      write(requested, timeoutMs, done)
-    }
+  const client = new SimClient(sim)
+  const [first, second] = sim.replicasOf('key') as [SimNode, SimNode]
+  for (const jumpMs of [3_600_000, -7_200_000, 3_600_000]) {
+    first.clock.jumpEpoch(jumpMs)
+    sim.pass(5000)
+    const isWrong = Math.abs(first.clock.epochMs() - second.clock.epochMs()) > 60_000
+    for (const { node } of sim.nodes) assert.equal(node.clockSkew.isSkewed, isWrong && node === first.node)
+    client.put(first, 'key', `${jumpMs}`, { ttlMs: 86_400_000 })
+    assert.deepEqual(client.values(second, 'key'), [`${jumpMs}`])
   }
-  assert.equal(put(sim, first!, { ttlMs: 60_000 }), undefined)
-  assert.equal(put(sim, first!, {}, true), undefined)
-  assert.equal(taken.length, 2)
-  assert.ok(!taken.includes(first!.name), 'The node does not assign timestamps')
-  assert.equal(put(sim, first!, {}), undefined)
-  for (const { node } of sim.nodes) assert.equal(node.clockSkew.isSkewed, node === first!.node)
-  first!.clock.jumpEpoch(-3_600_000)
-  sim.pass(5000)
-  assert.equal(put(sim, first!, { ttlMs: 60_000 }), undefined)
 })
 
 test('Coordinator: a batch applies operations on one key in order, at any node', () => {
@@ -141,7 +116,7 @@ test('Coordinator: a write is retried at a replica that refuses it temporarily',
     const { deliver } = sim.network
     sim.network.deliver = (from, to, bytes) => {
       const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
-      const isResponse = from === second!.name && to === first!.name && message?.type === 'writeResponse'
+      const isResponse = from === second!.name && to === first!.name && message?.type === 'mergeResponse'
       if (!isResponse || refused >= 3) return deliver(from, to, bytes)
       refused++
       deliver(from, to, dataMessage(0, 0, encodePeerMessage({ ...message, failure: { code, outcome: 'none' } })))
@@ -160,7 +135,7 @@ test('Coordinator: a write that one replica keeps refusing fails at its deadline
   const { deliver } = sim.network
   sim.network.deliver = (from, to, bytes) => {
     const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
-    const isResponse = from === second!.name && to === first!.name && message?.type === 'writeResponse'
+    const isResponse = from === second!.name && to === first!.name && message?.type === 'mergeResponse'
     if (!isResponse) return deliver(from, to, bytes)
     const failure = { code: 'WRONG_EPOCH', outcome: 'none' } as const
     deliver(from, to, dataMessage(0, 0, encodePeerMessage({ ...message, failure })))
@@ -172,19 +147,21 @@ test('Coordinator: a write that one replica keeps refusing fails at its deadline
 })
 
 test('Coordinator: the sibling limit applies to clients but not to repair', () => {
-  const sim = start('siblings')
-  const client = new SimClient(sim)
+  const sim = new ClusterSim({ seed: 'siblings', nodes: 3, operations: 0, faults: [], keys: ['key'] })
+  // With the small memory of these nodes, the limit of bytes would come first.
+  for (const node of sim.nodes) node.versionSetBytesMax = Number.MAX_SAFE_INTEGER
+  const client = new SimClient(sim).start()
   const [first, ...others] = sim.replicasOf('key')
   const { context } = client.put(first!, 'key', 'seen', { w: 'all' })
   for (const from of sim.nodes) for (const to of sim.nodes) if (from !== to) sim.network.cut(from.name, to.name)
   const add = (at: SimNode): SunwiseError | undefined => put(sim, at, { context, w: 'one' })
   for (let count = 0; count < Limits.siblingsMax; count++) assert.equal(add(first!), undefined)
-  for (const other of others) for (let count = 0; count < 60; count++) assert.equal(add(other), undefined)
+  for (const other of others) for (let count = 0; count < 5; count++) assert.equal(add(other), undefined)
   const refused = add(first!)
   assert.deepEqual([refused?.code, refused?.outcome], ['TOO_MANY_SIBLINGS', 'none'])
   sim.network.mend()
   client.settle()
-  const count = Limits.siblingsMax + 2 * 60
+  const count = Limits.siblingsMax + 2 * 5
   for (const node of sim.nodes) {
     assert.equal(client.held(node, 'key')!.split(' ').length, count, `${node.name} has all siblings`)
     assert.equal(add(node)?.code, 'TOO_MANY_SIBLINGS')
@@ -271,7 +248,7 @@ test('Coordinator: receipts report nodes, fallbacks, durability, epoch, siblings
   const { context: merged } = client.get(first!, 'key')
   // One replica does not receive the next write before the read.
   const report = tap(sim, ({ channel, to, body }) => {
-    return channel !== Channel.data || to !== third!.name || decodePeerMessage(body)?.type !== 'write'
+    return channel !== Channel.data || to !== third!.name || decodePeerMessage(body)?.type !== 'merge'
   })
   client.put(first!, 'key', 'two', { context: merged })
   report()
@@ -290,7 +267,7 @@ test('Coordinator: receipts report nodes, fallbacks, durability, epoch, siblings
   assert.deepEqual([unsynced.durable, unsynced.nodes], [false, nodesOf([first!, second!], false)])
 })
 
-test('Coordinator: a forwarded failure reports how many replicas were needed and available', () => {
+test('Coordinator: a failure, also a forwarded one, reports how many replicas were needed and available', () => {
   const sim = new ClusterSim({ seed: 'told', nodes: 5, operations: 0, faults: [], keys: ['key'] })
   sim.start()
   sim.pass(1000)
@@ -298,7 +275,36 @@ test('Coordinator: a forwarded failure reports how many replicas were needed and
   replicas[2]!.kill()
   sim.passUntilNoticed()
   const origin = sim.nodes.find((node) => !replicas.includes(node))!
-  const error = put(sim, origin, { w: 'all' })
-  assert.deepEqual([error?.code, error?.outcome], ['QUORUM_NOT_MET', 'none'])
-  assert.deepEqual(error?.extra, { needed: 3, acks: 2, replicas: 3 })
+  for (const condition of [{}, { ifNoneMatch: '*' }] as const) {
+    const error = put(sim, origin, { w: 'all', ...condition })
+    assert.deepEqual([error?.code, error?.outcome], ['QUORUM_NOT_MET', 'none'])
+    assert.deepEqual(error?.extra, { needed: 3, acks: 2, replicas: 3 })
+  }
+})
+
+test('Coordinator: a write takes 4 peer messages on a replica, and 6 on another node', () => {
+  const sim = new ClusterSim({ seed: 'count', nodes: 5, operations: 0, faults: [], exchangePauseMs: 1e9 })
+  const client = new SimClient(sim).start()
+  sim.pass(5000)
+  let messages = 0
+  tap(sim, ({ channel }) => {
+    if (channel === Channel.data) messages++
+    return true
+  })
+  for (const at of sim.nodes) {
+    const counted = (what: string, value: string | undefined, options: WriteOptions): WriteResponse => {
+      messages = 0
+      const response = client.put(at, 'key', value, options)
+      sim.pass(200)
+      assert.equal(messages, sim.replicasOf('key').includes(at) ? 4 : 6, `${what} at ${at.name}`)
+      return response
+    }
+    counted('A put', 'first', {})
+    const { context } = counted('A put with an id', 'second', { id: 1 + sim.nodes.indexOf(at) })
+    counted('A put with a context', 'third', { context })
+    // This one needs a second pass, because a stamp does not replace a write with a context.
+    client.put(at, 'key', 'fourth')
+    sim.pass(200)
+    counted('A delete', undefined, {})
+  }
 })

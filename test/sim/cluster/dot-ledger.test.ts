@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { encodeSet } from '../../../src/versions/set-codec.ts'
-import type { VersionSet } from '../../../src/versions/version-set.ts'
+import { emptyVersionSet, type VersionSet } from '../../../src/versions/version-set.ts'
 import { DotLedger } from './dot-ledger.ts'
 
 const actors = { lowOf: (actor: number) => 100 + actor, highOf: () => 7 }
@@ -10,13 +10,14 @@ function setOf(actor: number, counter: number, value: string, tombstone = false)
   const version = {
     actor,
     counter,
-    timestamp: 1,
+    stamp: undefined,
+    isBlind: false,
     expiresAtMs: 0,
     tombstone,
     contentType: '',
     value: Buffer.from(value),
   }
-  const set: VersionSet = { vector: [{ actor, counter }], versions: [version] }
+  const set: VersionSet = { ...emptyVersionSet, vector: [{ actor, counter }], versions: [version] }
   return encodeSet(set, actors)
 }
 

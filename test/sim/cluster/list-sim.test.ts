@@ -85,7 +85,7 @@ function divided(seed: string): SimClient {
   const { deliver } = sim.network
   sim.network.deliver = (from, to, bytes, sentMs) => {
     const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
-    if (message?.type !== 'write' || message.purpose === undefined) deliver(from, to, bytes, sentMs)
+    if (message?.type !== 'merge' || message.purpose === undefined) deliver(from, to, bytes, sentMs)
   }
   const options = { timeoutMs: 600_000 }
   for (const [index, key] of all.entries()) {

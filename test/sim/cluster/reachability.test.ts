@@ -1,4 +1,4 @@
-/** How soon nodes notice that they cannot reach another one, and what reads and lists see of it. */
+/** How soon nodes notice that they cannot reach another one, and what requests see of it. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { SunwiseError } from '../../../src/base/errors.ts'
@@ -56,13 +56,13 @@ const faults: Record<string, (sim: ClusterSim, first: SimNode, others: SimNode[]
   },
 }
 
-/** Starts a get, a batch and a list at a node. Each adds to `problems` if it fails or is slow. */
+/** Starts reads, writes, batches and a list at a node. Each adds to `problems` if it fails or is slow. */
 function startRequests(sim: ClusterSim, at: SimNode, problems: string[]): void {
   const beganMs = sim.events.nowMs
-  const ended = (what: string, error: SunwiseError | undefined, isComplete: boolean): void => {
-    const tookMs = sim.events.nowMs - beganMs
+  const ended = (what: string, error: SunwiseError | undefined, isComplete: boolean, sinceMs = beganMs): void => {
+    const tookMs = sim.events.nowMs - sinceMs
     if (isComplete && tookMs < requestMsMax) return
-    problems.push(`${what} at ${at.name}, begun at ${beganMs} ms, took ${tookMs} ms: ${error?.message}`)
+    problems.push(`${what} at ${at.name}, begun at ${sinceMs} ms, took ${tookMs} ms: ${error?.message}`)
   }
   const drawKey = (): Uint8Array => Buffer.from(sim.random.pick(keys))
   at.act(({ coordinator }) => {
@@ -71,8 +71,25 @@ function startRequests(sim: ClusterSim, at: SimNode, problems: string[]): void {
     coordinator.batch(sim.bucket, gets, {}, (error, results) =>
       ended('batch', error, results?.every((result) => !('error' in result)) === true),
     )
-    coordinator.list(sim.bucket, { limit: 100, values: false }, (error, page) =>
+    coordinator.list(sim.bucket, { prefix: Buffer.from('key'), limit: 100, values: false }, (error, page) =>
       ended('list', error, page?.keys.length === keys.length),
+    )
+    // These keys are not listed. Each put replaces a value that another node wrote with a context.
+    const key = Buffer.from(`written${sim.random.below(4)}`)
+    const value = Buffer.from('value')
+    coordinator.mutate(sim.bucket, { op: 'put', key, value }, (error, response) => {
+      ended('put', error, response !== undefined)
+      const againMs = sim.events.nowMs
+      coordinator.mutate(sim.bucket, { op: 'put', key, value, options: { context: response?.context } }, (failure) =>
+        ended('put with a context', failure, failure === undefined, againMs),
+      )
+    })
+    const writes = [
+      { op: 'put', key: Buffer.from(`batched${sim.random.below(6)}`), value },
+      { op: 'delete', key: Buffer.from(`batched${6 + sim.random.below(6)}`) },
+    ] as const
+    coordinator.batch(sim.bucket, writes, {}, (error, results) =>
+      ended('batch of writes', error, results?.every((result) => !('error' in result)) === true),
     )
   })
 }
@@ -105,9 +122,13 @@ for (const [name, strike] of Object.entries(faults)) {
   })
 }
 
-test('Reachability: reads and lists succeed within 500 ms while a node fails and returns', () => {
-  for (const [index, [name, strike]] of Object.entries(faults).entries()) {
-    const sim = simCluster(`load ${name}`, index % 2 === 0 ? 3 : 5)
+test('Reachability: reads, writes and lists succeed within 500 ms while a node fails and returns', () => {
+  // The faults of a single link alternate between the sizes.
+  const runs = Object.entries(faults).flatMap(([name, strike], index) =>
+    (index < 3 ? [3, 5] : [index % 2 === 0 ? 3 : 5]).map((nodes) => ({ name, strike, nodes })),
+  )
+  for (const { name, strike, nodes } of runs) {
+    const sim = simCluster(`load ${name}`, nodes)
     const [first, ...others] = sim.nodes as [SimNode, ...SimNode[]]
     const problems: string[] = []
     const affected = strike(sim, first, others)
@@ -127,7 +148,7 @@ test('Reachability: reads and lists succeed within 500 ms while a node fails and
     load(sim, serving, 4000, problems)
     for (const at of sim.nodes) for (const { nodeId } of sim.nodes) assert.ok(at.node.isAlive(nodeId), name)
     sim.pass(6000)
-    assert.deepEqual(problems, [], name)
+    assert.deepEqual(problems, [], `${name}, ${nodes} nodes: ${problems.join('\n')}`)
     sim.dispose()
   }
 })
@@ -155,7 +176,7 @@ test('Reachability: a healed node is not alive before its data connection works,
   sim.dispose()
 })
 
-test('Reachability: a read and a list wait briefly for a suspected node that they need', () => {
+test('Reachability: requests wait briefly for a suspected node that they need', () => {
   const sim = simCluster('needed', 3)
   const [first, second, third] = sim.nodes as [SimNode, SimNode, SimNode]
   third.kill()
@@ -170,7 +191,7 @@ test('Reachability: a read and a list wait briefly for a suspected node that the
   sim.dispose()
 })
 
-test('Reachability: a read and a list use a node that has returned since they began', () => {
+test('Reachability: requests use a node that has returned since they began', () => {
   const sim = simCluster('returned', 3)
   const [first, second, third] = sim.nodes as [SimNode, SimNode, SimNode]
   cutBothWays(sim, first, [second])

@@ -84,12 +84,12 @@ test('Coordinator: with two full disks a write names them, and reads go on', () 
   assert.deepEqual(client.values(free, 'key', 'one'), ['failed'])
 })
 
-test('Coordinator: a replica with a lower limit for values lets the next one coordinate a write', () => {
+test('Coordinator: a replica with a lower limit for values lets the next one coordinate a conditional write', () => {
   const { sim, client } = simCluster('lower limit')
   const [low, next] = sim.replicasOf('key') as [SimNode, SimNode]
   Object.assign(low.node.bucket(sim.bucket.id)!, { valueBytesMax: 1 })
   low.node.localShards.write = () => assert.fail('A replica must not apply its own sibling limit')
-  assert.equal(client.put(next, 'key', 'value').receipt.nodes![0]!.node, next.nodeId)
+  assert.equal(client.put(next, 'key', 'value', { ifNoneMatch: '*' }).receipt.nodes![0]!.node, next.nodeId)
 })
 
 test('Coordinator: a read does not wait for a replica that sends digests but accepts no repair', () => {
@@ -99,7 +99,7 @@ test('Coordinator: a read does not wait for a replica that sends digests but acc
   const { deliver } = sim.network
   sim.network.deliver = (from, to, bytes) => {
     const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
-    const isDropped = message?.type === 'write' || (message?.type === 'read' && message.wantsSet)
+    const isDropped = message?.type === 'merge' || (message?.type === 'read' && message.wantsSet)
     if (to !== silent.name || !isDropped) deliver(from, to, bytes)
   }
   client.put(first, 'key', 'after', { context: client.get(first, 'key').context })
@@ -121,7 +121,7 @@ test('Coordinator: a read waits for a slow repair if the third replica does not 
   sim.network.deliver = (from, to, bytes) => {
     const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
     if (to === mute.name && message !== undefined) return
-    if (to !== slow.name || message?.type !== 'write') deliver(from, to, bytes)
+    if (to !== slow.name || message?.type !== 'merge') deliver(from, to, bytes)
     else if (slowMs < Number.POSITIVE_INFINITY) sim.events.after(slowMs, () => deliver(from, to, bytes))
   }
   client.put(first, 'key', 'after', { context: client.get(first, 'key', { r: 1 }).context, w: 1 })

@@ -31,18 +31,6 @@ function start(client: SimClient, ...nodes: readonly SimNode[]): void {
   client.sim.passUntilNoticed()
 }
 
-/**
- * Writes other keys, which recycles memory, until `isDone`. Returns false if that never happens.
- */
-function recycleUntil(client: SimClient, isDone: () => boolean): boolean {
-  const at = client.sim.nodes.find((node) => node.isUp)!
-  for (let count = 0; count < 4000; count++) {
-    if (count % 50 === 0 && isDone()) return true
-    client.put(at, `{filler}${count % 40}`, 'x'.repeat(2000))
-  }
-  return false
-}
-
 const upNodes = ({ sim }: SimClient): SimNode[] => sim.nodes.filter((node) => node.isUp)
 const sumOf = (client: SimClient, of: (node: SimNode['node']) => number): number =>
   upNodes(client).reduce((sum, { node }) => sum + of(node), 0)
@@ -169,9 +157,9 @@ test('Regression: doomstone. An old tombstone from a fallback does not delete a 
   assert.deepEqual(fallback.node.hints.counts(), [[third!.nodeId, 1]], 'The fallback has it')
   kill(client, fallback)
   start(client, third!)
-  client.settle()
+  client.passHorizon()
   const isForgotten = (): boolean => [first!, second!, third!].every((node) => client.held(node, key) === undefined)
-  assert.ok(recycleUntil(client, isForgotten), 'All primaries purge the tombstone')
+  assert.ok(client.recycleUntil(isForgotten), 'All primaries purge the tombstone')
   client.put(first!, key, 'jon')
   start(client, fallback)
   client.settle()
@@ -185,12 +173,12 @@ test('Regression: doomstone. An old tombstone from a crashed replica does not de
   const [first, second, third] = sim.replicasOf(key)
   client.put(first!, key, 'bob', { w: 'all' })
   client.delete(first!, key, { w: 'all' })
-  client.settle()
+  client.passHorizon()
   // From now on it misses what the others learn.
   third!.kill()
   sim.passUntilNoticed()
   assert.equal(
-    recycleUntil(client, () => [first!, second!].every((node) => client.held(node, key) === undefined)),
+    client.recycleUntil(() => [first!, second!].every((node) => client.held(node, key) === undefined)),
     true,
   )
   client.put(first!, key, 'jon')
@@ -213,9 +201,9 @@ test('Regression: a very late hint to a replica that lost its disk does not undo
   client.settle()
   assert.equal(client.held(third!, key), 'old')
   client.delete(first!, key, { w: 'all' })
-  client.settle()
+  client.passHorizon()
   const isForgotten = (): boolean => [first!, second!, third!].every((node) => client.held(node, key) === undefined)
-  assert.ok(recycleUntil(client, isForgotten), 'All replicas purge the tombstone')
+  assert.ok(client.recycleUntil(isForgotten), 'All replicas purge the tombstone')
   third!.kill()
   third!.loseDisk()
   sim.passUntilNoticed()
@@ -251,7 +239,7 @@ test('Regression: gc grace. Deletes hold although a replica was down for weeks (
   // A month passes, hints grow too old, and memory is recycled many times.
   for (const { clock } of sim.nodes) clock.jumpEpoch(30 * 86_400_000)
   sim.pass(60_000)
-  recycleUntil(client, () => false)
+  client.recycleUntil(() => false)
   for (const each of keys)
     assert.deepEqual(
       [client.held(first!, each), client.held(second!, each)],
@@ -265,9 +253,10 @@ test('Regression: gc grace. Deletes hold although a replica was down for weeks (
     assert.deepEqual(client.values(third!, each, 'all'), [])
     assert.notEqual(client.held(third!, each), 'old')
   }
+  client.passHorizon()
   const isForgotten = (): boolean =>
     keys.every((each) => sim.nodes.every((node) => client.held(node, each) === undefined))
-  assert.ok(recycleUntil(client, isForgotten), 'Tombstones are purged once all replicas have them')
+  assert.ok(client.recycleUntil(isForgotten), 'Tombstones are purged once all replicas have them')
 })
 
 test('Regression: repair for ever. After many incarnations, replicas converge and repair stops', () => {
@@ -323,7 +312,7 @@ test('Regression: expiry. Clock skew does not bring expired values back or trigg
   assert.deepEqual(sim.nodes.map(repairsOf), before, 'Purging causes no repair')
   const isForgotten = (): boolean =>
     keys.every((each) => sim.nodes.every((node) => client.held(node, each) === undefined))
-  assert.ok(recycleUntil(client, isForgotten), 'All replicas purge a value that has expired on all nodes')
+  assert.ok(client.recycleUntil(isForgotten), 'All replicas purge a value that has expired on all nodes')
   client.settle()
   const after = sim.nodes.map(repairsOf)
   sim.pass(20_000)
@@ -376,12 +365,12 @@ function watchHintsTo(client: SimClient, target: SimNode): { first: number; all:
   const { deliver } = sim.network
   sim.network.deliver = (from, to, bytes) => {
     const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
-    if (message?.type === 'write' && message.purpose === 'handoff' && to === target.name) {
+    if (message?.type === 'merge' && message.purpose === 'handoff' && to === target.name) {
       beganMs = Math.min(beganMs, sim.events.nowMs)
       underWay.add(`${from} ${message.requestId}`)
       most.all = Math.max(most.all, underWay.size)
       if (sim.events.nowMs < beganMs + 100) most.first = most.all
-    } else if (message?.type === 'writeResponse' && from === target.name) underWay.delete(`${to} ${message.requestId}`)
+    } else if (message?.type === 'mergeResponse' && from === target.name) underWay.delete(`${to} ${message.requestId}`)
     deliver(from, to, bytes)
   }
   return most
@@ -562,7 +551,7 @@ test('Regression: the last remaining replica discards tombstones and expired val
   client.delete(only!, key)
   sim.pass(300_000)
   const isForgotten = (): boolean => [key, '{tag}ttl'].every((each) => client.held(only!, each) === undefined)
-  assert.ok(recycleUntil(client, isForgotten))
+  assert.ok(client.recycleUntil(isForgotten))
 })
 
 test('Regression: clock set back. The last write wins over an older one that arrives late', () => {
@@ -579,9 +568,9 @@ test('Regression: clock set back. The last write wins over an older one that arr
   start(client, first!, second!, third!)
   client.put(first!, key, 'old', { w: 'all' })
   client.delete(first!, key, { w: 'all' })
-  client.settle()
+  client.passHorizon()
   const isForgotten = (): boolean => [first!, second!, third!].every((node) => client.held(node, key) === undefined)
-  assert.ok(recycleUntil(client, isForgotten), 'All replicas purge the tombstone')
+  assert.ok(client.recycleUntil(isForgotten), 'All replicas purge the tombstone')
   // All clocks are set back, so that no node considers its own clock wrong.
   for (const { clock } of sim.nodes) clock.jumpEpoch(-3_600_000)
   kill(client, first!)
@@ -593,11 +582,11 @@ test('Regression: clock set back. The last write wins over an older one that arr
   for (const node of [first!, second!, third!]) assert.equal(client.held(node, key), 'new')
 })
 
-test('Regression: a clock far ahead. With lww, a write wins over everything that its client saw', () => {
+test('Regression: a clock far ahead. With lww, a write wins over everything that its session saw', () => {
   const client = simCluster('clock ahead', { nodes: 3, conflict: 'lww' })
   const { sim } = client
   const [first, second, third] = sim.replicasOf(key)
-  // Only the second replica has this value. Its timestamp is an hour ahead.
+  // Only the second replica has this value. Its stamp is an hour ahead.
   kill(client, first!, third!)
   second!.clock.jumpEpoch(3_600_000)
   client.put(second!, key, 'old', { w: 1 })
@@ -606,11 +595,10 @@ test('Regression: a clock far ahead. With lww, a write wins over everything that
   start(client, third!)
   third!.clock.jumpEpoch(86_400_000)
   client.delete(third!, key, { w: 1 })
-  const { context } = client.get(third!, key, { r: 1 })
-  assert.ok(context !== undefined)
+  const { session } = client.get(third!, key, { r: 1, session: [] })
   kill(client, third!)
   start(client, first!)
-  client.put(first!, key, 'new', { w: 1, context })
+  client.put(first!, key, 'new', { w: 1, session: [session!] })
   start(client, second!, third!)
   client.settle()
   for (const node of [first!, second!, third!]) assert.equal(client.held(node, key), 'new')
@@ -633,19 +621,10 @@ test('Regression: a write that a starting node refused is not applied when a cop
   assert.equal(first.node.topology, undefined, 'The node does not serve yet')
   // The next replica refuses the write, too.
   second.refusalOneIn = 1
-  let outcome: string | undefined
-  second.act(({ coordinator }) =>
-    coordinator.mutate(
-      sim.bucket,
-      { op: 'put', key: Buffer.from(key), value: Buffer.from('refused'), options: { timeoutMs: 2000 } },
-      (error) => {
-        outcome = error?.outcome
-      },
-    ),
-  )
-  assert.ok(sim.passUntil(() => outcome !== undefined, 400))
+  const attempt = client.begin(second, key, 'refused', { ifNoneMatch: '*', timeoutMs: 2000 })
+  assert.ok(sim.passUntil(() => attempt.isDone, 400))
   second.refusalOneIn = 0
-  assert.deepEqual({ outcome, copies }, { outcome: 'none', copies: 1 })
+  assert.deepEqual({ outcome: attempt.error?.outcome, copies }, { outcome: 'none', copies: 1 })
   sim.pass(2000)
   assert.ok(first.node.topology !== undefined, 'The node serves')
   for (const node of sim.replicasOf(key)) assert.equal(client.held(node, key), undefined, node.name)

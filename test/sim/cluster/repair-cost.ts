@@ -11,7 +11,7 @@ import { join } from 'node:path'
 import type { RepairEvidence } from '../../../docs/scripts/scale.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { encodeSet } from '../../../src/versions/set-codec.ts'
-import type { ActorTable } from '../../../src/versions/version-set.ts'
+import { type ActorTable, emptyVersionSet } from '../../../src/versions/version-set.ts'
 import { sourceUnderTest } from '../../source-under-test.ts'
 import { ClusterSim } from './cluster-sim.ts'
 import type { SimNode } from './sim-node.ts'
@@ -95,11 +95,12 @@ export class RepairCostFixture {
           counter,
           tombstone: false,
           expiresAtMs: 0,
-          timestamp: 0,
+          stamp: undefined,
+          isBlind: false,
           contentType: 'application/octet-stream',
           value: Buffer.alloc(valueBytes, actor),
         }
-        const set = encodeSet({ versions: [version], vector: [{ actor: 0, counter }] }, table)
+        const set = encodeSet({ ...emptyVersionSet, versions: [version], vector: [{ actor: 0, counter }] }, table)
         for (const node of nodes) {
           left++
           node.act(({ localShards }) =>

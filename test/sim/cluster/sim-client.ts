@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import type { SunwiseError } from '../../../src/base/errors.ts'
 import type { ChangeOutcome, TopologyChange } from '../../../src/cluster/topology/proposals.ts'
 import type { Topology } from '../../../src/cluster/topology/topology.ts'
+import { Limits } from '../../../src/config.ts'
 import type {
   Bucket,
   QuorumLevel,
@@ -17,6 +18,9 @@ import type { ClusterSim } from './cluster-sim.ts'
 import type { SimNode } from './sim-node.ts'
 
 const responseTimeoutMs = 20_000
+
+/** A write that was begun. It gets an error or a response when it ends. */
+export type Attempt = { error: SunwiseError | undefined; response: WriteResponse | undefined; isDone: boolean }
 
 export class SimClient {
   readonly sim: ClusterSim
@@ -40,42 +44,39 @@ export class SimClient {
     return this
   }
 
-  /** Writes a value. The test fails if the write fails. */
-  put(at: SimNode, key: string, value: string, options: WriteOptions = {}): WriteResponse {
-    return this.#write(at, (done) =>
-      at.act(({ coordinator }) =>
-        coordinator.mutate(
-          this.bucketAt(at),
-          { op: 'put', key: Buffer.from(key), value: Buffer.from(value), options: { timeoutMs: 5000, ...options } },
-          done,
-        ),
+  /** Begins a put, or a delete if there is no value. Does not advance time. */
+  begin(at: SimNode, key: string, value: string | undefined, given: WriteOptions = {}): Attempt {
+    const attempt: Attempt = { error: undefined, response: undefined, isDone: false }
+    const target = { key: Buffer.from(key), options: { timeoutMs: 5000, ...given } }
+    at.act(({ coordinator }) =>
+      coordinator.mutate(
+        this.bucketAt(at),
+        value === undefined ? { op: 'delete', ...target } : { op: 'put', value: Buffer.from(value), ...target },
+        (error, response) => Object.assign(attempt, { error, response, isDone: true }),
       ),
     )
+    return attempt
+  }
+
+  /** Like `begin`, but waits until the write succeeds or fails. */
+  attempt(at: SimNode, key: string, value: string | undefined, options: WriteOptions = {}): Attempt {
+    const attempt = this.begin(at, key, value, options)
+    assert.ok(
+      this.sim.passUntil(() => attempt.isDone, responseTimeoutMs),
+      `A write at ${at.name} gets a response`,
+    )
+    return attempt
+  }
+
+  /** Writes a value, or deletes the key if there is none. The test fails if the write fails. */
+  put(at: SimNode, key: string, value: string | undefined, options: WriteOptions = {}): WriteResponse {
+    const { error, response } = this.attempt(at, key, value, options)
+    assert.equal(error, undefined, `A write at ${at.name} failed: ${error?.message}`)
+    return response!
   }
 
   delete(at: SimNode, key: string, options: WriteOptions = {}): WriteResponse {
-    return this.#write(at, (done) =>
-      at.act(({ coordinator }) =>
-        coordinator.mutate(
-          this.bucketAt(at),
-          { op: 'delete', key: Buffer.from(key), options: { timeoutMs: 5000, ...options } },
-          done,
-        ),
-      ),
-    )
-  }
-
-  #write(
-    at: SimNode,
-    begin: (done: (error: SunwiseError | undefined, response: WriteResponse | undefined) => void) => void,
-  ): WriteResponse {
-    let written: WriteResponse | undefined
-    begin((error, response) => {
-      assert.equal(error, undefined, `A write at ${at.name} failed: ${error?.message}`)
-      written = response
-    })
-    assert.ok(this.sim.passUntil(() => written !== undefined, responseTimeoutMs))
-    return written!
+    return this.put(at, key, undefined, options)
   }
 
   get(at: SimNode, key: string, options: ReadOptions = {}): ReadResponse {
@@ -134,6 +135,23 @@ export class SimClient {
         up().every(({ node: { exchanges } }, index) => exchanges.ended - exchanges.partial >= targets[index]!)
       assert.ok(sim.passUntil(isThrough, limitMs), 'Replicas converge')
     }
+  }
+
+  /** Sets all clocks forward and settles, so that the horizon passes the stamps of all earlier writes. */
+  passHorizon(): void {
+    for (const { clock } of this.sim.nodes) clock.jumpEpoch(3 * Limits.stampAgeMsMax)
+    this.settle()
+    this.settle()
+  }
+
+  /** Writes other keys, which recycles memory, until `isDone`. Returns false if that never happens. */
+  recycleUntil(isDone: () => boolean): boolean {
+    const at = this.sim.nodes.find((node) => node.isUp)!
+    for (let count = 0; count < 4000; count++) {
+      if (count % 50 === 0 && isDone()) return true
+      this.put(at, `{filler}${count % 40}`, 'x'.repeat(2000))
+    }
+    return false
   }
 
   /**

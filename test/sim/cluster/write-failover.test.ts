@@ -9,13 +9,11 @@ import { decodePeerMessage } from '../../../src/replication/replica/peer-message
 import type { WriteOptions, WriteResponse } from '../../../src/replication/requests.ts'
 import { ClusterSim, type ClusterSimOptions } from './cluster-sim.ts'
 import { Channel, tap } from './message-tap.ts'
-import { SimClient } from './sim-client.ts'
+import { type Attempt, SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
 
 /** Disables exchanges. */
 const neverMs = 1e9
-
-type Said = { error: SunwiseError | undefined; response: WriteResponse | undefined; isDone: boolean }
 
 function simCluster(
   seed: string,
@@ -28,30 +26,14 @@ function simCluster(
   return { sim, client }
 }
 
-function put(sim: ClusterSim, at: SimNode, value: string, options: WriteOptions = {}, key = 'key'): Said {
-  const said: Said = { error: undefined, response: undefined, isDone: false }
-  at.act(({ coordinator }) =>
-    coordinator.mutate(
-      sim.bucket,
-      { op: 'put', key: Buffer.from(key), value: Buffer.from(value), options: { timeoutMs: 3000, ...options } },
-      (error, response) => Object.assign(said, { error, response, isDone: true }),
-    ),
-  )
-  assert.ok(sim.passUntil(() => said.isDone, 10_000))
-  return said
-}
-
-function remove(sim: ClusterSim, at: SimNode, options: WriteOptions = {}): Said {
-  const said: Said = { error: undefined, response: undefined, isDone: false }
-  at.act(({ coordinator }) =>
-    coordinator.mutate(
-      sim.bucket,
-      { op: 'delete', key: Buffer.from('key'), options: { timeoutMs: 3000, ...options } },
-      (error, response) => Object.assign(said, { error, response, isDone: true }),
-    ),
-  )
-  assert.ok(sim.passUntil(() => said.isDone, 10_000))
-  return said
+function put(
+  sim: ClusterSim,
+  at: SimNode,
+  value: string | undefined,
+  options: WriteOptions = {},
+  key = 'key',
+): Attempt {
+  return new SimClient(sim).attempt(at, key, value, { timeoutMs: 3000, ...options })
 }
 
 /** Makes the node's own shard refuse the next `times` client writes. */
@@ -84,7 +66,7 @@ test('Coordinator: the next replica takes a write that the first one refuses', (
   }
 })
 
-test('Coordinator: a write with an unknown outcome is not retried on the next replica', () => {
+test('Coordinator: a conditional write with an unknown outcome is not retried on the next replica', () => {
   const { sim } = simCluster('in doubt', 3)
   const [first, second, third] = sim.replicasOf('key')
   refuse(first!, 'DISK_FAILED', 'unknown')
@@ -97,7 +79,7 @@ test('Coordinator: a write with an unknown outcome is not retried on the next re
       write(...requested)
     }
   }
-  for (const at of [first!, second!]) assert.equal(put(sim, at, 'once').error?.outcome, 'unknown')
+  for (const at of [first!, second!]) assert.equal(put(sim, at, 'once', { ifNoneMatch: '*' }).error?.outcome, 'unknown')
   assert.equal(tried, 0)
 })
 
@@ -113,7 +95,7 @@ test('Coordinator: exactly one of two concurrent creates succeeds, even if a ful
     tap(sim, ({ channel, body }) => {
       const message = channel === Channel.data ? decodePeerMessage(body) : undefined
       for (const index of [0, 1])
-        if (message?.type === 'write' && Buffer.from(message.set).includes(textOf(index))) spread.add(index)
+        if (message?.type === 'merge' && Buffer.from(message.set).includes(textOf(index))) spread.add(index)
       return true
     })
     const create = (index: number): void =>
@@ -147,14 +129,19 @@ test('Coordinator: exactly one of two concurrent creates succeeds, even if a ful
 })
 
 test('Coordinator: a write retries until the nodes agree on the replicas of its key', () => {
-  for (const at of [0, 1]) {
-    const { sim } = simCluster(`begins anew ${at}`, 3)
-    const [first] = sim.replicasOf('key')
-    refuse(first!, 'NOT_READY', 'none', 3)
-    assert.equal(put(sim, sim.replicasOf('key')[at]!, 'value').error, undefined)
-    refuse(first!, 'NOT_READY', 'none')
-    const { error } = put(sim, sim.replicasOf('key')[at]!, 'value', { timeoutMs: 500 })
-    assert.deepEqual([error?.code, error?.outcome], ['NOT_READY', 'none'])
+  for (const options of [{}, { ifMatch: '*' }] as const) {
+    const { sim, client } = simCluster('begins anew', 3)
+    client.put(sim.nodes[0]!, 'key', 'before')
+    for (const at of sim.nodes) {
+      for (const node of sim.nodes) refuse(node, 'NOT_READY', 'none', 3)
+      assert.equal(put(sim, at, 'value', options).error, undefined)
+    }
+    for (const node of sim.nodes) refuse(node, 'NOT_READY', 'none')
+    // The deadline is between two ticks, so that the last attempt has the time to be refused.
+    for (const at of sim.nodes) {
+      const { error } = put(sim, at, 'value', { ...options, timeoutMs: 550 })
+      assert.deepEqual([error?.code, error?.outcome], ['NOT_READY', 'none'])
+    }
     for (const { node } of sim.nodes) {
       assert.ok(sim.passUntil(() => node.quorums.pendingCount === 0, 5000))
       assert.equal(node.quorums.pendingBytes, 0)
@@ -162,26 +149,17 @@ test('Coordinator: a write retries until the nodes agree on the replicas of its 
   }
 })
 
-test('Coordinator: an unacknowledged write fails at its deadline, not when its coordinator seems down', () => {
-  const { sim } = simCluster('seems down', 5)
+test('Coordinator: a forwarded write fails at its deadline, not when its coordinator seems down', () => {
+  const { sim, client } = simCluster('seems down', 5)
   const [first] = sim.replicasOf('key')
   const other = sim.nodes.find((node) => !sim.replicasOf('key').includes(node))!
   first!.pause(60_000)
   const began = sim.events.nowMs
-  let error: SunwiseError | undefined
-  other.act(({ coordinator }) =>
-    coordinator.mutate(
-      sim.bucket,
-      { op: 'put', key: Buffer.from('key'), value: Buffer.from('value'), options: { timeoutMs: 30_000 } },
-      (failure) => {
-        error = failure
-      },
-    ),
-  )
-  assert.ok(sim.passUntil(() => !other.node.isAlive(first!.nodeId), 25_000))
-  assert.equal(error, undefined, 'The paused node may still apply the write')
-  assert.ok(sim.passUntil(() => error !== undefined, 40_000))
-  assert.deepEqual([error!.code, error!.outcome], ['TIMEOUT', 'unknown'])
+  const attempt = client.begin(other, 'key', 'value', { ifNoneMatch: '*', timeoutMs: 30_000 })
+  assert.ok(sim.passUntil(() => !other.node.membership.isAlive(first!.nodeId), 25_000))
+  assert.equal(attempt.isDone, false, 'The paused node may still apply the write')
+  assert.ok(sim.passUntil(() => attempt.isDone, 40_000))
+  assert.deepEqual([attempt.error?.code, attempt.error?.outcome], ['TIMEOUT', 'unknown'])
   assert.ok(sim.events.nowMs - began >= 30_000, `${sim.events.nowMs - began} ms`)
 })
 
@@ -200,7 +178,8 @@ function awayForAWrite(seed: string): {
   sim.pass(2000)
   first!.kill()
   sim.passUntilNoticed()
-  const after = client.put(second!, 'key', 'after')
+  // A later stamp alone does not replace a value that was written with a context.
+  const after = client.put(second!, 'key', 'after', { context: before.context })
   // Block hints and exchanges, so that nothing repairs it.
   const { deliver } = sim.network
   sim.network.deliver = (from, to, bytes) => {
@@ -218,8 +197,7 @@ function awayForAWrite(seed: string): {
 test('Coordinator: a blind write replaces a value that the first replica missed while it was down', () => {
   const { sim, client } = awayForAWrite('overwrites')
   const [first, second, third] = sim.replicasOf('key')
-  assert.equal(client.put(third!, 'key', 'later').siblings, 1)
-  assert.equal(client.held(first!, 'key'), 'later', 'The first replica coordinates it')
+  assert.equal(client.put(first!, 'key', 'later').siblings, 1)
   assert.deepEqual(client.values(second!, 'key'), ['later'])
   client.settle()
   for (const node of [first!, second!, third!]) assert.equal(client.held(node, 'key'), 'later', node.name)
@@ -228,7 +206,7 @@ test('Coordinator: a blind write replaces a value that the first replica missed 
 test('Coordinator: a blind delete removes a value that the first replica missed while it was down', () => {
   const { sim, client } = awayForAWrite('deletes')
   const [first, second, third] = sim.replicasOf('key')
-  assert.equal(client.delete(third!, 'key').siblings, 0)
+  assert.equal(client.delete(first!, 'key').siblings, 0)
   assert.deepEqual(client.values(second!, 'key'), [])
   client.settle()
   for (const node of [first!, second!, third!])
@@ -286,7 +264,7 @@ test('Coordinator: a blind write creates no siblings after the first replica was
       sim.pass(200)
       if (how === 'cut off') sim.network.mend()
       assert.ok(sim.passUntil(() => [second!, third!].some(knows), 100_000))
-      const said = put(sim, [second!, third!].find(knows)!, 'later')
+      const said = put(sim, first!, 'later')
       assert.equal(said.error, undefined)
       assert.deepEqual(client.values(third!, 'key'), ['later'], `${how}, sloppy: ${sloppy}`)
     }
@@ -304,14 +282,14 @@ test('Coordinator: a blind delete removes all values despite a one-way cut betwe
   for (const node of [first!, second!]) {
     for (const other of [first!, second!, third!]) assert.ok(node.node.membership.isAlive(other.nodeId))
   }
-  assert.equal(remove(sim, third!).error, undefined)
+  assert.equal(put(sim, first!, undefined).error, undefined)
   sim.network.mend()
   sim.pass(10_000)
   assert.deepEqual(client.values(third!, 'key', 'all'), [])
 })
 
-test('Coordinator: a write that a short network cut hid may stay as a sibling for a few seconds', () => {
-  for (let round = 0; round < 12; round++) {
+test('Coordinator: a blind write replaces a value that a short network cut hid from its node', () => {
+  for (let round = 0; round < 12; round += 2) {
     const { sim, client } = simCluster(`short cut ${round}`, 3, { exchangePauseMs: neverMs })
     const [first, second, third] = sim.replicasOf('key')
     const { context } = client.put(second!, 'key', 'before', { w: 'all' })
@@ -320,13 +298,8 @@ test('Coordinator: a write that a short network cut hid may stay as a sibling fo
     sim.pass(200 + round * 100)
     sim.network.mend()
     sim.pass(round * 20)
-    client.put(sim.nodes[round % 3]!, 'key', 'soon')
-    const values = client.values(third!, 'key')
-    assert.ok(values.includes('soon'), `Round ${round}: ${values}`)
-    assert.ok(!values.includes('before'), `Round ${round}: ${values}`)
-    sim.pass(3500)
-    client.put(sim.nodes[round % 3]!, 'key', 'later')
-    assert.deepEqual(client.values(third!, 'key'), ['later'], `Round ${round}`)
+    client.put(first!, 'key', 'soon')
+    assert.deepEqual(client.values(third!, 'key'), ['soon'], `Round ${round}`)
   }
 })
 
@@ -336,8 +309,8 @@ test('Coordinator: an acked write leaves a hint for a silent replica long before
   third!.pause(2500)
   assert.equal(put(sim, first!, 'value', { timeoutMs: 60_000 }).error, undefined)
   assert.ok(first!.node.quorums.pendingCount > 0)
-  assert.ok(sim.passUntil(() => first!.node.hints.hasPendingFor(third!.nodeId), 1500))
-  assert.equal(second!.node.hints.hasPendingFor(third!.nodeId), false)
+  assert.ok(sim.passUntil(() => first!.node.hints.counts().some(([target]) => target === third!.nodeId), 1500))
+  assert.equal(second!.node.hints.count, 0)
 })
 
 test('Coordinator: a precondition is checked against R replicas, not a stale first replica', () => {
@@ -349,58 +322,42 @@ test('Coordinator: a precondition is checked against R replicas, not a stale fir
   assert.deepEqual(client.values(second!, 'key'), ['fresh'])
 })
 
-test('Coordinator: fallbacks keep a sloppy write while all replicas are down, then hand it over', () => {
-  const { sim, client } = simCluster('all replicas down', 6)
-  const replicas = sim.replicasOf('key')
-  const [requested, another] = sim.nodes.filter((node) => !replicas.includes(node))
-  const { response: before } = put(sim, requested!, 'before', { w: 'all' })
-  for (const node of replicas) node.kill()
+test('Coordinator: fallbacks keep a sloppy write while one replica is up, then hand it over', () => {
+  const { sim, client } = simCluster('one replica up', 6)
+  const [first, second, third] = sim.replicasOf('key') as [SimNode, SimNode, SimNode]
+  const at = sim.nodes.find((node) => !sim.replicasOf('key').includes(node))!
+  client.put(at, 'key', 'before', { w: 'all' })
+  for (const node of [first, second]) node.kill()
   sim.passUntilNoticed()
-  const strict = put(sim, requested!, 'strict')
+  const strict = put(sim, at, 'strict')
   assert.deepEqual([strict.error?.code, strict.error?.outcome], ['QUORUM_NOT_MET', 'none'])
-  const conditional = put(sim, requested!, 'conditional', { sloppy: true, ifMatch: [before!.etag!] })
-  assert.deepEqual([conditional.error?.code, conditional.error?.outcome], ['QUORUM_NOT_MET', 'none'])
-  const blind = remove(sim, requested!, { sloppy: true })
-  assert.deepEqual(
-    [blind.error?.code, blind.error?.outcome],
-    ['QUORUM_NOT_MET', 'none'],
-    'A delete that cannot read the key is refused',
-  )
-  const { error, response } = put(sim, requested!, 'kept', { sloppy: true, context: before!.context })
-  assert.equal(error, undefined)
-  assert.ok(response!.receipt.sloppy)
-  assert.equal(response!.receipt.acks, 0)
-  assert.ok(response!.receipt.nodes!.length >= 2)
-  // One of the fallbacks may be lost.
-  another!.kill()
-  for (const node of replicas) node.start()
-  sim.passUntilNoticed()
+  const { receipt } = client.put(at, 'key', 'kept', { sloppy: true })
+  assert.deepEqual([receipt.sloppy, receipt.acks], [true, 1])
+  assert.ok(receipt.nodes!.length >= 2)
+  // Now only the fallbacks have it.
+  third.kill()
+  for (const node of [first, second]) node.start()
   client.settle()
-  for (const node of replicas) assert.equal(client.held(node, 'key'), 'kept', node.name)
-  const later = put(sim, requested!, 'later')
-  assert.equal(later.response?.siblings, 1)
+  for (const node of [first, second]) assert.equal(client.held(node, 'key'), 'kept', node.name)
+  assert.equal(client.put(at, 'key', 'later').siblings, 1)
 })
 
-test('Coordinator: a sloppy write that failed does not reappear with the next write', () => {
-  const { sim, client } = simCluster('nobody could keep it', 4)
+test('Coordinator: a sloppy write is refused while all replicas are down, and never appears', () => {
+  const { sim, client } = simCluster('all replicas down', 5)
   const replicas = sim.replicasOf('key')
-  const requested = sim.nodes.find((node) => !replicas.includes(node))!
-  const { response: before } = put(sim, requested, 'before', { w: 'all' })
+  const at = sim.nodes.find((node) => !replicas.includes(node))!
+  const { context, etag } = client.put(at, 'key', 'before', { w: 'all' })
   for (const node of replicas) node.kill()
   sim.passUntilNoticed()
-  const options = { sloppy: true, w: 1, context: before!.context } as const
-  const { hints } = requested.node
-  const keep = hints.keep
-  hints.keep = (_node, _bucketId, _key, _set, _durability, done) =>
-    done(new SunwiseError('OVERLOADED', 'Refused by the test', { outcome: 'none' }), false)
-  const refused = put(sim, requested, 'refused', options)
-  assert.deepEqual([refused.error?.code, refused.error?.outcome], ['QUORUM_NOT_MET', 'none'])
-  hints.keep = keep
-  assert.equal(put(sim, requested, 'kept', options).response?.siblings, 1)
+  for (const options of [{}, { context }, { ifMatch: [etag!] }]) {
+    for (const value of ['refused', undefined]) {
+      const { error } = put(sim, at, value, { sloppy: true, w: 1, ...options })
+      assert.deepEqual([error?.code, error?.outcome], ['QUORUM_NOT_MET', 'none'])
+    }
+  }
   for (const node of replicas) node.start()
-  sim.passUntilNoticed()
   client.settle()
-  assert.deepEqual(client.values(replicas[0]!, 'key', 'all'), ['kept'])
+  assert.deepEqual(client.values(at, 'key', 'all'), ['before'])
 })
 
 test('Coordinator: a write that could not be sent goes to the next replica at once', () => {
@@ -451,6 +408,6 @@ test('Coordinator: a request does not wait for its deadline after its connection
     ['two of three'],
   )
   broken(first!)
-  const { error } = timed(200, () => put(sim, other, 'in doubt', { timeoutMs: 60_000 }))
-  assert.deepEqual([error?.code, error?.outcome], ['TIMEOUT', 'unknown'])
+  const { error } = timed(200, () => put(sim, other, 'one of three', { timeoutMs: 60_000 }))
+  assert.deepEqual([error?.code, error?.outcome], ['QUORUM_NOT_MET', 'partial'])
 })

@@ -1,0 +1,102 @@
+/** A write counts once, although several replicas name it or its client sends it again. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { ClusterSim } from './cluster-sim.ts'
+import { SimClient } from './sim-client.ts'
+import type { SimNode } from './sim-node.ts'
+
+/** Returns four nodes. The replicas have the value "base", and `other` is no replica. */
+function simCluster(seed: string, exchangePauseMs = 1e9) {
+  const sim = new ClusterSim({ seed, nodes: 4, operations: 0, faults: [], keys: ['key'], exchangePauseMs })
+  const client = new SimClient(sim).start()
+  const replicas = sim.replicasOf('key') as [SimNode, SimNode, SimNode]
+  const other = sim.nodes.find((node) => !replicas.includes(node))!
+  const { context } = client.put(other, 'key', 'base', { w: 'all' })
+  return { sim, client, replicas, other, context }
+}
+
+function assertShown(client: SimClient, values: readonly string[], what: string): void {
+  for (const at of client.sim.nodes) assert.deepEqual(client.values(at, 'key', 'all'), values, `${what}, ${at.name}`)
+}
+
+for (const kind of ['blind write', 'write with a context'] as const) {
+  test(`Copies: a ${kind} that two replicas named is shown once, and both copies are replaced together`, () => {
+    for (const isCopyLate of [false, true]) {
+      const { sim, client, replicas, other, context } = simCluster('hedged')
+      const [slow, second] = replicas
+      // It names the write, but is not heard for a while.
+      for (const node of sim.nodes) sim.network.clog(slow.name, node.name, 1000)
+      const written = client.put(other, 'key', 'hedged', { context: kind === 'blind write' ? undefined : context })
+      assert.equal(written.siblings, 1)
+      sim.pass(50)
+      assert.equal(client.held(slow, 'key'), 'hedged hedged')
+      if (!isCopyLate) {
+        sim.pass(1500)
+        assertShown(client, ['hedged'], 'With both copies')
+      }
+      // This context covers only the copy of the second replica.
+      assert.equal(client.put(second, 'key', 'next', { context: written.context }).siblings, 1)
+      sim.pass(1500)
+      assertShown(client, ['next'], `Late copy: ${isCopyLate}`)
+      for (const node of replicas) assert.equal(client.held(node, 'key'), 'next', node.name)
+      sim.dispose()
+    }
+  })
+
+  test(`Copies: a repeated ${kind} counts once, wherever its first attempt got to`, () => {
+    for (const firstAttempt of ['complete', 'on one replica', 'still on its way'] as const) {
+      const { sim, client, replicas, other, context } = simCluster('repeated')
+      const [first, second] = replicas
+      const signal = { aborted: false }
+      const options = { id: 7, context: kind === 'blind write' ? undefined : context }
+      const at = firstAttempt === 'on one replica' ? first : other
+      if (firstAttempt !== 'complete') for (const node of sim.nodes) sim.network.clog(at.name, node.name, 1200)
+      client.begin(at, 'key', 'once', { ...options, signal })
+      sim.pass(250)
+      signal.aborted = true
+      const repeated = client.put(second, 'key', 'once', { ...options, isRepeat: true })
+      assert.equal(repeated.siblings, 1, firstAttempt)
+      assert.deepEqual(client.values(second, 'key'), ['once'], firstAttempt)
+      if (firstAttempt === 'complete') assert.equal(client.held(second, 'key'), 'once', 'The repeat adds no copy')
+      client.put(second, 'key', 'next', { context: repeated.context })
+      sim.pass(2000)
+      assertShown(client, ['next'], firstAttempt)
+      sim.dispose()
+    }
+  })
+}
+
+test('Copies: a put or delete with an idempotency key is not applied again, whichever replica missed it', () => {
+  for (const value of ['keyed', undefined]) {
+    const { sim, client, replicas } = simCluster('keyed')
+    const [first, second, third] = replicas
+    const options = { idempotencyKey: 'order-1' }
+    sim.network.cut(first.name, third.name)
+    client.put(first, 'key', value, options)
+    assert.deepEqual(client.values(first, 'key'), value === undefined ? [] : [value])
+    assert.equal(client.held(third, 'key'), 'base')
+    client.put(third, 'key', 'newer')
+    sim.network.mend()
+    for (const at of [third, ...sim.nodes]) client.put(at, 'key', value, options)
+    assertShown(client, ['newer'], 'After the repeats')
+    client.put(second, 'key', value, { idempotencyKey: 'order-2' })
+    assertShown(client, value === undefined ? [] : [value], 'Another key is another write')
+    sim.dispose()
+  }
+})
+
+test('Copies: a repeated delete removes no newer value, although other tombstones were purged since', () => {
+  const { sim, client, replicas, other } = simCluster('repeated delete', 100)
+  client.delete(other, 'key', { idempotencyKey: 'delete-1', w: 'all' })
+  client.put(other, '{key}plain', 'base')
+  client.delete(other, '{key}plain', { w: 'all' })
+  client.passHorizon()
+  assert.ok(client.recycleUntil(() => replicas.every((node) => client.held(node, '{key}plain') === undefined)))
+  for (const node of replicas) node.kill()
+  for (const node of replicas) node.start()
+  sim.passUntilNoticed()
+  client.put(replicas[0], 'key', 'newer')
+  client.delete(other, 'key', { idempotencyKey: 'delete-1' })
+  assertShown(client, ['newer'], 'After the repeat')
+  sim.dispose()
+})

@@ -1,0 +1,72 @@
+/** Successive writes without a context keep their order, however wrong the clocks are. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { ClusterSim, type ClusterSimOptions } from './cluster-sim.ts'
+import { SimClient } from './sim-client.ts'
+import type { SimNode } from './sim-node.ts'
+
+const dayMs = 86_400_000
+
+function simCluster(seed: string, options: Partial<ClusterSimOptions>) {
+  const sim = new ClusterSim({ seed, nodes: 3, operations: 0, faults: [], keys: ['key'], ...options })
+  const client = new SimClient(sim).start()
+  return { sim, client, replicas: sim.replicasOf('key') as [SimNode, SimNode, SimNode] }
+}
+
+test('Write order: a quorum write replaces the one before it, whatever the clocks say', () => {
+  for (const conflict of ['siblings', 'lww'] as const) {
+    const { sim, client, replicas } = simCluster('wrong clocks', { nodes: 5, conflict, exchangePauseMs: 1e9 })
+    const { random } = sim
+    for (let round = 0; round < 60; round++) {
+      const at = random.pick(sim.nodes)
+      at.clock.jumpEpoch(random.pick([-1, 1]) * random.pick([5, 400, 90_000, dayMs]))
+      // One replica misses the write, so it may name the next one without knowing this one.
+      const missing = random.pick(replicas.filter((node) => node !== at))
+      sim.network.cut(at.name, missing.name)
+      const value = round % 5 === 4 ? undefined : `${round}`
+      client.put(at, 'key', value)
+      sim.network.mend()
+      // Most writes are not read, because a read would repair that replica.
+      if (round % 3 !== 2) continue
+      const expected = value === undefined ? [] : [value]
+      assert.deepEqual(client.values(missing, 'key'), expected, `${conflict}, round ${round}`)
+    }
+    sim.dispose()
+  }
+})
+
+test('Write order: a write wins over a purged tombstone after a restart with the clock set back', () => {
+  const { sim, client, replicas } = simCluster('purged', {})
+  const [first, second, third] = replicas
+  client.put(first, 'key', 'old', { w: 'all' })
+  client.delete(first, 'key', { w: 'all' })
+  client.passHorizon()
+  // Only this replica keeps the stamp of the delete.
+  assert.equal(client.held(third, 'key'), '†')
+  third.kill()
+  sim.passUntilNoticed()
+  assert.ok(client.recycleUntil(() => [first, second].every((node) => client.held(node, 'key') === undefined)))
+  for (const node of [first, second]) node.kill()
+  for (const { clock } of sim.nodes) clock.jumpEpoch(-dayMs)
+  for (const node of [first, second]) node.start()
+  sim.passUntilNoticed()
+  client.put(first, 'key', 'new')
+  third.start()
+  sim.passUntilNoticed()
+  assert.deepEqual(client.values(third, 'key', 'all'), ['new'])
+  sim.dispose()
+})
+
+test('Write order: below a quorum the clocks decide, except within a session', () => {
+  for (const hasSession of [false, true]) {
+    const { sim, client, replicas } = simCluster('session', { exchangePauseMs: 1e9 })
+    const [ahead, behind] = replicas
+    for (const from of sim.nodes) for (const to of sim.nodes) if (from !== to) sim.network.cut(from.name, to.name)
+    ahead.clock.jumpEpoch(400)
+    const { session } = client.put(ahead, 'key', 'earlier', { w: 'one', session: [] })
+    client.put(behind, 'key', 'later', { w: 'one', session: hasSession ? [session!] : undefined })
+    sim.network.mend()
+    assert.deepEqual(client.values(behind, 'key', 'all'), [hasSession ? 'later' : 'earlier'])
+    sim.dispose()
+  }
+})
