@@ -154,7 +154,7 @@ export class Endpoint {
     for (const connection of this.#connections) {
       if (!isLate(connection, nowMs)) continue
       if (!connection.isAwaited) connection.close()
-      else if (connection.lane === this.#writes && connection.hasAbandonedWrite) connection.reset()
+      else if (connection.lane === this.#writes && connection.needsReset(nowMs)) connection.reset()
       else if (connection.lane === this.#gets) {
         for (let attempt = connection.oldest?.next; attempt !== undefined; attempt = attempt.next) {
           if (!attempt.isCancelled) attempt.blocked(nowMs)

@@ -124,6 +124,8 @@ export class HttpConnection {
   /** Cancelled attempts in `#sent`, and the writes among them. */
   #abandoned = 0
   #abandonedWrites = 0
+  /** The latest time limit of those writes. */
+  #abandonedUntilMs = 0
 
   /** Calls `onChange` when the connection can take more requests than before, or has closed. */
   constructor(target: Target, nowMs: number, onChange: () => void) {
@@ -180,6 +182,18 @@ export class HttpConnection {
     return this.#abandonedWrites > 0
   }
 
+  /**
+   * Whether an abandoned write is worth repeating the others for. One that has timed out is not, if
+   * they are repeats already: each timeout would send them to an overloaded server once more.
+   */
+  needsReset(nowMs: number): boolean {
+    if (!this.hasAbandonedWrite) return false
+    return (
+      nowMs < this.#abandonedUntilMs ||
+      !this.#sent.toArray().some(({ isRepeat, isCancelled }) => isRepeat && !isCancelled)
+    )
+  }
+
   /** Whether any caller waits for a response on this connection. */
   get isAwaited(): boolean {
     return this.size > this.#abandoned
@@ -220,7 +234,10 @@ export class HttpConnection {
     attempt.connection = undefined
     if (attempt.isSent) {
       this.#abandoned++
-      if (!attempt.call.isRead) this.#abandonedWrites++
+      if (!attempt.call.isRead) {
+        this.#abandonedWrites++
+        this.#abandonedUntilMs = Math.max(this.#abandonedUntilMs, attempt.endsAtMs)
+      }
     } else {
       this.#unsent.remove(attempt)
       this.bodyBytes -= attempt.call.body?.length ?? 0

@@ -375,9 +375,11 @@ export class HttpSender {
     displaced: (attempt, outcome) => {
       const { request } = attempt
       if (detach(attempt) !== undefined) return
-      request.attempts--
-      request.isUnsure ||= outcome !== 'none'
-      this.#start(request, performance.now())
+      if (outcome === 'none') request.attempts--
+      else request.isUnsure = true
+      if (request.attempts < this.#options.attemptsMax) return this.#start(request, performance.now())
+      const message = `The connection to ${attempt.endpoint.origin} was reset because another write on it was given up`
+      this.#fail(request, new SunwiseError('NOT_READY', message, { outcome }))
     },
     blocked: ({ request, endpoint, call }, nowMs) => {
       if (request.isHedged) return

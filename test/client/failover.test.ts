@@ -224,6 +224,21 @@ test('An aborted write resets its late connection at once, and the other writes 
   )
 })
 
+test('Writes that time out one after another make the client repeat the others only once', async () => {
+  await using server = await ScriptedServer.start()
+  await using client = await pipeliningClient([server])
+  server.onRequest = () => {}
+  const kept = client.put('kept', 'v')
+  await Promise.all(
+    [600, 800, 1000].map((timeoutMs) => rejectsWith(client.put(`k${timeoutMs}`, 'v', { timeoutMs }), 'TIMEOUT')),
+  )
+  const attempts = () => server.requests.filter(({ key }) => key === 'kept')
+  await until('the write is repeated', () => attempts().length > 1)
+  attempts()[1]!.respond()
+  await kept
+  assert.equal(attempts().length, 2)
+})
+
 function respondWithRows(response: ServerResponse, codes: readonly (ErrorCode | undefined)[]): void {
   const rows = codes.map((code) => (code === undefined ? { status: 204 } : { problem: FakeServer.problemOf(code) }))
   response.end(JSON.stringify(rows))
