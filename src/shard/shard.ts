@@ -423,8 +423,8 @@ export class Shard {
     const isNamed = covers(next.vector, dot.actor, dot.counter)
     const isDelete = mutation.kind === 'delete'
     if (isNamed) {
-      // A replicated put must not exceed the limit even if it shrinks the record. Otherwise the sets
-      // of all replicas would not fit into one record.
+      // A replicated put must not exceed the limit even if it shrinks the record. Otherwise the
+      // sets of all replicas would not fit into one record.
       const isSmaller = bytes <= oldBytes && (isDelete || !isReplicated)
       const bytesMax = isSmaller ? Number.POSITIVE_INFINITY : i32[word + CommandWord.versionSetBytesMax]! >>> 0
       const limit = this.#limitExceeded(set, next, bytes, bytesMax)

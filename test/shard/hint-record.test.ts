@@ -9,7 +9,7 @@ import { decodeHintKey, encodeHintKey, mergeHintValues } from '../../src/shard/h
 import { reshardLogs } from '../../src/storage/log/log-resharder.ts'
 import { ActorRegistry } from '../../src/versions/actor-registry.ts'
 import { decodeSet, encodeSet } from '../../src/versions/set-codec.ts'
-import { emptyVersionSet, update } from '../../src/versions/version-set.ts'
+import { add, emptyVersionSet } from '../../src/versions/version-set.ts'
 import { SimCatalog } from '../sim/sim-catalog.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
@@ -30,11 +30,12 @@ function setOf(value: string, actorLow: number): Uint8Array {
     counter: 1,
     tombstone: false,
     expiresAtMs: 0,
-    timestamp: 0,
+    stamp: undefined,
+    isBlind: false,
     contentType: 'text/plain',
     value: bytesOf(value),
   }
-  return encodeSet(update(emptyVersionSet, undefined, version), actors)
+  return encodeSet(add(emptyVersionSet, version), actors)
 }
 
 function valuesOf(set: Uint8Array): string[] {

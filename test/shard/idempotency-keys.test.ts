@@ -1,4 +1,4 @@
-/** On a single node, a write with an idempotency key counts once, wherever its record is by then. */
+/** On a single node, a write with an idempotency key counts once, wherever its record is. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'

@@ -99,7 +99,7 @@ class Replica {
 
 const stampAt = (ms: number, id = 1): Stamp => ({ timeUs: 1000 * ms, id })
 
-/** Returns the set of an actor's first write, which is blind if it has a stamp. An empty text deletes. */
+/** Returns the set of an actor's first write: blind with a stamp, a delete with an empty text. */
 function setOf(actor: number, text: string, stamp?: Stamp): VersionSet {
   const content = {
     tombstone: text === '',
@@ -126,7 +126,7 @@ test('Shard: the horizon stays closed after a restart with the clock set back', 
     const replica = new Replica()
     const horizonMs = replica.clock.epochMs() - Limits.expiryGraceMs
     replica.joinStable(horizonMs)
-    // No record follows, so the tick must log the horizon. After recycling only segment heads have it.
+    // No record follows, so the tick must log the horizon. After recycling, only heads have it.
     replica.fixture.tick()
     if (recycles) replica.recycle()
     replica.clock.jumpEpoch(-hourMs)
