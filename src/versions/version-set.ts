@@ -177,12 +177,19 @@ function compareDots(a: VectorEntry, b: VectorEntry): number {
   return a.actor !== b.actor ? a.actor - b.actor : a.counter - b.counter
 }
 
+/**
+ * A client may use an idempotency key again once it is forgotten, which is at least a minute after
+ * its ten. That is a new write with an old id, and its time tells it from a copy.
+ */
+const lateUsMax = 30_000_000
+const copiesApartUsMax = 600_000_000 + lateUsMax
+
 /** Whether two versions come from the same write. */
 export function areCopies(a: Version, b: Version): boolean {
   if (a.stamp === undefined || b.stamp === undefined) return a === b
   if (a.stamp.id !== b.stamp.id || a.isBlind !== b.isBlind) return false
   // A blind write may be stamped again. The later stamp then replaces the earlier one.
-  return !a.isBlind || a.stamp.timeUs === b.stamp.timeUs
+  return Math.abs(a.stamp.timeUs - b.stamp.timeUs) <= (a.isBlind ? 0 : copiesApartUsMax)
 }
 
 /** Whether the set keeps the id of a write. */
@@ -194,7 +201,9 @@ export function keepsId({ keptIds }: VersionSet, id: number): boolean {
 function hasReplaced(set: VersionSet, version: Version): boolean {
   const { stamp } = version
   if (stamp === undefined) return false
-  const isKnown = version.isBlind ? compareStamps(set.cutoff, stamp) >= 0 : keepsId(set, stamp.id)
+  const isKnown = version.isBlind
+    ? compareStamps(set.cutoff, stamp) >= 0
+    : set.keptIds.some(({ id, timeUs }) => id === stamp.id && stamp.timeUs <= timeUs + lateUsMax)
   return isKnown && !set.versions.some((held) => areCopies(held, version))
 }
 
@@ -355,15 +364,10 @@ function merge(a: VersionSet, b: VersionSet, dotSet: DotCover | undefined, their
       inB++
     }
   }
-  let versions = unseen.filter(
+  const versions = unseen.filter(
     (version) =>
       !hasReplaced(a, version) && !hasReplaced(b, version) && !replaced.some((other) => areCopies(other, version)),
   )
-  if (versions.length === 0 && a.versions.length > 0 && b.versions.length > 0) {
-    // A copy cannot replace what replaced its write. So this is a new write with an old id: a
-    // client used an idempotency key again after its time.
-    versions = unseen.filter(({ isBlind }) => !isBlind)
-  }
   const vector = joinVectors(a.vector, b.vector)
   const cutoff = laterStamp(a.cutoff, b.cutoff)
   const keptIds = joinKeptIds(a.keptIds, b.keptIds)

@@ -1,6 +1,7 @@
 /** What mutations do to version sets, and how the resulting sets merge. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { Limits } from '../../src/config.ts'
 import { apply, type Condition, hasApplied, type Mutation } from '../../src/versions/mutation.ts'
 import {
   agreesWith,
@@ -157,12 +158,15 @@ test('A conditional write that uses a forgotten idempotency key again survives a
   const createAt = (timeUs: number): Mutation =>
     mutationOf({
       stamp: { timeUs, id: 7 },
-      keepsIdUntilUs: timeUs + 10,
+      keepsIdUntilUs: timeUs + 1000 * Limits.idempotencyMs,
       condition: { ifMatch: undefined, ifNoneMatch: true },
     })
   const created = first('0.1', createAt(1))
   const deleted = named(created, '0.2', after(created, 8, { kind: 'delete' }))
-  const again = named(forgetIds(deleted, 20, 100), '0.3', createAt(30))
+  // The horizon, which makes a key forget, is a grace period behind the clock.
+  const horizonUs = 2 + 1000 * Limits.idempotencyMs
+  const again = named(forgetIds(deleted, horizonUs, 100), '0.3', createAt(horizonUs + 1000 * Limits.expiryGraceMs))
+  assert.deepEqual(mergedDots(again, sync(deleted, first('1.1', create(9)))), ['0.3', '1.1'])
   assert.deepEqual([mergedDots(again, created), mergedDots(again, deleted)], [['0.3'], ['0.3']])
 })
 
