@@ -175,8 +175,13 @@ export class QuorumWrites {
     const call = { partition, bucketId: bucket.id, key, mutation: bytes, versionSetBytesMax: setBytesMax, durability }
     this.#naming.name(call, nodes, deadlineMs, ({ node, response, mayHaveCopies }) => {
       if (mayHaveCopies && write.outcome === 'none') write.outcome = 'unknown'
-      if (!(response instanceof SunwiseError)) this.#named(write, node, response)
-      else if (!isTransient(response) || !this.#postpone(write, () => this.#name(write))) this.#fail(write, response)
+      if (!(response instanceof SunwiseError)) return this.#named(write, node, response)
+      // Messages carry whole milliseconds.
+      const again = (): void =>
+        deadlineMs - this.#options.clock.monotonicMs() < 1 ? this.#fail(write, response) : this.#name(write)
+      // A conditional write starts again from its routing (conditional-writes.ts).
+      const mayRetry = isTransient(response) && write.mutation.condition === undefined
+      if (!mayRetry || !this.#postpone(write, again)) this.#fail(write, response)
     })
   }
 
