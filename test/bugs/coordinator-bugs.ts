@@ -141,7 +141,7 @@ export const bugs: readonly Bug[] = [
           ),
         ),
       ),
-    test: failover('a conditional write with an unknown outcome is not retried on the next replica'),
+    test: failover('a forwarded write fails at its deadline, not when its coordinator seems down'),
   },
   {
     name: 'gives a writer a context that covers unseen siblings',
@@ -208,7 +208,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'coordinates a duplicated request twice',
     plant: () => wrap(RepeatedRequests, 'isRepeated', () => false),
-    test: clusterSimTest('a forwarded write that arrives twice is applied once'),
+    test: failover('a forwarded write that was refused is not applied when it arrives again'),
   },
   {
     name: 'accepts responses to its previous process',

@@ -329,7 +329,7 @@ test('ClusterSim: a restarted node ignores late responses to its previous proces
   assert.equal(acked, 0, 'The second replica does not have the write')
 })
 
-test('ClusterSim: a forwarded write that arrives twice is applied once', () => {
+test('ClusterSim: a write whose messages arrive twice is applied once', () => {
   const sim = new ClusterSim({ seed: 'twice', nodes: 3, operations: 0, faults: [], keys: ['key'] })
   sim.start()
   sim.pass(500)

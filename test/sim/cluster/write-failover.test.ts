@@ -163,6 +163,26 @@ test('Coordinator: a forwarded write fails at its deadline, not when its coordin
   assert.ok(sim.events.nowMs - began >= 30_000, `${sim.events.nowMs - began} ms`)
 })
 
+test('Coordinator: a forwarded write that was refused is not applied when it arrives again', () => {
+  const { sim, client } = simCluster('refused once', 3)
+  const [first, second] = sim.replicasOf('key')
+  const { node } = first!
+  const receive = node.receive.bind(node)
+  const repeats: (() => void)[] = []
+  node.receive = (from, bytes, ...rest) => {
+    const copy = Uint8Array.from(bytes)
+    if (bytes[0] === Channel.data) repeats.push(() => receive(from, copy, ...rest))
+    receive(from, bytes, ...rest)
+  }
+  const { error } = client.attempt(second!, 'key', 'refused', { ifMatch: '*' })
+  assert.deepEqual([error?.code, error?.outcome], ['PRECONDITION_FAILED', 'none'])
+  node.receive = receive
+  client.put(first!, 'key', 'created')
+  for (const repeat of repeats) first!.act(repeat)
+  sim.pass(500)
+  assert.deepEqual(client.values(second!, 'key'), ['created'])
+})
+
 /**
  * Replaces 'before' by 'after' while the first replica is down. It restarts without the new value.
  */
