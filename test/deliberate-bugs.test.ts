@@ -43,7 +43,7 @@ const sampleNames = [
   'lists from the live replicas, however few',
   'ignores the checksum of a catalog row',
   'accepts the certificate of another node',
-  'repeats a write whose outcome is unknown',
+  'repeats a conditional write whose outcome is unknown',
   'keeps its actor after unsynced writes may have been lost',
   'acknowledges before the log write',
   'acknowledges a synced write before its sync',
