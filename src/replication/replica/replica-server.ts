@@ -33,7 +33,7 @@ import type { Routing } from './routing.ts'
 export type Coordinated = { readonly set: Uint8Array; readonly receipt: Receipt }
 
 export type ReplicaServerOptions = {
-  /** Runs a forwarded request on the replicas of its key (coordinator/quorums.ts). */
+  /** Runs a forwarded request on the replicas of its key (coordinator/conditional-writes.ts). */
   readonly coordinate: (bucket: Bucket, message: ForwardMessage, ageMs: number, done: Callback<Coordinated>) => void
   readonly bucketOf: (id: number) => Bucket | undefined
   /** Returns a random number that changes with each start of the node. */
