@@ -93,21 +93,13 @@ test('Buckets: a forwarded write completes once the coordinator learns of the bu
   const [late, origin] = replicas
   const inform = keepUninformed(client, late)
   const other = create(client, origin)
-  let said: string | undefined
-  origin.act(({ coordinator }) =>
-    coordinator.mutate(
-      other.bucketAt(origin),
-      { op: 'put', key: Buffer.from(keys[0]!), value: Buffer.from('value'), options: { timeoutMs: 5000 } },
-      (error) => {
-        said = error?.code ?? 'acked'
-      },
-    ),
-  )
+  other.put(origin, keys[0]!, 'A plain write does not wait')
+  const attempt = other.begin(origin, keys[0]!, 'value', { ifMatch: '*' })
   sim.pass(1000)
-  assert.equal(said, undefined)
+  assert.equal(attempt.isDone, false)
   inform()
-  assert.ok(sim.passUntil(() => said !== undefined, 10_000))
-  assert.equal(said, 'acked')
+  assert.ok(sim.passUntil(() => attempt.isDone, 10_000))
+  assert.equal(attempt.error, undefined)
 })
 
 test('Buckets: deleting a bucket removes all its data, and a new one of the same name is empty', () => {

@@ -4,6 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { Limits } from '../../../src/config.ts'
 import { ClusterSim } from './cluster-sim.ts'
 import { SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
@@ -52,7 +53,8 @@ for (const { what, isPause, isReceiver, timeoutMs } of absences) {
           assert.ok(isDone)
           // Another replica names the write in place of the paused one.
           if (!isReceiver) assert.equal(error, undefined)
-          else assert.notEqual(error?.outcome, 'none')
+          // Its own replica names no stamp from before its closed time.
+          else assert.equal(error?.outcome === 'none', isPause && awayMs > Limits.stampAgeMsMax)
         }
         for (const node of sim.nodes) {
           assert.deepEqual(client.values(node, keys[0]!, 'all'), ['later'], `${conflict}, ${node.name}`)
