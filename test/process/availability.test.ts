@@ -32,13 +32,15 @@ const operations: Record<string, Operation> = {
     },
     isRight: (body) => body.match(/"status":200/g)?.length === 10,
   },
+  put: { send: (server, key) => server.request('PUT', pathOf(`new-${key}`) + query, 'value'), isRight: () => true },
+  delete: { send: (server, key) => server.request('DELETE', pathOf(`new-${key}`) + query), isRight: () => true },
   list: {
     send: (server) => server.request('GET', `/v1/kv/default${query}`),
     isRight: (body) => keys.every((key) => body.includes(`"${key}"`)),
   },
 }
 
-test('No read or list fails while one node of three is paused, continues, and is killed (slow)', async () => {
+test('No read, write or list fails while one node of three is paused, continues, and is killed (slow)', async () => {
   await using held = new AsyncDisposableStack()
   const [victim, ...others] = await foundCluster(held, [founder('a'), founder('b'), founder('c')])
   for (const key of keys) {
