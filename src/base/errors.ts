@@ -70,7 +70,7 @@ export const ErrorTable = {
     4,
   ),
   TOO_MANY_BUCKETS: row(409, 'The cluster has the maximum number of buckets', 'none', false, 4),
-  TOO_MANY_IDEMPOTENCY_KEYS: row(429, 'The key has too many recent idempotency keys', 'none', true, 5),
+  TOO_MANY_IDEMPOTENCY_KEYS: row(429, 'The key has too many recent idempotency keys; wait some minutes, or write without one', 'none', true, 5),
   TOO_MANY_LOGINS: row(429, 'Too many passwords wait for a check', 'none', true, 5),
   OVERLOADED: row(503, 'A queue of this node is full', 'none', true, 5),
   SHARD_UNAVAILABLE: row(503, 'The shard that owns the key is restarting', 'none', true, 5),

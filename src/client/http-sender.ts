@@ -421,7 +421,9 @@ export class HttpSender {
     // A certificate that is refused concerns only one server.
     const isOfServer = error.code === 'BAD_CONFIG' && response === undefined && isElsewhere
     const mayRepeat = call.isRead || call.isRepeatable === true || error.outcome === 'none'
-    const isOver = !mayRepeat || !(error.retryable || isOfServer) || error.code === 'RESPONSE_LIMIT'
+    // These pass only with a smaller request, or after minutes.
+    const isLasting = error.code === 'RESPONSE_LIMIT' || error.code === 'TOO_MANY_IDEMPOTENCY_KEYS'
+    const isOver = !mayRepeat || !(error.retryable || isOfServer) || isLasting
     let pauseMs = Math.random() * Math.min(RETRY_PAUSE_MS.max, RETRY_PAUSE_MS.first * 2 ** request.attempts)
     if (isElsewhere && (isAway(error) || isOfServer)) pauseMs = 0
     // Respect `retry-after` unless another server can be tried. The jitter spreads out the
