@@ -211,7 +211,9 @@ function respondToWrite(
   response: WriteResponse,
 ): void {
   const headers = writeHeaders(response, query.receipt)
-  const returnsValue = value !== undefined && response.siblings === 1 && prefersRepresentation(request.fields.prefer)
+  // A repeat may have changed nothing, so the key may have another value than the body.
+  const isStored = response.siblings === 1 && options.idempotencyKey === undefined && !options.isRepeat
+  const returnsValue = value !== undefined && isStored && prefersRepresentation(request.fields.prefer)
   if (!returnsValue || !request.reserveResponse(value.length)) return request.respond(204, headers, undefined)
   headers.push('Preference-Applied', 'return=representation')
   pushContentType(headers, options.contentType ?? octetStream)

@@ -406,6 +406,18 @@ testEveryPath('Prefer: return=representation returns the stored value', async (s
   assert.equal(response.headers['content-type'], 'text/plain')
 })
 
+testEveryPath('A write that may be a repeat does not return its body as the stored value', async (start) => {
+  await using harness = await start()
+  const prefer = { Prefer: 'return=representation' }
+  for (const [query, headers] of [
+    ['', { ...prefer, 'Idempotency-Key': 'once' }],
+    ['?writeId=7&repeat=1', prefer],
+  ] as const) {
+    const response = await harness.call('PUT', `/v1/kv/default/k${query}`, { body: 'v', headers })
+    assert.deepEqual([response.status, response.headers['preference-applied']], [204, undefined])
+  }
+})
+
 testEveryPath('Encoded bodies, partial bodies and invalid content types are refused', async (start) => {
   await using harness = await start()
   const put = (headers: Record<string, string>) => harness.json('PUT', '/v1/kv/default/k', { body: 'v', headers })
