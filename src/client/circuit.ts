@@ -3,6 +3,9 @@
  * endpoints are then preferred until a probe succeeds. After each failed probe the pause doubles,
  * up to a bound. Pauses are random, so that clients do not probe at the same time. An open circuit
  * refuses nothing: if all circuits are open, requests are still sent.
+ *
+ * A node that is cut off from its peers passes probes and some requests, but stalls on the others.
+ * So after a stall only a probe closes the circuit, and the pause also doubles if it stalls again.
  */
 
 /** Consecutive failures that open the circuit. */
@@ -10,11 +13,18 @@ const failuresMax = 3
 /** Bounds of the pause before a probe, in milliseconds. */
 const pauseMs = { first: 250, max: 10_000 } as const
 
+/** A stall within this time after the last probe continues the previous one, in milliseconds. */
+const relapseMs = 2000
+
 export class Circuit {
   readonly #random: () => number
   #failures = 0
   #probesFailed = 0
   #probeAtMs = 0
+  /** Number of stalls in a row, and whether the last one keeps the circuit open. */
+  #stalls = 0
+  #isStalled = false
+  #probedAtMs = Number.NEGATIVE_INFINITY
 
   /** `random` returns a number from 0 (included) to 1 (excluded). */
   constructor(random: () => number) {
@@ -25,8 +35,9 @@ export class Circuit {
     return this.#failures >= failuresMax
   }
 
-  /** Call this when the endpoint responded to a request or a probe. */
+  /** Call this when the endpoint responded to a request. */
   succeeded(): void {
+    if (this.#isStalled) return
     this.#failures = 0
     this.#probesFailed = 0
   }
@@ -41,10 +52,20 @@ export class Circuit {
     if (this.isOpen) this.#pause(nowMs)
   }
 
-  /** Call this when the endpoint announced that it is stopping, or has stalled. */
+  /** Call this when the endpoint announced that it is stopping. */
   leaves(nowMs: number): void {
     if (this.isOpen) return
     this.#failures = failuresMax
+    this.#pause(nowMs)
+  }
+
+  /** Call this when the endpoint has finished no request of some kind for too long. */
+  stalled(nowMs: number): void {
+    if (this.#isStalled) return
+    this.#isStalled = true
+    this.#stalls = nowMs - this.#probedAtMs < relapseMs ? this.#stalls + 1 : 0
+    this.#failures = failuresMax
+    this.#probesFailed = this.#stalls
     this.#pause(nowMs)
   }
 
@@ -56,6 +77,12 @@ export class Circuit {
     if (!this.isOpen || nowMs < this.#probeAtMs) return false
     this.#probeAtMs = nowMs + pauseMs.max
     return true
+  }
+
+  probeSucceeded(nowMs: number): void {
+    this.#isStalled = false
+    this.#probedAtMs = nowMs
+    this.succeeded()
   }
 
   /** Call this when a probe failed. */

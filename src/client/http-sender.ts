@@ -592,7 +592,9 @@ export class HttpSender {
     if (attempt.outcome !== 'none' && call.isRepeatable !== true) return false
     // A large response makes progress while its bytes arrive.
     const sinceMs = Math.max(startedAtMs, attempt.sentAtMs, connection?.usedAtMs ?? 0)
-    const limitMs = this.#stallLimit.limitMs(kind, request.bytes, request.moves)
+    // A slow kind of read need not find out by itself what other requests have shown already.
+    const isKnownBad = call.isRead && endpoint.circuit.isOpen && request.moves === 0
+    const limitMs = isKnownBad ? LEAST_STALL_MS : this.#stallLimit.limitMs(kind, request.bytes, request.moves)
     if (nowMs - sinceMs < limitMs) return false
     const isServerStalled = nowMs - endpoint.progressAtMs[kind] >= limitMs
     if (!isServerStalled && (!attempt.isSent || nowMs - sinceMs < STUCK_FACTOR * limitMs)) return false
@@ -610,7 +612,7 @@ export class HttpSender {
     const { request, call, endpoint, connection, outcome } = attempt
     // A batch or a list may be slow because of its size.
     if (call.isPipelined && endpoint.progressAtMs[call.latencyClass!] < nowMs - LEAST_STALL_MS)
-      endpoint.circuit.leaves(nowMs)
+      endpoint.circuit.stalled(nowMs)
     else endpoint.circuit.failed(nowMs)
     request.moves++
     request.tried ??= []
@@ -646,7 +648,7 @@ export class HttpSender {
     // A proxy may not have this route, so any response below 500 counts as healthy.
     if (response !== undefined && response.status < 500) {
       endpoint.keepsConnections = !response.isLast
-      endpoint.circuit.succeeded()
+      endpoint.circuit.probeSucceeded(performance.now())
     } else endpoint.circuit.probeFailed(performance.now())
   }
 

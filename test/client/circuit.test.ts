@@ -34,3 +34,21 @@ test('Circuit allows one probe at a time, with exponential backoff up to a limit
   circuit.claimProbe(nowMs + 5000)
   assert.equal(circuit.claimProbe(nowMs + 5000 + 10_000), true, 'a lost probe is followed by another')
 })
+
+test('Circuit: only a probe ends a stall, and the pause doubles while the endpoint keeps stalling', () => {
+  const circuit = new Circuit(() => 1)
+  let nowMs = 0
+  const pauseAfterStall = (): number => {
+    const stalledAtMs = nowMs
+    circuit.stalled(nowMs)
+    circuit.succeeded()
+    assert.ok(circuit.isOpen)
+    while (!circuit.claimProbe(nowMs)) nowMs++
+    circuit.probeSucceeded(nowMs)
+    assert.ok(!circuit.isOpen)
+    return nowMs - stalledAtMs
+  }
+  assert.deepEqual([pauseAfterStall(), pauseAfterStall(), pauseAfterStall()], [250, 500, 1000])
+  nowMs += 2000
+  assert.equal(pauseAfterStall(), 250)
+})
