@@ -26,7 +26,7 @@ import type { ActorRegistry } from '../../versions/actor-registry.ts'
 import { hasApplied, type Mutation, seenIn } from '../../versions/mutation.ts'
 import { decodeMutation, encodeMutation } from '../../versions/mutation-codec.ts'
 import { encodeSet } from '../../versions/set-codec.ts'
-import { laterStamp, type Stamp } from '../../versions/stamp.ts'
+import { compareStamps, laterStamp, type Stamp } from '../../versions/stamp.ts'
 import {
   covers,
   joinVectors,
@@ -37,7 +37,7 @@ import {
   sync,
   type VersionSet,
 } from '../../versions/version-set.ts'
-import { decodedSet, isTransient, nodesOf, tooLate, unreachable } from '../quorum.ts'
+import { acksNeeded, decodedSet, isTransient, nodesOf, suspectWaitMs, tooLate, unreachable } from '../quorum.ts'
 import type { MergeResponse, ReplicaWriteResponse } from '../replica/replica.ts'
 import type { Callback, ClientSignal, Receipt } from '../requests.ts'
 import type { Postponed } from './postponed.ts'
@@ -158,11 +158,30 @@ export class QuorumWrites {
     })
   }
 
-  /** Reads a quorum. A write that can do without a quorum reads one replica if there is none. */
-  #read({ request, partition }: Write, deadlineMs: number, done: Callback<Found>): void {
-    const routing = this.#options.routing()
-    const hasQuorum = unreachable([routing.readersOf(partition, request.bucket.n)], 'quorum', routing) === undefined
-    this.#options.reads.read(request.bucket, request.key, hasQuorum ? 'quorum' : 'one', deadlineMs, done)
+  /** Reads a quorum. A write that can do without a quorum reads one replica if none responds soon. */
+  #read(write: Write, deadlineMs: number, done: Callback<Found>): void {
+    const { bucket, level, sloppy } = write.request
+    const replicas = this.#options.routing().readersOf(write.partition, bucket.n).length
+    const needsQuorum = !sloppy && acksNeeded(level, replicas) >= acksNeeded('quorum', replicas)
+    if (needsQuorum) return this.#readAt('quorum', write, deadlineMs, done)
+    const nowMs = this.#options.clock.monotonicMs()
+    this.#readAt('quorum', write, nowMs + Math.min(suspectWaitMs, (deadlineMs - nowMs) / 2), (error, found) =>
+      found === undefined ? this.#readAt('one', write, deadlineMs, done) : done(error, found),
+    )
+  }
+
+  #readAt(level: 'one' | 'quorum', { request, bytes }: Write, deadlineMs: number, done: Callback<Found>): void {
+    const { reads, budget } = this.#options
+    let heldBytes: number | undefined
+    reads.read(request.bucket, request.key, level, deadlineMs, (error, found) => {
+      budget.release(heldBytes ?? 0)
+      heldBytes = 0
+      done(error, found)
+    })
+    if (heldBytes !== undefined) return
+    // The value is charged only now, so that it does not make its own read exceed the budget.
+    heldBytes = bytes.length
+    budget.reserve(heldBytes)
   }
 
   /** Has a replica name the current pass. `preferred` has just responded to an earlier one. */
@@ -191,11 +210,13 @@ export class QuorumWrites {
     const named = decodedSet(response.set, this.#options.actors)
     if (named instanceof SunwiseError) return write.done(withOutcome(named, 'unknown'), undefined)
     const isApplied = hasApplied(named, mutation)
-    if (!isApplied && stamp.timeUs < 1000 * response.closedMs) {
+    const isFirstPass = isBlind && context === undefined
+    const hasLost = isBlind && compareStamps(named.cutoff, stamp) >= 0
+    // The closed time alone does not tell: the replica's clock may have stepped back before it responded.
+    if (!isApplied && (stamp.timeUs < 1000 * response.closedMs || !(isFirstPass || hasLost))) {
       return this.#stampAgain(write, undefined, response.closedMs, node)
     }
     const set = write.outcome === 'unknown' ? withKeptId(named, mutation) : named
-    const isFirstPass = isBlind && context === undefined
     if (isApplied || !isFirstPass) write.outcome = 'partial'
     if (isFirstPass) return this.#checkFirstPass(write, set, node, response)
     const dot = context?.dot && seenIn(context, this.#options.actors)?.dot
@@ -210,8 +231,9 @@ export class QuorumWrites {
     const disputes = ({ outline, closedMs = 0 }: MergeResponse): boolean =>
       outline !== undefined || timeUs < 1000 * closedMs
     this.#acks.collect(write.request, response.set, node, response, { disputes, isPatient: false }, (error, acked) => {
-      if (acked === undefined) this.#fail(write, error!)
-      else if (acked.isAgreed && isComplete(set, id)) write.done(undefined, { set, receipt: acked.receipt, id })
+      if (acked === undefined) return this.#fail(write, error!)
+      // Every dispute counts. After a move, the replicas that agree may have responded while still empty.
+      if (acked.disputes.length === 0 && isComplete(set, id)) write.done(undefined, { set, receipt: acked.receipt, id })
       else this.#secondPass(write, set, acked, node)
     })
   }

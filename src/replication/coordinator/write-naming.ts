@@ -111,15 +111,18 @@ export class WriteNaming {
       const unnamed = this.#namings.get(id)
       if (unnamed === undefined) return
       unnamed.waiting--
-      if (response === undefined) return this.#failed(id, unnamed, error!)
+      if (response === undefined) return this.#failed(id, unnamed, node, error!)
       if (node !== self) this.#latency.record(clock.monotonicMs() - askedMs)
       this.#end(id, unnamed, node, response)
     })
   }
 
-  #failed(id: number, naming: Naming, error: SunwiseError): void {
+  #failed(id: number, naming: Naming, node: string, error: SunwiseError): void {
+    const { self } = this.#options
+    // A replica with a slow disk refuses what it cannot queue. If it is this node's own, the client must back off.
+    const isBusy = node !== self && (error.code === 'OVERLOADED' || error.code === 'CLOSED')
     if (error.outcome !== 'none') naming.mayHaveCopies = true
-    else if (!concernsOneReplica(error)) return this.#end(id, naming, this.#options.self, error)
+    else if (!isBusy && !concernsOneReplica(error)) return this.#end(id, naming, self, error)
     // Report the error that says most: a transient one leads to a retry.
     if (!isTransient(naming.failure) && (error.code !== 'QUORUM_NOT_MET' || naming.failure === undefined)) {
       naming.failure = error

@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Postponed } from '../../../src/replication/coordinator/postponed.ts'
-import { QuorumWrites } from '../../../src/replication/coordinator/quorum-write.ts'
+import type { QuorumReads } from '../../../src/replication/coordinator/quorum-read.ts'
+import { type QuorumWrite, QuorumWrites } from '../../../src/replication/coordinator/quorum-write.ts'
 import { retryDelayMs } from '../../../src/replication/quorum.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { apply } from '../../../src/versions/mutation.ts'
@@ -13,31 +14,32 @@ import { failure, WriteFixture } from './write-fixture.ts'
 /** The coordinator of one blind put of a new key. */
 class Fixture extends WriteFixture {
   readonly actors = new ActorRegistry()
-  readonly reads = { read: () => assert.fail('A first attempt reads nothing') }
+  readonly priorReads: Parameters<QuorumReads['read']>[] = []
+  readonly reads: Pick<QuorumReads, 'read'> = { read: (...call) => void this.priorReads.push(call) }
   readonly postponed: Postponed = new Postponed(this)
   readonly coordinator: QuorumWrites = new QuorumWrites(this)
   readonly signal = { aborted: false }
   readonly results: string[] = []
 
-  put(): void {
+  put(changes: Partial<QuorumWrite> = {}): void {
     const stamp = { timeUs: 1000 * this.clock.epochMs(), id: 7 }
     const value = { kind: 'put', operand: Uint8Array.of(1), contentType: '', expiresAtMs: 0 } as const
     const blind = { stamp, isBlind: true, context: undefined, condition: undefined, keepsIdUntilUs: 0 }
     const mutation = encodeMutation({ ...value, ...blind })
-    this.coordinator.write({ ...this.target(), mutation, isRepeat: false, signal: this.signal }, (error) =>
+    this.coordinator.write({ ...this.target(), mutation, isRepeat: false, signal: this.signal, ...changes }, (error) =>
       this.results.push(error === undefined ? 'ok' : `${error.code} ${error.outcome}`),
     )
   }
 
   /** Responds like a replica that has nothing of the key. Returns the time of the write's stamp. */
-  name(node: string, closedMs = 0): number {
+  name(node: string, closedMs = 0, reportedMs = closedMs): number {
     const { request, done } = this.writes.take(node)
     const mutation = decodeMutation(request.mutation)!
-    const dot = { actor: this.actors.indexOf(1, 2), counter: 1 }
+    const dot = { actor: this.actors.indexOf(1, 2), counter: mutation.context === undefined ? 1 : 2 }
     const { timeUs } = mutation.stamp!
     const set = timeUs < 1000 * closedMs ? emptyVersionSet : apply(emptyVersionSet, mutation, dot, 0, this.actors)
     assert.ok(typeof set !== 'string')
-    done(undefined, { set: encodeSet(set, this.actors), isDurable: true, isResyncing: false, closedMs })
+    done(undefined, { set: encodeSet(set, this.actors), isDurable: true, isResyncing: false, closedMs: reportedMs })
     return timeUs
   }
 
@@ -103,6 +105,7 @@ test('QuorumWrites keeps the stamp when it retries after the replicas were in an
   for (const node of ['a', 'b', 'c']) fixture.writes.respond(node, failure('WRONG_EPOCH'))
   fixture.pass(retryDelayMs, fixture.coordinator, fixture.postponed)
   assert.equal(fixture.name('a'), stampedUs)
+  assert.deepEqual(fixture.priorReads, [], 'A first attempt reads nothing')
   for (const node of ['b', 'c']) fixture.merges.respond(node, { isDurable: true })
   assert.deepEqual(fixture.results, ['ok'])
   fixture.assertReleased()
@@ -132,4 +135,53 @@ test('QuorumWrites: after a stall, a second pass waits until the signal of its c
     fixture.pass(retryDelayMs, fixture.coordinator, fixture.postponed)
     assert.deepEqual([fixture.writes.nodes, fixture.results], hasGone ? [[], ['ABORTED partial']] : [['a'], []])
   }
+})
+
+test('QuorumWrites acknowledges no write that a replica skipped, even if its clock then stepped back', () => {
+  const fixture = new Fixture()
+  fixture.put()
+  fixture.name('a')
+  fixture.dispute()
+  fixture.name('a', fixture.clock.epochMs() + 3_600_000, 0)
+  assert.deepEqual([fixture.writes.nodes, fixture.merges.nodes], [['a'], []])
+  fixture.name('a')
+  for (const node of ['b', 'c']) fixture.merges.respond(node, { isDurable: true })
+  assert.deepEqual(fixture.results, ['ok'])
+})
+
+test('QuorumWrites heeds the dispute of a replica that has just lost the key in a move', () => {
+  const fixture = new Fixture()
+  fixture.groups = [
+    ['a', 'b', 'c'],
+    ['a', 'b', 'd'],
+  ]
+  fixture.put()
+  fixture.name('a')
+  // The new replica responds before it has received the partition.
+  fixture.merges.respond('d', { isDurable: true })
+  fixture.groups = [['a', 'b', 'd']]
+  fixture.epoch++
+  fixture.merges.respond('c', { isDurable: true, outline: encodeSet(emptyVersionSet, fixture.actors) })
+  assert.deepEqual([fixture.results, fixture.writes.nodes], [[], ['a']], 'A second pass follows')
+})
+
+test('QuorumWrites: a repeat that needs no majority does not wait long for one', () => {
+  for (const changes of [{ level: 'one' }, { sloppy: true }, {}] as const) {
+    const fixture = new Fixture()
+    fixture.put({ ...changes, isRepeat: true })
+    const [, , level, deadlineMs, done] = fixture.priorReads.shift()!
+    const waitMs = deadlineMs - fixture.clock.monotonicMs()
+    done(failure('TIMEOUT'), undefined)
+    const seen = [level, waitMs, fixture.priorReads[0]?.[2], fixture.results]
+    if (Object.keys(changes).length > 0) assert.deepEqual(seen, ['quorum', 1000, 'one', []])
+    else assert.deepEqual(seen, ['quorum', 5000, undefined, ['TIMEOUT none']])
+  }
+})
+
+test('QuorumWrites charges the budget for a write while it reads', () => {
+  const fixture = new Fixture()
+  fixture.put({ isRepeat: true })
+  assert.ok(fixture.budget.bytes > 0)
+  fixture.priorReads[0]![4](failure('TIMEOUT'), undefined)
+  fixture.assertReleased()
 })

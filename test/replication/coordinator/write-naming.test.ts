@@ -122,3 +122,15 @@ test('WriteNaming: a call to a silent replica does not retain a write that anoth
   silent(failure('TIMEOUT', 'unknown'), undefined)
   fixture.assertReleased()
 })
+
+test('WriteNaming passes over another node that is overloaded or closing, but not over its own', () => {
+  for (const code of ['OVERLOADED', 'CLOSED'] as const) {
+    const remote = start('elsewhere')
+    remote.writes.respond('a', failure(code))
+    remote.writes.respond('b', response)
+    assert.deepEqual(remote.results, [['b', false]])
+    const own = start('a')
+    own.writes.respond('a', failure(code))
+    assert.deepEqual([own.results, own.writes.nodes], [[[code, false]], []])
+  }
+})
