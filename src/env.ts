@@ -180,7 +180,8 @@ export type Lane = 'bulk' | 'probe'
 export type Network = {
   /**
    * Queues a message. It arrives once, twice or not at all. Returns false if the queue of that
-   * address is full, and then does not send the message.
+   * address is full, and then does not send the message. A `write` request to a replica must never
+   * arrive twice, because the replica would name it twice.
    */
   send(address: string, bytes: Uint8Array, lane: Lane): boolean
 }
