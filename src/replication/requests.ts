@@ -102,6 +102,8 @@ export type WriteOptions = {
   readonly idempotencyKey?: string | undefined
   /** Ignored for an operation of a batch, which uses the batch's signal. */
   readonly signal?: ClientSignal | undefined
+  /** Set by a batch: when it began, by the monotonic clock of the thread that runs it. */
+  readonly beganMs?: number | undefined
 }
 
 /** One node's part in a response. */

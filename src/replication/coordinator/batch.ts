@@ -52,6 +52,7 @@ class Batch {
   readonly #target: BatchTarget
   readonly #clock: Clock
   readonly #options: BatchOptions
+  readonly #beganMs: number
   readonly #deadlineMs: number
   readonly #done: Callback<readonly BatchResult[]>
   readonly #results: BatchResult[]
@@ -77,7 +78,8 @@ class Batch {
     this.#target = target
     this.#clock = clock
     this.#options = options
-    this.#deadlineMs = clock.monotonicMs() + (options.timeoutMs ?? Limits.timeoutMsDefault)
+    this.#beganMs = clock.monotonicMs()
+    this.#deadlineMs = this.#beganMs + (options.timeoutMs ?? Limits.timeoutMsDefault)
     this.#done = done
     this.#results = new Array(count)
     this.#left = count
@@ -160,6 +162,7 @@ class Batch {
       durability: own.durability ?? durability,
       timeoutMs,
       signal,
+      beganMs: this.#beganMs,
     }
   }
 

@@ -42,6 +42,7 @@ import type { MergeResponse, ReplicaWriteResponse } from '../replica/replica.ts'
 import type { Callback, ClientSignal, Receipt } from '../requests.ts'
 import type { Postponed } from './postponed.ts'
 import type { Found, QuorumReads } from './quorum-read.ts'
+import { StallWatch } from './stall-watch.ts'
 import { type AckCheck, type Acked, WriteAcks, type WriteAcksOptions, type WriteTarget } from './write-acks.ts'
 import { WriteNaming, type WriteNamingOptions } from './write-naming.ts'
 
@@ -62,6 +63,8 @@ export type QuorumWrite = WriteTarget & {
   /** An earlier attempt with the same id may have been applied. */
   readonly isRepeat: boolean
   readonly signal: ClientSignal | undefined
+  /** When its batch began. Undefined: the write has just arrived. */
+  readonly beganMs?: number | undefined
   /** Set if only this node may name the write, which has read what it needs (conditional-writes.ts). */
   readonly ownOnly?: { readonly check: ((sent: VersionSet) => AckCheck) | undefined }
 }
@@ -89,40 +92,24 @@ type Write = {
   readonly done: Callback<WriteResult>
 }
 
-/** A gap between ticks of this length means that the process was paused or starved. */
-const stallMsMin = 200
-/** The longest time that the listeners get after a stall to notice closed connections. */
-const catchUpMsMax = 1000
-
 export class QuorumWrites {
   readonly #options: QuorumWritesOptions
   readonly #naming: WriteNaming
   readonly #acks: WriteAcks
-  #awakeMs: number
-  /** When the last stall ended, and from when on the signals of its writes are current again. */
-  #stall = { endedMs: 0, caughtUpMs: 0 }
+  readonly #stalls: StallWatch
 
   constructor(options: QuorumWritesOptions) {
     this.#options = options
     this.#naming = new WriteNaming(options)
     this.#acks = new WriteAcks(options)
-    this.#awakeMs = options.clock.monotonicMs()
+    this.#stalls = new StallWatch(options.clock)
   }
 
   /** Handles deadlines, hedges, retries and hints. */
   tick(): void {
-    this.#now()
+    this.#stalls.now()
     this.#naming.tick()
     this.#acks.tick()
-  }
-
-  /** Returns the monotonic time, and notes a stall that has just ended. */
-  #now(): number {
-    const nowMs = this.#options.clock.monotonicMs()
-    const stalledMs = nowMs - this.#awakeMs
-    if (stalledMs >= stallMsMin) this.#stall = { endedMs: nowMs, caughtUpMs: nowMs + Math.min(stalledMs, catchUpMsMax) }
-    this.#awakeMs = nowMs
-    return nowMs
   }
 
   /** Coordinates a write. `done` is called once. */
@@ -131,15 +118,21 @@ export class QuorumWrites {
     const routing = this.#options.routing()
     const partition = partitionOfKey(key)
     const groups = routing.writersOf(partition, bucket.n)
-    const beganMs = this.#now()
+    const nowMs = this.#stalls.now()
+    const { beganMs = nowMs } = request
     // Fallbacks can hold a write, but only a replica can name it.
     const problem =
-      whyTooLate(request, beganMs) ??
+      whyTooLate(request, nowMs) ??
       this.#options.refusal(key.length + bytes.length) ??
       (sloppy ? unreachable([nodesOf(groups)], 'one', routing) : unreachable(groups, level, routing))
     if (problem !== undefined) return done(problem, undefined)
     const mutation = decodeMutation(bytes) as Write['mutation']
     const write: Write = { request, partition, beganMs, mutation, bytes, outcome: 'none', done }
+    if (this.#stalls.isCatchingUp(beganMs)) {
+      // It waited in its batch during a stall, so its stamp is newer than its signal.
+      if (!this.#postpone(write, () => this.write(request, done))) done(tooLate(), undefined)
+      return
+    }
     // A single replica recognizes an earlier attempt by itself.
     const mayBeApplied = (isRepeat || mutation.keepsIdUntilUs > 0) && nodesOf(groups).length > 1
     if (mayBeApplied && ownOnly === undefined) this.#findEarlierAttempt(write)
@@ -257,10 +250,10 @@ export class QuorumWrites {
    */
   #stampAgain(write: Write, seen: Seen | undefined, closedMs: number, preferred?: string): void {
     const { clock, actors } = this.#options
-    const nowMs = this.#now()
+    const nowMs = this.#stalls.now()
     const problem = whyTooLate(write.request, nowMs)
     if (problem !== undefined) return this.#fail(write, problem)
-    if (write.beganMs < this.#stall.endedMs && nowMs < this.#stall.caughtUpMs) {
+    if (this.#stalls.isCatchingUp(write.beganMs)) {
       // The client may have gone during the stall, and its signal may not say so yet.
       if (!this.#postpone(write, () => this.#stampAgain(write, seen, closedMs, preferred))) this.#fail(write, tooLate())
       return

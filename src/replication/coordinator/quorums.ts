@@ -200,6 +200,7 @@ export class Quorums {
       deadlineMs: this.#deadline(options.timeoutMs),
       isRepeat: options.isRepeat === true,
       signal: options.signal,
+      beganMs: options.beganMs,
     }
     if (mutation.condition !== undefined) this.conditionalWrites.write({ ...write, r: options.r ?? bucket.r }, done)
     else this.#whenWritable(write, () => this.#writes.write(write, done))

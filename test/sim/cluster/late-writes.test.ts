@@ -65,3 +65,28 @@ for (const { what, isPause, isReceiver, timeoutMs } of absences) {
     })
   }
 }
+
+test('Abandoned writes: the next write of a batch does not start after a pause of the receiver', () => {
+  const sim = new ClusterSim({ seed: 'late batch', nodes: 3, operations: 0, faults: [], keys })
+  const client = new SimClient(sim).start()
+  const [receiver, other] = sim.replicasOf(keys[0]!) as [SimNode, SimNode]
+  const key = Buffer.from(keys[0]!)
+  const operations = ['first', 'abandoned'].map((text) => ({ op: 'put', key, value: Buffer.from(text) }) as const)
+  const signal = { aborted: false }
+  let codes: readonly (string | undefined)[] = []
+  // The acks of the first write arrive during the pause.
+  for (const { name } of sim.nodes) sim.network.clog(name, receiver.name, 50)
+  receiver.act(({ coordinator }) =>
+    coordinator.batch(sim.bucket, operations, { signal }, (_, results) => {
+      codes = results!.map((result) => ('error' in result ? result.error.code : undefined))
+    }),
+  )
+  sim.pass(10)
+  receiver.pause(1000)
+  sim.events.after(1150, () => Object.assign(signal, { aborted: true }))
+  sim.pass(500)
+  client.put(other, keys[0]!, 'later')
+  sim.pass(3000)
+  assert.deepEqual(client.values(other, keys[0]!, 'all'), ['later'])
+  assert.deepEqual(codes, [undefined, 'ABORTED'])
+})
