@@ -27,6 +27,7 @@ import {
   ClusterSim,
   type ClusterSimResult,
   changeKinds,
+  churnKinds,
   copyKinds,
   type FaultKind,
   faultKinds,
@@ -50,6 +51,7 @@ const knownFaults: readonly FaultKind[] = [
   ...moveKinds,
   ...outageKinds,
   ...timeKinds,
+  ...churnKinds,
   ...oneNodeKinds,
 ]
 const scenarios = join(import.meta.dirname, '..', 'scenarios')

@@ -27,13 +27,13 @@ import { Channel, dataBodyStart } from '../../../src/replication/replica/peer-ne
 import type { Bucket, ReadResponse } from '../../../src/replication/requests.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { decodeSet } from '../../../src/versions/set-codec.ts'
-import { liveVersions, sync, type Version, type VersionSet } from '../../../src/versions/version-set.ts'
+import { liveVersions, sync, type Version, type VersionSet, winnerFirst } from '../../../src/versions/version-set.ts'
 import { isAtRest } from '../../cluster/topology/step-invariants.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { acksAt } from './acks.ts'
 import { DotLedger } from './dot-ledger.ts'
 import { EventQueue } from './event-queue.ts'
-import { History, HistoryViolation, type Observation } from './history.ts'
+import { History, HistoryViolation, type Observation, type Space } from './history.ts'
 import { Listers } from './listers.ts'
 import { cutsOf, partitionShapes } from './partition-shapes.ts'
 import { bytesQueuedMax, noFaults, SimNetwork } from './sim-network.ts'
@@ -92,15 +92,19 @@ export const outageKinds = ['outage'] as const
 /**
  * `offset` sets one clock a little off, too little for its node to correct it. `leap` sets all
  * clocks forward by a minute or two. That ages tombstones and messages at no cost. `late` holds
- * single messages back for seconds.
+ * single messages back for seconds. `lag` makes some links slow, so that replicas differ while
+ * requests still succeed.
  */
-export const timeKinds = ['offset', 'leap', 'late'] as const
+export const timeKinds = ['offset', 'leap', 'late', 'lag'] as const
 /**
  * One node, always the same, is killed, paused or cut off. Without other faults but `offset`, no
  * request at another node may fail.
  */
 export const oneNodeKinds = ['oneNode'] as const
+/** Not a fault: a key is overwritten with large values, so that replicas reclaim space. */
+export const churnKinds = ['churn'] as const
 export type FaultKind = (
+  | typeof churnKinds
   | typeof timeKinds
   | typeof oneNodeKinds
   | typeof faultKinds
@@ -125,6 +129,8 @@ export type ClusterSimOptions = {
   readonly members?: number
   readonly durability?: Durability
   readonly sloppy?: boolean
+  /** Level of writes in the default bucket. Default: a quorum. */
+  readonly w?: 'one' | 'quorum'
   /** Default: siblings. */
   readonly conflict?: 'siblings' | 'lww'
   /** Clients use hundreds of keys, with many times more data than fits into memory. */
@@ -148,7 +154,7 @@ export type ClusterSimOptions = {
    * Number of clients that repeatedly list all keys, each page from another node. Default: none.
    */
   readonly listers?: number
-  /** Pauses of nodes and links take from 1 s to this many milliseconds. Default: up to 4 s. */
+  /** Pauses of nodes and links take between 1 s and this many milliseconds. Default: up to 4 s. */
   readonly absenceMsMax?: number
   /** Milliseconds between two exchanges of a node. */
   readonly exchangePauseMs?: number
@@ -207,11 +213,16 @@ const jumpsMs = [2000, 7_200_000, 172_800_000]
 const offsetMsMaxDefault = 240
 /** With this pause between leaps, no idempotency key expires while its client repeats the write. */
 const leapMs = { least: 65_000, most: 125_000, pause: 4000 }
+/** Delays of slow links: below and above the time after which a node asks another replica. */
+const lagsMs = [20, 60, 250, 600]
+/** After one lap through the log, all older segments are recycled. */
+const churn = { writes: 4, writesPerLap: 48, valueBytes: 2500 }
 const manyKeys = 500
 /** Length of an outage. An exchange with the missing node blocks the next ones for 3 s. */
 const outageMs = { least: 5000, most: 8000 }
 /** Interval at which a started node is checked for whether it serves. */
 const servesMs = 200
+const pollMs = 5
 /** Errors that clients cause, whatever the nodes do. */
 const limitCodes = new Set(['TOO_MANY_SIBLINGS', 'VERSION_SET_TOO_LARGE', 'TOO_MANY_IDEMPOTENCY_KEYS'])
 
@@ -250,7 +261,7 @@ export class ClusterSim {
       name: 'default',
       n: Math.min(options.n ?? 3, options.nodes),
       r: 'quorum',
-      w: 'quorum',
+      w: options.w ?? 'quorum',
       sloppy: options.sloppy ?? false,
       conflict: options.conflict ?? 'siblings',
       durability: undefined,
@@ -295,8 +306,7 @@ export class ClusterSim {
       this.#byName.set(node.name, node)
       node.exchangePauseMs = options.exchangePauseMs ?? exchangePauseMs
     }
-    // The transport never repeats a message. Only a request to name a write relies on that.
-    this.network.mayRepeat = (bytes) => bytes[0] !== Channel.data || bytes[dataBodyStart + 1] !== PeerMessageType.write
+    this.network.namesWrite = (bytes) => bytes[0] === Channel.data && bytes[dataBodyStart + 1] === PeerMessageType.write
     this.network.deliver = (from, to, bytes, sentMs) => {
       this.note('m', from, to, bytes.length)
       this.#byName.get(to)?.receive({ nodeId: idOf(from), address: from }, bytes, sentMs)
@@ -310,6 +320,7 @@ export class ClusterSim {
       this.start()
       this.passUntilNoticed()
       if (this.options.faults.includes('offset')) for (const node of this.nodes) this.#setOffset(node)
+      if (this.options.faults.includes('lag')) this.#lagSome()
       this.workload.begin(this.options.clients ?? clientsDefault)
       this.listers.begin(this.options.listers ?? 0)
       if (this.options.faults.length > 0) this.#planFault()
@@ -537,8 +548,8 @@ export class ClusterSim {
     const sets = new Map<string, VersionSet>()
     const recorded = new Set<string>()
     const record = (set: VersionSet, replicas: string, nowMs: number): void => {
-      const live = liveVersions(set, nowMs).map(({ value }) => numberOf(value))
-      if (recorded.has(String(live)) || (space.lastWriteWins && live.length > 1)) return
+      const live = shownOf(set, space, nowMs, this.#actors)
+      if (recorded.has(String(live))) return
       recorded.add(String(live))
       const times = { beganMs, endedMs: events.nowMs }
       this.history.observations.push({
@@ -651,7 +662,10 @@ export class ClusterSim {
         this.#stop(node, () => node.cutPower())
         break
       case 'lostDisk':
+        if (!node.isUp) break
         this.#stop(node, () => node.loseDisk())
+        // Until its resync, the node cannot tell what these deletes must replace.
+        if (this.options.faults.includes('lag')) this.#whenServing(node, () => this.workload.deleteAll(this.keys, node))
         break
       case 'oldSnapshot':
       case 'oldImage':
@@ -712,10 +726,16 @@ export class ClusterSim {
         this.#setOffset(node)
         break
       case 'leap':
-        this.#leap()
+        if (this.events.nowMs >= (this.#leaps.at(-1)?.atMs ?? -Infinity) + leapMs.pause) this.#leap()
         break
       case 'late':
         this.network.faults.lateOneIn = random.pick([0, 0, 10, 50])
+        break
+      case 'lag':
+        this.#lagSome()
+        break
+      case 'churn':
+        this.#churn(random.pick(this.keys.slice(0, 2)), churn.writes)
         break
       case 'oneNode':
         this.#disturb(this.nodes[this.#victim]!)
@@ -728,11 +748,28 @@ export class ClusterSim {
     node.jumpClock(offsetMs - node.offsetMs)
   }
 
+  /** Overwrites a key that no client uses. It has the hash tag of `key`. */
+  #churn(key: string, writesLeft: number): void {
+    if (writesLeft === 0) return
+    const write = { op: 'put', key: bytesOf(`${key} churn`), value: new Uint8Array(churn.valueBytes) } as const
+    // A replica names the write itself, so no late message holds it up.
+    this.replicasOf(key).find((node) => node.isUp && node.node.topology !== undefined)?.act((node) => node.coordinator.mutate(this.bucket, write, (error) => {
+ assert.notEqual(error?.code, 'VALUE_TOO_LARGE')
+ this.#churn(key, writesLeft - 1)
+}))
+  }
+
+  #lagSome(): void {
+    const { random, network, nodes } = this
+    const slowMs = random.pick(lagsMs)
+    for (const from of nodes) {
+      for (const to of nodes) network.lag(from.name, to.name, random.chance(1, 3) ? slowMs * 4 ** (random.fraction() - 0.5) : 0)
+    }
+  }
+
   #leap(): void {
-    const atMs = this.events.nowMs
-    if (atMs < (this.#leaps.at(-1)?.atMs ?? -Infinity) + leapMs.pause) return
     const byMs = this.random.between(leapMs.least, leapMs.most)
-    this.#leaps.push({ atMs, byMs })
+    this.#leaps.push({ atMs: this.events.nowMs, byMs })
     for (const node of this.nodes) node.leap(byMs)
   }
 
@@ -849,6 +886,15 @@ export class ClusterSim {
     })
   }
 
+  /** Runs an action as soon as a node that is down has started and serves. */
+  #whenServing(node: SimNode, action: () => void): void {
+    this.events.after(pollMs, () => {
+      if (this.isHealed) return
+      if (node.isUp && node.node.topology !== undefined) action()
+      else this.#whenServing(node, action)
+    })
+  }
+
   #startLater(node: SimNode): void {
     // The node may have forgotten what it had seen of the victim in its last moments.
     const victim = this.nodes[this.#victim]!
@@ -904,6 +950,7 @@ export class ClusterSim {
       })
     this.#isRollingBack = true
     node.kill()
+    network.endLags()
     network.mend()
     network.faults = { ...noFaults }
     for (const other of this.nodes) other.disk.heal()
@@ -936,6 +983,7 @@ export class ClusterSim {
 
   #heal(): void {
     this.isHealed = true
+    this.network.endLags()
     this.network.mend()
     this.network.faults = { ...noFaults }
     for (const node of this.nodes) {
@@ -945,6 +993,7 @@ export class ClusterSim {
       node.refusalOneIn = 0
       if (!node.isUp) node.start()
     }
+    if (this.options.faults.includes('churn')) this.#purgeTombstones()
     // Let moves, pending operations, retries and hints finish.
     this.#passUntilMoved()
     // A node that is still paused is soon considered dead, and returns after that. Messages from
@@ -962,6 +1011,15 @@ export class ClusterSim {
     this.#passUntilQuiet(20_000)
     for (const node of this.nodes) this.#repairFirst(node)
     if (this.options.faults.includes('damage')) this.#mend()
+  }
+
+  /** Deletes half of the keys and lets replicas purge the tombstones, while late messages are still under way. */
+  #purgeTombstones(): void {
+    this.workload.deleteAll(this.random.shuffle([...this.keys]).slice(0, this.keys.length / 2))
+    this.pass(quietStepMs)
+    if (this.options.faults.includes('leap')) for (let leaps = 0; leaps < 2; leaps++) this.#leap()
+    this.pass(oldNewsMs)
+    for (const key of this.keys.slice(0, 2)) this.#churn(key, churn.writesPerLap)
   }
 
   #passUntilMoved(): void {
@@ -1218,7 +1276,7 @@ export class ClusterSim {
         const set = decodeSet(bytes, 0, bytes.length, actors.indexOf)
         assert.ok(typeof set !== 'string')
         const versions = set.versions.filter(({ expiresAtMs }) => this.#isLasting(expiresAtMs || undefined))
-        const shown = liveVersions({ ...set, versions }, 0).map(({ value }) => numberOf(value))
+        const shown = shownOf({ ...set, versions }, space, 0, actors)
         const text = shown.length === 0 ? 'deleted' : versionsText(versions, actors)
         // Every replica must have every acknowledged write by now.
         const times = { beganMs: nowMs, endedMs: nowMs }
@@ -1256,6 +1314,12 @@ function versionsText(versions: readonly Version[], actors: ActorRegistry): stri
       `${actors.highOf(actor)}.${actors.lowOf(actor)}.${counter} ${tombstone} ${Buffer.from(value).toString('hex')}`,
   )
   return texts.sort().join('\n')
+}
+
+/** Returns the ids of the writes that a read of a set shows. */
+function shownOf(set: VersionSet, { lastWriteWins }: Space, nowMs: number, actors: ActorRegistry): readonly number[] {
+  const live = winnerFirst(liveVersions(set, nowMs), actors)
+  return live.slice(0, lastWriteWins ? 1 : undefined).map(({ value }) => numberOf(value))
 }
 
 const decoder = new TextDecoder()

@@ -59,7 +59,14 @@ type Viewpoint = {
 }
 
 /** The response that a context came with. The response to a write shows only that write. */
-export type Context = Viewpoint & { readonly shown: readonly number[] }
+export type Context = Viewpoint & {
+  readonly shown: readonly number[]
+  /**
+   * The response left out siblings. A write with this context may need a read to replace what was
+   * shown. If that read fails, the value stays as a sibling.
+   */
+  readonly isPartial?: boolean
+}
 
 export type WriteRecord = {
   readonly id: number
@@ -309,21 +316,20 @@ class KeyChecker {
   #replacementsOf(value: WriteRecord): readonly Replacement[] {
     let replacements = this.#replacements.get(value)
     if (replacements !== undefined) return replacements
-    const byContext = new Set(
-      this.#successors
-        .get(value.id)
-        ?.filter(
-          ({ context }) => value.hasOneVersion || (isComplete(value) && this.#isStrict && isKnownTo(value, context!)),
-        ),
+    const successors = (this.#successors.get(value.id) ?? []).filter(
+      ({ context }) => value.hasOneVersion || (isComplete(value) && this.#isStrict && isKnownTo(value, context!)),
     )
+    const isWhole = ({ context }: WriteRecord): boolean => context!.isPartial !== true
+    const byContext = new Set(successors.filter(isWhole))
     // A context also covers all that the writers of its values had seen.
-    for (const { id } of byContext) for (const next of this.#successors.get(id) ?? []) byContext.add(next)
+    for (const { id } of byContext) for (const next of this.#successors.get(id)?.filter(isWhole) ?? []) byContext.add(next)
+    const undisturbed = successors.filter((by) => !isWhole(by) && by.hasOneVersion && 2 * by.witnesses > by.space.copies)
     const blind = this.#writes.filter(
       (by) => by.outcome === 'acked' && isBlind(by) && (this.#follows(by, value) || this.#replacesUnseen(by, value)),
     )
     replacements = [
       ...[...byContext].map((by) => ({ by, isByContext: true })),
-      ...blind.map((by) => ({ by, isByContext: false })),
+      ...[...undisturbed, ...blind].map((by) => ({ by, isByContext: false })),
     ]
     this.#replacements.set(value, replacements)
     return replacements
@@ -400,6 +406,8 @@ class KeyChecker {
   /** Whether a majority showed a value after a blind write had ended, which thus did not cover it. */
   #hasOutlived(value: WriteRecord, blind: WriteRecord, observation: Observation): boolean {
     if (blind.endedMs >= (this.#shownUntilMs.get(value.id) ?? 0) || 2 * blind.acks <= blind.space.copies) return false
+    // If one copy of a write was replaced, the others go only when replicas learn that.
+    if (!isBlind(value) && value.hasOneVersion !== true) return false
     return [value, blind].every((write) => isComplete(write) && isOnAReplicaOf(write, observation))
   }
 

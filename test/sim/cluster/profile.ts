@@ -23,6 +23,8 @@ const sessionsOneIn = 4
  * takes as long as four other seeds, which find more.
  */
 const damageOneIn = 3
+/** Three replicas may each name such a value, and a record must have space for all three. */
+const largeValueBytes = 2500
 /** Space for two or three hints. */
 const fewHintBytes = 1300
 /** Faults that restart a shard. The node then forgets for which peers it had no space for hints. */
@@ -38,7 +40,7 @@ const outages = {
   faults: ['outage', 'repeat', 'delay', 'skew', 'repeat', 'delay', 'skew'],
   exchangePauseMs: 100,
   thinkMsMax: 6000,
-  valueBytes: 3000,
+  valueBytes: largeValueBytes,
   keys: keysInTwoPartitions(16),
 } satisfies Partial<ClusterSimOptions>
 
@@ -47,46 +49,65 @@ const outages = {
  * writes are held up in the network, or on a replica that is away.
  */
 const purges = {
-  faults: ['leap', 'leap', 'late', 'late', 'oneNode'],
-  thinkMsMax: 4000,
-  valueBytes: 3000,
+  // Only a node that is no replica asks others to name its writes.
+  nodes: 5,
+  faults: ['churn', 'late', 'late', 'oneNode'],
+  thinkMsMax: 3000,
+  valueBytes: 10,
   deletePercent: 50,
   keys: keysInTwoPartitions(24),
 } satisfies Partial<ClusterSimOptions>
-/** One in this many seeds is about purges, and as many check that no request fails. */
-const themeOneIn = 10
+/** While only one node is faulty, no request at another node may fail. */
+const oneFault = {
+  faults: ['oneNode'],
+  thinkMsMax: 800,
+  valueBytes: 100,
+  listers: 1,
+  keys: keysInTwoPartitions(8),
+} satisfies Partial<ClusterSimOptions>
+
+type Theme = 'mixed' | 'order' | 'purges' | 'oneFault'
+/** Themes of the seeds, in turn. */
+const themes: readonly Theme[] = ['mixed', 'order', 'mixed', 'purges', 'mixed', 'order', 'mixed', 'oneFault', 'mixed', 'order']
 
 /** Draws the run of a seed. */
 export function profileOf(seed: string, operations: number): ClusterSimOptions {
   const random = new SeededRandom(`theme ${seed}`)
-  const theme = random.below(themeOneIn)
+  const theme = themes[Number(seed) % themes.length] ?? random.pick(themes)
+  const profile = theme === 'mixed' ? mixedProfileOf(seed, operations) : themedProfileOf(seed, operations, theme, random)
   // The checker is sharpest with equal clocks. Wrong ones test that order does not rely on them.
   const offsetMsMax = random.pick([0, 0, 5, 240, 240])
-  const profile = theme > 1 ? mixedProfileOf(seed, operations) : themedProfileOf(seed, operations, theme === 0, random)
   const faults: FaultKind[] = [...profile.faults]
   if (offsetMsMax > 0) faults.push('offset')
-  if (theme > 1) for (const kind of ['leap', 'late'] as const) if (random.chance(1, 6)) faults.push(kind)
+  // Without leaps, no tombstone of a blind delete may be purged.
+  if (theme === 'purges' && random.chance(2, 3)) faults.push('leap')
+  if (theme === 'mixed') for (const kind of ['leap', 'late', 'lag'] as const) if (random.chance(1, 6)) faults.push(kind)
   return { ...profile, faults, offsetMsMax }
 }
 
-function themedProfileOf(
-  seed: string,
-  operations: number,
-  hasPurges: boolean,
-  random: SeededRandom,
-): ClusterSimOptions {
-  const common = { seed, operations, nodes: random.between(3, 5) }
-  const { features, conflict } = clientsOf(seed, [
-    'ttl',
-    'batches',
-    'blindWrites',
-    'impatience',
-    'retries',
-    'ownResponses',
-  ])
-  if (hasPurges) return { ...common, features, conflict, ...purges }
-  const keys = keysInTwoPartitions(8)
-  return { ...common, features, conflict, keys, faults: ['oneNode'], valueBytes: 100, thinkMsMax: 800, listers: 1 }
+function themedProfileOf(seed: string, operations: number, theme: Theme, random: SeededRandom): ClusterSimOptions {
+  const clients = clientsOf(seed, ['ttl', 'batches', 'blindWrites', 'impatience', 'retries', 'ownResponses'])
+  const common = { seed, operations, nodes: random.between(3, 5), ...clients }
+  if (theme === 'oneFault') return { ...common, ...oneFault }
+  if (theme === 'purges') return { ...common, ...purges }
+  // Few clients write few keys while replicas lag. Writes that overlap could replace each other in
+  // any order, which would hide faults.
+  const isWeak = random.chance(1, 5)
+  const other = random.pick([[], ['loss'], ['loss'], ['pause'], ['pause'], ['kill'], ['partition'], ['loss', 'lostDisk']] as const)
+  const losesDisks = other.some((kind) => kind === 'lostDisk')
+  return {
+    ...common,
+    faults: ['lag', 'lag', ...other],
+    features: [...clients.features.filter((kind) => kind !== 'ttl'), ...(isWeak ? (['sessions'] as const) : [])],
+    w: isWeak ? 'one' : 'quorum',
+    clients: random.between(3, 8),
+    keys: keysInTwoPartitions(losesDisks ? 16 : random.pick([2, 4, 6])),
+    // Pauses end before the deadlines of writes.
+    absenceMsMax: 250,
+    valueBytes: 10,
+    deletePercent: random.pick([0, 10, 30]),
+    exchangePauseMs: random.pick([1000, seldomMs]),
+  }
 }
 
 /**
@@ -151,7 +172,7 @@ function mixedProfileOf(seed: string, operations: number): ClusterSimOptions {
     ...clients,
     features: areSessions ? [...clients.features, 'sessions'] : clients.features,
     // With less data there would be no table to damage.
-    ...(isLosing && losing.includes('damage') ? { valueBytes: 3000, keys: keysInTwoPartitions(60) } : {}),
+    ...(isLosing && losing.includes('damage') ? { valueBytes: largeValueBytes, keys: keysInTwoPartitions(60) } : {}),
     ...(hasOutages ? outages : {}),
   }
 }

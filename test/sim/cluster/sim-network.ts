@@ -21,6 +21,7 @@ export type NetworkFaults = {
 
 const usualDelayMs = 0.2
 const lateMsMax = 20_000
+const lateWriteOneIn = 3
 /** Maximum number of bytes in transit. `send` refuses more. */
 export const bytesQueuedMax = 16 * 1024 * 1024
 const checksumBytes = 4
@@ -42,13 +43,17 @@ export class SimNetwork {
   readonly #random: SeededRandom
   readonly #cut = new Set<string>()
   readonly #cloggedUntilMs = new Map<string, number>()
+  readonly #lagsMs = new Map<string, number>()
   #lateUntilMs = 0
   bytesUnderWay = 0
   faults: NetworkFaults = { ...noFaults }
   /** Called for each message that arrives. `sentMs` is when it was sent, by default now. */
   deliver: (from: string, to: string, bytes: Uint8Array, sentMs?: number) => void = () => {}
-  /** Whether a message may arrive twice. */
-  mayRepeat: (bytes: Uint8Array) => boolean = () => true
+  /**
+   * Whether a message asks a replica to name a write. It never arrives twice, as in the transport.
+   * It is late more often than others, since that is when it can do harm.
+   */
+  namesWrite: (bytes: Uint8Array) => boolean = () => false
   sent = 0
   lost = 0
   repeated = 0
@@ -68,7 +73,7 @@ export class SimNetwork {
     this.sent++
     this.bytesSent += bytes.length
     const { lossOneIn, repeatOneIn, flipOneIn } = this.faults
-    const copies = this.#draws(repeatOneIn) && this.mayRepeat(bytes) ? 2 : 1
+    const copies = this.#draws(repeatOneIn) && !this.namesWrite(bytes) ? 2 : 1
     if (copies === 2) this.repeated++
     for (let copy = 0; copy < copies; copy++) {
       if (this.#draws(lossOneIn) || this.isCut(from, to)) this.lost++
@@ -82,9 +87,12 @@ export class SimNetwork {
   #carry(from: string, to: string, bytes: Uint8Array | undefined): void {
     const cloggedUntilMs = this.#cloggedUntilMs.size > 0 ? (this.#cloggedUntilMs.get(linkOf(from, to)) ?? 0) : 0
     const clogMs = Math.max(0, cloggedUntilMs - this.#events.nowMs)
-    const lateMs = this.#draws(this.faults.lateOneIn) ? this.#random.fraction() * lateMsMax : 0
+    const { lateOneIn } = this.faults
+    const isFavored = lateOneIn > 0 && bytes !== undefined && this.namesWrite(bytes)
+    const lateMs = this.#draws(isFavored ? lateWriteOneIn : lateOneIn) ? this.#random.fraction() * lateMsMax : 0
     if (lateMs > 0) this.#lateUntilMs = Math.max(this.#lateUntilMs, this.#events.nowMs + lateMs)
-    const delayMs = clogMs + lateMs + usualDelayMs + this.#random.fraction() ** 4 * this.faults.delayMsMax
+    const lagMs = this.#lagsMs.size > 0 ? (this.#lagsMs.get(linkOf(from, to)) ?? 0) : 0
+    const delayMs = clogMs + lateMs + lagMs + usualDelayMs + this.#random.fraction() ** 4 * this.faults.delayMsMax
     const size = bytes?.length ?? 0
     const sentMs = this.#events.nowMs
     this.bytesUnderWay += size
@@ -121,6 +129,15 @@ export class SimNetwork {
 
   clog(from: string, to: string, forMs: number): void {
     this.#cloggedUntilMs.set(linkOf(from, to), this.#events.nowMs + forMs)
+  }
+
+  /** Delays all messages in this direction by the same time, until `endLags`. */
+  lag(from: string, to: string, byMs: number): void {
+    this.#lagsMs.set(linkOf(from, to), byMs)
+  }
+
+  endLags(): void {
+    this.#lagsMs.clear()
   }
 
   /** Whether any link is clogged, or a late message is under way. */

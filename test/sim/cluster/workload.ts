@@ -120,13 +120,15 @@ type Guard = 'isAbsent' | 'isPresent' | 'isAsSeen'
 const thinkMsDefault = 200
 /** A client gets no error from a node that died. It stops waiting this long after its deadline. */
 export const graceMs = 200
-/** The longer one outlasts pauses of a node. */
-const timeoutsMs = [1000, 1000, 1000, 3000]
+/** The shortest ends between two passes on slow links. The longest outlasts pauses of a node. */
+const timeoutsMs = [1000, 1000, 200, 3000]
 /** Clients give up after up to one of these times: between two messages, or during a fault. */
 const impatiencesMs = [2, 30, 400]
 /** Pauses before a repeat. The long one lets other clients replace the first attempt. */
 const repeatPausesMs = [1, 50, 1500]
 const repeatsMax = 2
+/** Like the client library, an impatient client leaves a paused node after this time. */
+const stallMs = 250
 /** After a pause of this length, a node looks for closed connections before it stamps a write. */
 const noticedPauseMs = 200
 /** A forwarded write may be applied this much after its deadline: its transit time is estimated. */
@@ -207,6 +209,20 @@ export class Workload {
     }
   }
 
+  /** Deletes keys without a context, by default each at any node. */
+  deleteAll(keys: readonly string[], node?: SimNode): void {
+    const bucket = this.#sim.topology.buckets[0]!
+    const client: Client = { index: -1, keys, key: '', seen: new Map(), session: undefined }
+    for (const key of keys) {
+      const at = node ?? this.#sim.anyServing()
+      if (at === undefined) return
+      const drawn = this.#drawWrite(client, bucket, key, 'delete', undefined)
+      const attempt = this.#newAttempt(client, bucket, [drawn], at, 0)
+      this.#beginAttempt(drawn, attempt, timeoutsMs[0]!)
+      this.#send(attempt, timeoutsMs[0]!, (results) => this.#take(attempt, results))
+    }
+  }
+
   #operate(client: Client): void {
     const { random, events } = this.#sim
     const at = this.#sim.anyServing()
@@ -248,6 +264,13 @@ export class Workload {
     if (this.#features.has('impatience') && random.chance(1, 4)) {
       events.after(random.fraction() * random.pick(impatiencesMs), () => {
         if (attempt.isWaiting && random.chance(3, 4)) this.#close(attempt, writes)
+        end(writes)
+      })
+    }
+    if (this.#features.has('impatience')) {
+      events.after(stallMs, () => {
+        if (!attempt.isWaiting || !attempt.at.isPaused) return
+        this.#close(attempt, writes)
         end(writes)
       })
     }
@@ -460,7 +483,7 @@ export class Workload {
       w: this.#drawLevel(space),
       context: guard === undefined ? known?.context : undefined,
       ttlMs,
-      ...(hasId ? (random.chance(1, 3) ? { idempotencyKey: `write-${write.id}` } : { id: write.id }) : {}),
+      ...(hasId ? (random.chance(1, 2) ? { idempotencyKey: `write-${write.id}` } : { id: write.id }) : {}),
       ...(this.#features.has('levels') && random.chance(1, 8) ? { sloppy: true } : {}),
       ...(guard === 'isAbsent' ? { ifNoneMatch: '*' } : {}),
       ...(guard === 'isPresent' ? { ifMatch: '*' } : {}),
@@ -492,8 +515,12 @@ export class Workload {
     const isFound = this.#sim.isStrict && write.acks >= acksAt('quorum', write.space)
     if (!this.#features.has('ownResponses') || !isFound) return
     const { context, etag } = response
-    const own = { shown: [write.id], beganMs: events.nowMs, acks: write.space.copies, after: new Set([write.id]) }
-    client.seen.set(write.key, { context, etag, values: write.kind === 'put' ? [write.id] : [], response: own })
+    const values = write.kind === 'put' ? [write.id] : []
+    // Expired values are left out, too, but not counted.
+    const isPartial = response.siblings > values.length || this.#features.has('ttl')
+    const shown = [write.id]
+    const own = { shown, isPartial, beganMs: events.nowMs, acks: write.space.copies, after: new Set(shown) }
+    client.seen.set(write.key, { context, etag, values, response: own })
   }
 
   #acknowledged(attempt: Attempt, drawn: DrawnWrite, receipt: Receipt): void {
