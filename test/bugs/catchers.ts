@@ -52,6 +52,7 @@ export const clusterSimTest = (name: string) => ({
   file: 'test/sim/cluster/cluster-sim.test.ts',
   name: `ClusterSim: ${name}`,
 })
+export const randomSweep = clusterSimTest('seeds of the sweep break no promise')
 export const responses = (name: string) => ({
   file: 'test/sim/cluster/write-responses.test.ts',
   name: `Responses: ${name}`,

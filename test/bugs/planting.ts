@@ -5,7 +5,7 @@ import type { TestContext } from 'node:test'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { TestProcess } from '../support/test-process.ts'
 import { type Bug, bugLists, bugsIn, type Catcher } from './bug.ts'
-import { clusterSimTest } from './catchers.ts'
+import { randomSweep } from './catchers.ts'
 
 export type ListedBug = Bug & { readonly list: string }
 
@@ -17,8 +17,6 @@ const outputCharactersMax = 100_000
 const limitMs = 240_000
 /** Few random cases may expose a bug, so tests draw this many times more. */
 const scaleWithBug = 4
-
-export const randomSweep = clusterSimTest('seeds of the sweep break no promise')
 
 type Outcome = { readonly result: 'passed' | 'failed' | 'hung' | 'not run'; readonly output: string }
 
@@ -66,7 +64,7 @@ function assertCaught(t: TestContext, { result, output }: Outcome): void {
 export function testWithBug(parent: TestContext, bug: ListedBug): Promise<void> {
   const plant = `${bug.list}:${bug.name}`
   return parent.test(plant, async (t) => {
-    assertCaught(t, await runTest(t, plant, bug.test, scaleWithBug))
+    if (bug.test !== randomSweep) assertCaught(t, await runTest(t, plant, bug.test, scaleWithBug))
     if (bug.foundBySeed === undefined) return
     assertCaught(t, await runTest(t, plant, randomSweep, scaleWithBug, bug.foundBySeed))
   })

@@ -5,6 +5,7 @@
  */
 import { createRequire, syncBuiltinESMExports } from 'node:module'
 import { slowTitle } from '../tier.ts'
+import { randomSweep } from './catchers.ts'
 import { collectSetters } from './inject.ts'
 
 let titles = new Set<string>()
@@ -21,7 +22,7 @@ Object.assign(createRequire(import.meta.url)('node:test'), hooks, {
 syncBuiltinESMExports()
 
 collectSetters()
-const { bugs, randomSweep } = await import('./planting.ts')
+const { bugs } = await import('./planting.ts')
 const catchers = [...bugs, { name: 'foundBySeed', test: randomSweep }]
 for (const [file, own] of Map.groupBy(catchers, ({ test }) => test.file)) {
   titles = new Set()

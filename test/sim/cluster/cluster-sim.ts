@@ -753,17 +753,22 @@ export class ClusterSim {
     if (writesLeft === 0) return
     const write = { op: 'put', key: bytesOf(`${key} churn`), value: new Uint8Array(churn.valueBytes) } as const
     // A replica names the write itself, so no late message holds it up.
-    this.replicasOf(key).find((node) => node.isUp && node.node.topology !== undefined)?.act((node) => node.coordinator.mutate(this.bucket, write, (error) => {
- assert.notEqual(error?.code, 'VALUE_TOO_LARGE')
- this.#churn(key, writesLeft - 1)
-}))
+    this.replicasOf(key)
+      .find((node) => node.isUp && node.node.topology !== undefined)
+      ?.act((node) =>
+        node.coordinator.mutate(this.bucket, write, (error) => {
+          assert.notEqual(error?.code, 'VALUE_TOO_LARGE')
+          this.#churn(key, writesLeft - 1)
+        }),
+      )
   }
 
   #lagSome(): void {
     const { random, network, nodes } = this
     const slowMs = random.pick(lagsMs)
     for (const from of nodes) {
-      for (const to of nodes) network.lag(from.name, to.name, random.chance(1, 3) ? slowMs * 4 ** (random.fraction() - 0.5) : 0)
+      for (const to of nodes)
+        network.lag(from.name, to.name, random.chance(1, 3) ? slowMs * 4 ** (random.fraction() - 0.5) : 0)
     }
   }
 

@@ -322,8 +322,11 @@ class KeyChecker {
     const isWhole = ({ context }: WriteRecord): boolean => context!.isPartial !== true
     const byContext = new Set(successors.filter(isWhole))
     // A context also covers all that the writers of its values had seen.
-    for (const { id } of byContext) for (const next of this.#successors.get(id)?.filter(isWhole) ?? []) byContext.add(next)
-    const undisturbed = successors.filter((by) => !isWhole(by) && by.hasOneVersion && 2 * by.witnesses > by.space.copies)
+    for (const { id } of byContext)
+      for (const next of this.#successors.get(id)?.filter(isWhole) ?? []) byContext.add(next)
+    const undisturbed = successors.filter(
+      (by) => !isWhole(by) && by.hasOneVersion && 2 * by.witnesses > by.space.copies,
+    )
     const blind = this.#writes.filter(
       (by) => by.outcome === 'acked' && isBlind(by) && (this.#follows(by, value) || this.#replacesUnseen(by, value)),
     )

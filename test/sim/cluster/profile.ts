@@ -68,13 +68,25 @@ const oneFault = {
 
 type Theme = 'mixed' | 'order' | 'purges' | 'oneFault'
 /** Themes of the seeds, in turn. */
-const themes: readonly Theme[] = ['mixed', 'order', 'mixed', 'purges', 'mixed', 'order', 'mixed', 'oneFault', 'mixed', 'order']
+const themes: readonly Theme[] = [
+  'mixed',
+  'order',
+  'mixed',
+  'purges',
+  'mixed',
+  'order',
+  'mixed',
+  'oneFault',
+  'mixed',
+  'order',
+]
 
 /** Draws the run of a seed. */
 export function profileOf(seed: string, operations: number): ClusterSimOptions {
   const random = new SeededRandom(`theme ${seed}`)
   const theme = themes[Number(seed) % themes.length] ?? random.pick(themes)
-  const profile = theme === 'mixed' ? mixedProfileOf(seed, operations) : themedProfileOf(seed, operations, theme, random)
+  const profile =
+    theme === 'mixed' ? mixedProfileOf(seed, operations) : themedProfileOf(seed, operations, theme, random)
   // The checker is sharpest with equal clocks. Wrong ones test that order does not rely on them.
   const offsetMsMax = random.pick([0, 0, 5, 240, 240])
   const faults: FaultKind[] = [...profile.faults]
@@ -93,7 +105,16 @@ function themedProfileOf(seed: string, operations: number, theme: Theme, random:
   // Few clients write few keys while replicas lag. Writes that overlap could replace each other in
   // any order, which would hide faults.
   const isWeak = random.chance(1, 5)
-  const other = random.pick([[], ['loss'], ['loss'], ['pause'], ['pause'], ['kill'], ['partition'], ['loss', 'lostDisk']] as const)
+  const other = random.pick([
+    [],
+    ['loss'],
+    ['loss'],
+    ['pause'],
+    ['pause'],
+    ['kill'],
+    ['partition'],
+    ['loss', 'lostDisk'],
+  ] as const)
   const losesDisks = other.some((kind) => kind === 'lostDisk')
   return {
     ...common,
