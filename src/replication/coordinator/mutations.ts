@@ -76,7 +76,9 @@ export class Mutations {
     const nowMs = Math.floor(this.#options.clock.epochMs())
     this.#lastUs = nowMs === this.#lastMs ? this.#lastUs + 1 : 1000 * nowMs
     this.#lastMs = nowMs
-    return { timeUs: Math.max(this.#lastUs, afterUs + 1), id: this.#idOf(options, context) }
+    // `afterUs` comes from a stored stamp, which may be any number.
+    const timeUs = Math.min(Math.max(this.#lastUs, afterUs + 1), Number.MAX_SAFE_INTEGER)
+    return { timeUs, id: this.#idOf(options, context) }
   }
 
   /**

@@ -42,6 +42,7 @@ test('Mutations: stamps grow within a millisecond, and a session raises only its
   const nowUs = 1000 * clock.epochMs()
   const times = [0, 0, nowUs + 5000, 0].map((afterUs) => replicated({}, afterUs).stamp!.timeUs - nowUs)
   assert.deepEqual(times, [0, 1, 5001, 3])
+  assert.equal(replicated({}, Number.MAX_SAFE_INTEGER).stamp!.timeUs, Number.MAX_SAFE_INTEGER)
 })
 
 test('Mutations: a replicated write is blind without a context or condition, and an lww bucket ignores contexts', () => {
