@@ -63,6 +63,7 @@ const sampleNames = [
   'keeps the oldest record of a key in a compaction',
   'leaves replaced records in the tree',
   'misses changes behind a running pass',
+  'compares stamps by their time alone',
   'accepts a context without authenticating it',
   'forgets a delete that one replica still lacks',
   'forgets the vector of the losing side of a merge',

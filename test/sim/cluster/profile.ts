@@ -65,8 +65,16 @@ const oneFault = {
   listers: 1,
   keys: keysInTwoPartitions(8),
 } satisfies Partial<ClusterSimOptions>
+/** Clients write beside each other's values, faster than slow links carry their writes. */
+const streaks = {
+  faults: ['lag', 'lag'],
+  conflict: 'siblings',
+  features: ['ownResponses', 'streaks'],
+  valueBytes: 10,
+  keys: keysInTwoPartitions(4),
+} satisfies Partial<ClusterSimOptions>
 
-type Theme = 'mixed' | 'order' | 'purges' | 'oneFault'
+type Theme = 'mixed' | 'order' | 'streaks' | 'purges' | 'oneFault'
 /** Themes of the seeds, in turn. */
 const themes: readonly Theme[] = [
   'mixed',
@@ -77,7 +85,7 @@ const themes: readonly Theme[] = [
   'order',
   'mixed',
   'oneFault',
-  'mixed',
+  'streaks',
   'order',
 ]
 
@@ -102,6 +110,7 @@ function themedProfileOf(seed: string, operations: number, theme: Theme, random:
   const common = { seed, operations, nodes: random.between(3, 5), ...clients }
   if (theme === 'oneFault') return { ...common, ...oneFault }
   if (theme === 'purges') return { ...common, ...purges }
+  if (theme === 'streaks') return { ...common, ...streaks }
   // Few clients write few keys while replicas lag. Writes that overlap could replace each other in
   // any order, which would hide faults.
   const isWeak = random.chance(1, 5)

@@ -8,7 +8,7 @@ import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { changeMembers, type MemberChange, type NewMember } from '../../../src/cluster/topology/transitions.ts'
 import { DotSet } from '../../../src/versions/dot-set.ts'
 import { acceptorOf, ClusterSim, type ClusterSimOptions, idOf } from './cluster-sim.ts'
-import { SimClient } from './sim-client.ts'
+import { partFromData, SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
 
 /** Every 16th partition moves in the first batch. */
@@ -32,21 +32,6 @@ function seen({ sim }: SimClient, at: SimNode, timeoutMs = 500): string {
   )
   assert.ok(sim.passUntil(() => response !== undefined, 5000))
   return response!
-}
-
-/**
- * Drops all data messages to and from some nodes. The nodes still see each other as alive, and
- * agree on the members.
- */
-function partFromData({ sim }: SimClient, ...parted: readonly SimNode[]): () => void {
-  const { deliver } = sim.network
-  const names = new Set(parted.map(({ name }) => name))
-  sim.network.deliver = (from, to, bytes) => {
-    if (bytes[0] !== 1 || (!names.has(from) && !names.has(to))) deliver(from, to, bytes)
-  }
-  return () => {
-    sim.network.deliver = deliver
-  }
 }
 
 test('Regression: restoring an old disk image does not bring back deleted values', () => {

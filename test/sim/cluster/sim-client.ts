@@ -195,3 +195,18 @@ export function requestChange(at: SimNode, apply: TopologyChange): { outcome: Ch
   )
   return requested
 }
+
+/**
+ * Drops all data messages to and from some nodes. The nodes still see each other as alive, and
+ * agree on the members.
+ */
+export function partFromData({ sim }: SimClient, ...parted: readonly SimNode[]): () => void {
+  const { deliver } = sim.network
+  const names = new Set(parted.map(({ name }) => name))
+  sim.network.deliver = (from, to, bytes) => {
+    if (bytes[0] !== 1 || (!names.has(from) && !names.has(to))) deliver(from, to, bytes)
+  }
+  return () => {
+    sim.network.deliver = deliver
+  }
+}

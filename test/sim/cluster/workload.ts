@@ -14,6 +14,8 @@
  *                   others, since these reads are weak
  *   ownResponses    clients continue from the responses of their own writes, without a read in
  *                   between
+ *   streaks         with ownResponses: a client whose write got siblings usually writes the key
+ *                   again
  *   blindWrites     most writes have no context, and go to a few hot keys
  *   impatience      clients give up early, with or without their node noticing it
  *   retries         some responses are lost, and clients repeat writes at other nodes, with an id
@@ -50,7 +52,7 @@ export const featureKinds = [
   'retries',
 ] as const
 /** Features with their own rules in a profile, or that only `--features` enables. */
-export const otherFeatureKinds = ['sessions', 'ownResponses'] as const
+export const otherFeatureKinds = ['sessions', 'ownResponses', 'streaks'] as const
 export type Feature = (typeof featureKinds)[number] | (typeof otherFeatureKinds)[number]
 
 /** The last response that a client received for a key. */
@@ -61,6 +63,8 @@ type Seen = {
   readonly values: readonly number[]
   /** The response as the history knows it. */
   readonly response: Context
+  /** It is the response to a write, and counted other values. */
+  readonly hasUnseenSiblings?: boolean
 }
 
 type Client = {
@@ -417,6 +421,10 @@ export class Workload {
   #draw(client: Client, bucket: TopologyBucket): Drawn {
     const { random } = this.#sim
     const space = this.spaceOf(bucket)
+    const last = client.seen.get(space.prefix + client.key)
+    // The context of such a response may name a write that the next replica has not received yet.
+    if (this.#features.has('streaks') && last?.hasUnseenSiblings === true && random.chance(3, 4))
+      return this.#drawWrite(client, bucket, client.key, 'put', last)
     const isMostlyBlind = this.#features.has('blindWrites')
     const usual = space.prefix === '' ? client.keys : this.#sim.keysOf(bucket)
     const keys = isMostlyBlind && random.chance(1, 2) ? this.#sim.keys.slice(0, hotKeys) : usual
@@ -516,11 +524,12 @@ export class Workload {
     if (!this.#features.has('ownResponses') || !isFound) return
     const { context, etag } = response
     const values = write.kind === 'put' ? [write.id] : []
+    const hasUnseenSiblings = response.siblings > values.length
     // Expired values are left out, too, but not counted.
-    const isPartial = response.siblings > values.length || this.#features.has('ttl')
+    const isPartial = hasUnseenSiblings || this.#features.has('ttl')
     const shown = [write.id]
     const own = { shown, isPartial, beganMs: events.nowMs, acks: write.space.copies, after: new Set(shown) }
-    client.seen.set(write.key, { context, etag, values, response: own })
+    client.seen.set(write.key, { context, etag, values, response: own, hasUnseenSiblings })
   }
 
   #acknowledged(attempt: Attempt, drawn: DrawnWrite, receipt: Receipt): void {

@@ -1,8 +1,9 @@
 /** Successive writes without a context keep their order, however wrong the clocks are. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { ClusterSim, type ClusterSimOptions } from './cluster-sim.ts'
-import { SimClient } from './sim-client.ts'
+import { partFromData, SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
 
 const dayMs = 86_400_000
@@ -54,6 +55,28 @@ test('Write order: a write wins over a purged tombstone after a restart with the
   third.start()
   sim.passUntilNoticed()
   assert.deepEqual(client.values(third, 'key', 'all'), ['new'])
+  sim.dispose()
+})
+
+test('Write order: a replica that lost its disk does not vouch for the order of a write', () => {
+  const { sim, client, replicas } = simCluster('lost disk', { exchangePauseMs: 1e9 })
+  const [keeper, emptied, behind] = replicas
+  const mendBehind = partFromData(client, behind)
+  client.put(emptied, 'key', 'earlier')
+  emptied.loseDisk()
+  mendBehind()
+  const mendKeeper = partFromData(client, keeper)
+  emptied.start()
+  sim.passUntilNoticed()
+  assert.ok(emptied.node.localShards.isResyncing(partitionOfKey(Buffer.from('key'))))
+  assert.equal(client.held(behind, 'key'), undefined)
+  // The only replica that still has the value responds last.
+  mendKeeper()
+  for (const node of [emptied, behind]) sim.network.lag(keeper.name, node.name, 200)
+  behind.clock.jumpEpoch(-30_000)
+  client.put(behind, 'key', 'later')
+  sim.network.endLags()
+  assert.deepEqual(client.values(keeper, 'key'), ['later'])
   sim.dispose()
 })
 
