@@ -89,6 +89,10 @@ export const Limits = {
   idempotencyMs: 600_000,
   /** Unexpired idempotency keys of one key. One more is 429 TOO_MANY_IDEMPOTENCY_KEYS. */
   idempotencyKeysMax: 100,
+  /** A client may repeat a numbered write for this long after its first attempt. */
+  repeatMsMax: 30_000,
+  /** Operations of a transaction. More are 413 REQUEST_TOO_LARGE. */
+  transactionOperationsMax: 256,
   /** A write that leaves at least this many siblings counts as a warning. */
   siblingsWarn: 25,
   /**

@@ -43,6 +43,8 @@ export const ErrorTable = {
   BAD_QUORUM: row(400, 'R or W is not between 1 and N', 'none', false, 2),
   BAD_TTL: row(400, 'The time to live is not a positive duration within the limit', 'none', false, 2),
   BAD_TIMEOUT: row(400, 'The timeout is not a positive duration within the limit', 'none', false, 2),
+  NEEDS_STRONG_BUCKET: row(400, 'The operation needs a strong bucket, such as the bucket "strong"', 'none', false, 2),
+  CROSS_SLOT: row(400, 'The keys of a transaction must have the same {tag}', 'none', false, 2),
   BAD_HOST: row(400, 'The Host header is missing or not one that this node serves', 'none', false, 2),
   UNAUTHENTICATED: row(401, 'The credentials are missing or wrong', 'none', false, 2),
   FORBIDDEN: row(403, 'The roles of the user do not allow the request', 'none', false, 2),

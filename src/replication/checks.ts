@@ -22,7 +22,6 @@ export function checkWrite(
     checkValue(bucket, value) ??
     checkKey(key) ??
     checkCall(options.w, bucket, 'w', options.timeoutMs) ??
-    checkLevel(options.r ?? 'one', bucket.n, bucket.n, 'r') ??
     checkContentType(options.contentType ?? '') ??
     checkTtl(options) ??
     checkIfMatch(options.ifMatch)

@@ -14,7 +14,7 @@ import type { BucketProperties } from '../cluster/topology/buckets.ts'
 import type { Requester } from '../cluster/topology/requester.ts'
 import type { TopologyBucket } from '../cluster/topology/topology.ts'
 import type { Durability } from '../config.ts'
-import type { MutationKind } from '../versions/mutation.ts'
+import type { WriteKind } from '../versions/mutation.ts'
 
 /** A bucket as requests use it (cluster/topology/buckets.ts: bucketInForce). */
 export type Bucket = TopologyBucket & { readonly id: BucketId; readonly valueBytesMax: number }
@@ -22,7 +22,10 @@ export type Bucket = TopologyBucket & { readonly id: BucketId; readonly valueByt
 /** `one`, `quorum` (majority), `all` (current replicas), or a number of replicas. */
 export type QuorumLevel = 'one' | 'quorum' | 'all' | number
 
-/** Digest of a version set: 16 lower-case hexadecimal digits, without quotes. */
+/**
+ * Lower-case hexadecimal digits, without quotes. In an available bucket they are the 16 of a version
+ * set's digest. In a strong one there are 32, and they grow with each change of the key.
+ */
 export type ETag = string
 
 /**
@@ -56,8 +59,6 @@ export type BatchOptions = {
 }
 
 export type WriteOptions = {
-  /** Replicas that must respond to the read before a conditional write. */
-  readonly r?: QuorumLevel | undefined
   readonly w?: QuorumLevel | undefined
   /**
    * Whether other nodes may take the write for replicas that are down. Undefined: the bucket's
@@ -71,8 +72,8 @@ export type WriteOptions = {
    */
   readonly context?: Uint8Array | undefined
   /**
-   * The write applies only if the version set has one of these digests. Otherwise it is
-   * PRECONDITION_FAILED.
+   * The write applies only if the key has one of these ETags, or any value. Otherwise it is
+   * PRECONDITION_FAILED. Conditions need a strong bucket.
    */
   readonly ifMatch?: readonly ETag[] | '*' | undefined
   /** The write applies only if the key has no live value. */
@@ -91,9 +92,16 @@ export type WriteOptions = {
   readonly ownsKey?: boolean | undefined
   /** Ignored for an operation of a batch, which uses the batch's session. */
   readonly session?: SessionTokens | undefined
-  /** The client's random id of this write, from 1 to 2^53 - 1. All its attempts have the same. */
+  /** A random id of the client, from 1 to 2^53 - 1. With `sequence` it names the write. */
   readonly id?: number | undefined
-  /** An earlier attempt with this `id` may have been applied. */
+  /** The client's number for this write, the same in all its attempts. Default: 0. */
+  readonly sequence?: number | undefined
+  /**
+   * The client no longer waits for its writes to this key with lower sequences. A strong bucket
+   * forgets their responses, and refuses them if they still arrive. Default: 0.
+   */
+  readonly openFrom?: number | undefined
+  /** An earlier attempt, at most `Limits.repeatMsMax` ago, may have been applied. */
   readonly isRepeat?: boolean | undefined
   /**
    * Writes to one key with the same text count once, for at least `Limits.idempotencyMs`. It has 1
@@ -105,6 +113,11 @@ export type WriteOptions = {
   /** Set by a batch: when it began, by the monotonic clock of the thread that runs it. */
   readonly beganMs?: number | undefined
 }
+
+export type TransactionOptions = Pick<
+  WriteOptions,
+  'timeoutMs' | 'session' | 'signal' | 'id' | 'sequence' | 'openFrom' | 'isRepeat' | 'idempotencyKey'
+>
 
 /** One node's part in a response. */
 export type ReceiptNode = {
@@ -132,6 +145,8 @@ export type Receipt = {
   readonly siblings?: number | undefined
   /** Number of stale replicas that a read repaired. */
   readonly repaired?: number | undefined
+  /** Whether the response reflects every write that ended before the request. Only in strong buckets. */
+  readonly linearizable?: boolean | undefined
 }
 
 export type StoredValue = {
@@ -139,6 +154,8 @@ export type StoredValue = {
   readonly contentType: string
   /** Milliseconds since 1970. Undefined: the value does not expire. */
   readonly expiresAtMs: number | undefined
+  /** When the value was written, in milliseconds since 1970. */
+  readonly modifiedAtMs?: number | undefined
 }
 
 export type ReadResponse = {
@@ -148,7 +165,7 @@ export type ReadResponse = {
   readonly values: readonly StoredValue[]
   /** Undefined if the key was never written. */
   readonly etag: ETag | undefined
-  /** A key without a value has one, too. */
+  /** A key without a value has one, too. Undefined in a strong bucket. */
   readonly context: Uint8Array | undefined
   readonly receipt: Receipt
   /**
@@ -164,6 +181,10 @@ export type WriteResponse = {
   readonly context: Uint8Array | undefined
   /** Number of live values that the key has now. */
   readonly siblings: number
+  /** Whether the key had a live value before. Exact in a strong bucket. */
+  readonly existed?: boolean | undefined
+  /** The key's new value, if the write computed it. */
+  readonly value?: Uint8Array | undefined
   readonly expiresAtMs: number | undefined
   readonly receipt: Receipt
   /** See `ReadResponse`. */
@@ -172,9 +193,9 @@ export type WriteResponse = {
 
 /** A change of one key. */
 export type WriteOperation = {
-  readonly op: MutationKind
+  readonly op: WriteKind
   readonly key: Uint8Array
-  /** Absent for a delete. */
+  /** The operand, such as the value of a put. */
   readonly value?: Uint8Array | undefined
   readonly options?: WriteOptions | undefined
 }
@@ -186,6 +207,21 @@ export type BatchResult =
   | { readonly op: 'get'; readonly response: ReadResponse }
   | { readonly op: WriteOperation['op']; readonly response: WriteResponse }
   | { readonly op: BatchOperation['op']; readonly error: SunwiseError }
+
+/** A `check` has only a condition. */
+export type TransactionOperation =
+  | BatchOperation
+  | { readonly op: 'check'; readonly key: Uint8Array; readonly options: Pick<WriteOptions, 'ifMatch' | 'ifNoneMatch'> }
+
+export type TransactionResult = Exclude<BatchResult, { readonly error: SunwiseError }> | { readonly op: 'check' }
+
+export type TransactionResponse = {
+  /** One for each operation, in order. */
+  readonly results: readonly TransactionResult[]
+  readonly receipt: Receipt
+  /** See `ReadResponse`. */
+  readonly session?: Uint8Array | undefined
+}
 
 export type ListOptions = {
   /** How many replicas of each partition are queried. Undefined: the bucket's `r`. */
@@ -242,6 +278,16 @@ export type DataRequests = {
     options: BatchOptions,
     done: Callback<readonly BatchResult[]>,
   ): void
+  /**
+   * Runs operations on keys of one slot in a strong bucket, in order and as of one moment. If one
+   * fails, none applies, and the error has its index as `extra.operation`.
+   */
+  transact(
+    bucket: Bucket,
+    operations: readonly TransactionOperation[],
+    options: TransactionOptions,
+    done: Callback<TransactionResponse>,
+  ): void
   list(bucket: Bucket, options: ListOptions, done: Callback<ListPage>): void
 }
 
@@ -249,20 +295,24 @@ export type DataRequests = {
 export type DataRequest = { readonly bucketId: number } & (
   | { readonly op: 'get'; readonly key: Uint8Array; readonly options: ReadOptions }
   | {
-      readonly op: MutationKind
+      readonly op: WriteKind
       readonly key: Uint8Array
       readonly value: Uint8Array
       readonly options: WriteOptions
     }
   | { readonly op: 'batch'; readonly operations: readonly BatchOperation[]; readonly options: BatchOptions }
+  | {
+      readonly op: 'transaction'
+      readonly operations: readonly TransactionOperation[]
+      readonly options: TransactionOptions
+    }
   | { readonly op: 'list'; readonly options: ListOptions }
 )
 
 /** The response to each kind of request. */
-export type DataResponses = {
+export type DataResponses = Record<WriteKind, WriteResponse> & {
   readonly get: ReadResponse
-  readonly put: WriteResponse
-  readonly delete: WriteResponse
+  readonly transaction: TransactionResponse
   readonly batch: readonly BatchResult[]
   readonly list: ListPage
 }
@@ -280,7 +330,7 @@ export type BucketAdmin = {
   /** Returns the error for a name that `find` does not know. */
   missing(name: string): SunwiseError
   all(): readonly Bucket[]
-  /** Creates the bucket or changes its properties. `n` and `conflict` are immutable: CONFLICT. */
+  /** Creates the bucket or changes its properties. `n`, `conflict` and `consistency` are immutable: CONFLICT. */
   put(
     name: string,
     properties: BucketProperties,

@@ -79,9 +79,11 @@ export const MutationKinds = {
     }),
   },
   delete: { code: 2, content: () => deleted },
+  touch: { code: 3, content: () => deleted },
 } as const
 
 export type MutationKind = keyof typeof MutationKinds
+export type WriteKind = MutationKind
 
 /**
  * Returns the set after a mutation, whose version gets the unused `dot`. The dot stays unused if

@@ -57,6 +57,8 @@ const level = v.union([oneOf(['one', 'quorum', 'all']), replicaCount], levelRule
 
 /** What users can set for a bucket, with the defaults for a new one. */
 export const bucketPropertiesShape = v.object({
+  /** In a `strong` bucket a leader orders the writes of a key (replication/strong/). */
+  consistency: v.optional(oneOf(['available', 'strong']), 'available'),
   /** Replicas of each key. */
   n: v.optional(replicaCount, 3),
   /** Read quorum: `one`, `quorum` (majority), `all` (current replicas), or a number of replicas. */

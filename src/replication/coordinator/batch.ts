@@ -152,11 +152,10 @@ class Batch {
 
   /** Returns the write's own options, with those of the batch as defaults. */
   #writeOptions(own: WriteOptions, timeoutMs: number | undefined): WriteOptions {
-    const { r, w, sloppy, durability, signal } = this.#options
-    if ((r ?? w ?? sloppy ?? durability ?? timeoutMs ?? signal) === undefined) return own
+    const { w, sloppy, durability, signal } = this.#options
+    if ((w ?? sloppy ?? durability ?? timeoutMs ?? signal) === undefined) return own
     return {
       ...own,
-      r: own.r ?? r,
       w: own.w ?? w,
       sloppy: own.sloppy ?? sloppy,
       durability: own.durability ?? durability,

@@ -36,6 +36,9 @@ import type {
   ReadOptions,
   ReadResponse,
   SessionTokens,
+  TransactionOperation,
+  TransactionOptions,
+  TransactionResponse,
   WriteOperation,
   WriteOptions,
   WriteResponse,
@@ -266,6 +269,15 @@ export class Coordinator implements DataRequests {
     })
   }
 
+  transact(
+    _bucket: Bucket,
+    _operations: readonly TransactionOperation[],
+    _options: TransactionOptions,
+    done: Callback<TransactionResponse>,
+  ): void {
+    done(new SunwiseError('NEEDS_STRONG_BUCKET', 'Transactions need a strong bucket'), undefined)
+  }
+
   list(bucket: Bucket, options: ListOptions, done: Callback<ListPage>): void {
     const problem = checkList(bucket, options)
     if (problem !== undefined) return done(problem, undefined)
@@ -285,6 +297,8 @@ export class Coordinator implements DataRequests {
         return this.get(bucket, request.key, request.options, done)
       case 'batch':
         return this.batch(bucket, request.operations, request.options, done)
+      case 'transaction':
+        return this.transact(bucket, request.operations, request.options, done)
       case 'list':
         return this.list(bucket, request.options, done)
       default:

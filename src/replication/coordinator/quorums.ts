@@ -202,7 +202,7 @@ export class Quorums {
       signal: options.signal,
       beganMs: options.beganMs,
     }
-    if (mutation.condition !== undefined) this.conditionalWrites.write({ ...write, r: options.r ?? bucket.r }, done)
+    if (mutation.condition !== undefined) this.conditionalWrites.write({ ...write, r: bucket.r }, done)
     else this.#whenWritable(write, () => this.#writes.write(write, done))
   }
 
