@@ -35,30 +35,7 @@ import { configOf } from './host/node-config.ts'
 import { checkPinned, realPathOf } from './host/os/pinned-directory.ts'
 import type { Bucket as BucketRow } from './replication/requests.ts'
 
-export type {
-  BatchOperation,
-  BatchOptions,
-  BatchResult,
-  Bucket,
-  BucketInfo,
-  BucketProperties,
-  CallOptions,
-  DeleteOptions,
-  Entry,
-  GetOptions,
-  Key,
-  ListedEntry,
-  ListedKey,
-  ListOptions,
-  Merge,
-  PutOptions,
-  Session,
-  Store,
-  StoredValue,
-  UpdateOptions,
-  Value,
-  Written,
-} from './api/store.ts'
+export type * from './api/store.ts'
 export type { Outcome } from './base/errors.ts'
 export type { Durability } from './config.ts'
 export type { BackupProgress, BackupSummary } from './host/backup/backup.ts'

@@ -167,6 +167,8 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   siblingsWarn: 'Siblings of a key at which each write counts in `sunwise_shard_sibling_warnings_total`',
   idempotencyMs: 'Minimum time for which writes to one key with the same idempotency key count once',
   idempotencyKeysMax: 'Idempotency keys of one key within that time. One more: `TOO_MANY_IDEMPOTENCY_KEYS`',
+  repeatMsMax: 'Time after its first attempt in which a client may repeat a numbered write',
+  transactionOperationsMax: 'Checks and operations of a transaction. Above it: `REQUEST_TOO_LARGE`',
   siblingsMax: 'Siblings of a key. A write that would add one more: `TOO_MANY_SIBLINGS`',
   contextBytesMax: 'Length of a context. Above it: `BAD_CONTEXT`',
   sessionBytesMax: 'Length of a session token, enough for about 60 keys. Above it: `BAD_SESSION`',

@@ -5,27 +5,42 @@
 import { copyOf } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { checkIdempotencyKey } from '../base/idempotency-key.ts'
+import { quote } from '../base/suggestion.ts'
 import { ownBytesOfKey } from '../base/to-bytes.ts'
 import { Limits } from '../config.ts'
+import { writeKinds } from '../server/write-kinds.ts'
 import type { OperationLimit } from './operation-limit.ts'
 import {
   checkOperation,
   checkTimeout,
+  checkTouchTtl,
+  checkTransaction,
   keysMaxOf,
   optionsOfBatch,
   optionsOfDelete,
   optionsOfGet,
   optionsOfList,
   optionsOfPut,
+  optionsOfTouch,
+  optionsOfTransaction,
   optionsOfUpdate,
 } from './option-checks.ts'
-import { entryOf, type Found, KeyResult, ListedResult, textOfContext, writtenOf } from './results.ts'
+import {
+  entryOf,
+  type Found,
+  KeyResult,
+  ListedResult,
+  textOfContext,
+  type WriteResponse,
+  writtenOf,
+} from './results.ts'
 import { SessionCarrier } from './session-carrier.ts'
 import type {
   BatchOperation,
   BatchOptions,
   BatchResult,
   Bucket,
+  Check,
   DeleteOptions,
   Entry,
   GetOptions,
@@ -36,6 +51,10 @@ import type {
   Merge,
   PutOptions,
   Session,
+  TouchOptions,
+  TransactionOperation,
+  TransactionOptions,
+  TransactionResult,
   UpdateOptions,
   Value,
   Written,
@@ -46,6 +65,7 @@ import {
   type OperationResult,
   type Page,
   type ReadRequest,
+  type TransactionStep,
   type Transport,
   unchanged,
   type WriteKind,
@@ -101,7 +121,7 @@ export class StoreBucket implements Bucket {
       this.#store.limit?.check(1)
       return this.#tracked(
         1,
-        this.#write('put', key, encodeValue(value), writeRequestOf(options, contentTypeOf(value))),
+        this.#write('put', key, encodeValue(value), writeRequestOf(options, contentTypeOf(value)), writtenOf),
       )
     } catch (error) {
       return Promise.reject(error)
@@ -112,10 +132,18 @@ export class StoreBucket implements Bucket {
     try {
       if (options !== noOptions) optionsOfDelete.check(options)
       this.#store.limit?.check(1)
-      return this.#tracked(1, this.#write('delete', key, undefined, writeRequestOf(options)))
+      return this.#tracked(1, this.#write('delete', key, undefined, writeRequestOf(options), writtenOf))
     } catch (error) {
       return Promise.reject(error)
     }
+  }
+
+  async touch(key: Key, ttlMs: number, options: TouchOptions = noOptions): Promise<Written | undefined> {
+    optionsOfTouch.check(options)
+    checkTouchTtl(ttlMs)
+    this.#store.limit?.check(1)
+    const request = writeRequestOf({ ...options, ttlMs })
+    return await this.#tracked(1, this.#write('touch', key, undefined, request, writtenIfExisted))
   }
 
   async update(key: Key, merge: Merge, options: UpdateOptions = noOptions): Promise<Entry | undefined> {
@@ -125,8 +153,8 @@ export class StoreBucket implements Bucket {
     const bucket: UpdatedBucket = {
       name: this.name,
       find: (own, read) => this.#get(own, read, unchanged),
-      put: (own, value, write) => this.#write('put', own, value, writeRequestOf(write)),
-      delete: (own, write) => this.#write('delete', own, undefined, writeRequestOf(write)),
+      put: (own, value, write) => this.#write('put', own, value, writeRequestOf(write), writtenOf),
+      delete: (own, write) => this.#write('delete', own, undefined, writeRequestOf(write), writtenOf),
     }
     return await this.#tracked(1, updates.run(bucket, key, merge, options, timeoutMs))
   }
@@ -142,11 +170,34 @@ export class StoreBucket implements Bucket {
     const sent = isDelayed
       ? this.#inSession(request, (own) => this.#transport.batch(encoded, own), sessionOfBatch)
       : this.#transport.batch(encoded, request)
-    return (await this.#tracked(operations.length, sent)).map((result, index) => {
-      if ('error' in result) return { error: result.error }
-      if (result.op === 'get') return { entry: entryOf(result.response, encoded[index]!.key) }
-      return new WrittenOperation(writtenOf(result.response))
+    return (await this.#tracked(operations.length, sent)).map((result, index) =>
+      resultOfOperation(result, encoded[index]!.key),
+    )
+  }
+
+  async transaction(
+    checks: readonly Check[],
+    operations: readonly TransactionOperation[],
+    options: TransactionOptions = noOptions,
+  ): Promise<readonly TransactionResult[]> {
+    optionsOfTransaction.check(options)
+    checkTransaction(checks, operations)
+    const { timeoutMs, signal } = options
+    if (timeoutMs !== undefined) checkTimeout(timeoutMs)
+    const steps: TransactionStep[] = [
+      ...checks.map((check) => new Operation('check', ownKeyOf(check.key), undefined, writeRequestOf(check))),
+      ...operations.map((operation) => operationOf(operation, this.#session !== undefined)),
+    ]
+    this.#store.limit?.check(steps.length)
+    const request = { timeoutMs, signal, idempotencyKey: checkIdempotencyKey(options.idempotencyKey) }
+    const send = (own: typeof request) => this.#transport.transaction(steps, own)
+    const sent = this.#session === undefined ? send(request) : this.#inSession(request, send, sessionOf)
+    const { results } = await this.#tracked(steps.length, sent).catch((error: unknown) => {
+      throw error instanceof SunwiseError ? errorOfTransaction(error, steps, checks.length) : error
     })
+    return results.flatMap((result, index) =>
+      result.op === 'check' ? [] : resultOfOperation(result, steps[index]!.key),
+    )
   }
 
   list(options: ListOptions & { readonly values: false }): AsyncGenerator<ListedKey, void, undefined>
@@ -194,11 +245,17 @@ export class StoreBucket implements Bucket {
     return this.#inSession({ r, timeoutMs, signal }, send, sessionOf).then((found) => resultOf(found, key))
   }
 
-  #write(op: WriteKind, key: Key, value: Uint8Array | undefined, request: WriteRequest): Promise<Written> {
-    if (this.#session === undefined) return this.#transport.write(op, key, value, request, writtenOf)
+  #write<Result>(
+    op: WriteKind,
+    key: Key,
+    value: Uint8Array | undefined,
+    request: WriteRequest,
+    resultOf: (response: WriteResponse) => Result,
+  ): Promise<Result> {
+    if (this.#session === undefined) return this.#transport.write(op, key, value, request, resultOf)
     const [ownKey, ownValue] = [ownKeyOf(key), value && copyOf(value)]
     const send = (own: WriteRequest) => this.#transport.write(op, ownKey, ownValue, own, unchanged)
-    return this.#inSession(request, send, sessionOf).then(writtenOf)
+    return this.#inSession(request, send, sessionOf).then(resultOf)
   }
 
   /**
@@ -253,13 +310,12 @@ function sessionOfBatch(results: readonly OperationResult[]): string | undefined
 }
 
 /** `contentType` applies if `options` has none. */
-function writeRequestOf(options: UpdatePutOptions, contentType?: string): WriteRequest {
+function writeRequestOf(options: UpdatePutOptions & { readonly key?: Key }, contentType?: string): WriteRequest {
   if (options === noOptions && contentType === undefined) return noOptions
   const { ifMatch } = options
   return {
     timeoutMs: options.timeoutMs,
     signal: options.signal,
-    r: options.r,
     w: options.w,
     sloppy: options.sloppy,
     durability: options.durability,
@@ -278,17 +334,37 @@ function operationOf(operation: BatchOperation, isDelayed: boolean): Operation {
   checkOperation(operation)
   const key = ownKeyOf(operation.key)
   if (operation.op === 'get') return new Operation('get', key, undefined, noOptions)
-  if (operation.op === 'delete') return new Operation('delete', key, undefined, writeRequestOf(operation))
+  if (operation.op !== 'put') return new Operation(operation.op, key, undefined, writeRequestOf(operation))
   const value = encodeValue(operation.value)
   const write = writeRequestOf(operation, contentTypeOf(operation.value))
   return new Operation('put', key, isDelayed ? copyOf(value) : value, write)
 }
 
+const writtenIfExisted = (response: WriteResponse): Written | undefined =>
+  response.existed === false ? undefined : writtenOf(response)
+
+function resultOfOperation(result: OperationResult, key: Key): BatchResult {
+  if ('error' in result) return { error: result.error }
+  if (result.op === 'get') return { entry: entryOf(result.response, key) }
+  return new WrittenOperation((writeKinds[result.op].needsValue ? writtenIfExisted : writtenOf)(result.response))
+}
+
+/** Names the check or the operation that made a transaction fail, and its key. */
+function errorOfTransaction(error: SunwiseError, steps: readonly TransactionStep[], checks: number): SunwiseError {
+  const { operation: index, ...others } = error.extra ?? {}
+  if (typeof index !== 'number' || steps[index] === undefined) return error
+  const { key } = steps[index]
+  const [kind, own] = index < checks ? ['check', index] : ['operation', index - checks]
+  const text = quote(typeof key === 'string' ? key : Buffer.from(key).toString())
+  const message = `The transaction failed at ${kind} ${own}, on the key ${text}. ${error.message}`
+  return new SunwiseError(error.code, message, { outcome: error.outcome, extra: { ...others, key, [kind]: own } })
+}
+
 /** A class instead of an object literal, for the reason given in single-replica-write.ts. */
 class WrittenOperation {
-  readonly written: Written
+  readonly written: Written | undefined
 
-  constructor(written: Written) {
+  constructor(written: Written | undefined) {
     this.written = written
   }
 }

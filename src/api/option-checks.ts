@@ -7,21 +7,25 @@ import { OptionValidator } from '../base/option-validator.ts'
 import { roundMs } from '../base/round-ms.ts'
 import { quote } from '../base/suggestion.ts'
 import { Limits } from '../config.ts'
+import { writeKinds } from '../server/write-kinds.ts'
 import type {
   BatchOperation,
   BatchOptions,
   BucketInfo,
+  Check,
   DeleteOptions,
   GetOptions,
   ListOptions,
   PutOptions,
+  TouchOptions,
+  TransactionOptions,
   UpdateOptions,
 } from './store.ts'
 
 /** Maps option names from HTTP, the command line and other stores to ours, for suggestions. */
 const elsewhere = { deadline: 'timeoutMs', timeout: 'timeoutMs', ttl: 'ttlMs' }
 const call = { timeoutMs: true, signal: true } as const
-const write = { ...call, r: true, w: true, sloppy: true, durability: true } as const
+const write = { ...call, w: true, sloppy: true, durability: true } as const
 const value = { ttlMs: true, contentType: true } as const
 const preconditions = { context: true, ifMatch: true, idempotencyKey: true } as const
 const remove = { ...write, ...preconditions } as const
@@ -29,8 +33,16 @@ const remove = { ...write, ...preconditions } as const
 export const optionsOfGet = new OptionValidator<GetOptions>({ ...call, r: true }, elsewhere)
 export const optionsOfPut = new OptionValidator<PutOptions>({ ...remove, ...value, ifNoneMatch: true }, elsewhere)
 export const optionsOfDelete = new OptionValidator<DeleteOptions>(remove, elsewhere)
-export const optionsOfUpdate = new OptionValidator<UpdateOptions>({ ...write, ...value }, elsewhere)
-export const optionsOfBatch = new OptionValidator<BatchOptions>(write, elsewhere)
+export const optionsOfUpdate = new OptionValidator<UpdateOptions>({ ...write, ...value, r: true }, elsewhere)
+export const optionsOfBatch = new OptionValidator<BatchOptions>({ ...write, r: true }, elsewhere)
+export const optionsOfTouch = new OptionValidator<TouchOptions>(
+  { ...call, ifMatch: true, idempotencyKey: true },
+  elsewhere,
+)
+export const optionsOfTransaction = new OptionValidator<TransactionOptions>(
+  { ...call, idempotencyKey: true },
+  elsewhere,
+)
 export const optionsOfList = new OptionValidator<ListOptions>(
   { ...call, r: true, prefix: true, limit: true, values: true },
   elsewhere,
@@ -54,24 +66,55 @@ export const propertiesOfBucket = new OptionValidator<BucketInfo>(
   elsewhere,
 )
 
-const operation = { op: true, key: true } as const
-const fieldsOf: Readonly<Record<BatchOperation['op'], OptionValidator<object>>> = {
-  get: new OptionValidator<object>(operation, elsewhere),
-  put: new OptionValidator<object>(
-    { ...operation, ...preconditions, ...value, value: true, ifNoneMatch: true },
-    elsewhere,
+const validatorOf = (fields: readonly string[]) =>
+  new OptionValidator<object>(Object.fromEntries(fields.map((name) => [name, true])), elsewhere)
+const fieldsOfCheck = ['key', 'ifMatch', 'ifNoneMatch']
+const checkValidator = validatorOf(fieldsOfCheck)
+const operationValidators: ReadonlyMap<string, OptionValidator<object>> = new Map([
+  ['get', validatorOf(['op', 'key'])],
+  ...Object.entries(writeKinds).map(
+    ([op, { fields }]) => [op, validatorOf(['op', ...fieldsOfCheck, 'idempotencyKey', ...fields])] as const,
   ),
-  delete: new OptionValidator<object>({ ...operation, ...preconditions }, elsewhere),
-}
+])
 
 /**
  * @throws BAD_REQUEST if the operation or one of its fields is unknown
  */
 export function checkOperation(input: BatchOperation): void {
-  if (!Object.hasOwn(fieldsOf, input.op)) {
-    throw new SunwiseError('BAD_REQUEST', `The operation ${quote(String(input.op))} is not get, put or delete`)
+  const validator = operationValidators.get(input.op)
+  if (validator === undefined) {
+    const names = [...operationValidators.keys()].join(', ')
+    throw new SunwiseError('BAD_REQUEST', `The operation ${quote(String(input.op))} is not one of ${names}`)
   }
-  fieldsOf[input.op].check(input)
+  validator.check(input)
+  if (input.op === 'touch' && !('expiresAtMs' in input)) checkTouchTtl(input.ttlMs)
+}
+
+/** @throws BAD_TTL */
+export function checkTouchTtl(ttlMs: number): void {
+  if (typeof ttlMs === 'number') return
+  throw new SunwiseError(
+    'BAD_TTL',
+    `The ttlMs of a touch is of type ${typeof ttlMs}; expected milliseconds or Infinity`,
+  )
+}
+
+/**
+ * Checks the arguments of a transaction. A check whose etag is undefined would always hold.
+ * @throws BAD_REQUEST
+ */
+export function checkTransaction(checks: readonly Check[], operations: readonly BatchOperation[]): void {
+  if (!Array.isArray(checks) || !Array.isArray(operations)) {
+    throw new SunwiseError('BAD_REQUEST', 'A transaction takes an array of checks and an array of operations')
+  }
+  for (const [index, check] of checks.entries()) {
+    checkValidator.check(check)
+    if ((check.ifMatch === undefined) !== (check.ifNoneMatch === undefined)) continue
+    throw new SunwiseError('BAD_REQUEST', `Check ${index} needs either ifMatch with an etag, or ifNoneMatch: '*'`)
+  }
+  if (operations.some((operation) => operation.idempotencyKey !== undefined)) {
+    throw new SunwiseError('BAD_REQUEST', 'Pass idempotencyKey in the options of a transaction, not in an operation')
+  }
 }
 
 /** Returns the maximum number of keys of a list. @throws BAD_REQUEST */

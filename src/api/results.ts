@@ -22,7 +22,11 @@ export type Found = {
 }
 
 /** The result of a write. */
-export type WriteResponse = Omit<Written, 'context'> & Pick<Found, 'context' | 'session'>
+export type WriteResponse = Omit<Written, 'context'> &
+  Pick<Found, 'context' | 'session'> & {
+    /** Whether the key had a value before. */
+    readonly existed?: boolean | undefined
+  }
 
 const decoder = new TextDecoder('utf-8', { ignoreBOM: true })
 /** `console.log` shows the result of this method. Without it, getters would be missing. */

@@ -57,11 +57,6 @@ export type GetOptions = CallOptions & {
 }
 
 export type WriteOptions = CallOptions & {
-  /**
-   * Replicas that must respond if the call has to read first, as `update` and preconditions do.
-   * Default: the bucket's setting.
-   */
-  readonly r?: QuorumLevel
   /** Replicas that must have the write. Default: the bucket's setting. */
   readonly w?: QuorumLevel
   /**
@@ -91,11 +86,12 @@ export type Preconditions = {
    * The context of an earlier result about the key. The write replaces exactly the values of that
    * result, and leaves concurrent ones as siblings. A write without a context replaces all earlier
    * values, and of concurrent ones only one stays. Buckets with `conflict: 'lww'` ignore contexts.
+   * Strong buckets have none.
    */
   readonly context?: string | undefined
   /**
    * Applies the write only if the key has this etag, one of these, or (`*`) any value. Otherwise
-   * the call fails with PRECONDITION_FAILED. In a cluster, a condition can miss a concurrent write.
+   * the call fails with PRECONDITION_FAILED. It needs a strong bucket.
    */
   readonly ifMatch?: string | readonly string[]
   /**
@@ -111,12 +107,16 @@ export type PutOptions = DeleteOptions &
   ValueOptions & {
     /**
      * With `*`, applies the write only if the key has no value. Otherwise the call fails with
-     * PRECONDITION_FAILED.
+     * PRECONDITION_FAILED. It needs a strong bucket.
      */
     readonly ifNoneMatch?: '*'
   }
 
-export type UpdateOptions = WriteOptions & ValueOptions
+export type TouchOptions = CallOptions & Pick<Preconditions, 'ifMatch' | 'idempotencyKey'>
+
+export type UpdateOptions = GetOptions & WriteOptions & ValueOptions
+
+export type TransactionOptions = CallOptions & Pick<Preconditions, 'idempotencyKey'>
 
 /** Options for all operations of a batch. */
 export type BatchOptions = GetOptions & WriteOptions
@@ -160,11 +160,14 @@ export type ListedEntry = ListedKey &
      * them.
      */
     readonly values: readonly StoredValue[]
-    /** Changes whenever the key changes. Use it with `ifMatch`. */
+    /**
+     * Changes whenever the key changes. Use it with `ifMatch`. In a strong bucket it has 32
+     * hexadecimal digits and only grows, also across a delete, so it serves as a fencing token.
+     */
     readonly etag: string
     /**
-     * Opaque. Pass it to the next write of the key. Undefined if more actors wrote the key than a
-     * context can name.
+     * Opaque. Pass it to the next write of the key. Undefined in a strong bucket, and if more
+     * actors wrote the key than a context can name.
      */
     readonly context: string | undefined
   }
@@ -196,16 +199,32 @@ export type BatchOperation =
       'context' | 'ifMatch' | 'ifNoneMatch' | 'idempotencyKey' | 'ttlMs' | 'contentType'
     >)
   | ({ readonly op: 'delete'; readonly key: Key } & Preconditions)
+  | ({ readonly op: 'touch'; readonly key: Key; readonly ttlMs: number } & Omit<TouchOptions, keyof CallOptions>)
+
+/**
+ * A condition of a transaction. With `ifMatch`, the key must have this etag, one of these, or (`*`)
+ * any value. With `ifNoneMatch`, it must have no value.
+ */
+export type Check =
+  | { readonly key: Key; readonly ifMatch: string | readonly string[] }
+  | { readonly key: Key; readonly ifNoneMatch: '*' }
+
+/** An operation of a transaction. The idempotency key belongs to the whole transaction. */
+export type TransactionOperation = BatchOperation & { readonly context?: never; readonly idempotencyKey?: never }
 
 /**
  * The result of one operation. It has `error` if the operation failed. Otherwise it has `entry` for
- * a get (undefined if the key has no value) or `written` for a write.
+ * a get (undefined if the key has no value) or `written` for a write (undefined for a touch of
+ * a key without a value).
  */
 export type BatchResult = {
   readonly error?: SunwiseError
   readonly entry?: Entry | undefined
-  readonly written?: Written
+  readonly written?: Written | undefined
 }
+
+/** The result of one operation of a transaction, as in a batch. */
+export type TransactionResult = Omit<BatchResult, 'error'>
 
 /** Returns the new value of a key. Null deletes the key, and undefined leaves it unchanged. */
 export type Merge = (values: readonly StoredValue[]) => Value | undefined | Promise<Value | undefined>
@@ -244,6 +263,12 @@ export interface Bucket {
   delete(key: Key, options?: DeleteOptions): Promise<Written>
 
   /**
+   * Gives a key a new time to live and keeps its value. With Infinity it never expires. Returns
+   * undefined if the key has no value, and else its new etag and expiry. It needs a strong bucket.
+   */
+  touch(key: Key, ttlMs: number, options?: TouchOptions): Promise<Written | undefined>
+
+  /**
    * Reads a key, calls `merge` with its values (none, one, or siblings), and writes the result if
    * the key has not changed in the meantime. Otherwise it starts again, until its time limit.
    * Returns the resulting entry, or undefined if the key has no value. The key keeps its expiry and
@@ -260,6 +285,28 @@ export interface Bucket {
    * apply in order. Results are in the order of `operations`.
    */
   batch(operations: readonly BatchOperation[], options?: BatchOptions): Promise<readonly BatchResult[]>
+
+  /**
+   * Runs `operations` in order and as of one moment, if all `checks` hold. All writes apply, or
+   * none. Returns one result for each operation. It needs a strong bucket, and all keys must have
+   * the same `{tag}`. Checks and operations together are limited to 256.
+   *
+   * A failed check rejects with PRECONDITION_FAILED. The error's `extra` has the `key`, its current
+   * `etag` if it has a value, and the index of the `check`, or of the `operation` that failed.
+   *
+   * ```ts
+   * const [a, b] = await bank.transaction([], [{ op: 'get', key: '{eur}a' }, { op: 'get', key: '{eur}b' }])
+   * await bank.transaction(
+   *   [{ key: '{eur}a', ifMatch: a.entry.etag }, { key: '{eur}b', ifMatch: b.entry.etag }],
+   *   [{ op: 'put', key: '{eur}a', value: 70 }, { op: 'put', key: '{eur}b', value: 30 }],
+   * )
+   * ```
+   */
+  transaction(
+    checks: readonly Check[],
+    operations: readonly TransactionOperation[],
+    options?: TransactionOptions,
+  ): Promise<readonly TransactionResult[]>
 
   /** Yields all keys with a prefix, in no particular order. The time limit applies to each page. */
   list(options: ListOptions & { readonly values: false }): AsyncGenerator<ListedKey, void, undefined>

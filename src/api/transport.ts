@@ -9,7 +9,7 @@
 import type { SunwiseError } from '../base/errors.ts'
 import type { WriteOperation } from '../replication/requests.ts'
 import type { Found, WriteResponse } from './results.ts'
-import type { BatchOptions, GetOptions, Key, ListOptions, PutOptions } from './store.ts'
+import type { BatchOptions, GetOptions, Key, ListOptions, PutOptions, TransactionOptions } from './store.ts'
 
 /** The default for `options`. Calls that pass it take a faster path. */
 export const noOptions = Object.freeze({})
@@ -33,15 +33,15 @@ export type WriteRequest = Checked<
 
 export type BatchRequest = Checked<BatchOptions>
 
-/** One operation of a batch. It is a class for the reason given in single-replica-write.ts. */
-export class Operation {
-  readonly op: 'get' | WriteKind
+/** One operation of a batch or a transaction. A class, for the reason in single-replica-write.ts. */
+export class Operation<Op extends 'get' | 'check' | WriteKind = 'get' | WriteKind> {
+  readonly op: Op
   readonly key: string | Uint8Array
-  /** Undefined unless the operation is a put. */
+  /** The operand, such as the value of a put. */
   readonly value: Uint8Array | undefined
   readonly write: WriteRequest
 
-  constructor(op: Operation['op'], key: Operation['key'], value: Uint8Array | undefined, write: WriteRequest) {
+  constructor(op: Op, key: string | Uint8Array, value: Uint8Array | undefined, write: WriteRequest) {
     this.op = op
     this.key = key
     this.value = value
@@ -53,6 +53,15 @@ export type OperationResult =
   | { readonly op: 'get'; readonly response: Found }
   | { readonly op: WriteKind; readonly response: WriteResponse }
   | { readonly error: SunwiseError }
+
+export type TransactionRequest = Checked<TransactionOptions>
+
+export type TransactionStep = Operation<Operation['op'] | 'check'>
+
+export type Committed = Pick<Found, 'session'> & {
+  /** One for each step, in order. */
+  readonly results: readonly (Exclude<OperationResult, { readonly error: SunwiseError }> | { readonly op: 'check' })[]
+}
 
 export type PageRequest = Checked<Omit<ListOptions, 'prefix'>> & {
   readonly prefix?: Uint8Array | undefined
@@ -74,7 +83,7 @@ export type Page = {
 /** The requests of one bucket. */
 export interface Transport {
   get<Result>(key: Key, request: ReadRequest, resultOf: (found: Found, key: Key) => Result): Promise<Result>
-  /** Only a put has a `value`. */
+  /** `value` is the operand, if the kind of write has one. */
   write<Result>(
     op: WriteKind,
     key: Key,
@@ -84,6 +93,8 @@ export interface Transport {
   ): Promise<Result>
   /** Returns one result per operation, in order. Rejects only if the whole batch failed. */
   batch(operations: readonly Operation[], request: BatchRequest): Promise<readonly OperationResult[]>
+  /** If a step fails, the error has its index as `extra.operation`. */
+  transaction(steps: readonly TransactionStep[], request: TransactionRequest): Promise<Committed>
   list(request: PageRequest): Promise<Page>
 }
 

@@ -64,7 +64,7 @@ export class Updates {
     bucket: UpdatedBucket,
     key: Key,
     merge: Merge,
-    { timeoutMs: own, signal, ...write }: UpdateOptions,
+    { timeoutMs: own, signal, r, ...write }: UpdateOptions,
     timeoutMsDefault: number,
   ): Promise<Entry | undefined> {
     const timeoutMs = own ?? timeoutMsDefault
@@ -83,7 +83,7 @@ export class Updates {
     let conflict: SunwiseError | undefined
     for (let attempt = 1; ; attempt++) {
       const beganMs = performance.now()
-      const found = await bucket.find(ownKey, { ...call(), ...(write.r === undefined ? {} : { r: write.r }) })
+      const found = await bucket.find(ownKey, { ...call(), ...(r === undefined ? {} : { r }) })
       const readMs = performance.now() - beganMs
       const values = found.values.map((value) => new ValueResult(value))
       const merged = await lock.duringMerge(() => settledBy(deadline, signal, merge(values)))

@@ -2,7 +2,7 @@
  * The operations of one batch and their results, over all attempts. If a node responds but fails
  * some operations for lack of replicas, only those are sent again.
  */
-import type { Operation, OperationResult } from '../api/transport.ts'
+import type { Committed, Operation, OperationResult, TransactionStep } from '../api/transport.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { bytesOfKey } from '../base/to-bytes.ts'
 import { type Call, type Remainder, unsure } from './call.ts'
@@ -42,7 +42,7 @@ export class BatchRun {
     return {
       ...this.#common,
       method: 'POST',
-      body: Buffer.from(JSON.stringify(open.map(rowOf))),
+      body: Buffer.from(JSON.stringify(open.map(({ operation, writeId }) => ({ ...rowOf(operation), writeId })))),
       isRead: !open.some(isWrite),
       isRepeatable: open.every(isRepeatable),
       key: open[0] && bytesOfKey(open[0].operation.key),
@@ -107,7 +107,8 @@ function partsToRepeat(parts: readonly Part[]): Part[] {
   return parts.toReversed().filter(isRepeated).reverse()
 }
 
-function rowOf({ operation: { op, key, value, write }, writeId }: Part): object {
+/** Returns the JSON form of an operation. */
+export function rowOf({ op, key, value, write }: TransactionStep): object {
   return {
     op,
     ...keyMember(typeof key === 'string' && key.isWellFormed() ? key : bytesOfKey(key)),
@@ -119,8 +120,20 @@ function rowOf({ operation: { op, key, value, write }, writeId }: Part): object 
     ifMatch: write.ifMatch,
     ifNoneMatch: write.ifNoneMatch,
     idempotencyKey: write.idempotencyKey,
-    writeId,
   }
+}
+
+/** Reads the response to a transaction. @throws SunwiseError `INTERNAL` if it is unreadable */
+export function committedIn(response: HttpResponse, steps: readonly TransactionStep[]): Committed {
+  const rows = parseJson(response.body)
+  const unreadable = () => new SunwiseError('INTERNAL', 'The server returned an unreadable transaction')
+  if (!Array.isArray(rows) || rows.length !== steps.length) throw unreadable()
+  const results = steps.map(({ op }, index) => {
+    const result = op === 'check' ? { op } : resultOf(op, rows[index], undefined, false)
+    if ('error' in result) throw unreadable()
+    return result
+  })
+  return { results, session: response.header('sunwise-session') }
 }
 
 function resultOf(op: Operation['op'], row: unknown, session: string | undefined, isUnsure: boolean): OperationResult {
@@ -131,6 +144,6 @@ function resultOf(op: Operation['op'], row: unknown, session: string | undefined
   let error: SunwiseError
   if (isObject(problem) && problem['code'] !== 'NOT_FOUND') error = errorOfProblem(problem, status, isRead)
   else if (status >= 400 && status !== 404) error = errorOfStatus(status, `HTTP status ${status}`, isRead)
-  else return { op, response: entryIn(result, op === 'put' ? 1 : undefined, session) }
+  else return { op, response: entryIn(result, op === 'get' || op === 'delete' ? undefined : 1, session) }
   return { error: isUnsure && !isRead ? unsure(error) : error }
 }

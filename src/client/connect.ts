@@ -18,30 +18,7 @@ import '../host/require-node.ts'
 import { StoreBucket, StoreSession, type StoreState } from '../api/bucket.ts'
 import { OperationLimit } from '../api/operation-limit.ts'
 import { isTimeout, propertiesOfBucket } from '../api/option-checks.ts'
-import type {
-  BatchOperation,
-  BatchOptions,
-  BatchResult,
-  Bucket,
-  BucketInfo,
-  BucketProperties,
-  CallOptions,
-  DeleteOptions,
-  Entry,
-  GetOptions,
-  Key,
-  ListedEntry,
-  ListedKey,
-  ListOptions,
-  Merge,
-  PutOptions,
-  Session,
-  Store,
-  StoredValue,
-  UpdateOptions,
-  Value,
-  Written,
-} from '../api/store.ts'
+import type { Bucket, BucketInfo, BucketProperties, Session, Store } from '../api/store.ts'
 import { parseDurationMs } from '../base/duration.ts'
 import { type Outcome, SunwiseError } from '../base/errors.ts'
 import { OptionValidator } from '../base/option-validator.ts'
@@ -51,34 +28,8 @@ import type { QuorumLevel, Receipt } from '../replication/requests.ts'
 import type { Credentials } from './credentials.ts'
 import { HttpClient } from './http-client.ts'
 
-export type {
-  BatchOperation,
-  BatchOptions,
-  BatchResult,
-  Bucket,
-  BucketInfo,
-  BucketProperties,
-  CallOptions,
-  DeleteOptions,
-  Durability,
-  Entry,
-  GetOptions,
-  Key,
-  ListedEntry,
-  ListedKey,
-  ListOptions,
-  Merge,
-  Outcome,
-  PutOptions,
-  QuorumLevel,
-  Receipt,
-  Session,
-  Store,
-  StoredValue,
-  UpdateOptions,
-  Value,
-  Written,
-}
+export type * from '../api/store.ts'
+export type { Durability, Outcome, QuorumLevel, Receipt }
 export { SunwiseError }
 
 /** Default maximum of operations in progress. Further ones fail with `OVERLOADED`. */

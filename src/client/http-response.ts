@@ -72,6 +72,7 @@ export function entryIn(json: Json, siblingsDefault?: number, session?: string):
     expiresAtMs: expiryOf(json) ?? values[0]?.expiresAtMs,
     values,
     siblings: typeof json['siblings'] === 'number' ? json['siblings'] : (siblingsDefault ?? values.length),
+    existed: json['status'] === 404 ? false : undefined,
     etag: etagOf(stringIn(json, 'etag')),
     context: stringIn(json, 'context'),
     session,

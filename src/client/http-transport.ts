@@ -2,33 +2,32 @@
 import type { Key } from '../api/store.ts'
 import {
   type BatchRequest,
+  type Committed,
   noOptions,
   type Operation,
   type OperationResult,
   type Page,
   type PageRequest,
   type ReadRequest,
+  type TransactionRequest,
+  type TransactionStep,
   type Transport,
   type WriteKind,
   type WriteRequest,
 } from '../api/transport.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { plainETag } from '../base/etag.ts'
-import { BatchRun } from './batch-run.ts'
+import { writeKinds } from '../server/write-kinds.ts'
+import { BatchRun, committedIn, rowOf } from './batch-run.ts'
 import type { CallHeaders } from './call.ts'
 import { bytesIn, entryIn, isObject, parseJson, stringIn } from './http-response.ts'
 import type { HttpSender } from './http-sender.ts'
 import { bucketSegment, bytesOfKey, keyTarget } from './key-bytes.ts'
-import { epochOf, foundIn, KeyResponse } from './key-response.ts'
+import { epochOf, foundIn, type KeyResponse, writtenIn } from './key-response.ts'
 import type { HttpResponse } from './response-parser.ts'
 import { ttlOf, writeIdOf } from './write-fields.ts'
 
-const accepted = { get: [200, 300, 404], json: [200] } as const
-/** `siblings` is the number of values after the write, unless the response names one. */
-const writeRoutes = {
-  put: { method: 'PUT', statuses: [200, 201, 204], siblings: 1 },
-  delete: { method: 'DELETE', statuses: [200, 204], siblings: 0 },
-} as const
+const accepted = { get: [200, 300, 404], write: [200, 201, 204], writeIfPresent: [200, 204, 404], json: [200] } as const
 const noHeaders: CallHeaders = Object.freeze({})
 const bytesHeaders: CallHeaders = Object.freeze({ 'content-type': 'application/octet-stream' })
 const jsonHeaders: CallHeaders = Object.freeze({
@@ -79,7 +78,7 @@ export class HttpTransport implements Transport {
   ): Promise<Result> {
     const bytes = bytesOfKey(key)
     const { contentType } = request
-    const { method, statuses, siblings } = writeRoutes[op]
+    const { method, needsValue } = writeKinds[op]
     const bodyHeaders = contentType === undefined ? bytesHeaders : { 'content-type': contentType }
     const writeId = writeIdOf(request)
     const response = this.#sender.call({
@@ -92,11 +91,11 @@ export class HttpTransport implements Transport {
       isPipelined: true,
       key: bytes,
       latencyClass: 'write',
-      accepted: statuses,
+      accepted: needsValue ? accepted.writeIfPresent : accepted.write,
       sendsTimeout: true,
       options: request,
     })
-    return response.then((response) => resultOf(new KeyResponse(this.#noted(response), siblings)))
+    return response.then((response) => resultOf(writtenIn(this.#noted(response), op)))
   }
 
   async batch(operations: readonly Operation[], request: BatchRequest): Promise<readonly OperationResult[]> {
@@ -106,6 +105,23 @@ export class HttpTransport implements Transport {
     const { results } = run
     for (const result of results) if ('response' in result) this.#noteEpoch(result.response.receipt.epoch)
     return results
+  }
+
+  async transaction(steps: readonly TransactionStep[], request: TransactionRequest): Promise<Committed> {
+    const isRead = steps.every(({ op }) => op === 'get' || op === 'check')
+    const response = await this.#sender.call({
+      method: 'POST',
+      path: `/v1/transaction/${bucketSegment(this.#name)}?${queryOf(request)}`,
+      headers: headersOf(request, jsonHeaders),
+      body: Buffer.from(JSON.stringify(steps.map(rowOf))),
+      isRead,
+      key: steps[0] && bytesOfKey(steps[0].key),
+      latencyClass: 'batch',
+      accepted: accepted.json,
+      sendsTimeout: true,
+      options: request,
+    })
+    return committedIn(response, steps)
   }
 
   async list(request: PageRequest): Promise<Page> {
@@ -159,7 +175,7 @@ export class HttpTransport implements Transport {
 }
 
 /** Appends the options of a request to `start`. The sender adds the timeout. */
-function queryOf(request: WriteRequest, start = 'receipt=1'): string {
+function queryOf(request: ReadRequest & WriteRequest, start = 'receipt=1'): string {
   if (request === noOptions) return start
   const { sloppy } = request
   return (

@@ -1,8 +1,9 @@
 /**
- * Reads the response to a get, put or delete. Most callers want only the value, so each header is
+ * Reads the response to a request for one key. Most callers want only the value, so each header is
  * decoded when it is used.
  */
 import type { Found, WriteResponse } from '../api/results.ts'
+import type { WriteKind } from '../api/transport.ts'
 import { plainBytes } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
 import type { Receipt } from '../replication/requests.ts'
@@ -27,6 +28,10 @@ export class KeyResponse implements Found, WriteResponse {
   /** Number of values that the key has on the server. */
   get siblings(): number {
     return numberIn(this.#response.header('sunwise-siblings')) ?? this.#siblingsDefault
+  }
+
+  get existed(): boolean | undefined {
+    return this.#response.status === 404 ? false : undefined
   }
 
   get etag(): string | undefined {
@@ -60,16 +65,24 @@ export function foundIn(response: HttpResponse): KeyResponse {
     const contentType = response.header('content-type') ?? 'application/octet-stream'
     return new KeyResponse(response, 1, [{ value: plainBytes(body), contentType, expiresAtMs: expiryOf(response) }])
   }
-  if (status === 404) {
-    // An absent key is common, and an error with its stack costs more than the rest of the call.
-    const error = body.includes('"code":"NOT_FOUND"') ? undefined : errorOfResponse(response, true)
-    if (error !== undefined && error.code !== 'NOT_FOUND') throw error
-    return new KeyResponse(response, 0)
-  }
+  if (status === 404) return absentIn(response)
   const content = parseJson(body)
   const values = valuesIn(isObject(content) ? (content['values'] ?? content['siblings']) : content)
   if (values === undefined) throw new SunwiseError('INTERNAL', 'The server returned an unreadable list of siblings')
   return new KeyResponse(response, values.length, values)
+}
+
+/** Reads the response to a write. @throws SunwiseError */
+export function writtenIn(response: HttpResponse, op: WriteKind): KeyResponse {
+  return response.status === 404 ? absentIn(response) : new KeyResponse(response, op === 'delete' ? 0 : 1)
+}
+
+/** @throws SunwiseError if something else than the value was not found */
+function absentIn(response: HttpResponse): KeyResponse {
+  // An absent key is common, and an error with its stack costs more than the rest of the call.
+  const error = response.body.includes('"code":"NOT_FOUND"') ? undefined : errorOfResponse(response, true)
+  if (error !== undefined && error.code !== 'NOT_FOUND') throw error
+  return new KeyResponse(response, 0)
 }
 
 /** Returns the epoch of the receipt without parsing all of it, or 0 if there is none. */

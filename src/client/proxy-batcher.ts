@@ -10,11 +10,14 @@ import type { Found, WriteResponse } from '../api/results.ts'
 import type { Key } from '../api/store.ts'
 import {
   type BatchRequest,
+  type Committed,
   Operation,
   type OperationResult,
   type Page,
   type PageRequest,
   type ReadRequest,
+  type TransactionRequest,
+  type TransactionStep,
   type Transport,
   unchanged,
   type WriteKind,
@@ -69,6 +72,10 @@ export class ProxyBatcher implements Transport {
 
   batch(operations: readonly Operation[], request: BatchRequest): Promise<readonly OperationResult[]> {
     return this.#transport.batch(operations, request)
+  }
+
+  transaction(steps: readonly TransactionStep[], request: TransactionRequest): Promise<Committed> {
+    return this.#transport.transaction(steps, request)
   }
 
   list(request: PageRequest): Promise<Page> {

@@ -16,6 +16,7 @@
 import { assert } from '../base/assert.ts'
 import { type ErrorCode, ErrorTable, errorNumberOf, type SunwiseError } from '../base/errors.ts'
 import type { BatchResult } from '../replication/requests.ts'
+import { writeKindNames } from './write-kinds.ts'
 
 /** Stands for the calls of an application that has opened the store itself. */
 export const embeddedProtocol = 'embedded'
@@ -28,9 +29,11 @@ export type CounterMemory = {
 }
 
 /** What a request does. `other` is every request that is not for keys, such as a health check. */
-export const Operation = { get: 0, put: 1, delete: 2, list: 3, batch: 4, other: 5 } as const
-export type OperationName = keyof typeof Operation
-export const operationNames = Object.keys(Operation) as readonly OperationName[]
+export const operationNames = ['get', ...writeKindNames, 'list', 'batch', 'transaction', 'other'] as const
+export type OperationName = (typeof operationNames)[number]
+export const Operation = Object.fromEntries(operationNames.map((name, index) => [name, index])) as Readonly<
+  Record<OperationName, number>
+>
 
 export const results = ['ok', 'client_error', 'server_error'] as const
 export type Result = (typeof results)[number]

@@ -94,7 +94,7 @@ export class Importer {
     this.#transport = client.transport(options.bucket)
     this.#options = options
     const { signal, isRestore } = options
-    this.#shared = isRestore ? { signal, r: 'quorum', w: 'quorum', sloppy: false, durability: 'sync' } : { signal }
+    this.#shared = isRestore ? { signal, w: 'quorum', sloppy: false, durability: 'sync' } : { signal }
   }
 
   /** All records up to this ordinal are settled: sending them again would not help. */

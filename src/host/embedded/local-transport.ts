@@ -3,12 +3,15 @@ import type { Found, WriteResponse } from '../../api/results.ts'
 import type { Key } from '../../api/store.ts'
 import {
   type BatchRequest,
+  type Committed,
   noOptions,
   type Operation,
   type OperationResult,
   type Page,
   type PageRequest,
   type ReadRequest,
+  type TransactionRequest,
+  type TransactionStep,
   type Transport,
   unchanged,
   type WriteKind,
@@ -24,6 +27,7 @@ import type {
   Bucket,
   Callback,
   SessionTokens,
+  TransactionOperation,
   WriteOptions,
 } from '../../replication/requests.ts'
 import { Operation as Counted } from '../../server/client-counters.ts'
@@ -95,6 +99,18 @@ export class LocalTransport implements Transport {
     })
   }
 
+  transaction(steps: readonly TransactionStep[], request: TransactionRequest): Promise<Committed> {
+    return new Promise((resolve, reject) => {
+      const { timeoutMs, session, signal, idempotencyKey } = request
+      this.embedded.coordinator.transact(
+        this.bucket(),
+        steps.map((step) => new CoordinatorOperation(step) as TransactionOperation),
+        { timeoutMs, session: tokensOf(session), signal, idempotencyKey },
+        this.#settling(Counted.transaction, request, unchanged<Committed>, resolve, reject),
+      )
+    })
+  }
+
   list(request: PageRequest): Promise<Page> {
     return new Promise((resolve, reject) => {
       const { prefix, cursor, r, limit, wholePartitions, values, timeoutMs } = request
@@ -146,7 +162,6 @@ function writeOptionsOf(request: WriteRequest, ownsKey: boolean): WriteOptions {
   if (request === noOptions) return ownsKey ? ownedKey : copiedKey
   return {
     ownsKey,
-    r: request.r,
     w: request.w,
     sloppy: request.sloppy,
     timeoutMs: request.timeoutMs,
@@ -165,12 +180,12 @@ function writeOptionsOf(request: WriteRequest, ownsKey: boolean): WriteOptions {
 
 /** A class instead of an object literal, for the reason given in single-replica-write.ts. */
 class CoordinatorOperation {
-  readonly op: Operation['op']
+  readonly op: TransactionStep['op']
   readonly key: Uint8Array
   readonly value: Uint8Array | undefined
   readonly options: WriteOptions | undefined
 
-  constructor({ op, key, value, write }: Operation) {
+  constructor({ op, key, value, write }: TransactionStep) {
     this.op = op
     this.key = bytesOfKey(key)
     this.value = value

@@ -26,6 +26,7 @@ const fieldsOf: Readonly<Record<BatchOperation['op'], readonly string[]>> = {
   get: fieldsOfKey,
   put: [...fieldsOfWrite, 'value', 'value64', 'ttl', 'expiresAtMs', 'contentType'],
   delete: fieldsOfWrite,
+  touch: [...fieldsOfWrite, 'ttl', 'expiresAtMs'],
 }
 
 export const operationNames: readonly string[] = Object.keys(fieldsOf)

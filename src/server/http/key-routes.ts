@@ -76,7 +76,6 @@ function writeOptionsOf(
     throw new SunwiseError('BAD_REQUEST', 'The parameter repeat needs the writeId of the first attempt')
   }
   return {
-    r: query.r,
     w: query.w,
     sloppy: query.sloppy,
     timeoutMs: query.timeoutMs,

@@ -162,7 +162,7 @@ type Parameter = {
 /** The declaration of every parameter, for both paths. */
 export const queryParameters: Readonly<Record<QueryName, Parameter>> = {
   r: {
-    schema: { ...quorum, description: 'Replicas that must respond to a read, also the one that checks a precondition' },
+    schema: { ...quorum, description: 'Replicas that must respond to a read' },
     assign(query, text, name) {
       query.r = parseQuorum(name, text)
     },
@@ -326,8 +326,8 @@ export const queryParameters: Readonly<Record<QueryName, Parameter>> = {
 /** The parameters of the requests for single keys. */
 export const keyParameters = {
   get: ['r', 'timeout', 'siblings', 'key64', 'receipt'],
-  put: ['w', 'r', 'sloppy', 'ttl', 'expiresAtMs', 'timeout', 'durability', 'key64', 'receipt', 'writeId', 'repeat'],
-  delete: ['w', 'r', 'sloppy', 'timeout', 'durability', 'key64', 'receipt', 'writeId', 'repeat'],
+  put: ['w', 'sloppy', 'ttl', 'expiresAtMs', 'timeout', 'durability', 'key64', 'receipt', 'writeId', 'repeat'],
+  delete: ['w', 'sloppy', 'timeout', 'durability', 'key64', 'receipt', 'writeId', 'repeat'],
 } as const satisfies Readonly<Record<string, readonly QueryName[]>>
 
 /**

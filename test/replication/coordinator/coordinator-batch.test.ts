@@ -13,6 +13,7 @@ import { SingleNode } from './single-node.ts'
 const bucket: Bucket = {
   id: bucketIdOf(1),
   name: 'default',
+  consistency: 'available',
   n: 1,
   r: 'one',
   w: 'one',

@@ -21,6 +21,9 @@ import type {
   ReadResponse,
   Receipt,
   StoredValue,
+  TransactionOperation,
+  TransactionOptions,
+  TransactionResponse,
   WriteOperation,
   WriteOptions,
   WriteResponse,
@@ -149,6 +152,18 @@ export class FakeCoordinator implements DataRequests {
     this.lastOptions = options
     this.lastOperations = operations
     this.#settle(done, () => operations.map((operation) => this.#apply(bucket, operation)))
+  }
+
+  transact(
+    bucket: Bucket,
+    operations: readonly TransactionOperation[],
+    options: TransactionOptions,
+    done: Callback<TransactionResponse>,
+  ): void {
+    this.lastOptions = options
+    this.#settle(done, () => {
+      throw new SunwiseError('NEEDS_STRONG_BUCKET', `${operations.length} operations in ${bucket.name}`)
+    })
   }
 
   #apply(bucket: Bucket, operation: BatchOperation): BatchResult {

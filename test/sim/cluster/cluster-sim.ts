@@ -259,6 +259,7 @@ export class ClusterSim {
     this.bucket = {
       id: bucketId,
       name: 'default',
+      consistency: 'available',
       n: Math.min(options.n ?? 3, options.nodes),
       r: 'quorum',
       w: options.w ?? 'quorum',
