@@ -54,6 +54,7 @@ export const optionsOfList = new OptionValidator<ListOptions>(
 export const propertiesOfBucket = new OptionValidator<BucketInfo>(
   {
     name: true,
+    consistency: true,
     n: true,
     r: true,
     w: true,

@@ -230,9 +230,15 @@ export type TransactionResult = Omit<BatchResult, 'error'>
 export type Merge = (values: readonly StoredValue[]) => Value | undefined | Promise<Value | undefined>
 
 /**
- * Properties of a bucket. Omitted ones stay unchanged. `n` and `conflict` cannot be changed later.
+ * Properties of a bucket. Omitted ones stay unchanged. `consistency`, `n` and `conflict` cannot be
+ * changed later.
  */
 export type BucketProperties = {
+  /**
+   * `available`, the default, accepts concurrent writes. `strong` orders all operations on a key, and
+   * needs a majority of its replicas. It refuses weaker properties, except `r: 'one'`.
+   */
+  readonly consistency?: 'available' | 'strong'
   /** Replicas of each key. */
   readonly n?: number
   readonly r?: QuorumLevel

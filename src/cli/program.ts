@@ -339,6 +339,10 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     bucket,
   )
     .alias('put')
+    .option(
+      '--consistency <kind>',
+      'available (default), or strong for locks, counters and transactions. It cannot be changed later',
+    )
     .option('--n <count>', 'number of replicas of each key. It cannot be changed later')
     .option('--r <level>', 'replicas that must respond to a read: one, quorum, all or a number')
     .option('--w <level>', 'replicas that must confirm a write')

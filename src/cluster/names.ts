@@ -28,3 +28,9 @@ export const userNameRule = `1 to ${Limits.userNameBytesMax} of A-Z a-z 0-9 . _ 
 export function isUserName(name: string): boolean {
   return name.length <= Limits.userNameBytesMax && /^[A-Za-z0-9._@-]*[A-Za-z0-9_@-]$/.test(name)
 }
+
+export const defaultBucketName = 'default'
+export const strongBucketName = 'strong'
+
+/** The buckets that always exist, in the order of their ids. */
+export const builtInBucketNames: readonly string[] = [defaultBucketName, strongBucketName]

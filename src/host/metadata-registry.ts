@@ -6,7 +6,7 @@
 import { SunwiseError } from '../base/errors.ts'
 import type { EventOf } from '../base/events.ts'
 import type { BucketProperties } from '../cluster/topology/buckets.ts'
-import { bucketInForce, defaultBucketName, withBucket, withoutBucket } from '../cluster/topology/buckets.ts'
+import { bucketInForce, withBucket, withBuiltInBuckets, withoutBucket } from '../cluster/topology/buckets.ts'
 import { checkRequester, type Requester } from '../cluster/topology/requester.ts'
 import {
   errorOfRefusal,
@@ -92,8 +92,11 @@ export class MetadataRegistry {
     return this.#usersVersion
   }
 
-  async ensureDefaultBucket(): Promise<void> {
-    await this.#apply((before) => withBucket(before, defaultBucketName, {}))
+  async ensureBuiltInBuckets(): Promise<void> {
+    await this.#apply((before) => {
+      const after = withBuiltInBuckets(before)
+      return after === before ? refusal('NO_CHANGE', 'The built-in buckets exist') : after
+    })
   }
 
   async putBucket(

@@ -232,7 +232,7 @@ export class NodeHost {
       const isActorKept = before?.low === actor.low && before.high === actor.high
       node = new NodeHost(options, lock, catalog, record, identity, actor, isActorKept, logRow, threads)
       node.#mayLackWrites = before !== undefined && !isActorKept
-      await node.metadata.ensureDefaultBucket()
+      await node.metadata.ensureBuiltInBuckets()
       if (config.durability !== 'sync') await node.#actor.noteUnsynced()
       await node.#startWorkers()
       if (wasInterrupted) options.logger.emit('node.recovered', { records: node.recoveredRecords })

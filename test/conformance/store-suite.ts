@@ -278,6 +278,16 @@ export function storeSuite(name: string, open: () => Promise<Store>): void {
     await rejectsWith(store.deleteBucket('default'), 'CONFLICT', 'none')
   })
 
+  storeTest('the bucket strong always exists, and the consistency of a bucket is fixed', async (store) => {
+    assert.equal((await store.buckets()).find(({ name }) => name === 'strong')?.consistency, 'strong')
+    await rejectsWith(store.deleteBucket('strong'), 'CONFLICT', 'none')
+    await rejectsWith(store.putBucket('exact', { consistency: 'strong', sloppy: true }), 'BAD_BUCKET', 'none')
+    const made = await store.putBucket('exact', { consistency: 'strong' })
+    assert.deepEqual(await store.putBucket('exact', made), { ...made, consistency: 'strong', durability: 'sync' })
+    await rejectsWith(store.putBucket('exact', { consistency: 'available' }), 'CONFLICT', 'none')
+    await store.deleteBucket('exact')
+  })
+
   storeTest('a session carries its token over buckets, and can be continued', async (store) => {
     await store.putBucket('of-session')
     const session = store.session()

@@ -17,7 +17,7 @@ function registryOf() {
 
 test('The log has each change of buckets and users with its requester, and no secret', async () => {
   const { registry, events, lines } = registryOf()
-  await registry.ensureDefaultBucket()
+  await registry.ensureBuiltInBuckets()
   await registry.putBucket('carts', {}, anonymous)
   await registry.putFirstAdmin('ada', 'secret 1')
   const ada = { name: 'ada', role: 'admin', buckets: undefined, passwordHash: 'secret 1' } as const
@@ -33,7 +33,7 @@ test('The log has each change of buckets and users with its requester, and no se
   await assert.rejects(registry.deleteBucket('carts', { ...ada, passwordHash: 'old' }))
   await registry.deleteBucket('carts', ada)
   assert.deepEqual(lines(), [
-    'bucket.created: Created the bucket "carts" (n=3 r=quorum w=quorum sloppy=false conflict=siblings), by (anonymous)',
+    'bucket.created: Created the bucket "carts" (consistency=available n=3 r=quorum w=quorum sloppy=false conflict=siblings), by (anonymous)',
     'user.created: Added the user "ada" (role admin), by (local)',
     'bucket.changed: Changed the bucket "carts" (ttlMs=5000), by ada',
     'user.created: Added the user "bob" (role admin), by ada',

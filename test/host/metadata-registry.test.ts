@@ -40,19 +40,19 @@ test('MetadataRegistry limits values to the smaller of the bucket and server lim
   const limitsOf = (registry: MetadataRegistry): Record<string, number> =>
     Object.fromEntries(registry.inForce.buckets.map(({ name, valueBytesMax }) => [name, valueBytesMax]))
   const first = started(MiB)
-  await first.ensureDefaultBucket()
+  await first.ensureBuiltInBuckets()
   await first.putBucket('small', { valueBytesMax: 1000 })
-  assert.deepEqual(limitsOf(first), { default: MiB, small: 1000 })
+  assert.deepEqual(limitsOf(first), { default: MiB, strong: MiB, small: 1000 })
   const larger = started(16 * MiB)
-  assert.deepEqual(limitsOf(larger), { default: 16 * MiB, small: 1000 })
+  assert.deepEqual(limitsOf(larger), { default: 16 * MiB, strong: 16 * MiB, small: 1000 })
   const { bucket } = await larger.putBucket('large', { valueBytesMax: 8 * MiB })
   assert.equal(bucket.valueBytesMax, 8 * MiB)
   const smaller = started(MiB)
-  assert.deepEqual(limitsOf(smaller), { default: MiB, small: 1000, large: MiB })
+  assert.deepEqual(limitsOf(smaller), { default: MiB, strong: MiB, small: 1000, large: MiB })
   // Other properties can change even if the limit of the bucket exceeds that of the server.
   assert.equal((await smaller.putBucket('large', { ttlMs: 5000 })).bucket.valueBytesMax, MiB)
   await assert.rejects(smaller.putBucket('large', { valueBytesMax: 2 * MiB }), hasCode('BAD_BUCKET'))
-  assert.deepEqual(limitsOf(started(16 * MiB)), { default: 16 * MiB, small: 1000, large: 8 * MiB })
+  assert.deepEqual(limitsOf(started(16 * MiB)), { default: 16 * MiB, strong: 16 * MiB, small: 1000, large: 8 * MiB })
 })
 
 test('MetadataRegistry never assigns or retires the reserved bucket id of hints', async () => {

@@ -178,7 +178,7 @@ test('NodeHost.admin() applies bucket changes durably and one at a time', async 
   await rejectsWith(node.admin({ op: 'putBucket', name: 'd', properties: { n: 6 } }), 'BAD_BUCKET')
   await node.close()
   const names = await rowsOf(directory, (record) => record.metadata().buckets.map(({ name }) => name))
-  assert.deepEqual(names.sort(), ['a', 'c', 'default'])
+  assert.deepEqual(names.sort(), ['a', 'c', 'default', 'strong'])
   const again = await start(directory)
   const { bucket } = (await again.admin({ op: 'putBucket', name: 'b', properties: {} })) as { bucket: { id: number } }
   assert.ok(!ids.includes(bucket.id), 'A bucket id is never used again')

@@ -85,14 +85,17 @@ test('Client and server understand each other (slow)', async () => {
     await sunwise('bucket', 'create', 'long', '--w', 'all', '--sloppy', '--ttl', '7d', '--value-max', '64kb'),
     /^0 .*created/,
   )
-  assert.match(await sunwise('bucket', 'list'), /^long +3 +quorum +all +true +siblings +- +7d +65536$/m)
+  assert.match(await sunwise('bucket', 'list'), /^long +available +3 +quorum +all +true +siblings +- +7d +65536$/m)
+  assert.match(await sunwise('bucket', 'create', 'exact', '--consistency', 'strong'), /^0 .*created/)
+  assert.match(await sunwise('bucket', 'list'), /^exact +strong +3 +quorum +quorum +false +siblings +sync /m)
+  await client.deleteBucket('exact')
   assert.match(await sunwise('bucket', 'delete', 'long'), /^2 .*--yes/)
   assert.match(await sunwise('bucket', 'delete', 'long', '--yes'), /^0 .*deleted/)
   assert.match(await sunwise('get', 'b', '--r', 'one'), /^0 v$/)
   await client.deleteBucket('short')
   assert.deepEqual(
     (await client.buckets()).map(({ name }) => name),
-    ['default'],
+    ['default', 'strong'],
   )
 })
 

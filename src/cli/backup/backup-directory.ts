@@ -7,7 +7,7 @@
  *       1-<bucket>.ndjson     one export per bucket (import-record.ts), in the manifest's order
  *     <16 hex digits>.part/   a backup that is being written or removed
  *
- *   line 1   JSON: `format` (1), and the fields of `manifestShape`
+ *   line 1   JSON: `format` (2), and the fields of `manifestShape`
  *   line 2   SHA-256 of line 1 without its newline, in hex
  *
  * A backup gets its number by one rename, when all its files are on stable storage. It loses its
@@ -26,7 +26,7 @@ import { bucketNameRule, isBucketName, isUserName, roles, userNameRule } from '.
 import { existingParent, makeDirectories } from '../../host/os/make-directory.ts'
 import { openFileSink, syncDirectory } from '../data/exporter.ts'
 
-const formatVersion = 1
+const formatVersion = 2
 const manifestName = 'manifest.json'
 const backupPattern = /^backup-(\d{6,9})$/
 const partPattern = /^[0-9a-f]{16}\.part$/
@@ -40,6 +40,7 @@ const bucketShape = v.object({
   /** As `GET /v1/buckets` shows them. The name is part of a path. */
   settings: v.object({
     name: textWhere(isBucketName, `use ${bucketNameRule}`),
+    consistency: oneOf(['available', 'strong']),
     n: uint,
     r: level,
     w: level,

@@ -102,7 +102,7 @@ const incomplete = 'the restore is incomplete; run it again with --overwrite'
 /** @throws CONFLICT, or VALUE_TOO_LARGE, if the store cannot take the backup */
 function checkBuckets(manifest: Manifest, present: readonly BucketSettings[], serverMax: number): void {
   for (const { settings, largestValueBytes } of manifest.buckets) {
-    const { name, conflict } = settings
+    const { name } = settings
     if (largestValueBytes > serverMax) {
       const what = `it has a value of ${formatBytes(largestValueBytes)}`
       throw new SunwiseError(
@@ -110,8 +110,9 @@ function checkBuckets(manifest: Manifest, present: readonly BucketSettings[], se
         `Cannot restore bucket "${name}": ${what}. Raise --value-max on all nodes`,
       )
     }
-    if (present.some((bucket) => bucket.name === name && bucket.conflict !== conflict)) {
-      const what = `it exists, but not with --conflict ${conflict}`
+    for (const property of ['consistency', 'conflict'] as const) {
+      if (!present.some((bucket) => bucket.name === name && bucket[property] !== settings[property])) continue
+      const what = `it exists, but not with --${property} ${settings[property]}`
       throw new SunwiseError('CONFLICT', `Cannot restore bucket "${name}": ${what}. Delete it first`)
     }
   }

@@ -23,7 +23,7 @@ export async function bucketListCommand(context: CommandContext): Promise<void> 
   await using client = clientOf(context)
   const document = (await client.buckets()) as Row
   await show(context, document, () => {
-    const columns = ['name', 'n', 'r', 'w', 'sloppy', 'conflict', 'durability', 'ttl', 'valueBytesMax']
+    const columns = ['name', 'consistency', 'n', 'r', 'w', 'sloppy', 'conflict', 'durability', 'ttl', 'valueBytesMax']
     const rows = rowsOf(document, 'buckets').map((bucket) => columns.map((column) => text(bucket[column])))
     return textTable(columns, rows)
   })
@@ -35,6 +35,7 @@ export async function bucketCreateCommand(context: CommandContext, name: string)
   const ttl = textOption(context, 'ttl')
   const ttlMs = ttl === 'none' ? undefined : durationOption(context, 'ttl', '--ttl')
   const properties = {
+    consistency: textOption(context, 'consistency'),
     n: parsedOption(context, 'n', '--n', integerFrom(1), 'a positive integer'),
     r: levelOption(context, 'r', '--r'),
     w: levelOption(context, 'w', '--w'),

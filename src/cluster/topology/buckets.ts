@@ -3,7 +3,8 @@ import * as v from 'valibot'
 import { type BucketId, bucketIdOf } from '../../base/ids.ts'
 import { isEqual, problemOf } from '../../base/shape.ts'
 import { hintBucketId, Limits } from '../../config.ts'
-import { type Refusal, refusal, type Topology, type TopologyBucket } from './topology.ts'
+import { builtInBucketNames, strongBucketName } from '../names.ts'
+import { isRefusal, type Refusal, refusal, type Topology, type TopologyBucket } from './topology.ts'
 import { bucketPropertiesShape, bucketShape, levelRule } from './topology-shapes.ts'
 
 type Properties = Omit<TopologyBucket, 'id' | 'name'>
@@ -19,13 +20,18 @@ export type BucketProperties = {
     | (undefined extends Properties[Name] ? null : never)
 }
 
-/** The bucket that always exists. */
-export const defaultBucketName = 'default'
-
 export const newBucketProperties: Properties = v.parse(bucketPropertiesShape, {})
 
 /** All buckets in the order of their ids, and the id of the next one. */
 export type BucketSet = Pick<Topology, 'buckets' | 'nextBucketId'>
+
+/** Adds the buckets that always exist, if they are missing. */
+export function withBuiltInBuckets(set: BucketSet): BucketSet {
+  return builtInBucketNames.reduce((before, name) => {
+    const after = withBucket(before, name, name === strongBucketName ? { consistency: 'strong' } : {})
+    return isRefusal(after) ? before : after
+  }, set)
+}
 
 /** Creates a bucket or changes its properties. */
 export function withBucket(
@@ -45,6 +51,19 @@ export function withBucket(
   // Ignore an id and a name in `properties`: clients may send back a whole bucket that they have
   // read.
   const bucket = { ...withProperties(base, properties), id: base.id, name }
+  // The server's default does not apply to a strong bucket.
+  if (bucket.consistency === 'strong') bucket.durability ??= 'sync'
+  if (
+    present !== undefined &&
+    bucket.consistency !== present.consistency &&
+    problemOf(bucketShape, bucket) === undefined
+  ) {
+    const advice = 'create another bucket and copy the keys'
+    return refusal(
+      'BUCKET_IMMUTABLE',
+      `Cannot make the ${present.consistency} bucket "${name}" ${bucket.consistency}: ${advice}`,
+    )
+  }
   const problem = bucketProblem(bucket)
   if (problem !== undefined) return refusal('BAD_BUCKET', `Invalid bucket ${problem}`)
   if (present === undefined) {
@@ -63,8 +82,8 @@ export function withBucket(
 
 /** Deletes a bucket. Its id is retired and never used again. */
 export function withoutBucket({ buckets, nextBucketId }: BucketSet, name: string): BucketSet | Refusal {
-  if (name === defaultBucketName)
-    return refusal('BUCKET_NEEDED', `Cannot delete bucket "${defaultBucketName}": it always exists`)
+  if (builtInBucketNames.includes(name))
+    return refusal('BUCKET_NEEDED', `Cannot delete bucket "${name}": it always exists`)
   if (!buckets.some((bucket) => bucket.name === name))
     return refusal('BUCKET_UNKNOWN', `Cannot delete bucket "${name}": it does not exist`)
   return { buckets: buckets.filter((bucket) => bucket.name !== name), nextBucketId }
@@ -93,11 +112,25 @@ export function withProperties<Bucket extends object>(bucket: Bucket, properties
 
 /** Returns what is wrong with a bucket, or undefined. */
 export function bucketProblem(bucket: TopologyBucket): string | undefined {
-  return problemOf(bucketShape, bucket) ?? levelProblem(bucket)
+  return problemOf(bucketShape, bucket) ?? combinationProblem(bucket)
 }
 
-/** Returns which quorum of a bucket is larger than its n, or undefined. */
-export function levelProblem({ n, r, w }: TopologyBucket): string | undefined {
+/** Returns which property of a bucket contradicts another one, or undefined. */
+export function combinationProblem(bucket: TopologyBucket): string | undefined {
+  return bucket.consistency === 'strong' ? strongProblem(bucket) : levelProblem(bucket)
+}
+
+function strongProblem({ r, w, sloppy, conflict, durability = 'sync' }: TopologyBucket): string | undefined {
+  const problem = (property: string, rule: string): string =>
+    `${property}: a strong bucket ${rule}. Leave it out, or use an available bucket`
+  if (r !== 'quorum' && r !== 'one') return problem(`r=${r}`, 'reads with quorum or one')
+  if (w !== 'quorum') return problem(`w=${w}`, 'always writes with quorum')
+  if (sloppy) return problem('sloppy=true', 'writes only to its replicas')
+  if (conflict === 'lww') return problem('conflict=lww', 'orders all writes, and has no conflicts')
+  return durability === 'sync' ? undefined : problem(`durability=${durability}`, 'always syncs')
+}
+
+function levelProblem({ n, r, w }: TopologyBucket): string | undefined {
   if (typeof r === 'number' && r > n) return `r=${r}: ${levelRule}`
   return typeof w === 'number' && w > n ? `w=${w}: ${levelRule}` : undefined
 }

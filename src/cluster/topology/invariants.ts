@@ -1,7 +1,8 @@
 /** What must hold for every topology. The decoder (topology-codec.ts) rejects any other. */
 import { problemOf } from '../../base/shape.ts'
 import { Limits } from '../../config.ts'
-import { defaultBucketName, levelProblem } from './buckets.ts'
+import { defaultBucketName } from '../names.ts'
+import { combinationProblem } from './buckets.ts'
 import {
   compareMembers,
   copiesOf,
@@ -69,7 +70,7 @@ function checkBuckets({ buckets, nextBucketId }: Topology, problems: string[]): 
   if (new Set(buckets.map(({ name }) => name)).size !== buckets.length) problems.push('Two buckets have the same name')
   if (!buckets.some(({ name }) => name === defaultBucketName)) problems.push('The default bucket is missing')
   for (const [index, bucket] of buckets.entries()) {
-    const problem = levelProblem(bucket)
+    const problem = combinationProblem(bucket)
     if (problem !== undefined) problems.push(`Bucket ${bucket.id} has ${problem}`)
     if (bucket.id < 1 || bucket.id >= nextBucketId)
       problems.push(`Bucket ${bucket.id} has an id that was never assigned`)

@@ -9,7 +9,7 @@
 import { assert } from '../../base/assert.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
 import { Limits } from '../../config.ts'
-import { defaultBucketName, newBucketProperties } from './buckets.ts'
+import { withBuiltInBuckets } from './buckets.ts'
 import { memberProblem } from './invariants.ts'
 import { canRollBack, movesLeft, rolledBack, stageOfMoves } from './moves.ts'
 import { readSet, replicasOf } from './replica-sets.ts'
@@ -61,7 +61,7 @@ export type MemberChange =
   /** Cancels the removal of a member. If it was being replaced, the replacement leaves instead. */
   | { readonly type: 'stay'; readonly nodeId: string }
 
-/** The metadata is that of the founding node. The bucket `default` is added if it is missing. */
+/** The metadata is that of the founding node. The built-in buckets are added if they are missing. */
 export type Creation = Partial<Metadata> & {
   readonly clusterId: string
   readonly member: NewMember
@@ -81,15 +81,12 @@ export function create(creation: Creation): Topology | Refusal {
   if (problem !== undefined) return refusal('BAD_MEMBER', `Cannot create a cluster with invalid node ${problem}`)
   const founder: TopologyMember = { ...member, state: 'normal' }
   const list = [member.nodeId]
-  const hasDefault = buckets.some(({ name }) => name === defaultBucketName)
-  const first = { ...newBucketProperties, id: nextBucketId, name: defaultBucketName }
   return {
     clusterId: creation.clusterId,
     epoch: 1,
     members: [founder],
     voters: votersOf([founder]),
-    buckets: hasDefault ? buckets : [...buckets, first],
-    nextBucketId: hasDefault ? nextBucketId : nextBucketId + 1,
+    ...withBuiltInBuckets({ buckets, nextBucketId }),
     users,
     tokens,
     staged: [],

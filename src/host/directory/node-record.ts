@@ -15,7 +15,7 @@
  *   file/PATH     a file of the log: log-files.ts
  *   row/, table/, flushed/
  *                 tables: storage/tables/table-manifest.ts, storage/tables/table-catalog.ts
- *   buckets/NAME  { id, n, r, w, ... }
+ *   buckets/NAME  { id, consistency, n, r, w, ... }
  *                 on a cluster member a copy of the topology's buckets, for backups
  *   bucketId      { next }
  *   users         { users: [{ name, role, ... }], tokens: [{ id, user, ... }] }
@@ -39,7 +39,7 @@ import type { LogPosition, LogSecret } from '../../storage/log/log-group.ts'
  * Format version of data directories and their backups. Raise it with any format on disk, so that
  * data of another version is refused before anything reads or changes it.
  */
-export const directoryFormatVersion = 6
+export const directoryFormatVersion = 7
 
 export type Identity = {
   readonly format: number

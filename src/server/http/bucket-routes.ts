@@ -16,6 +16,7 @@ const path = '/v1/buckets/{bucket}'
 
 /** `null` resets `durability` and `ttl` to the server's setting. */
 const properties = {
+  consistency: { enum: ['available', 'strong'], description: 'available or strong' },
   n: positiveInteger,
   r: quorum,
   w: quorum,
@@ -35,6 +36,7 @@ const bucketSchema = named('Bucket', object({ name: text, ...properties }, ['nam
 function bucketJson(bucket: Bucket): Record<string, unknown> {
   return {
     name: bucket.name,
+    consistency: bucket.consistency,
     n: bucket.n,
     r: bucket.r,
     w: bucket.w,

@@ -25,6 +25,7 @@ const settings = {
   r: 'quorum',
   w: 'one',
   sloppy: false,
+  consistency: 'available',
   conflict: 'siblings',
   durability: null,
   ttl: null,
@@ -72,10 +73,10 @@ test('A backup has a fixed format, and only its owner can read it', async (t) =>
     files.map((name) => readFileSync(join(backup, name), 'utf8')),
     [
       '{"key":"k0","value":"v","contentType":"a/b"}\n',
-      `{"format":1,"createdMs":1790000000000,"storeId":"c1","buckets":[{"settings":${JSON.stringify(settings)},` +
+      `{"format":2,"createdMs":1790000000000,"storeId":"c1","buckets":[{"settings":${JSON.stringify(settings)},` +
         '"read":"all","records":1,"largestValueBytes":1,"bytes":45,' +
         '"sha256":"35ed4bcaac608a421d212dbbb245b5d6d34a484083a2e70e85962693967c01b8"}],"users":[],"tokens":[]}\n' +
-        '7a7468d936c0c62e40e7c68313794848f9b407ee4363f6493daef7ab942667ed\n',
+        'bdb17166a5b15c8a695e2723689140ca7a7ed0d0be234a0b66a108f8ed5c1e45\n',
     ],
   )
   const paths = [directory, backup, ...files.map((name) => join(backup, name))]

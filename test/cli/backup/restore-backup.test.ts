@@ -82,9 +82,9 @@ test('A restore brings back settings, siblings, expiry and users, and can be rep
   const inEmbedded = `--data-dir ${join(root, 'embedded')} --timeout 30s`
   assert.match((await sunwise(`${restore} ${inEmbedded}`)).errors, /this store is open to all/)
   assert.match((await sunwise(`${restore} --no-users ${inEmbedded}`)).errors, /Raise --value-max/)
-  assert.equal((await embedded.buckets()).length, 1)
+  assert.equal((await embedded.buckets()).length, 2)
   await embedded.put('a', 'b')
-  assert.match((await succeed(`backup create ${join(root, 'other')} ${inEmbedded}`)).errors, /1 bucket, 1 key/)
+  assert.match((await succeed(`backup create ${join(root, 'other')} ${inEmbedded}`)).errors, /2 buckets, 1 key/)
   await fresh.store.putBucket('Carts')
   assert.match((await sunwise(restore, '', fresh.env)).errors, /not with --conflict lww/)
   await fresh.store.deleteBucket('Carts')

@@ -5,7 +5,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { defaultBucketName } from '../../../src/cluster/topology/buckets.ts'
+import { defaultBucketName } from '../../../src/cluster/names.ts'
 import { MoveDriver } from '../../../src/cluster/topology/move-driver.ts'
 import { beginMoves, type MoveProgress, movesLeft, stageOfMoves, waitsOf } from '../../../src/cluster/topology/moves.ts'
 import { isSettled, type Topology } from '../../../src/cluster/topology/topology.ts'

@@ -73,7 +73,7 @@ test('Topology codec: one declared field of a bucket is checked, compared, encod
   const entries = { ...bucketShape.entries, quota: maybe(integer(1, 9)) }
   t.mock.property(bucketShape as { entries: object }, 'entries', entries)
   const withQuota = (topology: Topology, quota: number) => putBucket(topology, 'default', { quota } as object)
-  const before = given(withQuota(created(2), 1))
+  const before = given(withQuota(given(putBucket(created(2), 'strong', { quota: 1 } as object)), 1))
   const after = given(withQuota(before, 2))
   assert.deepEqual(decodeTopology(encodeTopology(after)), after)
   assert.deepEqual(applyDelta(before, digestOf(before), deltaOf(before, after)), after)

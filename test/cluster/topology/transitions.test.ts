@@ -58,14 +58,17 @@ function movingAt(topology: Topology, stage: Stage, count = 4): Topology {
   return present
 }
 
-test('Topology: a cluster of one has all partitions, and the default bucket', () => {
+test('Topology: a cluster of one has all partitions, and the built-in buckets', () => {
   const topology = created(1024)
   assert.equal(topology.epoch, 1)
   assert.deepEqual(topology.voters, [idOf(0)])
   assert.ok(isAtRest(topology))
   assert.deepEqual(
-    topology.buckets.map(({ id, name, n }) => ({ id, name, n })),
-    [{ id: 1, name: 'default', n: 3 }],
+    topology.buckets.map(({ id, name, n, consistency }) => ({ id, name, n, consistency })),
+    [
+      { id: 1, name: 'default', n: 3, consistency: 'available' },
+      { id: 2, name: 'strong', n: 3, consistency: 'strong' },
+    ],
   )
   assert.equal(codeOf(create({ clusterId, member: { nodeId: 'x', address: 'a' } })), 'BAD_MEMBER')
 })
@@ -263,6 +266,9 @@ test('Topology: invalid changes are refused and change nothing', () => {
     ['BAD_MEMBER', (before) => changeMembers(before, [{ ...joinOf(4), address: '' } as MemberChange])],
     ['BAD_MEMBER', (before) => changeMembers(before, [{ ...joinOf(4), zone: 'x'.repeat(65) } as MemberChange])],
     ['BUCKET_NEEDED', (before) => deleteBucket(before, 'default')],
+    ['BUCKET_NEEDED', (before) => deleteBucket(before, 'strong')],
+    ['BUCKET_IMMUTABLE', (before) => putBucket(before, 'default', { consistency: 'strong' })],
+    ['BUCKET_IMMUTABLE', (before) => putBucket(before, 'strong', { consistency: 'available' })],
     ['BUCKET_UNKNOWN', (before) => deleteBucket(before, 'x')],
     ['BUCKET_IMMUTABLE', (before) => putBucket(before, 'default', { n: 2 })],
     ['BUCKET_IMMUTABLE', (before) => putBucket(before, 'default', { conflict: 'lww' })],
@@ -275,6 +281,28 @@ test('Topology: invalid changes are refused and change nothing', () => {
   const before = JSON.stringify(three)
   for (const [code, change] of refusals) assert.equal(codeOf(change(three)), code)
   assert.equal(JSON.stringify(three), before)
+})
+
+test('Topology: a strong bucket refuses properties that contradict it, and always syncs', () => {
+  const weaker = [
+    { r: 'all' },
+    { w: 'one' },
+    { w: 3 },
+    { sloppy: true },
+    { conflict: 'lww' },
+    { durability: 'os' },
+  ] as const
+  for (const properties of weaker) {
+    for (const name of ['strong', 'x']) {
+      const refused = putBucket(created(), name, { ...properties, consistency: 'strong' })
+      assert.equal(codeOf(refused), 'BAD_BUCKET')
+      assert.match(JSON.stringify(refused), new RegExp(`${Object.entries(properties)[0]!.join('=')}: a strong bucket`))
+    }
+  }
+  const made = stepped(created(), (before) =>
+    putBucket(before, 'x', { consistency: 'strong', r: 'one', durability: null }),
+  )
+  assert.partialDeepStrictEqual(made.buckets.at(-1), { consistency: 'strong', r: 'one', durability: 'sync' })
 })
 
 test('Topology: a bucket created from the properties of another gets its own id and name', () => {

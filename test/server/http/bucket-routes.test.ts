@@ -22,6 +22,7 @@ test('Buckets are created, read, changed, listed and deleted', async () => {
   assert.equal(created.headers.location, './carts')
   const bucket = {
     name: 'carts',
+    consistency: 'available',
     n: 3,
     r: 'one',
     w: 2,
@@ -65,6 +66,7 @@ test('Invalid bucket properties, names and content types are refused with their 
     [{ r: 'some' }, 'r'],
     [{ w: 0 }, 'w'],
     [{ sloppy: 1 }, 'sloppy'],
+    [{ consistency: 'eventual' }, 'consistency'],
     [{ conflict: 'last' }, 'conflict'],
     [{ durability: 'never' }, 'durability'],
     [{ valueBytesMax: -1 }, 'valueBytesMax'],

@@ -1,4 +1,5 @@
 import { useState } from 'preact/hooks'
+import { builtInBucketNames } from '../../../cluster/names.ts'
 import { sendJson } from '../../api.ts'
 import { Badge } from '../../components/badge.tsx'
 import { Button } from '../../components/button.tsx'
@@ -68,7 +69,7 @@ function BucketCard({ bucket, open }: { bucket: Bucket; open(opened: Opened): vo
           {may('admin', name) && (
             <Button isSmall icon="edit" label={`Edit ${name}`} onClick={() => open({ dialog: 'edit', bucket })} />
           )}
-          {may('admin', name) && name !== 'default' && (
+          {may('admin', name) && !builtInBucketNames.includes(name) && (
             <Button isSmall icon="trash" label={`Delete ${name}`} onClick={() => open({ dialog: 'delete', bucket })} />
           )}
         </div>
