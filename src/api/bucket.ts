@@ -9,6 +9,7 @@ import { quote } from '../base/suggestion.ts'
 import { ownBytesOfKey } from '../base/to-bytes.ts'
 import { Limits } from '../config.ts'
 import { writeKinds } from '../server/write-kinds.ts'
+import { type BatchSource, LongBatch, withOutcome } from './batches.ts'
 import type { OperationLimit } from './operation-limit.ts'
 import {
   checkOperation,
@@ -17,6 +18,7 @@ import {
   checkTransaction,
   keysMaxOf,
   optionsOfBatch,
+  optionsOfClear,
   optionsOfDelete,
   optionsOfGet,
   optionsOfList,
@@ -41,6 +43,7 @@ import type {
   BatchResult,
   Bucket,
   Check,
+  ClearOptions,
   DeleteOptions,
   Entry,
   GetOptions,
@@ -60,6 +63,7 @@ import type {
   Written,
 } from './store.ts'
 import {
+  type BatchRequest,
   noOptions,
   Operation,
   type OperationResult,
@@ -115,6 +119,25 @@ export class StoreBucket implements Bucket {
     }
   }
 
+  async has(key: Key, options: GetOptions = noOptions): Promise<boolean> {
+    optionsOfGet.check(options)
+    this.#store.limit?.check(1)
+    const ownKey = ownKeyOf(key)
+    const send = (request: ReadRequest) => this.#transport.has(ownKey, request)
+    const sent = this.#session === undefined ? send(options) : this.#inSession(options, send, sessionOf)
+    return (await this.#tracked(1, sent)).exists
+  }
+
+  async getMany(keys: readonly Key[], options: GetOptions = noOptions): Promise<(Entry | undefined)[]> {
+    optionsOfGet.check(options)
+    if (!Array.isArray(keys)) throw new SunwiseError('BAD_REQUEST', 'The keys of getMany are not an array')
+    const getAt = (index: number) => new Operation('get', ownKeyOf(keys[index]!), undefined, noOptions)
+    return await this.#runBatch(keys.length, getAt, options, (result, key) => {
+      if ('error' in result) throw result.error
+      return entryOf(result.response as Found, key)
+    })
+  }
+
   put(key: Key, value: Value, options: PutOptions = noOptions): Promise<Written> {
     try {
       if (options !== noOptions) optionsOfPut.check(options)
@@ -161,18 +184,8 @@ export class StoreBucket implements Bucket {
 
   async batch(operations: readonly BatchOperation[], options: BatchOptions = {}): Promise<readonly BatchResult[]> {
     optionsOfBatch.check(options)
-    const { r, w, sloppy, durability, timeoutMs, signal } = options
-    if (timeoutMs !== undefined) checkTimeout(timeoutMs)
-    this.#store.limit?.check(operations.length)
-    const isDelayed = this.#session !== undefined
-    const encoded = operations.map((operation) => operationOf(operation, isDelayed))
-    const request = { r, w, sloppy, durability, timeoutMs, signal }
-    const sent = isDelayed
-      ? this.#inSession(request, (own) => this.#transport.batch(encoded, own), sessionOfBatch)
-      : this.#transport.batch(encoded, request)
-    return (await this.#tracked(operations.length, sent)).map((result, index) =>
-      resultOfOperation(result, encoded[index]!.key),
-    )
+    const operationAt = (index: number, isDelayed: boolean) => operationOf(operations[index]!, isDelayed)
+    return await this.#runBatch(operations.length, operationAt, options, resultOfOperation)
   }
 
   async transaction(
@@ -198,6 +211,34 @@ export class StoreBucket implements Bucket {
     return results.flatMap((result, index) =>
       result.op === 'check' ? [] : resultOfOperation(result, steps[index]!.key),
     )
+  }
+
+  async clear(options: ClearOptions = {}): Promise<number> {
+    optionsOfClear.check(options)
+    const { w: _w, sloppy: _sloppy, durability: _durability, ...read } = options
+    const keys: Uint8Array[] = []
+    let deleted = 0
+    let hasDeleted = false
+    const deleteAt = (index: number) => new Operation('delete', keys[index]!, undefined, noOptions)
+    const deleteKeys = async (): Promise<void> => {
+      const errors: SunwiseError[] = []
+      for (const result of await this.#runBatch(keys.length, deleteAt, options, unchanged)) {
+        if ('error' in result) errors.push(result.error)
+        else if ((result.response as WriteResponse).existed === true) deleted++
+      }
+      hasDeleted ||= errors.length < keys.length
+      keys.length = 0
+      if (errors.length > 0) throw errors.find(({ outcome }) => outcome !== 'none') ?? errors[0]
+    }
+    try {
+      for await (const { keyBytes } of this.list({ ...read, values: false })) {
+        if (keys.push(keyBytes) === Limits.batchOperationsMax) await deleteKeys()
+      }
+      if (keys.length > 0) await deleteKeys()
+    } catch (error) {
+      throw hasDeleted && error instanceof SunwiseError ? withOutcome(error, 'partial') : error
+    }
+    return deleted
   }
 
   list(options: ListOptions & { readonly values: false }): AsyncGenerator<ListedKey, void, undefined>
@@ -235,6 +276,34 @@ export class StoreBucket implements Bucket {
       if (bytes < PAGE_BYTES.least) pageKeys = Math.min(Limits.listLimitDefault, pageKeys * 2)
       else if (bytes > PAGE_BYTES.most) pageKeys = Math.max(1, pageKeys >> 1)
     }
+  }
+
+  #runBatch<Result>(
+    length: number,
+    operationAt: BatchSource['operationAt'],
+    { r, w, sloppy, durability, timeoutMs = this.#store.timeoutMs, signal }: BatchOptions,
+    resultOf: (result: OperationResult, key: Key) => Result,
+  ): Promise<Result[]> {
+    checkTimeout(timeoutMs)
+    const count = Math.min(length, Limits.batchOperationsMax)
+    this.#store.limit?.check(count)
+    const transport = this.#transport
+    const isInSession = this.#session !== undefined
+    const source: BatchSource = {
+      length,
+      operationAt: (index, isDelayed) => operationAt(index, isDelayed || isInSession),
+      send: (operations, timeoutMs) => {
+        const send = (own: BatchRequest) => transport.batch(operations, own)
+        const request = { r, w, sloppy, durability, timeoutMs, signal }
+        return isInSession ? this.#inSession(request, send, sessionOfBatch) : send(request)
+      },
+      sendAlone: async ({ key, value, write }, timeoutMs) => {
+        const send = (own: WriteRequest) => transport.write('put', key, value, own, unchanged)
+        const request = { ...write, w, sloppy, durability, timeoutMs, signal }
+        return { op: 'put', response: await (isInSession ? this.#inSession(request, send, sessionOf) : send(request)) }
+      },
+    }
+    return this.#tracked(count, new LongBatch(source, timeoutMs, resultOf).run())
   }
 
   /** `key` must not change. */

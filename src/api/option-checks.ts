@@ -13,6 +13,7 @@ import type {
   BatchOptions,
   BucketInfo,
   Check,
+  ClearOptions,
   DeleteOptions,
   GetOptions,
   ListOptions,
@@ -26,7 +27,7 @@ import type {
 const elsewhere = { deadline: 'timeoutMs', timeout: 'timeoutMs', ttl: 'ttlMs' }
 const call = { timeoutMs: true, signal: true } as const
 const write = { ...call, w: true, sloppy: true, durability: true } as const
-const value = { ttlMs: true, contentType: true } as const
+const value = { ttlMs: true, expiresAtMs: true, contentType: true } as const
 const preconditions = { context: true, ifMatch: true, idempotencyKey: true } as const
 const remove = { ...write, ...preconditions } as const
 
@@ -43,6 +44,7 @@ export const optionsOfTransaction = new OptionValidator<TransactionOptions>(
   { ...call, idempotencyKey: true },
   elsewhere,
 )
+export const optionsOfClear = new OptionValidator<ClearOptions>({ ...write, r: true, prefix: true }, elsewhere)
 export const optionsOfList = new OptionValidator<ListOptions>(
   { ...call, r: true, prefix: true, limit: true, values: true },
   elsewhere,

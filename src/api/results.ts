@@ -9,7 +9,9 @@ import type { Entry, Key, ListedEntry, ListedKey, StoredValue, Written } from '.
 
 /** Contexts are bytes in this process and text in HTTP requests. */
 type Context = Uint8Array | string | undefined
-export type PlainValue = Pick<StoredValue, 'value' | 'contentType' | 'expiresAtMs'>
+export type PlainValue = Pick<StoredValue, 'value' | 'contentType' | 'expiresAtMs'> & {
+  readonly modifiedAtMs?: number | undefined
+}
 
 /** The result of a read. `values` is empty for an absent or deleted key. */
 export type Found = {
@@ -22,10 +24,11 @@ export type Found = {
 }
 
 /** The result of a write. */
-export type WriteResponse = Omit<Written, 'context'> &
+export type WriteResponse = Omit<Written, 'context' | 'existed'> &
   Pick<Found, 'context' | 'session'> & {
-    /** Whether the key had a value before. */
     readonly existed?: boolean | undefined
+    /** When the value of a put was written. */
+    readonly modifiedAtMs?: number | undefined
   }
 
 const decoder = new TextDecoder('utf-8', { ignoreBOM: true })
@@ -42,11 +45,13 @@ export class ValueResult implements StoredValue {
   readonly value: Uint8Array
   readonly contentType: string
   readonly expiresAtMs: number | undefined
+  readonly modifiedAtMs: number
 
-  constructor({ value, contentType, expiresAtMs }: PlainValue) {
+  constructor({ value, contentType, expiresAtMs, modifiedAtMs = 0 }: PlainValue) {
     this.value = value
     this.contentType = contentType
     this.expiresAtMs = expiresAtMs
+    this.modifiedAtMs = modifiedAtMs
   }
 
   text(): string {
@@ -152,6 +157,10 @@ class WrittenResult implements Written {
     this.#response = response
   }
 
+  get existed(): boolean {
+    return this.#response.existed === true
+  }
+
   get etag(): string | undefined {
     return this.#response.etag
   }
@@ -173,7 +182,7 @@ class WrittenResult implements Written {
   }
 
   [inspect](): object {
-    const { etag, context, expiresAtMs, siblings, receipt } = this
-    return { etag, context, expiresAtMs, siblings, receipt }
+    const { existed, etag, context, expiresAtMs, siblings, receipt } = this
+    return { existed, etag, context, expiresAtMs, siblings, receipt }
   }
 }

@@ -75,6 +75,11 @@ export type ValueOptions = {
    */
   readonly ttlMs?: number
   /**
+   * When the value expires, in milliseconds since 1970. An alternative to `ttlMs`. With a time in
+   * the past, the write replaces the old value and leaves the key without one.
+   */
+  readonly expiresAtMs?: number
+  /**
    * Stored with the value. Default: `application/json` for JSON, else `application/octet-stream`.
    */
   readonly contentType?: string
@@ -131,12 +136,17 @@ export type ListOptions = CallOptions & {
   readonly values?: boolean
 }
 
+/** `r` is for the list that finds the keys. */
+export type ClearOptions = BatchOptions & { readonly prefix?: Key }
+
 /** One value of a key. */
 export type StoredValue = {
   readonly value: Uint8Array
   readonly contentType: string
   /** Milliseconds since 1970, or undefined if the value never expires. */
   readonly expiresAtMs: number | undefined
+  /** When the value was written, in milliseconds since 1970, by the clock of a server. */
+  readonly modifiedAtMs: number
   /** Decodes the value as UTF-8. */
   text(): string
   /** Parses the value as JSON. @throws SyntaxError if it is not JSON */
@@ -180,6 +190,11 @@ export type Entry = ListedEntry & {
 
 /** The state of a key after a write. */
 export type Written = {
+  /**
+   * Whether the key had a value before the write. It is exact in a strong bucket. In an available
+   * one, two concurrent deletes can both see the value.
+   */
+  readonly existed: boolean
   /** Undefined if the deleted key did not exist. */
   readonly etag: string | undefined
   /** The context for the next write, as in an entry. */
@@ -196,7 +211,7 @@ export type BatchOperation =
   | { readonly op: 'get'; readonly key: Key }
   | ({ readonly op: 'put'; readonly key: Key; readonly value: Value } & Pick<
       PutOptions,
-      'context' | 'ifMatch' | 'ifNoneMatch' | 'idempotencyKey' | 'ttlMs' | 'contentType'
+      'context' | 'ifMatch' | 'ifNoneMatch' | 'idempotencyKey' | 'ttlMs' | 'expiresAtMs' | 'contentType'
     >)
   | ({ readonly op: 'delete'; readonly key: Key } & Preconditions)
   | ({ readonly op: 'touch'; readonly key: Key; readonly ttlMs: number } & Omit<TouchOptions, keyof CallOptions>)
@@ -262,11 +277,26 @@ export interface Bucket {
   /** Returns the entry of a key, or undefined if it has no value. */
   get(key: Key, options?: GetOptions): Promise<Entry | undefined>
 
+  /** Returns whether a key has a value. The client does not fetch the value. */
+  has(key: Key, options?: GetOptions): Promise<boolean>
+
+  /**
+   * Returns the entries of any number of keys, in their order, like a batch of gets. Rejects if one
+   * of them cannot be read.
+   */
+  getMany(keys: readonly Key[], options?: GetOptions): Promise<(Entry | undefined)[]>
+
   /** Stores a value. With the client, its bytes must not change until the promise settles. */
   put(key: Key, value: Value, options?: PutOptions): Promise<Written>
 
-  /** Deletes a key. Succeeds if it does not exist. */
+  /** Deletes a key. Succeeds if it does not exist: `existed` of the result says whether it did. */
   delete(key: Key, options?: DeleteOptions): Promise<Written>
+
+  /**
+   * Deletes all keys with a prefix, or all keys of the bucket, and returns their number. It is not
+   * atomic: a key that is written meanwhile may stay. The time limit applies to each 1,000 keys.
+   */
+  clear(options?: ClearOptions): Promise<number>
 
   /**
    * Gives a key a new time to live and keeps its value. With Infinity it never expires. Returns
@@ -287,8 +317,12 @@ export interface Bucket {
   update(key: Key, merge: Merge, options?: UpdateOptions): Promise<Entry | undefined>
 
   /**
-   * Runs up to 1,000 operations in one call. The batch is not atomic. Operations on the same key
-   * apply in order. Results are in the order of `operations`.
+   * Runs any number of operations. The batch is not atomic. Operations on the same key apply in
+   * order. Results are in the order of `operations`.
+   *
+   * A long or large batch is sent in parts, so its operations and their bytes must not change until
+   * the promise settles. It ends early if no operation succeeds for `timeoutMs`. The operations that
+   * were not sent then have an error with the outcome `none`.
    */
   batch(operations: readonly BatchOperation[], options?: BatchOptions): Promise<readonly BatchResult[]>
 

@@ -80,8 +80,12 @@ export type Page = {
   readonly cursor: string | Uint8Array | undefined
 }
 
+export type Presence = Pick<Found, 'session'> & { readonly exists: boolean }
+
 /** The requests of one bucket. */
 export interface Transport {
+  /** Returns whether a key has a value. */
+  has(key: Key, request: ReadRequest): Promise<Presence>
   get<Result>(key: Key, request: ReadRequest, resultOf: (found: Found, key: Key) => Result): Promise<Result>
   /** `value` is the operand, if the kind of write has one. */
   write<Result>(

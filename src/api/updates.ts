@@ -95,14 +95,14 @@ export class Updates {
       if (conflict !== undefined && deadline - performance.now() <= 2 * readMs) throw conflict
       try {
         if (merged === null) {
-          const { ttlMs: _ttl, contentType: _type, ...levels } = write
+          const { ttlMs: _ttl, expiresAtMs: _expiry, contentType: _type, ...levels } = write
           await bucket.delete(ownKey, { ...call(), ...levels, context, ifMatch: found.etag! })
           return undefined
         }
         const value = encodeValue(merged)
         const contentType = write.contentType ?? contentTypeAfter(values, merged)
         const condition = isAbsent ? ({ ifNoneMatch: '*' } as const) : { ifMatch: found.etag! }
-        const expiry = write.ttlMs === undefined ? expiryAfter(values) : {}
+        const expiry = (write.ttlMs ?? write.expiresAtMs) === undefined ? expiryAfter(values) : {}
         const kept = { ...expiry, contentType }
         const written = await bucket.put(ownKey, value, { ...call(), ...write, ...kept, context, ...condition })
         const { etag, expiresAtMs, receipt } = written

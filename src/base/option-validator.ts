@@ -54,7 +54,7 @@ export class OptionValidator<Options> {
       if (!this.#known.has(name)) this.#refuse(name)
       if (name === 'signal') checkSignal(value, this.#code)
       else if (name === 'timeoutMs') checkMs(name, value, this.#code === 'BAD_CONFIG' ? this.#code : 'BAD_TIMEOUT')
-      else if (name === 'ttlMs' && value !== null) checkMs(name, value, 'BAD_TTL')
+      else if ((name === 'ttlMs' && value !== null) || name === 'expiresAtMs') checkMs(name, value, 'BAD_TTL')
     }
   }
 

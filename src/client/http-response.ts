@@ -41,16 +41,16 @@ export function bytesIn(json: Json, name: string): Uint8Array | undefined {
 export const etagOf = (text: string | undefined): string | undefined =>
   text === undefined ? undefined : plainETag(text)
 
-function expiryOf(json: Json): number | undefined {
-  const expiresAtMs = json['expiresAtMs']
-  return typeof expiresAtMs === 'number' ? expiresAtMs : undefined
+function timeIn(json: Json, name: 'expiresAtMs' | 'modifiedAtMs'): number | undefined {
+  const timeMs = json[name]
+  return typeof timeMs === 'number' ? timeMs : undefined
 }
 
 function valueIn(json: Json): PlainValue | undefined {
   const value = bytesIn(json, 'value')
   if (value === undefined) return undefined
   const contentType = stringIn(json, 'contentType') ?? 'application/octet-stream'
-  return { value, contentType, expiresAtMs: expiryOf(json) }
+  return { value, contentType, expiresAtMs: timeIn(json, 'expiresAtMs'), modifiedAtMs: timeIn(json, 'modifiedAtMs') }
 }
 
 /** Parses a list of siblings. Returns undefined if one of them is invalid. */
@@ -69,10 +69,11 @@ export function entryIn(json: Json, siblingsDefault?: number, session?: string):
   const values = valuesIn(json['values']) ?? valuesIn(json['siblings']) ?? (single === undefined ? [] : [single])
   return {
     receipt: receiptIn(json['receipt']) ?? unknownReceipt,
-    expiresAtMs: expiryOf(json) ?? values[0]?.expiresAtMs,
+    existed: json['existed'] === true,
+    expiresAtMs: timeIn(json, 'expiresAtMs') ?? values[0]?.expiresAtMs,
+    modifiedAtMs: timeIn(json, 'modifiedAtMs'),
     values,
     siblings: typeof json['siblings'] === 'number' ? json['siblings'] : (siblingsDefault ?? values.length),
-    existed: json['status'] === 404 ? false : undefined,
     etag: etagOf(stringIn(json, 'etag')),
     context: stringIn(json, 'context'),
     session,

@@ -8,6 +8,7 @@ import {
   type OperationResult,
   type Page,
   type PageRequest,
+  type Presence,
   type ReadRequest,
   type TransactionRequest,
   type TransactionStep,
@@ -27,7 +28,12 @@ import { epochOf, foundIn, type KeyResponse, writtenIn } from './key-response.ts
 import type { HttpResponse } from './response-parser.ts'
 import { ttlOf, writeIdOf } from './write-fields.ts'
 
-const accepted = { get: [200, 300, 404], write: [200, 201, 204], writeIfPresent: [200, 204, 404], json: [200] } as const
+const accepted = {
+  get: [200, 204, 300, 404],
+  write: [200, 201, 204],
+  writeIfPresent: [200, 204, 404],
+  json: [200],
+} as const
 const noHeaders: CallHeaders = Object.freeze({})
 const bytesHeaders: CallHeaders = Object.freeze({ 'content-type': 'application/octet-stream' })
 const jsonHeaders: CallHeaders = Object.freeze({
@@ -53,7 +59,18 @@ export class HttpTransport implements Transport {
     resultOf: (found: KeyResponse, key: Key) => Result,
   ): Promise<Result> {
     const query = `${queryOf(request)}${parameter('siblings', request.siblings)}`
-    const response = this.#sender.call({
+    return this.#read(key, query, request).then((response) => resultOf(foundIn(this.#noted(response)), key))
+  }
+
+  /** Does not use HEAD, whose errors have no problem document. */
+  async has(key: Key, request: ReadRequest): Promise<Presence> {
+    const response = this.#noted(await this.#read(key, `${queryOf(request)}&values=0`, request))
+    const exists = response.status === 204 || foundIn(response).values.length > 0
+    return { exists, session: response.header('sunwise-session') }
+  }
+
+  #read(key: Key, query: string, request: ReadRequest): Promise<HttpResponse> {
+    return this.#sender.call({
       method: 'GET',
       path: this.#pathOf(key, query),
       headers: headersOf(request, noHeaders),
@@ -66,7 +83,6 @@ export class HttpTransport implements Transport {
       sendsTimeout: true,
       options: request,
     })
-    return response.then((response) => resultOf(foundIn(this.#noted(response)), key))
   }
 
   write<Result>(

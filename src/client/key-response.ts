@@ -30,8 +30,12 @@ export class KeyResponse implements Found, WriteResponse {
     return numberIn(this.#response.header('sunwise-siblings')) ?? this.#siblingsDefault
   }
 
-  get existed(): boolean | undefined {
-    return this.#response.status === 404 ? false : undefined
+  get existed(): boolean {
+    return this.#response.header('sunwise-existed') === '1'
+  }
+
+  get modifiedAtMs(): number | undefined {
+    return modifiedOf(this.#response)
   }
 
   get etag(): string | undefined {
@@ -57,13 +61,16 @@ export class KeyResponse implements Found, WriteResponse {
 }
 
 const expiryOf = (response: HttpResponse): number | undefined => numberIn(response.header('sunwise-expires'))
+const modifiedOf = (response: HttpResponse): number | undefined => numberIn(response.header('sunwise-modified'))
 
 /** Reads the response to a get. @throws SunwiseError */
 export function foundIn(response: HttpResponse): KeyResponse {
   const { status, body } = response
   if (status === 200) {
     const contentType = response.header('content-type') ?? 'application/octet-stream'
-    return new KeyResponse(response, 1, [{ value: plainBytes(body), contentType, expiresAtMs: expiryOf(response) }])
+    const value = plainBytes(body)
+    const stored = { value, contentType, expiresAtMs: expiryOf(response), modifiedAtMs: modifiedOf(response) }
+    return new KeyResponse(response, 1, [stored])
   }
   if (status === 404) return absentIn(response)
   const content = parseJson(body)

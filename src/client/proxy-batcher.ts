@@ -15,6 +15,7 @@ import {
   type OperationResult,
   type Page,
   type PageRequest,
+  type Presence,
   type ReadRequest,
   type TransactionRequest,
   type TransactionStep,
@@ -32,7 +33,7 @@ const BATCH_MAX = { operations: 128, bytes: 128 * 1024 } as const
 /** Larger operations are sent alone, because encoding them costs more than a request. */
 const OPERATION_BYTES_MAX = 8 * 1024
 /** The options that each operation of a batch can have. */
-const batchedOptions: ReadonlySet<string> = new Set(['context', 'ttlMs', 'contentType'])
+const batchedOptions: ReadonlySet<string> = new Set(['context', 'ttlMs', 'expiresAtMs', 'contentType'])
 
 type Gathered = {
   readonly operation: Operation
@@ -68,6 +69,10 @@ export class ProxyBatcher implements Transport {
   ): Promise<Result> {
     if (!this.#gathers(request)) return this.#transport.write(op, key, value, request, resultOf)
     return this.#add(op, key, value, request).then((response) => resultOf(response as WriteResponse))
+  }
+
+  has(key: Key, request: ReadRequest): Promise<Presence> {
+    return this.#transport.has(key, request)
   }
 
   batch(operations: readonly Operation[], request: BatchRequest): Promise<readonly OperationResult[]> {

@@ -1,5 +1,6 @@
 /** Validates requests before any work is done. No I/O. */
 
+import { isExpiryMs } from '../base/duration.ts'
 import { type ErrorCode, ErrorTable, SunwiseError } from '../base/errors.ts'
 import { plainETag } from '../base/etag.ts'
 import { Limits } from '../config.ts'
@@ -101,6 +102,9 @@ function checkContentType(contentType: string): SunwiseError | undefined {
 function checkTtl({ ttlMs, expiresAtMs }: WriteOptions): SunwiseError | undefined {
   if (ttlMs !== undefined && expiresAtMs !== undefined) {
     return new SunwiseError('BAD_TTL', 'Cannot use both ttl and expiresAtMs; give one of them')
+  }
+  if (expiresAtMs !== undefined && !isExpiryMs(expiresAtMs)) {
+    return new SunwiseError('BAD_TTL', `Cannot use the expiry ${expiresAtMs}: it must be whole milliseconds since 1970`)
   }
   if (ttlMs === undefined || ttlMs === Infinity || isDuration(ttlMs, Limits.ttlMsMax)) return undefined
   return new SunwiseError(

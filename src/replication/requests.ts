@@ -183,6 +183,8 @@ export type WriteResponse = {
   readonly siblings: number
   /** Whether the key had a live value before. Exact in a strong bucket. */
   readonly existed?: boolean | undefined
+  /** When the value of a put was written. See `StoredValue`. */
+  readonly modifiedAtMs?: number | undefined
   /** The key's new value, if the write computed it. */
   readonly value?: Uint8Array | undefined
   readonly expiresAtMs: number | undefined

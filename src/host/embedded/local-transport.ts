@@ -9,6 +9,7 @@ import {
   type OperationResult,
   type Page,
   type PageRequest,
+  type Presence,
   type ReadRequest,
   type TransactionRequest,
   type TransactionStep,
@@ -63,6 +64,10 @@ export class LocalTransport implements Transport {
       }
       this.embedded.coordinator.get(bucket, bytes, options, signal === undefined ? done : abortable(signal, done))
     })
+  }
+
+  has(key: Key, request: ReadRequest): Promise<Presence> {
+    return this.get(key, request, ({ values, session }) => ({ exists: values.length > 0, session }))
   }
 
   write<Result>(

@@ -158,6 +158,7 @@ const resultSchema = named(
       sloppy: { const: true, description: 'Present if a fallback node counted toward the quorum' },
       receipt,
       ...versionMembers,
+      existed: { const: true, description: 'Present if the key had a value before the write' },
       problem: problemSchema,
     },
     ['status'],

@@ -24,6 +24,8 @@ export const responseHeaders = {
   'Sunwise-Session': 'Token for the next request of the session, opaque base64url. Present if the request had a token',
   'Sunwise-Siblings': 'Number of values of the key, if there is more than one',
   'Sunwise-Expires': 'When the value expires, in milliseconds since 1970',
+  'Sunwise-Modified': 'When the value was written, in milliseconds since 1970',
+  'Sunwise-Existed': '1 if the key had a value before the write',
   'Sunwise-Acks': 'Replicas that responded in time, of those that hold the key',
   'Sunwise-Sloppy': '1 if a fallback node counted toward the quorum',
   'Sunwise-Receipt':

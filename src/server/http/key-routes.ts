@@ -224,6 +224,8 @@ function writeHeaders(response: WriteResponse, isWhole: boolean): string[] {
   pushVersion(headers, response)
   if (response.siblings > 1) headers.push('Sunwise-Siblings', String(response.siblings))
   if (response.expiresAtMs !== undefined) headers.push('Sunwise-Expires', String(response.expiresAtMs))
+  if (response.modifiedAtMs !== undefined) headers.push('Sunwise-Modified', String(response.modifiedAtMs))
+  if (response.existed === true) headers.push('Sunwise-Existed', '1')
   pushReceipt(headers, response.receipt, isWhole)
   return headers
 }
@@ -244,7 +246,7 @@ function conditionOf(request: HttpRequest, response: ReadResponse): 'proceed' | 
 
 function respondToRead(
   request: HttpRequest,
-  { siblings, receipt: isWhole }: Readonly<Query>,
+  { siblings, values, receipt: isWhole }: Readonly<Query>,
   response: ReadResponse,
 ): void {
   const headers: string[] = []
@@ -276,15 +278,20 @@ function respondToRead(
   pushVersion(headers, response)
   const count = response.values.length
   if (count > 1) headers.push('Sunwise-Siblings', String(count))
-  if (siblings === 'all' || (count > 1 && siblings !== 'winner')) {
+  if (values !== false && (siblings === 'all' || (count > 1 && siblings !== 'winner'))) {
     pushReceipt(headers, response.receipt, isWhole)
     // The values are sent as base64.
     if (!request.reserveResponse(Math.ceil((valueBytesOf(response) * 4) / 3))) return request.failOverloaded()
     request.respondJson(siblings === 'all' ? 200 : 300, headers, siblingsJson(response.values))
     return
   }
-  if (!request.reserveResponse(winner.value.length)) return request.failOverloaded()
   if (winner.expiresAtMs !== undefined) headers.push('Sunwise-Expires', String(winner.expiresAtMs))
+  if (winner.modifiedAtMs !== undefined) headers.push('Sunwise-Modified', String(winner.modifiedAtMs))
+  if (values === false) {
+    pushReceipt(headers, response.receipt, isWhole)
+    return request.respond(204, headers, undefined)
+  }
+  if (!request.reserveResponse(winner.value.length)) return request.failOverloaded()
   pushContentType(headers, winner.contentType)
   pushReceipt(headers, response.receipt, isWhole)
   request.respond(200, headers, winner.value)

@@ -107,7 +107,7 @@ export const listRoute: Route = {
 }
 
 function listOptionsOf(query: Readonly<Query>, limit: number, cursor: Uint8Array | undefined): ListOptions {
-  return { prefix: query.prefix, cursor, limit, values: query.values, r: query.r, timeoutMs: query.timeoutMs }
+  return { prefix: query.prefix, cursor, limit, values: query.values === true, r: query.r, timeoutMs: query.timeoutMs }
 }
 
 function respondWithPage(request: NodeRequest, bucket: Bucket, query: Readonly<Query>): void {

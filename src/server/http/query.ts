@@ -53,7 +53,7 @@ export type Query = {
   prefix: Uint8Array | undefined
   limit: number | undefined
   cursor: Uint8Array | undefined
-  values: boolean
+  values: boolean | undefined
   sinceMs: number | undefined
   writeId: number | undefined
   isRepeat: boolean
@@ -74,7 +74,7 @@ function emptyQuery(): Query {
     prefix: undefined,
     limit: undefined,
     cursor: undefined,
-    values: false,
+    values: undefined,
     sinceMs: undefined,
     writeId: undefined,
     isRepeat: false,
@@ -295,9 +295,13 @@ export const queryParameters: Readonly<Record<QueryName, Parameter>> = {
     },
   },
   values: {
-    schema: { const: '1', description: 'Also returns values, etags and contexts' },
+    schema: {
+      enum: ['0', '1'],
+      description: 'With 1, a list also returns values, etags and contexts. With 0, a read returns only its headers',
+    },
     assign(query, text, name) {
-      query.values = flagOf(name, text)
+      if (text !== '0' && text !== '1') refuse('BAD_REQUEST', name, text, '0 or 1')
+      query.values = text === '1'
     },
   },
   since: {
@@ -325,7 +329,7 @@ export const queryParameters: Readonly<Record<QueryName, Parameter>> = {
 
 /** The parameters of the requests for single keys. */
 export const keyParameters = {
-  get: ['r', 'timeout', 'siblings', 'key64', 'receipt'],
+  get: ['r', 'timeout', 'siblings', 'values', 'key64', 'receipt'],
   put: ['w', 'sloppy', 'ttl', 'expiresAtMs', 'timeout', 'durability', 'key64', 'receipt', 'writeId', 'repeat'],
   delete: ['w', 'sloppy', 'timeout', 'durability', 'key64', 'receipt', 'writeId', 'repeat'],
 } as const satisfies Readonly<Record<string, readonly QueryName[]>>

@@ -41,7 +41,13 @@ export function named($id: string, schema: Schema): Schema {
 }
 
 /** The members that describe a value in JSON. */
-export const storedMembers = { value: text, value64: base64, contentType: text, expiresAtMs: integer }
+export const storedMembers = {
+  value: text,
+  value64: base64,
+  contentType: text,
+  expiresAtMs: integer,
+  modifiedAtMs: integer,
+}
 /** The members that describe a key that was read or written. */
 export const versionMembers = {
   etag: text,

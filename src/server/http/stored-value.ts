@@ -102,7 +102,8 @@ function metadataMembers(stored: StoredValue): string {
   const expiry = stored.expiresAtMs === undefined ? '' : `,"expiresAtMs":${stored.expiresAtMs}`
   // These types need no escaping in JSON, and most values have one of them.
   const type = inertTypes.has(stored.contentType) ? `"${stored.contentType}"` : JSON.stringify(stored.contentType)
-  return `"contentType":${type}${expiry}`
+  const modified = stored.modifiedAtMs === undefined ? '' : `,"modifiedAtMs":${stored.modifiedAtMs}`
+  return `"contentType":${type}${expiry}${modified}`
 }
 
 /**
@@ -138,7 +139,8 @@ export function writeMembers(response: WriteResponse): string {
   let text = versionMembers(response)
   if (response.siblings > 1) text += `,"siblings":${response.siblings}`
   if (response.expiresAtMs !== undefined) text += `,"expiresAtMs":${response.expiresAtMs}`
-  return text
+  if (response.modifiedAtMs !== undefined) text += `,"modifiedAtMs":${response.modifiedAtMs}`
+  return response.existed === true ? `${text},"existed":true` : text
 }
 
 /** Returns the total size of a response's values in bytes. */

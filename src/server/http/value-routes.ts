@@ -8,7 +8,12 @@ const path = '/v1/kv/{bucket}/{key}'
 const anyBytes = { '*/*': { description: 'Any bytes' } }
 const siblings = named(
   'Siblings',
-  listOf(object({ value64: base64, contentType: text, expiresAtMs: integer }, ['value64', 'contentType'])),
+  listOf(
+    object({ value64: base64, contentType: text, expiresAtMs: integer, modifiedAtMs: integer }, [
+      'value64',
+      'contentType',
+    ]),
+  ),
 )
 const versionHeaders = [
   'ETag',
@@ -19,7 +24,7 @@ const versionHeaders = [
   'Sunwise-Sloppy',
   'Sunwise-Receipt',
 ] as const
-const valueHeaders = [...versionHeaders, 'Sunwise-Expires'] as const
+const valueHeaders = [...versionHeaders, 'Sunwise-Expires', 'Sunwise-Modified'] as const
 const writeHeaders = ['Sunwise-Context', 'Sunwise-Session', 'If-Match', 'If-None-Match', 'Idempotency-Key'] as const
 
 const getKey: Route = {
@@ -32,6 +37,7 @@ const getKey: Route = {
   headers: ['If-Match', 'If-None-Match', 'Sunwise-Session'],
   responses: {
     200: { description: 'The value', headers: valueHeaders, content: anyBytes },
+    204: { description: 'The key has a value, which values=0 leaves out', headers: valueHeaders },
     300: {
       description: 'The key has siblings: all their values, the deterministic winner first',
       headers: valueHeaders,
@@ -58,10 +64,10 @@ export const valueRoutes: readonly Route[] = [
     responses: {
       200: {
         description: 'Written; the body is the value, because of Prefer: return=representation',
-        headers: [...valueHeaders, 'Preference-Applied'],
+        headers: [...valueHeaders, 'Sunwise-Existed', 'Preference-Applied'],
         content: anyBytes,
       },
-      204: { description: 'Written', headers: valueHeaders },
+      204: { description: 'Written', headers: [...valueHeaders, 'Sunwise-Existed'] },
     },
     errors: [...writeErrors, 'BAD_TTL', 'VALUE_TOO_LARGE', 'UNSUPPORTED_MEDIA_TYPE'],
     handle: handleKey,
@@ -74,7 +80,9 @@ export const valueRoutes: readonly Route[] = [
     summary: 'Deletes a key. Deleting an absent key succeeds',
     query: keyParameters.delete,
     headers: writeHeaders,
-    responses: { 204: { description: 'Deleted, or the key did not exist', headers: versionHeaders } },
+    responses: {
+      204: { description: 'Deleted, or the key did not exist', headers: [...versionHeaders, 'Sunwise-Existed'] },
+    },
     errors: writeErrors,
     handle: handleKey,
   },

@@ -1,0 +1,170 @@
+/**
+ * Runs a batch of any length as requests within the server's limits, one after another. Only the
+ * operations of one request's worth are encoded at a time.
+ *
+ * A read that does not fit into its response is sent again. It must not see a later write of the
+ * batch, so a write that follows a read of its key waits for a later round.
+ */
+import { SunwiseError } from '../base/errors.ts'
+import { Limits } from '../config.ts'
+import type { Operation, OperationResult } from './transport.ts'
+
+/** The operations of a batch, and the way to their bucket. */
+export type BatchSource = {
+  readonly length: number
+  /** With `isDelayed`, the operation shares no bytes with the application. @throws SunwiseError */
+  operationAt(index: number, isDelayed: boolean): Operation
+  send(operations: readonly Operation[], timeoutMs: number): Promise<readonly OperationResult[]>
+  /** Sends a write that is too large for a batch. */
+  sendAlone(operation: Operation, timeoutMs: number): Promise<OperationResult>
+}
+
+/** The JSON of an operation's names, numbers, content type and idempotency key is smaller. */
+const fieldsBytes = 2048
+
+/** Returns the most bytes that an operation needs in a request. JSON escapes enlarge texts. */
+function bytesMaxOf({ key, value, write: { context, ifMatch } }: Operation): number {
+  const etags = ifMatch === undefined ? 0 : JSON.stringify(ifMatch).length
+  return fieldsBytes + 6 * key.length + 2 * (value?.length ?? 0) + (context?.length ?? 0) + etags
+}
+
+const isCutOff = (result: OperationResult): boolean => 'error' in result && result.error.code === 'RESPONSE_LIMIT'
+
+export class LongBatch<Result> {
+  readonly #source: BatchSource
+  readonly #timeoutMs: number
+  readonly #resultOf: (result: OperationResult, key: Operation['key']) => Result
+  readonly #results: Result[]
+  /** When the batch began, or an operation last ended without a failure of the store. */
+  #progressMs = performance.now()
+  #requests = 0
+  #mayHaveWritten = false
+  /** Set when the batch has ended early. It is the result of all remaining operations. */
+  #unsent: OperationResult | undefined
+
+  constructor(
+    source: BatchSource,
+    timeoutMs: number,
+    resultOf: (result: OperationResult, key: Operation['key']) => Result,
+  ) {
+    this.#source = source
+    this.#timeoutMs = timeoutMs
+    this.#resultOf = resultOf
+    this.#results = new Array(source.length)
+  }
+
+  /** @throws SunwiseError if an operation is malformed, the first request fails, or the caller aborts */
+  async run(): Promise<Result[]> {
+    const source = this.#source
+    let start = 0
+    do {
+      const part = this.#partFrom(start)
+      if (start === 0 && part.length < source.length) {
+        // A malformed operation fails the call before anything is written.
+        for (let index = part.length; index < source.length; index++) source.operationAt(index, false)
+      }
+      const rounds = roundsOf(part)
+      for (const index of rounds.slice(1).flat()) part[index] = source.operationAt(start + index, true)
+      for (const round of rounds) await this.#runRound(part, start, round)
+      start += part.length
+    } while (start < source.length)
+    return this.#results
+  }
+
+  /** Returns the next operations that fit into one request, or one that fits into none. */
+  #partFrom(start: number): Operation[] {
+    const end = Math.min(this.#source.length, start + Limits.batchOperationsMax)
+    const part: Operation[] = []
+    for (let index = start, bytes = 0; index < end; index++) {
+      const operation = this.#source.operationAt(index, false)
+      bytes += bytesMaxOf(operation)
+      if (bytes > Limits.batchBytesMax && index > start) break
+      part.push(operation)
+    }
+    return part
+  }
+
+  /** `round` has indexes of `part`, whose first operation is number `start` of the batch. */
+  async #runRound(part: readonly Operation[], start: number, round: readonly number[]): Promise<void> {
+    let open = round
+    let countMax = round.length
+    do {
+      const sent = open.slice(0, countMax)
+      const results = await this.#send(sent.map((index) => part[index]!))
+      const again: number[] = []
+      for (let at = 0; at < sent.length; at++) {
+        const index = sent[at]!
+        const { op, key } = part[index]!
+        if (op === 'get' && sent.length > 1 && isCutOff(results[at]!)) again.push(index)
+        else this.#results[start + index] = this.#resultOf(results[at]!, key)
+      }
+      open = [...again, ...open.slice(countMax)]
+      // The server would read more values only to drop them.
+      countMax = again.length === 0 ? 2 * countMax : Math.max(1, sent.length - again.length)
+    } while (open.length > 0)
+  }
+
+  async #send(operations: readonly Operation[]): Promise<readonly OperationResult[]> {
+    const isFirst = this.#requests++ === 0
+    const leftMs = isFirst ? this.#timeoutMs : Math.floor(this.#progressMs + this.#timeoutMs - performance.now())
+    if (leftMs <= 0) this.#stop('TIMEOUT', 'No operation succeeded within the time limit')
+    const unsent = this.#unsent
+    if (unsent !== undefined) return operations.map(() => unsent)
+    try {
+      const [first] = operations
+      const isAlone = first?.value !== undefined && bytesMaxOf(first) > Limits.batchBytesMax
+      const results = isAlone
+        ? [await this.#source.sendAlone(first, leftMs).catch(failedAlone)]
+        : await this.#source.send(operations, leftMs)
+      if (results.some((result) => !('error' in result) || result.error.status < 500)) {
+        this.#progressMs = performance.now()
+      }
+      this.#mayHaveWritten ||= operations.some(({ op }) => op !== 'get')
+      return results
+    } catch (error) {
+      if (isFirst || !(error instanceof SunwiseError)) throw error
+      if (isCancelled(error)) throw this.#mayHaveWritten ? withOutcome(error, 'unknown') : error
+      // The caller needs the results of the earlier requests.
+      this.#stop(error.code, error.message)
+      return operations.map(() => ({ error }))
+    }
+  }
+
+  #stop(code: SunwiseError['code'], reason: string): void {
+    const message = `The batch ended before this operation was sent: ${reason}`
+    this.#unsent ??= { error: new SunwiseError(code, message, { outcome: 'none' }) }
+  }
+}
+
+const isCancelled = ({ code }: SunwiseError): boolean => code === 'ABORTED' || code === 'CLOSED'
+
+function failedAlone(error: unknown): OperationResult {
+  if (!(error instanceof SunwiseError) || isCancelled(error)) throw error
+  return { error }
+}
+
+/** Returns the error of one request as that of a call whose earlier requests have written. */
+export function withOutcome(error: SunwiseError, outcome: 'partial' | 'unknown'): SunwiseError {
+  const { code, message, extra } = error
+  if (error.outcome === outcome) return error
+  return new SunwiseError(code, message, { outcome, cause: error, ...(extra === undefined ? {} : { extra }) })
+}
+
+/** Groups the indexes of operations into rounds, in which no write follows a read of its key. */
+function roundsOf(operations: readonly Operation[]): number[][] {
+  const firstRead = operations.findIndex(({ op }) => op === 'get')
+  if (firstRead === -1 || firstRead > operations.findLastIndex(({ op }) => op !== 'get')) {
+    return [operations.map((_, index) => index)]
+  }
+  const rounds: number[][] = []
+  const latest = new Map<string, { readonly round: number; readonly isRead: boolean }>()
+  for (const [index, { op, key }] of operations.entries()) {
+    const name = Buffer.from(key).toString('latin1')
+    const before = latest.get(name)
+    const round = before === undefined ? 0 : before.round + (before.isRead && op !== 'get' ? 1 : 0)
+    latest.set(name, { round, isRead: op === 'get' })
+    rounds[round] ??= []
+    rounds[round].push(index)
+  }
+  return rounds
+}
