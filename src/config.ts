@@ -93,6 +93,17 @@ export const Limits = {
   repeatMsMax: 30_000,
   /** Operations of a transaction. More are 413 REQUEST_TOO_LARGE. */
   transactionOperationsMax: 256,
+  /**
+   * Clients and nodes whose responses one strong key stores. Beyond that it forgets those that wrote
+   * longest ago, and their repeats fail with an unknown outcome.
+   */
+  noteWritersMax: 512,
+  /** Size of the responses that one strong key stores. Further writes get 503 OVERLOADED. */
+  noteBytesMax: 256 * KiB,
+  /** A larger response is not stored, so a repeat of its transaction gets 413 RESPONSE_LIMIT. */
+  storedResponseBytesMax: 4 * KiB,
+  /** Size of the values that a transaction reads. Beyond it, it fails with 413 RESPONSE_LIMIT. */
+  transactionResponseBytesMax: 8 * MiB,
   /** A write that leaves at least this many siblings counts as a warning. */
   siblingsWarn: 25,
   /**

@@ -58,12 +58,14 @@ import {
   PeerNetwork,
   type Respond,
 } from './replication/replica/peer-network.ts'
-import { RepeatedRequests } from './replication/replica/repeated-requests.ts'
+import { Promises } from './replication/replica/promises.ts'
 import { ReplicaServer } from './replication/replica/replica-server.ts'
 import { Replicas } from './replication/replica/replicas.ts'
 import type { SharedRouting } from './replication/replica/shared-routing.ts'
 import { TopologyRouting } from './replication/replica/topology-routing.ts'
 import type { Bucket } from './replication/requests.ts'
+import { Forwards } from './replication/strong/forwards.ts'
+import { Leader } from './replication/strong/leader.ts'
 import type { ActorId } from './storage/log/log-control.ts'
 import type { Allocate } from './storage/record.ts'
 import type { KeyReader } from './storage/shard-reader.ts'
@@ -125,8 +127,6 @@ export type NodeOptions = {
   readonly sharedRouting: SharedRouting
   /** Allocates memory for values and contexts of responses. Default: a new array for each. */
   readonly allocate?: Allocate
-  /** Whether this node is about to learn of changes that it missed. Default: false. */
-  readonly isCatchingUp?: () => boolean
   /** Called when this node has switched to another epoch. */
   readonly adopted?: (topology: Topology) => void
   /** Called each time another node shows a different topology for the same epoch. */
@@ -175,8 +175,9 @@ export class Node {
   /** Changes when data may have been lost here, which invalidates this node's earlier responses. */
   #bootId: number
   readonly clockSkew: ClockSkewMonitor
-  /** Detects duplicates of writes that other nodes forwarded to this one. */
-  readonly #repeated = new RepeatedRequests()
+  readonly promises: Promises
+  readonly #leader: Leader
+  readonly #forwards: Forwards
   /** Collects the reports of all members. */
   readonly reports: Reports
   readonly #rollback: RollbackCheck
@@ -254,14 +255,17 @@ export class Node {
       isResyncPending: (partition) => this.replicaManager.isResyncPending(partition),
       refused: (partition) => this.exchanges.repairFirst(partition),
     })
+    const promises = new Promises({ catalog, routing, advance: (done) => this.#rollback.advance(done) })
+    this.promises = promises
     const replicas = new Replicas({
+      promises,
       self: nodeId,
       localShards: this.localShards,
       hints: { keep: (...hint) => this.hints.keep(...hint) },
       calls: this.calls,
       routing,
     })
-    const common = { ...options, ...repair, ...buckets, self: nodeId, routing, send, replicas }
+    const common = { ...options, ...repair, ...buckets, self: nodeId, routing, send, replicas, promises }
     const bytesMax = options.hintBytesMax ?? Limits.hintBytesMax
     this.hints = new HintStore({ ...common, localHints: new LocalHints(this.localShards, common.clock), bytesMax })
     this.clockSkew = new ClockSkewMonitor({
@@ -271,11 +275,16 @@ export class Node {
       send: (to, bytes) => this.#peers.send(to, Channel.clock, bytes),
     })
     this.quorums = new Quorums({ ...common, hints: this.hints })
+    const strong = { ...common, localShards: this.localShards, majorities: this.quorums }
+    const leader = new Leader(strong)
+    this.#leader = leader
+    this.#forwards = new Forwards({ ...strong, leader, isOverdue: (other) => this.reachability.isOverdue(other) })
     this.coordinator = new Coordinator({
       ...options,
       member: nodeId,
       localShards: this.localShards,
       quorums: this.quorums,
+      forwards: this.#forwards,
     })
     this.#resyncList = new ResyncList(catalog)
     this.replicaManager = new ReplicaManager({
@@ -304,8 +313,8 @@ export class Node {
     const dropsOf = (partition: number): number => this.replicaManager.dropsOf(partition)
     this.#bootId = random.u32()
     const bootId = (): number => this.#bootId
-    const coordinate = this.quorums.conditionalWrites.receive.bind(this.quorums.conditionalWrites)
-    this.#server = new ReplicaServer({ ...common, coordinate, bootId, localShards, credit, repairFirst, dropsOf })
+    const lead: Leader['lead'] = (...request) => leader.lead(...request)
+    this.#server = new ReplicaServer({ ...common, lead, bootId, localShards, credit, repairFirst, dropsOf })
     const liveBuckets = (): Iterable<Bucket> => this.#buckets.values()
     this.transfers = new Transfers({ ...common, buckets: liveBuckets })
     this.#rollback = new RollbackCheck({
@@ -456,8 +465,8 @@ export class Node {
    * Handles a message of another node that was in transit for at most `ageMs`. `respond` sends a
    * response on the connection of the message.
    */
-  receive(from: Peer, bytes: Uint8Array, ageMs: number, respond?: Respond): void {
-    if (bytes[0] === Channel.data) return this.#receiveData(from, bytes, ageMs)
+  receive(from: Peer, bytes: Uint8Array, _ageMs: number, respond?: Respond): void {
+    if (bytes[0] === Channel.data) return this.#receiveData(from, bytes)
     const nowMs = this.#options.clock.monotonicMs()
     const body = bytes.subarray(1)
     switch (bytes[0]) {
@@ -568,7 +577,7 @@ export class Node {
     )
   }
 
-  #receiveData(from: Peer, bytes: Uint8Array, ageMs: number): void {
+  #receiveData(from: Peer, bytes: Uint8Array): void {
     const message = decodePeerMessage(bytes.subarray(dataBodyStart))
     if (message === undefined) {
       this.malformed++
@@ -577,24 +586,19 @@ export class Node {
     if (!isRequest(message)) this.reachability.responded(from.nodeId)
     const progress = new ByteReader(bytes, 1, dataBodyStart)
     this.#rollback.peers.notePosition(from.nodeId, progress.u32(), progress.u64())
-    // The sender may have been told that nothing was done, so a later copy must not be applied.
-    if (message.type === 'forward' && this.#repeated.isRepeated(from.nodeId, message.requestId)) return
     const epoch = this.topologyLog.topology?.epoch
     if (epoch === undefined) return
     this.#peers.remember(from)
     // A sender with a newer epoch has the topology that this node lacks.
     const isAhead = message.epoch > epoch
     if (isAhead && !this.#isChecking) this.topologyLog.noteEpoch(message.epoch, from.address)
-    // In that topology the sender may be a member that knows of a rollback, and the bucket of a
-    // forwarded write may have other settings.
-    const needsEpoch =
-      isAhead &&
-      (!this.#peers.members.has(from.nodeId) || (message.type === 'forward' && this.#options.isCatchingUp?.() === true))
+    // In that topology the sender may be a member that knows of a rollback.
+    const needsEpoch = isAhead && !this.#peers.members.has(from.nodeId)
     if (this.#isChecking || needsEpoch || !this.#rollback.admits(from.nodeId)) {
       // The sender tries again.
       const refusal = refusalOf(message, epoch)
       if (refusal !== undefined) this.#peers.send(from.nodeId, Channel.data, encodePeerMessage(refusal))
-    } else if (isRequest(message)) this.#server.receive(from.nodeId, message, ageMs)
+    } else if (isRequest(message)) this.#server.receive(from.nodeId, message)
     else this.calls.receive(from.nodeId, message)
   }
 
@@ -603,11 +607,11 @@ export class Node {
    * `hasEnded`: the other side closed it. Otherwise the other side fell silent and may still act on
    * earlier messages.
    */
-  lost(address: string, hasEnded: boolean): void {
+  lost(address: string, _hasEnded: boolean): void {
     const nodeId = this.#peers.memberAt(address)
     if (nodeId === undefined) return
     this.reachability.lost(nodeId)
-    this.calls.lost(nodeId, hasEnded)
+    this.calls.lost(nodeId)
   }
 
   /**
@@ -652,6 +656,8 @@ export class Node {
     }
     this.localShards.tick()
     this.quorums.tick()
+    this.#leader.tick()
+    this.#forwards.tick()
     this.calls.tick()
     this.repairBudget.tick()
     this.hints.tick()
@@ -681,6 +687,7 @@ export class Node {
       this.#buckets = new Map(topology.buckets.map((bucket) => [bucket.id, bucketInForce(bucket, valueBytesMax)]))
     this.#routing = new TopologyRouting(topology, this.#options.nodeId, this.reachability)
     this.#noteMembers(topology)
+    this.#leader.retain((id) => this.#buckets.has(id))
     this.replicaManager.adopt(topology)
     this.transfers.adopt(topology)
     this.#publishRouting()

@@ -296,3 +296,10 @@ export function u32At(bytes: Uint8Array, at: number): number {
 export function u64At(bytes: Uint8Array, at: number): number {
   return u32At(bytes, at + 4) * 0x1_0000_0000 + u32At(bytes, at)
 }
+
+/** Converts a key to a string for use in a Map, one character per byte. */
+export function keyText(key: Uint8Array): string {
+  let text = ''
+  for (let index = 0; index < key.length; index++) text += String.fromCharCode(key[index]!)
+  return text
+}

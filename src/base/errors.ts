@@ -86,6 +86,7 @@ export const ErrorTable = {
   SESSION_NOT_MET: row(503, 'No reachable replica has caught up with the session', 'none', true, 5),
   NOT_READY: row(503, 'The node is starting or stopping', 'none', true, 5),
   WRONG_EPOCH: row(503, 'The nodes do not agree yet on where the key is stored', 'none', true, 5),
+  NOT_LEADER: row(503, 'The replicas do not agree yet on the leader of the key', 'none', true, 5),
   RESYNCING: row(503, 'A replica may lack data and cannot respond until it is repaired', 'none', true, 5),
   TIMEOUT: row(504, 'The request timed out', 'unknown', true, 6),
   ABORTED: row(499, 'The caller aborted the request', 'unknown', true, 6),

@@ -3,18 +3,38 @@
 import { isExpiryMs } from '../base/duration.ts'
 import { type ErrorCode, ErrorTable, SunwiseError } from '../base/errors.ts'
 import { plainETag } from '../base/etag.ts'
-import { Limits } from '../config.ts'
-import type { Digest } from '../versions/version-set.ts'
-import { digestOfText } from '../versions/version-set.ts'
-import { checkLevel } from './quorum.ts'
-import type { Bucket, ETag, ListOptions, QuorumLevel, ReadOptions, WriteOptions } from './requests.ts'
+import { slotOfKey } from '../cluster/slots.ts'
+import { Limits, versionSetBytesMax } from '../config.ts'
+import { isReservedKey } from '../shard/intent-key.ts'
+import { type MutationKind, MutationKinds } from '../versions/mutation.ts'
+import type { Stamp } from '../versions/stamp.ts'
+import { etagOfText } from '../versions/strong/note.ts'
+import { acksNeeded, checkLevel } from './quorum.ts'
+import type {
+  Bucket,
+  ETag,
+  ListOptions,
+  QuorumLevel,
+  ReadOptions,
+  TransactionOperation,
+  TransactionOptions,
+  WriteOperation,
+  WriteOptions,
+} from './requests.ts'
+
+const noBytes = new Uint8Array(0)
 
 export function checkRead(bucket: Bucket, key: Uint8Array, { r, timeoutMs }: ReadOptions): SunwiseError | undefined {
-  return checkKey(key) ?? checkCall(r, bucket, 'r', timeoutMs)
+  return (
+    checkKey(key) ??
+    checkCall(r, bucket, 'r', timeoutMs) ??
+    (bucket.consistency === 'strong' ? checkStrong(bucket, key, r, 'r') : undefined)
+  )
 }
 
 export function checkWrite(
   bucket: Bucket,
+  op: MutationKind,
   key: Uint8Array,
   value: Uint8Array,
   options: WriteOptions,
@@ -25,8 +45,79 @@ export function checkWrite(
     checkCall(options.w, bucket, 'w', options.timeoutMs) ??
     checkContentType(options.contentType ?? '') ??
     checkTtl(options) ??
-    checkIfMatch(options.ifMatch)
+    checkIfMatch(options.ifMatch) ??
+    (bucket.consistency === 'strong' ? checkStrongWrite(bucket, key, options) : checkAvailable(bucket, op, options))
   )
+}
+
+export function checkTransaction(
+  bucket: Bucket,
+  operations: readonly TransactionOperation[],
+  { timeoutMs }: TransactionOptions,
+): SunwiseError | undefined {
+  if (bucket.consistency !== 'strong') return needsStrongBucket(bucket, 'a transaction')
+  if (operations.length === 0) return new SunwiseError('BAD_REQUEST', 'Cannot run a transaction without operations')
+  if (operations.length > Limits.transactionOperationsMax) {
+    const message = `Cannot run a transaction of ${operations.length} operations: the limit is ${Limits.transactionOperationsMax}`
+    return new SunwiseError('REQUEST_TOO_LARGE', message)
+  }
+  const slotOf = ({ key }: TransactionOperation): number => slotOfKey(key, 0, key.length)
+  let bytes = 0
+  for (const [index, operation] of operations.entries()) {
+    const { op, key, value = noBytes, options = {} } = operation as WriteOperation
+    const problem =
+      checkWrite(bucket, op, key, value, options) ??
+      (slotOf(operation) === slotOf(operations[0]!) ? undefined : crossSlot())
+    if (problem !== undefined)
+      return new SunwiseError(problem.code, problem.message, { extra: { ...problem.extra, operation: index } })
+    bytes += value.length
+  }
+  const bytesMax = Math.min(versionSetBytesMax(bucket.valueBytesMax), Limits.valueBytesMax)
+  if (bytes <= bytesMax) return checkTimeout(timeoutMs)
+  return new SunwiseError(
+    'REQUEST_TOO_LARGE',
+    `Cannot write ${bytes} bytes in one transaction: the limit is ${bytesMax}`,
+  )
+}
+
+function crossSlot(): SunwiseError {
+  const advice = 'give them the same tag, which is the part in braces, as in "{acme}:alice" and "{acme}:bob"'
+  return new SunwiseError('CROSS_SLOT', `The keys of a transaction must be stored together: ${advice}`)
+}
+
+/** A single node refuses these too, so that an application does not break when it grows. */
+function checkAvailable(
+  bucket: Bucket,
+  op: MutationKind,
+  { ifMatch, ifNoneMatch }: WriteOptions,
+): SunwiseError | undefined {
+  if (MutationKinds[op].isAvailable !== true) return needsStrongBucket(bucket, op)
+  return ifMatch === undefined && ifNoneMatch === undefined ? undefined : needsStrongBucket(bucket, 'a condition')
+}
+
+function needsStrongBucket({ name }: Bucket, what: string): SunwiseError {
+  const advice = `use the bucket "strong", or create a bucket with consistency "strong"`
+  return new SunwiseError('NEEDS_STRONG_BUCKET', `Cannot use ${what} in the available bucket "${name}": ${advice}`)
+}
+
+function checkStrongWrite(bucket: Bucket, key: Uint8Array, { w, context }: WriteOptions): SunwiseError | undefined {
+  if (context === undefined) return checkStrong(bucket, key, w, 'w')
+  return new SunwiseError(
+    'BAD_CONTEXT',
+    `Cannot use a context in the strong bucket "${bucket.name}": use ifMatch with the ETag`,
+  )
+}
+
+function checkStrong(
+  { name, n }: Bucket,
+  key: Uint8Array,
+  level: QuorumLevel | undefined,
+  use: 'r' | 'w',
+): SunwiseError | undefined {
+  if (isReservedKey(key))
+    return new SunwiseError('BAD_KEY', 'In a strong bucket, no key may begin with the bytes FF FF 00')
+  if (level === undefined || acksNeeded(level, n) <= acksNeeded('quorum', n)) return undefined
+  return new SunwiseError('BAD_QUORUM', `Cannot use ${use}=${level} in the strong bucket "${name}": it uses majorities`)
 }
 
 export function checkValue(bucket: Bucket, value: Uint8Array): SunwiseError | undefined {
@@ -121,9 +212,9 @@ function checkIfMatch(ifMatch: readonly ETag[] | '*' | undefined): SunwiseError 
 }
 
 /** Parses a checked If-Match list. Drops ETags of another format, since they match nothing. */
-export function parseETags(ifMatch: readonly ETag[] | '*' | undefined): readonly Digest[] | '*' | undefined {
+export function parseETags(ifMatch: readonly ETag[] | '*' | undefined): readonly Stamp[] | '*' | undefined {
   if (ifMatch === undefined || ifMatch === '*') return ifMatch
-  return ifMatch.flatMap((etag) => digestOfText(plainETag(etag)) ?? [])
+  return ifMatch.flatMap((etag) => etagOfText(plainETag(etag)) ?? [])
 }
 
 /** Returns the message for an error that a shard or another node reported by its code alone. */

@@ -206,3 +206,15 @@ export function waitsForSuspects(
     return suspects > 0 && missing > fallbacks.filter(isAlive).length && missing <= suspects
   })
 }
+
+/** Returns the error with the outcome that its whole request has. */
+export function withOutcome(error: SunwiseError, outcome: Outcome): SunwiseError {
+  if (error.outcome === outcome) return error
+  // Such a message may say that nothing was changed.
+  const message = error.code === 'TIMEOUT' ? 'The deadline passed before the request was complete' : error.message
+  return new SunwiseError(
+    error.code,
+    message,
+    error.extra === undefined ? { outcome } : { outcome, extra: error.extra },
+  )
+}

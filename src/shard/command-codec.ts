@@ -65,6 +65,30 @@ export function encodeWriteCommand(
   else writeMutation(u8, at, mutation)
 }
 
+/** Encodes the header of a step command, and its `payload`. See `encodeWriteCommand`. */
+export function encodeStepFrame(
+  { u8, i32, start }: FrameTarget,
+  slot: number,
+  requestId: number,
+  bucketId: number,
+  hash: number,
+  bytesMax: number,
+  deadlineMs: number,
+  payload: Uint8Array,
+): void {
+  const word = start >>> 2
+  i32[word] = FrameKind.step | (slot << 16)
+  i32[word + 1] = requestId
+  i32[word + 2] = bucketId
+  i32[word + 3] = hash
+  i32[word + 4] = bytesMax
+  i32[word + 5] = 0
+  i32[word + 6] = payload.length
+  i32[word + 7] = deadlineMs
+  i32[word + 8] = 0
+  copyBytes(payload, 0, u8, start + writeCommandBytes, payload.length)
+}
+
 /**
  * Encodes a read by the shard thread. With `isBehindWrites`, it sees all writes that were sent
  * before it.

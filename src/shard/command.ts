@@ -26,6 +26,11 @@
  *
  *     36 key of the hint padded | (keepHint) its value padded
  *
+ * Step command, for a strong bucket: the header of a write command without a key. Its hash is that
+ * of the step's first key, and `versionSetBytesMax` limits all its records together.
+ *
+ *     36 payload (step-command.ts) padded
+ *
  * Track command: these partitions have replicas on other nodes from now on.
  *
  *      0 u8 kind   1 u8 flag (1: new here and empty, 2: lost their data)   4 u32 requestId
@@ -79,9 +84,9 @@
  *     24 u32 x 2 expiresAtMs   32 u32 MiB of memory that the node needs (0 unless STORE_FULL)
  *     36 vectorCount x { u32 actorLow, u32 actorHigh, u32 counterLow, u32 counterHigh | dotBit }
  *
- * Response to a merge, hint, track, drop or compare command, and to a write with
- * CommandFlag.replicated. The set is the response of a compare command, or the version set after
- * the write. After a merge with CommandFlag.checked that left more than the command had, it is the
+ * Response to a merge, hint, step, track, drop or compare command, and to a write with
+ * CommandFlag.replicated. The set is the response of a compare or step command, or the version set
+ * after the write. After a merge with CommandFlag.checked that left more than the command had, it is the
  * version set without its values. Otherwise it is empty.
  *
  *      0 u8 kind   1 u8 outcome   2 u16 error (0: none)   4 u32 requestId   8 u8 durable
@@ -117,6 +122,7 @@ export const FrameKind = {
   dropHint: 9,
   request: 10,
   drop: 11,
+  step: 12,
   cancel: 30,
   writeResponse: 129,
   recordsResponse: 130,

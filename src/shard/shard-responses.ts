@@ -52,9 +52,9 @@ export const noOrdinal = -1
 export const readOrdinal = -2
 /**
  * What a response says about the key's record: a summary for the client, nothing, the whole set, or
- * the set without its values.
+ * the set without its values. Or it has bytes that were encoded before.
  */
-export const ResponseForm = { summary: 0, nothing: 1, set: 2, outline: 3 } as const
+export const ResponseForm = { summary: 0, nothing: 1, set: 2, outline: 3, bytes: 4 } as const
 const emptyBytes = new Uint8Array(0)
 const storeFullNumber = errorNumberOf.get('STORE_FULL')!
 
@@ -78,6 +78,8 @@ export class ShardResponses {
   readonly #durable = new Uint8Array(pendingMax)
   /** A ResponseForm. */
   readonly #form = new Uint8Array(pendingMax)
+  /** The responses of the form `bytes`, by their position. */
+  readonly #bytes = new Map<number, Uint8Array>()
   #head = 0
   #tail = 0
 
@@ -128,6 +130,13 @@ export class ShardResponses {
     this.#form[at] = form
   }
 
+  /** Like `whenPublished`, for a response of `bytes` to a command that syncs all that it writes. */
+  bytesWhenPublished(thread: number, requestId: number, ordinal: number, bytes: Uint8Array): void {
+    if (this.isEmpty && this.#store.isPublished) return this.bytes(thread, requestId, bytes, true)
+    this.#bytes.set(this.#tail % pendingMax, bytes)
+    this.whenPublished(thread, requestId, ordinal, 0, 0, true, ResponseForm.bytes)
+  }
+
   published(through: number): void {
     while (this.#head < this.#tail) {
       const at = this.#head % pendingMax
@@ -139,6 +148,11 @@ export class ShardResponses {
       }
       const form = this.#form[at]!
       const actor = this.#actor[at]!
+      if (form === ResponseForm.bytes) {
+        this.bytes(this.#thread[at]!, this.#request[at]!, this.#bytes.get(at)!, true)
+        this.#bytes.delete(at)
+        continue
+      }
       if (form !== ResponseForm.summary) {
         this.#respondWithSet(this.#thread[at]!, this.#request[at]!, form, this.#address[at]!, this.#durable[at] === 1)
         continue
@@ -161,6 +175,7 @@ export class ShardResponses {
     const number = errorNumberOf.get(error.code)!
     for (let pending = first; pending < this.#tail; pending++) {
       const at = pending % pendingMax
+      this.#bytes.delete(at)
       if (this.#ordinal[at] === readOrdinal) {
         this.failedRead(this.#thread[at]!, this.#request[at]!, number)
         continue

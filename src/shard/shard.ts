@@ -31,7 +31,7 @@ import { Store, type StoreOptions } from '../storage/store.ts'
 import { Seek } from '../storage/tables/table-finder.ts'
 import type { ContextEntry } from '../versions/context.ts'
 import { DotSet } from '../versions/dot-set.ts'
-import { apply, hasApplied, type Mutation, MutationKinds } from '../versions/mutation.ts'
+import { apply, hasApplied, type Mutation, MutationKinds, needsStrongBucket } from '../versions/mutation.ts'
 import { decodeMutation, MutationAt } from '../versions/mutation-codec.ts'
 import { decodeSet } from '../versions/set-codec.ts'
 import {
@@ -58,6 +58,7 @@ import {
   ShardResponses,
 } from './shard-responses.ts'
 import { publishStatistics } from './shard-statistics.ts'
+import { Steps } from './steps.ts'
 import { type WaitingCommand, WaitingCommands } from './waiting-commands.ts'
 
 export type ShardEvents = {
@@ -89,6 +90,7 @@ export class Shard {
   readonly #options: StoreOptions
   readonly #lists: Lists
   readonly #partitions: PartitionCommands
+  readonly #steps: Steps
   readonly #waiting: WaitingCommands
   #unsyncedNoted = false
 
@@ -109,6 +111,7 @@ export class Shard {
       failed: (from, error) => this.#responses.failed(from, error),
     })
     this.#responses = new ShardResponses(this.store, clock, responses)
+    this.#steps = new Steps(this.store, clock, this.#responses)
     this.#lists = new Lists({
       store: this.store,
       endPartition: firstPartitionOfShard(options.shard + 1, options.shards),
@@ -197,6 +200,9 @@ export class Shard {
         return
       case FrameKind.merge:
         this.#merge(thread, u8, i32, start)
+        return
+      case FrameKind.step:
+        this.#step(thread, u8, i32, start)
         return
       case FrameKind.track:
         this.#partitions.track(thread, u8, i32, start)
@@ -292,19 +298,7 @@ export class Shard {
     if ((flags & CommandFlag.ifAlone) !== 0 && this.store.partitions.isCompared(partition)) {
       return this.#refuse(thread, requestId, new SunwiseError('WRONG_EPOCH', 'The partition has other replicas now'))
     }
-    if (this.#control[ControlWord.needsNewActor] === 1) return this.#refuseStale(thread, requestId)
-    if (((i32[word + CommandWord.deadline]! - this.#clock.monotonicMs()) | 0) < 0) {
-      // The write waited in a ring buffer or for space. Its client may have written the key again
-      // since.
-      const message = 'The deadline passed before the write started'
-      return this.#refuse(thread, requestId, new SunwiseError('TIMEOUT', message, { outcome: 'none' }))
-    }
-    // This node was given the partition again and is its only holder, so no track command will
-    // come.
-    if (this.store.partitions.isDropped(partition) && !this.store.partitions.track([partition], true)) {
-      const message = `Partition ${partition} has moved, and its old data is still being removed; try again`
-      return this.#refuse(thread, requestId, new SunwiseError('NOT_READY', message))
-    }
+    if (!this.#mayName(thread, i32, start, partition)) return
     const at = keyStart + pad4(keyBytes)
     const kind = u8[at + MutationAt.kind]
     const isDelete = kind === MutationKinds.delete.code
@@ -364,6 +358,38 @@ export class Shard {
     this.#responses.whenPublished(thread, requestId, this.store.stage(address, hash, sync), address, 0, sync)
   }
 
+  /** Whether a write or a step may assign dots now. If not, it has been refused. */
+  #mayName(thread: number, i32: Int32Array, start: number, partition: number): boolean {
+    const word = start >>> 2
+    const requestId = i32[word + CommandWord.requestId]! >>> 0
+    const { partitions } = this.store
+    if (this.#control[ControlWord.needsNewActor] === 1) this.#refuseStale(thread, requestId)
+    else if (((i32[word + CommandWord.deadline]! - this.#clock.monotonicMs()) | 0) < 0) {
+      // The write waited in a ring buffer or for space. Its client may have written the key again
+      // since.
+      const message = 'The deadline passed before the write started'
+      this.#refuse(thread, requestId, new SunwiseError('TIMEOUT', message, { outcome: 'none' }))
+    } else if (partitions.isDropped(partition) && !partitions.track([partition], true)) {
+      // This node was given the partition again and is its only holder, so no track command will
+      // come.
+      const message = `Partition ${partition} has moved, and its old data is still being removed; try again`
+      this.#refuse(thread, requestId, new SunwiseError('NOT_READY', message))
+    } else return true
+    return false
+  }
+
+  /** Runs requests to a strong bucket. */
+  #step(thread: number, u8: Uint8Array, i32: Int32Array, start: number): void {
+    const requestId = i32[(start >>> 2) + CommandWord.requestId]! >>> 0
+    if (!this.#mayName(thread, i32, start, this.#options.partitionOfSlot(u16At(u8, start + CommandAt.slot)))) return
+    const obstacle = this.#steps.receive(thread, u8, i32, start, this.#waiting.blocks)
+    if (obstacle === undefined) this.counts.writes++
+    else if (obstacle === 'block') this.#waiting.waitForBlock(thread, u8, i32, start)
+    else if (obstacle === 'space') this.#parkOrRefuse(thread, requestId, u8, start)
+    else if (obstacle === 'actor') this.#refuseStale(thread, requestId)
+    else this.#refuse(thread, requestId, obstacle)
+  }
+
   /** Whether a record in the tables may keep the id of a write. */
   get #mayKeepIds(): boolean {
     const { keptIdsUntilMs } = this.store.times.current
@@ -385,7 +411,7 @@ export class Shard {
     const keyBytes = u16At(u8, start + CommandAt.keyBytes)
     const at = start + writeCommandBytes + pad4(keyBytes)
     const mutation = decodeMutation(u8, at, at + (i32[word + CommandWord.payloadBytes]! >>> 0))
-    if (mutation === undefined) {
+    if (mutation === undefined || needsStrongBucket(mutation)) {
       return this.#refuse(thread, requestId, new SunwiseError('UNPROCESSABLE', 'The write is malformed'))
     }
     const nowMs = this.#clock.epochMs()
@@ -397,12 +423,11 @@ export class Shard {
     // A stamp before the closed time is not applied. The response has that time, so the receiver
     // can take a later stamp.
     const isClosed = isReplicated && (mutation.stamp?.timeUs ?? 0) < 1000 * this.#responses.closedMs
-    const next = isClosed ? set : apply(set, mutation, dot, nowMs, this.store.actors)
+    const next = isClosed ? set : apply(set, mutation, dot, this.store.actors)
     if (next === 'OVERLOADED') {
       const message = 'Cannot register the actors of the context now; try again'
       return this.#refuse(thread, requestId, new SunwiseError(next, message))
     }
-    if (typeof next === 'string') return this.#refuseWithETag(thread, requestId, old, next)
     const form = isReplicated ? ResponseForm.set : ResponseForm.summary
     const writer = hasApplied(set, mutation) ? actorOfWrite(set, mutation) : dot.actor
     // Other replicas may have a value, so a replicated delete always leaves a tombstone. Expired
@@ -503,7 +528,8 @@ export class Shard {
     const at = (address & slabWordMask) << 2
     const bucketId = i32[word + CommandWord.bucketId]! >>> 0
     encodeRecord(arena.u8[slab]!, arena.i32[slab]!, at, slot, bucketId, u8, start + writeCommandBytes, keyBytes, set)
-    const sync = this.#mustSync(u8[start + CommandAt.durability]!)
+    // Readers of a strong key count on every replica that shows its record.
+    const sync = set.note !== undefined || this.#mustSync(u8[start + CommandAt.durability]!)
     const ordinal = this.store.stage(address, i32[word + CommandWord.hash]! >>> 0, sync)
     this.#responses.whenPublished(thread, requestId, ordinal, address, 0, sync, form, writer)
   }

@@ -1,19 +1,21 @@
 /**
  * Decides which records may be purged. Such a record has only tombstones, and versions that have
  * expired on all clocks. Every replica has them and everything that they replaced
- * (versions/stability.ts), and no late write needs its cutoff or its kept ids. The decision depends
- * only on the record and on what is stable. Replicas that agree on what is stable therefore purge
- * the same records.
+ * (versions/stability.ts), and no late write needs its cutoff, its kept ids or its note. The decision
+ * depends only on the record and on what is stable. Replicas that agree on what is stable therefore
+ * purge the same records.
  */
 import { hintBucketId } from '../config.ts'
 import type { Stable } from '../versions/stability.ts'
 import type { Stamp } from '../versions/stamp.ts'
+import { keptUntilMsOf } from '../versions/strong/note.ts'
 import { counterOf, descends, joinVectors, type Vector, type VersionSet } from '../versions/version-set.ts'
 import {
   decodeRecord,
   RecordFlag,
   recordBucket,
   recordFlags,
+  recordHasNote,
   recordKeptIdCount,
   simpleActor,
   simpleCounter,
@@ -25,7 +27,7 @@ import {
 /** What must be stable before hash trees omit a record: the dots of its versions. */
 export type PurgeCondition = {
   readonly vector: Vector
-  /** Expiry of the version that expires last. 0 if all versions are tombstones. */
+  /** When the last value expires, and the note is no longer needed. 0: there are only tombstones. */
   readonly expiresAtMs: number
 }
 
@@ -44,8 +46,9 @@ export function isPurgeable(u8: Uint8Array, i32: Int32Array, at: number, stable:
 /** Whether a record of a partition without other replicas may be purged at `nowMs`. */
 export function isPurgeableAlone(u8: Uint8Array, i32: Int32Array, at: number, nowMs: number): boolean {
   if ((recordFlags(u8, at) & RecordFlag.tombstone) === 0) return false
-  if (recordKeptIdCount(u8, at) === 0) return true
-  return decodeRecord(u8, i32, at, withoutValues).keptIds.every(({ timeUs }) => timeUs < 1000 * nowMs)
+  if (recordKeptIdCount(u8, at) === 0 && !recordHasNote(u8, at)) return true
+  const { keptIds, note } = decodeRecord(u8, i32, at, withoutValues)
+  return keptIds.every(({ timeUs }) => timeUs < 1000 * nowMs) && (note === undefined || keptUntilMsOf(note) <= nowMs)
 }
 
 /**
@@ -85,9 +88,10 @@ export function purgeConditionOf(u8: Uint8Array, i32: Int32Array, at: number): P
   return purgeConditionOfSet(decodeRecord(u8, i32, at, withoutValues))
 }
 
-function purgeConditionOfSet({ versions }: VersionSet): PurgeCondition | undefined {
+function purgeConditionOfSet({ versions, note }: VersionSet): PurgeCondition | undefined {
   const values = versions.filter(({ tombstone }) => !tombstone)
   if (values.some(({ expiresAtMs }) => expiresAtMs === 0)) return undefined
   const vector = versions.reduce<Vector>((dots, { actor, counter }) => joinVectors(dots, [{ actor, counter }]), [])
-  return { vector, expiresAtMs: values.reduce((latest, { expiresAtMs }) => Math.max(latest, expiresAtMs), 0) }
+  const keptUntilMs = note === undefined ? 0 : keptUntilMsOf(note)
+  return { vector, expiresAtMs: values.reduce((latest, { expiresAtMs }) => Math.max(latest, expiresAtMs), keptUntilMs) }
 }

@@ -20,25 +20,27 @@
  *        value, padded to 4
  *
  * This is the simple form: one version, whose dot is the whole vector, and whose stamp is the
- * cutoff if it is blind. It keeps no ids. All other records lack the flag `simple`. Their flag
- * `expiry` means that some version expires, and `tombstone` that no version is live. Their fields
- * from 13 on are:
+ * cutoff if it is blind. It keeps no ids and has no note. All other records lack the flag
+ * `simple`. Their flag `expiry` means that some version expires, and `tombstone` that no version is
+ * live. Their fields from 13 on are:
  *
  *     13 u8 1: has a cutoff that no version has as its stamp   14 u16 versionCount
- *     16 u16 vectorCount   18 u16 keptIdCount   20 u32 0
+ *     16 u16 vectorCount   18 u16 keptIdCount   20 u32 noteBytes
  *     24 key, padded to 4
  *        vectorCount  x { u16 actor, u16 counterHigh, u32 counterLow }
  *        (cutoff) stamp | keptIdCount x stamp
  *        versionCount x { u16 actor, u16 counterHigh, u32 counterLow, u8 flags,
  *                         u8 contentTypeCode, u16 contentTypeBytes, u32 valueBytes,
  *                         expiry, stamp, content type padded, value padded }
+ *        note (versions/strong/note.ts), padded to 4
  *
  * A control record (flag `control`) holds metadata about the log itself: see log-control.ts. The
  * format version is logFormatVersion in log-group.ts. Records have no checksums of their own, only
  * their group has: one call per record would cost more than the write.
  */
 import { assert } from '../base/assert.ts'
-import { copyBytes, pad4 } from '../base/bytes.ts'
+import { pooledBytes } from '../base/byte-pool.ts'
+import { copyBytes, pad4, u32At } from '../base/bytes.ts'
 import { ContentTypes, contentTypeCodeOf, contentTypeSpelledOut } from '../versions/content-types.ts'
 import { type Stamp, stampBytes } from '../versions/stamp.ts'
 import { noKeptIds, type VectorEntry, type Version, type VersionSet } from '../versions/version-set.ts'
@@ -117,6 +119,11 @@ export function recordFlags(u8: Uint8Array, at: number): number {
 /** Returns how many ids of writes the record at `at` keeps. */
 export function recordKeptIdCount(u8: Uint8Array, at: number): number {
   return recordFlags(u8, at) & RecordFlag.simple ? 0 : u8[at + 18]! | (u8[at + 19]! << 8)
+}
+
+/** Whether the record at `at` has a note, so that it is of a strong bucket. */
+export function recordHasNote(u8: Uint8Array, at: number): boolean {
+  return (recordFlags(u8, at) & RecordFlag.simple) === 0 && u32At(u8, at + 20) !== 0
 }
 
 export function recordBytesAt(i32: Int32Array, at: number): number {
@@ -220,7 +227,7 @@ function isSimpleSet(set: VersionSet): boolean {
   if (set.versions.length !== 1 || set.vector.length !== 1) return false
   const version = set.versions[0]!
   const entry = set.vector[0]!
-  if (set.keptIds.length > 0 || ownCutoffOf(set) !== undefined) return false
+  if (set.keptIds.length > 0 || set.note !== undefined || ownCutoffOf(set) !== undefined) return false
   return version.actor === entry.actor && version.counter === entry.counter
 }
 
@@ -265,7 +272,7 @@ export function recordBytesOf(set: VersionSet, keyBytes: number): number {
     const version = set.versions[0]!
     return simpleRecordBytes(versionFlags(version), keyBytes, typeBytesOf(version), version.value.length)
   }
-  let bytes = recordHeaderBytes + pad4(keyBytes) + 8 * set.vector.length
+  let bytes = recordHeaderBytes + pad4(keyBytes) + 8 * set.vector.length + pad4(set.note?.length ?? 0)
   bytes += stampBytes * (set.keptIds.length + (ownCutoffOf(set) === undefined ? 0 : 1))
   for (const version of set.versions) {
     const optional = (version.expiresAtMs > 0 ? 8 : 0) + (version.stamp === undefined ? 0 : stampBytes)
@@ -327,7 +334,7 @@ export function encodeRecord(
   const cutoff = ownCutoffOf(set)
   i32[word + 3] = flags | (cutoff === undefined ? 0 : 1 << 8) | (set.versions.length << 16)
   i32[word + 4] = set.vector.length | (set.keptIds.length << 16)
-  i32[word + 5] = 0
+  i32[word + 5] = set.note?.length ?? 0
   word = (at + recordHeaderBytes + pad4(keyBytes)) >>> 2
   for (const entry of set.vector) {
     i32[word++] = entry.actor | (Math.floor(entry.counter / 0x1_0000_0000) << 16)
@@ -356,6 +363,11 @@ export function encodeRecord(
       u8.set(version.value, word << 2)
       word += pad4(version.value.length) >>> 2
     }
+  }
+  if (set.note !== undefined) {
+    i32[word + (pad4(set.note.length) >>> 2) - 1] = 0
+    u8.set(set.note, word << 2)
+    word += pad4(set.note.length) >>> 2
   }
   assert(word << 2 === at + recordBytes, 'An encoded record must have its computed length')
   return recordBytes
@@ -427,7 +439,10 @@ export function decodeRecord(
     })
     word += pad4(valueBytes) >>> 2
   }
-  return { versions, vector, cutoff, keptIds }
+  const noteBytes = i32[(at >>> 2) + 5]!
+  if (noteBytes === 0) return { versions, vector, cutoff, keptIds }
+  const note = copyOf(u8, word << 2, noteBytes, allocate === withoutValues ? pooledBytes : allocate)
+  return { versions, vector, cutoff, keptIds, note }
 }
 
 function keptIdsAt(i32: Int32Array, word: number, count: number): readonly Stamp[] {

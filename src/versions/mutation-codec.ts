@@ -14,13 +14,13 @@
  *      32 its dot        one such entry
  *      64 ifNoneMatch    -
  *     128 ifMatch any    -
- *     256 ifMatch        u8 count, count x { u32 low, u32 high }
+ *     256 ifMatch        u8 count, count x ETag as a stamp (strong/note.ts)
  *
  * The decoder never throws, because a peer's bytes are not trusted.
  */
 import { AsciiStringCache } from '../base/ascii-string-cache.ts'
 import { pooledBytes } from '../base/byte-pool.ts'
-import { ByteReader, ByteWriter, copyBytes, putU16, putU32, putU64, u16At } from '../base/bytes.ts'
+import { ByteReader, ByteWriter, copyBytes, putU16, putU32, putU64 } from '../base/bytes.ts'
 import { ContentTypes, contentTypeCodeOf, contentTypeSpelledOut } from './content-types.ts'
 import type { Context, ContextEntry } from './context.ts'
 import { type Condition, type Mutation, type MutationKind, MutationKinds } from './mutation.ts'
@@ -69,7 +69,7 @@ export function mutationBytes({ operand, contentType, stamp, keepsIdUntilUs, con
   if (context !== undefined) bytes += 2 + entryBytes * context.vector.length
   if (context?.cutoff !== undefined) bytes += stampBytes
   if (context?.dot !== undefined) bytes += entryBytes
-  return typeof condition?.ifMatch === 'object' ? bytes + 1 + 8 * condition.ifMatch.length : bytes
+  return typeof condition?.ifMatch === 'object' ? bytes + 1 + stampBytes * condition.ifMatch.length : bytes
 }
 
 /** Writes `mutationBytes` bytes to `into` at `at`. Without flags it allocates nothing. */
@@ -126,10 +126,7 @@ function optionalPartsOf({ stamp, keepsIdUntilUs, context, condition }: Mutation
   }
   if (typeof condition?.ifMatch === 'object') {
     writer.u8(condition.ifMatch.length)
-    for (const { low, high } of condition.ifMatch) {
-      writer.u32(low)
-      writer.u32(high)
-    }
+    for (const etag of condition.ifMatch) writeStamp(writer, etag)
   }
   return writer.written
 }
@@ -138,11 +135,6 @@ function writeEntry({ low, high, counter }: ContextEntry): void {
   writer.u32(low)
   writer.u32(high)
   writer.u64(counter)
-}
-
-/** Whether an encoded mutation has a condition. */
-export function hasCondition(bytes: Uint8Array): boolean {
-  return (u16At(bytes, MutationAt.flags) & conditionFlags) !== 0
 }
 
 /**
@@ -199,7 +191,7 @@ function readCondition(reader: ByteReader, flags: number): Condition {
   const ifNoneMatch = (flags & Flag.ifNoneMatch) !== 0
   if ((flags & Flag.ifMatch) === 0) return { ifMatch: flags & Flag.ifMatchAny ? '*' : undefined, ifNoneMatch }
   return {
-    ifMatch: Array.from({ length: reader.u8() }, () => ({ low: reader.u32(), high: reader.u32() })),
+    ifMatch: Array.from({ length: reader.u8() }, () => readStamp(reader)),
     ifNoneMatch,
   }
 }

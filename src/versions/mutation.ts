@@ -3,14 +3,14 @@
  * receives the write encodes it (mutation-codec.ts), and a shard applies it. The code between them
  * knows no kinds of writes.
  *
- * What a mutation replaces:
+ * In a strong bucket a step runs it (strong/step.ts). In an available bucket it replaces:
  *
  *   context  isBlind
  *   yes      no       what the context covers
  *   no       yes      the blind versions before its stamp. This is the first pass of a write
  *                     without a context (replication/coordinator/quorum-write.ts)
  *   yes      yes      both: its second pass
- *   no       no       all that the replica holds. Only for a sole replica, or with a condition
+ *   no       no       all that the replica holds. Only for a sole replica
  */
 import type { ErrorCode } from '../base/errors.ts'
 import { ContentTypes } from './content-types.ts'
@@ -18,13 +18,9 @@ import type { Context, ContextEntry } from './context.ts'
 import type { ActorIndexer } from './dot-set.ts'
 import type { Stamp } from './stamp.ts'
 import {
-  type ActorTable,
   add,
-  type Digest,
-  digest,
   keepId,
   keepsId,
-  liveVersions,
   replace,
   type Seen,
   type VectorEntry,
@@ -34,7 +30,7 @@ import {
 
 export type Mutation = {
   readonly kind: MutationKind
-  /** The value of a put. Empty for a delete. */
+  /** The value of a put. Empty if the kind has none. */
   readonly operand: Uint8Array
   /** Empty: application/octet-stream. */
   readonly contentType: string
@@ -45,6 +41,7 @@ export type Mutation = {
   /** Requires a stamp. */
   readonly isBlind: boolean
   readonly context: Context | undefined
+  /** Only in a strong bucket. */
   readonly condition: Condition | undefined
   /**
    * The key keeps the id of the stamp until this time, in microseconds since 1970. Meanwhile a
@@ -54,54 +51,102 @@ export type Mutation = {
 }
 
 export type Condition = {
-  /** The key must have a live value. With a list, its digest must be in the list, too. */
-  readonly ifMatch: readonly Digest[] | '*' | undefined
+  /** The key must have a live value. With a list, its ETag must be in the list, too. */
+  readonly ifMatch: readonly Stamp[] | '*' | undefined
   /** The key must have no live value. */
   readonly ifNoneMatch: boolean
 }
 
-/** Why a mutation was not applied. `OVERLOADED`: the actor table is full. */
-export type Refusal = Extract<ErrorCode, 'PRECONDITION_FAILED' | 'OVERLOADED'>
+/** A live value. `expiresAtMs` is 0 if it never expires. */
+export type Content = Pick<Version, 'expiresAtMs' | 'contentType' | 'value'>
 
-type Content = Pick<Version, 'tombstone' | 'expiresAtMs' | 'contentType' | 'value'>
+type Kind = {
+  /** Sent to peers. */
+  readonly code: number
+  /** It works in available buckets, too. There `held` is always undefined. */
+  readonly isAvailable?: true
+  /** It never changes the key. */
+  readonly isRead?: true
+  /** Its result has the key's value. */
+  readonly returnsValue?: true
+  /**
+   * Returns the key's next value, or undefined for none, or why the mutation fails. Returns `held`
+   * itself if nothing changes.
+   */
+  readonly next: (held: Content | undefined, mutation: Mutation) => Content | undefined | ErrorCode
+}
 
-const deleted: Content = { tombstone: true, expiresAtMs: 0, contentType: ContentTypes[0]!, value: new Uint8Array(0) }
-
-/** The kinds of mutations. `code` is sent to peers. `content` is what the new version holds. */
-export const MutationKinds = {
+const kinds = {
   put: {
     code: 1,
-    content: ({ expiresAtMs, contentType, operand }: Pick<Mutation, 'expiresAtMs' | 'contentType' | 'operand'>) => ({
-      tombstone: false,
+    isAvailable: true,
+    next: (_held, { expiresAtMs, contentType, operand }) => ({
       expiresAtMs,
       contentType: contentType === '' ? ContentTypes[0]! : contentType,
       value: operand,
     }),
   },
-  delete: { code: 2, content: () => deleted },
-  touch: { code: 3, content: () => deleted },
-} as const
+  delete: { code: 2, isAvailable: true, next: () => undefined },
+  touch: { code: 3, next: (held, { expiresAtMs }) => held && { ...held, expiresAtMs } },
+  get: { code: 4, isRead: true, returnsValue: true, next: (held) => held },
+  check: { code: 5, isRead: true, next: (held) => held },
+} as const satisfies Record<string, Kind>
 
-export type MutationKind = keyof typeof MutationKinds
-export type WriteKind = MutationKind
+export type MutationKind = keyof typeof kinds
+export type WriteKind = Exclude<MutationKind, 'get' | 'check'>
+
+/** What each kind of mutation does. */
+export const MutationKinds: Readonly<Record<MutationKind, Kind>> = kinds
+
+const deleted: Content = { expiresAtMs: 0, contentType: ContentTypes[0]!, value: new Uint8Array(0) }
+
+/** Returns a mutation with nothing but its kind. */
+export function bareMutation(kind: MutationKind): Mutation {
+  return {
+    kind,
+    operand: deleted.value,
+    contentType: '',
+    expiresAtMs: 0,
+    stamp: undefined,
+    isBlind: false,
+    context: undefined,
+    condition: undefined,
+    keepsIdUntilUs: 0,
+  }
+}
+
+/** Whether a mutation depends on the key's value, so that only a step can run it. */
+export function needsStrongBucket({ kind, condition }: Mutation): boolean {
+  return condition !== undefined || MutationKinds[kind].isAvailable !== true
+}
+
+/** Returns the version that holds a value, or a tombstone. */
+export function versionOf(
+  content: Content | undefined,
+  dot: VectorEntry,
+  stamp: Stamp | undefined,
+  isBlind: boolean,
+): Version {
+  const { expiresAtMs, contentType, value } = content ?? deleted
+  const tombstone = content === undefined
+  return { actor: dot.actor, counter: dot.counter, tombstone, expiresAtMs, stamp, isBlind, contentType, value }
+}
 
 /**
  * Returns the set after a mutation, whose version gets the unused `dot`. The dot stays unused if
  * the set has this write already, if a blind write loses to a later stamp, or if a first pass would
- * have siblings. Returns `set` itself if nothing changes.
+ * have siblings. Returns `set` itself if nothing changes, and OVERLOADED if the actor table is full.
  */
 export function apply(
   set: VersionSet,
   mutation: Mutation,
   dot: VectorEntry,
-  nowMs: number,
-  actors: ActorTable & { readonly indexOf: ActorIndexer },
-): VersionSet | Refusal {
-  const { stamp, isBlind, context, condition } = mutation
+  actors: { readonly indexOf: ActorIndexer },
+): VersionSet | 'OVERLOADED' {
+  const { stamp, isBlind, context } = mutation
   if (hasApplied(set, mutation)) return withId(set, mutation)
-  if (condition !== undefined && !holds(condition, set, nowMs, actors)) return 'PRECONDITION_FAILED'
-  const { tombstone, expiresAtMs, contentType, value } = MutationKinds[mutation.kind].content(mutation)
-  const version = { actor: dot.actor, counter: dot.counter, tombstone, expiresAtMs, stamp, isBlind, contentType, value }
+  const content = MutationKinds[mutation.kind].next(undefined, mutation) as Content | undefined
+  const version = versionOf(content, dot, stamp, isBlind)
   if (isBlind && context === undefined) {
     // A first pass replaces nothing by dots, because it may yet lose to an older write with a later
     // stamp. If it would not stand alone, a second pass follows, and this one need not be stored.
@@ -125,14 +170,6 @@ function withId(set: VersionSet, { stamp, keepsIdUntilUs }: Mutation): VersionSe
   // A repeat must not extend the time, or a client could keep an id forever.
   if (stamp === undefined || keepsIdUntilUs === 0 || keepsId(set, stamp.id)) return set
   return keepId(set, { timeUs: keepsIdUntilUs, id: stamp.id })
-}
-
-function holds({ ifMatch, ifNoneMatch }: Condition, set: VersionSet, nowMs: number, actors: ActorTable): boolean {
-  const isPresent = liveVersions(set, nowMs).length > 0
-  if (ifNoneMatch && isPresent) return false
-  if (ifMatch === undefined || ifMatch === '*') return ifMatch === undefined || isPresent
-  const { low, high } = digest(set, actors)
-  return isPresent && ifMatch.some((match) => match.low === low && match.high === high)
 }
 
 /** Returns a context with actors by their indices. Undefined if the actor table is full. */

@@ -1,10 +1,10 @@
 /**
  * The binary form of a version set. It travels between nodes, and between threads if one of them
  * has no actor table. Actors are named by their 64-bit ids. So every node can read it, and equal
- * sets have equal bytes. Little-endian, version 2:
+ * sets have equal bytes. Little-endian, version 3:
  *
- *     0 u8  format version  1 u8 flags: 1 cutoff  2 u16 vectorCount  4 u16 versionCount
- *     6 u16 keptIdCount
+ *     0 u8  format version  1 u8 flags: 1 cutoff, 2 note  2 u16 vectorCount
+ *     4 u16 versionCount  6 u16 keptIdCount
  *     8 vector, ascending by actor id as unsigned 64-bit numbers, each
  *         0 u32 actorLow  4 u32 actorHigh  8 u32 counterLow  12 u16 counterHigh
  *       versions, ascending by (actor id, counter), each
@@ -14,6 +14,7 @@
  *        16 (expiry) u64 expiresAtMs | (stamp) stamp | content type | value
  *       (cutoff) stamp, left out if a version is blind: then it is that version's stamp
  *       kept ids, ascending by id, each a stamp (stamp.ts)
+ *       (note) u32 noteBytes, note (strong/note.ts)
  *
  * The vector contains the actor of every version, because it covers the dots of its set. The
  * transport is responsible for a checksum. The decoder accepts only this form and never throws,
@@ -24,13 +25,21 @@ import { pooledCopyOf } from '../base/byte-pool.ts'
 import { ByteReader, ByteWriter } from '../base/bytes.ts'
 import type { ActorIndexer } from './dot-set.ts'
 import { compareStamps, readStamp, type Stamp, stampBytes, writeStamp } from './stamp.ts'
-import { type ActorTable, noKeptIds, type VectorEntry, type Version, type VersionSet } from './version-set.ts'
+import {
+  type ActorTable,
+  noKeptIds,
+  noteHeadBytes,
+  type VectorEntry,
+  type Version,
+  type VersionSet,
+} from './version-set.ts'
 
-export const setFormatVersion = 2
+export const setFormatVersion = 3
 
 const entryBytes = 14
 const versionBytes = 16
 const typeBytesMax = 0xff
+const SetFlag = { cutoff: 1, note: 2 } as const
 const Flag = { tombstone: 1, expiry: 2, stamp: 4, blind: 8 } as const
 const flagsKnown = Flag.tombstone | Flag.expiry | Flag.stamp | Flag.blind
 /** Encoded as an empty content type. */
@@ -59,7 +68,7 @@ export function encodeSet(set: VersionSet, actors: ActorTable): Uint8Array {
   const cutoff = set.versions.some(({ isBlind }) => isBlind) ? undefined : set.cutoff
   writer.clear(scratchBytesMax)
   writer.u8(setFormatVersion)
-  writer.u8(cutoff === undefined ? 0 : 1)
+  writer.u8((cutoff === undefined ? 0 : SetFlag.cutoff) | (set.note === undefined ? 0 : SetFlag.note))
   writer.u16(set.vector.length)
   writer.u16(set.versions.length)
   writer.u16(set.keptIds.length)
@@ -78,6 +87,7 @@ export function encodeSet(set: VersionSet, actors: ActorTable): Uint8Array {
   }
   if (cutoff !== undefined) writeStamp(writer, cutoff)
   for (const kept of set.keptIds) writeStamp(writer, kept)
+  if (set.note !== undefined) writer.bytes(set.note)
   const bytes = pooledCopyOf(writer.written)
   writer.clear(scratchBytesMax)
   return bytes
@@ -147,7 +157,7 @@ export function decodeSet(
   const keptIdCount = reader.u16()
   if (reader.failed) return 'length'
   if (formatVersion !== setFormatVersion) return 'version'
-  if (flags > 1) return 'form'
+  if (flags > SetFlag.cutoff + SetFlag.note) return 'form'
   if (vectorCount * entryBytes + versionCount * versionBytes + keptIdCount * stampBytes > reader.remaining)
     return 'length'
   const ids: (Id & { readonly counter: number })[] = []
@@ -175,10 +185,12 @@ export function decodeSet(
     versions.push(version)
   }
   const blind = versions.find(({ isBlind }) => isBlind)
-  const cutoff = flags === 1 ? readStamp(reader) : blind?.stamp
+  const cutoff = flags & SetFlag.cutoff ? readStamp(reader) : blind?.stamp
   const keptIds = keptIdCount === 0 ? noKeptIds : Array.from({ length: keptIdCount }, () => readStamp(reader))
+  const note = flags & SetFlag.note ? pooledCopyOf(reader.view()) : undefined
   if (reader.failed || reader.remaining !== 0) return 'length'
-  if (blind !== undefined && (flags === 1 || !areAllAt(versions, cutoff))) return 'form'
+  if (note !== undefined && (cutoff === undefined || note.length < noteHeadBytes)) return 'form'
+  if (blind !== undefined && (flags & SetFlag.cutoff || !areAllAt(versions, cutoff))) return 'form'
   if (keptIdCount > 1 && keptIds.some(({ id }, at) => at > 0 && id <= keptIds[at - 1]!.id)) return 'order'
   const actors: number[] = []
   for (const { low, high } of ids) {
@@ -188,7 +200,13 @@ export function decodeSet(
   }
   for (const version of versions) version.actor = actors[version.actor]!
   const vector = ids.map(({ counter }, position): VectorEntry => ({ actor: actors[position]!, counter }))
-  return { versions: sorted(versions, byDot), vector: sorted(vector, byDot), cutoff, keptIds }
+  const set = { versions: sorted(versions, byDot), vector: sorted(vector, byDot), cutoff, keptIds }
+  return note === undefined ? set : { ...set, note }
+}
+
+/** Whether an encoded set is of a strong bucket. */
+export function hasNote(bytes: Uint8Array): boolean {
+  return (bytes[1]! & SetFlag.note) !== 0
 }
 
 /** Whether every blind version has the stamp `cutoff`. */

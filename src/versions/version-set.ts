@@ -90,6 +90,11 @@ export type VersionSet = {
    * Ids of writes that may arrive again, sorted by id. Each is kept at least until its `timeUs`.
    */
   readonly keptIds: readonly Stamp[]
+  /**
+   * Only in strong buckets: what the write of the cutoff knows about the key (strong/note.ts). It
+   * outlives that write's value, and goes when a later cutoff replaces it.
+   */
+  readonly note?: Uint8Array
 }
 
 /** The writes that someone has seen of a key, and that a write of theirs replaces. */
@@ -105,6 +110,9 @@ export type DotCover = { covers(actor: ActorIndex, counter: number): boolean }
 
 /** A 64-bit digest as two u32 halves. Only the empty set has 0, 0. */
 export type Digest = { readonly low: number; readonly high: number }
+
+/** The size of a note without its writers. */
+export const noteHeadBytes = 41
 
 export const noKeptIds: readonly Stamp[] = Object.freeze([])
 
@@ -373,7 +381,9 @@ function merge(a: VersionSet, b: VersionSet, dotSet: DotCover | undefined, their
   const keptIds = joinKeptIds(a.keptIds, b.keptIds)
   const hasSameVersions = versions.length === a.versions.length && versions.every((each, at) => each === a.versions[at])
   const isUnchanged = hasSameVersions && vector === a.vector && cutoff === a.cutoff && keptIds === a.keptIds
-  return isUnchanged ? a : { versions, vector, cutoff, keptIds }
+  if (isUnchanged) return a
+  const { note } = cutoff === a.cutoff ? a : b
+  return note === undefined ? { versions, vector, cutoff, keptIds } : { versions, vector, cutoff, keptIds, note }
 }
 
 /**

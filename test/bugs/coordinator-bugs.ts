@@ -1,6 +1,7 @@
 /** Deliberate bugs in quorum reads, writes, lists and sessions. */
+
+import { keyText } from '../../src/base/bytes.ts'
 import { SunwiseError } from '../../src/base/errors.ts'
-import { keyText } from '../../src/replication/coordinator/batch.ts'
 import { ConditionalWrites } from '../../src/replication/coordinator/conditional-writes.ts'
 import { Coordinator } from '../../src/replication/coordinator/coordinator.ts'
 import { Forwards } from '../../src/replication/coordinator/forwards.ts'

@@ -28,6 +28,8 @@ export type ReachabilityOptions = {
 export const silenceMs = 1500
 /** Time until an expected response is overdue, and between the pings that follow. */
 const overdueMs = 250
+/** Time in which a healthy member responds to a ping. */
+const pongMs = 150
 /** Time without a response after which an idle member is pinged. */
 const idleMs = 1000
 /** Maximum number of idle members that are pinged per `idleMs`. Larger clusters take longer. */
@@ -95,6 +97,12 @@ export class Reachability {
   /** Returns whether a node cannot be reached now, but is not known to be down. */
   isSuspect(nodeId: string): boolean {
     return this.stateOf(nodeId) === 'suspect'
+  }
+
+  /** Returns whether a node has let a request and a ping wait. It may be about to become silent. */
+  isOverdue(nodeId: string): boolean {
+    const peer = this.#peers.get(nodeId)
+    return peer !== undefined && this.#awakeMs - peer.expectedMs >= overdueMs + pongMs
   }
 
   /** Call this with each request to a node. */

@@ -543,7 +543,6 @@ export class ClusterMember {
       describe: (sinceMs) => host.status.describe(sinceMs),
       sharedRouting: host.sharedRouting,
       allocate: Buffer.allocUnsafe,
-      isCatchingUp: () => this.#gateOf()?.isCatchingUp === true,
       adopted: (topology) => this.#adopt(topology),
       logger: host.logger,
       forked: (epoch, nodeId) => this.#noteFork(epoch, nodeId),

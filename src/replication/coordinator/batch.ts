@@ -7,7 +7,7 @@
  * `TIMEOUT`, outcome `none`. Reads fail with `RESPONSE_LIMIT` once the values in the response
  * exceed `Limits.responseBytesMax`.
  */
-import { copyOf } from '../../base/bytes.ts'
+import { copyOf, keyText } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
@@ -212,11 +212,4 @@ function notStarted(): SunwiseError {
 function responseLimit(): SunwiseError {
   const message = `The values of one batch are limited to ${Limits.responseBytesMax} bytes; read this key again`
   return new SunwiseError('RESPONSE_LIMIT', message)
-}
-
-/** Converts a key to a string for use in a Map, one character per byte. */
-export function keyText(key: Uint8Array): string {
-  let text = ''
-  for (const byte of key) text += String.fromCharCode(byte)
-  return text
 }

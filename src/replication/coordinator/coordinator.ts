@@ -4,6 +4,7 @@
  *
  *   shared memory   a read that needs one replica, if this node is one
  *   own shard       a write to a partition that only this node holds (single-replica-write.ts)
+ *   steps           what a strong bucket must order (strong-requests.ts)
  *   quorums         everything else (quorums.ts)
  *
  * The shared routing says which partitions allow the first two paths. In a cluster only the node
@@ -18,7 +19,8 @@ import { partitionOfKey, partitionOfSlot, slotOfKey } from '../../cluster/slots.
 import { type Durability, Limits, versionSetBytesMax } from '../../config.ts'
 import type { Clock, Random } from '../../env.ts'
 import type { Allocate } from '../../storage/record.ts'
-import { checkBatch, checkList, checkRead, checkTimeout, checkWrite } from '../checks.ts'
+import { isSettled } from '../../versions/strong/step.ts'
+import { checkBatch, checkList, checkRead, checkTimeout, checkTransaction, checkWrite } from '../checks.ts'
 import { acksNeeded, checkLevel, decodedSet, isTransient } from '../quorum.ts'
 import type { LocalShards } from '../replica/local-shards.ts'
 import { isSoleHolder, replicasInRoute, type SharedRouting } from '../replica/shared-routing.ts'
@@ -43,12 +45,14 @@ import type {
   WriteOptions,
   WriteResponse,
 } from '../requests.ts'
+import type { Forwards } from '../strong/forwards.ts'
 import { type BatchTarget, runBatch } from './batch.ts'
 import { Mutations } from './mutations.ts'
 import type { Quorums } from './quorums.ts'
 import { ResponseBuilder } from './response-builder.ts'
 import { type OpenSession, readInSession, resultsInSession, writtenInSession } from './sessions.ts'
 import { SingleReplicaWrite } from './single-replica-write.ts'
+import { StrongRequests } from './strong-requests.ts'
 
 export type CoordinatorOptions = {
   /** Id of this node in its cluster. Undefined if it is in none. */
@@ -62,8 +66,8 @@ export type CoordinatorOptions = {
   /** Allocates memory for values and contexts of responses. Default: a new array for each. */
   readonly allocate?: Allocate | undefined
 } & (
-  | { readonly quorums: Quorums; readonly nodeThread?: undefined }
-  | { readonly quorums?: undefined; readonly nodeThread: Coordinate }
+  | { readonly quorums: Quorums; readonly forwards?: Forwards; readonly nodeThread?: undefined }
+  | { readonly quorums?: undefined; readonly forwards?: undefined; readonly nodeThread: Coordinate }
 )
 
 const noBytes = new Uint8Array(0)
@@ -73,11 +77,24 @@ export class Coordinator implements DataRequests {
   readonly #options: CoordinatorOptions
   readonly #responses: ResponseBuilder
   readonly #mutations: Mutations
+  /** Undefined on the threads that leave such requests to the node thread. */
+  readonly #strong: StrongRequests | undefined
 
   constructor(options: CoordinatorOptions) {
     this.#options = options
     this.#responses = new ResponseBuilder(options)
     this.#mutations = new Mutations({ ...options, mac: () => this.#responses.mac })
+    const { clock, localShards, quorums, forwards } = options
+    this.#strong =
+      quorums &&
+      new StrongRequests({
+        clock,
+        localShards,
+        quorums,
+        forwards,
+        mutations: this.#mutations,
+        responses: this.#responses,
+      })
   }
 
   // Writes.
@@ -89,8 +106,9 @@ export class Coordinator implements DataRequests {
 
   #write(bucket: Bucket, write: WriteOperation, session: OpenSession | undefined, done: Callback<WriteResponse>): void {
     const { op, key, value = noBytes, options = noOptions } = write
-    const problem = checkWrite(bucket, key, value, options)
+    const problem = checkWrite(bucket, op, key, value, options)
     if (problem !== undefined) return done(problem, undefined)
+    if (bucket.consistency === 'strong') return this.#replicate(bucket, write, session, done)
     const { sharedRouting, member, localShards } = this.#options
     const slot = slotOfKey(key, 0, key.length)
     const routeWord = sharedRouting.at(partitionOfSlot(slot))
@@ -113,6 +131,7 @@ export class Coordinator implements DataRequests {
     const { op, key, value = noBytes, options = noOptions } = write
     const { quorums, nodeThread } = this.#options
     if (quorums === undefined) return nodeThread({ op, bucketId: bucket.id, key, value, options }, done)
+    if (bucket.consistency === 'strong') return this.#strong!.mutate(bucket, write, done)
     const mutation = this.#mutations.replicated(bucket, write, session?.latestUs ?? 0)
     if (mutation instanceof SunwiseError) return done(mutation, undefined)
     const ownKey = pooledCopyOf(key)
@@ -201,14 +220,22 @@ export class Coordinator implements DataRequests {
     const set = localShards.readNow(partition, bucket.id, key, this.#responses.allocate)
     // The shared routing changes before a partition is dropped.
     if (set === undefined || sharedRouting.at(partition) !== routeWord) return undefined
-    return this.#responses.ofOwnReplica(bucket, key, partition, set, localShards.readerOf(partition), routeWord)
+    const reader = localShards.readerOf(partition)
+    if (bucket.consistency !== 'strong')
+      return this.#responses.ofOwnReplica(bucket, key, partition, set, reader, routeWord)
+    const linearizable = isLinearizable(bucket, options)
+    if (linearizable && !isSettled(set, this.#options.clock.epochMs())) return undefined
+    return this.#responses.ofStrong(set, this.#responses.ownReceipt(routeWord, bucket.n, true, 0), linearizable)
   }
 
-  #mayReadHere(routeWord: number, bucket: Bucket, { r, session }: ReadOptions): boolean {
+  #mayReadHere(routeWord: number, bucket: Bucket, options: ReadOptions): boolean {
+    const { r, session } = options
     const replicas = replicasInRoute(routeWord, bucket.n)
+    // Other holders may be taking over, even if they are no readers yet.
+    if (isLinearizable(bucket, options) && !isSoleHolder(routeWord)) return false
     return (
       replicas > 0 &&
-      acksNeeded(r ?? bucket.r, replicas) === 1 &&
+      (acksNeeded(r ?? bucket.r, replicas) === 1 || isLinearizable(bucket, options)) &&
       (session === undefined || this.#options.member === undefined)
     )
   }
@@ -222,6 +249,9 @@ export class Coordinator implements DataRequests {
   ): void {
     const { quorums, nodeThread } = this.#options
     if (quorums === undefined) return nodeThread({ op: 'get', bucketId: bucket.id, key, options }, done)
+    if (isLinearizable(bucket, options) || (bucket.consistency === 'strong' && session !== undefined)) {
+      return this.#strong!.get(bucket, key, options, done)
+    }
     const ownKey = pooledCopyOf(key)
     quorums.read(bucket, ownKey, options, session, (error, found) =>
       done(error, found && this.#responses.ofFound(bucket, ownKey, found, quorums.actors)),
@@ -257,6 +287,10 @@ export class Coordinator implements DataRequests {
 
   /** Reads a key through its shard, after all writes sent earlier. Used only outside a cluster. */
   #getAfterWrites(bucket: Bucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadResponse>): void {
+    if (bucket.consistency === 'strong') {
+      const problem = checkRead(bucket, key, options)
+      return problem === undefined ? this.#strong!.get(bucket, key, options, done) : done(problem, undefined)
+    }
     const problem = checkRead(bucket, key, options) ?? checkLevel(options.r ?? bucket.r, bucket.n, 1, 'r')
     if (problem !== undefined) return done(problem, undefined)
     const { localShards, sharedRouting, quorums } = this.#options
@@ -270,12 +304,23 @@ export class Coordinator implements DataRequests {
   }
 
   transact(
-    _bucket: Bucket,
-    _operations: readonly TransactionOperation[],
-    _options: TransactionOptions,
+    bucket: Bucket,
+    operations: readonly TransactionOperation[],
+    options: TransactionOptions,
     done: Callback<TransactionResponse>,
   ): void {
-    done(new SunwiseError('NEEDS_STRONG_BUCKET', 'Transactions need a strong bucket'), undefined)
+    const problem = checkTransaction(bucket, operations, options)
+    if (problem !== undefined) return done(problem, undefined)
+    const strong = this.#strong
+    if (strong === undefined)
+      return this.#options.nodeThread!({ op: 'transaction', bucketId: bucket.id, operations, options }, done)
+    const withToken = (response: TransactionResponse, session: Uint8Array): TransactionResponse => ({
+      ...response,
+      session,
+    })
+    this.#inSession(options.session, withToken, done, (_session, responded) =>
+      strong.transact(bucket, operations, options, responded),
+    )
   }
 
   list(bucket: Bucket, options: ListOptions, done: Callback<ListPage>): void {
@@ -337,4 +382,9 @@ export class Coordinator implements DataRequests {
       done(error, response === undefined ? undefined : withToken(response, session.token)),
     )
   }
+}
+
+/** Whether a read is in a strong bucket, and does not accept an old value. */
+function isLinearizable(bucket: Bucket, { r = bucket.r }: ReadOptions): boolean {
+  return bucket.consistency === 'strong' && r !== 'one' && r !== 1
 }

@@ -7,8 +7,9 @@ import type { Clock, Random } from '../../env.ts'
 import { type Context, decodeContext } from '../../versions/context.ts'
 import type { Condition, Mutation } from '../../versions/mutation.ts'
 import type { Stamp } from '../../versions/stamp.ts'
+import type { Writer } from '../../versions/strong/step-codec.ts'
 import { parseETags } from '../checks.ts'
-import type { Bucket, WriteOperation, WriteOptions } from '../requests.ts'
+import type { Bucket, TransactionOperation, WriteOperation, WriteOptions } from '../requests.ts'
 
 export type MutationsOptions = {
   readonly clock: Clock
@@ -47,12 +48,36 @@ export class Mutations {
     return this.#mutationOf(bucket, write, false, 0)
   }
 
+  /** Returns the mutation for an operation in a strong bucket. Its operand is still the caller's memory. */
+  strong(bucket: Bucket, operation: TransactionOperation): Mutation {
+    const { op, value = noBytes, options = noOptions } = operation as WriteOperation
+    return {
+      kind: op,
+      operand: value,
+      contentType: options.contentType ?? '',
+      expiresAtMs: this.#expiryOf(options, bucket),
+      stamp: undefined,
+      isBlind: false,
+      context: undefined,
+      condition: conditionOf(options),
+      keepsIdUntilUs: 0,
+    }
+  }
+
+  /** Returns the name that the client gave a request to a strong bucket, if any. */
+  writerOf(options: WriteOptions): Writer | undefined {
+    const { id, sequence = 0, openFrom = 0, isRepeat = false, idempotencyKey } = options
+    if (id === undefined && idempotencyKey === undefined) return undefined
+    const timeMs = Math.floor(this.#options.clock.epochMs())
+    if (idempotencyKey === undefined) return { id: id!, isKeyed: false, sequence, openFrom, timeMs, isRepeat }
+    return { id: this.#idOf(options, undefined), isKeyed: true, sequence: 0, openFrom: 0, timeMs, isRepeat }
+  }
+
   #mutationOf(bucket: Bucket, write: WriteOperation, isReplicated: boolean, afterUs: number): Mutation | SunwiseError {
     const { op, key, value = noBytes, options = noOptions } = write
     const given = options.context && this.#contextIn(bucket, key, options.context)
     if (given instanceof SunwiseError) return given
     const context = bucket.conflict === 'lww' ? undefined : given
-    const condition = conditionOf(options)
     const isKeyed = options.idempotencyKey !== undefined
     const needsStamp = isReplicated || isKeyed || (context !== undefined && options.id !== undefined)
     const stamp = needsStamp ? this.#stampOf(options, context && options.context, afterUs) : undefined
@@ -64,9 +89,9 @@ export class Mutations {
       contentType: options.contentType ?? '',
       expiresAtMs: this.#expiryOf(options, bucket),
       stamp,
-      isBlind: isReplicated && context === undefined && condition === undefined,
+      isBlind: isReplicated && context === undefined,
       context,
-      condition,
+      condition: undefined,
       keepsIdUntilUs: isKeyed ? 1000 * (this.#lastMs + Limits.idempotencyMs) : mayHaveCopies ? 1000 * this.#lastMs : 0,
     }
   }
@@ -85,7 +110,8 @@ export class Mutations {
    * Writes with the same id are treated as one. So the id depends on the context: a client that uses
    * an id twice must not make a write disappear together with what it replaced.
    */
-  #idOf({ id, idempotencyKey }: WriteOptions, context: Uint8Array | undefined): number {
+  #idOf({ id: client, sequence = 0, idempotencyKey }: WriteOptions, context: Uint8Array | undefined): number {
+    const id = client === undefined ? undefined : client > sequence ? client - sequence : client + sequence
     const { random, mac } = this.#options
     if (idempotencyKey === undefined && id === undefined) return idOfHalves(random.u32(), random.u32())
     if (idempotencyKey === undefined && context === undefined) return id!

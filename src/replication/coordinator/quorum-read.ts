@@ -16,6 +16,8 @@
  * If the full replicas are a quorum themselves, they respond alone, so all reads agree. Otherwise
  * the read fails, because a later read could return older data.
  *
+ * A read in a strong bucket carries a term, and repairs nothing: its leader does that.
+ *
  * A read for a client session names the writes that its response must include. Each replica reports
  * which of them it has seen (seen-dots.ts). If a write is missing on all replicas queried so far,
  * the others are queried. If they lack it too, the read fails with SESSION_NOT_MET.
@@ -37,6 +39,7 @@ import { clientCall, type ReplicaReadResponse } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
 import { allSeen, aloneBit } from '../replica/seen-dots.ts'
+import { hasLeader } from '../replica/term.ts'
 import type { Bucket, Callback, QuorumLevel, Receipt, ReceiptNode } from '../requests.ts'
 import { LatencyEstimate } from './latency-estimate.ts'
 import { NodeMap } from './node-map.ts'
@@ -63,7 +66,15 @@ const noDots: readonly ContextEntry[] = []
 const repairMs = 200
 
 /** The versions that a quorum of replicas holds, and the consistency that the read achieved. */
-export type Found = { readonly set: VersionSet; readonly receipt: Receipt }
+export type Found = {
+  readonly set: VersionSet
+  readonly receipt: Receipt
+  /** After a read with a term: the highest that the replicas have promised. Infinite if they differ. */
+  readonly promised?: number
+}
+
+/** The term of a read in a strong bucket (replica/replica.ts), and the replicas to read. */
+export type InTerm = { readonly term: number; readonly group: readonly string[] }
 
 /** A decoded `ReplicaReadResponse`. */
 type ReplicaResponse = {
@@ -73,6 +84,7 @@ type ReplicaResponse = {
   readonly bytes: number
   readonly isDurable: boolean
   readonly seen: number
+  readonly promised: number
 }
 
 /** A read that is in progress. */
@@ -114,6 +126,7 @@ type Read = {
   readonly failed: string[]
   /** Whether this read queries only replicas that are full. */
   readonly isOfFull: boolean
+  readonly inTerm: InTerm | undefined
   done: Callback<Found>
 }
 
@@ -124,6 +137,7 @@ type ReadOptions = {
   readonly dots?: readonly ContextEntry[]
   readonly without?: readonly string[]
   readonly isOfFull?: boolean
+  readonly inTerm?: InTerm | undefined
 }
 
 export class QuorumReads {
@@ -166,17 +180,18 @@ export class QuorumReads {
     level: QuorumLevel,
     deadlineMs: number,
     done: Callback<Found>,
-    { isPatient = true, dots = noDots, without = [], isOfFull = false }: ReadOptions = {},
+    { isPatient = true, dots = noDots, without = [], isOfFull = false, inTerm }: ReadOptions = {},
   ): void {
     const routing = this.#options.routing()
     const partition = partitionOfKey(key)
-    const readers = routing.readersOf(partition, bucket.n)
+    const readers = inTerm?.group ?? routing.readersOf(partition, bucket.n)
     const needed = acksNeeded(level, readers.length)
     const { self } = this.#options
     const reachable = readers.filter((node) => (node === self || routing.isAlive(node)) && !without.includes(node))
-    // A read that is repeated after a failed or slow repair was already admitted.
+    // A leader's read, and one that is repeated after a failed or slow repair, was already admitted.
+    const isAdmitted = without.length > 0 || (inTerm !== undefined && hasLeader(inTerm.term))
     const problem =
-      (without.length === 0 ? this.#options.refusal(key.length) : undefined) ??
+      (isAdmitted ? undefined : this.#options.refusal(key.length)) ??
       (reachable.length < needed ? quorumNotMet(needed, reachable.length, readers.length, 'none') : undefined)
     if (problem !== undefined) return done(problem, undefined)
     // Querying this node's own replica is cheapest.
@@ -211,6 +226,7 @@ export class QuorumReads {
       without,
       failed: [],
       isOfFull,
+      inTerm,
       done,
     }
     this.#add(id, read)
@@ -221,10 +237,10 @@ export class QuorumReads {
   }
 
   /** Repeats a read with the current replicas of the key, after some refused to respond. */
-  #readAgain(id: number, { bucket, key, level, deadlineMs, done, dots, without, isOfFull }: Read): void {
+  #readAgain(id: number, { bucket, key, level, deadlineMs, done, dots, without, isOfFull, inTerm }: Read): void {
     const read = this.#reads.get(id)!
     this.#remove(id, read)
-    this.read(bucket, key, level, deadlineMs, done, { dots, without, isOfFull })
+    this.read(bucket, key, level, deadlineMs, done, { dots, without, isOfFull, inTerm })
   }
 
   /**
@@ -289,6 +305,7 @@ export class QuorumReads {
       key,
       wantsSet: wantsSet || fetchesAllSets,
       dots: dots.length === 0 ? undefined : dots,
+      term: read.inTerm?.term,
     }
     replicas.of(node).read(request, clientCall(clock, deadlineMs), (error, response) => {
       if (this.#reads.get(id) === read) this.#take(id, read, node, error ?? this.#decode(response!))
@@ -296,12 +313,13 @@ export class QuorumReads {
   }
 
   #decode(response: ReplicaReadResponse): ReplicaResponse | SunwiseError {
-    const { isDurable, seen = 0 } = response
-    if (response.set === undefined) return { digest: response.digest!, set: undefined, bytes: 0, isDurable, seen }
+    const { isDurable, seen = 0, promised = 0 } = response
+    if (response.set === undefined)
+      return { digest: response.digest!, set: undefined, bytes: 0, isDurable, seen, promised }
     const { actors } = this.#options
     const set = decodedSet(response.set, actors)
     if (set instanceof SunwiseError) return set
-    return { digest: digest(set, actors), set, bytes: response.set.length, isDurable, seen }
+    return { digest: digest(set, actors), set, bytes: response.set.length, isDurable, seen, promised }
   }
 
   #take(id: number, read: Read, from: string, response: ReplicaResponse | SunwiseError): void {
@@ -348,6 +366,13 @@ export class QuorumReads {
       return this.#respond(id, read, whole.set!)
     }
     if (responses.size > needed && this.#respondIfAgreed(id, read)) return
+    if (
+      read.inTerm !== undefined &&
+      !hasLeader(read.inTerm.term) &&
+      received.some((each) => !sameDigest(each.digest, received[0]!.digest))
+    ) {
+      return this.#respond(id, read, emptyVersionSet, Number.POSITIVE_INFINITY)
+    }
     let isMissing = false
     for (const node of responses.nodes()) {
       // `#query` may have ended the read, if it could not send a message.
@@ -414,6 +439,7 @@ export class QuorumReads {
     const { bucket, key, responses, deadlineMs } = read
     let merged = emptyVersionSet
     for (const { set } of responses.values()) merged = sync(merged, set!)
+    if (read.inTerm !== undefined) return this.#respond(id, read, merged, Number.POSITIVE_INFINITY)
     read.merged = merged
     read.hedgeAtMs = this.#options.clock.monotonicMs() + repairMs
     const target = digest(merged, this.#options.actors)
@@ -469,7 +495,7 @@ export class QuorumReads {
     this.read(bucket, key, level, deadlineMs, done, { isPatient, dots, without, isOfFull: true })
   }
 
-  #respond(id: number, read: Read, set: VersionSet): void {
+  #respond(id: number, read: Read, set: VersionSet, promised = 0): void {
     this.#remove(id, read)
     const { responses, repairing, replicas, epoch, repaired } = read
     const nodes: ReceiptNode[] = []
@@ -478,6 +504,10 @@ export class QuorumReads {
     }
     const durable = nodes.every(({ isDurable }) => isDurable)
     const receipt = { acks: nodes.length, replicas, sloppy: false, durable, epoch, nodes, repaired }
+    if (read.inTerm !== undefined) {
+      const highest = responses.values().reduce((latest, each) => Math.max(latest, each.promised), promised)
+      return read.done(undefined, { set, receipt, promised: highest })
+    }
     const others = this.#options.fetchesAllSets === true ? responses.values() : []
     read.done(undefined, { set: others.reduce((merged, other) => sync(merged, other.set ?? merged), set), receipt })
   }

@@ -37,13 +37,22 @@ import {
   sync,
   type VersionSet,
 } from '../../versions/version-set.ts'
-import { acksNeeded, decodedSet, isTransient, nodesOf, suspectWaitMs, tooLate, unreachable } from '../quorum.ts'
+import {
+  acksNeeded,
+  decodedSet,
+  isTransient,
+  nodesOf,
+  suspectWaitMs,
+  tooLate,
+  unreachable,
+  withOutcome,
+} from '../quorum.ts'
 import type { MergeResponse, ReplicaWriteResponse } from '../replica/replica.ts'
 import type { Callback, ClientSignal, Receipt } from '../requests.ts'
 import type { Postponed } from './postponed.ts'
 import type { Found, QuorumReads } from './quorum-read.ts'
 import { StallWatch } from './stall-watch.ts'
-import { type AckCheck, type Acked, WriteAcks, type WriteAcksOptions, type WriteTarget } from './write-acks.ts'
+import { type Acked, WriteAcks, type WriteAcksOptions, type WriteTarget } from './write-acks.ts'
 import { WriteNaming, type WriteNamingOptions } from './write-naming.ts'
 
 export type QuorumWritesOptions = WriteNamingOptions &
@@ -65,8 +74,6 @@ export type QuorumWrite = WriteTarget & {
   readonly signal: ClientSignal | undefined
   /** When its batch began. Undefined: the write has just arrived. */
   readonly beganMs?: number | undefined
-  /** Set if only this node may name the write, which has read what it needs (conditional-writes.ts). */
-  readonly ownOnly?: { readonly check: ((sent: VersionSet) => AckCheck) | undefined }
 }
 
 /** The versions of the key after a write, and the consistency that the write achieved. */
@@ -75,8 +82,6 @@ export type WriteResult = {
   readonly receipt: Receipt
   /** The id in the write's stamp. */
   readonly id: number
-  /** The acks passed the check of `ownOnly`. Undefined: true. */
-  readonly isAgreed?: boolean
 }
 
 /** A write in progress. */
@@ -114,7 +119,7 @@ export class QuorumWrites {
 
   /** Coordinates a write. `done` is called once. */
   write(request: QuorumWrite, done: Callback<WriteResult>): void {
-    const { bucket, key, mutation: bytes, level, sloppy, isRepeat, ownOnly } = request
+    const { bucket, key, mutation: bytes, level, sloppy, isRepeat } = request
     const routing = this.#options.routing()
     const partition = partitionOfKey(key)
     const groups = routing.writersOf(partition, bucket.n)
@@ -135,7 +140,7 @@ export class QuorumWrites {
     }
     // A single replica recognizes an earlier attempt by itself.
     const mayBeApplied = (isRepeat || mutation.keepsIdUntilUs > 0) && nodesOf(groups).length > 1
-    if (mayBeApplied && ownOnly === undefined) this.#findEarlierAttempt(write)
+    if (mayBeApplied) this.#findEarlierAttempt(write)
     else this.#name(write)
   }
 
@@ -180,8 +185,8 @@ export class QuorumWrites {
   /** Has a replica name the current pass. `preferred` has just responded to an earlier one. */
   #name(write: Write, preferred?: string): void {
     const { request, partition, bytes } = write
-    const { bucket, key, durability, deadlineMs, ownOnly } = request
-    const nodes = ownOnly === undefined ? this.#naming.replicasOf(partition, bucket.n) : [this.#options.self]
+    const { bucket, key, durability, deadlineMs } = request
+    const nodes = this.#naming.replicasOf(partition, bucket.n)
     if (preferred !== undefined) nodes.sort((a, b) => Number(b === preferred) - Number(a === preferred))
     const setBytesMax = versionSetBytesMax(bucket.valueBytesMax, bucket.n)
     const call = { partition, bucketId: bucket.id, key, mutation: bytes, versionSetBytesMax: setBytesMax, durability }
@@ -191,9 +196,7 @@ export class QuorumWrites {
       // Messages carry whole milliseconds.
       const again = (): void =>
         deadlineMs - this.#options.clock.monotonicMs() < 1 ? this.#fail(write, response) : this.#name(write)
-      // A conditional write starts again from its routing (conditional-writes.ts).
-      const mayRetry = isTransient(response) && write.mutation.condition === undefined
-      if (!mayRetry || !this.#postpone(write, again)) this.#fail(write, response)
+      if (!isTransient(response) || !this.#postpone(write, again)) this.#fail(write, response)
     })
   }
 
@@ -223,7 +226,7 @@ export class QuorumWrites {
     const { id, timeUs } = write.mutation.stamp
     const disputes = ({ outline, closedMs = 0 }: MergeResponse): boolean =>
       outline !== undefined || timeUs < 1000 * closedMs
-    this.#acks.collect(write.request, response.set, node, response, { disputes, isPatient: false }, (error, acked) => {
+    this.#acks.collect(write.request, response.set, node, response, disputes, (error, acked) => {
       if (acked === undefined) return this.#fail(write, error!)
       // Every dispute counts. After a move, the replicas that agree may have responded while still empty.
       if (acked.disputes.length === 0 && isComplete(set, id)) write.done(undefined, { set, receipt: acked.receipt, id })
@@ -296,9 +299,9 @@ export class QuorumWrites {
   #finish(write: Write, set: VersionSet, node?: string, response?: ReplicaWriteResponse): void {
     const { request, mutation, done } = write
     const bytes = response?.set ?? encodeSet(set, this.#options.actors)
-    this.#acks.collect(request, bytes, node, response, request.ownOnly?.check?.(set), (error, acked) => {
+    this.#acks.collect(request, bytes, node, response, undefined, (error, acked) => {
       if (acked === undefined) this.#fail(write, error!)
-      else done(undefined, { set, receipt: acked.receipt, id: mutation.stamp.id, isAgreed: acked.isAgreed })
+      else done(undefined, { set, receipt: acked.receipt, id: mutation.stamp.id })
     })
   }
 
@@ -326,15 +329,4 @@ function whyTooLate({ deadlineMs, signal }: QuorumWrite, nowMs: number): Sunwise
   if (deadlineMs <= nowMs) return tooLate()
   if (signal?.aborted !== true) return undefined
   return new SunwiseError('ABORTED', 'The client stopped waiting for the write', { outcome: 'none' })
-}
-
-function withOutcome(error: SunwiseError, outcome: Outcome): SunwiseError {
-  if (error.outcome === outcome) return error
-  // Such a message may say that nothing was changed.
-  const message = error.code === 'TIMEOUT' ? 'The deadline passed before the write was complete' : error.message
-  return new SunwiseError(
-    error.code,
-    message,
-    error.extra === undefined ? { outcome } : { outcome, extra: error.extra },
-  )
 }

@@ -3,10 +3,11 @@
  * that received a request coordinates it:
  *
  * write  One replica applies it, the others merge the result. W acks complete it (quorum-write.ts).
- *        Only a write with a condition goes to a particular replica (conditional-writes.ts).
  * get    One replica returns the version set, others return digests. Differences are merged and
  *        repaired. R equal replicas complete it (quorum-read.ts).
  * list   See quorum-list.ts.
+ *
+ * The leaders of strong buckets use the same reads and acks, with their terms (../strong/leader.ts).
  *
  * Has no thread of its own: the caller starts requests and drives them with `tick`.
  * Other components decide which nodes are alive and which own a key.
@@ -22,26 +23,30 @@ import { ActorRegistry } from '../../versions/actor-registry.ts'
 import type { ContextEntry } from '../../versions/context.ts'
 import type { Mutation } from '../../versions/mutation.ts'
 import { encodeMutation } from '../../versions/mutation-codec.ts'
-import { checkLevel } from '../quorum.ts'
+import type { VersionSet } from '../../versions/version-set.ts'
+import { checkLevel, isTransientForRead } from '../quorum.ts'
 import type { HintSink } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
+import { firstTerm } from '../replica/term.ts'
 import type {
   Bucket,
   Callback,
   ListOptions,
   QuorumLevel,
   ReadOptions,
+  Receipt,
   SessionTokens,
   WriteOptions,
 } from '../requests.ts'
-import { ConditionalWrites } from './conditional-writes.ts'
+import type { Majorities, TermKey } from '../strong/leader.ts'
 import { type InspectedReplica, KeyInspector } from './key-inspector.ts'
 import { Postponed } from './postponed.ts'
 import { type FoundPage, QuorumList } from './quorum-list.ts'
 import { type Found, QuorumReads } from './quorum-read.ts'
 import { type QuorumWrite, QuorumWrites, type WriteResult } from './quorum-write.ts'
 import { OpenSession, sessionOf } from './sessions.ts'
+import { WriteAcks } from './write-acks.ts'
 
 export type QuorumsOptions = {
   /** This node. */
@@ -67,16 +72,16 @@ export type QuorumsOptions = {
   readonly sessionBytesMax?: number
 }
 
-export class Quorums {
+export class Quorums implements Majorities {
   readonly #options: QuorumsOptions
   readonly #mac: SipHash
   /** Resolves the actor indexes in returned version sets. */
   readonly actors = new ActorRegistry()
-  readonly #budget: ByteBudget
+  readonly budget: ByteBudget
   readonly #reads: QuorumReads
   readonly #writes: QuorumWrites
   readonly #priorReads: QuorumReads
-  readonly conditionalWrites: ConditionalWrites
+  readonly #accepts: WriteAcks
   readonly #lists: QuorumList
   readonly #inspector: KeyInspector
   readonly #postponed: Postponed
@@ -84,35 +89,30 @@ export class Quorums {
   constructor(options: QuorumsOptions) {
     this.#options = options
     this.#mac = new SipHash(options.clusterKey)
-    this.#budget = new ByteBudget(options.pendingBytesMax ?? Limits.pendingBytesMax)
+    this.budget = new ByteBudget(options.pendingBytesMax ?? Limits.pendingBytesMax)
     const common = {
       ...options,
       actors: this.actors,
-      budget: this.#budget,
-      refusal: (bytes: number) => this.#refusal(bytes),
+      budget: this.budget,
+      refusal: (bytes: number) => this.refusal(bytes),
     }
     this.#reads = new QuorumReads(common)
     this.#priorReads = new QuorumReads({ ...common, fetchesAllSets: true })
     this.#postponed = new Postponed(common)
-    const ofWrites = { ...common, reads: this.#priorReads, postponed: this.#postponed }
-    this.#writes = new QuorumWrites(ofWrites)
-    this.conditionalWrites = new ConditionalWrites({
-      ...ofWrites,
-      writes: this.#writes,
-      whenWritable: (write, begin) => this.#whenWritable(write, begin),
-    })
+    this.#writes = new QuorumWrites({ ...common, reads: this.#priorReads, postponed: this.#postponed })
+    this.#accepts = new WriteAcks(common)
     this.#inspector = new KeyInspector(common)
     this.#lists = new QuorumList(common)
   }
 
   /** Number of unfinished requests, including completed writes that still wait for replicas. */
   get pendingCount(): number {
-    return this.#budget.requests + this.#lists.pendingCount
+    return this.budget.requests + this.#lists.pendingCount
   }
 
   /** Bytes of keys, values and version sets that unfinished requests hold. */
   get pendingBytes(): number {
-    return this.#budget.bytes
+    return this.budget.bytes
   }
 
   /** Reads a key. The caller must have validated the request, and must not modify `key`. */
@@ -171,6 +171,46 @@ export class Quorums {
     this.#lists.list(bucket, options, done)
   }
 
+  /**
+   * Reads a key of a strong bucket from a majority. Returns nothing, and no error, unless a later
+   * leader is sure to start from what it shows (strong-requests.ts).
+   */
+  readMajority(bucket: Bucket, key: Uint8Array, deadlineMs: number, done: Callback<Found>): void {
+    const { routing } = this.#options
+    const partition = partitionOfKey(key)
+    const groups = (): readonly (readonly string[])[] => routing().writersOf(partition, bucket.n)
+    this.#postponed.whenReachable(
+      { groups, fallbacks: () => [], level: 'quorum', heldBytes: key.length, deadlineMs },
+      () => {
+        // During a move, the next leader may read only the other group.
+        if (groups().length > 1) return done(undefined, undefined)
+        const stageEpoch = routing().changedAt(partition)
+        const inTerm = { term: firstTerm(stageEpoch, bucket.n), group: routing().readersOf(partition, bucket.n) }
+        const responded: Callback<Found> = (error, found) => {
+          // The leader waits for replicas that are not ready, and follows the topology meanwhile.
+          if (found === undefined) return done(isTransientForRead(error) ? undefined : error, undefined)
+          const { set, promised = Number.POSITIVE_INFINITY } = found
+          const term = set.versions.length === 0 ? Number.MAX_SAFE_INTEGER : (set.cutoff?.timeUs ?? 0)
+          const isChosen = promised <= term && routing().changedAt(partition) === stageEpoch
+          done(undefined, isChosen ? found : undefined)
+        }
+        this.#reads.read(bucket, key, 'quorum', deadlineMs, responded, { inTerm, isPatient: false })
+      },
+    )
+  }
+
+  prepare({ bucket, key, term, deadlineMs }: TermKey, group: readonly string[], done: Callback<VersionSet>): void {
+    const responded: Callback<Found> = (error, found) => done(error, found?.set)
+    this.#reads.read(bucket, key, 'quorum', deadlineMs, responded, { inTerm: { term, group }, isPatient: false })
+  }
+
+  accept({ bucket, key, term, deadlineMs }: TermKey, set: Uint8Array, done: Callback<Receipt>): void {
+    const target = { bucket, key, level: 'quorum', sloppy: false, durability: 'sync', deadlineMs, term } as const
+    this.#accepts.collect(target, set, this.#options.self, { isDurable: true }, undefined, (error, acked) =>
+      done(error, acked?.receipt),
+    )
+  }
+
   /** Returns what each replica of a key has. */
   inspect(bucket: Bucket, key: Uint8Array, done: Callback<readonly InspectedReplica[]>): void {
     this.#inspector.inspect(bucket, key, Limits.timeoutMsDefault / 2, done)
@@ -179,6 +219,7 @@ export class Quorums {
   /** Handles deadlines, retries and hedges. */
   tick(): void {
     this.#writes.tick()
+    this.#accepts.tick()
     this.#reads.tick()
     this.#priorReads.tick()
     this.#lists.tick()
@@ -202,8 +243,7 @@ export class Quorums {
       signal: options.signal,
       beganMs: options.beganMs,
     }
-    if (mutation.condition !== undefined) this.conditionalWrites.write({ ...write, r: bucket.r }, done)
-    else this.#whenWritable(write, () => this.#writes.write(write, done))
+    this.#whenWritable(write, () => this.#writes.write(write, done))
   }
 
   #whenWritable({ bucket, key, mutation, level, sloppy, deadlineMs }: QuorumWrite, begin: () => void): void {
@@ -248,12 +288,12 @@ export class Quorums {
    * Returns why a new request of this size is refused, or undefined. Requests in progress are never
    * refused, although they may grow, for example by the responses of replicas.
    */
-  #refusal(bytes: number): SunwiseError | undefined {
+  refusal(bytes: number): SunwiseError | undefined {
     if (this.pendingCount >= Limits.pendingRequestsMax) {
       const message = `Cannot accept the request: ${Limits.pendingRequestsMax} requests are already in progress; try again`
       return new SunwiseError('OVERLOADED', message, { outcome: 'none' })
     }
-    const budget = this.#budget
+    const budget = this.budget
     if (budget.admits(bytes)) return undefined
     const message = `Cannot accept the request: pending requests already use ${budget.bytes} of ${budget.bytesMax} bytes; try again`
     return new SunwiseError('OVERLOADED', message, { outcome: 'none' })

@@ -5,9 +5,11 @@ import { SipHash } from '../../base/siphash.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
+import { isReservedKey } from '../../shard/intent-key.ts'
 import type { Allocate } from '../../storage/record.ts'
 import type { KeyReader } from '../../storage/shard-reader.ts'
 import { contextVectorOf, encodeContext } from '../../versions/context.ts'
+import { decodeNoteHead, etagText } from '../../versions/strong/note.ts'
 import {
   type ActorTable,
   digest,
@@ -70,7 +72,22 @@ export class ResponseBuilder {
     return this.#readResponse(bucket.id, key, partition, set, reader.actors, values, receipt)
   }
 
+  /** Returns the response for a record of a strong bucket. A linearizable read has checked its expiry. */
+  ofStrong(set: VersionSet, receipt: Receipt, linearizable: boolean): ReadResponse {
+    const [version] = liveVersions(set, linearizable ? 0 : this.#options.clock.epochMs())
+    const { acks, replicas, sloppy, durable, epoch, nodes } = receipt
+    const own = { acks, replicas, sloppy, durable, epoch, siblings: version === undefined ? 0 : 1, linearizable }
+    const shown = this.#options.member === undefined ? own : Object.assign(own, { nodes })
+    if (version === undefined || set.note === undefined)
+      return { values: [], etag: undefined, context: undefined, receipt: shown }
+    const { etag, modifiedAtMs } = decodeNoteHead(set.note)
+    const { value, contentType, expiresAtMs } = version
+    const stored = { value, contentType, expiresAtMs: expiresAtMs || undefined, modifiedAtMs }
+    return { values: [stored], etag: etagText(etag), context: undefined, receipt: shown }
+  }
+
   ofFound(bucket: Bucket, key: Uint8Array, { set, receipt }: Found, actors: ActorTable): ReadResponse {
+    if (bucket.consistency === 'strong') return this.ofStrong(set, receipt, false)
     const values = this.#valuesOf(bucket, set, actors)
     const siblings = values.length
     const routeWord =
@@ -97,14 +114,17 @@ export class ResponseBuilder {
   }
 
   ofPage(bucket: Bucket, { keys, found, cursor, receipt }: FoundPage, actors: ActorTable): ListPage {
+    const isStrong = bucket.consistency === 'strong'
     const listed: ListedKey[] = []
     for (let index = 0; index < keys.length; index++) {
       const key = keys[index]!
+      if (isStrong && isReservedKey(key)) continue
       const response = found.length === 0 ? undefined : this.ofFound(bucket, key, found[index]!, actors)
       // A value may have expired while the page was collected.
       if (response?.values.length !== 0) listed.push({ key, response })
     }
-    return this.#options.member === undefined ? { keys: listed, cursor } : { keys: listed, cursor, receipt }
+    if (this.#options.member === undefined) return { keys: listed, cursor }
+    return { keys: listed, cursor, receipt: isStrong && receipt ? { ...receipt, linearizable: false } : receipt }
   }
 
   #readResponse(
@@ -134,7 +154,7 @@ export class ResponseBuilder {
     const canExpire = set.versions.some(({ expiresAtMs }) => expiresAtMs !== 0)
     const live = liveVersions(set, canExpire ? this.#options.clock.epochMs() : 0)
     if (live.length <= 1) return live
-    // An lww bucket can have siblings beside a conditional write, or beside one without a stamp.
+    // An lww bucket can have siblings beside a write without a stamp.
     return winnerFirst(live, actors).slice(0, conflict === 'lww' ? 1 : undefined)
   }
 

@@ -137,8 +137,8 @@ export function readInSession(response: ReadResponse, session: Uint8Array): Read
 
 /** Lists the fields, because a spread would drop `etag` and `context` where they are getters. */
 export function writtenInSession(response: WriteResponse, session: Uint8Array): WriteResponse {
-  const { etag, context, siblings, expiresAtMs, receipt } = response
-  return { etag, context, siblings, expiresAtMs, receipt, session }
+  const { etag, context, siblings, existed, value, modifiedAtMs, expiresAtMs, receipt } = response
+  return { etag, context, siblings, existed, value, modifiedAtMs, expiresAtMs, receipt, session }
 }
 
 /** Adds the token of the whole batch to each response, so that a client can use any of them. */

@@ -49,20 +49,15 @@ export type WriteTarget = {
   readonly sloppy: boolean
   readonly durability: Durability
   readonly deadlineMs: number
+  /** Set by the leader of a strong bucket. A replica that has promised a later term does not ack. */
+  readonly term?: number | undefined
 }
 
-/** Asks the replicas what else they know of the key. */
-export type AckCheck = {
-  /** Whether a replica's response speaks against the write. */
-  readonly disputes: (response: MergeResponse) => boolean
-  /** Whether to wait for further replicas after a dispute, in case that W of them agree. */
-  readonly isPatient: boolean
-}
+/** Asks the replicas what else they know of the key. Returns whether a response speaks against the write. */
+export type AckCheck = (response: MergeResponse) => boolean
 
 export type Acked = {
   readonly receipt: Receipt
-  /** False if the level was reached only with replicas that dispute the write. */
-  readonly isAgreed: boolean
   readonly disputes: readonly MergeResponse[]
 }
 
@@ -115,8 +110,8 @@ type WriteOperation = Omit<WriteTarget, 'key'> & {
   done: Callback<Acked> | undefined
 }
 
-/** Which acks count: all, those of replicas that lost no data, or those of them that agree. */
-type Counted = 'all' | 'whole' | 'agreeing'
+/** Which acks count: all, or those of replicas that lost no data. */
+type Counted = 'all' | 'whole'
 
 const silentMs = 1000
 
@@ -151,7 +146,7 @@ export class WriteAcks {
    * the set already, and `response` is its ack.
    */
   collect(
-    { bucket, key, level, sloppy, durability, deadlineMs }: WriteTarget,
+    { bucket, key, level, sloppy, durability, deadlineMs, term }: WriteTarget,
     bytes: Uint8Array,
     node: string | undefined,
     response: MergeResponse | undefined,
@@ -168,6 +163,7 @@ export class WriteAcks {
       level,
       sloppy,
       deadlineMs,
+      term,
       groups: routing.writersOf(partition, bucket.n),
       epoch: routing.epoch,
       bytes,
@@ -224,9 +220,9 @@ export class WriteAcks {
   /** Sends a write to a replica or a fallback. Returns false if that fails at once. */
   #sendWrite(id: number, operation: WriteOperation, node: string, hintFor: string | undefined): boolean {
     const { replicas, clock } = this.#options
-    const { partition, bucket, key, bytes: set, durability, deadlineMs } = operation
+    const { partition, bucket, key, bytes: set, durability, deadlineMs, term } = operation
     const isChecked = operation.check !== undefined
-    const request = { partition, bucketId: bucket.id, key, set, isChecked, durability, hintFor }
+    const request = { partition, bucketId: bucket.id, key, set, isChecked, durability, hintFor, term }
     let isSent: boolean | undefined
     replicas.of(node).merge(request, clientCall(clock, deadlineMs), (error, response) => {
       if (error !== undefined && hintFor === undefined && lacksCapacity(error.code))
@@ -277,7 +273,7 @@ export class WriteAcks {
     } else {
       noteAck(operation, from, hintFor !== undefined, response!)
       if (hintFor !== undefined) operation.covered.set(hintFor, true)
-      else if (operation.check?.disputes(response!) === true) operation.disputes.set(from, response!)
+      else if (operation.check?.(response!) === true) operation.disputes.set(from, response!)
     }
     this.#evaluate(id, operation)
   }
@@ -318,15 +314,14 @@ export class WriteAcks {
   #awaitsOthers(operation: WriteOperation): boolean {
     const { check, waiting, silentAtMs } = operation
     if (check === undefined || waiting.size === 0) return false
-    return !isMet(operation, check.isPatient ? 'agreeing' : 'whole') && this.#options.clock.monotonicMs() < silentAtMs
+    return !isMet(operation, 'whole') && this.#options.clock.monotonicMs() < silentAtMs
   }
 
   #respond(operation: WriteOperation): void {
     const { done, disputes } = operation
-    const isAgreed = disputes.size === 0 || isMet(operation, 'agreeing')
     operation.done = undefined
     operation.check = undefined
-    done?.(undefined, { receipt: this.#receiptOf(operation), isAgreed, disputes: disputes.values() })
+    done?.(undefined, { receipt: this.#receiptOf(operation), disputes: disputes.values() })
   }
 
   #receiptOf({ acks, groups, epoch }: WriteOperation): Receipt {
@@ -394,11 +389,11 @@ function noteAck(operation: WriteOperation, node: string, isFallback: boolean, r
 
 /** Returns whether every group of replicas has enough acks. */
 function isMet(operation: WriteOperation, counted: Counted): boolean {
-  const { groups, level, acks, disputes, resyncing, covered, sloppy } = operation
+  const { groups, level, acks, resyncing, covered, sloppy } = operation
   return groups.every((group) => {
     let count = 0
     for (const node of group) {
-      const isLeftOut = (counted !== 'all' && resyncing.has(node)) || (counted === 'agreeing' && disputes.has(node))
+      const isLeftOut = counted === 'whole' && resyncing.has(node)
       if (!isLeftOut && (acks.get(node)?.isFallback === false || (sloppy && covered.has(node)))) count++
     }
     BUG: if (plantedBug === 'needs only one ack') return count >= 1

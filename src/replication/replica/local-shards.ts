@@ -31,6 +31,7 @@ import {
   encodeMergeCommand,
   encodePartitionsCommand,
   encodeReplicaListCommand,
+  encodeStepFrame,
   encodeWriteCommand,
   keyCommandSize,
   mutationBytesOf,
@@ -39,11 +40,11 @@ import {
   replicaListSize,
   type WriteCommand,
 } from '../../shard/command-codec.ts'
+import { decodeStepResult, encodeStepCommand, type StepCommand, type StepResult } from '../../shard/step-command.ts'
 import type { ActorId } from '../../storage/log/log-control.ts'
 import { ReadResult } from '../../storage/memory/memtable-reader.ts'
 import { type Allocate, decodeRecord } from '../../storage/record.ts'
 import type { KeyReader } from '../../storage/shard-reader.ts'
-import { hasCondition } from '../../versions/mutation-codec.ts'
 import { encodeSet } from '../../versions/set-codec.ts'
 import { emptyVersionSet, type VersionSet } from '../../versions/version-set.ts'
 import { messageOf } from '../checks.ts'
@@ -228,10 +229,7 @@ export class LocalShards {
   /** Applies a write and returns the resulting version set of the key. */
   write(write: WriteCommand & { readonly mutation: Uint8Array }, timeoutMs: number, done: Done<WrittenSet>): void {
     const slot = slotOfKey(write.key, 0, write.key.length)
-    const partition = partitionOfSlot(slot)
-    // A precondition depends on earlier data, which may be missing here.
-    if (hasCondition(write.mutation) && this.isResyncing(partition)) return done(this.#refusal(partition), undefined)
-    this.touch(partition)
+    this.touch(partitionOfSlot(slot))
     this.#sendWrite(write, slot, CommandFlag.replicated, timeoutMs, { kind: 'write', decode: writtenIn, done })
   }
 
@@ -250,6 +248,27 @@ export class LocalShards {
     const deadlineMs = this.#options.clock.monotonicMs() + timeoutMs
     const requestId = this.#pending.add(request, shard, deadlineMs)
     encodeWriteCommand(target, flags, slot, requestId, this.hashOf(write.bucketId, write.key), deadlineMs, write)
+    this.#options.shards.commit(shard)
+  }
+
+  /** Runs a step of a strong bucket in the partition of `key`. Its records take at most `bytesMax`. */
+  step(
+    bucketId: number,
+    key: Uint8Array,
+    step: StepCommand,
+    bytesMax: number,
+    timeoutMs: number,
+    done: Done<StepResult>,
+  ): void {
+    const slot = slotOfKey(key, 0, key.length)
+    this.touch(partitionOfSlot(slot))
+    const shard = this.#shardOf(slot)
+    const payload = encodeStepCommand(step)
+    const target = this.#begin(shard, keyCommandSize(0, payload.length))
+    if (target instanceof SunwiseError) return done(target, undefined)
+    const deadlineMs = this.#options.clock.monotonicMs() + timeoutMs
+    const requestId = this.#pending.add({ kind: 'write', decode: stepResultIn, done }, shard, deadlineMs)
+    encodeStepFrame(target, slot, requestId, bucketId, this.hashOf(bucketId, key), bytesMax, deadlineMs, payload)
     this.#options.shards.commit(shard)
   }
 
@@ -605,6 +624,10 @@ function bytesIn(u8: Uint8Array, i32: Int32Array, start: number): Uint8Array {
 
 function writtenIn(u8: Uint8Array, i32: Int32Array, start: number): WrittenSet {
   return { set: bytesIn(u8, i32, start), isDurable: u8[start + 8] === 1, closedMs: closedIn(i32, start) }
+}
+
+function stepResultIn(u8: Uint8Array, i32: Int32Array, start: number): StepResult {
+  return decodeStepResult(bytesIn(u8, i32, start))
 }
 
 /** Decodes the response to a merge, hint, track or drop command. */

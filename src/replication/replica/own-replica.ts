@@ -3,8 +3,10 @@ import { SunwiseError } from '../../base/errors.ts'
 import { CompareVerb } from '../../shard/command.ts'
 import type { ReplicaListRequest } from '../../shard/command-codec.ts'
 import { ActorRegistry } from '../../versions/actor-registry.ts'
+import { withOutcome } from '../quorum.ts'
 import type { Callback } from '../requests.ts'
 import type { LocalShards, StoredPage } from './local-shards.ts'
+import type { Promises } from './promises.ts'
 import type {
   Call,
   CompareRequest,
@@ -19,10 +21,13 @@ import type {
   WriteRequest,
 } from './replica.ts'
 import { readWithSeen } from './seen-dots.ts'
+import { hasLeader, replicaCountOf } from './term.ts'
 
 export type OwnReplicaOptions = {
   readonly localShards: Pick<LocalShards, 'write' | 'read' | 'merge' | 'list' | 'compare' | 'isResyncing'>
   readonly hints: Pick<HintSink, 'keep'>
+  /** Undefined outside of a cluster, where no request has a term. */
+  readonly promises?: Pick<Promises, 'of' | 'admit' | 'promise'>
 }
 
 const nothing = new Uint8Array(0)
@@ -30,11 +35,13 @@ const nothing = new Uint8Array(0)
 export class OwnReplica implements Replica {
   readonly #shards: OwnReplicaOptions['localShards']
   readonly #hints: OwnReplicaOptions['hints']
+  readonly #promises: OwnReplicaOptions['promises']
   readonly #actors = new ActorRegistry()
 
-  constructor({ localShards, hints }: OwnReplicaOptions) {
+  constructor({ localShards, hints, promises }: OwnReplicaOptions) {
     this.#shards = localShards
     this.#hints = hints
+    this.#promises = promises
   }
 
   /** Returns whether a partition lost data that is not restored yet. */
@@ -57,16 +64,56 @@ export class OwnReplica implements Replica {
     { purpose, timeoutMs }: Call,
     done: Callback<ReplicaReadResponse & { set: Uint8Array }>,
   ): void {
-    const { bucketId, key, dots } = request
+    const { bucketId, key, dots, term } = request
+    if (term !== undefined) return this.#readInTerm(request, term, timeoutMs, done)
     if (dots === undefined) return this.#shards.read(bucketId, key, timeoutMs, done, purpose === 'repair')
     readWithSeen(this.#shards, this.#actors, request, dots, timeoutMs, (error, existing, seen) =>
       done(error, existing && { ...existing, seen }),
     )
   }
 
+  #readInTerm(
+    { partition, bucketId, key }: ReadRequest,
+    term: number,
+    timeoutMs: number,
+    done: Callback<ReplicaReadResponse & { set: Uint8Array }>,
+  ): void {
+    const promises = this.#promises!
+    const read = (problem?: SunwiseError): void => {
+      if (problem !== undefined) return done(withOutcome(problem, 'none'), undefined)
+      this.#shards.read(bucketId, key, timeoutMs, (error, held) => {
+        // Read after the record, the promise is at least the one under which that was shown.
+        const promised = promises.of(partition, replicaCountOf(term))
+        done(error, held && { set: held.set, isDurable: held.isDurable, promised })
+      })
+    }
+    if (!hasLeader(term)) return read()
+    const refusal = promises.admit(partition, term)
+    if (refusal === undefined) promises.promise(partition, term, read)
+    else done(refusal, undefined)
+  }
+
+  /**
+   * Merges a leader's record. A later leader may have read the key before the record became visible,
+   * so the promise is checked again at the end. A record that is refused then stays, like one that
+   * repair has brought.
+   */
+  #accept(request: MergeRequest, term: number, timeoutMs: number, done: Callback<MergeResponse>): void {
+    const { partition, bucketId, key, set } = request
+    const refusal = (): SunwiseError | undefined =>
+      this.isResyncing(partition) ? lostPromises(partition) : this.#promises!.admit(partition, term)
+    const before = refusal()
+    if (before !== undefined) return done(before, undefined)
+    this.#shards.merge(bucketId, key, set, false, 'sync', timeoutMs, (error, merged) => {
+      const after = error ?? refusal()
+      done(after, after === undefined ? merged : undefined)
+    })
+  }
+
   /** With the `dotSet` of the set's source, also removes the versions that were deleted there. */
   merge(request: MergeRequest, call: Call, done: Callback<MergeResponse>, dotSet?: Uint8Array): void {
-    const { partition, bucketId, key, set, isChecked = false, durability, hintFor } = request
+    const { partition, bucketId, key, set, isChecked = false, durability, hintFor, term } = request
+    if (term !== undefined) return this.#accept(request, term, call.timeoutMs, done)
     if (hintFor === undefined) {
       const respond: typeof done =
         isChecked && this.isResyncing(partition)
@@ -117,6 +164,13 @@ export class OwnReplica implements Replica {
       end(undefined, { result, dotSet, attested, isResyncing }),
     )
   }
+}
+
+function lostPromises(partition: number): SunwiseError {
+  return new SunwiseError(
+    'RESYNCING',
+    `Partition ${partition} may have lost promises on this node and is being repaired`,
+  )
 }
 
 function noDotSet(partition: number): SunwiseError {

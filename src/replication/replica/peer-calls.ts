@@ -51,8 +51,9 @@ export class CallError extends SunwiseError {
   /** After a refused handoff: the number of hints that the node accepts at a time. */
   readonly credit: number
 
-  constructor(reason: CallError['reason'], message: string, { code, outcome, quorum }: PeerFailure, credit = 0) {
-    super(code, message, quorum === undefined ? { outcome } : { outcome, extra: quorum })
+  constructor(reason: CallError['reason'], message: string, { code, outcome, quorum, term }: PeerFailure, credit = 0) {
+    const extra = term === undefined ? quorum : { term }
+    super(code, message, extra === undefined ? { outcome } : { outcome, extra })
     this.reason = reason
     this.credit = credit
   }
@@ -169,11 +170,9 @@ export class PeerCalls {
     else {
       const credit = response.type === 'mergeResponse' ? response.credit : 0
       const { code, quorum } = failure
-      // Every replica would refuse a precondition, so its name does not help.
-      const origin = code === 'PRECONDITION_FAILED' ? '' : ` (${from})`
       const message =
         quorum?.refusals === undefined
-          ? `${messageOf(code)}${origin}`
+          ? `${messageOf(code)} (${from})`
           : refusalsText(quorum.needed, quorum.replicas, quorum.refusals)
       call.done(new CallError('refused', message, failure, credit), undefined)
     }
@@ -187,14 +186,9 @@ export class PeerCalls {
     return call
   }
 
-  /**
-   * Fails the calls to a node after a lost connection. Unless its process `hasEnded`, the node may
-   * still start a forwarded write, so such a call waits for its deadline.
-   */
-  lost(node: string, hasEnded: boolean): void {
-    for (const [requestId, call] of this.#calls) {
-      if (call.to === node && (hasEnded || call.expects !== 'forwardResponse')) this.#abort(requestId, call, 'lost')
-    }
+  /** Fails the calls to a node after a lost connection. */
+  lost(node: string): void {
+    for (const [requestId, call] of this.#calls) if (call.to === node) this.#abort(requestId, call, 'lost')
   }
 
   tick(): void {

@@ -1,43 +1,42 @@
 /**
  * Messages about keys between the coordinators and replicas of different nodes. One message is one
  * operation. The transport packs many into a frame, and adds checksum, cluster and sender.
- * Little-endian, version 5:
+ * Little-endian, version 6:
  *
  *   0 u8 version   1 u8 type   2 u8 purpose: 0 client, 1 handoff, 2 repair   3 u8 0
  *   4 u32 requestId   8 u32 epoch   12 u32 minEpoch   16 u32 timeoutMs
  *   (purpose, minEpoch and timeoutMs are 0 in responses)
  *
  * 1 merge     merge this version set, or keep it as a hint for another replica
- *   20 u32 bucketId   24 u8 flags: 1 checked, 2 hint   25 u8 durability   26 u16 0
- *   28 key | set | (hint) target
+ *   20 u32 bucketId   24 u8 flags: 1 checked, 2 hint, 4 term   25 u8 durability   26 u16 0
+ *   28 key | set | (2) target | (4) u64 term (term.ts)
  * 2 read      return the digest of a key's version set
- *   20 u32 bucketId   24 u8 flags: 1 also return the set, 2 dots   25 u8 0   26 u16 0   28 key
- *      | (2) u8 count, count x { u32 actorLow, u32 actorHigh, u32 counterLow, u16 counterHigh }:
- *        return which of these writes the replica has seen
+ *   20 u32 bucketId   24 u8 flags: 1 also return the set, 2 dots, 4 term   25 u8 0   26 u16 0
+ *   28 key | (2) u8 count, count x { u32 actorLow, u32 actorHigh, u32 counterLow, u16 counterHigh }:
+ *        return which of these writes the replica has seen | (4) u64 term
  * 3 mergeResponse
  *   20 failure | u8 flags: 1 durable, 2 resyncing, 4 outline | u16 credit | u64 closedMs | (4) set
  *      credit: limit of hints in flight to this replica from now on; 0 unless the set was a hint
  * 4 readResponse
- *   20 failure | u32 bootId | u8 flags: 1 the set, 2 durable, 4 dots | u32 digestLow
- *      | u32 digestHigh | (1) set | (4) u16 bits (seen-dots.ts)
+ *   20 failure | u32 bootId | u8 flags: 1 the set, 2 durable, 4 dots, 8 term | u32 digestLow
+ *      | u32 digestHigh | (1) set | (4) u16 bits (seen-dots.ts) | (8) u64 promised
  * 11 write    name this write
  *   20 u32 bucketId   24 u32 versionSetBytesMax   28 u8 durability   29 key | mutation
  * 12 writeResponse
  *   20 failure | u8 flags: 1 durable, 2 resyncing | u64 closedMs | set
  *
- * 5 forward   coordinate this conditional write
- *   20 u32 bucketId   24 u8 durability   25 u8 1: sloppy   26 u8 level w   27 u8 level r
- *   28 key | mutation
+ * 5 forward   run this request as the leader of a strong bucket's partition
+ *   20 u32 bucketId   24 u16 partition   26 u64 untilMs   34 u8 count, count x silent node
+ *      | request (versions/strong/step-codec.ts)
  * 6 forwardResponse
- *   20 failure | u8 flags: 1 set, 2 sloppy, 4 durable | u16 repaired | u16 replicas
- *      | u8 acks, each { u8 flags: 1 fallback, 2 durable; node } | (1) set
+ *   20 failure | u8 replicas | u8 count, count x node that confirmed it | response
  *
  * 7 compare   return part of a partition's hash tree
  *   20 u16 partition   22 u8 wants: 1 dot set, 2 children, 4 keys of leaves   23 u8 0
  *   24 numbers of nodes or leaves, u16 each | what the sender knows to be stable
  * 8 compareResponse, in the shard's format (shard/command.ts)
  *   20 failure | u32 bootId | u8 1: the replica lost data and has not recovered it
- *      | dotSet | attested | response
+ *      | u64 promised | dotSet | attested | response
  *
  * 9 list      return the next keys of these partitions
  *   20 u8 flags: 1 with values, 2 after a key of the first partition   21 u8 0
@@ -54,14 +53,13 @@
  * may be gone.
  *
  * A failure is { u8 codeBytes (0: no failure), code of the error table, u8 outcome, u8 needed (0:
- * not caused by missing replicas), u8 acks, u8 replicas, u8 count, count x { node, code } }. The
- * list names the replicas without capacity. Messages carry codes as text, because error numbers may
- * change between releases.
+ * not caused by missing replicas), u8 acks, u8 replicas, u8 count, count x { node, code },
+ * (NOT_LEADER) u64 term }. The list names the replicas without capacity. Messages carry codes as
+ * text, because error numbers may change between releases.
  *
  * Key, set, mutation (versions/mutation-codec.ts), target, node, prefix, after, end, entries, numbers,
- * dot set, stable, attested (versions/stability.ts) and response are each a u32 length and the
- * bytes. Level: 1 one, 2 quorum, 3 all, 4 + k: k replicas. The decoder accepts only
- * this form and never throws.
+ * dot set, stable, attested (versions/stability.ts), request and response are each a u32 length and
+ * the bytes. The decoder accepts only this form and never throws.
  */
 import { AsciiStringCache } from '../../base/ascii-string-cache.ts'
 import { pooledCopyOf } from '../../base/byte-pool.ts'
@@ -71,10 +69,9 @@ import { type Durability, DurabilityNumber, hintBucketId, Limits } from '../../c
 import type { ContextEntry } from '../../versions/context.ts'
 import { dotsPerKeyMax } from '../../versions/session-token.ts'
 import type { Digest } from '../../versions/version-set.ts'
-import { levelNumber, levelOfNumber, type ReplicaRefusal } from '../quorum.ts'
-import type { QuorumLevel, ReceiptNode } from '../requests.ts'
+import type { ReplicaRefusal } from '../quorum.ts'
 
-export const peerMessageVersion = 5
+export const peerMessageVersion = 6
 
 /** Why a node sends a request: for a client, to hand over a hint, or to repair a replica. */
 export type Purpose = 'client' | 'handoff' | 'repair'
@@ -96,6 +93,8 @@ type Head = {
 export type PeerFailure = {
   readonly code: ErrorCode
   readonly outcome: Outcome
+  /** With NOT_LEADER: the highest term that the node knows. */
+  readonly term?: number | undefined
   /** Set if too few replicas responded. */
   readonly quorum?:
     | {
@@ -133,6 +132,7 @@ export type MergeMessage = Head & {
   readonly set: Uint8Array
   /** The replica that this hint is for. */
   readonly hintFor: string | undefined
+  readonly term?: number | undefined
 }
 export type ReadMessage = Head & {
   readonly type: 'read'
@@ -141,6 +141,7 @@ export type ReadMessage = Head & {
   readonly wantsSet: boolean
   /** Writes that a client session saw. The response says which of them the replica has seen. */
   readonly dots?: readonly ContextEntry[] | undefined
+  readonly term?: number | undefined
 }
 /** See replica.ts: MergeResponse. */
 export type MergeResponseMessage = Head & {
@@ -165,27 +166,23 @@ export type ReadResponseMessage = Head & {
   readonly set: Uint8Array | undefined
   /** If the request named dots: one bit for each dot that the replica has seen (seen-dots.ts). */
   readonly seen?: number | undefined
+  readonly promised?: number | undefined
 }
+/** See replica.ts: LeadRequest. */
 export type ForwardMessage = Head & {
   readonly type: 'forward'
   readonly bucketId: number
-  readonly key: Uint8Array
-  readonly mutation: Uint8Array
-  readonly durability: Durability
-  readonly sloppy: boolean
-  readonly level: QuorumLevel
-  /** Level of the read before the write. */
-  readonly r: QuorumLevel
+  readonly partition: number
+  readonly untilMs: number
+  readonly silent: readonly string[]
+  readonly request: Uint8Array
 }
 export type ForwardResponseMessage = Head & {
   readonly type: 'forwardResponse'
   readonly failure: PeerFailure | undefined
-  readonly set: Uint8Array | undefined
-  readonly sloppy: boolean
-  readonly isDurable: boolean
-  readonly repaired: number
   readonly replicas: number
-  readonly acks: readonly ReceiptNode[]
+  readonly acks: readonly string[]
+  readonly response: Uint8Array
 }
 export type CompareMessage = Head & {
   readonly type: 'compare'
@@ -206,6 +203,8 @@ export type CompareResponseMessage = Head & {
   readonly bootId: number
   /** The replica lost data, so it may lack keys that it once acknowledged. */
   readonly isResyncing: boolean
+  /** The highest term that the replica knows in the partition, or 0. */
+  readonly promised: number
   readonly dotSet: Uint8Array
   /**
    * Sent with the dot set: what the replica attests and knows to be stable (versions/stability.ts).
@@ -304,21 +303,14 @@ export function failedResponse(
     case 'read':
       return { ...head, type: 'readResponse', bootId: 0, digest: { low: 0, high: 0 }, set: undefined }
     case 'forward':
-      return {
-        ...head,
-        type: 'forwardResponse',
-        set: undefined,
-        sloppy: false,
-        repaired: 0,
-        replicas: 0,
-        acks: [],
-      }
+      return { ...head, type: 'forwardResponse', replicas: 0, acks: [], response: nothing }
     case 'compare':
       return {
         ...head,
         type: 'compareResponse',
         bootId: 0,
         isResyncing: false,
+        promised: 0,
         dotSet: nothing,
         attested: nothing,
         result: nothing,
@@ -372,20 +364,26 @@ export function encodeNumbered(
       break
     case 'merge':
       writer.u32(message.bucketId)
-      writer.u8((message.isChecked ? 1 : 0) | (message.hintFor === undefined ? 0 : 2))
+      writer.u8(
+        (message.isChecked ? 1 : 0) | (message.hintFor === undefined ? 0 : 2) | (message.term === undefined ? 0 : 4),
+      )
       writer.u8(DurabilityNumber[message.durability])
       writer.u16(0)
       writer.bytes(message.key)
       writer.bytes(message.set)
       if (message.hintFor !== undefined) writer.text(message.hintFor)
+      if (message.term !== undefined) writer.u64(message.term)
       break
     case 'read':
       writer.u32(message.bucketId)
-      writer.u8((message.wantsSet ? 1 : 0) | (message.dots === undefined ? 0 : 2))
+      writer.u8(
+        (message.wantsSet ? 1 : 0) | (message.dots === undefined ? 0 : 2) | (message.term === undefined ? 0 : 4),
+      )
       writer.u8(0)
       writer.u16(0)
       writer.bytes(message.key)
       if (message.dots !== undefined) writeDots(writer, message.dots)
+      if (message.term !== undefined) writer.u64(message.term)
       break
     case 'mergeResponse':
       writeFailure(writer, message.failure)
@@ -398,21 +396,23 @@ export function encodeNumbered(
       writeFailure(writer, message.failure)
       writer.u32(message.bootId)
       writer.u8(
-        (message.set === undefined ? 0 : 1) | (message.isDurable ? 2 : 0) | (message.seen === undefined ? 0 : 4),
+        (message.set === undefined ? 0 : 1) |
+          (message.isDurable ? 2 : 0) |
+          (message.seen === undefined ? 0 : 4) |
+          (message.promised === undefined ? 0 : 8),
       )
       writer.u32(message.digest.low)
       writer.u32(message.digest.high)
       if (message.set !== undefined) writer.bytes(message.set)
       if (message.seen !== undefined) writer.u16(message.seen)
+      if (message.promised !== undefined) writer.u64(message.promised)
       break
     case 'forward':
       writer.u32(message.bucketId)
-      writer.u8(DurabilityNumber[message.durability])
-      writer.u8(message.sloppy ? 1 : 0)
-      writer.u8(levelNumber(message.level))
-      writer.u8(levelNumber(message.r))
-      writer.bytes(message.key)
-      writer.bytes(message.mutation)
+      writer.u16(message.partition)
+      writer.u64(message.untilMs)
+      writeNodes(writer, message.silent)
+      writer.bytes(message.request)
       break
     case 'compare':
       writer.u16(message.partition)
@@ -425,6 +425,7 @@ export function encodeNumbered(
       writeFailure(writer, message.failure)
       writer.u32(message.bootId)
       writer.u8(message.isResyncing ? 1 : 0)
+      writer.u64(message.promised)
       writer.bytes(message.dotSet)
       writer.bytes(message.attested)
       writer.bytes(message.result)
@@ -449,15 +450,9 @@ export function encodeNumbered(
       break
     case 'forwardResponse':
       writeFailure(writer, message.failure)
-      writer.u8((message.set === undefined ? 0 : 1) | (message.sloppy ? 2 : 0) | (message.isDurable ? 4 : 0))
-      writer.u16(message.repaired)
-      writer.u16(message.replicas)
-      writer.u8(message.acks.length)
-      for (const ack of message.acks) {
-        writer.u8((ack.isFallback ? 1 : 0) | (ack.isDurable ? 2 : 0))
-        writer.text(ack.node)
-      }
-      if (message.set !== undefined) writer.bytes(message.set)
+      writer.u8(message.replicas)
+      writeNodes(writer, message.acks)
+      writer.bytes(message.response)
       break
   }
   const bytes = pooledCopyOf(writer.written)
@@ -522,13 +517,13 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
       const bucketId = reader.u32()
       const flags = reader.u8()
       const durability = durabilityOf(reader.u8())
-      if (flags > 3 || durability === undefined || reader.u16() !== 0) return undefined
+      if (flags > 7 || durability === undefined || reader.u16() !== 0) return undefined
       const key = reader.view()
       const set = reader.view()
       const hintFor = (flags & 2) !== 0 ? reader.text(texts, Limits.hintTargetBytesMax) : undefined
       // The target is part of the key of the hint's record, whose length is limited.
       if (!isKey(key) || !isBucket(bucketId) || ((flags & 2) !== 0 && !hintFor)) return undefined
-      return {
+      const merge = {
         requestId,
         epoch,
         minEpoch,
@@ -540,18 +535,20 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
         key,
         set,
         hintFor,
-      }
+      } as const
+      return (flags & 4) === 0 ? merge : Object.assign(merge, { term: reader.u64() })
     }
     case PeerMessageType.read: {
       const bucketId = reader.u32()
       const flags = reader.u8()
-      if (flags > 3 || reader.u8() !== 0 || reader.u16() !== 0) return undefined
+      if (flags > 7 || reader.u8() !== 0 || reader.u16() !== 0) return undefined
       const key = reader.view()
       const dots = (flags & 2) !== 0 ? readDots(reader) : undefined
       if (!isKey(key) || !isBucket(bucketId) || ((flags & 2) !== 0 && dots === undefined)) return undefined
       const wantsSet = (flags & 1) !== 0
       const request = { requestId, epoch, minEpoch, timeoutMs, type: 'read', bucketId, key, wantsSet } as const
-      return dots === undefined ? request : { ...request, dots }
+      const withDots = dots === undefined ? request : { ...request, dots }
+      return (flags & 4) === 0 ? withDots : Object.assign(withDots, { term: reader.u64() })
     }
     case PeerMessageType.mergeResponse: {
       const failure = readFailure(reader)
@@ -575,7 +572,7 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
       const failure = readFailure(reader)
       const bootId = reader.u32()
       const flags = reader.u8()
-      if (failure === null || flags > 7) return undefined
+      if (failure === null || flags > 15) return undefined
       const digest = { low: reader.u32(), high: reader.u32() }
       const set = (flags & 1) !== 0 ? reader.view() : undefined
       const isDurable = (flags & 2) !== 0
@@ -591,7 +588,8 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
         digest,
         set,
       } as const
-      return (flags & 4) !== 0 ? { ...response, seen: reader.u16() } : response
+      const withSeen = (flags & 4) === 0 ? response : { ...response, seen: reader.u16() }
+      return (flags & 8) === 0 ? withSeen : Object.assign(withSeen, { promised: reader.u64() })
     }
     case PeerMessageType.forward:
       return readForward(reader, head)
@@ -613,7 +611,7 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
       const bootId = reader.u32()
       const flags = reader.u8()
       if (flags > 1) return undefined
-      const response = { failure, bootId, isResyncing: flags === 1, dotSet: reader.view() }
+      const response = { failure, bootId, isResyncing: flags === 1, promised: reader.u64(), dotSet: reader.view() }
       return { ...head, type: 'compareResponse', ...response, attested: reader.view(), result: reader.view() }
     }
     case PeerMessageType.list: {
@@ -660,19 +658,9 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
     }
     case PeerMessageType.forwardResponse: {
       const failure = readFailure(reader)
-      const flags = reader.u8()
-      if (failure === null || flags > 7) return undefined
-      const repaired = reader.u16()
-      const replicas = reader.u16()
-      const count = reader.u8()
-      const acks: ReceiptNode[] = []
-      for (let index = 0; index < count && !reader.failed; index++) {
-        const ackFlags = reader.u8()
-        const node = reader.text(texts, nameBytesMax)
-        if (ackFlags > 3 || node === undefined) return undefined
-        acks.push({ node, isFallback: (ackFlags & 1) !== 0, isDurable: (ackFlags & 2) !== 0 })
-      }
-      const set = (flags & 1) !== 0 ? reader.view() : undefined
+      const replicas = reader.u8()
+      const acks = readNodes(reader)
+      if (failure === null) return undefined
       return {
         requestId,
         epoch,
@@ -680,12 +668,9 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
         timeoutMs,
         type: 'forwardResponse',
         failure,
-        set,
-        sloppy: (flags & 2) !== 0,
-        isDurable: (flags & 4) !== 0,
-        repaired,
         replicas,
         acks,
+        response: reader.view(),
       }
     }
     default:
@@ -721,22 +706,25 @@ function readDots(reader: ByteReader): readonly ContextEntry[] | undefined {
   })
 }
 
-function readLevel(reader: ByteReader): QuorumLevel | undefined {
-  const code = reader.u8()
-  return code <= 4 + Limits.replicasMax ? levelOfNumber(code) : undefined
+function writeNodes(writer: ByteWriter, nodes: readonly string[]): void {
+  writer.u8(nodes.length)
+  for (const node of nodes) writer.text(node)
 }
 
-function readForward(reader: ByteReader, head: Head): ForwardMessage | undefined {
+function readNodes(reader: ByteReader): readonly string[] {
+  const nodes: string[] = []
+  for (let left = reader.u8(); left > 0 && !reader.failed; left--) nodes.push(reader.text(texts, nameBytesMax) ?? '')
+  return nodes
+}
+
+function readForward(reader: ByteReader, { requestId, epoch, minEpoch, timeoutMs }: Head): ForwardMessage | undefined {
   const bucketId = reader.u32()
-  const durability = durabilityOf(reader.u8())
-  const flags = reader.u8()
-  const level = readLevel(reader)
-  const r = readLevel(reader)
-  const key = reader.view()
-  const mutation = reader.view()
-  if (durability === undefined || flags > 1 || level === undefined || r === undefined) return undefined
-  if (!isKey(key) || !isBucket(bucketId)) return undefined
-  return { ...head, type: 'forward', bucketId, key, mutation, durability, sloppy: flags === 1, level, r }
+  const partition = reader.u16()
+  const untilMs = reader.u64()
+  const silent = readNodes(reader)
+  const request = reader.view()
+  if (partition >= Limits.partitions || !isBucket(bucketId)) return undefined
+  return { requestId, epoch, minEpoch, timeoutMs, type: 'forward', bucketId, partition, untilMs, silent, request }
 }
 
 function writeFailure(writer: ByteWriter, failure: PeerFailure | undefined): void {
@@ -755,6 +743,7 @@ function writeFailure(writer: ByteWriter, failure: PeerFailure | undefined): voi
     writer.text(refusal.node)
     writer.text(refusal.code)
   }
+  if (code === 'NOT_LEADER') writer.u64(failure.term ?? 0)
 }
 
 /**
@@ -775,6 +764,7 @@ function readFailure(reader: ByteReader): PeerFailure | undefined | null {
     if (node === undefined || refused === undefined || !isErrorCode(refused)) return null
     refusals.push({ node, code: refused })
   }
+  if (code === 'NOT_LEADER') return { ...failure, term: reader.u64() }
   if (quorum.needed === 0) return failure
   return { ...failure, quorum: refusals.length === 0 ? quorum : { ...quorum, refusals } }
 }

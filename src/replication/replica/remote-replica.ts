@@ -3,16 +3,18 @@
  * the partition's minEpoch, so the other node can refuse it if their topologies are too far apart.
  * Every error is a `CallError` (peer-calls.ts).
  */
-import { partitionOfKey } from '../../cluster/slots.ts'
 import type { ReplicaListRequest } from '../../shard/command-codec.ts'
-import type { Callback } from '../requests.ts'
-import type { StoredPage } from './local-shards.ts'
-import type { PeerCalls, PeerRequest } from './peer-calls.ts'
+import type { Callback, Receipt } from '../requests.ts'
+import type { LocalShards, StoredPage } from './local-shards.ts'
+import type { PeerCalls } from './peer-calls.ts'
 import type { ForwardResponseMessage } from './peer-message.ts'
+import type { Promises } from './promises.ts'
 import type {
   Call,
   CompareRequest,
   CompareResponse,
+  LeadRequest,
+  Led,
   MergeRequest,
   MergeResponse,
   ReadRequest,
@@ -26,10 +28,10 @@ import type { Routing } from './routing.ts'
 export type RemoteReplicaOptions = {
   readonly calls: Pick<PeerCalls, 'request'>
   readonly routing: () => Pick<Routing, 'epoch' | 'epochsAt'>
+  /** Learns the terms of other nodes. */
+  readonly promises: Pick<Promises, 'learn' | 'adopt'>
+  readonly localShards: Pick<LocalShards, 'isResyncing'>
 }
-
-/** A client's request for another node to coordinate. */
-export type ForwardRequest = Omit<PeerRequest<'forward'>, 'type' | 'epoch' | 'minEpoch' | 'timeoutMs'>
 
 export class RemoteReplica implements Replica {
   readonly #node: string
@@ -54,26 +56,31 @@ export class RemoteReplica implements Replica {
   }
 
   read(
-    { partition, bucketId, key, wantsSet, dots }: ReadRequest,
+    { partition, bucketId, key, wantsSet, dots, term }: ReadRequest,
     call: Call,
     done: Callback<ReplicaReadResponse>,
   ): void {
     const { calls, routing } = this.#options
     const { epoch, minEpoch } = routing().epochsAt(partition)
     const { timeoutMs } = call
-    calls.request(this.#node, { type: 'read', epoch, minEpoch, timeoutMs, bucketId, key, wantsSet, dots }, call, done)
+    calls.request(
+      this.#node,
+      { type: 'read', epoch, minEpoch, timeoutMs, bucketId, key, wantsSet, dots, term },
+      call,
+      term === undefined ? done : this.#learning(partition, done),
+    )
   }
 
   merge(request: MergeRequest, call: Call, done: Callback<MergeResponse>): void {
     const { calls, routing } = this.#options
-    const { partition, bucketId, key, set, isChecked = false, durability, hintFor } = request
+    const { partition, bucketId, key, set, isChecked = false, durability, hintFor, term } = request
     const { epoch, minEpoch } = routing().epochsAt(partition)
     const { timeoutMs } = call
     calls.request(
       this.#node,
-      { type: 'merge', epoch, minEpoch, timeoutMs, bucketId, isChecked, durability, key, set, hintFor },
+      { type: 'merge', epoch, minEpoch, timeoutMs, bucketId, isChecked, durability, key, set, hintFor, term },
       call,
-      done,
+      term === undefined ? done : this.#learning(partition, done),
     )
   }
 
@@ -84,16 +91,45 @@ export class RemoteReplica implements Replica {
     calls.request(this.#node, { ...request, type: 'list', epoch, minEpoch, timeoutMs: call.timeoutMs }, call, done)
   }
 
+  /** A replica that lost data lost its promises, too. It takes those of the replicas that refill it. */
   compare(request: CompareRequest, call: Call, done: Callback<CompareResponse>): void {
-    const { calls, routing } = this.#options
-    const { epoch, minEpoch } = routing().epochsAt(request.partition)
-    calls.request(this.#node, { ...request, type: 'compare', epoch, minEpoch, timeoutMs: call.timeoutMs }, call, done)
+    const { calls, routing, localShards, promises } = this.#options
+    const { partition } = request
+    const { epoch, minEpoch } = routing().epochsAt(partition)
+    const message = { ...request, type: 'compare', epoch, minEpoch, timeoutMs: call.timeoutMs } as const
+    calls.request(this.#node, message, call, (error, response) => {
+      if (response === undefined || !localShards.isResyncing(partition)) return done(error, response)
+      promises.adopt(partition, response.promised, (failure) =>
+        done(failure, failure === undefined ? response : undefined),
+      )
+    })
   }
 
-  /** Asks the node to coordinate a conditional write (coordinator/forwards.ts). */
-  forward(request: ForwardRequest, call: Call, done: Callback<ForwardResponseMessage>): void {
+  /** Asks the node to run a request as the leader of its partition. */
+  lead({ partition, bucketId, request, silent, untilMs }: LeadRequest, call: Call, done: Callback<Led>): void {
     const { calls, routing } = this.#options
-    const { epoch, minEpoch } = routing().epochsAt(partitionOfKey(request.key))
-    calls.request(this.#node, { ...request, type: 'forward', epoch, minEpoch, timeoutMs: call.timeoutMs }, call, done)
+    const { epoch, minEpoch } = routing().epochsAt(partition)
+    const { timeoutMs } = call
+    calls.request(
+      this.#node,
+      { type: 'forward', epoch, minEpoch, timeoutMs, partition, bucketId, request, silent, untilMs },
+      call,
+      this.#learning<ForwardResponseMessage>(partition, (error, led) =>
+        done(error, led && { response: led.response, receipt: receiptOf(led) }),
+      ),
+    )
   }
+
+  #learning<Response>(partition: number, done: Callback<Response>): Callback<Response> {
+    return (error, response) => {
+      const term = error?.extra?.['term']
+      if (typeof term === 'number') this.#options.promises.learn(partition, term)
+      done(error, response)
+    }
+  }
+}
+
+function receiptOf({ acks, replicas, epoch }: ForwardResponseMessage): Receipt {
+  const nodes = acks.map((node) => ({ node, isFallback: false, isDurable: true }))
+  return { acks: acks.length, replicas, sloppy: false, durable: true, epoch, nodes }
 }

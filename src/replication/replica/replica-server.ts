@@ -5,11 +5,14 @@
 import { ByteReader } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
+import { Limits } from '../../config.ts'
+import type { Clock } from '../../env.ts'
 import { CompareVerb } from '../../shard/command.ts'
 import { ActorRegistry } from '../../versions/actor-registry.ts'
+import { hasNote } from '../../versions/set-codec.ts'
 import { digest } from '../../versions/version-set.ts'
-import { bucketNotHere, decodedSet, isTransient, type ReplicaRefusal, wrongEpoch } from '../quorum.ts'
-import type { Bucket, Callback, Receipt } from '../requests.ts'
+import { bucketNotHere, decodedSet, isTransient, nodesOf, type ReplicaRefusal, tooLate, wrongEpoch } from '../quorum.ts'
+import type { Bucket, Callback } from '../requests.ts'
 import type { HintCredit } from './hint-credit.ts'
 import { type LocalShards, upTo } from './local-shards.ts'
 import {
@@ -25,16 +28,16 @@ import {
   type ResponseMessage,
   type WriteMessage,
 } from './peer-message.ts'
-import type { Call, MergeResponse } from './replica.ts'
+import type { Promises } from './promises.ts'
+import type { Call, LeadRequest, Led, MergeResponse } from './replica.ts'
 import type { Replicas } from './replicas.ts'
 import type { Routing } from './routing.ts'
 
-/** The result of a forwarded request. */
-export type Coordinated = { readonly set: Uint8Array; readonly receipt: Receipt }
-
 export type ReplicaServerOptions = {
-  /** Runs a forwarded request on the replicas of its key (coordinator/conditional-writes.ts). */
-  readonly coordinate: (bucket: Bucket, message: ForwardMessage, ageMs: number, done: Callback<Coordinated>) => void
+  readonly clock: Clock
+  /** Runs a request to a strong bucket as its leader (../strong/leader.ts). */
+  readonly lead: (bucket: Bucket, request: LeadRequest, timeoutMs: number, done: Callback<Led>) => void
+  readonly promises: Pick<Promises, 'highestOf'>
   readonly bucketOf: (id: number) => Bucket | undefined
   /** Returns a random number that changes with each start of the node. */
   readonly bootId: () => number
@@ -73,9 +76,8 @@ export class ReplicaServer {
     this.#options = options
   }
 
-  /** Serves a request that was in transit for at most `ageMs`. */
-  receive(from: string, message: RequestMessage, ageMs: number): void {
-    if (message.type === 'forward') return this.#coordinate(from, message, ageMs)
+  receive(from: string, message: RequestMessage): void {
+    if (message.type === 'forward') return this.#lead(from, message)
     const call = { purpose: message.purpose ?? 'client', timeoutMs: message.timeoutMs } as const
     if (message.type === 'merge') this.#merge(from, message, call)
     else if (message.type === 'write') this.#write(from, message, call)
@@ -120,7 +122,7 @@ export class ReplicaServer {
 
   #merge(from: string, message: MergeMessage, call: Call): void {
     const { replicas, routing } = this.#options
-    const { requestId, bucketId, key, set, isChecked, durability, hintFor } = message
+    const { requestId, bucketId, key, set, isChecked, durability, hintFor, term } = message
     const isHandoff = call.purpose === 'handoff'
     const ended = isHandoff ? this.#options.credit.begin(from) : undefined
     const partition = partitionOfKey(key)
@@ -148,16 +150,25 @@ export class ReplicaServer {
       this.#options.repairFirst(partition)
       return respond(notCompared(partition))
     }
-    replicas.own.merge({ partition, bucketId, key, set, isChecked, durability, hintFor }, call, respond)
+    // A move has copied every strong record that a majority accepted. What else a former replica
+    // has may be older than a tombstone that is gone.
+    if (
+      term === undefined &&
+      hasNote(set) &&
+      !nodesOf(routing().writersOf(partition, Limits.replicasMax)).includes(from)
+    ) {
+      return respond(undefined, { isDurable: true })
+    }
+    replicas.own.merge({ partition, bucketId, key, set, isChecked, durability, hintFor, term }, call, respond)
   }
 
   #read(from: string, message: ReadMessage, call: Call): void {
     const { replicas, routing } = this.#options
-    const { requestId, bucketId, key, wantsSet, dots } = message
+    const { requestId, bucketId, key, wantsSet, dots, term } = message
     const partition = partitionOfKey(key)
     const refusal = this.#refusal(message, partition)
     if (refusal !== undefined) return this.#fail(from, message, refusal)
-    replicas.own.read({ partition, bucketId, key, wantsSet, dots }, call, (error, held) => {
+    replicas.own.read({ partition, bucketId, key, wantsSet, dots, term }, call, (error, held) => {
       if (held === undefined) return this.#fail(from, message, error!)
       const set = decodedSet(held.set, this.#actors)
       if (set instanceof SunwiseError) {
@@ -177,6 +188,7 @@ export class ReplicaServer {
           digest: digest(set, this.#actors),
           set: wantsSet ? held.set : undefined,
           seen: held.seen,
+          promised: held.promised,
         })
       }
       if (call.purpose === 'repair') this.#bootIdOf(partition, call.timeoutMs, respond)
@@ -184,14 +196,18 @@ export class ReplicaServer {
     })
   }
 
-  #coordinate(from: string, message: ForwardMessage, ageMs: number): void {
-    const { bucketOf, isRetiredBucket, coordinate, routing } = this.#options
-    const { requestId, bucketId } = message
+  #lead(from: string, message: ForwardMessage): void {
+    const { bucketOf, lead, routing, clock } = this.#options
+    const { requestId, bucketId, partition, untilMs, timeoutMs } = message
     const bucket = bucketOf(bucketId)
-    if (bucket === undefined) return this.#fail(from, message, bucketNotHere(bucketId, isRetiredBucket(bucketId)))
-    coordinate(bucket, message, ageMs, (error, result) => {
-      if (result === undefined) return this.#fail(from, message, error!)
-      const { set, receipt } = result
+    // The message may have waited during a pause, and its client may have written the key again.
+    const isLate = clock.epochMs() > untilMs + 2 * Limits.clockOffsetMsMax
+    const refusal = this.#refusal(message, partition) ?? (isLate ? tooLate() : undefined)
+    if (refusal !== undefined || bucket === undefined)
+      return this.#fail(from, message, refusal ?? bucketNotHere(bucketId, false))
+    lead(bucket, message, timeoutMs, (error, led) => {
+      if (led === undefined) return this.#fail(from, message, error!)
+      const { response, receipt } = led
       this.#respond(from, {
         type: 'forwardResponse',
         requestId,
@@ -199,12 +215,9 @@ export class ReplicaServer {
         minEpoch: 0,
         timeoutMs: 0,
         failure: undefined,
-        set,
-        sloppy: receipt.sloppy,
-        isDurable: receipt.durable,
-        repaired: receipt.repaired ?? 0,
         replicas: receipt.replicas,
-        acks: receipt.nodes ?? [],
+        acks: receipt.nodes?.map(({ node }) => node) ?? [],
+        response,
       })
     })
   }
@@ -241,7 +254,10 @@ export class ReplicaServer {
       this.#bootIdOf(partition, timeoutMs, (failed, bootId) => {
         if (bootId === undefined) this.#fail(from, message, failed!)
         else if (wantsDotSet && bootId !== before) this.#fail(from, message, notCompared(partition))
-        else this.#respond(from, { ...this.#headOf(message), type: 'compareResponse', ...tree, bootId })
+        else {
+          const promised = this.#options.promises.highestOf(partition)
+          this.#respond(from, { ...this.#headOf(message), type: 'compareResponse', ...tree, bootId, promised })
+        }
       })
     })
   }
@@ -291,7 +307,8 @@ function notCompared(partition: number): SunwiseError {
 
 /** Converts an error for a message to another node. */
 function failureOf({ code, outcome, extra }: SunwiseError): PeerFailure {
-  const { needed, acks, replicas, refusals } = extra ?? {}
+  const { needed, acks, replicas, refusals, term } = extra ?? {}
+  if (typeof term === 'number') return { code, outcome, term }
   const isOfQuorum = typeof needed === 'number' && typeof acks === 'number' && typeof replicas === 'number'
   if (!isOfQuorum) return { code, outcome }
   const refused = refusals === undefined ? {} : { refusals: refusals as readonly ReplicaRefusal[] }

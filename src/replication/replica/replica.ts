@@ -14,7 +14,7 @@ import type { Clock } from '../../env.ts'
 import type { ReplicaListRequest } from '../../shard/command-codec.ts'
 import type { ContextEntry } from '../../versions/context.ts'
 import type { Digest } from '../../versions/version-set.ts'
-import type { Callback } from '../requests.ts'
+import type { Callback, Receipt } from '../requests.ts'
 import type { Merged, StoredPage, WrittenSet } from './local-shards.ts'
 import type { Purpose } from './peer-message.ts'
 
@@ -74,6 +74,11 @@ export type ReadRequest = ReplicaKey & {
   readonly wantsSet: boolean
   /** Writes that a client session saw. */
   readonly dots?: readonly ContextEntry[] | undefined
+  /**
+   * In a strong bucket (term.ts). The replica first promises the term, or fails with NOT_LEADER. A
+   * term without a leader only asks what it has promised.
+   */
+  readonly term?: number | undefined
 }
 
 export type ReplicaReadResponse = {
@@ -83,6 +88,8 @@ export type ReplicaReadResponse = {
   readonly isDurable: boolean
   /** One bit for each of the request's `dots` that the replica has seen (seen-dots.ts). */
   readonly seen?: number | undefined
+  /** If the request had a term: the replica's promise after the read. */
+  readonly promised?: number | undefined
   /** Set by other nodes. Changes when the node may have lost data (peer-message.ts). */
   readonly bootId?: number
 }
@@ -94,6 +101,8 @@ export type MergeRequest = ReplicaKey & {
   readonly isChecked?: boolean | undefined
   /** If set, the node is a fallback: it stores the versions as a hint for this replica. */
   readonly hintFor?: string | undefined
+  /** Set by a leader. The merge fails with NOT_LEADER if the replica has promised a later term by its end. */
+  readonly term?: number | undefined
 }
 
 export type MergeResponse = Merged & {
@@ -102,6 +111,21 @@ export type MergeResponse = Merged & {
   /** After a handoff to another node: the number of hints it accepts at a time (hint-credit.ts). */
   readonly credit?: number
 }
+
+/** A request for the leader of a partition in a strong bucket (../strong/). */
+export type LeadRequest = {
+  readonly partition: number
+  readonly bucketId: number
+  /** Encoded (versions/strong/step-codec.ts). */
+  readonly request: Uint8Array
+  /** Replicas that do not respond to the sender. A new term may displace them. */
+  readonly silent: readonly string[]
+  /** When the sender stops waiting, in milliseconds since 1970. */
+  readonly untilMs: number
+}
+
+/** The encoded response of a leader, and the replicas that confirmed it. */
+export type Led = { readonly response: Uint8Array; readonly receipt: Receipt }
 
 export type CompareRequest = {
   readonly partition: number

@@ -1,6 +1,6 @@
 /**
- * Two times of a shard that only grow, and must survive a restart. They are written to the log
- * ahead of the next record. Both move in steps of a minute, so that this is rare.
+ * Times of a shard that only grow, and must survive a restart. They are written to the log
+ * ahead of the next record. They move in steps of a minute, so that this is rare.
  */
 
 /** Milliseconds since 1970. */
@@ -16,15 +16,24 @@ export type Times = {
    * so writes need later stamps, even if the clock is set back.
    */
   readonly horizonMs: number
+  /**
+   * A single node takes the ETags of strong keys from its clock (shard/steps.ts). All so far are
+   * before this time, so that the next run can start above them.
+   */
+  readonly etagsUntilMs: number
 }
 
-export const noTimes: Times = { keptIdsUntilMs: 0, horizonMs: 0 }
+export const noTimes: Times = { keptIdsUntilMs: 0, horizonMs: 0, etagsUntilMs: 0 }
 const stepMs = 60_000
 
 /** Returns the later of each time, or `a` itself if `b` adds nothing. */
 export function joinTimes(a: Times, b: Times): Times {
-  if (a.keptIdsUntilMs >= b.keptIdsUntilMs && a.horizonMs >= b.horizonMs) return a
-  return { keptIdsUntilMs: Math.max(a.keptIdsUntilMs, b.keptIdsUntilMs), horizonMs: Math.max(a.horizonMs, b.horizonMs) }
+  if (a.keptIdsUntilMs >= b.keptIdsUntilMs && a.horizonMs >= b.horizonMs && a.etagsUntilMs >= b.etagsUntilMs) return a
+  return {
+    keptIdsUntilMs: Math.max(a.keptIdsUntilMs, b.keptIdsUntilMs),
+    horizonMs: Math.max(a.horizonMs, b.horizonMs),
+    etagsUntilMs: Math.max(a.etagsUntilMs, b.etagsUntilMs),
+  }
 }
 
 export class LoggedTimes {
@@ -44,11 +53,17 @@ export class LoggedTimes {
 
   /** Notes that the next record keeps an id until `untilMs`. */
   noteKeptId(untilMs: number): void {
-    this.#current = joinTimes(this.#current, { keptIdsUntilMs: Math.ceil(untilMs / stepMs) * stepMs, horizonMs: 0 })
+    this.#current = joinTimes(this.#current, { ...noTimes, keptIdsUntilMs: Math.ceil(untilMs / stepMs) * stepMs })
   }
 
   noteHorizon(horizonMs: number): void {
-    this.#current = joinTimes(this.#current, { keptIdsUntilMs: 0, horizonMs })
+    this.#current = joinTimes(this.#current, { ...noTimes, horizonMs })
+  }
+
+  /** Notes that the next record has an ETag of this time. */
+  noteETag(timeMs: number): void {
+    if (timeMs < this.#current.etagsUntilMs) return
+    this.#current = { ...this.#current, etagsUntilMs: (Math.floor(timeMs / stepMs) + 1) * stepMs }
   }
 
   /** Notes times of an earlier run, read from the log. */

@@ -57,7 +57,7 @@ import { pad4 } from '../../base/bytes.ts'
 import type { Crc32 } from '../../env.ts'
 import { recordBytesAt, recordHeaderBytes, recordKeyBytes } from '../record.ts'
 
-export const tableFormatVersion = 2
+export const tableFormatVersion = 3
 export const tableMagic = 0x31545753
 export const metaMagic = 0x314d5753
 export const footMagic = 0x31465753

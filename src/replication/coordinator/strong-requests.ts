@@ -1,0 +1,211 @@
+/**
+ * Runs writes, transactions and linearizable reads in strong buckets. A single node gives them to
+ * its shard. A member gives them to their leader (../strong/forwards.ts), except for most reads.
+ *
+ * A read needs no leader if a majority lacks the key, or if it has one record and none of its
+ * replicas has promised a later term. Every later leader then starts from that record. A record that
+ * only repair has spread could otherwise still lose to one that a minority holds.
+ */
+import { pooledCopyOf } from '../../base/byte-pool.ts'
+import { SunwiseError } from '../../base/errors.ts'
+import { partitionOfKey } from '../../cluster/slots.ts'
+import { Limits, versionSetBytesMax } from '../../config.ts'
+import type { Clock } from '../../env.ts'
+import { StepKind } from '../../shard/step-command.ts'
+import { bareMutation } from '../../versions/mutation.ts'
+import { etagText } from '../../versions/strong/note.ts'
+import { isSettled } from '../../versions/strong/step.ts'
+import {
+  decodeResponse,
+  encodeRequest,
+  type Failure,
+  type OperationResult,
+  type StepRequest,
+} from '../../versions/strong/step-codec.ts'
+import { messageOf } from '../checks.ts'
+import type { LocalShards } from '../replica/local-shards.ts'
+import type {
+  Bucket,
+  Callback,
+  ReadOptions,
+  ReadResponse,
+  Receipt,
+  TransactionOperation,
+  TransactionOptions,
+  TransactionResponse,
+  TransactionResult,
+  WriteOperation,
+  WriteResponse,
+} from '../requests.ts'
+import type { Answer, Forwards } from '../strong/forwards.ts'
+import type { Mutations } from './mutations.ts'
+import type { Quorums } from './quorums.ts'
+import type { ResponseBuilder } from './response-builder.ts'
+
+export type StrongRequestsOptions = {
+  readonly clock: Clock
+  readonly localShards: Pick<LocalShards, 'step'>
+  readonly quorums: Pick<Quorums, 'readMajority'>
+  /** Undefined outside of a cluster. */
+  readonly forwards: Pick<Forwards, 'send'> | undefined
+  readonly mutations: Pick<Mutations, 'strong' | 'writerOf'>
+  readonly responses: Pick<ResponseBuilder, 'ofStrong' | 'copyOf'>
+}
+
+type Done = (error: SunwiseError | undefined, results?: readonly OperationResult[], receipt?: Receipt) => void
+
+const getMutation = bareMutation('get')
+const noOptions: TransactionOptions = {}
+const receiptAlone: Receipt = { acks: 1, replicas: 1, sloppy: false, durable: true, epoch: 1 }
+
+export class StrongRequests {
+  readonly #options: StrongRequestsOptions
+
+  constructor(options: StrongRequestsOptions) {
+    this.#options = options
+  }
+
+  get(bucket: Bucket, key: Uint8Array, { timeoutMs }: ReadOptions, done: Callback<ReadResponse>): void {
+    const { clock, quorums, forwards, responses } = this.#options
+    const deadlineMs = this.#deadline(timeoutMs)
+    const ownKey = pooledCopyOf(key)
+    const inStep = (): void => {
+      const request = { writer: undefined, operations: [{ key: ownKey, mutation: getMutation }] }
+      this.#run(bucket, request, deadlineMs, noOptions, (error, results, receipt) =>
+        done(error, results && this.#readOf(results[0]!, receipt!)),
+      )
+    }
+    if (forwards === undefined) return inStep()
+    quorums.readMajority(bucket, ownKey, deadlineMs, (error, found) => {
+      if (error !== undefined) return done(error, undefined)
+      if (found === undefined || !isSettled(found.set, clock.epochMs())) return inStep()
+      done(undefined, responses.ofStrong(found.set, found.receipt, true))
+    })
+  }
+
+  mutate(bucket: Bucket, write: WriteOperation, done: Callback<WriteResponse>): void {
+    const { mutations } = this.#options
+    const { key, options = noOptions } = write
+    const request = {
+      writer: mutations.writerOf(options),
+      operations: [{ key, mutation: mutations.strong(bucket, write) }],
+    }
+    this.#run(bucket, request, this.#deadline(options.timeoutMs), options, (error, results, receipt) =>
+      done(error, results && this.#writtenOf(results[0]!, receipt!)),
+    )
+  }
+
+  transact(
+    bucket: Bucket,
+    operations: readonly TransactionOperation[],
+    options: TransactionOptions,
+    done: Callback<TransactionResponse>,
+  ): void {
+    const { mutations } = this.#options
+    const kinds = operations.map(({ op }) => op)
+    const request = {
+      writer: mutations.writerOf(options),
+      operations: operations.map((operation) => ({
+        key: operation.key,
+        mutation: mutations.strong(bucket, operation),
+      })),
+    }
+    this.#run(bucket, request, this.#deadline(options.timeoutMs), options, (error, results, receipt) => {
+      if (results === undefined) return done(error, undefined)
+      const resultOf = (op: TransactionOperation['op'], index: number): TransactionResult => {
+        if (op === 'check') return { op }
+        if (op === 'get') return { op, response: this.#readOf(results[index]!, receipt!) }
+        return { op, response: this.#writtenOf(results[index]!, receipt!) }
+      }
+      done(undefined, { results: kinds.map(resultOf), receipt: { ...receipt!, linearizable: true } })
+    })
+  }
+
+  #run(bucket: Bucket, request: StepRequest, deadlineMs: number, options: TransactionOptions, done: Done): void {
+    const { forwards, localShards, clock } = this.#options
+    const { key } = request.operations[0]!
+    const count = request.operations.length
+    const isRepeat = options.isRepeat === true
+    const answered: Callback<Answer> = (error, answer) => {
+      if (answer === undefined) return done(error)
+      const { response, receipt, mayHaveApplied } = answer
+      if ('code' in response) done(errorOf(response, mayHaveApplied || isRepeat))
+      else if (response.length !== count) done(reusedId())
+      else done(undefined, response, receipt)
+    }
+    if (forwards !== undefined) {
+      return forwards.send(bucket, partitionOfKey(key), request, deadlineMs, options.signal, answered)
+    }
+    const step = { kind: StepKind.run, term: 0, firstSequence: 0, known: [], items: [encodeRequest(request)] }
+    const timeoutMs = Math.ceil(deadlineMs - clock.monotonicMs())
+    localShards.step(bucket.id, key, step, versionSetBytesMax(bucket.valueBytesMax), timeoutMs, (error, result) =>
+      answered(
+        error,
+        result && { response: decodeResponse(result.responses[0]!)!, receipt: receiptAlone, mayHaveApplied: false },
+      ),
+    )
+  }
+
+  #readOf({ etag, modifiedAtMs, expiresAtMs, shown }: OperationResult, receipt: Receipt): ReadResponse {
+    const stored = shown && {
+      contentType: shown.contentType,
+      modifiedAtMs,
+      value: this.#options.responses.copyOf(shown.value),
+      expiresAtMs: expiresAtMs || undefined,
+    }
+    const values = stored === undefined ? [] : [stored]
+    return { values, etag: etag && etagText(etag), context: undefined, receipt: receiptOf(receipt, values.length) }
+  }
+
+  #writtenOf({ existed, modifiedAtMs, etag, expiresAtMs, shown }: OperationResult, receipt: Receipt): WriteResponse {
+    const siblings = modifiedAtMs === undefined ? 0 : 1
+    return {
+      etag: etag && etagText(etag),
+      context: undefined,
+      siblings,
+      existed,
+      modifiedAtMs,
+      value: shown && this.#options.responses.copyOf(shown.value),
+      expiresAtMs: expiresAtMs || undefined,
+      receipt: receiptOf(receipt, siblings),
+    }
+  }
+
+  #deadline(timeoutMs: number | undefined): number {
+    return this.#options.clock.monotonicMs() + (timeoutMs ?? Limits.timeoutMsDefault)
+  }
+}
+
+function receiptOf({ acks, replicas, sloppy, durable, epoch, nodes }: Receipt, siblings: number): Receipt {
+  const receipt = { acks, replicas, sloppy, durable, epoch, siblings, linearizable: true }
+  return nodes === undefined ? receipt : { ...receipt, nodes }
+}
+
+function errorOf({ code, isFinal, operation, etag, closedMs }: Failure, mayHaveApplied: boolean): SunwiseError {
+  if (isFinal) {
+    const extra = etag === undefined ? { operation } : { operation, etag: etagText(etag) }
+    return new SunwiseError(code, messageOf(code), { outcome: 'none', extra })
+  }
+  if (code === 'RESPONSE_LIMIT') {
+    const message =
+      'The transaction was applied, but its response was too large to store for this repeat; read its keys'
+    return new SunwiseError(code, message, { outcome: 'unknown' })
+  }
+  if (closedMs > 0 || code === 'ABORTED') {
+    const message = 'The key no longer remembers whether this write was applied; read it to find out'
+    return new SunwiseError('TIMEOUT', message, { outcome: 'unknown' })
+  }
+  return new SunwiseError(code, refusalTexts[code] ?? messageOf(code), { outcome: mayHaveApplied ? 'unknown' : 'none' })
+}
+
+const refusalTexts: Readonly<Partial<Record<Failure['code'], string>>> = {
+  REQUEST_TOO_LARGE: 'The values that the transaction writes are too large together; split it',
+  OVERLOADED: 'Too many writes to the key wait for their responses; try again',
+}
+
+function reusedId(): SunwiseError {
+  return new SunwiseError(
+    'CONFLICT',
+    'Another request has used the same idempotency key or id on this key; use a new one',
+  )
+}

@@ -1,0 +1,305 @@
+/**
+ * Takes the requests that this node received for strong buckets to their leaders (leader.ts).
+ *
+ * A request goes to the leader of the highest known term. If that one is silent or fails, the
+ * request goes to another replica, to this node last, and says who was silent. That replica then
+ * takes a new term, or names a later leader. So two nodes that cannot reach each other agree on a
+ * third, and do not displace each other.
+ *
+ * Every write has a writer and a sequence: its client's, or else this node's. So it counts once,
+ * however many leaders get it (versions/strong/responses.ts).
+ */
+import { SunwiseError } from '../../base/errors.ts'
+import { Limits } from '../../config.ts'
+import type { Clock, Random } from '../../env.ts'
+import { MutationKinds } from '../../versions/mutation.ts'
+import {
+  decodeRequest,
+  decodeResponse,
+  encodeRequest,
+  type StepRequest,
+  type StepResponse,
+  type Writer,
+} from '../../versions/strong/step-codec.ts'
+import {
+  concernsOneReplica,
+  isTransient,
+  lacksCapacity,
+  retryDelayMs,
+  suspectWaitMs,
+  unreachable,
+  waitsForSuspects,
+  withOutcome,
+} from '../quorum.ts'
+import type { Promises } from '../replica/promises.ts'
+import { clientCall, type Led } from '../replica/replica.ts'
+import type { Replicas } from '../replica/replicas.ts'
+import type { Routing } from '../replica/routing.ts'
+import type { Bucket, Callback, ClientSignal, Receipt } from '../requests.ts'
+import { candidatesOf, leaderOf } from './candidates.ts'
+import type { Leader, Majorities } from './leader.ts'
+
+export type ForwardsOptions = {
+  /** This node. */
+  readonly self: string
+  readonly clock: Clock
+  readonly random: Random
+  readonly routing: () => Routing
+  /** Returns whether a node owes this one a response, and has sent none for a while. */
+  readonly isOverdue: (node: string) => boolean
+  readonly promises: Pick<Promises, 'of'>
+  readonly replicas: Pick<Replicas, 'remote'>
+  readonly leader: Pick<Leader, 'lead'>
+  readonly majorities: Pick<Majorities, 'budget' | 'refusal'>
+}
+
+export type Answer = {
+  readonly response: StepResponse
+  readonly receipt: Receipt
+  /** An earlier attempt may have applied. */
+  readonly mayHaveApplied: boolean
+}
+
+type Forward = {
+  readonly bucket: Bucket
+  readonly partition: number
+  request: Uint8Array
+  readonly isWrite: boolean
+  /** This node's number for the request. 0 if it has another or none. */
+  readonly sequence: number
+  readonly beganMs: number
+  readonly deadlineMs: number
+  readonly signal: ClientSignal | undefined
+  /** The replicas that did not lead it. */
+  silent: string[]
+  /** The attempt that it waits for. Undefined until `retryAtMs`. */
+  attempt: { readonly node: string; readonly term: number } | undefined
+  retryAtMs: number
+  /** How long an attempt may take, and how much of that is left. */
+  patienceMs: number
+  leftMs: number
+  /** Attempts that may have applied, or still may. */
+  unknown: number
+  failure: SunwiseError | undefined
+  readonly done: Callback<Answer>
+}
+
+/** A leader that responds to other calls gets at least this long for a request. */
+const patienceMsMin = 700
+/** A longer gap between two ticks is a pause of this node, in which no leader could respond. */
+const tickMsMax = 200
+
+export class Forwards {
+  readonly #options: ForwardsOptions
+  readonly #forwards = new Set<Forward>()
+  readonly #writerId: number
+  #lastSequence = 0
+  /** This node's sequences that wait for a response, by partition, lowest first. */
+  readonly #open = new Map<number, Set<number>>()
+  /** A moving average. Under overload, a new leader would only add work. */
+  #latencyMs = 0
+  #tickMs: number
+
+  constructor(options: ForwardsOptions) {
+    this.#options = options
+    this.#writerId = (options.random.u32() >>> 11) * 0x1_0000_0000 + options.random.u32()
+    this.#tickMs = options.clock.monotonicMs()
+  }
+
+  /** Has the leader of a partition run a request. Copies its bytes, and calls `done` once. */
+  send(
+    bucket: Bucket,
+    partition: number,
+    { writer, operations }: StepRequest,
+    deadlineMs: number,
+    signal: ClientSignal | undefined,
+    done: Callback<Answer>,
+  ): void {
+    const { clock, majorities } = this.#options
+    const isWrite = operations.some(({ mutation }) => MutationKinds[mutation.kind].isRead !== true)
+    const own = isWrite && writer === undefined ? this.#nextWriter(partition) : undefined
+    const request = encodeRequest({ writer: writer ?? own, operations })
+    const patienceMs = Math.max(patienceMsMin, 4 * this.#latencyMs)
+    const forward: Forward = {
+      bucket,
+      partition,
+      request,
+      isWrite,
+      sequence: own?.sequence ?? 0,
+      beganMs: clock.monotonicMs(),
+      deadlineMs,
+      signal,
+      silent: [],
+      attempt: undefined,
+      retryAtMs: 0,
+      patienceMs,
+      leftMs: patienceMs,
+      unknown: 0,
+      failure: undefined,
+      done,
+    }
+    const full = majorities.refusal(request.length)
+    majorities.budget.enter(request.length)
+    this.#forwards.add(forward)
+    if (full === undefined) this.#attempt(forward)
+    else this.#fail(forward, full)
+  }
+
+  /** Handles deadlines, retries and silent leaders. */
+  tick(): void {
+    const { clock, isOverdue, routing } = this.#options
+    const nowMs = clock.monotonicMs()
+    const awakeMs = Math.min(nowMs - this.#tickMs, tickMsMax)
+    this.#tickMs = nowMs
+    for (const forward of [...this.#forwards]) {
+      const { attempt, deadlineMs, retryAtMs } = forward
+      if (!this.#forwards.has(forward)) continue
+      forward.leftMs -= awakeMs
+      if (deadlineMs <= nowMs) this.#fail(forward, timedOut(forward))
+      else if (attempt === undefined) {
+        if (retryAtMs <= nowMs) this.#attempt(forward)
+      } else if (forward.leftMs <= 0 || isOverdue(attempt.node) || !routing().isAlive(attempt.node)) {
+        if (forward.leftMs <= 0) forward.patienceMs *= 2
+        this.#tryAnother(forward, attempt.node)
+      }
+    }
+  }
+
+  #nextWriter(partition: number): Writer {
+    const sequence = ++this.#lastSequence
+    const open = this.#open.get(partition) ?? new Set()
+    this.#open.set(partition, open.add(sequence))
+    const openFrom = open.values().next().value!
+    const timeMs = Math.floor(this.#options.clock.epochMs())
+    return { id: this.#writerId, isKeyed: false, sequence, openFrom, timeMs, isRepeat: false }
+  }
+
+  #attempt(forward: Forward): void {
+    const { self, clock, promises, leader, replicas } = this.#options
+    const { bucket, partition, request, deadlineMs } = forward
+    const routing = this.#options.routing()
+    if (forward.signal?.aborted === true) {
+      return this.#fail(forward, new SunwiseError('ABORTED', 'The client stopped waiting for the request'))
+    }
+    const groups = routing.writersOf(partition, bucket.n)
+    const minority = unreachable(groups, 'quorum', routing)
+    if (minority !== undefined) {
+      const mayWait = clock.monotonicMs() < forward.beganMs + suspectWaitMs || forward.unknown > 0
+      return mayWait && waitsForSuspects(groups, 'quorum', [], routing)
+        ? this.#wait(forward, minority)
+        : this.#fail(forward, minority)
+    }
+    const term = promises.of(partition, bucket.n)
+    const choice = this.#choose(forward, term)
+    if (choice === undefined) return this.#wait(forward, forward.failure)
+    const { node, silent } = choice
+    const attempt = { node, term }
+    forward.attempt = attempt
+    forward.leftMs = forward.patienceMs
+    forward.unknown++
+    const call = clientCall(clock, deadlineMs)
+    const lead = {
+      partition,
+      bucketId: bucket.id,
+      request,
+      silent,
+      untilMs: Math.floor(clock.epochMs()) + call.timeoutMs,
+    }
+    const responded: Callback<Led> = (error, led) => this.#receive(forward, attempt, error, led)
+    if (node === self) leader.lead(bucket, lead, call.timeoutMs, responded)
+    else replicas.remote(node).lead(lead, call, responded)
+  }
+
+  /** Returns the replica to ask, and those that it may displace. */
+  #choose(forward: Forward, term: number): { readonly node: string; readonly silent: readonly string[] } | undefined {
+    const { self, isOverdue } = this.#options
+    const { partition, bucket } = forward
+    const routing = this.#options.routing()
+    const leader = leaderOf(routing, partition, term)
+    if (leader === undefined) return undefined
+    const isSilent = (node: string): boolean =>
+      forward.silent.includes(node) || !routing.isAlive(node) || isOverdue(node)
+    if (!isSilent(leader)) return { node: leader, silent: forward.silent }
+    const candidates = candidatesOf(routing, partition, bucket.n)
+    const others = candidates.filter((node) => !isSilent(node))
+    const node = others.find((other) => other !== self) ?? others[0]
+    if (node !== undefined) return { node, silent: candidates.filter(isSilent) }
+    // All have had their turn, so the next attempt starts over.
+    forward.silent = []
+    return undefined
+  }
+
+  #receive(forward: Forward, attempt: NonNullable<Forward['attempt']>, error?: SunwiseError, led?: Led): void {
+    if (!this.#forwards.has(forward)) return
+    if (error?.outcome !== 'unknown' && error?.outcome !== 'partial') forward.unknown--
+    if (led !== undefined) return this.#answer(forward, led)
+    if (forward.attempt !== attempt) return
+    const failure = error!
+    const { partition, bucket } = forward
+    forward.failure = failure
+    if (failure.code === 'NOT_LEADER' && this.#options.promises.of(partition, bucket.n) > attempt.term)
+      this.#attempt(forward)
+    else if (failure.code === 'NOT_LEADER' || (isTransient(failure) && !this.#isStuck(forward)))
+      this.#wait(forward, failure)
+    else if (concernsOneReplica(failure) && !isFullEverywhere(forward, failure)) this.#tryAnother(forward, attempt.node)
+    else this.#fail(forward, failure)
+  }
+
+  /** Whether a request has met transient errors for longer than they last. */
+  #isStuck({ beganMs }: Forward): boolean {
+    return this.#options.clock.monotonicMs() - beganMs > patienceMsMin / 2
+  }
+
+  #answer(forward: Forward, { response: bytes, receipt }: Led): void {
+    const response = decodeResponse(bytes)
+    if (response === undefined) {
+      forward.unknown++
+      return this.#fail(forward, new SunwiseError('INTERNAL', 'Cannot read the response of the leader'))
+    }
+    const mayHaveApplied = forward.isWrite && forward.unknown > 0
+    if ('code' in response && response.closedMs > 0 && !mayHaveApplied) {
+      // This node's clock is behind. No leader has the request, so it may take a later time.
+      const { writer, operations } = decodeRequest(forward.request)!
+      if (writer !== undefined && (!writer.isRepeat || writer.isKeyed) && writer.timeMs <= response.closedMs) {
+        forward.request = encodeRequest({ writer: { ...writer, timeMs: response.closedMs + 1 }, operations })
+        return this.#attempt(forward)
+      }
+    }
+    this.#latencyMs += (this.#options.clock.monotonicMs() - forward.beganMs - this.#latencyMs) / 64
+    this.#end(forward)
+    forward.done(undefined, { response, receipt, mayHaveApplied })
+  }
+
+  #tryAnother(forward: Forward, silent: string): void {
+    forward.silent = [...forward.silent.filter((node) => node !== silent), silent].slice(-Limits.replicasMax)
+    this.#attempt(forward)
+  }
+
+  #wait(forward: Forward, failure: SunwiseError | undefined): void {
+    forward.attempt = undefined
+    forward.failure = failure
+    forward.retryAtMs = this.#options.clock.monotonicMs() + retryDelayMs
+  }
+
+  #fail(forward: Forward, error: SunwiseError): void {
+    this.#end(forward)
+    forward.done(withOutcome(error, forward.isWrite && forward.unknown > 0 ? 'unknown' : 'none'), undefined)
+  }
+
+  #end(forward: Forward): void {
+    const { partition, sequence, request } = forward
+    this.#forwards.delete(forward)
+    this.#options.majorities.budget.leave(request.length)
+    this.#open.get(partition)?.delete(sequence)
+  }
+}
+
+/** Whether a second leader has no capacity either. Further ones would find no majority. */
+function isFullEverywhere({ silent, bucket }: Forward, { code, extra }: SunwiseError): boolean {
+  return extra?.['refusals'] !== undefined || (lacksCapacity(code) && silent.length + 1 >= Math.min(2, bucket.n))
+}
+
+function timedOut({ attempt, failure, partition }: Forward): SunwiseError {
+  if (attempt === undefined && failure !== undefined && failure.code !== 'NOT_LEADER') return failure
+  return new SunwiseError('TIMEOUT', `No leader of partition ${partition} responded before the deadline`)
+}

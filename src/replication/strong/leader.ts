@@ -1,0 +1,384 @@
+/**
+ * Orders the requests to strong buckets in the partitions that this node leads. There is no log:
+ * each key is a register that Paxos changes in place, as in CASPaxos (Rystsov, 2018), and all keys
+ * of a partition share one promise.
+ *
+ * One **step** at a time runs the waiting requests of a bucket in a partition:
+ *
+ * 1. A majority promises the term, and shows the keys whose records here are not of this term.
+ * 2. The shard runs the requests on the latest records, and names the new ones (shard/steps.ts).
+ * 3. A majority accepts them. If nothing was written, it only confirms the term.
+ *
+ * While a partition moves, a majority is one of the old replicas and one of the new. A step that
+ * fails after 2 ends the term. So a majority has accepted every record of the current term that a
+ * step finds.
+ *
+ * **Transactions.** A majority may accept some keys of a step and not others. So a step with a
+ * transaction writes one record, the **intent**, which holds all its keys. The next steps write the
+ * keys and delete the intent. Only then do the requests get their responses. Readers leave such keys
+ * to the leader (versions/strong/step.ts: isSettled). A term begins by completing the intent that a
+ * majority shows, or by writing a tombstone that defeats any which it does not show.
+ *
+ * **A new term** is taken only for a request: if the last term was this node's, or if the sender says
+ * that its leader is silent. Any other request is told the term. Safety never depends on this rule.
+ */
+import type { ByteBudget } from '../../base/byte-budget.ts'
+import { isSameBytes, keyText } from '../../base/bytes.ts'
+import { SunwiseError } from '../../base/errors.ts'
+import { partitionOfKey } from '../../cluster/slots.ts'
+import { Limits, versionSetBytesMax } from '../../config.ts'
+import type { Clock } from '../../env.ts'
+import { intentKeyOf } from '../../shard/intent-key.ts'
+import { type KeyedSet, StepKind, type StepResult } from '../../shard/step-command.ts'
+import { withoutValues } from '../../storage/record.ts'
+import type { ActorRegistry } from '../../versions/actor-registry.ts'
+import { encodeSet } from '../../versions/set-codec.ts'
+import { compareStamps } from '../../versions/stamp.ts'
+import { contentOf } from '../../versions/strong/step.ts'
+import { decodeRequest } from '../../versions/strong/step-codec.ts'
+import type { VersionSet } from '../../versions/version-set.ts'
+import { decodedSet, tooLate, withOutcome, wrongEpoch } from '../quorum.ts'
+import { emptySet, type LocalShards } from '../replica/local-shards.ts'
+import { notLeader, type Promises } from '../replica/promises.ts'
+import type { LeadRequest, Led } from '../replica/replica.ts'
+import type { Routing } from '../replica/routing.ts'
+import { nextTerm } from '../replica/term.ts'
+import type { Bucket, Callback, Receipt } from '../requests.ts'
+import { candidatesOf, leaderOf, positionsOf } from './candidates.ts'
+
+/** A key in one term. */
+export type TermKey = {
+  readonly bucket: Bucket
+  readonly key: Uint8Array
+  readonly term: number
+  readonly deadlineMs: number
+}
+
+/** What a leader asks of the replicas (coordinator/quorums.ts). */
+export type Majorities = {
+  readonly actors: ActorRegistry
+  readonly budget: ByteBudget
+  /** Returns why a request of this size is refused, or undefined if it is accepted. */
+  refusal(bytes: number): SunwiseError | undefined
+  /** Has a majority of `group` promise the term, and returns the latest of their records. */
+  prepare(target: TermKey, group: readonly string[], done: Callback<VersionSet>): void
+  /** Has a majority of each group accept a record that this node has. */
+  accept(target: TermKey, set: Uint8Array, done: Callback<Receipt>): void
+}
+
+export type LeaderOptions = {
+  /** This node. */
+  readonly self: string
+  readonly clock: Clock
+  readonly routing: () => Routing
+  readonly promises: Pick<Promises, 'of' | 'learn' | 'promise'>
+  readonly localShards: Pick<LocalShards, 'step' | 'readNow' | 'isResyncing'>
+  readonly majorities: Majorities
+}
+
+/** A term that this node has taken. */
+type Term = { readonly number: number; nextSequence: number; hasEnded: boolean }
+
+type Waiting = {
+  readonly request: Uint8Array
+  /** The key of each operation. */
+  readonly keys: readonly Uint8Array[]
+  readonly deadlineMs: number
+  readonly done: Callback<Led>
+}
+
+/** The requests of one bucket in one partition. */
+type Queue = {
+  bucket: Bucket
+  readonly partition: number
+  waiting: Waiting[]
+  /** The term in which the intent was completed. */
+  openIn: Term | undefined
+  running: Run | undefined
+}
+
+/** The steps for some requests, or those that begin a term. */
+type Run = {
+  readonly queue: Queue
+  readonly term: Term
+  readonly deadlineMs: number
+  /** Those without a response. */
+  requests: readonly Waiting[]
+  /** The shard may have named records. */
+  mayHaveWritten: boolean
+}
+
+/** A step takes further requests up to these limits. */
+const stepKeysMax = Limits.transactionOperationsMax
+const stepRequestsMax = 1024
+const stepBytesMax = 1024 * 1024
+
+export class Leader {
+  readonly #options: LeaderOptions
+  /** The latest term by `n` and partition, and the queues by bucket and partition. */
+  readonly #terms = new Map<number, Term>()
+  readonly #queues = new Map<number, Queue>()
+  readonly #runs = new Set<Run>()
+
+  constructor(options: LeaderOptions) {
+    this.#options = options
+  }
+
+  /** Runs a request as the leader of its partition, or refuses it. Calls `done` once. */
+  lead(bucket: Bucket, { partition, request, silent }: LeadRequest, timeoutMs: number, done: Callback<Led>): void {
+    const { clock, majorities } = this.#options
+    const keys = decodeRequest(request)?.operations.map(({ key }) => key)
+    if (
+      keys === undefined ||
+      bucket.consistency !== 'strong' ||
+      keys.some((key) => partitionOfKey(key) !== partition)
+    ) {
+      return done(new SunwiseError('UNPROCESSABLE', 'The request is malformed'), undefined)
+    }
+    const problem = majorities.refusal(request.length) ?? this.#takeTerm(partition, bucket.n, silent)
+    if (problem !== undefined) return done(problem, undefined)
+    majorities.budget.enter(request.length)
+    const queue = this.#queueOf(bucket, partition)
+    queue.waiting.push({ request, keys, deadlineMs: clock.monotonicMs() + timeoutMs, done })
+    this.#runNext(queue)
+  }
+
+  /** Ends the steps whose term is over, since the responses that they wait for may never come. */
+  tick(): void {
+    const nowMs = this.#options.clock.monotonicMs()
+    for (const run of [...this.#runs]) {
+      if (this.#continues(run) && run.deadlineMs <= nowMs) {
+        this.#fail(run, new SunwiseError('TIMEOUT', 'The replicas did not respond before the deadline'))
+      }
+    }
+  }
+
+  /** Forgets the queues of deleted buckets. */
+  retain(isLive: (bucketId: number) => boolean): void {
+    for (const [id, { bucket }] of this.#queues) if (!isLive(bucket.id)) this.#queues.delete(id)
+  }
+
+  // Terms.
+
+  /** Returns the term in which this node leads now, if any. */
+  #termOf(partition: number, n: number): Term | undefined {
+    const term = this.#terms.get(n * Limits.partitions + partition)
+    return term?.hasEnded === false && term.number === this.#options.promises.of(partition, n) ? term : undefined
+  }
+
+  /** Makes this node the leader if it should be. Otherwise returns why it is not. */
+  #takeTerm(partition: number, n: number, silent: readonly string[]): SunwiseError | undefined {
+    const { self, promises, localShards } = this.#options
+    if (localShards.isResyncing(partition)) {
+      return new SunwiseError('RESYNCING', `Partition ${partition} may lack data on this node and is being repaired`)
+    }
+    if (this.#termOf(partition, n) !== undefined) return undefined
+    const routing = this.#options.routing()
+    const promised = promises.of(partition, n)
+    const leader = leaderOf(routing, partition, promised)
+    if (leader === undefined || !candidatesOf(routing, partition, n).includes(self)) return wrongEpoch()
+    if (leader !== self && !silent.includes(leader)) return notLeader(partition, promised)
+    const number = nextTerm(promised, positionsOf(routing, partition, n).indexOf(self))
+    promises.learn(partition, number)
+    this.#terms.set(n * Limits.partitions + partition, { number, nextSequence: 1, hasEnded: false })
+    return undefined
+  }
+
+  // Runs.
+
+  #queueOf(bucket: Bucket, partition: number): Queue {
+    const id = bucket.id * Limits.partitions + partition
+    const queue = this.#queues.get(id) ?? { bucket, partition, waiting: [], openIn: undefined, running: undefined }
+    queue.bucket = bucket
+    this.#queues.set(id, queue)
+    return queue
+  }
+
+  #runNext(queue: Queue): void {
+    if (queue.running !== undefined || queue.waiting.length === 0) return
+    const { clock, promises } = this.#options
+    const { partition, bucket } = queue
+    const term = this.#termOf(partition, bucket.n)
+    if (term === undefined)
+      return this.#refuse(queue.waiting.splice(0), notLeader(partition, promises.of(partition, bucket.n)))
+    const nowMs = clock.monotonicMs()
+    const deadlineMs = Math.max(nowMs + Limits.timeoutMsDefault, queue.waiting[0]!.deadlineMs)
+    const run: Run = { queue, term, deadlineMs, requests: [], mayHaveWritten: false }
+    queue.running = run
+    this.#runs.add(run)
+    if (queue.openIn !== term) return this.#open(run)
+    const requests = takeRequests(queue.waiting)
+    run.requests = requests.filter((each) => each.deadlineMs > nowMs)
+    if (run.requests.length < requests.length) {
+      this.#refuse(
+        requests.filter((each) => each.deadlineMs <= nowMs),
+        tooLate(),
+      )
+    }
+    if (run.requests.length === 0) this.#end(run)
+    else this.#runRequests(run)
+  }
+
+  /** Begins a term in a queue. */
+  #open(run: Run): void {
+    const { queue, term } = run
+    // Otherwise this node could take the same term again after a restart.
+    this.#options.promises.promise(queue.partition, term.number, (error) => {
+      if (!this.#continues(run, error)) return
+      this.#prepare(run, [intentKeyOf(queue.partition)], (known) =>
+        this.#step(run, StepKind.claimIntent, known, [], 0, ({ written }) => {
+          queue.openIn = term
+          this.#completeIntent(run, written, () => {})
+        }),
+      )
+    })
+  }
+
+  #runRequests(run: Run): void {
+    const { queue, requests } = run
+    const keys = requests.length === 1 ? requests[0]!.keys : requests.flatMap((each) => each.keys)
+    const items = requests.map(({ request }) => request)
+    this.#prepare(run, keys, (known) =>
+      this.#step(run, StepKind.run, known, items, keys.length, ({ responses, written }, receipt) => {
+        run.requests = requests.slice(0, responses.length)
+        if (responses.length < requests.length) queue.waiting.unshift(...requests.slice(responses.length))
+        this.#completeIntent(run, written, () => {
+          run.requests = []
+          for (const [index, response] of responses.entries())
+            this.#respond(requests[index]!, undefined, { response, receipt })
+        })
+      }),
+    )
+  }
+
+  /** Ends a run. If its step wrote an intent, first writes the keys of that. Then it calls `applied`. */
+  #completeIntent(run: Run, written: readonly KeyedSet[], applied: () => void): void {
+    const [first] = written
+    const isIntent = written.length === 1 && isSameBytes(first!.key, intentKeyOf(run.queue.partition))
+    const set = isIntent ? decodedSet(first!.set, this.#options.majorities.actors) : undefined
+    if (set instanceof SunwiseError) return this.#fail(run, set)
+    const intent = set && contentOf(set)?.value
+    if (intent === undefined) {
+      applied()
+      return this.#end(run)
+    }
+    // The keys need no read: nothing else is written to them until the intent is deleted.
+    this.#step(run, StepKind.installIntent, [], [intent], 0, () => {
+      applied()
+      this.#step(run, StepKind.deleteIntent, [], [], 0, () => this.#end(run))
+    })
+  }
+
+  /** Reads majorities for the keys that need it, and passes on what may be newer than this replica. */
+  #prepare(run: Run, keys: readonly Uint8Array[], next: (known: readonly KeyedSet[]) => void): void {
+    const { localShards, majorities } = this.#options
+    const { bucket, partition } = run.queue
+    const groups = this.#options.routing().writersOf(partition, bucket.n)
+    const known: KeyedSet[] = []
+    if (groups.length === 1 && groups[0]!.length === 1) return next(known)
+    let left = 1
+    const settle = (): void => {
+      if (--left === 0) next(known)
+    }
+    for (const key of keys.length === 1 ? keys : new Map(keys.map((each) => [keyText(each), each])).values()) {
+      const own = localShards.readNow(partition, bucket.id, key, withoutValues)
+      if (own?.cutoff?.timeUs === run.term.number) continue
+      for (const group of groups) {
+        left++
+        majorities.prepare(targetOf(run, key), group, (error, set) => {
+          if (!this.#continues(run, error)) return
+          if (compareStamps(set!.cutoff, own?.cutoff) > 0) known.push({ key, set: encodeSet(set!, majorities.actors) })
+          settle()
+        })
+      }
+    }
+    settle()
+  }
+
+  /** Has the shard run a step with this many operations, and majorities accept its records. */
+  #step(
+    run: Run,
+    kind: number,
+    known: readonly KeyedSet[],
+    items: readonly Uint8Array[],
+    operations: number,
+    next: (result: StepResult, receipt: Receipt) => void,
+  ): void {
+    const { localShards, majorities, clock } = this.#options
+    const { queue, term, deadlineMs } = run
+    const { bucket, partition } = queue
+    const step = { kind, term: term.number, firstSequence: term.nextSequence, known, items }
+    term.nextSequence += operations + 1
+    const key = intentKeyOf(partition)
+    const hadWritten = run.mayHaveWritten
+    run.mayHaveWritten = true
+    const timeoutMs = Math.ceil(deadlineMs - clock.monotonicMs())
+    localShards.step(bucket.id, key, step, versionSetBytesMax(bucket.valueBytesMax), timeoutMs, (error, result) => {
+      if (error?.outcome === 'none') run.mayHaveWritten = hadWritten
+      // This is also the check of this replica's own promise.
+      if (!this.#continues(run, error)) return
+      const records = result!.written.length > 0 ? result!.written : [{ key, set: emptySet }]
+      let left = records.length
+      for (const record of records) {
+        majorities.accept(targetOf(run, record.key), record.set, (failure, receipt) => {
+          if (this.#continues(run, failure) && --left === 0) next(result!, receipt!)
+        })
+      }
+    })
+  }
+
+  /** Returns whether a run goes on. Fails it after an error, or if its term is over. */
+  #continues(run: Run, error?: SunwiseError): boolean {
+    if (!this.#runs.has(run)) return false
+    const { partition, bucket } = run.queue
+    const isOver = this.#termOf(partition, bucket.n) !== run.term
+    const failure = isOver ? notLeader(partition, this.#options.promises.of(partition, bucket.n)) : error
+    if (failure !== undefined) this.#fail(run, failure)
+    return failure === undefined
+  }
+
+  #fail(run: Run, error: SunwiseError): void {
+    const { queue, term, requests, mayHaveWritten } = run
+    this.#runs.delete(run)
+    if (mayHaveWritten || error.code === 'NOT_LEADER') term.hasEnded = true
+    // Without a term, the waiting requests cannot run either.
+    const waiting = queue.openIn === term && !term.hasEnded ? [] : queue.waiting.splice(0)
+    this.#refuse(requests, withOutcome(error, mayHaveWritten ? 'unknown' : 'none'))
+    this.#refuse(waiting, withOutcome(error, 'none'))
+    this.#end(run)
+  }
+
+  #end(run: Run): void {
+    this.#runs.delete(run)
+    run.queue.running = undefined
+    this.#runNext(run.queue)
+  }
+
+  #refuse(requests: readonly Waiting[], error: SunwiseError): void {
+    for (const each of requests) this.#respond(each, error, undefined)
+  }
+
+  #respond({ request, done }: Waiting, error: SunwiseError | undefined, led: Led | undefined): void {
+    this.#options.majorities.budget.leave(request.length)
+    done(error, led)
+  }
+}
+
+function targetOf({ queue, term, deadlineMs }: Run, key: Uint8Array): TermKey {
+  return { bucket: queue.bucket, key, term: term.number, deadlineMs }
+}
+
+/** Removes and returns the first requests, as many as one step takes. */
+function takeRequests(waiting: Waiting[]): readonly Waiting[] {
+  if (waiting.length === 1) return waiting.splice(0)
+  const keys = new Set<string>()
+  let bytes = 0
+  let count = 0
+  for (const each of waiting) {
+    for (const key of each.keys) keys.add(keyText(key))
+    bytes += each.request.length
+    if (count > 0 && (keys.size > stepKeysMax || bytes > stepBytesMax || count === stepRequestsMax)) break
+    count++
+  }
+  return waiting.splice(0, count)
+}

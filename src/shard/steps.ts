@@ -1,0 +1,265 @@
+/**
+ * Applies the step commands of strong buckets: loads the keys, runs the step
+ * (versions/strong/step.ts), and stages all its records at once. So they are in one group of the
+ * log, and a crash keeps all of them or none.
+ *
+ * That makes a transaction atomic on a single node. In a cluster, repair copies records one by one,
+ * so a transaction writes only its intent at first (replication/strong/leader.ts).
+ */
+import { keyText, u16At } from '../base/bytes.ts'
+import { SunwiseError } from '../base/errors.ts'
+import { KeyHash } from '../base/key-hash.ts'
+import { slotOfKey } from '../cluster/slots.ts'
+import { slabWordMask, wordsPerSlabBits } from '../storage/memory/arena.ts'
+import { encodeRecord, recordBytesOf } from '../storage/record.ts'
+import type { Store } from '../storage/store.ts'
+import type { LoadedBlock } from '../storage/tables/table-finder.ts'
+import { ContentTypes } from '../versions/content-types.ts'
+import { type Content, versionOf } from '../versions/mutation.ts'
+import { decodeSet, encodeSet } from '../versions/set-codec.ts'
+import { compareStamps, laterStamp, type Stamp } from '../versions/stamp.ts'
+import { emptyNote, encodeNote } from '../versions/strong/note.ts'
+import { contentOf, runStep, type StepOutput } from '../versions/strong/step.ts'
+import {
+  decodeIntent,
+  decodeRequest,
+  encodeIntent,
+  type KeyState,
+  type StepRequest,
+} from '../versions/strong/step-codec.ts'
+import { covers, joinVectors, noKeptIds, sync, syncWithDotSet, type VersionSet } from '../versions/version-set.ts'
+import { CommandAt, CommandWord, writeCommandBytes } from './command.ts'
+import { intentKeyOf } from './intent-key.ts'
+import { noOrdinal, type ShardClock, type ShardResponses } from './shard-responses.ts'
+import { decodeStepCommand, encodeStepResult, type StepCommand, StepKind } from './step-command.ts'
+
+/**
+ * Why a step was not applied: it needs a block of a table, or space (see `Store.refusal`), or a new
+ * actor, or it has failed.
+ */
+export type Obstacle = 'block' | 'space' | 'actor' | SunwiseError
+
+/** A key of a step, with what it holds before. */
+type Loaded = { readonly key: Uint8Array; readonly hash: number; readonly bytes: number; set: VersionSet }
+
+/** A step in progress. */
+type Step = StepCommand & {
+  readonly partition: number
+  readonly bucketId: number
+  readonly blocks: readonly LoadedBlock[]
+  readonly keys: Map<string, Loaded>
+}
+
+/** Leaves space for the record of an intent, and for the actors that its keys gain until they are written. */
+const spareBytes = 4096
+
+export class Steps {
+  readonly #store: Store
+  readonly #clock: ShardClock
+  readonly #responses: ShardResponses
+  readonly #hash: KeyHash
+  /** The last sequence of a single node. Undefined until the first step of this run. */
+  #sequence: number | undefined
+
+  constructor(store: Store, clock: ShardClock, responses: ShardResponses) {
+    this.#store = store
+    this.#clock = clock
+    this.#responses = responses
+    this.#hash = new KeyHash(store.options.hashSeed)
+  }
+
+  /** Applies a command and responds to it, or else returns why not. `blocks` were read for it. */
+  receive(
+    thread: number,
+    u8: Uint8Array,
+    i32: Int32Array,
+    start: number,
+    blocks: readonly LoadedBlock[],
+  ): Obstacle | undefined {
+    const word = start >>> 2
+    const at = start + writeCommandBytes
+    const { kind, term, firstSequence, known, items } = decodeStepCommand(
+      u8,
+      at,
+      at + i32[word + CommandWord.payloadBytes]!,
+    )
+    const partition = this.#store.options.partitionOfSlot(u16At(u8, start + CommandAt.slot))
+    const bucketId = i32[word + CommandWord.bucketId]! >>> 0
+    const step: Step = { kind, term, firstSequence, known, items, partition, bucketId, blocks, keys: new Map() }
+    if (term > 0 && this.#store.partitions.resyncGeneration(partition) !== 0) {
+      return new SunwiseError('RESYNCING', `Partition ${partition} may lack data on this node`)
+    }
+    if (this.#store.staged.isNearlyFull) return new SunwiseError('OVERLOADED', 'Too many writes wait for the disk')
+    const requests = kind === StepKind.run ? items.map(decodeRequest) : []
+    const installed = kind === StepKind.installIntent ? decodeIntent(items[0]!) : []
+    if (installed === undefined || !requests.every((request) => request !== undefined)) return malformed()
+    const obstacle = this.#load(step, keysOf(step, requests, installed))
+    if (obstacle !== undefined) return obstacle
+    const first = this.#firstStamp(step)
+    if (first instanceof SunwiseError) return first
+    let sequence = first.id
+    const nextETag = (): Stamp => ({ timeUs: first.timeUs, id: sequence++ })
+    const bytesMax = Math.min(
+      i32[word + CommandWord.versionSetBytesMax]! >>> 0,
+      this.#store.recordBytesMax - spareBytes,
+    )
+    const output = kind === StepKind.run ? this.#run(step, requests, nextETag, bytesMax) : ofIntent(step, installed)
+    return this.#write(thread, i32[word + CommandWord.requestId]! >>> 0, step, output, nextETag())
+  }
+
+  /** Loads the keys, and merges what other replicas hold of them. */
+  #load(step: Step, keys: readonly Uint8Array[]): Obstacle | undefined {
+    const store = this.#store
+    const { partition, bucketId, blocks } = step
+    for (const key of keys) {
+      const text = keyText(key)
+      if (step.keys.has(text)) continue
+      this.#hash.update(bucketId, key, 0, key.length)
+      const hash = this.#hash.low
+      let address = store.find(partition, hash, bucketId, key, 0, key.length)
+      try {
+        // The copy must not fail on a full disk, because the step may be a read or a delete.
+        if (address === 0) address = store.fetch(partition, hash, bucketId, key, 0, key.length, blocks, true)
+      } catch (error) {
+        if (!(error instanceof SunwiseError)) throw error
+        return error
+      }
+      if (address < 0) return address === -1 ? 'space' : 'block'
+      step.keys.set(text, { key, hash, bytes: address === 0 ? 0 : store.bytesAt(address), set: store.setAt(address) })
+    }
+    const dotSet = store.dotSetOf(partition)
+    for (const { key, set } of step.known) {
+      const known = decodeSet(set, 0, set.length, (low, high) => store.actors.indexOf(low, high))
+      if (known === 'actor') return new SunwiseError('OVERLOADED', 'Cannot register the actors of the versions now')
+      const loaded = step.keys.get(keyText(key))
+      if (typeof known === 'string' || loaded === undefined) return malformed()
+      loaded.set = dotSet === undefined ? sync(loaded.set, known) : syncWithDotSet(loaded.set, known, dotSet)
+    }
+    return undefined
+  }
+
+  /** Returns the first stamp of a step, which must be later than the records that it replaces. */
+  #firstStamp({ term, firstSequence, keys }: Step): Stamp | SunwiseError {
+    let latest: Stamp | undefined
+    for (const { set } of keys.values()) latest = laterStamp(latest, set.cutoff)
+    if (term > 0) {
+      const first = { timeUs: term, id: firstSequence }
+      return compareStamps(first, latest) > 0 ? first : new SunwiseError('NOT_LEADER', 'A later leader wrote the key')
+    }
+    // The record may be purged, so the clock and the log keep the ETags growing.
+    this.#sequence ??= 1000 * this.#store.times.current.etagsUntilMs
+    const id = Math.max(this.#sequence + 1, 1000 * Math.floor(this.#clock.epochMs()), (latest?.id ?? 0) + 1)
+    // Files that were restored from a cluster have terms.
+    return { timeUs: latest?.timeUs ?? 0, id }
+  }
+
+  #run(step: Step, requests: readonly StepRequest[], nextETag: () => Stamp, bytesMax: number): StepOutput {
+    const { horizonMs } = this.#store.times.current
+    const input = {
+      term: step.term === 0 ? undefined : step.term,
+      nextETag,
+      // Values that expired before the horizon may be gone on other replicas.
+      nowMs: Math.max(Math.floor(this.#clock.epochMs()), horizonMs),
+      closedMs: step.term === 0 ? -Infinity : horizonMs,
+      bytesMax,
+      setOf: (key: Uint8Array) => step.keys.get(keyText(key))!.set,
+    }
+    const output = runStep(input, requests)
+    if (!output.isAtomic || step.term === 0) return output
+    const intent = { expiresAtMs: 0, contentType: ContentTypes[0]!, value: encodeIntent(output.writes) }
+    return { responses: output.responses, writes: [intentState(step, intent)], isAtomic: false }
+  }
+
+  /** Stages the records of a step, all with `stamp`, and responds when they are on stable storage. */
+  #write(thread: number, requestId: number, step: Step, output: StepOutput, stamp: Stamp): Obstacle | undefined {
+    const store = this.#store
+    const { partition, bucketId, term } = step
+    const { responses, writes, isAtomic } = output
+    if (writes.length === 0) {
+      if (store.failure !== undefined) return store.failure
+      this.#responses.bytesWhenPublished(thread, requestId, noOrdinal, encodeStepResult({ responses, written: [] }))
+      return undefined
+    }
+    const counter = store.nextCounter(partition)
+    const loaded = writes.map(({ key }) => step.keys.get(keyText(key))!)
+    if (loaded.some(({ set }) => covers(set.vector, store.actor, counter))) return 'actor'
+    const sets = writes.map(({ content, note }, index): VersionSet => {
+      const dot = { actor: store.actor, counter: counter + index }
+      return {
+        versions: [versionOf(content, dot, stamp, true)],
+        vector: joinVectors(loaded[index]!.set.vector, [dot]),
+        cutoff: stamp,
+        keptIds: noKeptIds,
+        note: encodeNote(note.isInTransaction === isAtomic ? note : { ...note, isInTransaction: isAtomic }),
+      }
+    })
+    const bytes = sets.reduce((sum, set, index) => sum + recordBytesOf(set, loaded[index]!.key.length), 0)
+    if (bytes > store.recordBytesMax)
+      return new SunwiseError('VERSION_SET_TOO_LARGE', 'The step does not fit a segment')
+    if (term === 0) {
+      this.#sequence = stamp.id
+      store.times.noteETag(stamp.id / 1000)
+    }
+    // A full store must go on with reads and deletes, although they write notes.
+    const grows =
+      step.kind === StepKind.run &&
+      writes.some(({ content }, at) => sizeOf(content) > sizeOf(contentOf(loaded[at]!.set)))
+    const growthBytes = bytes - loaded.reduce((sum, each) => sum + each.bytes, 0)
+    const isNew = loaded.some((each) => each.bytes === 0)
+    let address = store.allocate(bytes, grows ? growthBytes : 0, grows || isNew ? 'grow' : 'delete')
+    if (address === 0) return 'space'
+    let ordinal = noOrdinal
+    for (const [index, { key, hash }] of loaded.entries()) {
+      const { u8, i32 } = store.arena
+      const slab = address >>> wordsPerSlabBits
+      const slot = slotOfKey(key, 0, key.length)
+      const size = encodeRecord(
+        u8[slab]!,
+        i32[slab]!,
+        (address & slabWordMask) << 2,
+        slot,
+        bucketId,
+        key,
+        0,
+        key.length,
+        sets[index]!,
+      )
+      store.useCounter(partition, counter + index)
+      store.find(partition, hash, bucketId, key, 0, key.length)
+      ordinal = store.stage(address, hash, true)
+      address += size >>> 2
+    }
+    const written =
+      term === 0 ? [] : sets.map((set, at) => ({ key: loaded[at]!.key, set: encodeSet(set, store.actors) }))
+    this.#responses.bytesWhenPublished(thread, requestId, ordinal, encodeStepResult({ responses, written }))
+    return undefined
+  }
+}
+
+/** Returns the keys that a step may read or write. */
+function keysOf(step: Step, requests: readonly StepRequest[], installed: readonly KeyState[]): readonly Uint8Array[] {
+  const keys = installed.map(({ key }) => key)
+  for (const { operations } of requests) for (const { key } of operations) keys.push(key)
+  const usesIntent = step.kind !== StepKind.run || requests.some(({ operations }) => operations.length > 1)
+  if (step.term > 0 && usesIntent) keys.push(intentKeyOf(step.partition))
+  return keys
+}
+
+function ofIntent(step: Step, installed: readonly KeyState[]): StepOutput {
+  if (step.kind === StepKind.installIntent) return { responses: [], writes: installed, isAtomic: true }
+  const { set } = step.keys.get(keyText(intentKeyOf(step.partition)))!
+  const intent = step.kind === StepKind.claimIntent ? contentOf(set) : undefined
+  return { responses: [], writes: [intentState(step, intent)], isAtomic: false }
+}
+
+function intentState({ partition }: Step, content: Content | undefined): KeyState {
+  return { key: intentKeyOf(partition), content, note: emptyNote }
+}
+
+function sizeOf(content: Content | undefined): number {
+  return content === undefined ? -1 : content.value.length
+}
+
+function malformed(): SunwiseError {
+  return new SunwiseError('UNPROCESSABLE', 'The step is malformed')
+}

@@ -1,0 +1,138 @@
+/**
+ * What a key of a strong bucket keeps beside its value. Its record is one blind version, whose stamp
+ * is the leader's term and a sequence within that term. So the later record wins every merge, and
+ * takes its note along. Little-endian, with the version of the set (../set-codec.ts):
+ *
+ *     0 u64 keptUntilMs   8 stamp etag   24 u64 modifiedAtMs   32 u64 forgottenMs
+ *    40 u8 1: in a transaction
+ *    41 writers, each { u64 id, u8 1: keyed, u64 openFrom, u64 timeMs, u16 count,
+ *                       count x { u64 sequence, u16 responseBytes, response (step-codec.ts) } }
+ *
+ * The writers make a repeated request count once: it finds its first response here. A tombstone
+ * stays until `keptUntilMs` for them.
+ */
+import { pooledCopyOf } from '../../base/byte-pool.ts'
+import { ByteReader, ByteWriter, u64At } from '../../base/bytes.ts'
+import { Limits } from '../../config.ts'
+import { readStamp, type Stamp, writeStamp } from '../stamp.ts'
+import { digestText, noteHeadBytes } from '../version-set.ts'
+
+export type NoteHead = {
+  /** The term and the sequence of the last change. A step that keeps the value keeps them. */
+  readonly etag: Stamp
+  readonly modifiedAtMs: number
+  /** The responses to requests of this time or earlier may be forgotten. */
+  readonly forgottenMs: number
+  /** A transaction wrote the key, and its other keys may not be written yet. */
+  readonly isInTransaction: boolean
+}
+
+/** The responses that a client or node may still ask for. */
+export type WriterResponses = {
+  readonly id: number
+  /** The id is the hash of an idempotency key. */
+  readonly isKeyed: boolean
+  /** The writer has ended all its requests with lower sequences. */
+  readonly openFrom: number
+  /** When its latest request was received, in milliseconds since 1970. */
+  readonly timeMs: number
+  readonly responses: readonly { readonly sequence: number; readonly response: Uint8Array }[]
+}
+
+export type Note = NoteHead & { readonly writers: readonly WriterResponses[] }
+
+export const emptyNote: Note = {
+  etag: { timeUs: 0, id: 0 },
+  modifiedAtMs: 0,
+  forgottenMs: 0,
+  isInTransaction: false,
+  writers: [],
+}
+
+const writerBytesKept = 64 * 1024
+const writer = new ByteWriter()
+
+/** Returns until when a writer's responses must be kept, in milliseconds since 1970. */
+export function neededUntilMs({ isKeyed, timeMs }: WriterResponses): number {
+  // Twice the time for repeats allows for clocks that differ.
+  return timeMs + (isKeyed ? Limits.idempotencyMs : 2 * Limits.repeatMsMax)
+}
+
+/** Returns the size of an encoded note. */
+export function noteBytes({ writers }: Note): number {
+  let bytes = noteHeadBytes
+  for (const { responses } of writers) {
+    bytes += 27
+    for (const { response } of responses) bytes += 10 + response.length
+  }
+  return bytes
+}
+
+export function encodeNote({ etag, modifiedAtMs, forgottenMs, isInTransaction, writers }: Note): Uint8Array {
+  writer.clear(writerBytesKept)
+  writer.u64(writers.reduce((latest, each) => Math.max(latest, neededUntilMs(each)), 0))
+  writeStamp(writer, etag)
+  writer.u64(modifiedAtMs)
+  writer.u64(forgottenMs)
+  writer.u8(isInTransaction ? 1 : 0)
+  for (const { id, isKeyed, openFrom, timeMs, responses } of writers) {
+    writer.u64(id)
+    writer.u8(isKeyed ? 1 : 0)
+    writer.u64(openFrom)
+    writer.u64(timeMs)
+    writer.u16(responses.length)
+    for (const { sequence, response } of responses) {
+      writer.u64(sequence)
+      writer.u16(response.length)
+      writer.raw(response)
+    }
+  }
+  return pooledCopyOf(writer.written)
+}
+
+export function keptUntilMsOf(note: Uint8Array): number {
+  return u64At(note, 0)
+}
+
+export function decodeNoteHead(note: Uint8Array): NoteHead {
+  const reader = new ByteReader(note, 8)
+  const etag = readStamp(reader)
+  return { etag, modifiedAtMs: reader.u64(), forgottenMs: reader.u64(), isInTransaction: reader.u8() === 1 }
+}
+
+/** Never throws. The responses are views of `note`. */
+export function decodeNote(note: Uint8Array): Note {
+  const { etag, modifiedAtMs, forgottenMs, isInTransaction } = decodeNoteHead(note)
+  const reader = new ByteReader(note, noteHeadBytes)
+  const writers: WriterResponses[] = []
+  while (reader.remaining > 0 && !reader.failed) {
+    const id = reader.u64()
+    const isKeyed = reader.u8() === 1
+    const openFrom = reader.u64()
+    const timeMs = Math.min(reader.u64(), timeMsMax)
+    const responses: WriterResponses['responses'][number][] = []
+    for (let left = reader.u16(); left > 0 && !reader.failed; left--) {
+      responses.push({ sequence: reader.u64(), response: reader.view(reader.u16()) })
+    }
+    writers.push({ id, isKeyed, openFrom, timeMs, responses })
+  }
+  return { etag, modifiedAtMs, forgottenMs, isInTransaction, writers }
+}
+
+/** Bounds the times that peers send, so that sums of them stay safe integers. */
+export const timeMsMax = 2 ** 50
+
+/** Returns an ETag as 32 lower-case hexadecimal digits, which sort as the ETags do. */
+export function etagText({ timeUs, id }: Stamp): string {
+  return hexOf(timeUs) + hexOf(id)
+}
+
+function hexOf(value: number): string {
+  return digestText({ high: Math.floor(value / 0x1_0000_0000), low: value >>> 0 })
+}
+
+/** Returns the ETag that `etagText` wrote, or undefined for any other text. */
+export function etagOfText(text: string): Stamp | undefined {
+  if (!/^(00[01][0-9a-f]{13}){2}$/.test(text)) return undefined
+  return { timeUs: Number.parseInt(text.slice(0, 16), 16), id: Number.parseInt(text.slice(16), 16) }
+}

@@ -1,0 +1,224 @@
+/**
+ * The requests to a strong bucket, their responses, and the intent of a transaction. Requests and
+ * responses travel in peer messages and shard commands. Responses and intents are also stored, with
+ * the version of the set (../set-codec.ts). Little-endian; "bytes" is a u32 length and the bytes.
+ *
+ *   request    u8 flags: 1 writer, 2 keyed, 4 repeat
+ *              | (1) u64 id, u64 sequence, u64 openFrom, u64 timeMs
+ *              | operations, each { bytes key, bytes mutation (../mutation-codec.ts) }
+ *   response   u8 0 | results, each { u8 flags: 1 existed, 2 ETag, 4 live, 8 expiry, 16 value,
+ *                (2) stamp, (4) u64 modifiedAtMs, (8) u64 expiresAtMs, (16) bytes type, bytes value }
+ *   failure    u8 codeBytes, code | u8 flags: 1 final, 2 ETag | u16 operation | u64 closedMs
+ *              | (2) stamp
+ *   intent     keys, each { bytes key, bytes note (note.ts), u8 1: live,
+ *                (live) u64 expiresAtMs, bytes type, bytes value }
+ *
+ * The decoders never throw. Their results are views of their input.
+ */
+import { AsciiStringCache } from '../../base/ascii-string-cache.ts'
+import { pooledCopyOf } from '../../base/byte-pool.ts'
+import { ByteReader, ByteWriter } from '../../base/bytes.ts'
+import { type ErrorCode, ErrorTable } from '../../base/errors.ts'
+import { Limits } from '../../config.ts'
+import type { Content, Mutation } from '../mutation.ts'
+import { decodeMutation, encodeMutation } from '../mutation-codec.ts'
+import { readStamp, type Stamp, writeStamp } from '../stamp.ts'
+import { noteHeadBytes } from '../version-set.ts'
+import { decodeNote, encodeNote, type Note, timeMsMax } from './note.ts'
+
+/** Names a request, so that its repeats count once. */
+export type Writer = {
+  /** Of a client, a node or an idempotency key. */
+  readonly id: number
+  readonly isKeyed: boolean
+  readonly sequence: number
+  /** The writer has ended all its requests to the key with lower sequences. */
+  readonly openFrom: number
+  /** When a node received the request, in milliseconds since 1970. */
+  readonly timeMs: number
+  /** Another node may have received it up to `Limits.repeatMsMax` earlier. */
+  readonly isRepeat: boolean
+}
+
+export type Operation = { readonly key: Uint8Array; readonly mutation: Mutation }
+
+/** Operations that apply in order, together or not at all. */
+export type StepRequest = {
+  /** Undefined if the request changes nothing, or is never repeated. */
+  readonly writer: Writer | undefined
+  readonly operations: readonly Operation[]
+}
+
+/** The state of a key after an operation. */
+export type OperationResult = {
+  readonly existed: boolean
+  /** Undefined if the key had no value and has none. */
+  readonly etag: Stamp | undefined
+  /** Undefined if the key has no value. */
+  readonly modifiedAtMs: number | undefined
+  readonly expiresAtMs: number
+  /** Only if the kind returns the value, and there is one. */
+  readonly shown: Omit<Content, 'expiresAtMs'> | undefined
+}
+
+export type Failure = {
+  readonly code: ErrorCode
+  /** No attempt of the request has applied, or ever will. Otherwise this holds only for this one. */
+  readonly isFinal: boolean
+  /** Index of the operation that failed. */
+  readonly operation: number
+  /** Of that operation's key, if it has a value. */
+  readonly etag: Stamp | undefined
+  /** If not 0, the key may have forgotten requests of this time or earlier. */
+  readonly closedMs: number
+}
+
+export type StepResponse = readonly OperationResult[] | Failure
+
+/** What a key holds. */
+export type KeyState = { readonly key: Uint8Array; readonly content: Content | undefined; readonly note: Note }
+
+const writerBytesKept = 64 * 1024
+const writer = new ByteWriter()
+const texts = new AsciiStringCache()
+
+function finish(): Uint8Array {
+  const bytes = pooledCopyOf(writer.written)
+  writer.clear(writerBytesKept)
+  return bytes
+}
+
+export function encodeRequest({ writer: by, operations }: StepRequest): Uint8Array {
+  writer.u8(by === undefined ? 0 : 1 | (by.isKeyed ? 2 : 0) | (by.isRepeat ? 4 : 0))
+  if (by !== undefined) {
+    writer.u64(by.id)
+    writer.u64(by.sequence)
+    writer.u64(by.openFrom)
+    writer.u64(by.timeMs)
+  }
+  for (const { key, mutation } of operations) {
+    writer.bytes(key)
+    writer.bytes(encodeMutation(mutation))
+  }
+  return finish()
+}
+
+export function decodeRequest(bytes: Uint8Array): StepRequest | undefined {
+  const reader = new ByteReader(bytes)
+  const flags = reader.u8()
+  const by = flags === 0 ? undefined : readWriter(reader, flags)
+  const operations: Operation[] = []
+  while (reader.remaining > 0 && operations.length < Limits.transactionOperationsMax) {
+    const key = reader.view()
+    const mutation = decodeMutation(reader.view())
+    if (mutation === undefined || key.length === 0 || key.length > Limits.keyBytesMax) return undefined
+    operations.push({ key, mutation })
+  }
+  const isWriterValid = by === undefined || (flags < 8 && (flags & 1) !== 0 && by.timeMs <= timeMsMax)
+  const isWhole = !reader.failed && reader.remaining === 0 && operations.length > 0
+  return isWhole && isWriterValid ? { writer: by, operations } : undefined
+}
+
+function readWriter(reader: ByteReader, flags: number): Writer {
+  return {
+    id: reader.u64(),
+    isKeyed: (flags & 2) !== 0,
+    sequence: reader.u64(),
+    openFrom: reader.u64(),
+    timeMs: reader.u64(),
+    isRepeat: (flags & 4) !== 0,
+  }
+}
+
+export function encodeResponse(response: StepResponse): Uint8Array {
+  if ('code' in response) {
+    const { code, isFinal, operation, etag, closedMs } = response
+    writer.u8(code.length)
+    writer.rawText(code)
+    writer.u8((isFinal ? 1 : 0) | (etag === undefined ? 0 : 2))
+    writer.u16(operation)
+    writer.u64(closedMs)
+    if (etag !== undefined) writeStamp(writer, etag)
+    return finish()
+  }
+  writer.u8(0)
+  for (const { existed, etag, modifiedAtMs, expiresAtMs, shown } of response) {
+    const isLive = modifiedAtMs !== undefined
+    writer.u8((existed ? 1 : 0) | (etag ? 2 : 0) | (isLive ? 4 : 0) | (expiresAtMs > 0 ? 8 : 0) | (shown ? 16 : 0))
+    if (etag !== undefined) writeStamp(writer, etag)
+    if (isLive) writer.u64(modifiedAtMs)
+    if (expiresAtMs > 0) writer.u64(expiresAtMs)
+    if (shown === undefined) continue
+    writer.text(shown.contentType)
+    writer.bytes(shown.value)
+  }
+  return finish()
+}
+
+export function decodeResponse(bytes: Uint8Array): StepResponse | undefined {
+  const reader = new ByteReader(bytes)
+  const codeBytes = reader.u8()
+  const response = codeBytes === 0 ? readResults(reader) : readFailure(reader, codeBytes)
+  return reader.failed || reader.remaining !== 0 ? undefined : response
+}
+
+function readResults(reader: ByteReader): readonly OperationResult[] {
+  const results: OperationResult[] = []
+  while (reader.remaining > 0 && !reader.failed && results.length < Limits.transactionOperationsMax) {
+    const flags = reader.u8()
+    results.push({
+      existed: (flags & 1) !== 0,
+      etag: flags & 2 ? readStamp(reader) : undefined,
+      modifiedAtMs: flags & 4 ? reader.u64() : undefined,
+      expiresAtMs: flags & 8 ? reader.u64() : 0,
+      shown: flags & 16 ? { contentType: readType(reader), value: reader.view() } : undefined,
+    })
+  }
+  return results
+}
+
+function readFailure(reader: ByteReader, codeBytes: number): Failure {
+  const code = reader.text(texts, codeBytes, codeBytes) ?? ''
+  const flags = reader.u8()
+  return {
+    code: Object.hasOwn(ErrorTable, code) ? (code as ErrorCode) : 'INTERNAL',
+    isFinal: (flags & 1) !== 0,
+    operation: reader.u16(),
+    closedMs: Math.min(reader.u64(), timeMsMax - 1),
+    etag: flags & 2 ? readStamp(reader) : undefined,
+  }
+}
+
+function readType(reader: ByteReader): string {
+  return reader.text(texts, Limits.contentTypeBytesMax) ?? ''
+}
+
+export function encodeIntent(states: readonly KeyState[]): Uint8Array {
+  for (const { key, content, note } of states) {
+    writer.bytes(key)
+    writer.bytes(encodeNote(note))
+    writer.u8(content === undefined ? 0 : 1)
+    if (content === undefined) continue
+    writer.u64(content.expiresAtMs)
+    writer.text(content.contentType)
+    writer.bytes(content.value)
+  }
+  return finish()
+}
+
+export function decodeIntent(bytes: Uint8Array): readonly KeyState[] | undefined {
+  const reader = new ByteReader(bytes)
+  const states: KeyState[] = []
+  while (reader.remaining > 0) {
+    const key = reader.view()
+    const note = reader.view()
+    const isLive = reader.u8() === 1
+    const content = isLive
+      ? { expiresAtMs: reader.u64(), contentType: readType(reader), value: reader.view() }
+      : undefined
+    if (reader.failed || key.length === 0 || key.length > Limits.keyBytesMax || note.length < noteHeadBytes)
+      return undefined
+    states.push({ key, content, note: decodeNote(note) })
+  }
+  return states
+}

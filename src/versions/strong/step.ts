@@ -1,0 +1,235 @@
+/**
+ * A step runs requests on keys of one partition in a strong bucket, one after another, and says which
+ * keys to write. It is pure: a shard loads the keys and stores the result (shard/steps.ts).
+ *
+ * In a cluster, a record of an earlier term may have reached only a minority, and could still lose
+ * to another. So a step writes every such record that it reads again, in its own term. A request
+ * with several keys waits for a later step until that is done.
+ */
+import { keyText } from '../../base/bytes.ts'
+import type { ErrorCode } from '../../base/errors.ts'
+import { Limits } from '../../config.ts'
+import { type Condition, type Content, MutationKinds } from '../mutation.ts'
+import { compareStamps, type Stamp } from '../stamp.ts'
+import type { VersionSet } from '../version-set.ts'
+import { decodeNote, decodeNoteHead, emptyNote, type Note, noteBytes } from './note.ts'
+import { earlierResponse, refusal, withoutOldResponses, withResponse } from './responses.ts'
+import { encodeResponse, type Failure, type KeyState, type OperationResult, type StepRequest } from './step-codec.ts'
+
+export type StepInput = {
+  /** The leader's term. Undefined on a single node, which needs none. */
+  readonly term: number | undefined
+  /** Returns an ETag above all earlier ones. */
+  readonly nextETag: () => Stamp
+  /** Decides expiry. Milliseconds since 1970. */
+  readonly nowMs: number
+  /** Records with the responses to requests up to this time may have been purged. */
+  readonly closedMs: number
+  /** Maximum size of all written records together. */
+  readonly bytesMax: number
+  /** Returns what a key of the requests holds before the step. */
+  readonly setOf: (key: Uint8Array) => VersionSet
+}
+
+export type StepOutput = {
+  /** To the first requests, encoded. The others were not run. */
+  readonly responses: readonly Uint8Array[]
+  readonly writes: readonly KeyState[]
+  /** The writes must apply together or not at all. */
+  readonly isAtomic: boolean
+}
+
+/** A key during a step. */
+type Entry = {
+  state: KeyState
+  /** Its record is of an earlier term. */
+  readonly isStale: boolean
+  /** Its record must be written, even if no request changes it. */
+  readonly mustWrite: boolean
+  /** Size of its record without key, value and note. */
+  readonly overheadBytes: number
+}
+
+/** The next states of some keys. */
+type Changes = Map<Entry, KeyState>
+
+/** Covers the headers, stamp and padding of a record, or of a key in an intent. */
+const recordOverheadBytes = 96
+
+export function runStep(input: StepInput, requests: readonly StepRequest[]): StepOutput {
+  const step = new Step(input)
+  const responses: Uint8Array[] = []
+  let responseBytes = 0
+  for (const request of requests) {
+    const response =
+      responseBytes > Limits.transactionResponseBytesMax ? undefined : step.run(request, responses.length === 0)
+    if (response === undefined) break
+    responses.push(response)
+    responseBytes += response.length
+  }
+  return { responses, writes: step.writes, isAtomic: step.isAtomic }
+}
+
+/**
+ * Whether a reader may answer from a record without a step. Only a step decides that a value has
+ * expired, so that no clock can bring it back.
+ */
+export function isSettled({ versions, note }: VersionSet, nowMs: number): boolean {
+  if (note !== undefined && decodeNoteHead(note).isInTransaction) return false
+  return !versions.some((version) => hasExpired(version, nowMs))
+}
+
+/** Returns the value of a strong record, even if it has expired. */
+export function contentOf({ versions }: VersionSet): Content | undefined {
+  return versions[0]?.tombstone === false ? versions[0] : undefined
+}
+
+class Step {
+  isAtomic = false
+  readonly #input: StepInput
+  readonly #entries = new Map<string, Entry>()
+  /** The entries to write, with the sizes of their records. */
+  readonly #written = new Map<Entry, number>()
+  #bytes = 0
+
+  constructor(input: StepInput) {
+    this.#input = input
+  }
+
+  get writes(): readonly KeyState[] {
+    return [...this.#written.keys()].map(({ state }) => state)
+  }
+
+  /** Returns the response to a request, or undefined if it must wait for the next step. */
+  run(request: StepRequest, isFirst: boolean): Uint8Array | undefined {
+    const { writer, operations } = request
+    const entries = operations.map(({ key }) => this.#entryOf(key))
+    const hasSeveralKeys = entries.some((entry) => entry !== entries[0])
+    if (hasSeveralKeys && this.#writesStale(entries)) return undefined
+    const changes: Changes = new Map()
+    for (const entry of entries) if (entry.mustWrite) changes.set(entry, entry.state)
+    // The next reader of this key need not ask the leader.
+    if (!hasSeveralKeys && this.#input.term !== undefined && entries[0]!.state.note.isInTransaction) {
+      changes.set(entries[0]!, entries[0]!.state)
+    }
+    // The first key that a request may change stores its response.
+    const home = entries[operations.findIndex(({ mutation }) => MutationKinds[mutation.kind].isRead !== true)]
+    const earlier = home && writer && earlierResponse(home.state.note, writer, this.#input.closedMs)
+    const response = earlier ?? this.#apply(request, entries, home, changes)
+    if (!this.#commit(changes)) return isFirst ? refusal('REQUEST_TOO_LARGE') : undefined
+    if (hasSeveralKeys && home !== undefined && changes.size > 0) this.isAtomic = true
+    return response
+  }
+
+  #entryOf(key: Uint8Array): Entry {
+    const text = keyText(key)
+    const known = this.#entries.get(text)
+    if (known !== undefined) return known
+    const { term, nowMs, setOf } = this.#input
+    const set = setOf(key)
+    const held = contentOf(set)
+    const isExpired = held !== undefined && hasExpired(held, nowMs)
+    const note = set.note === undefined ? emptyNote : withoutOldResponses(decodeNote(set.note), nowMs)
+    const isStale = term !== undefined && set.cutoff !== undefined && set.cutoff.timeUs !== term
+    const entry = {
+      state: { key, content: isExpired ? undefined : held, note },
+      isStale,
+      mustWrite: isStale || isExpired,
+      overheadBytes: recordOverheadBytes + 8 * set.vector.length,
+    }
+    this.#entries.set(text, entry)
+    return entry
+  }
+
+  /** Returns whether some of the keys are of an earlier term. Writes as many of them as fit. */
+  #writesStale(entries: readonly Entry[]): boolean {
+    const stale = entries.filter((entry) => entry.isStale && !this.#written.has(entry))
+    for (const entry of stale) this.#commit(new Map([[entry, entry.state]]))
+    return stale.length > 0
+  }
+
+  /** Runs the operations of a request, adds what they change to `changes`, and returns the response. */
+  #apply(request: StepRequest, entries: readonly Entry[], home: Entry | undefined, changes: Changes): Uint8Array {
+    const applied: Changes = new Map()
+    const results = this.#resultsOf(request, entries, applied)
+    if ('code' in results) applied.clear()
+    const response = encodeResponse(results)
+    if (home !== undefined && request.writer !== undefined) {
+      // A failure is stored, too. Otherwise an attempt on a deposed leader could apply after it.
+      const state = applied.get(home) ?? home.state
+      const note = withResponse(state.note, request.writer, response)
+      if (typeof note === 'string') return refusal(note)
+      applied.set(home, { key: state.key, content: state.content, note })
+    }
+    for (const [entry, state] of applied) changes.set(entry, state)
+    return response
+  }
+
+  #resultsOf({ operations }: StepRequest, entries: readonly Entry[], applied: Changes): OperationResult[] | Failure {
+    const results: OperationResult[] = []
+    let shownBytes = 0
+    for (let index = 0; index < operations.length; index++) {
+      const { key, mutation } = operations[index]!
+      const entry = entries[index]!
+      const { content: held, note: before } = applied.get(entry) ?? entry.state
+      const kind = MutationKinds[mutation.kind]
+      const content = holds(mutation.condition, held && before.etag) ? kind.next(held, mutation) : 'PRECONDITION_FAILED'
+      if (typeof content === 'string') return failure(content, index, entry.state)
+      const note = content === held ? before : this.#changed(before, content?.value !== held?.value)
+      if (content !== held) applied.set(entry, { key, content, note })
+      const shown = kind.returnsValue && content
+      // One value is always readable.
+      if (shown && shownBytes > 0 && shownBytes + shown.value.length > Limits.transactionResponseBytesMax) {
+        return failure('RESPONSE_LIMIT', index, entry.state)
+      }
+      shownBytes += shown?.value.length ?? 0
+      results.push({
+        existed: held !== undefined,
+        etag: (content ?? held) && note.etag,
+        modifiedAtMs: content && note.modifiedAtMs,
+        expiresAtMs: content?.expiresAtMs ?? 0,
+        shown,
+      })
+    }
+    return results
+  }
+
+  #changed({ modifiedAtMs, forgottenMs, isInTransaction, writers }: Note, isValueNew: boolean): Note {
+    const { nextETag, nowMs } = this.#input
+    return { etag: nextETag(), modifiedAtMs: isValueNew ? nowMs : modifiedAtMs, forgottenMs, isInTransaction, writers }
+  }
+
+  /** Applies all changes, or none if their records do not fit into this step. */
+  #commit(changes: Changes): boolean {
+    let bytes = this.#bytes
+    for (const [entry, state] of changes) bytes += bytesOf(entry, state) - (this.#written.get(entry) ?? 0)
+    if (bytes > this.#input.bytesMax) return false
+    this.#bytes = bytes
+    for (const [entry, state] of changes) {
+      entry.state = state
+      this.#written.set(entry, bytesOf(entry, state))
+    }
+    return true
+  }
+}
+
+function hasExpired({ expiresAtMs }: Content, nowMs: number): boolean {
+  return expiresAtMs !== 0 && expiresAtMs <= nowMs
+}
+
+/** `etag` is undefined if the key has no value. */
+function holds(condition: Condition | undefined, etag: Stamp | undefined): boolean {
+  if (condition === undefined) return true
+  const { ifMatch, ifNoneMatch } = condition
+  if (etag === undefined) return ifMatch === undefined
+  return !ifNoneMatch && (typeof ifMatch !== 'object' || ifMatch.some((each) => compareStamps(each, etag) === 0))
+}
+
+function failure(code: ErrorCode, operation: number, { content, note }: KeyState): Failure {
+  return { code, isFinal: true, operation, etag: content && note.etag, closedMs: 0 }
+}
+
+function bytesOf({ overheadBytes }: Entry, { key, content, note }: KeyState): number {
+  const contentBytes = content === undefined ? 0 : content.value.length + content.contentType.length
+  return overheadBytes + key.length + contentBytes + noteBytes(note)
+}
