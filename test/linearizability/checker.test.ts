@@ -4,7 +4,7 @@ import { describe, it } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { scale, seed } from '../tier.ts'
 import { checkLinearizable, describeCall } from './checker.ts'
-import type { Call, Expiry, Operation, Outcome, Result } from './model.ts'
+import { type Call, type Expiry, isWrite, type Operation, type Outcome, type Result } from './model.ts'
 
 const tag = (n: number): string => n.toString(16).padStart(8, '0')
 const get = (key = 'a'): Operation => ({ op: 'get', key })
@@ -158,7 +158,7 @@ function execute(
     const existed = old.value !== null
     const isMet = ifMatch === undefined || (existed && (ifMatch === '*' || ifMatch.includes(tag(old.etag))))
     if (!isMet || (ifNoneMatch && existed) || (op === 'increment' && Number.isNaN(Number(old.value)))) {
-      const isOwn = next[key] !== store[key]
+      const isOwn = operations.slice(0, index).some((earlier) => earlier.key === key && isWrite(earlier))
       const etag = isOwn ? undefined : existed ? tag(old.etag) : null
       return [store, { kind: 'refused', operation: index, etag }]
     }
@@ -269,7 +269,7 @@ describe('the linearizability checker', () => {
   })
 
   it('needs few steps for a long history of 64 clients, some with unknown outcomes', () => {
-    const history = randomHistory(new SeededRandom(1), 5000, 64, 0.002)
+    const history = randomHistory(new SeededRandom(1), 3000, 64, 0.01)
     const verdict = checkLinearizable(history, { stepsMax: 100 * history.length })
     assert.equal(verdict.kind, 'linearizable', 'report' in verdict ? verdict.report : '')
   })

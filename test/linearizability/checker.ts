@@ -2,7 +2,8 @@
  * Decides whether a history is linearizable: whether one order of its calls respects real time and
  * explains every response by the rules of model.ts.
  *
- * This is the depth-first search of Wing and Gong, with Lowe's memory of failed positions. Keys
+ * This is the search of Wing and Gong, with Lowe's memory of visited positions. It goes depth
+ * first, but leaves an expensive position for later instead of exhausting it. Keys
  * that no transaction connects are checked separately. Three rules keep the search short, and none
  * changes its verdict:
  *
@@ -128,22 +129,40 @@ type Position = {
   readonly last: { readonly entry: Entry; readonly before: Position['last'] } | undefined
 }
 
+/** A position after a chain of calls with unknown outcomes. */
+type Detour = { readonly position: Position; readonly chain: readonly Entry[] }
+
 /** Remembers positions. One covers another that differs only by having fewer optional calls left. */
 class Visited {
-  readonly #optional = new Map<string, ReadonlySet<Entry>[]>()
+  readonly #optional = new Map<string, (readonly Entry[])[]>()
 
-  get isEmpty(): boolean {
-    return this.#optional.size === 0
-  }
-
-  covers(name: string, optional: readonly Entry[]): boolean {
-    return this.#optional.get(name)?.some((known) => optional.every((entry) => known.has(entry))) ?? false
-  }
-
-  add(name: string, optional: readonly Entry[]): void {
-    this.#optional.set(name, [...(this.#optional.get(name) ?? []), new Set(optional)])
+  /** Returns false if a known position covers this one. */
+  add(name: string, optional: readonly Entry[]): boolean {
+    const known = this.#optional.get(name) ?? []
+    if (known.some((other) => isSubsequence(optional, other))) return false
+    this.#optional.set(name, [...known, optional])
+    return true
   }
 }
+
+function isSubsequence(part: readonly Entry[], whole: readonly Entry[]): boolean {
+  let found = 0
+  for (const entry of whole) if (entry === part[found]) found += 1
+  return found === part.length
+}
+
+/** A position whose successors are being tried. `steps` were spent on it without finding one. */
+type Branch = {
+  readonly position: Position
+  readonly successors: Iterator<Position | undefined, undefined>
+  steps: number
+  priority: number
+}
+
+/** Each time that the fruitless work on a position doubles, so many earlier ones get a turn. */
+const BACKTRACK_PER_DOUBLING = 4
+/** Most unknown calls take effect soon or never, so chains of the latest ones are tried first. */
+const LATEST_OPTIONAL = [2, 5, Infinity]
 
 class Search {
   steps = 0
@@ -168,19 +187,27 @@ class Search {
 
   run(): Verdict['kind'] {
     if (this.#deepest.open.length === 0) return 'linearizable'
-    const failed = new Visited()
-    const stack = [{ position: this.#deepest, successors: this.#successors(this.#deepest) }]
-    for (let top = stack.at(-1); top !== undefined; top = stack.at(-1)) {
-      const { value: next } = top.successors.next()
+    const visited = new Visited()
+    /** Sorted by priority, highest last. */
+    const frontier: Branch[] = []
+    const enqueue = (branch: Branch): void => {
+      branch.priority = branch.position.placed - BACKTRACK_PER_DOUBLING * Math.log2(1 + branch.steps)
+      frontier.splice(frontier.findLastIndex(({ priority }) => priority <= branch.priority) + 1, 0, branch)
+    }
+    const visit = (position: Position): void => {
+      if (!visited.add(this.#name(position), position.optional)) return
+      if (position.placed > this.#deepest.placed) this.#deepest = position
+      enqueue({ position, successors: this.#successors(position), steps: 0, priority: 0 })
+    }
+    visit(this.#deepest)
+    for (let branch = frontier.pop(); branch !== undefined; branch = frontier.pop()) {
+      const before = this.steps
+      const { value: next, done } = branch.successors.next()
       if (next?.open.length === 0) return 'linearizable'
       if (this.steps > this.#stepsMax) return 'undecided'
-      if (next === undefined) {
-        failed.add(this.#name(top.position), top.position.optional)
-        stack.pop()
-      } else if (failed.isEmpty || !failed.covers(this.#name(next), next.optional)) {
-        if (next.placed > this.#deepest.placed) this.#deepest = next
-        stack.push({ position: next, successors: this.#successors(next) })
-      }
+      if (next === undefined) branch.steps += this.steps - before
+      if (!done) enqueue(branch)
+      if (next !== undefined) visit(next)
     }
     return 'violation'
   }
@@ -236,7 +263,8 @@ class Search {
     return this.#admit({ ...from, state, open, placed: from.placed + 1, last: { entry, before: from.last } })
   }
 
-  *#successors(from: Position): Generator<Position, undefined> {
+  /** Also yields undefined now and then, so that the search can turn to other positions. */
+  *#successors(from: Position): Generator<Position | undefined, undefined> {
     const candidates = withLowestETags(from.open)
     const moves: [Entry, State][] = []
     for (const entry of candidates) {
@@ -249,31 +277,31 @@ class Search {
     }
     for (const [entry, state] of moves) yield this.#place(from, entry, state)
 
-    for (const { position, chain } of this.#afterUnknownCalls(from)) {
-      for (const entry of candidates) {
-        if (!canAffect(chain, entry)) continue
-        for (const state of this.#apply(position.state, entry, from.until)) yield this.#place(position, entry, state)
+    for (const count of LATEST_OPTIONAL) {
+      for (const { position, chain } of this.#afterUnknownCalls(from, from.optional.slice(-count))) {
+        for (const entry of candidates.filter((each) => canAffect(chain, each))) {
+          for (const state of this.#apply(position.state, entry, from.until)) yield this.#place(position, entry, state)
+        }
+        yield undefined
       }
+      if (count >= from.optional.length) return
     }
   }
 
-  /** Yields the positions that chains of optional calls lead to, shortest first. */
-  *#afterUnknownCalls(from: Position): Generator<{ position: Position; chain: readonly Entry[] }> {
-    if (from.optional.length === 0) return
+  /** Yields the positions that chains of the `usable` calls lead to, shortest first. */
+  *#afterUnknownCalls(from: Position, usable: readonly Entry[]): Generator<Detour> {
     const visited = new Visited()
     visited.add(this.#stateName(from.state), from.optional)
-    const queue = [{ position: from, chain: [] as readonly Entry[] }]
+    const queue: Detour[] = [{ position: from, chain: [] }]
     for (const { position, chain } of queue) {
       const tried = new Set<string>()
-      for (const entry of position.optional) {
+      for (const entry of usable.toReversed()) {
         if (this.steps > this.#stepsMax) return
-        if (tried.has(entry.signature)) continue
+        if (chain.includes(entry) || tried.has(entry.signature)) continue
         tried.add(entry.signature)
         for (const state of this.#apply(position.state, entry, from.until)) {
           const optional = position.optional.filter((other) => other !== entry)
-          const name = this.#stateName(state)
-          if (visited.covers(name, optional)) continue
-          visited.add(name, optional)
+          if (!visited.add(this.#stateName(state), optional)) continue
           const last = { entry, before: position.last }
           queue.push({ position: { ...position, state, optional, last }, chain: [...chain, entry] })
           yield queue.at(-1)!
