@@ -278,7 +278,7 @@ export class Node {
     const strong = { ...common, localShards: this.localShards, majorities: this.quorums }
     const leader = new Leader(strong)
     this.#leader = leader
-    this.#forwards = new Forwards({ ...strong, leader, isOverdue: (other) => this.reachability.isOverdue(other) })
+    this.#forwards = new Forwards({ ...strong, leader, reachability: this.reachability })
     this.coordinator = new Coordinator({
       ...options,
       member: nodeId,

@@ -6,10 +6,14 @@
  * takes a new term, or names a later leader. So two nodes that cannot reach each other agree on a
  * third, and do not displace each other.
  *
+ * A leader that is only slow is never displaced: under overload, new terms would add work until
+ * nothing completes. It gives up by itself if its disk or its majority fails.
+ *
  * Every write has a writer and a sequence: its client's, or else this node's. So it counts once,
  * however many leaders get it (versions/strong/responses.ts).
  */
 import { SunwiseError } from '../../base/errors.ts'
+import type { Reachability } from '../../cluster/membership/reachability.ts'
 import { Limits } from '../../config.ts'
 import type { Clock, Random } from '../../env.ts'
 import { MutationKinds } from '../../versions/mutation.ts'
@@ -45,8 +49,7 @@ export type ForwardsOptions = {
   readonly clock: Clock
   readonly random: Random
   readonly routing: () => Routing
-  /** Returns whether a node owes this one a response, and has sent none for a while. */
-  readonly isOverdue: (node: string) => boolean
+  readonly reachability: Pick<Reachability, 'requested' | 'isOverdue'>
   readonly promises: Pick<Promises, 'of'>
   readonly replicas: Pick<Replicas, 'remote'>
   readonly leader: Pick<Leader, 'lead'>
@@ -72,22 +75,22 @@ type Forward = {
   readonly signal: ClientSignal | undefined
   /** The replicas that did not lead it. */
   silent: string[]
-  /** The attempt that it waits for. Undefined until `retryAtMs`. */
+  /** The attempt that it waits for. */
   attempt: { readonly node: string; readonly term: number } | undefined
+  /** When to make the next attempt, if there is no reason before. */
   retryAtMs: number
-  /** How long an attempt may take, and how much of that is left. */
-  patienceMs: number
-  leftMs: number
+  /** Transient errors since it last turned to another replica. */
+  transients: number
   /** Attempts that may have applied, or still may. */
   unknown: number
   failure: SunwiseError | undefined
   readonly done: Callback<Answer>
 }
 
-/** A leader that responds to other calls gets at least this long for a request. */
-const patienceMsMin = 700
-/** A longer gap between two ticks is a pause of this node, in which no leader could respond. */
-const tickMsMax = 200
+/** A request or its response may be lost, so it is sent again after this long, and then less often. */
+const resendMs = 2000
+/** A replica that is still not ready after this many attempts counts as silent. */
+const transientsMax = 8
 
 export class Forwards {
   readonly #options: ForwardsOptions
@@ -96,14 +99,10 @@ export class Forwards {
   #lastSequence = 0
   /** This node's sequences that wait for a response, by partition, lowest first. */
   readonly #open = new Map<number, Set<number>>()
-  /** A moving average. Under overload, a new leader would only add work. */
-  #latencyMs = 0
-  #tickMs: number
 
   constructor(options: ForwardsOptions) {
     this.#options = options
     this.#writerId = (options.random.u32() >>> 11) * 0x1_0000_0000 + options.random.u32()
-    this.#tickMs = options.clock.monotonicMs()
   }
 
   /** Has the leader of a partition run a request. Copies its bytes, and calls `done` once. */
@@ -119,7 +118,6 @@ export class Forwards {
     const isWrite = operations.some(({ mutation }) => MutationKinds[mutation.kind].isRead !== true)
     const own = isWrite && writer === undefined ? this.#nextWriter(partition) : undefined
     const request = encodeRequest({ writer: writer ?? own, operations })
-    const patienceMs = Math.max(patienceMsMin, 4 * this.#latencyMs)
     const forward: Forward = {
       bucket,
       partition,
@@ -132,8 +130,7 @@ export class Forwards {
       silent: [],
       attempt: undefined,
       retryAtMs: 0,
-      patienceMs,
-      leftMs: patienceMs,
+      transients: 0,
       unknown: 0,
       failure: undefined,
       done,
@@ -147,21 +144,17 @@ export class Forwards {
 
   /** Handles deadlines, retries and silent leaders. */
   tick(): void {
-    const { clock, isOverdue, routing } = this.#options
+    const { clock, reachability, routing } = this.#options
     const nowMs = clock.monotonicMs()
-    const awakeMs = Math.min(nowMs - this.#tickMs, tickMsMax)
-    this.#tickMs = nowMs
     for (const forward of [...this.#forwards]) {
       const { attempt, deadlineMs, retryAtMs } = forward
       if (!this.#forwards.has(forward)) continue
-      forward.leftMs -= awakeMs
+      // The leader must go on answering pings, even if it has responded to other calls since.
+      if (attempt !== undefined) reachability.requested(attempt.node)
       if (deadlineMs <= nowMs) this.#fail(forward, timedOut(forward))
-      else if (attempt === undefined) {
-        if (retryAtMs <= nowMs) this.#attempt(forward)
-      } else if (forward.leftMs <= 0 || isOverdue(attempt.node) || !routing().isAlive(attempt.node)) {
-        if (forward.leftMs <= 0) forward.patienceMs *= 2
+      else if (attempt !== undefined && (reachability.isOverdue(attempt.node) || !routing().isAlive(attempt.node))) {
         this.#tryAnother(forward, attempt.node)
-      }
+      } else if (retryAtMs <= nowMs) this.#attempt(forward)
     }
   }
 
@@ -195,7 +188,7 @@ export class Forwards {
     const { node, silent } = choice
     const attempt = { node, term }
     forward.attempt = attempt
-    forward.leftMs = forward.patienceMs
+    forward.retryAtMs = 2 * clock.monotonicMs() - forward.beganMs + resendMs
     forward.unknown++
     const call = clientCall(clock, deadlineMs)
     const lead = {
@@ -212,13 +205,13 @@ export class Forwards {
 
   /** Returns the replica to ask, and those that it may displace. */
   #choose(forward: Forward, term: number): { readonly node: string; readonly silent: readonly string[] } | undefined {
-    const { self, isOverdue } = this.#options
+    const { self, reachability } = this.#options
     const { partition, bucket } = forward
     const routing = this.#options.routing()
     const leader = leaderOf(routing, partition, term)
     if (leader === undefined) return undefined
     const isSilent = (node: string): boolean =>
-      forward.silent.includes(node) || !routing.isAlive(node) || isOverdue(node)
+      forward.silent.includes(node) || !routing.isAlive(node) || reachability.isOverdue(node)
     if (!isSilent(leader)) return { node: leader, silent: forward.silent }
     const candidates = candidatesOf(routing, partition, bucket.n)
     const others = candidates.filter((node) => !isSilent(node))
@@ -239,15 +232,10 @@ export class Forwards {
     forward.failure = failure
     if (failure.code === 'NOT_LEADER' && this.#options.promises.of(partition, bucket.n) > attempt.term)
       this.#attempt(forward)
-    else if (failure.code === 'NOT_LEADER' || (isTransient(failure) && !this.#isStuck(forward)))
+    else if (failure.code === 'NOT_LEADER' || (isTransient(failure) && ++forward.transients < transientsMax))
       this.#wait(forward, failure)
     else if (concernsOneReplica(failure) && !isFullEverywhere(forward, failure)) this.#tryAnother(forward, attempt.node)
     else this.#fail(forward, failure)
-  }
-
-  /** Whether a request has met transient errors for longer than they last. */
-  #isStuck({ beganMs }: Forward): boolean {
-    return this.#options.clock.monotonicMs() - beganMs > patienceMsMin / 2
   }
 
   #answer(forward: Forward, { response: bytes, receipt }: Led): void {
@@ -265,12 +253,12 @@ export class Forwards {
         return this.#attempt(forward)
       }
     }
-    this.#latencyMs += (this.#options.clock.monotonicMs() - forward.beganMs - this.#latencyMs) / 64
     this.#end(forward)
     forward.done(undefined, { response, receipt, mayHaveApplied })
   }
 
   #tryAnother(forward: Forward, silent: string): void {
+    forward.transients = 0
     forward.silent = [...forward.silent.filter((node) => node !== silent), silent].slice(-Limits.replicasMax)
     this.#attempt(forward)
   }

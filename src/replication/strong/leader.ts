@@ -37,7 +37,7 @@ import { compareStamps } from '../../versions/stamp.ts'
 import { contentOf } from '../../versions/strong/step.ts'
 import { decodeRequest } from '../../versions/strong/step-codec.ts'
 import type { VersionSet } from '../../versions/version-set.ts'
-import { decodedSet, tooLate, withOutcome, wrongEpoch } from '../quorum.ts'
+import { decodedSet, tooLate, unreachable, withOutcome, wrongEpoch } from '../quorum.ts'
 import { emptySet, type LocalShards } from '../replica/local-shards.ts'
 import { notLeader, type Promises } from '../replica/promises.ts'
 import type { LeadRequest, Led } from '../replica/replica.ts'
@@ -106,12 +106,18 @@ type Run = {
   requests: readonly Waiting[]
   /** The shard may have named records. */
   mayHaveWritten: boolean
+  /** How long it has waited for this node's disk. Undefined while it waits for other nodes. */
+  diskMs: number | undefined
 }
 
 /** A step takes further requests up to these limits. */
 const stepKeysMax = Limits.transactionOperationsMax
 const stepRequestsMax = 1024
 const stepBytesMax = 1024 * 1024
+/** A leader whose disk takes longer leaves its requests to the others, if they are a majority. */
+const diskMsMax = 2000
+/** A longer gap between two ticks is a pause of this node, which says nothing about its disk. */
+const tickMsMax = 200
 
 export class Leader {
   readonly #options: LeaderOptions
@@ -119,6 +125,7 @@ export class Leader {
   readonly #terms = new Map<number, Term>()
   readonly #queues = new Map<number, Queue>()
   readonly #runs = new Set<Run>()
+  #tickMs = 0
 
   constructor(options: LeaderOptions) {
     this.#options = options
@@ -143,14 +150,24 @@ export class Leader {
     this.#runNext(queue)
   }
 
-  /** Ends the steps whose term is over, since the responses that they wait for may never come. */
+  /** Ends the steps that wait in vain, so that their requests can go to another replica. */
   tick(): void {
     const nowMs = this.#options.clock.monotonicMs()
+    const awakeMs = Math.min(nowMs - this.#tickMs, tickMsMax)
+    this.#tickMs = nowMs
     for (const run of [...this.#runs]) {
-      if (this.#continues(run) && run.deadlineMs <= nowMs) {
-        this.#fail(run, new SunwiseError('TIMEOUT', 'The replicas did not respond before the deadline'))
-      }
+      if (run.diskMs !== undefined) run.diskMs += awakeMs
+      this.#continues(run, this.#whyHopeless(run, nowMs))
     }
+  }
+
+  #whyHopeless({ queue, deadlineMs, diskMs = 0 }: Run, nowMs: number): SunwiseError | undefined {
+    if (deadlineMs <= nowMs) return new SunwiseError('TIMEOUT', 'The replicas did not respond before the deadline')
+    const routing = this.#options.routing()
+    if (diskMs > diskMsMax && candidatesOf(routing, queue.partition, queue.bucket.n).length > 2) {
+      return new SunwiseError('SHARD_UNAVAILABLE', 'The disk or the shard of the leader hangs')
+    }
+    return unreachable(routing.writersOf(queue.partition, queue.bucket.n), 'quorum', routing)
   }
 
   /** Forgets the queues of deleted buckets. */
@@ -203,7 +220,7 @@ export class Leader {
       return this.#refuse(queue.waiting.splice(0), notLeader(partition, promises.of(partition, bucket.n)))
     const nowMs = clock.monotonicMs()
     const deadlineMs = Math.max(nowMs + Limits.timeoutMsDefault, queue.waiting[0]!.deadlineMs)
-    const run: Run = { queue, term, deadlineMs, requests: [], mayHaveWritten: false }
+    const run: Run = { queue, term, deadlineMs, requests: [], mayHaveWritten: false, diskMs: undefined }
     queue.running = run
     this.#runs.add(run)
     if (queue.openIn !== term) return this.#open(run)
@@ -223,7 +240,9 @@ export class Leader {
   #open(run: Run): void {
     const { queue, term } = run
     // Otherwise this node could take the same term again after a restart.
+    run.diskMs = 0
     this.#options.promises.promise(queue.partition, term.number, (error) => {
+      run.diskMs = undefined
       if (!this.#continues(run, error)) return
       this.#prepare(run, [intentKeyOf(queue.partition)], (known) =>
         this.#step(run, StepKind.claimIntent, known, [], 0, ({ written }) => {
@@ -312,8 +331,10 @@ export class Leader {
     const key = intentKeyOf(partition)
     const hadWritten = run.mayHaveWritten
     run.mayHaveWritten = true
+    run.diskMs = 0
     const timeoutMs = Math.ceil(deadlineMs - clock.monotonicMs())
     localShards.step(bucket.id, key, step, versionSetBytesMax(bucket.valueBytesMax), timeoutMs, (error, result) => {
+      run.diskMs = undefined
       if (error?.outcome === 'none') run.mayHaveWritten = hadWritten
       // This is also the check of this replica's own promise.
       if (!this.#continues(run, error)) return
