@@ -14,12 +14,12 @@ const dataOf = (settings: Settings): Dataset => new Dataset(scaled(10_000, setti
 /** V8 needs about 20 s to compile three servers on two cores. etcd gets the same warm-up. */
 const timingOf = ({ roundMs }: Settings) => ({ inFlight: 64, roundMs: 6 * roundMs, warmUpMs: 50 * roundMs })
 
-function sunwise(requestsOf: typeof httpGets): Start {
+export function sunwise(requestsOf: typeof httpGets, bucket = 'default'): Start {
   return async (settings) => {
     const data = dataOf(settings)
-    return underLoad(await Cluster.start(settings.directory, data), {
+    return underLoad(await Cluster.start(settings.directory, data, bucket), {
       ...timingOf(settings),
-      requests: requestsOf(data),
+      requests: requestsOf(data, undefined, bucket),
     })
   }
 }

@@ -7,6 +7,7 @@ import { clusterGet, clusterPut } from './cluster-get-put.ts'
 import { clusterJoin } from './cluster-join.ts'
 import { httpGet, httpPipelined, httpPut } from './http-get-put.ts'
 import { memoryGet, memoryGetInto } from './memory-get.ts'
+import { strongGet, strongIncrement, strongPut } from './strong.ts'
 import { syncedPut } from './synced-put.ts'
 import { tableFill, tableFill1kb } from './table-fill.ts'
 import { tableGet, tableGetCold } from './table-get.ts'
@@ -19,6 +20,7 @@ export const allCases: readonly Case[] = [
   ...ycsb,
   ...[httpGet, httpPut, httpPipelined, clientGet, clientPut, clientMix, clientSerial, clientProxy],
   ...[clusterGet, clusterPut, clusterKill, clusterSlowNode, clusterJoin],
+  ...[strongGet, strongPut, strongIncrement],
 ]
 
 /** The cases of the README and of the chart. `npm run bench` runs these by default. */

@@ -8,14 +8,14 @@ export function httpRequest(method: string, path: string, body?: Uint8Array, tok
   return Buffer.concat([Buffer.from(`${lines.join('\r\n')}\r\n\r\n`), body ?? Buffer.alloc(0)])
 }
 
-const pathOf = (index: number): string => `/v1/kv/default/${keyText(index)}`
+const pathOf = (index: number, bucket: string): string => `/v1/kv/${bucket}/${keyText(index)}`
 
-export function httpGets(data: Dataset, token?: string): Uint8Array[] {
-  return Array.from(data.sample, (index) => httpRequest('GET', pathOf(index), undefined, token))
+export function httpGets(data: Dataset, token?: string, bucket = 'default'): Uint8Array[] {
+  return Array.from(data.sample, (index) => httpRequest('GET', pathOf(index, bucket), undefined, token))
 }
 
-export function httpPuts(data: Dataset, token?: string): Uint8Array[] {
-  return Array.from(data.sample, (index) => httpRequest('PUT', pathOf(index), data.value(index), token))
+export function httpPuts(data: Dataset, token?: string, bucket = 'default'): Uint8Array[] {
+  return Array.from(data.sample, (index) => httpRequest('PUT', pathOf(index, bucket), data.value(index), token))
 }
 
 export function httpMix(data: Dataset, token?: string): Uint8Array[] {

@@ -117,8 +117,8 @@ export class Cluster implements Servers {
     this.#directory = directory
   }
 
-  /** Founds a cluster of three nodes, and loads `data`. */
-  static start(directory: string, data: Dataset): Promise<Cluster> {
+  /** Founds a cluster of three nodes, and loads `data` into a bucket. */
+  static start(directory: string, data: Dataset, bucket = 'default'): Promise<Cluster> {
     return Processes.start(async (processes) => {
       const seeds = await Promise.all([peerAddress(), peerAddress(), peerAddress()])
       const cluster = new Cluster(processes, directory, seeds)
@@ -126,7 +126,7 @@ export class Cluster implements Servers {
       const init = `${cluster.nodes[0]!.origin}/v1/cluster/init`
       await waitUntil('the cluster is founded', async () => (await fetch(init, { method: 'POST' })).ok)
       await cluster.balanced()
-      await load({ endpoints: [cluster.nodes[0]!.origin] }, data)
+      await load({ endpoints: [cluster.nodes[0]!.origin] }, data, bucket)
       return cluster
     })
   }
@@ -154,8 +154,9 @@ export class Cluster implements Servers {
 }
 
 /** Writes all records. Reads one back, because the load generator does not decode responses. */
-async function load(options: ConnectOptions, data: Dataset): Promise<void> {
-  await using client = connect({ ...options, timeoutMs: 30_000 })
+async function load(options: ConnectOptions, data: Dataset, bucket = 'default'): Promise<void> {
+  await using store = connect({ ...options, timeoutMs: 30_000 })
+  const client = store.bucket(bucket)
   for (const indexes of data.batches(500)) {
     let puts = indexes.map((index) => ({ op: 'put' as const, key: keyText(index), value: data.value(index) }))
     // On a busy machine, a node that has just started may miss the time limit of some puts.
