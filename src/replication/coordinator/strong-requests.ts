@@ -37,7 +37,7 @@ import type {
   WriteOperation,
   WriteResponse,
 } from '../requests.ts'
-import type { Answer, Forwards } from '../strong/forwards.ts'
+import type { ForwardResult, Forwards } from '../strong/forwards.ts'
 import type { Mutations } from './mutations.ts'
 import type { Quorums } from './quorums.ts'
 import type { ResponseBuilder } from './response-builder.ts'
@@ -126,20 +126,20 @@ export class StrongRequests {
     const { key } = request.operations[0]!
     const count = request.operations.length
     const isRepeat = options.isRepeat === true
-    const answered: Callback<Answer> = (error, answer) => {
-      if (answer === undefined) return done(error)
-      const { response, receipt, mayHaveApplied } = answer
+    const responded: Callback<ForwardResult> = (error, result) => {
+      if (result === undefined) return done(error)
+      const { response, receipt, mayHaveApplied } = result
       if ('code' in response) done(errorOf(response, mayHaveApplied || isRepeat))
       else if (response.length !== count) done(reusedId())
       else done(undefined, response, receipt)
     }
     if (forwards !== undefined) {
-      return forwards.send(bucket, partitionOfKey(key), request, deadlineMs, options.signal, answered)
+      return forwards.send(bucket, partitionOfKey(key), request, deadlineMs, options.signal, responded)
     }
     const step = { kind: StepKind.run, term: 0, firstSequence: 0, known: [], items: [encodeRequest(request)] }
     const timeoutMs = Math.ceil(deadlineMs - clock.monotonicMs())
     localShards.step(bucket.id, key, step, versionSetBytesMax(bucket.valueBytesMax), timeoutMs, (error, result) =>
-      answered(
+      responded(
         error,
         result && { response: decodeResponse(result.responses[0]!)!, receipt: receiptAlone, mayHaveApplied: false },
       ),

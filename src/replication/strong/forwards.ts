@@ -56,7 +56,7 @@ export type ForwardsOptions = {
   readonly majorities: Pick<Majorities, 'budget' | 'refusal'>
 }
 
-export type Answer = {
+export type ForwardResult = {
   readonly response: StepResponse
   readonly receipt: Receipt
   /** An earlier attempt may have applied. */
@@ -84,7 +84,7 @@ type Forward = {
   /** Attempts that may have applied, or still may. */
   unknown: number
   failure: SunwiseError | undefined
-  readonly done: Callback<Answer>
+  readonly done: Callback<ForwardResult>
 }
 
 /** A request or its response may be lost, so it is sent again after this long, and then less often. */
@@ -112,7 +112,7 @@ export class Forwards {
     { writer, operations }: StepRequest,
     deadlineMs: number,
     signal: ClientSignal | undefined,
-    done: Callback<Answer>,
+    done: Callback<ForwardResult>,
   ): void {
     const { clock, majorities } = this.#options
     const isWrite = operations.some(({ mutation }) => MutationKinds[mutation.kind].isRead !== true)
@@ -149,7 +149,7 @@ export class Forwards {
     for (const forward of [...this.#forwards]) {
       const { attempt, deadlineMs, retryAtMs } = forward
       if (!this.#forwards.has(forward)) continue
-      // The leader must go on answering pings, even if it has responded to other calls since.
+      // The leader must go on responding to pings, even if it has responded to other calls since.
       if (attempt !== undefined) reachability.requested(attempt.node)
       if (deadlineMs <= nowMs) this.#fail(forward, timedOut(forward))
       else if (attempt !== undefined && (reachability.isOverdue(attempt.node) || !routing().isAlive(attempt.node))) {
@@ -225,7 +225,7 @@ export class Forwards {
   #receive(forward: Forward, attempt: NonNullable<Forward['attempt']>, error?: SunwiseError, led?: Led): void {
     if (!this.#forwards.has(forward)) return
     if (error?.outcome !== 'unknown' && error?.outcome !== 'partial') forward.unknown--
-    if (led !== undefined) return this.#answer(forward, led)
+    if (led !== undefined) return this.#respond(forward, led)
     if (forward.attempt !== attempt) return
     const failure = error!
     const { partition, bucket } = forward
@@ -238,7 +238,7 @@ export class Forwards {
     else this.#fail(forward, failure)
   }
 
-  #answer(forward: Forward, { response: bytes, receipt }: Led): void {
+  #respond(forward: Forward, { response: bytes, receipt }: Led): void {
     const response = decodeResponse(bytes)
     if (response === undefined) {
       forward.unknown++

@@ -71,7 +71,7 @@ export function runStep(input: StepInput, requests: readonly StepRequest[]): Ste
 }
 
 /**
- * Whether a reader may answer from a record without a step. Only a step decides that a value has
+ * Whether a reader may respond from a record without a step. Only a step decides that a value has
  * expired, so that no clock can bring it back.
  */
 export function isSettled({ versions, note }: VersionSet, nowMs: number): boolean {
