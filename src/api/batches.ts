@@ -5,7 +5,7 @@
  * A read that does not fit into its response is sent again. It must not see a later write of the
  * batch, so a write that follows a read of its key waits for a later round.
  */
-import { SunwiseError } from '../base/errors.ts'
+import { SunwiseError, withOutcome } from '../base/errors.ts'
 import { Limits } from '../config.ts'
 import type { Operation, OperationResult } from './transport.ts'
 
@@ -141,13 +141,6 @@ const isCancelled = ({ code }: SunwiseError): boolean => code === 'ABORTED' || c
 function failedAlone(error: unknown): OperationResult {
   if (!(error instanceof SunwiseError) || isCancelled(error)) throw error
   return { error }
-}
-
-/** Returns the error of one request as that of a call whose earlier requests have written. */
-export function withOutcome(error: SunwiseError, outcome: 'partial' | 'unknown'): SunwiseError {
-  const { code, message, extra } = error
-  if (error.outcome === outcome) return error
-  return new SunwiseError(code, message, { outcome, cause: error, ...(extra === undefined ? {} : { extra }) })
 }
 
 /** Groups the indexes of operations into rounds, in which no write follows a read of its key. */

@@ -3,13 +3,13 @@
  * encodes values, builds results, pages lists and carries sessions. A `Transport` does the rest.
  */
 import { copyOf } from '../base/bytes.ts'
-import { SunwiseError } from '../base/errors.ts'
+import { SunwiseError, withOutcome } from '../base/errors.ts'
 import { checkIdempotencyKey } from '../base/idempotency-key.ts'
 import { quote } from '../base/suggestion.ts'
 import { ownBytesOfKey } from '../base/to-bytes.ts'
 import { Limits } from '../config.ts'
 import { writeKinds } from '../server/write-kinds.ts'
-import { type BatchSource, LongBatch, withOutcome } from './batches.ts'
+import { type BatchSource, LongBatch } from './batches.ts'
 import type { OperationLimit } from './operation-limit.ts'
 import {
   checkOperation,
@@ -246,9 +246,12 @@ export class StoreBucket implements Bucket {
   async *list(options: ListOptions = {}): AsyncGenerator<ListedKey, void, undefined> {
     optionsOfList.check(options)
     const { r, values = true, timeoutMs, signal } = options
-    const prefix = options.prefix === undefined ? undefined : ownBytesOfKey(options.prefix)
+    const [prefix, gt, gte, lt, lte] = [options.prefix, options.gt, options.gte, options.lt, options.lte].map((key) =>
+      key === undefined ? undefined : ownBytesOfKey(key),
+    )
+    const range = { prefix, gt, gte, lt, lte, reverse: Boolean(options.reverse) }
     let left = keysMaxOf(options)
-    const request = { prefix, r, values, timeoutMs, signal, wholePartitions: left === Number.POSITIVE_INFINITY }
+    const request = { ...range, r, values, timeoutMs, signal, wholePartitions: left === Number.POSITIVE_INFINITY }
     // The size of a page adapts to the size of the values, to bound the memory.
     let pageKeys: number = values ? FIRST_PAGE_KEYS : Limits.listLimitDefault
     let cursor: Page['cursor']

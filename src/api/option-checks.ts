@@ -29,6 +29,7 @@ const call = { timeoutMs: true, signal: true } as const
 const write = { ...call, w: true, sloppy: true, durability: true } as const
 const value = { ttlMs: true, expiresAtMs: true, contentType: true } as const
 const preconditions = { context: true, ifMatch: true, idempotencyKey: true } as const
+const range = { prefix: true, gt: true, gte: true, lt: true, lte: true } as const
 const remove = { ...write, ...preconditions } as const
 
 export const optionsOfGet = new OptionValidator<GetOptions>({ ...call, r: true }, elsewhere)
@@ -44,9 +45,9 @@ export const optionsOfTransaction = new OptionValidator<TransactionOptions>(
   { ...call, idempotencyKey: true },
   elsewhere,
 )
-export const optionsOfClear = new OptionValidator<ClearOptions>({ ...write, r: true, prefix: true }, elsewhere)
+export const optionsOfClear = new OptionValidator<ClearOptions>({ ...write, ...range, r: true }, elsewhere)
 export const optionsOfList = new OptionValidator<ListOptions>(
-  { ...call, r: true, prefix: true, limit: true, values: true },
+  { ...call, ...range, r: true, reverse: true, limit: true, values: true },
   elsewhere,
 )
 /**

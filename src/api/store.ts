@@ -126,18 +126,32 @@ export type TransactionOptions = CallOptions & Pick<Preconditions, 'idempotencyK
 /** Options for all operations of a batch. */
 export type BatchOptions = GetOptions & WriteOptions
 
-export type ListOptions = CallOptions & {
-  /** Replicas per partition that must respond. Default: the bucket's setting for reads. */
-  readonly r?: QuorumLevel
+/**
+ * Selects keys. The bounds are whole keys, which are compared by their bytes. They need a prefix
+ * with a whole tag, such as `{user:42}`, because only the keys of one tag are sorted.
+ */
+export type KeyRange = {
   readonly prefix?: Key
-  /** Maximum number of keys. */
-  readonly limit?: number
-  /** Whether to include the values. Default true. */
-  readonly values?: boolean
+  readonly gt?: Key
+  readonly gte?: Key
+  readonly lt?: Key
+  readonly lte?: Key
 }
 
+export type ListOptions = CallOptions &
+  KeyRange & {
+    /** Replicas per partition that must respond. Default: the bucket's setting for reads. */
+    readonly r?: QuorumLevel
+    /** Lists the greatest key first. It needs a prefix with a whole tag. */
+    readonly reverse?: boolean
+    /** Maximum number of keys. */
+    readonly limit?: number
+    /** Whether to include the values. Default true. */
+    readonly values?: boolean
+  }
+
 /** `r` is for the list that finds the keys. */
-export type ClearOptions = BatchOptions & { readonly prefix?: Key }
+export type ClearOptions = BatchOptions & KeyRange
 
 /** One value of a key. */
 export type StoredValue = {
@@ -348,7 +362,10 @@ export interface Bucket {
     options?: TransactionOptions,
   ): Promise<readonly TransactionResult[]>
 
-  /** Yields all keys with a prefix, in no particular order. The time limit applies to each page. */
+  /**
+   * Yields all keys with a prefix. If it has a whole tag, such as `{user:42}`, they are sorted by
+   * their bytes. Otherwise they are in no particular order. The time limit applies to each page.
+   */
   list(options: ListOptions & { readonly values: false }): AsyncGenerator<ListedKey, void, undefined>
   list(options?: ListOptions): AsyncGenerator<ListedEntry, void, undefined>
 }

@@ -9,7 +9,7 @@
 import type { SunwiseError } from '../base/errors.ts'
 import type { WriteOperation } from '../replication/requests.ts'
 import type { Found, WriteResponse } from './results.ts'
-import type { BatchOptions, GetOptions, Key, ListOptions, PutOptions, TransactionOptions } from './store.ts'
+import type { BatchOptions, GetOptions, Key, KeyRange, ListOptions, PutOptions, TransactionOptions } from './store.ts'
 
 /** The default for `options`. Calls that pass it take a faster path. */
 export const noOptions = Object.freeze({})
@@ -63,8 +63,7 @@ export type Committed = Pick<Found, 'session'> & {
   readonly results: readonly (Exclude<OperationResult, { readonly error: SunwiseError }> | { readonly op: 'check' })[]
 }
 
-export type PageRequest = Checked<Omit<ListOptions, 'prefix'>> & {
-  readonly prefix?: Uint8Array | undefined
+export type PageRequest = Checked<Omit<ListOptions, keyof KeyRange> & Record<keyof KeyRange, Uint8Array>> & {
   readonly limit: number
   readonly values: boolean
   /** Whether the caller accepts more than `limit` keys, so that a page can end with a partition. */

@@ -168,3 +168,10 @@ export const OutcomeNumber = { none: 0, partial: 1, unknown: 2 } as const satisf
 export function outcomeOf(number: number): Outcome {
   return number === 0 ? 'none' : number === 1 ? 'partial' : 'unknown'
 }
+
+/** Returns the error of one step as that of a call whose earlier steps have written. */
+export function withOutcome(error: SunwiseError, outcome: 'partial' | 'unknown'): SunwiseError {
+  const { code, message, extra } = error
+  if (error.outcome === outcome) return error
+  return new SunwiseError(code, message, { outcome, cause: error, ...(extra === undefined ? {} : { extra }) })
+}

@@ -244,6 +244,7 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
   )
     .option('-f, --file <file>', 'read the value from a file')
     .option('--ttl <duration>', 'time until the value expires, such as 30s or 7d')
+    .option('--expires-at <time>', 'when the value expires, such as 2030-01-31T12:00:00Z')
     .option('--content-type <type>', 'content type of the value')
     .option('--context <context>', 'context of an earlier read. Only the values of that read are replaced')
     .option('--if-match <etag>', 'write only if the key has this etag')
@@ -251,6 +252,8 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     .option('--idempotency-key <text>', 'commands for this key with the same text count once')
   addLevels(addKey64(add('delete <key>', 'delete a key', clientSettings, {}, ofData('deleteCommand'))))
     .alias('del')
+    .option('--prefix', 'delete all keys that begin with <key>, and print their number')
+    .option('--all', 'with --prefix, allow the empty prefix')
     .option('--context <context>', 'context of an earlier read. Only the values of that read are deleted')
     .option('--if-match <etag>', 'delete only if the key has this etag')
     .option('--idempotency-key <text>', 'commands for this key with the same text count once')
@@ -258,6 +261,11 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     .aliases(['ls', 'keys'])
     .option('--limit <count>', 'maximum number of keys')
     .option('--values', 'also print the values')
+    .option('--gt <key>', 'only keys after this one. This and the next options need a prefix with a {tag}')
+    .option('--gte <key>', 'only keys from this one on')
+    .option('--lt <key>', 'only keys before this one')
+    .option('--lte <key>', 'only keys up to this one')
+    .option('--reverse', 'list the greatest key first')
   add(
     'import <file>',
     'write records from a file with NDJSON or a JSON array. Use - for standard input',

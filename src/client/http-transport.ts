@@ -145,7 +145,9 @@ export class HttpTransport implements Transport {
     const query = [
       queryOf(request, ''),
       // With percent-encoding, the longest prefix and its cursor would exceed a proxy's 8 KiB.
-      parameter('prefix64', (prefix && Buffer.from(prefix).toString('base64url')) || undefined),
+      parameter('prefix64', base64Of(prefix) || undefined),
+      ...(['gt', 'gte', 'lt', 'lte'] as const).map((name) => parameter(`${name}64`, base64Of(request[name]))),
+      parameter('reverse', request.reverse === true ? 1 : undefined),
       parameter('limit', limit),
       parameter('values', values ? 1 : undefined),
       parameter('cursor', cursor as string | undefined),
@@ -204,6 +206,8 @@ function queryOf(request: ReadRequest & WriteRequest, start = 'receipt=1'): stri
     parameter('expiresAtMs', request.expiresAtMs)
   )
 }
+
+const base64Of = (key: Uint8Array | undefined): string | undefined => key && Buffer.from(key).toString('base64url')
 
 function parameter(name: string, value: string | number | undefined): string {
   return value === undefined ? '' : `&${name}=${encodeURIComponent(value)}`

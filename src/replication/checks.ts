@@ -1,9 +1,10 @@
 /** Validates requests before any work is done. No I/O. */
 
+import { equalBytes } from '../base/bytes.ts'
 import { isExpiryMs } from '../base/duration.ts'
 import { type ErrorCode, ErrorTable, SunwiseError } from '../base/errors.ts'
 import { plainETag } from '../base/etag.ts'
-import { slotOfKey } from '../cluster/slots.ts'
+import { slotOfKey, slotOfTag } from '../cluster/slots.ts'
 import { Limits, versionSetBytesMax } from '../config.ts'
 import { isReservedKey } from '../shard/intent-key.ts'
 import { type MutationKind, MutationKinds } from '../versions/mutation.ts'
@@ -23,6 +24,8 @@ import type {
 } from './requests.ts'
 
 const noBytes = new Uint8Array(0)
+
+const boundNames = ['gt', 'gte', 'lt', 'lte'] as const
 
 export function checkRead(bucket: Bucket, key: Uint8Array, { r, timeoutMs }: ReadOptions): SunwiseError | undefined {
   return (
@@ -126,8 +129,41 @@ export function checkValue(bucket: Bucket, value: Uint8Array): SunwiseError | un
   return new SunwiseError('VALUE_TOO_LARGE', message, { extra: { limit: bucket.valueBytesMax } })
 }
 
-export function checkList(bucket: Bucket, { r, timeoutMs, limit, prefix }: ListOptions): SunwiseError | undefined {
-  return checkCall(r, bucket, 'r', timeoutMs) ?? checkListLimit(limit) ?? (prefix && checkListPrefix(prefix))
+export function checkList(bucket: Bucket, options: ListOptions): SunwiseError | undefined {
+  const { r, timeoutMs, limit, prefix } = options
+  return (
+    checkCall(r, bucket, 'r', timeoutMs) ??
+    checkListLimit(limit) ??
+    (prefix && checkListPrefix(prefix)) ??
+    (isRangeList(options) ? checkRange(options) : undefined)
+  )
+}
+
+/** Returns whether a list relies on the order of its keys. */
+export const isRangeList = (options: ListOptions): boolean =>
+  options.reverse === true || boundNames.some((name) => options[name] !== undefined)
+
+function checkRange(options: ListOptions): SunwiseError | undefined {
+  const { prefix } = options
+  if (prefix === undefined || slotOfTag(prefix, 0, prefix.length) < 0) {
+    const message =
+      'Cannot list a range or in reverse: only keys with the same tag, a name in braces, are sorted. ' +
+      'Name them like "{user:42}:order:7", and list with a prefix that has the whole tag, like "{user:42}"'
+    return new SunwiseError('BAD_REQUEST', message)
+  }
+  const tagEnd = prefix.indexOf(0x7d, prefix.indexOf(0x7b)) + 1
+  for (const name of boundNames) {
+    const bound = options[name]
+    if (bound === undefined) continue
+    if (bound.length > Limits.keyBytesMax) return checkKey(bound)
+    // A bound without the tag would select all keys or none.
+    if (bound.length >= tagEnd && equalBytes(bound, 0, prefix, 0, tagEnd)) continue
+    return new SunwiseError(
+      'BAD_KEY',
+      `Cannot list with this ${name}: give a whole key, which begins with the prefix's tag`,
+    )
+  }
+  return undefined
 }
 
 export function checkKey(key: Uint8Array): SunwiseError | undefined {
@@ -230,6 +266,6 @@ export function messageOf(code: ErrorCode): string {
 
 /** The error for a cursor that was modified or belongs to another list. */
 export function badCursor(): SunwiseError {
-  const advice = 'send it unchanged, with the same bucket, prefix and values as for the first page'
+  const advice = 'send it unchanged, with the same bucket, prefix, range and values as for the first page'
   return new SunwiseError('BAD_CURSOR', `The cursor does not belong to this list: ${advice}`)
 }

@@ -229,7 +229,13 @@ export type ListOptions = {
   /** How many replicas of each partition are queried. Undefined: the bucket's `r`. */
   readonly r?: QuorumLevel | undefined
   readonly prefix?: Uint8Array | undefined
-  /** From an earlier page. BAD_CURSOR unless `prefix` and `values` are the same. */
+  /** Whole keys that bound the list. They and `reverse` need a prefix with a tag. */
+  readonly gt?: Uint8Array | undefined
+  readonly gte?: Uint8Array | undefined
+  readonly lt?: Uint8Array | undefined
+  readonly lte?: Uint8Array | undefined
+  readonly reverse?: boolean | undefined
+  /** From an earlier page. BAD_CURSOR unless the options above, except `r`, and `values` are the same. */
   readonly cursor?: Uint8Array | undefined
   readonly limit: number
   /**

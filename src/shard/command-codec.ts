@@ -13,6 +13,7 @@ import {
   trackCommandBytes,
   writeCommandBytes,
 } from './command.ts'
+import type { KeySelection } from './key-range.ts'
 
 /** A write for a shard of this node. */
 export type WriteCommand = {
@@ -193,13 +194,10 @@ export function encodeHintListCommand(
 }
 
 /** A request for a replica's keys, in order. Includes dead keys unless `sole` is set. */
-export type ReplicaListRequest = {
-  /** In ascending order. */
+export type ReplicaListRequest = KeySelection & {
+  /** In ascending order. `after` applies to the first one. */
   readonly partitions: readonly number[]
   readonly bucketId: number
-  readonly prefix: Uint8Array
-  /** Resumes after this key in the first partition. Undefined: starts at its first key. */
-  readonly after: Uint8Array | undefined
   readonly limit: number
   /** Approximate size of the response. It has at least one key. */
   readonly bytesMax: number
@@ -213,21 +211,23 @@ export type ReplicaListRequest = {
 }
 
 /** Returns the size of a command that lists this replica's keys. */
-export function replicaListSize({ partitions, prefix, after }: ReplicaListRequest): number {
-  return listCommandBytes + pad4(prefix.length) + pad4(after?.length ?? 0) + pad4(2 * partitions.length)
+export function replicaListSize({ partitions, prefix, after, bounds }: ReplicaListRequest): number {
+  const keys = [prefix, after, bounds?.from, bounds?.to]
+  return keys.reduce((bytes, key) => bytes + pad4(key?.length ?? 0), listCommandBytes + pad4(2 * partitions.length))
 }
 
 /** Encodes a command that lists this replica's keys. */
 export function encodeReplicaListCommand(
   { u8, i32, start }: FrameTarget,
   requestId: number,
-  { partitions, bucketId, prefix, after, limit, bytesMax, withValues, sole }: ReplicaListRequest,
+  { partitions, bucketId, prefix, after, bounds, limit, bytesMax, withValues, sole }: ReplicaListRequest,
 ): void {
   const word = start >>> 2
   const flags =
     ListFlag.forReplica |
     (sole?.wholePartitions === true ? ListFlag.whole : 0) |
     (withValues ? ListFlag.withValues : 0) |
+    (bounds?.isReverse === true ? ListFlag.reverse : 0) |
     (after === undefined ? 0 : ListFlag.afterKey)
   i32[word] = FrameKind.list | (flags << 8) | (partitions.length << 16)
   i32[word + 1] = requestId
@@ -237,11 +237,13 @@ export function encodeReplicaListCommand(
   i32[word + 5] = prefix.length | ((after?.length ?? 0) << 16)
   i32[word + 6] = sole?.nowMs ?? 0
   i32[word + 7] = highHalf(sole?.nowMs ?? 0)
+  i32[word + 8] = bounds === undefined ? 0 : bounds.from.length | (bounds.to.length << 16)
   let at = start + listCommandBytes
-  copyBytes(prefix, 0, u8, at, prefix.length)
-  at += pad4(prefix.length)
-  if (after !== undefined) copyBytes(after, 0, u8, at, after.length)
-  at += pad4(after?.length ?? 0)
+  for (const key of [prefix, after, bounds?.from, bounds?.to]) {
+    if (key === undefined) continue
+    copyBytes(key, 0, u8, at, key.length)
+    at += pad4(key.length)
+  }
   for (const partition of partitions) {
     u8[at++] = partition
     u8[at++] = partition >>> 8

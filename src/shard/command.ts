@@ -72,10 +72,11 @@
  *
  *      0 u8 kind   1 u8 ListFlag   2 u16 partition   4 u32 requestId   8 u32 bucketId
  *     12 u32 limit   16 u32 bytesMax   20 u16 prefixBytes   22 u16 afterBytes
- *     24 u32 nowLow   28 u32 nowHigh   32 prefix padded | after padded
+ *     24 u32 nowLow   28 u32 nowHigh   32 u16 fromBytes   34 u16 toBytes (0: no bounds)
+ *     36 prefix padded | after padded | from padded | to padded
  *
  *     with ListFlag.forReplica, a `now` of 0 includes dead keys:
- *      2 u16 count   32 prefix padded | after padded | count x u16 partition padded
+ *      2 u16 count   after the keys: count x u16 partition padded
  *
  * Response to a write:
  *
@@ -134,7 +135,7 @@ export const FrameKind = {
  * Second byte of a list command. `alone` lists one partition only. `whole` does not split
  * partitions between pages.
  */
-export const ListFlag = { withValues: 1, afterKey: 2, alone: 4, forReplica: 8, whole: 16 } as const
+export const ListFlag = { withValues: 1, afterKey: 2, alone: 4, forReplica: 8, whole: 16, reverse: 32 } as const
 
 /** Where a list continues. */
 export const ListEnd = {
@@ -199,7 +200,7 @@ export const CommandWord = {
 } as const
 
 export const writeCommandBytes = 36
-export const listCommandBytes = 32
+export const listCommandBytes = 36
 export const writeResponseBytes = 36
 export const recordsResponseBytes = 16
 export const setResponseBytes = 24

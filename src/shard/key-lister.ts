@@ -1,8 +1,8 @@
 /**
- * Finds the next keys of a bucket in one partition, in key order.
+ * Finds the next keys of a bucket in one partition, in ascending or descending order.
  *
  * The hash table in memory is not sorted. For a small partition, a pass over the table keeps only
- * the smallest keys. A large one has a sorted index, its key order (sorted-keys-cache.ts). So a
+ * the first keys. A large one has a sorted index, its key order (sorted-keys-cache.ts). So a
  * page costs one short pass or a few leaves, and no more memory or sorting than the page needs.
  * Records from tables are merged in. A record in memory, dead or alive, hides those in tables.
  *
@@ -13,7 +13,7 @@ import { compareBytes, copyWords } from '../base/bytes.ts'
 import { plantedBug } from '../base/planted-bug.ts'
 import { type Arena, slabWordMask, wordsPerSlabBits } from '../storage/memory/arena.ts'
 import type { HashIndex } from '../storage/memory/hash-index.ts'
-import { compareRecords, type KeyPosition, type SortedKeys } from '../storage/memory/sorted-keys.ts'
+import { compareRecords, compareTo, type SortedKeys } from '../storage/memory/sorted-keys.ts'
 import {
   decodeRecord,
   RecordFlag,
@@ -28,13 +28,10 @@ import type { PageReads } from '../storage/tables/page-reads.ts'
 import { compareRecordKey } from '../storage/tables/sstable.ts'
 import type { Tables } from '../storage/tables/tables.ts'
 import { liveVersions } from '../versions/version-set.ts'
+import { type BucketRange, isInRange, startOf } from './key-range.ts'
 
 /** Selects the keys of a page. */
-export type KeyRange = {
-  readonly bucketId: number
-  readonly prefix: Uint8Array
-  /** Only keys after this one. */
-  readonly after: Uint8Array | undefined
+export type KeySearch = BucketRange & {
   /** Versions that expire at or before this are not live. */
   readonly nowMs: number
   /** Includes deleted and expired records. Another replica may still have their old values. */
@@ -49,7 +46,7 @@ export type KeyRange = {
 
 /** The result of a search. */
 export type KeyPage = {
-  /** Live records, or all with `withDead`, in key order. */
+  /** Live records, or all with `withDead`, in the order of the search. */
   readonly records: readonly ListedRecord[]
   /** Number of records checked. */
   readonly visits: number
@@ -82,7 +79,7 @@ export class KeyLister {
   readonly #tables: Tables
   readonly #copies = new RecordCopies()
   #found: number[] = []
-  /** Address of the greatest key that can still be chosen, or 0 if there is no bound yet. */
+  /** Address of the last key that can still be chosen, or 0 if there is no bound yet. */
   #bound = 0
 
   constructor(arena: Arena, index: HashIndex, tables: Tables) {
@@ -92,14 +89,15 @@ export class KeyLister {
   }
 
   /**
-   * Returns the page with the smallest keys of the range. Returns undefined if `reads` ended before
+   * Returns the page with the first keys of the range. Returns undefined if `reads` ended before
    * the first record. `order` is needed if the partition is too large for a pass.
    *
    * @throws TABLE_CORRUPT, DISK_FAILED
    */
-  smallest(partition: number, range: KeyRange, order?: SortedKeys, reads?: PageReads): KeyPage | undefined {
-    const inputs = this.#tables.reads.sourcesOf(partition, range.bucketId, firstKeyOf(range), reads)
-    const tables = inputs.length === 0 ? undefined : new MergingIterator({ ...neverDrops, inputs })
+  firstKeys(partition: number, range: KeySearch, order?: SortedKeys, reads?: PageReads): KeyPage | undefined {
+    const { bucketId, isReverse } = range
+    const inputs = this.#tables.reads.sourcesOf(partition, bucketId, startOf(range), reads, isReverse)
+    const tables = inputs.length === 0 ? undefined : new MergingIterator({ ...neverDrops, inputs, isReverse })
     if (reads?.isCut === true) return undefined
     // Dead records in memory hide records in tables.
     const withDead = range.withDead || tables !== undefined
@@ -107,49 +105,81 @@ export class KeyLister {
     const resident =
       order === undefined
         ? this.#inPartition(partition, range, limit, withDead)
-        : this.#inOrder(order, range, limit, withDead)
+        : isReverse
+          ? this.#inReverseOrder(order, range, limit, withDead)
+          : this.#inOrder(order, range, limit, withDead)
     return mergePage(resident, tables, range, reads, this.#copies)
   }
 
   /** Searches with a pass over the whole partition. */
-  #inPartition(partition: number, range: KeyRange, limit: number, withDead: boolean): Resident {
+  #inPartition(partition: number, range: KeySearch, limit: number, withDead: boolean): Resident {
     this.#found = []
     this.#bound = 0
+    const sign = signOf(range)
     for (let position = 0; position < this.#index.directorySize(partition); ) {
       position = this.#index.visitChunk(partition, position, (address) => {
         if (!this.#belongs(address, range, withDead)) return
-        if (this.#bound !== 0 && compareRecords(this.#arena, address, this.#bound) > 0) return
+        if (this.#bound !== 0 && sign * compareRecords(this.#arena, address, this.#bound) > 0) return
         this.#found.push(address)
-        if (this.#found.length >= 2 * limit) this.#prune(limit)
+        if (this.#found.length >= 2 * limit) this.#prune(limit, sign)
       })
     }
-    this.#prune(limit)
+    this.#prune(limit, sign)
     const records = this.#found.map((address) => this.#recordAt(address))
     const visits = this.#index.entriesOf(partition)
     return { records, visits, through: records.length < limit ? undefined : keyOf(records.at(-1)!) }
   }
 
-  #prune(limit: number): void {
-    this.#found.sort((a, b) => compareRecords(this.#arena, a, b))
+  #prune(limit: number, sign: number): void {
+    this.#found.sort((a, b) => sign * compareRecords(this.#arena, a, b))
     if (this.#found.length < limit) return
     this.#found.length = limit
     this.#bound = this.#found[limit - 1]!
   }
 
-  #inOrder(order: SortedKeys, range: KeyRange, limit: number, withDead: boolean): Resident {
-    const first = firstKeyOf(range)
+  #inOrder(order: SortedKeys, range: KeySearch, limit: number, withDead: boolean): Resident {
+    const { bucketId, low, high } = range
     const records: ListedRecord[] = []
     const belongs = (address: number): boolean => this.#belongs(address, range, withDead)
     let visits = 0
-    for (let leaf = order.leafOf(range.bucketId, first, 0, first.length); leaf < order.leaves; leaf++) {
+    for (let leaf = order.leafOf(bucketId, low, 0, low.length); leaf < order.leaves; leaf++) {
       visits += order.countOf(leaf)
       for (const address of order.recordsOf(leaf, belongs)) records.push(this.#recordAt(address))
       const last = order.lastOf(leaf)
-      if (last === undefined || isBehind(last, range)) break
+      if (last === undefined || last.bucketId > bucketId) break
+      if (high !== undefined && compareTo(last, bucketId, high, 0, high.length) >= 0) break
       const isEnough = records.length >= limit || visits >= 2 * residentMax
       BUG: if (plantedBug === 'ends a list at the end of a leaf' && isEnough) break
       // The order may end before the partition does.
       if (isEnough || leaf + 1 === order.leaves) return { records, visits, through: last.key }
+    }
+    return { records, visits, through: undefined }
+  }
+
+  /** Ends with the greatest key of a leaf, because the least one of a leaf is not known. */
+  #inReverseOrder(order: SortedKeys, range: KeySearch, limit: number, withDead: boolean): Resident {
+    const { bucketId, low } = range
+    const high = startOf(range)
+    const records: ListedRecord[] = []
+    const belongs = (address: number): boolean => this.#belongs(address, range, withDead)
+    const first = order.leafOf(bucketId, high, 0, high.length)
+    let visits = 0
+    for (let leaf = first; leaf >= 0; leaf--) {
+      const last = order.lastOf(leaf)
+      if (last !== undefined && compareTo(last, bucketId, low, 0, low.length) < 0) break
+      // The order may begin after the partition does.
+      const isEnd =
+        records.length >= limit || visits >= 2 * residentMax || (leaf === 0 && !order.includes(bucketId, low))
+      visits += order.countOf(leaf)
+      const found = order.recordsOf(leaf, belongs).map((address) => this.#recordAt(address))
+      if (isEnd) {
+        const { key } = last!
+        const greatest = found.filter(
+          ({ u8, i32, at }) => compareRecordKey(u8, i32, at, bucketId, key, 0, key.length) === 0,
+        )
+        return { records: [...records, ...greatest], visits, through: key }
+      }
+      records.push(...found.reverse())
     }
     return { records, visits, through: undefined }
   }
@@ -159,7 +189,7 @@ export class KeyLister {
     return { u8: this.#arena.u8[slab]!, i32: this.#arena.i32[slab]!, at: (address & slabWordMask) << 2 }
   }
 
-  #belongs(address: number, range: KeyRange, withDead: boolean): boolean {
+  #belongs(address: number, range: KeySearch, withDead: boolean): boolean {
     const slab = address >>> wordsPerSlabBits
     const at = (address & slabWordMask) << 2
     const u8 = this.#arena.u8[slab]!
@@ -175,27 +205,14 @@ const neverDrops = {
   isRetiredBucket: () => false,
 } as const
 
-/** Returns a lower bound of the keys in the range. */
-export function firstKeyOf({ prefix, after }: Pick<KeyRange, 'prefix' | 'after'>): Uint8Array {
-  if (after === undefined || compareBytes(after, 0, after.length, prefix, 0, prefix.length) < 0) return prefix
-  return after
-}
-
-/** Whether this position is past the end of the range. */
-function isBehind({ bucketId, key }: KeyPosition, range: KeyRange): boolean {
-  if (bucketId !== range.bucketId) return bucketId > range.bucketId
-  const { prefix } = range
-  return compareBytes(key, 0, Math.min(key.length, prefix.length), prefix, 0, prefix.length) > 0
-}
+/** Returns the factor that turns the order of keys into that of the search. */
+const signOf = ({ isReverse }: BucketRange): number => (isReverse ? -1 : 1)
 
 /** Whether the record's bucket and key are in the range. */
-function isWithin(u8: Uint8Array, i32: Int32Array, at: number, { bucketId, prefix, after }: KeyRange): boolean {
-  if (recordBucket(i32, at) !== bucketId) return false
+function isWithin(u8: Uint8Array, i32: Int32Array, at: number, range: BucketRange): boolean {
+  if (recordBucket(i32, at) !== range.bucketId) return false
   const keyStart = at + recordHeaderBytes
-  const keyEnd = keyStart + recordKeyBytes(u8, at)
-  if (keyEnd - keyStart < prefix.length) return false
-  if (compareBytes(u8, keyStart, keyStart + prefix.length, prefix, 0, prefix.length) !== 0) return false
-  return after === undefined || compareBytes(u8, keyStart, keyEnd, after, 0, after.length) > 0
+  return isInRange(range, u8, keyStart, keyStart + recordKeyBytes(u8, at))
 }
 
 function isLiveRecord(u8: Uint8Array, i32: Int32Array, at: number, nowMs: number): boolean {
@@ -213,7 +230,7 @@ function isLiveRecord(u8: Uint8Array, i32: Int32Array, at: number, nowMs: number
 function mergePage(
   resident: Resident,
   tables: MergingIterator | undefined,
-  range: KeyRange,
+  range: KeySearch,
   reads: PageReads | undefined,
   copies: RecordCopies,
 ): KeyPage | undefined {
@@ -226,6 +243,7 @@ function mergePage(
   let copiedBytes = 0
   /** The last record consumed, dead or alive. */
   let last: Pick<ListedRecord, 'u8' | 'at'> | undefined
+  const sign = signOf(range)
   let hasTable = tables !== undefined && nextWithin(tables, range)
   while (records.length < range.limit) {
     // The next record of the tables may come after one that could not be read.
@@ -237,9 +255,9 @@ function mergePage(
       const keyStart = at + recordHeaderBytes
       const keyEnd = keyStart + recordKeyBytes(u8, at)
       if (own !== undefined)
-        order = compareRecordKey(own.u8, own.i32, own.at, range.bucketId, u8, keyStart, keyEnd - keyStart)
+        order = sign * compareRecordKey(own.u8, own.i32, own.at, range.bucketId, u8, keyStart, keyEnd - keyStart)
       // Memory may have an earlier key that `resident` does not include.
-      else if (through !== undefined && compareBytes(u8, keyStart, keyEnd, through, 0, through.length) > 0) break
+      else if (through !== undefined && sign * compareBytes(u8, keyStart, keyEnd, through, 0, through.length) > 0) break
     } else if (own === undefined) break
     const first = order <= 0 ? own! : tables!
     if (range.withDead || isLiveRecord(first.u8, first.i32, first.at, range.nowMs)) {
@@ -262,16 +280,8 @@ export function keyOf({ u8, at }: Pick<ListedRecord, 'u8' | 'at'>): Uint8Array {
 }
 
 /** Advances to the next record in the range. Returns false if there is none. */
-function nextWithin(tables: MergingIterator, range: KeyRange): boolean {
-  while (tables.next()) {
-    const { u8, i32, at } = tables
-    if (isWithin(u8, i32, at, range)) return true
-    // Only the key `after` can precede the range. Any other record outside is past its end.
-    const { after } = range
-    const isFirst = after !== undefined && compareRecordKey(u8, i32, at, range.bucketId, after, 0, after.length) <= 0
-    if (!isFirst) return false
-  }
-  return false
+function nextWithin(tables: MergingIterator, range: KeySearch): boolean {
+  return tables.next() && isWithin(tables.u8, tables.i32, tables.at, range)
 }
 
 /** Returns a copy of the record's header and key. */

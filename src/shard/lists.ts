@@ -11,13 +11,21 @@ import { ByteWriter, pad4 } from '../base/bytes.ts'
 import { errorNumberOf, SunwiseError } from '../base/errors.ts'
 import { Limits } from '../config.ts'
 import type { FrameTarget } from '../env.ts'
-import { decodeRecord, RecordFlag, recordBytesAt, recordHeaderBytes, recordKeyBytes } from '../storage/record.ts'
+import {
+  decodeRecord,
+  RecordFlag,
+  recordBytesAt,
+  recordHeaderBytes,
+  recordKeyBytes,
+  withoutValues,
+} from '../storage/record.ts'
 import type { Store } from '../storage/store.ts'
 import type { FetchedPage } from '../storage/tables/page-reads.ts'
 import { encodeSet } from '../versions/set-codec.ts'
 import type { ActorTable } from '../versions/version-set.ts'
 import { FrameKind, joinHalves, ListEnd, ListFlag, listCommandBytes, recordsResponseBytes } from './command.ts'
-import { firstKeyOf, KeyLister, type KeyPage, type KeyRange, keyOf, type ListedRecord } from './key-lister.ts'
+import { KeyLister, type KeyPage, type KeySearch, keyOf, type ListedRecord } from './key-lister.ts'
+import { type KeySelection, rangeOf, startOf } from './key-range.ts'
 import { SortedKeysCache } from './sorted-keys-cache.ts'
 
 export type ListsOptions = {
@@ -50,7 +58,7 @@ const emptyBytes = new Uint8Array(0)
 const entriesBytesKept = 512 * 1024
 
 /** A decoded list command. */
-type ListCommand = {
+type ListCommand = KeySelection & {
   readonly thread: number
   readonly requestId: number
   /** The remaining partitions, in ascending order. */
@@ -58,8 +66,6 @@ type ListCommand = {
   readonly bucketId: number
   readonly limit: number
   readonly bytesMax: number
-  readonly prefix: Uint8Array
-  readonly after: Uint8Array | undefined
   readonly nowMs: number
   readonly withValues: boolean
   /** Returns all keys of a partition if they fit in the response, even if that exceeds `limit`. */
@@ -121,7 +127,11 @@ export class Lists {
     const word = start >>> 2
     const prefixBytes = i32[word + 5]! & 0xffff
     const afterBytes = i32[word + 5]! >>> 16
+    const fromBytes = i32[word + 8]! & 0xffff
+    const toBytes = i32[word + 8]! >>> 16
     const afterStart = start + listCommandBytes + pad4(prefixBytes)
+    const fromStart = afterStart + pad4(afterBytes)
+    const toStart = fromStart + pad4(fromBytes)
     const flags = u8[start + 1]!
     const forReplica = (flags & ListFlag.forReplica) !== 0
     const partition = u8[start + 2]! | (u8[start + 3]! << 8)
@@ -132,13 +142,21 @@ export class Lists {
       thread,
       requestId: i32[word + 1]! >>> 0,
       partitions: forReplica
-        ? listedPartitions(i32, word)
+        ? listedPartitions(i32, toStart + pad4(toBytes), i32[word]! >>> 16)
         : Array.from({ length: count }, (_, index) => partition + index),
       bucketId: i32[word + 2]! >>> 0,
       limit: i32[word + 3]! >>> 0,
       bytesMax: i32[word + 4]! >>> 0,
       prefix: u8.slice(start + listCommandBytes, start + listCommandBytes + prefixBytes),
       after: flags & ListFlag.afterKey ? u8.slice(afterStart, afterStart + afterBytes) : undefined,
+      bounds:
+        toBytes === 0
+          ? undefined
+          : {
+              from: u8.slice(fromStart, fromStart + fromBytes),
+              to: u8.slice(toStart, toStart + toBytes),
+              isReverse: (flags & ListFlag.reverse) !== 0,
+            },
       nowMs,
       withValues: (flags & ListFlag.withValues) !== 0,
       wholePartitions: (flags & ListFlag.whole) !== 0,
@@ -166,7 +184,7 @@ export class Lists {
   /** Handles a list or makes it wait. Returns the number of records checked. */
   #serve(wanted: ListCommand): number {
     const { store, monotonicMs } = this.#options
-    const { partitions, bucketId, limit, prefix, nowMs, isMerged } = wanted
+    const { partitions, bucketId, limit, prefix, bounds, nowMs, isMerged } = wanted
     let { after } = wanted
     let index = 0
     const chosen: ListedRecord[] = []
@@ -178,31 +196,29 @@ export class Lists {
       const staysWhole = wanted.wholePartitions && after === undefined
       const capacity = staysWhole ? Math.max(limit - chosen.length, Limits.listWholeKeysMax) : limit - chosen.length
       // Request one extra key, to find out whether the partition has more.
-      const range: KeyRange = {
+      const range: KeySearch = {
         bucketId,
-        prefix,
-        after,
         nowMs,
         withDead: isMerged,
         limit: capacity + 1,
         visitsMax: Math.max(1, Math.min(partitionVisitsMax, visitsMax - visited)),
         bytesMax: wanted.bytesMax,
+        ...rangeOf({ prefix, after, bounds }),
       }
-      const first = firstKeyOf(range)
       const isLarge = this.#orders.isNeeded(partition)
-      const order = isLarge ? this.#orders.find(partition, bucketId, first, monotonicMs()) : undefined
+      const order = isLarge ? this.#orders.find(partition, range, monotonicMs()) : undefined
       if (isLarge && order === undefined) {
         if (!isFirst) break
-        this.#orders.make(partition, bucketId, first, () => this.#queue.push(wanted))
+        this.#orders.make(partition, range, () => this.#queue.push(wanted))
         return visited
       }
       let page: KeyPage | undefined
       try {
         const reads = store.tables.reads.pageReads(isFirst ? wanted.fetched : undefined)
-        page = this.#lister.smallest(partition, range, order, reads)
+        page = this.#lister.firstKeys(partition, range, order, reads)
         // The fetched blocks did not help, because the tables have changed. Read directly.
         if (page === undefined && isFirst && wanted.fetched !== undefined)
-          page = this.#lister.smallest(partition, range, order)
+          page = this.#lister.firstKeys(partition, range, order)
       } catch (error) {
         if (!(error instanceof SunwiseError)) throw error
         // Return what was found so far. The next request gets the error.
@@ -255,11 +271,13 @@ export class Lists {
   #fetch(): void {
     while (this.#fetches < fetchesMax && this.#toFetch.length > 0) {
       const wanted = this.#toFetch.shift()!
+      const range = rangeOf(wanted)
       this.#fetches++
       this.#options.store.tables.reads.fetchPage(
         wanted.partitions[0]!,
         wanted.bucketId,
-        firstKeyOf(wanted),
+        startOf(range),
+        range.isReverse,
         (fetched) => {
           this.#fetches--
           this.#queue.push({ ...wanted, fetched })
@@ -412,16 +430,10 @@ function stopAtStart({ after }: ListCommand): ListStop {
 }
 
 /** Returns the partitions that a command names. */
-function listedPartitions(i32: Int32Array, word: number): readonly number[] {
-  const lengths = i32[word + 5]!
-  const first = word + (listCommandBytes + pad4(lengths & 0xffff) + pad4(lengths >>> 16)) / 4
+function listedPartitions(i32: Int32Array, start: number, count: number): readonly number[] {
+  const first = start >>> 2
   const pairAt = (index: number): number => i32[first + (index >>> 1)]! >>> (16 * (index & 1))
-  return Array.from({ length: i32[word]! >>> 16 }, (_, index) => pairAt(index) & 0xffff)
-}
-
-/** Makes `decodeRecord` skip the values. */
-function withoutValues(): Uint8Array {
-  return emptyBytes
+  return Array.from({ length: count }, (_, index) => pairAt(index) & 0xffff)
 }
 
 function sizeOf({ records }: KeyPage, { withValues }: ListCommand): number {

@@ -9,6 +9,7 @@ import { Limits } from '../config.ts'
 import type { Arena } from '../storage/memory/arena.ts'
 import type { HashIndex } from '../storage/memory/hash-index.ts'
 import { orderBytesPerKey, SortedKeys } from '../storage/memory/sorted-keys.ts'
+import { type BucketRange, startOf } from './key-range.ts'
 
 /**
  * Partitions with more keys in memory get an order. A pass over this many takes less than a
@@ -18,14 +19,21 @@ const passEntriesMax = 8192
 /** Hash table entries processed per slice, in about half a millisecond. */
 const sliceEntries = 512
 
-type Build = { readonly order: SortedKeys; readonly waiting: (() => void)[] }
+/** An order, and the direction of the list that it was made for. */
+type Directed = { readonly order: SortedKeys; readonly isReverse: boolean }
+type Build = Directed & { readonly waiting: (() => void)[] }
+
+function covers(order: SortedKeys, range: BucketRange): boolean {
+  const { bucketId, low } = range
+  return range.isReverse ? order.coversBelow(bucketId, low, range.high) : order.covers(bucketId, low)
+}
 
 export class SortedKeysCache {
   readonly #arena: Arena
   readonly #index: HashIndex
   readonly #bytesMax: number
   /** Finished orders by partition, least recently used first. */
-  readonly #made = new Map<number, { readonly order: SortedKeys; readonly usedMs: number }>()
+  readonly #made = new Map<number, Directed & { readonly usedMs: number }>()
   /** Orders that lists wait for. The first one is under construction. */
   readonly #wanted: Build[] = []
 
@@ -53,29 +61,31 @@ export class SortedKeysCache {
   }
 
   /**
-   * Returns the order that covers the keys of a partition from this one on, or undefined if `make`
-   * must create it.
+   * Returns the order that covers the first keys of a range, or undefined if `make` must create it.
    */
-  find(partition: number, bucketId: number, key: Uint8Array, nowMs: number): SortedKeys | undefined {
+  find(partition: number, range: BucketRange, nowMs: number): SortedKeys | undefined {
     const made = this.#made.get(partition)
-    if (made === undefined || !made.order.covers(bucketId, key)) return undefined
+    if (made === undefined || !covers(made.order, range)) return undefined
     this.#made.delete(partition)
-    this.#made.set(partition, { order: made.order, usedMs: nowMs })
+    this.#made.set(partition, { ...made, usedMs: nowMs })
     return made.order
   }
 
   /** Creates an order that `find` did not return. Calls `done` when it is finished. */
-  make(partition: number, bucketId: number, key: Uint8Array, done: () => void): void {
-    const same = this.#wanted.find(({ order }) => order.partition === partition && order.covers(bucketId, key))
+  make(partition: number, range: BucketRange, done: () => void): void {
+    const same = this.#wanted.find(({ order }) => order.partition === partition && covers(order, range))
     if (same !== undefined) {
       same.waiting.push(done)
       return
     }
-    // An existing order that does not cover the key was cut short. The next one starts at the key.
+    // An existing order that does not cover the range was cut short. The next one starts with it.
     const isSmall = this.#index.entriesOf(partition) * orderBytesPerKey <= this.#bytesMax
     const isWhole = isSmall && !this.#made.has(partition)
-    const order = new SortedKeys(this.#arena, this.#index, partition, isWhole ? undefined : { bucketId, key })
-    this.#wanted.push({ order, waiting: [done] })
+    const { bucketId, isReverse } = range
+    const start = isWhole ? undefined : { bucketId, key: startOf(range) }
+    const [from, until] = isReverse ? [undefined, start] : [start, undefined]
+    const order = new SortedKeys(this.#arena, this.#index, partition, from, until)
+    this.#wanted.push({ order, isReverse, waiting: [done] })
     this.#watch()
   }
 
@@ -83,14 +93,14 @@ export class SortedKeysCache {
   step(nowMs: number): void {
     const making = this.#wanted[0]
     if (making === undefined) return
-    const { order, waiting } = making
+    const { order, isReverse, waiting } = making
     // An existing order of this partition ends too early or starts too late.
     this.#made.delete(order.partition)
     order.fill(sliceEntries)
-    this.#keepWithin(order)
+    this.#keepWithin(making)
     if (!order.isBuilt) return
     this.#wanted.shift()
-    this.#made.set(order.partition, { order, usedMs: nowMs })
+    this.#made.set(order.partition, { order, isReverse, usedMs: nowMs })
     for (const done of waiting) done()
   }
 
@@ -101,17 +111,19 @@ export class SortedKeysCache {
       if (nowMs - usedMs > Limits.listOrderIdleMs) this.#made.delete(partition)
     }
     const last = [...this.#made.values()].at(-1)
-    if (last !== undefined) this.#keepWithin(last.order)
+    if (last !== undefined) this.#keepWithin(last)
     this.#watch()
   }
 
   /** Frees memory for an order. Cuts it short if nothing else can be dropped. */
-  #keepWithin(order: SortedKeys): void {
+  #keepWithin({ order, isReverse }: Directed): void {
     for (const [partition, other] of this.#made) {
       if (this.bytes <= this.#bytesMax) return
       if (other.order !== order) this.#made.delete(partition)
     }
-    while (order.bytes > this.#bytesMax && order.leaves > 1) order.shorten()
+    // A reverse list cannot use the first leaf of an order whose start is cut off.
+    if (isReverse) while (order.bytes > this.#bytesMax && order.leaves > 2) order.shortenStart()
+    else while (order.bytes > this.#bytesMax && order.leaves > 1) order.shorten()
   }
 
   #watch(): void {

@@ -5,6 +5,7 @@ import { after, before, test } from 'node:test'
 import type { Store } from '../../src/api/store.ts'
 import { connect } from '../../src/client/connect.ts'
 import { open } from '../../src/index.ts'
+import { manyKeysSuite } from '../conformance/many-keys-suite.ts'
 import { closedStoreSuite, storeSuite } from '../conformance/store-suite.ts'
 import { ServerProcess } from '../process/server-process.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
@@ -32,6 +33,8 @@ after(async () => {
 
 storeSuite('open()', async () => embedded)
 storeSuite('connect()', async () => client)
+manyKeysSuite('open()', () => embedded)
+manyKeysSuite('connect()', () => client)
 
 test('Two clients that create a key with the context of their 404 leave siblings', async () => {
   const { status, headers } = await server.request('GET', '/v1/kv/default/unwritten')

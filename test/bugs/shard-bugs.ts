@@ -235,7 +235,7 @@ export const bugs: readonly Bug[] = [
   {
     name: 'hides dead keys from other replicas in a list',
     plant: () =>
-      wrap(KeyLister, 'smallest', (original, partition, range, ...rest) =>
+      wrap(KeyLister, 'firstKeys', (original, partition, range, ...rest) =>
         original(partition, { ...range, withDead: false }, ...rest),
       ),
     test: listsOfOthers,

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { SunwiseError } from '../../src/base/errors.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import type { DiskFile } from '../../src/env.ts'
-import type { BatchOperation, BatchResult, ListPage } from '../../src/replication/requests.ts'
+import type { BatchOperation, BatchResult, ListOptions, ListPage } from '../../src/replication/requests.ts'
 import type { ReadPolicy } from '../../src/storage/tables/inline-read-policy.ts'
 import { SimCatalog } from '../sim/sim-catalog.ts'
 import { SimClock } from '../sim/sim-clock.ts'
@@ -30,6 +30,8 @@ class WatchedDisk extends SimDisk {
     return file
   }
 }
+
+export type ListRange = Pick<ListOptions, 'gt' | 'gte' | 'lt' | 'lte' | 'reverse'>
 
 export type ListFixtureOptions = {
   readonly seed: number
@@ -119,8 +121,9 @@ export class ListFixture {
     limit: number,
     cursor: Uint8Array | undefined,
     meanwhile: () => void = () => {},
+    range: ListRange = {},
   ): { readonly keys: readonly string[]; readonly cursor: Uint8Array | undefined; readonly iterations: number } {
-    const options = { prefix: bytesOf(prefix), limit, values: false, cursor, timeoutMs: 600_000 }
+    const options = { ...range, prefix: bytesOf(prefix), limit, values: false, cursor, timeoutMs: 600_000 }
     const result = send<ListPage>((done) => this.fixture.coordinator.list(bucketOf(), options, done))
     let iterations = 0
     for (; result.calls === 0; iterations++) {
@@ -133,11 +136,11 @@ export class ListFixture {
   }
 
   /** Returns the keys of all pages. */
-  list(prefix: string, limit: number): string[] {
+  list(prefix: string, limit: number, range: ListRange = {}): string[] {
     const found: string[] = []
     let cursor: Uint8Array | undefined
     do {
-      const page = this.page(prefix, limit, cursor)
+      const page = this.page(prefix, limit, cursor, undefined, range)
       found.push(...page.keys)
       cursor = page.cursor
     } while (cursor !== undefined)

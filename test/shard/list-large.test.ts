@@ -148,6 +148,8 @@ test('Lists do not block on reads of a slow disk', () => {
     assert.deepEqual(fixture.list('{one}', 1000), left)
     assert.deepEqual(fixture.list('{one}', 10_000), left)
     assert.deepEqual(fixture.list('{two}', 7), large)
+    assert.deepEqual(fixture.list('{one}', 1000, { reverse: true }), left.toReversed())
+    assert.deepEqual(fixture.list('{two}', 7, { reverse: true }), large.toReversed())
     assert.deepEqual(fixture.list('', 10_000).sort(), [...left, ...large, ...tail].sort())
     assert.equal(fixture.disk.readsNow > readsBefore, !isSlow, `${fixture.disk.readsNow - readsBefore} reads`)
   }

@@ -6,7 +6,7 @@
 import { open } from 'node:fs/promises'
 import type { Readable } from 'node:stream'
 import type { PlainValue, WriteResponse } from '../../api/results.ts'
-import type { ListedEntry, ListedKey } from '../../api/store.ts'
+import type { ClearOptions, ListedEntry, ListedKey } from '../../api/store.ts'
 import { unchanged, type WriteRequest } from '../../api/transport.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { checkIdempotencyKey } from '../../base/idempotency-key.ts'
@@ -45,6 +45,7 @@ const valueMembers = (stored: PlainValue): Record<string, unknown> => ({
   ...valueMember(stored.value),
   contentType: stored.contentType,
   expiresAtMs: stored.expiresAtMs,
+  modifiedAtMs: stored.modifiedAtMs,
 })
 
 /** Prints the value of a key. @throws SunwiseError `NOT_FOUND` */
@@ -119,7 +120,7 @@ async function printReceipt(context: CommandContext, key: string | Uint8Array, w
     if (siblings > 1) note(context.terminal, `the key now has ${siblings} siblings`)
     return
   }
-  const all = { ...keyMember(key), receipt, expiresAtMs, siblings, etag, context: causal }
+  const all = { ...keyMember(key), existed: written.existed, receipt, expiresAtMs, siblings, etag, context: causal }
   await print(context.terminal.stdout, `${jsonText(all)}\n`)
 }
 
@@ -138,19 +139,41 @@ function writeRequestOf(context: CommandContext): WriteRequest {
   }
 }
 
+/** Parses a time in ISO 8601. Without a zone, it would depend on the machine. */
+function timeOf(text: string): number | undefined {
+  const timeMs = /^\d{4}-\d\d-\d\dT.+(Z|[+-]\d\d:\d\d)$/.test(text) ? Date.parse(text) : Number.NaN
+  return Number.isNaN(timeMs) ? undefined : timeMs
+}
+
 /** Writes a value. Prints nothing on success, except with JSON output. */
 export async function putCommand(context: CommandContext, argument: string, value?: string): Promise<void> {
   const key = keyOf(context, argument)
   const ttlMs = durationOption(context, 'ttl', '--ttl')
+  const expiresAtMs = parsedOption(context, 'expiresAt', '--expires-at', timeOf, 'a time such as 2030-01-31T12:00:00Z')
   const contentType = textOption(context, 'contentType')
   const bytes = await valueArgument(context, value)
   await using client = clientOf(context)
-  const request = { ...writeRequestOf(context), ttlMs, contentType }
+  const request = { ...writeRequestOf(context), ttlMs, expiresAtMs, contentType }
   await printReceipt(context, key, await client.transport().write('put', key, bytes, request, unchanged))
+}
+
+async function deletePrefix(context: CommandContext, argument: string): Promise<void> {
+  const { w, durability, sloppy, ...ofOneKey } = writeRequestOf(context)
+  if (Object.values(ofOneKey).some((value) => value !== undefined)) {
+    throw new SunwiseError('BAD_REQUEST', '--context, --if-match and --idempotency-key are for one key, not for --prefix')
+  }
+  // An unset variable of a script must not empty the bucket.
+  if (argument === '' && context.options['all'] !== true) {
+    throw new SunwiseError('BAD_REQUEST', 'The prefix is empty; add --all to delete all keys of the bucket')
+  }
+  await using client = clientOf(context)
+  const deleted = await client.bucket().clear({ prefix: keyOf(context, argument), w, durability, sloppy } as ClearOptions)
+  await print(context.terminal.stdout, `${context.output === 'json' ? jsonText({ deleted }) : deleted}\n`)
 }
 
 /** Deletes a key. Succeeds if it does not exist. */
 export async function deleteCommand(context: CommandContext, argument: string): Promise<void> {
+  if (context.options['prefix'] === true) return await deletePrefix(context, argument)
   const key = keyOf(context, argument)
   await using client = clientOf(context)
   await printReceipt(context, key, await client.transport().write('delete', key, undefined, writeRequestOf(context), unchanged))
@@ -170,9 +193,15 @@ function lineText(bytes: Uint8Array): string {
 export async function listCommand(context: CommandContext, prefix?: string): Promise<void> {
   const limit = parsedOption(context, 'limit', '--limit', integerFrom(1), 'a positive integer')
   const values = context.options['values'] === true
+  const bounds = ['gt', 'gte', 'lt', 'lte'].flatMap((name) => {
+    const bound = textOption(context, name)
+    return bound === undefined ? [] : [[name, keyOf(context, bound)] as const]
+  })
   await using client = clientOf(context)
   const listed: AsyncIterable<ListedKey & Partial<ListedEntry>> = client.bucket().list({
     values,
+    reverse: context.options['reverse'] === true,
+    ...Object.fromEntries(bounds),
     ...(prefix === undefined || prefix === '' ? {} : { prefix: keyOf(context, prefix) }),
     ...(limit === undefined ? {} : { limit }),
   })

@@ -118,8 +118,8 @@ export class LocalTransport implements Transport {
 
   list(request: PageRequest): Promise<Page> {
     return new Promise((resolve, reject) => {
-      const { prefix, cursor, r, limit, wholePartitions, values, timeoutMs } = request
-      const options = { prefix, cursor: cursor as Uint8Array | undefined, r, limit, wholePartitions, values, timeoutMs }
+      const { cursor, signal: _signal, session: _session, ...others } = request
+      const options = { ...others, cursor: cursor as Uint8Array | undefined }
       this.embedded.coordinator.list(
         this.bucket(),
         options,

@@ -6,14 +6,15 @@
  *     4 key bytes ...    last 8: mac
  *
  *     mac = SipHash under the cluster's key of
- *           { u32 'CUR3', u32 bucket id, u32 values, u32 prefix length, prefix,
- *             the previous bytes }
+ *           { u32 'CUR3', u32 bucket id, u32 flags (1 values, 2 bounds, 4 reverse),
+ *             u32 length and bytes of the prefix and of any bounds, the previous bytes }
  *
  * The mac ties a cursor to its list. With another prefix, a loop that deletes what it lists would
  * delete other keys. The page size, the timeout and `r` may differ between pages.
  */
 import { copyOf } from '../../base/bytes.ts'
 import type { SipHash } from '../../base/siphash.ts'
+import type { ListBounds } from '../../shard/key-range.ts'
 
 const version = 3
 const headBytes = 4
@@ -24,6 +25,7 @@ const macDomain = 0x33525543
 export type CursorScope = {
   readonly bucketId: number
   readonly prefix: Uint8Array
+  readonly bounds?: ListBounds | undefined
   readonly values: boolean
 }
 
@@ -68,10 +70,14 @@ export class CursorCodec {
     return { partition, after: view.getUint8(1) === 1 ? copyOf(bytes, headBytes, end) : undefined }
   }
 
-  #sign({ bucketId, prefix, values }: CursorScope, bytes: Uint8Array, end: number): void {
+  #sign({ bucketId, prefix, bounds, values }: CursorScope, bytes: Uint8Array, end: number): void {
     this.#mac.start()
-    for (const word of [macDomain, bucketId, values ? 1 : 0, prefix.length]) this.#mac.updateU32(word)
-    this.#mac.update(prefix, 0, prefix.length)
+    const flags = (values ? 1 : 0) | (bounds === undefined ? 0 : bounds.isReverse ? 6 : 2)
+    for (const word of [macDomain, bucketId, flags]) this.#mac.updateU32(word)
+    for (const key of bounds === undefined ? [prefix] : [prefix, bounds.from, bounds.to]) {
+      this.#mac.updateU32(key.length)
+      this.#mac.update(key, 0, key.length)
+    }
     this.#mac.update(bytes, 0, end)
     this.#mac.finish()
   }

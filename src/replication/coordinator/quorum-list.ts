@@ -35,10 +35,11 @@ import { SipHash } from '../../base/siphash.ts'
 import { partitionOfSlot, slotOfTag } from '../../cluster/slots.ts'
 import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
+import { endOfPrefix, greaterKey, type ListBounds, lesserKey, successorOf } from '../../shard/key-range.ts'
 import type { ActorRegistry } from '../../versions/actor-registry.ts'
 import { decodeSet } from '../../versions/set-codec.ts'
 import { liveVersions, sync, type VersionSet } from '../../versions/version-set.ts'
-import { badCursor } from '../checks.ts'
+import { badCursor, isRangeList } from '../checks.ts'
 import { acksNeeded, isTransientForRead, retryDelayMs, suspectWaitMs } from '../quorum.ts'
 import type { StoredPage } from '../replica/local-shards.ts'
 import { mergePages, type PageRange, type ReplicaPage, readPages } from '../replica/replica-pages.ts'
@@ -178,7 +179,7 @@ export class QuorumList {
     const level = options.r ?? bucket.r
     const problem = this.#overloadError()
     if (problem !== undefined) return done(problem, undefined)
-    const scope = { bucketId: bucket.id, prefix, values: options.values }
+    const scope = { bucketId: bucket.id, prefix, bounds: boundsOf(prefix, options), values: options.values }
     let partition = 0
     let after: Uint8Array | undefined
     if (options.cursor !== undefined) {
@@ -314,7 +315,7 @@ export class QuorumList {
     const { clock, replicas } = this.#options
     const partitions = reads.map(({ partition }) => partition)
     const after = partitions[0] === list.partition ? list.after : undefined
-    const range = { partitions, prefix: list.prefix, after }
+    const range = { partitions, prefix: list.prefix, after, bounds: list.scope.bounds }
     BUG: if (plantedBug === 'applies the cursor key to later partitions') range.after = list.after
     const sentMs = clock.monotonicMs()
     const query = { list, node, reads, range, sentMs }
@@ -409,7 +410,7 @@ export class QuorumList {
   #takePartition(list: List, read: PartitionRead): boolean {
     const receipt = receiptOf(read)
     list.receipt = list.receipt === undefined ? receipt : leastReceipt(list.receipt, receipt)
-    const { keys, reach } = mergePages([...read.pages.values()])
+    const { keys, reach } = mergePages([...read.pages.values()], list.scope.bounds?.isReverse)
     // A sole replica on this node skips dead keys without reporting them, and stops early if there
     // are many. So an early end counts as many dead keys.
     if (read.replicas === 1 && reach !== undefined) list.dead += keysPerRequest
@@ -499,6 +500,17 @@ export class QuorumList {
     if (this.#lists.size < listsMax) return undefined
     const message = `Cannot start the list: ${listsMax} lists are already in progress; try again`
     return new SunwiseError('OVERLOADED', message, { outcome: 'none' })
+  }
+}
+
+/** `prefix` has a tag if the list has bounds, so it has an end. */
+function boundsOf(prefix: Uint8Array, options: ListOptions): ListBounds | undefined {
+  if (!isRangeList(options)) return undefined
+  const { gt, gte, lt, lte, reverse } = options
+  return {
+    from: copyOf(greaterKey(greaterKey(prefix, gte), gt && successorOf(gt))),
+    to: copyOf(lesserKey(lesserKey(endOfPrefix(prefix)!, lt), lte && successorOf(lte))),
+    isReverse: reverse === true,
   }
 }
 

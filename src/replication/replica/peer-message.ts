@@ -39,9 +39,9 @@
  *      | u64 promised | dotSet | attested | response
  *
  * 9 list      return the next keys of these partitions
- *   20 u8 flags: 1 with values, 2 after a key of the first partition   21 u8 0
- *   22 u32 bucketId   26 u32 limit   30 u32 bytesMax
- *   34 u16 count, count x u16 partition, ascending | prefix | (2) after
+ *   20 u8 flags: 1 with values, 2 after a key of the first partition, 4 bounds, 8 reverse
+ *   21 u8 0   22 u32 bucketId   26 u32 limit   30 u32 bytesMax
+ *   34 u16 count, count x u16 partition, ascending | prefix | (2) after | (4) from | (4) to
  * 10 listResponse: keys in the order of partitions and keys, including dead keys
  *   20 failure | u16 number of partitions covered | u8 flags: 1 an end, 2 durable | (1) end
  *      | entries without gaps { u16 keyBytes, u32 setBytes, key, set }
@@ -66,6 +66,7 @@ import { pooledCopyOf } from '../../base/byte-pool.ts'
 import { ByteReader, ByteWriter } from '../../base/bytes.ts'
 import { type ErrorCode, ErrorTable, type Outcome, OutcomeNumber, outcomeOf } from '../../base/errors.ts'
 import { type Durability, DurabilityNumber, hintBucketId, Limits } from '../../config.ts'
+import type { ListBounds } from '../../shard/key-range.ts'
 import type { ContextEntry } from '../../versions/context.ts'
 import { dotsPerKeyMax } from '../../versions/session-token.ts'
 import type { Digest } from '../../versions/version-set.ts'
@@ -224,6 +225,7 @@ export type ListMessage = Head & {
   readonly prefix: Uint8Array
   /** Undefined: from the beginning of the first partition. */
   readonly after: Uint8Array | undefined
+  readonly bounds?: ListBounds | undefined
 }
 export type ListResponseMessage = Head & {
   readonly type: 'listResponse'
@@ -431,7 +433,7 @@ export function encodeNumbered(
       writer.bytes(message.result)
       break
     case 'list':
-      writer.u8((message.withValues ? 1 : 0) | (message.after === undefined ? 0 : 2))
+      writer.u8((message.withValues ? 1 : 0) | (message.after === undefined ? 0 : 2) | flagsOfBounds(message.bounds))
       writer.u8(0)
       writer.u32(message.bucketId)
       writer.u32(message.limit)
@@ -440,6 +442,7 @@ export function encodeNumbered(
       for (const partition of message.partitions) writer.u16(partition)
       writer.bytes(message.prefix)
       if (message.after !== undefined) writer.bytes(message.after)
+      if (message.bounds !== undefined) for (const key of [message.bounds.from, message.bounds.to]) writer.bytes(key)
       break
     case 'listResponse':
       writeFailure(writer, message.failure)
@@ -616,7 +619,7 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
     }
     case PeerMessageType.list: {
       const flags = reader.u8()
-      if (flags > 3 || reader.u8() !== 0) return undefined
+      if (flags > 15 || (flags & 12) === 8 || reader.u8() !== 0) return undefined
       const bucketId = reader.u32()
       const limit = reader.u32()
       const bytesMax = reader.u32()
@@ -627,6 +630,8 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
       const isUsable = limit > 0 && limit <= Limits.listLimitMax && bytesMax <= Limits.listResponseBytesMax
       if (!isUsable || !isBucket(bucketId) || prefix.length > Limits.keyBytesMax) return undefined
       if (after !== undefined && !isKey(after)) return undefined
+      const bounds = (flags & 4) === 0 ? undefined : { from: reader.view(), to: reader.view(), isReverse: flags >= 8 }
+      if (bounds !== undefined && !(isBound(bounds.from) && isBound(bounds.to))) return undefined
       return {
         ...head,
         type: 'list',
@@ -637,6 +642,7 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
         bytesMax,
         prefix,
         after,
+        ...(bounds && { bounds }),
       }
     }
     case PeerMessageType.listResponse: {
@@ -679,6 +685,11 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
 }
 
 /** Reads at least one partition. They must be in ascending order. */
+const flagsOfBounds = (bounds: ListBounds | undefined): number => (bounds === undefined ? 0 : bounds.isReverse ? 12 : 4)
+
+/** The successor of a key has one more byte. */
+const isBound = ({ length }: Uint8Array): boolean => length >= 1 && length <= Limits.keyBytesMax + 1
+
 function readPartitions(reader: ByteReader): readonly number[] | undefined {
   const count = reader.u16()
   if (count === 0 || count > Limits.partitions) return undefined

@@ -3,9 +3,10 @@
  * All functions are pure. Lists (quorum-list.ts) and transfers to new replicas (transfers.ts) use
  * them.
  */
-import { ByteReader, compareBytes, copyOf, equalBytes } from '../../base/bytes.ts'
+import { ByteReader, compareBytes, copyOf } from '../../base/bytes.ts'
 import { partitionOfSlot, slotOfKey } from '../../cluster/slots.ts'
 import { Limits } from '../../config.ts'
+import { compareKeys, isInRange, type KeySelection, rangeOf } from '../../shard/key-range.ts'
 import type { StoredPage } from './local-shards.ts'
 
 /** A key and its version set on one replica. */
@@ -25,13 +26,17 @@ const noBytes = new Uint8Array(0)
 const entryHeadBytes = 6
 
 /**
- * Merges pages by key, in order, up to the smallest `end`. `reach` is that end, or undefined if no
+ * Merges pages by key, in order, up to the first `end`. `reach` is that end, or undefined if no
  * page has one.
  */
-export function mergePages(pages: readonly ReplicaPage[]): {
+export function mergePages(
+  pages: readonly ReplicaPage[],
+  isReverse = false,
+): {
   readonly keys: readonly MergedKey[]
   readonly reach: Uint8Array | undefined
 } {
+  const compare = isReverse ? (a: Uint8Array, b: Uint8Array) => compareKeys(b, a) : compareKeys
   let reach: Uint8Array | undefined
   for (const { end } of pages) if (end !== undefined && (reach === undefined || compare(end, reach) < 0)) reach = end
   const decoded = pages.map(entriesOf)
@@ -57,12 +62,9 @@ export function mergePages(pages: readonly ReplicaPage[]): {
 }
 
 /** The keys that a replica was requested. */
-export type PageRange = {
-  /** In ascending order. */
+export type PageRange = KeySelection & {
+  /** In ascending order. `after` applies to the first one. */
   readonly partitions: readonly number[]
-  readonly prefix: Uint8Array
-  /** Only keys of the first partition after this one. */
-  readonly after: Uint8Array | undefined
 }
 
 /**
@@ -70,16 +72,20 @@ export type PageRange = {
  * not match the request, because the bytes of peers are not trusted.
  */
 export function readPages(
-  { partitions, prefix, after }: PageRange,
+  { partitions, prefix, after, bounds }: PageRange,
   { entries: bytes, covered, end, isDurable }: StoredPage,
 ): readonly ReplicaPage[] | undefined {
   if (covered < 1 || covered > partitions.length) return undefined
   const reader = new ByteReader(bytes)
+  const range = rangeOf({ prefix, after: undefined, bounds })
+  const sign = range.isReverse ? -1 : 1
   const pageStarts = [0]
   // The previous key of the partition is `previous[previousStart..previousEnd)`.
   let previous = after ?? noBytes
   let previousStart = 0
   let previousEnd = previous.length
+  const compareToPrevious = (key: Uint8Array, start: number, end: number): number =>
+    previousStart === previousEnd ? 1 : sign * compareBytes(key, start, end, previous, previousStart, previousEnd)
   for (let at = 0; at < bytes.length; at = bytes.length - reader.remaining) {
     const keyBytes = reader.u16()
     const start = at + entryHeadBytes
@@ -91,17 +97,17 @@ export function readPages(
       // A new partition has no previous key.
       previousEnd = previousStart
     }
-    if (compareBytes(bytes, start, start + keyBytes, previous, previousStart, previousEnd) <= 0) return undefined
-    if (keyBytes < prefix.length || !equalBytes(bytes, start, prefix, 0, prefix.length)) return undefined
+    if (compareToPrevious(bytes, start, start + keyBytes) <= 0) return undefined
+    if (!isInRange(range, bytes, start, start + keyBytes)) return undefined
     previous = bytes
     previousStart = start
     previousEnd = start + keyBytes
   }
   if (end !== undefined) {
     // An end before the last key, or one without progress, would make the list loop forever.
-    const isBeforeLastKey = compareBytes(end, 0, end.length, previous, previousStart, previousEnd) < 0
+    const isBeforeLastKey = compareToPrevious(end, 0, end.length) < 0
     if (pageStarts.length === covered && isBeforeLastKey) return undefined
-    if (covered === 1 && after !== undefined && compare(end, after) <= 0) return undefined
+    if (covered === 1 && after !== undefined && sign * compareKeys(end, after) <= 0) return undefined
   }
   // Copies, so that a page does not keep the whole message in memory.
   const lastEnd = end === undefined ? undefined : copyOf(end)
@@ -125,8 +131,4 @@ export function entriesOf({ entries }: ReplicaPage): readonly PageEntry[] {
     else decoded.push({ key: reader.raw(keyBytes), set: reader.view(setBytes) })
   }
   return decoded
-}
-
-function compare(a: Uint8Array, b: Uint8Array): number {
-  return compareBytes(a, 0, a.length, b, 0, b.length)
 }

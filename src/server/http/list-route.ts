@@ -16,7 +16,7 @@ import { slowClientsDetail } from './http-request.ts'
 import { findBucket } from './key-routes.ts'
 import type { NodeRequest } from './node-request.ts'
 import { errorOf, problemOfError } from './problem.ts'
-import type { Query } from './query.ts'
+import { type Query, rangeParameters } from './query.ts'
 import { acceptsLines } from './request-fields.ts'
 import { ResponseStream } from './response-stream.ts'
 import { type Route, readErrors } from './route.ts'
@@ -63,7 +63,12 @@ function pageBytesMax({ limit, values }: ListOptions): number {
 /**
  * Requests a page when there is memory for it. `done` has to reserve memory for the finished page.
  */
-function requestPage(request: NodeRequest, bucket: Bucket, options: ListOptions, done: Callback<ListPage>): void {
+export function requestPage(
+  request: NodeRequest,
+  bucket: Bucket,
+  options: ListOptions,
+  done: Callback<ListPage>,
+): void {
   request.whenMemoryIsFree(pageBytesMax(options), options.timeoutMs, (ended) =>
     request.front.coordinator.list(bucket, options, (error, page) => {
       done(error, page)
@@ -80,7 +85,7 @@ export const listRoute: Route = {
   path: '/v1/kv/{bucket}',
   access: 'read',
   summary: 'Lists keys, as a page or as a stream of lines',
-  query: ['prefix', 'prefix64', 'limit', 'cursor', 'values', 'r', 'timeout'],
+  query: [...rangeParameters, 'reverse', 'limit', 'cursor', 'values', 'r', 'timeout'],
   headers: ['Accept'],
   responses: {
     200: {
@@ -106,8 +111,9 @@ export const listRoute: Route = {
   },
 }
 
-function listOptionsOf(query: Readonly<Query>, limit: number, cursor: Uint8Array | undefined): ListOptions {
-  return { prefix: query.prefix, cursor, limit, values: query.values === true, r: query.r, timeoutMs: query.timeoutMs }
+export function listOptionsOf(query: Readonly<Query>, limit: number, cursor: Uint8Array | undefined): ListOptions {
+  const { prefix, gt, gte, lt, lte, reverse, r, timeoutMs } = query
+  return { prefix, gt, gte, lt, lte, reverse, cursor, limit, values: query.values === true, r, timeoutMs }
 }
 
 function respondWithPage(request: NodeRequest, bucket: Bucket, query: Readonly<Query>): void {

@@ -1,9 +1,9 @@
 /**
  * Parses query strings. Unknown, repeated and inapplicable parameters are refused and never
- * ignored. Values out of range are refused and never clamped. Only `prefix` is percent-decoded,
- * because no other value needs it.
+ * ignored. Values out of range are refused and never clamped. Only keys and prefixes are
+ * percent-decoded, because no other value needs it.
  *
- * A `+` in `prefix` is refused. HTML forms use it for a space, but in keys it is a plus, and a
+ * A `+` in them is refused. HTML forms use it for a space, but in keys it is a plus, and a
  * wrong guess would list other keys.
  */
 
@@ -15,6 +15,9 @@ import type { QuorumLevel } from '../../replication/requests.ts'
 import { decodeBase64Url } from './base64.ts'
 import { base64url, duration, quorum, type Schema, ttl, writeId } from './schemas.ts'
 import { decodePercent } from './target.ts'
+
+/** The parameters whose values are keys, or parts of keys. */
+type KeyName = 'prefix' | 'gt' | 'gte' | 'lt' | 'lte'
 
 /** Every query parameter of the API. */
 export type QueryName =
@@ -28,8 +31,9 @@ export type QueryName =
   | 'sloppy'
   | 'receipt'
   | 'durability'
-  | 'prefix'
-  | 'prefix64'
+  | KeyName
+  | `${KeyName}64`
+  | 'reverse'
   | 'limit'
   | 'cursor'
   | 'values'
@@ -51,6 +55,11 @@ export type Query = {
   receipt: boolean
   durability: Durability | undefined
   prefix: Uint8Array | undefined
+  gt: Uint8Array | undefined
+  gte: Uint8Array | undefined
+  lt: Uint8Array | undefined
+  lte: Uint8Array | undefined
+  reverse: boolean
   limit: number | undefined
   cursor: Uint8Array | undefined
   values: boolean | undefined
@@ -72,6 +81,11 @@ function emptyQuery(): Query {
     receipt: false,
     durability: undefined,
     prefix: undefined,
+    gt: undefined,
+    gte: undefined,
+    lt: undefined,
+    lte: undefined,
+    reverse: false,
     limit: undefined,
     cursor: undefined,
     values: undefined,
@@ -158,6 +172,32 @@ type Parameter = {
   /** Parses the raw text into `query`. @throws SunwiseError */
   assign(query: Query, text: string, name: string): void
 }
+
+/** Declares a parameter for a key, and its form in base64url. */
+function parametersOfKey<Name extends KeyName>(
+  field: Name,
+  description: string,
+): Record<Name | `${Name}64`, Parameter> {
+  const text: Parameter = {
+    schema: { type: 'string', description },
+    assign(query, text, name) {
+      query[field] = bytesOf(name, text)
+    },
+  }
+  const base64: Parameter = {
+    schema: { ...base64url, description: `The same as base64url, instead of ${field}` },
+    assign(query, text, name) {
+      const bytes = decodeBase64Url(text)
+      if (bytes === undefined || bytes.length > Limits.keyBytesMax) {
+        refuse('BAD_KEY', name, text, `base64url of at most ${Limits.keyBytesMax} bytes`)
+      }
+      query[field] = bytes
+    },
+  }
+  return { [field]: text, [`${field}64`]: base64 } as Record<Name | `${Name}64`, Parameter>
+}
+
+const boundRule = 'this percent-encoded key. It needs a prefix with a whole {tag}'
 
 /** The declaration of every parameter, for both paths. */
 export const queryParameters: Readonly<Record<QueryName, Parameter>> = {
@@ -256,20 +296,15 @@ export const queryParameters: Readonly<Record<QueryName, Parameter>> = {
       query.durability = text
     },
   },
-  prefix: {
-    schema: { type: 'string', description: 'Only keys that begin with these percent-encoded bytes' },
+  ...parametersOfKey('prefix', 'Only keys that begin with these percent-encoded bytes'),
+  ...parametersOfKey('gt', `Only keys after ${boundRule}`),
+  ...parametersOfKey('gte', `Only keys from ${boundRule}`),
+  ...parametersOfKey('lt', `Only keys before ${boundRule}`),
+  ...parametersOfKey('lte', `Only keys up to ${boundRule}`),
+  reverse: {
+    schema: { const: '1', description: 'Lists the greatest key first. It needs a prefix with a whole {tag}' },
     assign(query, text, name) {
-      query.prefix = bytesOf(name, text)
-    },
-  },
-  prefix64: {
-    schema: { ...base64url, description: 'The prefix as base64url, instead of prefix' },
-    assign(query, text, name) {
-      const prefix = decodeBase64Url(text)
-      if (prefix === undefined || prefix.length > Limits.keyBytesMax) {
-        refuse('BAD_KEY', name, text, `base64url of at most ${Limits.keyBytesMax} bytes`)
-      }
-      query.prefix = prefix
+      query.reverse = flagOf(name, text)
     },
   },
   limit: {
@@ -288,7 +323,7 @@ export const queryParameters: Readonly<Record<QueryName, Parameter>> = {
     },
   },
   cursor: {
-    schema: { ...base64url, description: 'Cursor of the previous page. Repeat prefix, values and r with it' },
+    schema: { ...base64url, description: 'Cursor of the previous page. Repeat the other parameters with it' },
     assign(query, text, name) {
       const cursor = text.length === 0 ? undefined : decodeBase64Url(text)
       query.cursor = cursor ?? refuse('BAD_CURSOR', name, text, 'a cursor returned by a list')
@@ -334,6 +369,11 @@ export const keyParameters = {
   delete: ['w', 'sloppy', 'timeout', 'durability', 'key64', 'receipt', 'writeId', 'repeat'],
 } as const satisfies Readonly<Record<string, readonly QueryName[]>>
 
+/** The parameters that select the keys of a list. */
+export const rangeParameters = (['prefix', 'gt', 'gte', 'lt', 'lte'] as const).flatMap(
+  (name) => [name, `${name}64`] as const,
+)
+
 /**
  * Parses the parameters after the `?` at `questionMark`, which is -1 if there are none. `allowed`
  * has the names that the route accepts.
@@ -357,7 +397,7 @@ export function parseQuery(target: string, questionMark: number, allowed: readon
         `The query parameter ${quote(name)} is not supported by this route${suggest(name, allowed)}`,
       )
     }
-    const slot = known === 'prefix64' ? 'prefix' : known
+    const slot = known.endsWith('64') ? known.slice(0, -2) : known
     if (seen.includes(slot)) throw new SunwiseError('BAD_REQUEST', `The query parameter ${quote(name)} is given twice`)
     seen.push(slot)
     queryParameters[known].assign(query, nameEnd === end ? '' : target.slice(nameEnd + 1, end), known)

@@ -1,6 +1,7 @@
 /** All routes of the API, and the route that describes them. */
 import { batchRoute } from './batch-route.ts'
 import { bucketRoutes } from './bucket-routes.ts'
+import { clearRoute } from './clear-route.ts'
 import { clusterRoutes } from './cluster-routes.ts'
 import { consoleRoutes } from './console-routes.ts'
 import { listRoute } from './list-route.ts'
@@ -25,7 +26,7 @@ const getOpenApi: Route = {
 }
 
 const routesByTag: Readonly<Record<string, readonly Route[]>> = {
-  keys: [...valueRoutes, listRoute, batchRoute],
+  keys: [...valueRoutes, listRoute, clearRoute, batchRoute],
   buckets: bucketRoutes,
   users: userRoutes,
   cluster: clusterRoutes,

@@ -53,8 +53,8 @@ export class SortedKeys {
   readonly #arena: Arena
   readonly #index: HashIndex
   /** Keys before this one are left out. Undefined: none are. */
-  readonly #from: KeyPosition | undefined
-  readonly #leaves: Leaf[] = [leafUpTo(undefined)]
+  #from: KeyPosition | undefined
+  readonly #leaves: Leaf[]
   /**
    * Length in bytes of the prefix that the `last` keys of all leaves share, bucket id included.
    * `#heads` has the bytes that follow it in each key.
@@ -64,11 +64,14 @@ export class SortedKeys {
   /** Share of the hash table that the pass has visited. The table is in the order of the hashes. */
   #share = 0
 
-  constructor(arena: Arena, index: HashIndex, partition: number, from: KeyPosition | undefined) {
+  /** Keys before `from` and after `until` are left out. */
+  constructor(arena: Arena, index: HashIndex, partition: number, from: KeyPosition | undefined, until?: KeyPosition) {
     this.#arena = arena
     this.#index = index
     this.partition = partition
     this.#from = from
+    this.#leaves = [leafUpTo(until)]
+    if (until !== undefined) this.#noteHead(0, until)
   }
 
   /** Whether the pass is complete, so that no key of the range is missing. */
@@ -87,8 +90,18 @@ export class SortedKeys {
   /** Whether some or all keys from this one on are included. */
   covers(bucketId: number, key: Uint8Array): boolean {
     const { last } = this.#leaves.at(-1)!
-    if (this.#from !== undefined && compareTo(this.#from, bucketId, key, 0, key.length) > 0) return false
-    return last === undefined || compareTo(last, bucketId, key, 0, key.length) > 0
+    return this.includes(bucketId, key) && (last === undefined || compareTo(last, bucketId, key, 0, key.length) > 0)
+  }
+
+  /** Whether all keys in [low, high) are included, or at least a whole leaf below `high`. */
+  coversBelow(bucketId: number, low: Uint8Array, high: Uint8Array): boolean {
+    const leaf = this.leafOf(bucketId, high, 0, high.length)
+    return leaf < this.#leaves.length && (leaf > 0 || this.includes(bucketId, low))
+  }
+
+  /** Whether the order begins at this key or before it. */
+  includes(bucketId: number, key: Uint8Array): boolean {
+    return this.#from === undefined || compareTo(this.#from, bucketId, key, 0, key.length) <= 0
   }
 
   /** Continues the pass, over about `entries` entries of the hash table. */
@@ -117,6 +130,14 @@ export class SortedKeys {
   /** Drops the last leaf to save memory. The order then ends before its keys. */
   shorten(): void {
     if (this.#leaves.length > 1) this.#leaves.pop()
+  }
+
+  /** Drops the first leaf to save memory. The order then begins after its keys. */
+  shortenStart(): void {
+    if (this.#leaves.length === 1) return
+    const { bucketId, key } = this.#leaves.shift()!.last!
+    this.#heads.copyWithin(0, 1)
+    this.#from = { bucketId, key: Uint8Array.of(...key, 0) }
   }
 
   /**
@@ -224,7 +245,7 @@ export class SortedKeys {
   /** Adds the greatest key of a new leaf to `#heads`, which `leafOf` searches. */
   #noteHead(position: number, { bucketId, key }: KeyPosition): void {
     const leaves = this.#leaves
-    const other = leaves[position === 0 ? 1 : 0]!.last
+    const other = leaves[position === 0 ? 1 : 0]?.last
     const shared = other === undefined ? 4 + key.length : sharedBytes(other, bucketId, key)
     if (this.#heads.length < leaves.length) {
       const heads = new Float64Array(2 * leaves.length)

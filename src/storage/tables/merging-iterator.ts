@@ -61,6 +61,8 @@ export type LateMergeInput = {
 export type MergingIteratorOptions = {
   /** Ordered newest first. */
   readonly inputs: readonly (MergeInput | LateMergeInput)[]
+  /** The inputs have one partition, and yield its records in descending order. */
+  readonly isReverse?: boolean
   readonly nowMs: number
   readonly graceMs: number
   /** Whether nothing older than these inputs exists, so that tombstones can be dropped. */
@@ -287,7 +289,8 @@ export class MergingIterator {
 
   #comesBefore(a: MergeInput, b: MergeInput): boolean {
     const order = compareSources(a.source, b.source)
-    return order < 0 || (order === 0 && this.#age.get(a)! < this.#age.get(b)!)
+    if (order === 0) return this.#age.get(a)! < this.#age.get(b)!
+    return this.#options.isReverse === true ? order > 0 : order < 0
   }
 
   #copyOwn(u8: Uint8Array, i32: Int32Array, at: number): void {

@@ -119,6 +119,31 @@ export class TableIterator {
     return true
   }
 
+  /**
+   * Moves to the last record before (partition, bucketId, key). Returns false if the partition has
+   * none. The iterator must cover only this partition.
+   */
+  seekBefore(partition: number, bucketId: number, key: Uint8Array): boolean {
+    const block = findBlock(this.#metaU8, this.#options.meta, 0, partition, bucketId, key, 0, key.length)
+    if (block < 0 || !this.#openChecked(block)) return false
+    const { u8, i32 } = this
+    this.#record = seekInBlock(u8, i32, this.#payload, this.#payloadEnd, this.#records, bucketId, key, 0, key.length)
+    return this.previous()
+  }
+
+  /** Moves to the previous record, after `seekBefore`. Returns false at the start. */
+  previous(): boolean {
+    if (this.#record === 0) {
+      const { meta, firstPartition } = this.#options
+      const block = this.#nextBlock - 2
+      if (block < firstBlockOf(meta, 0, firstPartition) || !this.#openChecked(block)) return false
+      this.#record = this.#records
+    }
+    this.#record--
+    this.at = recordInBlock(this.u8, this.#payload, this.#payloadEnd, this.#records, this.#record)
+    return true
+  }
+
   /** Releases its memory. The iterator must not be used afterwards. */
   close(): void {
     this.#memory.release(this.#portionU8)

@@ -10,7 +10,7 @@ import type { ActorId } from '../log/log-control.ts'
 import type { ReadPolicy } from './inline-read-policy.ts'
 import type { MergeInput } from './merging-iterator.ts'
 import { type FetchedBlocks, type FetchedPage, PageReads } from './page-reads.ts'
-import { type BlockCodec, isBlock, tableIdText } from './sstable.ts'
+import { type BlockCodec, blockBytesWanted, isBlock, tableIdText } from './sstable.ts'
 import { TableIterator } from './sstable-iterator.ts'
 import { blockOffset, findBlock, firstBlockOf } from './sstable-meta.ts'
 import { damagedBlock, damagedTable, type LoadedBlock, type TableFinder } from './table-finder.ts'
@@ -120,7 +120,13 @@ export class TableReads {
    * (bucketId, key). Does not block. `done` runs in a later iteration, or at once if there is
    * nothing to read.
    */
-  fetchPage(partition: number, bucketId: number, key: Uint8Array, done: (fetched: FetchedPage) => void): void {
+  fetchPage(
+    partition: number,
+    bucketId: number,
+    key: Uint8Array,
+    isReverse: boolean,
+    done: (fetched: FetchedPage) => void,
+  ): void {
     const fetched = new Map<string, FetchedBlocks | undefined>()
     let left = 1
     const end = (): void => {
@@ -130,12 +136,10 @@ export class TableReads {
       const table = this.#tables.open.get(tableId)!
       if (!table.isReadable) continue
       const meta = this.#tables.view.metaOf(table)
-      const first = findBlockIn(meta, partition, bucketId, key)
-      if (first < 0) continue
-      const partitionEnd = firstBlockOf(meta, 0, partition + 1)
+      const block = findBlockIn(meta, partition, bucketId, key)
+      if (block < 0) continue
+      const [first, blocksEnd] = blocksOfPage(meta, partition, block, isReverse)
       const offset = blockOffset(meta, 0, first)
-      let blocksEnd = Math.min(partitionEnd, first + pageBlocksMin)
-      while (blocksEnd < partitionEnd && blockOffset(meta, 0, blocksEnd + 1) - offset <= pageBytes) blocksEnd++
       const u8 = new Uint8Array(blockOffset(meta, 0, blocksEnd) - offset)
       left++
       table.reads++
@@ -153,11 +157,11 @@ export class TableReads {
   /**
    * Returns the records of a partition's tables from (bucketId, key) on, newest table first. Merge
    * them within this iteration. With `reads`, no read blocks for long, and the sources may end
-   * early.
+   * early. With `isReverse`, they have the records before the key, in descending order.
    *
    * @throws TABLE_CORRUPT, DISK_FAILED, both from here and from the sources
    */
-  sourcesOf(partition: number, bucketId: number, key: Uint8Array, reads?: PageReads): MergeInput[] {
+  sourcesOf(partition: number, bucketId: number, key: Uint8Array, reads?: PageReads, isReverse = false): MergeInput[] {
     const { codec } = this.#tables
     return this.#tables
       .rows()
@@ -175,14 +179,15 @@ export class TableReads {
           codec,
           firstPartition: partition,
           endPartition: partition + 1,
-          portionBytes: listPortionBytes,
+          // A portion reads ahead, which is the wrong direction for a reverse list.
+          portionBytes: isReverse ? blockBytesWanted : listPortionBytes,
           throttle: () => {},
           ...(reads === undefined
             ? {}
             : { reach: (block: number, end: number) => reads.reach(row.tableId, block, end) }),
         })
         const suspect = (): void => this.#tables.health.suspect(row.tableId)
-        const source = new SeekingSource(iterator, partition, bucketId, key, suspect)
+        const source = new SeekingSource(iterator, partition, bucketId, key, isReverse, suspect)
         return { source, isComplete: table.isComplete, actorIndices: indicesOf(table.actors, this.#tables.actors) }
       })
   }
@@ -217,6 +222,17 @@ export class TableReads {
 function findBlockIn(meta: Int32Array, partition: number, bucketId: number, key: Uint8Array): number {
   const u8 = new Uint8Array(meta.buffer, meta.byteOffset, meta.byteLength)
   return findBlock(u8, meta, 0, partition, bucketId, key, 0, key.length)
+}
+
+/** Returns the first block and the end of the blocks to prefetch for a page that starts in `block`. */
+function blocksOfPage(meta: Int32Array, partition: number, block: number, isReverse: boolean): [number, number] {
+  const fits = (first: number, end: number): boolean =>
+    end - first <= pageBlocksMin || blockOffset(meta, 0, end) - blockOffset(meta, 0, first) <= pageBytes
+  let first = block
+  let end = block + 1
+  if (isReverse) while (first > firstBlockOf(meta, 0, partition) && fits(first - 1, end)) first--
+  else while (end < firstBlockOf(meta, 0, partition + 1) && fits(first, end + 1)) end++
+  return [first, end]
 }
 
 /** Maps a table's actor indices to the shard's. Undefined if they are the same. */

@@ -34,23 +34,32 @@ abstract class PartSource implements RecordSource {
 
 /**
  * Starts an iterator at a key. The seek happens at the first call of `next`. Lists read tables
- * through this source.
+ * through this source. A reverse one yields the records before the key, in descending order.
  */
 export class SeekingSource extends PartSource {
   readonly #seek: () => boolean
+  readonly #isReverse: boolean
   readonly #failed: () => void
   #isBegun = false
 
   /** `failed` is called before an error is thrown. */
-  constructor(iterator: TableIterator, partition: number, bucketId: number, key: Uint8Array, failed: () => void) {
+  constructor(
+    iterator: TableIterator,
+    partition: number,
+    bucketId: number,
+    key: Uint8Array,
+    isReverse: boolean,
+    failed: () => void,
+  ) {
     super(iterator)
     this.#failed = failed
-    this.#seek = () => iterator.seek(partition, bucketId, key)
+    this.#isReverse = isReverse
+    this.#seek = () => iterator[isReverse ? 'seekBefore' : 'seek'](partition, bucketId, key)
   }
 
   override next(): boolean {
     try {
-      if (this.#isBegun) return this.iterator.next()
+      if (this.#isBegun) return this.#isReverse ? this.iterator.previous() : this.iterator.next()
       this.#isBegun = true
       return this.#seek()
     } catch (error) {

@@ -145,6 +145,10 @@ test('Lists: a quorum of incomplete replicas lists each live key once, in order'
       const some = expected.filter((key) => key.startsWith(prefix))
       assert.deepEqual(listed(client, at, { limit: 7, prefix: Buffer.from(prefix) }), some, `prefix ${prefix}`)
     }
+    const range = { limit: 4, prefix: Buffer.from('{tag}'), gt: Buffer.from('{tag}09'), lte: Buffer.from('{tag}41') }
+    const within = expected.filter((key) => key > '{tag}09' && key <= '{tag}41')
+    assert.deepEqual(listed(client, at, range), within)
+    assert.deepEqual(listed(client, at, { ...range, reverse: true, values: true }), within.reverse())
   }
   // A single replica gives another result. Otherwise this test would prove nothing.
   assert.notDeepEqual(listed(client, sim.nodes[0]!, { r: 'one' }), expected)

@@ -1,0 +1,81 @@
+/**
+ * `DELETE /v1/kv/{bucket}?prefix=`: deletes the keys of a list, page by page. It is not atomic. After
+ * half of its timeout it responds with a cursor, with which the client continues.
+ */
+import { SunwiseError, withOutcome } from '../../base/errors.ts'
+import { Limits } from '../../config.ts'
+import { checkQuorum } from '../../replication/quorum.ts'
+import type { Bucket, ListPage } from '../../replication/requests.ts'
+import { Operation } from '../client-counters.ts'
+import { authorize, refuse } from './access.ts'
+import { encodeBase64Url } from './base64.ts'
+import { findBucket } from './key-routes.ts'
+import { listOptionsOf, requestPage } from './list-route.ts'
+import type { NodeRequest } from './node-request.ts'
+import { type Query, rangeParameters } from './query.ts'
+import { jsonResponse, type Route, respondWith, writeErrors } from './route.ts'
+import { base64url, flag, integer, object } from './schemas.ts'
+
+export const clearRoute: Route = {
+  operationId: 'clearKeys',
+  method: 'DELETE',
+  path: '/v1/kv/{bucket}',
+  access: 'write',
+  summary: 'Deletes all keys with a prefix. Not atomic',
+  query: [...rangeParameters, 'cursor', 'r', 'w', 'sloppy', 'durability', 'timeout'],
+  responses: {
+    200: jsonResponse(
+      'The number of deleted keys. Unless it is complete, repeat the request with the cursor',
+      object({ deleted: integer, cursor: base64url, complete: flag }, ['deleted', 'complete']),
+    ),
+  },
+  errors: [...writeErrors, 'BAD_CURSOR'],
+  handle(request, { params, query }) {
+    request.operation = Operation.batch
+    const bucket = findBucket(request.front, params.bucket)
+    checkQuorum('r', query.r, bucket)
+    checkQuorum('w', query.w, bucket)
+    // A client that forgets the key of a delete must not empty the bucket.
+    if (query.prefix === undefined) {
+      const message = 'The request names no key. Add /KEY for one key, ?prefix=TEXT for many, or ?prefix= for all'
+      throw new SunwiseError('BAD_REQUEST', message)
+    }
+    clear(request, bucket, query)
+  },
+}
+
+function clear(request: NodeRequest, bucket: Bucket, query: Readonly<Query>): void {
+  const { coordinator, counters } = request.front
+  const { w, sloppy, durability, timeoutMs = Limits.timeoutMsDefault } = query
+  const deadlineMs = performance.now() + timeoutMs
+  const leftMs = (): number => Math.max(1, Math.floor(deadlineMs - performance.now()))
+  let deleted = 0
+  let hasDeleted = false
+  const fail = (thrown: unknown): void =>
+    refuse(request, hasDeleted && thrown instanceof SunwiseError ? withOutcome(thrown, 'partial') : thrown)
+
+  const nextPage = (cursor: Uint8Array | undefined): void => {
+    const options = { ...listOptionsOf(query, Limits.batchOperationsMax, cursor), timeoutMs: leftMs() }
+    requestPage(request, bucket, options, (error, page) =>
+      page === undefined ? fail(error) : authorize(request, 'write', bucket.name, () => deleteKeys(page), fail),
+    )
+  }
+
+  const deleteKeys = ({ keys, cursor }: ListPage): void => {
+    const operations = keys.map(({ key }) => ({ op: 'delete', key }) as const)
+    const options = { w, sloppy, durability, timeoutMs: leftMs(), signal: request.connection.signal }
+    coordinator.batch(bucket, operations, options, (failure, results) => {
+      if (results === undefined) return fail(failure)
+      counters.batch(results)
+      const errors = results.flatMap((result) => ('error' in result ? result.error : []))
+      for (const result of results)
+        if (result.op === 'delete' && 'response' in result && result.response.existed) deleted++
+      hasDeleted ||= errors.length < results.length
+      if (errors.length > 0) fail(errors.find(({ outcome }) => outcome !== 'none') ?? errors[0])
+      else if (cursor !== undefined && leftMs() > timeoutMs / 2) nextPage(cursor)
+      else respondWith(request, { deleted, cursor: cursor && encodeBase64Url(cursor), complete: cursor === undefined })
+    })
+  }
+
+  nextPage(query.cursor)
+}

@@ -1,0 +1,124 @@
+/** Tests of the calls for many keys, and of the facts about a key, in both kinds of buckets. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { BatchOperation, Bucket, ListOptions, Store } from '../../src/api/store.ts'
+import { Limits } from '../../src/config.ts'
+import { rejectsWith } from '../support/errors.ts'
+
+const MiB = 1024 * 1024
+const untyped = (value: unknown): never => value as never
+
+async function keysOf(bucket: Bucket, options: ListOptions): Promise<string[]> {
+  return (await Array.fromAsync(bucket.list({ ...options, values: false }))).map(({ key }) => key)
+}
+
+async function putAll(bucket: Bucket, keys: readonly string[]): Promise<void> {
+  const results = await bucket.batch(keys.map((key) => ({ op: 'put', key, value: key })))
+  assert.equal(results.find(({ error }) => error !== undefined)?.error, undefined)
+}
+
+export function manyKeysSuite(name: string, storeOf: () => Store): void {
+  const bucketTest = (title: string, run: (bucket: Bucket, store: Store) => Promise<void>): void => {
+    for (const bucket of ['default', 'strong']) {
+      test(`${name}, bucket ${bucket}: ${title}`, () => run(storeOf().bucket(bucket), storeOf()))
+    }
+  }
+
+  bucketTest('has() says whether a key has a value', async (bucket, store) => {
+    assert.equal(await bucket.has('has'), false)
+    await bucket.put('has', '')
+    assert.equal(await bucket.has('has'), true)
+    const session = store.session()
+    assert.equal(await session.bucket(bucket.name).has('has'), true)
+    assert.equal(typeof session.sessionToken, 'string')
+    await bucket.delete('has')
+    assert.equal(await bucket.has('has'), false)
+    await rejectsWith(bucket.has(''), 'BAD_KEY', 'none')
+    await rejectsWith(store.bucket('nowhere').has('has'), 'BUCKET_NOT_FOUND', 'none')
+  })
+
+  bucketTest('getMany() returns entries in the order of their keys', async (bucket) => {
+    await putAll(bucket, ['many/a', 'many/b'])
+    const entries = await bucket.getMany(['many/b', 'many/absent', Buffer.from('many/a'), 'many/b'])
+    assert.deepEqual(
+      entries.map((entry) => entry && [entry.key, entry.text()]),
+      [['many/b', 'many/b'], undefined, ['many/a', 'many/a'], ['many/b', 'many/b']],
+    )
+    assert.deepEqual(await bucket.getMany([]), [])
+    await rejectsWith(bucket.getMany(['many/a', '']), 'BAD_KEY', 'none')
+    await rejectsWith(bucket.getMany(untyped('many/a')), 'BAD_REQUEST', 'none')
+  })
+
+  bucketTest('put() takes the time of expiry', async (bucket) => {
+    const expiresAtMs = Date.now() + 3_600_000
+    assert.equal((await bucket.put('until', 'v', { expiresAtMs })).expiresAtMs, expiresAtMs)
+    assert.equal((await bucket.get('until'))!.expiresAtMs, expiresAtMs)
+    await bucket.update('until', () => 'w', { expiresAtMs: expiresAtMs + 1 })
+    assert.equal((await bucket.get('until'))!.expiresAtMs, expiresAtMs + 1)
+    await bucket.batch([{ op: 'put', key: 'until', value: 'x', expiresAtMs: expiresAtMs + 2 }])
+    assert.equal((await bucket.get('until'))!.expiresAtMs, expiresAtMs + 2)
+    for (const bad of [Math.floor(expiresAtMs / 1000), 0, Number.NaN, untyped(new Date()), untyped(`${expiresAtMs}`)]) {
+      await rejectsWith(bucket.put('until', 'v', { expiresAtMs: bad }), 'BAD_TTL', 'none')
+    }
+    await rejectsWith(bucket.put('until', 'v', { expiresAtMs, ttlMs: 1000 }), 'BAD_TTL', 'none')
+    await bucket.put('until', 'v', { expiresAtMs: Date.now() - 1000 })
+    assert.equal(await bucket.has('until'), false)
+  })
+
+  bucketTest('a batch has any length, and keeps the order of each key', async (bucket) => {
+    const count = 1.1 * Limits.batchOperationsMax
+    const operations = Array.from({ length: count }, (_, index): BatchOperation[] => [
+      { op: 'get', key: `long/${index % 400}` },
+      { op: 'put', key: `long/${index % 400}`, value: index },
+    ]).flat()
+    await rejectsWith(bucket.batch([...operations, untyped({ op: 'del', key: 'long/0' })]), 'BAD_REQUEST', 'none')
+    const results = await bucket.batch(operations)
+    assert.deepEqual(
+      results.map(({ error, entry, written }) => error ?? written?.siblings ?? entry?.json()),
+      Array.from({ length: count }, (_, index) => [index < 400 ? undefined : index - 400, 1]).flat(),
+    )
+  })
+
+  bucketTest('a batch may write and read more bytes than a request holds (slow)', async (bucket) => {
+    const keys = Array.from({ length: Limits.batchBytesMax / MiB + 2 }, (_, index) => `large/${index}`)
+    const puts = keys.map((key, index): BatchOperation => ({ op: 'put', key, value: new Uint8Array(MiB).fill(index) }))
+    assert.deepEqual(
+      (await bucket.batch(puts)).flatMap(({ error }) => error ?? []),
+      [],
+    )
+    const wanted = keys.map((_, index) => [MiB, index])
+    assert.deepEqual(
+      (await bucket.getMany(keys)).map((entry) => [entry?.value.length, entry?.value[0]]),
+      wanted,
+    )
+    // The reads that do not fit into the first response must not see the deletes.
+    const results = await bucket.batch((['get', 'delete'] as const).flatMap((op) => keys.map((key) => ({ op, key }))))
+    assert.deepEqual(
+      results.slice(0, keys.length).map(({ entry }) => [entry?.value.length, entry?.value[0]]),
+      wanted,
+    )
+    assert.deepEqual(await keysOf(bucket, { prefix: 'large/' }), [])
+  })
+
+  bucketTest('list() sorts the keys of a tag, and takes bounds and a direction', async (bucket) => {
+    const prefix = 'of {tag}/'
+    const keys = [...Array.from({ length: 40 }, (_, index) => `${prefix}${10 + index}`), `${prefix}é`]
+    await putAll(bucket, [...keys.toReversed(), 'of {tag}', 'of {tag}0', `${prefix}200`])
+    await bucket.delete(`${prefix}200`)
+    assert.deepEqual(await keysOf(bucket, { prefix }), keys)
+    assert.deepEqual(await keysOf(bucket, { prefix, gt: keys[3]!, lte: keys[6]! }), keys.slice(4, 7))
+    assert.deepEqual(await keysOf(bucket, { prefix, gte: keys[3]!, lt: keys[6]! }), keys.slice(3, 6))
+    assert.deepEqual(await keysOf(bucket, { prefix, gt: keys[6]!, lt: keys[3]! }), [])
+    assert.deepEqual(await keysOf(bucket, { prefix, reverse: true, limit: 2 }), keys.slice(-2).reverse())
+    // With values, this needs several pages.
+    const entries = await Array.fromAsync(bucket.list({ prefix, reverse: true, lt: keys[38]!, limit: 100 }))
+    assert.deepEqual(
+      entries.map((entry) => entry.text()),
+      keys.slice(0, 38).reverse(),
+    )
+    for (const options of [{ reverse: true }, { prefix: 'of {tag', gt: keys[0]! }, { prefix: '{}', lt: '{}a' }]) {
+      await rejectsWith(keysOf(bucket, options), 'BAD_REQUEST', 'none', /same tag, a name in braces/)
+    }
+    for (const gt of ['12', '']) await rejectsWith(keysOf(bucket, { prefix, gt }), 'BAD_KEY', 'none', /whole key/)
+  })
+}
