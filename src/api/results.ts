@@ -29,6 +29,8 @@ export type WriteResponse = Omit<Written, 'context' | 'existed'> &
     readonly existed?: boolean | undefined
     /** When the value of a put was written. */
     readonly modifiedAtMs?: number | undefined
+    /** The key's new value, if the write computed it. */
+    readonly value?: Uint8Array | undefined
   }
 
 const decoder = new TextDecoder('utf-8', { ignoreBOM: true })

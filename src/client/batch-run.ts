@@ -4,31 +4,41 @@
  */
 import type { Committed, Operation, OperationResult, TransactionStep } from '../api/transport.ts'
 import { SunwiseError } from '../base/errors.ts'
+import { roundMs } from '../base/round-ms.ts'
 import { bytesOfKey } from '../base/to-bytes.ts'
 import { type Call, type Remainder, unsure } from './call.ts'
 import { entryIn, errorOfProblem, errorOfStatus, isObject, parseJson } from './http-response.ts'
 import { keyMember, valueMember } from './key-bytes.ts'
 import type { HttpResponse } from './response-parser.ts'
-import { ttlOf, writeIdOf } from './write-fields.ts'
+import type { WriteNumber, WriteNumbers } from './write-numbers.ts'
 
-type Part = { readonly operation: Operation; readonly writeId: number | undefined; result: OperationResult | undefined }
+type Part = { readonly operation: Operation; readonly number: WriteNumber | undefined; result: OperationResult | undefined }
 
 /** The parts of the call that do not depend on its operations. */
 type Common = Pick<Call, 'path' | 'headers' | 'options'>
 
+/** Dispose of it when no further call is sent. */
 export class BatchRun {
+  readonly #numbers: WriteNumbers
   readonly #common: Common
   readonly #all: readonly Part[]
   /** The operations of the latest call. */
   #open: readonly Part[]
 
-  constructor(operations: readonly Operation[], common: Common) {
+  constructor(operations: readonly Operation[], common: Common, numbers: WriteNumbers) {
     this.#common = common
-    this.#all = operations.map((operation) => {
-      const writeId = operation.op === 'get' ? undefined : writeIdOf(operation.write)
-      return { operation, writeId, result: undefined }
+    this.#numbers = numbers
+    // A faulty key must throw before any number is open.
+    const keys = operations.map(({ op, key }) => (op === 'get' ? undefined : bytesOfKey(key)))
+    this.#all = operations.map((operation, index) => {
+      const key = keys[index]
+      return { operation, number: key && numbers.open(key), result: undefined }
     })
     this.#open = this.#all
+  }
+
+  [Symbol.dispose](): void {
+    for (const { number } of this.#all) if (number !== undefined) this.#numbers.close(number)
   }
 
   /** One result for each operation. Valid after the call has succeeded, or after `fail`. */
@@ -42,9 +52,9 @@ export class BatchRun {
     return {
       ...this.#common,
       method: 'POST',
-      body: Buffer.from(JSON.stringify(open.map(({ operation, writeId }) => ({ ...rowOf(operation), writeId })))),
+      body: Buffer.from(JSON.stringify(open.map(numberedRowOf))),
       isRead: !open.some(isWrite),
-      isRepeatable: open.every(isRepeatable),
+      isRepeatable: true,
       key: open[0] && bytesOfKey(open[0].operation.key),
       latencyClass: 'batch',
       accepted: [200],
@@ -85,14 +95,11 @@ export class BatchRun {
 
 const isWrite = ({ operation }: Part): boolean => operation.op !== 'get'
 
-const isRepeatable = (part: Part): boolean => !isWrite(part) || part.writeId !== undefined
-
 const errorOf = ({ result }: Part): SunwiseError | undefined => (result && 'error' in result ? result.error : undefined)
 
 function mayRepeat(part: Part): boolean {
   const error = errorOf(part)
-  if (error === undefined || (error.status !== 503 && error.status !== 504) || error.code === 'OVERLOADED') return false
-  return error.outcome === 'none' || isRepeatable(part)
+  return error !== undefined && (error.status === 503 || error.status === 504) && error.code !== 'OVERLOADED'
 }
 
 /** An operation is not repeated after a later one of its key has ended, which would reorder them. */
@@ -105,6 +112,18 @@ function partsToRepeat(parts: readonly Part[]): Part[] {
     return !ended.has(name)
   }
   return parts.toReversed().filter(isRepeated).reverse()
+}
+
+/** Formats a time to live. Passes on anything that is not a number, for the server to refuse. */
+export function ttlOf(ttlMs: number | undefined): string | undefined {
+  if (typeof ttlMs !== 'number') return ttlMs
+  return ttlMs === Number.POSITIVE_INFINITY ? 'none' : `${roundMs(ttlMs)}ms`
+}
+
+function numberedRowOf({ operation, number }: Part): object {
+  const row = rowOf(operation)
+  if (number === undefined) return row
+  return Object.assign(row, { writeId: number.writeId, sequence: number.sequence, openFrom: number.openFrom })
 }
 
 /** Returns the JSON form of an operation. */
@@ -123,15 +142,21 @@ export function rowOf({ op, key, value, write }: TransactionStep): object {
   }
 }
 
-/** Reads the response to a transaction. @throws SunwiseError `INTERNAL` if it is unreadable */
-export function committedIn(response: HttpResponse, steps: readonly TransactionStep[]): Committed {
+/** Reads the response to a transaction. @throws SunwiseError if it is unreadable or incomplete */
+export function committedIn(response: HttpResponse, steps: readonly TransactionStep[], isRead: boolean): Committed {
   const rows = parseJson(response.body)
-  const unreadable = () => new SunwiseError('INTERNAL', 'The server returned an unreadable transaction')
-  if (!Array.isArray(rows) || rows.length !== steps.length) throw unreadable()
+  if (!Array.isArray(rows) || rows.length !== steps.length) {
+    throw new SunwiseError('INTERNAL', 'The server returned an unreadable transaction')
+  }
   const results = steps.map(({ op }, index) => {
     const result = op === 'check' ? { op } : resultOf(op, rows[index], undefined, false)
-    if ('error' in result) throw unreadable()
-    return result
+    if (!('error' in result)) return result
+    // The server had no capacity for a value that was read.
+    const { code, message } = result.error
+    if (isRead) throw result.error
+    throw new SunwiseError(code, `The transaction was applied, but its response is incomplete. ${message}`, {
+      outcome: 'unknown',
+    })
   })
   return { results, session: response.header('sunwise-session') }
 }

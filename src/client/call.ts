@@ -1,5 +1,6 @@
 /** A request as callers describe it, and the parts of its text that depend on no server. */
 import { SunwiseError } from '../base/errors.ts'
+import { refusalCodes } from '../server/write-kinds.ts'
 import type { HttpResponse } from './response-parser.ts'
 
 /** The limits of a request. */
@@ -20,9 +21,9 @@ export type Call = {
   readonly body?: Uint8Array | undefined
   /** Reads can always be retried. */
   readonly isRead: boolean
-  /** Whether a write may be sent again after an unknown outcome, as one with an id may. */
+  /** Whether a write may be sent again after an unknown outcome, as a numbered one may. */
   readonly isRepeatable?: boolean | undefined
-  /** Marks a get, put or delete of one key. Only these may share a connection with others. */
+  /** Marks a request for one key. Only these may share a connection with others. */
   readonly isPipelined?: boolean
   /**
    * Whether the route takes the parameters `timeout` and, for writes, `repeat`. Each attempt then
@@ -53,7 +54,7 @@ export type LatencyClass = 'get' | 'write' | 'batch' | 'list'
 
 /** Returns the error of an attempt that follows one which may have been applied. */
 export function unsure(error: SunwiseError): SunwiseError {
-  if (error.outcome !== 'none') return error
+  if (error.outcome !== 'none' || refusalCodes.includes(error.code)) return error
   const { code, message, extra, cause } = error
   const text = `${message} (an earlier attempt of this request may have been applied)`
   return new SunwiseError(code, text, { outcome: 'unknown', cause, ...(extra === undefined ? {} : { extra }) })

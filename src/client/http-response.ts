@@ -73,6 +73,7 @@ export function entryIn(json: Json, siblingsDefault?: number, session?: string):
     expiresAtMs: timeIn(json, 'expiresAtMs') ?? values[0]?.expiresAtMs,
     modifiedAtMs: timeIn(json, 'modifiedAtMs'),
     values,
+    value: single?.value,
     siblings: typeof json['siblings'] === 'number' ? json['siblings'] : (siblingsDefault ?? values.length),
     etag: etagOf(stringIn(json, 'etag')),
     context: stringIn(json, 'context'),

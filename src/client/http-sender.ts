@@ -3,8 +3,9 @@
  *
  * - Every promise settles by its deadline, which covers all attempts, or when its signal aborts.
  * - A request is retried only if it is a read, if it certainly changed nothing (there was no
- *   connection, or the server returned `outcome: none` and retryable), or if it is a write with an
- *   id. After an unknown outcome such a write is marked as a repeat.
+ *   connection, or the server returned `outcome: none` and retryable), or if it is a numbered
+ *   write. After an unknown outcome such a write is marked as a repeat. It is repeated only within
+ *   `Limits.repeatMsMax`, while the servers remember its first attempt.
  * - The number of waiting requests and the size of their bodies are bounded. Beyond that, requests
  *   fail with `OVERLOADED` and outcome none.
  *
@@ -39,6 +40,7 @@ import { LinkedList } from './linked-list.ts'
 import type { HttpResponse } from './response-parser.ts'
 import { identityIn, type Ring, replicasOf, ringIn } from './ring-routes.ts'
 import { LEAST_STALL_MS, STUCK_FACTOR, StallLimit } from './stall-limit.ts'
+import { WriteNumbers } from './write-numbers.ts'
 
 export type { Call, CallOptions }
 
@@ -142,6 +144,11 @@ class Request {
     this.reject = reject
   }
 
+  /** Whether it is too late at `atMs` to repeat an attempt that may have been applied. */
+  isPastRepeats(atMs: number): boolean {
+    return !this.call.isRead && atMs - this.startedAtMs >= Limits.repeatMsMax
+  }
+
   /** Returns the write that must be applied first, if it has no result yet. */
   unsettledEarlier(): Request | undefined {
     while (this.earlier?.isSettled) this.earlier = this.earlier.earlier
@@ -209,6 +216,7 @@ class RequestAttempt extends Attempt {
 export class HttpSender {
   /** Whether servers have responded, and none of them runs pipelined requests concurrently. */
   isBehindProxy = false
+  readonly writeNumbers = new WriteNumbers()
   readonly #endpoints: readonly Endpoint[]
   readonly #options: SenderOptions
   readonly #requests = new LinkedList<Request>()
@@ -312,6 +320,10 @@ export class HttpSender {
   /** Starts the next attempt of a request that has none. */
   #start(request: Request, nowMs: number): void {
     const { call, deadlineMs, asideAt } = request
+    if (request.isUnsure && request.isPastRepeats(nowMs)) {
+      const message = `The write got no result within ${Limits.repeatMsMax} ms, and a later repeat could count twice`
+      return this.#fail(request, request.refusal ?? new SunwiseError('TIMEOUT', message, { outcome: 'unknown' }))
+    }
     const hasOthers = this.#endpoints.length > 1 && asideAt === undefined
     let endpoint = asideAt ?? this.#endpoints[0]!
     if (hasOthers) {
@@ -514,7 +526,7 @@ export class HttpSender {
     let request: Request | undefined = first
     for (let started = 1; request !== undefined && !request.isSettled; started++) {
       this.#start(request, nowMs)
-      if (started >= (request.attempt!.endpoint.depth ?? 1)) return
+      if (request.isSettled || started >= (request.attempt!.endpoint.depth ?? 1)) return
       const waiting: Request | undefined = request.waiting
       request.waiting = undefined
       request = waiting
@@ -589,7 +601,7 @@ export class HttpSender {
     const { request, call, endpoint, connection, startedAtMs } = attempt
     const kind = call.latencyClass
     if (kind === undefined || request.hedge !== undefined || this.#endpoints.length === 1) return false
-    if (attempt.outcome !== 'none' && call.isRepeatable !== true) return false
+    if (attempt.outcome !== 'none' && (call.isRepeatable !== true || request.isPastRepeats(nowMs))) return false
     // A large response makes progress while its bytes arrive.
     const sinceMs = Math.max(startedAtMs, attempt.sentAtMs, connection?.usedAtMs ?? 0)
     // A slow kind of read need not find out by itself what other requests have shown already.

@@ -19,14 +19,13 @@ import {
 import { SunwiseError } from '../base/errors.ts'
 import { plainETag } from '../base/etag.ts'
 import { writeKinds } from '../server/write-kinds.ts'
-import { BatchRun, committedIn, rowOf } from './batch-run.ts'
+import { BatchRun, committedIn, rowOf, ttlOf } from './batch-run.ts'
 import type { CallHeaders } from './call.ts'
 import { bytesIn, entryIn, isObject, parseJson, stringIn } from './http-response.ts'
 import type { HttpSender } from './http-sender.ts'
 import { bucketSegment, bytesOfKey, keyTarget } from './key-bytes.ts'
 import { epochOf, foundIn, type KeyResponse, writtenIn } from './key-response.ts'
 import type { HttpResponse } from './response-parser.ts'
-import { ttlOf, writeIdOf } from './write-fields.ts'
 
 const accepted = {
   get: [200, 204, 300, 404],
@@ -96,14 +95,17 @@ export class HttpTransport implements Transport {
     const { contentType } = request
     const { method, needsValue } = writeKinds[op]
     const bodyHeaders = contentType === undefined ? bytesHeaders : { 'content-type': contentType }
-    const writeId = writeIdOf(request)
+    const path = this.#pathOf(key, queryOf(request))
+    const headers = headersOf(request, value === undefined ? noHeaders : bodyHeaders)
+    const { writeNumbers } = this.#sender
+    const number = writeNumbers.open(bytes)
     const response = this.#sender.call({
       method,
-      path: this.#pathOf(key, writeId === undefined ? queryOf(request) : `${queryOf(request)}&writeId=${writeId}`),
-      headers: headersOf(request, value === undefined ? noHeaders : bodyHeaders),
+      path: path + number.parameters,
+      headers,
       body: value,
       isRead: false,
-      isRepeatable: writeId !== undefined,
+      isRepeatable: true,
       isPipelined: true,
       key: bytes,
       latencyClass: 'write',
@@ -111,12 +113,22 @@ export class HttpTransport implements Transport {
       sendsTimeout: true,
       options: request,
     })
-    return response.then((response) => resultOf(writtenIn(this.#noted(response), op)))
+    return response.then(
+      (response) => {
+        writeNumbers.close(number)
+        return resultOf(writtenIn(this.#noted(response), op))
+      },
+      (error) => {
+        writeNumbers.close(number)
+        throw error
+      },
+    )
   }
 
   async batch(operations: readonly Operation[], request: BatchRequest): Promise<readonly OperationResult[]> {
     const path = `/v1/batch/${bucketSegment(this.#name)}?${queryOf(request)}`
-    const run = new BatchRun(operations, { path, headers: headersOf(request, jsonHeaders), options: request })
+    const common = { path, headers: headersOf(request, jsonHeaders), options: request }
+    using run = new BatchRun(operations, common, this.#sender.writeNumbers)
     await this.#sender.call(run.call()).catch((error: SunwiseError) => run.fail(error))
     const { results } = run
     for (const result of results) if ('response' in result) this.#noteEpoch(result.response.receipt.epoch)
@@ -125,19 +137,28 @@ export class HttpTransport implements Transport {
 
   async transaction(steps: readonly TransactionStep[], request: TransactionRequest): Promise<Committed> {
     const isRead = steps.every(({ op }) => op === 'get' || op === 'check')
-    const response = await this.#sender.call({
-      method: 'POST',
-      path: `/v1/transaction/${bucketSegment(this.#name)}?${queryOf(request)}`,
-      headers: headersOf(request, jsonHeaders),
-      body: Buffer.from(JSON.stringify(steps.map(rowOf))),
-      isRead,
-      key: steps[0] && bytesOfKey(steps[0].key),
-      latencyClass: 'batch',
-      accepted: accepted.json,
-      sendsTimeout: true,
-      options: request,
-    })
-    return committedIn(response, steps)
+    const path = `/v1/transaction/${bucketSegment(this.#name)}?${queryOf(request)}`
+    const key = steps[0] && bytesOfKey(steps[0].key)
+    const { writeNumbers } = this.#sender
+    const number = isRead ? undefined : writeNumbers.open(key!)
+    try {
+      const response = await this.#sender.call({
+        method: 'POST',
+        path: path + (number?.parameters ?? ''),
+        headers: headersOf(request, jsonHeaders),
+        body: Buffer.from(JSON.stringify(steps.map(rowOf))),
+        isRead,
+        isRepeatable: true,
+        key,
+        latencyClass: 'batch',
+        accepted: accepted.json,
+        sendsTimeout: true,
+        options: request,
+      })
+      return committedIn(response, steps, isRead)
+    } finally {
+      if (number !== undefined) writeNumbers.close(number)
+    }
   }
 
   async list(request: PageRequest): Promise<Page> {

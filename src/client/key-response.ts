@@ -38,6 +38,11 @@ export class KeyResponse implements Found, WriteResponse {
     return modifiedOf(this.#response)
   }
 
+  /** The value that a write computed. */
+  get value(): Uint8Array | undefined {
+    return this.#response.status === 200 ? plainBytes(this.#response.body) : undefined
+  }
+
   get etag(): string | undefined {
     return etagOf(this.#response.header('etag'))
   }

@@ -15,6 +15,11 @@ const USUAL_FACTOR = 3
 const BYTES_PER_MS = 1000
 /** After this many moves of one request, all servers are probably slow. It then stays. */
 const MOVES_MAX = 2
+/**
+ * Least limit for the last move of a write. In a strong bucket, all healthy servers are silent while
+ * they replace a leader. An earlier move could leave the write at the failed leader for good.
+ */
+export const LAST_MOVE_MS = 1000
 
 export class StallLimit {
   /** Moving averages over all servers. 0 until the first success. */
@@ -29,6 +34,8 @@ export class StallLimit {
   /** Returns the limit for a request that has left `moves` servers already. */
   limitMs(kind: LatencyClass, bodyBytes: number, moves: number): number {
     if (moves >= MOVES_MAX) return Number.POSITIVE_INFINITY
-    return (Math.max(LEAST_STALL_MS, USUAL_FACTOR * this.#usualMs[kind]) + bodyBytes / BYTES_PER_MS) * 2 ** moves
+    const limitMs = (Math.max(LEAST_STALL_MS, USUAL_FACTOR * this.#usualMs[kind]) + bodyBytes / BYTES_PER_MS) * 2 ** moves
+    const mayWrite = kind === 'write' || kind === 'batch'
+    return mayWrite && moves === MOVES_MAX - 1 ? Math.max(LAST_MOVE_MS, limitMs) : limitMs
   }
 }

@@ -1,5 +1,5 @@
 /**
- * `get`, `put`, `delete` and `list`. Each sends one request, and `list` sends one per page. `get`
+ * The commands for keys. Each sends one request, and `list` sends one per page. `get`
  * writes exactly the bytes of the value. It adds a newline only on a terminal. `-o json` prints
  * `value` for text, and `value64` for other bytes.
  */
@@ -177,6 +177,16 @@ export async function deleteCommand(context: CommandContext, argument: string): 
   const key = keyOf(context, argument)
   await using client = clientOf(context)
   await printReceipt(context, key, await client.transport().write('delete', key, undefined, writeRequestOf(context), unchanged))
+}
+
+/** Gives a key a new time to live. @throws SunwiseError `NOT_FOUND` */
+export async function touchCommand(context: CommandContext, argument: string): Promise<void> {
+  const key = keyOf(context, argument)
+  const ttlMs = context.options['ttl'] === 'none' ? Number.POSITIVE_INFINITY : durationOption(context, 'ttl', '--ttl')
+  await using client = clientOf(context)
+  const written = await client.transport().write('touch', key, undefined, { ...writeRequestOf(context), ttlMs }, unchanged)
+  if (written.existed === false) throw new SunwiseError('NOT_FOUND', `There is no key ${jsonText(argument)}`)
+  await printReceipt(context, key, written)
 }
 
 /**

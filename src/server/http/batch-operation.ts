@@ -1,37 +1,50 @@
 /**
- * Parses and checks one operation of a batch.
+ * Parses and checks one operation of a batch or a transaction.
  *
  *     {"op":"put","key":"a","value":"text","ttl":"30s","contentType":"text/plain",
  *      "context":"...","ifMatch":["..."]}
  *     {"op":"get","key64":"_w"}
  *     {"op":"delete","key":"a","ifNoneMatch":"*"}
+ *     {"op":"touch","key":"a","ttl":"1h"}
+ *     {"op":"check","key":"a","ifMatch":"..."}     only in a transaction
  *
  * `key64` and `context` are base64url, `value64` is padded base64. `key` and `value` stand for the
- * UTF-8 bytes of the text. A string with an unpaired surrogate is refused. An invalid operation
- * gets its own problem document and does not stop the others.
+ * UTF-8 bytes of the text. A string with an unpaired surrogate is refused.
  */
 import { durationExpected, isExpiryMs } from '../../base/duration.ts'
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import { checkIdempotencyKey } from '../../base/idempotency-key.ts'
 import { quote, suggest } from '../../base/suggestion.ts'
-import type { BatchOperation, WriteOptions } from '../../replication/requests.ts'
+import type { BatchOperation, TransactionOperation, WriteOptions } from '../../replication/requests.ts'
+import { writeKindNames, writeKinds } from '../write-kinds.ts'
 import { decodeBase64, decodeBase64Url } from './base64.ts'
-import { isWriteId, parseTtlMs, writeIdRule } from './query.ts'
+import { checkNumbering, isWriteId, parseTtlMs, writeIdRule } from './query.ts'
 import { checkContentType, parseContext } from './request-fields.ts'
 import { checkKeyBytes } from './target.ts'
 
 const fieldsOfKey = ['op', 'key', 'key64'] as const
-const fieldsOfWrite = [...fieldsOfKey, 'context', 'ifMatch', 'ifNoneMatch', 'idempotencyKey', 'writeId'] as const
-const fieldsOf: Readonly<Record<BatchOperation['op'], readonly string[]>> = {
-  get: fieldsOfKey,
-  put: [...fieldsOfWrite, 'value', 'value64', 'ttl', 'expiresAtMs', 'contentType'],
-  delete: fieldsOfWrite,
-  touch: [...fieldsOfWrite, 'ttl', 'expiresAtMs'],
-}
+const fieldsOfCheck = [...fieldsOfKey, 'ifMatch', 'ifNoneMatch']
+/** The fields that JSON spells differently from the library. */
+const jsonNames: Readonly<Record<string, readonly string[]>> = { value: ['value', 'value64'], ttlMs: ['ttl'] }
 
-export const operationNames: readonly string[] = Object.keys(fieldsOf)
+/** The valid fields of each operation. */
+type FieldTable = ReadonlyMap<unknown, readonly string[]>
 
-const isOperationName = (op: unknown): op is BatchOperation['op'] => operationNames.includes(op as string)
+const fieldsOfWrites = (common: readonly string[]) =>
+  writeKindNames.map(
+    (op) => [op, [...common, ...writeKinds[op].fields.flatMap((name) => jsonNames[name] ?? name)]] as const,
+  )
+const batchFields: FieldTable = new Map<string, readonly string[]>([
+  ['get', fieldsOfKey],
+  ...fieldsOfWrites([...fieldsOfCheck, 'idempotencyKey', 'writeId', 'sequence', 'openFrom']),
+])
+const transactionFields: FieldTable = new Map<string, readonly string[]>([
+  ['get', fieldsOfKey],
+  ...fieldsOfWrites(fieldsOfCheck),
+  ['check', fieldsOfCheck],
+])
+
+export const operationNames: readonly string[] = ['get', ...writeKindNames]
 
 function refuse(detail: string, code: ErrorCode = 'UNPROCESSABLE'): never {
   throw new SunwiseError(code, detail)
@@ -85,11 +98,19 @@ function expiryOf(value: unknown): number {
   return refuse('The field expiresAtMs is not a number of milliseconds since 1970', 'BAD_TTL')
 }
 
+function numberOf(object: Readonly<Record<string, unknown>>, name: string): number | undefined {
+  const value = object[name]
+  return value === undefined || isWriteId(value) ? value : refuse(`The field ${name} is not ${writeIdRule}`)
+}
+
 function writeOptionsOf(object: Readonly<Record<string, unknown>>, isRepeat: boolean): WriteOptions {
   const context = textOf(object, 'context', 'BAD_CONTEXT')
   const contentType = textOf(object, 'contentType', 'BAD_REQUEST')
-  const { ifMatch, ifNoneMatch, ttl, expiresAtMs, idempotencyKey, writeId } = object
-  if (writeId !== undefined && !isWriteId(writeId)) refuse(`The field writeId is not ${writeIdRule}`)
+  const { ifMatch, ifNoneMatch, ttl, expiresAtMs, idempotencyKey } = object
+  const writeId = numberOf(object, 'writeId')
+  const sequence = numberOf(object, 'sequence')
+  const openFrom = numberOf(object, 'openFrom')
+  checkNumbering({ writeId, sequence, openFrom, isRepeat: false })
   if (ifNoneMatch !== undefined && ifNoneMatch !== '*') refuse('The field ifNoneMatch is not "*"')
   let tags: readonly string[] | '*' | undefined
   if (ifMatch === '*') tags = '*'
@@ -105,6 +126,8 @@ function writeOptionsOf(object: Readonly<Record<string, unknown>>, isRepeat: boo
     contentType: contentType === undefined ? undefined : checkContentType(contentType),
     idempotencyKey: checkIdempotencyKey(idempotencyKey),
     id: writeId,
+    sequence,
+    openFrom,
     isRepeat: (isRepeat && writeId !== undefined) || undefined,
   }
 }
@@ -115,19 +138,33 @@ function writeOptionsOf(object: Readonly<Record<string, unknown>>, isRepeat: boo
  * `BAD_TTL`, `VALUE_TOO_LARGE`)
  */
 export function batchOperationOf(element: unknown, valueBytesMax: number, isRepeat = false): BatchOperation {
+  return operationOf(element, batchFields, valueBytesMax, isRepeat) as BatchOperation
+}
+
+/** Returns the operation of a transaction. @throws SunwiseError as `batchOperationOf` does */
+export function transactionOperationOf(element: unknown, valueBytesMax: number): TransactionOperation {
+  return operationOf(element, transactionFields, valueBytesMax, false)
+}
+
+function operationOf(element: unknown, table: FieldTable, valueBytesMax: number, isRepeat: boolean): TransactionOperation {
   if (typeof element !== 'object' || element === null || Array.isArray(element)) {
     refuse('The operation is not a JSON object')
   }
   const object = element as Readonly<Record<string, unknown>>
-  const op = object['op']
-  if (!isOperationName(op)) refuse(`The field op is not one of ${operationNames.join(', ')}`)
+  const op = object['op'] as TransactionOperation['op']
+  const fields = table.get(op) ?? refuse(`The field op is not one of ${[...table.keys()].join(', ')}`)
   for (const name in object) {
-    if (!fieldsOf[op].includes(name)) {
-      refuse(`The field ${quote(name)} is not valid in a ${op}${suggest(name, fieldsOf[op])}`)
-    }
+    if (!fields.includes(name)) refuse(`The field ${quote(name)} is not valid in a ${op}${suggest(name, fields)}`)
   }
   const key = keyOf(object)
   if (op === 'get') return { op, key }
   const options = writeOptionsOf(object, isRepeat)
-  return op === 'put' ? { op, key, value: putValueOf(object, valueBytesMax), options } : { op, key, options }
+  if (op === 'put') return { op, key, value: putValueOf(object, valueBytesMax), options }
+  if (op === 'touch' && (options.ttlMs ?? options.expiresAtMs) === undefined) {
+    refuse('A touch needs ttl or expiresAtMs', 'BAD_TTL')
+  }
+  if (op === 'check' && (options.ifMatch === undefined) === (options.ifNoneMatch === undefined)) {
+    refuse('A check needs exactly one of ifMatch and ifNoneMatch')
+  }
+  return { op, key, options }
 }

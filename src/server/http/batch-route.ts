@@ -10,9 +10,10 @@
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { checkQuorum } from '../../replication/quorum.ts'
-import type { BatchOperation, BatchResult } from '../../replication/requests.ts'
+import type { BatchOperation, BatchResult, TransactionOperation } from '../../replication/requests.ts'
 import type { Caller } from '../auth/caller.ts'
 import { Operation } from '../client-counters.ts'
+import { writeKinds } from '../write-kinds.ts'
 import { authorize, forbidden, withCaller } from './access.ts'
 import { batchOperationOf, operationNames } from './batch-operation.ts'
 import type { Front } from './front.ts'
@@ -29,14 +30,18 @@ import { type Route, type RouteInput, writeErrors } from './route.ts'
 import { base64, base64url, integer, listOf, named, object, text, ttl, versionMembers, writeId } from './schemas.ts'
 import { pushSession, readMembers, receiptMembers, valueBytesOf, writeMembers } from './stored-value.ts'
 
-/** Maximum number of members in one operation: a dozen fields and a list of etags. */
-const operationMembersMax = 256
+/** An operation has a dozen fields and a list of etags as members. */
+export const elementLimits = { bytesMax: Limits.batchBytesMax, depthMax: Limits.jsonDepthMax, membersMax: 256 }
+
+type Result = BatchResult | { readonly op: 'check' }
 
 const lineType = 'application/x-ndjson'
 
 function problemText(code: ErrorCode, detail: string): string {
   return JSON.stringify(problemOf({ code, detail }))
 }
+
+const notFound = `"problem":${problemText('NOT_FOUND', 'There is no value under this key')}`
 
 /** Formats results and counts the bytes of their values. */
 class ResultWriter {
@@ -47,15 +52,20 @@ class ResultWriter {
     this.#withReceipts = withReceipts
   }
 
-  text(result: BatchResult): string {
+  text(result: Result): string {
+    if (result.op === 'check') return '{"status":204}'
     if ('error' in result) {
       return `{"status":${result.error.status},"problem":${JSON.stringify(problemOfError(result.error))}}`
     }
     const receipt = receiptMembers(result.response.receipt, this.#withReceipts)
-    if (result.op !== 'get') return `{"status":204${receipt}${writeMembers(result.response)}}`
+    if (result.op !== 'get') {
+      const { existed, value } = result.response
+      if (existed === false && writeKinds[result.op].needsValue) return `{"status":404${receipt},${notFound}}`
+      return `{"status":${value === undefined ? 204 : 200}${receipt}${writeMembers(result.response)}}`
+    }
     const { response } = result
     if (response.values.length === 0) {
-      return `{"status":404${receipt}${readMembers(response)},"problem":${problemText('NOT_FOUND', 'There is no value under this key')}}`
+      return `{"status":404${receipt}${readMembers(response)},${notFound}}`
     }
     const bytes = valueBytesOf(response)
     if (this.#valueBytes > 0 && this.#valueBytes + bytes > Limits.responseBytesMax) {
@@ -75,7 +85,7 @@ class BatchPlan {
   readonly #writeError: SunwiseError | undefined
   readonly #isRepeat: boolean
 
-  /** `writeError` refuses each put and delete. */
+  /** `writeError` refuses each write. */
   constructor(valueBytesMax: number, writeError: SunwiseError | undefined, isRepeat: boolean) {
     this.#isRepeat = isRepeat
     this.#writeError = writeError
@@ -121,6 +131,7 @@ const receipt = object(
     epoch: integer,
     siblings: integer,
     repaired: integer,
+    linearizable: { type: 'boolean' },
     nodes: {
       type: 'array',
       items: object({ node: text, isFallback: { type: 'boolean' }, isDurable: { type: 'boolean' } }),
@@ -128,34 +139,33 @@ const receipt = object(
   },
   ['acks', 'replicas', 'sloppy', 'durable', 'epoch'],
 )
-const operationSchema = named(
-  'BatchOperation',
-  object(
-    {
+/** The fields that an operation has both in a batch and in a transaction. */
+export const operationFields = {
       op: { enum: operationNames },
       key: text,
       key64: base64url,
       value: text,
       value64: base64,
-      context: base64url,
       ttl,
       expiresAtMs: integer,
       contentType: text,
       ifMatch: { oneOf: [text, { type: 'array', items: text }] },
       ifNoneMatch: { const: '*' },
-      idempotencyKey: text,
-      writeId,
-    },
+}
+const operationSchema = named(
+  'BatchOperation',
+  object({ ...operationFields, context: base64url, idempotencyKey: text, writeId, sequence: writeId, openFrom: writeId },
     ['op'],
   ),
 )
-const resultSchema = named(
+export const resultSchema = named(
   'BatchResult',
   object(
     {
       status: integer,
       acks: { ...text, description: responseHeaders['Sunwise-Acks'] },
       sloppy: { const: true, description: 'Present if a fallback node counted toward the quorum' },
+      linearizable: { type: 'boolean', description: 'Only in strong buckets: whether it reflects all earlier writes' },
       receipt,
       ...versionMembers,
       existed: { const: true, description: 'Present if the key had a value before the write' },
@@ -169,7 +179,7 @@ export const batchRoute: Route = {
   operationId: 'batch',
   method: 'POST',
   path: '/v1/batch/{bucket}',
-  // Each put and delete also needs `write`.
+  // Each write also needs `write`.
   access: 'read',
   summary: 'Runs up to 1,000 operations. Not atomic',
   query: ['timeout', 'r', 'w', 'sloppy', 'durability', 'receipt', 'repeat'],
@@ -213,8 +223,7 @@ function handleBatch(request: NodeRequest, caller: Caller, { params, query }: Ro
   const outLines = inLines || acceptsLines(request.fields.accept)
   const writeError = caller.may('write', bucket.name) ? undefined : forbidden(caller, 'write', bucket.name)
   const plan = new BatchPlan(Math.min(front.limits.valueBytesMax, bucket.valueBytesMax), writeError, query.isRepeat)
-  const limits = { bytesMax: Limits.batchBytesMax, depthMax: Limits.jsonDepthMax, membersMax: operationMembersMax }
-  const elements = new JsonElements(inLines ? 'lines' : 'array', limits, (element) => plan.add(element))
+  const elements = new JsonElements(inLines ? 'lines' : 'array', elementLimits, (element) => plan.add(element))
   /** Refuses the whole request and names the faulty operation. */
   const refuse = (error: SunwiseError): void => {
     request.fail(
@@ -235,7 +244,7 @@ function handleBatch(request: NodeRequest, caller: Caller, { params, query }: Ro
           else {
             noteReads(front, results)
             front.counters.batch(results)
-            writeResults(request, outLines, query.receipt, plan.merge(results))
+            writeResults(request, outLines, query.receipt, plan.merge(results), sessionOf(results))
           }
         } catch (thrown) {
           request.crash(thrown)
@@ -262,7 +271,7 @@ function handleBatch(request: NodeRequest, caller: Caller, { params, query }: Ro
 const readObjectBytes = 1200
 
 /** Estimates the memory for the reads of a batch from the size of recent reads. */
-function bytesExpected({ batchReadBytes }: Front, operations: readonly BatchOperation[]): number {
+export function bytesExpected({ batchReadBytes }: Front, operations: readonly TransactionOperation[]): number {
   let reads = 0
   for (const { op } of operations) if (op === 'get') reads++
   return Math.min(Limits.responseBytesMax, Math.ceil(reads * batchReadBytes)) + reads * readObjectBytes
@@ -279,26 +288,28 @@ function noteReads(front: Front, results: readonly BatchResult[]): void {
   if (reads > 0) front.batchReadBytes += (bytes / reads - front.batchReadBytes) / 4
 }
 
-const bytesRead = (result: BatchResult): number =>
+const bytesRead = (result: Result): number =>
   result.op === 'get' && 'response' in result ? valueBytesOf(result.response) : 0
 
 /**
  * If there is no capacity for the response, refuses only the reads. Writes were applied already.
  */
-function withinBudget(request: NodeRequest, results: readonly BatchResult[]): readonly BatchResult[] {
+function withinBudget(request: NodeRequest, results: readonly Result[]): readonly Result[] {
   const bytes = results.reduce((sum, result) => sum + bytesRead(result), 0)
   if (request.reserveResponse(Math.min(bytes, Limits.responseBytesMax))) return results
   const error = new SunwiseError('OVERLOADED', slowClientsDetail)
   return results.map((result) => (bytesRead(result) > 0 ? { op: 'get', error } : result))
 }
 
-function writeResults(request: NodeRequest, lines: boolean, withReceipts: boolean, all: readonly BatchResult[]): void {
+/** Every result has the session token of the whole batch. If all failed, the client keeps its token. */
+function sessionOf(results: readonly BatchResult[]): Uint8Array | undefined {
+  return results.find((result) => 'response' in result)?.response.session
+}
+
+export function writeResults(request: NodeRequest, lines: boolean, withReceipts: boolean, all: readonly Result[], session?: Uint8Array): void {
   const results = withinBudget(request, all)
   const headers = ['Content-Type', lines ? lineType : 'application/json']
-  // Every result has the session token of the whole batch. If all operations failed, the client
-  // keeps its current token.
-  const succeeded = results.find((result) => 'response' in result)
-  if (succeeded !== undefined && 'response' in succeeded) pushSession(headers, succeeded.response.session)
+  pushSession(headers, session)
   const stream = new ResponseStream(request, 200, headers)
   const writer = new ResultWriter(withReceipts)
   let index = 0

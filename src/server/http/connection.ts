@@ -1,7 +1,7 @@
 /**
  * One client connection. It reads the socket and chooses the path of each request:
  *
- *     plain, valid and permitted get, put or delete  -> request-parser.ts -> pipeline.ts
+ *     plain, valid and permitted request for a key   -> request-parser.ts -> pipeline.ts
  *     any other request, and any other bytes         -> handover.ts -> Node's parser -> app.ts
  *
  * A request is handed over when all earlier responses were sent, and nothing after it starts before

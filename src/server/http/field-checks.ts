@@ -51,7 +51,9 @@ export function checkWriteFields(fields: RequestFields, route: Route): void {
     ['Sunwise-Session', fields.session, undefined],
   ] as const) {
     if (value === undefined || route.headers?.includes(name)) continue
-    const advice = route.operationId === 'batch' ? `set '${member}' in each operation` : 'it applies only to keys'
+    let advice = 'it applies only to keys'
+    if (route.operationId === 'batch' || route.operationId === 'transaction') advice = `set '${member}' in each operation`
+    if (member === 'context' && route.operationId !== 'batch' && route.headers?.includes('Sunwise-Session')) advice = 'strong buckets have no contexts'
     throw new SunwiseError('BAD_REQUEST', `The request header '${name}' is not supported by this route; ${advice}`)
   }
 }

@@ -7,9 +7,9 @@ export const requestHeaders = {
   'Sunwise-Session':
     'Session token from the last response, or "new". ' +
     'A read reflects all earlier reads and writes of the session, or fails with 503 SESSION_NOT_MET',
-  'If-Match': 'The request applies only if the key has one of these etags',
+  'If-Match': 'The request applies only if the key has one of these etags. A write needs a strong bucket',
   'If-None-Match':
-    'A read returns 304 if the key has one of these etags. A write supports only *, which requires that the key has no value',
+    'A read returns 304 if the key has one of these etags. A write supports only *, which requires that the key has no value, and needs a strong bucket',
   'Idempotency-Key':
     'Writes to one key with the same text count once, for at least 10 minutes. 1 to 255 visible ASCII characters',
   'Content-Type': 'Content type of the value; it is stored, and returned by reads',
@@ -19,8 +19,10 @@ export const requestHeaders = {
 export type RequestHeaderName = keyof typeof requestHeaders
 
 export const responseHeaders = {
-  ETag: 'Digest of the versions of the key. After a write that left siblings, it covers only the written version',
-  'Sunwise-Context': 'Causal context, opaque base64url; an absent key has one, too',
+  ETag:
+    'Names the state of the key. In a strong bucket it has 32 hexadecimal digits and only grows. ' +
+    'After a write that left siblings, it covers only the written version',
+  'Sunwise-Context': 'Causal context, opaque base64url; an absent key has one, too. Strong buckets have none',
   'Sunwise-Session': 'Token for the next request of the session, opaque base64url. Present if the request had a token',
   'Sunwise-Siblings': 'Number of values of the key, if there is more than one',
   'Sunwise-Expires': 'When the value expires, in milliseconds since 1970',
@@ -28,8 +30,9 @@ export const responseHeaders = {
   'Sunwise-Existed': '1 if the key had a value before the write',
   'Sunwise-Acks': 'Replicas that responded in time, of those that hold the key',
   'Sunwise-Sloppy': '1 if a fallback node counted toward the quorum',
+  'Sunwise-Linearizable': 'Only in strong buckets: 1 if the response reflects all earlier writes, else 0',
   'Sunwise-Receipt':
-    'With receipt=1: JSON with acks, replicas, sloppy, durable, epoch and siblings. ' +
+    'With receipt=1: JSON with acks, replicas, sloppy, durable, epoch, siblings and linearizable. ' +
     'Also lists the nodes if there are several replicas',
   'Preference-Applied': 'The preference that was honoured',
   Location: 'The new bucket, relative to the URL of the request',

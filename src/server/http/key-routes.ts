@@ -1,6 +1,6 @@
 /**
- * `GET|HEAD|PUT|DELETE /v1/kv/{bucket}/{key...}`: the routes with most of the load. The fast path
- * and fastify call the same functions, which create no promises.
+ * `GET|HEAD|PUT|POST|DELETE /v1/kv/{bucket}/{key...}`: the routes with most of the load. The fast
+ * path and fastify call the same functions, which create no promises.
  *
  * Contexts and preconditions are separate. `Sunwise-Context` names the versions that a write
  * replaces, and never makes it fail. `If-Match` and `If-None-Match` can.
@@ -9,13 +9,15 @@ import { SunwiseError } from '../../base/errors.ts'
 import { checkIdempotencyKey } from '../../base/idempotency-key.ts'
 import { checkQuorum } from '../../replication/quorum.ts'
 import type { Bucket, ReadOptions, ReadResponse, WriteOptions, WriteResponse } from '../../replication/requests.ts'
+import type { WriteKind } from '../../versions/mutation.ts'
 import { Operation } from '../client-counters.ts'
+import { writeKinds } from '../write-kinds.ts'
 import { forbidden, refuse } from './access.ts'
 import { freeBuffer } from './byte-accumulator.ts'
 import type { Front } from './front.ts'
 import type { HttpRequest } from './http-request.ts'
 import type { NodeRequest } from './node-request.ts'
-import { keyParameters, parseQuery, type Query } from './query.ts'
+import { checkNumbering, keyParameters, parseQuery, type Query } from './query.ts'
 import { checkBodyEncoding, collectBody } from './request-body.ts'
 import { checkContentType, parseContext, parseEntityTags, parseSession } from './request-fields.ts'
 import {
@@ -72,9 +74,7 @@ function writeOptionsOf(
     }
     ifNoneMatch = '*'
   }
-  if (query.isRepeat && query.writeId === undefined) {
-    throw new SunwiseError('BAD_REQUEST', 'The parameter repeat needs the writeId of the first attempt')
-  }
+  checkNumbering(query)
   return {
     w: query.w,
     sloppy: query.sloppy,
@@ -89,6 +89,8 @@ function writeOptionsOf(
     ownsKey,
     session: fields.session === undefined ? undefined : parseSession(fields.session),
     id: query.writeId,
+    sequence: query.sequence,
+    openFrom: query.openFrom,
     isRepeat: query.isRepeat || undefined,
     idempotencyKey: checkIdempotencyKey(fields.idempotencyKey),
     signal: request.connection.signal,
@@ -103,6 +105,7 @@ function prefersRepresentation(prefer: string | undefined): boolean {
 
 /** A checked request for a key, without the value of a put. */
 export type KeyOperation = {
+  readonly op: 'get' | WriteKind
   readonly bucket: Bucket
   /** Unless the operation is a put, it is valid only until the next operation is parsed. */
   readonly key: Uint8Array
@@ -115,7 +118,7 @@ export type KeyOperation = {
 const keyDecoder = new KeyDecoder()
 
 /**
- * Checks the target and the fields of a get, head, put or delete.
+ * Checks the target and the fields of a request for a key.
  * @throws SunwiseError that the caller sends as the response
  */
 export function parseKeyOperation(request: HttpRequest): KeyOperation {
@@ -125,12 +128,11 @@ export function parseKeyOperation(request: HttpRequest): KeyOperation {
   const slash = target.indexOf('/', keyPathStart.length)
   if (slash === -1 || slash > end) throw notForKey
   const isPut = method === 'PUT'
-  request.operation = safe ? Operation.get : isPut ? Operation.put : Operation.delete
-  const query = parseQuery(
-    target,
-    questionMark,
-    safe ? keyParameters.get : isPut ? keyParameters.put : keyParameters.delete,
-  )
+  const route = safe ? 'get' : isPut ? 'put' : method === 'DELETE' ? 'delete' : 'post'
+  if (route !== 'post') request.operation = Operation[route]
+  const query = parseQuery(target, questionMark, keyParameters[route])
+  const op = route === 'post' ? kindOfPost(request, query) : route
+  request.operation = Operation[op]
   const bucket = findBucket(front, target.slice(keyPathStart.length, slash))
   if (safe) checkQuorum('r', query.r, bucket)
   else checkQuorum('w', query.w, bucket)
@@ -139,7 +141,16 @@ export function parseKeyOperation(request: HttpRequest): KeyOperation {
   const key = query.key64 ? keyDecoder.decode64(target, slash + 1, end) : keyDecoder.decode(target, slash + 1, end)
   const valueBytesMax = Math.min(front.limits.valueBytesMax, bucket.valueBytesMax)
   // The coordinator may keep the key of a put.
-  return { bucket, key: isPut ? Buffer.from(key) : key, query, options, valueBytesMax }
+  return { op, bucket, key: isPut ? Buffer.from(key) : key, query, options, valueBytesMax }
+}
+
+/** Returns the write that the query of a POST asks for. */
+function kindOfPost({ fields }: HttpRequest, query: Readonly<Query>): WriteKind {
+  if ((fields.contentLength ?? '0') !== '0' || fields.transferEncoding !== undefined) {
+    throw new SunwiseError('BAD_REQUEST', 'A POST to a key takes no body; use PUT to write a value')
+  }
+  if ((query.ttlMs ?? query.expiresAtMs) !== undefined) return 'touch'
+  throw new SunwiseError('BAD_REQUEST', 'A POST to a key needs the parameter ttl; use PUT to write a value')
 }
 
 /** Checks the fields that describe the body of a put, and returns its content type. */
@@ -156,7 +167,7 @@ function contentTypeOf(request: HttpRequest): string | undefined {
 /** Runs an operation and sends its response. Only a put has a `value`. Never throws. */
 export function runKeyOperation(request: HttpRequest, operation: KeyOperation, value: Buffer | undefined): void {
   const { coordinator } = request.front
-  const { bucket, key, options } = operation
+  const { op, bucket, key, options } = operation
   const done = (error: SunwiseError | undefined, response: ReadResponse | WriteResponse | undefined): void => {
     try {
       if (response === undefined) request.crash(error)
@@ -167,8 +178,8 @@ export function runKeyOperation(request: HttpRequest, operation: KeyOperation, v
     }
   }
   try {
-    if (request.safe) coordinator.get(bucket, key, options, done)
-    else coordinator.mutate(bucket, { op: value === undefined ? 'delete' : 'put', key, value, options }, done)
+    if (op === 'get') coordinator.get(bucket, key, options, done)
+    else coordinator.mutate(bucket, { op, key, value, options }, done)
   } catch (thrown) {
     request.crash(thrown)
   }
@@ -205,11 +216,18 @@ export function handleKey(request: NodeRequest): void {
 
 function respondToWrite(
   request: HttpRequest,
-  { query, options }: KeyOperation,
+  { op, query, options }: KeyOperation,
   value: Buffer | undefined,
   response: WriteResponse,
 ): void {
   const headers = writeHeaders(response, query.receipt)
+  if (writeKinds[op as WriteKind].needsValue && response.existed === false) {
+    return request.failWith('NOT_FOUND', 'There is no value under this key', undefined, undefined, headers)
+  }
+  if (response.value !== undefined) {
+    pushContentType(headers, 'application/json')
+    return request.respond(200, headers, response.value)
+  }
   // A repeat may have changed nothing, so the key may have another value than the body.
   const isStored = response.siblings === 1 && options.idempotencyKey === undefined && !options.isRepeat
   const returnsValue = value !== undefined && isStored && prefersRepresentation(request.fields.prefer)

@@ -39,6 +39,8 @@ export type QueryName =
   | 'values'
   | 'since'
   | 'writeId'
+  | 'sequence'
+  | 'openFrom'
   | 'repeat'
 
 /** The parameters of one request. Missing ones are undefined, or false for flags. */
@@ -65,6 +67,8 @@ export type Query = {
   values: boolean | undefined
   sinceMs: number | undefined
   writeId: number | undefined
+  sequence: number | undefined
+  openFrom: number | undefined
   isRepeat: boolean
 }
 
@@ -91,6 +95,8 @@ function emptyQuery(): Query {
     values: undefined,
     sinceMs: undefined,
     writeId: undefined,
+    sequence: undefined,
+    openFrom: undefined,
     isRepeat: false,
   }
 }
@@ -152,6 +158,28 @@ export function parseTtlMs(text: string): number {
 export const writeIdRule = `an integer from 1 to ${Number.MAX_SAFE_INTEGER}`
 
 export const isWriteId = (id: unknown): id is number => Number.isSafeInteger(id) && (id as number) >= 1
+
+function writeIdOf(name: string, text: string): number {
+  const id = /^[1-9]\d{0,15}$/.test(text) ? Number(text) : undefined
+  return isWriteId(id) ? id : refuse('BAD_REQUEST', name, text, writeIdRule)
+}
+
+/**
+ * Checks that the parameters or fields that number a write fit together.
+ * @throws SunwiseError `BAD_REQUEST`
+ */
+export function checkNumbering({
+  writeId,
+  sequence,
+  openFrom,
+  isRepeat,
+}: Pick<Query, 'writeId' | 'sequence' | 'openFrom' | 'isRepeat'>): void {
+  let problem: string | undefined
+  if (writeId === undefined && isRepeat) problem = 'The parameter repeat needs the writeId of the first attempt'
+  else if (writeId === undefined && sequence !== undefined) problem = 'A sequence needs the writeId of its client'
+  else if ((openFrom ?? 0) > (sequence ?? 0)) problem = 'openFrom needs a sequence that is at least as high'
+  if (problem !== undefined) throw new SunwiseError('BAD_REQUEST', problem)
+}
 
 function flagOf(name: string, text: string): boolean {
   return text === '1' ? true : refuse('BAD_REQUEST', name, text, '1')
@@ -348,25 +376,41 @@ export const queryParameters: Readonly<Record<QueryName, Parameter>> = {
   },
   // Not a header: the fast path parses the headers of a connection again only when they change.
   writeId: {
-    schema: { ...writeId, description: 'A random id of this write, the same in all its attempts' },
+    schema: { ...writeId, description: 'A random id of this write, or with sequence of its client. The same in all attempts' },
     assign(query, text, name) {
-      const id = /^[1-9]\d{0,15}$/.test(text) ? Number(text) : undefined
-      query.writeId = isWriteId(id) ? id : refuse('BAD_REQUEST', name, text, writeIdRule)
+      query.writeId = writeIdOf(name, text)
+    },
+  },
+  sequence: {
+    schema: { ...writeId, description: 'The number of this write among those with the same writeId' },
+    assign(query, text, name) {
+      query.sequence = writeIdOf(name, text)
+    },
+  },
+  openFrom: {
+    schema: { ...writeId, description: 'The client no longer waits for its writes to this key with lower sequences' },
+    assign(query, text, name) {
+      query.openFrom = writeIdOf(name, text)
     },
   },
   repeat: {
-    schema: { const: '1', description: 'An earlier attempt with the same writeId may have been applied' },
+    schema: { const: '1', description: 'An earlier attempt with the same writeId and sequence may have been applied' },
     assign(query, text, name) {
       query.isRepeat = flagOf(name, text)
     },
   },
 }
 
+export const numberingParameters = ['writeId', 'sequence', 'openFrom', 'repeat'] as const
+
+const ofEveryWrite = ['timeout', 'key64', 'receipt', ...numberingParameters] as const
+
 /** The parameters of the requests for single keys. */
 export const keyParameters = {
   get: ['r', 'timeout', 'siblings', 'values', 'key64', 'receipt'],
-  put: ['w', 'sloppy', 'ttl', 'expiresAtMs', 'timeout', 'durability', 'key64', 'receipt', 'writeId', 'repeat'],
-  delete: ['w', 'sloppy', 'timeout', 'durability', 'key64', 'receipt', 'writeId', 'repeat'],
+  put: [...ofEveryWrite, 'w', 'sloppy', 'durability', 'ttl', 'expiresAtMs'],
+  delete: [...ofEveryWrite, 'w', 'sloppy', 'durability'],
+  post: [...ofEveryWrite, 'ttl', 'expiresAtMs'],
 } as const satisfies Readonly<Record<string, readonly QueryName[]>>
 
 /** The parameters that select the keys of a list. */

@@ -1,7 +1,7 @@
 /**
  * The parser of the fast path. It accepts a strict subset of HTTP/1.1 (RFC 9112):
  *
- *     GET|PUT|DELETE SP /v1/kv/... SP HTTP/1.1 CRLF
+ *     GET|PUT|POST|DELETE SP /v1/kv/... SP HTTP/1.1 CRLF
  *     name: value CRLF        any number, in visible ASCII
  *     CRLF
  *     body                    only for PUT, with exactly one Content-Length
@@ -19,16 +19,16 @@ export const fastBodyBytesMax = 64 * 1024
 const headBytesMax = Limits.headerBytesMax / 2
 const fieldsMax = 100
 
-const requestLine = /(GET|PUT|DELETE) (\/v1\/kv\/[\x21-\x7e]+) HTTP\/1\.1\r\n/y
+const requestLine = /(GET|PUT|POST|DELETE) (\/v1\/kv\/[\x21-\x7e]+) HTTP\/1\.1\r\n/y
 const fieldLine = /([!#$%&'*+\-.^_`|~0-9A-Za-z]+): *((?:[\x21-\x7e][\x20-\x7e]*)?)\r\n/y
 const framingField = /^(?:transfer-encoding|expect|upgrade|connection|proxy-connection)$/i
 const lengthValue = /^(?:0|[1-9]\d{0,5})$/
-const starts = ['GET /v1/kv/', 'PUT /v1/kv/', 'DELETE /v1/kv/']
+const starts = ['GET /v1/kv/', 'PUT /v1/kv/', 'POST /v1/kv/', 'DELETE /v1/kv/']
 /** A byte that no accepted head has, or a line break that is not CRLF. */
 const foreignByte = /[^\x20-\x7e\r\n]|\r[^\n]|[^\r]\n/
 const headEnd = Buffer.from('\r\n\r\n')
 
-export type FastMethod = 'GET' | 'PUT' | 'DELETE'
+export type FastMethod = 'GET' | 'PUT' | 'POST' | 'DELETE'
 
 export type RequestHead = {
   readonly method: FastMethod
@@ -60,7 +60,7 @@ export class RequestParser {
     requestLine.lastIndex = 0
     const line = requestLine.exec(text)
     if (line === null) return 'other'
-    const method = text[0] === 'G' ? 'GET' : text[0] === 'P' ? 'PUT' : 'DELETE'
+    const method = text[0] === 'G' ? 'GET' : text[0] === 'D' ? 'DELETE' : text[1] === 'U' ? 'PUT' : 'POST'
     const block = this.#blockOf(text.slice(requestLine.lastIndex), method === 'PUT')
     if (block === undefined) return 'other'
     return { method, target: line[2]!, fields: block.fields, headBytes: text.length + 2, bodyBytes: block.bodyBytes }

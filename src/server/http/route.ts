@@ -4,6 +4,7 @@
  */
 import type { ErrorCode } from '../../base/errors.ts'
 import type { Action } from '../auth/caller.ts'
+import { refusalCodes } from '../write-kinds.ts'
 import { refuse } from './access.ts'
 import type { RequestHeaderName, ResponseHeaderName } from './header-names.ts'
 import type { NodeRequest } from './node-request.ts'
@@ -100,7 +101,8 @@ export const writeErrors: readonly ErrorCode[] = [
   ...readErrors,
   'BAD_CONTEXT',
   'BAD_SESSION',
-  'PRECONDITION_FAILED',
+  'NEEDS_STRONG_BUCKET',
+  ...refusalCodes,
   'TOO_MANY_SIBLINGS',
   'TOO_MANY_IDEMPOTENCY_KEYS',
   'VERSION_SET_TOO_LARGE',

@@ -7,6 +7,7 @@ import { consoleRoutes } from './console-routes.ts'
 import { listRoute } from './list-route.ts'
 import { nodeRoutes } from './node-routes.ts'
 import { jsonResponse, type Route, respondWith } from './route.ts'
+import { transactionRoute } from './transaction-route.ts'
 import { userRoutes } from './user-routes.ts'
 import { valueRoutes } from './value-routes.ts'
 
@@ -26,7 +27,7 @@ const getOpenApi: Route = {
 }
 
 const routesByTag: Readonly<Record<string, readonly Route[]>> = {
-  keys: [...valueRoutes, listRoute, clearRoute, batchRoute],
+  keys: [...valueRoutes, listRoute, clearRoute, batchRoute, transactionRoute],
   buckets: bucketRoutes,
   users: userRoutes,
   cluster: clusterRoutes,

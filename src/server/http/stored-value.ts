@@ -53,6 +53,7 @@ const acksMembers = acksTexts.map((texts) => texts.map((text) => `,"acks":"${tex
 export function pushReceipt(headers: string[], receipt: Receipt, isWhole = false): void {
   headers.push('Sunwise-Acks', acksTexts[receipt.acks]?.[receipt.replicas] ?? `${receipt.acks}/${receipt.replicas}`)
   if (receipt.sloppy) headers.push('Sunwise-Sloppy', '1')
+  if (receipt.linearizable !== undefined) headers.push('Sunwise-Linearizable', receipt.linearizable ? '1' : '0')
   // Node ids are hexadecimal, so the JSON is valid in a header.
   if (isWhole) headers.push('Sunwise-Receipt', JSON.stringify(receipt))
 }
@@ -62,8 +63,9 @@ export function pushReceipt(headers: string[], receipt: Receipt, isWhole = false
  * `isWhole` adds the full receipt, which names the replicas.
  */
 export function receiptMembers(receipt: Receipt, isWhole: boolean): string {
-  const { acks, replicas, sloppy } = receipt
-  const text = acksMembers[acks]?.[replicas] ?? `,"acks":"${acks}/${replicas}"`
+  const { acks, replicas, sloppy, linearizable } = receipt
+  let text = acksMembers[acks]?.[replicas] ?? `,"acks":"${acks}/${replicas}"`
+  if (linearizable !== undefined) text += `,"linearizable":${linearizable}`
   if (!sloppy && !isWhole) return text
   return `${text}${sloppy ? ',"sloppy":true' : ''}${isWhole ? `,"receipt":${JSON.stringify(receipt)}` : ''}`
 }
@@ -137,6 +139,7 @@ export function readMembers(response: ReadResponse): string {
 /** Returns a write's result in a batch as JSON members, each with a leading comma. */
 export function writeMembers(response: WriteResponse): string {
   let text = versionMembers(response)
+  if (response.value !== undefined) text += `,${valueMember(response.value)}`
   if (response.siblings > 1) text += `,"siblings":${response.siblings}`
   if (response.expiresAtMs !== undefined) text += `,"expiresAtMs":${response.expiresAtMs}`
   if (response.modifiedAtMs !== undefined) text += `,"modifiedAtMs":${response.modifiedAtMs}`

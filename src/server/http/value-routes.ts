@@ -22,6 +22,7 @@ const versionHeaders = [
   'Sunwise-Siblings',
   'Sunwise-Acks',
   'Sunwise-Sloppy',
+  'Sunwise-Linearizable',
   'Sunwise-Receipt',
 ] as const
 const valueHeaders = [...versionHeaders, 'Sunwise-Expires', 'Sunwise-Modified'] as const
@@ -70,6 +71,21 @@ export const valueRoutes: readonly Route[] = [
       204: { description: 'Written', headers: [...valueHeaders, 'Sunwise-Existed'] },
     },
     errors: [...writeErrors, 'BAD_TTL', 'VALUE_TOO_LARGE', 'UNSUPPORTED_MEDIA_TYPE'],
+    handle: handleKey,
+  },
+  {
+    operationId: 'changeKey',
+    method: 'POST',
+    path,
+    access: 'write',
+    summary: 'Changes a key of a strong bucket in place, as the parameters say. With only ttl, sets a new expiry',
+    query: keyParameters.post,
+    headers: writeHeaders.filter((name) => name !== 'Sunwise-Context'),
+    responses: {
+      200: { description: 'Changed; the body is the value that was computed', headers: valueHeaders, content: anyBytes },
+      204: { description: 'Changed', headers: valueHeaders },
+    },
+    errors: [...writeErrors, 'BAD_TTL', 'NOT_FOUND'],
     handle: handleKey,
   },
   {

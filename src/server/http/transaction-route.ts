@@ -1,0 +1,113 @@
+/**
+ * `POST /v1/transaction/{bucket}`: operations on keys with one `{tag}` that apply together or not at
+ * all. Body and response are those of a batch, with one more operation: `check`. A faulty or failed
+ * operation fails the whole request, and the problem has its index as `operation`.
+ */
+import { SunwiseError } from '../../base/errors.ts'
+import { checkIdempotencyKey } from '../../base/idempotency-key.ts'
+import { Limits } from '../../config.ts'
+import type { TransactionOperation } from '../../replication/requests.ts'
+import { Operation } from '../client-counters.ts'
+import { authorize } from './access.ts'
+import { transactionOperationOf } from './batch-operation.ts'
+import { bytesExpected, elementLimits, operationFields, resultSchema, writeResults } from './batch-route.ts'
+import { JsonElements } from './json-elements.ts'
+import { findBucket } from './key-routes.ts'
+import type { NodeRequest } from './node-request.ts'
+import { checkNumbering, numberingParameters } from './query.ts'
+import { checkBodyEncoding, readBody } from './request-body.ts'
+import { mediaTypeOf, parseSession } from './request-fields.ts'
+import { type Route, type RouteInput, writeErrors } from './route.ts'
+import { listOf, named, object } from './schemas.ts'
+
+const operationSchema = named(
+  'TransactionOperation',
+  object({ ...operationFields, op: { enum: [...operationFields.op.enum, 'check'] } }, ['op']),
+)
+
+export const transactionRoute: Route = {
+  operationId: 'transaction',
+  method: 'POST',
+  path: '/v1/transaction/{bucket}',
+  // A transaction that writes also needs `write`.
+  access: 'read',
+  summary: 'Runs operations on keys with one {tag} in a strong bucket, all or none',
+  query: ['timeout', 'receipt', ...numberingParameters],
+  headers: ['Content-Type', 'Sunwise-Session', 'Idempotency-Key'],
+  streamedBody: { 'application/json': { ...listOf(operationSchema), maxItems: Limits.transactionOperationsMax } },
+  responses: {
+    200: {
+      description: 'All operations were applied. One result per operation',
+      headers: ['Sunwise-Session'],
+      content: { 'application/json': listOf(resultSchema) },
+    },
+  },
+  errors: [
+    ...writeErrors,
+    'CROSS_SLOT',
+    'REQUEST_TOO_LARGE',
+    'VALUE_TOO_LARGE',
+    'UNSUPPORTED_MEDIA_TYPE',
+    'BAD_TTL',
+    'RESPONSE_LIMIT',
+    'UNPROCESSABLE',
+  ],
+  handle: handleTransaction,
+}
+
+function handleTransaction(request: NodeRequest, { params, query }: RouteInput<unknown>): void {
+  const { front, fields } = request
+  request.operation = Operation.transaction
+  const bucket = findBucket(front, params.bucket)
+  checkNumbering(query)
+  checkBodyEncoding(request)
+  if (mediaTypeOf(fields.contentType) !== 'application/json') {
+    throw new SunwiseError('UNSUPPORTED_MEDIA_TYPE', 'A transaction must be application/json: an array of operations')
+  }
+  const { timeoutMs, writeId: id, sequence, openFrom, isRepeat } = query
+  const identity = { id, sequence, openFrom, isRepeat, idempotencyKey: checkIdempotencyKey(fields.idempotencyKey) }
+  const session = fields.session === undefined ? undefined : parseSession(fields.session)
+  const valueBytesMax = Math.min(front.limits.valueBytesMax, bucket.valueBytesMax)
+  const operations: TransactionOperation[] = []
+  const elements = new JsonElements('array', elementLimits, (element) => addOperation(operations, element, valueBytesMax))
+  const refuse = ({ code, message, extra }: SunwiseError): void =>
+    request.fail(new SunwiseError(code, message, { outcome: 'none', extra: { ...extra, operation: operations.length } }))
+  const run = (isWrite: boolean): void => {
+    // An identity makes the keys store the response, which a reader must not cause.
+    const options = { ...(isWrite ? identity : {}), timeoutMs, session, signal: request.connection.signal }
+    request.whenMemoryIsFree(bytesExpected(front, operations), timeoutMs, (ended) =>
+      front.coordinator.transact(bucket, operations, options, (failure, response) => {
+        try {
+          if (response === undefined) request.crash(failure)
+          else writeResults(request, false, query.receipt, response.results, response.session)
+        } catch (thrown) {
+          request.crash(thrown)
+        }
+        ended()
+      }),
+    )
+  }
+  readBody(request, Limits.batchBytesMax, 'REQUEST_TOO_LARGE', {
+    chunk: (bytes) => elements.feed(bytes),
+    fault: refuse,
+    end() {
+      const error = elements.end()
+      if (error !== undefined) return refuse(error)
+      const isWrite = operations.some(({ op }) => op !== 'get' && op !== 'check')
+      authorize(request, isWrite ? 'write' : 'read', bucket.name, () => run(isWrite))
+    },
+  })
+}
+
+function addOperation(all: TransactionOperation[], element: unknown, valueBytesMax: number): SunwiseError | undefined {
+  if (all.length === Limits.transactionOperationsMax) {
+    return new SunwiseError('REQUEST_TOO_LARGE', `A transaction may have at most ${all.length} operations`)
+  }
+  try {
+    all.push(transactionOperationOf(element, valueBytesMax))
+    return undefined
+  } catch (thrown) {
+    if (thrown instanceof SunwiseError) return thrown
+    throw thrown
+  }
+}
