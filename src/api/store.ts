@@ -319,14 +319,17 @@ export interface Bucket {
   touch(key: Key, ttlMs: number, options?: TouchOptions): Promise<Written | undefined>
 
   /**
-   * Reads a key, calls `merge` with its values (none, one, or siblings), and writes the result if
-   * the key has not changed in the meantime. Otherwise it starts again, until its time limit.
-   * Returns the resulting entry, or undefined if the key has no value. The key keeps its expiry and
-   * its content type, unless `options` has `ttlMs` or `contentType`.
+   * Only in a strong bucket is an update exact. In an available one, the updates of one store on
+   * one key run one after another, but those of different processes leave siblings, and one that
+   * overlaps a delete keeps its value. With `conflict: 'lww'` they overwrite each other instead.
    *
-   * In a cluster, an update and a concurrent write can both succeed and leave siblings, which the
-   * next update merges. `merge` can run several times, and should not depend on the order of the
-   * values.
+   * Reads a key, calls `merge` with its values (none, one, or siblings), and writes the result. In a
+   * strong bucket it starts again if the key has changed in the meantime, until its time limit.
+   * Returns the resulting entry, or undefined if the key has no value. The key keeps its expiry and
+   * its content type, unless `options` has others.
+   *
+   * `merge` can run several times, and should not depend on the order of the values. It must not
+   * wait for another update of its key, which would wait for this one.
    */
   update(key: Key, merge: Merge, options?: UpdateOptions): Promise<Entry | undefined>
 

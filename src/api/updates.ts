@@ -1,6 +1,7 @@
 /**
- * Implements `update`: reads a key, merges its values, and writes the result if the key has not
- * changed in the meantime.
+ * Implements `update`: reads a key, merges its values, and writes the result. In a strong bucket the
+ * write has a condition, and the update starts again if that fails. Elsewhere it has the context of
+ * the read. The receipt of the read tells the kind of the bucket.
  */
 import { SunwiseError } from '../base/errors.ts'
 import { ownBytesOfKey } from '../base/to-bytes.ts'
@@ -22,17 +23,7 @@ import { contentTypeOf, encodeValue } from './value-encoding.ts'
 
 /** The pause after a conflict is at most `2 ** pauseDoublingsMax` times the attempt's duration. */
 const pauseDoublingsMax = 5
-/**
- * Longest time that a merge blocks other updates of its key. The merge may itself wait for one of
- * them.
- */
-const lockMsMax = 1_000
 const defaultType = 'application/octet-stream'
-
-/** Serializes an update with others of the same key. */
-type KeyLock = Disposable & {
-  readonly duringMerge: <Result>(merge: () => Promise<Result>) => Promise<Result>
-}
 
 /**
  * An update keeps an expiry as a point in time. A remaining time to live would grow with each
@@ -45,7 +36,6 @@ export type UpdatedBucket = {
   readonly name: string
   /** Reads a key. Also returns the context of a deleted key. */
   find(key: Key, options: GetOptions): Promise<Found>
-  /** Writes a value. Retries only if the previous attempt certainly changed nothing. */
   put(key: Key, value: Uint8Array, options: UpdatePutOptions): Promise<Written>
   delete(key: Key, options: DeleteOptions): Promise<Written>
 }
@@ -75,36 +65,39 @@ export class Updates {
       const leftMs = Math.max(1, Math.floor(deadline - performance.now()))
       return { timeoutMs: Math.min(timeoutMs, leftMs), ...(signal === undefined ? {} : { signal }) }
     }
-    using lock = await this.#lock(
+    using _lock = await this.#lock(
       `${bucket.name}/${Buffer.from(ownBytesOfKey(key)).toString('latin1')}`,
       deadline,
       signal,
     )
+    let level = r
     let conflict: SunwiseError | undefined
     for (let attempt = 1; ; attempt++) {
       const beganMs = performance.now()
-      const found = await bucket.find(ownKey, { ...call(), ...(r === undefined ? {} : { r }) })
+      let found = await bucket.find(ownKey, { ...call(), ...(level === undefined ? {} : { r: level }) })
+      if (found.receipt.linearizable === false) {
+        // A merge that returns undefined would act on an old value, unnoticed by any condition.
+        level = 'quorum'
+        found = await bucket.find(ownKey, { ...call(), r: level })
+      }
       const readMs = performance.now() - beganMs
       const values = found.values.map((value) => new ValueResult(value))
-      const merged = await lock.duringMerge(() => settledBy(deadline, signal, merge(values)))
-      const isAbsent = found.values.length === 0
-      if (merged === undefined || (merged === null && isAbsent)) return entryOf(found, ownKey)
-      const context = textOfContext(found.context)
+      const merged = await settledBy(deadline, signal, merge(values))
+      if (merged === undefined || (merged === null && values.length === 0)) return entryOf(found, ownKey)
       // Do not start a write that cannot finish in time. It would replace a known failure with a
       // timeout of unknown outcome.
       if (conflict !== undefined && deadline - performance.now() <= 2 * readMs) throw conflict
       try {
         if (merged === null) {
           const { ttlMs: _ttl, expiresAtMs: _expiry, contentType: _type, ...levels } = write
-          await bucket.delete(ownKey, { ...call(), ...levels, context, ifMatch: found.etag! })
+          await bucket.delete(ownKey, { ...call(), ...levels, ...guardOf(found) })
           return undefined
         }
         const value = encodeValue(merged)
         const contentType = write.contentType ?? contentTypeAfter(values, merged)
-        const condition = isAbsent ? ({ ifNoneMatch: '*' } as const) : { ifMatch: found.etag! }
         const expiry = (write.ttlMs ?? write.expiresAtMs) === undefined ? expiryAfter(values) : {}
         const kept = { ...expiry, contentType }
-        const written = await bucket.put(ownKey, value, { ...call(), ...write, ...kept, context, ...condition })
+        const written = await bucket.put(ownKey, value, { ...call(), ...write, ...kept, ...guardOf(found) })
         const { etag, expiresAtMs, receipt } = written
         const left = [{ value, contentType, expiresAtMs }]
         return new EntryResult(ownKey, { values: left, etag, context: written.context, receipt })
@@ -125,11 +118,10 @@ export class Updates {
   }
 
   /**
-   * Waits until the previous update of the key ends. Concurrent updates would only make each other
-   * retry. The preconditions of the writes keep updates correct, so the lock can safely be released early if
-   * a merge is slow.
+   * Waits until the previous update of the key ends. Concurrent updates would leave siblings, or in
+   * a strong bucket make each other retry.
    */
-  async #lock(name: string, deadline: number, signal: AbortSignal | undefined): Promise<KeyLock> {
+  async #lock(name: string, deadline: number, signal: AbortSignal | undefined): Promise<Disposable> {
     const before = this.#locks.get(name)
     const { promise, resolve } = Promise.withResolvers<void>()
     this.#locks.set(name, promise)
@@ -140,19 +132,18 @@ export class Updates {
     try {
       if (before !== undefined) await settledBy(deadline, signal, before)
     } catch (error) {
-      end()
+      // The next update must still wait for the one that runs.
+      void before?.then(end)
       throw error
     }
-    const duringMerge = async <Result>(merge: () => Promise<Result>): Promise<Result> => {
-      const timer = setTimeout(end, lockMsMax)
-      try {
-        return await merge()
-      } finally {
-        clearTimeout(timer)
-      }
-    }
-    return { duringMerge, [Symbol.dispose]: end }
+    return { [Symbol.dispose]: end }
   }
+}
+
+/** Returns the options that tie a write to what was read. */
+function guardOf({ receipt, values, etag, context }: Found): Pick<PutOptions, 'context' | 'ifMatch' | 'ifNoneMatch'> {
+  if (receipt.linearizable === undefined) return { context: textOfContext(context) }
+  return values.length === 0 ? { ifNoneMatch: '*' } : { ifMatch: etag! }
 }
 
 /** Returns the content type of the winner, unless it has none or `merged` is a stored value. */

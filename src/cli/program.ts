@@ -257,7 +257,9 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     .option('--context <context>', 'context of an earlier read. Only the values of that read are deleted')
     .option('--if-match <etag>', 'delete only if the key has this etag. Needs a strong bucket')
     .option('--idempotency-key <text>', 'commands for this key with the same text count once')
-  addKey64(add('touch <key>', 'give a key of a strong bucket a new time to live', clientSettings, {}, ofData('touchCommand')))
+  addKey64(
+    add('touch <key>', 'give a key of a strong bucket a new time to live', clientSettings, {}, ofData('touchCommand')),
+  )
     .requiredOption('--ttl <duration>', 'time until the value expires, such as 30s or 7d, or none')
     .option('--if-match <etag>', 'change the key only if it has this etag')
     .option('--idempotency-key <text>', 'commands for this key with the same text count once')

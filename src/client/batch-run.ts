@@ -12,7 +12,11 @@ import { keyMember, valueMember } from './key-bytes.ts'
 import type { HttpResponse } from './response-parser.ts'
 import type { WriteNumber, WriteNumbers } from './write-numbers.ts'
 
-type Part = { readonly operation: Operation; readonly number: WriteNumber | undefined; result: OperationResult | undefined }
+type Part = {
+  readonly operation: Operation
+  readonly number: WriteNumber | undefined
+  result: OperationResult | undefined
+}
 
 /** The parts of the call that do not depend on its operations. */
 type Common = Pick<Call, 'path' | 'headers' | 'options'>

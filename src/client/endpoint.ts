@@ -76,9 +76,8 @@ export class Endpoint {
   readonly #gets = new Lane(true, true)
   readonly #repeatedGets = new Lane(false, true)
   readonly #writes = new Lane(true, false)
-  readonly #conditionalWrites = new Lane(true, false)
   readonly #others = new Lane(false, false)
-  readonly #lanes = [this.#gets, this.#repeatedGets, this.#writes, this.#conditionalWrites, this.#others]
+  readonly #lanes = [this.#gets, this.#repeatedGets, this.#writes, this.#others]
   /** The lane that is served first. It rotates, so that no lane starves. */
   #firstLane = 0
   #isScheduled = false
@@ -124,9 +123,8 @@ export class Endpoint {
    * repeated get has a connection to itself, so that it cannot be blocked again.
    */
   send(attempt: Attempt, isRepeat: boolean): void {
-    const { isPipelined, isRead, isRepeatable, body } = attempt.call
-    const writes = isRepeatable === true ? this.#writes : this.#conditionalWrites
-    let lane = isRepeat ? this.#repeatedGets : isRead ? this.#gets : writes
+    const { isPipelined, isRead, body } = attempt.call
+    let lane = isRepeat ? this.#repeatedGets : isRead ? this.#gets : this.#writes
     if (isPipelined !== true || (body !== undefined && body.length > PIPELINED_BODY_BYTES_MAX)) lane = this.#others
     attempt.queue = lane.queue
     lane.queue.push(attempt)

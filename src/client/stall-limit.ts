@@ -34,7 +34,8 @@ export class StallLimit {
   /** Returns the limit for a request that has left `moves` servers already. */
   limitMs(kind: LatencyClass, bodyBytes: number, moves: number): number {
     if (moves >= MOVES_MAX) return Number.POSITIVE_INFINITY
-    const limitMs = (Math.max(LEAST_STALL_MS, USUAL_FACTOR * this.#usualMs[kind]) + bodyBytes / BYTES_PER_MS) * 2 ** moves
+    const limitMs =
+      (Math.max(LEAST_STALL_MS, USUAL_FACTOR * this.#usualMs[kind]) + bodyBytes / BYTES_PER_MS) * 2 ** moves
     const mayWrite = kind === 'write' || kind === 'batch'
     return mayWrite && moves === MOVES_MAX - 1 ? Math.max(LAST_MOVE_MS, limitMs) : limitMs
   }

@@ -3,7 +3,7 @@
 import { crc32 } from 'node:zlib'
 import { Updates } from '../../src/api/updates.ts'
 import { HttpConnection } from '../../src/client/http-connection.ts'
-import { HttpSender } from '../../src/client/http-sender.ts'
+import { WriteNumbers } from '../../src/client/write-numbers.ts'
 import { loadActor } from '../../src/host/directory/data-directory.ts'
 import { isOwnRow } from '../../src/host/directory/node-record.ts'
 import { FrameDecoder, frameHeaderBytes, writeU32 } from '../../src/host/peer/frame.ts'
@@ -81,9 +81,16 @@ export const bugs: readonly Bug[] = [
     },
   },
   {
-    name: 'repeats a conditional write whose outcome is unknown',
-    plant: () => wrap(HttpSender, 'call', (original, call) => original({ ...call, isRepeatable: true })),
-    test: clientTest('Client never repeats a conditional write whose outcome is unknown'),
+    name: 'lets a key forget the response to a write that is still open',
+    plant: () =>
+      wrap(WriteNumbers, 'open', (original, key) => {
+        const number = original(key)
+        return Object.assign(number, { openFrom: number.sequence })
+      }),
+    test: {
+      file: 'test/client/failover.test.ts',
+      name: 'Client numbers its writes, and tells each key from which number on it still waits',
+    },
   },
   {
     name: 'reports a write on a broken connection as not applied',

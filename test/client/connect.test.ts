@@ -8,6 +8,7 @@ import { runInNewContext } from 'node:vm'
 import { type ErrorCode, SunwiseError } from '../../src/base/errors.ts'
 import { type Client, type ConnectOptions, connect } from '../../src/client/connect.ts'
 import { partitionOfKey } from '../../src/cluster/slots.ts'
+import { Limits } from '../../src/config.ts'
 import { textOf } from '../support/bytes.ts'
 import { rejectsWith } from '../support/errors.ts'
 import { until } from '../support/wait.ts'
@@ -31,6 +32,12 @@ class Fixture implements AsyncDisposable {
 
   static async start(count: number, options: Partial<ConnectOptions> = {}): Promise<Fixture> {
     return new Fixture(await Promise.all(Array.from({ length: count }, () => FakeServer.start())), options)
+  }
+
+  static async startStrong(count: number): Promise<Fixture> {
+    const fixture = await Fixture.start(count)
+    for (const server of fixture.servers) server.isStrong = true
+    return fixture
   }
 
   get requests(): number {
@@ -182,25 +189,25 @@ test('Client retries a request that surely had no effect on another server', asy
   assert.equal(fixture.requests, 1, 'a permanent failure is not retried')
 })
 
-test('Client never repeats a conditional write whose outcome is unknown', async () => {
-  await using fixture = await Fixture.start(3)
-  const { client } = fixture
-  for (const condition of [{ ifMatch: 'etag' }, { ifMatch: '*' }, { ifNoneMatch: '*' }] as const) {
-    for (const code of ['QUORUM_NOT_MET', 'TIMEOUT', 'INTERNAL'] as const) {
-      fixture.failNext(1, code)
-      await rejectsWith(client.put('k', 'v', condition), code, 'unknown')
-      assert.equal(fixture.requests, 1, code)
-    }
-  }
+test('A condition that fails in a repeat has surely changed nothing', async () => {
+  await using fixture = await Fixture.start(2)
+  fixture.failNext(1, 'QUORUM_NOT_MET')
+  await rejectsWith(fixture.client.put('k', 'v', { ifMatch: 'etag' }), 'PRECONDITION_FAILED', 'none')
+  assert.equal(fixture.requests, 2)
+})
+
+test('Client repeats no write after the servers may have forgotten its first attempt', async (t) => {
+  await using fixture = await Fixture.start(2, { timeoutMs: 10 * Limits.repeatMsMax })
+  const now = performance.now.bind(performance)
+  let skippedMs = 0
+  t.mock.method(performance, 'now', () => now() + skippedMs)
   fixture.intercept((_, response) => {
-    response.socket!.destroy()
+    skippedMs += 0.6 * Limits.repeatMsMax
+    FakeServer.problem(response, 'QUORUM_NOT_MET')
     return true
   })
-  await rejectsWith(client.delete('k', { ifMatch: 'etag' }), 'NOT_READY', 'unknown')
-  assert.equal(fixture.requests, 1)
-  const write = { op: 'put', key: 'k', value: 'v' } as const
-  await rejectsWith(client.batch([write, { ...write, ifNoneMatch: '*' }]), 'NOT_READY', 'unknown')
-  assert.equal(fixture.requests, 2, 'a batch with such a write is not retried')
+  await rejectsWith(fixture.client.put('k', 'v'), 'QUORUM_NOT_MET', 'unknown')
+  assert.equal(fixture.requests, 2)
 })
 
 test('Client reports a write as unknown if its repeat fails', async () => {
@@ -438,7 +445,7 @@ test('Client sends a key to its replica, and reloads the ring when the epoch cha
   assert.equal(await requested(1), keys.length)
 })
 
-test('Client.update() merges siblings and writes with their context and etag', async () => {
+test('Client.update() merges siblings and writes with their context', async () => {
   await using fixture = await Fixture.start(2)
   const { client } = fixture
   const union = (values: readonly { readonly value: Uint8Array }[], added: string): string =>
@@ -452,7 +459,7 @@ test('Client.update() merges siblings and writes with their context and etag', a
   const sent = fixture.servers
     .flatMap(({ requests }) => requests)
     .find(({ path, method }) => path.endsWith('/cart') && method === 'PUT')!
-  assert.deepEqual([sent.headers['if-match'], sent.headers['sunwise-context']], ['"a b,b c"', 'ctx-a b,b c'])
+  assert.deepEqual([sent.headers['if-match'], sent.headers['sunwise-context']], [undefined, 'ctx-a b,b c'])
   assert.equal(textOf((await client.update('cart', () => undefined))?.value), 'a b c d')
   assert.equal(await client.update('cart', async () => null), undefined)
   assert.equal(await client.get('cart'), undefined)
@@ -465,7 +472,7 @@ test('Client.update() merges siblings and writes with their context and etag', a
 })
 
 test('Client.update() retries after conflicting writes until its deadline', async () => {
-  await using fixture = await Fixture.start(2)
+  await using fixture = await Fixture.startStrong(2)
   const { client } = fixture
   await client.put('counter', '0')
   const increments = Array.from({ length: 8 }, () =>
@@ -510,7 +517,7 @@ test('Hundreds of concurrent updates of one key all succeed with few retries', a
 })
 
 test('Concurrent updates of one key by many clients all succeed on a saturated server', async () => {
-  await using fixture = await Fixture.start(1)
+  await using fixture = await Fixture.startStrong(1)
   // The server handles one request at a time.
   let queue: Promise<unknown> = Promise.resolve()
   fixture.intercept(async () => {
@@ -531,15 +538,34 @@ test('Concurrent updates of one key by many clients all succeed on a saturated s
   assert.ok(fixture.requests < 10 * clients * updates, `${fixture.requests} requests`)
 })
 
+test('An update that gives up waiting does not let the next one overtake a running one', async () => {
+  await using fixture = await Fixture.start(1)
+  const { client } = fixture
+  const impatient = Promise.withResolvers<unknown>()
+  const slow = client.update('k', () => impatient.promise.then(() => client.get('other')).then(() => 'slow'))
+  impatient.resolve(
+    rejectsWith(
+      client.update('k', () => 'never', { timeoutMs: 20 }),
+      'TIMEOUT',
+      'none',
+    ),
+  )
+  const next = client.update('k', ([held]) => `${held?.text()}, next`)
+  await slow
+  assert.equal((await next)!.text(), 'slow, next')
+})
+
+test('In a strong bucket, an update merges only what a majority has', async () => {
+  await using fixture = await Fixture.startStrong(1)
+  const { requests } = fixture.servers[0]!
+  const merge = (): string => `after ${requests.map(({ query }) => query.get('r'))}`
+  assert.equal((await fixture.client.update('k', merge, { r: 'one' }))!.text(), 'after one,quorum')
+  assert.equal(requests.at(-1)!.headers['if-none-match'], '*')
+})
+
 test('An update whose merge never ends times out and does not block later updates', async () => {
   await using fixture = await Fixture.start(1)
   const { client } = fixture
-  let depth = 0
-  const outer = client.update('k', async () => {
-    if (depth++ === 0) await client.update('k', () => 'inner')
-    return 'outer'
-  })
-  assert.equal(textOf((await outer)?.value), 'outer')
   const signal = AbortSignal.timeout(50)
   const blocked = client.update('k', () => new Promise<string>(() => {}), { timeoutMs: 300 })
   const waiting = client.update('k', () => 'never', { signal })

@@ -12,7 +12,7 @@ import { until } from '../support/wait.ts'
 import { type FakeRequest, FakeServer } from './fake-server.ts'
 import { type ScriptedRequest, ScriptedServer } from './scripted-server.ts'
 
-type Row = { readonly key: string; readonly writeId?: number }
+type Row = { readonly key: string; readonly writeId?: number; readonly sequence?: number; readonly openFrom?: number }
 
 const rowsOf = ({ body }: FakeRequest): Row[] => JSON.parse(body.toString())
 const parametersOf = ({ head }: ScriptedRequest): URLSearchParams => new URLSearchParams(/\?(\S*)/.exec(head)![1])
@@ -57,6 +57,9 @@ for (const [name, fault] of Object.entries(faults)) {
       (client: Client) => client.delete('k', { context: 'seen' }),
       (client: Client) => client.put('k', 'v', { ifNoneMatch: '*', idempotencyKey: 'once' }),
       (client: Client) => client.batch([{ op: 'put', key: 'k', value: 'v' }]),
+      (client: Client) => client.put('k', 'v', { ifNoneMatch: '*' }),
+      (client: Client) => client.touch('k', 1000),
+      (client: Client) => client.transaction([], [{ op: 'put', key: 'k', value: 'v' }]),
     ]
     const run = async (write: (client: Client) => Promise<unknown>): Promise<number> => {
       await using pair = await Pair.start()
@@ -67,6 +70,7 @@ for (const [name, fault] of Object.entries(faults)) {
       const idOf = (request: FakeRequest) => Number(request.query.get('writeId') ?? rowsOf(request)[0]!.writeId)
       assert.ok(Number.isSafeInteger(idOf(first!)))
       assert.equal(idOf(second!), idOf(first!))
+      assert.equal(second!.query.get('sequence') ?? `${rowsOf(second!)[0]!.sequence}`, '1')
       assert.deepEqual([first!.query.get('repeat'), second!.query.get('repeat')], [null, '1'])
       assert.equal(second!.headers['idempotency-key'], write === writes[2] ? 'once' : undefined)
       return idOf(first!)
@@ -74,6 +78,30 @@ for (const [name, fault] of Object.entries(faults)) {
     assert.equal(new Set(await Promise.all(writes.map(run))).size, writes.length)
   })
 }
+
+test('Client numbers its writes, and tells each key from which number on it still waits', async () => {
+  await using pair = await Pair.start()
+  const { client, seen } = pair
+  const release = Promise.withResolvers<false>()
+  pair.script = (count) => count === 1 && release.promise
+  const slow = client.batch([{ op: 'put', key: '{a}1', value: 'v' }])
+  await until('the first write has arrived', () => seen.length > 0)
+  await client.put('{a}2', 'v')
+  await client.put('{b}', 'v')
+  await rejectsWith(client.delete('{b}', { ifMatch: 'other' }), 'PRECONDITION_FAILED')
+  await client.transaction([], [{ op: 'delete', key: '{b}' }])
+  release.resolve(false)
+  await slow
+  await client.batch(['{a}1', '{b}', '{a}2'].map((key) => ({ op: 'delete', key })))
+  const rows = seen.flatMap((request): Omit<Row, 'key'>[] =>
+    request.query.has('writeId') ? [Object.fromEntries(request.query)] : rowsOf(request),
+  )
+  assert.equal(new Set(rows.map(({ writeId }) => `${writeId}`)).size, 1)
+  assert.deepEqual(
+    rows.map(({ sequence, openFrom }) => `${sequence} from ${openFrom}`),
+    ['1 from 1', '2 from 1', '3 from 3', '4 from 4', '5 from 5', '6 from 6', '7 from 7', '8 from 6'],
+  )
+})
 
 test('Client marks no retry as a repeat if the first attempt surely had no effect', async () => {
   await using pair = await Pair.start()
@@ -102,19 +130,14 @@ test('Client moves a get, a list and a batch of reads away from a silent server'
   await Promise.all(reads.map(run))
 })
 
-test('Client waits for a slow server if a write is conditional, or no other server is left', async () => {
+test('Client waits for a slow server if no other server is left', async () => {
   const slowly = async (): Promise<false> => await delay(700, false as const)
-  await using conditional = await Pair.start()
   await using plain = await Pair.start()
   await using lone = await FakeServer.start()
   await using client = connect({ endpoints: [lone.origin], timeoutMs: 60_000 })
-  conditional.script = plain.script = lone.intercept = slowly
-  await Promise.all([
-    conditional.client.put('k', 'v', { ifNoneMatch: '*' }),
-    plain.client.put('k', 'v'),
-    client.put('k', 'v'),
-  ])
-  assert.deepEqual([conditional.seen.length, plain.seen.length, lone.requests.length], [1, 2, 1])
+  plain.script = lone.intercept = slowly
+  await Promise.all([plain.client.put('k', 'v'), client.put('k', 'v')])
+  assert.deepEqual([plain.seen.length, lone.requests.length], [2, 1])
   await plain.client.put('k', 'v')
   assert.equal(plain.seen.length, 3, 'The client has learned that writes are slow')
 })
@@ -150,7 +173,8 @@ test('StallLimit grows with the usual duration, the body and each move, and stay
   const least = limit.limitMs('write', 0, 0)
   assert.ok(least > pauseMsMin && least < 500)
   assert.ok(limit.limitMs('write', 1_000_000, 0) > 1000)
-  assert.deepEqual([limit.limitMs('write', 0, 1), limit.limitMs('write', 0, 2)], [2 * least, Infinity])
+  assert.deepEqual([limit.limitMs('get', 0, 1), limit.limitMs('write', 0, 2)], [2 * least, Infinity])
+  assert.ok(limit.limitMs('write', 0, 1) >= 1000, 'The last move of a write outlasts a change of leader')
   limit.record('write', 400)
   assert.deepEqual([limit.limitMs('write', 0, 0), limit.limitMs('get', 0, 0)], [1200, least])
 })
@@ -182,7 +206,7 @@ test('Client resets the connection to a stalled server, and repeats the writes o
       request.socket.on('error', ({ code }: NodeJS.ErrnoException) => errors.push(code))
   }
   await Promise.all(['1', '2', '3'].map((value) => client.put('same', value)))
-  const shown = (request: ScriptedRequest) => [request.body, parametersOf(request).get('writeId')]
+  const shown = (request: ScriptedRequest) => [request.body, parametersOf(request).get('sequence')]
   assert.deepEqual(repeated.map(shown), held.map(shown))
   assert.deepEqual(errors, ['ECONNRESET'])
   assert.notEqual(repeated[0]!.socket.localPort, held[0]!.socket.localPort)
@@ -262,10 +286,13 @@ test('Client repeats only the failed operations of a batch, and none behind a la
   ])
   assert.deepEqual(
     results.map(({ error }) => error?.code),
-    [undefined, undefined, unknown, unknown, undefined, 'STORE_FULL', undefined],
+    [undefined, undefined, undefined, unknown, undefined, 'STORE_FULL', undefined],
   )
   const [first, second] = pair.seen
-  assert.deepEqual(rowsOf(second!), [rowsOf(first!)[1], rowsOf(first!)[6]])
+  assert.deepEqual(
+    rowsOf(second!),
+    [1, 2, 6].map((index) => rowsOf(first!)[index]),
+  )
   assert.deepEqual([second!.query.get('repeat'), second!.server === first!.server], ['1', false])
 })
 

@@ -50,6 +50,8 @@ export class FakeServer {
   /** Paths of requests about the server and its cluster. These requests are not in `requests`. */
   readonly asides: string[] = []
   isReady = true
+  /** Whether reads look like those of a strong bucket. */
+  isStrong = false
   /** Whether the server says that it runs pipelined requests concurrently. */
   pipelines = false
   /** Highest number of concurrent requests. */
@@ -129,7 +131,7 @@ export class FakeServer {
     if (route === 'buckets') return this.#handleBuckets(request, response, bucketName)
     const bucket = this.buckets.get(decodeURIComponent(bucketName ?? ''))
     if (bucket === undefined) return FakeServer.problem(response, 'BUCKET_NOT_FOUND')
-    if (route === 'batch') return this.#handleBatch(request, response, bucket)
+    if (route === 'batch' || route === 'transaction') return this.#handleBatch(request, response, bucket)
     if (route === 'kv' && rest.length === 0) return this.#handleList(request, response, bucket)
     const segment = rest.join('/')
     const key = request.query.has('key64') ? Buffer.from(segment, 'base64url').toString('latin1') : binaryOf(segment)
@@ -163,11 +165,13 @@ export class FakeServer {
     const present = bucket.get(key) ?? []
     const etag = present[0]?.etag
     if (request.method === 'GET') {
-      if (present.length === 0) return FakeServer.problem(response, 'NOT_FOUND', {}, { 'sunwise-context': 'gone' })
+      const kind = this.isStrong
+        ? { 'sunwise-receipt': JSON.stringify({ ...receipt, linearizable: request.query.get('r') !== 'one' }) }
+        : { 'sunwise-receipt': JSON.stringify(receipt), 'sunwise-context': etag === undefined ? 'gone' : `ctx-${etag}` }
+      if (present.length === 0) return FakeServer.problem(response, 'NOT_FOUND', {}, kind)
       const headers: Record<string, string> = {
+        ...kind,
         etag: `"${etag}"`,
-        'sunwise-context': `ctx-${etag}`,
-        'sunwise-receipt': JSON.stringify(receipt),
         'sunwise-siblings': String(present.length),
       }
       if (present.length > 1 && request.query.get('siblings') !== 'winner') {

@@ -76,6 +76,8 @@ test('HttpClient sends context, preconditions, TTL and deadline in the documente
     w: 'all',
     ttl: '1500ms',
     receipt: '1',
+    sequence: '1',
+    openFrom: '1',
   })
   assert.equal(sent.headers['sunwise-context'], 'c1')
   await client.bucket().put('a/b', bytesOf('2'), { ifMatch: [etag!] })
@@ -201,8 +203,8 @@ test('HttpClient retries only requests that are safe to repeat', async () => {
   await client.bucket().put('k', bytesOf('v'))
   assert.equal(server.requests.length, 3)
   failFirst(1, 'QUORUM_NOT_MET')
-  await rejectsWith(client.bucket().put('k', bytesOf('w'), { ifMatch: '*' }), 'QUORUM_NOT_MET', 'unknown')
-  assert.equal(server.requests.length, 1, 'a conditional write with an unknown outcome is not repeated')
+  await rejectsWith(client.deleteBucket('default'), 'QUORUM_NOT_MET', 'unknown')
+  assert.equal(server.requests.length, 1, 'a write without a number is not repeated after an unknown outcome')
   failFirst(1, 'QUORUM_NOT_MET', { outcome: 'none' })
   await client.bucket().put('k', bytesOf('x'))
   assert.equal(server.requests.length, 2)

@@ -112,7 +112,7 @@ test('Waiting writes never hold all connections, and those that were not sent ha
   }
 })
 
-test('After a lost connection, reads are repeated, sent conditional writes are unknown, and the others are sent', async () => {
+test('After a lost connection, reads are sent again, and only the writes that were sent are marked as repeats', async () => {
   await using server = await ScriptedServer.start()
   await using client = await clientOf(server, { connectionsMax: 2 })
   server.onRequest = () => {}
@@ -123,8 +123,9 @@ test('After a lost connection, reads are repeated, sent conditional writes are u
   for (const { socket } of server.requests.slice()) socket.destroy()
   await reads
   const outcomes = (await writes).map((result) => (result.status === 'rejected' ? result.reason.outcome : 'done'))
-  assert.deepEqual(outcomes, [...Array(256).fill('unknown'), ...Array(44).fill('done')])
-  assert.equal(server.requests.filter(({ method }) => method === 'PUT').length, 300, 'No write was sent twice')
+  assert.deepEqual(outcomes, Array(300).fill('done'))
+  const puts = server.requests.filter(({ method }) => method === 'PUT')
+  assert.deepEqual([puts.length, puts.filter(({ head }) => head.includes('repeat=1')).length], [300 + 256, 256])
 })
 
 test('Requests behind a response that closes the connection are sent again, in order', async () => {
@@ -179,33 +180,29 @@ const certificateFor = (address: string) =>
 
 for (const isSecure of [false, true]) {
   const over = isSecure ? 'TLS' : 'TCP'
-  test(`An abandoned conditional write fails no other call, and its ${over} connection is reset last`, async () => {
+  test(`An abandoned write fails no other call, and its ${over} connection is reset`, async () => {
     await using server = await ScriptedServer.start(isSecure ? await certificateFor('127.0.0.1') : undefined)
     await using client = await clientOf(server, isSecure ? { ca: authority.certificate } : {})
-    server.onRequest = holding('held')
+    const hold = holding('held')
+    server.onRequest = (request) => (request.head.includes('repeat=1') ? request.respond() : hold(request))
     const controller = new AbortController()
     const { signal } = controller
-    const ifMatch = '*'
-    const kept = client.put('held0', 'v', { ifMatch })
+    const kept = client.put('held0', 'v', { ifMatch: '*' })
     const abandoned = [
-      rejectsWith(client.put('held1', 'v', { signal, ifMatch }), 'ABORTED', 'unknown'),
-      rejectsWith(client.put('held2', 'v', { timeoutMs: 1000, ifMatch }), 'TIMEOUT', 'unknown'),
+      rejectsWith(client.put('held1', 'v', { signal }), 'ABORTED', 'unknown'),
       rejectsWith(client.get('held3', { signal }), 'ABORTED', 'none'),
     ]
     const read = client.get('k')
-    await arrival(server, 5)
+    await arrival(server, 4)
+    const { socket } = server.requests.find(({ key }) => key === 'held1')!
+    const errors: unknown[] = []
+    socket.on('error', ({ code }: NodeJS.ErrnoException) => errors.push(code))
     abandoned.push(rejectsWith(client.put('never', 'v', { signal }), 'ABORTED', 'none'))
     controller.abort()
     server.requests.find(({ key }) => key === 'held3')!.respond()
     assert.equal((await read)?.text(), 'k')
-    await client.put('later', 'v', { ifMatch })
-    await Promise.all(abandoned)
-    const first = server.requests.find(({ key }) => key === 'held0')!
-    const errors: unknown[] = []
-    first.socket.on('error', ({ code }: NodeJS.ErrnoException) => errors.push(code))
-    first.respond()
-    await kept
-    await until('the connection is closed', () => first.socket.destroyed && errors.length > 0)
+    await Promise.all([kept, ...abandoned])
+    await until('the connection is closed', () => socket.destroyed && errors.length > 0)
     assert.deepEqual(errors, ['ECONNRESET'])
     assert.ok(server.requests.every(({ key }) => key !== 'never'))
   })

@@ -146,7 +146,12 @@ export function transactionOperationOf(element: unknown, valueBytesMax: number):
   return operationOf(element, transactionFields, valueBytesMax, false)
 }
 
-function operationOf(element: unknown, table: FieldTable, valueBytesMax: number, isRepeat: boolean): TransactionOperation {
+function operationOf(
+  element: unknown,
+  table: FieldTable,
+  valueBytesMax: number,
+  isRepeat: boolean,
+): TransactionOperation {
   if (typeof element !== 'object' || element === null || Array.isArray(element)) {
     refuse('The operation is not a JSON object')
   }

@@ -141,20 +141,21 @@ const receipt = object(
 )
 /** The fields that an operation has both in a batch and in a transaction. */
 export const operationFields = {
-      op: { enum: operationNames },
-      key: text,
-      key64: base64url,
-      value: text,
-      value64: base64,
-      ttl,
-      expiresAtMs: integer,
-      contentType: text,
-      ifMatch: { oneOf: [text, { type: 'array', items: text }] },
-      ifNoneMatch: { const: '*' },
+  op: { enum: operationNames },
+  key: text,
+  key64: base64url,
+  value: text,
+  value64: base64,
+  ttl,
+  expiresAtMs: integer,
+  contentType: text,
+  ifMatch: { oneOf: [text, { type: 'array', items: text }] },
+  ifNoneMatch: { const: '*' },
 }
 const operationSchema = named(
   'BatchOperation',
-  object({ ...operationFields, context: base64url, idempotencyKey: text, writeId, sequence: writeId, openFrom: writeId },
+  object(
+    { ...operationFields, context: base64url, idempotencyKey: text, writeId, sequence: writeId, openFrom: writeId },
     ['op'],
   ),
 )
@@ -306,7 +307,13 @@ function sessionOf(results: readonly BatchResult[]): Uint8Array | undefined {
   return results.find((result) => 'response' in result)?.response.session
 }
 
-export function writeResults(request: NodeRequest, lines: boolean, withReceipts: boolean, all: readonly Result[], session?: Uint8Array): void {
+export function writeResults(
+  request: NodeRequest,
+  lines: boolean,
+  withReceipts: boolean,
+  all: readonly Result[],
+  session?: Uint8Array,
+): void {
   const results = withinBudget(request, all)
   const headers = ['Content-Type', lines ? lineType : 'application/json']
   pushSession(headers, session)

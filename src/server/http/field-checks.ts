@@ -52,8 +52,10 @@ export function checkWriteFields(fields: RequestFields, route: Route): void {
   ] as const) {
     if (value === undefined || route.headers?.includes(name)) continue
     let advice = 'it applies only to keys'
-    if (route.operationId === 'batch' || route.operationId === 'transaction') advice = `set '${member}' in each operation`
-    if (member === 'context' && route.operationId !== 'batch' && route.headers?.includes('Sunwise-Session')) advice = 'strong buckets have no contexts'
+    if (route.operationId === 'batch' || route.operationId === 'transaction')
+      advice = `set '${member}' in each operation`
+    if (member === 'context' && route.operationId !== 'batch' && route.headers?.includes('Sunwise-Session'))
+      advice = 'strong buckets have no contexts'
     throw new SunwiseError('BAD_REQUEST', `The request header '${name}' is not supported by this route; ${advice}`)
   }
 }

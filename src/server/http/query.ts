@@ -376,7 +376,10 @@ export const queryParameters: Readonly<Record<QueryName, Parameter>> = {
   },
   // Not a header: the fast path parses the headers of a connection again only when they change.
   writeId: {
-    schema: { ...writeId, description: 'A random id of this write, or with sequence of its client. The same in all attempts' },
+    schema: {
+      ...writeId,
+      description: 'A random id of this write, or with sequence of its client. The same in all attempts',
+    },
     assign(query, text, name) {
       query.writeId = writeIdOf(name, text)
     },

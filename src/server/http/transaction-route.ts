@@ -69,9 +69,13 @@ function handleTransaction(request: NodeRequest, { params, query }: RouteInput<u
   const session = fields.session === undefined ? undefined : parseSession(fields.session)
   const valueBytesMax = Math.min(front.limits.valueBytesMax, bucket.valueBytesMax)
   const operations: TransactionOperation[] = []
-  const elements = new JsonElements('array', elementLimits, (element) => addOperation(operations, element, valueBytesMax))
+  const elements = new JsonElements('array', elementLimits, (element) =>
+    addOperation(operations, element, valueBytesMax),
+  )
   const refuse = ({ code, message, extra }: SunwiseError): void =>
-    request.fail(new SunwiseError(code, message, { outcome: 'none', extra: { ...extra, operation: operations.length } }))
+    request.fail(
+      new SunwiseError(code, message, { outcome: 'none', extra: { ...extra, operation: operations.length } }),
+    )
   const run = (isWrite: boolean): void => {
     // An identity makes the keys store the response, which a reader must not cause.
     const options = { ...(isWrite ? identity : {}), timeoutMs, session, signal: request.connection.signal }

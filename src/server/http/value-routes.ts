@@ -82,7 +82,11 @@ export const valueRoutes: readonly Route[] = [
     query: keyParameters.post,
     headers: writeHeaders.filter((name) => name !== 'Sunwise-Context'),
     responses: {
-      200: { description: 'Changed; the body is the value that was computed', headers: valueHeaders, content: anyBytes },
+      200: {
+        description: 'Changed; the body is the value that was computed',
+        headers: valueHeaders,
+        content: anyBytes,
+      },
       204: { description: 'Changed', headers: valueHeaders },
     },
     errors: [...writeErrors, 'BAD_TTL', 'NOT_FOUND'],

@@ -36,8 +36,8 @@ const lowestRoles: Readonly<Record<Exclude<Role, 'admin'> | 'public', string>> =
   public: 'getLiveness getReadiness getConsole getConsoleScript getConsoleStyles getConsoleIcon',
   monitor: `getMetrics getVersion getLimits getOpenApi listBuckets getBucket listTokens getMe
     getCluster getRing getClusterPlan getStatus`,
-  read: 'getKey headKey listKeys batch explainKey',
-  write: 'putKey deleteKey',
+  read: 'getKey headKey listKeys batch transaction explainKey',
+  write: 'putKey changeKey deleteKey',
 }
 const lowestRoleOf = ({ operationId }: Route): string =>
   Object.entries(lowestRoles).find(([, ids]) => ids.split(/\s+/).includes(operationId))?.[0] ?? 'admin'
@@ -129,7 +129,9 @@ test('No odd target, and no earlier request of an admin, leads into another buck
   const ofAdmin = `${head('GET /v1/kv/default/k', harness.users.add('ada', 'admin').secret)}\r\n`
   const limited = harness.users.add('bea', 'admin', ['mine']).secret
   const { coordinator } = harness
-  const calls = (['get', 'mutate', 'list', 'batch'] as const).map((name) => t.mock.method(coordinator, name))
+  const calls = (['get', 'mutate', 'list', 'batch', 'transact'] as const).map((name) =>
+    t.mock.method(coordinator, name),
+  )
   const used = (): string[] => calls.flatMap(({ mock }) => mock.calls.map((call) => call.arguments[0]!.name))
   const joints = [
     '/',
@@ -195,12 +197,26 @@ test('A reader may batch gets, and its puts and deletes fail one by one', async 
   assert.equal(harness.coordinator.writes, 0)
 })
 
+test('A reader may run only transactions that write nothing, and leaves no stored response', async () => {
+  await using harness = await start()
+  const headers = { ...json, 'Idempotency-Key': 'a', ...bearer(harness.users.add('ada', 'read', ['mine'])) }
+  const statusOf = async (last: string): Promise<number> => {
+    const body = `[{"op":"check","key":"a","ifNoneMatch":"*"},${last}]`
+    return (await harness.call('POST', '/v1/transaction/mine?writeId=7', { headers, body })).status
+  }
+  assert.equal(await statusOf('{"op":"delete","key":"a"}'), 403)
+  assert.equal(await statusOf('{"op":"touch","key":"a","ttl":"1s"}'), 403)
+  assert.equal(await statusOf('{"op":"get","key":"a"}'), 200)
+  assert.deepEqual(Object.keys(harness.coordinator.lastOptions!), ['timeoutMs', 'session', 'signal'])
+})
+
 test('A request whose body arrives after its token was revoked changes nothing', async () => {
   await using harness = await start()
   const bodies = {
     'PUT /v1/kv/mine/a': 'v',
     'PUT /v1/buckets/new': '{}',
     'POST /v1/batch/mine': '[{"op":"put","key":"a","value":"v"}]',
+    'POST /v1/transaction/mine': '[{"op":"put","key":"a","value":"v"}]',
   }
   for (const [line, body] of Object.entries(bodies)) {
     const { id, secret } = harness.users.add('ada', 'admin')

@@ -24,6 +24,7 @@ import type {
   TransactionOperation,
   TransactionOptions,
   TransactionResponse,
+  TransactionResult,
   WriteOperation,
   WriteOptions,
   WriteResponse,
@@ -161,9 +162,13 @@ export class FakeCoordinator implements DataRequests {
     done: Callback<TransactionResponse>,
   ): void {
     this.lastOptions = options
-    this.#settle(done, () => {
-      throw new SunwiseError('NEEDS_STRONG_BUCKET', `${operations.length} operations in ${bucket.name}`)
-    })
+    // It is not atomic, and its checks always hold.
+    const resultOf = (operation: TransactionOperation): TransactionResult => {
+      const result = operation.op === 'check' ? { op: operation.op } : this.#apply(bucket, operation)
+      if ('error' in result) throw result.error
+      return result
+    }
+    this.#settle(done, () => ({ results: operations.map(resultOf), receipt }))
   }
 
   #apply(bucket: Bucket, operation: BatchOperation): BatchResult {

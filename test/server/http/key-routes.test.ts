@@ -234,12 +234,11 @@ testEveryPath('A failed precondition returns 412 with the current ETag', async (
 
 testEveryPath('TTL, quorum, timeout and durability parameters reach the coordinator unchanged', async (start) => {
   await using harness = await start()
-  const written = await harness.call('PUT', '/v1/kv/default/k?r=1&w=all&ttl=30s&timeout=250ms&durability=os', {
+  const written = await harness.call('PUT', '/v1/kv/default/k?w=all&ttl=30s&timeout=250ms&durability=os', {
     body: 'v',
   })
   assert.equal(written.headers['sunwise-expires'], String(harness.coordinator.nowMs + 30_000))
   assert.deepEqual(harness.coordinator.lastOptions, {
-    r: 1,
     w: 'all',
     timeoutMs: 250,
     context: undefined,
@@ -250,6 +249,8 @@ testEveryPath('TTL, quorum, timeout and durability parameters reach the coordina
     contentType: undefined,
     durability: 'os',
     id: undefined,
+    sequence: undefined,
+    openFrom: undefined,
     isRepeat: undefined,
     idempotencyKey: undefined,
     signal: { aborted: false },
@@ -452,10 +453,10 @@ testEveryPath('Stored HTML is served sandboxed, and an invalid content type neve
 
 testEveryPath('Unsupported methods on a key get 405 with Allow', async (start) => {
   await using harness = await start()
-  for (const method of ['POST', 'PATCH', 'OPTIONS', 'TRACE', 'PROPFIND']) {
+  for (const method of ['PATCH', 'OPTIONS', 'TRACE', 'PROPFIND']) {
     const response = await harness.call(method, '/v1/kv/default/k')
     assert.equal(response.status, 405, method)
-    assert.equal(response.headers.allow, 'GET, HEAD, PUT, DELETE')
+    assert.equal(response.headers.allow, 'GET, HEAD, PUT, DELETE, POST')
     assert.equal(response.headers['access-control-allow-origin'], undefined)
   }
 })
