@@ -44,6 +44,7 @@ import type {
   Bucket,
   Check,
   ClearOptions,
+  Deleted,
   DeleteOptions,
   Entry,
   GetOptions,
@@ -151,11 +152,14 @@ export class StoreBucket implements Bucket {
     }
   }
 
-  delete(key: Key, options: DeleteOptions = noOptions): Promise<Written> {
+  delete(key: Key, options: DeleteOptions = noOptions): Promise<Deleted> {
     try {
       if (options !== noOptions) optionsOfDelete.check(options)
       this.#store.limit?.check(1)
-      return this.#tracked(1, this.#write('delete', key, undefined, writeRequestOf(options), writtenOf))
+      return this.#tracked(
+        1,
+        this.#write('delete', key, undefined, writeRequestOf(options), writtenOf),
+      ) as Promise<Deleted>
     } catch (error) {
       return Promise.reject(error)
     }

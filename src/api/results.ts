@@ -24,7 +24,7 @@ export type Found = {
 }
 
 /** The result of a write. */
-export type WriteResponse = Omit<Written, 'context' | 'existed'> &
+export type WriteResponse = Omit<Written, 'context' | 'existed' | 'modifiedAtMs'> &
   Pick<Found, 'context' | 'session'> & {
     readonly existed?: boolean | undefined
     /** When the value of a put was written. */
@@ -159,8 +159,8 @@ class WrittenResult implements Written {
     this.#response = response
   }
 
-  get existed(): boolean {
-    return this.#response.existed === true
+  get existed(): boolean | undefined {
+    return this.#response.existed
   }
 
   get etag(): string | undefined {
@@ -175,6 +175,10 @@ class WrittenResult implements Written {
     return this.#response.expiresAtMs
   }
 
+  get modifiedAtMs(): number | undefined {
+    return this.#response.modifiedAtMs
+  }
+
   get siblings(): number {
     return this.#response.siblings
   }
@@ -184,7 +188,7 @@ class WrittenResult implements Written {
   }
 
   [inspect](): object {
-    const { existed, etag, context, expiresAtMs, siblings, receipt } = this
-    return { existed, etag, context, expiresAtMs, siblings, receipt }
+    const { existed, etag, context, expiresAtMs, modifiedAtMs, siblings, receipt } = this
+    return { existed, etag, context, expiresAtMs, modifiedAtMs, siblings, receipt }
   }
 }

@@ -205,20 +205,30 @@ export type Entry = ListedEntry & {
 /** The state of a key after a write. */
 export type Written = {
   /**
-   * Whether the key had a value before the write. It is exact in a strong bucket. In an available
-   * one, two concurrent deletes can both see the value.
+   * Whether the key had a value before the write. Undefined for a put in an available bucket, which
+   * does not read the key.
    */
-  readonly existed: boolean
+  readonly existed: boolean | undefined
   /** Undefined if the deleted key did not exist. */
   readonly etag: string | undefined
   /** The context for the next write, as in an entry. */
   readonly context: string | undefined
   readonly expiresAtMs: number | undefined
+  /** When the value was written, as in an entry. Undefined after a delete. */
+  readonly modifiedAtMs: number | undefined
   /**
    * Number of values that the key has now. It is above 1 if the write was concurrent with others.
    */
   readonly siblings: number
   readonly receipt: Receipt
+}
+
+export type Deleted = Written & {
+  /**
+   * Whether the key had a value. It is exact in a strong bucket. In an available one, concurrent
+   * deletes can both see the value, and a delete that had to be repeated may see none.
+   */
+  readonly existed: boolean
 }
 
 export type BatchOperation =
@@ -304,7 +314,7 @@ export interface Bucket {
   put(key: Key, value: Value, options?: PutOptions): Promise<Written>
 
   /** Deletes a key. Succeeds if it does not exist: `existed` of the result says whether it did. */
-  delete(key: Key, options?: DeleteOptions): Promise<Written>
+  delete(key: Key, options?: DeleteOptions): Promise<Deleted>
 
   /**
    * Deletes all keys with a prefix, or all keys of the bucket, and returns their number. It is not

@@ -98,8 +98,8 @@ export class Updates {
         const expiry = (write.ttlMs ?? write.expiresAtMs) === undefined ? expiryAfter(values) : {}
         const kept = { ...expiry, contentType }
         const written = await bucket.put(ownKey, value, { ...call(), ...write, ...kept, ...guardOf(found) })
-        const { etag, expiresAtMs, receipt } = written
-        const left = [{ value, contentType, expiresAtMs }]
+        const { etag, expiresAtMs, modifiedAtMs, receipt } = written
+        const left = [{ value, contentType, expiresAtMs, modifiedAtMs }]
         return new EntryResult(ownKey, { values: left, etag, context: written.context, receipt })
       } catch (error) {
         const isConflict =

@@ -69,7 +69,7 @@ export function entryIn(json: Json, siblingsDefault?: number, session?: string):
   const values = valuesIn(json['values']) ?? valuesIn(json['siblings']) ?? (single === undefined ? [] : [single])
   return {
     receipt: receiptIn(json['receipt']) ?? unknownReceipt,
-    existed: json['existed'] === true,
+    existed: typeof json['existed'] === 'boolean' ? json['existed'] : json['status'] === 404 ? false : undefined,
     expiresAtMs: timeIn(json, 'expiresAtMs') ?? values[0]?.expiresAtMs,
     modifiedAtMs: timeIn(json, 'modifiedAtMs'),
     values,

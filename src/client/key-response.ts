@@ -30,8 +30,9 @@ export class KeyResponse implements Found, WriteResponse {
     return numberIn(this.#response.header('sunwise-siblings')) ?? this.#siblingsDefault
   }
 
-  get existed(): boolean {
-    return this.#response.header('sunwise-existed') === '1'
+  get existed(): boolean | undefined {
+    const text = this.#response.status === 404 ? '0' : this.#response.header('sunwise-existed')
+    return text === undefined ? undefined : text === '1'
   }
 
   get modifiedAtMs(): number | undefined {

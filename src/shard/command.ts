@@ -81,9 +81,10 @@
  * Response to a write:
  *
  *      0 u8 kind   1 u8 outcome   2 u16 error (0: none)   4 u32 requestId   8 u16 siblings
- *     10 u8 durable   11 u8 present   12 u16 vectorCount   16 u32 x 2 digest (low, high)
+ *     10 u8 durable   11 u8 1 present, 2 had a value   12 u16 vectorCount   16 u32 x 2 digest (low, high)
  *     24 u32 x 2 expiresAtMs   32 u32 MiB of memory that the node needs (0 unless STORE_FULL)
- *     36 vectorCount x { u32 actorLow, u32 actorHigh, u32 counterLow, u32 counterHigh | dotBit }
+ *     36 u32 x 2 modifiedAtMs (0: the write left no value)
+ *     44 vectorCount x { u32 actorLow, u32 actorHigh, u32 counterLow, u32 counterHigh | dotBit }
  *
  * Response to a merge, hint, step, track, drop or compare command, and to a write with
  * CommandFlag.replicated. The set is the response of a compare or step command, or the version set
@@ -91,6 +92,7 @@
  * version set without its values. Otherwise it is empty.
  *
  *      0 u8 kind   1 u8 outcome   2 u16 error (0: none)   4 u32 requestId   8 u8 durable
+ *      9 u8 had a value (shard-responses.ts: hadValueFlag)
  *     12 u32 setBytes   16 u32 x 2 closedMs (shard-responses.ts)   24 set padded
  *
  * Response to a read or list:
@@ -201,7 +203,7 @@ export const CommandWord = {
 
 export const writeCommandBytes = 36
 export const listCommandBytes = 36
-export const writeResponseBytes = 36
+export const writeResponseBytes = 44
 export const recordsResponseBytes = 16
 export const setResponseBytes = 24
 export const trackCommandBytes = 12

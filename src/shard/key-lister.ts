@@ -14,20 +14,11 @@ import { plantedBug } from '../base/planted-bug.ts'
 import { type Arena, slabWordMask, wordsPerSlabBits } from '../storage/memory/arena.ts'
 import type { HashIndex } from '../storage/memory/hash-index.ts'
 import { compareRecords, compareTo, type SortedKeys } from '../storage/memory/sorted-keys.ts'
-import {
-  decodeRecord,
-  RecordFlag,
-  recordBucket,
-  recordBytesAt,
-  recordHeaderBytes,
-  recordKeyBytes,
-  simpleExpiry,
-} from '../storage/record.ts'
+import { isLiveRecord, recordBucket, recordBytesAt, recordHeaderBytes, recordKeyBytes } from '../storage/record.ts'
 import { MergingIterator } from '../storage/tables/merging-iterator.ts'
 import type { PageReads } from '../storage/tables/page-reads.ts'
 import { compareRecordKey } from '../storage/tables/sstable.ts'
 import type { Tables } from '../storage/tables/tables.ts'
-import { liveVersions } from '../versions/version-set.ts'
 import { type BucketRange, isInRange, startOf } from './key-range.ts'
 
 /** Selects the keys of a page. */
@@ -213,14 +204,6 @@ function isWithin(u8: Uint8Array, i32: Int32Array, at: number, range: BucketRang
   if (recordBucket(i32, at) !== range.bucketId) return false
   const keyStart = at + recordHeaderBytes
   return isInRange(range, u8, keyStart, keyStart + recordKeyBytes(u8, at))
-}
-
-function isLiveRecord(u8: Uint8Array, i32: Int32Array, at: number, nowMs: number): boolean {
-  const flags = u8[at + 12]!
-  if (flags & RecordFlag.tombstone) return false
-  if ((flags & RecordFlag.expiry) === 0) return true
-  if (flags & RecordFlag.simple) return simpleExpiry(u8, i32, at) > nowMs
-  return liveVersions(decodeRecord(u8, i32, at), nowMs).length > 0
 }
 
 /**

@@ -13,6 +13,7 @@ import {
   simpleActor,
   simpleCounter,
   simpleExpiry,
+  simpleTimeMs,
   withoutValues,
 } from '../storage/record.ts'
 import type { Store } from '../storage/store.ts'
@@ -22,6 +23,7 @@ import {
   type ActorIndex,
   digest,
   liveVersions,
+  modifiedAtMsOf,
   type ShownSet,
   shownToWriter,
   type VectorEntry,
@@ -55,6 +57,11 @@ export const readOrdinal = -2
  * the set without its values. Or it has bytes that were encoded before.
  */
 export const ResponseForm = { summary: 0, nothing: 1, set: 2, outline: 3, bytes: 4 } as const
+/**
+ * Added to a form if the key had a live value before the command. Only deletes, and merges that
+ * respond with an outline, find that out.
+ */
+export const hadValueFlag = 0x80
 const emptyBytes = new Uint8Array(0)
 const storeFullNumber = errorNumberOf.get('STORE_FULL')!
 
@@ -114,9 +121,7 @@ export class ShardResponses {
     actor: ActorIndex = this.#store.actor,
   ): void {
     if (ordinal === noOrdinal && this.#head === this.#tail && this.#store.isPublished) {
-      if (form !== ResponseForm.summary) this.#respondWithSet(thread, requestId, form, address, durable)
-      else this.toWrite(thread, requestId, errorNumber, OutcomeNumber.none, address, durable, actor)
-      return
+      return this.#respond(thread, requestId, address, errorNumber, durable, form, actor)
     }
     const at = this.#tail++ % pendingMax
     this.#through[at] = this.#store.nextOrdinal
@@ -153,19 +158,8 @@ export class ShardResponses {
         this.#bytes.delete(at)
         continue
       }
-      if (form !== ResponseForm.summary) {
-        this.#respondWithSet(this.#thread[at]!, this.#request[at]!, form, this.#address[at]!, this.#durable[at] === 1)
-        continue
-      }
-      this.toWrite(
-        this.#thread[at]!,
-        this.#request[at]!,
-        this.#error[at]!,
-        OutcomeNumber.none,
-        this.#address[at]!,
-        this.#durable[at] === 1,
-        actor,
-      )
+      const durable = this.#durable[at] === 1
+      this.#respond(this.#thread[at]!, this.#request[at]!, this.#address[at]!, this.#error[at]!, durable, form, actor)
     }
   }
 
@@ -194,26 +188,46 @@ export class ShardResponses {
     return Math.max(this.#store.times.current.horizonMs, Math.floor(this.#clock.epochMs()) - Limits.stampAgeMsMax)
   }
 
-  /** Responds to a merge, hint or track command, or to a replicated write. */
-  #respondWithSet(thread: number, requestId: number, form: number, address: number, durable: boolean): void {
+  /** Responds to a write, or to a merge, hint or track command. */
+  #respond(
+    thread: number,
+    requestId: number,
+    address: number,
+    errorNumber: number,
+    durable: boolean,
+    flaggedForm: number,
+    actor: ActorIndex,
+  ): void {
     const { actors, times } = this.#store
+    const form = flaggedForm & ~hadValueFlag
+    const hadValue = form !== flaggedForm
+    if (form === ResponseForm.summary) {
+      return this.toWrite(thread, requestId, errorNumber, OutcomeNumber.none, address, durable, actor, hadValue)
+    }
     if (form === ResponseForm.set) {
-      return this.bytes(thread, requestId, encodeSet(this.#store.setAt(address), actors), durable, this.closedMs)
+      return this.bytes(
+        thread,
+        requestId,
+        encodeSet(this.#store.setAt(address), actors),
+        durable,
+        this.closedMs,
+        hadValue,
+      )
     }
     const set =
       form === ResponseForm.outline ? encodeSet(this.#store.setAt(address, withoutValues), actors) : emptyBytes
     // Only the horizon counts here. Otherwise one fast clock would push all stamps into the future.
-    this.bytes(thread, requestId, set, durable, times.current.horizonMs)
+    this.bytes(thread, requestId, set, durable, times.current.horizonMs, hadValue)
   }
 
   /** Responds with `bytes`. */
-  bytes(thread: number, requestId: number, bytes: Uint8Array, durable: boolean, closedMs = 0): void {
+  bytes(thread: number, requestId: number, bytes: Uint8Array, durable: boolean, closedMs = 0, hadValue = false): void {
     const target = this.#responses.beginResponse(thread, setResponseBytes + pad4(bytes.length))
     if (target === undefined) return
     const word = target.start >>> 2
     target.i32[word] = FrameKind.setResponse
     target.i32[word + 1] = requestId
-    target.i32[word + 2] = durable ? 1 : 0
+    target.i32[word + 2] = (durable ? 1 : 0) | (hadValue ? 1 << 8 : 0)
     target.i32[word + 3] = bytes.length
     target.i32[word + 4] = closedMs
     target.i32[word + 5] = highHalf(closedMs)
@@ -233,8 +247,9 @@ export class ShardResponses {
     address: number,
     durable: boolean,
     actor: ActorIndex = 0,
+    hadValue = false,
   ): void {
-    if (address !== 0 && this.#isPlainLive(address)) {
+    if (address !== 0 && !hadValue && this.#isPlainLive(address)) {
       this.#respondPlain(thread, requestId, errorNumber, outcome, address, durable)
       return
     }
@@ -250,17 +265,20 @@ export class ShardResponses {
     const { i32 } = target
     const present = address === 0 ? { low: 0, high: 0 } : digest(shown, this.#store.actors)
     const expiresAtMs = live.length === 1 ? live[0]!.expiresAtMs : 0
+    const modifiedAtMs = modifiedAtMsOf(written) ?? 0
     i32[word] = FrameKind.writeResponse | (outcome << 8) | (errorNumber << 16)
     i32[word + 1] = requestId
-    i32[word + 2] = live.length | (durable ? 1 << 16 : 0) | (address === 0 ? 0 : 1 << 24)
+    i32[word + 2] = live.length | (durable ? 1 << 16 : 0) | (address === 0 ? 0 : 1 << 24) | (hadValue ? 2 << 24 : 0)
     i32[word + 3] = count
     i32[word + 4] = present.low
     i32[word + 5] = present.high
     i32[word + 6] = expiresAtMs
     i32[word + 7] = highHalf(expiresAtMs)
     i32[word + 8] = this.#memoryMiBFor(errorNumber)
-    for (const [index, entry] of shown.vector.entries()) this.#putEntry(i32, word + 9 + index * 4, entry, 0)
-    if (shown.dot !== undefined) this.#putEntry(i32, word + 5 + count * 4, shown.dot, dotBit)
+    i32[word + 9] = modifiedAtMs
+    i32[word + 10] = highHalf(modifiedAtMs)
+    for (const [index, entry] of shown.vector.entries()) this.#putEntry(i32, word + 11 + index * 4, entry, 0)
+    if (shown.dot !== undefined) this.#putEntry(i32, word + 7 + count * 4, shown.dot, dotBit)
     this.#responses.commitResponse(thread)
   }
 
@@ -303,6 +321,7 @@ export class ShardResponses {
     const actor = simpleActor(u8, at)
     const counter = simpleCounter(u8, source, at)
     const expiresAtMs = simpleExpiry(u8, source, at)
+    const modifiedAtMs = simpleTimeMs(u8, source, at)
     const target = this.#responses.beginResponse(thread, writeResponseBytes + vectorEntryBytes)
     if (target === undefined) return
     const word = target.start >>> 2
@@ -316,10 +335,12 @@ export class ShardResponses {
     i32[word + 6] = expiresAtMs
     i32[word + 7] = highHalf(expiresAtMs)
     i32[word + 8] = this.#memoryMiBFor(errorNumber)
-    i32[word + 9] = this.#store.actors.lowOf(actor)
-    i32[word + 10] = this.#store.actors.highOf(actor)
-    i32[word + 11] = counter
-    i32[word + 12] = highHalf(counter)
+    i32[word + 9] = modifiedAtMs
+    i32[word + 10] = highHalf(modifiedAtMs)
+    i32[word + 11] = this.#store.actors.lowOf(actor)
+    i32[word + 12] = this.#store.actors.highOf(actor)
+    i32[word + 13] = counter
+    i32[word + 14] = highHalf(counter)
     this.#responses.commitResponse(thread)
   }
 

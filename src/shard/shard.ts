@@ -20,11 +20,13 @@ import { slabWordMask, wordsPerSlabBits } from '../storage/memory/arena.ts'
 import {
   encodeRecord,
   encodeSimple,
+  isLiveRecord,
   RecordFlag,
   recordBytesOf,
   recordFlags,
   simpleActor,
   simpleRecordBytes,
+  stampFlagOf,
 } from '../storage/record.ts'
 import { ControlWord, type ShardMemory } from '../storage/shard-memory.ts'
 import { Store, type StoreOptions } from '../storage/store.ts'
@@ -34,12 +36,14 @@ import { DotSet } from '../versions/dot-set.ts'
 import { apply, hasApplied, type Mutation, MutationKinds, needsStrongBucket } from '../versions/mutation.ts'
 import { decodeMutation, MutationAt } from '../versions/mutation-codec.ts'
 import { decodeSet } from '../versions/set-codec.ts'
+import { noId, type Stamp } from '../versions/stamp.ts'
 import {
   type ActorIndex,
   agreesWith,
   counterOf,
   covers,
   forgetIds,
+  hasValue,
   liveVersions,
   syncWithDotSet,
   syncWithDotSets,
@@ -50,6 +54,7 @@ import { isHintValue, mergeHintValues } from './hint-record.ts'
 import { Lists } from './lists.ts'
 import { PartitionCommands } from './partition-commands.ts'
 import {
+  hadValueFlag,
   noOrdinal,
   ResponseForm,
   type Responses,
@@ -83,6 +88,8 @@ const noCounter = 0
 const emptyBytes = new Uint8Array(0)
 
 export class Shard {
+  /** Reused, so that a write allocates nothing. */
+  readonly #timeStamp = { timeUs: 0, id: noId }
   readonly store: Store
   readonly #events: ShardEvents
   readonly #clock: ShardClock
@@ -309,9 +316,12 @@ export class Shard {
       old = this.#fetch(thread, requestId, u8, i32, start, partition, hash, bucketId, keyStart, keyBytes, isDelete)
       if (old < 0) return
     }
+    const hadValue = isDelete && this.#hasValue(old, partition, bucketId, u8, keyStart, keyBytes)
+    if (hadValue === undefined) return this.#waiting.waitForBlock(thread, u8, i32, start)
+    const formFlag = hadValue ? hadValueFlag : 0
     this.counts.writes++
     if (!isOverwrite || (flags & CommandFlag.replicated) !== 0 || !this.#isPlain(old)) {
-      return this.#writeGeneral(thread, requestId, u8, i32, start, partition, old)
+      return this.#writeGeneral(thread, requestId, u8, i32, start, partition, old, formFlag)
     }
     const durability = u8[start + CommandAt.durability]!
     const isGone =
@@ -325,7 +335,9 @@ export class Shard {
     const valueBytes = isDelete ? 0 : u32At(u8, at + MutationAt.operandBytes)
     const typeBytes = isDelete ? 0 : u8[at + MutationAt.typeBytes]!
     const expiresAtMs = isDelete ? 0 : u64At(u8, at + MutationAt.expiresAtMs)
-    const newFlags = (isDelete ? RecordFlag.tombstone : 0) | (expiresAtMs > 0 ? RecordFlag.expiry : 0)
+    const stamp = isDelete ? undefined : this.#stampNow()
+    const newFlags =
+      (stamp === undefined ? RecordFlag.tombstone : stampFlagOf(stamp)) | (expiresAtMs > 0 ? RecordFlag.expiry : 0)
     const bytes = simpleRecordBytes(newFlags, keyBytes, typeBytes, valueBytes)
     const growth = bytes - (old === 0 ? 0 : this.store.bytesAt(old))
     const address = this.store.allocate(bytes, growth, isDelete || growth <= 0 ? 'delete' : 'grow')
@@ -344,7 +356,7 @@ export class Shard {
       this.store.actor,
       counter,
       expiresAtMs,
-      undefined,
+      stamp,
       u8,
       keyStart,
       keyBytes,
@@ -355,7 +367,50 @@ export class Shard {
       at + MutationAt.type + typeBytes,
       valueBytes,
     )
-    this.#responses.whenPublished(thread, requestId, this.store.stage(address, hash, sync), address, 0, sync)
+    this.#responses.whenPublished(
+      thread,
+      requestId,
+      this.store.stage(address, hash, sync),
+      address,
+      0,
+      sync,
+      ResponseForm.summary | formFlag,
+    )
+  }
+
+  /** Returns the time for a value of a sole replica. The next call changes the result. */
+  #stampNow(): Stamp {
+    this.#timeStamp.timeUs = 1000 * Math.floor(this.#clock.epochMs())
+    return this.#timeStamp
+  }
+
+  /**
+   * Returns whether a key has a live value, or undefined if a block must be read first. `address` is
+   * its record in memory, or 0.
+   */
+  #hasValue(
+    address: number,
+    partition: number,
+    bucketId: number,
+    key: Uint8Array,
+    keyStart: number,
+    keyBytes: number,
+  ): boolean | undefined {
+    const { arena, tables } = this.store
+    const nowMs = this.#clock.epochMs()
+    const slab = address >>> wordsPerSlabBits
+    if (address !== 0) return isLiveRecord(arena.u8[slab]!, arena.i32[slab]!, (address & slabWordMask) << 2, nowMs)
+    const { finder } = tables
+    if (finder.isEmpty) return false
+    try {
+      const found = finder.seek(partition, bucketId, key, keyStart, keyBytes, this.#waiting.blocks)
+      if (found === Seek.waits) return undefined
+      return found !== Seek.absent && isLiveRecord(finder.u8, finder.i32, finder.at, nowMs)
+    } catch (error) {
+      if (!(error instanceof SunwiseError)) throw error
+      // A key in a damaged block can still be deleted.
+      return true
+    }
   }
 
   /** Whether a write or a step may assign dots now. If not, it has been refused. */
@@ -405,6 +460,7 @@ export class Shard {
     start: number,
     partition: number,
     old: number,
+    formFlag: number,
   ): void {
     const word = start >>> 2
     const isReplicated = (u8[start + CommandAt.flags]! & CommandFlag.replicated) !== 0
@@ -423,12 +479,12 @@ export class Shard {
     // A stamp before the closed time is not applied. The response has that time, so the receiver
     // can take a later stamp.
     const isClosed = isReplicated && (mutation.stamp?.timeUs ?? 0) < 1000 * this.#responses.closedMs
-    const next = isClosed ? set : apply(set, mutation, dot, this.store.actors)
+    const next = isClosed ? set : apply(set, mutation, dot, this.store.actors, this.#stampNow())
     if (next === 'OVERLOADED') {
       const message = 'Cannot register the actors of the context now; try again'
       return this.#refuse(thread, requestId, new SunwiseError(next, message))
     }
-    const form = isReplicated ? ResponseForm.set : ResponseForm.summary
+    const form = (isReplicated ? ResponseForm.set : ResponseForm.summary) | formFlag
     const writer = hasApplied(set, mutation) ? actorOfWrite(set, mutation) : dot.actor
     // Other replicas may have a value, so a replicated delete always leaves a tombstone. Expired
     // versions count as values: they would reappear if the clock were set back.
@@ -584,7 +640,8 @@ export class Shard {
       theirs === undefined ? syncWithDotSet(local, sent, dotSet) : syncWithDotSets(local, sent, dotSet, theirs)
     const next = merged === local ? local : this.#withoutOldIds(merged, partition)
     const knowsMore = (u8[start + CommandAt.flags]! & CommandFlag.checked) !== 0 && !agreesWith(next, sent)
-    const form = knowsMore ? ResponseForm.outline : ResponseForm.nothing
+    const formFlag = knowsMore && hasValue(local, this.#clock.epochMs()) ? hadValueFlag : 0
+    const form = knowsMore ? ResponseForm.outline | formFlag : ResponseForm.nothing
     // An id is kept even without versions. Otherwise a repeated delete would remove newer values.
     const isNothingToDo = next === local || (old === 0 && next.versions.length === 0 && next.keptIds.length === 0)
     if (isNothingToDo && this.#mayStayAsItIs(old, u8[start + CommandAt.durability]!)) {

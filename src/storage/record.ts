@@ -12,10 +12,12 @@
  *     14 u16 actor             index into the log's actor table
  *     16 u32 counterLow
  *     20 u16 counterHigh       the dot's counter has 48 bits
- *     22 u16 contentTypeBytes  length of a content type stored as text
+ *     22 u8  contentTypeBytes  length of a content type stored as text
+ *     23 u8  timeHigh          0, or bits 32 and up of the time, minus `timeHighBase`
  *     24 key, padded to 4
  *        u32 x 2 expiry        milliseconds since 1970, if flagged
  *        u32 x 4 stamp         versions/stamp.ts, if flagged
+ *        u32 timeLow           if timeHigh is not 0: a stamp without id, in milliseconds
  *        content type, padded to 4
  *        value, padded to 4
  *
@@ -42,8 +44,8 @@ import { assert } from '../base/assert.ts'
 import { pooledBytes } from '../base/byte-pool.ts'
 import { copyBytes, pad4, u32At } from '../base/bytes.ts'
 import { ContentTypes, contentTypeCodeOf, contentTypeSpelledOut } from '../versions/content-types.ts'
-import { type Stamp, stampBytes } from '../versions/stamp.ts'
-import { noKeptIds, type VectorEntry, type Version, type VersionSet } from '../versions/version-set.ts'
+import { noId, type Stamp, stampBytes } from '../versions/stamp.ts'
+import { hasValue, noKeptIds, type VectorEntry, type Version, type VersionSet } from '../versions/version-set.ts'
 
 /** Bits of the flags byte. They are stored on disk: never change these values. */
 export const RecordFlag = {
@@ -59,6 +61,25 @@ export const RecordFlag = {
 export const recordHeaderBytes = 24
 const paddingShift = 4
 const versionHeaderBytes = 16
+/** Says in the flags of a simple record to be encoded that its stamp is short. It is not stored. */
+const shortStampFlag = 0x100
+/** A short stamp holds the times from 2019 to 2054. Others need a whole stamp. */
+const timeHighBase = 364
+
+const timeHighOf = (timeMs: number): number => Math.floor(timeMs / 0x1_0000_0000) - timeHighBase
+
+/** Returns the flag with which a simple record holds a stamp that is not blind. */
+export function stampFlagOf({ timeUs, id }: Stamp): number {
+  const timeMs = timeUs / 1000
+  const high = timeHighOf(timeMs)
+  return id === noId && high > 0 && high <= 0xff && Math.floor(timeMs) * 1000 === timeUs
+    ? shortStampFlag
+    : RecordFlag.stamp
+}
+
+function optionalBytesOf(flags: number): number {
+  return (flags & RecordFlag.expiry ? 8 : 0) + (flags & RecordFlag.stamp ? stampBytes : flags & shortStampFlag ? 4 : 0)
+}
 
 function asciiInto(text: string, target: Uint8Array, at: number): void {
   for (let index = 0; index < text.length; index++) target[at + index] = text.charCodeAt(index)
@@ -72,8 +93,7 @@ function asciiOf(bytes: Uint8Array, start: number, end: number): string {
 
 /** Returns the size of a simple record, in bytes. */
 export function simpleRecordBytes(flags: number, keyBytes: number, typeBytes: number, valueBytes: number): number {
-  const optional = (flags & RecordFlag.expiry ? 8 : 0) + (flags & RecordFlag.stamp ? stampBytes : 0)
-  return recordHeaderBytes + pad4(keyBytes) + optional + pad4(typeBytes) + pad4(valueBytes)
+  return recordHeaderBytes + pad4(keyBytes) + optionalBytesOf(flags) + pad4(typeBytes) + pad4(valueBytes)
 }
 
 /** Returns the offset of the first byte after the padded key, relative to the record's start. */
@@ -86,10 +106,8 @@ export function keyEndPadded(u8: Uint8Array, at: number): number {
  * padding`.
  */
 export function simpleValueStart(u8: Uint8Array, at: number): number {
-  const flags = u8[at + 12]!
-  const optional = (flags & RecordFlag.expiry ? 8 : 0) + (flags & RecordFlag.stamp ? stampBytes : 0)
-  const typeBytes = u8[at + 22]! | (u8[at + 23]! << 8)
-  return at + keyEndPadded(u8, at) + optional + pad4(typeBytes)
+  const flags = u8[at + 12]! | (u8[at + 23] === 0 ? 0 : shortStampFlag)
+  return at + keyEndPadded(u8, at) + optionalBytesOf(flags) + pad4(u8[at + 22]!)
 }
 
 /** Returns the number of padding bytes after the value of a simple record. */
@@ -107,8 +125,28 @@ export function simpleExpiry(u8: Uint8Array, i32: Int32Array, at: number): numbe
 /** Returns the stamp of the simple record at `at`, if it has one. */
 export function simpleStamp(u8: Uint8Array, i32: Int32Array, at: number): Stamp | undefined {
   const flags = u8[at + 12]!
-  if ((flags & RecordFlag.stamp) === 0) return undefined
-  return stampAt(i32, (at + keyEndPadded(u8, at) + (flags & RecordFlag.expiry ? 8 : 0)) >>> 2)
+  if (flags & RecordFlag.stamp) return stampAt(i32, stampWordOf(u8, at))
+  return u8[at + 23] === 0 ? undefined : { timeUs: 1000 * simpleTimeMs(u8, i32, at), id: noId }
+}
+
+/** Returns the time of a simple record's stamp in milliseconds since 1970, or 0 if it has none. */
+export function simpleTimeMs(u8: Uint8Array, i32: Int32Array, at: number): number {
+  const word = stampWordOf(u8, at)
+  if (u8[at + 12]! & RecordFlag.stamp) return Math.floor(((i32[word]! >>> 0) + i32[word + 1]! * 0x1_0000_0000) / 1000)
+  return u8[at + 23] === 0 ? 0 : (u8[at + 23]! + timeHighBase) * 0x1_0000_0000 + (i32[word]! >>> 0)
+}
+
+function stampWordOf(u8: Uint8Array, at: number): number {
+  return (at + keyEndPadded(u8, at) + (u8[at + 12]! & RecordFlag.expiry ? 8 : 0)) >>> 2
+}
+
+/** Whether the record at `at` has a value to show at `nowMs`. */
+export function isLiveRecord(u8: Uint8Array, i32: Int32Array, at: number, nowMs: number): boolean {
+  const flags = u8[at + 12]!
+  if (flags & RecordFlag.tombstone) return false
+  if ((flags & RecordFlag.expiry) === 0) return true
+  if (flags & RecordFlag.simple) return simpleExpiry(u8, i32, at) > nowMs
+  return hasValue(decodeRecord(u8, i32, at, withoutValues), nowMs)
 }
 
 /** Returns the RecordFlag bits of the record at `at`. */
@@ -172,8 +210,8 @@ function encodeHead(
 
 /**
  * Encodes a simple record at `at` without allocating. The parts may be in ring buffer memory.
- * `flags` needs only `tombstone`, `expiry`, `stamp` and `blind`: the padding bits and `simple` are
- * added here. Returns the record's size in bytes.
+ * `flags` needs only `tombstone`, `expiry`, `blind`, and `stamp` or `stampFlagOf`: the padding bits
+ * and `simple` are added here. Returns the record's size in bytes.
  */
 export function encodeSimple(
   u8: Uint8Array,
@@ -201,7 +239,8 @@ export function encodeSimple(
   encodeHead(u8, i32, at, recordBytes, slot, bucketId, key, keyStart, keyBytes)
   const word = at >>> 2
   const padding = pad4(valueBytes) - valueBytes
-  i32[word + 3] = flags | RecordFlag.simple | (padding << paddingShift) | (contentTypeCode << 8) | (actor << 16)
+  i32[word + 3] =
+    (flags & 0xff) | RecordFlag.simple | (padding << paddingShift) | (contentTypeCode << 8) | (actor << 16)
   i32[word + 4] = counter
   i32[word + 5] = Math.floor(counter / 0x1_0000_0000) | (typeBytes << 16)
   let next = at + recordHeaderBytes + pad4(keyBytes)
@@ -210,7 +249,12 @@ export function encodeSimple(
     i32[(next >>> 2) + 1] = Math.floor(expiresAtMs / 0x1_0000_0000)
     next += 8
   }
-  if (stamp !== undefined) next = putStamp(i32, next >>> 2, stamp) << 2
+  if (flags & shortStampFlag) {
+    const timeMs = stamp!.timeUs / 1000
+    u8[at + 23] = timeHighOf(timeMs)
+    i32[next >>> 2] = timeMs
+    next += 4
+  } else if (stamp !== undefined) next = putStamp(i32, next >>> 2, stamp) << 2
   if (typeBytes > 0) {
     i32[(next + pad4(typeBytes) - 4) >>> 2] = 0
     copyBytes(type, typeStart, u8, next, typeBytes)
@@ -261,6 +305,12 @@ function versionFlags(version: Version): number {
   )
 }
 
+function simpleFlags(version: Version): number {
+  const { stamp, isBlind } = version
+  const flags = versionFlags(version)
+  return stamp === undefined || isBlind ? flags : (flags & ~RecordFlag.stamp) | stampFlagOf(stamp)
+}
+
 /** Stored length of the content type. 0 if it has a code. */
 function typeBytesOf(version: Version): number {
   return contentTypeCodeOf(version.contentType) === contentTypeSpelledOut ? version.contentType.length : 0
@@ -270,7 +320,7 @@ function typeBytesOf(version: Version): number {
 export function recordBytesOf(set: VersionSet, keyBytes: number): number {
   if (isSimpleSet(set)) {
     const version = set.versions[0]!
-    return simpleRecordBytes(versionFlags(version), keyBytes, typeBytesOf(version), version.value.length)
+    return simpleRecordBytes(simpleFlags(version), keyBytes, typeBytesOf(version), version.value.length)
   }
   let bytes = recordHeaderBytes + pad4(keyBytes) + 8 * set.vector.length + pad4(set.note?.length ?? 0)
   bytes += stampBytes * (set.keptIds.length + (ownCutoffOf(set) === undefined ? 0 : 1))
@@ -307,7 +357,7 @@ export function encodeRecord(
       at,
       slot,
       bucketId,
-      versionFlags(version),
+      simpleFlags(version),
       contentTypeCodeOf(version.contentType),
       version.actor,
       version.counter,
@@ -453,7 +503,7 @@ function keptIdsAt(i32: Int32Array, word: number, count: number): readonly Stamp
 export function simpleContentType(u8: Uint8Array, at: number): string {
   const code = u8[at + 13]!
   if (code !== contentTypeSpelledOut) return ContentTypes[code] ?? ContentTypes[0]!
-  const typeBytes = u8[at + 22]! | (u8[at + 23]! << 8)
+  const typeBytes = u8[at + 22]!
   const start = simpleValueStart(u8, at) - pad4(typeBytes)
   return asciiOf(u8, start, start + typeBytes)
 }

@@ -136,17 +136,19 @@ export function versionOf(
  * Returns the set after a mutation, whose version gets the unused `dot`. The dot stays unused if
  * the set has this write already, if a blind write loses to a later stamp, or if a first pass would
  * have siblings. Returns `set` itself if nothing changes, and OVERLOADED if the actor table is full.
+ * A value gets `timeStamp` if the mutation has no stamp.
  */
 export function apply(
   set: VersionSet,
   mutation: Mutation,
   dot: VectorEntry,
   actors: { readonly indexOf: ActorIndexer },
+  timeStamp?: Stamp,
 ): VersionSet | 'OVERLOADED' {
   const { stamp, isBlind, context } = mutation
   if (hasApplied(set, mutation)) return withId(set, mutation)
   const content = MutationKinds[mutation.kind].next(undefined, mutation) as Content | undefined
-  const version = versionOf(content, dot, stamp, isBlind)
+  const version = versionOf(content, dot, stamp ?? (content && timeStamp), isBlind)
   if (isBlind && context === undefined) {
     // A first pass replaces nothing by dots, because it may yet lose to an older write with a later
     // stamp. If it would not stand alone, a second pass follows, and this one need not be stored.

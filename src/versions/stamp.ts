@@ -2,7 +2,9 @@
  * The stamp of a write: when its node received it, and an id. Stamps order the writes that have no
  * context (version-set.ts). The id also tells that two versions come from the same write.
  *
- * Every format stores a stamp as u64 timeUs, u64 id.
+ * A sole replica orders writes itself. It gives a value a stamp with `noId`, only to tell its time.
+ *
+ * Formats store a stamp as u64 timeUs, u64 id. A simple record has a shorter form for `noId`.
  */
 import type { ByteReader, ByteWriter } from '../base/bytes.ts'
 
@@ -14,6 +16,9 @@ export type Stamp = {
 }
 
 export const stampBytes = 16
+
+/** In the stamp of a version that is not blind, this id identifies no write. */
+export const noId = 0
 
 /** Negative if `a` is earlier than `b`. A missing stamp is earlier than all others. */
 export function compareStamps(a: Stamp | undefined, b: Stamp | undefined): number {

@@ -40,7 +40,7 @@
  * dot-set.ts.
  */
 import { assert } from '../base/assert.ts'
-import { compareStamps, laterStamp, type Stamp, stampBefore } from './stamp.ts'
+import { compareStamps, laterStamp, noId, type Stamp, stampBefore } from './stamp.ts'
 
 /** Index of an actor in this node's actor table, a u16. An actor is one incarnation of one node. */
 export type ActorIndex = number
@@ -71,7 +71,7 @@ export type Version = {
   readonly tombstone: boolean
   /** Milliseconds since 1970; 0: never. */
   readonly expiresAtMs: number
-  /** Undefined for most writes to a sole replica, which orders them itself. */
+  /** Undefined for most deletes of a sole replica, which orders writes itself. */
   readonly stamp: Stamp | undefined
   /** The write had no context, so a blind write with a later stamp replaces it. */
   readonly isBlind: boolean
@@ -196,6 +196,7 @@ const copiesApartUsMax = 600_000_000 + lateUsMax
 export function areCopies(a: Version, b: Version): boolean {
   if (a.stamp === undefined || b.stamp === undefined) return a === b
   if (a.stamp.id !== b.stamp.id || a.isBlind !== b.isBlind) return false
+  if (a.stamp.id === noId && !a.isBlind) return a === b
   // A blind write may be stamped again. The later stamp then replaces the earlier one.
   return Math.abs(a.stamp.timeUs - b.stamp.timeUs) <= (a.isBlind ? 0 : copiesApartUsMax)
 }
@@ -402,6 +403,16 @@ export function agreesWith(merged: VersionSet, sent: VersionSet): boolean {
 /** Whether a version has a value to show at `nowMs`. At `expiresAtMs` itself it has expired. */
 export function isLive(version: Version, nowMs: number): boolean {
   return !version.tombstone && (version.expiresAtMs === 0 || version.expiresAtMs > nowMs)
+}
+
+/** Returns when a version's value was written, in milliseconds since 1970. Not for strong buckets. */
+export function modifiedAtMsOf(version: Version | undefined): number | undefined {
+  return version?.stamp === undefined || version.tombstone ? undefined : Math.floor(version.stamp.timeUs / 1000)
+}
+
+/** Whether a read of the set would show a value. */
+export function hasValue({ versions }: VersionSet, nowMs: number): boolean {
+  return versions.some((version) => isLive(version, nowMs))
 }
 
 /**

@@ -1,7 +1,7 @@
 /** Tests of the calls for many keys, and of the facts about a key, in both kinds of buckets. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { BatchOperation, Bucket, ListOptions, Store } from '../../src/api/store.ts'
+import type { BatchOperation, Bucket, Entry, ListOptions, Store } from '../../src/api/store.ts'
 import { Limits } from '../../src/config.ts'
 import { rejectsWith } from '../support/errors.ts'
 
@@ -47,6 +47,61 @@ export function manyKeysSuite(name: string, storeOf: () => Store): void {
     assert.deepEqual(await bucket.getMany([]), [])
     await rejectsWith(bucket.getMany(['many/a', '']), 'BAD_KEY', 'none')
     await rejectsWith(bucket.getMany(untyped('many/a')), 'BAD_REQUEST', 'none')
+  })
+
+  bucketTest('a delete says whether the key existed', async (bucket, store) => {
+    const existed = async (options = {}): Promise<boolean> => (await bucket.delete('existed', options)).existed
+    assert.equal(await existed(), false)
+    await bucket.put('existed', 'v')
+    assert.deepEqual([await existed(), await existed()], [true, false])
+    await bucket.put('existed', 'v', { expiresAtMs: Date.now() - 1000 })
+    assert.equal(await existed(), false)
+    const { context } = await bucket.put('existed', 'v')
+    assert.equal(await existed({ context, idempotencyKey: 'once' }), true)
+    const put = { op: 'put', key: 'existed', value: 'v' } as const
+    const remove = { op: 'delete', key: 'existed' } as const
+    const results = await store.session().bucket(bucket.name).batch([put, remove, remove])
+    assert.deepEqual(
+      results.map(({ written }) => written!.existed),
+      [bucket.name === 'strong' ? false : undefined, true, false],
+    )
+  })
+
+  bucketTest('an entry says when its value was written', async (bucket) => {
+    const timeOf = async (write: () => Promise<unknown>): Promise<number> => {
+      const beganMs = Date.now()
+      await write()
+      const endedMs = Date.now()
+      const { modifiedAtMs } = (await bucket.get('modified'))!
+      assert.ok(modifiedAtMs >= beganMs && modifiedAtMs <= endedMs, `${modifiedAtMs} is not in ${beganMs}..${endedMs}`)
+      return modifiedAtMs
+    }
+    await timeOf(() => bucket.put('modified', 'plain'))
+    await timeOf(() => bucket.put('modified', 'v', { ttlMs: 60_000, contentType: 'x/y', idempotencyKey: 'modified' }))
+    let updated: Entry | undefined
+    const modifiedAtMs = await timeOf(async () => {
+      updated = await bucket.update('modified', () => 'w')
+    })
+    const others = [
+      updated,
+      ...(await bucket.getMany(['modified'])),
+      ...(await Array.fromAsync(bucket.list({ prefix: 'modified' }))),
+    ]
+    assert.deepEqual(
+      others.map((entry) => entry!.values[0]!.modifiedAtMs),
+      [modifiedAtMs, modifiedAtMs, modifiedAtMs],
+    )
+  })
+
+  bucketTest('clear() deletes the keys of a prefix or a range, and counts them', async (bucket) => {
+    const count = Limits.batchOperationsMax + 10
+    await putAll(bucket, ['clear', ...Array.from({ length: count }, (_, index) => `clear/{${index % 5}}${index}`)])
+    assert.equal(await bucket.clear({ prefix: 'clear/{0}', gte: 'clear/{0}10', lte: 'clear/{0}100' }), 2)
+    assert.equal(await bucket.clear({ prefix: 'clear/' }), count - 2)
+    assert.equal(await bucket.clear({ prefix: 'clear/' }), 0)
+    await rejectsWith(bucket.clear(untyped('clear')), 'BAD_REQUEST', 'none')
+    await rejectsWith(bucket.clear(untyped({ perfix: 'other' })), 'BAD_REQUEST', 'none')
+    assert.deepEqual(await keysOf(bucket, { prefix: 'clear' }), ['clear'])
   })
 
   bucketTest('put() takes the time of expiry', async (bucket) => {

@@ -186,7 +186,7 @@ export class Coordinator implements DataRequests {
       durability: options.durability ?? bucket.durability ?? durability,
     }
     const ownKey = options.ownsKey === true ? key : this.#responses.copyOf(key)
-    const pending = new SingleReplicaWrite(this.#responses, routeWord, bucket.id, ownKey, done)
+    const pending = new SingleReplicaWrite(this.#responses, routeWord, bucket.id, ownKey, write.op === 'delete', done)
     localShards.writeAlone(command, slot, member !== undefined, options.timeoutMs ?? Limits.timeoutMsDefault, pending)
   }
 

@@ -29,6 +29,7 @@ import { encodeSet } from '../../versions/set-codec.ts'
 import { compareStamps, laterStamp, type Stamp } from '../../versions/stamp.ts'
 import {
   covers,
+  hasValue,
   joinVectors,
   keepId,
   keepsId,
@@ -82,6 +83,8 @@ export type WriteResult = {
   readonly receipt: Receipt
   /** The id in the write's stamp. */
   readonly id: number
+  /** Only for a delete: whether the key had a value. */
+  readonly existed?: boolean | undefined
 }
 
 /** A write in progress. */
@@ -94,6 +97,8 @@ type Write = {
   bytes: Uint8Array
   /** What a failure must report now. */
   outcome: Outcome
+  /** Whether the key had a value, as far as the replicas have told. */
+  hadValue: boolean | undefined
   readonly done: Callback<WriteResult>
 }
 
@@ -132,7 +137,7 @@ export class QuorumWrites {
       (sloppy ? unreachable([nodesOf(groups)], 'one', routing) : unreachable(groups, level, routing))
     if (problem !== undefined) return done(problem, undefined)
     const mutation = decodeMutation(bytes) as Write['mutation']
-    const write: Write = { request, partition, beganMs, mutation, bytes, outcome: 'none', done }
+    const write: Write = { request, partition, beganMs, mutation, bytes, outcome: 'none', hadValue: undefined, done }
     if (this.#stalls.isCatchingUp(beganMs)) {
       // It waited in its batch during a stall, so its stamp is newer than its signal.
       if (!this.#postpone(write, () => this.write(request, done))) done(tooLate(), undefined)
@@ -149,9 +154,12 @@ export class QuorumWrites {
       if (found === undefined) return this.#fail(write, error!)
       const { mutation } = write
       const { set } = found
+      write.hadValue = hasValue(set, this.#options.clock.epochMs())
       const isFound = mutation.isBlind ? isComplete(set, mutation.stamp.id) : hasApplied(set, mutation)
       if (!isFound) return mutation.isBlind ? this.#stampAgain(write, set, 0) : this.#name(write)
       write.outcome = 'partial'
+      // A value that is there now came after the earlier attempt.
+      write.hadValue = false
       this.#finish(write, withKeptId(set, mutation))
     })
   }
@@ -205,6 +213,7 @@ export class QuorumWrites {
     const { stamp, isBlind, context } = mutation
     const named = decodedSet(response.set, this.#options.actors)
     if (named instanceof SunwiseError) return write.done(withOutcome(named, 'unknown'), undefined)
+    write.hadValue ??= response.hadValue === true
     const isApplied = hasApplied(named, mutation)
     const isFirstPass = isBlind && context === undefined
     const hasLost = isBlind && compareStamps(named.cutoff, stamp) >= 0
@@ -229,7 +238,7 @@ export class QuorumWrites {
     this.#acks.collect(write.request, response.set, node, response, disputes, (error, acked) => {
       if (acked === undefined) return this.#fail(write, error!)
       // Every dispute counts. After a move, the replicas that agree may have responded while still empty.
-      if (acked.disputes.length === 0 && isComplete(set, id)) write.done(undefined, { set, receipt: acked.receipt, id })
+      if (acked.disputes.length === 0 && isComplete(set, id)) write.done(undefined, resultOf(write, set, acked))
       else this.#secondPass(write, set, acked, node)
     })
   }
@@ -237,6 +246,9 @@ export class QuorumWrites {
   #secondPass(write: Write, set: VersionSet, { disputes }: Acked, node: string): void {
     let { vector, cutoff } = set
     let closedMs = 0
+    // Replicas with an outline have seen writes that the naming replica has missed.
+    const informed = disputes.filter(({ outline }) => outline !== undefined)
+    if (informed.length > 0) write.hadValue = informed.some(({ hadValue }) => hadValue === true)
     for (const response of disputes) {
       closedMs = Math.max(closedMs, response.closedMs ?? 0)
       const outline = response.outline === undefined ? set : decodedSet(response.outline, this.#options.actors)
@@ -297,11 +309,11 @@ export class QuorumWrites {
 
   /** Responds once W replicas have `set`. If it is the `response` of `node`, that node has it. */
   #finish(write: Write, set: VersionSet, node?: string, response?: ReplicaWriteResponse): void {
-    const { request, mutation, done } = write
+    const { request, done } = write
     const bytes = response?.set ?? encodeSet(set, this.#options.actors)
     this.#acks.collect(request, bytes, node, response, undefined, (error, acked) => {
       if (acked === undefined) this.#fail(write, error!)
-      else done(undefined, { set, receipt: acked.receipt, id: mutation.stamp.id })
+      else done(undefined, resultOf(write, set, acked))
     })
   }
 
@@ -312,6 +324,10 @@ export class QuorumWrites {
   #fail({ outcome, done }: Write, error: SunwiseError): void {
     done(withOutcome(error, outcome), undefined)
   }
+}
+
+function resultOf({ mutation, hadValue }: Write, set: VersionSet, { receipt }: Acked): WriteResult {
+  return { set, receipt, id: mutation.stamp.id, existed: mutation.kind === 'delete' ? hadValue === true : undefined }
 }
 
 /** Whether a blind write has replaced all that came before it, or is known to have done so. */

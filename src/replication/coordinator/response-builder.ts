@@ -15,6 +15,7 @@ import {
   digest,
   digestText,
   liveVersions,
+  modifiedAtMsOf,
   type ShownSet,
   shownToWriter,
   type Version,
@@ -97,17 +98,22 @@ export class ResponseBuilder {
     return this.#readResponse(bucket.id, key, partitionOfKey(key), set, actors, values, routeWord)
   }
 
-  ofWritten(bucket: Bucket, key: Uint8Array, { set, receipt, id }: WriteResult, actors: ActorTable): WriteResponse {
+  ofWritten(
+    bucket: Bucket,
+    key: Uint8Array,
+    { set, receipt, id, existed }: WriteResult,
+    actors: ActorTable,
+  ): WriteResponse {
     const live = this.#shownVersions(bucket, set, actors)
     const expiresAtMs = live.length === 1 ? live[0]!.expiresAtMs : 0
-    const visible = shownToWriter(
-      set,
-      set.versions.find(({ stamp }) => stamp?.id === id),
-    )
+    const written = set.versions.find(({ stamp }) => stamp?.id === id)
+    const visible = shownToWriter(set, written)
     return {
       etag: digestText(digest(visible, actors)),
       context: this.contextOf(bucket.id, key, partitionOfKey(key), visible, actors),
       siblings: live.length,
+      existed,
+      modifiedAtMs: modifiedAtMsOf(live.find(({ stamp }) => stamp?.id === id) ?? written),
       expiresAtMs: expiresAtMs === 0 ? undefined : expiresAtMs,
       receipt: { ...receipt, siblings: live.length },
     }
@@ -142,10 +148,11 @@ export class ResponseBuilder {
   }
 
   #valuesOf(bucket: Bucket, set: VersionSet, actors: ActorTable): readonly StoredValue[] {
-    return this.#shownVersions(bucket, set, actors).map(({ value, contentType, expiresAtMs }) => ({
-      value,
-      contentType,
-      expiresAtMs: expiresAtMs === 0 ? undefined : expiresAtMs,
+    return this.#shownVersions(bucket, set, actors).map((version) => ({
+      value: version.value,
+      contentType: version.contentType,
+      expiresAtMs: version.expiresAtMs || undefined,
+      modifiedAtMs: modifiedAtMsOf(version),
     }))
   }
 

@@ -22,6 +22,7 @@ export class SingleReplicaWrite implements SummaryReader {
   readonly routeWord: number
   readonly bucketId: number
   readonly key: Uint8Array
+  readonly isDelete: boolean
   readonly done: Callback<WriteResponse>
 
   constructor(
@@ -29,12 +30,14 @@ export class SingleReplicaWrite implements SummaryReader {
     routeWord: number,
     bucketId: number,
     key: Uint8Array,
+    isDelete: boolean,
     done: Callback<WriteResponse>,
   ) {
     this.responses = responses
     this.routeWord = routeWord
     this.bucketId = bucketId
     this.key = key
+    this.isDelete = isDelete
     this.done = done
   }
 
@@ -57,10 +60,13 @@ export class SingleReplicaWrite implements SummaryReader {
  */
 class SummaryResponse implements WriteResponse {
   readonly siblings: number
+  readonly existed: boolean | undefined
   readonly expiresAtMs: number | undefined
   readonly receipt: Receipt
   readonly #write: SingleReplicaWrite
   readonly #isPresent: boolean
+  readonly #modifiedLow: number
+  readonly #modifiedHigh: number
   readonly #digestLow: number
   readonly #digestHigh: number
   /** The first entry, usually the only one. Signed, to avoid heap numbers. */
@@ -79,7 +85,10 @@ class SummaryResponse implements WriteResponse {
     this.expiresAtMs = joinHalves(i32[word + 6]!, i32[word + 7]!) || undefined
     this.receipt = write.responses.ownReceipt(write.routeWord, 1, u8[start + 10] === 1, this.siblings)
     this.#write = write
-    this.#isPresent = u8[start + 11] === 1
+    this.#isPresent = (u8[start + 11]! & 1) !== 0
+    this.existed = write.isDelete ? (u8[start + 11]! & 2) !== 0 : undefined
+    this.#modifiedLow = i32[word + 9]!
+    this.#modifiedHigh = i32[word + 10]!
     this.#digestLow = i32[word + 4]!
     this.#digestHigh = i32[word + 5]!
     this.#actorLow = i32[first]!
@@ -91,8 +100,12 @@ class SummaryResponse implements WriteResponse {
 
   /** Returns the response as plain data, for another thread. */
   toJSON(): WriteResponse {
-    const { etag, context, siblings, expiresAtMs, receipt } = this
-    return { etag, context, siblings, expiresAtMs, receipt }
+    const { etag, context, siblings, existed, modifiedAtMs, expiresAtMs, receipt } = this
+    return { etag, context, siblings, existed, modifiedAtMs, expiresAtMs, receipt }
+  }
+
+  get modifiedAtMs(): number | undefined {
+    return joinHalves(this.#modifiedLow, this.#modifiedHigh) || undefined
   }
 
   get etag(): ETag | undefined {

@@ -77,6 +77,8 @@ export type StoredSet = { readonly set: Uint8Array; readonly isDurable: boolean 
 export type WrittenSet = StoredSet & {
   /** A mutation with a stamp before this time was not applied. Milliseconds since 1970. */
   readonly closedMs: number
+  /** Only after a delete: the key had a live value. */
+  readonly hadValue?: boolean | undefined
 }
 
 /** Keys of partitions with this replica's version sets, ordered by partition and key. */
@@ -97,6 +99,8 @@ export type Merged = {
    * was sent (version-set.ts: agreesWith).
    */
   readonly outline?: Uint8Array | undefined
+  /** Only with an outline: the key had a live value before the merge. */
+  readonly hadValue?: boolean | undefined
   /** The replica may have forgotten tombstones with stamps before this time. Milliseconds since 1970. */
   readonly closedMs?: number | undefined
 }
@@ -623,7 +627,12 @@ function bytesIn(u8: Uint8Array, i32: Int32Array, start: number): Uint8Array {
 }
 
 function writtenIn(u8: Uint8Array, i32: Int32Array, start: number): WrittenSet {
-  return { set: bytesIn(u8, i32, start), isDurable: u8[start + 8] === 1, closedMs: closedIn(i32, start) }
+  return {
+    set: bytesIn(u8, i32, start),
+    isDurable: u8[start + 8] === 1,
+    closedMs: closedIn(i32, start),
+    hadValue: u8[start + 9] === 1,
+  }
 }
 
 function stepResultIn(u8: Uint8Array, i32: Int32Array, start: number): StepResult {
@@ -634,7 +643,7 @@ function stepResultIn(u8: Uint8Array, i32: Int32Array, start: number): StepResul
 export function mergedIn(u8: Uint8Array, i32: Int32Array, start: number): Merged {
   assert(u8[start] === FrameKind.setResponse, 'The command must get a set response')
   const outline = i32[(start >>> 2) + 3] === 0 ? undefined : bytesIn(u8, i32, start)
-  return { isDurable: u8[start + 8] === 1, outline, closedMs: closedIn(i32, start) }
+  return { isDurable: u8[start + 8] === 1, outline, closedMs: closedIn(i32, start), hadValue: u8[start + 9] === 1 }
 }
 
 function closedIn(i32: Int32Array, start: number): number {

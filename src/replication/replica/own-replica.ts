@@ -53,8 +53,8 @@ export class OwnReplica implements Replica {
     const isResyncing = this.isResyncing(request.partition)
     this.#shards.write(request, call.timeoutMs, (error, written) => {
       if (written === undefined) return done(error, undefined)
-      const { set, isDurable, closedMs } = written
-      done(undefined, { set, isDurable, closedMs, isResyncing })
+      const { set, isDurable, closedMs, hadValue } = written
+      done(undefined, { set, isDurable, closedMs, hadValue, isResyncing })
     })
   }
 

@@ -15,7 +15,8 @@
  *   28 key | (2) u8 count, count x { u32 actorLow, u32 actorHigh, u32 counterLow, u16 counterHigh }:
  *        return which of these writes the replica has seen | (4) u64 term
  * 3 mergeResponse
- *   20 failure | u8 flags: 1 durable, 2 resyncing, 4 outline | u16 credit | u64 closedMs | (4) set
+ *   20 failure | u8 flags: 1 durable, 2 resyncing, 4 outline, 8 had a value | u16 credit
+ *      | u64 closedMs | (4) set
  *      credit: limit of hints in flight to this replica from now on; 0 unless the set was a hint
  * 4 readResponse
  *   20 failure | u32 bootId | u8 flags: 1 the set, 2 durable, 4 dots, 8 term | u32 digestLow
@@ -23,7 +24,7 @@
  * 11 write    name this write
  *   20 u32 bucketId   24 u32 versionSetBytesMax   28 u8 durability   29 key | mutation
  * 12 writeResponse
- *   20 failure | u8 flags: 1 durable, 2 resyncing | u64 closedMs | set
+ *   20 failure | u8 flags: 1 durable, 2 resyncing, 4 had a value | u64 closedMs | set
  *
  * 5 forward   run this request as the leader of a strong bucket's partition
  *   20 u32 bucketId   24 u16 partition   26 u64 untilMs   34 u8 count, count x silent node
@@ -121,6 +122,7 @@ export type WriteResponseMessage = Head & {
   readonly failure: PeerFailure | undefined
   readonly isDurable: boolean
   readonly isResyncing: boolean
+  readonly hadValue?: boolean | undefined
   readonly closedMs: number
   readonly set: Uint8Array
 }
@@ -155,6 +157,7 @@ export type MergeResponseMessage = Head & {
    */
   readonly credit: number
   readonly isResyncing: boolean
+  readonly hadValue?: boolean | undefined
   readonly closedMs: number
   readonly outline: Uint8Array | undefined
 }
@@ -360,7 +363,7 @@ export function encodeNumbered(
       break
     case 'writeResponse':
       writeFailure(writer, message.failure)
-      writer.u8((message.isDurable ? 1 : 0) | (message.isResyncing ? 2 : 0))
+      writer.u8((message.isDurable ? 1 : 0) | (message.isResyncing ? 2 : 0) | (message.hadValue ? 4 : 0))
       writer.u64(message.closedMs)
       writer.bytes(message.set)
       break
@@ -389,7 +392,12 @@ export function encodeNumbered(
       break
     case 'mergeResponse':
       writeFailure(writer, message.failure)
-      writer.u8((message.isDurable ? 1 : 0) | (message.isResyncing ? 2 : 0) | (message.outline === undefined ? 0 : 4))
+      writer.u8(
+        (message.isDurable ? 1 : 0) |
+          (message.isResyncing ? 2 : 0) |
+          (message.outline === undefined ? 0 : 4) |
+          (message.hadValue ? 8 : 0),
+      )
       writer.u16(message.credit)
       writer.u64(message.closedMs)
       if (message.outline !== undefined) writer.bytes(message.outline)
@@ -502,8 +510,8 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
     case PeerMessageType.writeResponse: {
       const failure = readFailure(reader)
       const flags = reader.u8()
-      if (failure === null || flags > 3) return undefined
-      return {
+      if (failure === null || flags > 7) return undefined
+      const message: WriteResponseMessage = {
         requestId,
         epoch,
         minEpoch,
@@ -515,6 +523,7 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
         closedMs: reader.u64(),
         set: reader.view(),
       }
+      return flags & 4 ? { ...message, hadValue: true } : message
     }
     case PeerMessageType.merge: {
       const bucketId = reader.u32()
@@ -556,8 +565,8 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
     case PeerMessageType.mergeResponse: {
       const failure = readFailure(reader)
       const flags = reader.u8()
-      if (failure === null || flags > 7) return undefined
-      return {
+      if (failure === null || flags > 15) return undefined
+      const message: MergeResponseMessage = {
         requestId,
         epoch,
         minEpoch,
@@ -570,6 +579,7 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
         closedMs: reader.u64(),
         outline: (flags & 4) !== 0 ? reader.view() : undefined,
       }
+      return flags & 8 ? { ...message, hadValue: true } : message
     }
     case PeerMessageType.readResponse: {
       const failure = readFailure(reader)

@@ -104,7 +104,7 @@ export class ReplicaServer {
     const request = { partition, bucketId, key, mutation, versionSetBytesMax, durability }
     replicas.own.write(request, call, (error, written) => {
       if (written === undefined) return this.#fail(from, message, error!)
-      const { set, isDurable, isResyncing, closedMs } = written
+      const { set, isDurable, isResyncing, closedMs, hadValue } = written
       this.#respond(from, {
         type: 'writeResponse',
         requestId,
@@ -114,6 +114,7 @@ export class ReplicaServer {
         failure: undefined,
         isDurable,
         isResyncing,
+        hadValue,
         closedMs,
         set,
       })
@@ -139,6 +140,7 @@ export class ReplicaServer {
         // A hint that was misrouted or came too early is not a sign of overload.
         credit: ended?.(error === undefined || isTransient(error)) ?? 0,
         isResyncing: merged?.isResyncing === true,
+        hadValue: merged?.hadValue,
         closedMs: merged?.closedMs ?? 0,
         outline: merged?.outline,
       })

@@ -169,7 +169,10 @@ export const resultSchema = named(
       linearizable: { type: 'boolean', description: 'Only in strong buckets: whether it reflects all earlier writes' },
       receipt,
       ...versionMembers,
-      existed: { const: true, description: 'Present if the key had a value before the write' },
+      existed: {
+        type: 'boolean',
+        description: 'Whether the key had a value. Missing for a put in an available bucket',
+      },
       problem: problemSchema,
     },
     ['status'],

@@ -27,7 +27,7 @@ export const responseHeaders = {
   'Sunwise-Siblings': 'Number of values of the key, if there is more than one',
   'Sunwise-Expires': 'When the value expires, in milliseconds since 1970',
   'Sunwise-Modified': 'When the value was written, in milliseconds since 1970',
-  'Sunwise-Existed': '1 if the key had a value before the write',
+  'Sunwise-Existed': '1 if the key had a value before the write, else 0. Missing after a put in an available bucket',
   'Sunwise-Acks': 'Replicas that responded in time, of those that hold the key',
   'Sunwise-Sloppy': '1 if a fallback node counted toward the quorum',
   'Sunwise-Linearizable': 'Only in strong buckets: 1 if the response reflects all earlier writes, else 0',

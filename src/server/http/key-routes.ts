@@ -243,7 +243,7 @@ function writeHeaders(response: WriteResponse, isWhole: boolean): string[] {
   if (response.siblings > 1) headers.push('Sunwise-Siblings', String(response.siblings))
   if (response.expiresAtMs !== undefined) headers.push('Sunwise-Expires', String(response.expiresAtMs))
   if (response.modifiedAtMs !== undefined) headers.push('Sunwise-Modified', String(response.modifiedAtMs))
-  if (response.existed === true) headers.push('Sunwise-Existed', '1')
+  if (response.existed !== undefined) headers.push('Sunwise-Existed', response.existed ? '1' : '0')
   pushReceipt(headers, response.receipt, isWhole)
   return headers
 }

@@ -143,7 +143,7 @@ export function writeMembers(response: WriteResponse): string {
   if (response.siblings > 1) text += `,"siblings":${response.siblings}`
   if (response.expiresAtMs !== undefined) text += `,"expiresAtMs":${response.expiresAtMs}`
   if (response.modifiedAtMs !== undefined) text += `,"modifiedAtMs":${response.modifiedAtMs}`
-  return response.existed === true ? `${text},"existed":true` : text
+  return response.existed === undefined ? text : `${text},"existed":${response.existed}`
 }
 
 /** Returns the total size of a response's values in bytes. */

@@ -143,7 +143,7 @@ export class MemtableReader {
 
   /**
    * Copies only the value to `u8[at...]`: the fast path for a single live version without expiry or
-   * stamp. Returns its length, or `special` for any other record.
+   * whole stamp. Returns its length, or `special` for any other record.
    */
   readValue(
     partition: number,
@@ -162,13 +162,14 @@ export class MemtableReader {
         const source = this.#arena.i32[slab]!
         const word = this.#recordWord
         const flags = source[word + 3]!
-        const typeBytes = source[word + 5]! >>> 16
+        const typeBytes = (source[word + 5]! >>> 16) & 0xff
+        const timeBytes = source[word + 5]! >>> 24 === 0 ? 0 : 4
         let result: number = ReadResult.special
         if (
           (flags & (RecordFlag.simple | RecordFlag.tombstone | RecordFlag.expiry | RecordFlag.stamp)) ===
           RecordFlag.simple
         ) {
-          const from = word + ((recordHeaderBytes + pad4(keyBytes) + pad4(typeBytes)) >>> 2)
+          const from = word + ((recordHeaderBytes + pad4(keyBytes) + timeBytes + pad4(typeBytes)) >>> 2)
           const words = word + (this.#recordBytes >>> 2) - from
           const bytes = (words << 2) - ((flags & RecordFlag.paddingMask) >>> 4)
           if (words < 0) {
