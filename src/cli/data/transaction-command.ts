@@ -1,0 +1,73 @@
+/**
+ * `transaction`. Its input is the body of `POST /v1/transaction/{bucket}`. It prints one line of
+ * JSON for each operation.
+ */
+import { readFile } from 'node:fs/promises'
+import { text } from 'node:stream/consumers'
+import { type Committed, noOptions, Operation, type TransactionStep } from '../../api/transport.ts'
+import { SunwiseError } from '../../base/errors.ts'
+import { checkIdempotencyKey } from '../../base/idempotency-key.ts'
+import { keyMember, valueMember } from '../../client/key-bytes.ts'
+import { Limits } from '../../config.ts'
+import { transactionOperationOf } from '../../server/http/batch-operation.ts'
+import { type CommandContext, clientOf, textOption } from '../command-context.ts'
+import { jsonText, print } from '../terminal.ts'
+
+export async function transactionCommand(context: CommandContext, file = '-'): Promise<void> {
+  const steps = stepsOf(file === '-' ? await text(context.terminal.stdin) : await readFile(file, 'utf8'))
+  const idempotencyKey = checkIdempotencyKey(textOption(context, 'idempotencyKey'))
+  await using client = clientOf(context)
+  const { results } = await client
+    .transport()
+    .transaction(steps, { idempotencyKey })
+    .catch((error: SunwiseError) => {
+      const index = error.extra?.['operation']
+      throw typeof index === 'number' ? atOperation(error, index) : error
+    })
+  for (const [index, result] of results.entries()) {
+    const line = { op: result.op, ...keyMember(steps[index]!.key), ...membersOf(result) }
+    await print(context.terminal.stdout, `${jsonText(line)}\n`)
+  }
+}
+
+function atOperation({ code, message, outcome, extra }: SunwiseError, operation: number): SunwiseError {
+  return new SunwiseError(code, `Operation ${operation} failed. ${message}`, {
+    outcome,
+    extra: { ...extra, operation },
+  })
+}
+
+function stepsOf(input: string): TransactionStep[] {
+  let elements: unknown
+  try {
+    elements = JSON.parse(input.replace(/^\ufeff/, ''))
+  } catch (cause) {
+    throw new SunwiseError('BAD_REQUEST', `The transaction is not JSON: ${(cause as Error).message}`)
+  }
+  if (!Array.isArray(elements)) {
+    throw new SunwiseError('BAD_REQUEST', 'The transaction is not an array, such as [{"op":"get","key":"{a}b"}]')
+  }
+  return elements.map((element, index) => {
+    try {
+      const operation = transactionOperationOf(element, Limits.valueBytesMax)
+      if (operation.op === 'get') return new Operation('get', operation.key, undefined, noOptions)
+      if (operation.op === 'check') return new Operation('check', operation.key, undefined, operation.options)
+      const { op, key, value, options: { context, session: _session, signal: _signal, ...write } = {} } = operation
+      if (context !== undefined) throw new SunwiseError('BAD_CONTEXT', 'Strong buckets have no contexts')
+      return new Operation(op, key, value, write)
+    } catch (error) {
+      throw error instanceof SunwiseError ? atOperation(error, index) : error
+    }
+  })
+}
+
+function membersOf(result: Committed['results'][number]): object {
+  if (result.op === 'check') return {}
+  const { etag } = result.response
+  if (result.op === 'get') {
+    const [stored] = result.response.values
+    return stored === undefined ? {} : { ...stored, value: undefined, ...valueMember(stored.value), etag }
+  }
+  const { value, existed, expiresAtMs } = result.response
+  return { ...(value && valueMember(value)), existed, expiresAtMs, etag }
+}
