@@ -41,6 +41,16 @@ browserTest(
     await button(page, 'Delete bucket').click()
     await page.getByRole('region', { name: 'views' }).waitFor({ state: 'detached' })
     assert.equal((await node.request('GET', '/v1/buckets/views')).status, 404)
+
+    assert.equal(await button(page, 'Delete strong').count(), 0)
+    await button(page, 'New bucket').click()
+    await dialog.getByLabel('Concurrent writes').selectOption({ label: 'Last write wins' })
+    await dialog.getByLabel('Consistency').selectOption({ label: 'Strong' })
+    await dialog.getByText('There are no siblings').waitFor()
+    await dialog.getByLabel('Name').fill('exact')
+    await page.keyboard.press('Enter')
+    await page.getByRole('region', { name: 'exact' }).getByText('strong', { exact: true }).waitFor()
+    await node.json('DELETE', '/v1/buckets/exact')
   },
 )
 

@@ -109,9 +109,26 @@ browserTest(
     await node.json('PUT', '/v1/buckets/last-write', { conflict: 'lww' })
     const path = pathOf('last-write', 'flag')
     await node.json('PUT', path, 'old')
+    await open('/#/keys?bucket=last-write&key=flag')
+    await button(page, 'Edit').click()
+    await editor(page).fill('mine')
+    await node.json('PUT', path, 'theirs')
+    await button(page, 'Overwrite').click()
+    await shownValue(page, 'mine').waitFor()
+    assert.deepEqual(await textsOf(node, path), ['mine'])
+  },
+)
+
+browserTest(
+  'Console: shows the ETag of a strong key, and never replaces a newer value unasked (slow)',
+  async ({ page, open, node }) => {
+    const path = pathOf('strong', 'flag')
+    const { headers } = await node.request('PUT', path, 'old')
     // Without the early warning, only the precondition protects the newer value.
     await page.route(/siblings=winner/, (route) => route.abort())
-    await open('/#/keys?bucket=last-write&key=flag')
+    await open('/#/keys?bucket=strong&key=flag')
+    await page.getByText(JSON.parse(String(headers.etag)), { exact: true }).waitFor()
+    await page.getByText('Linearizable, from').waitFor()
     await button(page, 'Edit').click()
     await editor(page).fill('mine')
     await node.json('PUT', path, 'theirs')

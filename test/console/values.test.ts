@@ -164,7 +164,7 @@ describe('siblings in the console', () => {
 
 describe('buckets in the console', () => {
   const plain: Bucket = {
-    ...{ name: 'b', n: 3, r: 'quorum', w: 'quorum', sloppy: false },
+    ...{ name: 'b', consistency: 'available', n: 3, r: 'quorum', w: 'quorum', sloppy: false },
     ...{ conflict: 'siblings', durability: null, ttl: null, valueBytesMax: 1 },
   }
   const risks = (changed: Partial<Bucket>, nodes = 3) =>
@@ -179,6 +179,13 @@ describe('buckets in the console', () => {
     assert.deepEqual(risks({ n: 1, sloppy: true }), ['Reads', 'Failures', 'Durability'])
     assert.deepEqual(risks({ r: 'one', w: 'all' }), ['Failures'])
     assert.deepEqual(risks({ conflict: 'lww', durability: 'os' }), ['Conflicts', 'Durability'])
+  })
+
+  it('tells what a strong bucket guarantees', () => {
+    const strong = { consistency: 'strong', durability: 'sync' } as const
+    assert.deepEqual([risks(strong), risks({ ...strong, r: 'one' })], [[], ['Reads']])
+    const [reads, , conflicts] = guaranteesOf({ ...plain, ...strong }, 3)
+    assert.match(`${reads!.text} ${conflicts!.text}`, /linearizable.*no siblings/)
   })
 
   it('counts only the replicas that the nodes can hold', () => {

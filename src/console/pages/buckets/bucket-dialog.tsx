@@ -10,6 +10,7 @@ import type { Bucket } from './guarantees.ts'
 
 const defaults: Bucket = {
   name: '',
+  consistency: 'available',
   n: 3,
   r: 'quorum',
   w: 'quorum',
@@ -20,12 +21,18 @@ const defaults: Bucket = {
   valueBytesMax: 0,
 }
 
+/** A strong bucket allows no other values of these properties, except `r: 'one'`. */
+const strong = { r: 'quorum', w: 'quorum', sloppy: false, conflict: 'siblings', durability: 'sync' } as const
+const immutable: readonly (keyof Bucket)[] = ['consistency', 'n', 'conflict']
+
 type Props = { before: Bucket | undefined; onDone(text: string): void; onClose(): void }
 
 const countsUpTo = (length: number): number[] => Array.from({ length }, (_, index) => index + 1)
 
 export function BucketDialog({ before, onDone, onClose }: Props) {
-  const [bucket, setBucket] = useState(before ?? defaults)
+  const [chosen, setBucket] = useState(before ?? defaults)
+  const isStrong = chosen.consistency === 'strong'
+  const bucket: Bucket = isStrong ? { ...chosen, ...strong, r: chosen.r === 'one' ? 'one' : 'quorum' } : chosen
   const { name, ...properties } = bucket
   // Sending the others would undo a concurrent change, and would pin the server's size limit.
   const changes = Object.entries(properties).filter(
@@ -46,9 +53,9 @@ export function BucketDialog({ before, onDone, onClose }: Props) {
     texts?: readonly string[],
   ) => (
     <select
-      disabled={before !== undefined && (property === 'n' || property === 'conflict')}
+      disabled={before !== undefined && immutable.includes(property)}
       value={options.indexOf(bucket[property])}
-      onChange={({ currentTarget }) => setBucket({ ...bucket, [property]: options[Number(currentTarget.value)] })}
+      onChange={({ currentTarget }) => setBucket({ ...chosen, [property]: options[Number(currentTarget.value)] })}
     >
       {options.map((option, at) => (
         <option value={at}>{texts?.[at] ?? String(option)}</option>
@@ -70,26 +77,35 @@ export function BucketDialog({ before, onDone, onClose }: Props) {
           <input
             value={name}
             autocapitalize="off"
-            onInput={({ currentTarget }) => setBucket({ ...bucket, name: currentTarget.value })}
+            onInput={({ currentTarget }) => setBucket({ ...chosen, name: currentTarget.value })}
           />
         </Field>
       )}
       <div class="fields">
+        <Field label="Consistency" hint="Cannot change later.">
+          {choice('consistency', ['available', 'strong'], ['Available', 'Strong'])}
+        </Field>
         <Field label="Replicas (n)" hint="Cannot change later.">
           {choice('n', countsUpTo(Limits.replicasMax))}
         </Field>
-        <Field label="Concurrent writes" hint="Cannot change later.">
-          {choice('conflict', ['siblings', 'lww'], ['Keep siblings', 'Last write wins'])}
-        </Field>
-        <Field label="Read quorum (r)">{choice('r', levels)}</Field>
-        <Field label="Write quorum (w)">{choice('w', levels)}</Field>
-        <Field label="Sloppy writes">{choice('sloppy', [false, true], ['No', 'Yes'])}</Field>
-        <Field label="Durability">{choice('durability', [null, 'sync', 'interval', 'os'], ['As the server'])}</Field>
+        <Field label="Read quorum (r)">{choice('r', isStrong ? ['one', 'quorum'] : levels)}</Field>
+        {!isStrong && (
+          <>
+            <Field label="Write quorum (w)">{choice('w', levels)}</Field>
+            <Field label="Concurrent writes" hint="Cannot change later.">
+              {choice('conflict', ['siblings', 'lww'], ['Keep siblings', 'Last write wins'])}
+            </Field>
+            <Field label="Sloppy writes">{choice('sloppy', [false, true], ['No', 'Yes'])}</Field>
+            <Field label="Durability">
+              {choice('durability', [null, 'sync', 'interval', 'os'], ['As the server'])}
+            </Field>
+          </>
+        )}
         <Field label="Time to live">
           <input
             placeholder="None, or 30s, 2h, 7d"
             value={bucket.ttl ?? ''}
-            onInput={({ currentTarget }) => setBucket({ ...bucket, ttl: currentTarget.value.trim() || null })}
+            onInput={({ currentTarget }) => setBucket({ ...chosen, ttl: currentTarget.value.trim() || null })}
           />
         </Field>
         <Field label="Largest value, in bytes">
@@ -99,7 +115,7 @@ export function BucketDialog({ before, onDone, onClose }: Props) {
             placeholder="As the server"
             required={before !== undefined}
             value={bucket.valueBytesMax || ''}
-            onInput={({ currentTarget }) => setBucket({ ...bucket, valueBytesMax: Number(currentTarget.value) })}
+            onInput={({ currentTarget }) => setBucket({ ...chosen, valueBytesMax: Number(currentTarget.value) })}
           />
         </Field>
       </div>

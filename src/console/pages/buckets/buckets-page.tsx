@@ -54,8 +54,9 @@ export function BucketsPage() {
 }
 
 function BucketCard({ bucket, open }: { bucket: Bucket; open(opened: Opened): void }) {
-  const { name, n, r, w, sloppy, conflict, valueBytesMax } = bucket
-  const properties = [`n = ${n}`, `r = ${r}`, `w = ${w}`, ...(sloppy ? ['sloppy'] : []), conflict]
+  const { name, consistency, n, r, w, sloppy, conflict, valueBytesMax } = bucket
+  const writes = consistency === 'strong' ? [] : [`w = ${w}`, ...(sloppy ? ['sloppy'] : []), conflict]
+  const properties = [consistency, `n = ${n}`, `r = ${r}`, ...writes]
   return (
     <section class="card" aria-label={name}>
       <header class="card-header">

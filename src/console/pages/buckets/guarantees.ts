@@ -5,6 +5,7 @@ export type Level = 'one' | 'quorum' | 'all' | number
 /** A bucket as `/v1/buckets` returns it. */
 export type Bucket = {
   readonly name: string
+  readonly consistency: 'available' | 'strong'
   readonly n: number
   readonly r: Level
   readonly w: Level
@@ -28,7 +29,11 @@ function countOf(level: Level, replicas: number): number {
   return typeof level === 'number' ? level : { one: 1, quorum: Math.floor(replicas / 2) + 1, all: replicas }[level]
 }
 
-function reads({ sloppy }: Bucket, replicas: number, r: number, w: number): Statement {
+function reads({ consistency, sloppy }: Bucket, replicas: number, r: number, w: number): Statement {
+  if (consistency === 'strong') {
+    if (r + w <= replicas) return ['A read may return an old value, unless it asks for a quorum.', true]
+    return ['Reads and writes of a key are linearizable: all nodes show them in one order.', false]
+  }
   if (r + w <= replicas) return ['A read may miss an acknowledged write, unless both are in one session.', true]
   if (sloppy) return ['A read may miss a write that another node accepted while a replica was down.', true]
   return ['A read sees every write that was acknowledged before it.', false]
@@ -45,7 +50,9 @@ function failures(sloppy: boolean, replicas: number, r: number, w: number): Stat
   return [text, Math.max(r, w) === replicas]
 }
 
-function conflicts({ conflict }: Bucket, isOrdered: boolean): Statement {
+function conflicts({ consistency, conflict }: Bucket, isOrdered: boolean): Statement {
+  if (consistency === 'strong')
+    return ['There are no siblings. Conditions, increments and transactions are exact.', false]
   if (conflict === 'lww')
     return ['Contexts are ignored. Of concurrent writes, only the last by the clock is kept.', true]
   const kept = 'Concurrent writes with a context are all kept, as siblings.'

@@ -17,6 +17,7 @@ export type Version = {
   readonly values: readonly StoredValue[]
   readonly context: string | null
   readonly etag: string | null
+  readonly receipt: { readonly acks: number; readonly replicas: number; readonly linearizable?: boolean } | null
 }
 
 export type ListedKey = {
@@ -56,12 +57,14 @@ const pathOf = ({ bucket, key }: Target, route = 'kv'): string =>
 const etagOf = ({ headers }: Response): string | null => headers.get('ETag')?.replace(/^W\/|"/g, '') ?? null
 
 export async function readKey(target: Target, signal: AbortSignal): Promise<Version> {
-  const response = await request('GET', pathOf(target), { query: { key64: 1, siblings: 'all' }, allow: [404], signal })
+  const query = { key64: 1, siblings: 'all', receipt: 1 }
+  const response = await request('GET', pathOf(target), { query, allow: [404], signal })
   const error = response.ok ? undefined : await errorOf(response)
   if (error !== undefined && error.code !== 'NOT_FOUND') throw error
   const listed: JsonValue[] = response.ok ? await response.json() : []
   const values = listed.map(({ value64, ...rest }) => ({ ...rest, bytes: decodeBase64(value64!) }))
-  return { values, context: response.headers.get('Sunwise-Context'), etag: etagOf(response) }
+  const receipt = JSON.parse(response.headers.get('Sunwise-Receipt') ?? 'null')
+  return { values, context: response.headers.get('Sunwise-Context'), etag: etagOf(response), receipt }
 }
 
 export async function hasChanged(target: Target, { etag }: Version): Promise<boolean> {
@@ -69,23 +72,20 @@ export async function hasChanged(target: Target, { etag }: Version): Promise<boo
   return etagOf(await request('HEAD', pathOf(target), { query, allow: [404] })) !== etag
 }
 
-/**
- * Returns the headers with which a write replaces only what was read. A bucket that keeps the last
- * write would drop a newer value despite the context, so it also gets a precondition.
- */
-function conditionsOf({ bucket }: Target, { values, context, etag }: Version): Record<string, string> {
-  return {
-    ...(context !== null && { 'Sunwise-Context': context }),
-    ...(values.length === 0 && { 'If-None-Match': '*' }),
-    ...(bucket.conflict === 'lww' && etag !== null && { 'If-Match': `"${etag}"` }),
-  }
+export const keepsSiblings = ({ consistency, conflict }: Bucket): boolean =>
+  consistency === 'available' && conflict === 'siblings'
+
+/** Returns the headers with which a write replaces only what was read. An `lww` bucket has none. */
+function conditionsOf({ bucket }: Target, { context, etag }: Version): Record<string, string> {
+  if (bucket.consistency === 'strong') return etag === null ? { 'If-None-Match': '*' } : { 'If-Match': `"${etag}"` }
+  return context !== null && keepsSiblings(bucket) ? { 'Sunwise-Context': context } : {}
 }
 
 /** `ttl` replaces `expiresAtMs`. It is a duration, `none`, or empty for the bucket's default. */
 export type NewValue = StoredValue & { readonly ttl?: string | undefined }
 
-/** Replaces the values of `read`. Returns whether the key has siblings afterwards. */
-export async function writeKey(target: Target, read: Version, value: NewValue): Promise<boolean> {
+/** Replaces the values of `read`, or any value without it. Returns whether the key has siblings afterwards. */
+export async function writeKey(target: Target, read: Version | undefined, value: NewValue): Promise<boolean> {
   const { bytes, contentType, expiresAtMs } = value
   // Without `none`, a value that never expired would get the bucket's time to live.
   const { ttl = expiresAtMs === undefined ? 'none' : undefined } = value
@@ -95,7 +95,7 @@ export async function writeKey(target: Target, read: Version, value: NewValue): 
     throw new Error(`The value has ${bytes.length} bytes, and this bucket takes at most ${target.bucket.valueBytesMax}`)
   const response = await request('PUT', pathOf(target), {
     query: { key64: 1, ...(ttl === undefined ? { expiresAtMs } : { ttl: ttl || undefined }) },
-    headers: { ...conditionsOf(target, read), ...(contentType && { 'Content-Type': contentType }) },
+    headers: { ...(read && conditionsOf(target, read)), ...(contentType && { 'Content-Type': contentType }) },
     body: bytes,
   })
   return response.headers.has('Sunwise-Siblings')

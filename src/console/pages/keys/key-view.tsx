@@ -16,6 +16,28 @@ import { Siblings } from './siblings.tsx'
 import { ValueEditor } from './value-form.tsx'
 import { ValueView } from './value-view.tsx'
 
+function StrongFacts({ version: { etag, receipt } }: { version: Version }) {
+  return (
+    <dl class="value-facts">
+      {etag && (
+        <div>
+          <dt>ETag</dt>
+          <dd class="mono">{etag}</dd>
+        </div>
+      )}
+      {receipt && (
+        <div>
+          <dt>Read</dt>
+          <dd>
+            {receipt.linearizable ? 'Linearizable' : 'May be old'}, from {receipt.acks} of {receipt.replicas}{' '}
+            {receipt.replicas === 1 ? 'replica' : 'replicas'}
+          </dd>
+        </div>
+      )}
+    </dl>
+  )
+}
+
 export function KeyView({ target, onChange }: { target: Target; onChange(): void }) {
   const { params } = useRoute()
   // A new round drops all edits, so a draft is never saved with a context that is newer than it.
@@ -27,6 +49,7 @@ export function KeyView({ target, onChange }: { target: Target; onChange(): void
   // On a phone this view hides the list, and the focus with it.
   useLayoutEffect(() => void (matchMedia('(max-width: 1000px)').matches && heading.current!.focus()), [])
   const mayWrite = may('write', target.bucket.name)
+  const isStrong = target.bucket.consistency === 'strong'
   const count = read.value?.values.length
   const isEditing = mayWrite && (mode === 'edit' || (count === 0 && params.new !== undefined))
 
@@ -75,6 +98,7 @@ export function KeyView({ target, onChange }: { target: Target; onChange(): void
               {target.key}
             </h2>
             {count! > 1 && <Badge tone="warning">{count} siblings</Badge>}
+            {isStrong && <Badge>strong</Badge>}
             {!mayWrite && <Badge>read only</Badge>}
           </div>
           {!isEditing && (
@@ -104,6 +128,7 @@ export function KeyView({ target, onChange }: { target: Target; onChange(): void
           <Loaded key={round} load={read}>
             {content}
           </Loaded>
+          {isStrong && !isEditing && read.value && <StrongFacts version={read.value} />}
         </div>
       </section>
       <Replicas target={target} round={round} />
@@ -112,7 +137,8 @@ export function KeyView({ target, onChange }: { target: Target; onChange(): void
           <p class="value mono">{target.key}</p>
           <p>
             This deletes {count === 1 ? 'the value' : `all ${count} siblings`} that you see, and cannot be undone. A
-            value that another client has written since then stays.
+            value that another client has written since then{' '}
+            {target.bucket.conflict === 'lww' ? 'is deleted too' : 'stays'}.
           </p>
         </Dialog>
       )}

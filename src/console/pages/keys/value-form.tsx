@@ -8,7 +8,15 @@ import { formatBytes, formatDateTime } from '../../format.ts'
 import { useAction } from '../../state/requests.ts'
 import type { Bytes } from './bytes.ts'
 import { draftOf, editableBytesMax, editFormatsOf, type Format, parseDraft } from './formats.ts'
-import { hasChanged, isPreconditionFailure, type StoredValue, type Target, type Version, writeKey } from './key-api.ts'
+import {
+  hasChanged,
+  isPreconditionFailure,
+  keepsSiblings,
+  type StoredValue,
+  type Target,
+  type Version,
+  writeKey,
+} from './key-api.ts'
 import { FormatChoice } from './value-view.tsx'
 
 export type Draft = { readonly format: Format; readonly text: string }
@@ -33,7 +41,7 @@ function useChanged(target: Target, version: Version): [boolean, () => void] {
     const timer = setInterval(async () => {
       if (isWaiting || document.hidden) return
       isWaiting = true
-      // This is only an early warning. The save itself is safe, and reports its errors.
+      // This is only an early warning. The save reports its own errors.
       if (await hasChanged(target, version).catch(() => false)) setStale(version)
       isWaiting = false
     }, changePollMs)
@@ -59,14 +67,14 @@ export function ValueForm({ target, version, base, submitLabel, bytesOf, childre
   const [expiry, setExpiry] = useState('keep')
   const [ttl, setTtl] = useState('1h')
   const [isChanged, markChanged] = useChanged(target, version)
-  const overwrites = isChanged && !isNew && target.bucket.conflict === 'lww'
+  const overwrites = isChanged && !keepsSiblings(target.bucket)
   const save = useAction(async () => {
     const bytes = bytesOf()
     if (typeof bytes === 'string') throw new Error(bytes)
     const chosen = expiry === 'ttl' ? ttl.trim() : expiry === 'never' ? 'none' : isNew ? '' : undefined
     const value = { ...base, bytes, contentType: contentType.trim(), ttl: chosen }
     try {
-      on.onSaved(await writeKey(target, overwrites ? { ...version, etag: null } : version, value))
+      on.onSaved(await writeKey(target, overwrites ? undefined : version, value))
     } catch (error) {
       if (!isPreconditionFailure(error)) throw error
       markChanged()
@@ -113,7 +121,7 @@ export function ValueForm({ target, version, base, submitLabel, bytesOf, childre
       <div class="announcement" role="status">
         {isChanged && (
           <Notice tone="warning" title="Another client has changed this key since you opened it">
-            <p>{isNew ? 'It has a value now, and saving will not replace that.' : effect}</p>
+            <p>{effect}</p>
             <Button isSmall onClick={on.onReload}>
               Discard my edits and reload
             </Button>
