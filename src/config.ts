@@ -104,6 +104,8 @@ export const Limits = {
   storedResponseBytesMax: 4 * KiB,
   /** Size of the values that a transaction reads. Beyond it, it fails with 413 RESPONSE_LIMIT. */
   transactionResponseBytesMax: 8 * MiB,
+  /** Replaced values that a shard keeps for lists of whole transactions (shard/undo-logs.ts). */
+  undoBytesMax: 32 * MiB,
   /** A write that leaves at least this many siblings counts as a warning. */
   siblingsWarn: 25,
   /**

@@ -170,6 +170,8 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   repeatMsMax: 'Time after its first attempt in which a client may repeat a numbered write',
   transactionOperationsMax: 'Checks and operations of a transaction. Above it: `REQUEST_TOO_LARGE`',
   transactionResponseBytesMax: 'Values that one transaction reads. Above it: `RESPONSE_LIMIT`',
+  undoBytesMax:
+    'Values that transactions replace in a shard while a backup reads their partition. Above it: `LIST_INTERRUPTED`',
   storedResponseBytesMax: 'Response of a transaction that a repeat can still get. Above it: `RESPONSE_LIMIT`',
   noteWritersMax: 'Clients whose repeats one strong key recognizes at a time. It forgets the oldest',
   noteBytesMax: 'Responses that one strong key stores for repeats. Above it: `OVERLOADED`',

@@ -68,6 +68,8 @@ export type PageRequest = Checked<Omit<ListOptions, keyof KeyRange> & Record<key
   readonly values: boolean
   /** Whether the caller accepts more than `limit` keys, so that a page can end with a partition. */
   readonly wholePartitions?: boolean
+  /** See `ListOptions` in replication/requests.ts. Only over HTTP. */
+  readonly wholeTransactions?: boolean
   /** From the previous page of the same transport. */
   readonly cursor?: Page['cursor']
 }

@@ -171,6 +171,7 @@ export class HttpTransport implements Transport {
       parameter('reverse', request.reverse === true ? 1 : undefined),
       parameter('limit', limit),
       parameter('values', values ? 1 : undefined),
+      parameter('wholeTransactions', request.wholeTransactions ? 1 : undefined),
       parameter('cursor', cursor as string | undefined),
     ]
     const response = await this.#sender.call({

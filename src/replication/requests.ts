@@ -226,6 +226,11 @@ export type TransactionResponse = {
 }
 
 export type ListOptions = {
+  /**
+   * In a strong bucket, shows each transaction with all its keys or with none. A page may then exceed
+   * `limit`, or fail with LIST_INTERRUPTED.
+   */
+  readonly wholeTransactions?: boolean | undefined
   /** How many replicas of each partition are queried. Undefined: the bucket's `r`. */
   readonly r?: QuorumLevel | undefined
   readonly prefix?: Uint8Array | undefined

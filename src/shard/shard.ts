@@ -251,6 +251,7 @@ export class Shard {
     this.store.step(this.#clock.monotonicMs(), epochMs, this.#clock.removalMs?.() ?? epochMs)
     this.store.partitions.noteDamage()
     this.#lists.tick()
+    this.#steps.tick()
     if (this.store.partitions.wantsActor) {
       this.store.partitions.wantsActor = false
       this.#events.actorIsStale()

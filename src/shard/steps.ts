@@ -18,7 +18,7 @@ import { ContentTypes } from '../versions/content-types.ts'
 import { type Content, versionOf } from '../versions/mutation.ts'
 import { decodeSet, encodeSet } from '../versions/set-codec.ts'
 import { compareStamps, laterStamp, type Stamp } from '../versions/stamp.ts'
-import { emptyNote, encodeNote } from '../versions/strong/note.ts'
+import { decodeNote, emptyNote, encodeNote } from '../versions/strong/note.ts'
 import { contentOf, runStep, type StepOutput } from '../versions/strong/step.ts'
 import {
   decodeIntent,
@@ -32,6 +32,7 @@ import { CommandAt, CommandWord, writeCommandBytes } from './command.ts'
 import { intentKeyOf } from './intent-key.ts'
 import { noOrdinal, type ShardClock, type ShardResponses } from './shard-responses.ts'
 import { decodeStepCommand, encodeStepResult, type StepCommand, StepKind } from './step-command.ts'
+import { UndoLogs } from './undo-logs.ts'
 
 /**
  * Why a step was not applied: it needs a block of a table, or space (see `Store.refusal`), or a new
@@ -58,6 +59,7 @@ export class Steps {
   readonly #clock: ShardClock
   readonly #responses: ShardResponses
   readonly #hash: KeyHash
+  readonly #undoLogs = new UndoLogs()
   /** The last sequence of a single node. Undefined until the first step of this run. */
   #sequence: number | undefined
 
@@ -105,6 +107,10 @@ export class Steps {
     )
     const output = kind === StepKind.run ? this.#run(step, requests, nextETag, bytesMax) : ofIntent(step, installed)
     return this.#write(thread, i32[word + CommandWord.requestId]! >>> 0, step, output, nextETag())
+  }
+
+  tick(): void {
+    this.#undoLogs.tick(this.#clock.monotonicMs())
   }
 
   /** Loads the keys, and merges what other replicas hold of them. */
@@ -163,8 +169,10 @@ export class Steps {
       closedMs: step.term === 0 ? -Infinity : horizonMs,
       bytesMax,
       setOf: (key: Uint8Array) => step.keys.get(keyText(key))!.set,
+      undo: (operand: Uint8Array) => this.#undoLogs.respond(step, operand, this.#clock.monotonicMs()),
     }
     const output = runStep(input, requests)
+    if (output.isAtomic) this.#undoLogs.note(step, () => output.writes.map(({ key }) => stateOf(key, input.setOf(key))))
     if (!output.isAtomic || step.term === 0) return output
     const intent = { expiresAtMs: 0, contentType: ContentTypes[0]!, value: encodeIntent(output.writes) }
     return { responses: output.responses, writes: [intentState(step, intent)], isAtomic: false }
@@ -254,6 +262,10 @@ function ofIntent(step: Step, installed: readonly KeyState[]): StepOutput {
 
 function intentState({ partition }: Step, content: Content | undefined): KeyState {
   return { key: intentKeyOf(partition), content, note: emptyNote }
+}
+
+function stateOf(key: Uint8Array, set: VersionSet): KeyState {
+  return { key, content: contentOf(set), note: set.note === undefined ? emptyNote : decodeNote(set.note) }
 }
 
 function sizeOf(content: Content | undefined): number {

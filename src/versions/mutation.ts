@@ -90,10 +90,12 @@ const kinds = {
   touch: { code: 3, next: (held, { expiresAtMs }) => held && { ...held, expiresAtMs } },
   get: { code: 4, isRead: true, returnsValue: true, next: (held) => held },
   check: { code: 5, isRead: true, next: (held) => held },
+  /** Asks an undo log of the key's partition (strong/undo-codec.ts). Clients cannot send it. */
+  undo: { code: 255, isRead: true, next: (held) => held },
 } as const satisfies Record<string, Kind>
 
 export type MutationKind = keyof typeof kinds
-export type WriteKind = Exclude<MutationKind, 'get' | 'check'>
+export type WriteKind = Exclude<MutationKind, 'get' | 'check' | 'undo'>
 
 /** What each kind of mutation does. */
 export const MutationKinds: Readonly<Record<MutationKind, Kind>> = kinds

@@ -1,8 +1,8 @@
 /**
  * `export FILE|-` writes every key of a bucket as a line of NDJSON, which `import` can read. The
  * output goes to `FILE.part`, which is renamed to `FILE` when it is complete and on stable storage.
- * The export is not a snapshot: each page is consistent, but concurrent writes may or may not be
- * included.
+ * The export is not a snapshot: concurrent writes may or may not be included. A transaction is
+ * included with all its keys or with none.
  */
 import { ownBytesOfKey } from '../../base/to-bytes.ts'
 import { type CommandContext, clientOf, textOption } from '../command-context.ts'

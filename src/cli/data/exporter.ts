@@ -2,8 +2,17 @@
 import { open, rename, rm } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import type { Page, PageRequest } from '../../api/transport.ts'
+import { SunwiseError } from '../../base/errors.ts'
+import { partitionOfKey } from '../../cluster/slots.ts'
 import { Limits } from '../../config.ts'
 import { exportLine } from './import-record.ts'
+
+/** A larger partition is written while it is listed, and cannot be listed again. */
+const HELD_BYTES = 64 * 1024 * 1024
+/** Approximate heap size of a listed key, without its bytes. */
+const HELD_KEY_BYTES = 400
+/** How often one partition is listed again. */
+const RESTARTS = 5
 
 /** The output of an export. Either `complete` or `abandon` ends it. */
 export type Sink = { write(bytes: Uint8Array): Promise<void>; complete(): Promise<void>; abandon(): Promise<void> }
@@ -43,19 +52,29 @@ export async function syncDirectory(path: string): Promise<void> {
   await directory.sync()
 }
 
-/** Writes all pages of a list, and ends the sink. The server limits the bytes of a page. */
+/**
+ * Writes all pages of a list, and ends the sink. The server limits the bytes of a page. The keys of a
+ * strong bucket show whole transactions only.
+ */
 export async function exportRecords(
   list: (request: PageRequest) => Promise<Page>,
   sink: Sink,
   counts: ExportCounts,
 ): Promise<void> {
-  const pageAt = (cursor: Page['cursor']): Promise<Page> =>
-    list({ cursor, values: true, limit: Limits.listLimitDefault })
+  const held = new HeldPartition()
+  const pageAt = async (cursor: Page['cursor']): Promise<Page> => {
+    try {
+      const page = await list({ cursor, values: true, limit: Limits.listLimitDefault, wholeTransactions: true })
+      return { keys: held.exchange(page), cursor: page.cursor }
+    } catch (error) {
+      return { keys: [], cursor: held.restart(error) }
+    }
+  }
   try {
     for (let page: Page | undefined = await pageAt(undefined); page !== undefined; ) {
       // The server builds the next page while this one is written.
       const next: Promise<Page> | undefined = page.cursor === undefined ? undefined : pageAt(page.cursor)
-      ;[page] = await Promise.all([next, writePage(page, sink, counts)])
+      ;[page] = await Promise.all([next, writeKeys(page.keys, sink, counts)])
     }
     await sink.complete()
   } catch (error) {
@@ -64,7 +83,53 @@ export async function exportRecords(
   }
 }
 
-async function writePage({ keys }: Page, sink: Sink, counts: ExportCounts): Promise<void> {
+/** Holds back the keys of the partition that is being listed, because it may have to be listed again. */
+class HeldPartition {
+  #partition = -1
+  /** Undefined once they were too large to hold. */
+  #keys: Page['keys'][number][] | undefined = []
+  #bytes = 0
+  #restarted = { partition: -1, times: 0 }
+
+  /** Takes the keys of a page, and returns those that may be written. */
+  exchange({ keys, cursor }: Page): Page['keys'] {
+    const released: Page['keys'][] = []
+    // Only strong buckets lack contexts.
+    if (keys[0]?.response?.context !== undefined) return keys
+    for (const listed of keys) {
+      const partition = partitionOfKey(listed.key)
+      if (partition !== this.#partition) {
+        released.push(this.#keys ?? [])
+        ;[this.#partition, this.#keys, this.#bytes] = [partition, [], 0]
+      }
+      if (this.#keys === undefined) released.push([listed])
+      else this.#keys.push(listed)
+      this.#bytes += HELD_KEY_BYTES + listed.key.length + (listed.response?.values[0]?.value.length ?? 0)
+    }
+    if (cursor === undefined || this.#bytes > HELD_BYTES) {
+      released.push(this.#keys ?? [])
+      this.#keys = undefined
+    }
+    return released.flat()
+  }
+
+  /** Forgets an interrupted partition, and returns the cursor at its start. Otherwise it throws. */
+  restart(error: unknown): string {
+    if (!(error instanceof SunwiseError) || error.code !== 'LIST_INTERRUPTED') throw error
+    const { partition, cursor } = error.extra as { readonly partition: number; readonly cursor: string }
+    const times = this.#restarted.partition === partition ? this.#restarted.times + 1 : 1
+    this.#restarted = { partition, times }
+    const isHeld = partition === this.#partition
+    if (times > RESTARTS || (isHeld && this.#keys === undefined)) {
+      const message = `${error.message.replace(/\. List the partition again$/, '')}. Run the command again`
+      throw new SunwiseError(error.code, message, { cause: error })
+    }
+    if (isHeld) [this.#keys, this.#bytes] = [[], 0]
+    return cursor
+  }
+}
+
+async function writeKeys(keys: Page['keys'], sink: Sink, counts: ExportCounts): Promise<void> {
   let lines = ''
   for (const { key, response } of keys) {
     const values = response?.values ?? []

@@ -53,6 +53,7 @@ import { ResponseBuilder } from './response-builder.ts'
 import { type OpenSession, readInSession, resultsInSession, writtenInSession } from './sessions.ts'
 import { SingleReplicaWrite } from './single-replica-write.ts'
 import { StrongRequests } from './strong-requests.ts'
+import { WholeTransactionList } from './whole-transaction-list.ts'
 
 export type CoordinatorOptions = {
   /** Id of this node in its cluster. Undefined if it is in none. */
@@ -328,6 +329,11 @@ export class Coordinator implements DataRequests {
     if (problem !== undefined) return done(problem, undefined)
     const { quorums, nodeThread } = this.#options
     if (quorums === undefined) return nodeThread({ op: 'list', bucketId: bucket.id, options }, done)
+    if (options.wholeTransactions === true && bucket.consistency === 'strong') {
+      const { clock, random } = this.#options
+      const parts = { clock, random, quorums, strong: this.#strong!, responses: this.#responses }
+      return new WholeTransactionList(parts, bucket, options, done).run()
+    }
     // A single node lists even a bucket whose default level needs more replicas.
     const r = options.r ?? (this.#options.member === undefined ? 'one' : bucket.r)
     quorums.list(bucket, { ...options, r }, (error, page) =>

@@ -27,6 +27,7 @@ export type CursorScope = {
   readonly prefix: Uint8Array
   readonly bounds?: ListBounds | undefined
   readonly values: boolean
+  readonly wholeTransactions?: boolean
 }
 
 export type CursorPosition = {

@@ -46,7 +46,7 @@ import { mergePages, type PageRange, type ReplicaPage, readPages } from '../repl
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
 import type { Bucket, Callback, ListOptions, ListPage, QuorumLevel, Receipt, ReceiptNode } from '../requests.ts'
-import { CursorCodec, type CursorScope } from './cursor.ts'
+import { CursorCodec, type CursorPosition, type CursorScope } from './cursor.ts'
 import { LatencyEstimate } from './latency-estimate.ts'
 import { admitReturned, type Found } from './quorum-read.ts'
 
@@ -67,7 +67,12 @@ export type FoundPage = Omit<ListPage, 'keys'> & {
   readonly keys: readonly Uint8Array[]
   /** The versions of each key. Empty in a list without values. */
   readonly found: readonly Found[]
+  /** Where the list continues. */
+  readonly end: CursorPosition
 }
+
+/** Replaces the cursor of a page, and ends it before a partition. */
+export type ListSpan = CursorPosition & { readonly endPartition: number }
 
 /** A partition of a round. */
 type PartitionRead = {
@@ -173,15 +178,15 @@ export class QuorumList {
     return this.#lists.size
   }
 
-  list(bucket: Bucket, options: ListOptions, done: Callback<FoundPage>): void {
+  list(bucket: Bucket, options: ListOptions, done: Callback<FoundPage>, span?: ListSpan): void {
     const { limit, timeoutMs = Limits.timeoutMsDefault } = options
     const prefix = copyOf(options.prefix ?? noBytes)
     const level = options.r ?? bucket.r
     const problem = this.#overloadError()
     if (problem !== undefined) return done(problem, undefined)
     const scope = { bucketId: bucket.id, prefix, bounds: boundsOf(prefix, options), values: options.values }
-    let partition = 0
-    let after: Uint8Array | undefined
+    let partition = span?.partition ?? 0
+    let after = span?.after
     if (options.cursor !== undefined) {
       const position = this.#cursors.decode(scope, options.cursor)
       if (position === undefined) return done(badCursor(), undefined)
@@ -190,7 +195,7 @@ export class QuorumList {
     }
     // All keys with the same hash tag are in one partition.
     const tagSlot = slotOfTag(prefix, 0, prefix.length)
-    const endPartition = tagSlot >= 0 ? partitionOfSlot(tagSlot) + 1 : Limits.partitions
+    const endPartition = span?.endPartition ?? (tagSlot >= 0 ? partitionOfSlot(tagSlot) + 1 : Limits.partitions)
     if (tagSlot >= 0 && partition < endPartition - 1) {
       partition = endPartition - 1
       after = undefined
@@ -468,7 +473,7 @@ export class QuorumList {
     const isListDone = partition >= list.endPartition
     const cursor = isListDone ? undefined : this.#cursors.encode(scope, { partition, after })
     this.#end(list)
-    list.done(undefined, { keys, found, cursor, receipt })
+    list.done(undefined, { keys, found, cursor, receipt, end: { partition, after } })
   }
 
   #expire(list: List): void {

@@ -42,7 +42,7 @@ import type {
 import type { Majorities, TermKey } from '../strong/leader.ts'
 import { type InspectedReplica, KeyInspector } from './key-inspector.ts'
 import { Postponed } from './postponed.ts'
-import { type FoundPage, QuorumList } from './quorum-list.ts'
+import { type FoundPage, type ListSpan, QuorumList } from './quorum-list.ts'
 import { type Found, QuorumReads } from './quorum-read.ts'
 import { type QuorumWrite, QuorumWrites, type WriteResult } from './quorum-write.ts'
 import { OpenSession, sessionOf } from './sessions.ts'
@@ -167,8 +167,8 @@ export class Quorums implements Majorities {
     return new OpenSession({ siphash: this.#mac, actors: this.actors, routing, bytesMax: sessionBytesMax }, session)
   }
 
-  list(bucket: Bucket, options: ListOptions, done: Callback<FoundPage>): void {
-    this.#lists.list(bucket, options, done)
+  list(bucket: Bucket, options: ListOptions, done: Callback<FoundPage>, span?: ListSpan): void {
+    this.#lists.list(bucket, options, done, span)
   }
 
   /**

@@ -11,6 +11,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import { Limits, versionSetBytesMax } from '../../config.ts'
 import type { Clock } from '../../env.ts'
+import { intentKeyOf } from '../../shard/intent-key.ts'
 import { StepKind } from '../../shard/step-command.ts'
 import { bareMutation } from '../../versions/mutation.ts'
 import { etagText } from '../../versions/strong/note.ts'
@@ -22,6 +23,7 @@ import {
   type OperationResult,
   type StepRequest,
 } from '../../versions/strong/step-codec.ts'
+import { encodeUndoRequest, type UndoRequest } from '../../versions/strong/undo-codec.ts'
 import { messageOf } from '../checks.ts'
 import type { LocalShards } from '../replica/local-shards.ts'
 import type {
@@ -51,6 +53,9 @@ export type StrongRequestsOptions = {
   readonly mutations: Pick<Mutations, 'strong' | 'writerOf'>
   readonly responses: Pick<ResponseBuilder, 'ofStrong' | 'copyOf'>
 }
+
+/** The response of an undo log. It has no value if there is no such log. */
+export type Undone = { readonly value: Uint8Array | undefined; readonly receipt: Receipt }
 
 type Done = (error: SunwiseError | undefined, results?: readonly OperationResult[], receipt?: Receipt) => void
 
@@ -118,6 +123,16 @@ export class StrongRequests {
         return { op, response: this.#writtenOf(results[index]!, receipt!) }
       }
       done(undefined, { results: kinds.map(resultOf), receipt: { ...receipt!, linearizable: true } })
+    })
+  }
+
+  /** Sends a request to an undo log of a partition, in the order of its transactions. */
+  undo(bucket: Bucket, partition: number, request: UndoRequest, deadlineMs: number, done: Callback<Undone>): void {
+    const mutation = { ...bareMutation('undo'), operand: encodeUndoRequest(request) }
+    const operations = [{ key: intentKeyOf(partition), mutation }]
+    this.#run(bucket, { writer: undefined, operations }, deadlineMs, noOptions, (error, results, receipt) => {
+      const shown = results?.[0]!.shown
+      done(error, results && { value: shown && pooledCopyOf(shown.value), receipt: receipt! })
     })
   }
 

@@ -85,7 +85,7 @@ export const listRoute: Route = {
   path: '/v1/kv/{bucket}',
   access: 'read',
   summary: 'Lists keys, as a page or as a stream of lines',
-  query: [...rangeParameters, 'reverse', 'limit', 'cursor', 'values', 'r', 'timeout'],
+  query: [...rangeParameters, 'reverse', 'limit', 'cursor', 'values', 'wholeTransactions', 'r', 'timeout'],
   headers: ['Accept'],
   responses: {
     200: {
@@ -100,7 +100,7 @@ export const listRoute: Route = {
       },
     },
   },
-  errors: [...readErrors, 'BAD_CURSOR'],
+  errors: [...readErrors, 'BAD_CURSOR', 'LIST_INTERRUPTED'],
   handle(request, { params, query }) {
     request.operation = Operation.list
     const bucket = findBucket(request.front, params.bucket)

@@ -37,6 +37,7 @@ export type QueryName =
   | 'limit'
   | 'cursor'
   | 'values'
+  | 'wholeTransactions'
   | 'since'
   | 'writeId'
   | 'sequence'
@@ -65,6 +66,7 @@ export type Query = {
   limit: number | undefined
   cursor: Uint8Array | undefined
   values: boolean | undefined
+  wholeTransactions: boolean
   sinceMs: number | undefined
   writeId: number | undefined
   sequence: number | undefined
@@ -93,6 +95,7 @@ function emptyQuery(): Query {
     limit: undefined,
     cursor: undefined,
     values: undefined,
+    wholeTransactions: false,
     sinceMs: undefined,
     writeId: undefined,
     sequence: undefined,
@@ -365,6 +368,13 @@ export const queryParameters: Readonly<Record<QueryName, Parameter>> = {
     assign(query, text, name) {
       if (text !== '0' && text !== '1') refuse('BAD_REQUEST', name, text, '0 or 1')
       query.values = text === '1'
+    },
+  },
+  wholeTransactions: {
+    schema: { enum: ['0', '1'], description: 'With 1, a list shows each transaction with all its keys or with none' },
+    assign(query, text, name) {
+      if (text !== '0' && text !== '1') refuse('BAD_REQUEST', name, text, '0 or 1')
+      query.wholeTransactions = text === '1'
     },
   },
   since: {

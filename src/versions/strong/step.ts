@@ -29,6 +29,8 @@ export type StepInput = {
   readonly bytesMax: number
   /** Returns what a key of the requests holds before the step. */
   readonly setOf: (key: Uint8Array) => VersionSet
+  /** Responds to a mutation of the kind `undo`. */
+  readonly undo?: (operand: Uint8Array) => Uint8Array | undefined
 }
 
 export type StepOutput = {
@@ -103,6 +105,8 @@ class Step {
   /** Returns the response to a request, or undefined if it must wait for the next step. */
   run(request: StepRequest, isFirst: boolean): Uint8Array | undefined {
     const { writer, operations } = request
+    const { kind, operand } = operations[0]!.mutation
+    if (kind === 'undo') return undoResponse(this.#input.undo?.(operand))
     const entries = operations.map(({ key }) => this.#entryOf(key))
     const hasSeveralKeys = entries.some((entry) => entry !== entries[0])
     if (hasSeveralKeys && this.#writesStale(entries)) return undefined
@@ -211,6 +215,11 @@ class Step {
     }
     return true
   }
+}
+
+function undoResponse(value: Uint8Array | undefined): Uint8Array {
+  const shown = value && { contentType: '', value }
+  return encodeResponse([{ existed: false, etag: undefined, modifiedAtMs: undefined, expiresAtMs: 0, shown }])
 }
 
 function hasExpired({ expiresAtMs }: Content, nowMs: number): boolean {
