@@ -236,6 +236,7 @@ export class NodeHost {
       if (config.durability !== 'sync') await node.#actor.noteUnsynced()
       await node.#startWorkers()
       if (wasInterrupted) options.logger.emit('node.recovered', { records: node.recoveredRecords })
+      if (record.restored?.mayHaveIntents) await record.putRestored({ ...record.restored, mayHaveIntents: false })
       await record.clearEnds()
       node.#control = await node.#openControl()
       return node
@@ -390,6 +391,11 @@ export class NodeHost {
   }
 
   /** Whether the node was ever configured to join a cluster. It may not have joined yet. */
+  /** The epoch in which a cluster begins if this node founds it. */
+  get firstEpoch(): number {
+    return this.#record.restored?.firstEpoch ?? 1
+  }
+
   get isJoining(): boolean {
     return this.#record.isJoining
   }
@@ -577,6 +583,7 @@ export class NodeHost {
         memoryBytes: config.memoryBytes,
         compactionThreads: compactionThreads(),
         actor: { low: this.#actor.row.low, high: this.#actor.row.high },
+        restored: this.#record.restored,
         syncIntervalMs: config.syncIntervalMs,
         compression: config.compression,
         scrubBytesPerSecond: config.scrubBytesPerSecond / this.shards,

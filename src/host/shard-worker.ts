@@ -10,12 +10,14 @@ import { assert } from '../base/assert.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { partitionOfSlot } from '../cluster/slots.ts'
 import type { Logger } from '../env.ts'
+import { firstTerm } from '../replication/replica/term.ts'
 import { protocols } from '../server/protocols.ts'
 import { Shard } from '../shard/shard.ts'
 import { isRetired, type KnownBuckets, retiresMore } from '../storage/known-buckets.ts'
 import type { ActorId } from '../storage/log/log-control.ts'
 import { ControlWord, ShardState, shardMetricsOf } from '../storage/shard-memory.ts'
 import { TableManifest } from '../storage/tables/table-manifest.ts'
+import { finishIntents } from './backup/finish-intents.ts'
 import { ShardDisk } from './directory/log-files.ts'
 import { partitionsOf, tablesDirectory } from './directory/reshard.ts'
 import { DirectoryApi } from './directory-api.ts'
@@ -93,6 +95,7 @@ const shard = new Shard(
     crc32: nativeCrc32,
     logSecret: own.logSecret,
     hashSeed: init.hashSeed,
+    firstTerm: own.restored && firstTerm(own.restored.firstEpoch, 0),
     shard: own.shard,
     shards: init.shards,
     actor: own.actor,
@@ -212,7 +215,13 @@ shard.store.recover(
     Atomics.store(control, ControlWord.state, ShardState.up)
     beginService()
     const { records, bytes, droppedBytes } = log
-    post({ type: 'ready', records, logBytes: bytes, droppedBytes })
+    const ready = (): void => post({ type: 'ready', records, logBytes: bytes, droppedBytes })
+    if (own.restored?.mayHaveIntents !== true) return ready()
+    const { firstPartition, endPartition } = partitionsOf(own.shard, init.shards)
+    const partitions = Array.from({ length: endPartition - firstPartition }, (_, index) => firstPartition + index)
+    finishIntents(runtime.localShards, init.buckets, partitions).then(ready, (failure) =>
+      post({ type: 'failed', error: describe(failure) }),
+    )
   },
 )
 

@@ -53,6 +53,7 @@ type Step = StepCommand & {
 
 /** Leaves space for the record of an intent, and for the actors that its keys gain until they are written. */
 const spareBytes = 4096
+const noBytes = new Uint8Array(0)
 
 export class Steps {
   readonly #store: Store
@@ -93,7 +94,10 @@ export class Steps {
     }
     if (this.#store.staged.isNearlyFull) return new SunwiseError('OVERLOADED', 'Too many writes wait for the disk')
     const requests = kind === StepKind.run ? items.map(decodeRequest) : []
-    const installed = kind === StepKind.installIntent ? decodeIntent(items[0]!) : []
+    const missing = kind === StepKind.finishIntent ? this.#load(step, [intentKeyOf(partition)]) : undefined
+    if (missing !== undefined) return missing
+    const intent = kind === StepKind.finishIntent ? contentOf(intentSetOf(step))?.value : undefined
+    const installed = decodeIntent((kind === StepKind.installIntent ? items[0] : intent) ?? noBytes)
     if (installed === undefined || !requests.every((request) => request !== undefined)) return malformed()
     const obstacle = this.#load(step, keysOf(step, requests, installed))
     if (obstacle !== undefined) return obstacle
@@ -156,7 +160,7 @@ export class Steps {
     this.#sequence ??= 1000 * this.#store.times.current.etagsUntilMs
     const id = Math.max(this.#sequence + 1, 1000 * Math.floor(this.#clock.epochMs()), (latest?.id ?? 0) + 1)
     // Files that were restored from a cluster have terms.
-    return { timeUs: latest?.timeUs ?? 0, id }
+    return { timeUs: Math.max(latest?.timeUs ?? 0, this.#store.options.firstTerm ?? 0), id }
   }
 
   #run(step: Step, requests: readonly StepRequest[], nextETag: () => Stamp, bytesMax: number): StepOutput {
@@ -255,9 +259,18 @@ function keysOf(step: Step, requests: readonly StepRequest[], installed: readonl
 
 function ofIntent(step: Step, installed: readonly KeyState[]): StepOutput {
   if (step.kind === StepKind.installIntent) return { responses: [], writes: installed, isAtomic: true }
-  const { set } = step.keys.get(keyText(intentKeyOf(step.partition)))!
+  const set = intentSetOf(step)
+  if (step.kind === StepKind.finishIntent) {
+    const isOlder = ({ key }: KeyState): boolean => compareStamps(step.keys.get(keyText(key))!.set.cutoff, set.cutoff) < 0
+    const writes = installed.length === 0 ? [] : [...installed.filter(isOlder), intentState(step, undefined)]
+    return { responses: [], writes, isAtomic: false }
+  }
   const intent = step.kind === StepKind.claimIntent ? contentOf(set) : undefined
   return { responses: [], writes: [intentState(step, intent)], isAtomic: false }
+}
+
+function intentSetOf({ keys, partition }: Step): VersionSet {
+  return keys.get(keyText(intentKeyOf(partition)))!.set
 }
 
 function intentState({ partition }: Step, content: Content | undefined): KeyState {

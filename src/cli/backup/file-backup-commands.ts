@@ -158,12 +158,19 @@ export async function verifyFileBackup(context: CommandContext, directory: strin
 export async function restoreFileBackup(context: CommandContext, directory: string, number: number): Promise<void> {
   const { terminal, output } = context
   const dataDirectory = directoryOf(context)
-  const { restoreBackup } = await import('../../host/backup/backup.ts')
+  const { memberEpochOf, restoreBackup } = await import('../../host/backup/backup.ts')
   const { result: manifest, elapsedMs } = await followed(context, 'restore', (onProgress) =>
     restoreBackup(directory, number, dataDirectory, onProgress),
   )
   const created = new Date(manifest.createdMs).toISOString()
   const { nodeId, files } = manifest
+  if (memberEpochOf(manifest) !== undefined) {
+    note(
+      terminal,
+      'warning: these are the files of one member. They lack the writes that it had missed, even parts of ' +
+        'transactions. Only a backup without --files has all of a cluster',
+    )
+  }
   if (output === 'json') {
     await print(terminal.stdout, `${JSON.stringify({ number, created, nodeId, files: files.length })}\n`)
   } else {

@@ -24,7 +24,7 @@
  *                own requests. So a unanimous vote contradicts nothing that any member knows or can
  *                still learn. This is how a cluster goes on after all its disks were copied
  *   force        an operator can create an epoch without the voters, if they are lost or barred.
- *                Its number is a million higher, so that no epoch that the voters still decide can
+ *                Its number is 10,000 higher, so that no epoch that the voters still decide can
  *                be mistaken for its successor. Where the two logs meet, the forced one wins
  *
  * The object has no thread, clock, disk or socket of its own: `receive` and `tick` drive it, `send`
@@ -88,7 +88,10 @@ export const topologyLogDefaults: TopologyLogParameters = {
  * How far a forced epoch is ahead of the previous one. Surviving voters learn of the forced epoch
  * long before they could decide this many epochs.
  */
-export const forcedEpochStep = 1_000_000
+export const forcedEpochStep = 10_000
+
+/** A term has 23 bits for its epoch (replication/replica/term.ts). The rest is for decided epochs. */
+const forcedEpochMax = 8_000_000
 
 /**
  * Number of sync intervals after a start in which unanimity does not count. If the files are old,
@@ -284,9 +287,16 @@ export class TopologyLog {
   #force(members: readonly TopologyMember[], apply: TopologyChange, done: ChangeDone): void {
     const { topology } = this.#epoch!
     const epoch = topology.epoch + forcedEpochStep - 1
+    if (epoch > forcedEpochMax) {
+      const advice = 'restore a backup into a new cluster'
+      return done(failed('NOT_READY', `Cannot force a change: the cluster has used up its epochs; ${advice}`))
+    }
     const outcome = apply({ ...topology, members, voters: votersOf(members), epoch, changes: [] })
     if (isRefusal(outcome)) return done({ type: 'refused', refusal: outcome })
-    const forced = signed(outcome, newChange(this.#options.random))
+    // A discarded epoch may have begun a stage of any partition. The terms of strong buckets must
+    // continue above those of that stage.
+    const partitions = outcome.partitions.map((partition) => ({ ...partition, since: outcome.epoch }))
+    const forced = signed({ ...outcome, partitions }, newChange(this.#options.random))
     this.#adopt(forced, encodeTopology(forced), (error) => {
       if (error !== undefined) return done({ type: 'failed', error })
       this.#broadcast(topology)

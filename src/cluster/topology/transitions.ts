@@ -67,23 +67,26 @@ export type Creation = Partial<Metadata> & {
   readonly member: NewMember
   /** A power of two up to 16384. */
   readonly partitions?: number
+  /** Default: 1. */
+  readonly epoch?: number
 }
 
-/** Returns the topology of a cluster of one node, at epoch 1. */
+/** Returns the topology of a cluster of one node. */
 export function create(creation: Creation): Topology | Refusal {
   const { partitions = Limits.partitions, buckets = [], nextBucketId = 1, users = [], tokens = [] } = creation
   assert(
     Number.isInteger(Math.log2(partitions)) && partitions <= Limits.partitionsMax,
     'A topology must have 2^k partitions',
   )
-  const member = memberOf(creation.member, 1, undefined)
+  const { epoch = 1 } = creation
+  const member = memberOf(creation.member, epoch, undefined)
   const problem = memberProblem(member)
   if (problem !== undefined) return refusal('BAD_MEMBER', `Cannot create a cluster with invalid node ${problem}`)
   const founder: TopologyMember = { ...member, state: 'normal' }
   const list = [member.nodeId]
   return {
     clusterId: creation.clusterId,
-    epoch: 1,
+    epoch,
     members: [founder],
     voters: votersOf([founder]),
     ...withBuiltInBuckets({ buckets, nextBucketId }),
@@ -92,7 +95,7 @@ export function create(creation: Creation): Topology | Refusal {
     staged: [],
     batch: 0,
     isPlanDue: false,
-    partitions: Array.from({ length: partitions }, () => settledAt(list, 1)),
+    partitions: Array.from({ length: partitions }, () => settledAt(list, epoch)),
     changes: [],
   }
 }

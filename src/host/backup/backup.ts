@@ -12,6 +12,8 @@ import { copyFile, open, readdir, rename, rm, stat, unlink } from 'node:fs/promi
 import { dirname, join, resolve, sep } from 'node:path'
 import { crc32 } from 'node:zlib'
 import { SunwiseError } from '../../base/errors.ts'
+import { decodeTopology } from '../../cluster/topology/topology-codec.ts'
+import { forcedEpochStep } from '../../cluster/topology/topology-log.ts'
 import { type PinnedShard, pinnedRows } from '../../storage/file-pin.ts'
 import { segmentFileName } from '../../storage/log/commit-log.ts'
 import { tableIdOf } from '../../storage/tables/sstable.ts'
@@ -20,7 +22,7 @@ import { checkWithin, type TableCheck, type TableCheckInput } from '../../storag
 import { newClusterId } from '../directory/data-directory.ts'
 import { acquireDirectoryLock } from '../directory/directory-lock.ts'
 import { relistLogFiles } from '../directory/log-files.ts'
-import { type LogRow, NodeRecord } from '../directory/node-record.ts'
+import { type LogRow, NodeRecord, topologyRowKey } from '../directory/node-record.ts'
 import { logDirectoryOf, partitionsOf, tablesDirectory } from '../directory/reshard.ts'
 import { HostCatalog } from '../os/catalog.ts'
 import { diskError, HostDisk } from '../os/disk.ts'
@@ -509,7 +511,7 @@ async function fill(
   try {
     const logs = Array.from({ length: manifest.shards }, (_, shard) => logDirectoryOf(manifest.generation, shard))
     const edits = [
-      ...manifest.rows.map(([key, value]) => ({ op: 'put', key, value: Buffer.from(value, 'base64') }) as const),
+      ...manifest.rows.filter(([key]) => key !== topologyRowKey).map(([key, value]) => ({ op: 'put', key, value: Buffer.from(value, 'base64') }) as const),
       ...relistLogFiles(catalog, new HostDisk(dataDirectory), logs),
     ]
     await new Promise<void>((resolve, reject) => {
@@ -519,12 +521,24 @@ async function fill(
     // cluster would accept it as a member, although its data is outdated.
     const record = new NodeRecord(catalog)
     await record.putIdentity({ ...record.identity!, clusterId: newClusterId() })
+    const epoch = memberEpochOf(manifest)
+    // Repair may have brought records of later epochs than the member knew, even of a forced one.
+    if (epoch !== undefined) await record.putRestored({ firstEpoch: epoch + 2 * forcedEpochStep, mayHaveIntents: true })
   } finally {
     await catalog.close()
   }
   await syncDirectory(dataDirectory)
   await unlink(marker)
   await syncDirectory(dataDirectory)
+}
+
+/** Returns the epoch of a member's backup, or undefined for a node outside a cluster. */
+export function memberEpochOf({ rows }: BackupManifest): number | undefined {
+  const row = rows.find(([key]) => key === topologyRowKey)
+  if (row === undefined) return undefined
+  const topology = decodeTopology(Buffer.from(row[1], 'base64'))
+  if (topology !== undefined) return topology.epoch
+  throw new SunwiseError('BACKUP_CORRUPT', 'Cannot read the topology in the backup; use another backup')
 }
 
 function restoredPath(path: string, generation: number): string {

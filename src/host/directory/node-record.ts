@@ -20,6 +20,7 @@
  *   bucketId      { next }
  *   users         { users: [{ name, role, ... }], tokens: [{ id, user, ... }] }
  *                 on a cluster member a copy, like the buckets. It has hashes, but no secrets
+ *   restored      { firstEpoch, mayHaveIntents }   present if the files come from a member's backup
  *   joining       {}   present once the node was configured to join a cluster
  *   member        {}   present once the node was a member of its cluster
  *   lost          partitions that may lack data: replication/repair/resync-list.ts
@@ -73,6 +74,18 @@ export type ActorRow = {
   readonly catalogInode: number
   readonly catalogBornMs: number
 }
+
+export type RestoredRow = {
+  /**
+   * Above the epochs of the old cluster. The terms of strong records begin with an epoch, so later
+   * writes and a new cluster must start there.
+   */
+  readonly firstEpoch: number
+  /** The node has not started yet (../backup/finish-intents.ts). */
+  readonly mayHaveIntents: boolean
+}
+
+export const topologyRowKey = 'topology/topology'
 
 const encode = (value: unknown): Uint8Array => new TextEncoder().encode(JSON.stringify(value))
 
@@ -133,7 +146,15 @@ export class NodeRecord {
 
   /** Whether the node has a cluster topology. */
   get isMember(): boolean {
-    return this.#catalog.get('topology/topology') !== undefined
+    return this.#catalog.get(topologyRowKey) !== undefined
+  }
+
+  get restored(): RestoredRow | undefined {
+    return this.#read<RestoredRow>('restored')
+  }
+
+  putRestored(row: RestoredRow): Promise<void> {
+    return this.#commit([{ op: 'put', key: 'restored', value: encode(row) }])
   }
 
   get isJoining(): boolean {
@@ -220,8 +241,8 @@ export class NodeRecord {
 
 /**
  * Whether a backup copies this row unchanged. Rows that identify an incarnation are left out, and
- * table rows come from the shards.
+ * table rows come from the shards. A restore takes only the epoch from the topology.
  */
 export function isOwnRow(key: string): boolean {
-  return ['identity', 'log', 'bucketId', 'users'].includes(key) || key.startsWith('buckets/')
+  return ['identity', 'log', 'bucketId', 'users', 'restored', topologyRowKey].includes(key) || key.startsWith('buckets/')
 }

@@ -493,6 +493,7 @@ export class ClusterMember {
     const topology = create({
       clusterId: host.identity.clusterId,
       member: { ...this.#self(), ...(name === undefined ? {} : { name }) },
+      epoch: host.firstEpoch,
       ...host.metadata.stored,
     })
     if ('refused' in topology) throw new SunwiseError('BAD_CONFIG', topology.why)

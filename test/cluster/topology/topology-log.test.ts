@@ -502,6 +502,11 @@ test('TopologyLog: recover() gives barred voters their votes back and keeps all 
   const { members, voters, buckets } = witness.topologyLog.topology!
   assert.deepEqual([members.length, voters.length], [4, 3])
   assert.ok(!buckets.some(({ id }) => id === lostId), 'The id of a discarded bucket is not used again')
+  const { partitions } = witness.topologyLog.topology!
+  assert.ok(
+    partitions.every(({ since }) => since > forcedEpochStep),
+    'New terms of strong buckets are above those of discarded epochs',
+  )
 })
 
 test('TopologyLog: restored voters wait for a later epoch from a node that they do not know', () => {
