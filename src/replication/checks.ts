@@ -145,6 +145,9 @@ export const isRangeList = (options: ListOptions): boolean =>
 
 function checkRange(options: ListOptions): SunwiseError | undefined {
   const { prefix } = options
+  if (options.wholeTransactions === true) {
+    return new SunwiseError('BAD_REQUEST', 'Cannot list whole transactions in a range or in reverse; use only a prefix')
+  }
   if (prefix === undefined || slotOfTag(prefix, 0, prefix.length) < 0) {
     const message =
       'Cannot list a range or in reverse: only keys with the same tag, a name in braces, are sorted. ' +

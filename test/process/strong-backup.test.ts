@@ -1,10 +1,10 @@
 /** Backups of strong buckets while transactions run. */
 import assert from 'node:assert/strict'
-import { readFileSync } from 'node:fs'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { type Bucket, connect, SunwiseError } from '../../src/client/connect.ts'
-import { succeed } from '../cli/run-command.ts'
+import { succeed, sunwise } from '../cli/run-command.ts'
 import { Load } from '../support/load.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { until } from '../support/wait.ts'
@@ -48,7 +48,7 @@ function transfer(bank: Bucket, writer: number, count: number): Promise<unknown>
 }
 
 for (const nodes of [1, 3]) {
-  test(`A backup of ${nodes} node(s) under transfers holds whole transactions only (slow)`, {
+  test(`A backup under transfers holds whole transactions only, ${nodes === 1 ? 'on one node' : 'in a cluster'} (slow)`, {
     timeout: 300_000,
   }, async (t) => {
     const root = temporaryDirectory(t)
@@ -89,6 +89,11 @@ for (const nodes of [1, 3]) {
     assert.deepEqual({ keys: restored.length, sum: sumOf(restored) }, expected)
     assert.equal((await store.buckets()).find(({ name }) => name === 'bank')?.consistency, 'strong')
     assert.deepEqual((await store.bucket('strong').get('lock'))?.text(), 'held')
+
+    writeFileSync(file, '{"key":"cart","value":"pear","siblings":[{"value":"plum"}]}\n')
+    const imported = await sunwise(`import ${file} --bucket strong --endpoint ${endpoint} --timeout 30s`)
+    assert.match(imported.errors, /siblings of the key in a strong bucket/)
+    assert.equal((await store.bucket('strong').get('cart'))?.text(), 'pear')
   })
 }
 
@@ -99,13 +104,13 @@ test('Strong keys from the files of a member stay writable, alone and in a new c
   await using held = new AsyncDisposableStack()
   const strongAt = (server: ServerProcess): Bucket =>
     held.use(connect({ endpoints: [endpointOf(server)], timeoutMs: 30_000 })).bucket('strong')
-  const founders = [0, 1].map((index) => ({ directory: join(root, `node${index}`), flags }))
-  const servers = await foundCluster(held, founders)
-  const old = strongAt(servers[0]!)
+  const asMember = ['--peer', '127.0.0.1:0']
+  const member = await startAlone(held, join(root, 'member'), asMember)
+  const old = strongAt(member)
   await old.put('kept', 'old')
   const etags = [(await old.put('lock', 'old')).etag!]
-  await succeed(`backup create ${join(root, 'files')} --files --data-dir ${founders[0]!.directory}`)
-  for (const server of servers) await server.kill()
+  await succeed(`backup create ${join(root, 'files')} --files --data-dir ${join(root, 'member')}`)
+  await member.kill()
 
   const directory = join(root, 'restored')
   const { errors } = await succeed(`backup restore ${join(root, 'files')} --files --data-dir ${directory}`)
@@ -115,7 +120,7 @@ test('Strong keys from the files of a member stay writable, alone and in a new c
   etags.push((await strongAt(alone).put('lock', 'alone', { ifMatch: etags[0]! })).etag!)
   await alone.kill()
 
-  const founded = strongAt(await startAlone(held, directory, ['--peer', '127.0.0.1:0']))
+  const founded = strongAt(await startAlone(held, directory, asMember))
   etags.push((await founded.put('lock', 'new', { ifMatch: etags.at(-1)! })).etag!)
   assert.equal((await founded.get('kept'))?.text(), 'old')
   await founded.put('kept', 'new')

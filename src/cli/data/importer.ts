@@ -241,6 +241,10 @@ export class Importer {
       this.#transport.write('put', record.key, value.value, { ...this.#shared, ...this.#writeOf(value), context }, writtenOf)
     const { context } = await put(record)
     if (record.siblings === undefined) return undefined
+    if (context === undefined) {
+      const message = 'Cannot store the siblings of the key in a strong bucket: it has only the first value. Merge them'
+      return new SunwiseError('TOO_MANY_SIBLINGS', message, { outcome: 'partial' })
+    }
     for (const sibling of record.siblings.toReversed()) await put(sibling, context)
     if ((await put(record, context)).siblings <= record.siblings.length + 1) return undefined
     // A replica had values that the first write did not see. The next attempt sees them.

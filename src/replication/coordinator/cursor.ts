@@ -6,8 +6,9 @@
  *     4 key bytes ...    last 8: mac
  *
  *     mac = SipHash under the cluster's key of
- *           { u32 'CUR3', u32 bucket id, u32 flags (1 values, 2 bounds, 4 reverse),
- *             u32 length and bytes of the prefix and of any bounds, the previous bytes }
+ *           { u32 'CUR3', u32 bucket id, u32 flags (1 values, 2 bounds, 4 reverse, 8 whole
+ *             transactions), u32 length and bytes of the prefix and of any bounds, the
+ *             previous bytes }
  *
  * The mac ties a cursor to its list. With another prefix, a loop that deletes what it lists would
  * delete other keys. The page size, the timeout and `r` may differ between pages.
@@ -71,9 +72,9 @@ export class CursorCodec {
     return { partition, after: view.getUint8(1) === 1 ? copyOf(bytes, headBytes, end) : undefined }
   }
 
-  #sign({ bucketId, prefix, bounds, values }: CursorScope, bytes: Uint8Array, end: number): void {
+  #sign({ bucketId, prefix, bounds, values, wholeTransactions }: CursorScope, bytes: Uint8Array, end: number): void {
     this.#mac.start()
-    const flags = (values ? 1 : 0) | (bounds === undefined ? 0 : bounds.isReverse ? 6 : 2)
+    const flags = (values ? 1 : 0) | (wholeTransactions ? 8 : 0) | (bounds === undefined ? 0 : bounds.isReverse ? 6 : 2)
     for (const word of [macDomain, bucketId, flags]) this.#mac.updateU32(word)
     for (const key of bounds === undefined ? [prefix] : [prefix, bounds.from, bounds.to]) {
       this.#mac.updateU32(key.length)

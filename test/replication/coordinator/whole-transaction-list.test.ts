@@ -1,0 +1,100 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { ExportCounts, exportRecords } from '../../../src/cli/data/exporter.ts'
+import type { ListOptions, ListPage, TransactionResponse } from '../../../src/replication/requests.ts'
+import { SimClock } from '../../sim/sim-clock.ts'
+import { SimDisk } from '../../sim/sim-disk.ts'
+import { bytesOf, textOf } from '../../support/bytes.ts'
+import { bucketOf, ShardFixture } from '../../support/shard-fixture.ts'
+
+const bucket = bucketOf({ consistency: 'strong' })
+
+/** A node with a strong bucket, and what that should hold. */
+class Bank {
+  readonly clock = new SimClock()
+  readonly fixture = new ShardFixture({ disk: new SimDisk(), clock: this.clock, segmentBytes: 1 << 20, segments: 16 }).open()
+  readonly content = new Map<string, string>()
+
+  /** Runs a transaction. Undefined deletes a key. */
+  change(...changes: (readonly [string, string | undefined])[]): void {
+    const operations = changes.map(([key, value]) =>
+      value === undefined
+        ? ({ op: 'delete', key: bytesOf(key) } as const)
+        : ({ op: 'put', key: bytesOf(key), value: bytesOf(value) } as const),
+    )
+    const { fixture } = this
+    assert.ifError(fixture.wait<TransactionResponse>((done) => fixture.coordinator.transact(bucket, operations, {}, done)).error)
+    for (const [key, value] of changes) value === undefined ? this.content.delete(key) : this.content.set(key, value)
+  }
+
+  page(options: Partial<ListOptions>): ListPage {
+    const all = { limit: 3, values: true, wholeTransactions: true, ...options }
+    const { error, response } = this.fixture.wait<ListPage>((done) => this.fixture.coordinator.list(bucket, all, done))
+    if (error !== undefined) throw error
+    return response!
+  }
+
+  /** Calls `between` after each page. */
+  list(options: Partial<ListOptions>, between: () => void): [string, string][] {
+    const listed: [string, string][] = []
+    for (let page = this.page(options); ; page = this.page({ ...options, cursor: page.cursor })) {
+      for (const { key, response } of page.keys) listed.push([textOf(key), textOf(response!.values[0]!.value)])
+      if (page.cursor === undefined) return listed
+      between()
+    }
+  }
+}
+
+test('A list of whole transactions shows none that runs between its pages', () => {
+  const random = new SeededRandom('whole transactions')
+  const bank = new Bank()
+  const keyOf = (): string => `{a}${random.below(3)}${random.below(10)}`
+  const transact = (): void =>
+    bank.change([keyOf(), `${random.u32()}`], [`${keyOf()}x`, 'x'], [keyOf(), undefined], [`${keyOf()}x`, undefined])
+  for (let round = 0; round < 20; round++) {
+    for (let count = 0; count < 10; count++) transact()
+    const prefix = round % 2 === 0 ? '{a}' : '{a}1'
+    const expected = [...bank.content].filter(([key]) => key.startsWith(prefix)).sort(([a], [b]) => (a < b ? -1 : 1))
+    assert.deepEqual(bank.list({ prefix: bytesOf(prefix) }, transact), expected)
+  }
+})
+
+test('A list of whole transactions covers all partitions, and large replaced values', () => {
+  const bank = new Bank()
+  for (let index = 0; index < 100; index++) bank.change([`key ${index}`, 'v'])
+  const large = Array.from({ length: 12 }, (_, index) => `{a}z${index}`)
+  for (const key of large) bank.change([key, 'x'.repeat(50_000)])
+  for (let index = 0; index < 10; index++) bank.change([`{a}${index}`, 'v'])
+  assert.deepEqual(new Map(bank.list({}, () => {})), bank.content)
+  const expected = [...bank.content.keys()].filter((key) => key.startsWith('{a}')).sort()
+  const listed = bank.list({ prefix: bytesOf('{a}') }, () => bank.change(...large.map((key) => [key, undefined] as const)))
+  assert.deepEqual(
+    listed.map(([key]) => key),
+    expected,
+  )
+})
+
+test('An export lists a partition again after its undo log was lost, and gives up after some attempts', async () => {
+  const bank = new Bank()
+  for (let index = 0; index < 9; index++) bank.change([`{a}${index}`, '0'])
+  const exported = async (losses: number): Promise<string[]> => {
+    let text = ''
+    const nothing = async (): Promise<void> => {}
+    const sink = { write: async (bytes: Uint8Array) => void (text += textOf(bytes)), complete: nothing, abandon: nothing }
+    const list: Parameters<typeof exportRecords>[0] = async ({ cursor, wholeTransactions }) => {
+      const bytes = typeof cursor === 'string' ? Buffer.from(cursor, 'base64url') : cursor
+      const page = bank.page({ prefix: bytesOf('{a}'), cursor: bytes, wholeTransactions })
+      if (losses-- > 0) {
+        bank.change(['{a}0', '1'], ['{a}8', '1'])
+        bank.clock.advance(61_000)
+        bank.fixture.tick()
+      }
+      return page
+    }
+    await exportRecords(list, sink, new ExportCounts())
+    return text.trim().split('\n').map((line) => JSON.parse(line).value)
+  }
+  assert.deepEqual(await exported(1), [...'100000001'])
+  await assert.rejects(exported(100), { code: 'LIST_INTERRUPTED', message: /Run the command again$/ })
+})
