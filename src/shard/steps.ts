@@ -261,7 +261,8 @@ function ofIntent(step: Step, installed: readonly KeyState[]): StepOutput {
   if (step.kind === StepKind.installIntent) return { responses: [], writes: installed, isAtomic: true }
   const set = intentSetOf(step)
   if (step.kind === StepKind.finishIntent) {
-    const isOlder = ({ key }: KeyState): boolean => compareStamps(step.keys.get(keyText(key))!.set.cutoff, set.cutoff) < 0
+    const isOlder = ({ key }: KeyState): boolean =>
+      compareStamps(step.keys.get(keyText(key))!.set.cutoff, set.cutoff) < 0
     const writes = installed.length === 0 ? [] : [...installed.filter(isOlder), intentState(step, undefined)]
     return { responses: [], writes, isAtomic: false }
   }

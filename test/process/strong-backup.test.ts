@@ -27,7 +27,10 @@ async function startAlone(held: AsyncDisposableStack, directory: string, more: s
 }
 
 async function startThree(held: AsyncDisposableStack, root: string): Promise<readonly ServerProcess[]> {
-  return foundCluster(held, [0, 1, 2].map((index) => ({ directory: join(root, `node${index}`), flags })))
+  return foundCluster(
+    held,
+    [0, 1, 2].map((index) => ({ directory: join(root, `node${index}`), flags })),
+  )
 }
 
 /**

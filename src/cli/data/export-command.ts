@@ -6,10 +6,10 @@
  */
 import { ownBytesOfKey } from '../../base/to-bytes.ts'
 import { type CommandContext, clientOf, textOption } from '../command-context.ts'
-import { ExportCounts, exportRecords, openFileSink, type Sink } from './exporter.ts'
 import { ProgressBar, type ProgressState } from '../progress.ts'
 import { formatBytes, formatCount, formatDuration } from '../quantity.ts'
 import { note, print } from '../terminal.ts'
+import { ExportCounts, exportRecords, openFileSink, type Sink } from './exporter.ts'
 
 async function openSink(context: CommandContext, file: string): Promise<Sink> {
   if (file !== '-') return await openFileSink(file)

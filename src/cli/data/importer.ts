@@ -238,7 +238,13 @@ export class Importer {
    */
   async #putAlone(record: ImportRecord): Promise<SunwiseError | undefined> {
     const put = (value: ImportValue, context?: string) =>
-      this.#transport.write('put', record.key, value.value, { ...this.#shared, ...this.#writeOf(value), context }, writtenOf)
+      this.#transport.write(
+        'put',
+        record.key,
+        value.value,
+        { ...this.#shared, ...this.#writeOf(value), context },
+        writtenOf,
+      )
     const { context } = await put(record)
     if (record.siblings === undefined) return undefined
     if (context === undefined) {

@@ -511,7 +511,9 @@ async function fill(
   try {
     const logs = Array.from({ length: manifest.shards }, (_, shard) => logDirectoryOf(manifest.generation, shard))
     const edits = [
-      ...manifest.rows.filter(([key]) => key !== topologyRowKey).map(([key, value]) => ({ op: 'put', key, value: Buffer.from(value, 'base64') }) as const),
+      ...manifest.rows
+        .filter(([key]) => key !== topologyRowKey)
+        .map(([key, value]) => ({ op: 'put', key, value: Buffer.from(value, 'base64') }) as const),
       ...relistLogFiles(catalog, new HostDisk(dataDirectory), logs),
     ]
     await new Promise<void>((resolve, reject) => {

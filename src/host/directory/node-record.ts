@@ -244,5 +244,7 @@ export class NodeRecord {
  * table rows come from the shards. A restore takes only the epoch from the topology.
  */
 export function isOwnRow(key: string): boolean {
-  return ['identity', 'log', 'bucketId', 'users', 'restored', topologyRowKey].includes(key) || key.startsWith('buckets/')
+  return (
+    ['identity', 'log', 'bucketId', 'users', 'restored', topologyRowKey].includes(key) || key.startsWith('buckets/')
+  )
 }

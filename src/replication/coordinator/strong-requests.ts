@@ -131,7 +131,7 @@ export class StrongRequests {
     const mutation = { ...bareMutation('undo'), operand: encodeUndoRequest(request) }
     const operations = [{ key: intentKeyOf(partition), mutation }]
     this.#run(bucket, { writer: undefined, operations }, deadlineMs, noOptions, (error, results, receipt) => {
-      const shown = results?.[0]!.shown
+      const shown = results?.[0]?.shown
       done(error, results && { value: shown && pooledCopyOf(shown.value), receipt: receipt! })
     })
   }

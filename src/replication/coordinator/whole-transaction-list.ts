@@ -118,7 +118,11 @@ export class WholeTransactionList {
     quorums.list(this.#bucket, options, listed, { partition: first, after, endPartition })
   }
 
-  #respond(page: ListPage, reads: readonly UndoRequest[], results: readonly (Undone | SunwiseError | undefined)[]): void {
+  #respond(
+    page: ListPage,
+    reads: readonly UndoRequest[],
+    results: readonly (Undone | SunwiseError | undefined)[],
+  ): void {
     const listed = Map.groupBy(page.keys, ({ key }) => partitionOfKey(key))
     const { partition: first, window } = this.#start
     const parts: Part[] = []
@@ -141,7 +145,11 @@ export class WholeTransactionList {
   }
 
   /** Undoes the transactions in the listed keys of a partition. Returns undefined without its log. */
-  #partOf(listed: readonly ListedKey[], upTo: Uint8Array | undefined, result: Undone | SunwiseError | undefined): Part | undefined {
+  #partOf(
+    listed: readonly ListedKey[],
+    upTo: Uint8Array | undefined,
+    result: Undone | SunwiseError | undefined,
+  ): Part | undefined {
     if (result instanceof SunwiseError || result?.value === undefined) return undefined
     const undone = decodeUndoPage(result.value)
     if (undone === undefined) return undefined
@@ -158,7 +166,12 @@ export class WholeTransactionList {
     if (content === undefined || (expiresAtMs ?? Infinity) <= this.#options.clock.epochMs()) return []
     if (!this.#request.values) return [{ key, response: undefined }]
     const values = [{ ...content, expiresAtMs, modifiedAtMs: note.modifiedAtMs }]
-    const response = { values, etag: etagText(note.etag), context: undefined, receipt: { ...receipt, linearizable: false } }
+    const response = {
+      values,
+      etag: etagText(note.etag),
+      context: undefined,
+      receipt: { ...receipt, linearizable: false },
+    }
     return [{ key, response }]
   }
 
@@ -175,17 +188,25 @@ export class WholeTransactionList {
     for (const [at, request] of requests.entries()) {
       if (request === undefined) continue
       left++
-      this.#options.strong.undo(this.#bucket, this.#start.partition + at, request, this.#deadlineMs, (error, undone) => {
-        results[at] = error ?? undone
-        settle()
-      })
+      this.#options.strong.undo(
+        this.#bucket,
+        this.#start.partition + at,
+        request,
+        this.#deadlineMs,
+        (error, undone) => {
+          results[at] = error ?? undone
+          settle()
+        },
+      )
     }
     settle()
   }
 
   /** Closes the logs from an index on. One that stays open is dropped when it is idle. */
   #close(from: number): void {
-    const requests = this.#tokens.map((token, at) => (token && at >= from ? { kind: UndoKind.close, token } : undefined))
+    const requests = this.#tokens.map((token, at) =>
+      token && at >= from ? { kind: UndoKind.close, token } : undefined,
+    )
     this.#ask(requests, () => {})
   }
 
@@ -194,7 +215,11 @@ export class WholeTransactionList {
     const { partition, token } = this.#start
     // The client may repeat the page, and then needs the log of its cursor.
     this.#close(token === undefined ? 0 : 1)
-    if (cause instanceof SunwiseError) return this.#done(new SunwiseError(cause.code, cause.message, { outcome: 'none', extra: { ...cause.extra, partition } }), undefined)
+    if (cause instanceof SunwiseError)
+      return this.#done(
+        new SunwiseError(cause.code, cause.message, { outcome: 'none', extra: { ...cause.extra, partition } }),
+        undefined,
+      )
     const bytes = this.#cursorOf({ partition, after: undefined, window: 1 })
     const cursor = bytes.toBase64({ alphabet: 'base64url', omitPadding: true })
     const message =

@@ -113,7 +113,20 @@ export const listRoute: Route = {
 
 export function listOptionsOf(query: Readonly<Query>, limit: number, cursor: Uint8Array | undefined): ListOptions {
   const { prefix, gt, gte, lt, lte, reverse, r, timeoutMs } = query
-  return { prefix, gt, gte, lt, lte, reverse, cursor, limit, wholeTransactions: query.wholeTransactions, values: query.values === true, r, timeoutMs }
+  return {
+    prefix,
+    gt,
+    gte,
+    lt,
+    lte,
+    reverse,
+    cursor,
+    limit,
+    wholeTransactions: query.wholeTransactions,
+    values: query.values === true,
+    r,
+    timeoutMs,
+  }
 }
 
 function respondWithPage(request: NodeRequest, bucket: Bucket, query: Readonly<Query>): void {

@@ -540,7 +540,14 @@ test('TopologyLog: a sole member restored from a copy can decide changes without
 test('TopologyLog: a fork is detected, and both sides adopt the later epoch', () => {
   const forks: number[] = []
   const topologyLogs = [0, 1].map((node) => {
-    const topology = stepped(clusterOf(2), (before) => putBucket(before, `of-${node}`, {}))
+    // The users make a delta smaller than the whole topology.
+    const users = ['a', 'b', 'c'].map((name) => ({
+      name,
+      role: 'admin' as const,
+      buckets: undefined,
+      passwordHash: 'h'.repeat(160),
+    }))
+    const topology = stepped({ ...clusterOf(2), users }, (before) => putBucket(before, `of-${node}`, {}))
     return new TopologyLog({
       nodeId: idOf(node),
       random: new SeededRandom(node),

@@ -18,7 +18,8 @@ test('A node that is restored from a member completes its transactions once, and
     const mutation = { ...bareMutation('put'), operand: bytesOf(value) }
     const items = [encodeRequest({ writer: undefined, operations: some.map((key) => ({ key, mutation })) })]
     const step = { kind: StepKind.run, term: 1000, firstSequence, known: [], items }
-    return fixture.wait<StepResult>((done) => fixture.replica.step(bucket.id, keys[0]!, step, 60_000, 1000, done)).response!
+    return fixture.wait<StepResult>((done) => fixture.replica.step(bucket.id, keys[0]!, step, 60_000, 1000, done))
+      .response!
   }
   const values = () => keys.map((key) => fixture.get(key, bucket).values.map(({ value }) => textOf(value))[0])
   const finish = async (): Promise<void> => {
@@ -33,7 +34,9 @@ test('A node that is restored from a member completes its transactions once, and
   await finish()
   assert.deepEqual(values(), ['transaction', 'transaction', 'later'])
   const claim = { kind: StepKind.claimIntent, term: 2000, firstSequence: 1, known: [], items: [] }
-  const claimed = fixture.wait<StepResult>((done) => fixture.replica.step(bucket.id, keys[0]!, claim, 60_000, 1000, done))
+  const claimed = fixture.wait<StepResult>((done) =>
+    fixture.replica.step(bucket.id, keys[0]!, claim, 60_000, 1000, done),
+  )
   assert.deepEqual(
     [intent!, claimed.response!.written[0]!].map(({ set }) => Buffer.from(set).includes('transaction')),
     [true, false],

@@ -13,7 +13,12 @@ const bucket = bucketOf({ consistency: 'strong' })
 /** A node with a strong bucket, and what that should hold. */
 class Bank {
   readonly clock = new SimClock()
-  readonly fixture = new ShardFixture({ disk: new SimDisk(), clock: this.clock, segmentBytes: 1 << 20, segments: 16 }).open()
+  readonly fixture = new ShardFixture({
+    disk: new SimDisk(),
+    clock: this.clock,
+    segmentBytes: 1 << 20,
+    segments: 16,
+  }).open()
   readonly content = new Map<string, string>()
 
   /** Runs a transaction. Undefined deletes a key. */
@@ -24,7 +29,9 @@ class Bank {
         : ({ op: 'put', key: bytesOf(key), value: bytesOf(value) } as const),
     )
     const { fixture } = this
-    assert.ifError(fixture.wait<TransactionResponse>((done) => fixture.coordinator.transact(bucket, operations, {}, done)).error)
+    assert.ifError(
+      fixture.wait<TransactionResponse>((done) => fixture.coordinator.transact(bucket, operations, {}, done)).error,
+    )
     for (const [key, value] of changes) value === undefined ? this.content.delete(key) : this.content.set(key, value)
   }
 
@@ -68,7 +75,9 @@ test('A list of whole transactions covers all partitions, and large replaced val
   for (let index = 0; index < 10; index++) bank.change([`{a}${index}`, 'v'])
   assert.deepEqual(new Map(bank.list({}, () => {})), bank.content)
   const expected = [...bank.content.keys()].filter((key) => key.startsWith('{a}')).sort()
-  const listed = bank.list({ prefix: bytesOf('{a}') }, () => bank.change(...large.map((key) => [key, undefined] as const)))
+  const listed = bank.list({ prefix: bytesOf('{a}') }, () =>
+    bank.change(...large.map((key) => [key, undefined] as const)),
+  )
   assert.deepEqual(
     listed.map(([key]) => key),
     expected,
@@ -81,7 +90,13 @@ test('An export lists a partition again after its undo log was lost, and gives u
   const exported = async (losses: number): Promise<string[]> => {
     let text = ''
     const nothing = async (): Promise<void> => {}
-    const sink = { write: async (bytes: Uint8Array) => void (text += textOf(bytes)), complete: nothing, abandon: nothing }
+    const sink = {
+      write: async (bytes: Uint8Array) => {
+        text += textOf(bytes)
+      },
+      complete: nothing,
+      abandon: nothing,
+    }
     const list: Parameters<typeof exportRecords>[0] = async ({ cursor, wholeTransactions }) => {
       const bytes = typeof cursor === 'string' ? Buffer.from(cursor, 'base64url') : cursor
       const page = bank.page({ prefix: bytesOf('{a}'), cursor: bytes, wholeTransactions })
@@ -93,7 +108,10 @@ test('An export lists a partition again after its undo log was lost, and gives u
       return page
     }
     await exportRecords(list, sink, new ExportCounts())
-    return text.trim().split('\n').map((line) => JSON.parse(line).value)
+    return text
+      .trim()
+      .split('\n')
+      .map((line) => JSON.parse(line).value)
   }
   assert.deepEqual(await exported(1), [...'100000001'])
   await assert.rejects(exported(100), { code: 'LIST_INTERRUPTED', message: /Run the command again$/ })
