@@ -189,6 +189,6 @@ class WrittenResult implements Written {
 
   [inspect](): object {
     const { existed, etag, context, expiresAtMs, modifiedAtMs, siblings, receipt } = this
-    return { existed, etag, context, expiresAtMs, modifiedAtMs, siblings, receipt }
+    return { ...(this as object), existed, etag, context, expiresAtMs, modifiedAtMs, siblings, receipt }
   }
 }

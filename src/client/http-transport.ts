@@ -19,7 +19,7 @@ import {
 import { SunwiseError } from '../base/errors.ts'
 import { plainETag } from '../base/etag.ts'
 import { writeKinds } from '../server/write-kinds.ts'
-import { BatchRun, committedIn, rowOf, ttlOf } from './batch-run.ts'
+import { BatchRun, committedIn, rowOf, textOfOperand, ttlOf } from './batch-run.ts'
 import type { CallHeaders } from './call.ts'
 import { bytesIn, entryIn, isObject, parseJson, stringIn } from './http-response.ts'
 import type { HttpSender } from './http-sender.ts'
@@ -93,17 +93,18 @@ export class HttpTransport implements Transport {
   ): Promise<Result> {
     const bytes = bytesOfKey(key)
     const { contentType } = request
-    const { method, needsValue } = writeKinds[op]
+    const { method, needsValue, operand } = writeKinds[op]
+    const body = operand === undefined ? value : undefined
     const bodyHeaders = contentType === undefined ? bytesHeaders : { 'content-type': contentType }
-    const path = this.#pathOf(key, queryOf(request))
-    const headers = headersOf(request, value === undefined ? noHeaders : bodyHeaders)
+    const path = this.#pathOf(key, operand === undefined ? queryOf(request) : `${queryOf(request)}&${op}=${textOfOperand(value!)}`)
+    const headers = headersOf(request, body === undefined ? noHeaders : bodyHeaders)
     const { writeNumbers } = this.#sender
     const number = writeNumbers.open(bytes)
     const response = this.#sender.call({
       method,
       path: path + number.parameters,
       headers,
-      body: value,
+      body,
       isRead: false,
       isRepeatable: true,
       isPipelined: true,

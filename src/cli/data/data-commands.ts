@@ -120,7 +120,8 @@ async function printReceipt(context: CommandContext, key: string | Uint8Array, w
     if (siblings > 1) note(context.terminal, `the key now has ${siblings} siblings`)
     return
   }
-  const all = { ...keyMember(key), existed: written.existed, receipt, expiresAtMs, siblings, etag, context: causal }
+  const computed = written.value && valueMember(written.value)
+  const all = { ...keyMember(key), ...computed, existed: written.existed, receipt, expiresAtMs, siblings, etag, context: causal }
   await print(context.terminal.stdout, `${jsonText(all)}\n`)
 }
 

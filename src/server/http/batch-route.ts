@@ -13,7 +13,7 @@ import { checkQuorum } from '../../replication/quorum.ts'
 import type { BatchOperation, BatchResult, TransactionOperation } from '../../replication/requests.ts'
 import type { Caller } from '../auth/caller.ts'
 import { Operation } from '../client-counters.ts'
-import { writeKinds } from '../write-kinds.ts'
+import { operands, writeKinds } from '../write-kinds.ts'
 import { authorize, forbidden, withCaller } from './access.ts'
 import { batchOperationOf, operationNames } from './batch-operation.ts'
 import type { Front } from './front.ts'
@@ -151,6 +151,9 @@ export const operationFields = {
   contentType: text,
   ifMatch: { oneOf: [text, { type: 'array', items: text }] },
   ifNoneMatch: { const: '*' },
+  ...Object.fromEntries(
+    [...operands.values()].map(({ field, rule }) => [field, { oneOf: [{ type: 'integer' }, text], description: rule }]),
+  ),
 }
 const operationSchema = named(
   'BatchOperation',

@@ -11,7 +11,7 @@ import { checkQuorum } from '../../replication/quorum.ts'
 import type { Bucket, ReadOptions, ReadResponse, WriteOptions, WriteResponse } from '../../replication/requests.ts'
 import type { WriteKind } from '../../versions/mutation.ts'
 import { Operation } from '../client-counters.ts'
-import { writeKinds } from '../write-kinds.ts'
+import { operands, writeKinds } from '../write-kinds.ts'
 import { forbidden, refuse } from './access.ts'
 import { freeBuffer } from './byte-accumulator.ts'
 import type { Front } from './front.ts'
@@ -149,8 +149,10 @@ function kindOfPost({ fields }: HttpRequest, query: Readonly<Query>): WriteKind 
   if ((fields.contentLength ?? '0') !== '0' || fields.transferEncoding !== undefined) {
     throw new SunwiseError('BAD_REQUEST', 'A POST to a key takes no body; use PUT to write a value')
   }
+  if (query.op !== undefined) return query.op
   if ((query.ttlMs ?? query.expiresAtMs) !== undefined) return 'touch'
-  throw new SunwiseError('BAD_REQUEST', 'A POST to a key needs the parameter ttl; use PUT to write a value')
+  const names = ['ttl', ...operands.keys()].join(' or ')
+  throw new SunwiseError('BAD_REQUEST', `A POST to a key needs the parameter ${names}; use PUT to write a value`)
 }
 
 /** Checks the fields that describe the body of a put, and returns its content type. */
@@ -179,7 +181,7 @@ export function runKeyOperation(request: HttpRequest, operation: KeyOperation, v
   }
   try {
     if (op === 'get') coordinator.get(bucket, key, options, done)
-    else coordinator.mutate(bucket, { op, key, value, options }, done)
+    else coordinator.mutate(bucket, { op, key, value: value ?? operation.query.operand, options }, done)
   } catch (thrown) {
     request.crash(thrown)
   }

@@ -3,12 +3,14 @@
  *
  * Requests run concurrently, except that a write and any other request of the same key run in the
  * order of their arrival. So the client sees the same results as if they ran one by one (RFC 9112
- * section 9.3.2). Responses are sent in order, and those of one loop iteration in one write.
+ * section 9.3.2). Commutative writes need not wait for each other, and so can share a sync. Responses
+ * are sent in order, and those of one loop iteration in one write.
  *
  * Beyond a limit, a pipeline takes no request until earlier responses have left. Nothing is refused:
  * the connection stops reading, and TCP slows the client down.
  */
 import { Limits } from '../../config.ts'
+import { writeKinds } from '../write-kinds.ts'
 import type { Front } from './front.ts'
 import { HttpRequest, type RequestConnection, smallResponseBytesMax, waitMsMin } from './http-request.ts'
 import { type KeyOperation, runIfStillAllowed, runKeyOperation } from './key-routes.ts'
@@ -62,6 +64,8 @@ export class FastRequest extends HttpRequest {
   readonly bytes: number
   /** Equal for requests of the same key. A collision only costs concurrency. */
   keyHash = 0
+  /** Requests of one key with the same kind here may run together. Undefined: it runs alone. */
+  sharedKind: KeyOperation['op'] | undefined = undefined
   /** Number of earlier requests that must finish before this one starts. */
   blockers = 0
   /** Whether a later request waits for this one. */
@@ -102,7 +106,13 @@ function keyHashOf({ bucket, key }: KeyOperation): number {
 const responseBytesOf = ({ responseHead, responseBody }: FastRequest): number =>
   responseHead.length + (responseBody?.length ?? 0)
 
-const conflict = (a: FastRequest, b: FastRequest): boolean => a.keyHash === b.keyHash && !(a.safe && b.safe)
+function sharedKindOf({ op, options }: KeyOperation): KeyOperation['op'] | undefined {
+  if (op === 'get') return op
+  return writeKinds[op].isCommutative && (options.ifMatch ?? options.ifNoneMatch) === undefined ? op : undefined
+}
+
+const conflict = (a: FastRequest, b: FastRequest): boolean =>
+  a.keyHash === b.keyHash && (a.sharedKind === undefined || a.sharedKind !== b.sharedKind)
 
 export class Pipeline {
   readonly #front: Front
@@ -152,6 +162,7 @@ export class Pipeline {
   /** Starts a request, now or when earlier ones of its key have finished. */
   add(request: FastRequest, operation: KeyOperation, value: Buffer | undefined): void {
     request.keyHash = keyHashOf(operation)
+    request.sharedKind = sharedKindOf(operation)
     if (request.safe ? this.#unfinishedWrites > 0 : this.#unfinished > 0) {
       for (const earlier of this.#queue) {
         if (!conflict(earlier, request) || earlier.over) continue

@@ -12,6 +12,8 @@ import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import { quote, suggest } from '../../base/suggestion.ts'
 import { type Durability, Limits } from '../../config.ts'
 import type { QuorumLevel } from '../../replication/requests.ts'
+import type { WriteKind } from '../../versions/mutation.ts'
+import { operandOf, operands } from '../write-kinds.ts'
 import { decodeBase64Url } from './base64.ts'
 import { base64url, duration, quorum, type Schema, ttl, writeId } from './schemas.ts'
 import { decodePercent } from './target.ts'
@@ -19,8 +21,12 @@ import { decodePercent } from './target.ts'
 /** The parameters whose values are keys, or parts of keys. */
 type KeyName = 'prefix' | 'gt' | 'gte' | 'lt' | 'lte'
 
+/** The kinds of writes that a parameter of their name selects. */
+type OperandName = Exclude<WriteKind, 'put' | 'delete' | 'touch'>
+
 /** Every query parameter of the API. */
 export type QueryName =
+  | OperandName
   | 'r'
   | 'w'
   | 'ttl'
@@ -72,6 +78,9 @@ export type Query = {
   sequence: number | undefined
   openFrom: number | undefined
   isRepeat: boolean
+  /** The write that a parameter selected, and its operand. */
+  op: WriteKind | undefined
+  operand: Uint8Array | undefined
 }
 
 function emptyQuery(): Query {
@@ -101,6 +110,8 @@ function emptyQuery(): Query {
     sequence: undefined,
     openFrom: undefined,
     isRepeat: false,
+    op: undefined,
+    operand: undefined,
   }
 }
 
@@ -230,8 +241,22 @@ function parametersOfKey<Name extends KeyName>(
 
 const boundRule = 'this percent-encoded key. It needs a prefix with a whole {tag}'
 
+const operandParameters = Object.fromEntries(
+  [...operands].map(([op, { rule }]): [string, Parameter] => [
+    op,
+    {
+      schema: { type: 'string', description: `Selects the operation ${op}. The operand is ${rule}` },
+      assign(query, text) {
+        query.op = op
+        query.operand = operandOf(op, text)
+      },
+    },
+  ]),
+) as Record<OperandName, Parameter>
+
 /** The declaration of every parameter, for both paths. */
 export const queryParameters: Readonly<Record<QueryName, Parameter>> = {
+  ...operandParameters,
   r: {
     schema: { ...quorum, description: 'Replicas that must respond to a read' },
     assign(query, text, name) {
@@ -423,7 +448,7 @@ export const keyParameters = {
   get: ['r', 'timeout', 'siblings', 'values', 'key64', 'receipt'],
   put: [...ofEveryWrite, 'w', 'sloppy', 'durability', 'ttl', 'expiresAtMs'],
   delete: [...ofEveryWrite, 'w', 'sloppy', 'durability'],
-  post: [...ofEveryWrite, 'ttl', 'expiresAtMs'],
+  post: [...ofEveryWrite, 'ttl', 'expiresAtMs', ...([...operands.keys()] as OperandName[])],
 } as const satisfies Readonly<Record<string, readonly QueryName[]>>
 
 /** The parameters that select the keys of a list. */
