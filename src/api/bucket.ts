@@ -9,6 +9,7 @@ import { quote } from '../base/suggestion.ts'
 import { ownBytesOfKey } from '../base/to-bytes.ts'
 import { Limits } from '../config.ts'
 import { writeKinds } from '../server/write-kinds.ts'
+import { safeSuffix } from '../versions/counter.ts'
 import { type BatchSource, LongBatch } from './batches.ts'
 import type { OperationLimit } from './operation-limit.ts'
 import {
@@ -21,6 +22,7 @@ import {
   optionsOfClear,
   optionsOfDelete,
   optionsOfGet,
+  optionsWithOperand,
   optionsOfList,
   optionsOfPut,
   optionsOfTouch,
@@ -48,6 +50,8 @@ import type {
   DeleteOptions,
   Entry,
   GetOptions,
+  Incremented,
+  IncrementOptions,
   Key,
   ListedEntry,
   ListedKey,
@@ -171,6 +175,16 @@ export class StoreBucket implements Bucket {
     this.#store.limit?.check(1)
     const request = writeRequestOf({ ...options, ttlMs })
     return await this.#tracked(1, this.#write('touch', key, undefined, request, writtenIfExisted))
+  }
+
+  increment(key: Key, by = 1, options: IncrementOptions = noOptions): Promise<Incremented> {
+    try {
+      if (options !== noOptions) optionsWithOperand.get('increment')!.check(options)
+      this.#store.limit?.check(1)
+      return this.#tracked(1, this.#write('increment', key, operandOf(by), writeRequestOf(options), incrementedOf))
+    } catch (error) {
+      return Promise.reject(error)
+    }
   }
 
   async update(key: Key, merge: Merge, options: UpdateOptions = noOptions): Promise<Entry | undefined> {
@@ -410,11 +424,24 @@ function operationOf(operation: BatchOperation, isDelayed: boolean): Operation {
   checkOperation(operation)
   const key = ownKeyOf(operation.key)
   if (operation.op === 'get') return new Operation('get', key, undefined, noOptions)
-  if (operation.op !== 'put') return new Operation(operation.op, key, undefined, writeRequestOf(operation))
+  if (operation.op !== 'put') {
+    const operand = operation.op === 'increment' ? operandOf(operation.by) : undefined
+    return new Operation(operation.op, key, operand, writeRequestOf(operation))
+  }
   const value = encodeValue(operation.value)
   const write = writeRequestOf(operation, contentTypeOf(operation.value))
   return new Operation('put', key, isDelayed ? copyOf(value) : value, write)
 }
+
+/** Returns the operand of an increment whose total is a number. @throws BAD_REQUEST */
+function operandOf(by = 1): Uint8Array {
+  if (Number.isSafeInteger(by)) return Buffer.from(`${by}${safeSuffix}`, 'latin1')
+  throw new SunwiseError('BAD_REQUEST', `The amount ${quote(String(by))} of an increment is not a safe integer`)
+}
+
+const totalOf = ({ value }: WriteResponse): number => Number(String.fromCharCode(...value!))
+
+const incrementedOf = (response: WriteResponse): Incremented => Object.assign(writtenOf(response), { total: totalOf(response) })
 
 const writtenIfExisted = (response: WriteResponse): Written | undefined =>
   response.existed === false ? undefined : writtenOf(response)
@@ -422,6 +449,7 @@ const writtenIfExisted = (response: WriteResponse): Written | undefined =>
 function resultOfOperation(result: OperationResult, key: Key): BatchResult {
   if ('error' in result) return { error: result.error }
   if (result.op === 'get') return { entry: entryOf(result.response, key) }
+  if (result.op === 'increment') return { written: writtenOf(result.response), total: totalOf(result.response) }
   return new WrittenOperation((writeKinds[result.op].needsValue ? writtenIfExisted : writtenOf)(result.response))
 }
 

@@ -119,6 +119,9 @@ export type PutOptions = DeleteOptions &
 
 export type TouchOptions = CallOptions & Pick<Preconditions, 'ifMatch' | 'idempotencyKey'>
 
+/** The expiry applies only if the increment creates the key. Later increments keep it. */
+export type IncrementOptions = TouchOptions & Omit<ValueOptions, 'contentType'>
+
 export type UpdateOptions = GetOptions & WriteOptions & ValueOptions
 
 export type TransactionOptions = CallOptions & Pick<Preconditions, 'idempotencyKey'>
@@ -231,6 +234,9 @@ export type Deleted = Written & {
   readonly existed: boolean
 }
 
+/** The result of `increment`. */
+export type Incremented = Written & { readonly total: number }
+
 export type BatchOperation =
   | { readonly op: 'get'; readonly key: Key }
   | ({ readonly op: 'put'; readonly key: Key; readonly value: Value } & Pick<
@@ -239,6 +245,7 @@ export type BatchOperation =
     >)
   | ({ readonly op: 'delete'; readonly key: Key } & Preconditions)
   | ({ readonly op: 'touch'; readonly key: Key; readonly ttlMs: number } & Omit<TouchOptions, keyof CallOptions>)
+  | ({ readonly op: 'increment'; readonly key: Key; readonly by?: number } & Omit<IncrementOptions, keyof CallOptions>)
 
 /**
  * A condition of a transaction. With `ifMatch`, the key must have this etag, one of these, or (`*`)
@@ -260,6 +267,8 @@ export type BatchResult = {
   readonly error?: SunwiseError
   readonly entry?: Entry | undefined
   readonly written?: Written | undefined
+  /** The new value after an increment. */
+  readonly total?: number
 }
 
 /** The result of one operation of a transaction, as in a batch. */
@@ -327,6 +336,16 @@ export interface Bucket {
    * undefined if the key has no value, and else its new etag and expiry. It needs a strong bucket.
    */
   touch(key: Key, ttlMs: number, options?: TouchOptions): Promise<Written | undefined>
+
+  /**
+   * Adds the integer `by` (default 1, may be negative) to a key, and returns the total. A key without
+   * a value counts as 0. The value is decimal text, as `put(key, 5)` stores it. It needs a strong
+   * bucket.
+   *
+   * Any other value fails with NOT_AN_INTEGER, and a total beyond `Number.MAX_SAFE_INTEGER` in
+   * either direction with INTEGER_OVERFLOW. Neither changes the key.
+   */
+  increment(key: Key, by?: number, options?: IncrementOptions): Promise<Incremented>
 
   /**
    * Only in a strong bucket is an update exact. In an available one, the updates of one store on

@@ -4,6 +4,7 @@
  */
 import { type ErrorCode, SunwiseError } from '../base/errors.ts'
 import { quote } from '../base/suggestion.ts'
+import { amountOf } from '../versions/counter.ts'
 import type { WriteKind } from '../versions/mutation.ts'
 
 /**
@@ -36,6 +37,18 @@ export const writeKinds: Readonly<Record<WriteKind, WriteKindRow>> = {
   put: { method: 'PUT', fields: ['value', 'context', 'ttlMs', 'expiresAtMs', 'contentType'] },
   delete: { method: 'DELETE', fields: ['context'] },
   touch: { method: 'POST', fields: ['ttlMs', 'expiresAtMs'], needsValue: true },
+  increment: {
+    method: 'POST',
+    fields: ['by', 'ttlMs', 'expiresAtMs'],
+    operand: {
+      field: 'by',
+      fallback: '1',
+      rule: 'a signed 64-bit integer, optionally followed by ",safe" to limit the total to 53 bits',
+      accepts: (text) => amountOf(text) !== undefined,
+    },
+    isCommutative: true,
+    refusals: ['NOT_AN_INTEGER', 'INTEGER_OVERFLOW'],
+  },
 }
 
 export const writeKindNames = Object.keys(writeKinds) as readonly WriteKind[]

@@ -15,6 +15,7 @@
 import type { ErrorCode } from '../base/errors.ts'
 import { ContentTypes } from './content-types.ts'
 import type { Context, ContextEntry } from './context.ts'
+import { incremented } from './counter.ts'
 import type { ActorIndexer } from './dot-set.ts'
 import type { Stamp } from './stamp.ts'
 import {
@@ -30,7 +31,7 @@ import {
 
 export type Mutation = {
   readonly kind: MutationKind
-  /** The value of a put. Empty if the kind has none. */
+  /** The value of a put, or the amount of an increment. Empty if the kind has none. */
   readonly operand: Uint8Array
   /** Empty: application/octet-stream. */
   readonly contentType: string
@@ -90,6 +91,15 @@ const kinds = {
   touch: { code: 3, next: (held, { expiresAtMs }) => held && { ...held, expiresAtMs } },
   get: { code: 4, isRead: true, returnsValue: true, next: (held) => held },
   check: { code: 5, isRead: true, next: (held) => held },
+  increment: {
+    code: 6,
+    returnsValue: true,
+    next: (held, { expiresAtMs, operand }) => {
+      const value = incremented(held?.value, operand)
+      if (typeof value === 'string') return value
+      return { expiresAtMs: held?.expiresAtMs ?? expiresAtMs, contentType: held?.contentType ?? 'application/json', value }
+    },
+  },
   /** Asks an undo log of the key's partition (strong/undo-codec.ts). Clients cannot send it. */
   undo: { code: 255, isRead: true, next: (held) => held },
 } as const satisfies Record<string, Kind>

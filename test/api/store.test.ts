@@ -6,8 +6,10 @@ import type { Store } from '../../src/api/store.ts'
 import { connect } from '../../src/client/connect.ts'
 import { open } from '../../src/index.ts'
 import { manyKeysSuite } from '../conformance/many-keys-suite.ts'
+import { succeed, sunwise } from '../cli/run-command.ts'
 import { closedStoreSuite, storeSuite } from '../conformance/store-suite.ts'
-import { ServerProcess } from '../process/server-process.ts'
+import { strongSuite } from '../conformance/strong-suite.ts'
+import { problemOf, ServerProcess } from '../process/server-process.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 const root = temporaryDirectory()
@@ -33,6 +35,8 @@ after(async () => {
 
 storeSuite('open()', async () => embedded)
 storeSuite('connect()', async () => client)
+strongSuite('open()', async () => embedded)
+strongSuite('connect()', async () => client)
 manyKeysSuite('open()', () => embedded)
 manyKeysSuite('connect()', () => client)
 
@@ -42,6 +46,80 @@ test('Two clients that create a key with the context of their 404 leave siblings
   const context = headers['sunwise-context'] as string
   await client.put('unwritten', 'left', { context })
   assert.equal((await client.put('unwritten', 'right', { context })).siblings, 2)
+})
+
+test('HTTP touches and increments a strong key with POST, on both paths', async () => {
+  // The fast path leaves a request with this field to fastify.
+  for (const [key, fields] of [['fast', {}], ['routed', { connection: 'close' }]] as const) {
+    const path = `/v1/kv/strong/${key}`
+    const post = (query: string, body?: string) => server.request('POST', `${path}?${query}`, body, fields)
+    assert.equal(problemOf(await post('ttl=1h')).code, 'NOT_FOUND')
+    const { status, body, headers } = await post('increment=9223372036854775806&ttl=1h')
+    assert.deepEqual([status, String(body), headers['content-type']], [200, '9223372036854775806', 'application/json'])
+    assert.deepEqual([headers['sunwise-linearizable'], headers['sunwise-context']], ['1', undefined])
+    assert.ok(Number(headers['sunwise-expires']) > Date.now())
+    for (const method of ['GET', 'HEAD']) {
+      assert.equal((await server.request(method, path, undefined, { 'if-none-match': headers.etag })).status, 304)
+    }
+    for (const query of ['increment=2', 'increment=1,safe']) {
+      assert.equal(problemOf(await post(query)).code, 'INTEGER_OVERFLOW')
+    }
+    for (const query of ['', 'increment=', 'increment=1.5', 'increment=9223372036854775808', 'ttl=1h&w=one']) {
+      assert.equal(problemOf(await post(query)).code, 'BAD_REQUEST', query)
+    }
+    assert.match(problemOf(await post('ttl=1h', 'value')).detail, /use PUT/)
+    assert.equal(String((await post('increment=1')).body), '9223372036854775807')
+    const touched = await post('ttl=none')
+    assert.deepEqual([touched.status, touched.headers['sunwise-expires']], [204, undefined])
+  }
+})
+
+test('HTTP refuses a whole transaction for one faulty operation, and names it', async () => {
+  const transact = (...operations: object[]) =>
+    server.request('POST', '/v1/transaction/strong', JSON.stringify(operations), { 'content-type': 'application/json' })
+  const key = '{http}a'
+  const increment = { op: 'increment', key, by: 2 }
+  for (const [faulty, code] of [
+    [{ op: 'check', key }, 'UNPROCESSABLE'],
+    [{ op: 'check', key, ifNoneMatch: '*' }, 'PRECONDITION_FAILED'],
+    [{ op: 'touch', key }, 'BAD_TTL'],
+    [{ op: 'delete', key, idempotencyKey: 'a' }, 'UNPROCESSABLE'],
+    [{ ...increment, by: 2 ** 53 }, 'BAD_REQUEST'],
+  ] as const) {
+    const problem = JSON.parse(String((await transact(increment, faulty)).body))
+    assert.deepEqual([problem.code, problem.outcome, problem.operation], [code, 'none', 1])
+  }
+  const response = await transact({ op: 'check', key, ifNoneMatch: '*' }, increment, { op: 'increment', key })
+  const rows: Record<string, unknown>[] = JSON.parse(String(response.body))
+  assert.deepEqual(
+    rows.map(({ status, value, linearizable }) => [status, value, linearizable]),
+    [[204, undefined, undefined], [200, '2', true], [200, '3', true]],
+  )
+})
+
+test('The commands incr, touch and transaction work in a strong bucket', async () => {
+  const environment = { SUNWISE_ENDPOINT: server.ready.http, SUNWISE_BUCKET: 'strong', SUNWISE_TIMEOUT: '60s' }
+  const outputOf = async (line: string, input = '') => (await succeed(line, input, environment)).output
+  assert.equal((await sunwise('touch {cli}n --ttl 1h', '', environment)).code, 3)
+  assert.deepEqual([await outputOf('incr {cli}n'), await outputOf('incr {cli}n -3')], ['1\n', '-2\n'])
+  const { etag, expiresAtMs } = JSON.parse(await outputOf('touch {cli}n --ttl 1h -o json'))
+  assert.ok(expiresAtMs > Date.now())
+  const input = JSON.stringify([
+    { op: 'check', key: '{cli}n', ifMatch: etag },
+    { op: 'increment', key: '{cli}n', by: 7 },
+    { op: 'put', key: '{cli}text', value: 'text', ttl: '1h' },
+    { op: 'get', key: '{cli}text' },
+  ])
+  const lines = (await outputOf('transaction', input)).trimEnd().split('\n')
+  assert.deepEqual(
+    lines.map((line) => JSON.parse(line).value),
+    [undefined, '5', undefined, 'text'],
+  )
+  const failed = await sunwise('transaction', input, environment)
+  assert.deepEqual([failed.code, /Operation 0 failed/.test(failed.errors)], [4, true])
+  assert.equal((await sunwise('transaction', '[{"op":"get"}]', environment)).code, 2)
+  assert.equal((await sunwise('incr {cli}text', '', environment)).code, 4)
+  assert.match((await sunwise('incr n --bucket default', '', environment)).errors, /bucket "strong"/)
 })
 
 closedStoreSuite('open()', () => openAt('closed'))

@@ -142,23 +142,9 @@ export function storeSuite(name: string, open: () => Promise<Store>): void {
     assert.deepEqual(textsOf(await store.get('once')), ['second'])
     await store.put('once too', 'other key', put)
     assert.deepEqual(textsOf(await store.get('once too')), ['other key'])
-    const create = { ifNoneMatch: '*', idempotencyKey: 'create-1' } as const
-    await store.put('created once', 'v', create)
-    await store.put('created once', 'v', create)
     for (const idempotencyKey of ['', 'a b', 'x'.repeat(256), untyped(7)]) {
       await rejectsWith(store.put('once', 'third', { idempotencyKey }), 'BAD_REQUEST', 'none')
     }
-  })
-
-  storeTest('preconditions hold, or nothing is written', async (store) => {
-    const { etag } = await store.put('guarded', 'one', { ifNoneMatch: '*' })
-    await rejectsWith(store.put('guarded', 'two', { ifNoneMatch: '*' }), 'PRECONDITION_FAILED', 'none')
-    await store.put('guarded', 'two', { ifMatch: ['0000000000000000', etag!] })
-    await rejectsWith(store.put('guarded', 'three', { ifMatch: etag! }), 'PRECONDITION_FAILED', 'none')
-    await rejectsWith(store.delete('guarded', { ifMatch: etag! }), 'PRECONDITION_FAILED', 'none')
-    assert.equal((await store.get('guarded'))!.text(), 'two')
-    await store.delete('guarded', { ifMatch: '*' })
-    await rejectsWith(store.put('guarded', 'four', { ifMatch: '*' }), 'PRECONDITION_FAILED', 'none')
   })
 
   storeTest('update() merges siblings, creates, deletes and leaves alone', async (store) => {
@@ -210,8 +196,9 @@ export function storeSuite(name: string, open: () => Promise<Store>): void {
   })
 
   storeTest('batch() gives one result for each operation, in order', async (store) => {
-    const { etag } = await store.put('batch/old', 'old')
-    const results = await store.batch([
+    const strong = store.bucket('strong')
+    const { etag } = await strong.put('batch/old', 'old')
+    const results = await strong.batch([
       { op: 'put', key: 'batch/new', value: { a: 1 }, ttlMs: 3_600_000 },
       { op: 'get', key: 'batch/new' },
       { op: 'get', key: 'batch/absent' },
@@ -383,6 +370,9 @@ export function closedStoreSuite(name: string, open: () => Promise<Store>): void
       store.get('key'),
       store.put('key', 'value'),
       store.delete('key'),
+      store.touch('key', 1),
+      store.increment('key'),
+      store.transaction([], [{ op: 'get', key: 'key' }]),
       store.update('key', () => 'value'),
       store.batch([{ op: 'get', key: 'key' }]),
       store.list().next(),

@@ -12,6 +12,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import { checkIdempotencyKey } from '../../base/idempotency-key.ts'
 import { keyMember, textOfBytes, valueMember } from '../../client/key-bytes.ts'
 import { Limits } from '../../config.ts'
+import { operandOf } from '../../server/write-kinds.ts'
 import {
   type CommandContext,
   clientOf,
@@ -187,6 +188,17 @@ export async function touchCommand(context: CommandContext, argument: string): P
   await using client = clientOf(context)
   const written = await client.transport().write('touch', key, undefined, { ...writeRequestOf(context), ttlMs }, unchanged)
   if (written.existed === false) throw new SunwiseError('NOT_FOUND', `There is no key ${jsonText(argument)}`)
+  await printReceipt(context, key, written)
+}
+
+/** Adds to a counter and prints the total, which has up to 64 bits. */
+export async function incrementCommand(context: CommandContext, argument: string, by?: string): Promise<void> {
+  const key = keyOf(context, argument)
+  const request = { ...writeRequestOf(context), ttlMs: durationOption(context, 'ttl', '--ttl') }
+  const operand = operandOf('increment', by)
+  await using client = clientOf(context)
+  const written = await client.transport().write('increment', key, operand, request, unchanged)
+  if (context.output === 'text') await print(context.terminal.stdout, `${textOfBytes(written.value!)}\n`)
   await printReceipt(context, key, written)
 }
 
