@@ -32,9 +32,11 @@ const openAt = (dir: string, options: Partial<OpenOptions> = {}): Promise<LocalS
   open({ dir, shards: 1, memoryBytes: 288 * MiB, ...options })
 
 let store: LocalStore
+let strong: LocalBucket
 
 before(async () => {
   store = await openAt(temporaryPath(), { shards: 2 })
+  strong = store.bucket('strong')
 })
 
 after(async () => {
@@ -296,7 +298,6 @@ test('A writer that reuses its returned context replaces its own value and no un
   await store.put('answers', 'Ada', { context })
   let bob = await store.put('answers', 'Bob 1', { context })
   for (const value of ['Bob 2', 'Bob 3']) {
-    await rejectsWith(store.put('answers', 'over all', { ifMatch: bob.etag! }), 'PRECONDITION_FAILED')
     bob = await store.put('answers', value, { context: bob.context })
     assert.equal(bob.siblings, 2)
     assert.deepEqual(textsOf(await store.get('answers')), ['Ada', value])
@@ -304,7 +305,7 @@ test('A writer that reuses its returned context replaces its own value and no un
   await store.delete('answers', { context: bob.context })
   const rest = (await store.get('answers'))!
   assert.deepEqual(textsOf(rest), ['Ada'])
-  await store.put('answers', 'both', { ifMatch: rest.etag })
+  await store.put('answers', 'both', { context: rest.context })
   assert.deepEqual(textsOf(await store.get('answers')), ['both'])
 })
 
@@ -367,34 +368,34 @@ test('The 101st sibling is refused, and a write with the context of all siblings
 // Preconditions.
 
 test('ifNoneMatch "*" writes an absent or deleted key only', async () => {
-  await store.put('created once', 'first', { ifNoneMatch: '*' })
-  const error = await rejectsWith(store.put('created once', 'second', { ifNoneMatch: '*' }), 'PRECONDITION_FAILED')
+  await strong.put('created once', 'first', { ifNoneMatch: '*' })
+  const error = await rejectsWith(strong.put('created once', 'second', { ifNoneMatch: '*' }), 'PRECONDITION_FAILED')
   assert.equal(error.outcome, 'none')
-  assert.equal(textOf(store.getSync('created once')), 'first')
-  await store.delete('created once')
-  await store.put('created once', 'third', { ifNoneMatch: '*' })
-  assert.equal(textOf(store.getSync('created once')), 'third')
+  assert.equal(textOf(strong.getSync('created once')), 'first')
+  await strong.delete('created once')
+  await strong.put('created once', 'third', { ifNoneMatch: '*' })
+  assert.equal(textOf(strong.getSync('created once')), 'third')
 })
 
 test('ifMatch writes and deletes exactly the version that was seen', async () => {
-  await rejectsWith(store.put('matched', 'value', { ifMatch: '*' }), 'PRECONDITION_FAILED')
-  const { etag } = await store.put('matched', 'first')
-  await store.put('matched', 'second', { ifMatch: etag! })
-  await rejectsWith(store.put('matched', 'third', { ifMatch: etag! }), 'PRECONDITION_FAILED')
-  await rejectsWith(store.delete('matched', { ifMatch: etag! }), 'PRECONDITION_FAILED')
-  await rejectsWith(store.put('matched', 'third', { ifMatch: 'no etag of ours' }), 'PRECONDITION_FAILED')
-  await store.put('matched', 'third', { ifMatch: '*' })
-  await store.delete('matched', { ifMatch: (await store.get('matched'))!.etag })
-  assert.equal(await store.get('matched'), undefined)
+  await rejectsWith(strong.put('matched', 'value', { ifMatch: '*' }), 'PRECONDITION_FAILED')
+  const { etag } = await strong.put('matched', 'first')
+  await strong.put('matched', 'second', { ifMatch: etag! })
+  await rejectsWith(strong.put('matched', 'third', { ifMatch: etag! }), 'PRECONDITION_FAILED')
+  await rejectsWith(strong.delete('matched', { ifMatch: etag! }), 'PRECONDITION_FAILED')
+  await rejectsWith(strong.put('matched', 'third', { ifMatch: 'no etag of ours' }), 'PRECONDITION_FAILED')
+  await strong.put('matched', 'third', { ifMatch: '*' })
+  await strong.delete('matched', { ifMatch: (await strong.get('matched'))!.etag })
+  assert.equal(await strong.get('matched'), undefined)
 })
 
 test('Of many concurrent conditional writes exactly one succeeds', async () => {
   const outcomes = await Promise.allSettled(
-    Array.from({ length: 64 }, (_, index) => store.put('raced', String(index), { ifNoneMatch: '*' })),
+    Array.from({ length: 64 }, (_, index) => strong.put('raced', String(index), { ifNoneMatch: '*' })),
   )
   const winners = outcomes.flatMap((outcome, index) => (outcome.status === 'fulfilled' ? [index] : []))
   assert.equal(winners.length, 1)
-  assert.equal(textOf(store.getSync('raced')), String(winners[0]))
+  assert.equal(textOf(strong.getSync('raced')), String(winners[0]))
 })
 
 // Time.
@@ -409,7 +410,7 @@ test('A value with a TTL reports its expiry and then disappears from every read'
   assert.equal(store.getInto(bytesOf('short-lived'), new Uint8Array(9)), -1)
   assert.equal(await store.get('short-lived'), undefined)
   assert.deepEqual(await keysOf(store, 'short-lived'), [])
-  await store.put('short-lived', 'anew', { ifNoneMatch: '*' })
+  await store.put('short-lived', 'anew')
   assert.equal((await store.get('short-lived'))!.expiresAtMs, undefined)
 })
 
@@ -598,7 +599,7 @@ test('Calls beyond the limit of pending requests get OVERLOADED with outcome non
 
 test('Store.batch() checks a precondition against earlier writes of the same batch', async () => {
   const create = { op: 'put', key: 'created twice', value: 'value', ifNoneMatch: '*' } as const
-  const results = await store.batch([create, create])
+  const results = await strong.batch([create, create])
   assert.deepEqual(
     results.map(({ error }) => error?.code),
     [undefined, 'PRECONDITION_FAILED'],
@@ -606,7 +607,7 @@ test('Store.batch() checks a precondition against earlier writes of the same bat
 })
 
 test('Store.batch() applies operations and returns their results in order', async () => {
-  const results = await store.batch([
+  const results = await strong.batch([
     { op: 'get', key: 'in batch' },
     { op: 'put', key: 'in batch', value: 'first' },
     { op: 'get', key: 'in batch' },
@@ -629,7 +630,7 @@ test('Store.batch() applies operations and returns their results in order', asyn
   assert.ok(results[7]!.written!.expiresAtMs! > Date.now())
   assert.equal(textOf(results[8]!.entry!.value), 'last')
   assert.equal(results[8]!.entry!.contentType, 'text/plain')
-  assert.deepEqual(await store.batch([]), [])
+  assert.deepEqual(await strong.batch([]), [])
 })
 
 test('Store.batch() takes 1,000 operations and refuses 1,001', async () => {
@@ -909,7 +910,7 @@ type ModelKey = { versions: { seen: number; value: string }[]; contexts: ModelCo
 
 type Command =
   | { kind: 'put' | 'delete'; key: number; context: number | undefined; batch: boolean }
-  | { kind: 'create' | 'match' | 'get' | 'delete-bucket'; key: number }
+  | { kind: 'conditional' | 'get' | 'delete-bucket'; key: number }
   | { kind: 'list'; prefix: number }
   | { kind: 'reopen'; shards: number }
 
@@ -938,7 +939,7 @@ const commands: fc.Arbitrary<Command[]> = fc.array(
     {
       weight: 20,
       arbitrary: fc.record({
-        kind: fc.constantFrom('create' as const, 'match' as const, 'get' as const),
+        kind: fc.constantFrom('conditional' as const, 'get' as const),
         key: keyIndex,
       }),
     },
@@ -982,26 +983,9 @@ class Modelled {
       case 'delete':
         await this.#write(bucket, command.key, command.kind, command.context, command.batch)
         break
-      case 'create': {
-        const model = this.#keys[command.key]!
-        const writing = bucket.put(modelKeys[command.key]!, `v${++this.#writes}`, { ifNoneMatch: '*' })
-        if (model.versions.length > 0) await rejectsWith(writing, 'PRECONDITION_FAILED')
-        else this.#noteWrite(model, `v${this.#writes}`, undefined, (await writing).context)
+      case 'conditional':
+        await rejectsWith(bucket.put(modelKeys[command.key]!, 'never', { ifNoneMatch: '*' }), 'NEEDS_STRONG_BUCKET')
         break
-      }
-      case 'match': {
-        const model = this.#keys[command.key]!
-        const present = await bucket.get(modelKeys[command.key]!)
-        await rejectsWith(
-          bucket.put(modelKeys[command.key]!, 'never', { ifMatch: '0123456789abcdef' }),
-          'PRECONDITION_FAILED',
-        )
-        if (present === undefined) break
-        const value = `v${++this.#writes}`
-        const written = await bucket.put(modelKeys[command.key]!, value, { ifMatch: present.etag })
-        this.#noteWrite(model, value, undefined, written.context)
-        break
-      }
       case 'get':
         await this.#check(bucket, command.key)
         break

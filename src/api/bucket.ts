@@ -22,12 +22,12 @@ import {
   optionsOfClear,
   optionsOfDelete,
   optionsOfGet,
-  optionsWithOperand,
   optionsOfList,
   optionsOfPut,
   optionsOfTouch,
   optionsOfTransaction,
   optionsOfUpdate,
+  optionsWithOperand,
 } from './option-checks.ts'
 import {
   entryOf,
@@ -441,7 +441,8 @@ function operandOf(by = 1): Uint8Array {
 
 const totalOf = ({ value }: WriteResponse): number => Number(String.fromCharCode(...value!))
 
-const incrementedOf = (response: WriteResponse): Incremented => Object.assign(writtenOf(response), { total: totalOf(response) })
+const incrementedOf = (response: WriteResponse): Incremented =>
+  Object.assign(writtenOf(response), { total: totalOf(response) })
 
 const writtenIfExisted = (response: WriteResponse): Written | undefined =>
   response.existed === false ? undefined : writtenOf(response)

@@ -263,7 +263,15 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     .requiredOption('--ttl <duration>', 'time until the value expires, such as 30s or 7d, or none')
     .option('--if-match <etag>', 'change the key only if it has this etag')
     .option('--idempotency-key <text>', 'commands for this key with the same text count once')
-  addKey64(add('incr <key> [by]', 'add to an integer in a strong bucket, and print the total. Default: 1', clientSettings, {}, ofData('incrementCommand')))
+  addKey64(
+    add(
+      'incr <key> [by]',
+      'add to an integer in a strong bucket, and print the total. Default: 1',
+      clientSettings,
+      {},
+      ofData('incrementCommand'),
+    ),
+  )
     .alias('increment')
     .option('--ttl <duration>', 'time until the key expires, if this command creates it')
     .option('--if-match <etag>', 'change the key only if it has this etag')

@@ -96,7 +96,10 @@ export class HttpTransport implements Transport {
     const { method, needsValue, operand } = writeKinds[op]
     const body = operand === undefined ? value : undefined
     const bodyHeaders = contentType === undefined ? bytesHeaders : { 'content-type': contentType }
-    const path = this.#pathOf(key, operand === undefined ? queryOf(request) : `${queryOf(request)}&${op}=${textOfOperand(value!)}`)
+    const path = this.#pathOf(
+      key,
+      operand === undefined ? queryOf(request) : `${queryOf(request)}&${op}=${textOfOperand(value!)}`,
+    )
     const headers = headersOf(request, body === undefined ? noHeaders : bodyHeaders)
     const { writeNumbers } = this.#sender
     const number = writeNumbers.open(bytes)

@@ -97,7 +97,11 @@ const kinds = {
     next: (held, { expiresAtMs, operand }) => {
       const value = incremented(held?.value, operand)
       if (typeof value === 'string') return value
-      return { expiresAtMs: held?.expiresAtMs ?? expiresAtMs, contentType: held?.contentType ?? 'application/json', value }
+      return {
+        expiresAtMs: held?.expiresAtMs ?? expiresAtMs,
+        contentType: held?.contentType ?? 'application/json',
+        value,
+      }
     },
   },
   /** Asks an undo log of the key's partition (strong/undo-codec.ts). Clients cannot send it. */

@@ -5,8 +5,8 @@ import { after, before, test } from 'node:test'
 import type { Store } from '../../src/api/store.ts'
 import { connect } from '../../src/client/connect.ts'
 import { open } from '../../src/index.ts'
-import { manyKeysSuite } from '../conformance/many-keys-suite.ts'
 import { succeed, sunwise } from '../cli/run-command.ts'
+import { manyKeysSuite } from '../conformance/many-keys-suite.ts'
 import { closedStoreSuite, storeSuite } from '../conformance/store-suite.ts'
 import { strongSuite } from '../conformance/strong-suite.ts'
 import { problemOf, ServerProcess } from '../process/server-process.ts'
@@ -50,7 +50,10 @@ test('Two clients that create a key with the context of their 404 leave siblings
 
 test('HTTP touches and increments a strong key with POST, on both paths', async () => {
   // The fast path leaves a request with this field to fastify.
-  for (const [key, fields] of [['fast', {}], ['routed', { connection: 'close' }]] as const) {
+  for (const [key, fields] of [
+    ['fast', {}],
+    ['routed', { connection: 'close' }],
+  ] as const) {
     const path = `/v1/kv/strong/${key}`
     const post = (query: string, body?: string) => server.request('POST', `${path}?${query}`, body, fields)
     assert.equal(problemOf(await post('ttl=1h')).code, 'NOT_FOUND')
@@ -59,7 +62,10 @@ test('HTTP touches and increments a strong key with POST, on both paths', async 
     assert.deepEqual([headers['sunwise-linearizable'], headers['sunwise-context']], ['1', undefined])
     assert.ok(Number(headers['sunwise-expires']) > Date.now())
     for (const method of ['GET', 'HEAD']) {
-      assert.equal((await server.request(method, path, undefined, { 'if-none-match': headers.etag })).status, 304)
+      assert.equal(
+        (await server.request(method, path, undefined, { 'if-none-match': String(headers.etag) })).status,
+        304,
+      )
     }
     for (const query of ['increment=2', 'increment=1,safe']) {
       assert.equal(problemOf(await post(query)).code, 'INTEGER_OVERFLOW')
@@ -93,7 +99,11 @@ test('HTTP refuses a whole transaction for one faulty operation, and names it', 
   const rows: Record<string, unknown>[] = JSON.parse(String(response.body))
   assert.deepEqual(
     rows.map(({ status, value, linearizable }) => [status, value, linearizable]),
-    [[204, undefined, undefined], [200, '2', true], [200, '3', true]],
+    [
+      [204, undefined, undefined],
+      [200, '2', true],
+      [200, '3', true],
+    ],
   )
 })
 

@@ -151,20 +151,23 @@ export function strongSuite(name: string, open: () => Promise<Store>): void {
     assert.deepEqual([new Set(results).size, Math.max(...results)], [105, 105])
   })
 
-  strongTest('update() starts again in a strong bucket, and leaves a sibling in an available one', async (strong, store) => {
-    const textsAfter = async (bucket: Bucket, disturb: () => Promise<unknown>): Promise<string[]> => {
-      await bucket.put('raced', 'old')
-      await bucket.update('raced', async ([value]) => {
-        if (value?.text() === 'old') await disturb()
-        return `${value?.text()}!`
-      })
-      return (await bucket.get('raced'))!.values.map((value) => value.text()).sort()
-    }
-    assert.deepEqual(await textsAfter(strong, () => strong.put('raced', 'other')), ['other!'])
-    assert.deepEqual(await textsAfter(strong, () => strong.delete('raced')), ['undefined!'])
-    assert.deepEqual(await textsAfter(store, () => store.put('raced', 'other')), ['old!', 'other'])
-    assert.deepEqual(await textsAfter(store, () => store.delete('raced')), ['old!'])
-  })
+  strongTest(
+    'update() starts again in a strong bucket, and leaves a sibling in an available one',
+    async (strong, store) => {
+      const textsAfter = async (bucket: Bucket, disturb: () => Promise<unknown>): Promise<string[]> => {
+        await bucket.put('raced', 'old')
+        await bucket.update('raced', async ([value]) => {
+          if (value?.text() === 'old') await disturb()
+          return `${value?.text()}!`
+        })
+        return (await bucket.get('raced'))!.values.map((value) => value.text()).sort()
+      }
+      assert.deepEqual(await textsAfter(strong, () => strong.put('raced', 'other')), ['other!'])
+      assert.deepEqual(await textsAfter(strong, () => strong.delete('raced')), ['undefined!'])
+      assert.deepEqual(await textsAfter(store, () => store.put('raced', 'other')), ['old!', 'other'])
+      assert.deepEqual(await textsAfter(store, () => store.delete('raced')), ['old!'])
+    },
+  )
 
   strongTest('transaction() applies its operations in order, with one result each', async (strong, store) => {
     const { etag } = await strong.put('{t}old', 'old')
@@ -189,7 +192,10 @@ export function strongSuite(name: string, open: () => Promise<Store>): void {
     assert.equal(gone!.entry, undefined)
     const entry = (await session.bucket('strong').get('{t}new'))!
     const { etag: newest, expiresAtMs, receipt } = touched!.written!
-    assert.deepEqual([entry.json(), entry.etag, entry.expiresAtMs, receipt.linearizable], [7, newest, expiresAtMs, true])
+    assert.deepEqual(
+      [entry.json(), entry.etag, entry.expiresAtMs, receipt.linearizable],
+      [7, newest, expiresAtMs, true],
+    )
     const once = () => strong.transaction([], [{ op: 'increment', key: '{t}new' }], { idempotencyKey: 'a' })
     assert.deepEqual([(await once())[0]!.total, (await once())[0]!.total], [8, 8])
     assert.deepEqual(await strong.transaction([{ key: '{t}new', ifMatch: '*' }], []), [])

@@ -35,18 +35,18 @@ test('Client and server understand each other (slow)', async () => {
   )
   assert.ok(entries.every((entry) => entry?.contentType === 'text/plain' && entry.expiresAtMs! > 1e12))
 
-  const { context, etag } = await client.put(bytes, bytes, { ifNoneMatch: '*' })
+  const { context, etag } = await client.put(bytes, bytes)
   await client.put(bytes, 'left', { context })
   const { siblings, receipt } = await client.put(bytes, 'right', { context })
   assert.equal(siblings, 2)
   assert.deepEqual([receipt.acks, receipt.replicas, receipt.sloppy], [1, 1, false])
   const held = (await client.get(bytes))!
   assert.deepEqual(held.values.map(({ value }) => textOf(value)).sort(), ['left', 'right'])
-  await assert.rejects(client.put(bytes, 'late', { ifMatch: etag! }), { code: 'PRECONDITION_FAILED', outcome: 'none' })
+  await assert.rejects(client.put(bytes, 'late', { ifMatch: etag! }), { code: 'NEEDS_STRONG_BUCKET', outcome: 'none' })
   assert.equal((await client.update(bytes, union('mine')))!.text(), 'left mine right')
   assert.equal((await client.get(bytes))!.values.length, 1)
 
-  // Concurrent increments: the client detects conflicts and retries.
+  // The updates of one client run one after another.
   await Promise.all(
     Array.from({ length: 6 }, () => client.update('count', ([value]) => String(Number(textOf(value?.value) ?? 0) + 1))),
   )
@@ -62,7 +62,7 @@ test('Client and server understand each other (slow)', async () => {
   }
   assert.equal(listed, keys.length)
   const [put, get] = await client.batch([
-    { op: 'put', key: 'b', value: 'v', ifNoneMatch: '*' },
+    { op: 'put', key: 'b', value: 'v' },
     { op: 'get', key: 'absent' },
   ])
   assert.deepEqual([put!.written!.siblings, get!.error, get!.entry], [1, undefined, undefined])

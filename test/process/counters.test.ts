@@ -18,7 +18,8 @@ test('1,000 simultaneous increments through three nodes return 1,000 different t
   const servers = await foundCluster(held, [founder('a'), founder('b'), founder('c')])
   const endpoints = servers.map(({ ready }) => ready.http)
   const bucketAt = (own: readonly string[]) => held.use(connect({ endpoints: own, timeoutMs: 25_000 })).bucket('strong')
-  const sorted = (results: readonly { readonly total: number }[]) => results.map(({ total }) => total).sort((a, b) => a - b)
+  const sorted = (results: readonly { readonly total: number }[]) =>
+    results.map(({ total }) => total).sort((a, b) => a - b)
 
   const buckets = endpoints.map((endpoint) => bucketAt([endpoint]))
   assert.deepEqual(sorted(await Promise.all(upTo(1000).map((each) => buckets[each % 3]!.increment('hot')))), upTo(1000))

@@ -195,8 +195,14 @@ describe('A cluster behind a proxy (slow)', skipWithout('nginx', 'haproxy'), () 
     const { etag, 'sunwise-context': context } = (await request('GET', undefined, { 'Accept-Encoding': 'gzip' }))
       .headers
     assert.match(String(etag), /^W\//)
-    assert.equal((await request('PUT', 'second', { 'If-Match': etag })).status, 204)
-    assert.equal((await request('PUT', 'third', { 'If-Match': etag })).status, 412)
+    const strong = (method: string, body: string | undefined, headers: object) =>
+      requestAt(proxy.port, false, method, '/kv/v1/kv/strong/cached', body, { ...headers })
+    await strong('PUT', json, { 'Content-Type': 'application/json' })
+    const weakened = (await strong('GET', undefined, { 'Accept-Encoding': 'gzip' })).headers.etag
+    assert.match(String(weakened), /^W\//)
+    assert.equal((await strong('PUT', 'second', { 'If-Match': weakened })).status, 204)
+    assert.equal((await strong('PUT', 'third', { 'If-Match': weakened })).status, 412)
+    await request('PUT', 'second')
     assert.equal((await request('GET')).body.toString(), 'second')
     await request('PUT', 'sibling', { 'Sunwise-Context': context })
     assert.equal((await request('GET')).status, 300)

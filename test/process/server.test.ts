@@ -121,17 +121,15 @@ test('A PUT with the context of an earlier PUT keeps concurrent values of other 
   timeout: 120_000,
 }, async () => {
   await using server = await ServerProcess.start(temporaryPath(), { flags: ['--shards', '1'] })
-  const put = async (value: string, context?: string): Promise<{ etag: string; context: string }> => {
+  const put = async (value: string, context?: string): Promise<{ context: string }> => {
     const headers = context === undefined ? {} : { 'sunwise-context': context }
     const response = await server.request('PUT', pathOf('cart'), value, headers)
     assert.equal(response.status, 204)
-    return { etag: String(response.headers['etag']), context: String(response.headers['sunwise-context']) }
+    return { context: String(response.headers['sunwise-context']) }
   }
   const { context } = await put('empty')
   await put('apples, by Ada', context)
   const bob = await put('plums, by Bob', context)
-  const replaced = await server.request('PUT', pathOf('cart'), 'pears', { 'if-match': bob.etag })
-  assert.equal(problemOf(replaced).code, 'PRECONDITION_FAILED')
   await put('plums and pears, by Bob', bob.context)
   const found = await server.request('GET', pathOf('cart'))
   const values = JSON.parse(found.body.toString()) as { value64: string }[]

@@ -23,8 +23,8 @@ import {
   parsedOption,
   textOption,
 } from '../command-context.ts'
-import { decodeBase64 } from './import-record.ts'
 import { isPlainLine, jsonText, note, print } from '../terminal.ts'
+import { decodeBase64 } from './import-record.ts'
 
 /**
  * Node puts U+FFFD in arguments for bytes that are not UTF-8. The original bytes are then unknown.
@@ -122,7 +122,16 @@ async function printReceipt(context: CommandContext, key: string | Uint8Array, w
     return
   }
   const computed = written.value && valueMember(written.value)
-  const all = { ...keyMember(key), ...computed, existed: written.existed, receipt, expiresAtMs, siblings, etag, context: causal }
+  const all = {
+    ...keyMember(key),
+    ...computed,
+    existed: written.existed,
+    receipt,
+    expiresAtMs,
+    siblings,
+    etag,
+    context: causal,
+  }
   await print(context.terminal.stdout, `${jsonText(all)}\n`)
 }
 
@@ -162,14 +171,19 @@ export async function putCommand(context: CommandContext, argument: string, valu
 async function deletePrefix(context: CommandContext, argument: string): Promise<void> {
   const { w, durability, sloppy, ...ofOneKey } = writeRequestOf(context)
   if (Object.values(ofOneKey).some((value) => value !== undefined)) {
-    throw new SunwiseError('BAD_REQUEST', '--context, --if-match and --idempotency-key are for one key, not for --prefix')
+    throw new SunwiseError(
+      'BAD_REQUEST',
+      '--context, --if-match and --idempotency-key are for one key, not for --prefix',
+    )
   }
   // An unset variable of a script must not empty the bucket.
   if (argument === '' && context.options['all'] !== true) {
     throw new SunwiseError('BAD_REQUEST', 'The prefix is empty; add --all to delete all keys of the bucket')
   }
   await using client = clientOf(context)
-  const deleted = await client.bucket().clear({ prefix: keyOf(context, argument), w, durability, sloppy } as ClearOptions)
+  const deleted = await client
+    .bucket()
+    .clear({ prefix: keyOf(context, argument), w, durability, sloppy } as ClearOptions)
   await print(context.terminal.stdout, `${context.output === 'json' ? jsonText({ deleted }) : deleted}\n`)
 }
 
@@ -178,7 +192,11 @@ export async function deleteCommand(context: CommandContext, argument: string): 
   if (context.options['prefix'] === true) return await deletePrefix(context, argument)
   const key = keyOf(context, argument)
   await using client = clientOf(context)
-  await printReceipt(context, key, await client.transport().write('delete', key, undefined, writeRequestOf(context), unchanged))
+  await printReceipt(
+    context,
+    key,
+    await client.transport().write('delete', key, undefined, writeRequestOf(context), unchanged),
+  )
 }
 
 /** Gives a key a new time to live. @throws SunwiseError `NOT_FOUND` */
@@ -186,7 +204,9 @@ export async function touchCommand(context: CommandContext, argument: string): P
   const key = keyOf(context, argument)
   const ttlMs = context.options['ttl'] === 'none' ? Number.POSITIVE_INFINITY : durationOption(context, 'ttl', '--ttl')
   await using client = clientOf(context)
-  const written = await client.transport().write('touch', key, undefined, { ...writeRequestOf(context), ttlMs }, unchanged)
+  const written = await client
+    .transport()
+    .write('touch', key, undefined, { ...writeRequestOf(context), ttlMs }, unchanged)
   if (written.existed === false) throw new SunwiseError('NOT_FOUND', `There is no key ${jsonText(argument)}`)
   await printReceipt(context, key, written)
 }

@@ -173,5 +173,7 @@ function operationOf(
   }
   if (op === 'check') return { op, key, options }
   const operand = operands.get(op)
-  return operand === undefined ? { op, key, options } : { op, key, value: operandOf(op, object[operand.field]), options }
+  return operand === undefined
+    ? { op, key, options }
+    : { op, key, value: operandOf(op, object[operand.field]), options }
 }

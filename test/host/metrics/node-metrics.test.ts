@@ -96,7 +96,7 @@ test('Metrics: a node counts the requests of its application and its clients, an
     assert.deepEqual(counts, [protocol === 'embedded' ? 3 : 1, 3, 1, 1, 1], protocol)
     assert.equal(countOf('requests', 'put', 'client_error'), 1)
     assert.deepEqual([countOf('batch_operations', 'get'), countOf('batch_operations', 'put')], [2, 1])
-    assert.equal(series.get(`sunwise_request_errors_total{protocol="${protocol}",code="PRECONDITION_FAILED"}`), 1)
+    assert.equal(series.get(`sunwise_request_errors_total{protocol="${protocol}",code="NEEDS_STRONG_BUCKET"}`), 1)
   }
   assert.equal(sumOf(series, 'sunwise_shard_up'), 2)
   assert.ok(sumOf(series, 'sunwise_shard_disk_bytes') > 0)
