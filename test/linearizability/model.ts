@@ -109,7 +109,7 @@ function run(state: State, call: Call, index: number, unwritten: State): State[]
     if (after === undefined) return []
     if (result.existed !== undefined && result.existed !== (before.value !== null)) return []
     if (result.value !== undefined && result.value !== after.value) return []
-    const known = isOwn ? unwritten : withCell(unwritten, key, before)
+    const known = isOwn ? unwritten : withCell(unwritten, key, isWrite(operation) ? before : after)
     return run(withCell(state, key, after), call, index + 1, known)
   })
 }

@@ -23,6 +23,7 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { runScenario } from '../scenarios/scenario.ts'
+import { ambushKinds } from './cluster/ambushes.ts'
 import {
   ClusterSim,
   type ClusterSimResult,
@@ -53,6 +54,7 @@ const knownFaults: readonly FaultKind[] = [
   ...timeKinds,
   ...churnKinds,
   ...oneNodeKinds,
+  ...ambushKinds,
 ]
 const scenarios = join(import.meta.dirname, '..', 'scenarios')
 const shrinkSecondsDefault = 30

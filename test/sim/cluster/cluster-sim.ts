@@ -31,13 +31,15 @@ import { liveVersions, sync, type Version, type VersionSet, winnerFirst } from '
 import { isAtRest } from '../../cluster/topology/step-invariants.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { acksAt } from './acks.ts'
+import { Ambushes, type ambushKinds } from './ambushes.ts'
 import { DotLedger } from './dot-ledger.ts'
 import { EventQueue } from './event-queue.ts'
-import { History, HistoryViolation, type Observation, type Space } from './history.ts'
+import { type Clocks, History, HistoryViolation, type Observation, type Space } from './history.ts'
 import { Listers } from './listers.ts'
 import { cutsOf, partitionShapes } from './partition-shapes.ts'
 import { bytesQueuedMax, noFaults, SimNetwork } from './sim-network.ts'
 import { SimNode } from './sim-node.ts'
+import { StrongWorkload, strongKeysOf } from './strong-workload.ts'
 import { TraceHash } from './trace-hash.ts'
 import { type Feature, Workload } from './workload.ts'
 
@@ -104,6 +106,7 @@ export const oneNodeKinds = ['oneNode'] as const
 /** Not a fault: a key is overwritten with large values, so that replicas reclaim space. */
 export const churnKinds = ['churn'] as const
 export type FaultKind = (
+  | typeof ambushKinds
   | typeof churnKinds
   | typeof timeKinds
   | typeof oneNodeKinds
@@ -125,6 +128,14 @@ export type ClusterSimOptions = {
   readonly changesMax?: number
   /** Replicas per key. Default: 3, or the number of nodes if that is lower. */
   readonly n?: number
+  /** With `strong`, the clients are those of strong-workload.ts. Default: available. */
+  readonly consistency?: 'available' | 'strong'
+  /** Adds a second bucket of the same kind, with fewer replicas. */
+  readonly otherN?: number
+  /** Number of tags that the keys of strong buckets have. Default: 1. */
+  readonly tags?: number
+  /** Maximum time that a node's commit to its catalog takes. Default: it ends at once. */
+  readonly commitMsMax?: number
   /** Number of initial members, starting with the first node. Others may join. Default: all. */
   readonly members?: number
   readonly durability?: Durability
@@ -189,6 +200,7 @@ export type ClusterSimResult = {
 type OwnObservation = Observation & { readonly shown: readonly number[]; readonly node: string; readonly text: string }
 
 const bucketId = 1 as BucketId
+const otherBucketId = 2 as BucketId
 const phaseTwoMs = 120_000
 const exchangePauseMs = 100
 /** Time limit for several moves, including restarts of nodes and pauses before retries. */
@@ -237,15 +249,19 @@ export class ClusterSim {
   readonly bucket: Bucket
   readonly keys: readonly string[]
   readonly workload: Workload
+  readonly strong: StrongWorkload | undefined
   readonly listers: Listers
+  #ambushes: Ambushes | undefined
   readonly #dots = new DotLedger()
   readonly #hash = new TraceHash()
   /** Faults and load are over. */
   isHealed = false
+  /** After that, the cluster has recovered from the faults. */
+  isSettled = false
   #changesRequested = 0
   /** No fault strikes while a node starts from an old image. */
   #isRollingBack = false
-  readonly #leaps: { readonly atMs: number; readonly byMs: number }[] = []
+  readonly leaps: { readonly atMs: number; readonly byMs: number }[] = []
   readonly #actors = new ActorRegistry()
   readonly #victim: number
   readonly violations: string[] = []
@@ -256,31 +272,35 @@ export class ClusterSim {
     this.options = options
     this.random = new SeededRandom(options.seed)
     this.network = new SimNetwork(this.events, this.random.fork('network'))
+    const isStrong = options.consistency === 'strong'
     this.bucket = {
       id: bucketId,
       name: 'default',
-      consistency: 'available',
+      consistency: options.consistency ?? 'available',
       n: Math.min(options.n ?? 3, options.nodes),
       r: 'quorum',
       w: options.w ?? 'quorum',
       sloppy: options.sloppy ?? false,
       conflict: options.conflict ?? 'siblings',
-      durability: undefined,
+      durability: isStrong ? 'sync' : undefined,
       ttlMs: undefined,
       valueBytesMax: Limits.valueBytesDefault,
     }
     this.#victim = this.random.below(options.nodes)
     this.keys =
       options.keys ??
+      (isStrong ? strongKeysOf(options) : undefined) ??
       Array.from(
         { length: options.hasManyKeys === true ? manyKeys : usualKeys },
         (_, index) => `{tag${index % 4}}key${index}`,
       )
     this.workload = new Workload(this)
+    this.strong = isStrong ? new StrongWorkload(this) : undefined
     this.listers = new Listers(this)
     const names = Array.from({ length: options.nodes }, (_, index) => `n${index}`)
     const members = names.slice(0, options.members ?? names.length)
-    this.#founds = topologyOf(members, this.bucket, (name) => this.#zoneOf(name))
+    const others = options.otherN === undefined ? [] : [{ ...this.bucket, id: otherBucketId, name: 'other', n: options.otherN }]
+    this.#founds = topologyOf(members, [this.bucket, ...others], (name) => this.#zoneOf(name))
     for (const name of names) {
       this.nodes.push(
         new SimNode({
@@ -299,6 +319,7 @@ export class ClusterSim {
           sessionBytesMax: options.sessionBytesMax ?? Limits.sessionBytesMax,
           syncIntervalMs: options.syncIntervalMs ?? 100,
           isSteady: options.isSteady ?? false,
+          commitMsMax: options.commitMsMax,
           died: (node) => this.#startLater(node),
         }),
       )
@@ -322,19 +343,13 @@ export class ClusterSim {
       this.passUntilNoticed()
       if (this.options.faults.includes('offset')) for (const node of this.nodes) this.#setOffset(node)
       if (this.options.faults.includes('lag')) this.#lagSome()
-      this.workload.begin(this.options.clients ?? clientsDefault)
+      this.#clients.begin(this.options.clients ?? clientsDefault)
       this.listers.begin(this.options.listers ?? 0)
       if (this.options.faults.length > 0) this.#planFault()
-      this.#runUntil(() => this.workload.finished >= this.options.operations, 3_600_000)
+      this.#runUntil(() => this.#clients.finished >= this.options.operations, 3_600_000)
       this.#heal()
-      const hinted = this.#isLeftToHints ? this.#ownObservations() : []
-      const early = this.#isLossNoticed ? this.#earlyObservations() : []
-      this.#compareOften()
-      this.#settle()
-      const final = this.#finalObservations()
-      if ((this.options.listers ?? 0) > 0) this.listers.checkFinal(final)
-      const { least, most } = this.#offsetsMs
-      this.history.check(final, this.isStrict, { apartMs: most - least, leaps: this.#leaps }, [...hinted, ...early])
+      if (this.strong === undefined) this.#checkAvailable()
+      else this.#checkStrong(this.strong)
     } catch (error) {
       if (!(error instanceof Error)) throw error
       this.violations.push(error instanceof HistoryViolation ? error.message : (error.stack ?? error.message))
@@ -342,14 +357,44 @@ export class ClusterSim {
     return {
       seed: this.options.seed,
       nodes: this.options.nodes,
-      ops: this.workload.finished,
-      acked: this.workload.acked,
+      ops: this.#clients.finished,
+      acked: this.#clients.acked,
       faults: this.faultCounts,
       hash: this.#hash.hex,
       violations: this.violations,
       simulatedSeconds: Math.round(this.events.nowMs) / 1000,
       wallSeconds: Math.round(performance.now() - beganMs) / 1000,
     }
+  }
+
+  get #clients(): Workload | StrongWorkload {
+    return this.strong ?? this.workload
+  }
+
+  #checkAvailable(): void {
+    const hinted = this.#isLeftToHints ? this.#ownObservations() : []
+    const early = this.#isLossNoticed ? this.#earlyObservations() : []
+    this.#compareOften()
+    this.#settle()
+    const final = this.#finalObservations()
+    if ((this.options.listers ?? 0) > 0) this.listers.checkFinal(final)
+    this.history.check(final, this.isStrict, this.clocks, [...hinted, ...early])
+  }
+
+  /** Reads all keys before and after the replicas have compared their data. */
+  #checkStrong(strong: StrongWorkload): void {
+    this.isSettled = true
+    strong.readFinally()
+    this.#compareOften()
+    this.#settle()
+    strong.readFinally()
+    strong.history.check(this.clocks)
+  }
+
+  /** How wrong the clocks have been so far. */
+  get clocks(): Required<Clocks> {
+    const { least, most } = this.#offsetsMs
+    return { apartMs: most - least, leaps: this.leaps }
   }
 
   /** Releases the memory for the next run. Call it after the result was read. */
@@ -378,7 +423,7 @@ export class ClusterSim {
 
   #runUntil(isDone: () => boolean, limitMs: number): void {
     if (this.passUntil(isDone, limitMs)) return
-    throw new Error(`stuck: ${this.workload.finished} of ${this.options.operations} operations`)
+    throw new Error(`stuck: ${this.#clients.finished} of ${this.options.operations} operations`)
   }
 
   /** The latest topology of all running nodes. */
@@ -653,20 +698,20 @@ export class ClusterSim {
         break
       case 'kill':
       case 'power':
-        this.#stop(node, () => (kind === 'power' ? node.cutPower() : node.kill()))
+        this.stop(node, () => (kind === 'power' ? node.cutPower() : node.kill()))
         break
       case 'shard':
       case 'lostPages':
         node.restartShard(kind === 'lostPages')
         break
       case 'lostWrites':
-        this.#stop(node, () => node.cutPower())
+        this.stop(node, () => node.cutPower())
         break
       case 'lostDisk':
         if (!node.isUp) break
-        this.#stop(node, () => node.loseDisk())
+        this.stop(node, () => node.loseDisk())
         // Until its resync, the node cannot tell what these deletes must replace.
-        if (this.options.faults.includes('lag')) this.#whenServing(node, () => this.workload.deleteAll(this.keys, node))
+        if (this.options.faults.includes('lag')) this.#whenServing(node, () => this.#clients.deleteAll(this.keys, node))
         break
       case 'oldSnapshot':
       case 'oldImage':
@@ -679,7 +724,7 @@ export class ClusterSim {
         break
       case 'newDisks':
         for (const moved of this.nodes.filter(({ isUp }) => isUp && random.chance(3, 4))) {
-          this.#stop(moved, () => moved.kill())
+          this.stop(moved, () => moved.kill())
           moved.moveDirectory()
         }
         break
@@ -688,7 +733,7 @@ export class ClusterSim {
         break
       case 'damage':
         // Reads, compactions or the next start detect the damage.
-        if (node.damageTable() && random.chance(1, 2)) this.#stop(node, () => node.kill())
+        if (node.damageTable() && random.chance(1, 2)) this.stop(node, () => node.kill())
         break
       case 'diskFull':
         node.disk.capacityBytes = node.disk.usedBytes + random.below(4096)
@@ -727,7 +772,7 @@ export class ClusterSim {
         this.#setOffset(node)
         break
       case 'leap':
-        if (this.events.nowMs >= (this.#leaps.at(-1)?.atMs ?? -Infinity) + leapMs.pause) this.#leap()
+        if (this.events.nowMs >= (this.leaps.at(-1)?.atMs ?? -Infinity) + leapMs.pause) this.#leap()
         break
       case 'late':
         this.network.faults.lateOneIn = random.pick([0, 0, 10, 50])
@@ -741,6 +786,9 @@ export class ClusterSim {
       case 'oneNode':
         this.#disturb(this.nodes[this.#victim]!)
         break
+      default:
+        this.#ambushes ??= new Ambushes(this)
+        this.#ambushes.strike(kind)
     }
   }
 
@@ -775,7 +823,7 @@ export class ClusterSim {
 
   #leap(): void {
     const byMs = this.random.between(leapMs.least, leapMs.most)
-    this.#leaps.push({ atMs: this.events.nowMs, byMs })
+    this.leaps.push({ atMs: this.events.nowMs, byMs })
     for (const node of this.nodes) node.leap(byMs)
   }
 
@@ -783,7 +831,7 @@ export class ClusterSim {
   #disturb(node: SimNode): void {
     const { random, network } = this
     const how = random.below(16)
-    if (how === 0) this.#stop(node, () => node.kill())
+    if (how === 0) this.stop(node, () => node.kill())
     else if (how === 1 && node.isUp) node.pause(this.#drawAbsenceMs(4000))
     else if (how === 2) {
       const isIsolated = random.chance(1, 2)
@@ -855,10 +903,11 @@ export class ClusterSim {
     )
   }
 
-  #stop(node: SimNode, stop: () => void): void {
+  /** Stops a running node with `stop`, and starts it again, by default some seconds later. */
+  stop(node: SimNode, stop: () => void, downMs?: number): void {
     if (!node.isUp) return
     stop()
-    this.#startLater(node)
+    this.#startLater(node, downMs)
   }
 
   /** Stops and restarts one node after the other. Nodes that are down stay down. */
@@ -888,7 +937,7 @@ export class ClusterSim {
     this.events.after(servesMs, () => {
       if (this.isHealed || !node.isUp) return
       if (node.node.topology === undefined) this.#readAllSoon(node)
-      else this.workload.readAll(node)
+      else this.#clients.readAll(node)
     })
   }
 
@@ -901,11 +950,11 @@ export class ClusterSim {
     })
   }
 
-  #startLater(node: SimNode): void {
+  #startLater(node: SimNode, downMs?: number): void {
     // The node may have forgotten what it had seen of the victim in its last moments.
     const victim = this.nodes[this.#victim]!
     if (node !== victim && this.options.faults.includes('rollback')) victim.discardSnapshot()
-    this.events.after(50 + this.random.fraction() * 4000, () => {
+    this.events.after(downMs ?? 50 + this.random.fraction() * 4000, () => {
       if (!node.isUp) node.start()
     })
   }
@@ -942,7 +991,7 @@ export class ClusterSim {
   #snapshot(node: SimNode, isUnnoticed: boolean): void {
     if (!node.isUp) return
     if (!node.hasSnapshot || this.random.chance(1, 3)) node.takeSnapshot()
-    else this.#stop(node, () => node.restoreSnapshot(isUnnoticed))
+    else this.stop(node, () => node.restoreSnapshot(isUnnoticed))
   }
 
   /** Kills a node, and starts it from its snapshot once all other nodes can be reached. */
@@ -956,6 +1005,7 @@ export class ClusterSim {
       })
     this.#isRollingBack = true
     node.kill()
+    this.#ambushes?.end()
     network.endLags()
     network.mend()
     network.faults = { ...noFaults }
@@ -982,13 +1032,14 @@ export class ClusterSim {
    * it gets an empty disk.
    */
   #rot(node: SimNode): void {
-    if (node.isUp && node.rot()) this.#stop(node, () => node.kill())
+    if (node.isUp && node.rot()) this.stop(node, () => node.kill())
   }
 
   // The end.
 
   #heal(): void {
     this.isHealed = true
+    this.#ambushes?.end()
     this.network.endLags()
     this.network.mend()
     this.network.faults = { ...noFaults }
@@ -1021,7 +1072,7 @@ export class ClusterSim {
 
   /** Deletes half of the keys and lets replicas purge the tombstones, while late messages are still under way. */
   #purgeTombstones(): void {
-    this.workload.deleteAll(this.random.shuffle([...this.keys]).slice(0, this.keys.length / 2))
+    this.#clients.deleteAll(this.random.shuffle([...this.keys]).slice(0, this.keys.length / 2))
     this.pass(quietStepMs)
     if (this.options.faults.includes('leap')) for (let leaps = 0; leaps < 2; leaps++) this.#leap()
     this.pass(oldNewsMs)
@@ -1249,9 +1300,11 @@ export class ClusterSim {
     }
   }
 
-  /** Returns the keys of all buckets that were not deleted. */
+  /** Returns the keys of all available buckets that were not deleted. */
   #locations(): readonly { readonly bucket: TopologyBucket; readonly key: string }[] {
-    const buckets = this.topology.buckets.filter((bucket) => this.workload.spaceOf(bucket).deletionMs === Infinity)
+    const buckets = this.topology.buckets.filter(
+      (bucket) => bucket.consistency === 'available' && this.workload.spaceOf(bucket).deletionMs === Infinity,
+    )
     return buckets.flatMap((bucket) => this.keysOf(bucket).map((key) => ({ bucket, key })))
   }
 
@@ -1353,7 +1406,7 @@ export function nameOf(nodeId: string): string {
 }
 
 /** Returns a stable topology of these nodes. Each partition is on `n` consecutive nodes. */
-function topologyOf(names: readonly string[], bucket: Bucket, zoneOf: (name: string) => string): Topology {
+function topologyOf(names: readonly string[], buckets: readonly Bucket[], zoneOf: (name: string) => string): Topology {
   const members = names.map((name) => ({
     nodeId: idOf(name),
     address: name,
@@ -1369,15 +1422,15 @@ function topologyOf(names: readonly string[], bucket: Bucket, zoneOf: (name: str
     epoch: 1,
     members,
     voters: votersOf(members),
-    buckets: [{ ...bucket, valueBytesMax: undefined }],
-    nextBucketId: bucketId + 1,
+    buckets: buckets.map((bucket) => ({ ...bucket, valueBytesMax: undefined })),
+    nextBucketId: bucketId + buckets.length,
     users: [],
     tokens: [],
     staged: [],
     batch: 0,
     isPlanDue: false,
     partitions: Array.from({ length: Limits.partitions }, (_, partition) => {
-      const copies = Math.min(bucket.n, members.length)
+      const copies = Math.min(buckets[0]!.n, members.length)
       const list = Array.from(
         { length: copies },
         (_, location) => members[(partition + location) % names.length]!.nodeId,

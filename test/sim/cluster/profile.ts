@@ -4,6 +4,7 @@
  */
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { type ClusterSimOptions, type FaultKind, faultKinds, losingKinds, unnoticedKinds } from './cluster-sim.ts'
+import { strongPrefix, strongProfileOf } from './strong-profile.ts'
 import { type Feature, featureKinds } from './workload.ts'
 
 /**
@@ -91,6 +92,7 @@ const themes: readonly Theme[] = [
 
 /** Draws the run of a seed. */
 export function profileOf(seed: string, operations: number): ClusterSimOptions {
+  if (seed.startsWith(strongPrefix)) return strongProfileOf(seed, operations)
   const random = new SeededRandom(`theme ${seed}`)
   const theme = themes[Number(seed) % themes.length] ?? random.pick(themes)
   const profile =

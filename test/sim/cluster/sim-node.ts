@@ -12,6 +12,7 @@ import { partitionOfKey, partitionOfSlot } from '../../../src/cluster/slots.ts'
 import type { Topology } from '../../../src/cluster/topology/topology.ts'
 import { acceptorCodec } from '../../../src/cluster/topology/topology-log-store.ts'
 import { type Durability, Limits } from '../../../src/config.ts'
+import type { Catalog } from '../../../src/env.ts'
 import { zstd } from '../../../src/host/os/native-codecs.ts'
 import { Node } from '../../../src/node.ts'
 import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
@@ -65,6 +66,8 @@ export type SimNodeOptions = {
    * random.
    */
   readonly isSteady: boolean
+  /** Maximum time that the node's commits to its catalog take. Undefined: they end at once. */
+  readonly commitMsMax?: number | undefined
   /** Called when the process exits by itself, for example after a disk error. */
   readonly died: (node: SimNode) => void
 }
@@ -261,7 +264,7 @@ export class SimNode {
       nodeId: this.nodeId,
       address: this.name,
       random: this.#random.fork(`node ${this.starts}`),
-      catalog: this.#catalog,
+      catalog: this.#nodeCatalog(),
       network: { send },
       founds: this.#founds,
       directoryId: this.#directoryId,
@@ -309,6 +312,26 @@ export class SimNode {
     this.#run = run
     this.#planIteration()
     this.#planTick(run)
+  }
+
+  /** Returns the catalog for one run of the node. Commits that have not ended are lost with that run. */
+  #nodeCatalog(): Catalog {
+    const catalog = this.#catalog
+    const { events, commitMsMax } = this.#options
+    if (commitMsMax === undefined) return catalog
+    const { starts } = this
+    const commits: (() => void)[] = []
+    return {
+      get: (key) => catalog.get(key),
+      scan: (prefix) => catalog.scan(prefix),
+      commit: (edits, done) => {
+        const copies = edits.map((edit) => (edit.op === 'put' ? { ...edit, value: edit.value.slice() } : edit))
+        commits.push(() => catalog.commit(copies, done))
+        events.after(this.#random.fraction() * commitMsMax, () => {
+          if (this.starts === starts) this.act(commits.shift()!)
+        })
+      },
+    }
   }
 
   #readerOf(memory: ShardMemory): ShardReader {

@@ -39,6 +39,7 @@ import { acksAt, acksOf } from './acks.ts'
 import type { ClusterSim } from './cluster-sim.ts'
 import { type Context, lastStampOf, type Space, type WriteRecord } from './history.ts'
 import type { SimNode } from './sim-node.ts'
+import { taskKinds } from './strong-tasks.ts'
 
 export const featureKinds = [
   'buckets',
@@ -52,7 +53,7 @@ export const featureKinds = [
   'retries',
 ] as const
 /** Features with their own rules in a profile, or that only `--features` enables. */
-export const otherFeatureKinds = ['sessions', 'ownResponses', 'streaks'] as const
+export const otherFeatureKinds = ['sessions', 'ownResponses', 'streaks', ...taskKinds] as const
 export type Feature = (typeof featureKinds)[number] | (typeof otherFeatureKinds)[number]
 
 /** The last response that a client received for a key. */

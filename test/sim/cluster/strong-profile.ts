@@ -1,0 +1,96 @@
+/** Derives a run with strong buckets from a seed like `strong-42`. */
+import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { type ClusterSimOptions, type FaultKind, faultKinds } from './cluster-sim.ts'
+import { taskKinds } from './strong-tasks.ts'
+
+export const strongPrefix = 'strong-'
+
+type Theme = (random: SeededRandom) => Partial<ClusterSimOptions> & Pick<ClusterSimOptions, 'faults'>
+
+/** Only reads, steps and hints repair replicas. So a record that a minority has stays there. */
+const seldomMs = 1e9
+const usualAmbushes: readonly FaultKind[] = ['strand', 'strand', 'bounce', 'mute']
+
+function some(random: SeededRandom, kinds: readonly FaultKind[], most: number): FaultKind[] {
+  return random.shuffle([...kinds]).slice(0, random.between(1, most))
+}
+
+const mixed: Theme = (random) => {
+  const n = random.pick([1, 2, 3, 3, 3, 5])
+  const faults = some(random, [...faultKinds, 'late', 'lag', 'leap', 'strand', 'bounce'], 5)
+  const otherN = n > 1 && random.chance(1, 2) ? { otherN: random.between(1, n - 1) } : {}
+  return { nodes: random.between(Math.max(n, 3), 5), n, ...otherN, faults, tags: 2 }
+}
+
+/** Leaders change all the time, in the middle of their steps. */
+const elections: Theme = (random) => ({
+  ...random.pick([{ nodes: 3 }, { nodes: 3 }, { nodes: 4 }, { nodes: 5, n: 5 }]),
+  faults: [...usualAmbushes, ...some(random, ['partition', 'pause', 'lag', 'shard', 'bounce', 'delay'], 2)],
+})
+
+const moves: Theme = (random) => ({
+  nodes: random.between(5, 6),
+  ...random.pick([{}, {}, { n: 1 }, { otherN: 1 }]),
+  faults: ['moves', 'moves', ...some(random, ['strand', 'mute', 'bounce', 'lag', 'partition', 'kill'], 3)],
+})
+
+/** Every partition moves, which takes as long as ten other seeds. */
+const members: Theme = (random) => ({
+  nodes: 5,
+  members: random.between(3, 4),
+  changesMax: 2,
+  thinkMsMax: 2000,
+  faults: ['members', ...some(random, [...usualAmbushes, 'kill', 'partition'], 2)],
+})
+
+/** One node loses its disk, or gets an old one, within the limits of docs/guarantees.md. */
+const disks: Theme = (random) => ({
+  ...random.pick([{ nodes: 3 }, { nodes: 3 }, { nodes: 3, otherN: 2 }, { nodes: 5, n: 5, otherN: 3 }]),
+  faults: [
+    random.pick(['lostDisk', 'oldSnapshot', 'oldSnapshot', 'rollback', 'rollback', 'lostPages']),
+    ...some(random, ['strand', 'mute', 'mute', 'lag', 'partition'], 3),
+  ],
+})
+
+const oneFault: Theme = (random) => ({ nodes: random.between(3, 5), faults: ['oneNode'], thinkMsMax: 1500, tags: 2 })
+
+/** Keys stay deleted while minutes pass, so their tombstones are purged, and old messages arrive. */
+const purges: Theme = (random) => ({
+  nodes: random.between(3, 4),
+  faults: ['churn', 'late', 'leap', 'leap', random.pick(['oneNode', 'strand'])],
+  features: ['registers', 'ttl', 'retries'],
+  clients: 4,
+  tags: 4,
+  thinkMsMax: 2000,
+  deletePercent: 60,
+  exchangePauseMs: 100,
+})
+
+/** The themes of the seeds, in turn. */
+const themes: readonly Theme[] = [elections, mixed, moves, disks, elections, oneFault, elections, disks, moves, purges]
+const membersOneIn = 50
+
+export function strongProfileOf(seed: string, operations: number): ClusterSimOptions {
+  const random = new SeededRandom(`profile ${seed}`)
+  const number = Number(seed.slice(strongPrefix.length))
+  const theme = number % membersOneIn === membersOneIn - 2 ? members : (themes[number % themes.length] ?? mixed)
+  const { faults, ...themed } = theme(random)
+  const offsetMsMax = random.pick([0, 5, 240])
+  return {
+    seed,
+    operations,
+    consistency: 'strong',
+    nodes: 3,
+    clients: random.between(4, 9),
+    thinkMsMax: random.pick([300, 1000]),
+    exchangePauseMs: random.pick([1000, seldomMs]),
+    commitMsMax: random.pick([1, 5, 30]),
+    features: [
+      ...random.shuffle([...taskKinds]).slice(0, random.between(1, 2)),
+      ...(['ttl', 'levels', 'impatience', 'retries', 'retries'] as const).filter(() => random.chance(1, 2)),
+    ],
+    ...themed,
+    faults: offsetMsMax > 0 ? [...faults, 'offset'] : faults,
+    offsetMsMax,
+  }
+}
