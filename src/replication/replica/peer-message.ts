@@ -27,8 +27,8 @@
  *   20 failure | u8 flags: 1 durable, 2 resyncing, 4 had a value | u64 closedMs | set
  *
  * 5 forward   run this request as the leader of a strong bucket's partition
- *   20 u32 bucketId   24 u16 partition   26 u64 untilMs   34 u8 count, count x silent node
- *      | request (versions/strong/step-codec.ts)
+ *   20 u32 bucketId   24 u16 partition   26 u64 untilMs   34 u64 term
+ *   42 u8 count, count x silent node | request (versions/strong/step-codec.ts)
  * 6 forwardResponse
  *   20 failure | u8 replicas | u8 count, count x node that confirmed it | response
  *
@@ -178,6 +178,7 @@ export type ForwardMessage = Head & {
   readonly bucketId: number
   readonly partition: number
   readonly untilMs: number
+  readonly term: number
   readonly silent: readonly string[]
   readonly request: Uint8Array
 }
@@ -421,6 +422,7 @@ export function encodeNumbered(
       writer.u32(message.bucketId)
       writer.u16(message.partition)
       writer.u64(message.untilMs)
+      writer.u64(message.term)
       writeNodes(writer, message.silent)
       writer.bytes(message.request)
       break
@@ -742,10 +744,11 @@ function readForward(reader: ByteReader, { requestId, epoch, minEpoch, timeoutMs
   const bucketId = reader.u32()
   const partition = reader.u16()
   const untilMs = reader.u64()
+  const term = reader.u64()
   const silent = readNodes(reader)
   const request = reader.view()
   if (partition >= Limits.partitions || !isBucket(bucketId)) return undefined
-  return { requestId, epoch, minEpoch, timeoutMs, type: 'forward', bucketId, partition, untilMs, silent, request }
+  return { requestId, epoch, minEpoch, timeoutMs, type: 'forward', bucketId, partition, untilMs, term, silent, request }
 }
 
 function writeFailure(writer: ByteWriter, failure: PeerFailure | undefined): void {

@@ -106,13 +106,13 @@ export class RemoteReplica implements Replica {
   }
 
   /** Asks the node to run a request as the leader of its partition. */
-  lead({ partition, bucketId, request, silent, untilMs }: LeadRequest, call: Call, done: Callback<Led>): void {
+  lead({ partition, bucketId, request, term, silent, untilMs }: LeadRequest, call: Call, done: Callback<Led>): void {
     const { calls, routing } = this.#options
     const { epoch, minEpoch } = routing().epochsAt(partition)
     const { timeoutMs } = call
     calls.request(
       this.#node,
-      { type: 'forward', epoch, minEpoch, timeoutMs, partition, bucketId, request, silent, untilMs },
+      { type: 'forward', epoch, minEpoch, timeoutMs, partition, bucketId, request, term, silent, untilMs },
       call,
       this.#learning<ForwardResponseMessage>(partition, (error, led) =>
         done(error, led && { response: led.response, receipt: receiptOf(led) }),

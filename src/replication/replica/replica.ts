@@ -118,6 +118,8 @@ export type LeadRequest = {
   readonly bucketId: number
   /** Encoded (versions/strong/step-codec.ts). */
   readonly request: Uint8Array
+  /** The highest term that the sender knows. It may have reached no other live replica. */
+  readonly term: number
   /** Replicas that do not respond to the sender. A new term may displace them. */
   readonly silent: readonly string[]
   /** When the sender stops waiting, in milliseconds since 1970. */

@@ -195,6 +195,7 @@ export class Forwards {
       partition,
       bucketId: bucket.id,
       request,
+      term,
       silent,
       untilMs: Math.floor(clock.epochMs()) + call.timeoutMs,
     }

@@ -132,8 +132,8 @@ export class Leader {
   }
 
   /** Runs a request as the leader of its partition, or refuses it. Calls `done` once. */
-  lead(bucket: Bucket, { partition, request, silent }: LeadRequest, timeoutMs: number, done: Callback<Led>): void {
-    const { clock, majorities } = this.#options
+  lead(bucket: Bucket, { partition, request, term, silent }: LeadRequest, timeoutMs: number, done: Callback<Led>): void {
+    const { clock, majorities, promises } = this.#options
     const keys = decodeRequest(request)?.operations.map(({ key }) => key)
     if (
       keys === undefined ||
@@ -142,6 +142,7 @@ export class Leader {
     ) {
       return done(new SunwiseError('UNPROCESSABLE', 'The request is malformed'), undefined)
     }
+    promises.learn(partition, term)
     const problem = majorities.refusal(request.length) ?? this.#takeTerm(partition, bucket.n, silent)
     if (problem !== undefined) return done(problem, undefined)
     majorities.budget.enter(request.length)

@@ -128,8 +128,13 @@ class Step {
   #entryOf(key: Uint8Array): Entry {
     const text = keyText(key)
     const known = this.#entries.get(text)
-    if (known !== undefined) return known
     const { term, nowMs, setOf } = this.#input
+    if (known !== undefined) {
+      // A write that was long under way brings a value that has already expired.
+      const { content, note } = known.state
+      if (content !== undefined && hasExpired(content, nowMs)) known.state = { key, content: undefined, note }
+      return known
+    }
     const set = setOf(key)
     const held = contentOf(set)
     const isExpired = held !== undefined && hasExpired(held, nowMs)
