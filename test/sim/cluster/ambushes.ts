@@ -4,7 +4,7 @@
  *
  *   strand   a leader's records reach only some replicas. Then it dies, stalls or is cut off
  *   bounce   a node loses power just after it has promised or accepted, and is back at once
- *   mute     some links hold back or lose data messages, while their nodes still answer pings
+ *   mute     some links of a node hold back or lose messages, for about as long as a failover takes
  */
 import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { Channel, dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
@@ -18,12 +18,12 @@ type AmbushKind = (typeof ambushKinds)[number]
 /** Waits for a leader's message. Before it strikes, it lets `skips` of them pass. */
 type Trap = { readonly type: 'read' | 'merge'; skips: number; readonly strike: (from: SimNode, to: SimNode) => void }
 
-/** Data messages on a link are lost until then, or else arrive then. */
+/** Messages on a link are lost until then, or else arrive then. */
 type Block = { readonly untilMs: number; readonly isLost: boolean }
 
 /** Longest times of a block or pause: shorter and longer than a receiver waits for a leader. */
-const absencesMs = [100, 1000, 2500]
-const downtimesMs = [5, 5, 500, 2000]
+const absencesMs = [100, 900, 1500]
+const downtimesMs = [5, 5, 1000]
 
 export class Ambushes {
   readonly #sim: ClusterSim
@@ -35,8 +35,7 @@ export class Ambushes {
     const { network, events } = sim
     const { deliver } = network
     network.deliver = (from, to, bytes, sentMs) => {
-      if (bytes[0] !== Channel.data) return deliver(from, to, bytes, sentMs)
-      if (this.#traps.size > 0) this.#spring(from, to, bytes)
+      if (this.#traps.size > 0 && bytes[0] === Channel.data) this.#spring(from, to, bytes)
       const block = this.#blocks.get(`${from}>${to}`)
       if (block === undefined || block.untilMs <= events.nowMs) deliver(from, to, bytes, sentMs)
       else if (!block.isLost) events.after(block.untilMs - events.nowMs, () => deliver(from, to, bytes, sentMs))

@@ -52,7 +52,7 @@ const disks: Theme = (random) => ({
   ],
 })
 
-const oneFault: Theme = (random) => ({ nodes: random.between(3, 5), faults: ['oneNode'], thinkMsMax: 1500, tags: 2 })
+const oneFault: Theme = (random) => ({ nodes: random.between(3, 5), faults: ['oneNode'], thinkMsMax: 1500, faultRate: 2, tags: 2 })
 
 /** Keys stay deleted while minutes pass, so their tombstones are purged, and old messages arrive. */
 const purges: Theme = (random) => ({
@@ -81,8 +81,9 @@ export function strongProfileOf(seed: string, operations: number): ClusterSimOpt
     operations,
     consistency: 'strong',
     nodes: 3,
-    clients: random.between(4, 9),
-    thinkMsMax: random.pick([300, 1000]),
+    clients: random.between(6, 12),
+    thinkMsMax: random.pick([300, 600]),
+    faultRate: 0.7,
     exchangePauseMs: random.pick([1000, seldomMs]),
     commitMsMax: random.pick([1, 5, 30]),
     features: [

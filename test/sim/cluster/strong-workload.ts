@@ -45,11 +45,11 @@ type Pending = {
 }
 
 const thinkMsDefault = 200
-const timeoutsMs = [200, 1000, 3000, 3000]
+const timeoutsMs = [100, 300, 300, 1000, 3000]
 /** While only one node is faulty, no request at another node may take longer. */
 const latencyMsMax = 1000
 const impatiencesMs = [2, 30, 400]
-const repeatPausesMs = [1, 50, 1500]
+const repeatPausesMs = [1, 50, 800]
 const attemptsMax = 4
 const ttlsMs = [50, 300, 1500, 6000]
 const clientsPerLibrary = 3
