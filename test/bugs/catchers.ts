@@ -53,6 +53,11 @@ export const clusterSimTest = (name: string) => ({
   name: `ClusterSim: ${name}`,
 })
 export const randomSweep = clusterSimTest('seeds of the sweep break no promise')
+export const strongTest = (name: string) => ({
+  file: 'test/sim/cluster/strong-sim.test.ts',
+  name: `Strong buckets: ${name}`,
+})
+export const strongSweep = strongTest('seeds of the sweep are linearizable')
 export const responses = (name: string) => ({
   file: 'test/sim/cluster/write-responses.test.ts',
   name: `Responses: ${name}`,

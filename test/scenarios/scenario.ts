@@ -7,7 +7,7 @@
  *   > nodes COUNT [...]          starts a cluster; every key has 3 replicas, or COUNT if that is less
  *                                [sloppy] [lww] [members=COUNT]: the other nodes are not members
  *   > put NODE KEY VALUE [...]   [with NAME]: the context of an earlier get
- *                                [w=LEVEL] [sloppy] [ttl=MS] [if-absent]
+ *                                [w=LEVEL] [sloppy] [ttl=MS]
  *   > delete NODE KEY [...]      [with NAME] [w=LEVEL]
  *   > get NODE KEY [...]         [r=LEVEL] [as NAME]: stores the context under a name
  *   > batch NODE OP; OP; ...     each OP is put KEY VALUE, get KEY or delete KEY
@@ -210,7 +210,6 @@ class Scenario {
       w: levelOf(words, 'w'),
       sloppy: words.includes('sloppy') ? true : undefined,
       ttlMs: numberOf(words, 'ttl'),
-      ifNoneMatch: words.includes('if-absent') ? ('*' as const) : undefined,
       timeoutMs: 3000,
     }
     const { bucket } = this.#cluster

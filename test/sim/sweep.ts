@@ -2,6 +2,9 @@
  * Runs many seeds of the simulated cluster on all cores:
  *
  *   node test/sim/sweep.ts [--seeds 10000] [--ops 2000] [--first 0] [--threads 2] [--minutes N]
+ *                          [--only strong|available]
+ *
+ * Four seeds in ten have strong buckets, and are named like `strong-42`.
  *
  * With `--minutes`, no seed starts after that time, and the summary says how many were run. Prints
  * each seed with a violation and the command to run it alone. The last line is JSON, which is also
@@ -18,6 +21,7 @@ import { isMainThread, parentPort, Worker, workerData } from 'node:worker_thread
 import { sourceUnderTest } from '../source-under-test.ts'
 import { ClusterSim, type ClusterSimResult } from './cluster/cluster-sim.ts'
 import { profileOf } from './cluster/profile.ts'
+import { strongPrefix } from './cluster/strong-profile.ts'
 
 const project = join(import.meta.dirname, '..', '..')
 const seedsPerPortion = 5
@@ -28,21 +32,31 @@ type Portion = { readonly first: number; readonly count: number }
 /** An exception thrown by a run, as opposed to a violation. */
 type Thrown = { readonly seed: string; readonly thrown: string }
 
+/** What each seed runs. `only` limits the sweep to one kind of bucket. */
+type Plan = { readonly operations: number; readonly only: string | undefined }
+
+/** Ten numbers in a row have the same kind of bucket, because both kinds have ten themes. */
+function seedOf(number: number, { only }: Plan): string {
+  const isStrong = only === undefined ? Math.floor(number / 10) % 5 >= 3 : only === 'strong'
+  return isStrong ? strongPrefix + number : String(number)
+}
+
 /** Runs portions of seeds on this thread until none are left. */
-function work(operations: number): void {
+function work(plan: Plan): void {
   // Nodes refuse requests often, and stack traces are expensive. To get the stack of a failing
   // seed, run it alone.
   Error.stackTraceLimit = 0
   parentPort!.on('message', ({ first, count }: Portion) => {
-    for (let seed = first; seed < first + count; seed++) {
+    for (let number = first; number < first + count; number++) {
+      const seed = seedOf(number, plan)
       try {
-        const sim = new ClusterSim(profileOf(String(seed), operations))
+        const sim = new ClusterSim(profileOf(seed, plan.operations))
         parentPort!.postMessage(sim.run())
         sim.dispose()
       } catch (error) {
         // This is a bug in the simulator, not a violation. Report the seed, too.
         parentPort!.postMessage({
-          seed: String(seed),
+          seed,
           thrown: String((error as Error).stack ?? error),
         } satisfies Thrown)
       }
@@ -53,13 +67,8 @@ function work(operations: number): void {
 
 type Sums = { seeds: number; ops: number; acked: number; faults: Record<string, number>; simulatedSeconds: number }
 
-async function sweep(
-  seeds: number,
-  operations: number,
-  first: number,
-  threads: number,
-  minutes: number,
-): Promise<number> {
+async function sweep(seeds: number, plan: Plan, first: number, threads: number, minutes: number): Promise<number> {
+  const { operations, only } = plan
   // Read before the run, since the working tree may change during it.
   const source = sourceUnderTest()
   const beganMs = performance.now()
@@ -82,7 +91,7 @@ async function sweep(
   }
   const runThread = (): Promise<void> =>
     new Promise((resolve, reject) => {
-      const worker = new Worker(new URL(import.meta.url), { workerData: { operations } })
+      const worker = new Worker(new URL(import.meta.url), { workerData: plan })
       let given = ''
       const give = (): void => {
         const isTimeUp = performance.now() - beganMs >= minutes * 60_000
@@ -112,6 +121,7 @@ async function sweep(
     ...sums,
     simulatedSeconds: Math.round(sums.simulatedSeconds),
     firstSeed: first,
+    only,
     operationsPerSeed: operations,
     failures: failed.length,
     seconds: Math.round(seconds),
@@ -139,15 +149,20 @@ function numberOf(text: string | undefined, fallback: number, least: number): nu
 }
 
 if (isMainThread) {
-  const names = ['seeds', 'ops', 'first', 'threads', 'minutes'] as const
+  const names = ['seeds', 'ops', 'first', 'threads', 'minutes', 'only'] as const
   const options = Object.fromEntries(names.map((name) => [name, { type: 'string' } as const]))
   const values: Partial<Record<string, string | boolean>> = parseArgs({ options }).values
   const text = (name: (typeof names)[number]): string | undefined => values[name]?.toString()
+  const only = text('only')
+  if (only !== undefined && only !== 'strong' && only !== 'available') {
+    process.stderr.write('--only is strong or available\n')
+    process.exit(2)
+  }
   process.exitCode = await sweep(
     numberOf(text('seeds'), 10_000, 1),
-    numberOf(text('ops'), 2000, 1),
+    { operations: numberOf(text('ops'), 2000, 1), only },
     numberOf(text('first'), 0, 0),
     numberOf(text('threads'), availableParallelism(), 1),
     text('minutes') === undefined ? Number.POSITIVE_INFINITY : numberOf(text('minutes'), 1, 1),
   )
-} else work((workerData as { operations: number }).operations)
+} else work(workerData as Plan)

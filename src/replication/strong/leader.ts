@@ -132,7 +132,12 @@ export class Leader {
   }
 
   /** Runs a request as the leader of its partition, or refuses it. Calls `done` once. */
-  lead(bucket: Bucket, { partition, request, term, silent }: LeadRequest, timeoutMs: number, done: Callback<Led>): void {
+  lead(
+    bucket: Bucket,
+    { partition, request, term, silent }: LeadRequest,
+    timeoutMs: number,
+    done: Callback<Led>,
+  ): void {
     const { clock, majorities, promises } = this.#options
     const keys = decodeRequest(request)?.operations.map(({ key }) => key)
     if (

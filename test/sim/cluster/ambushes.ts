@@ -34,11 +34,11 @@ export class Ambushes {
     this.#sim = sim
     const { network, events } = sim
     const { deliver } = network
-    network.deliver = (from, to, bytes, sentMs) => {
+    network.deliver = (from, to, bytes) => {
       if (this.#traps.size > 0 && bytes[0] === Channel.data) this.#spring(from, to, bytes)
       const block = this.#blocks.get(`${from}>${to}`)
-      if (block === undefined || block.untilMs <= events.nowMs) deliver(from, to, bytes, sentMs)
-      else if (!block.isLost) events.after(block.untilMs - events.nowMs, () => deliver(from, to, bytes, sentMs))
+      if (block === undefined || block.untilMs <= events.nowMs) deliver(from, to, bytes)
+      else if (!block.isLost) events.after(block.untilMs - events.nowMs, () => deliver(from, to, bytes))
     }
   }
 
@@ -55,7 +55,9 @@ export class Ambushes {
       this.#traps.set(kind, { type: 'merge', skips: random.below(12), strike: (leader) => this.#strand(leader) })
     } else {
       const strike = (leader: SimNode, replica: SimNode): void =>
-        events.after(random.fraction() * random.pick([1, 10]), () => this.#restart(random.pick([leader, replica, replica]), 5))
+        events.after(random.fraction() * random.pick([1, 10]), () =>
+          this.#restart(random.pick([leader, replica, replica]), 5),
+        )
       this.#traps.set(kind, { type: random.pick(['read', 'read', 'merge']), skips: random.below(3), strike })
     }
   }
@@ -99,6 +101,7 @@ export class Ambushes {
   }
 
   #restart(node: SimNode, downMsMax: number): void {
-    if (node.isUp && !this.#sim.isHealed) this.#sim.stop(node, () => node.cutPower(), this.#sim.random.fraction() * downMsMax)
+    if (node.isUp && !this.#sim.isHealed)
+      this.#sim.stop(node, () => node.cutPower(), this.#sim.random.fraction() * downMsMax)
   }
 }

@@ -92,10 +92,9 @@ test('Buckets: a forwarded write completes once the coordinator learns of the bu
   const { client, sim, replicas } = simCluster('sent on')
   const [late, origin] = replicas
   const inform = keepUninformed(client, late)
-  const other = create(client, origin)
-  other.put(origin, keys[0]!, 'A plain write does not wait')
-  const attempt = other.begin(origin, keys[0]!, 'value', { ifMatch: '*' })
-  sim.pass(1000)
+  const other = create(client, origin, { consistency: 'strong' })
+  const attempt = other.begin(origin, keys[0]!, 'value')
+  sim.pass(300)
   assert.equal(attempt.isDone, false)
   inform()
   assert.ok(sim.passUntil(() => attempt.isDone, 10_000))

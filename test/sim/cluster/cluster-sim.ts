@@ -235,6 +235,8 @@ const outageMs = { least: 5000, most: 8000 }
 /** Interval at which a started node is checked for whether it serves. */
 const servesMs = 200
 const pollMs = 5
+/** The messages that ask a replica to name a write. */
+const namingTypes: readonly number[] = [PeerMessageType.write, PeerMessageType.forward]
 /** Errors that clients cause, whatever the nodes do. */
 const limitCodes = new Set(['TOO_MANY_SIBLINGS', 'VERSION_SET_TOO_LARGE', 'TOO_MANY_IDEMPOTENCY_KEYS'])
 
@@ -299,7 +301,8 @@ export class ClusterSim {
     this.listers = new Listers(this)
     const names = Array.from({ length: options.nodes }, (_, index) => `n${index}`)
     const members = names.slice(0, options.members ?? names.length)
-    const others = options.otherN === undefined ? [] : [{ ...this.bucket, id: otherBucketId, name: 'other', n: options.otherN }]
+    const others =
+      options.otherN === undefined ? [] : [{ ...this.bucket, id: otherBucketId, name: 'other', n: options.otherN }]
     this.#founds = topologyOf(members, [this.bucket, ...others], (name) => this.#zoneOf(name))
     for (const name of names) {
       this.nodes.push(
@@ -328,10 +331,10 @@ export class ClusterSim {
       this.#byName.set(node.name, node)
       node.exchangePauseMs = options.exchangePauseMs ?? exchangePauseMs
     }
-    this.network.namesWrite = (bytes) => bytes[0] === Channel.data && bytes[dataBodyStart + 1] === PeerMessageType.write
-    this.network.deliver = (from, to, bytes, sentMs) => {
+    this.network.namesWrite = (bytes) => bytes[0] === Channel.data && namingTypes.includes(bytes[dataBodyStart + 1]!)
+    this.network.deliver = (from, to, bytes) => {
       this.note('m', from, to, bytes.length)
-      this.#byName.get(to)?.receive({ nodeId: idOf(from), address: from }, bytes, sentMs)
+      this.#byName.get(to)?.receive({ nodeId: idOf(from), address: from }, bytes)
     }
   }
 

@@ -267,7 +267,7 @@ test('Coordinator: receipts report nodes, fallbacks, durability, epoch, siblings
   assert.deepEqual([unsynced.durable, unsynced.nodes], [false, nodesOf([first!, second!], false)])
 })
 
-test('Coordinator: a failure, also a forwarded one, reports how many replicas were needed and available', () => {
+test('Coordinator: a failure reports how many replicas were needed and available', () => {
   const sim = new ClusterSim({ seed: 'told', nodes: 5, operations: 0, faults: [], keys: ['key'] })
   sim.start()
   sim.pass(1000)
@@ -275,11 +275,9 @@ test('Coordinator: a failure, also a forwarded one, reports how many replicas we
   replicas[2]!.kill()
   sim.passUntilNoticed()
   const origin = sim.nodes.find((node) => !replicas.includes(node))!
-  for (const condition of [{}, { ifNoneMatch: '*' }] as const) {
-    const error = put(sim, origin, { w: 'all', ...condition })
-    assert.deepEqual([error?.code, error?.outcome], ['QUORUM_NOT_MET', 'none'])
-    assert.deepEqual(error?.extra, { needed: 3, acks: 2, replicas: 3 })
-  }
+  const error = put(sim, origin, { w: 'all' })
+  assert.deepEqual([error?.code, error?.outcome], ['QUORUM_NOT_MET', 'none'])
+  assert.deepEqual(error?.extra, { needed: 3, acks: 2, replicas: 3 })
 })
 
 test('Coordinator: a write takes 4 peer messages on a replica, and 6 on another node', () => {

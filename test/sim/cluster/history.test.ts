@@ -316,16 +316,6 @@ test('History: with lww, only the latest write may remain', () => {
   assert.equal(story.read(25, 26, [2, 3]).ends([2]), 'siblings')
 })
 
-test('History: a precondition is checked like a read that ignores its own write', () => {
-  const held = new Story()
-  held.put(0, 10)
-  held.put(20, 30, { ...seenAt(0), isConditional: true })
-  assert.equal(held.read(20, 30, [], { by: 2, isRead: false }).ends([1, 2]), 'stale read')
-  const refused = new Story()
-  refused.put(20, 30, { outcome: 'none' })
-  assert.equal(refused.read(20, 30, 'present', { by: 1, isRead: false }).ends([]), 'invented')
-})
-
 test('History: after a delete request, a bucket may lose data but must not show foreign data', () => {
   const story = new Story({ ...siblings, deletionMs: 25 })
   story.put(0, 10)
@@ -364,23 +354,12 @@ test('History: a session must see its own writes, and must not see replaced valu
   assert.equal(deleted.read(60, 70, [1], own).ends([]), 'session')
 })
 
-test('History: a value that a read showed may vanish only if its create was withdrawn', () => {
-  const verdictOf = (isWithdrawn: boolean): string | undefined => {
+test('History: a value that a read or a session saw must not vanish, even if its write failed', () => {
+  const verdictOf = (reader: { session?: number; acks?: number }): string | undefined => {
     const story = new Story()
-    const id = story.put(0, Infinity, { outcome: 'maybe', acks: 0, ...seenAt(0), isWithdrawn })
-    return story.read(10, 11, [id]).read(20, 21, []).ends([])
+    const id = story.put(0, Infinity, { outcome: 'maybe', acks: 0, ...seenAt(0) })
+    return story.read(10, 11, [id], reader).read(20, 21, [], reader).ends([])
   }
-  assert.equal(verdictOf(false), 'stale read')
-  assert.equal(verdictOf(true), undefined)
-})
-
-test('History: a value that a session saw may vanish only if its create was withdrawn', () => {
-  const own = { session: 1, acks: 1 }
-  const verdictOf = (isWithdrawn: boolean): string | undefined => {
-    const story = new Story()
-    const id = story.put(0, Infinity, { outcome: 'maybe', acks: 0, ...seenAt(0), isWithdrawn })
-    return story.read(10, 11, [id], own).read(20, 21, [], own).ends([])
-  }
-  assert.equal(verdictOf(false), 'session')
-  assert.equal(verdictOf(true), undefined)
+  assert.equal(verdictOf({}), 'stale read')
+  assert.equal(verdictOf({ session: 1, acks: 1 }), 'session')
 })

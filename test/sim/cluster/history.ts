@@ -76,8 +76,6 @@ export type WriteRecord = {
   readonly kind: 'put' | 'delete'
   /** Undefined: the write is blind. */
   readonly context: Context | undefined
-  /** It has a precondition. Such writes are best effort against plain writes. */
-  readonly isConditional?: boolean
   /** Time to live in milliseconds. Undefined: for ever. */
   readonly ttlMs: number | undefined
   /** When its first attempt began. */
@@ -97,8 +95,6 @@ export type WriteRecord = {
   witnesses: number
   /** It had a context, and ended too quickly for its node to ask a second replica. */
   hasOneVersion?: boolean
-  /** A create that failed after it was applied. Its coordinator deletes the value again. */
-  isWithdrawn?: boolean
   /** Acknowledged writes that precede it in its batch. */
   after?: ReadonlySet<number> | undefined
   /** The client session that received the acknowledgement. */
@@ -116,8 +112,6 @@ export type Observation = Viewpoint & {
    * agree with it.
    */
   readonly isRead: boolean
-  /** The write whose precondition saw this. */
-  readonly by?: number
   /** The replicas that were inspected, if no client made this observation. */
   readonly replicas?: string
 }
@@ -142,9 +136,7 @@ export class History {
   readonly observations: Observation[] = []
 
   /** Adds a write with an unknown outcome. Its id is its value. */
-  begin(
-    write: Pick<WriteRecord, 'space' | 'key' | 'kind' | 'context' | 'isConditional' | 'ttlMs' | 'beganMs'>,
-  ): WriteRecord {
+  begin(write: Pick<WriteRecord, 'space' | 'key' | 'kind' | 'context' | 'ttlMs' | 'beganMs'>): WriteRecord {
     const context = write.space.lastWriteWins ? undefined : write.context
     const record: WriteRecord = { ...write, context, id: this.writes.length + 1, ...unknownOutcome }
     this.writes.push(record)
@@ -224,8 +216,7 @@ class KeyChecker {
     this.#leaps = clocks.leaps ?? []
     for (const write of this.#writes) for (const id of write.context?.shown ?? []) append(this.#successors, id, write)
     const valued = observations.filter(
-      (each): each is ValueObservation =>
-        isStrict && each.shown !== 'present' && each.by === undefined && each.endedMs < each.space.deletionMs,
+      (each): each is ValueObservation => isStrict && each.shown !== 'present' && each.endedMs < each.space.deletionMs,
     )
     this.#reads = valued.filter(({ isRead }) => isRead)
     for (const observation of valued) {
@@ -284,15 +275,13 @@ class KeyChecker {
     const write = this.#byId.get(id)
     if (write?.kind !== 'put' || write.beganMs > observation.endedMs) return fail('invented', `no client wrote ${id}`)
     if (write.outcome === 'none') fail('invented', `${describe(write)} failed with outcome none`)
-    // A precondition names earlier values, and holds as long as one of them lives.
-    if (observation.by === undefined && this.#isSurelyOver(write, observation))
-      fail('expired', `${describe(write)} was written for ${write.ttlMs} ms`)
+    if (this.#isSurelyOver(write, observation)) fail('expired', `${describe(write)} was written for ${write.ttlMs} ms`)
     return write
   }
 
   #mayBePresent(observation: Observation, isStrict: boolean): boolean {
     return this.#writes.some((write) => {
-      if (write.kind !== 'put' || write.id === observation.by || write.beganMs > observation.endedMs) return false
+      if (write.kind !== 'put' || write.beganMs > observation.endedMs) return false
       if (this.#isSurelyOver(write, observation)) return false
       return !isStrict || this.#replacerOf(write, observation) === undefined
     })
@@ -306,7 +295,7 @@ class KeyChecker {
     // Without the complete write, a replica cannot tell that a late copy was replaced.
     const knowsValue = value.hasOneVersion === true || isKnownTo(value, observation)
     return this.#replacementsOf(value).find(({ by, isByContext }) => {
-      if (by.id === observation.by || (isByContext && !knowsValue)) return false
+      if (isByContext && !knowsValue) return false
       if (isKnownTo(by, observation)) return true
       if (!isByContext) return false
       return (shown !== 'present' && shown.includes(by.id)) || this.#wasShownToSession(by, observation)
@@ -374,13 +363,13 @@ class KeyChecker {
   /**
    * Returns the writes that an observation does not account for. It accounts for those that it
    * shows, deletes, values that may have expired, and all that these may have covered, directly or
-   * indirectly. Withdrawn creates are accounted for, too, but cover nothing.
+   * indirectly.
    */
   #unaccountedIn(observation: Observation, shown: readonly number[]): readonly WriteRecord[] {
     const stack: WriteRecord[] = []
     let open: WriteRecord[] = []
     for (const write of this.#writes) {
-      if (write.beganMs > observation.endedMs || write.id === observation.by) continue
+      if (write.beganMs > observation.endedMs) continue
       const isRoot = write.kind === 'delete' || shown.includes(write.id) || this.#mayBeOver(write, observation)
       if (isRoot) stack.push(write)
       else open.push(write)
@@ -391,7 +380,7 @@ class KeyChecker {
       for (const write of open) (this.#mayCover(by, write, observation) ? stack : left).push(write)
       open = left
     }
-    return open.filter(({ isWithdrawn }) => isWithdrawn !== true)
+    return open
   }
 
   #mayCover(by: WriteRecord, write: WriteRecord, observation: Observation): boolean {
@@ -431,8 +420,8 @@ class KeyChecker {
   }
 }
 
-function isBlind({ context, isConditional }: WriteRecord): boolean {
-  return context === undefined && isConditional !== true
+function isBlind({ context }: WriteRecord): boolean {
+  return context === undefined
 }
 
 /** Returns the time after which no attempt of a write gets a stamp. */
@@ -477,8 +466,8 @@ function append<Item>(lists: Map<number, Item[]>, id: number, item: Item): void 
   else list.push(item)
 }
 
-function describe({ id, kind, context, isConditional, beganMs, endedMs }: WriteRecord): string {
-  const manner = isConditional === true ? 'conditional' : context === undefined ? 'blind' : 'context'
+function describe({ id, kind, context, beganMs, endedMs }: WriteRecord): string {
+  const manner = context === undefined ? 'blind' : 'context'
   return `${manner} ${kind} ${id} (${ms(beganMs)} to ${endedMs === Infinity ? 'unknown' : ms(endedMs)})`
 }
 

@@ -83,9 +83,9 @@ function divided(seed: string): SimClient {
   }
   // Drops hints, because they would repair the replicas.
   const { deliver } = sim.network
-  sim.network.deliver = (from, to, bytes, sentMs) => {
+  sim.network.deliver = (from, to, bytes) => {
     const message = bytes[0] === 1 ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
-    if (message?.type !== 'merge' || message.purpose === undefined) deliver(from, to, bytes, sentMs)
+    if (message?.type !== 'merge' || message.purpose === undefined) deliver(from, to, bytes)
   }
   const options = { timeoutMs: 600_000 }
   for (const [index, key] of all.entries()) {

@@ -84,14 +84,6 @@ test('Coordinator: with two full disks a write names them, and reads go on', () 
   assert.deepEqual(client.values(free, 'key', 'one'), ['failed'])
 })
 
-test('Coordinator: a replica with a lower limit for values lets the next one coordinate a conditional write', () => {
-  const { sim, client } = simCluster('lower limit')
-  const [low, next] = sim.replicasOf('key') as [SimNode, SimNode]
-  Object.assign(low.node.bucket(sim.bucket.id)!, { valueBytesMax: 1 })
-  low.node.localShards.write = () => assert.fail('A replica must not apply its own sibling limit')
-  assert.equal(client.put(next, 'key', 'value', { ifNoneMatch: '*' }).receipt.nodes![0]!.node, next.nodeId)
-})
-
 test('Coordinator: a read does not wait for a replica that sends digests but accepts no repair', () => {
   const { sim, client } = simCluster('silent')
   client.put(sim.nodes[0]!, 'key', 'before', { w: 'all' })

@@ -603,29 +603,3 @@ test('Regression: a clock far ahead. With lww, a write wins over everything that
   client.settle()
   for (const node of [first!, second!, third!]) assert.equal(client.held(node, key), 'new')
 })
-
-test('Regression: a write that a starting node refused is not applied when a copy of it arrives later', () => {
-  const client = simCluster('refused, then repeated', { exchangePauseMs: neverMs })
-  const { sim } = client
-  const [first, second] = sim.replicasOf(key) as [SimNode, SimNode]
-  const { deliver } = sim.network
-  let copies = 0
-  sim.network.deliver = (from, to, bytes, sentMs) => {
-    deliver(from, to, bytes, sentMs)
-    if (bytes[0] !== 1 || decodePeerMessage(bytes.subarray(dataBodyStart))?.type !== 'forward') return
-    copies++
-    sim.events.after(500, () => deliver(from, to, bytes, sentMs))
-  }
-  first.kill()
-  first.start()
-  assert.equal(first.node.topology, undefined, 'The node does not serve yet')
-  // The next replica refuses the write, too.
-  second.refusalOneIn = 1
-  const attempt = client.begin(second, key, 'refused', { ifNoneMatch: '*', timeoutMs: 2000 })
-  assert.ok(sim.passUntil(() => attempt.isDone, 400))
-  second.refusalOneIn = 0
-  assert.deepEqual({ outcome: attempt.error?.outcome, copies }, { outcome: 'none', copies: 1 })
-  sim.pass(2000)
-  assert.ok(first.node.topology !== undefined, 'The node serves')
-  for (const node of sim.replicasOf(key)) assert.equal(client.held(node, key), undefined, node.name)
-})

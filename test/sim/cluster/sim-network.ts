@@ -47,8 +47,8 @@ export class SimNetwork {
   #lateUntilMs = 0
   bytesUnderWay = 0
   faults: NetworkFaults = { ...noFaults }
-  /** Called for each message that arrives. `sentMs` is when it was sent, by default now. */
-  deliver: (from: string, to: string, bytes: Uint8Array, sentMs?: number) => void = () => {}
+  /** Called for each message that arrives. */
+  deliver: (from: string, to: string, bytes: Uint8Array) => void = () => {}
   /**
    * Whether a message asks a replica to name a write. It never arrives twice, as in the transport.
    * It is late more often than others, since that is when it can do harm.
@@ -94,13 +94,12 @@ export class SimNetwork {
     const lagMs = this.#lagsMs.size > 0 ? (this.#lagsMs.get(linkOf(from, to)) ?? 0) : 0
     const delayMs = clogMs + lateMs + lagMs + usualDelayMs + this.#random.fraction() ** 4 * this.faults.delayMsMax
     const size = bytes?.length ?? 0
-    const sentMs = this.#events.nowMs
     this.bytesUnderWay += size
     this.#events.after(delayMs, () => {
       this.bytesUnderWay -= size
       if (this.isCut(from, to)) this.lost++
       else if (bytes === undefined) this.refused++
-      else this.deliver(from, to, bytes, sentMs)
+      else this.deliver(from, to, bytes)
     })
   }
 

@@ -538,11 +538,11 @@ export class SimNode {
   }
 
   /** Receives a message. A paused node reads it at the end of the pause. */
-  receive(from: Peer, bytes: Uint8Array, sentMs = this.#options.events.nowMs): void {
+  receive(from: Peer, bytes: Uint8Array): void {
     const run = this.#run
     if (run === undefined) return
     this.#whenAwake(run, () => {
-      run.node.receive(from, bytes, this.#options.events.nowMs - sentMs)
+      run.node.receive(from, bytes, 0)
       this.#noteCorrection(run)
       this.#planIteration()
     })

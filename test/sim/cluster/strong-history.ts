@@ -81,5 +81,8 @@ function callOf(request: StrongRequest, clocks: Clocks): Call {
 
 /** A leap of all clocks is longer than any TTL. */
 function earliestExpiry({ startedAt }: StrongRequest, ttlMs: number, { apartMs, leaps = [] }: Clocks): number {
-  return Math.min(startedAt + ttlMs - apartMs - roundingMs, leaps.find(({ atMs }) => atMs >= startedAt)?.atMs ?? Infinity)
+  return Math.min(
+    startedAt + ttlMs - apartMs - roundingMs,
+    leaps.find(({ atMs }) => atMs >= startedAt)?.atMs ?? Infinity,
+  )
 }

@@ -52,7 +52,13 @@ const disks: Theme = (random) => ({
   ],
 })
 
-const oneFault: Theme = (random) => ({ nodes: random.between(3, 5), faults: ['oneNode'], thinkMsMax: 1500, faultRate: 2, tags: 2 })
+const oneFault: Theme = (random) => ({
+  nodes: random.between(3, 5),
+  faults: ['oneNode'],
+  thinkMsMax: 1500,
+  faultRate: 2,
+  tags: 2,
+})
 
 /** Keys stay deleted while minutes pass, so their tombstones are purged, and old messages arrive. */
 const purges: Theme = (random) => ({

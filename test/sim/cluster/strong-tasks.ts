@@ -77,13 +77,13 @@ export const tasks: Record<TaskKind, (context: TaskContext) => Task> = {
   *locks({ random, keys, newValue, leases }) {
     const key = keys[0]!
     const acquired = yield [{ op: 'put', key, value: newValue(), ifNoneMatch: '*', ttlMs: random.pick(leasesMs) }]
-    let token = resultsOf(acquired)?.[0]!.etag
+    let token = resultsOf(acquired)?.[0]?.etag
     if (token === undefined) return
     const lease: Lease = { acquired, token, released: undefined }
     leases.push(lease)
     if (random.chance(1, 3)) {
       const renewed = yield [{ op: 'touch', key, ifMatch: [token], ttlMs: leasesMs.at(-1)! }]
-      token = resultsOf(renewed)?.[0]!.etag ?? token
+      token = resultsOf(renewed)?.[0]?.etag ?? token
     }
     // Some holders die, and their leases expire.
     if (random.chance(7, 8)) lease.released = yield [{ op: 'delete', key, ifMatch: [token] }]

@@ -275,8 +275,12 @@ export class StrongWorkload {
     const check = ({ values, receipt }: ReadResponse): void => {
       const value = values[0] && decoder.decode(values[0].value)
       const writes = ({ bucket, operations }: StrongRequest): boolean =>
-        bucket === name && operations.some((each) => each.key === key && (each.op !== 'put' ? each.op === 'increment' : each.value === value))
-      if (receipt.linearizable !== false) this.#sim.violations.push(`receipt: a read of one replica of ${key} is not marked`)
+        bucket === name &&
+        operations.some(
+          (each) => each.key === key && (each.op !== 'put' ? each.op === 'increment' : each.value === value),
+        )
+      if (receipt.linearizable !== false)
+        this.#sim.violations.push(`receipt: a read of one replica of ${key} is not marked`)
       if (value !== undefined && !this.history.requests.some(writes))
         this.#sim.violations.push(`invented: no client wrote ${value} to ${key}`)
     }
@@ -314,7 +318,9 @@ function send(
   if (operations.length > 1 || first.op === 'check') {
     coordinator.transact(bucket, operations, options, (error, response) => end(error, () => response!.results))
   } else if (first.op === 'get') {
-    coordinator.get(bucket, first.key, options, (error, response) => end(error, () => [{ op: 'get', response: response! }]))
+    coordinator.get(bucket, first.key, options, (error, response) =>
+      end(error, () => [{ op: 'get', response: response! }]),
+    )
   } else {
     coordinator.mutate(bucket, { ...first, options: { ...first.options, ...options } }, (error, response) =>
       end(error, () => [{ op: first.op, response: response! }]),

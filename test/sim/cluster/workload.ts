@@ -5,7 +5,6 @@
  *
  *   buckets         buckets of all kinds are created and deleted, and their names are reused
  *   ttl             some values expire
- *   preconditions   some writes have If-Match or If-None-Match
  *   batches         some operations are sent as a batch
  *   levels          some operations request one replica, all, or a number of them, or allow
  *                   fallbacks
@@ -44,7 +43,6 @@ import { taskKinds } from './strong-tasks.ts'
 export const featureKinds = [
   'buckets',
   'ttl',
-  'preconditions',
   'batches',
   'levels',
   'zones',
@@ -59,9 +57,6 @@ export type Feature = (typeof featureKinds)[number] | (typeof otherFeatureKinds)
 /** The last response that a client received for a key. */
 type Seen = {
   readonly context: Uint8Array | undefined
-  readonly etag: string | undefined
-  /** Values that the client knows to exist. */
-  readonly values: readonly number[]
   /** The response as the history knows it. */
   readonly response: Context
   /** It is the response to a write, and counted other values. */
@@ -92,8 +87,6 @@ type DrawnWrite = {
   readonly key: string
   readonly write: WriteRecord
   readonly options: WriteOptions
-  readonly guard: Guard | undefined
-  readonly known: Seen | undefined
   /** Whether the client repeats the write if it fails. */
   readonly isRepeated: boolean
   /** The latest attempt. Results of earlier ones no longer change the history. */
@@ -119,9 +112,6 @@ type Attempt = {
   isClosed: boolean
 }
 
-/** The kind of a precondition. */
-type Guard = 'isAbsent' | 'isPresent' | 'isAsSeen'
-
 const thinkMsDefault = 200
 /** A client gets no error from a node that died. It stops waiting this long after its deadline. */
 export const graceMs = 200
@@ -136,8 +126,6 @@ const repeatsMax = 2
 const stallMs = 250
 /** After a pause of this length, a node looks for closed connections before it stamps a write. */
 const noticedPauseMs = 200
-/** A forwarded write may be applied this much after its deadline: its transit time is estimated. */
-const forwardLateMs = 500
 /** A node asks no second replica to name a write before this time. */
 const hedgeMsLeast = 100
 /** A write takes about this long without faults. */
@@ -157,8 +145,6 @@ const fleetingNames = ['first', 'second']
 const fleetingMax = 6
 /** Some values expire before they are read, and some outlive any run. */
 const ttlsMs = [200, 1500, 6000, 36_000_000]
-/** What a write with `If-None-Match` replaces. */
-const nothingShown: Context = { shown: [], beganMs: 0, acks: 0 }
 
 export class Workload {
   readonly #sim: ClusterSim
@@ -290,7 +276,7 @@ export class Workload {
   }
 
   #beginAttempt(drawn: DrawnWrite, attempt: Attempt, timeoutMs: number): void {
-    const { write, guard } = drawn
+    const { write } = drawn
     drawn.attempt = attempt
     if (attempt.repeats > 0) {
       if (drawn.countedMs === undefined && this.#canCountOnce(drawn, attempt.bucket) && this.#wasRead(write))
@@ -298,7 +284,7 @@ export class Workload {
       if (write.outcome === 'acked') return
       this.#sim.history.repeat(write)
     }
-    write.stampedMs = drawn.countedMs ?? attempt.beganMs + timeoutMs + (guard === undefined ? 0 : forwardLateMs)
+    write.stampedMs = drawn.countedMs ?? attempt.beganMs + timeoutMs
   }
 
   /** Whether a repeat surely finds an earlier attempt that a majority has. */
@@ -331,7 +317,7 @@ export class Workload {
       signal.aborted = true
     })
     const goneMs = events.nowMs + (at.pauseMs >= noticedPauseMs ? 0 : delayMs)
-    for (const { write, guard } of writes) if (guard === undefined) write.stampedMs = Math.min(write.stampedMs, goneMs)
+    for (const { write } of writes) write.stampedMs = Math.min(write.stampedMs, goneMs)
   }
 
   /** Repeats failed writes at any node, or lets the client go on. */
@@ -407,8 +393,8 @@ export class Workload {
 
   /** Reports a failure of a request that needs only a majority of three replicas. */
   #noteFailure({ at, bucket, client, signal }: Attempt, drawn: Drawn, reason: string): void {
-    const { w, ifMatch, ifNoneMatch } = drawn.write === undefined ? ({ w: drawn.r } as WriteOptions) : drawn.options
-    const isPlain = (w ?? ifMatch ?? ifNoneMatch ?? client.session) === undefined && bucket.id === this.#sim.bucket.id
+    const level = drawn.write === undefined ? drawn.r : drawn.options.w
+    const isPlain = (level ?? client.session) === undefined && bucket.id === this.#sim.bucket.id
     if (isPlain && !signal.aborted) this.#sim.noteFailure(at, `${drawn.write?.kind ?? 'get'} of ${drawn.key}`, reason)
   }
 
@@ -448,7 +434,7 @@ export class Workload {
     if (!attempt.isWaiting) return
     if ('error' in result) return this.#sim.note('r', name, result.error.code, 0)
     if (result.op !== 'get') return
-    const { receipt, context, etag } = result.response
+    const { receipt, context } = result.response
     const shown = this.#sim.valuesOf(result.response)
     this.#sim.note('r', name, '', shown.length)
     // Reads in a batch use the bucket's level.
@@ -457,7 +443,7 @@ export class Workload {
     const isRead = this.#staysWith(acks, space) && !this.#isOfVictimAlone(receipt)
     const response = { space, key: name, shown, beganMs, endedMs: events.nowMs, acks, session, isRead, after }
     history.observations.push(response)
-    client.seen.set(name, { context, etag, values: shown, response })
+    client.seen.set(name, { context, response })
   }
 
   /** Returns a value that ends with the write id. Leading spaces make it large. */
@@ -474,47 +460,40 @@ export class Workload {
   ): DrawnWrite {
     const { history, events, random } = this.#sim
     const space = this.spaceOf(bucket)
-    const guard = this.#drawGuard(known)
     const ttlMs = kind === 'put' ? this.#drawTtl() : undefined
     const lifetimeMs = kind === 'put' ? (ttlMs ?? bucket.ttlMs) : undefined
     const write = history.begin({
       space,
       key: space.prefix + key,
       kind,
-      context: guard === 'isAbsent' ? nothingShown : guard === 'isPresent' ? undefined : known?.response,
-      isConditional: guard !== undefined,
+      context: known?.response,
       ttlMs: lifetimeMs === Infinity ? undefined : lifetimeMs,
       beganMs: events.nowMs,
     })
     client.seen.delete(write.key)
-    const hasId = guard === undefined && this.#features.has('retries') && random.chance(3, 4)
+    const hasId = this.#features.has('retries') && random.chance(3, 4)
     const options: WriteOptions = {
       w: this.#drawLevel(space),
-      context: guard === undefined ? known?.context : undefined,
+      context: known?.context,
       ttlMs,
       ...(hasId ? (random.chance(1, 2) ? { idempotencyKey: `write-${write.id}` } : { id: write.id }) : {}),
       ...(this.#features.has('levels') && random.chance(1, 8) ? { sloppy: true } : {}),
-      ...(guard === 'isAbsent' ? { ifNoneMatch: '*' } : {}),
-      ...(guard === 'isPresent' ? { ifMatch: '*' } : {}),
-      ...(guard === 'isAsSeen' ? { ifMatch: [known!.etag!] } : {}),
     }
-    return { key, write, options, guard, known, isRepeated: hasId && random.chance(3, 4) }
+    return { key, write, options, isRepeated: hasId && random.chance(3, 4) }
   }
 
   #takeWrite(attempt: Attempt, drawn: DrawnWrite, result: BatchResult): void {
     const { history, events } = this.#sim
-    const { client, bucket } = attempt
-    const { write, guard, known } = drawn
+    const { client } = attempt
+    const { write } = drawn
     const error = 'error' in result ? result.error : undefined
     const response = 'response' in result && result.op !== 'get' ? result.response : undefined
     // An earlier attempt that counts once may be acknowledged already.
     if (write.outcome !== 'acked') {
-      write.stampedMs = Math.min(write.stampedMs, events.nowMs + (guard === undefined ? 0 : forwardLateMs))
-      write.isWithdrawn = error?.code === 'PRECONDITION_FAILED' && error.outcome === 'partial'
+      write.stampedMs = Math.min(write.stampedMs, events.nowMs)
       if (error?.outcome === 'none') history.refuse(write)
       if (response !== undefined) this.#acknowledged(attempt, drawn, response.receipt)
     }
-    if (guard !== undefined) this.#noteGuard(write, guard, known, bucket, error?.code)
     if (!attempt.isWaiting) return
     this.#sim.note('w', write.key, error?.code ?? '', write.id)
     if (response === undefined) return
@@ -523,19 +502,17 @@ export class Workload {
     // A write that a quorum may miss may stay as a sibling of the next one.
     const isFound = this.#sim.isStrict && write.acks >= acksAt('quorum', write.space)
     if (!this.#features.has('ownResponses') || !isFound) return
-    const { context, etag } = response
-    const values = write.kind === 'put' ? [write.id] : []
-    const hasUnseenSiblings = response.siblings > values.length
+    const hasUnseenSiblings = response.siblings > (write.kind === 'put' ? 1 : 0)
     // Expired values are left out, too, but not counted.
     const isPartial = hasUnseenSiblings || this.#features.has('ttl')
     const shown = [write.id]
     const own = { shown, isPartial, beganMs: events.nowMs, acks: write.space.copies, after: new Set(shown) }
-    client.seen.set(write.key, { context, etag, values, response: own, hasUnseenSiblings })
+    client.seen.set(write.key, { context: response.context, response: own, hasUnseenSiblings })
   }
 
   #acknowledged(attempt: Attempt, drawn: DrawnWrite, receipt: Receipt): void {
     const { events, victimId, shardStops } = this.#sim
-    const { write, options, guard } = drawn
+    const { write, options } = drawn
     const { space } = write
     if (this.#isOfVictimAlone(receipt)) return
     const level = options.w ?? attempt.bucket.w
@@ -556,31 +533,13 @@ export class Workload {
     const isSloppy = options.sloppy ?? attempt.bucket.sloppy
     write.witnesses = isSloppy ? 0 : lasting(Math.min(acksAt(level, space), readsFirst ? majority : acks))
     const isQuick = events.nowMs - write.beganMs < hedgeMsLeast && shardStops === attempt.shardStops
-    write.hasOneVersion = write.context !== undefined && (guard !== undefined || (isQuick && attempt.repeats === 0))
+    write.hasOneVersion = write.context !== undefined && isQuick && attempt.repeats === 0
   }
 
   /** Whether only the node that may lose data has the write. */
   #isOfVictimAlone({ nodes }: Receipt): boolean {
     const { victimId } = this.#sim
     return victimId !== undefined && nodes?.every(({ node }) => node === victimId) === true
-  }
-
-  /** Records what the result of a precondition reveals about the key. */
-  #noteGuard(
-    write: WriteRecord,
-    guard: Guard,
-    known: Seen | undefined,
-    bucket: TopologyBucket,
-    code: string | undefined,
-  ): void {
-    if (code !== undefined && code !== 'PRECONDITION_FAILED') return
-    const hasHeld = code === undefined
-    if (guard === 'isAsSeen' && !hasHeld) return
-    const { space, key, beganMs, id } = write
-    const shown = guard === 'isAsSeen' ? known!.values : hasHeld === (guard === 'isPresent') ? 'present' : []
-    const acks = acksAt(bucket.r, space)
-    const { history, events } = this.#sim
-    history.observations.push({ space, key, shown, beganMs, endedMs: events.nowMs, acks, isRead: false, by: id })
   }
 
   /**
@@ -601,15 +560,6 @@ export class Workload {
     const { random } = this.#sim
     if (!this.#features.has('ttl') || random.chance(2, 3)) return undefined
     return random.pick([...ttlsMs, Infinity])
-  }
-
-  #drawGuard(known: Seen | undefined): Guard | undefined {
-    const { random } = this.#sim
-    if (!this.#features.has('preconditions') || random.chance(2, 3)) return undefined
-    const isSeen = known?.etag !== undefined && known.values.length > 0
-    return random.pick(
-      isSeen ? (['isAbsent', 'isPresent', 'isAsSeen', 'isAsSeen'] as const) : ['isAbsent', 'isPresent'],
-    )
   }
 
   // Temporary buckets.

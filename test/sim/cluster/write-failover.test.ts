@@ -5,10 +5,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { type ErrorCode, SunwiseError } from '../../../src/base/errors.ts'
-import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
-import type { WriteOptions, WriteResponse } from '../../../src/replication/requests.ts'
+import type { WriteOptions } from '../../../src/replication/requests.ts'
 import { ClusterSim, type ClusterSimOptions } from './cluster-sim.ts'
-import { Channel, tap } from './message-tap.ts'
 import { type Attempt, SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
 
@@ -66,132 +64,29 @@ test('Coordinator: the next replica takes a write that the first one refuses', (
   }
 })
 
-test('Coordinator: a conditional write with an unknown outcome is not retried on the next replica', () => {
-  const { sim } = simCluster('in doubt', 3)
-  const [first, second, third] = sim.replicasOf('key')
-  refuse(first!, 'DISK_FAILED', 'unknown')
-  let tried = 0
-  for (const { node } of [second!, third!]) {
-    const { localShards } = node
-    const write = localShards.write.bind(localShards)
-    localShards.write = (...requested) => {
-      tried++
-      write(...requested)
-    }
-  }
-  for (const at of [first!, second!]) assert.equal(put(sim, at, 'once', { ifNoneMatch: '*' }).error?.outcome, 'unknown')
-  assert.equal(tried, 0)
-})
-
-test('Coordinator: exactly one of two concurrent creates succeeds, even if a full disk recovers', () => {
-  const outcomes = new Set<string>()
-  for (let delayMs = 0; delayMs < 3; delayMs += 0.25) {
-    const { sim, client } = simCluster(`created once ${delayMs}`, 3)
-    const [first] = sim.replicasOf('key')
-    refuse(first!, 'DISK_FULL', 'none', 1)
-    const ended: (SunwiseError | undefined)[] = []
-    const textOf = (index: number): string => `value ${index}`
-    const spread = new Set<number>()
-    tap(sim, ({ channel, body }) => {
-      const message = channel === Channel.data ? decodePeerMessage(body) : undefined
-      for (const index of [0, 1])
-        if (message?.type === 'merge' && Buffer.from(message.set).includes(textOf(index))) spread.add(index)
-      return true
-    })
-    const create = (index: number): void =>
-      first!.act(({ coordinator }) =>
-        coordinator.mutate(
-          sim.bucket,
-          { op: 'put', key: Buffer.from('key'), value: Buffer.from(textOf(index)), options: { ifNoneMatch: '*' } },
-          (error) => {
-            ended[index] = error
-            done++
-          },
-        ),
-      )
-    let done = 0
-    create(0)
-    sim.events.after(delayMs, () => create(1))
-    assert.ok(
-      sim.passUntil(() => done === 2, 10_000),
-      'Both creates get responses',
-    )
-    const winner = ended.indexOf(undefined)
-    const loser = ended[1 - winner]
-    // The losing write may have reached other replicas before it was deleted, so a client may have
-    // read it.
-    const outcome = spread.has(1 - winner) ? 'partial' : 'none'
-    assert.deepEqual([loser?.code, loser?.outcome], ['PRECONDITION_FAILED', outcome], `${delayMs} ms apart`)
-    outcomes.add(outcome)
-    for (const at of sim.nodes) assert.deepEqual(client.values(at, 'key'), [textOf(winner)], `${delayMs} ms apart`)
-  }
-  assert.ok(outcomes.has('partial'), 'Some of these creates overlap')
-})
-
 test('Coordinator: a write retries until the nodes agree on the replicas of its key', () => {
-  for (const options of [{}, { ifMatch: '*' }] as const) {
-    const { sim, client } = simCluster('begins anew', 3)
-    client.put(sim.nodes[0]!, 'key', 'before')
-    for (const at of sim.nodes) {
-      for (const node of sim.nodes) refuse(node, 'NOT_READY', 'none', 3)
-      assert.equal(put(sim, at, 'value', options).error, undefined)
-    }
-    for (const node of sim.nodes) refuse(node, 'NOT_READY', 'none')
-    // The deadline is between two ticks, so that the last attempt has the time to be refused.
-    for (const at of sim.nodes) {
-      const { error } = put(sim, at, 'value', { ...options, timeoutMs: 550 })
-      assert.deepEqual([error?.code, error?.outcome], ['NOT_READY', 'none'])
-    }
-    for (const { node } of sim.nodes) {
-      assert.ok(sim.passUntil(() => node.quorums.pendingCount === 0, 5000))
-      assert.equal(node.quorums.pendingBytes, 0)
-    }
+  const { sim, client } = simCluster('begins anew', 3)
+  client.put(sim.nodes[0]!, 'key', 'before')
+  for (const at of sim.nodes) {
+    for (const node of sim.nodes) refuse(node, 'NOT_READY', 'none', 3)
+    assert.equal(put(sim, at, 'value').error, undefined)
   }
-})
-
-test('Coordinator: a forwarded write fails at its deadline, not when its coordinator seems down', () => {
-  const { sim, client } = simCluster('seems down', 5)
-  const [first] = sim.replicasOf('key')
-  const other = sim.nodes.find((node) => !sim.replicasOf('key').includes(node))!
-  first!.pause(60_000)
-  const began = sim.events.nowMs
-  const attempt = client.begin(other, 'key', 'value', { ifNoneMatch: '*', timeoutMs: 30_000 })
-  assert.ok(sim.passUntil(() => !other.node.membership.isAlive(first!.nodeId), 25_000))
-  assert.equal(attempt.isDone, false, 'The paused node may still apply the write')
-  assert.ok(sim.passUntil(() => attempt.isDone, 40_000))
-  assert.deepEqual([attempt.error?.code, attempt.error?.outcome], ['TIMEOUT', 'unknown'])
-  assert.ok(sim.events.nowMs - began >= 30_000, `${sim.events.nowMs - began} ms`)
-})
-
-test('Coordinator: a forwarded write that was refused is not applied when it arrives again', () => {
-  const { sim, client } = simCluster('refused once', 3)
-  const [first, second] = sim.replicasOf('key')
-  const { node } = first!
-  const receive = node.receive.bind(node)
-  const repeats: (() => void)[] = []
-  node.receive = (from, bytes, ...rest) => {
-    const copy = Uint8Array.from(bytes)
-    if (bytes[0] === Channel.data) repeats.push(() => receive(from, copy, ...rest))
-    receive(from, bytes, ...rest)
+  for (const node of sim.nodes) refuse(node, 'NOT_READY', 'none')
+  // The deadline is between two ticks, so that the last attempt has the time to be refused.
+  for (const at of sim.nodes) {
+    const { error } = put(sim, at, 'value', { timeoutMs: 550 })
+    assert.deepEqual([error?.code, error?.outcome], ['NOT_READY', 'none'])
   }
-  const { error } = client.attempt(second!, 'key', 'refused', { ifMatch: '*' })
-  assert.deepEqual([error?.code, error?.outcome], ['PRECONDITION_FAILED', 'none'])
-  node.receive = receive
-  client.put(first!, 'key', 'created')
-  for (const repeat of repeats) first!.act(repeat)
-  sim.pass(500)
-  assert.deepEqual(client.values(second!, 'key'), ['created'])
+  for (const { node } of sim.nodes) {
+    assert.ok(sim.passUntil(() => node.quorums.pendingCount === 0, 5000))
+    assert.equal(node.quorums.pendingBytes, 0)
+  }
 })
 
 /**
  * Replaces 'before' by 'after' while the first replica is down. It restarts without the new value.
  */
-function awayForAWrite(seed: string): {
-  sim: ClusterSim
-  client: SimClient
-  before: WriteResponse
-  after: WriteResponse
-} {
+function awayForAWrite(seed: string): { sim: ClusterSim; client: SimClient } {
   const { sim, client } = simCluster(seed, 3)
   const [first, second, third] = sim.replicasOf('key')
   const before = client.put(second!, 'key', 'before')
@@ -199,7 +94,7 @@ function awayForAWrite(seed: string): {
   first!.kill()
   sim.passUntilNoticed()
   // A later stamp alone does not replace a value that was written with a context.
-  const after = client.put(second!, 'key', 'after', { context: before.context })
+  client.put(second!, 'key', 'after', { context: before.context })
   // Block hints and exchanges, so that nothing repairs it.
   const { deliver } = sim.network
   sim.network.deliver = (from, to, bytes) => {
@@ -211,7 +106,7 @@ function awayForAWrite(seed: string): {
   assert.ok(sim.passUntil(isBack, 60_000))
   assert.equal(client.held(first!, 'key'), 'before')
   sim.network.deliver = deliver
-  return { sim, client, before, after }
+  return { sim, client }
 }
 
 test('Coordinator: a blind write replaces a value that the first replica missed while it was down', () => {
@@ -333,15 +228,6 @@ test('Coordinator: an acked write leaves a hint for a silent replica long before
   assert.equal(second!.node.hints.count, 0)
 })
 
-test('Coordinator: a precondition is checked against R replicas, not a stale first replica', () => {
-  const { sim, client, before, after } = awayForAWrite('precondition')
-  const [, second, third] = sim.replicasOf('key')
-  const stale = put(sim, third!, 'stale', { ifMatch: [before.etag!] })
-  assert.deepEqual([stale.error?.code, stale.error?.outcome], ['PRECONDITION_FAILED', 'none'])
-  assert.equal(put(sim, third!, 'fresh', { ifMatch: [after.etag!] }).error, undefined)
-  assert.deepEqual(client.values(second!, 'key'), ['fresh'])
-})
-
 test('Coordinator: fallbacks keep a sloppy write while one replica is up, then hand it over', () => {
   const { sim, client } = simCluster('one replica up', 6)
   const [first, second, third] = sim.replicasOf('key') as [SimNode, SimNode, SimNode]
@@ -366,10 +252,10 @@ test('Coordinator: a sloppy write is refused while all replicas are down, and ne
   const { sim, client } = simCluster('all replicas down', 5)
   const replicas = sim.replicasOf('key')
   const at = sim.nodes.find((node) => !replicas.includes(node))!
-  const { context, etag } = client.put(at, 'key', 'before', { w: 'all' })
+  const { context } = client.put(at, 'key', 'before', { w: 'all' })
   for (const node of replicas) node.kill()
   sim.passUntilNoticed()
-  for (const options of [{}, { context }, { ifMatch: [etag!] }]) {
+  for (const options of [{}, { context }]) {
     for (const value of ['refused', undefined]) {
       const { error } = put(sim, at, value, { sloppy: true, w: 1, ...options })
       assert.deepEqual([error?.code, error?.outcome], ['QUORUM_NOT_MET', 'none'])

@@ -1,0 +1,131 @@
+/** Strong buckets in the simulated cluster: seeds of the sweep, and single cases step by step. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { decodePeerMessage, type PeerMessage } from '../../../src/replication/replica/peer-message.ts'
+import { seed as firstSeed, scale } from '../../tier.ts'
+import { ClusterSim, type ClusterSimOptions } from './cluster-sim.ts'
+import { Channel, type Passing, tap } from './message-tap.ts'
+import { profileOf } from './profile.ts'
+import { SimClient } from './sim-client.ts'
+import type { SimNode } from './sim-node.ts'
+import { strongPrefix } from './strong-profile.ts'
+
+const sweepOperations = 200
+const key = 'key'
+
+function sweep(first: number, count: number): void {
+  for (let number = first; number < first + count; number++) {
+    const sim = new ClusterSim(profileOf(strongPrefix + number, sweepOperations))
+    assert.deepEqual(sim.run().violations, [], `npm run sim -- --seed ${sim.options.seed} --ops ${sweepOperations}`)
+    assert.ok(sim.strong!.acked > 0, `${sim.options.seed} wrote something`)
+    sim.dispose()
+  }
+}
+
+/** Starts a cluster without exchanges, in which the first replica leads. */
+function simCluster(seed: string, options: Partial<ClusterSimOptions> = {}) {
+  const common = { seed, nodes: 3, operations: 0, faults: [], keys: [key], exchangePauseMs: 1e9 }
+  const sim = new ClusterSim({ ...common, consistency: 'strong', ...options })
+  const client = new SimClient(sim).start()
+  const [leader, second, third] = sim.replicasOf(key) as [SimNode, SimNode, SimNode]
+  client.put(leader, key, 'first')
+  sim.pass(1000)
+  return { sim, client, leader, second, third }
+}
+
+/** Drops the data messages for which `passes` returns false, until the returned function is called. */
+function tapData(sim: ClusterSim, passes: (message: PeerMessage, passing: Passing) => boolean): () => void {
+  return tap(sim, (passing) => passing.channel !== Channel.data || passes(decodePeerMessage(passing.body)!, passing))
+}
+
+function isolate({ network, nodes }: ClusterSim, { name }: SimNode): void {
+  for (const other of nodes) {
+    network.cut(name, other.name)
+    network.cut(other.name, name)
+  }
+}
+
+test('Strong buckets: a few seeds of the sweep are linearizable', () => sweep(firstSeed + 60 * scale, 4 * scale))
+
+test('Strong buckets: seeds of the sweep are linearizable (slow)', () => sweep(firstSeed, 60 * scale))
+
+test('Strong buckets: the same seed gives the same trace', () => {
+  const hashOf = (): string => new ClusterSim(profileOf(`${strongPrefix}0`, 60)).run().hash
+  assert.equal(hashOf(), hashOf())
+})
+
+test('Strong buckets: the majority goes on within a second, and the minority refuses', () => {
+  const { sim, client, leader, second, third } = simCluster('minority')
+  isolate(sim, leader)
+  const beganMs = sim.events.nowMs
+  client.put(second, key, 'second')
+  assert.ok(sim.events.nowMs - beganMs < 1000, `${sim.events.nowMs - beganMs} ms`)
+  sim.pass(15_000)
+  const { error } = client.attempt(leader, key, 'refused')
+  assert.deepEqual([error?.code, error?.outcome], ['QUORUM_NOT_MET', 'none'])
+  let refusal: string | undefined
+  leader.act(({ coordinator }) =>
+    coordinator.get(sim.bucket, Buffer.from(key), {}, (failure) => {
+      refusal = failure?.code ?? 'no refusal'
+    }),
+  )
+  sim.passUntil(() => refusal !== undefined, 1000)
+  assert.equal(refusal, 'QUORUM_NOT_MET')
+  const old = client.get(leader, key, { r: 'one' })
+  assert.deepEqual([Buffer.from(old.values[0]!.value).toString(), old.receipt.linearizable], ['first', false])
+  sim.network.mend()
+  sim.passUntilNoticed()
+  for (const at of [leader, second, third]) assert.deepEqual(client.values(at, key), ['second'])
+})
+
+test('Strong buckets: idle partitions send no messages, and keep their leader', () => {
+  const { sim, client, second } = simCluster('idle')
+  const types: string[] = []
+  tapData(sim, ({ type }) => types.push(type) > 0)
+  sim.pass(60_000)
+  assert.equal(types.join(), '')
+  client.put(second, key, 'second')
+  sim.pass(100)
+  assert.equal(types.sort().join(), 'forward,forwardResponse,merge,merge,mergeResponse,mergeResponse')
+})
+
+test('Strong buckets: a write whose leader never responds fails with an unknown outcome', () => {
+  const { sim, client, second } = simCluster('no response', { nodes: 4 })
+  const other = sim.nodes.find((node) => !sim.replicasOf(key).includes(node))!
+  tapData(sim, ({ type }) => type !== 'forwardResponse')
+  const { error } = client.attempt(other, key, 'applied')
+  assert.deepEqual([error?.code, error?.outcome], ['TIMEOUT', 'unknown'])
+  assert.deepEqual(client.values(second, key), ['applied'])
+})
+
+test('Strong buckets: a term that only the receiver of a request knows does not block it', () => {
+  const { sim, client, leader, second, third } = simCluster('lone term')
+  // The second replica takes a term, of which only the old leader learns.
+  tapData(sim, (_, { from, to }) => from !== second.name || to !== third.name)
+  sim.network.cut(third.name, leader.name)
+  let isKnown = false
+  tapData(sim, ({ type }, { from, to }) => {
+    isKnown ||= type === 'read' && from === second.name && to === leader.name
+    return true
+  })
+  client.begin(third, key, 'abandoned', { timeoutMs: 600 })
+  assert.ok(sim.passUntil(() => isKnown, 1000))
+  second.kill()
+  sim.network.mend()
+  sim.pass(2000)
+  const beganMs = sim.events.nowMs
+  client.put(leader, key, 'second')
+  assert.ok(sim.events.nowMs - beganMs < 1000, `${sim.events.nowMs - beganMs} ms`)
+})
+
+test('Strong buckets: a value that expired on its way to the leader is gone for the next request of its step', () => {
+  const { sim, client, leader, second } = simCluster('expired in a step')
+  sim.network.lag(leader.name, second.name, 100)
+  sim.network.lag(leader.name, sim.replicasOf(key)[2]!.name, 100)
+  // Both creates wait for the step of the delete.
+  client.begin(leader, key, undefined)
+  sim.pass(1)
+  const creates = [10, undefined].map((ttlMs) => client.begin(leader, key, 'holder', { ifNoneMatch: '*', ttlMs }))
+  sim.pass(1000)
+  for (const { isDone, error } of creates) assert.deepEqual([isDone, error], [true, undefined])
+})
