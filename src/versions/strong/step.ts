@@ -110,14 +110,15 @@ class Step {
     const entries = operations.map(({ key }) => this.#entryOf(key))
     const hasSeveralKeys = entries.some((entry) => entry !== entries[0])
     if (hasSeveralKeys && this.#writesStale(entries)) return undefined
+    // The first key that a request may change stores its response.
+    const home = entries[operations.findIndex(({ mutation }) => MutationKinds[mutation.kind].isRead !== true)]
+    if (hasSeveralKeys && home === undefined && this.#wouldOrderWrites(entries)) return undefined
     const changes: Changes = new Map()
     for (const entry of entries) if (entry.mustWrite) changes.set(entry, entry.state)
     // The next reader of this key need not ask the leader.
     if (!hasSeveralKeys && this.#input.term !== undefined && entries[0]!.state.note.isInTransaction) {
       changes.set(entries[0]!, entries[0]!.state)
     }
-    // The first key that a request may change stores its response.
-    const home = entries[operations.findIndex(({ mutation }) => MutationKinds[mutation.kind].isRead !== true)]
     const earlier = home && writer && earlierResponse(home.state.note, writer, this.#input.closedMs)
     const response = earlier ?? this.#apply(request, entries, home, changes)
     if (!this.#commit(changes)) return isFirst ? refusal('REQUEST_TOO_LARGE') : undefined
@@ -155,6 +156,14 @@ class Step {
     const stale = entries.filter((entry) => entry.isStale && !this.#written.has(entry))
     for (const entry of stale) this.#commit(new Map([[entry, entry.state]]))
     return stale.length > 0
+  }
+
+  /**
+   * Whether a read of these keys would show some writes of this step before the others. Replicas may
+   * get them in another order, and show that one to other readers.
+   */
+  #wouldOrderWrites(entries: readonly Entry[]): boolean {
+    return this.#input.term !== undefined && !this.isAtomic && entries.some((entry) => this.#written.has(entry))
   }
 
   /** Runs the operations of a request, adds what they change to `changes`, and returns the response. */
