@@ -155,6 +155,8 @@ export type ClusterSimOptions = {
   readonly valueBytes?: number
   /** Maximum milliseconds between a response and the client's next operation. Default: a few. */
   readonly thinkMsMax?: number
+  /** Faults strike this many times as often as usual. Default: 1. */
+  readonly faultRate?: number
   /** Share of deletes among the writes. Default: 25. */
   readonly deletePercent?: number
   /** Maximum offset of a clock with the fault `offset`. Default: 240. */
@@ -384,13 +386,11 @@ export class ClusterSim {
     this.history.check(final, this.isStrict, this.clocks, [...hinted, ...early])
   }
 
-  /** Reads all keys before and after the replicas have compared their data. */
+  /** Strong buckets need no exchanges, so it does not wait for them. */
   #checkStrong(strong: StrongWorkload): void {
     this.isSettled = true
     strong.readFinally()
-    this.#compareOften()
-    this.#settle()
-    strong.readFinally()
+    this.#checkQuiet()
     strong.history.check(this.clocks)
   }
 
@@ -665,7 +665,7 @@ export class ClusterSim {
   // Faults.
 
   #planFault(): void {
-    this.events.after(20 + this.random.fraction() * 500, () => {
+    this.events.after((20 + this.random.fraction() * 500) / (this.options.faultRate ?? 1), () => {
       if (this.isHealed) return
       this.#checkLimits()
       if (!this.#isRollingBack) this.#strike(this.random.pick(this.options.faults))
@@ -1258,6 +1258,11 @@ export class ClusterSim {
     this.#runUntil(() => pending === 0, 20_000)
     // A list with few keys per page takes long.
     this.#runUntil(() => this.listers.underWay === 0, 120_000)
+    this.#checkQuiet()
+  }
+
+  /** Checks that the nodes agree, and have no work left. */
+  #checkQuiet(): void {
     this.#passUntilQuiet(15_000)
     this.#passUntilAllVote()
     this.#checkAgreement()

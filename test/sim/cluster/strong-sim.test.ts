@@ -2,6 +2,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { decodePeerMessage, type PeerMessage } from '../../../src/replication/replica/peer-message.ts'
+import { dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
+import type { ReadResponse } from '../../../src/replication/requests.ts'
 import { seed as firstSeed, scale } from '../../tier.ts'
 import { ClusterSim, type ClusterSimOptions } from './cluster-sim.ts'
 import { Channel, type Passing, tap } from './message-tap.ts'
@@ -38,6 +40,10 @@ function tapData(sim: ClusterSim, passes: (message: PeerMessage, passing: Passin
   return tap(sim, (passing) => passing.channel !== Channel.data || passes(decodePeerMessage(passing.body)!, passing))
 }
 
+function textOf({ values }: ReadResponse): string {
+  return Buffer.from(values[0]!.value).toString()
+}
+
 function isolate({ network, nodes }: ClusterSim, { name }: SimNode): void {
   for (const other of nodes) {
     network.cut(name, other.name)
@@ -72,7 +78,7 @@ test('Strong buckets: the majority goes on within a second, and the minority ref
   sim.passUntil(() => refusal !== undefined, 1000)
   assert.equal(refusal, 'QUORUM_NOT_MET')
   const old = client.get(leader, key, { r: 'one' })
-  assert.deepEqual([Buffer.from(old.values[0]!.value).toString(), old.receipt.linearizable], ['first', false])
+  assert.deepEqual([textOf(old), old.receipt.linearizable], ['first', false])
   sim.network.mend()
   sim.passUntilNoticed()
   for (const at of [leader, second, third]) assert.deepEqual(client.values(at, key), ['second'])
@@ -128,4 +134,35 @@ test('Strong buckets: a value that expired on its way to the leader is gone for 
   const creates = [10, undefined].map((ttlMs) => client.begin(leader, key, 'holder', { ifNoneMatch: '*', ttlMs }))
   sim.pass(1000)
   for (const { isDone, error } of creates) assert.deepEqual([isDone, error], [true, undefined])
+})
+
+test('Strong buckets: a read transaction and single reads see two writes in the same order', () => {
+  const [a, b] = ['{key}a', '{key}b']
+  const { sim, client, leader, second } = simCluster('order of a step')
+  for (const each of [a, b]) client.put(leader, each, 'old')
+  sim.pass(100)
+  // The followers read each other, and get the new value of `a` late.
+  const { deliver } = sim.network
+  sim.network.deliver = (from, to, bytes) => {
+    const message = bytes[0] === Channel.data ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
+    const isOfA = message?.type === 'merge' && Buffer.from(message.key).toString() === a
+    const isLate = isOfA || (message?.type === 'read' && to === leader.name)
+    sim.events.after(isLate ? 2000 : 0, () => deliver(from, to, bytes))
+  }
+  // The next three requests wait together for the step of this one.
+  client.begin(leader, key, 'second')
+  client.begin(leader, a, 'new')
+  let together: string[] = []
+  const reads = [a, b].map((each) => ({ op: 'get', key: Buffer.from(each) }) as const)
+  leader.act(({ coordinator }) =>
+    coordinator.transact(sim.bucket, reads, {}, (_, response) => {
+      together = response!.results.map((result) => (result.op === 'get' ? textOf(result.response) : ''))
+    }),
+  )
+  client.begin(leader, b, 'new')
+  sim.pass(50)
+  const [ofB, ofA] = [b, a].map((each) => textOf(client.get(second, each)))
+  assert.ok(sim.passUntil(() => together.length > 0, 5000))
+  assert.deepEqual(together, ['new', 'old'])
+  assert.notDeepEqual([ofA, ofB], ['old', 'new'])
 })

@@ -41,7 +41,8 @@ export const tasks: Record<TaskKind, (context: TaskContext) => Task> = {
     const { random, keys } = context
     const key = random.pick(keys)
     const choice = random.below(10)
-    if (choice < 2) yield [get(key)]
+    if (choice === 0) yield keys.map(get)
+    else if (choice === 1) for (const each of random.shuffle([...keys])) yield [get(each)]
     else if (choice < 5) yield [drawWrite(context, key, drawCondition(random))]
     else if (choice < 9) {
       const seen = resultsOf(yield [get(key)])
