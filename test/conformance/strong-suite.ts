@@ -42,7 +42,7 @@ export function strongSuite(name: string, open: () => Promise<Store>): void {
   strongTest('preconditions hold, or nothing is written', async (strong) => {
     const { etag } = await strong.put('guarded', 'one', { ifNoneMatch: '*' })
     const error = await rejectsWith(strong.put('guarded', 'two', { ifNoneMatch: '*' }), 'PRECONDITION_FAILED', 'none')
-    assert.equal(error.extra?.['etag'], etag)
+    assert.deepEqual([error.extra?.['etag'], error.extra?.['operation']], [etag, undefined])
     await strong.put('guarded', 'two', { ifMatch: ['0000000000000000', etag!] })
     await rejectsWith(strong.put('guarded', 'three', { ifMatch: etag! }), 'PRECONDITION_FAILED', 'none')
     await rejectsWith(strong.delete('guarded', { ifMatch: etag! }), 'PRECONDITION_FAILED', 'none')

@@ -96,7 +96,7 @@ export class StrongRequests {
       operations: [{ key, mutation: mutations.strong(bucket, write) }],
     }
     this.#run(bucket, request, this.#deadline(options.timeoutMs), options, (error, results, receipt) =>
-      done(error, results && this.#writtenOf(results[0]!, receipt!)),
+      done(error && withoutOperation(error), results && this.#writtenOf(results[0]!, receipt!)),
     )
   }
 
@@ -211,6 +211,12 @@ function errorOf({ code, isFinal, operation, etag, closedMs }: Failure, mayHaveA
     return new SunwiseError('TIMEOUT', message, { outcome: 'unknown' })
   }
   return new SunwiseError(code, refusalTexts[code] ?? messageOf(code), { outcome: mayHaveApplied ? 'unknown' : 'none' })
+}
+
+/** The index of the failed operation would mislead for a single write, and within a batch. */
+function withoutOperation(error: SunwiseError): SunwiseError {
+  const { operation, ...extra } = error.extra ?? {}
+  return operation === undefined ? error : new SunwiseError(error.code, error.message, { outcome: error.outcome, extra })
 }
 
 const refusalTexts: Readonly<Partial<Record<Failure['code'], string>>> = {

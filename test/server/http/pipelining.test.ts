@@ -97,6 +97,29 @@ test('Pipelined requests of one key keep their order, in every spelling and acro
   assert.ok(harness.handedOver > requests / 10 && harness.handedOver < requests / 2, 'Both paths served requests')
 })
 
+test('Increments of one key run together, but not with its other requests or with a condition', async () => {
+  await using harness = await Harness.start()
+  const { coordinator } = harness
+  const path = '/v1/kv/default/k'
+  const increment = head(`POST ${path}?increment=1`)
+  const groups = [
+    [increment, increment, increment],
+    [withBody(`PUT ${path}`, '1')],
+    [increment, increment],
+    [head(`POST ${path}?increment=1`, 'If-None-Match: *')],
+    [increment],
+    [head(`GET ${path}`)],
+  ]
+  coordinator.holding = true
+  await using socket = connect(harness.port, '127.0.0.1').on('error', () => {})
+  socket.write(groups.flat().join(''))
+  for (const { length } of groups) {
+    await until('the next requests run', () => coordinator.held.length >= length)
+    assert.equal(coordinator.held.length, length)
+    for (const finish of coordinator.held.splice(0)) finish()
+  }
+})
+
 test('The responses of one loop iteration leave in one write', async (context) => {
   await using harness = await Harness.start()
   const { coordinator } = harness
