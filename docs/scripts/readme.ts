@@ -660,14 +660,12 @@ function withSession(document: string, steps: readonly Step[]): string {
 export function masked(text: string): string {
   return (
     text
-      .replace(/(ETag: |"etag":)"[0-9a-f]{16}"/g, '$1ETAG')
+      .replace(/(ETag: |"etag":)"(?:[0-9a-f]{16}){1,2}"/g, '$1ETAG')
       .replace(/(Sunwise-Context: |"context":")[A-Za-z0-9_-]+/g, '$1CONTEXT')
       .replace(/"cursor":"[A-Za-z0-9_-]+"/g, '"cursor":CURSOR')
       .replace(/"requestId":"[^"]*"/g, '"requestId":ID')
-      .replace(/("expiresAtMs":|Sunwise-Expires: )\d{13}/g, '$1TIME')
+      .replace(/("(?:expires|modified)AtMs":|Sunwise-(?:Expires|Modified): )\d{13}/g, '$1TIME')
       .replace(/Content-Length: \d+/g, 'Content-Length: BYTES')
-      // Only a key's first replica reports the current ETag, and random ids decide which that is.
-      .replace(/("instance":"[^"]*"),"etag":ETAG/g, '$1')
       // One more replica may have responded at the same moment.
       .replace(/(Sunwise-Acks: |"acks":")[123]\/3/g, '$1ACKS')
       .replace(/\b(node|shards|pid)=\S+/g, '$1=VALUE')

@@ -216,7 +216,9 @@ function errorOf({ code, isFinal, operation, etag, closedMs }: Failure, mayHaveA
 /** The index of the failed operation would mislead for a single write, and within a batch. */
 function withoutOperation(error: SunwiseError): SunwiseError {
   const { operation, ...extra } = error.extra ?? {}
-  return operation === undefined ? error : new SunwiseError(error.code, error.message, { outcome: error.outcome, extra })
+  return operation === undefined
+    ? error
+    : new SunwiseError(error.code, error.message, { outcome: error.outcome, extra })
 }
 
 const refusalTexts: Readonly<Partial<Record<Failure['code'], string>>> = {
