@@ -118,7 +118,7 @@ test('Layers: no clock, timer, randomness or promise below server/', () => {
 })
 
 test('Layers: only server/, host/ and entry files import node: modules and packages', () => {
-  const entries = ['index.ts', 'main.ts', 'cli', 'client', 'console', 'host', 'server']
+  const entries = ['index.ts', 'main.ts', 'adapters', 'cli', 'client', 'console', 'host', 'server']
   const wrong = files
     .filter((file) => !entries.includes(top(file)))
     .flatMap((file) =>
@@ -127,6 +127,13 @@ test('Layers: only server/, host/ and entry files import node: modules and packa
         .map((target) => `${file}: ${target}`),
     )
   assert.deepEqual(wrong, [])
+})
+
+test('Layers: adapters use only the public interface of a store, and no package', () => {
+  const allowed = /^(node:|\.\/|\.\.\/(api\/store|base\/errors|base\/option-validator|config)\.ts$)/
+  const adapters = files.filter((file) => top(file) === 'adapters')
+  assert.ok(adapters.length > 5)
+  for (const file of adapters) for (const target of importsOf(file)) assert.match(target, allowed, file)
 })
 
 test('Layers: no catch-all files, barrels or default exports', () => {

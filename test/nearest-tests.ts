@@ -7,8 +7,9 @@
  * of `test/storage/` run, if there are any. Slow tests do not run.
  */
 import { spawnSync } from 'node:child_process'
-import { existsSync, globSync, readFileSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import { dirname, join, normalize, relative } from 'node:path'
+import { projectFiles } from './support/sources.ts'
 
 const root = join(import.meta.dirname, '..')
 /** Maximum number of test files in one run. */
@@ -16,7 +17,7 @@ const testsMax = 6
 
 /** Maps each file to the files that import it, or that start it as a thread or process. */
 function usersOfFiles(): ReadonlyMap<string, readonly string[]> {
-  const uses = globSync('{src,test,docs,native-free-bench}/**/*.ts', { cwd: root }).flatMap((user) => {
+  const uses = projectFiles('{src,test,docs,native-free-bench}/**/*.ts').flatMap((user) => {
     const text = readFileSync(join(root, user), 'utf8')
     const used = new Set([...text.matchAll(/'(\.\.?\/[^'\n]+\.ts)'/g)].map(([, path]) => path!))
     return [...used].map((path) => ({ user, file: normalize(join(dirname(user), path)) }))

@@ -53,7 +53,7 @@ function peakBytesOf(processId: number): number | undefined {
 test('Package: it can be packed and installed (slow)', { timeout: 480_000 }, async () => {
   // Packing builds `dist/`, which must not change the working directory.
   const source = join(folder, 'source')
-  const left = ['node_modules', 'data', 'dist', '.git']
+  const left = ['node_modules', 'data', 'dist', '.git', join('test', 'compat')]
   cpSync(root, source, { recursive: true, filter: (path) => !left.includes(relative(root, path)) })
   symlinkSync(join(root, 'node_modules'), join(source, 'node_modules'))
   await run('npm', ['pack', '--silent', '--pack-destination', folder], { cwd: source, timeout: 240_000 })
@@ -102,6 +102,36 @@ test('Package: the installed library opens a store (slow)', async () => {
   )
   assert.equal((await run(process.execPath, [script], { cwd: app, timeout: 240_000 })).stdout, 'hello')
 })
+
+const adapters = {
+  keyv: 'keyvAdapter',
+  lock: 'acquireLock, tryLock',
+  next: 'incrementalCacheHandler, componentCacheHandler',
+  'rate-limit': 'expressRateLimitStore, fastifyRateLimitStore',
+  session: 'expressSessionStore, fastifySessionStore',
+  unstorage: 'unstorageDriver',
+}
+const adapterImports = Object.entries(adapters)
+  .map(([entry, names]) => `import { ${names} } from 'sunwise/${entry}'`)
+  .join('\n')
+
+/** Loads every adapter without the package that it is for, and takes a lock. */
+async function runAdapters(node: string, directory: string): Promise<void> {
+  const script = join(app, 'adapters.js')
+  writeFileSync(
+    script,
+    `${adapterImports}
+    import { open, SunwiseError } from 'sunwise'
+    const store = await open({ dir: process.argv[2], shards: 1 })
+    const lock = await acquireLock(store, 'a', { ttlMs: 60_000 })
+    const second = await tryLock(store, 'a')
+    await lock.release()
+    await store.close()
+    console.log(second, lock.signal.reason instanceof SunwiseError)`,
+  )
+  const { stdout, stderr } = await run(node, [script, directory], { cwd: app })
+  assert.deepEqual({ stdout, stderr }, { stdout: 'undefined true\n', stderr: '' })
+}
 
 /** Runs `work` against the installed server on the given Node, then stops the server. */
 async function withServer(node: string, flags: string[], work: (http: string, processId: number) => Promise<void>) {
@@ -175,6 +205,7 @@ for (const version of [oldest, '24']) {
     const { stdout, stderr } = await run(node, [script, join(folder, `library-${version}`)], { cwd: app })
     assert.deepEqual({ stdout, stderr }, { stdout: 'hellofunction', stderr: '' })
     assert.equal((await run(node, [program, '--version'])).stdout, `${manifest.version}\n`)
+    await runAdapters(node, join(folder, `adapters-${version}`))
     await run(node, [program, 'cert', 'db1', '--dir', join(folder, `certs-${version}`)])
     const flags = ['--data-dir', join(folder, `data-${version}`), '--shards', '1']
     await withServer(node, flags, (http) => putAndGet(node, http))
@@ -200,6 +231,7 @@ test('Package: the types work with node10, node16 and bundler module resolution 
     source,
     `import { open, type Store } from 'sunwise'
     import { connect } from 'sunwise/client'
+    ${adapterImports}
     export const stores: Promise<Store>[] = [open({ dir: 'data' }), Promise.resolve(connect({ endpoints: [] }))]
     // @ts-expect-error: keys are no numbers
     export const wrong = async (store: Store) => store.get(1)`,

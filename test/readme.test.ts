@@ -36,6 +36,7 @@ import { LocalBucket, LocalStore, open } from '../src/index.ts'
 import { problemOf } from '../src/server/http/problem.ts'
 import { routes } from '../src/server/http/routes.ts'
 import { ServerProcess } from './process/server-process.ts'
+import { compatSkip, linkCompatPackages, needsCompatPackages, withSources } from './support/sources.ts'
 import { temporaryDirectory } from './support/temporary-directory.ts'
 
 const root = join(import.meta.dirname, '..')
@@ -168,18 +169,6 @@ test('masked() hides only the parts of an output that differ between runs', () =
   assert.notEqual(masked('{"code":"NOT_FOUND"}'), masked('{"code":"CONFLICT"}'))
 })
 
-/** The endpoints of `npm start`, as examples list them. */
-const endpointList = /\[('http:\/\/127\.0\.0\.1:707\d'(, )?)+\]/g
-
-/** Makes an example use these sources, and the server at `origin`. */
-function withSources(program: string, origin: string): string {
-  const source = (path: string): string => `from '${join(root, 'src', path)}'`
-  return program
-    .replace(endpointList, `['${origin}']`)
-    .replaceAll("from 'sunwise'", source('index.ts'))
-    .replaceAll("from 'sunwise/client'", source('client/connect.ts'))
-}
-
 test('The TypeScript examples of each page compile and print the output that the page shows (slow)', async (context) => {
   const directory = temporaryDirectory(context)
   await using server = await ServerProcess.start(join(directory, 'server'), {
@@ -189,21 +178,23 @@ test('The TypeScript examples of each page compile and print the output that the
   symlinkSync(join(root, 'node_modules'), join(directory, 'node_modules'))
   const examples = [...pages].flatMap(([path, page], index) => {
     const program = blocksOf(page, 'ts').join('\n')
-    return program === '' ? [] : [{ path, page, program, folder: join(directory, String(index)) }]
+    const skip = needsCompatPackages(program) && compatSkip
+    return program === '' ? [] : [{ path, page, program, skip, folder: join(directory, String(index)) }]
   })
   assert.ok(examples.length > 5)
   for (const { folder, program } of examples) {
     mkdirSync(folder)
-    writeFileSync(join(folder, 'example.ts'), withSources(program, server.ready.http))
+    if (needsCompatPackages(program)) linkCompatPackages(folder)
+    writeFileSync(join(folder, 'example.ts'), withSources(program, [server.ready.http]))
   }
-  const files = examples.map(({ folder }) => join(folder, 'example.ts'))
+  const files = examples.filter(({ skip }) => !skip).map(({ folder }) => join(folder, 'example.ts'))
   const flags = ['--ignoreConfig', '--noEmit', '--strict', '--skipLibCheck', '--allowImportingTsExtensions']
   const language = ['--target', 'esnext', '--module', 'nodenext', '--types', 'node']
   const compiler = join(root, 'node_modules', 'typescript', 'bin', 'tsc')
   const checked = spawnSync(process.execPath, [compiler, ...flags, ...language, ...files], { encoding: 'utf8' })
   assert.equal(checked.stdout, '')
-  for (const { path, page, folder } of examples) {
-    await context.test(path, () => {
+  for (const { path, page, skip, folder } of examples) {
+    await context.test(path, { skip }, () => {
       const { stdout, stderr, status } = spawnSync(process.execPath, ['example.ts'], {
         cwd: folder,
         encoding: 'utf8',

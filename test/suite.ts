@@ -4,10 +4,11 @@
  *   node test/suite.ts fast [FILE ...]    the tests of `npm test`
  *   node test/suite.ts slow [FILE ...]    the tests with a title that ends in ` (slow)`
  */
-import { existsSync, globSync } from 'node:fs'
+import { existsSync } from 'node:fs'
 import { join, relative } from 'node:path'
 import { closingLines, isPassed } from './runner/closing-lines.ts'
 import { runTier } from './runner/run-tier.ts'
+import { projectFiles } from './support/sources.ts'
 import { scale, seed } from './tier.ts'
 
 const root = join(import.meta.dirname, '..')
@@ -18,8 +19,7 @@ if ((tier !== 'fast' && tier !== 'slow') || missing !== undefined) {
   process.exit(2)
 }
 
-const files =
-  named.length > 0 ? named.map((file) => relative(root, file)) : globSync('test/**/*.test.ts', { cwd: root }).sort()
+const files = named.length > 0 ? named.map((file) => relative(root, file)) : projectFiles('test/**/*.test.ts')
 const result = await runTier({ root, tier, files, print: (text) => process.stdout.write(text) })
 console.log(`\nThe ${tier} tests, with SUNWISE_TEST_SEED=${seed} SUNWISE_TEST_SCALE=${scale}`)
 console.log(closingLines(result).join('\n'))

@@ -43,7 +43,12 @@ const program = join(root, 'src', 'main.ts')
 
 /** Returns the text of every page, by its path from the project's root. */
 export function readPages(): ReadonlyMap<string, string> {
-  const paths = ['README.md', 'CONTRIBUTING.md', 'SECURITY.md', ...globSync('docs/**/*.md', { cwd: root }).sort()]
+  const paths = [
+    'README.md',
+    'CONTRIBUTING.md',
+    'SECURITY.md',
+    ...globSync(['docs/**/*.md', 'examples/*/*.md'], { cwd: root }).sort(),
+  ]
   return new Map(paths.map((path) => [path, readFileSync(join(root, path), 'utf8')]))
 }
 

@@ -1,8 +1,9 @@
 import assert from 'node:assert/strict'
-import { globSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 import { testsOf } from '../nearest-tests.ts'
+import { projectFiles } from '../support/sources.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { closingLines, isPassed } from './closing-lines.ts'
 import { runTier, type TierOptions } from './run-tier.ts'
@@ -80,7 +81,7 @@ test('Runner: a run fails if nothing ran, or if a test was lost on the way', asy
 
 test('Runner: it finds every file of this project that defines tests', () => {
   const root = join(import.meta.dirname, '../..')
-  const lost = globSync('{src,test,docs,deploy,native-free-bench}/**/*.{ts,mts,js,mjs}', { cwd: root }).filter(
+  const lost = projectFiles('{src,test,docs,deploy,native-free-bench}/**/*.{ts,mts,js,mjs}').filter(
     (file) =>
       !/^test\/.*\.test\.ts$/.test(file) &&
       /^import (?!type )[^;\n]*\b(test|it|suite|describe)\b.* from 'node:test'/m.test(

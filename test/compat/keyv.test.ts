@@ -1,0 +1,74 @@
+import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import type { KeyvStoreAdapter } from 'keyv'
+import { keyvAdapter } from '../../src/adapters/keyv.ts'
+import { runChecks } from '../adapters/stores.ts'
+import { range } from '../support/concurrency.ts'
+import { compatSkip as skip } from '../support/sources.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
+import { runProcess } from '../support/test-process.ts'
+
+test('Keyv: the official suite passes, embedded and through the client (slow)', { skip }, async (t) => {
+  const report = join(temporaryDirectory(t), 'report.json')
+  const vitest = [process.execPath, 'node_modules/vitest/vitest.mjs', 'run', 'keyv.spec.ts']
+  const flags = ['--experimental.viteModuleRunner=false', '--experimental.nodeLoader=false', '--no-cache']
+  const output = ['--testTimeout=60000', '--reporter=default', '--reporter=json', `--outputFile=${report}`]
+  const { code, stdout, stderr } = await runProcess([...vitest, ...flags, ...output], { cwd: import.meta.dirname })
+  assert.equal(code, 0, stdout + stderr)
+  const { numPassedTests, numTotalTests } = JSON.parse(readFileSync(report, 'utf8'))
+  t.diagnostic(`${numPassedTests} tests`)
+  assert.ok(numPassedTests === numTotalTests && numTotalTests > 80)
+})
+
+test('Keyv: versions 5 and 6 (slow)', { skip }, async (t) => {
+  const { Keyv: Keyv5 } = await import('keyv')
+  const { Keyv: Keyv6 } = await import('keyv6')
+  await runChecks(t, {
+    'the store expires the values': async (store) => {
+      const adapter: KeyvStoreAdapter = keyvAdapter(store)
+      for (const keyv of [new Keyv5(adapter), new Keyv6(keyvAdapter(store))]) {
+        const startMs = Date.now()
+        await keyv.set('one', 1, 60_000)
+        assert.deepEqual(await keyv.setMany([{ key: 'many', value: 2, ttl: 60_000 }]), [true])
+        const entries = await Array.fromAsync(store.list())
+        assert.equal(entries.length, 2)
+        for (const { expiresAtMs } of entries) assert.ok(Math.abs(expiresAtMs! - startMs - 60_000) < 30_000)
+        assert.equal(await keyv.set('forever', 1, Number.MAX_SAFE_INTEGER), true)
+        await keyv.clear()
+      }
+    },
+    'keyv 6 has its own results for many keys': async (store) => {
+      const keyv = new Keyv6(keyvAdapter(store), { namespace: 'users' })
+      await keyv.set('a', { bytes: Buffer.from('x') })
+      assert.deepEqual(await keyv.getMany(['a', 'b']), [{ bytes: Buffer.from('x') }, undefined])
+      assert.deepEqual(await keyv.hasMany(['a', 'b']), [true, false])
+      assert.deepEqual(await Array.fromAsync(keyv.iterator()), [['a', { bytes: Buffer.from('x') }]])
+      assert.deepEqual(await keyv.deleteMany(['a', 'b']), [true, false])
+    },
+    'keyv 6 works without serialization, and in a strong bucket': async (store) => {
+      const keyv = new Keyv6({ store: keyvAdapter(store, { bucket: 'strong' }), serialization: false })
+      await keyv.set('a', { b: [1] })
+      assert.deepEqual(await keyv.get('a'), { b: [1] })
+      assert.deepEqual([await keyv.delete('a'), await keyv.delete('a')], [true, false])
+    },
+    'clear leaves other namespaces and other keys': async (store) => {
+      const [plain, outer, inner] = [{}, { namespace: 'a' }, { namespace: 'a:b' }].map(
+        (options) => new Keyv6(keyvAdapter(store), options),
+      )
+      await store.put('mine', 'stays')
+      await inner!.set('key', 1)
+      await outer!.setMany(Array.from(range(1_100), (index) => ({ key: `b:${index}`, value: index })))
+      await plain!.clear()
+      assert.equal(await outer!.get('b:1099'), 1_099)
+      await outer!.clear()
+      const left = await Array.fromAsync(store.list(), ({ key }) => key)
+      assert.deepEqual(left.sort(), ['keyv:a%3Ab:key', 'mine'])
+    },
+    'errors of the store reach the application': async (store) => {
+      const keyv = new Keyv5({ store: keyvAdapter(store), throwOnErrors: true })
+      await assert.rejects(keyv.setMany([{ key: 'k'.repeat(3_000), value: 1 }]), { code: 'BAD_KEY' })
+    },
+  })
+})

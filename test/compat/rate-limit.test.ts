@@ -1,0 +1,128 @@
+import assert from 'node:assert/strict'
+import { createServer } from 'node:http'
+import { test } from 'node:test'
+import type { RateLimitPluginOptions } from '@fastify/rate-limit'
+import { expressRateLimitStore, fastifyRateLimitStore } from '../../src/adapters/rate-limit.ts'
+import type { Store } from '../../src/index.ts'
+import { runChecks } from '../adapters/stores.ts'
+import { range } from '../support/concurrency.ts'
+import { compatSkip as skip } from '../support/sources.ts'
+import { until } from '../support/wait.ts'
+import { Browser, serve } from './browser.ts'
+
+const windowMs = 600_000
+
+test('Rate limits: express-rate-limit (slow)', { skip }, async (t) => {
+  const { default: express } = await import('express')
+  const { rateLimit } = await import('express-rate-limit')
+  const appOf = (limiter: ReturnType<typeof rateLimit>) =>
+    createServer(
+      express()
+        .set('env', 'test')
+        .get('/:status', limiter, (request, response) => response.sendStatus(+request.params['status']!)),
+    )
+  await runChecks(t, {
+    'two servers let exactly the limit pass': async (store, t) => {
+      const limiters = Array.from(range(2), () =>
+        rateLimit({ limit: 10, windowMs, store: expressRateLimitStore(store) }),
+      )
+      const origins = await Promise.all(limiters.map((limiter) => serve(t, appOf(limiter))))
+      const responses = await Promise.all(
+        Array.from(range(30), (index) => new Browser(origins[index % 2]!).request('/200')),
+      )
+      assert.equal(responses.filter(({ status }) => status === 200).length, 10)
+      const waitSeconds = Number(responses.find(({ status }) => status === 429)!.headers.get('retry-after'))
+      assert.ok(waitSeconds > 540 && waitSeconds <= 601, `${waitSeconds}`)
+      assert.equal((await limiters[0]!.getKey('127.0.0.1'))!.totalHits, 30)
+      await limiters[1]!.resetKey('127.0.0.1')
+      assert.equal((await new Browser(origins[0]!).request('/200')).status, 200)
+    },
+    'a window ends, although refused requests go on': async (store, t) => {
+      const limiter = rateLimit({ limit: 1, windowMs: 300, store: expressRateLimitStore(store) })
+      const browser = new Browser(await serve(t, appOf(limiter)))
+      for (const status of [429, 200])
+        await until(`${status}`, async () => (await browser.request('/200')).status === status)
+    },
+    'skipped requests are taken back': async (store, t) => {
+      const settings = { limit: 1, windowMs, skipSuccessfulRequests: true }
+      const limiter = rateLimit({ ...settings, store: expressRateLimitStore(store) })
+      const browser = new Browser(await serve(t, appOf(limiter)))
+      await browser.request('/200')
+      await until('the request is taken back', async () => (await limiter.getKey('127.0.0.1'))!.totalHits === 0)
+      assert.deepEqual([(await browser.request('/401')).status, (await browser.request('/401')).status], [401, 429])
+    },
+    'a failure of the store is an error of the server': async (store, t) => {
+      const limiter = rateLimit({ store: expressRateLimitStore(store, { bucket: 'available' }) })
+      const { status, text } = await new Browser(await serve(t, appOf(limiter))).request('/200')
+      assert.equal(status, 500)
+      assert.match(text, /strong/)
+    },
+    'a late refund gives no credit, and a reset leaves other limiters': async (store) => {
+      const [limits, others] = [expressRateLimitStore(store), expressRateLimitStore(store, { prefix: 'login:' })]
+      await limits.decrement('a')
+      assert.equal(await limits.get('a'), undefined)
+      await Promise.all([limits.increment('a'), others.increment('a')])
+      await Promise.all(Array.from(range(3), () => limits.decrement('a')))
+      for (const expected of [1, 2]) assert.equal((await limits.increment('a')).totalHits, expected)
+      await limits.resetAll()
+      assert.deepEqual([await limits.get('a'), (await others.get('a'))!.totalHits], [undefined, 1])
+    },
+  })
+})
+
+test('Rate limits: @fastify/rate-limit (slow)', { skip }, async (t) => {
+  const { fastify } = await import('fastify')
+  const { fastifyRateLimit } = await import('@fastify/rate-limit')
+  async function appOf(store: Store, settings: RateLimitPluginOptions) {
+    const app = fastify()
+    await app.register(fastifyRateLimit, { timeWindow: windowMs, ...settings, store: fastifyRateLimitStore(store) })
+    return app.get('/', async () => '')
+  }
+  await runChecks(t, {
+    'two servers let exactly the limit pass': async (store) => {
+      const apps = await Promise.all(Array.from(range(2), () => appOf(store, { max: 10 })))
+      const responses = await Promise.all(Array.from(range(30), (index) => apps[index % 2]!.inject('/')))
+      assert.equal(responses.filter(({ statusCode }) => statusCode === 200).length, 10)
+      assert.equal((await apps[0]!.inject({ url: '/', remoteAddress: '10.0.0.1' })).statusCode, 200)
+    },
+    'routes count separately, and those of a group together': async (store) => {
+      const app = await appOf(store, { max: 1 })
+      for (const url of ['/a', '/b']) app.get(url, { config: { rateLimit: { max: 1 } } }, async () => '')
+      for (const url of ['/c', '/d']) app.get(url, { config: { rateLimit: { max: 1, groupId: 'g' } } }, async () => '')
+      const statuses = []
+      for (const url of ['/', '/a', '/b', '/c', '/', '/a', '/d']) statuses.push((await app.inject(url)).statusCode)
+      assert.deepEqual(statuses, [200, 200, 200, 200, 429, 429, 429])
+    },
+    'refused requests extend the window if the plugin says so': async (store) => {
+      const waits = async (remoteAddress: string, settings: RateLimitPluginOptions): Promise<number> => {
+        const app = await appOf(store, { max: 1, ...settings })
+        await app.inject({ url: '/', remoteAddress })
+        const key = `rate-limit:global:${remoteAddress}`
+        await store.bucket('strong').touch(key, 60_000)
+        await app.inject({ url: '/', remoteAddress })
+        return Math.round(Number((await app.inject({ url: '/', remoteAddress })).headers['retry-after']) / 60)
+      }
+      assert.equal(await waits('10.0.0.1', {}), 1)
+      assert.equal(await waits('10.0.0.2', { continueExceeding: true }), 10)
+      assert.equal(await waits('10.0.0.3', { exponentialBackoff: true }), 20)
+    },
+    'a failure of the store is an error of the server': async (store) => {
+      const app = fastify()
+      await app.register(fastifyRateLimit, { store: fastifyRateLimitStore(store, { bucket: 'absent' }) })
+      assert.equal((await app.get('/', async () => '').inject('/')).statusCode, 500)
+    },
+    'an application reads and refunds a count': async (store) => {
+      const app = await appOf(store, { global: false })
+      const check = app.createRateLimit({ max: 5 })
+      app.get('/check', async (request) => {
+        const remaining = []
+        for (const options of [{ increment: false }, {}, {}, { increment: false }, { refund: true }]) {
+          const result = await check(request, options)
+          remaining.push(!result.isAllowed && result.remaining)
+        }
+        return remaining
+      })
+      assert.deepEqual((await app.inject('/check')).json(), [5, 4, 3, 3, 4])
+    },
+  })
+})
