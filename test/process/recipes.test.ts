@@ -3,10 +3,11 @@
  * loaded three times, as three applications that use one node each.
  */
 import assert from 'node:assert/strict'
-import { readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { connect } from '../../src/client/connect.ts'
+import { compatSkip, linkCompatPackages, needsCompatPackages, withSources } from '../support/sources.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { foundCluster } from './found-cluster.ts'
 
@@ -24,13 +25,12 @@ function programOf(name: string): string {
 /** Runs the program of a page with a client of one node. The store stays open. */
 async function load(name: string, endpoint: string, path: string): Promise<Application> {
   const client = JSON.stringify(join(root, 'src', 'client', 'connect.ts'))
-  const program = programOf(name)
-    .replace(/^import .* from 'sunwise.*$/gm, '')
+  const program = withSources(programOf(name).replace(/^import .* from 'sunwise(\/client)?'$/gm, ''), [])
     .replace(
       /^await using store = .*$/m,
       `export const store = connect({ endpoints: ['${endpoint}'], timeoutMs: 60_000 })`,
     )
-    .replaceAll(/^async function/gm, 'export async function')
+    .replaceAll(/^(async function|const keyv)/gm, 'export $1')
     .replace("'./old'", JSON.stringify(`${path}.level`))
   writeFileSync(path, `import { connect } from ${client}\nconst console = { log() {} }\n${program}`)
   return await import(path)
@@ -65,27 +65,31 @@ const checks: Readonly<Record<string, (applications: readonly Application[]) => 
   },
   'from-keyv-or-level.md': async (applications) => {
     const values = ['Ada', '42', 42, '', null, false, { a: ['b'] }]
-    await atOnce(applications, values.length, (each, index) => each['set']!(`keyv${index}`, values[index], 600_000))
-    const read = await atOnce(applications.toReversed(), values.length + 1, (each, index) =>
-      each['get']!(`keyv${index}`),
-    )
+    const keyvs = applications.map((each) => each['keyv'] as unknown as Application)
+    await atOnce(keyvs, values.length, (each, index) => each['set']!(`keyv${index}`, values[index], 600_000))
+    const read = await atOnce(keyvs.toReversed(), values.length + 1, (each, index) => each['get']!(`keyv${index}`))
     assert.deepEqual(read, [...values, undefined])
   },
   'rate-limiter.md': async (applications) => {
-    const passed = async (among: readonly Application[], count: number, userOf: (index: number) => string) =>
-      (await atOnce(among, count, (each, index) => each['isAllowed']!(userOf(index), 0))).filter(Boolean).length
-    assert.equal(await passed(applications.slice(0, 1), 4, () => 'bob'), 3)
-    assert.equal(await passed(applications, 150, () => 'eve'), 3)
-    assert.equal(await passed(applications, 150, (index) => `user${index}`), 150)
+    const passed = async (call: string, nameOf: (index: number) => string) => {
+      const results = await atOnce(applications, 150, (each, index) => each[call]!(nameOf(index)))
+      return results.filter((result) => result === true || result === 200).length
+    }
+    for (const call of ['statusOf', 'isAllowed']) {
+      assert.equal(await passed(call, () => '10.0.0.1'), 3)
+      assert.equal(await passed(call, (index) => `10.0.1.${index}`), 150)
+    }
   },
   'sessions.md': async (applications) => {
-    const ids = await atOnce(applications, 30, (each, index) => each['logIn']!(`user${index}`))
-    const resumeAll = () => atOnce(applications, 90, (each, index) => each['resume']!(ids[Math.floor(index / 3)]))
-    for (const [index, login] of (await resumeAll()).entries()) {
-      assert.equal((login as { userId: string }).userId, `user${Math.floor(index / 3)}`)
-    }
-    await Promise.all([resumeAll(), atOnce(applications, 30, (each, index) => each['logOut']!(ids[index]))])
-    assert.deepEqual(new Set(await resumeAll()), new Set([undefined]))
+    const send = (each: Application, url: string, id?: string) =>
+      each['send']!(url, id) as Promise<{ text: string; sessionId: string }>
+    const logins = await atOnce(applications, 30, (each, index) => send(each, `/login/user${index}`))
+    const ids = logins.map(({ sessionId }) => sessionId)
+    const resumeAll = () =>
+      atOnce(applications, 90, async (each, index) => (await send(each, '/me', ids[Math.floor(index / 3)])).text)
+    for (const [index, user] of (await resumeAll()).entries()) assert.equal(user, `user${Math.floor(index / 3)}`)
+    await Promise.all([resumeAll(), atOnce(applications, 30, (each, index) => send(each, '/logout', ids[index]))])
+    assert.deepEqual(new Set(await resumeAll()), new Set(['nobody']))
   },
 }
 
@@ -100,14 +104,17 @@ test('The recipes work with concurrent calls on three nodes (slow)', async (t) =
   await using held = new AsyncDisposableStack()
   const directory = temporaryDirectory(t)
   symlinkSync(join(root, 'node_modules'), join(directory, 'node_modules'))
+  const programs = join(directory, 'programs')
+  mkdirSync(programs)
+  linkCompatPackages(programs)
   const flags = ['--shards', '1', '--memory', '128mb', '--durability', 'os']
   const founders = ['a', 'b', 'c'].map((name) => ({ directory: join(directory, name), flags }))
   const nodes = await foundCluster(held, founders)
   for (const [name, check] of Object.entries(checks)) {
-    await t.test(name, async () => {
+    await t.test(name, { skip: needsCompatPackages(programOf(name)) && compatSkip }, async () => {
       const applications: Application[] = []
       for (const [index, { ready }] of nodes.entries()) {
-        const application = await load(name, ready.http, join(directory, `${name}.${index}.mts`))
+        const application = await load(name, ready.http, join(programs, `${name}.${index}.mts`))
         held.use(application['store'] as unknown as AsyncDisposable)
         applications.push(application)
       }
@@ -115,7 +122,9 @@ test('The recipes work with concurrent calls on three nodes (slow)', async (t) =
     })
   }
   await t.test('update() keeps the expiry through every node', async () => {
-    const stores = nodes.map(({ ready }) => held.use(connect({ endpoints: [ready.http], timeoutMs: 60_000 })))
+    const stores = nodes.map(({ ready }) =>
+      held.use(connect({ endpoints: [ready.http], timeoutMs: 60_000 })).bucket('strong'),
+    )
     const { expiresAtMs } = await stores[0]!.put('count', 0, { ttlMs: 600_000 })
     await Promise.all(stores.map((store) => store.update('count', ([value]) => value!.json<number>() + 1)))
     const entry = (await stores[0]!.get('count'))!

@@ -5,8 +5,10 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { promisify } from 'node:util'
+import { fastifySessionStore } from '../../src/adapters/session.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { connect } from '../../src/client/connect.ts'
+import type { Store } from '../../src/index.ts'
 import { until } from '../support/wait.ts'
 import { TorturedCluster, type TorturedNode } from '../torture/tortured-cluster.ts'
 
@@ -26,6 +28,19 @@ async function runExample(endpoints: readonly string[]): Promise<void> {
   assert.equal(stdout, blockOf('text').repeat(users.length))
 }
 
+/** Logs each user in, saves the session, and logs out. */
+async function useSessions(store: Store, round: number): Promise<void> {
+  const { get, set, compareAndSet, destroy } = fastifySessionStore(store, { bucket: 'sessions' })
+  for (const user of users) {
+    const id = `${user} ${round}`
+    await promisify(set)(id, {})
+    await promisify(compareAndSet)(id, id, { user })
+    assert.deepEqual(await promisify(get)(id), { user })
+    await promisify(destroy)(id)
+    assert.equal(await promisify(get)(id), null)
+  }
+}
+
 for (const zones of [
   ['east', 'west', 'east', 'west'],
   ['east', 'west'],
@@ -36,10 +51,11 @@ for (const zones of [
     const endpoints = cluster.nodes.map(({ server }) => server!.ready.http)
     {
       await using store = connect({ endpoints })
-      await store.putBucket('profiles', { r: 'one', w: 'one' })
+      for (const name of ['profiles', 'sessions']) await store.putBucket(name, { r: 'one', w: 'one' })
       for (const user of users) await store.put(user, '0', { w: 'all' })
     }
-    const levels = zones.length > 2 ? ({ r: 'one', sloppy: true } as const) : ({ r: 'one', w: 'one' } as const)
+    const writeLevels = zones.length > 2 ? { sloppy: true } : ({ w: 'one' } as const)
+    const levels = { ...writeLevels, r: 'one' } as const
     const seesAlive = async (node: TorturedNode, count: number): Promise<boolean> =>
       (await cluster.request(node, 'GET', '/v1/cluster'))?.body.toString().match(/"isAlive":true/g)?.length === count
 
@@ -48,6 +64,7 @@ for (const zones of [
       for (const node of cluster.up) await until('the loss is noticed', () => seesAlive(node, zones.length / 2))
       await runExample(endpoints)
       await using store = connect({ endpoints })
+      await useSessions(store, round)
       const defaults = await Promise.allSettled(users.map((user) => store.get(user, { timeoutMs: 300 })))
       assert.ok(
         defaults.some(({ status }) => status === 'rejected'),
@@ -56,7 +73,7 @@ for (const zones of [
       for (const user of users) {
         const entry = await store.update(user, ([value]) => String(Number(value!.text()) + 1), levels)
         assert.equal(entry!.text(), String(round + 1))
-        await store.delete(`absent ${user}`, levels)
+        await store.delete(`absent ${user}`, writeLevels)
       }
       assert.equal((await Array.fromAsync(store.list({ r: 'one' }))).length, users.length)
       if (round > 0) continue
