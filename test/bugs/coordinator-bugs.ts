@@ -2,9 +2,7 @@
 
 import { keyText } from '../../src/base/bytes.ts'
 import { SunwiseError } from '../../src/base/errors.ts'
-import { ConditionalWrites } from '../../src/replication/coordinator/conditional-writes.ts'
 import { Coordinator } from '../../src/replication/coordinator/coordinator.ts'
-import { Forwards } from '../../src/replication/coordinator/forwards.ts'
 import { QuorumList } from '../../src/replication/coordinator/quorum-list.ts'
 import { QuorumWrites } from '../../src/replication/coordinator/quorum-write.ts'
 import { OpenSession } from '../../src/replication/coordinator/sessions.ts'
@@ -12,12 +10,12 @@ import { WriteNaming } from '../../src/replication/coordinator/write-naming.ts'
 import { bucketNotHere, isTransientForRead, quorumNotMet } from '../../src/replication/quorum.ts'
 import { LocalShards } from '../../src/replication/replica/local-shards.ts'
 import { PeerCalls } from '../../src/replication/replica/peer-calls.ts'
-import { RepeatedRequests } from '../../src/replication/replica/repeated-requests.ts'
 import { mergePages } from '../../src/replication/replica/replica-pages.ts'
 import { ReplicaServer } from '../../src/replication/replica/replica-server.ts'
 import { readWithSeen } from '../../src/replication/replica/seen-dots.ts'
 import { SharedRouting } from '../../src/replication/replica/shared-routing.ts'
 import { TopologyRouting } from '../../src/replication/replica/topology-routing.ts'
+import { Forwards } from '../../src/replication/strong/forwards.ts'
 import { ShardReader } from '../../src/storage/shard-reader.ts'
 import { emptyVersionSet, shownToWriter } from '../../src/versions/version-set.ts'
 import type { Bug } from './bug.ts'
@@ -134,8 +132,8 @@ export const bugs: readonly Bug[] = [
   {
     name: 'reports an unacknowledged forwarded write as not applied',
     plant: () =>
-      wrap(Forwards, 'send', (original, to, message, deadlineMs, done) =>
-        original(to, message, deadlineMs, (error, written) =>
+      wrap(Forwards, 'send', (original, bucket, partition, request, deadlineMs, signal, done) =>
+        original(bucket, partition, request, deadlineMs, signal, (error, written) =>
           done(
             error?.code === 'TIMEOUT' ? new SunwiseError('TIMEOUT', error.message, { outcome: 'none' }) : error,
             written,
@@ -168,14 +166,6 @@ export const bugs: readonly Bug[] = [
     test: responses('a replica that missed the last write of a client fetches it before the next write'),
   },
   {
-    name: 'checks a precondition against one replica',
-    plant: () =>
-      withOptions(ConditionalWrites, ({ reads }) => ({
-        reads: { read: (bucket, key, _level, deadlineMs, done) => reads.read(bucket, key, 'one', deadlineMs, done) },
-      })),
-    test: failover('a precondition is checked against R replicas, not a stale first replica'),
-  },
-  {
     name: 'leaves no hint before the deadline',
     hasSwitch: true,
     test: failover('an acked write leaves a hint for a silent replica long before its deadline'),
@@ -205,11 +195,6 @@ export const bugs: readonly Bug[] = [
     name: 'leaves no hint for a replica that missed a write',
     plant: () => withOptions(QuorumWrites, ({ hints }) => ({ hints: overriding(hints, { missed: () => {} }) })),
     test: scenario('refused.txt'),
-  },
-  {
-    name: 'coordinates a duplicated request twice',
-    plant: () => wrap(RepeatedRequests, 'isRepeated', () => false),
-    test: failover('a forwarded write that was refused is not applied when it arrives again'),
   },
   {
     name: 'accepts responses to its previous process',
@@ -322,10 +307,5 @@ export const bugs: readonly Bug[] = [
       file: 'test/replication/coordinator/batch.test.ts',
       name: 'runBatch() applies operations on one key in request order, whatever the order of responses',
     },
-  },
-  {
-    name: 'retries a write that may be applied',
-    hasSwitch: true,
-    test: failover('a conditional write with an unknown outcome is not retried on the next replica'),
   },
 ]
