@@ -39,7 +39,6 @@ const sampleNames = [
   'skips read repair',
   'ignores differing responses',
   'counts a failure as an ack',
-  'retries a write that may be applied',
   'lists from the live replicas, however few',
   'ignores the checksum of a catalog row',
   'accepts the certificate of another node',

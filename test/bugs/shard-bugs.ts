@@ -20,6 +20,7 @@ import { PageReads } from '../../src/storage/tables/page-reads.ts'
 import { Seek, TableFinder } from '../../src/storage/tables/table-finder.ts'
 import { TableReads } from '../../src/storage/tables/table-reads.ts'
 import { apply } from '../../src/versions/mutation.ts'
+import { decodeMutation } from '../../src/versions/mutation-codec.ts'
 import { covers } from '../../src/versions/version-set.ts'
 import type { Bug } from './bug.ts'
 import {
@@ -62,16 +63,19 @@ export const bugs: readonly Bug[] = [
     name: 'ignores earlier writes of the same group',
     plant: () => wrap(StagedRecords, 'find', () => 0),
     test: {
-      file: 'test/index.test.ts',
-      name: 'Store.batch() checks a precondition against earlier writes of the same batch',
+      file: 'test/shard/shard.test.ts',
+      name: 'Shard: preconditions see earlier commands of the same iteration',
     },
   },
   {
     name: 'ignores If-Match',
     plant: () =>
-      wrapFunction(apply, (original, set, { condition, ...mutation }, ...rest) =>
-        original(set, { ...mutation, condition: condition && { ...condition, ifMatch: undefined } }, ...rest),
-      ),
+      wrapFunction(decodeMutation, (original, ...args) => {
+        const mutation = original(...args)
+        return mutation?.condition
+          ? { ...mutation, condition: { ...mutation.condition, ifMatch: undefined } }
+          : mutation
+      }),
     test: synced,
   },
   {
@@ -89,7 +93,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'checks preconditions and contexts against memory only',
-    plant: () => stubIf(handling(FrameKind.write), TableFinder, 'seek', Seek.absent),
+    plant: () => stubIf(handling(FrameKind.write, FrameKind.step), TableFinder, 'seek', Seek.absent),
     test: beyondMemory,
   },
   {

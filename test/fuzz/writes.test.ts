@@ -9,6 +9,7 @@ import { ActorRegistry } from '../../src/versions/actor-registry.ts'
 import { apply } from '../../src/versions/mutation.ts'
 import { decodeMutation, encodeMutation } from '../../src/versions/mutation-codec.ts'
 import { decodeSet, encodeSet } from '../../src/versions/set-codec.ts'
+import { emptyNote, encodeNote } from '../../src/versions/strong/note.ts'
 import { counterOf, emptyVersionSet, sync, type VersionSet } from '../../src/versions/version-set.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
@@ -26,7 +27,7 @@ const mutations = [
   mutationOf({ stamp, isBlind: true, contentType: 'text/plain' }),
   mutationOf({ kind: 'delete', operand: new Uint8Array(0), stamp, isBlind: true, context }),
   mutationOf({ stamp, keepsIdUntilUs: nowUs, context: { ...context, dot: { low: 3, high: 0, counter: 1 } } }),
-  mutationOf({ stamp, condition: { ifMatch: [{ low: 1, high: 2 }], ifNoneMatch: false } }),
+  mutationOf({ stamp, condition: { ifMatch: [stamp], ifNoneMatch: false } }),
   mutationOf({ stamp, condition: { ifMatch: undefined, ifNoneMatch: true } }),
 ].map((mutation) => encodeMutation(mutation).slice())
 
@@ -42,6 +43,11 @@ const sets: readonly VersionSet[] = [
     cutoff: stamp,
   },
   { ...setOf([versionOf(1, 4, { stamp }), versionOf(2, 2, { stamp })], vector), cutoff, keptIds: [stamp] },
+  {
+    ...setOf([versionOf(2, 5, { stamp, isBlind: true })], [{ actor: 2, counter: 5 }]),
+    cutoff: stamp,
+    note: encodeNote(emptyNote),
+  },
 ]
 const encodedSets = sets.map((set) => encodeSet(set, plainActors).slice())
 
@@ -65,7 +71,7 @@ fuzz('a mutation has one form in bytes, and applying it leaves a valid set', () 
     const actors = new ActorRegistry()
     const set = decoded(encodedSets[random.below(sets.length)]!, actors)
     const actor = actors.indexOf(0x1234_5678, 0x9abc_def0)
-    const next = apply(set, mutation, { actor, counter: counterOf(set.vector, actor) + 1 }, nowUs / 1000, actors)
+    const next = apply(set, mutation, { actor, counter: counterOf(set.vector, actor) + 1 }, actors)
     if (typeof next !== 'string') assertValid(next, actors)
     return true
   },

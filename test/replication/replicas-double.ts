@@ -1,5 +1,7 @@
 import assert from 'node:assert/strict'
+import { Promises } from '../../src/replication/replica/promises.ts'
 import { Replicas, type ReplicasOptions } from '../../src/replication/replica/replicas.ts'
+import { SimCatalog } from '../sim/sim-catalog.ts'
 
 /** Returns the replicas as `self` sees them. `shards` has only the calls that the test expects. */
 export function replicasOf(
@@ -8,11 +10,13 @@ export function replicasOf(
   calls: ReplicasOptions['calls'] = { request: () => assert.fail('No peer is called') },
   epoch = (): number => 1,
 ): Replicas {
+  const catalog = new SimCatalog()
   return new Replicas({
     self,
     localShards: shards as ReplicasOptions['localShards'],
     hints: { keep: () => assert.fail('This node is no fallback') },
     calls,
+    promises: new Promises({ catalog, routing: () => ({ changedAt: () => 1 }), advance: (done) => done(undefined) }),
     routing: () => ({ epoch: epoch(), epochsAt: () => ({ epoch: epoch(), minEpoch: epoch() }) }),
   })
 }

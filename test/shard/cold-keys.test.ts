@@ -17,11 +17,14 @@ import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { SimJobs } from '../sim/sim-jobs.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
-import { bucketOf, type Result, ShardFixture, send } from '../support/shard-fixture.ts'
+import { bucketOf, type Result, ShardFixture, send, strongBucket } from '../support/shard-fixture.ts'
 import { tableJobs } from '../support/sim-store.ts'
 import { scale } from '../tier.ts'
 
 const segmentBytes = 16384
+
+/** Keys that end with an odd digit are in the strong bucket. */
+const isStrong = (key: string): boolean => /[13579]$/.test(key)
 
 /**
  * Checks the buffers of blocks that were read asynchronously: searches must get the bytes that were
@@ -142,7 +145,12 @@ class Run {
 
   batch(key: string, operations: CoordinatorOperation[]): void {
     const result = send<readonly CoordinatorResult[]>((done) =>
-      this.fixture.coordinator.batch(bucketOf(), operations, { timeoutMs: 600_000 }, done),
+      this.fixture.coordinator.batch(
+        isStrong(key) ? strongBucket : bucketOf(),
+        operations,
+        { timeoutMs: 600_000 },
+        done,
+      ),
     )
     this.busy.set(key, { result, operations })
   }
@@ -153,6 +161,11 @@ class Run {
     const value = bytesOf(`${++this.writes} ${'v'.repeat(this.random.below(1500))}`)
     if (kind < 2) return { op: 'get', key }
     if (kind === 2) return { op: 'put', key, value, options: {} }
+    // An idempotency key makes a write to an available bucket read its key first.
+    if (!isStrong(name))
+      return kind === 5
+        ? { op: 'delete', key }
+        : { op: 'put', key, value, options: { idempotencyKey: `${this.writes}` } }
     if (kind === 3) return { op: 'put', key, value, options: { ifNoneMatch: '*' } }
     if (kind === 4) return { op: 'put', key, value, options: { ifMatch: '*' } }
     return { op: 'delete', key, options: this.random.chance(1, 2) ? {} : { ifMatch: '*' } }
@@ -234,7 +247,7 @@ test('Shard: damage found by the slow read of a write starts a check of the tabl
   const [path] = run.disk.paths().filter((name) => name.startsWith('tables/'))
   assert.ok(path !== undefined && tables.reads.loads === 0)
   run.disk.flipBit(path, Math.floor(run.disk.bytesOf(path).length / 3), 2)
-  for (let index = 0; index < 300; index++) write(index, { ifNoneMatch: '*' })
+  for (let index = 1; index < 300; index += 2) write(index, { ifNoneMatch: '*' })
   assert.ok(run.refused > 0 && tables.reads.loads > 0)
   for (let round = 0; tables.damagedTables === 0; round++) {
     assert.ok(round < 20_000, 'The check of the table ends')

@@ -101,7 +101,6 @@ test('Command: a put with all options has a fixed encoding', () => {
         ttlMs: 0x100,
         contentType: 'x/own',
         durability: 'interval',
-        ifMatch: ['0123456789abcdef', 'no digest'],
       },
     },
     ignored,
@@ -113,19 +112,18 @@ test('Command: a put with all options has a fixed encoding', () => {
     u32(hashOf(key)),
     '00008000', // greatest version set
     '0500 01 00', // bytes of the key; durability
-    '36000000', // bytes of the mutation
+    '2d000000', // bytes of the mutation
     u32(fixture.clock.monotonicMs() + 5000), // deadline
     '00000000',
     '6b65792d31', // key
     padding(fixture.sent[1]!, 41, 3),
-    '01 01 0801', // put; content type spelled out; context and if-match
+    '01 01 0800', // put; content type spelled out; context
     '05000000', // bytes of the value
     '00110000 00020000', // expiry
     '05 782f6f776e', // content type
     '76616c7565', // value
     '0100 01000000 02000000 09000000 00000000', // context: actor (1, 2) up to 9
-    '01 efcdab89 67452301', // digest
-    padding(fixture.sent[1]!, 98, 2),
+    padding(fixture.sent[1]!, 89, 3),
   ])
 })
 
@@ -136,11 +134,35 @@ function padding(frame: SentFrame, at: number, bytes: number): string {
   return hex
 }
 
+test('Command: a step has a fixed encoding', () => {
+  const fixture = new CoordinatorFixture()
+  fixture.coordinator.mutate(
+    { ...bucket, consistency: 'strong' },
+    { op: 'delete', key, options: { ifNoneMatch: '*' } },
+    ignored,
+  )
+  assertFrame(fixture.sent[0]!, [
+    `0c 00 ${u16(slot)}`,
+    u32(fixture.sent[0]!.i32[1]!),
+    '07000080',
+    u32(hashOf(key)),
+    '00008000', // greatest size of its records
+    '00000000',
+    '36000000', // bytes of the payload
+    u32(fixture.clock.monotonicMs() + 5000),
+    '00000000',
+    '01 0000000000000000 0000000000000000 0000', // run; no term; first sequence; no known sets
+    '1f000000 00 05000000 6b65792d31', // request: no writer; key
+    '11000000 02 00 4000 00000000 00000000 00000000 00', // delete; if-none-match
+    padding(fixture.sent[0]!, 90, 2),
+  ])
+})
+
 test('Command: deletes, reads and lists have a fixed encoding', () => {
   const fixture = new CoordinatorFixture()
   fixture.coordinator.mutate(
     bucketOf({ ...bucket, conflict: 'lww' }),
-    { op: 'delete', key, options: { durability: 'os', ifNoneMatch: '*' } },
+    { op: 'delete', key, options: { durability: 'os' } },
     ignored,
   )
   assertFrame(fixture.sent[0]!, [
@@ -155,7 +177,7 @@ test('Command: deletes, reads and lists have a fixed encoding', () => {
     '00000000',
     '6b65792d31',
     padding(fixture.sent[0]!, 41, 3),
-    '02 00 4000 00000000 00000000 00000000 00', // delete; if-none-match
+    '02 00 0000 00000000 00000000 00000000 00', // delete
     padding(fixture.sent[0]!, 61, 3),
   ])
   fixture.readResult = ReadResult.contended
@@ -230,17 +252,11 @@ test('Command: responses of a shard have a fixed encoding', () => {
   const expiresAt = u32(clock.epochMs() + 1000) + u32(Math.floor((clock.epochMs() + 1000) / 2 ** 32))
   fixture.coordinator.mutate(bucket, { op: 'put', key, value: bytesOf('value') }, ignored)
   fixture.coordinator.mutate(bucket, { op: 'put', key, value: bytesOf('soon'), options: { ttlMs: 1000 } }, ignored)
-  fixture.coordinator.mutate(
-    bucket,
-    { op: 'put', key, value: bytesOf('never'), options: { ifNoneMatch: '*' } },
-    ignored,
-  )
   fixture.coordinator.mutate(bucket, { op: 'delete', key }, ignored)
   fixture.coordinator.mutate(bucket, { op: 'delete', key: bytesOf('absent') }, ignored)
   fixture.readResult = ReadResult.contended
   fixture.coordinator.get(bucket, bytesOf('absent'), {}, ignored)
   for (const frame of fixture.sent) report(shard, frame)
-  const failed = u16(errorNumberOf.get('PRECONDITION_FAILED')!)
   const tombstone = digestOfDot(0x1111_1111, 0x9222_2222, 3, true)
   const digestOfTombstone = u32(tombstone.low) + u32(tombstone.high)
   assert.deepEqual(
@@ -250,11 +266,10 @@ test('Command: responses of a shard have a fixed encoding', () => {
       // | memory needed | dot
       `81 00 0000 ${id(0)} 0100 01 01 01000000 00000000 00000000 00000000 00000000 00000000 ${dot('01000000')}`,
       `81 00 0000 ${id(1)} 0100 01 01 01000000 00000000 00000000 ${expiresAt} 00000000 ${dot('02000000')}`,
-      `81 00 ${failed} ${id(2)} 0100 01 01 01000000 00000000 00000000 ${expiresAt} 00000000 ${dot('02000000')}`,
-      `81 00 0000 ${id(3)} 0000 01 01 01000000 ${digestOfTombstone} 00000000 00000000 00000000 ${dot('03000000')}`,
-      `81 00 0000 ${id(4)} 0000 01 00 00000000 00000000 00000000 00000000 00000000 00000000`,
+      `81 00 0000 ${id(2)} 0000 01 01 01000000 ${digestOfTombstone} 00000000 00000000 00000000 ${dot('03000000')}`,
+      `81 00 0000 ${id(3)} 0000 01 00 00000000 00000000 00000000 00000000 00000000 00000000`,
       // kind, outcome, error | request | bytes of records | where a list goes on
-      `82 00 0000 ${id(5)} 00000000 00000000`,
+      `82 00 0000 ${id(4)} 00000000 00000000`,
     ].map((hex) => ({ thread: 3, hex: hex.replaceAll(' ', '') })),
   )
 })

@@ -117,14 +117,13 @@ test('Shard: an idempotency key counts once after its tombstone was recycled', (
 
 test('Shard: an idempotency key counts once for its whole time, whatever happens to the record', () => {
   const steps = ['overwrite', 'delete', 'flush', 'recycle', 'idle', 'cutPower'] as const
-  const firsts = fc.constantFrom('put', 'expiring put', 'delete', 'conditional put')
+  const firsts = fc.constantFrom('put', 'expiring put', 'delete')
   fc.assert(
     fc.property(firsts, fc.array(fc.constantFrom(...steps), { minLength: 4, maxLength: 6 }), (first, drawn) => {
       const run = new Run()
       const endMs = run.clock.epochMs() + Limits.idempotencyMs
       const write = (): void => {
         if (first === 'delete') run.delete(once)
-        else if (first === 'conditional put') run.put('first', { ...once, ifNoneMatch: '*' })
         else run.put('first', { ...once, ttlMs: first === 'put' ? undefined : 1000 })
       }
       write()

@@ -12,7 +12,14 @@ import { MemoryBudget } from '../../src/storage/space/memory-budget.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
-import { bucketOf, type Result, ShardFixture, type ShardFixtureOptions, send } from '../support/shard-fixture.ts'
+import {
+  bucketOf,
+  type Result,
+  ShardFixture,
+  type ShardFixtureOptions,
+  send,
+  strongBucket,
+} from '../support/shard-fixture.ts'
 
 const bucket = bucketOf()
 const key = bytesOf('key')
@@ -119,38 +126,43 @@ test('Shard: writes below sync are synced after the interval', () => {
 
 test('Shard: preconditions see earlier commands of the same iteration', () => {
   const { fixture } = openFixture()
+  const write = (text: string | undefined, options: WriteOptions): Result<WriteResponse> => {
+    const operation = text === undefined ? ({ op: 'delete' } as const) : ({ op: 'put', value: bytesOf(text) } as const)
+    return send((done) => fixture.coordinator.mutate(strongBucket, { ...operation, key, options }, done))
+  }
   const results = [
-    sendPut(fixture, 'one', { ifNoneMatch: '*' }),
-    sendPut(fixture, 'two', { ifNoneMatch: '*' }),
-    sendDelete(fixture, { ifMatch: '*' }),
-    sendDelete(fixture, { ifMatch: '*' }),
-    sendPut(fixture, 'three', { ifMatch: '*' }),
-    sendPut(fixture, 'four', { ifNoneMatch: '*' }),
+    write('one', { ifNoneMatch: '*' }),
+    write('two', { ifNoneMatch: '*' }),
+    write(undefined, { ifMatch: '*' }),
+    write(undefined, { ifMatch: '*' }),
+    write('three', { ifMatch: '*' }),
+    write('four', { ifNoneMatch: '*' }),
   ]
   fixture.settle()
   const failed = 'PRECONDITION_FAILED none'
   assert.deepEqual(results.map(codeOf), [undefined, failed, undefined, failed, failed, undefined])
-  assert.deepEqual(textsOf(fixture.get(key)), ['four'])
+  assert.deepEqual(textsOf(fixture.get(key, strongBucket)), ['four'])
 })
 
 test('Shard: If-Match accepts only the current etag of a value that exists', () => {
   const { fixture, clock } = openFixture()
-  const first = fixture.put(key, bytesOf('one')).response!.etag!
-  const second = fixture.put(key, bytesOf('two'), { ifMatch: ['ffffffffffffffff', first] }).response!.etag!
+  const put = (text: string, options: WriteOptions = {}) => fixture.put(key, bytesOf(text), options, strongBucket)
+  const first = put('one').response!.etag!
+  const second = put('two', { ifMatch: ['ffffffffffffffff', first] }).response!.etag!
   assert.notEqual(first, second)
-  assert.equal(fixture.get(key).etag, second)
-  const failed = fixture.put(key, bytesOf('three'), { ifMatch: [first] })
+  assert.equal(fixture.get(key, strongBucket).etag, second)
+  const failed = put('three', { ifMatch: [first] })
   assert.equal(codeOf(failed), 'PRECONDITION_FAILED none')
   assert.equal(failed.error!.extra?.['etag'], second, 'The error names the current ETag')
-  assert.equal(codeOf(fixture.put(key, bytesOf('three'), { ifMatch: [] })), 'PRECONDITION_FAILED none')
-  assert.equal(codeOf(fixture.put(key, bytesOf('three'), { ifMatch: ['nonsense'] })), 'PRECONDITION_FAILED none')
-  const gone = fixture.delete(key, { ifMatch: [second] }).response!.etag!
-  assert.equal(codeOf(fixture.put(key, bytesOf('three'), { ifMatch: [gone] })), 'PRECONDITION_FAILED none')
+  assert.equal(codeOf(put('three', { ifMatch: [] })), 'PRECONDITION_FAILED none')
+  assert.equal(codeOf(put('three', { ifMatch: ['nonsense'] })), 'PRECONDITION_FAILED none')
+  const gone = fixture.delete(key, { ifMatch: [second] }, strongBucket).response!.etag!
+  assert.equal(codeOf(put('three', { ifMatch: [gone] })), 'PRECONDITION_FAILED none')
   // An expired value does not match, either.
-  const expiring = fixture.put(key, bytesOf('brief'), { ttlMs: 100 }).response!.etag!
+  const expiring = put('brief', { ttlMs: 100 }).response!.etag!
   clock.advance(100)
-  assert.equal(codeOf(fixture.put(key, bytesOf('three'), { ifMatch: [expiring] })), 'PRECONDITION_FAILED none')
-  assert.equal(codeOf(fixture.put(key, bytesOf('three'), { ifNoneMatch: '*' })), undefined)
+  assert.equal(codeOf(put('three', { ifMatch: [expiring] })), 'PRECONDITION_FAILED none')
+  assert.equal(codeOf(put('three', { ifNoneMatch: '*' })), undefined)
 })
 
 test('Shard: a write with a context replaces the versions it covers and keeps the others', () => {

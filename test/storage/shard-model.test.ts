@@ -1,6 +1,7 @@
 /**
- * Compares a node with a simple model of a key-value store with contexts. Small segments and a
- * small budget keep recycling active. Runs include clean stops, kills and power cuts.
+ * Compares a node with a simple model of a key-value store with contexts. Some keys are in a strong
+ * bucket, and have conditions instead. Small segments and a small budget keep recycling active. Runs
+ * include clean stops, kills and power cuts.
  *
  * The model keeps the states of each key in order, and knows which are on stable storage. After a
  * power cut, a key may have any state since the last durable one. After a kill, it must have its
@@ -12,7 +13,7 @@ import type { SunwiseError } from '../../src/base/errors.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { firstPartitionOfShard, partitionOfSlot, shardOfPartition } from '../../src/cluster/slots.ts'
 import { type Durability, Limits } from '../../src/config.ts'
-import type { ReadResponse, WriteOptions, WriteResponse } from '../../src/replication/requests.ts'
+import type { Bucket, ReadResponse, WriteOptions, WriteResponse } from '../../src/replication/requests.ts'
 import { reshardLogs } from '../../src/storage/log/log-resharder.ts'
 import { ControlWord } from '../../src/storage/shard-memory.ts'
 import { reshardTables } from '../../src/storage/tables/table-catalog.ts'
@@ -22,7 +23,7 @@ import { SimCrash, SimDisk } from '../sim/sim-disk.ts'
 import { SimJobs } from '../sim/sim-jobs.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
 import { fc } from '../support/property.ts'
-import { bucketOf, directoryOf, type Result, ShardFixture, send } from '../support/shard-fixture.ts'
+import { bucketOf, directoryOf, type Result, ShardFixture, send, strongBucket } from '../support/shard-fixture.ts'
 import { closeStore, seal, tableJobs } from '../support/sim-store.ts'
 import { scale } from '../tier.ts'
 
@@ -39,6 +40,7 @@ type State = {
 const absent: State = { write: 0, versions: [] }
 
 class ModelKey {
+  readonly bucket: Bucket
   /** States since the last one that is surely durable, which comes first. */
   states: State[] = [absent]
   /** Context of the last read, and the last write of this key that it covers. */
@@ -46,6 +48,10 @@ class ModelKey {
   etag: { readonly text: string; readonly write: number } | undefined
   /** The pending request. */
   pending: { readonly result: Result<WriteResponse>; readonly next: State; readonly durability: Durability } | undefined
+
+  constructor(bucket: Bucket) {
+    this.bucket = bucket
+  }
 
   get present(): State {
     return this.states.at(-1)!
@@ -147,7 +153,7 @@ class ModelRun {
       // Beyond memory, keys use many partitions, which compactions split and join. Otherwise they
       // use a few, which fill up.
       name: bytesOf(options.exceedsMemory === true ? `{${index % 29}}key${index}` : `{${'abc'[index % 3]}}key${index}`),
-      model: new ModelKey(),
+      model: new ModelKey(index % 4 === 3 ? strongBucket : bucketOf()),
     }))
     this.fixture = this.start()
   }
@@ -352,8 +358,8 @@ class ModelRun {
     if (live(next, nowMs).length > 1) this.tally.siblings++
     const result = send<WriteResponse>((done) =>
       isDelete
-        ? this.fixture.coordinator.mutate(bucketOf(), { op: 'delete', key: name, options }, done)
-        : this.fixture.coordinator.mutate(bucketOf(), { op: 'put', key: name, value: bytesOf(text), options }, done),
+        ? this.fixture.coordinator.mutate(model.bucket, { op: 'delete', key: name, options }, done)
+        : this.fixture.coordinator.mutate(model.bucket, { op: 'put', key: name, value: bytesOf(text), options }, done),
     )
     model.pending = { result, next, durability }
     if (random.chance(1, 3)) this.iterate(false)
@@ -363,25 +369,23 @@ class ModelRun {
   precondition(): void {
     const { random } = this
     const { name, model } = this.pickKey()
-    if (model.pending !== undefined) return
+    if (model.pending !== undefined || model.bucket !== strongBucket) return
     const state = model.present
     const count = live(state, this.clock.epochMs()).length
     const kinds = model.etag === undefined ? ['none', 'any'] : ['none', 'any', 'etag', 'stale']
     const kind = random.pick(kinds)
     const text = `${++this.writes}:conditional`
-    const etags = ['0123456789abcdef', kind === 'stale' ? 'ffffffffffffffff' : (model.etag?.text ?? '')]
+    const etags = ['0123456789abcdef', kind === 'stale' ? '0'.repeat(32) : (model.etag?.text ?? '')]
     const holds =
       kind === 'none'
         ? count === 0
         : kind === 'any'
           ? count > 0
           : kind === 'etag' && model.etag!.write === state.write && count > 0
-    // Expiry may have changed the digest.
-    if (kind === 'etag' && state.versions.some(({ expiresAtMs }) => expiresAtMs > 0)) return
     const options: WriteOptions = kind === 'none' ? { ifNoneMatch: '*' } : { ifMatch: kind === 'any' ? '*' : etags }
     const result = send<WriteResponse>((done) =>
       this.fixture.coordinator.mutate(
-        bucketOf(),
+        model.bucket,
         { op: 'put', key: name, value: bytesOf(text), options: { ...options, durability: 'sync' } },
         done,
       ),
@@ -402,7 +406,7 @@ class ModelRun {
     const { name, model } = this.pickKey()
     const { pending, present } = model
     const startMs = this.clock.epochMs()
-    const response = this.readNow(name)
+    const response = this.readNow(name, model.bucket)
     const endMs = this.clock.epochMs()
     this.collect()
     const seen = response.values.map(({ value }) => textOf(value)).sort()
@@ -420,10 +424,11 @@ class ModelRun {
     if (response.etag !== undefined) model.etag = { text: response.etag, write: model.present.write }
   }
 
-  readNow(name: Uint8Array): ReadResponse {
+  readNow(name: Uint8Array, bucket: Bucket): ReadResponse {
     this.tally.reads++
-    const result = send<ReadResponse>((done) => this.fixture.coordinator.get(bucketOf(), name, {}, done))
-    assert.ok(result.calls === 1 || this.options.exceedsMemory === true, 'A read of memory gets a response at once')
+    const result = send<ReadResponse>((done) => this.fixture.coordinator.get(bucket, name, {}, done))
+    const mayWait = this.options.exceedsMemory === true || bucket === strongBucket
+    assert.ok(result.calls === 1 || mayWait, 'A read of memory gets a response at once')
     for (let round = 0; result.calls === 0; round++) {
       assert.ok(round < 3000, 'Every read completes eventually')
       this.iterate(true)
@@ -433,8 +438,8 @@ class ModelRun {
     return result.response!
   }
 
-  /** Lists the whole bucket page by page, and compares it with all keys. */
-  list(): void {
+  /** Lists a whole bucket page by page, and compares it with all its keys. */
+  list(bucket: Bucket): void {
     this.settle()
     this.tally.lists++
     const nowMs = this.clock.epochMs()
@@ -442,7 +447,7 @@ class ModelRun {
     let cursor: Uint8Array | undefined
     do {
       const result = send<ListResponse>((done) =>
-        this.fixture.coordinator.list(bucketOf(), { limit: this.random.between(1, 9), values: true, cursor }, done),
+        this.fixture.coordinator.list(bucket, { limit: this.random.between(1, 9), values: true, cursor }, done),
       )
       this.settle()
       const { error, response } = result
@@ -457,6 +462,7 @@ class ModelRun {
     const endMs = this.clock.epochMs()
     const wanted = new Map<string, string[]>()
     for (const { name, model } of this.keys) {
+      if (model.bucket.id !== bucket.id) continue
       const seen = found.get(textOf(name)) ?? []
       const texts = [nowMs, endMs].map((ms) => textsOf(live(model.present, ms)))
       const allowed = texts.find((each) => equal(each, seen)) ?? texts[0]!
@@ -567,7 +573,7 @@ class ModelRun {
   verify(after: 'exact' | 'power' | 'process'): void {
     for (const { name, model } of this.keys) {
       const startMs = this.clock.epochMs()
-      const seen = this.readNow(name)
+      const seen = this.readNow(name, model.bucket)
         .values.map(({ value }) => textOf(value))
         .sort()
       const allowed = after === 'power' ? [...model.states] : [model.present]
@@ -597,12 +603,12 @@ class ModelRun {
       if (this.jobs.waitingCount > 0 && random.chance(1, 30)) this.crashInJob()
       if (this.jobs.waitingCount > 0 && random.chance(1, 15)) this.faultInJob()
       if (this.options.exceedsMemory === true && random.chance(1, this.isDiskFull ? 60 : 400)) this.changeDisk()
-      if (draw < 560) this.write()
-      else if (draw < 760) this.read()
+      if (draw < 540) this.write()
+      else if (draw < 720) this.read()
       else if (draw < 800) this.precondition()
       else if (draw < 900) this.iterate(false)
       else if (draw < 960) this.tick(random.pick([1, 20, 100, 500, 30_000]))
-      else if (draw < 970) this.list()
+      else if (draw < 970) this.list(random.pick([bucketOf(), strongBucket]))
       else if (draw < 970 + endsPerThousand) this.stop()
       else if (draw < 970 + 2 * endsPerThousand) this.crash('process')
       else if (draw < 970 + 3 * endsPerThousand) this.crash('power')

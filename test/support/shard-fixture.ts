@@ -5,6 +5,7 @@
  */
 import assert from 'node:assert/strict'
 import type { SunwiseError } from '../../src/base/errors.ts'
+import { bucketIdOf } from '../../src/base/ids.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { partitionOfSlot, shardOfPartition } from '../../src/cluster/slots.ts'
 import type { Durability } from '../../src/config.ts'
@@ -43,6 +44,9 @@ import {
 
 /** A bucket with one replica. */
 export const bucketOf = (parts: Partial<Bucket> = {}): Bucket => anyBucketOf({ n: 1, ...parts })
+
+/** The second bucket that the tables of a fixture know. */
+export const strongBucket = bucketOf({ id: bucketIdOf(7), name: 'strong', consistency: 'strong' })
 
 export type ShardFixtureOptions = {
   readonly disk: SimDisk

@@ -3,13 +3,7 @@ import { test } from 'node:test'
 import { ContentTypes } from '../../src/versions/content-types.ts'
 import type { ContextEntry } from '../../src/versions/context.ts'
 import type { Mutation } from '../../src/versions/mutation.ts'
-import {
-  decodeMutation,
-  encodeMutation,
-  hasCondition,
-  mutationBytes,
-  writeMutation,
-} from '../../src/versions/mutation-codec.ts'
+import { decodeMutation, encodeMutation, mutationBytes, writeMutation } from '../../src/versions/mutation-codec.ts'
 import { counterMax } from '../../src/versions/version-set.ts'
 import { mutationOf } from './sets.ts'
 
@@ -50,10 +44,13 @@ const golden: readonly (readonly [mutation: Mutation, hex: string])[] = [
   [
     mutationOf({
       context: { vector: [], cutoff: undefined, dot: undefined },
-      condition: { ifMatch: [{ low: 7, high: 8 }], ifNoneMatch: false },
+      condition: { ifMatch: [{ timeUs: 7, id: 8 }], ifNoneMatch: false },
     }),
-    '01 00 0801 03000000 0000000000000000 00 010203 0000 01 07000000 08000000',
+    '01 00 0801 03000000 0000000000000000 00 010203 0000 01 0700000000000000 0800000000000000',
   ],
+  [mutationOf({ kind: 'touch', operand: noOperand, expiresAtMs: 9 }), '03 00 0000 00000000 0900000000000000 00'],
+  [mutationOf({ kind: 'get', operand: noOperand }), '04 00 0000 00000000 0000000000000000 00'],
+  [mutationOf({ kind: 'check', operand: noOperand }), '05 00 0000 00000000 0000000000000000 00'],
 ]
 
 test('encodeMutation() is part of the peer protocol: its bytes never change', () => {
@@ -61,7 +58,6 @@ test('encodeMutation() is part of the peer protocol: its bytes never change', ()
     const bytes = encodeMutation(mutation)
     assert.equal(bytes.toHex(), hex.replaceAll(/\s/g, ''))
     assert.deepEqual(decodeMutation(bytes), mutation)
-    assert.equal(hasCondition(bytes), mutation.condition !== undefined)
   }
 })
 
@@ -99,7 +95,7 @@ test('decodeMutation() rejects mutations that break a rule', () => {
     assert.equal(decodeMutation(encodeMutation(mutationOf(change))), undefined, name)
   }
   const plain = encodeMutation(mutationOf())
-  assert.equal(decodeMutation(plain.with(0, 3)), undefined, 'an unknown kind')
+  assert.equal(decodeMutation(plain.with(0, 99)), undefined, 'an unknown kind')
   assert.equal(decodeMutation(plain.with(1, 1)), undefined, 'an empty content type that is spelled out')
   assert.equal(decodeMutation(plain.with(1, ContentTypes.length)), undefined, 'an unknown content type')
   assert.equal(decodeMutation(plain.with(2, 16)), undefined, 'a cutoff without a context')

@@ -2,10 +2,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Limits } from '../../src/config.ts'
-import { apply, type Condition, hasApplied, type Mutation } from '../../src/versions/mutation.ts'
+import { apply, hasApplied, type Mutation } from '../../src/versions/mutation.ts'
 import {
   agreesWith,
-  digest,
   emptyVersionSet,
   forgetIds,
   keepId,
@@ -28,7 +27,7 @@ const after = (seen: Seen, id: number, change: Partial<Mutation> = {}): Mutation
 /** Applies a mutation with a dot such as '2.1'. */
 function named(set: VersionSet, dot: string, mutation: Mutation): VersionSet {
   const [actor, counter] = dot.split('.').map(Number) as [number, number]
-  const next = apply(set, mutation, { actor, counter }, 0, plainActors)
+  const next = apply(set, mutation, { actor, counter }, plainActors)
   assert.ok(typeof next !== 'string', String(next))
   return next
 }
@@ -80,33 +79,14 @@ test('apply() lets a second pass replace its first pass and what the replicas re
   assert.deepEqual(dotsOf(named(all, '0.2', second)), ['0.2', '2.1'])
 })
 
-test('apply() checks a condition against the live versions', () => {
-  const set = first('0.1', mutationOf({ expiresAtMs: 100 }))
-  const holds = (held: VersionSet, nowMs: number, ifMatch: Condition['ifMatch'], ifNoneMatch = false): boolean => {
-    const mutation = mutationOf({ condition: { ifMatch, ifNoneMatch } })
-    return apply(held, mutation, { actor: 0, counter: 2 }, nowMs, plainActors) !== 'PRECONDITION_FAILED'
-  }
-  const [etag, other] = [digest(set, plainActors), { low: 1, high: 2 }]
-  assert.deepEqual(
-    [holds(set, 99, [other, etag]), holds(set, 99, [other]), holds(set, 100, [etag])],
-    [true, false, false],
-  )
-  assert.deepEqual([holds(set, 99, '*'), holds(set, 100, '*'), holds(emptyVersionSet, 0, '*')], [true, false, false])
-  assert.deepEqual([holds(set, 99, undefined, true), holds(set, 100, undefined, true)], [false, true])
-})
-
 test('apply() refuses a context whose actors do not fit into the actor table', () => {
   const mutation = after(first('1.1', create(1)), 2)
   const full = { ...plainActors, indexOf: () => -1 }
-  assert.equal(apply(emptyVersionSet, mutation, { actor: 0, counter: 1 }, 0, full), 'OVERLOADED')
+  assert.equal(apply(emptyVersionSet, mutation, { actor: 0, counter: 1 }, full), 'OVERLOADED')
 })
 
-test('apply() counts a write with a kept id once, even after it was replaced or its condition changed', () => {
-  const write = mutationOf({
-    stamp: { timeUs: 1, id: 7 },
-    keepsIdUntilUs: 50,
-    condition: { ifMatch: undefined, ifNoneMatch: true },
-  })
+test('apply() counts a write with a kept id once, even after it was replaced', () => {
+  const write = mutationOf({ stamp: { timeUs: 1, id: 7 }, keepsIdUntilUs: 50 })
   const replaced = named(first('0.1', write), '0.2', mutationOf())
   assert.deepEqual(replaced.keptIds, [{ timeUs: 50, id: 7 }])
   assert.equal(named(replaced, '0.3', { ...write, stamp: { timeUs: 9, id: 7 }, keepsIdUntilUs: 60 }), replaced)
@@ -154,12 +134,11 @@ test('A copy that arrives after its write was replaced is recognized by the cuto
   assert.deepEqual(withLateCopy(create(7)), ['0.2', '1.1'])
 })
 
-test('A conditional write that uses a forgotten idempotency key again survives a merge with a stale replica', () => {
+test('A write that uses a forgotten idempotency key again survives a merge with a stale replica', () => {
   const createAt = (timeUs: number): Mutation =>
     mutationOf({
       stamp: { timeUs, id: 7 },
       keepsIdUntilUs: timeUs + 1000 * Limits.idempotencyMs,
-      condition: { ifMatch: undefined, ifNoneMatch: true },
     })
   const created = first('0.1', createAt(1))
   const deleted = named(created, '0.2', after(created, 8, { kind: 'delete' }))

@@ -127,7 +127,7 @@ class StampedWrites {
     const mutation = { ...pass.mutation, stamp: { timeUs, id: pass.stamp.id } }
     const dot = { actor: replica, counter: ++this.#counter }
     this.#passByDot.set(`${dot.actor}.${dot.counter}`, pass)
-    const set = this.#components.apply(before.set, mutation, dot, 0, plainActors)
+    const set = this.#components.apply(before.set, mutation, dot, plainActors)
     assert.ok(typeof set !== 'string')
     const isSkipped = hasApplied(before.set, mutation) || (pass.context === undefined && set === before.set)
     const history = isSkipped ? before.history : new Set([...before.history, ...pass.past, pass])

@@ -176,11 +176,6 @@ test('Coordinator forwards the errors of a shard with their outcome', () => {
     assert.equal(failureOf(result), `${error} ${outcome}`)
     assert.equal(result.error!.extra, undefined)
   }
-  const failed = put(fixture, { ifMatch: '*' })
-  fixture.respondToWrite(fixture.sent.at(-1)!, { error: 'PRECONDITION_FAILED' })
-  assert.equal(failureOf(failed), 'PRECONDITION_FAILED none')
-  assert.match(String(failed.error!.extra?.['etag']), /^[0-9a-f]{16}$/)
-  assert.equal(failed.error!.extra?.['context'], undefined, 'An error without values carries no context')
 })
 
 test('Coordinator: the receipt of a write says whether it is on stable storage', () => {
@@ -335,7 +330,13 @@ test('Coordinator accepts requests that are exactly at the limits', () => {
     put(fixture, { ttlMs: Limits.ttlMsMax, timeoutMs: Limits.timeoutMsMax, w: 1 }),
     put(fixture, { ttlMs: Number.POSITIVE_INFINITY, w: 'all', contentType: 'x'.repeat(Limits.contentTypeBytesMax) }),
     list(fixture, { limit: Limits.listLimitMax, prefix: longest }),
-    put(fixture, { ifMatch: etags(Limits.ifMatchETagsMax) }),
+    send<WriteResponse>((done) =>
+      fixture.coordinator.mutate(
+        { ...bucket, consistency: 'strong' },
+        { op: 'delete', key, options: { ifMatch: etags(Limits.ifMatchETagsMax) } },
+        done,
+      ),
+    ),
   ]
   assert.deepEqual(
     requests.map(failureOf),

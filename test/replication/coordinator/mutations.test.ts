@@ -45,13 +45,13 @@ test('Mutations: stamps grow within a millisecond, and a session raises only its
   assert.equal(replicated({}, Number.MAX_SAFE_INTEGER).stamp!.timeUs, Number.MAX_SAFE_INTEGER)
 })
 
-test('Mutations: a replicated write is blind without a context or condition, and an lww bucket ignores contexts', () => {
+test('Mutations: a replicated write is blind without a context, and an lww bucket ignores contexts', () => {
   const { replicated, contextOf } = fixture()
   const context = contextOf(1)
-  const options: WriteOptions[] = [{}, { context }, { ifMatch: '*' }, { ifNoneMatch: '*' }]
+  const options: WriteOptions[] = [{}, { context }]
   assert.deepEqual(
     options.map((each) => replicated(each).isBlind),
-    [true, false, false, false],
+    [true, false],
   )
   const ofLww = fixture(bucketOf({ n: 3, conflict: 'lww' })).replicated({ context })
   assert.deepEqual([ofLww.isBlind, ofLww.context], [true, undefined])

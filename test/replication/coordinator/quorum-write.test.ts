@@ -37,7 +37,7 @@ class Fixture extends WriteFixture {
     const mutation = decodeMutation(request.mutation)!
     const dot = { actor: this.actors.indexOf(1, 2), counter: mutation.context === undefined ? 1 : 2 }
     const { timeUs } = mutation.stamp!
-    const set = timeUs < 1000 * closedMs ? emptyVersionSet : apply(emptyVersionSet, mutation, dot, 0, this.actors)
+    const set = timeUs < 1000 * closedMs ? emptyVersionSet : apply(emptyVersionSet, mutation, dot, this.actors)
     assert.ok(typeof set !== 'string')
     done(undefined, { set: encodeSet(set, this.actors), isDurable: true, isResyncing: false, closedMs: reportedMs })
     return timeUs

@@ -32,7 +32,7 @@ type Write = { readonly mutation: Uint8Array; readonly done: Parameters<LocalSha
 /** Responds to a write like a shard that has nothing of the key. */
 function name({ mutation, done }: Write): void {
   const actors = new ActorRegistry()
-  const set = apply(emptyVersionSet, decodeMutation(mutation)!, { actor: actors.indexOf(1, 2), counter: 1 }, 0, actors)
+  const set = apply(emptyVersionSet, decodeMutation(mutation)!, { actor: actors.indexOf(1, 2), counter: 1 }, actors)
   assert.ok(typeof set !== 'string')
   done(undefined, { set: encodeSet(set, actors), isDurable: true, closedMs: 0 })
 }
@@ -208,42 +208,6 @@ test('Quorums: forwarded requests count as pending until the response or the dea
   )
   assert.equal(quorums.pendingBytes, 0)
   assert.equal(quorums.pendingCount, 0)
-})
-
-test('Quorums: refuses writes with more ETags than the limit', () => {
-  const etags = (count: number): string[] =>
-    Array.from({ length: count }, (_, index) => index.toString(16).padStart(16, '0'))
-  for (const self of ['a', 'elsewhere']) {
-    // With more replicas, it would first query the others for their versions.
-    const { coordinator, sent, writes, failures } = fixture(self, ['a'])
-    const put = (count: number): void =>
-      coordinator.mutate(
-        bucket,
-        { op: 'put', key, value: new Uint8Array(1), options: { ifMatch: etags(count) } },
-        (error) => failures.push(error),
-      )
-    put(Limits.ifMatchETagsMax + 1)
-    coordinator.mutate(
-      bucket,
-      { op: 'delete', key, options: { ifMatch: etags(Limits.ifMatchETagsMax + 1) } },
-      (error) => failures.push(error),
-    )
-    assert.deepEqual(
-      failures.map((error) => [error?.code, error?.outcome]),
-      [
-        ['BAD_REQUEST', 'none'],
-        ['BAD_REQUEST', 'none'],
-      ],
-    )
-    assert.equal(sent.length + writes.length, 0)
-    put(Limits.ifMatchETagsMax)
-    assert.equal(failures.length, 2)
-    assert.equal(sent.length + writes.length, 1)
-    if (self === 'a') continue
-    const message = decodePeerMessage(sent[0]!)
-    assert.ok(message?.type === 'forward')
-    assert.equal(decodeMutation(message.mutation)?.condition?.ifMatch?.length, Limits.ifMatchETagsMax)
-  }
 })
 
 test('Quorums: a late, stale replica counts for a read only after it was repaired', () => {

@@ -6,7 +6,7 @@ import { failure, WriteFixture } from './write-fixture.ts'
 
 const ack = { isDurable: true }
 const dispute = { isDurable: true, outline: new Uint8Array(0) }
-const checkOf = (isPatient: boolean): AckCheck => ({ isPatient, disputes: ({ outline }) => outline !== undefined })
+const hasOutline: AckCheck = ({ outline }) => outline !== undefined
 
 /** Sends a set that replica a has named. */
 function start(fixture: WriteFixture, changes: Partial<WriteTarget> = {}, check?: AckCheck) {
@@ -14,7 +14,9 @@ function start(fixture: WriteFixture, changes: Partial<WriteTarget> = {}, check?
   const results: string[] = []
   acks.collect(fixture.target(changes), new Uint8Array(100), 'a', ack, check, (error, acked) => {
     const nodes = acked?.receipt.nodes?.map(({ node }) => node).join('')
-    results.push(error ? `${error.code} ${error.outcome}` : `${nodes}${acked!.isAgreed ? '' : ' disputed'}`)
+    results.push(
+      error ? `${error.code} ${error.outcome}` : `${nodes}${acked!.disputes.length === 0 ? '' : ' disputed'}`,
+    )
   })
   return { acks, results, merges: fixture.merges }
 }
@@ -104,20 +106,29 @@ test('WriteAcks counts a fallback only for a sloppy write, and tries the next if
   fixture.assertReleased()
 })
 
-test('WriteAcks reports a dispute at once, unless its check is patient', () => {
-  for (const isPatient of [false, true]) {
-    const { results, merges } = start(new WriteFixture(), {}, checkOf(isPatient))
-    assert.ok(merges.waiting.every(({ request }) => request.isChecked))
-    merges.respond('b', dispute)
-    merges.respond('c', ack)
-    assert.deepEqual(results, [isPatient ? 'abc' : 'ab disputed'])
-  }
+test('WriteAcks reports a dispute at once', () => {
+  const { results, merges } = start(new WriteFixture(), {}, hasOutline)
+  assert.ok(merges.waiting.every(({ request }) => request.isChecked))
+  merges.respond('b', dispute)
+  assert.deepEqual(results, ['ab disputed'])
+})
+
+test('WriteAcks sends the term of a leader, and counts no replica that refuses it', () => {
+  const { results, merges } = start(new WriteFixture(), { term: 77 })
+  assert.deepEqual(
+    merges.waiting.map(({ request }) => request.term),
+    [77, 77],
+  )
+  merges.respond('b', failure('NOT_LEADER'))
+  assert.deepEqual(results, [])
+  merges.respond('c', ack)
+  assert.deepEqual(results, ['ac'])
 })
 
 test('WriteAcks: a check waits up to a second for another replica if one has lost data', () => {
   for (const isSilent of [false, true]) {
     const fixture = new WriteFixture()
-    const { acks, results, merges } = start(fixture, {}, checkOf(false))
+    const { acks, results, merges } = start(fixture, {}, hasOutline)
     merges.respond('b', { ...ack, isResyncing: true })
     fixture.pass(990, acks)
     assert.equal(results.length, 0)

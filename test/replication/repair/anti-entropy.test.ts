@@ -131,7 +131,15 @@ class Fixture {
       this.underWay.splice(this.underWay.indexOf(message.partition), 1)
       const failure = this.failing.has(name) ? ({ code: 'OVERLOADED', outcome: 'none' } as const) : undefined
       const head = { requestId: message.requestId, epoch: 1, minEpoch: 0, timeoutMs: 0, bootId: 1, isResyncing: false }
-      this.calls.receive(to, { type: 'compareResponse', ...head, failure, dotSet: noDotSet, attested, result: lanes })
+      this.calls.receive(to, {
+        type: 'compareResponse',
+        ...head,
+        promised: 0,
+        failure,
+        dotSet: noDotSet,
+        attested,
+        result: lanes,
+      })
     })
     return true
   }

@@ -3,7 +3,6 @@ import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { CallError, PeerCalls } from '../../../src/replication/replica/peer-calls.ts'
 import { decodePeerMessage, type PeerMessage } from '../../../src/replication/replica/peer-message.ts'
-import { RecentIds, RepeatedRequests } from '../../../src/replication/replica/repeated-requests.ts'
 import type { Throttle } from '../../../src/replication/replica/replica.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 
@@ -15,12 +14,10 @@ const forward = {
   ...epochs,
   timeoutMs: 100,
   bucketId: 1,
-  key,
-  mutation: key,
-  durability: 'sync',
-  sloppy: false,
-  level: 'quorum',
-  r: 'quorum',
+  partition: 0,
+  untilMs: 0,
+  silent: [],
+  request: key,
 } as const
 
 class Fixture {
@@ -83,15 +80,13 @@ test('PeerCalls: a request without a response ends at its deadline', () => {
   assert.deepEqual(fixture.responses, ['timeout'])
 })
 
-test('PeerCalls: a lost connection ends reads, but forwarded writes only if the process has ended', () => {
+test('PeerCalls: a lost connection ends all calls to that node', () => {
   const fixture = new Fixture()
   fixture.request(read)
   fixture.request(forward)
-  fixture.calls.lost('c', true)
+  fixture.calls.lost('c')
   assert.deepEqual(fixture.responses, [])
-  fixture.calls.lost('b', false)
-  assert.deepEqual(fixture.responses, ['lost'])
-  fixture.calls.lost('b', true)
+  fixture.calls.lost('b')
   assert.deepEqual(fixture.responses, ['lost', 'lost'])
 })
 
@@ -131,7 +126,7 @@ test('PeerCalls: only the channel that started a side call can respond to it', (
   side.receive('c', ids[0]!, 'wrong node')
   side.receive('b', ids[0]!, 'right')
   side.receive('b', ids[0]!, 'duplicate')
-  calls.lost('c', false)
+  calls.lost('c')
   assert.deepEqual(results, ['right', 'TIMEOUT'])
   assert.equal(calls.pendingCount, 0)
 })
@@ -150,22 +145,4 @@ test('PeerCalls: the timeout of a throttled request starts when it is sent', () 
   fixture.calls.tick()
   assert.ok(fixture.respond('b'))
   assert.equal(charged.length, 1)
-})
-
-test('RepeatedRequests.isRepeated() detects duplicate request ids per node', () => {
-  const requests = new RepeatedRequests()
-  const ids = [0, 1, 0xffff_ffff]
-  for (const from of ['a', 'b']) for (const id of ids) assert.equal(requests.isRepeated(from, id), false)
-  for (const from of ['a', 'b']) for (const id of ids) assert.equal(requests.isRepeated(from, id), true)
-})
-
-test('RecentIds.add() detects duplicates among the latest numbers and forgets older ones', () => {
-  const names = new RecentIds(3)
-  for (const name of [7, 2 ** 52, 0]) assert.equal(names.add(name), true)
-  for (const name of [7, 2 ** 52, 0]) assert.equal(names.add(name), false)
-  assert.equal(names.add(5), true)
-  assert.equal(names.add(2 ** 52), false)
-  assert.equal(names.add(7), true, 'The oldest entry was evicted')
-  assert.equal(names.add(2 ** 52), true)
-  assert.equal(names.add(5), false)
 })

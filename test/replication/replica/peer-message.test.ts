@@ -27,23 +27,23 @@ const purpose = fc.constantFrom('handoff', 'repair')
 const dots = fc.array(fc.record({ high: u32, low: u32, counter: fc.integer({ min: 1, max: counterMax }) }), {
   maxLength: dotsPerKeyMax,
 })
-const code = fc.constantFrom(...(Object.keys(ErrorTable) as ErrorCode[]))
+const code = fc.constantFrom(...(Object.keys(ErrorTable) as ErrorCode[]).filter((each) => each !== 'NOT_LEADER'))
+const term = fc.maxSafeNat()
+const nodes = fc.array(node, { maxLength: 5 })
 const count = fc.integer({ min: 1, max: 10 })
 const refusals = fc.array(fc.record({ node, code }), { minLength: 1, maxLength: 3 })
 const quorum = fc.record(
   { needed: count, acks: count, replicas: count, refusals },
   { requiredKeys: ['needed', 'acks', 'replicas'] },
 )
-const failure = fc.option(
-  fc.record(
-    { code, outcome: fc.constantFrom('none', 'partial', 'unknown'), quorum },
-    { requiredKeys: ['code', 'outcome'] },
-  ),
-  { nil: undefined },
+const outcome = fc.constantFrom('none', 'partial', 'unknown')
+const failure = fc.oneof(
+  fc.constant(undefined),
+  fc.record({ code, outcome, quorum }, { requiredKeys: ['code', 'outcome'] }),
+  fc.record({ code: fc.constant('NOT_LEADER'), outcome, term }),
 )
 
 const ack = { failure, isDurable: fc.boolean(), isResyncing: fc.boolean(), closedMs: fc.maxSafeNat() }
-const level = fc.constantFrom('one', 'quorum', 'all', 1, 5)
 
 const arbitraryMessage = fc
   .oneof(
@@ -67,6 +67,18 @@ const arbitraryMessage = fc
       set: bytes,
       hintFor: fc.option(node, { nil: undefined }),
     }),
+    fc.record({
+      ...head,
+      type: fc.constant('merge'),
+      bucketId,
+      isChecked: fc.boolean(),
+      durability,
+      key,
+      set: bytes,
+      hintFor: fc.constant(undefined),
+      term,
+    }),
+    fc.record({ ...head, type: fc.constant('read'), bucketId, key, wantsSet: fc.boolean(), term }),
     fc.record({ ...head, purpose, type: fc.constant('read'), bucketId, key, wantsSet: fc.boolean() }),
     fc.record(
       { ...head, type: fc.constant('read'), bucketId, key, wantsSet: fc.boolean(), dots },
@@ -97,28 +109,24 @@ const arbitraryMessage = fc
       digest,
       set: fc.option(bytes, { nil: undefined }),
       seen: fc.integer({ min: 0, max: 0xffff }),
+      promised: term,
     }),
     fc.record({
       ...head,
       type: fc.constant('forward'),
       bucketId,
-      key,
-      mutation: bytes,
-      durability,
-      sloppy: fc.boolean(),
-      level,
-      r: level,
+      partition: fc.nat(Limits.partitions - 1),
+      untilMs: fc.maxSafeNat(),
+      silent: nodes,
+      request: bytes,
     }),
     fc.record({
       ...head,
       type: fc.constant('forwardResponse'),
       failure,
-      set: fc.option(bytes, { nil: undefined }),
-      sloppy: fc.boolean(),
-      isDurable: fc.boolean(),
-      repaired: fc.integer({ min: 0, max: 5 }),
-      replicas: fc.integer({ min: 0, max: 5 }),
-      acks: fc.array(fc.record({ node, isFallback: fc.boolean(), isDurable: fc.boolean() }), { maxLength: 5 }),
+      replicas: fc.nat(5),
+      acks: nodes,
+      response: bytes,
     }),
     fc.record({
       ...head,
@@ -135,6 +143,7 @@ const arbitraryMessage = fc
       failure,
       bootId: u32,
       isResyncing: fc.boolean(),
+      promised: term,
       dotSet: bytes,
       attested: bytes,
       result: bytes,
@@ -277,7 +286,7 @@ test('decodePeerMessage() decodes unknown error codes as INTERNAL', () => {
 test('encodePeerMessage() is the protocol between nodes: its bytes never change', () => {
   const hexOf = (message: PeerMessage): string => Buffer.from(encodePeerMessage(message)).toString('hex')
   const common = { requestId: 0x0102_0304, epoch: 5, minEpoch: 4, timeoutMs: 6 }
-  const start = '05TT0000 04030201 05000000 04000000 06000000'
+  const start = '06TT0000 04030201 05000000 04000000 06000000'
   const expected = (type: string, rest: string): string => (start.replace('TT', type) + rest).replaceAll(' ', '')
   assert.equal(
     hexOf({
@@ -304,7 +313,7 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
     key: Uint8Array.of(0xaa),
     wantsSet: true,
   })
-  assert.equal(ofRepair.slice(0, 8), '05020200')
+  assert.equal(ofRepair.slice(0, 8), '06020200')
   const dots = [{ high: 2, low: 1, counter: 2 ** 32 + 3 }]
   assert.equal(
     hexOf({ ...common, type: 'read', bucketId: 7, key: Uint8Array.of(0xaa), wantsSet: false, dots }),
@@ -381,8 +390,16 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
   )
   const bytes = { dotSet: Uint8Array.of(0xaa), attested: Uint8Array.of(0xbb), result: Uint8Array.of(0xcc) }
   assert.equal(
-    hexOf({ ...common, type: 'compareResponse', failure: undefined, bootId: 3, isResyncing: true, ...bytes }),
-    expected('08', '00 03000000 01 01000000 aa 01000000 bb 01000000 cc'),
+    hexOf({
+      ...common,
+      type: 'compareResponse',
+      failure: undefined,
+      bootId: 3,
+      isResyncing: true,
+      promised: 9,
+      ...bytes,
+    }),
+    expected('08', '00 03000000 01 0900000000000000 01000000 aa 01000000 bb 01000000 cc'),
   )
   const position = { partitions: [9, 0x102], bucketId: 7, limit: 2, bytesMax: 0x100, prefix: Uint8Array.of(0xaa) }
   assert.equal(
@@ -420,14 +437,29 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
     hexOf({ ...common, ...named, isDurable: false, isResyncing: true }),
     expected('0c', '00 02 0900000001000000 01000000 cc'),
   )
+  const term = 2 ** 32 + 9
+  const ofKey = { ...common, bucketId: 7, key: Uint8Array.of(0xaa), term }
   assert.equal(
-    hexOf({ ...common, ...write, type: 'forward', sloppy: true, level: 'all', r: 2 }),
-    expected('05', '07000000 02 01 03 06 01000000 aa 01000000 bb'),
+    hexOf({ ...ofKey, type: 'read', wantsSet: true }),
+    expected('02', '07000000 05 00 0000 01000000 aa 0900000001000000'),
   )
-  const receipt = { sloppy: false, isDurable: true, repaired: 0, replicas: 1, acks: [] }
   assert.equal(
-    hexOf({ ...common, ...receipt, type: 'forwardResponse', failure: undefined, set: undefined }),
-    expected('06', '00 04 0000 0100 00'),
+    hexOf({ ...ofKey, type: 'merge', isChecked: false, durability: 'sync', set: entries, hintFor: undefined }),
+    expected('01', '07000000 04 02 0000 01000000 aa 02000000 ccdd 0900000001000000'),
+  )
+  assert.equal(
+    hexOf({ ...found, digest: { low: 1, high: 2 }, set: undefined, promised: term }),
+    expected('04', '00 08000000 0a 01000000 02000000 0900000001000000'),
+  )
+  assert.equal(
+    hexOf({ ...common, type: 'forward', bucketId: 7, partition: 0x102, untilMs: 8, silent: ['n1'], request: entries }),
+    expected('05', '07000000 0201 0800000000000000 01 02000000 6e31 02000000 ccdd'),
+  )
+  const led = { ...common, type: 'forwardResponse', replicas: 3, acks: ['n1'], response: entries } as const
+  assert.equal(hexOf({ ...led, failure: undefined }), expected('06', '00 03 01 02000000 6e31 02000000 ccdd'))
+  assert.equal(
+    hexOf({ ...led, failure: { code: 'NOT_LEADER', outcome: 'none', term }, acks: [] }),
+    expected('06', '0a 4e4f545f4c4541444552 00 000000 00 0900000001000000 03 00 02000000 ccdd'),
   )
 })
 
@@ -437,11 +469,10 @@ const forward = {
   requestId: 1,
   timeoutMs: 1,
   bucketId: 1,
-  key: Uint8Array.of(1),
-  mutation: new Uint8Array(0),
-  durability: 'sync',
-  sloppy: false,
-  r: 'one',
+  partition: 0,
+  untilMs: 0,
+  silent: [],
+  request: new Uint8Array(0),
 } as const
 
 test("decodePeerMessage() takes no message about a bucket that is another node's own", () => {
@@ -453,7 +484,7 @@ test("decodePeerMessage() takes no message about a bucket that is another node's
       encodePeerMessage({ ...head, ...write, type: 'merge', bucketId }),
       encodePeerMessage({ ...head, type: 'write', bucketId, durability: 'sync', versionSetBytesMax: 1, mutation }),
       encodePeerMessage({ ...head, type: 'read', bucketId, wantsSet: true }),
-      encodePeerMessage({ ...head, ...forward, level: 'one', bucketId }),
+      encodePeerMessage({ ...forward, bucketId }),
     ].map((bytes) => decodePeerMessage(bytes) !== undefined)
   }
   assert.deepEqual(isTaken(hintBucketId - 1), [true, true, true, true])
@@ -461,11 +492,7 @@ test("decodePeerMessage() takes no message about a bucket that is another node's
   assert.deepEqual(isTaken(0xffff_ffff), [false, false, false, false])
 })
 
-test('decodePeerMessage() refuses a forwarded request without a level, or with level 0', () => {
-  const one = encodePeerMessage({ ...forward, level: 'one' })
-  const all = encodePeerMessage({ ...forward, level: 'all' })
-  const at = one.findIndex((byte, index) => byte !== all[index])
-  assert.deepEqual([one[at], all[at]], [1, 3])
-  assert.equal(decodePeerMessage(one.with(at, 5))?.type, 'forward')
-  for (const code of [0, 4, 5 + Limits.replicasMax]) assert.equal(decodePeerMessage(one.with(at, code)), undefined)
+test('decodePeerMessage() refuses a forwarded request for a partition that does not exist', () => {
+  const typeAt = (partition: number) => decodePeerMessage(encodePeerMessage({ ...forward, partition }))?.type
+  assert.deepEqual([typeAt(Limits.partitions - 1), typeAt(Limits.partitions)], ['forward', undefined])
 })

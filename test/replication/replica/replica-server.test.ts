@@ -28,6 +28,7 @@ class Fixture {
     bootId: () => this.bootId,
     dropsOf: () => this.drops,
     repairFirst: () => {},
+    promises: { highestOf: () => 77 },
     isRetiredBucket: () => false,
     routing: () => ({ epoch: 1, accepts: () => true, holds: () => true }) as unknown as Routing,
     localShards: this.#shards,
@@ -39,7 +40,7 @@ class Fixture {
   request(): void {
     const head = { requestId: 0xc000_0001, epoch: 1, minEpoch: 0, timeoutMs: 1000, partition: 3 }
     const [numbers, stable] = [new Uint8Array(2), new Uint8Array(0)]
-    this.#replica.receive('n1', { type: 'compare', ...head, wantsDotSet: true, of: 'children', numbers, stable }, 0)
+    this.#replica.receive('n1', { type: 'compare', ...head, wantsDotSet: true, of: 'children', numbers, stable })
   }
 
   respondToAll(): void {
@@ -59,8 +60,8 @@ test('ReplicaServer responds to a comparison after a second check with the shard
   )
   fixture.respondToAll()
   assert.deepEqual(
-    fixture.said.map(({ failure }) => failure),
-    [undefined],
+    fixture.said.map(({ failure, promised }) => [failure, promised]),
+    [[undefined, 77]],
   )
 })
 

@@ -81,10 +81,10 @@ test('LogControl: actors and counters have exactly these bytes', () => {
 })
 
 test('LogControl: logged times have exactly these bytes, and decode', () => {
-  const times = { keptIdsUntilMs: 0x12_3456_789a_bcde, horizonMs: 0x1_0000_0002 }
+  const times = { keptIdsUntilMs: 0x12_3456_789a_bcde, horizonMs: 0x1_0000_0002, etagsUntilMs: 0x3_0000_0004 }
   const bytes = encodeTimes(times)
-  const head = '28000000 0000 0500 00000000 40 000000 00000000 00000000'
-  assert.equal(bytes.toHex(), hex(head, 'debc9a78 56341200', '02000000 01000000'))
+  const head = '30000000 0000 0500 00000000 40 000000 00000000 00000000'
+  assert.equal(bytes.toHex(), hex(head, 'debc9a78 56341200', '02000000 01000000', '04000000 03000000'))
   assert.deepEqual(decodeTimes(bytes, words(bytes), 0), times)
   bytes[31] = 1
   assert.equal(decodeTimes(bytes, words(bytes), 0), undefined, 'A time beyond the safe integers is refused')
@@ -130,7 +130,7 @@ test('LogControl: encoded records decode to the same values', () => {
     { numRuns: 200 * scale },
   )
   const bytes = encodeSegmentHead(head)
-  assert.deepEqual(decodeSegmentHead(bytes, words(bytes), 0), { ...head, formatVersion: 4 })
+  assert.deepEqual(decodeSegmentHead(bytes, words(bytes), 0), { ...head, formatVersion: 5 })
 })
 
 test('LogControl: truncated records and records with a wrong entry count do not decode', () => {
@@ -141,7 +141,7 @@ test('LogControl: truncated records and records with a wrong entry count do not 
     [encodeSegmentHead(head), decodeSegmentHead],
     [encodeActors(0, [{ low: 1, high: 2 }]), decodeActors],
     [encodeCounters([{ partition: 1, actor: 1, counter: 1 }]), decodeCounters],
-    [encodeTimes({ keptIdsUntilMs: 1, horizonMs: 2 }), decodeTimes],
+    [encodeTimes({ keptIdsUntilMs: 1, horizonMs: 2, etagsUntilMs: 3 }), decodeTimes],
   ]
   for (const [bytes, decode] of records) {
     assert.notEqual(decode(bytes, words(bytes), 0), undefined)
