@@ -37,6 +37,8 @@ import { apply, hasApplied, type Mutation, MutationKinds, needsStrongBucket } fr
 import { decodeMutation, MutationAt } from '../versions/mutation-codec.ts'
 import { decodeSet } from '../versions/set-codec.ts'
 import { noId, type Stamp } from '../versions/stamp.ts'
+import { decodeNoteHead } from '../versions/strong/note.ts'
+import { contentOf, needsMoreSpace } from '../versions/strong/step.ts'
 import {
   type ActorIndex,
   agreesWith,
@@ -656,7 +658,14 @@ export class Shard {
       return this.#refuse(thread, requestId, new SunwiseError('VERSION_SET_TOO_LARGE', message))
     }
     this.#noteKeptIds(next)
-    const address = this.store.allocate(bytes, bytes - oldBytes, bytes <= oldBytes ? 'delete' : 'grow')
+    if (next.note !== undefined) this.store.times.noteETag(this.#clock.epochMs())
+    // Reads and deletes of a strong bucket wait for such records, so a full disk must take them.
+    const isNeeded =
+      next.note !== undefined &&
+      theirs === undefined &&
+      (decodeNoteHead(next.note).isInTransaction || !needsMoreSpace(local, contentOf(next)))
+    const purpose = bytes <= oldBytes || (isNeeded && old !== 0) ? 'delete' : 'grow'
+    const address = this.store.allocate(bytes, isNeeded ? 0 : bytes - oldBytes, purpose)
     if (address === 0) return this.#parkOrRefuse(thread, requestId, u8, start)
     this.#stageSet(thread, requestId, u8, i32, start, address, next, form)
   }

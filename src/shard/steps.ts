@@ -19,7 +19,7 @@ import { type Content, versionOf } from '../versions/mutation.ts'
 import { decodeSet, encodeSet } from '../versions/set-codec.ts'
 import { compareStamps, laterStamp, type Stamp } from '../versions/stamp.ts'
 import { decodeNote, emptyNote, encodeNote } from '../versions/strong/note.ts'
-import { contentOf, runStep, type StepOutput } from '../versions/strong/step.ts'
+import { contentOf, needsMoreSpace, runStep, type StepOutput } from '../versions/strong/step.ts'
 import {
   decodeIntent,
   decodeRequest,
@@ -170,7 +170,7 @@ export class Steps {
       nextETag,
       // Values that expired before the horizon may be gone on other replicas.
       nowMs: Math.max(Math.floor(this.#clock.epochMs()), horizonMs),
-      closedMs: step.term === 0 ? -Infinity : horizonMs,
+      closedMs: step.term === 0 ? undefined : horizonMs,
       bytesMax,
       setOf: (key: Uint8Array) => step.keys.get(keyText(key))!.set,
       undo: (operand: Uint8Array) => this.#undoLogs.respond(step, operand, this.#clock.monotonicMs()),
@@ -208,14 +208,11 @@ export class Steps {
     const bytes = sets.reduce((sum, set, index) => sum + recordBytesOf(set, loaded[index]!.key.length), 0)
     if (bytes > store.recordBytesMax)
       return new SunwiseError('VERSION_SET_TOO_LARGE', 'The step does not fit a segment')
-    if (term === 0) {
-      this.#sequence = stamp.id
-      store.times.noteETag(stamp.id / 1000)
-    }
+    if (term === 0) this.#sequence = stamp.id
+    store.times.noteETag(term === 0 ? stamp.id / 1000 : this.#clock.epochMs())
     // A full store must go on with reads and deletes, although they write notes.
     const grows =
-      step.kind === StepKind.run &&
-      writes.some(({ content }, at) => sizeOf(content) > sizeOf(contentOf(loaded[at]!.set)))
+      step.kind === StepKind.run && writes.some(({ content }, at) => needsMoreSpace(loaded[at]!.set, content))
     const growthBytes = bytes - loaded.reduce((sum, each) => sum + each.bytes, 0)
     const isNew = loaded.some((each) => each.bytes === 0)
     let address = store.allocate(bytes, grows ? growthBytes : 0, grows || isNew ? 'grow' : 'delete')
@@ -280,10 +277,6 @@ function intentState({ partition }: Step, content: Content | undefined): KeyStat
 
 function stateOf(key: Uint8Array, set: VersionSet): KeyState {
   return { key, content: contentOf(set), note: set.note === undefined ? emptyNote : decodeNote(set.note) }
-}
-
-function sizeOf(content: Content | undefined): number {
-  return content === undefined ? -1 : content.value.length
 }
 
 function malformed(): SunwiseError {

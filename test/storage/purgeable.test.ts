@@ -5,6 +5,7 @@ import { RecordTree } from '../../src/storage/partitions/record-tree.ts'
 import { isLeftOut, isPurgeable, isPurgeableAlone } from '../../src/storage/purgeable.ts'
 import { encodeRecord, recordBytesOf } from '../../src/storage/record.ts'
 import { ActorRegistry } from '../../src/versions/actor-registry.ts'
+import { emptyNote, encodeNote } from '../../src/versions/strong/note.ts'
 import type { Vector, Version, VersionSet } from '../../src/versions/version-set.ts'
 
 const key = new TextEncoder().encode('key')
@@ -70,4 +71,22 @@ test('isPurgeableAlone(): a tombstone waits only for its kept ids', () => {
   assert.equal(isGone(recordOf(ownDot, { keptIds: [stamp] }), 60_000), false)
   assert.equal(isGone(recordOf(ownDot, { keptIds: [stamp] }), 60_001), true)
   assert.equal(isGone(recordOf(ownDot, { keptIds: [stamp] }, { tombstone: false }), 60_001), false)
+})
+
+test('A deleted or expired strong key stays in trees and tables until its note is not needed', () => {
+  const note = encodeNote({ ...emptyNote, forgottenMs: 90_000 })
+  const deleted = recordOf(ownDot, { cutoff: stamp, note }, blind)
+  const expired = recordOf(ownDot, { cutoff: stamp, note }, { ...blind, tombstone: false, expiresAtMs: 5 })
+  for (const { u8, i32 } of [deleted, expired]) {
+    for (const isGone of [isLeftOut, isPurgeable]) {
+      assert.deepEqual(
+        [90_000, 90_001].map((horizonMs) => isGone(u8, i32, 0, { ...stable, horizonMs })),
+        [false, true],
+      )
+    }
+  }
+  assert.deepEqual(
+    [0, 89_999, 90_000].map((nowMs) => isPurgeableAlone(deleted.u8, deleted.i32, 0, nowMs)),
+    [false, false, true],
+  )
 })

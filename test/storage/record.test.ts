@@ -182,6 +182,21 @@ test('Record: a cutoff and kept ids have exactly these bytes', () => {
   )
 })
 
+test('Record: a note has exactly these bytes', () => {
+  const set: VersionSet = { ...simpleSet({ counter: 3, value: ascii('v') }), note: ascii('notes') }
+  assert.equal(
+    encoded(set, ascii('k'), 1, 1).toHex(),
+    hex(
+      '40000000 0100 0100 01000000',
+      '00 00 0100 0100 0000 05000000', // not simple; versions, entries, kept ids, bytes of the note
+      '6b 000000',
+      '0000 0000 03000000',
+      '0000 0000 03000000 00 00 0000 01000000 76 000000',
+      '6e6f746573 000000',
+    ),
+  )
+})
+
 test('Record: a cutoff that is the stamp of a blind version is stored once', () => {
   const blind = simpleSet({ stamp: { timeUs: 4, id: 5 }, isBlind: true })
   const set = { ...blind, vector: [...blind.vector, { actor: 1, counter: 2 }] }
@@ -304,12 +319,13 @@ const anySet = fc
     }),
     fc.option(stamps, { nil: undefined }),
     fc.array(stamps, { maxLength: 3 }),
+    fc.option(fc.uint8Array({ minLength: 1, maxLength: 9 })),
   )
-  .map(([drawn, vector, ownCutoff, keptIds]): VersionSet => {
+  .map(([drawn, vector, ownCutoff, keptIds, note]): VersionSet => {
     // The stamp of every blind version is the cutoff.
     const cutoff = drawn.find(({ isBlind }) => isBlind)?.stamp ?? ownCutoff
     const versions = drawn.map((each) => (each.isBlind ? { ...each, stamp: cutoff } : each))
-    return { versions, vector, cutoff, keptIds }
+    return { versions, vector, cutoff, keptIds, ...(note && { note }) }
   })
 
 test('Record: encoded version sets decode to the same values', () => {

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { decodeSet, encodeSet } from '../../src/versions/set-codec.ts'
+import { decodeSet, encodeSet, hasNote } from '../../src/versions/set-codec.ts'
 import type { ActorTable, Vector, Version, VersionSet } from '../../src/versions/version-set.ts'
-import { counterMax, emptyVersionSet } from '../../src/versions/version-set.ts'
+import { counterMax, emptyVersionSet, noteHeadBytes } from '../../src/versions/version-set.ts'
 import { fc } from '../support/property.ts'
 import { scale } from '../tier.ts'
 import { setOf, versionOf } from './sets.ts'
@@ -111,7 +111,7 @@ test('decodeSet() returns an error if the actor table is full', () => {
 })
 
 test('encodeSet() is part of the peer protocol: its bytes never change', () => {
-  assert.equal(hex(encodeSet(emptyVersionSet, here)), '0200000000000000')
+  assert.equal(hex(encodeSet(emptyVersionSet, here)), '0300000000000000')
   const set: VersionSet = {
     versions: [
       {
@@ -148,7 +148,7 @@ test('encodeSet() is part of the peer protocol: its bytes never change', () => {
   assert.equal(
     hex(encodeSet(set, here)),
     [
-      '0201020002000200',
+      '0301020002000200',
       '0e000000feffff9f090000000100',
       '07000000ffffff9f040000000000',
       '00000100090000000100000000000000',
@@ -171,13 +171,28 @@ test('encodeSet() stores the cutoff only once if a version is blind', () => {
   const version = blindAt(3, 7)
   const set = { ...setOf([version], [{ actor: 0, counter: 3 }]), cutoff: version.stamp }
   const expected = [
-    '0200010001000000',
+    '0300010001000000',
     '00000000000000a0030000000000',
     '00000000030000000c00000002000000',
     '07000000000000000800000000000000',
     '0003',
   ]
   assert.equal(hex(encodeSet(set, here)), expected.join(''))
+})
+
+test('encodeSet() ends with the note, which needs a cutoff and a whole head', () => {
+  const version = blindAt(3, 7)
+  const plain = { ...setOf([version], [{ actor: 0, counter: 3 }]), cutoff: version.stamp }
+  const note = new Uint8Array(noteHeadBytes).fill(0xab)
+  const bytes = encodeSet({ ...plain, note }, here)
+  assert.equal(hex(bytes), `${hex(encodeSet(plain, here).with(1, 2))}29000000${hex(note)}`)
+  assert.deepEqual([hasNote(bytes), hasNote(encodeSet(plain, here))], [true, false])
+  const decoded = (set: VersionSet, of = encodeSet(set, here)) => decodeSet(of, 0, of.length, indexHere)
+  assert.deepEqual(decoded({ ...plain, note }), { ...plain, note })
+  assert.deepEqual(
+    [decoded({ ...emptyVersionSet, note }), decoded({ ...plain, note: note.slice(1) })],
+    ['form', 'form'],
+  )
 })
 
 test('decodeSet() rejects sets that break the rules of stamps', () => {

@@ -127,6 +127,25 @@ test('sync() keeps the tombstone if one side has already expired the version', (
   assert.equal(sync(dead, live), dead)
 })
 
+test('sync() keeps the note of the later cutoff, and expire() keeps it without the value', () => {
+  const [earlier, later] = [1, 2].map((actor): VersionSet => {
+    const cutoff = { timeUs: actor, id: 0 }
+    const version = versionOf(actor, 1, { stamp: cutoff, isBlind: true, expiresAtMs: 5 })
+    return { ...setOf([version], [{ actor, counter: 1 }]), cutoff, note: Uint8Array.of(actor) }
+  }) as [VersionSet, VersionSet]
+  const expired = expire(later, 5, 0)
+  assert.equal(expired.versions[0]!.tombstone, true)
+  for (const set of [
+    sync(earlier, later),
+    sync(later, earlier),
+    expired,
+    sync(later, expired),
+    sync(earlier, expired),
+  ]) {
+    assert.equal(set.note, later.note)
+  }
+})
+
 test('syncWithDotSet() drops an incoming version that the dot set covers and the key no longer holds', () => {
   const dotSet = { covers: (actor: number, counter: number) => actor === 0 && counter <= 5 }
   const incoming = setOf([versionOf(0, 5), versionOf(0, 6), versionOf(1, 1)], vectorOf([0, 6], [1, 1]))

@@ -198,7 +198,7 @@ export class Tables {
       buckets,
       deletions,
       stableMsOf: (partition) => partitions.stableMsOf(partition),
-      keptIdsUntilMs: () => store.times.current.keptIdsUntilMs,
+      keptIdsUntilMs: () => store.times.tombstonesUntilMs,
     })
     this.#view = new TableView({
       disk,

@@ -9,7 +9,7 @@
  *                       count x { u64 sequence, u16 responseBytes, response (step-codec.ts) } }
  *
  * The writers make a repeated request count once: it finds its first response here. A tombstone
- * stays until `keptUntilMs` for them.
+ * stays until `keptUntilMs` for them, and for `forgottenMs`, which a fast clock may have set.
  */
 import { pooledCopyOf } from '../../base/byte-pool.ts'
 import { ByteReader, ByteWriter, u64At } from '../../base/bytes.ts'
@@ -70,7 +70,7 @@ export function noteBytes({ writers }: Note): number {
 
 export function encodeNote({ etag, modifiedAtMs, forgottenMs, isInTransaction, writers }: Note): Uint8Array {
   writer.clear(writerBytesKept)
-  writer.u64(writers.reduce((latest, each) => Math.max(latest, neededUntilMs(each)), 0))
+  writer.u64(writers.reduce((latest, each) => Math.max(latest, neededUntilMs(each)), forgottenMs))
   writeStamp(writer, etag)
   writer.u64(modifiedAtMs)
   writer.u64(forgottenMs)

@@ -19,15 +19,18 @@ const notStored = refusal('RESPONSE_LIMIT').slice()
 
 /**
  * Returns the response to a request that must not run, because it has run or may have. `closedMs`:
- * records with the responses up to this time may have been purged.
+ * records with the responses up to this time may have been purged. It is undefined on a single
+ * node, where nobody but a client repeats a request.
  */
-export function earlierResponse(note: Note, writer: Writer, closedMs: number): Uint8Array | undefined {
+export function earlierResponse(note: Note, writer: Writer, closedMs: number | undefined): Uint8Array | undefined {
   const known = note.writers.find(({ id }) => id === writer.id)
   const stored = known?.responses.find(({ sequence }) => sequence === writer.sequence)
   if (stored !== undefined) return stored.response
   if (known !== undefined && writer.sequence < known.openFrom) return refusal('ABORTED')
-  const forgottenMs = Math.max(note.forgottenMs, closedMs)
-  const firstMs = writer.timeMs - (writer.isRepeat && !writer.isKeyed ? Limits.repeatMsMax : 0)
+  const isRepeat = writer.isRepeat && !writer.isKeyed
+  if (closedMs === undefined && !isRepeat) return undefined
+  const forgottenMs = Math.max(note.forgottenMs, closedMs ?? 0)
+  const firstMs = writer.timeMs - (isRepeat ? Limits.repeatMsMax : 0)
   return firstMs <= forgottenMs ? refusal('NOT_READY', forgottenMs) : undefined
 }
 

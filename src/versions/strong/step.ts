@@ -23,9 +23,9 @@ export type StepInput = {
   readonly nextETag: () => Stamp
   /** Decides expiry. Milliseconds since 1970. */
   readonly nowMs: number
-  /** Records with the responses to requests up to this time may have been purged. */
-  readonly closedMs: number
-  /** Maximum size of all written records together. */
+  /** Records with the responses to requests up to this time may have been purged. Only with a term. */
+  readonly closedMs: number | undefined
+  /** Maximum size of several written records together. */
   readonly bytesMax: number
   /** Returns what a key of the requests holds before the step. */
   readonly setOf: (key: Uint8Array) => VersionSet
@@ -84,6 +84,11 @@ export function isSettled({ versions, note }: VersionSet, nowMs: number): boolea
 /** Returns the value of a strong record, even if it has expired. */
 export function contentOf({ versions }: VersionSet): Content | undefined {
   return versions[0]?.tombstone === false ? versions[0] : undefined
+}
+
+/** Whether a key's next value needs more space. A full disk refuses only that, although notes grow, too. */
+export function needsMoreSpace(set: VersionSet, next: Content | undefined): boolean {
+  return next !== undefined && next.value.length > (contentOf(set)?.value.length ?? -1)
 }
 
 class Step {
@@ -194,7 +199,8 @@ class Step {
       const content = holds(mutation.condition, held && before.etag) ? kind.next(held, mutation) : 'PRECONDITION_FAILED'
       if (typeof content === 'string') return failure(content, index, entry.state)
       const note = content === held ? before : this.#changed(before, content?.value !== held?.value)
-      if (content !== held) applied.set(entry, { key, content, note })
+      const isExpired = content !== undefined && hasExpired(content, this.#input.nowMs)
+      if (content !== held) applied.set(entry, { key, content: isExpired ? undefined : content, note })
       const shown = kind.returnsValue && content
       // One value is always readable.
       if (shown && shownBytes > 0 && shownBytes + shown.value.length > Limits.transactionResponseBytesMax) {
@@ -221,7 +227,8 @@ class Step {
   #commit(changes: Changes): boolean {
     let bytes = this.#bytes
     for (const [entry, state] of changes) bytes += bytesOf(entry, state) - (this.#written.get(entry) ?? 0)
-    if (bytes > this.#input.bytesMax) return false
+    // One record always fits, because its bucket may have had a higher limit.
+    if (bytes > this.#input.bytesMax && this.#written.size + changes.size > 1) return false
     this.#bytes = bytes
     for (const [entry, state] of changes) {
       entry.state = state

@@ -1,0 +1,70 @@
+/** Fuzzes what peers send about strong buckets. A step must run on all that the decoders accept. */
+import assert from 'node:assert/strict'
+import { decodeNote, emptyNote, encodeNote, type Note } from '../../src/versions/strong/note.ts'
+import { refusal } from '../../src/versions/strong/responses.ts'
+import { runStep } from '../../src/versions/strong/step.ts'
+import {
+  decodeIntent,
+  decodeRequest,
+  decodeResponse,
+  encodeIntent,
+  encodeRequest,
+  encodeResponse,
+  type StepRequest,
+} from '../../src/versions/strong/step-codec.ts'
+import { noteHeadBytes } from '../../src/versions/version-set.ts'
+import { setOf, versionOf } from '../versions/sets.ts'
+import { nowMs, operationOf, putOf, requestOf, writerOf } from '../versions/strong/requests.ts'
+import { fuzz } from './fuzzing.ts'
+
+const etag = { timeUs: 1, id: 1 }
+const content = { expiresAtMs: nowMs + 1, contentType: 'a/b', value: Uint8Array.of(1) }
+const response = encodeResponse([{ existed: true, etag, modifiedAtMs: nowMs, expiresAtMs: 1, shown: content }]).slice()
+const note: Note = {
+  ...emptyNote,
+  etag,
+  writers: [{ id: 1, isKeyed: false, openFrom: 0, timeMs: nowMs, responses: [{ sequence: 0, response }] }],
+}
+const requests: readonly StepRequest[] = [
+  { writer: writerOf(), operations: [putOf('a', '1', { condition: { ifMatch: [etag], ifNoneMatch: false } })] },
+  { writer: writerOf({ id: 2, isKeyed: true }), operations: [operationOf('delete', 'a'), operationOf('touch', 'b')] },
+  requestOf(operationOf('get', 'a'), operationOf('check', 'b')),
+]
+
+function run(request: StepRequest, held: Uint8Array): void {
+  const set = { ...setOf([versionOf(0, 1)], [{ actor: 0, counter: 1 }]), cutoff: etag, note: held }
+  const input = { term: 1, nextETag: () => etag, nowMs, closedMs: 0, bytesMax: 1 << 20, setOf: () => set }
+  const { responses, writes } = runStep(input, [request])
+  assert.equal(responses.length, 1)
+  assert.equal(decodeIntent(encodeIntent(writes))?.length, writes.length)
+}
+
+fuzz('a step runs any request that is accepted, and on any note', () => {
+  const held = encodeNote(note).slice()
+  return {
+    inputs: [held, ...requests.map((request) => encodeRequest(request).slice())],
+    check: (input, random) => {
+      if (input.length >= noteHeadBytes) run(random.pick(requests), input)
+      const request = decodeRequest(input)
+      if (request === undefined) return false
+      assert.equal(Buffer.compare(encodeRequest(request), input), 0)
+      run(request, held)
+      return true
+    },
+  }
+})
+
+fuzz('responses, intents and notes that are accepted can be encoded again', () => ({
+  inputs: [
+    response,
+    refusal('NOT_READY', nowMs).slice(),
+    encodeIntent([content, undefined].map((each) => ({ key: content.value, content: each, note }))).slice(),
+  ],
+  check: (input) => {
+    encodeNote(decodeNote(input))
+    const [results, intent] = [decodeResponse(input), decodeIntent(input)]
+    if (results !== undefined) assert.notEqual(decodeResponse(encodeResponse(results)), undefined)
+    if (intent !== undefined) assert.equal(decodeIntent(encodeIntent(intent))?.length, intent.length)
+    return results !== undefined || intent !== undefined
+  },
+}))

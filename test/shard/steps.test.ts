@@ -1,0 +1,383 @@
+/** How a shard stores the steps of strong buckets: alone, and as the leader or a replica in a cluster. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { SeededRandom } from '../../src/base/seeded-random.ts'
+import { partitionOfKey, partitionOfSlot, shardOfPartition } from '../../src/cluster/slots.ts'
+import { Limits } from '../../src/config.ts'
+import type { Merged } from '../../src/replication/replica/local-shards.ts'
+import type {
+  TransactionOperation,
+  TransactionOptions,
+  TransactionResponse,
+  WriteOptions,
+} from '../../src/replication/requests.ts'
+import { intentKeyOf } from '../../src/shard/intent-key.ts'
+import { type KeyedSet, type StepCommand, StepKind, type StepResult } from '../../src/shard/step-command.ts'
+import { reshardLogs } from '../../src/storage/log/log-resharder.ts'
+import { ControlWord } from '../../src/storage/shard-memory.ts'
+import { Seek } from '../../src/storage/tables/table-finder.ts'
+import { ActorRegistry } from '../../src/versions/actor-registry.ts'
+import { decodeSet } from '../../src/versions/set-codec.ts'
+import { contentOf, isSettled } from '../../src/versions/strong/step.ts'
+import { decodeResponse, encodeRequest, type StepRequest } from '../../src/versions/strong/step-codec.ts'
+import type { VersionSet } from '../../src/versions/version-set.ts'
+import { SimClock } from '../sim/sim-clock.ts'
+import { SimCrash, SimDisk } from '../sim/sim-disk.ts'
+import { bytesOf, textOf } from '../support/bytes.ts'
+import { directoryOf, type Result, ShardFixture, strongBucket } from '../support/shard-fixture.ts'
+import { seal } from '../support/sim-store.ts'
+import { operationOf, putOf, requestOf, writerOf } from '../versions/strong/requests.ts'
+
+const [a, b, c] = ['{tag}a', '{tag}b', '{tag}c'] as const
+const partition = partitionOfKey(bytesOf(a))
+const segmentBytes = 16384
+const filler = new Uint8Array(3000)
+
+class Run {
+  readonly disk = new SimDisk()
+  readonly clock = new SimClock()
+  #shards = 1
+  #generation = 0
+  #numbers: number
+  fixture: ShardFixture
+
+  constructor(actor = 0) {
+    this.#numbers = actor
+    this.fixture = this.#open()
+  }
+
+  #open(): ShardFixture {
+    const { disk, clock } = this
+    const layout = { shards: this.#shards, generation: this.#generation, segmentBytes, segments: 16 }
+    return new ShardFixture({ disk, clock, ...layout, actor: { low: ++this.#numbers, high: 1 } }).open()
+  }
+
+  /** Returns the values of keys, with '-' for none. */
+  values(...keys: string[]): string {
+    return keys
+      .map((key) => textOf(this.fixture.get(bytesOf(key), strongBucket).values[0]?.value ?? bytesOf('-')))
+      .join(' ')
+  }
+
+  /** Puts a value, or deletes it. Returns the ETag, or the code of the error. */
+  write(key: string, text: string | undefined, options: WriteOptions = {}): string | undefined {
+    const { fixture } = this
+    const { error, response } =
+      text === undefined
+        ? fixture.delete(bytesOf(key), options, strongBucket)
+        : fixture.put(bytesOf(key), bytesOf(text), options, strongBucket)
+    return error?.code ?? response!.etag
+  }
+
+  transact(operations: readonly TransactionOperation[], options: TransactionOptions = {}): Result<TransactionResponse> {
+    return this.fixture.wait((done) => this.fixture.coordinator.transact(strongBucket, operations, options, done))
+  }
+
+  isInMemory(name: string): boolean {
+    const { store, replica } = this.fixture
+    const key = bytesOf(name)
+    return store.find(partition, replica.hashOf(strongBucket.id, key), strongBucket.id, key, 0, key.length) !== 0
+  }
+
+  isInTables(name: string): boolean {
+    const key = bytesOf(name)
+    return this.fixture.store.tables.finder.seek(partition, strongBucket.id, key, 0, key.length, []) !== Seek.absent
+  }
+
+  /** Writes other keys until these have left memory. */
+  flush(...keys: string[]): void {
+    for (let writes = 0; keys.some((key) => this.isInMemory(key)); writes++) {
+      assert.ok(writes < 2000, 'A flush happens')
+      assert.ifError(this.fixture.put(bytesOf(`other ${++this.#numbers}`), filler).error)
+      this.fixture.tick()
+    }
+  }
+
+  /** Overwrites another key until every segment has been recycled. */
+  recycle(): void {
+    for (let writes = 0; writes < 100; writes++) {
+      assert.ifError(this.fixture.put(bytesOf('hot'), filler).error)
+      this.fixture.tick()
+    }
+  }
+
+  /** Lets time pass, in which the shard expires values and compacts its tables. */
+  idle(ms: number): void {
+    for (let left = ms; left > 0; left -= 1000) {
+      this.clock.advance(1000)
+      this.fixture.tick()
+    }
+  }
+
+  fillDisk(): void {
+    const words = new Int32Array(this.fixture.memories[0]!.control)
+    Atomics.store(words, ControlWord.diskFreeKiB, 1 << 20)
+    Atomics.store(words, ControlWord.diskFull, 1)
+    Atomics.add(words, ControlWord.diskVersion, 1)
+    this.fixture.tick()
+  }
+
+  cutPower(seed = 1): void {
+    this.disk.crash(new SeededRandom(seed))
+    this.fixture = this.#open()
+  }
+
+  /** Restarts with two shards. There must be no tables. */
+  reshard(): void {
+    this.fixture.close()
+    const newDirectories = [0, 1].map((shard) => directoryOf(shard, 1))
+    for (const directory of newDirectories) this.disk.makeDirectoryNow(directory)
+    const old = { oldDirectories: [directoryOf(0)], oldSegmentBytes: segmentBytes, salvage: false }
+    const shardOfSlot = (slot: number): number => shardOfPartition(partitionOfSlot(slot), 2)
+    const next = {
+      newDirectories,
+      newSegmentBytes: segmentBytes,
+      actor: { low: 99, high: 1 },
+      shardOfSlot,
+      partitionOfSlot,
+    }
+    reshardLogs({ disk: this.disk, seal, ...old, ...next, skipped: () => assert.fail('Damage') }, assert.ifError)
+    this.#shards = 2
+    this.#generation = 1
+    this.fixture = this.#open()
+  }
+}
+
+const put = (key: string, text: string): TransactionOperation => ({
+  op: 'put',
+  key: bytesOf(key),
+  value: bytesOf(text),
+})
+
+test('Steps: a transaction is all or nothing, at whichever call the power is cut', () => {
+  const outcomes = new Set<string>()
+  const text = (letter: string): string => letter.repeat(900)
+  for (let call = 1, hasCrashed = true; hasCrashed; call++) {
+    assert.ok(call < 100, 'Without a crash, all transactions succeed')
+    for (const seed of [1, 2, 3]) {
+      const run = new Run()
+      run.transact([put(a, text('0')), put(b, text('0')), put(c, text('0'))])
+      run.disk.crashAtChange(call)
+      // These fill more than one segment.
+      let acknowledged = 0
+      const next = () => run.transact([a, b, c].map((key) => put(key, text(`${acknowledged + 1}`))))
+      try {
+        while (acknowledged < 6 && next().error === undefined) acknowledged++
+      } catch (error) {
+        if (!(error instanceof SimCrash)) throw error
+      }
+      hasCrashed = acknowledged < 6
+      run.disk.crashAtChange(Number.MAX_SAFE_INTEGER)
+      run.cutPower(seed)
+      const found = Number(run.values(a)[0])
+      assert.equal(run.values(a, b, c), [a, b, c].map(() => text(`${found}`)).join(' '), `call ${call}`)
+      outcomes.add(`${found - acknowledged}`)
+    }
+  }
+  assert.deepEqual([...outcomes].sort(), ['0', '1'], 'Only the transaction in progress may be lost')
+})
+
+test('Steps: a transaction checks and changes keys that are only in tables', () => {
+  const run = new Run()
+  const etag = run.write(a, '1')!
+  run.write(b, '2')
+  run.flush(a, b)
+  const create = run.transact([put(c, '3'), { op: 'check', key: bytesOf(b), options: { ifNoneMatch: '*' } }])
+  assert.deepEqual([create.error?.code, create.error?.extra?.['operation']], ['PRECONDITION_FAILED', 1])
+  run.flush(a, b)
+  assert.ifError(run.transact([{ op: 'delete', key: bytesOf(a), options: { ifMatch: [etag] } }, put(b, '4')]).error)
+  run.cutPower()
+  assert.equal(run.values(a, b, c), '- 4 -')
+})
+
+test('Steps: a transaction that does not fit a segment changes nothing', () => {
+  const run = new Run()
+  const { error } = run.transact([a, b, c].map((key) => put(key, 'x'.repeat(segmentBytes / 3))))
+  assert.deepEqual([error?.code, error?.outcome, run.values(a, b, c)], ['REQUEST_TOO_LARGE', 'none', '- - -'])
+})
+
+test('Steps: on a full disk, reads, deletes and failed conditions go on, and values do not grow', () => {
+  const run = new Run()
+  run.write(a, '1')
+  run.write(b, '2')
+  run.write(c, '3', { ttlMs: 1 })
+  run.flush(a, b, c)
+  run.clock.advance(1)
+  run.fillDisk()
+  assert.deepEqual([run.write(a, 'longer'), run.write('new', '')], ['DISK_FULL', 'DISK_FULL'])
+  assert.equal(run.write(a, '11', { ifNoneMatch: '*', id: 5 }), 'PRECONDITION_FAILED')
+  run.write(b, undefined, { idempotencyKey: 'once' })
+  assert.equal(run.values(a, b, c), '1 - -')
+})
+
+test('Steps: the ETags of a single node grow across a purge, a restart or reshard, and a clock that is set back', () => {
+  for (const restart of ['cutPower', 'reshard'] as const) {
+    const run = new Run()
+    const etags = [run.write(a, '1'), run.write(a, '2'), run.write(a, undefined)]
+    run.recycle()
+    assert.equal(run.isInMemory(a) || run.isInTables(a), false, 'The tombstone is purged')
+    run.clock.jumpEpoch(-86_400_000)
+    run[restart]()
+    etags.push(run.write(a, '3'))
+    assert.match(etags.join(''), /^[0-9a-f]{128}$/)
+    assert.deepEqual([...new Set(etags)].sort(), etags)
+  }
+})
+
+test('Steps: a single node takes the writes of clients after its clock was set back', () => {
+  const run = new Run()
+  run.write(a, '1', { id: 1 })
+  run.clock.advance(3 * Limits.repeatMsMax)
+  run.write(a, '2', { id: 2 })
+  run.clock.jumpEpoch(-86_400_000)
+  run.write(a, '3', { id: 3 })
+  assert.equal(run.values(a), '3')
+})
+
+test('Steps: a stored response outlasts its value, wherever the record is, and then the record is purged', () => {
+  const once = { idempotencyKey: 'once', ttlMs: 1000 }
+  for (const end of ['delete', 'expiry in memory', 'expiry in a table', 'reshard'] as const) {
+    const run = new Run()
+    const etag = run.write(a, '1', once)
+    if (end === 'delete') run.write(a, undefined)
+    if (end === 'expiry in a table') run.flush(a)
+    run.idle(Limits.expiryGraceMs + 20_000)
+    run.recycle()
+    if (end === 'reshard') run.reshard()
+    else run.flush(a)
+    run.cutPower()
+    run.clock.advance(Limits.idempotencyMs - Limits.expiryGraceMs - 60_000)
+    run.idle(20_000)
+    assert.deepEqual([run.write(a, '1', once), run.values(a)], [etag, '-'], end)
+  }
+})
+
+test('Steps: tombstones leave the tables once their responses are not needed', () => {
+  const run = new Run()
+  const keys = Array.from({ length: 600 }, (_, index) => `{tag}${index}`)
+  for (const key of keys) run.write(key, undefined, { idempotencyKey: 'once' })
+  run.flush(...keys)
+  run.idle(Limits.idempotencyMs - 20_000)
+  assert.ok(keys.every((key) => run.isInTables(key)))
+  run.idle(2 * Limits.idempotencyMs)
+  assert.ok(!keys.some((key) => run.isInTables(key)))
+})
+
+/** A replica in a cluster. */
+class Replica extends Run {
+  #sequence = 1
+
+  constructor(actor = 0) {
+    super(actor)
+    this.fixture.replica.track([partition], true, 1000, assert.ifError)
+    this.fixture.settle()
+  }
+
+  attempt(term: number, parts: Partial<StepCommand>): Result<StepResult> {
+    const step = { kind: StepKind.run, term, firstSequence: this.#sequence, known: [], items: [], ...parts }
+    this.#sequence += 10
+    return this.fixture.wait((done) =>
+      this.fixture.replica.step(strongBucket.id, bytesOf(a), step, 1 << 20, 1000, done),
+    )
+  }
+
+  step(term: number, parts: Partial<StepCommand>): readonly KeyedSet[] {
+    const { error, response } = this.attempt(term, parts)
+    assert.ifError(error)
+    return response!.written
+  }
+
+  run(term: number, request: StepRequest, known: readonly KeyedSet[] = []): readonly KeyedSet[] {
+    return this.step(term, { known, items: [encodeRequest(request)] })
+  }
+
+  /** Merges records without asking for a sync. Returns for each 'synced', or what else happened. */
+  merge(records: readonly KeyedSet[]): string[] {
+    return records.map(({ key, set }) => {
+      const { fixture } = this
+      const { error, response } = fixture.wait<Merged>((done) =>
+        fixture.replica.merge(strongBucket.id, key, set, false, 'os', 1000, done),
+      )
+      return error?.code ?? (response!.isDurable ? 'synced' : 'not synced')
+    })
+  }
+}
+
+function setOf({ set: bytes }: KeyedSet): VersionSet {
+  const set = decodeSet(bytes, 0, bytes.length, new ActorRegistry().indexOf)
+  assert.ok(typeof set !== 'string')
+  return set
+}
+
+const textsOf = (records: readonly KeyedSet[]): string[] =>
+  records.map((record) => textOf(contentOf(setOf(record))?.value ?? bytesOf('-')))
+
+test('Steps: a leader builds on the later of its own record and that of other replicas', () => {
+  const [one, other] = [new Replica(), new Replica(10)]
+  const first = one.run(1, requestOf(putOf(a, '1')))
+  const second = other.run(2, requestOf(putOf(a, '2')))
+  const read = requestOf(operationOf('get', a))
+  assert.deepEqual(textsOf(other.run(3, read, first)), ['2'])
+  assert.deepEqual(textsOf(one.run(4, read, second)), ['2'])
+  assert.equal(one.attempt(3, { items: [encodeRequest(read)] }).error?.code, 'NOT_LEADER')
+})
+
+test('Steps: a leader writes a transaction as its intent, which a later leader completes', () => {
+  const [one, other] = [new Replica(), new Replica(10)]
+  const request = { writer: writerOf({ timeMs: one.clock.epochMs() }), operations: [putOf(a, '1'), putOf(b, '2')] }
+  const { responses, written } = one.attempt(1, { items: [encodeRequest(request)] }).response!
+  assert.deepEqual(
+    written.map(({ key }) => key),
+    [intentKeyOf(partition)],
+  )
+  assert.equal(one.isInMemory(a) || one.isInMemory(b), false)
+  const [claimed] = other.step(2, { kind: StepKind.claimIntent, known: written })
+  const installed = other.step(2, { kind: StepKind.installIntent, items: [contentOf(setOf(claimed!))!.value] })
+  assert.deepEqual(textsOf(installed), ['1', '2'])
+  assert.ok(!installed.some((record) => isSettled(setOf(record), 0)))
+  assert.deepEqual(textsOf(other.step(2, { kind: StepKind.deleteIntent })), ['-'])
+  const repeated = other.attempt(2, { items: [encodeRequest(request)] }).response!
+  assert.deepEqual([repeated.responses.map(decodeResponse), repeated.written], [responses.map(decodeResponse), []])
+})
+
+test('Steps: the claim of a leader that finds no intent defeats the intent of an earlier one', () => {
+  const [one, other] = [new Replica(), new Replica(10)]
+  one.run(1, requestOf(putOf(a, '1'), putOf(b, '2')))
+  one.merge(other.step(2, { kind: StepKind.claimIntent }))
+  assert.deepEqual(textsOf(one.step(3, { kind: StepKind.claimIntent })), ['-'])
+})
+
+test('Steps: a replica syncs every strong record that it merges', () => {
+  const replica = new Replica(10)
+  for (const shard of replica.fixture.shards) shard.unsyncedNoted = true
+  assert.deepEqual(replica.merge(new Replica().run(1, requestOf(putOf(a, '1')))), ['synced'])
+})
+
+test('Steps: a replica with a full disk accepts what reads, deletes and begun transactions write', () => {
+  const [leader, replica] = [new Replica(), new Replica(10)]
+  replica.merge(leader.run(1, requestOf(putOf(a, '1'))))
+  const [intent] = leader.run(1, requestOf(putOf(b, '2'), putOf(c, '3')))
+  replica.fillDisk()
+  const next = new Replica(20)
+  const writer = writerOf({ timeMs: next.clock.epochMs() })
+  const records = [
+    ...next.step(2, { kind: StepKind.claimIntent }),
+    ...next.step(2, { kind: StepKind.installIntent, items: [contentOf(setOf(intent!))!.value] }),
+    ...next.run(2, requestOf(operationOf('get', a)), leader.run(1, requestOf(putOf(a, '4')))),
+    ...next.run(2, { writer, operations: [operationOf('delete', a)] }),
+  ]
+  assert.deepEqual(replica.merge(records), Array(5).fill('synced'))
+  assert.deepEqual(replica.merge(next.run(2, requestOf(putOf(b, 'x'.repeat(100))))), ['DISK_FULL'])
+})
+
+test('Steps: a shard refuses malformed requests, intents and sets', () => {
+  const replica = new Replica()
+  const items = [encodeRequest(requestOf(putOf(a, '1')))]
+  const malformed: Partial<StepCommand>[] = [
+    { items: [...items, filler] },
+    { kind: StepKind.installIntent, items: [filler] },
+    { items, known: [{ key: bytesOf(a), set: filler }] },
+  ]
+  for (const parts of malformed) assert.equal(replica.attempt(1, parts).error?.code, 'UNPROCESSABLE')
+  assert.equal(replica.isInMemory(a), false)
+})

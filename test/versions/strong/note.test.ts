@@ -1,0 +1,67 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { Limits } from '../../../src/config.ts'
+import { compareStamps } from '../../../src/versions/stamp.ts'
+import {
+  decodeNote,
+  emptyNote,
+  encodeNote,
+  etagOfText,
+  etagText,
+  keptUntilMsOf,
+  type Note,
+  noteBytes,
+} from '../../../src/versions/strong/note.ts'
+import { fc } from '../../support/property.ts'
+
+const note: Note = {
+  etag: { timeUs: 2 ** 32 + 1, id: 2 },
+  modifiedAtMs: 3,
+  forgottenMs: 4,
+  isInTransaction: true,
+  writers: [
+    { id: 5, isKeyed: false, openFrom: 6, timeMs: 0x10, responses: [{ sequence: 7, response: Uint8Array.of(0xaa) }] },
+    { id: 8, isKeyed: true, openFrom: 0, timeMs: 0x20, responses: [] },
+  ],
+}
+
+test('encodeNote() is stored and sent to peers: its bytes never change', () => {
+  const expected = [
+    'e027090000000000', // kept until ten minutes after the keyed request
+    '0100000001000000 0200000000000000 0300000000000000 0400000000000000 01',
+    '0500000000000000 00 0600000000000000 1000000000000000 0100 0700000000000000 0100 aa',
+    '0800000000000000 01 0000000000000000 2000000000000000 0000',
+  ]
+  const bytes = encodeNote(note)
+  assert.equal(bytes.toHex(), expected.join('').replaceAll(' ', ''))
+  assert.deepEqual(decodeNote(bytes), note)
+  assert.deepEqual([noteBytes(note), noteBytes(emptyNote)], [bytes.length, encodeNote(emptyNote).length])
+})
+
+test('A note is kept until no writer may repeat a request', () => {
+  const keptUntilMs = (writers: Note['writers']): number => keptUntilMsOf(encodeNote({ ...emptyNote, writers }))
+  assert.equal(keptUntilMs([]), 0)
+  assert.equal(keptUntilMs(note.writers.slice(0, 1)), 0x10 + 2 * Limits.repeatMsMax)
+  assert.equal(keptUntilMs(note.writers), 0x20 + Limits.idempotencyMs)
+})
+
+test('A note is kept until the horizon refuses the requests that it has forgotten', () => {
+  // A leader with a fast clock forgets early. Without the note, a repeat would apply again.
+  assert.equal(keptUntilMsOf(encodeNote({ ...emptyNote, forgottenMs: 77 })), 77)
+})
+
+test('etagText() sorts as the ETags do, and etagOfText() reverses it', () => {
+  const part = fc.oneof(fc.nat(3), fc.constantFrom(2 ** 32 - 1, 2 ** 32, 2 ** 53 - 1), fc.maxSafeNat())
+  const etag = fc.record({ timeUs: part, id: part }, { noNullPrototype: true })
+  fc.assert(
+    fc.property(etag, etag, (a, b) => {
+      assert.deepEqual(etagOfText(etagText(a)), a)
+      assert.equal(etagText(a) < etagText(b), compareStamps(a, b) < 0)
+    }),
+  )
+  const text = etagText({ timeUs: 2 ** 32 + 10, id: 11 })
+  assert.equal(text, '000000010000000a000000000000000b')
+  for (const other of ['', text.slice(16), `${text}0`, `${text}\n`, text.toUpperCase(), `002${text.slice(3)}`]) {
+    assert.equal(etagOfText(other), undefined, other)
+  }
+})
