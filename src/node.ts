@@ -461,11 +461,8 @@ export class Node {
     this.#rollback.peers.save()
   }
 
-  /**
-   * Handles a message of another node that was in transit for at most `ageMs`. `respond` sends a
-   * response on the connection of the message.
-   */
-  receive(from: Peer, bytes: Uint8Array, _ageMs: number, respond?: Respond): void {
+  /** Handles a message of another node. `respond` sends a response on the connection of the message. */
+  receive(from: Peer, bytes: Uint8Array, respond?: Respond): void {
     if (bytes[0] === Channel.data) return this.#receiveData(from, bytes)
     const nowMs = this.#options.clock.monotonicMs()
     const body = bytes.subarray(1)
@@ -602,12 +599,8 @@ export class Node {
     else this.calls.receive(from.nodeId, message)
   }
 
-  /**
-   * Call this when the connection to an address was lost. Messages may not have arrived.
-   * `hasEnded`: the other side closed it. Otherwise the other side fell silent and may still act on
-   * earlier messages.
-   */
-  lost(address: string, _hasEnded: boolean): void {
+  /** Call this when the connection to an address was lost. Messages may not have arrived. */
+  lost(address: string): void {
     const nodeId = this.#peers.memberAt(address)
     if (nodeId === undefined) return
     this.reachability.lost(nodeId)

@@ -42,19 +42,6 @@ export function nodesOf(groups: readonly (readonly string[])[]): readonly string
   return groups.length === 1 ? groups[0]! : [...new Set(groups.flat())]
 }
 
-/** Encodes an optional level in a byte: 0 none, 1 one, 2 quorum, 3 all, 4 + k: k replicas. */
-export function levelNumber(level: QuorumLevel | undefined): number {
-  if (typeof level === 'number') return 4 + level
-  return levels.indexOf(level)
-}
-
-/** Decodes a level that `levelNumber` encoded. */
-export function levelOfNumber(code: number): QuorumLevel | undefined {
-  return code > 4 ? code - 4 : levels[code]
-}
-
-const levels = [undefined, 'one', 'quorum', 'all'] as const
-
 /** @throws BAD_QUORUM if a request needs more replicas than the bucket has */
 export function checkQuorum(name: 'r' | 'w', level: QuorumLevel | undefined, { n }: Pick<Bucket, 'n'>): void {
   const error = level === undefined ? undefined : checkLevel(level, n, n, name)

@@ -8,7 +8,7 @@
  * arena and stage it. The response is sent after the group is written, and synced if one of its
  * writes requires that.
  *
- * The common write of a sole replica has no stamp, context or condition, and replaces at most one
+ * The common write of a sole replica has no stamp or context, and replaces at most one
  * version of the same actor. It is encoded from the frame without allocating.
  */
 import { assert } from '../base/assert.ts'

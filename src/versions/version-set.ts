@@ -561,9 +561,3 @@ export function digestText(value: Digest): string {
     digits[low & 15]!,
   )
 }
-
-/** Returns the digest that `digestText` wrote, or undefined for any other text. */
-export function digestOfText(text: string): Digest | undefined {
-  if (!/^[0-9a-f]{16}$/.test(text)) return undefined
-  return { high: Number.parseInt(text.slice(0, 8), 16), low: Number.parseInt(text.slice(8), 16) }
-}

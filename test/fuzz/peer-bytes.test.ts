@@ -39,9 +39,9 @@ const hello = { versions: { lowest: 1, highest: 3 }, lane: 'bulk', clusterId, no
 function framesOf(...lengths: readonly number[]): Uint8Array {
   const limits = { frameBytesMax: pieceBytesMin + 100, messageBytesMax: 2 ** 20, queueBytesMax: 2 ** 20 }
   const queue = new SendQueue(limits, new ByteBudget(2 ** 22))
-  for (const length of lengths) assert.ok(queue.push(new Uint8Array(length).fill(length), 0))
+  for (const length of lengths) assert.ok(queue.push(new Uint8Array(length).fill(length)))
   const frames: Uint8Array[] = []
-  for (let frame = queue.take(1, 0); frame !== undefined; frame = queue.take(1, 0)) {
+  for (let frame = queue.take(1); frame !== undefined; frame = queue.take(1)) {
     frames.push(frame.slice())
     queue.written()
   }

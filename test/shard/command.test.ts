@@ -20,6 +20,7 @@ import {
 } from '../../src/shard/command.ts'
 import { Shard } from '../../src/shard/shard.ts'
 import { ReadResult } from '../../src/storage/memory/memtable-reader.ts'
+import { noId } from '../../src/versions/stamp.ts'
 import { digestOfDot } from '../../src/versions/version-set.ts'
 import { CoordinatorFixture, type SentFrame } from '../replication/coordinator/coordinator-fixture.ts'
 import { SimClock } from '../sim/sim-clock.ts'
@@ -33,6 +34,7 @@ const key = bytesOf('key-1')
 const ignored = (): void => {}
 const u16 = (value: number): string => Uint8Array.of(value, value >>> 8).toHex()
 const u32 = (value: number): string => Uint8Array.of(value, value >>> 8, value >>> 16, value >>> 24).toHex()
+const u64 = (value: number): string => u32(value) + u32(Math.floor(value / 2 ** 32))
 const slot = slotOfKey(key, 0, key.length)
 
 function hashOf(bytes: Uint8Array): number {
@@ -57,6 +59,7 @@ test('Command: frame kinds, flags and header sizes have fixed values', () => {
     dropHint: 9,
     request: 10,
     drop: 11,
+    step: 12,
     cancel: 30,
   }
   assert.deepEqual(FrameKind, {
@@ -69,7 +72,7 @@ test('Command: frame kinds, flags and header sizes have fixed values', () => {
   assert.deepEqual(CommandFlag, { replicated: 1, ifAlone: 2, checked: 4 })
   assert.deepEqual(
     [writeCommandBytes, listCommandBytes, writeResponseBytes, recordsResponseBytes, vectorEntryBytes],
-    [36, 32, 36, 16, 16],
+    [36, 36, 44, 16, 16],
   )
 })
 
@@ -203,8 +206,9 @@ test('Command: deletes, reads and lists have a fixed encoding', () => {
     '00004000', // greatest response
     '0200 0000', // bytes of the prefix, of the key before
     '00100000 00020000', // now
+    '0000 0000', // no bounds
     '6b65',
-    padding(fixture.sent[2]!, 34, 2),
+    padding(fixture.sent[2]!, 38, 2),
     ...Array.from({ length: 64 }, (_, partition) => u16(partition)),
   ])
 })
@@ -249,7 +253,7 @@ test('Command: responses of a shard have a fixed encoding', () => {
   const { shard, responses, clock } = openShard()
   const id = (index: number): string => u32(fixture.sent[index]!.i32[1]!)
   const dot = (counter: string): string => `11111111 22222292 ${counter} 00000000`
-  const expiresAt = u32(clock.epochMs() + 1000) + u32(Math.floor((clock.epochMs() + 1000) / 2 ** 32))
+  const [now, expiresAt] = [u64(clock.epochMs()), u64(clock.epochMs() + 1000)]
   fixture.coordinator.mutate(bucket, { op: 'put', key, value: bytesOf('value') }, ignored)
   fixture.coordinator.mutate(bucket, { op: 'put', key, value: bytesOf('soon'), options: { ttlMs: 1000 } }, ignored)
   fixture.coordinator.mutate(bucket, { op: 'delete', key }, ignored)
@@ -263,11 +267,11 @@ test('Command: responses of a shard have a fixed encoding', () => {
     responses,
     [
       // kind, outcome, error | request | siblings, durable, present | vector | digest | expiry
-      // | memory needed | dot
-      `81 00 0000 ${id(0)} 0100 01 01 01000000 00000000 00000000 00000000 00000000 00000000 ${dot('01000000')}`,
-      `81 00 0000 ${id(1)} 0100 01 01 01000000 00000000 00000000 ${expiresAt} 00000000 ${dot('02000000')}`,
-      `81 00 0000 ${id(2)} 0000 01 01 01000000 ${digestOfTombstone} 00000000 00000000 00000000 ${dot('03000000')}`,
-      `81 00 0000 ${id(3)} 0000 01 00 00000000 00000000 00000000 00000000 00000000 00000000`,
+      // | memory needed | modified | dot
+      `81 00 0000 ${id(0)} 0100 01 01 01000000 00000000 00000000 00000000 00000000 00000000 ${now} ${dot('01000000')}`,
+      `81 00 0000 ${id(1)} 0100 01 01 01000000 00000000 00000000 ${expiresAt} 00000000 ${now} ${dot('02000000')}`,
+      `81 00 0000 ${id(2)} 0000 01 03 01000000 ${digestOfTombstone} 00000000 00000000 00000000 ${u64(0)} ${dot('03000000')}`,
+      `81 00 0000 ${id(3)} 0000 01 00 00000000 00000000 00000000 00000000 00000000 00000000 ${u64(0)}`,
       // kind, outcome, error | request | bytes of records | where a list goes on
       `82 00 0000 ${id(4)} 00000000 00000000`,
     ].map((hex) => ({ thread: 3, hex: hex.replaceAll(' ', '') })),
@@ -304,7 +308,7 @@ function tagInPartitionBelow(partition: number): string {
 
 test('Command: a list response contains version sets and the cursor to continue', () => {
   const fixture = new CoordinatorFixture(1)
-  const { shard, responses } = openShard()
+  const { shard, responses, clock } = openShard()
   const tag = tagInPartitionBelow(64)
   const names = [`${tag}a`, `${tag}b`, `${tag}c`]
   for (const name of names)
@@ -319,10 +323,11 @@ test('Command: a list response contains version sets and the cursor to continue'
   const entry = (text: string, counter: number, value: string): string =>
     [
       u16(text.length),
-      u32(38 + value.length),
+      u32(54 + value.length),
       bytesOf(text).toHex(),
-      `0200 0100 01000000 11111111 22222292 ${u32(counter)} 00000000`, // head and vector of the set
-      `0000 ${u32(counter)} 00000000 ${u32(value.length)}`, // its version
+      `0300 0100 01000000 11111111 22222292 ${u32(counter)} 00000000`, // head and vector of the set
+      `0000 ${u32(counter)} 04000000 ${u32(value.length)}`, // its version
+      u64(1000 * clock.epochMs()) + u64(noId),
       bytesOf(value).toHex(),
     ].join('')
   const bare = (text: string): string => `${u16(text.length)} ${u32(0)} ${bytesOf(text).toHex()}`
@@ -336,7 +341,7 @@ test('Command: a list response contains version sets and the cursor to continue'
     [
       // A sole replica leaves out the sets if only keys are listed.
       `${head(3, 22, more)} ${bare(names[0]!)} ${bare(names[1]!)} a5a5 ${end(names[1]!)}`,
-      head(4, 52, more) + entry(names[0]!, 1, 'val') + end(names[0]!),
+      head(4, 68, more) + entry(names[0]!, 1, 'val') + end(names[0]!),
       // The first round requests 64 partitions.
       head(5, 0, 64),
       // All keys of a hash tag are in one partition.
@@ -390,6 +395,7 @@ test('Command: commands on hints have a fixed encoding', () => {
     '00100000', // bytes of a page
     '0000 0400', // bytes of the prefix, of the key
     '00000000 00000000',
+    '0000 0000', // no bounds
     '01020304',
   ])
 })

@@ -8,7 +8,6 @@ import {
   descends,
   digest,
   digestOfDot,
-  digestOfText,
   digestText,
   emptyVersionSet,
   expire,
@@ -19,6 +18,7 @@ import {
   syncWithDotSet,
   type Vector,
   type Version,
+  type VersionSet,
   winnerFirst,
 } from '../../src/versions/version-set.ts'
 import { fc } from '../support/property.ts'
@@ -280,22 +280,6 @@ test('digestOfDot() equals the digest of a set with only that version', () => {
   }
 })
 
-test('digestOfText() reverses digestText() and rejects any other text', () => {
+test('digestText() has 16 digits, the high half first', () => {
   assert.equal(digestText({ low: 1, high: 0xf }), '0000000f00000001')
-  fc.assert(
-    fc.property(fc.nat(0xffffffff), fc.nat(0xffffffff), (low, high) => {
-      assert.deepEqual(digestOfText(digestText({ low, high })), { low, high })
-    }),
-  )
-  const wrong = [
-    '',
-    '0',
-    '000000010000000',
-    '00000001000000011',
-    '000000010000000G',
-    '000000010000000A',
-    '0x00000100000001',
-  ]
-  for (const text of [...wrong, '-000000100000001', '0000000100000001\n'])
-    assert.equal(digestOfText(text), undefined, text)
 })

@@ -89,14 +89,13 @@ export type OpenPeers = (options: {
   readonly nodeId: string
   /** Undefined if the node has not joined a cluster. */
   readonly clusterId: string | undefined
-  /** `ageMs`: upper bound of the time that the message was in transit. */
-  readonly received: (from: Peer, bytes: Uint8Array, ageMs: number, respond: Respond | undefined) => void
+  readonly received: (from: Peer, bytes: Uint8Array, respond: Respond | undefined) => void
   /**
    * Called with each accepted message that was not sent, because the other node was unreachable.
    */
   readonly returned: (address: string, bytes: Uint8Array) => void
   /** Called when a connection was lost (node.ts: lost). */
-  readonly lost: (address: string, hasEnded: boolean) => void
+  readonly lost: (address: string) => void
   /**
    * Called after each attempt to reach an address where a node of another cluster responds. The two
    * nodes exchange no messages.
@@ -199,13 +198,13 @@ export class ClusterMember {
       member.#peers = await openPeers({
         nodeId: host.identity.nodeId,
         clusterId: stored === undefined && join.length > 0 ? undefined : host.identity.clusterId,
-        received: (from, bytes, ageMs, respond) => member.#receivePeer(from, bytes, ageMs, respond),
+        received: (from, bytes, respond) => member.#receivePeer(from, bytes, respond),
         returned: (address, bytes) => {
           member.#node?.returned(address, bytes)
           member.#loop.schedule()
         },
-        lost: (address, hasEnded) => {
-          member.#node?.lost(address, hasEnded)
+        lost: (address) => {
+          member.#node?.lost(address)
           member.#loop.schedule()
         },
         foundOtherCluster: (address) => member.#noteOtherCluster(address),
@@ -666,7 +665,7 @@ export class ClusterMember {
 
   // Incoming messages.
 
-  #receivePeer(from: Peer, bytes: Uint8Array, ageMs: number, respond: Respond | undefined): void {
+  #receivePeer(from: Peer, bytes: Uint8Array, respond: Respond | undefined): void {
     if (bytes[0] === Channel.epochs)
       return this.#gateOf()?.sync.receive(from.nodeId, bytes.subarray(1), this.#runtime.clock.monotonicMs())
     const admission = admissionOf(bytes)
@@ -674,7 +673,7 @@ export class ClusterMember {
       admission === undefined ? undefined : this.#admission?.receive(from, admission, this.#runtime.clock.monotonicMs())
     // A node that is in a cluster does not vote for founders.
     if (response !== undefined && this.#node === undefined) respond?.(admissionMessage(response))
-    this.#node?.receive(from, bytes, ageMs, respond)
+    this.#node?.receive(from, bytes, respond)
     this.#loop.schedule()
   }
 

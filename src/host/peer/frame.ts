@@ -1,6 +1,5 @@
 /**
- * Frames between nodes. A frame is written in one piece. Numbers are little-endian, times are in
- * milliseconds.
+ * Frames between nodes. A frame is written in one piece. Numbers are little-endian.
  *
  *   0  u32 magic "SWn1"
  *   4  u32 crc32 of everything that follows
@@ -10,16 +9,10 @@
  *   12 u32 length of the payload
  *   16 payload, by type:
  *        hello, welcome, refused   handshake.ts
- *        messages      u64 time at which the first message was queued, on the receiver's clock
- *                      any number of entries: u32 length, then the bytes; if bit 31 of the length
+ *        messages      any number of entries: u32 length, then the bytes; if bit 31 of the length
  *                      is set, the message continues in the next entry
  *        ping, pong    u32 sequence number
  *        response      a short message from the dialed node, in response to one on this connection
- *        clock         u64 monotonic clock of the dialed node, sent after its welcome and after
- *                      each pong
- *
- * The time in a messages frame tells the receiver how long the messages were in transit, in queues
- * and sockets of both nodes. The clocks of the two nodes need not agree (peer-clock.ts).
  *
  * A frame is used only after its checksum has been verified. No memory is allocated for lengths
  * above the limit. The decoder accepts any bytes, in any pieces, and never throws. It stops at the
@@ -34,7 +27,7 @@ export const frameHeaderBytes = 16
  * Protocol versions that this program supports. Two nodes use the highest version that both
  * support.
  */
-export const protocolVersions = { lowest: 7, highest: 7 } as const
+export const protocolVersions = { lowest: 8, highest: 8 } as const
 /** Maximum length of a response on the connection of a message. The ack of a probe must fit. */
 export const responseBytesMax = 2048
 
@@ -46,14 +39,13 @@ export const FrameType = {
   ping: 5,
   pong: 6,
   response: 7,
-  clock: 8,
 } as const
-const typeMax = 8
+const typeMax = 7
 const handshakeTypeMax = 3
 const magic = 0x316e5753
 
 /** Errors in the data of a peer. */
-export type FrameFault = 'magic' | 'version' | 'type' | 'flags' | 'length' | 'checksum' | 'content' | 'memory' | 'clock'
+export type FrameFault = 'magic' | 'version' | 'type' | 'flags' | 'length' | 'checksum' | 'content' | 'memory'
 
 /**
  * Handles one whole frame. The payload is `bytes[start, end)`, which does not change afterwards.
@@ -197,14 +189,4 @@ export function writeU32(bytes: Uint8Array, at: number, value: number): void {
 
 export function readU32(bytes: Uint8Array, at: number): number {
   return (bytes[at]! | (bytes[at + 1]! << 8) | (bytes[at + 2]! << 16) | (bytes[at + 3]! << 24)) >>> 0
-}
-
-/** Writes whole milliseconds, rounded down. */
-export function writeTime(bytes: Uint8Array, at: number, timeMs: number): void {
-  writeU32(bytes, at, Math.floor(timeMs) % 0x1_0000_0000)
-  writeU32(bytes, at + 4, Math.floor(timeMs / 0x1_0000_0000))
-}
-
-export function readTime(bytes: Uint8Array, at: number): number {
-  return readU32(bytes, at) + readU32(bytes, at + 4) * 0x1_0000_0000
 }

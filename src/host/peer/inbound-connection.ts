@@ -8,16 +8,7 @@ import type { Socket } from 'node:net'
 import { plainBytes } from '../../base/bytes.ts'
 import { Limits } from '../../config.ts'
 import type { Respond } from '../../replication/replica/peer-network.ts'
-import {
-  encodeFrame,
-  FrameDecoder,
-  type FrameFault,
-  FrameType,
-  frameHeaderBytes,
-  readTime,
-  responseBytesMax,
-  writeTime,
-} from './frame.ts'
+import { encodeFrame, FrameDecoder, type FrameFault, FrameType, frameHeaderBytes, responseBytesMax } from './frame.ts'
 import {
   commonVersion,
   decodeHello,
@@ -39,17 +30,6 @@ const silenceMsMax = {
   bulk: Limits.peerPingMs + 2 * Limits.peerDeadMs,
   probe: Limits.peerProbeIdleMs + Limits.peerDeadMs,
 } as const
-/**
- * Maximum milliseconds by which a time from the peer may be ahead of this node's clock. The two
- * clocks drift.
- */
-const aheadMsMax = 100
-
-/**
- * Added to the clock readings sent to peers. A message may be older than this process, and times on
- * the wire cannot be negative.
- */
-const clockBaseMs = 2 ** 40
 
 export class InboundConnection {
   readonly #context: PeerContext
@@ -164,7 +144,6 @@ export class InboundConnection {
     if (type !== FrameType.ping) return 'type'
     if (end - start !== 4) return 'content'
     this.#write(encodeFrame(this.#decoder.version, FrameType.pong, frame.subarray(start, end)))
-    this.#sendTime()
     if (this.#socket.writableLength > unreadBytesMax) this.#socket.pause()
     return undefined
   }
@@ -178,24 +157,12 @@ export class InboundConnection {
   }
 
   #takeMessages(frame: Uint8Array, start: number, end: number): FrameFault | undefined {
-    const { receive, counters, nowMs } = this.#context
+    const { receive, counters } = this.#context
     const from = this.peer!
-    const entries = start + 8
-    if (entries > end) return 'content'
-    const ageMs = nowMs() + clockBaseMs - readTime(frame, start)
-    // The age of these messages is unknown. The next connection starts with a new reading.
-    if (ageMs < -aheadMsMax) return 'clock'
-    return this.#messages.read(frame, entries, end, (message) => {
+    return this.#messages.read(frame, start, end, (message) => {
       counters.messagesReceived++
-      receive(from, message, Math.max(0, ageMs), this.#response)
+      receive(from, message, this.#response)
     })
-  }
-
-  /** Sends this node's clock to the peer, so that its messages can say when they were queued. */
-  #sendTime(): void {
-    const payload = new Uint8Array(8)
-    writeTime(payload, 0, this.#context.nowMs() + clockBaseMs)
-    this.#write(encodeFrame(this.#decoder.version, FrameType.clock, payload))
   }
 
   #takeHello(payload: Uint8Array): FrameFault | undefined {
@@ -220,7 +187,6 @@ export class InboundConnection {
     this.#decoder.version = version
     this.#decoder.payloadBytesMax = Limits.peerFrameBytesMax - frameHeaderBytes
     this.#write(encodeFrame(0, FrameType.welcome, encodeWelcome({ ...self, version })))
-    this.#sendTime()
     return undefined
   }
 

@@ -1,8 +1,7 @@
 /**
  * Sends messages to one address. The link connects when there is something to send, says hello, and
  * writes queued messages one frame at a time. In the other direction the connection carries only
- * the handshake, pongs, clock readings and short responses. For other messages the peer dials its
- * own connection.
+ * the handshake, pongs and short responses. For other messages the peer dials its own connection.
  *
  *   down -> dialing -> greeting -> up -> leaving -> down
  *
@@ -32,7 +31,7 @@ import type { Socket } from 'node:net'
 import { plainBytes } from '../../base/bytes.ts'
 import { Limits } from '../../config.ts'
 import type { Lane } from '../../env.ts'
-import { encodeFrame, FrameDecoder, type FrameFault, FrameType, readTime, responseBytesMax } from './frame.ts'
+import { encodeFrame, FrameDecoder, type FrameFault, FrameType, responseBytesMax } from './frame.ts'
 import {
   commonVersion,
   decodeRefused,
@@ -43,7 +42,6 @@ import {
   versionMismatch,
 } from './handshake.ts'
 import { parsePeerAddress } from './peer-address.ts'
-import { PeerClock } from './peer-clock.ts'
 import type { PeerContext } from './peer-context.ts'
 import type { PeerProblem } from './peer-counters.ts'
 import { SendQueue } from './send-queue.ts'
@@ -54,11 +52,6 @@ import { StallTimeout } from './stall-timeout.ts'
  * Beyond that, the link backs off as after a failure.
  */
 const shortStaysMax = 3
-/**
- * Socket errors that mean that the other side is gone. After any other error it may still read what
- * it was sent.
- */
-const endingErrors: ReadonlySet<string | undefined> = new Set(['ECONNRESET', 'ECONNREFUSED', 'EPIPE'])
 
 export class OutboundConnection {
   readonly address: string
@@ -69,9 +62,6 @@ export class OutboundConnection {
   #socket: Socket | undefined
   #decoder: FrameDecoder
   #version = 0
-  #clock = new PeerClock()
-  /** The peer fell silent but has not ended the connection. */
-  #isSilent = false
   /** Time at which the current state began, and time at which the link last came up. */
   #sinceMs = 0
   #upMs = 0
@@ -149,7 +139,7 @@ export class OutboundConnection {
       return false
     }
     const nowMs = this.#context.nowMs()
-    if (!this.#queue.push(message, nowMs)) {
+    if (!this.#queue.push(message)) {
       counters.messagesRefused++
       return false
     }
@@ -253,8 +243,6 @@ export class OutboundConnection {
     this.#sinceMs = nowMs
     this.#stepMs = nowMs
     this.#isOutdated = false
-    this.#isSilent = false
-    this.#clock = new PeerClock()
     this.#decoder = new FrameDecoder(handshakeBytesMax, this.#context.receiveBudget)
     const socket = this.#context.dial(to, this.#lane, () => this.#greet(socket))
     this.#socket = socket
@@ -263,10 +251,7 @@ export class OutboundConnection {
       this.#stepMs = this.#context.nowMs()
     })
     // The `close` event handles the error.
-    socket.on('error', ({ code }: NodeJS.ErrnoException) => {
-      if (this.#socket === socket && !endingErrors.has(code)) this.#isSilent = true
-      socket.destroy()
-    })
+    socket.on('error', () => socket.destroy())
     socket.on('close', () => this.#socket === socket && this.#closed())
     socket.on('end', () => this.#peerLeaves(socket))
     socket.on('data', (chunk: Buffer) => this.#socket === socket && this.#take(plainBytes(chunk)))
@@ -295,7 +280,6 @@ export class OutboundConnection {
   #takeFrame(type: number, payload: Uint8Array): FrameFault | undefined {
     if (this.#state === 'up' || this.#state === 'leaving') {
       if (type === FrameType.pong) return this.#takePong(payload)
-      if (type === FrameType.clock) return this.#takeClock(payload)
       return type === FrameType.response ? this.#takeResponse(payload) : 'type'
     }
     if (this.#state !== 'greeting') return 'type'
@@ -349,25 +333,15 @@ export class OutboundConnection {
     return undefined
   }
 
-  #takeClock(payload: Uint8Array): FrameFault | undefined {
-    if (payload.length !== 8) return 'content'
-    this.#clock.read(readTime(payload, 0), this.#context.nowMs())
-    this.#flushSoon()
-    return undefined
-  }
-
   #takeResponse(message: Uint8Array): undefined {
     this.#context.counters.messagesReceived++
-    this.#context.receive({ nodeId: this.peerNodeId!, address: this.address }, message, 0, undefined)
+    this.#context.receive({ nodeId: this.peerNodeId!, address: this.address }, message, undefined)
   }
 
   #tickUp(nowMs: number): void {
     const idleMs = this.#lane === 'probe' ? Limits.peerProbeIdleMs : Limits.peerIdleMs
     if (this.#queue.isEmpty && nowMs - this.#usedMs > idleMs) return this.#leave()
-    if (nowMs >= this.#replaceAtMs) {
-      this.#isSilent = true
-      return this.close()
-    }
+    if (nowMs >= this.#replaceAtMs) return this.close()
     const ping = this.#ping
     if (ping !== undefined) {
       const sinceMs = ping.isWritten ? ping.atMs : this.#progressMs
@@ -401,10 +375,7 @@ export class OutboundConnection {
   #flush(): void {
     if (this.#queue.isWriting) return
     if (this.#isOutdated && !this.#queue.isWithinMessage) return this.#leave()
-    const { aheadMs } = this.#clock
-    // Wait for the first reading of the peer's clock, which follows its welcome.
-    if (aheadMs === undefined) return
-    const frame = this.#queue.take(this.#version, aheadMs)
+    const frame = this.#queue.take(this.#version)
     if (frame === undefined) return
     this.#write(frame, () => {
       this.#queue.written()
@@ -433,7 +404,6 @@ export class OutboundConnection {
     // A node dials itself if the topology still lists a former member at its address.
     const isSelf = problem === 'sameNode' && counters.selfGreetings !== this.#selfGreetings
     if (!isSelf) this.#context.warn(this.address, problem, more)
-    if (problem === 'dead' || problem === 'handshakeTimeout') this.#isSilent = true
     if (problem === 'sameNode') this.#notifyWaiters(!isSelf)
     this.close()
     if (problem === 'cluster') this.#context.foundOtherCluster(this.address)
@@ -492,7 +462,7 @@ export class OutboundConnection {
     const isGone = wasUp || this.#isPeerStateUnknown
     this.#isPeerStateUnknown = false
     // Requests use only the bulk lane, so only its loss matters to their senders.
-    if (isGone && this.#lane === 'bulk') lost(this.address, !this.#isSilent)
+    if (isGone && this.#lane === 'bulk') lost(this.address)
   }
 
   #wasGood(): boolean {

@@ -30,20 +30,12 @@ export type PeerContext = {
    * certificates.
    */
   readonly isProven: (socket: Socket, nodeId: string) => boolean
-  /**
-   * `ageMs`: upper bound of the time that the message was in transit, including queues and sockets.
-   * `respond` sends on the message's connection. A message that is itself such a response has the
-   * age 0 and no `respond`.
-   */
-  readonly receive: (from: Peer, message: Uint8Array, ageMs: number, respond: Respond | undefined) => void
+  /** `respond` sends on the message's connection. A message that is itself such a response has none. */
+  readonly receive: (from: Peer, message: Uint8Array, respond: Respond | undefined) => void
   /** Called with each accepted message that never left this process. */
   readonly returned: (address: string, message: Uint8Array) => void
-  /**
-   * Called when a connection was lost, so that messages sent to the address may not have arrived.
-   * `hasEnded`: the peer's side ended the connection, so nothing more will arrive there. Otherwise
-   * the peer is only silent and may still read what was sent.
-   */
-  readonly lost: (address: string, hasEnded: boolean) => void
+  /** Called when a connection was lost, so that messages sent to the address may not have arrived. */
+  readonly lost: (address: string) => void
   /** Called if the node at an address belongs to another cluster. */
   readonly foundOtherCluster: (address: string) => void
   /** Logs why this node does not talk to a peer. `more` is added to the message. */

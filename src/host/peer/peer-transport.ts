@@ -51,10 +51,10 @@ export type PeerTransportOptions = {
   readonly clock: Clock
   readonly random: Random
   /**
-   * Called with each message and the maximum milliseconds that it was in transit (peer-context.ts).
-   * The bytes do not change, but may be part of a larger buffer. Copy them if you retain them.
+   * Called with each message (peer-context.ts). The bytes do not change, but may be part of a larger
+   * buffer. Copy them if you retain them.
    */
-  readonly receive: (from: Peer, message: Uint8Array, ageMs: number, respond: Respond | undefined) => void
+  readonly receive: (from: Peer, message: Uint8Array, respond: Respond | undefined) => void
   /**
    * Called with each accepted message that never left this process, because the other node was
    * unreachable.
@@ -64,7 +64,7 @@ export type PeerTransportOptions = {
    * Called when a connection was lost (peer-context.ts). Messages sent to the address may not have
    * arrived.
    */
-  readonly lost?: (address: string, hasEnded: boolean) => void
+  readonly lost?: (address: string) => void
   /** Called after each attempt to reach an address where a node of another cluster responds. */
   readonly foundOtherCluster?: (address: string) => void
   /**
@@ -145,17 +145,17 @@ export class PeerTransport implements Network {
       dial: (address, lane, ready) =>
         this.#sockets.dial(address, lane === 'probe' ? names.lookupCached : names.lookup, ready),
       isProven: (socket, id) => this.#sockets.isProven(socket, id),
-      receive: (from, message, ageMs, respond) => {
+      receive: (from, message, respond) => {
         if (this.#isClosing) return
         this.#links.bulk.get(from.address)?.heard()
         this.#links.probe.get(from.address)?.heard()
-        receive(from, message, ageMs, respond)
+        receive(from, message, respond)
       },
       returned: (address, message) => {
         if (!this.#isClosing) options.returned?.(address, message)
       },
-      lost: (address, hasEnded) => {
-        if (!this.#isClosing) options.lost?.(address, hasEnded)
+      lost: (address) => {
+        if (!this.#isClosing) options.lost?.(address)
       },
       foundOtherCluster: (address) => options.foundOtherCluster?.(address),
       warn,

@@ -19,7 +19,6 @@ const problemTexts: { readonly [Problem in PeerProblem]: string } = {
   checksum: 'it sent damaged data',
   content: 'it sent malformed data',
   memory: 'there is no memory left for its messages',
-  clock: 'its messages have future timestamps: the clock of one of the two nodes was paused',
   cluster: 'it belongs to another cluster',
   sameNode: 'it has the id of this node: a data directory was copied',
   certificate: 'its certificate is for another node, or only for connections of clients',

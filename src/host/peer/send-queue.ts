@@ -1,13 +1,10 @@
 /**
  * Queues the messages for one peer and packs them into frames. While one frame is written, the next
  * one fills. The bytes are limited per peer and for all peers together.
- *
- * A frame carries the time at which its first message was queued. It accepts further messages for
- * at most `gatherMsMax`, so that their age is overestimated only slightly.
  */
 import { assert } from '../../base/assert.ts'
 import { ByteBudget } from '../../base/byte-budget.ts'
-import { FrameType, frameHeaderBytes, sealFrame, writeTime, writeU32 } from './frame.ts'
+import { FrameType, frameHeaderBytes, sealFrame, writeU32 } from './frame.ts'
 import { continuationBit, entryHeaderBytes, MessageReader } from './message-reader.ts'
 
 export type SendQueueLimits = {
@@ -17,17 +14,9 @@ export type SendQueueLimits = {
   readonly queueBytesMax: number
 }
 
-/**
- * `messages`: number of messages that end in the frame. `sinceMs`: time at which the first one was
- * queued.
- */
-type Frame = { readonly bytes: Uint8Array; readonly end: number; readonly messages: number; readonly sinceMs: number }
+/** `messages`: number of messages that end in the frame. */
+type Frame = { readonly bytes: Uint8Array; readonly end: number; readonly messages: number }
 
-/** Length of the time before the entries. */
-const timeBytes = 8
-const entriesStart = frameHeaderBytes + timeBytes
-/** Milliseconds during which a frame accepts messages. */
-const gatherMsMax = 20
 const bufferBytesMin = 2048
 /** Maximum size of a buffer that is reused. */
 const spareBytesMax = 64 * 1024
@@ -37,9 +26,8 @@ export class SendQueue {
   readonly #budget: ByteBudget
   readonly #whole: Frame[] = []
   #open: Uint8Array | undefined
-  #end = entriesStart
+  #end = frameHeaderBytes
   #openMessages = 0
-  #openSinceMs = 0
   #underWay: Frame | undefined
   #spare: Uint8Array | undefined
   /** Bytes that are queued or being written. */
@@ -62,14 +50,11 @@ export class SendQueue {
     return this.bytes === 0
   }
 
-  /**
-   * Queues a copy of a message. Returns false and does nothing if there is no space. `nowMs`: this
-   * node's monotonic clock.
-   */
-  push(message: Uint8Array, nowMs: number): boolean {
+  /** Queues a copy of a message. Returns false and does nothing if there is no space. */
+  push(message: Uint8Array): boolean {
     const { frameBytesMax, messageBytesMax, queueBytesMax } = this.#limits
     if (message.length > messageBytesMax) return false
-    const pieceBytesMax = frameBytesMax - entriesStart - entryHeaderBytes
+    const pieceBytesMax = frameBytesMax - frameHeaderBytes - entryHeaderBytes
     const pieces = Math.max(1, Math.ceil(message.length / pieceBytesMax))
     const bytes = message.length + pieces * entryHeaderBytes
     // An oversized message never fits, so accept it unless the queue is already over its limit.
@@ -77,16 +62,15 @@ export class SendQueue {
     if (!this.#budget.tryReserve(bytes, this.bytes)) return false
     this.bytes += bytes
     this.messages++
-    if (nowMs - this.#openSinceMs > gatherMsMax) this.#close()
     let at = 0
     // Every piece but the last gets its own frame. The last one may share a frame with other
     // messages.
     for (; message.length - at > pieceBytesMax; at += pieceBytesMax) {
       this.#close()
-      this.#append(message, at, at + pieceBytesMax, true, nowMs)
+      this.#append(message, at, at + pieceBytesMax, true)
       this.#close()
     }
-    this.#append(message, at, message.length, false, nowMs)
+    this.#append(message, at, message.length, false)
     this.#openMessages++
     return true
   }
@@ -98,10 +82,9 @@ export class SendQueue {
 
   /**
    * Returns the next sealed frame, unless one is being written or nothing is queued. `written` must
-   * be called afterwards. `aheadMs`: milliseconds by which the peer's clock is ahead of this
-   * node's.
+   * be called afterwards.
    */
-  take(version: number, aheadMs: number): Uint8Array | undefined {
+  take(version: number): Uint8Array | undefined {
     if (this.#underWay !== undefined) return undefined
     if (this.#whole.length === 0) this.#close()
     const frame = this.#whole.shift()
@@ -109,7 +92,6 @@ export class SendQueue {
     this.#underWay = frame
     // If no message ends in the frame, more pieces of its message follow.
     this.isWithinMessage = frame.messages === 0
-    writeTime(frame.bytes, frameHeaderBytes, Math.max(0, frame.sinceMs + aheadMs))
     const sealed = frame.bytes.subarray(0, frame.end)
     sealFrame(sealed, sealed.length, version, FrameType.messages)
     return sealed
@@ -132,7 +114,8 @@ export class SendQueue {
     this.#close()
     const messages: Uint8Array[] = []
     const reader = new MessageReader(this.#limits.messageBytesMax, new ByteBudget(Number.POSITIVE_INFINITY))
-    for (const { bytes, end } of this.#whole) reader.read(bytes, entriesStart, end, (message) => messages.push(message))
+    for (const { bytes, end } of this.#whole)
+      reader.read(bytes, frameHeaderBytes, end, (message) => messages.push(message))
     this.clear()
     return messages
   }
@@ -154,14 +137,13 @@ export class SendQueue {
 
   #release({ end, messages }: Frame): void {
     this.messages -= messages
-    this.bytes -= end - entriesStart
-    this.#budget.release(end - entriesStart)
+    this.bytes -= end - frameHeaderBytes
+    this.#budget.release(end - frameHeaderBytes)
   }
 
-  #append(message: Uint8Array, start: number, end: number, continues: boolean, nowMs: number): void {
+  #append(message: Uint8Array, start: number, end: number, continues: boolean): void {
     const bytes = entryHeaderBytes + end - start
     if (this.#end + bytes > this.#limits.frameBytesMax) this.#close()
-    if (this.#open === undefined) this.#openSinceMs = nowMs
     const open = this.#bufferFor(bytes)
     writeU32(open, this.#end, continues ? end - start + continuationBit : end - start)
     open.set(
@@ -189,14 +171,9 @@ export class SendQueue {
   /** Completes the open frame. */
   #close(): void {
     if (this.#open === undefined) return
-    this.#whole.push({
-      bytes: this.#open,
-      end: this.#end,
-      messages: this.#openMessages,
-      sinceMs: this.#openSinceMs,
-    })
+    this.#whole.push({ bytes: this.#open, end: this.#end, messages: this.#openMessages })
     this.#open = undefined
     this.#openMessages = 0
-    this.#end = entriesStart
+    this.#end = frameHeaderBytes
   }
 }

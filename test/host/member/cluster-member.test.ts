@@ -113,8 +113,8 @@ function withoutWelcome(peers: PeersDouble): Setup['peers'] {
     admissionCodec.decode(admissionOf(bytes) ?? new Uint8Array())?.type === 'welcome'
   return {
     at: (address) => (options) => {
-      const received: typeof options.received = (from, bytes, ageMs, response) => {
-        if (!isWelcome(bytes)) options.received(from, bytes, ageMs, response)
+      const received: typeof options.received = (from, bytes, response) => {
+        if (!isWelcome(bytes)) options.received(from, bytes, response)
       }
       return peers.at(address)({ ...options, received })
     },
@@ -577,8 +577,8 @@ test('A node that is closed during its admission to a cluster starts no more wor
   const at = (address: string): OpenPeers => {
     const open = peers.at(address)
     return async (options) => {
-      const received: typeof options.received = (from, bytes, ageMs, response) => {
-        options.received(from, bytes, ageMs, response)
+      const received: typeof options.received = (from, bytes, response) => {
+        options.received(from, bytes, response)
         closed ??= server?.close()
       }
       return { ...(await open({ ...options, received })), setCluster: () => void clustersSet++ }

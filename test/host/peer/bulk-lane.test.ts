@@ -12,7 +12,7 @@ async function connected(t: TestContext) {
   const clock = new SimClock()
   const sockets: Socket[] = []
   const frozen = new Set<Socket>()
-  const lost: boolean[] = []
+  const lost: string[] = []
   const proxy = createServer(async (socket) => {
     sockets.push(socket)
     socket.on('error', () => {})
@@ -21,7 +21,7 @@ async function connected(t: TestContext) {
     target.on('data', (bytes) => frozen.has(socket) || socket.write(bytes))
   })
   const address = await listening(t, proxy)
-  const a = await openPeer({ clock, lost: (_, hasEnded) => lost.push(hasEnded) })
+  const a = await openPeer({ clock, lost: (to) => lost.push(to) })
   const b = await openPeer({ clock, nodeId: idOf(2), advertised: address })
   t.after(() => Promise.all([a.transport.close(0), b.transport.close(0)]))
   const send = (): boolean => a.transport.send(address, textOf('request'), 'bulk')
@@ -49,10 +49,21 @@ test('Bulk lane: a stalled connection is replaced soon after its silent peer is 
   assert.deepEqual(lost, [], 'The peer may only be paused')
   await hear()
   pass(Limits.peerRedialMs)
-  assert.deepEqual(lost, [false])
+  assert.deepEqual(lost, [b.transport.address])
   await hear()
   assert.ok(send())
   await until('a new connection works', () => b.come.length === 2)
+})
+
+test('Bulk lane: a connection is reported as lost if it is reset, or silent for too long', async (t) => {
+  const reset = await connected(t)
+  reset.sockets[0]!.resetAndDestroy()
+  await until('the connection is lost', () => reset.lost.length === 1)
+  const { sockets, frozen, lost, pass } = await connected(t)
+  frozen.add(sockets[0]!)
+  pass(Limits.peerPingMs + 1)
+  pass(Limits.peerDeadMs + 1)
+  await until('the connection is given up', () => lost.length === 1)
 })
 
 test('Bulk lane: a connection that works after a silence is kept', async (t) => {

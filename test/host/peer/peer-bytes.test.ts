@@ -48,7 +48,6 @@ test('Frames: wire format of each type (golden)', () => {
     [1, FrameType.ping, '01020304', '53576e31 690c1582 01 05 0000 04000000 01020304'],
     [1, FrameType.pong, '01020304', '53576e31 686af71b 01 06 0000 04000000 01020304'],
     [1, FrameType.response, 'aabb', '53576e31 edf1ba2d 01 07 0000 02000000 aabb'],
-    [2, FrameType.clock, 'e803000001000000', '53576e31 6397ff7b 02 08 0000 08000000 e803000001000000'],
   ] as const
   for (const [version, type, payload, hex] of frames) {
     const frame = encodeFrame(version, type, Uint8Array.fromHex(payload))
@@ -62,24 +61,23 @@ test('Frames: wire format of each type (golden)', () => {
 })
 
 test('Frames: short messages share a frame and long ones are split (golden)', () => {
-  const limits = { frameBytesMax: 4128, messageBytesMax: 10_000, queueBytesMax: 10_000 }
+  const limits = { frameBytesMax: 4120, messageBytesMax: 10_000, queueBytesMax: 10_000 }
   const framesOf = (version: number): string[] => {
     const queue = new SendQueue(limits, new ByteBudget(2 ** 16))
-    for (const length of [2, 0, 4101]) assert.ok(queue.push(new Uint8Array(length).fill(0xee), 1000.9))
+    for (const length of [2, 0, 4101]) assert.ok(queue.push(new Uint8Array(length).fill(0xee)))
     const frames: string[] = []
-    for (let frame = queue.take(version, 2 ** 32); frame !== undefined; frame = queue.take(version, 2 ** 32)) {
+    for (let frame = queue.take(version); frame !== undefined; frame = queue.take(version)) {
       frames.push(frame.toHex().replace(/(ee){4000,}/, '..'))
       queue.written()
     }
     return frames
   }
-  const timeHex = 'e8030000 01000000'
   assert.deepEqual(
     framesOf(2),
     [
-      `53576e31 39d587e9 02 04 0000 12000000  ${timeHex}  02000000 eeee  00000000`,
-      `53576e31 c6adc4de 02 04 0000 10100000  ${timeHex}  04100080 ..`,
-      `53576e31 e5803e17 02 04 0000 0d000000  ${timeHex}  01000000 ee`,
+      '53576e31 eb8aaf7c 02 04 0000 0a000000  02000000 eeee  00000000',
+      '53576e31 6be9ec0f 02 04 0000 08100000  04100080 ..',
+      '53576e31 366b6b5c 02 04 0000 05000000  01000000 ee',
     ].map(hexOf),
   )
 })

@@ -149,10 +149,7 @@ test('PeerTransport: invalid bytes close their connection and leave others open'
   const tooLong = helloFrame()
   tooLong[14] = 0xff
   const messages = (payload: Uint8Array): Uint8Array =>
-    Buffer.concat([
-      helloFrame(),
-      encodeFrame(protocolVersions.highest, FrameType.messages, Buffer.concat([new Uint8Array(8), payload])),
-    ])
+    Buffer.concat([helloFrame(), encodeFrame(protocolVersions.highest, FrameType.messages, payload)])
   const cases = [
     ['magic', Buffer.from('GET / HTTP/1.1\r\nHost: x\r\n\r\n')],
     ['checksum', damaged],
@@ -205,7 +202,7 @@ test('PeerTransport: a response uses the connection of the request, not the adve
   const hasResponse: boolean[] = []
   const c = await openPeer({
     nodeId: idOf(3),
-    receive: (_, message, _ageMs, response) =>
+    receive: (_, message, response) =>
       hasResponse.push(response!(message), response!(new Uint8Array(responseBytesMax + 1))),
   })
   t.after(() => c.transport.close(0))

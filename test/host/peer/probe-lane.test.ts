@@ -50,7 +50,7 @@ for (const [way, optionsOf] of ways) {
     const ack = new Uint8Array(1 + membershipDefaults.messageBytesMax)
     const [a, b] = await pair(t, [
       optionsOf(1),
-      { ...optionsOf(2), receive: (_from, _bytes, _ageMs, respond) => respond!(ack) },
+      { ...optionsOf(2), receive: (_from, _bytes, respond) => respond!(ack) },
     ])
     a.transport.send(b.transport.address, textOf('ping'), 'probe')
     await until('the ack has arrived', () => a.come.length === 1)

@@ -6,6 +6,6 @@ import { SendQueue } from '../../../src/host/peer/send-queue.ts'
 test('SendQueue accepts one message beyond its limit, also behind others', () => {
   const limits = { frameBytesMax: 8192, messageBytesMax: 100_000, queueBytesMax: 20_000 }
   const queue = new SendQueue(limits, new ByteBudget(Number.POSITIVE_INFINITY))
-  const accepted = [10_000, 15_000, 30_000, 30_000].map((bytes) => queue.push(new Uint8Array(bytes), 0))
+  const accepted = [10_000, 15_000, 30_000, 30_000].map((bytes) => queue.push(new Uint8Array(bytes)))
   assert.deepEqual(accepted, [true, false, true, false])
 })

@@ -10,12 +10,14 @@ import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { Limits } from '../../../src/config.ts'
 import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
-import { Quorums } from '../../../src/replication/coordinator/quorums.ts'
+import { Quorums, type QuorumsOptions } from '../../../src/replication/coordinator/quorums.ts'
 import type { LocalShards } from '../../../src/replication/replica/local-shards.ts'
 import { PeerCalls } from '../../../src/replication/replica/peer-calls.ts'
 import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { SharedRouting } from '../../../src/replication/replica/shared-routing.ts'
+import { firstTerm } from '../../../src/replication/replica/term.ts'
 import type { Receipt, WriteOptions } from '../../../src/replication/requests.ts'
+import { Forwards } from '../../../src/replication/strong/forwards.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { apply } from '../../../src/versions/mutation.ts'
 import { decodeMutation } from '../../../src/versions/mutation-codec.ts'
@@ -47,7 +49,7 @@ function fixture(self: string, replicas: readonly string[] = ['a', 'b', 'c'], pe
   const random = new SeededRandom('coordinator')
   const send = (node: string, bytes: Uint8Array): boolean => targets.push(node) > 0 && sent.push(bytes) > 0
   const calls = new PeerCalls({ clock, random, send })
-  const quorums = new Quorums({
+  const options = {
     self,
     clock,
     random,
@@ -75,6 +77,14 @@ function fixture(self: string, replicas: readonly string[] = ['a', 'b', 'c'], pe
     clusterKey: new Uint8Array(16),
     durability: 'sync',
     pendingBytesMax,
+  } satisfies QuorumsOptions
+  const quorums = new Quorums(options)
+  const forwards = new Forwards({
+    ...options,
+    reachability: { requested: () => {}, isOverdue: () => false },
+    promises: { of: (_partition, n) => firstTerm(1, n) },
+    leader: { lead: () => assert.fail('This node is no leader') },
+    majorities: quorums,
   })
   // The shared routing is empty, so every request needs the quorums.
   const coordinator = new Coordinator({
@@ -85,13 +95,12 @@ function fixture(self: string, replicas: readonly string[] = ['a', 'b', 'c'], pe
     sharedRouting: new SharedRouting(),
     durability: 'sync',
     quorums,
+    forwards,
   })
   const failures: (SunwiseError | undefined)[] = []
-  const put = (bytes: number, options: WriteOptions = {}): void =>
-    coordinator.mutate(bucket, { op: 'put', key, value: new Uint8Array(bytes), options }, (error) =>
-      failures.push(error),
-    )
-  return { clock, calls, coordinator, quorums, writes, sent, targets, failures, put }
+  const put = (bytes: number, options: WriteOptions = {}, into = bucket): void =>
+    coordinator.mutate(into, { op: 'put', key, value: new Uint8Array(bytes), options }, (error) => failures.push(error))
+  return { clock, calls, coordinator, quorums, forwards, writes, sent, targets, failures, put }
 }
 
 test('Quorums: limits the bytes of pending writes and releases them afterwards', () => {
@@ -186,9 +195,10 @@ test('Quorums: writes that wait for a hung replica retain only their own memory'
 })
 
 test('Quorums: forwarded requests count as pending until the response or the deadline', () => {
-  const { clock, calls, coordinator, quorums, sent, failures, put } = fixture('elsewhere')
-  put(6_000, { ifMatch: '*' })
-  put(6_000, { ifMatch: '*' })
+  const { clock, calls, coordinator, quorums, forwards, sent, failures, put } = fixture('elsewhere')
+  const strong = bucketOf({ consistency: 'strong' })
+  put(6_000, {}, strong)
+  put(6_000, {}, strong)
   assert.deepEqual(
     failures.map((error) => [error?.code, error?.outcome]),
     [['OVERLOADED', 'none']],
@@ -200,6 +210,7 @@ test('Quorums: forwarded requests count as pending until the response or the dea
   coordinator.get(bucket, key, {}, (error) => failures.push(error))
   assert.equal(quorums.pendingCount, 2, 'A small read is still admitted')
   clock.advance(Limits.timeoutMsDefault + 1)
+  forwards.tick()
   quorums.tick()
   calls.tick()
   assert.deepEqual(

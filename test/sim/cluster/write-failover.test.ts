@@ -295,7 +295,7 @@ test('Coordinator: a request does not wait for its deadline after its connection
     // Like the transport, report the lost connection a moment later. Messages sent in between are
     // lost.
     sim.events.after(50, () => {
-      for (const each of sim.nodes) if (each.isUp) each.act((member) => member.lost(node.name, true))
+      for (const each of sim.nodes) if (each.isUp) each.act((member) => member.lost(node.name))
     })
   }
   const timed = <Response>(limitMs: number, work: () => Response): Response => {
