@@ -50,7 +50,7 @@ test('LogControl: a segment head has exactly these bytes', () => {
     encodeSegmentHead(head).toHex(),
     hex(
       '34000000 0000 0100 00000000 40 000000 00000000 00000000',
-      '04000000', // format version
+      '05000000', // format version
       '00000100', // segment bytes
       '0100ffff', // previous sequence
       '00800000', // previous bytes
