@@ -72,8 +72,8 @@ test('Bulk lane: a connection that works after a silence is kept', async (t) => 
   pass(2 * Limits.peerSilenceMs)
   const { framesReceived } = a.transport.counters
   await hear()
-  // The hello, the probe and its ping arrive, and the pong with its clock reading.
-  await until('the pong has arrived', () => a.transport.counters.framesReceived >= framesReceived + 5)
+  // The hello, the probe and its ping arrive, and the pong.
+  await until('the pong has arrived', () => a.transport.counters.framesReceived >= framesReceived + 4)
   pass(2 * Limits.peerRedialMs)
   assert.deepEqual(lost, [])
 })

@@ -81,13 +81,13 @@ export class CoordinatorFixture {
       siblings = 1,
     } = {},
   ): void {
-    const i32 = new Int32Array(13)
+    const i32 = new Int32Array(15)
     const number = error === undefined ? 0 : errorNumberOf.get(error)!
     i32[0] = FrameKind.writeResponse | (OutcomeNumber[outcome] << 8) | (number << 16)
     i32[1] = frame.i32[1]!
     i32[2] = siblings | (isDurable ? 1 << 16 : 0) | (isPresent ? 1 << 24 : 0)
     i32[3] = isPresent ? 1 : 0
-    i32.set([1, 2, 9, 0], 9)
+    i32.set([1, 2, 9, 0], 11)
     this.front.receive(new Uint8Array(i32.buffer), i32, 0)
   }
 
