@@ -183,7 +183,16 @@ fuzz('messages about keys of any bytes are read as they would be written, or not
       hintFor: undefined,
       term: 2 ** 40,
     },
-    { ...head, type: 'forward', bucketId: 1, partition: 5, untilMs: 1.7e12, silent: [nodeId], request: key },
+    {
+      ...head,
+      type: 'forward',
+      bucketId: 1,
+      partition: 5,
+      untilMs: 1.7e12,
+      term: 2 ** 40,
+      silent: [nodeId],
+      request: key,
+    },
     { ...head, type: 'forwardResponse', failure: undefined, replicas: 3, acks: [nodeId, nodeId], response: key },
     {
       ...head,

@@ -19,10 +19,9 @@ export class PeersDouble {
 
   #carry(from: Peer, to: string, bytes: Uint8Array, respond: Respond | undefined): true {
     const copy = bytes.slice()
-    const sentMs = performance.now()
     const deliver = (): void => {
       if (this.cut.has(from.address) || this.cut.has(to) || this.isLost(to, copy)) return
-      this.#byAddress.get(to)?.received(from, copy, performance.now() - sentMs, respond)
+      this.#byAddress.get(to)?.received(from, copy, respond)
     }
     const delayMs = this.delayMsOf(to, copy)
     if (delayMs > 0) setTimeout(deliver, delayMs)

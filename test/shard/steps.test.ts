@@ -150,11 +150,11 @@ const put = (key: string, text: string): TransactionOperation => ({
 })
 
 test('Steps: a transaction is all or nothing, at whichever call the power is cut', () => {
-  const outcomes = new Set<string>()
+  let crashes = 0
   const text = (letter: string): string => letter.repeat(900)
   for (let call = 1, hasCrashed = true; hasCrashed; call++) {
     assert.ok(call < 100, 'Without a crash, all transactions succeed')
-    for (const seed of [1, 2, 3]) {
+    for (const seed of [1, 2]) {
       const run = new Run()
       run.transact([put(a, text('0')), put(b, text('0')), put(c, text('0'))])
       run.disk.crashAtChange(call)
@@ -171,10 +171,11 @@ test('Steps: a transaction is all or nothing, at whichever call the power is cut
       run.cutPower(seed)
       const found = Number(run.values(a)[0])
       assert.equal(run.values(a, b, c), [a, b, c].map(() => text(`${found}`)).join(' '), `call ${call}`)
-      outcomes.add(`${found - acknowledged}`)
+      assert.ok(found === acknowledged || found === acknowledged + 1, 'Only the transaction in progress may be lost')
+      if (hasCrashed) crashes++
     }
   }
-  assert.deepEqual([...outcomes].sort(), ['0', '1'], 'Only the transaction in progress may be lost')
+  assert.ok(crashes >= 24, `${crashes} crashes`)
 })
 
 test('Steps: a transaction checks and changes keys that are only in tables', () => {

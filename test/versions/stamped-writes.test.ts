@@ -67,7 +67,7 @@ class StampedWrites {
   run([kind, replica, choice]: Operation): void {
     const state = this.#replicas[replica]!
     const other = this.#replicas[choice % 3]!
-    const stamp = { timeUs: 1 + (choice % 20), id: this.#passes.length }
+    const stamp = { timeUs: 1 + (choice % 20), id: 1 + this.#passes.length }
     if (kind === 'read') this.#lastRead = this.#viewOf(state)
     else if (kind === 'put' || kind === 'goOn') {
       const keepsIdUntilUs = this.#keepsAllIds || choice % 2 === 0 ? 1000 : 0

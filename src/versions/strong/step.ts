@@ -135,12 +135,7 @@ class Step {
     const text = keyText(key)
     const known = this.#entries.get(text)
     const { term, nowMs, setOf } = this.#input
-    if (known !== undefined) {
-      // A write that was long under way brings a value that has already expired.
-      const { content, note } = known.state
-      if (content !== undefined && hasExpired(content, nowMs)) known.state = { key, content: undefined, note }
-      return known
-    }
+    if (known !== undefined) return known
     const set = setOf(key)
     const held = contentOf(set)
     const isExpired = held !== undefined && hasExpired(held, nowMs)
@@ -199,6 +194,7 @@ class Step {
       const content = holds(mutation.condition, held && before.etag) ? kind.next(held, mutation) : 'PRECONDITION_FAILED'
       if (typeof content === 'string') return failure(content, index, entry.state)
       const note = content === held ? before : this.#changed(before, content?.value !== held?.value)
+      // A write that was long under way brings a value that has already expired.
       const isExpired = content !== undefined && hasExpired(content, this.#input.nowMs)
       if (content !== held) applied.set(entry, { key, content: isExpired ? undefined : content, note })
       const shown = kind.returnsValue && content

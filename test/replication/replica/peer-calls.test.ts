@@ -16,6 +16,7 @@ const forward = {
   bucketId: 1,
   partition: 0,
   untilMs: 0,
+  term: 0,
   silent: [],
   request: key,
 } as const

@@ -117,6 +117,7 @@ const arbitraryMessage = fc
       bucketId,
       partition: fc.nat(Limits.partitions - 1),
       untilMs: fc.maxSafeNat(),
+      term,
       silent: nodes,
       request: bytes,
     }),
@@ -452,8 +453,17 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
     expected('04', '00 08000000 0a 01000000 02000000 0900000001000000'),
   )
   assert.equal(
-    hexOf({ ...common, type: 'forward', bucketId: 7, partition: 0x102, untilMs: 8, silent: ['n1'], request: entries }),
-    expected('05', '07000000 0201 0800000000000000 01 02000000 6e31 02000000 ccdd'),
+    hexOf({
+      ...common,
+      type: 'forward',
+      bucketId: 7,
+      partition: 0x102,
+      untilMs: 8,
+      term,
+      silent: ['n1'],
+      request: entries,
+    }),
+    expected('05', '07000000 0201 0800000000000000 0900000001000000 01 02000000 6e31 02000000 ccdd'),
   )
   const led = { ...common, type: 'forwardResponse', replicas: 3, acks: ['n1'], response: entries } as const
   assert.equal(hexOf({ ...led, failure: undefined }), expected('06', '00 03 01 02000000 6e31 02000000 ccdd'))
@@ -471,6 +481,7 @@ const forward = {
   bucketId: 1,
   partition: 0,
   untilMs: 0,
+  term: 0,
   silent: [],
   request: new Uint8Array(0),
 } as const

@@ -542,7 +542,7 @@ export class SimNode {
     const run = this.#run
     if (run === undefined) return
     this.#whenAwake(run, () => {
-      run.node.receive(from, bytes, 0)
+      run.node.receive(from, bytes)
       this.#noteCorrection(run)
       this.#planIteration()
     })

@@ -388,7 +388,8 @@ test('reshardLogs() gives every new shard the latest logged times, and keeps the
   assert.equal(deal(disk, from, to).error, undefined)
   adopt(disk)
   const next = openFixture(disk, to, 2)
-  for (const { store } of next.shards) assert.deepEqual(store.times.current, { keptIdsUntilMs, horizonMs: 120_000, etagsUntilMs: 0 })
+  for (const { store } of next.shards)
+    assert.deepEqual(store.times.current, { keptIdsUntilMs, horizonMs: 120_000, etagsUntilMs: 0 })
   assert.equal(next.put(key, bytesOf('once'), { idempotencyKey: 'id' }).error, undefined)
   assert.deepEqual(
     next.get(key).values.map(({ value }) => textOf(value)),

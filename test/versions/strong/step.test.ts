@@ -187,6 +187,11 @@ test('runStep() runs a request with several keys only after their records are of
   assert.deepEqual(keys.step(both).responses.map(summaryOf), ['12'])
 })
 
+test('runStep() lets no read of several keys see some writes of its own step', () => {
+  const { responses } = new Keys().step(requestOf(putOf('a', '1')), requestOf(getOf('a'), getOf('b')))
+  assert.equal(responses.length, 1)
+})
+
 test('runStep() deletes an expired value that it reads, so that no clock brings it back', () => {
   const keys = new Keys()
   keys.resultOf(putOf('a', '1', { expiresAtMs: nowMs + 10 }))
