@@ -13,8 +13,8 @@ type Stored = { value: string; contentType: string; expiresAtMs?: number }
 async function valuesOf(node: ConsoleNode, path: string): Promise<Stored[]> {
   const { status, body } = await node.request('GET', `${path}&siblings=all`)
   if (status === 404) return []
-  const values: (Omit<Stored, 'value'> & { value64: string })[] = JSON.parse(body.toString())
-  return values.map(({ value64, ...rest }) => ({ value: atob(value64), ...rest }))
+  const values: (Omit<Stored, 'value'> & { value64: string; modifiedAtMs: number })[] = JSON.parse(body.toString())
+  return values.map(({ value64, modifiedAtMs: _, ...rest }) => ({ value: atob(value64), ...rest }))
 }
 
 const textsOf = async (node: ConsoleNode, path: string): Promise<string[]> =>

@@ -23,7 +23,6 @@ import type { LogPosition, LogSecret } from '../../storage/log/log-group.ts'
 import type { ShardMemory } from '../../storage/shard-memory.ts'
 import type { DamageById } from '../../storage/tables/table-health.ts'
 import type { TableRow, TableStats } from '../../storage/tables/table-manifest.ts'
-import type { RestoredRow } from '../directory/node-record.ts'
 import type { PinnedDirectory } from '../os/pinned-directory.ts'
 import type { Link } from './thread-links.ts'
 
@@ -70,8 +69,8 @@ export type ShardInit = {
   /** Number of threads that compact for all shards. */
   readonly compactionThreads: number
   readonly actor: { readonly low: number; readonly high: number }
-  /** Undefined unless the files were restored from a member. */
-  readonly restored: RestoredRow | undefined
+  /** Undefined unless the files were restored from a member (../directory/node-record.ts). */
+  readonly restored: { readonly firstEpoch: number; readonly mayHaveIntents: boolean } | undefined
   readonly syncIntervalMs: number
   readonly compression: Compression
   /** This shard's part of the node's rate. */
