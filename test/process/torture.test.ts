@@ -7,8 +7,10 @@ import assert from 'node:assert/strict'
 import { after, test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { connect } from '../../src/client/connect.ts'
+import type { Call, Operation, Result } from '../linearizability/model.ts'
 import { History, type WriteRecord } from '../sim/cluster/history.ts'
 import { until } from '../support/wait.ts'
+import { StrongHistory } from '../torture/strong-history.ts'
 import { agreedObservation, defaultSpace } from '../torture/torture-clients.ts'
 import { TortureRun } from '../torture/torture-run.ts'
 import type { TorturedNode } from '../torture/tortured-cluster.ts'
@@ -64,6 +66,33 @@ test('The torture checker finds lost writes, revived deletes, false outcomes and
   assert.equal(verdictOf(siblings, [2, 3], [2, 3]), 'replicas', 'One replica lacks the key')
 })
 
+test('The torture checker finds a changed sum, two holders of a lock, a falling token and a stale read', () => {
+  const callOf = (startedAt: number, operations: readonly Operation[], ...results: readonly Result[]): Call => ({
+    operations,
+    outcome: { kind: 'ok', results },
+    startedAt,
+    endedAt: startedAt + 1,
+  })
+  const check = (parts: Partial<StrongHistory>) => () => Object.assign(new StrongHistory(), parts).check()
+  const get = { op: 'get', key: 'key' } as const
+  const put = { op: 'put', key: 'key', value: 'value' } as const
+
+  const audit = (...values: readonly (string | null)[]) =>
+    check({ audits: [callOf(0, [get], ...values.map((value) => ({ value })))] })
+  assert.doesNotThrow(audit('-5', '5', null))
+  assert.throws(audit('-5', null, null), { message: /^sum/ })
+
+  const hold = (token: string, fromMs: number, untilMs: number) => ({ key: 'key', token, call: callOf(fromMs, [put]), untilMs })
+  assert.doesNotThrow(check({ holds: [hold('b', 10, 15), hold('a', 0, 5)] }))
+  assert.throws(check({ holds: [hold('a', 0, 15), hold('b', 10, 20)] }), { message: /^lock/ })
+  assert.throws(check({ holds: [hold('b', 0, 5), hold('a', 10, 15)] }), { message: /^fencing/ })
+  assert.throws(check({ holds: [hold('a', 0, 5), hold('a', 10, 15)] }), { message: /^fencing/ })
+
+  const read = (value: string | null) => check({ calls: [callOf(0, [put]), callOf(10, [get], { value })] })
+  assert.doesNotThrow(read('value'))
+  assert.throws(read(null), { message: /^not linearizable/ })
+})
+
 const said: string[] = []
 const run = new TortureRun({
   nodes: 3,
@@ -104,6 +133,8 @@ test('Replicas agree and keep acknowledged writes after a kill, a pause and a pa
   })
   assert.deepEqual(run.violations, [], said.join('\n'))
   assert.ok(stats.acked >= 130 && stats.reads >= 80, `${stats.acked} writes, ${stats.reads} reads`)
+  const { ok, transfers, holds } = run.strongStats
+  assert.ok(ok >= 100 && transfers > 0 && holds > 0, JSON.stringify(run.strongStats))
 })
 
 test('A rolling restart fails no client request (slow)', async () => {

@@ -3,7 +3,8 @@
  *
  * In each round, clients use new keys while faults happen. Then all faults end and the replicas
  * converge. Their final state is checked against the operations that the clients recorded
- * (test/sim/cluster/history.ts). After the last round, the keys of all rounds are checked again.
+ * (test/sim/cluster/history.ts). As many other clients use a strong bucket, and their calls must be
+ * linearizable (strong-clients.ts). After the last round, the keys of all rounds are checked again.
  *
  * The faults stay within the guarantees: in each round, at most one node loses acknowledged data,
  * but it may do so repeatedly.
@@ -15,6 +16,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
 import { type Clocks, History, HistoryViolation } from '../sim/cluster/history.ts'
 import { cutsOf, partitionShapes } from '../sim/cluster/partition-shapes.ts'
+import { StrongClients, type StrongStats } from './strong-clients.ts'
 import {
   type ClientStats,
   type FinalObservation,
@@ -66,6 +68,7 @@ export type RunOptions = {
   readonly nodes: number
   readonly random: SeededRandom
   readonly faults: readonly TortureFault[]
+  /** Number of clients of each of the two buckets. */
   readonly clients: number
   /** Duration of the faults in a round. */
   readonly strikeMs: number
@@ -80,6 +83,7 @@ export class TortureRun implements AsyncDisposable {
   readonly violations: string[] = []
   readonly faultCounts: Partial<Record<TortureFault, number>> = {}
   readonly stats: ClientStats = { writes: 0, acked: 0, none: 0, unknown: 0, reads: 0 }
+  readonly strongStats: StrongStats = { ok: 0, refused: 0, failed: 0, unknown: 0, transfers: 0, holds: 0 }
   readonly refusals = new Map<string, number>()
   rounds = 0
   readonly #options: RunOptions
@@ -87,6 +91,8 @@ export class TortureRun implements AsyncDisposable {
   readonly #beganMs = performance.now()
   /** The final state of each round, with the history to check it against. */
   readonly #settled: { readonly history: History; readonly observations: readonly FinalObservation[] }[] = []
+  /** The strong clients of each round that was right. */
+  readonly #strong: StrongClients[] = []
   #guests = 0
   #guest: TorturedNode | undefined
 
@@ -143,15 +149,18 @@ export class TortureRun implements AsyncDisposable {
     const random = this.#options.random.fork(`round ${round}`)
     const nowMs = (): number => this.nowMs
     const clients = new TortureClients({ cluster, history, keys, random, stats, refusals, nowMs })
+    const { apartMs } = this.#clocks
+    const strong = new StrongClients({ cluster, round, random, stats: this.strongStats, refusals, apartMs, nowMs })
     const ticking = setInterval(() => this.#report(), progressMs)
     try {
       clients.begin(this.#options.clients)
+      strong.begin(this.#options.clients)
       await strike()
       // Clients continue during the recovery, to test it too.
       this.say('all faults end')
       cluster.links.mend()
       await sleep(Math.min(3_000, this.#options.strikeMs / 4))
-      await clients.end()
+      await Promise.all([clients.end(), strong.end()])
       const expiredMs = this.nowMs + shortTtlMsMax + this.#clocks.apartMs / 2
       await this.#recover()
       // Waits until short-lived values have expired on all clocks. Until then, replicas may differ.
@@ -159,15 +168,19 @@ export class TortureRun implements AsyncDisposable {
       const observations = await finalObservations(cluster, history, keys, nowMs)
       history.check(observations, true, this.#clocks)
       this.#settled.push({ history, observations })
-      this.say(`round ${round} is right: ${history.writes.length} writes, ${history.observations.length} reads`)
+      await strong.check()
+      this.#strong.push(strong)
+      const counts = `${history.writes.length} writes, ${history.observations.length} reads`
+      this.say(`round ${round} is right: ${counts}, ${strong.history.calls.length} strong calls`)
     } catch (error) {
       this.#violated(error)
       const plain = (_: string, value: unknown): unknown => (value instanceof Set ? [...value] : value)
       writeFileSync(join(cluster.directory, `round-${round}.json`), JSON.stringify(history, plain))
+      this.#keepCalls(round, strong)
     } finally {
       clearInterval(ticking)
       // Stops the clients if the round failed before it did so.
-      await clients.end().catch(() => {})
+      await Promise.allSettled([clients.end(), strong.end()])
     }
     return this.violations.length === 0
   }
@@ -181,6 +194,12 @@ export class TortureRun implements AsyncDisposable {
         history.check(again, true, this.#clocks)
         for (const [index, { key, shown }] of again.entries())
           compareObservations(key, observations[index]!.shown, shown, history)
+      }
+      for (const [index, strong] of this.#strong.entries()) {
+        await strong.check().catch((error) => {
+          this.#keepCalls(index + 1, strong)
+          throw error
+        })
       }
       this.say(`all ${this.#settled.length} rounds are as they were`)
     } catch (error) {
@@ -199,6 +218,12 @@ export class TortureRun implements AsyncDisposable {
     return { apartMs: this.#options.faults.includes('skew') ? 3 * skewMsMax : 0 }
   }
 
+  /** Writes one call per line, for `grep`. A `latest` of null is Infinity. */
+  #keepCalls(round: number, { history }: StrongClients): void {
+    const lines = history.calls.map((call) => `${JSON.stringify(call)}\n`)
+    writeFileSync(join(this.cluster.directory, `round-${round}-strong.jsonl`), lines.join(''))
+  }
+
   #violated(error: unknown): void {
     const text = error instanceof HistoryViolation ? error.message : String((error as Error).stack ?? error)
     this.violations.push(text)
@@ -209,7 +234,8 @@ export class TortureRun implements AsyncDisposable {
     const { acked, none, unknown, reads } = this.stats
     const down = this.cluster.nodes.filter(({ isUp, isPaused }) => !isUp || isPaused).map(({ name }) => name)
     const text = `${acked} writes acknowledged, ${none} refused, ${unknown} unknown, ${reads} reads`
-    this.say(`round ${this.rounds}: ${text}${down.length === 0 ? '' : `; not there: ${down.join(', ')}`}`)
+    const strong = Object.entries(this.strongStats).map(([name, count]) => `${count} ${name}`).join(', ')
+    this.say(`round ${this.rounds}: ${text}; strong: ${strong}${down.length === 0 ? '' : `; not there: ${down.join(', ')}`}`)
   }
 
   async #recover(): Promise<void> {

@@ -6,7 +6,7 @@
  * reproduce a run exactly. A summary is appended to docs/evidence/runs.jsonl.
  *
  * Exit codes: 1 if anything was wrong, 2 for invalid arguments. After a failure, the directory with
- * data, logs and faults is kept.
+ * data, logs, faults and histories is kept.
  */
 import { execFileSync } from 'node:child_process'
 import { randomInt } from 'node:crypto'
@@ -77,6 +77,7 @@ for (const signal of ['SIGINT', 'SIGTERM'] as const) {
   process.once(signal, () => run[Symbol.asyncDispose]().finally(() => process.exit(1)))
 }
 await run.run(minutes * 60_000)
+const { ok, refused, failed, unknown } = run.strongStats
 const line = {
   run: 'torture',
   at: new Date().toISOString(),
@@ -87,6 +88,8 @@ const line = {
   rounds: run.rounds,
   faults: run.faultCounts,
   ...run.stats,
+  strongCalls: ok + refused + failed + unknown,
+  strong: run.strongStats,
   refusals: Object.fromEntries(run.refusals),
   failures: run.violations.length,
   seconds: Math.round((performance.now() - beganMs) / 1000),
