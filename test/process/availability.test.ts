@@ -128,7 +128,10 @@ test('No strong request fails, and p99 stays under 1 s, while one node of three 
   const send = async (nodes: readonly TorturedNode[], rounds: number): Promise<readonly Timed[]> => {
     const all = await sendAtFixedRate(nodes, rounds)
     const failed = all.filter(({ response }) => response.status >= 300)
-    assert.deepEqual(failed.map(({ name, response }) => `${name}: ${response.body}`), [])
+    assert.deepEqual(
+      failed.map(({ name, response }) => `${name}: ${response.body}`),
+      [],
+    )
     increments += all.filter(({ name }) => name === 'increment').length
     return all
   }
@@ -163,7 +166,7 @@ test('No strong request fails, and p99 stays under 1 s, while one node of three 
   for (const response of await Promise.all(refused)) {
     const { code, outcome, detail } = problemOf(response)
     assert.deepEqual([response.status, code, outcome], [503, 'QUORUM_NOT_MET', 'none'], detail)
-    t.diagnostic(detail)
+    assert.match(detail, /1 of the key.s 3 replicas .* needs 2/)
   }
   const old = await minority.request('GET', `${path}&r=one&receipt=1`)
   assert.deepEqual([old.status, old.body.toString()], [200, 'value'])
@@ -174,6 +177,10 @@ test('No strong request fails, and p99 stays under 1 s, while one node of three 
   await cluster.kill(c)
   await measure('killed', [a, b])
   const counts = await Promise.all(tags.map((tag) => a.server!.request('GET', strongPath(`${tag}count`))))
-  assert.equal(counts.reduce((sum, { body }) => sum + Number(body.toString()), 0), increments, 'Each increment counts once')
+  assert.equal(
+    counts.reduce((sum, { body }) => sum + Number(body.toString()), 0),
+    increments,
+    'Each increment counts once',
+  )
   assert.deepEqual(cluster.wrong, [])
 })

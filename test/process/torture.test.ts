@@ -82,7 +82,12 @@ test('The torture checker finds a changed sum, two holders of a lock, a falling 
   assert.doesNotThrow(audit('-5', '5', null))
   assert.throws(audit('-5', null, null), { message: /^sum/ })
 
-  const hold = (token: string, fromMs: number, untilMs: number) => ({ key: 'key', token, call: callOf(fromMs, [put]), untilMs })
+  const hold = (token: string, fromMs: number, untilMs: number) => ({
+    key: 'key',
+    token,
+    call: callOf(fromMs, [put]),
+    untilMs,
+  })
   assert.doesNotThrow(check({ holds: [hold('b', 10, 15), hold('a', 0, 5)] }))
   assert.throws(check({ holds: [hold('a', 0, 15), hold('b', 10, 20)] }), { message: /^lock/ })
   assert.throws(check({ holds: [hold('b', 0, 5), hold('a', 10, 15)] }), { message: /^fencing/ })

@@ -10,7 +10,7 @@ import { Agent } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
 import { type Client, connect } from '../../src/client/connect.ts'
-import type { Call, Result } from '../linearizability/model.ts'
+import type { Call, Operation, Result } from '../linearizability/model.ts'
 import { HistoryViolation } from '../sim/cluster/history.ts'
 import { Load } from '../support/load.ts'
 import { StrongHistory } from './strong-history.ts'
@@ -135,7 +135,7 @@ export class StrongClients {
   /** Writes blindly, or reads and then writes if the key has not changed. */
   async #useRegister(caller: Caller, key: string): Promise<void> {
     const { random } = caller
-    let condition = {}
+    let condition: Pick<Operation, 'ifMatch' | 'ifNoneMatch'> = {}
     if (random.chance(3, 4)) {
       const [found] = resultsOf(await this.#call(caller, [{ op: 'get', key }])) ?? []
       if (found === undefined || random.chance(1, 4)) return
@@ -144,8 +144,12 @@ export class StrongClients {
     const draw = random.below(8)
     const ttlMs = random.pick(ttlsMs)
     if (draw === 0) await this.#call(caller, [{ op: 'delete', key, ...condition }])
-    else if (draw === 1) await this.#call(caller, [{ op: 'touch', key, ttlMs, ...('ifMatch' in condition && condition) }])
-    else await this.#call(caller, [{ op: 'put', key, value: `${++this.#values}`, ...condition, ...(draw === 2 && { ttlMs }) }])
+    else if (draw === 1)
+      await this.#call(caller, [{ op: 'touch', key, ttlMs, ...(condition.ifMatch && condition) }])
+    else
+      await this.#call(caller, [
+        { op: 'put', key, value: `${++this.#values}`, ...condition, ...(draw === 2 && { ttlMs }) },
+      ])
   }
 
   async #count(caller: Caller, key: string, ttlMs: number | undefined): Promise<void> {
@@ -157,7 +161,10 @@ export class StrongClients {
   async #transfer(caller: Caller, bank: string): Promise<void> {
     const { random } = caller
     const keys = random.shuffle(Array.from({ length: accounts }, (_, index) => `${bank}${index}`))
-    const audit = await this.#call(caller, keys.map((key) => ({ op: 'get', key })))
+    const audit = await this.#call(
+      caller,
+      keys.map((key) => ({ op: 'get', key })),
+    )
     const balances = resultsOf(audit)
     if (balances === undefined) return
     this.history.audits.push(audit)
@@ -179,7 +186,7 @@ export class StrongClients {
     const { name, random } = caller
     const ttlMs = apartMs + leaseMs
     const call = await this.#call(caller, [{ op: 'put', key, value: name, ttlMs, ifNoneMatch: '*' }])
-    const token = resultsOf(call)?.[0]!.etag
+    const token = resultsOf(call)?.[0]?.etag
     if (token !== undefined) {
       await sleep(random.fraction() * thinkMsMax)
       if (random.chance(1, 3)) await this.#call(caller, [{ op: 'touch', key, ttlMs, ifMatch: [token] }])
@@ -211,7 +218,8 @@ export class StrongClients {
   }
 }
 
-const resultsOf = ({ outcome }: Call): readonly Result[] | undefined => outcome.kind === 'ok' ? outcome.results : undefined
+const resultsOf = ({ outcome }: Call): readonly Result[] | undefined =>
+  outcome.kind === 'ok' ? outcome.results : undefined
 
 /** Returns the condition that a key is still as it was found. */
 const unchanged = ({ etag }: Result) => (etag === undefined ? ({ ifNoneMatch: '*' } as const) : { ifMatch: [etag] })

@@ -72,7 +72,8 @@ async function callLibrary(
   if (op === 'get') return [{ entry: await bucket.get(key, limits) }]
   if (op === 'put') return [{ written: await bucket.put(key, value, options) }]
   if (op === 'delete') return [{ written: await bucket.delete(key, options) }]
-  if (op === 'touch') return [{ written: await bucket.touch(key, ttlMs!, { ...conditions, ...limits } as typeof limits) }]
+  if (op === 'touch')
+    return [{ written: await bucket.touch(key, ttlMs!, { ...conditions, ...limits } as typeof limits) }]
   const written = await bucket.increment(key, by, options)
   return [{ written, total: written.total }]
 }

@@ -234,8 +234,12 @@ export class TortureRun implements AsyncDisposable {
     const { acked, none, unknown, reads } = this.stats
     const down = this.cluster.nodes.filter(({ isUp, isPaused }) => !isUp || isPaused).map(({ name }) => name)
     const text = `${acked} writes acknowledged, ${none} refused, ${unknown} unknown, ${reads} reads`
-    const strong = Object.entries(this.strongStats).map(([name, count]) => `${count} ${name}`).join(', ')
-    this.say(`round ${this.rounds}: ${text}; strong: ${strong}${down.length === 0 ? '' : `; not there: ${down.join(', ')}`}`)
+    const strong = Object.entries(this.strongStats)
+      .map(([name, count]) => `${count} ${name}`)
+      .join(', ')
+    this.say(
+      `round ${this.rounds}: ${text}; strong: ${strong}${down.length === 0 ? '' : `; not there: ${down.join(', ')}`}`,
+    )
   }
 
   async #recover(): Promise<void> {
