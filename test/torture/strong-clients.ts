@@ -28,6 +28,7 @@ const ttlsMs = [100, 1_000, 36_000_000]
 const leaseMs = 1_500
 /** Clocks are read in whole milliseconds, and nodes correct theirs a little. */
 const clockErrorMs = 50
+const finalReaders = 8
 const finalTriesMax = 50
 /** Errors that are expected while nodes are killed, disconnected and paused. */
 const expectedCodes =
@@ -86,16 +87,17 @@ export class StrongClients {
   async check(): Promise<void> {
     const { calls } = this.history
     const caller = this.#newCaller(`final ${calls.length}`)
-    try {
-      for (const key of new Set(calls.flatMap(({ operations }) => operations.map((each) => each.key)))) {
+    // The readers share this iterator.
+    const keys = new Set(calls.flatMap(({ operations }) => operations.map(({ key }) => key))).values()
+    const read = async (): Promise<void> => {
+      for (const key of keys) {
         for (let tries = 1; !resultsOf(await this.#call(caller, [{ op: 'get', key }])); tries++) {
           if (tries === finalTriesMax) throw new HistoryViolation(`stuck: ${key} cannot be read without any fault`)
           await sleep(20)
         }
       }
-    } finally {
-      this.#agent.destroy()
     }
+    await Promise.all(Array.from({ length: finalReaders }, read)).finally(() => this.#agent.destroy())
     this.history.check()
     if (this.#errors.length > 0) throw this.#errors[0]
   }
@@ -141,11 +143,11 @@ export class StrongClients {
       if (found === undefined || random.chance(1, 4)) return
       condition = unchanged(found)
     }
+    const ifMatch = condition.ifMatch && condition
     const draw = random.below(8)
     const ttlMs = random.pick(ttlsMs)
-    if (draw === 0) await this.#call(caller, [{ op: 'delete', key, ...condition }])
-    else if (draw === 1)
-      await this.#call(caller, [{ op: 'touch', key, ttlMs, ...(condition.ifMatch && condition) }])
+    if (draw === 0) await this.#call(caller, [{ op: 'delete', key, ...ifMatch }])
+    else if (draw === 1) await this.#call(caller, [{ op: 'touch', key, ttlMs, ...ifMatch }])
     else
       await this.#call(caller, [
         { op: 'put', key, value: `${++this.#values}`, ...condition, ...(draw === 2 && { ttlMs }) },

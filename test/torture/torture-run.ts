@@ -163,12 +163,12 @@ export class TortureRun implements AsyncDisposable {
       await Promise.all([clients.end(), strong.end()])
       const expiredMs = this.nowMs + shortTtlMsMax + this.#clocks.apartMs / 2
       await this.#recover()
+      await strong.check()
       // Waits until short-lived values have expired on all clocks. Until then, replicas may differ.
       await sleep(Math.max(0, expiredMs - this.nowMs))
       const observations = await finalObservations(cluster, history, keys, nowMs)
       history.check(observations, true, this.#clocks)
       this.#settled.push({ history, observations })
-      await strong.check()
       this.#strong.push(strong)
       const counts = `${history.writes.length} writes, ${history.observations.length} reads`
       this.say(`round ${round} is right: ${counts}, ${strong.history.calls.length} strong calls`)
