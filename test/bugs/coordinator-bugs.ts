@@ -140,7 +140,10 @@ export const bugs: readonly Bug[] = [
           ),
         ),
       ),
-    test: failover('a forwarded write fails at its deadline, not when its coordinator seems down'),
+    test: {
+      file: 'test/sim/cluster/strong-sim.test.ts',
+      name: 'Strong buckets: a write whose leader never responds fails with an unknown outcome',
+    },
   },
   {
     name: 'gives a writer a context that covers unseen siblings',
