@@ -658,7 +658,6 @@ export class Shard {
       return this.#refuse(thread, requestId, new SunwiseError('VERSION_SET_TOO_LARGE', message))
     }
     this.#noteKeptIds(next)
-    if (next.note !== undefined) this.store.times.noteETag(this.#clock.epochMs())
     // Reads and deletes of a strong bucket wait for such records, so a full disk must take them.
     const isNeeded =
       next.note !== undefined &&

@@ -208,8 +208,10 @@ export class Steps {
     const bytes = sets.reduce((sum, set, index) => sum + recordBytesOf(set, loaded[index]!.key.length), 0)
     if (bytes > store.recordBytesMax)
       return new SunwiseError('VERSION_SET_TOO_LARGE', 'The step does not fit a segment')
-    if (term === 0) this.#sequence = stamp.id
-    store.times.noteETag(term === 0 ? stamp.id / 1000 : this.#clock.epochMs())
+    if (term === 0) {
+      this.#sequence = stamp.id
+      store.times.noteETag(stamp.id / 1000)
+    }
     // A full store must go on with reads and deletes, although they write notes.
     const grows =
       step.kind === StepKind.run && writes.some(({ content }, at) => needsMoreSpace(loaded[at]!.set, content))

@@ -2,7 +2,6 @@
  * Times of a shard that only grow, and must survive a restart. They are written to the log
  * ahead of the next record. They move in steps of a minute, so that this is rare.
  */
-import { Limits } from '../../config.ts'
 
 /** Milliseconds since 1970. */
 export type Times = {
@@ -18,8 +17,8 @@ export type Times = {
    */
   readonly horizonMs: number
   /**
-   * All strong records so far were written before this time. A single node takes their ETags from
-   * its clock (shard/steps.ts), so its next run starts here.
+   * A single node takes the ETags of strong keys from its clock (shard/steps.ts). All so far are
+   * before this time, so that the next run can start above them.
    */
   readonly etagsUntilMs: number
 }
@@ -47,12 +46,6 @@ export class LoggedTimes {
     return this.#current
   }
 
-  /** Until then some tombstone may be needed for its kept ids or its note. */
-  get tombstonesUntilMs(): number {
-    const { keptIdsUntilMs, etagsUntilMs } = this.#current
-    return Math.max(keptIdsUntilMs, etagsUntilMs && etagsUntilMs + Limits.idempotencyMs)
-  }
-
   /** Whether the log has the current times, at least in its open group. */
   get areLogged(): boolean {
     return this.#logged === this.#current
@@ -67,7 +60,7 @@ export class LoggedTimes {
     this.#current = joinTimes(this.#current, { ...noTimes, horizonMs })
   }
 
-  /** Notes that the next record is a strong one of this time. */
+  /** Notes that the next record has an ETag of this time. */
   noteETag(timeMs: number): void {
     if (timeMs < this.#current.etagsUntilMs) return
     this.#current = { ...this.#current, etagsUntilMs: (Math.floor(timeMs / stepMs) + 1) * stepMs }

@@ -58,7 +58,7 @@ export type CompactionSchedulerOptions = {
    * partition has no other replicas.
    */
   readonly stableMsOf: (partition: number) => number | undefined
-  /** Returns the time until which some record of the shard may keep the id or the response of a write. */
+  /** Returns the time until which some record of the shard may keep the id of a write. */
   readonly keptIdsUntilMs: () => number
 }
 

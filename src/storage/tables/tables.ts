@@ -198,7 +198,7 @@ export class Tables {
       buckets,
       deletions,
       stableMsOf: (partition) => partitions.stableMsOf(partition),
-      keptIdsUntilMs: () => store.times.tombstonesUntilMs,
+      keptIdsUntilMs: () => store.times.current.keptIdsUntilMs,
     })
     this.#view = new TableView({
       disk,
