@@ -132,5 +132,34 @@ test('The commands incr, touch and transaction work in a strong bucket', async (
   assert.match((await sunwise('incr n --bucket default', '', environment)).errors, /bucket "strong"/)
 })
 
+test('A read with values=0 returns the headers of a value without its bytes', async () => {
+  const { etag, modifiedAtMs } = await client.put('headers', 'value')
+  const { status, headers } = await server.request('GET', '/v1/kv/default/headers?values=0')
+  assert.deepEqual([status, headers['etag'], headers['sunwise-modified']], [204, `"${etag}"`, `${modifiedAtMs}`])
+})
+
+test('DELETE of a bucket deletes the keys of a prefix page by page, and needs the prefix', async () => {
+  const keys = Array.from({ length: 1100 }, (_, index) => `pages/${index}`)
+  await client.batch(['pages', ...keys].map((key) => ({ op: 'put', key, value: 'v' })))
+  const clear = (query: string): Promise<Response> =>
+    fetch(`${server.ready.http}/v1/kv/default?timeout=30s${query}`, { method: 'DELETE' })
+  assert.equal((await clear('')).status, 400)
+  assert.deepEqual(await (await clear('&prefix=pages/')).json(), { deleted: keys.length, complete: true })
+  assert.deepEqual((await Array.fromAsync(client.list({ prefix: 'pages' }))).map(({ key }) => key), ['pages'])
+})
+
+test('The command line sets a time of expiry, lists ranges, and deletes by prefix', async () => {
+  const environment = { SUNWISE_ENDPOINT: server.ready.http, SUNWISE_TIMEOUT: '30s' }
+  const output = async (line: string): Promise<string> => (await succeed(line, '', environment)).output
+  for (const name of 'abcd') await output(`put {cli}${name} v --expires-at 2100-01-01T01:00:00+01:00`)
+  assert.equal((await client.get('{cli}a'))!.expiresAtMs, Date.UTC(2100, 0))
+  assert.equal(await output('list {cli} --gt {cli}a --lte {cli}c --reverse'), '{cli}c\n{cli}b\n')
+  assert.equal(JSON.parse(await output('delete {cli}a -o json')).existed, true)
+  for (const line of ['put k v --expires-at 2100-01-01', 'delete  --prefix', 'delete {cli} --prefix --if-match *']) {
+    assert.equal((await sunwise(line, '', environment)).code, 2, line)
+  }
+  assert.equal(await output('delete {cli} --prefix'), '3\n')
+})
+
 closedStoreSuite('open()', () => openAt('closed'))
 closedStoreSuite('connect()', async () => connected())

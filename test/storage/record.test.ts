@@ -66,6 +66,28 @@ function decoded(bytes: Uint8Array): VersionSet {
   return decodeRecord(copy, new Int32Array(copy.buffer), 0)
 }
 
+test('Record: a stamp without an id takes four bytes, unless its time is out of their range', () => {
+  const setAt = (timeMs: number): VersionSet =>
+    simpleSet({ stamp: { timeUs: 1000 * timeMs, id: 0 }, expiresAtMs: 9, contentType: 'a/b', value: ascii('v') })
+  assert.equal(
+    encoded(setAt(0x1a2_1122_3344), ascii('k')).toHex(),
+    hex(
+      '30000000 0000 0100 01000000', // bytes, slot, bytes of the key, bucket
+      '35 01 0000 01000000 0000', // flags, content type, actor, counter
+      '03 36', // bytes of the content type, high part of the time
+      '6b000000 0900000000000000', // key, expiry
+      '44332211', // low part of the time
+      '612f6200 76000000', // content type, value
+    ),
+  )
+  const [first, end] = [365 * 2 ** 32, 620 * 2 ** 32]
+  for (const timeMs of [0, first - 1, first, end - 1, end, first + 0.5]) {
+    const bytes = encoded(setAt(timeMs), ascii('k'))
+    assert.equal(bytes.length, timeMs === first || timeMs === end - 1 ? 48 : 60)
+    assert.deepEqual(decoded(bytes), setAt(timeMs))
+  }
+})
+
 test('Record: a plain value has exactly these bytes', () => {
   const bytes = encoded(simpleSet({ actor: 0x0102, counter: 7, value: ascii('hello') }), ascii('user:'), 0x1234, 9)
   assert.equal(

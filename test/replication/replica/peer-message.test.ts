@@ -262,6 +262,9 @@ test('decodePeerMessage() refuses list requests with invalid limits, partitions 
   assert.ok(!isTaken({ ...usual, prefix: new Uint8Array(Limits.keyBytesMax + 1) }))
   assert.ok(!isTaken({ ...usual, after: new Uint8Array(0) }))
   assert.ok(!isTaken({ ...usual, bucketId: hintBucketId }))
+  const bounds = { from: Uint8Array.of(1), to: new Uint8Array(Limits.keyBytesMax + 1), isReverse: true }
+  assert.deepEqual(decodePeerMessage(encodePeerMessage({ ...usual, bounds })), { ...decodePeerMessage(encodePeerMessage(usual)), bounds })
+  for (const bytes of [0, Limits.keyBytesMax + 2]) assert.ok(!isTaken({ ...usual, bounds: { ...bounds, to: new Uint8Array(bytes) } }))
 })
 
 test('decodePeerMessage() decodes unknown error codes as INTERNAL', () => {
@@ -410,6 +413,11 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
   assert.equal(
     hexOf({ ...common, ...position, type: 'list', withValues: false, after: undefined }),
     expected('09', '00 00 07000000 02000000 00010000 0200 0900 0201 01000000 aa'),
+  )
+  const bounds = { from: Uint8Array.of(0xab), to: Uint8Array.of(0xac), isReverse: true }
+  assert.equal(
+    hexOf({ ...common, ...position, type: 'list', withValues: false, after: undefined, bounds }),
+    expected('09', '0c 00 07000000 02000000 00010000 0200 0900 0201 01000000 aa 01000000 ab 01000000 ac'),
   )
   const entries = Uint8Array.of(0xcc, 0xdd)
   assert.equal(

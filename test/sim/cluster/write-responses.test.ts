@@ -57,3 +57,24 @@ test('Responses: a replica that cannot fetch the last write of a client keeps it
   sim.pass(10_000)
   assert.deepEqual(client.values(first!, 'key', 'all'), ['Ada', 'Bob 1', 'Bob 2'])
 })
+
+test('Responses: a delete knows whether the key existed, also at a replica that missed the last write', () => {
+  const { sim, client } = simCluster('existed', 5)
+  const [first, second, third] = sim.replicasOf('key')
+  for (const at of sim.nodes) {
+    const { modifiedAtMs } = client.put(at, 'key', 'value', { w: 'all' })
+    assert.ok(modifiedAtMs! > 0)
+    assert.equal(client.get(first!, 'key').values[0]!.modifiedAtMs, modifiedAtMs)
+    const deletes = [1, 2].map(() => client.delete(at, 'key', { w: 'all' }).existed)
+    assert.deepEqual(deletes, [true, false], at.name)
+  }
+  sim.network.cut(first!.name, third!.name)
+  sim.network.cut(third!.name, first!.name)
+  client.put(first!, 'key', 'missed')
+  assert.notEqual(client.held(third!, 'key'), 'missed')
+  assert.equal(client.delete(third!, 'key').existed, true)
+  client.put(second!, 'key', 'stale', { w: 'all' })
+  client.delete(first!, 'key')
+  assert.equal(client.held(third!, 'key'), 'stale')
+  assert.equal(client.delete(third!, 'key').existed, false)
+})
