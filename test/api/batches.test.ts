@@ -30,14 +30,18 @@ async function run(all: readonly Operation[], respond?: Respond, timeoutMs = 60_
       return succeeded
     },
   }
-  const textOf = (result: OperationResult) => ('error' in result ? `${result.error.code} ${result.error.outcome}` : 'ok')
+  const textOf = (result: OperationResult) =>
+    'error' in result ? `${result.error.code} ${result.error.outcome}` : 'ok'
   return { results: await new LongBatch(source, timeoutMs, textOf).run(), requests }
 }
 
 test('LongBatch splits by count and by size, and sends a value alone that fits into no batch', async () => {
   const { requests } = await run(puts(2 * batchOperationsMax + 1))
-  assert.deepEqual(requests.map(({ length }) => length), [batchOperationsMax, batchOperationsMax, 1])
-  const fifth = batchBytesMax / 5 | 0
+  assert.deepEqual(
+    requests.map(({ length }) => length),
+    [batchOperationsMax, batchOperationsMax, 1],
+  )
+  const fifth = (batchBytesMax / 5) | 0
   const large = [put('a', fifth), put('b', fifth), put('c', fifth), put('d', batchBytesMax), get('d')]
   assert.deepEqual((await run(large)).requests, [['put a', 'put b'], ['put c'], ['(d)'], ['get d']])
 })
@@ -52,7 +56,8 @@ test('LongBatch repeats reads that did not fit, before a later write of their ke
 })
 
 test('LongBatch keeps the results of earlier requests if a later one fails, and sends no more', async () => {
-  const failing = (code: 'TIMEOUT' | 'ABORTED', outcome: 'none' | 'unknown', at: number): Respond =>
+  const failing =
+    (code: 'TIMEOUT' | 'ABORTED', outcome: 'none' | 'unknown', at: number): Respond =>
     async (operations, request) => {
       if (request === at) throw new SunwiseError(code, 'Failed', { outcome })
       return operations.map(() => succeeded)
@@ -60,7 +65,10 @@ test('LongBatch keeps the results of earlier requests if a later one fails, and 
   const all = puts(3 * batchOperationsMax)
   const { results, requests } = await run(all, failing('TIMEOUT', 'unknown', 2))
   assert.equal(requests.length, 2)
-  assert.deepEqual(results, ['ok', 'TIMEOUT unknown', 'TIMEOUT none'].flatMap((text) => Array(batchOperationsMax).fill(text)))
+  assert.deepEqual(
+    results,
+    ['ok', 'TIMEOUT unknown', 'TIMEOUT none'].flatMap((text) => Array(batchOperationsMax).fill(text)),
+  )
   await rejectsWith(run(all, failing('TIMEOUT', 'none', 1)), 'TIMEOUT', 'none')
   await rejectsWith(run(all, failing('ABORTED', 'none', 2)), 'ABORTED', 'unknown')
 })

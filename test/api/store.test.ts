@@ -145,7 +145,10 @@ test('DELETE of a bucket deletes the keys of a prefix page by page, and needs th
     fetch(`${server.ready.http}/v1/kv/default?timeout=30s${query}`, { method: 'DELETE' })
   assert.equal((await clear('')).status, 400)
   assert.deepEqual(await (await clear('&prefix=pages/')).json(), { deleted: keys.length, complete: true })
-  assert.deepEqual((await Array.fromAsync(client.list({ prefix: 'pages' }))).map(({ key }) => key), ['pages'])
+  assert.deepEqual(
+    (await Array.fromAsync(client.list({ prefix: 'pages' }))).map(({ key }) => key),
+    ['pages'],
+  )
 })
 
 test('The command line sets a time of expiry, lists ranges, and deletes by prefix', async () => {

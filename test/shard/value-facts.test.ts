@@ -16,9 +16,15 @@ test('Shard: siblings of the same millisecond have its time, and are not copies 
   const { context } = first
   const left = fixture.put(key, bytesOf('left'), { context }).response!
   assert.equal(fixture.put(key, bytesOf('right'), { context }).response!.siblings, 2)
-  assert.deepEqual(fixture.get(key).values.map(({ modifiedAtMs }) => modifiedAtMs), [clock.epochMs(), clock.epochMs()])
+  assert.deepEqual(
+    fixture.get(key).values.map(({ modifiedAtMs }) => modifiedAtMs),
+    [clock.epochMs(), clock.epochMs()],
+  )
   fixture.delete(key, { context: left.context })
-  assert.deepEqual(fixture.get(key).values.map(({ value }) => value), [bytesOf('right')])
+  assert.deepEqual(
+    fixture.get(key).values.map(({ value }) => value),
+    [bytesOf('right')],
+  )
 })
 
 test('Shard: a delete finds a value that is only in a table, without blocking on a slow disk', () => {
@@ -27,11 +33,19 @@ test('Shard: a delete finds a value that is only in a table, without blocking on
   const lists = new ListFixture({ seed: 2, segments: 12, readPolicy })
   lists.put(['fast', 'slow', 'gone'])
   lists.fixture.put(bytesOf('expired'), bytesOf('v'), { ttlMs: 5 })
-  lists.put(Array.from({ length: 4000 }, (_, index) => `filler ${index}`), 200)
+  lists.put(
+    Array.from({ length: 4000 }, (_, index) => `filler ${index}`),
+    200,
+  )
   lists.delete(['gone'])
-  lists.put(Array.from({ length: 4000 }, (_, index) => `filler ${index}`), 200)
+  lists.put(
+    Array.from({ length: 4000 }, (_, index) => `filler ${index}`),
+    200,
+  )
   const existed = (key: string): boolean | undefined => {
-    const result = send<WriteResponse>((done) => lists.fixture.coordinator.mutate(bucketOf(), { op: 'delete', key: bytesOf(key) }, done))
+    const result = send<WriteResponse>((done) =>
+      lists.fixture.coordinator.mutate(bucketOf(), { op: 'delete', key: bytesOf(key) }, done),
+    )
     for (let round = 0; result.calls === 0 && round < 1000; round++) lists.step()
     return result.response?.existed
   }

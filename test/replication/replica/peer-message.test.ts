@@ -263,8 +263,12 @@ test('decodePeerMessage() refuses list requests with invalid limits, partitions 
   assert.ok(!isTaken({ ...usual, after: new Uint8Array(0) }))
   assert.ok(!isTaken({ ...usual, bucketId: hintBucketId }))
   const bounds = { from: Uint8Array.of(1), to: new Uint8Array(Limits.keyBytesMax + 1), isReverse: true }
-  assert.deepEqual(decodePeerMessage(encodePeerMessage({ ...usual, bounds })), { ...decodePeerMessage(encodePeerMessage(usual)), bounds })
-  for (const bytes of [0, Limits.keyBytesMax + 2]) assert.ok(!isTaken({ ...usual, bounds: { ...bounds, to: new Uint8Array(bytes) } }))
+  assert.deepEqual(decodePeerMessage(encodePeerMessage({ ...usual, bounds })), {
+    ...decodePeerMessage(encodePeerMessage(usual)),
+    bounds,
+  })
+  for (const bytes of [0, Limits.keyBytesMax + 2])
+    assert.ok(!isTaken({ ...usual, bounds: { ...bounds, to: new Uint8Array(bytes) } }))
 })
 
 test('decodePeerMessage() decodes unknown error codes as INTERNAL', () => {
