@@ -27,7 +27,7 @@ async function start(held: AsyncDisposableStack, directory: string, password: st
   }
 }
 
-/** Returns the settings of all buckets, and all values of their keys in order. */
+/** Returns the settings of all buckets, and all values of their keys in order, without their times of writing. */
 async function contentOf(store: Client) {
   const buckets = (await store.buckets()).toSorted((a, b) => a.name.localeCompare(b.name))
   const keys = new Map<string, unknown>()
@@ -35,7 +35,7 @@ async function contentOf(store: Client) {
     for await (const { keyBytes, values } of store.bucket(name).list())
       keys.set(
         `${name} ${keyBytes.toHex()}`,
-        values.map(({ value, ...others }) => ({ ...others, value: value.toBase64() })),
+        values.map(({ value, modifiedAtMs: _, ...others }) => ({ ...others, value: value.toBase64() })),
       )
   return { buckets, keys }
 }
