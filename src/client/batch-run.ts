@@ -130,7 +130,8 @@ export const textOfOperand = (operand: Uint8Array): string => String.fromCharCod
 function numberedRowOf({ operation, number }: Part): object {
   const row = rowOf(operation)
   if (number === undefined) return row
-  return Object.assign(row, { writeId: number.writeId, sequence: number.sequence, openFrom: number.openFrom })
+  const { writeId, sequence, openFrom, issuedAtMs } = number
+  return Object.assign(row, { writeId, sequence, openFrom, issuedAtMs })
 }
 
 /** Returns the JSON form of an operation. */

@@ -14,6 +14,7 @@ export class WriteNumber {
   readonly sequence: number
   /** The lowest open sequence of the slot when the write began. */
   readonly openFrom: number
+  readonly issuedAtMs = Date.now()
   readonly slot: number
 
   constructor(writeId: number, sequence: number, openFrom: number, slot: number) {
@@ -25,7 +26,7 @@ export class WriteNumber {
 
   /** The query parameters, each with a leading `&`. */
   get parameters(): string {
-    return `&writeId=${this.writeId}&sequence=${this.sequence}&openFrom=${this.openFrom}`
+    return `&writeId=${this.writeId}&sequence=${this.sequence}&openFrom=${this.openFrom}&issuedAtMs=${this.issuedAtMs}`
   }
 }
 

@@ -236,7 +236,6 @@ function listenerOptionsOf(serving: ServingInit): Omit<ThreadListenersOptions, '
     serving,
     runtime,
     statusMemory: init.member?.status,
-    controls: () => controls,
     logger,
   }
 }

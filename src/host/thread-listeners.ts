@@ -7,7 +7,6 @@ import { Caller } from '../server/auth/caller.ts'
 import { ClientCounters, Counter } from '../server/client-counters.ts'
 import { protocols } from '../server/protocols.ts'
 import type { ProtocolServer, Services } from '../server/services.ts'
-import { ControlWord } from '../storage/shard-memory.ts'
 import { listenAtName, socketNames } from './directory/socket-file.ts'
 import { lacksUsers, waitsForCluster } from './member/bootstrap-messages.ts'
 import { type MemberStatus, SharedStatus } from './member/shared-status.ts'
@@ -23,8 +22,6 @@ export type ThreadListenersOptions = {
   readonly runtime: ThreadRuntime
   /** Shows the state of a cluster member. Undefined if the node is in no cluster. */
   readonly statusMemory: SharedArrayBuffer | undefined
-  /** Control words of all shards. */
-  readonly controls: () => readonly Int32Array[]
   readonly logger: Logger
 }
 
@@ -101,7 +98,7 @@ function servicesOf(
   authCounters: ClientCounters,
   soleCaller?: Caller,
 ): Omit<Services, 'counters'> {
-  const { serving, thread, runtime, statusMemory, controls, logger } = options
+  const { serving, thread, runtime, statusMemory, logger } = options
   const sharedStatus = statusMemory && new SharedStatus(statusMemory)
   if (sharedStatus !== undefined)
     runtime.buckets.isCurrent = () => runtime.clock.monotonicMs() < sharedStatus.currentUntilMs
@@ -118,7 +115,6 @@ function servicesOf(
   const sharedWarnings = new SharedText(serving.warnings, 0)
   const warnings = (): string[] => (sharedWarnings.read() ?? '').split('\n').filter(Boolean)
   // A restarted node checks whether it can keep its actor. A write meanwhile forces a new one.
-  const isActorSure = (control: Int32Array): boolean => Atomics.load(control, ControlWord.needsNewActor) === 0
   return {
     authenticator: new Authenticator({
       users: runtime.users,
@@ -144,7 +140,5 @@ function servicesOf(
     descriptors: new DescriptorGuard('client'),
     thread,
     warmUpMs: serving.warmUpMs,
-    // Even a write that fails its precondition stores a hint for each replica that is down.
-    mayWarmUpWrites: () => controls().every(isActorSure) && (sharedStatus?.areAllAlive ?? true),
   }
 }

@@ -101,6 +101,11 @@ export type WriteOptions = {
    * forgets their responses, and refuses them if they still arrive. Default: 0.
    */
   readonly openFrom?: number | undefined
+  /**
+   * When the client made its first attempt, by its own clock, in ms since 1970. With it, no clock can
+   * make a repeat count twice in a strong bucket.
+   */
+  readonly issuedAtMs?: number | undefined
   /** An earlier attempt, at most `Limits.repeatMsMax` ago, may have been applied. */
   readonly isRepeat?: boolean | undefined
   /**
@@ -116,7 +121,7 @@ export type WriteOptions = {
 
 export type TransactionOptions = Pick<
   WriteOptions,
-  'timeoutMs' | 'session' | 'signal' | 'id' | 'sequence' | 'openFrom' | 'isRepeat' | 'idempotencyKey'
+  'timeoutMs' | 'session' | 'signal' | 'id' | 'sequence' | 'openFrom' | 'issuedAtMs' | 'isRepeat' | 'idempotencyKey'
 >
 
 /** One node's part in a response. */

@@ -64,8 +64,6 @@ export type Services = RequestServices &
     readonly thread: number
     /** Time in which a protocol may send itself requests, so that V8 compiles it. 0 for none. */
     readonly warmUpMs: number
-    /** Whether a write that fails its precondition would leave no trace now. */
-    readonly mayWarmUpWrites: () => boolean
   }
 
 /** One protocol on one address of one thread. */

@@ -71,7 +71,9 @@ test('HttpClient sends context, preconditions, TTL and deadline in the documente
     assert.ok(timeoutMs > 6000 && timeoutMs <= 8750, `${text}`)
   }
   endsBeforeClient(timeout)
-  assert.deepEqual(others, {
+  const { issuedAtMs, ...fixed } = others
+  assert.ok(Math.abs(Date.now() - Number(issuedAtMs)) < 60_000, issuedAtMs)
+  assert.deepEqual(fixed, {
     key64: '1',
     w: 'all',
     ttl: '1500ms',

@@ -14,7 +14,7 @@ import type { Node } from '../../node.ts'
 export const memberStatuses = ['waiting', 'member', 'removed', 'noCluster'] as const
 export type MemberStatus = (typeof memberStatuses)[number]
 
-const valueCount = 4
+const valueCount = 3
 
 export class SharedStatus {
   readonly #values: Float64Array
@@ -59,16 +59,10 @@ export class SharedStatus {
     this.#values[2] = untilMs
   }
 
-  /** Whether every member is alive. False before the first update. */
-  get areAllAlive(): boolean {
-    return this.#values[3] === 1
-  }
-
   /** Updates all values. */
   update(node: Node): void {
     const { members } = node.topology!
     // A single node has no other clock to compare with.
     this.clockCorrectionMs = members.length === 1 ? 0 : node.clockSkew.correctionMs
-    this.#values[3] = Number(members.every(({ nodeId }) => node.isAlive(nodeId)))
   }
 }

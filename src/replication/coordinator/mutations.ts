@@ -7,6 +7,7 @@ import type { Clock, Random } from '../../env.ts'
 import { type Context, decodeContext } from '../../versions/context.ts'
 import type { Condition, Mutation } from '../../versions/mutation.ts'
 import type { Stamp } from '../../versions/stamp.ts'
+import { timeMsMax } from '../../versions/strong/note.ts'
 import type { Writer } from '../../versions/strong/step-codec.ts'
 import { parseETags } from '../checks.ts'
 import type { Bucket, TransactionOperation, WriteOperation, WriteOptions } from '../requests.ts'
@@ -68,9 +69,15 @@ export class Mutations {
   writerOf(options: WriteOptions): Writer | undefined {
     const { id, sequence = 0, openFrom = 0, isRepeat = false, idempotencyKey } = options
     if (id === undefined && idempotencyKey === undefined) return undefined
-    const timeMs = Math.floor(this.#options.clock.epochMs())
-    if (idempotencyKey === undefined) return { id: id!, isKeyed: false, sequence, openFrom, timeMs, isRepeat }
-    return { id: this.#idOf(options, undefined), isKeyed: true, sequence: 0, openFrom: 0, timeMs, isRepeat }
+    const nowMs = Math.floor(this.#options.clock.epochMs())
+    if (idempotencyKey !== undefined) {
+      return { id: this.#idOf(options, undefined), isKeyed: true, sequence: 0, openFrom: 0, timeMs: nowMs, isRepeat }
+    }
+    // No repeat has a later time than the first attempt, whichever clocks the nodes have. So a key
+    // that has forgotten that attempt refuses the repeat.
+    const issuedAtMs = Math.min(options.issuedAtMs ?? nowMs, timeMsMax / 2)
+    const timeMs = isRepeat ? issuedAtMs : Math.max(nowMs, issuedAtMs)
+    return { id: id!, isKeyed: false, sequence, openFrom, timeMs, isRepeat }
   }
 
   #mutationOf(bucket: Bucket, write: WriteOperation, isReplicated: boolean, afterUs: number): Mutation | SunwiseError {

@@ -36,7 +36,7 @@ const fieldsOfWrites = (common: readonly string[]) =>
   )
 const batchFields: FieldTable = new Map<string, readonly string[]>([
   ['get', fieldsOfKey],
-  ...fieldsOfWrites([...fieldsOfCheck, 'idempotencyKey', 'writeId', 'sequence', 'openFrom']),
+  ...fieldsOfWrites([...fieldsOfCheck, 'idempotencyKey', 'writeId', 'sequence', 'openFrom', 'issuedAtMs']),
 ])
 const transactionFields: FieldTable = new Map<string, readonly string[]>([
   ['get', fieldsOfKey],
@@ -128,6 +128,7 @@ function writeOptionsOf(object: Readonly<Record<string, unknown>>, isRepeat: boo
     id: writeId,
     sequence,
     openFrom,
+    issuedAtMs: numberOf(object, 'issuedAtMs'),
     isRepeat: (isRepeat && writeId !== undefined) || undefined,
   }
 }

@@ -158,7 +158,15 @@ export const operationFields = {
 const operationSchema = named(
   'BatchOperation',
   object(
-    { ...operationFields, context: base64url, idempotencyKey: text, writeId, sequence: writeId, openFrom: writeId },
+    {
+      ...operationFields,
+      context: base64url,
+      idempotencyKey: text,
+      writeId,
+      sequence: writeId,
+      openFrom: writeId,
+      issuedAtMs: writeId,
+    },
     ['op'],
   ),
 )

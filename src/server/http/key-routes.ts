@@ -91,6 +91,7 @@ function writeOptionsOf(
     id: query.writeId,
     sequence: query.sequence,
     openFrom: query.openFrom,
+    issuedAtMs: query.issuedAtMs,
     isRepeat: query.isRepeat || undefined,
     idempotencyKey: checkIdempotencyKey(fields.idempotencyKey),
     signal: request.connection.signal,

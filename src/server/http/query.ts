@@ -48,6 +48,7 @@ export type QueryName =
   | 'writeId'
   | 'sequence'
   | 'openFrom'
+  | 'issuedAtMs'
   | 'repeat'
 
 /** The parameters of one request. Missing ones are undefined, or false for flags. */
@@ -77,6 +78,7 @@ export type Query = {
   writeId: number | undefined
   sequence: number | undefined
   openFrom: number | undefined
+  issuedAtMs: number | undefined
   isRepeat: boolean
   /** The write that a parameter selected, and its operand. */
   op: WriteKind | undefined
@@ -109,6 +111,7 @@ function emptyQuery(): Query {
     writeId: undefined,
     sequence: undefined,
     openFrom: undefined,
+    issuedAtMs: undefined,
     isRepeat: false,
     op: undefined,
     operand: undefined,
@@ -431,6 +434,12 @@ export const queryParameters: Readonly<Record<QueryName, Parameter>> = {
       query.openFrom = writeIdOf(name, text)
     },
   },
+  issuedAtMs: {
+    schema: { ...writeId, description: "The time of the first attempt by the client's clock, in ms since 1970" },
+    assign(query, text, name) {
+      query.issuedAtMs = writeIdOf(name, text)
+    },
+  },
   repeat: {
     schema: { const: '1', description: 'An earlier attempt with the same writeId and sequence may have been applied' },
     assign(query, text, name) {
@@ -439,7 +448,7 @@ export const queryParameters: Readonly<Record<QueryName, Parameter>> = {
   },
 }
 
-export const numberingParameters = ['writeId', 'sequence', 'openFrom', 'repeat'] as const
+export const numberingParameters = ['writeId', 'sequence', 'openFrom', 'issuedAtMs', 'repeat'] as const
 
 const ofEveryWrite = ['timeout', 'key64', 'receipt', ...numberingParameters] as const
 

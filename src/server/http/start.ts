@@ -7,7 +7,7 @@ import { warmUp } from './warm-up.ts'
 const warmUpPollMs = 50
 
 export function createServer(services: Services): ProtocolServer {
-  const { health, nodeId, thread, warmUpMs, mayWarmUpWrites, logger } = services
+  const { health, nodeId, thread, warmUpMs, logger } = services
   let hasWarmUpTime = warmUpMs > 0
   const isWarmingUp = (): boolean => hasWarmUpTime && server.awaitsFirstClient
   const readyProblems = (): readonly string[] => {
@@ -29,7 +29,7 @@ export function createServer(services: Services): ProtocolServer {
     setTimeout(() => {
       hasWarmUpTime = false
     }, warmUpMs).unref()
-    if (isWarmingUp()) await warmUp(options, { isOver: () => !isWarmingUp(), mayWrite: mayWarmUpWrites })
+    if (isWarmingUp()) await warmUp(options, () => !isWarmingUp())
   }
 
   return {

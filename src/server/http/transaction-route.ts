@@ -64,8 +64,15 @@ function handleTransaction(request: NodeRequest, { params, query }: RouteInput<u
   if (mediaTypeOf(fields.contentType) !== 'application/json') {
     throw new SunwiseError('UNSUPPORTED_MEDIA_TYPE', 'A transaction must be application/json: an array of operations')
   }
-  const { timeoutMs, writeId: id, sequence, openFrom, isRepeat } = query
-  const identity = { id, sequence, openFrom, isRepeat, idempotencyKey: checkIdempotencyKey(fields.idempotencyKey) }
+  const { timeoutMs, writeId: id, sequence, openFrom, issuedAtMs, isRepeat } = query
+  const identity = {
+    id,
+    sequence,
+    openFrom,
+    issuedAtMs,
+    isRepeat,
+    idempotencyKey: checkIdempotencyKey(fields.idempotencyKey),
+  }
   const session = fields.session === undefined ? undefined : parseSession(fields.session)
   const valueBytesMax = Math.min(front.limits.valueBytesMax, bucket.valueBytesMax)
   const operations: TransactionOperation[] = []

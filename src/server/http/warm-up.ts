@@ -2,8 +2,9 @@
  * Sends requests through a new node, so that V8 compiles the hot paths before clients arrive.
  *
  * The requests store nothing. They read random keys, and write others with `If-Match: *`, which
- * fails. They go to a temporary server on loopback, so the metrics of requests do not count them.
- * Other processes can reach that server, so it accepts only a token that never leaves this file.
+ * the coordinator refuses. They go to a temporary server on loopback, so the metrics of requests do
+ * not count them. Other processes can reach that server, so it accepts only a token that never leaves
+ * this file.
  */
 import { randomUUID } from 'node:crypto'
 import { connect } from 'node:net'
@@ -13,28 +14,25 @@ import { createHttpServer, type HttpServerOptions } from './server.ts'
 const connections = 16
 const value = 'x'.repeat(100)
 
-/** Checked before each request. */
-type Conditions = { readonly isOver: () => boolean; readonly mayWrite: () => boolean }
-
 /** Sends requests until `isOver` returns true. `options` are those of the node's real server. */
-export async function warmUp(options: HttpServerOptions, conditions: Conditions): Promise<void> {
+export async function warmUp(options: HttpServerOptions, isOver: () => boolean): Promise<void> {
   const limits = { ...options.limits, connectionsMax: connections }
   const { authenticator, token } = options.authenticator.withSoleToken('default')
   const counters = new ClientCounters(createCounterMemory(['http'], 1), 'http')
   const server = createHttpServer({ ...options, authenticator, limits, counters })
   const { host, port } = await server.listen({ host: '127.0.0.1', port: 0 })
-  await Promise.all(Array.from({ length: connections }, () => sendRequests(host, port, token, conditions)))
+  await Promise.all(Array.from({ length: connections }, () => sendRequests(host, port, token, isOver)))
   await server.drain(0)
 }
 
 /** Alternates reads and writes over one connection. Resolves when it is closed. */
-function sendRequests(host: string, port: number, token: string, { isOver, mayWrite }: Conditions): Promise<void> {
+function sendRequests(host: string, port: number, token: string, isOver: () => boolean): Promise<void> {
   const socket = connect({ host, port, noDelay: true })
   let count = 0
   const sendNext = (): void => {
     const head = `/v1/kv/default/${randomUUID()} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer ${token}\r\n`
     if (isOver()) socket.destroy()
-    else if (count++ % 2 === 0 || !mayWrite()) socket.write(`GET ${head}\r\n`)
+    else if (count++ % 2 === 0) socket.write(`GET ${head}\r\n`)
     else socket.write(`PUT ${head}If-Match: *\r\nContent-Length: ${value.length}\r\n\r\n${value}`)
   }
   // Responses are small enough to arrive whole.

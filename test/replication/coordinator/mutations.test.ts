@@ -8,6 +8,8 @@ import { Mutations } from '../../../src/replication/coordinator/mutations.ts'
 import { ResponseBuilder } from '../../../src/replication/coordinator/response-builder.ts'
 import type { WriteOptions } from '../../../src/replication/requests.ts'
 import type { Mutation } from '../../../src/versions/mutation.ts'
+import { emptyNote, type Note } from '../../../src/versions/strong/note.ts'
+import { earlierResponse, withoutOldResponses, withResponse } from '../../../src/versions/strong/responses.ts'
 import { emptyVersionSet } from '../../../src/versions/version-set.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { bucketOf } from '../../support/bucket.ts'
@@ -26,6 +28,7 @@ function fixture(bucket = bucketOf({ n: 3 }), seed = 'node') {
   const put = (options: WriteOptions) => ({ op: 'put', key, value: key, options }) as const
   return {
     clock,
+    mutations,
     replicated: (options: WriteOptions = {}, afterUs = 0) =>
       accepted(mutations.replicated(bucket, put(options), afterUs)),
     alone: (options: WriteOptions = {}) => accepted(mutations.alone(bucket, put(options))),
@@ -126,4 +129,23 @@ test("Mutations: a time of expiry comes before the write's ttl, and that before 
     options.map((each) => replicated(each).expiresAtMs),
     [nowMs + 100, nowMs + 5, 0, 77],
   )
+})
+
+test('Mutations: no clock makes the repeat of a numbered write run again in a strong bucket', () => {
+  const offsetsMs = [-86_400_000, -45_000, 0, 45_000, 86_400_000]
+  const nodeAt = (offsetMs: number): Mutations => {
+    const { clock, mutations } = fixture()
+    clock.jumpEpoch(offsetMs)
+    return mutations
+  }
+  const nowMs = new SimClock().epochMs()
+  for (const [client, first, leader, second] of offsetsMs.flatMap((a) =>
+    offsetsMs.flatMap((b) => offsetsMs.flatMap((c) => offsetsMs.map((d) => [a, b, c, d] as const))),
+  )) {
+    const options = { id: 7, sequence: 1, openFrom: 1, issuedAtMs: nowMs + client }
+    const stored = withResponse(emptyNote, nodeAt(first).writerOf(options)!, Uint8Array.of(0)) as Note
+    const repeat = nodeAt(second).writerOf({ ...options, isRepeat: true })!
+    const response = earlierResponse(withoutOldResponses(stored, nowMs + leader), repeat, 0)
+    assert.ok(response !== undefined, `offsets ${[client, first, leader, second]}`)
+  }
 })

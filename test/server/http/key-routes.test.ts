@@ -251,6 +251,7 @@ testEveryPath('TTL, quorum, timeout and durability parameters reach the coordina
     id: undefined,
     sequence: undefined,
     openFrom: undefined,
+    issuedAtMs: undefined,
     isRepeat: undefined,
     idempotencyKey: undefined,
     signal: { aborted: false },

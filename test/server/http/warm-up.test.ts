@@ -22,7 +22,7 @@ test('The warm-up uses the fast path of a store with users, and its server admit
     const gets = t.mock.method(harness.coordinator, 'get')
     const puts = t.mock.method(harness.coordinator, 'mutate')
     let isOver = false
-    const warming = warmUp(harness.options, { isOver: () => isOver, mayWrite: () => true })
+    const warming = warmUp(harness.options, () => isOver)
     try {
       await until('reads and writes run', () => gets.mock.callCount() > 32 && puts.mock.callCount() > 32)
       assert.equal(handedOver, 0)
