@@ -157,6 +157,8 @@ export type ClusterSimOptions = {
   readonly thinkMsMax?: number
   /** Faults strike this many times as often as usual. Default: 1. */
   readonly faultRate?: number
+  /** With the fault `lag`, one in this many links is slow. Default: 3. */
+  readonly lagOneIn?: number
   /** Share of deletes among the writes. Default: 25. */
   readonly deletePercent?: number
   /** Maximum offset of a clock with the fault `offset`. Default: 240. */
@@ -820,7 +822,7 @@ export class ClusterSim {
     const slowMs = random.pick(lagsMs)
     for (const from of nodes) {
       for (const to of nodes)
-        network.lag(from.name, to.name, random.chance(1, 3) ? slowMs * 4 ** (random.fraction() - 0.5) : 0)
+        network.lag(from.name, to.name, random.chance(1, this.options.lagOneIn ?? 3) ? slowMs * 4 ** (random.fraction() - 0.5) : 0)
     }
   }
 
