@@ -40,6 +40,7 @@ import { clientCall, type Led } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
 import type { Bucket, Callback, ClientSignal, Receipt } from '../requests.ts'
+import { Backoff } from './backoff.ts'
 import { candidatesOf, leaderOf } from './candidates.ts'
 import type { Leader, Majorities } from './leader.ts'
 
@@ -95,6 +96,7 @@ const transientsMax = 8
 export class Forwards {
   readonly #options: ForwardsOptions
   readonly #forwards = new Set<Forward>()
+  readonly #backoff = new Backoff()
   readonly #writerId: number
   #lastSequence = 0
   /** This node's sequences that wait for a response, by partition, lowest first. */
@@ -144,7 +146,7 @@ export class Forwards {
 
   /** Handles deadlines, retries and silent leaders. */
   tick(): void {
-    const { clock, reachability, routing } = this.#options
+    const { clock, reachability } = this.#options
     const nowMs = clock.monotonicMs()
     for (const forward of [...this.#forwards]) {
       const { attempt, deadlineMs, retryAtMs } = forward
@@ -152,10 +154,21 @@ export class Forwards {
       // The leader must go on responding to pings, even if it has responded to other calls since.
       if (attempt !== undefined) reachability.requested(attempt.node)
       if (deadlineMs <= nowMs) this.#fail(forward, timedOut(forward))
-      else if (attempt !== undefined && (reachability.isOverdue(attempt.node) || !routing().isAlive(attempt.node))) {
+      else if (attempt !== undefined && this.#seemsSilent(attempt.node) && !this.#isProtected(forward, attempt.node)) {
         this.#tryAnother(forward, attempt.node)
       } else if (retryAtMs <= nowMs) this.#attempt(forward)
     }
+  }
+
+  #seemsSilent(node: string): boolean {
+    return !this.#options.routing().isAlive(node) || this.#options.reachability.isOverdue(node)
+  }
+
+  /** Whether a node is the leader, and so new that it must not be displaced yet. */
+  #isProtected({ partition, bucket }: Forward, node: string): boolean {
+    const { promises, routing, clock } = this.#options
+    const term = promises.of(partition, bucket.n)
+    return this.#backoff.protects(partition, term, clock.monotonicMs()) && leaderOf(routing(), partition, term) === node
   }
 
   #nextWriter(partition: number): Writer {
@@ -206,13 +219,13 @@ export class Forwards {
 
   /** Returns the replica to ask, and those that it may displace. */
   #choose(forward: Forward, term: number): { readonly node: string; readonly silent: readonly string[] } | undefined {
-    const { self, reachability } = this.#options
+    const { self } = this.#options
     const { partition, bucket } = forward
     const routing = this.#options.routing()
     const leader = leaderOf(routing, partition, term)
     if (leader === undefined) return undefined
-    const isSilent = (node: string): boolean =>
-      forward.silent.includes(node) || !routing.isAlive(node) || reachability.isOverdue(node)
+    if (this.#isProtected(forward, leader)) return routing.isAlive(leader) ? { node: leader, silent: [] } : undefined
+    const isSilent = (node: string): boolean => forward.silent.includes(node) || this.#seemsSilent(node)
     if (!isSilent(leader)) return { node: leader, silent: forward.silent }
     const candidates = candidatesOf(routing, partition, bucket.n)
     const others = candidates.filter((node) => !isSilent(node))
@@ -261,7 +274,8 @@ export class Forwards {
   #tryAnother(forward: Forward, silent: string): void {
     forward.transients = 0
     forward.silent = [...forward.silent.filter((node) => node !== silent), silent].slice(-Limits.replicasMax)
-    this.#attempt(forward)
+    if (this.#isProtected(forward, silent)) this.#wait(forward, forward.failure)
+    else this.#attempt(forward)
   }
 
   #wait(forward: Forward, failure: SunwiseError | undefined): void {

@@ -77,7 +77,14 @@ export type LeaderOptions = {
 }
 
 /** A term that this node has taken. */
-type Term = { readonly number: number; nextSequence: number; hasEnded: boolean }
+type Term = {
+  readonly number: number
+  nextSequence: number
+  hasEnded: boolean
+  /** The term before ended while waiting for the disk, and no other replica did better. */
+  readonly isPatient: boolean
+  hasHung: boolean
+}
 
 type Waiting = {
   readonly request: Uint8Array
@@ -167,10 +174,11 @@ export class Leader {
     }
   }
 
-  #whyHopeless({ queue, deadlineMs, diskMs = 0 }: Run, nowMs: number): SunwiseError | undefined {
+  #whyHopeless({ queue, term, deadlineMs, diskMs = 0 }: Run, nowMs: number): SunwiseError | undefined {
     if (deadlineMs <= nowMs) return new SunwiseError('TIMEOUT', 'The replicas did not respond before the deadline')
     const routing = this.#options.routing()
-    if (diskMs > diskMsMax && candidatesOf(routing, queue.partition, queue.bucket.n).length > 2) {
+    if (diskMs > diskMsMax && !term.isPatient && candidatesOf(routing, queue.partition, queue.bucket.n).length > 2) {
+      term.hasHung = true
       return new SunwiseError('SHARD_UNAVAILABLE', 'The disk or the shard of the leader hangs')
     }
     return unreachable(routing.writersOf(queue.partition, queue.bucket.n), 'quorum', routing)
@@ -203,7 +211,9 @@ export class Leader {
     if (leader !== self && !silent.includes(leader)) return notLeader(partition, promised)
     const number = nextTerm(promised, positionsOf(routing, partition, n).indexOf(self))
     promises.learn(partition, number)
-    this.#terms.set(n * Limits.partitions + partition, { number, nextSequence: 1, hasEnded: false })
+    const id = n * Limits.partitions + partition
+    const isPatient = this.#terms.get(id)?.hasHung === true
+    this.#terms.set(id, { number, nextSequence: 1, hasEnded: false, isPatient, hasHung: false })
     return undefined
   }
 
