@@ -141,7 +141,7 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
   },
   {
     name: 'stamps a write again after its deadline',
-    plant: () => changeWrites(({ deadlineMs, ownOnly }) => (ownOnly ? {} : { deadlineMs: deadlineMs + 2000 })),
+    plant: () => changeWrites(({ deadlineMs }) => ({ deadlineMs: deadlineMs + 2000 })),
     foundBySeed: 5,
   },
 

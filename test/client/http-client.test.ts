@@ -72,7 +72,7 @@ test('HttpClient sends context, preconditions, TTL and deadline in the documente
   }
   endsBeforeClient(timeout)
   const { issuedAtMs, ...fixed } = others
-  assert.ok(Math.abs(Date.now() - Number(issuedAtMs)) < 60_000, issuedAtMs)
+  assert.ok(Math.abs(Date.now() - Number(issuedAtMs)) < 60_000, `${issuedAtMs}`)
   assert.deepEqual(fixed, {
     key64: '1',
     w: 'all',

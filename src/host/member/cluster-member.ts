@@ -350,8 +350,7 @@ export class ClusterMember {
 
   #listenerOptionsOf(serving: ServingInit): Omit<ThreadListenersOptions, 'thread'> {
     const { host } = this.#options
-    const controls = (): readonly Int32Array[] => host.memories.map(({ control }) => new Int32Array(control))
-    return { serving, runtime: this.#runtime, statusMemory: host.statusMemory, controls, logger: host.logger }
+    return { serving, runtime: this.#runtime, statusMemory: host.statusMemory, logger: host.logger }
   }
 
   /** Uses another certificate for new connections of clients. */
