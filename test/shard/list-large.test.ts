@@ -69,7 +69,7 @@ test('Lists with a prefix that matches no key visit a bounded number of records 
   // All keys are in partitions that one command may scan.
   const tags = Array.from({ length: 1000 }, (_, tag) => `{${tag}}`).filter((tag) => partitionOfKey(bytesOf(tag)) < 64)
   const names = tags.slice(0, 40).flatMap((tag) => Array.from({ length: 600 }, (_, index) => `${tag}${index}`))
-  fixture.put(names, 40)
+  fixture.put(names, 36)
   assert.ok(fixture.store.tables.flushes > 0 && fixture.store.index.entries > 1.5 * visitsPerIterationMax)
   const visits = new Visits(fixture)
   assert.deepEqual(fixture.list('none', 1000), [])
