@@ -56,6 +56,7 @@ const sampleNames = [
   'joins dot sets although a key failed',
   'ignores If-Match',
   'reuses dots after a power cut',
+  'does not read a key at its first use in a term',
   'loses a key when a leaf splits',
   'retires a segment before its table is committed',
   'ignores the checksum of a block',

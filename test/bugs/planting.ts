@@ -5,7 +5,7 @@ import type { TestContext } from 'node:test'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { TestProcess } from '../support/test-process.ts'
 import { type Bug, bugLists, bugsIn, type Catcher } from './bug.ts'
-import { randomSweep } from './catchers.ts'
+import { randomSweep, strongSweep } from './catchers.ts'
 
 export type ListedBug = Bug & { readonly list: string }
 
@@ -64,9 +64,10 @@ function assertCaught(t: TestContext, { result, output }: Outcome): void {
 export function testWithBug(parent: TestContext, bug: ListedBug): Promise<void> {
   const plant = `${bug.list}:${bug.name}`
   return parent.test(plant, async (t) => {
-    if (bug.test !== randomSweep) assertCaught(t, await runTest(t, plant, bug.test, scaleWithBug))
+    const sweep = bug.test === strongSweep ? strongSweep : randomSweep
+    if (bug.test !== sweep) assertCaught(t, await runTest(t, plant, bug.test, scaleWithBug))
     if (bug.foundBySeed === undefined) return
-    assertCaught(t, await runTest(t, plant, randomSweep, scaleWithBug, bug.foundBySeed))
+    assertCaught(t, await runTest(t, plant, sweep, scaleWithBug, bug.foundBySeed))
   })
 }
 

@@ -2,9 +2,13 @@
  * Faults that strike a leader and its replicas between two messages. Random faults seldom do: a
  * step takes about a millisecond, and a killed node stays away for seconds.
  *
- *   strand   a leader's records reach only some replicas. Then it dies, stalls or is cut off
- *   bounce   a node loses power just after it has promised or accepted, and is back at once
+ *   strand   a leader's records reach only some replicas. Then it may die, stall or be cut off
+ *   depose   a leader stalls while another takes over. It wakes without knowing that, and reaches
+ *            only one replica, which has just restarted
+ *   bounce   a node loses power just after a promise or an accept, and is back at once
  *   mute     some links of a node hold back or lose messages, for about as long as a failover takes
+ *
+ * One that blocks links waits for the previous one to end, so that a majority usually works.
  */
 import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { Channel, dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
@@ -12,53 +16,52 @@ import { hasLeader } from '../../../src/replication/replica/term.ts'
 import type { ClusterSim } from './cluster-sim.ts'
 import type { SimNode } from './sim-node.ts'
 
-export const ambushKinds = ['strand', 'bounce', 'mute'] as const
+export const ambushKinds = ['strand', 'depose', 'bounce', 'mute'] as const
 type AmbushKind = (typeof ambushKinds)[number]
 
 /** Waits for a leader's message. Before it strikes, it lets `skips` of them pass. */
 type Trap = { readonly type: 'read' | 'merge'; skips: number; readonly strike: (from: SimNode, to: SimNode) => void }
 
 /** Messages on a link are lost until then, or else arrive then. */
-type Block = { readonly untilMs: number; readonly isLost: boolean }
+type Block = { readonly untilMs: number; readonly isLost: boolean; readonly isOnlyData?: boolean }
 
 /** Longest times of a block or pause: shorter and longer than a receiver waits for a leader. */
-const absencesMs = [100, 900, 1500]
-const downtimesMs = [5, 5, 1000]
+const absencesMs = [100, 900, 1400]
+const downtimesMs = [5, 5, 5, 800]
+/** How long a deposed leader stalls, and how long it then reaches only one replica. */
+const deposedMs = { stalled: 900, alone: 300 }
 
 export class Ambushes {
   readonly #sim: ClusterSim
   readonly #blocks = new Map<string, Block>()
   readonly #traps = new Map<AmbushKind, Trap>()
+  #blockedUntilMs = 0
 
   constructor(sim: ClusterSim) {
     this.#sim = sim
     const { network, events } = sim
     const { deliver } = network
     network.deliver = (from, to, bytes) => {
-      if (this.#traps.size > 0 && bytes[0] === Channel.data) this.#spring(from, to, bytes)
+      const isData = bytes[0] === Channel.data
+      if (isData && this.#traps.size > 0) this.#spring(from, to, bytes)
       const block = this.#blocks.get(`${from}>${to}`)
-      if (block === undefined || block.untilMs <= events.nowMs) deliver(from, to, bytes)
+      if (block === undefined || block.untilMs <= events.nowMs || (block.isOnlyData && !isData)) deliver(from, to, bytes)
       else if (!block.isLost) events.after(block.untilMs - events.nowMs, () => deliver(from, to, bytes))
     }
   }
 
   strike(kind: AmbushKind): void {
-    const { random, nodes, events } = this.#sim
-    if (kind === 'mute') {
-      const node = random.pick(nodes)
-      const block = this.#drawBlock()
-      for (const other of nodes) {
-        if (random.chance(2, 3)) this.#blocks.set(`${node.name}>${other.name}`, block)
-        if (random.chance(1, 2)) this.#blocks.set(`${other.name}>${node.name}`, block)
-      }
-    } else if (kind === 'strand') {
-      this.#traps.set(kind, { type: 'merge', skips: random.below(12), strike: (leader) => this.#strand(leader) })
-    } else {
-      const strike = (leader: SimNode, replica: SimNode): void =>
-        events.after(random.fraction() * random.pick([1, 10]), () =>
-          this.#restart(random.pick([leader, replica, replica]), 5),
-        )
-      this.#traps.set(kind, { type: random.pick(['read', 'read', 'merge']), skips: random.below(3), strike })
+    const { random, events } = this.#sim
+    const arm = (type: Trap['type'], skipsMax: number, strike: Trap['strike']): void => {
+      this.#traps.set(kind, { type, skips: random.below(skipsMax), strike })
+    }
+    if (kind === 'mute') this.#mute()
+    else if (kind === 'strand') arm('merge', 12, (leader) => this.#strand(leader))
+    else if (kind === 'depose') arm('merge', 4, (leader) => this.#depose(leader))
+    else {
+      arm(random.pick(['read', 'merge']), 3, (leader, replica) =>
+        events.after(random.fraction() * random.pick([1, 10]), () => this.#restart(random.pick([leader, replica]), 5)),
+      )
     }
   }
 
@@ -66,6 +69,11 @@ export class Ambushes {
   end(): void {
     this.#traps.clear()
     this.#blocks.clear()
+    this.#blockedUntilMs = 0
+  }
+
+  get #isBlocking(): boolean {
+    return this.#sim.events.nowMs < this.#blockedUntilMs
   }
 
   #spring(from: string, to: string, bytes: Uint8Array): void {
@@ -73,25 +81,61 @@ export class Ambushes {
     if (message === undefined || !('term' in message) || !hasLeader(message.term ?? 0)) return
     const named = (name: string): SimNode => this.#sim.nodes.find((node) => node.name === name)!
     for (const [kind, trap] of this.#traps) {
-      if (trap.type !== message.type || trap.skips-- > 0) continue
+      if (trap.type !== message.type || (kind !== 'bounce' && this.#isBlocking) || trap.skips-- > 0) continue
       this.#traps.delete(kind)
       trap.strike(named(from), named(to))
     }
   }
 
+  #mute(): void {
+    if (this.#isBlocking) return
+    const { random, nodes } = this.#sim
+    const node = random.pick(nodes)
+    const block = this.#drawBlock()
+    for (const other of nodes) {
+      if (random.chance(2, 3)) this.#block(node, other, block)
+      if (random.chance(1, 2)) this.#block(other, node, block)
+    }
+  }
+
   #strand(leader: SimNode): void {
-    const { random, nodes, network, events } = this.#sim
+    const { random, nodes, events } = this.#sim
     const block = this.#drawBlock()
     const spared = random.chance(1, 3) ? random.pick(nodes) : undefined
     const others = nodes.filter((node) => node !== leader && node !== spared)
-    for (const { name } of others) this.#blocks.set(`${leader.name}>${name}`, block)
-    const fate = random.below(4)
-    if (fate === 0) this.#restart(leader, random.pick(downtimesMs))
-    else if (fate === 1 && leader.isUp) leader.pause(block.untilMs - events.nowMs)
-    else if (fate === 2) {
-      for (const { name } of others) network.cut(name, leader.name)
-      events.after(block.untilMs - events.nowMs, () => network.mend())
-    }
+    const fate = random.pick(['dies', 'dies', 'stalls', 'deaf', 'none'] as const)
+    // A leader that restarts hears from the others at once, and serves.
+    for (const other of others) this.#block(leader, other, { ...block, isOnlyData: fate === 'dies' })
+    if (fate === 'dies') this.#restart(leader, random.pick(downtimesMs))
+    else if (fate === 'stalls' && leader.isUp) leader.pause(block.untilMs - events.nowMs)
+    else if (fate === 'deaf') for (const other of others) this.#block(other, leader, { ...block, isLost: true })
+  }
+
+  #depose(leader: SimNode): void {
+    const { random, nodes, events } = this.#sim
+    if (!leader.isUp) return
+    const others = nodes.filter((node) => node !== leader)
+    const untilMs = events.nowMs + deposedMs.stalled + deposedMs.alone
+    const block = { untilMs, isLost: true, isOnlyData: true }
+    // Its step ends before it stalls.
+    events.after(2, () => {
+      if (this.#blockedUntilMs !== untilMs) return
+      if (leader.isUp) leader.pause(deposedMs.stalled)
+      for (const other of others) this.#block(other, leader, block)
+    })
+    this.#blockedUntilMs = untilMs
+    events.after(deposedMs.stalled, () => {
+      if (this.#blockedUntilMs !== untilMs) return
+      const replica = random.pick(others)
+      for (const other of others) this.#block(other, replica, block)
+      this.#blocks.delete(`${replica.name}>${leader.name}`)
+      this.#restart(replica, 1)
+    })
+  }
+
+  #block(from: SimNode, to: SimNode, block: Block): void {
+    this.#blocks.set(`${from.name}>${to.name}`, block)
+    this.#blockedUntilMs = Math.max(this.#blockedUntilMs, block.untilMs)
   }
 
   #drawBlock(): Block {
@@ -100,8 +144,11 @@ export class Ambushes {
     return { untilMs, isLost: random.chance(1, 2) }
   }
 
+  /** Cuts a node's power. In a run that loses disks, the victim may lose its own. */
   #restart(node: SimNode, downMsMax: number): void {
-    if (node.isUp && !this.#sim.isHealed)
-      this.#sim.stop(node, () => node.cutPower(), this.#sim.random.fraction() * downMsMax)
+    const { isHealed, options, victimId, random } = this.#sim
+    const losesDisk = node.nodeId === victimId && options.faults.includes('lostDisk') && random.chance(1, 2)
+    const stop = (): void => (losesDisk ? node.loseDisk() : node.cutPower())
+    if (!isHealed) this.#sim.stop(node, stop, random.fraction() * downMsMax)
   }
 }

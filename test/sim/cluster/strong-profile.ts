@@ -9,7 +9,7 @@ type Theme = (random: SeededRandom) => Partial<ClusterSimOptions> & Pick<Cluster
 
 /** Only reads, steps and hints repair replicas. So a record that a minority has stays there. */
 const seldomMs = 1e9
-const usualAmbushes: readonly FaultKind[] = ['strand', 'strand', 'bounce', 'mute']
+const usualAmbushes: readonly FaultKind[] = ['strand', 'strand', 'depose', 'mute']
 
 function some(random: SeededRandom, kinds: readonly FaultKind[], most: number): FaultKind[] {
   return random.shuffle([...kinds]).slice(0, random.between(1, most))
@@ -25,13 +25,13 @@ const mixed: Theme = (random) => {
 /** Leaders change all the time, in the middle of their steps. */
 const elections: Theme = (random) => ({
   ...random.pick([{ nodes: 3 }, { nodes: 3 }, { nodes: 4 }, { nodes: 5, n: 5 }]),
-  faults: [...usualAmbushes, ...some(random, ['partition', 'pause', 'lag', 'shard', 'bounce', 'delay'], 2)],
+  faults: [...usualAmbushes, ...some(random, ['bounce', 'bounce', 'depose', 'lag', 'shard', 'delay'], 1)],
 })
 
 const moves: Theme = (random) => ({
   nodes: random.between(5, 6),
   ...random.pick([{}, {}, { n: 1 }, { otherN: 1 }]),
-  faults: ['moves', 'moves', ...some(random, ['strand', 'mute', 'bounce', 'lag', 'partition', 'kill'], 3)],
+  faults: ['moves', 'moves', ...some(random, ['strand', 'depose', 'mute', 'bounce', 'lag', 'partition', 'kill'], 2)],
 })
 
 /** Every partition moves, which takes as long as ten other seeds. */
@@ -48,7 +48,7 @@ const disks: Theme = (random) => ({
   ...random.pick([{ nodes: 3 }, { nodes: 3 }, { nodes: 3, otherN: 2 }, { nodes: 5, n: 5, otherN: 3 }]),
   faults: [
     random.pick(['lostDisk', 'oldSnapshot', 'oldSnapshot', 'rollback', 'rollback', 'lostPages']),
-    ...some(random, ['strand', 'mute', 'mute', 'lag', 'partition'], 3),
+    ...some(random, ['strand', 'depose', 'mute', 'mute', 'lag'], 3),
   ],
 })
 
@@ -89,7 +89,6 @@ export function strongProfileOf(seed: string, operations: number): ClusterSimOpt
     nodes: 3,
     clients: random.between(6, 12),
     thinkMsMax: random.pick([300, 600]),
-    faultRate: 0.7,
     exchangePauseMs: random.pick([1000, seldomMs]),
     commitMsMax: random.pick([1, 5, 30]),
     features: [

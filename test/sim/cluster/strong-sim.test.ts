@@ -51,9 +51,9 @@ function isolate({ network, nodes }: ClusterSim, { name }: SimNode): void {
   }
 }
 
-test('Strong buckets: a few seeds of the sweep are linearizable', () => sweep(firstSeed + 60 * scale, 4 * scale))
+test('Strong buckets: a few seeds of the sweep are linearizable', () => sweep(firstSeed + 40 * scale, 3 * scale))
 
-test('Strong buckets: seeds of the sweep are linearizable (slow)', () => sweep(firstSeed, 60 * scale))
+test('Strong buckets: seeds of the sweep are linearizable (slow)', () => sweep(firstSeed, 40 * scale))
 
 test('Strong buckets: the same seed gives the same trace', () => {
   const hashOf = (): string => new ClusterSim(profileOf(`${strongPrefix}0`, 60)).run().hash

@@ -6,7 +6,7 @@ import type { SeededRandom } from '../../../src/base/seeded-random.ts'
 import type { Result } from '../../linearizability/model.ts'
 import type { Lease, StrongOperation, StrongRequest } from './strong-history.ts'
 
-export const taskKinds = ['registers', 'transfers', 'locks'] as const
+export const taskKinds = ['registers', 'counters', 'transfers', 'locks'] as const
 export type TaskKind = (typeof taskKinds)[number]
 
 export type Task = Generator<readonly StrongOperation[], void, StrongRequest>
@@ -28,6 +28,7 @@ const leasesMs = [100, 400, 1500]
 /** The names of the keys that each kind of task uses under one tag. */
 const keyNames: Record<TaskKind, readonly string[]> = {
   registers: ['register0', 'register1', 'register2'],
+  counters: ['counter0', 'counter1'],
   transfers: ['account0', 'account1', 'account2'],
   locks: ['lock'],
 }
@@ -57,11 +58,23 @@ export const tasks: Record<TaskKind, (context: TaskContext) => Task> = {
     }
   },
 
+  *counters({ random, keys, drawTtl }) {
+    const key = random.pick(keys)
+    if (random.chance(1, 4)) yield [get(key)]
+    else if (random.chance(1, 20)) yield [{ op: 'delete', key }]
+    // Unknown increments that differ multiply the checker's work, so one counter has no TTLs.
+    else yield [{ op: 'increment', key, by: 1, ttlMs: key === keys[0] ? undefined : drawTtl() }]
+  },
+
   /** An account that does not exist has a balance of 0, so the sum is always 0. */
   *transfers({ random, keys }) {
     const accounts = random.shuffle([...keys])
     if (random.chance(1, 3)) {
       for (const key of accounts) yield [get(key)]
+      return
+    }
+    if (random.chance(1, 4)) {
+      yield [-1, 1].map((by, index) => ({ op: 'increment', key: accounts[index]!, by }))
       return
     }
     const seen = resultsOf(yield accounts.map(get))

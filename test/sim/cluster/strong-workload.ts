@@ -333,8 +333,8 @@ function operationOf(operation: StrongOperation): TransactionOperation {
   const key = bytesOf(operation.key)
   if (op === 'get') return { op, key }
   if (op === 'check') return { op, key, options: { ifMatch, ifNoneMatch } }
-  if (op === 'increment') throw new Error('No task increments')
   const options = { ifMatch, ifNoneMatch, ttlMs: op === 'touch' ? (ttlMs ?? Infinity) : ttlMs }
+  if (op === 'increment') return { op, key, options, value: bytesOf(String(operation.by)) }
   return { op, key, options, value: op === 'put' ? bytesOf(operation.value) : undefined }
 }
 
