@@ -17,6 +17,7 @@ import type { Reachability } from '../../cluster/membership/reachability.ts'
 import { Limits } from '../../config.ts'
 import type { Clock, Random } from '../../env.ts'
 import { MutationKinds } from '../../versions/mutation.ts'
+import { timeMsMax } from '../../versions/strong/note.ts'
 import {
   decodeRequest,
   decodeResponse,
@@ -82,6 +83,8 @@ type Forward = {
   retryAtMs: number
   /** Transient errors since it last turned to another replica. */
   transients: number
+  /** A leader took it for expired while this node still waited. So their clocks differ. */
+  seemedLate: boolean
   /** Attempts that may have applied, or still may. */
   unknown: number
   failure: SunwiseError | undefined
@@ -133,6 +136,7 @@ export class Forwards {
       attempt: undefined,
       retryAtMs: 0,
       transients: 0,
+      seemedLate: false,
       unknown: 0,
       failure: undefined,
       done,
@@ -210,7 +214,7 @@ export class Forwards {
       request,
       term,
       silent,
-      untilMs: Math.floor(clock.epochMs()) + call.timeoutMs,
+      untilMs: forward.seemedLate ? timeMsMax : Math.floor(clock.epochMs()) + call.timeoutMs,
     }
     const responded: Callback<Led> = (error, led) => this.#receive(forward, attempt, error, led)
     if (node === self) leader.lead(bucket, lead, call.timeoutMs, responded)
@@ -244,6 +248,10 @@ export class Forwards {
     const failure = error!
     const { partition, bucket } = forward
     forward.failure = failure
+    if (failure.code === 'TIMEOUT' && failure.outcome === 'none' && !forward.seemedLate) {
+      forward.seemedLate = true
+      if (this.#options.clock.monotonicMs() < forward.deadlineMs) return this.#attempt(forward)
+    }
     if (failure.code === 'NOT_LEADER' && this.#options.promises.of(partition, bucket.n) > attempt.term)
       this.#attempt(forward)
     else if (failure.code === 'NOT_LEADER' || (isTransient(failure) && ++forward.transients < transientsMax))

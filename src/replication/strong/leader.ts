@@ -33,7 +33,7 @@ import { type KeyedSet, StepKind, type StepResult } from '../../shard/step-comma
 import { withoutValues } from '../../storage/record.ts'
 import type { ActorRegistry } from '../../versions/actor-registry.ts'
 import { encodeSet } from '../../versions/set-codec.ts'
-import { compareStamps } from '../../versions/stamp.ts'
+import { compareStamps, type Stamp } from '../../versions/stamp.ts'
 import { contentOf } from '../../versions/strong/step.ts'
 import { decodeRequest } from '../../versions/strong/step-codec.ts'
 import type { VersionSet } from '../../versions/version-set.ts'
@@ -115,7 +115,19 @@ type Run = {
   mayHaveWritten: boolean
   /** How long it has waited for this node's disk. Undefined while it waits for other nodes. */
   diskMs: number | undefined
+  round: Round | undefined
 }
+
+/** The calls to majorities that a run waits for. */
+type Round = {
+  readonly beganMs: number
+  resendAtMs: number
+  /** Makes the calls that have no response yet. */
+  readonly send: () => void
+}
+
+/** A read of a key in one group of replicas. `own` is the stamp of this node's record. */
+type KeyRead = { readonly key: Uint8Array; readonly group: readonly string[]; readonly own: Stamp | undefined }
 
 /** A step takes further requests up to these limits. */
 const stepKeysMax = Limits.transactionOperationsMax
@@ -125,6 +137,8 @@ const stepBytesMax = 1024 * 1024
 const diskMsMax = 2000
 /** A longer gap between two ticks is a pause of this node, which says nothing about its disk. */
 const tickMsMax = 200
+/** A lost message would hold up a whole partition. So calls are repeated after this time, or later under load. */
+const resendMsMin = 300
 
 export class Leader {
   readonly #options: LeaderOptions
@@ -133,6 +147,8 @@ export class Leader {
   readonly #queues = new Map<number, Queue>()
   readonly #runs = new Set<Run>()
   #tickMs = 0
+  /** A moving average of the time that a round takes. */
+  #roundMs = 0
 
   constructor(options: LeaderOptions) {
     this.#options = options
@@ -170,7 +186,11 @@ export class Leader {
     this.#tickMs = nowMs
     for (const run of [...this.#runs]) {
       if (run.diskMs !== undefined) run.diskMs += awakeMs
-      this.#continues(run, this.#whyHopeless(run, nowMs))
+      if (!this.#continues(run, this.#whyHopeless(run, nowMs))) continue
+      const { round } = run
+      if (round === undefined || nowMs < round.resendAtMs) continue
+      round.resendAtMs = nowMs + Math.max(this.#resendMs, (nowMs - round.beganMs) / 2)
+      round.send()
     }
   }
 
@@ -236,7 +256,15 @@ export class Leader {
       return this.#refuse(queue.waiting.splice(0), notLeader(partition, promises.of(partition, bucket.n)))
     const nowMs = clock.monotonicMs()
     const deadlineMs = Math.max(nowMs + Limits.timeoutMsDefault, queue.waiting[0]!.deadlineMs)
-    const run: Run = { queue, term, deadlineMs, requests: [], mayHaveWritten: false, diskMs: undefined }
+    const run: Run = {
+      queue,
+      term,
+      deadlineMs,
+      requests: [],
+      mayHaveWritten: false,
+      diskMs: undefined,
+      round: undefined,
+    }
     queue.running = run
     this.#runs.add(run)
     if (queue.openIn !== term) return this.#open(run)
@@ -309,25 +337,24 @@ export class Leader {
     const { localShards, majorities } = this.#options
     const { bucket, partition } = run.queue
     const groups = this.#options.routing().writersOf(partition, bucket.n)
-    const known: KeyedSet[] = []
-    if (groups.length === 1 && groups[0]!.length === 1) return next(known)
-    let left = 1
-    const settle = (): void => {
-      if (--left === 0) next(known)
-    }
+    if (groups.length === 1 && groups[0]!.length === 1) return next([])
+    const reads: KeyRead[] = []
     for (const key of keys.length === 1 ? keys : new Map(keys.map((each) => [keyText(each), each])).values()) {
-      const own = localShards.readNow(partition, bucket.id, key, withoutValues)
-      if (own?.cutoff?.timeUs === run.term.number) continue
-      for (const group of groups) {
-        left++
-        majorities.prepare(targetOf(run, key), group, (error, set) => {
-          if (!this.#continues(run, error)) return
-          if (compareStamps(set!.cutoff, own?.cutoff) > 0) known.push({ key, set: encodeSet(set!, majorities.actors) })
-          settle()
-        })
-      }
+      const own = localShards.readNow(partition, bucket.id, key, withoutValues)?.cutoff
+      if (own?.timeUs !== run.term.number) for (const group of groups) reads.push({ key, group, own })
     }
-    settle()
+    if (reads.length === 0) return next([])
+    this.#callAll<KeyRead, VersionSet>(
+      run,
+      reads,
+      ({ key, group }, done) => majorities.prepare(targetOf(run, key), group, done),
+      (sets) =>
+        next(
+          reads.flatMap(({ key, own }, at) =>
+            compareStamps(sets[at]!.cutoff, own) > 0 ? { key, set: encodeSet(sets[at]!, majorities.actors) } : [],
+          ),
+        ),
+    )
   }
 
   /** Has the shard run a step with this many operations, and majorities accept its records. */
@@ -355,13 +382,45 @@ export class Leader {
       // This is also the check of this replica's own promise.
       if (!this.#continues(run, error)) return
       const records = result!.written.length > 0 ? result!.written : [{ key, set: emptySet }]
-      let left = records.length
-      for (const record of records) {
-        majorities.accept(targetOf(run, record.key), record.set, (failure, receipt) => {
-          if (this.#continues(run, failure) && --left === 0) next(result!, receipt!)
+      this.#callAll<KeyedSet, Receipt>(
+        run,
+        records,
+        (record, done) => majorities.accept(targetOf(run, record.key), record.set, done),
+        (receipts) => next(result!, receipts[0]!),
+      )
+    })
+  }
+
+  /** Makes one call for each item, until all have succeeded or one fails the run. */
+  #callAll<Item, Response>(
+    run: Run,
+    items: readonly Item[],
+    call: (item: Item, done: Callback<Response>) => void,
+    next: (responses: readonly Response[]) => void,
+  ): void {
+    const { clock } = this.#options
+    const beganMs = clock.monotonicMs()
+    const responses: Response[] = []
+    let left = items.length
+    const send = (): void => {
+      for (let index = 0; index < items.length && this.#runs.has(run); index++) {
+        if (responses[index] !== undefined) continue
+        call(items[index]!, (error, response) => {
+          if (responses[index] !== undefined || !this.#continues(run, error)) return
+          responses[index] = response!
+          if (--left > 0) return
+          run.round = undefined
+          this.#roundMs += (clock.monotonicMs() - beganMs - this.#roundMs) / 16
+          next(responses)
         })
       }
-    })
+    }
+    run.round = { beganMs, resendAtMs: beganMs + this.#resendMs, send }
+    send()
+  }
+
+  get #resendMs(): number {
+    return Math.max(resendMsMin, 4 * this.#roundMs)
   }
 
   /** Returns whether a run goes on. Fails it after an error, or if its term is over. */
