@@ -3,6 +3,8 @@
  * step takes about a millisecond, and a killed node stays away for seconds.
  *
  *   strand   a leader's records reach only some replicas. Then it may die, stall or be cut off
+ *   tear     the same between two records of one step, such as the keys of a transaction
+ *   relapse  a leader restarts with a record that only it has, serves reads, and is cut off
  *   depose   a leader stalls while another takes over. It wakes without knowing that, and reaches
  *            only one replica, which has just restarted
  *   bounce   a node loses power just after a promise or an accept, and is back at once
@@ -16,11 +18,14 @@ import { hasLeader } from '../../../src/replication/replica/term.ts'
 import type { ClusterSim } from './cluster-sim.ts'
 import type { SimNode } from './sim-node.ts'
 
-export const ambushKinds = ['strand', 'depose', 'bounce', 'mute'] as const
+export const ambushKinds = ['strand', 'tear', 'relapse', 'depose', 'bounce', 'mute'] as const
 type AmbushKind = (typeof ambushKinds)[number]
 
-/** Waits for a leader's message. Before it strikes, it lets `skips` of them pass. */
-type Trap = { readonly type: 'read' | 'merge'; skips: number; readonly strike: (from: SimNode, to: SimNode) => void }
+/** A leader's read, a record that it sends, or one for another key of the same step. */
+type Moment = 'read' | 'merge' | 'nextKey'
+
+/** Before it strikes, a trap lets `skips` of its moments pass. */
+type Trap = { readonly type: Moment; skips: number; readonly strike: (from: SimNode, to: SimNode) => void }
 
 /** Messages on a link are lost until then, or else arrive then. */
 type Block = { readonly untilMs: number; readonly isLost: boolean; readonly isOnlyData?: boolean }
@@ -30,12 +35,14 @@ const absencesMs = [100, 900, 1400]
 const downtimesMs = [5, 5, 5, 800]
 /** How long a deposed leader stalls, and how long it then reaches only one replica. */
 const deposedMs = { stalled: 900, alone: 300 }
+const relapseMs = { starting: 400, serving: 40, cutOff: 200 }
 
 export class Ambushes {
   readonly #sim: ClusterSim
   readonly #blocks = new Map<string, Block>()
   readonly #traps = new Map<AmbushKind, Trap>()
   #blockedUntilMs = 0
+  #lastMerge = { atMs: 0, key: '' }
 
   constructor(sim: ClusterSim) {
     this.#sim = sim
@@ -45,7 +52,8 @@ export class Ambushes {
       const isData = bytes[0] === Channel.data
       if (isData && this.#traps.size > 0) this.#spring(from, to, bytes)
       const block = this.#blocks.get(`${from}>${to}`)
-      if (block === undefined || block.untilMs <= events.nowMs || (block.isOnlyData && !isData)) deliver(from, to, bytes)
+      if (block === undefined || block.untilMs <= events.nowMs || (block.isOnlyData && !isData))
+        deliver(from, to, bytes)
       else if (!block.isLost) events.after(block.untilMs - events.nowMs, () => deliver(from, to, bytes))
     }
   }
@@ -56,7 +64,10 @@ export class Ambushes {
       this.#traps.set(kind, { type, skips: random.below(skipsMax), strike })
     }
     if (kind === 'mute') this.#mute()
-    else if (kind === 'strand') arm('merge', 12, (leader) => this.#strand(leader))
+    else if (kind === 'strand') arm('merge', 12, (leader) => this.#strand(leader, this.#drawBlock()))
+    else if (kind === 'tear')
+      arm('nextKey', 1, (leader) => this.#strand(leader, { untilMs: events.nowMs + 900, isLost: true }))
+    else if (kind === 'relapse') arm('merge', 1, (leader) => this.#relapse(leader))
     else if (kind === 'depose') arm('merge', 4, (leader) => this.#depose(leader))
     else {
       arm(random.pick(['read', 'merge']), 3, (leader, replica) =>
@@ -80,8 +91,14 @@ export class Ambushes {
     const message = decodePeerMessage(bytes.subarray(dataBodyStart))
     if (message === undefined || !('term' in message) || !hasLeader(message.term ?? 0)) return
     const named = (name: string): SimNode => this.#sim.nodes.find((node) => node.name === name)!
+    const moments: Moment[] = [message.type === 'read' ? 'read' : 'merge']
+    if (message.type === 'merge') {
+      const merge = { atMs: this.#sim.events.nowMs, key: String(message.key) }
+      if (merge.atMs === this.#lastMerge.atMs && merge.key !== this.#lastMerge.key) moments.push('nextKey')
+      this.#lastMerge = merge
+    }
     for (const [kind, trap] of this.#traps) {
-      if (trap.type !== message.type || (kind !== 'bounce' && this.#isBlocking) || trap.skips-- > 0) continue
+      if (!moments.includes(trap.type) || (kind !== 'bounce' && this.#isBlocking) || trap.skips-- > 0) continue
       this.#traps.delete(kind)
       trap.strike(named(from), named(to))
     }
@@ -98,9 +115,8 @@ export class Ambushes {
     }
   }
 
-  #strand(leader: SimNode): void {
+  #strand(leader: SimNode, block: Block): void {
     const { random, nodes, events } = this.#sim
-    const block = this.#drawBlock()
     const spared = random.chance(1, 3) ? random.pick(nodes) : undefined
     const others = nodes.filter((node) => node !== leader && node !== spared)
     const fate = random.pick(['dies', 'dies', 'stalls', 'deaf', 'none'] as const)
@@ -109,6 +125,30 @@ export class Ambushes {
     if (fate === 'dies') this.#restart(leader, random.pick(downtimesMs))
     else if (fate === 'stalls' && leader.isUp) leader.pause(block.untilMs - events.nowMs)
     else if (fate === 'deaf') for (const other of others) this.#block(other, leader, { ...block, isLost: true })
+  }
+
+  #relapse(leader: SimNode): void {
+    const { random, nodes, events, strong } = this.#sim
+    const others = nodes.filter((node) => node !== leader)
+    const cutOff = (forMs: number): void => {
+      for (const other of others)
+        this.#block(leader, other, { untilMs: events.nowMs + forMs, isLost: true, isOnlyData: true })
+    }
+    const whenServing = (triesLeft: number): void => {
+      if (this.#sim.isHealed || triesLeft === 0) return
+      if (!leader.isUp || leader.node.topology === undefined) return events.after(5, () => whenServing(triesLeft - 1))
+      strong?.readAll(leader)
+      events.after(relapseMs.serving, () => {
+        if (this.#sim.isHealed || this.#blockedUntilMs !== untilMs) return
+        cutOff(relapseMs.cutOff)
+        strong?.readAll(random.pick(others))
+      })
+    }
+    cutOff(1)
+    const untilMs = events.nowMs + relapseMs.starting + relapseMs.serving
+    this.#blockedUntilMs = untilMs
+    this.#restart(leader, 1)
+    whenServing(relapseMs.starting / 5)
   }
 
   #depose(leader: SimNode): void {

@@ -9,7 +9,7 @@ type Theme = (random: SeededRandom) => Partial<ClusterSimOptions> & Pick<Cluster
 
 /** Only reads, steps and hints repair replicas. So a record that a minority has stays there. */
 const seldomMs = 1e9
-const usualAmbushes: readonly FaultKind[] = ['strand', 'strand', 'depose', 'mute']
+const usualAmbushes: readonly FaultKind[] = ['strand', 'tear', 'relapse', 'depose', 'mute']
 
 function some(random: SeededRandom, kinds: readonly FaultKind[], most: number): FaultKind[] {
   return random.shuffle([...kinds]).slice(0, random.between(1, most))
@@ -57,6 +57,8 @@ const oneFault: Theme = (random) => ({
   faults: ['oneNode'],
   thinkMsMax: 1500,
   faultRate: 2,
+  // A shorter cut would lose no message of a real connection.
+  absenceMsMax: 4000,
   tags: 2,
 })
 

@@ -180,3 +180,23 @@ test('Strong buckets: writes complete on links so slow that every leader seems s
     )
   }
 })
+
+test('Strong buckets: lost messages of a step hold up its partition for less than a second', () => {
+  for (const lost of ['read', 'merge']) {
+    const { sim, client, leader, second } = simCluster(`lost ${lost}`)
+    const release = tapData(sim, ({ type }) => type !== lost)
+    client.begin(leader, '{key}new', 'value')
+    sim.pass(700)
+    release()
+    const beganMs = sim.events.nowMs
+    client.put(second, key, 'second')
+    assert.ok(sim.events.nowMs - beganMs < 1000, `${lost}: ${sim.events.nowMs - beganMs} ms`)
+  }
+})
+
+test('Strong buckets: a node whose clock is an hour behind reaches the leader', () => {
+  const { client, second, third } = simCluster('clock behind')
+  second.jumpClock(-3_600_000)
+  client.put(second, key, 'second')
+  assert.deepEqual(client.values(third, key), ['second'])
+})
