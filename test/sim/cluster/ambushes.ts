@@ -7,10 +7,11 @@
  *   relapse  a leader restarts with a record that only it has, serves reads, and is cut off
  *   depose   a leader stalls while another takes over. It wakes without knowing that, and reaches
  *            only one replica, which has just restarted
+ *   forget   only the victim accepts a leader's records, and loses them. Then the leader stalls
  *   bounce   a node loses power just after a promise or an accept, and is back at once
  *   mute     some links of a node hold back or lose messages, for about as long as a failover takes
  *
- * One that blocks links waits for the previous one to end, so that a majority usually works.
+ * Only one at a time blocks links, so that a majority usually works.
  */
 import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { Channel, dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
@@ -18,7 +19,7 @@ import { hasLeader } from '../../../src/replication/replica/term.ts'
 import type { ClusterSim } from './cluster-sim.ts'
 import type { SimNode } from './sim-node.ts'
 
-export const ambushKinds = ['strand', 'tear', 'relapse', 'depose', 'bounce', 'mute'] as const
+export const ambushKinds = ['strand', 'tear', 'relapse', 'depose', 'forget', 'bounce', 'mute'] as const
 type AmbushKind = (typeof ambushKinds)[number]
 
 /** A leader's read, a record that it sends, or one for another key of the same step. */
@@ -34,8 +35,11 @@ type Block = { readonly untilMs: number; readonly isLost: boolean; readonly isOn
 const absencesMs = [100, 900, 1400]
 const downtimesMs = [5, 5, 5, 800]
 /** How long a deposed leader stalls, and how long it then reaches only one replica. */
-const deposedMs = { stalled: 900, alone: 300 }
-const relapseMs = { starting: 400, serving: 40, cutOff: 200 }
+const deposedMs = { stalled: 900, alone: 600 }
+/** No client writes this key, which would soon replace a stranded record. */
+const coldKey = '{tag0}cold'
+const relapseMs = { step: 4, starting: 400, serving: 40, cutOff: 200 }
+const forgetMs = { writing: 150, stalled: 2000 }
 
 export class Ambushes {
   readonly #sim: ClusterSim
@@ -63,7 +67,9 @@ export class Ambushes {
     const arm = (type: Trap['type'], skipsMax: number, strike: Trap['strike']): void => {
       this.#traps.set(kind, { type, skips: random.below(skipsMax), strike })
     }
+    if (kind !== 'bounce' && this.#isBlocking) return
     if (kind === 'mute') this.#mute()
+    else if (kind === 'forget') arm('merge', 1, (leader) => this.#forget(leader))
     else if (kind === 'strand') arm('merge', 12, (leader) => this.#strand(leader, this.#drawBlock()))
     else if (kind === 'tear')
       arm('nextKey', 1, (leader) => this.#strand(leader, { untilMs: events.nowMs + 900, isLost: true }))
@@ -105,7 +111,6 @@ export class Ambushes {
   }
 
   #mute(): void {
-    if (this.#isBlocking) return
     const { random, nodes } = this.#sim
     const node = random.pick(nodes)
     const block = this.#drawBlock()
@@ -130,38 +135,48 @@ export class Ambushes {
   #relapse(leader: SimNode): void {
     const { random, nodes, events, strong } = this.#sim
     const others = nodes.filter((node) => node !== leader)
+    const untilMs = events.nowMs + relapseMs.starting + relapseMs.serving
+    const later = (delayMs: number, action: () => void): void =>
+      events.after(delayMs, () => {
+        if (this.#blockedUntilMs === untilMs && events.nowMs < untilMs) action()
+      })
     const cutOff = (forMs: number): void => {
-      for (const other of others)
-        this.#block(leader, other, { untilMs: events.nowMs + forMs, isLost: true, isOnlyData: true })
+      const block = { untilMs: events.nowMs + forMs, isLost: true, isOnlyData: true }
+      for (const other of others) this.#block(leader, other, block)
     }
-    const whenServing = (triesLeft: number): void => {
-      if (this.#sim.isHealed || triesLeft === 0) return
-      if (!leader.isUp || leader.node.topology === undefined) return events.after(5, () => whenServing(triesLeft - 1))
-      strong?.readAll(leader)
-      events.after(relapseMs.serving, () => {
-        if (this.#sim.isHealed || this.#blockedUntilMs !== untilMs) return
+    const read = (): void => {
+      if (!leader.isUp || leader.node.topology === undefined) return later(5, read)
+      strong?.send(leader, { op: 'get', key: coldKey })
+      later(relapseMs.serving, () => {
         cutOff(relapseMs.cutOff)
-        strong?.readAll(random.pick(others))
+        strong?.send(random.pick(others), { op: 'get', key: coldKey })
       })
     }
-    cutOff(1)
-    const untilMs = events.nowMs + relapseMs.starting + relapseMs.serving
     this.#blockedUntilMs = untilMs
-    this.#restart(leader, 1)
-    whenServing(relapseMs.starting / 5)
+    strong?.send(leader, { op: 'put', key: coldKey, value: `before ${untilMs}` })
+    later(relapseMs.step, () => {
+      cutOff(2 * relapseMs.step)
+      strong?.send(leader, { op: 'put', key: coldKey, value: `stranded ${untilMs}` })
+      later(relapseMs.step, () => {
+        this.#restart(leader, 1)
+        read()
+      })
+    })
   }
 
   #depose(leader: SimNode): void {
-    const { random, nodes, events } = this.#sim
+    const { random, nodes, events, strong } = this.#sim
     if (!leader.isUp) return
     const others = nodes.filter((node) => node !== leader)
     const untilMs = events.nowMs + deposedMs.stalled + deposedMs.alone
     const block = { untilMs, isLost: true, isOnlyData: true }
-    // Its step ends before it stalls.
-    events.after(2, () => {
+    strong?.send(leader, { op: 'put', key: coldKey, value: `before ${untilMs}` })
+    // Its steps end before it stalls.
+    events.after(5, () => {
       if (this.#blockedUntilMs !== untilMs) return
       if (leader.isUp) leader.pause(deposedMs.stalled)
       for (const other of others) this.#block(other, leader, block)
+      strong?.send(random.pick(others), { op: 'put', key: coldKey, value: `after ${untilMs}` })
     })
     this.#blockedUntilMs = untilMs
     events.after(deposedMs.stalled, () => {
@@ -170,6 +185,22 @@ export class Ambushes {
       for (const other of others) this.#block(other, replica, block)
       this.#blocks.delete(`${replica.name}>${leader.name}`)
       this.#restart(replica, 1)
+      events.after(deposedMs.alone / 2, () => strong?.send(leader, { op: 'get', key: coldKey }))
+    })
+  }
+
+  #forget(leader: SimNode): void {
+    const sim = this.#sim
+    const { random, nodes, events } = sim
+    const victim = nodes.find(({ nodeId }) => nodeId === sim.victimId)
+    if (victim === undefined || victim === leader || !victim.isUp) return
+    victim.takeSnapshot()
+    const untilMs = events.nowMs + forgetMs.writing + forgetMs.stalled
+    for (const other of nodes) if (other !== victim) this.#block(leader, other, { untilMs, isLost: true })
+    events.after(forgetMs.writing, () => {
+      if (this.#blockedUntilMs !== untilMs) return
+      if (leader.isUp) leader.pause(forgetMs.stalled)
+      sim.stop(victim, () => (random.chance(1, 2) ? victim.loseDisk() : victim.restoreSnapshot()), 1)
     })
   }
 

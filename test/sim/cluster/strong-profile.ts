@@ -2,6 +2,7 @@
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { type ClusterSimOptions, type FaultKind, faultKinds } from './cluster-sim.ts'
 import { taskKinds } from './strong-tasks.ts'
+import type { Feature } from './workload.ts'
 
 export const strongPrefix = 'strong-'
 
@@ -9,7 +10,6 @@ type Theme = (random: SeededRandom) => Partial<ClusterSimOptions> & Pick<Cluster
 
 /** Only reads, steps and hints repair replicas. So a record that a minority has stays there. */
 const seldomMs = 1e9
-const usualAmbushes: readonly FaultKind[] = ['strand', 'tear', 'relapse', 'depose', 'mute']
 
 function some(random: SeededRandom, kinds: readonly FaultKind[], most: number): FaultKind[] {
   return random.shuffle([...kinds]).slice(0, random.between(1, most))
@@ -23,9 +23,16 @@ const mixed: Theme = (random) => {
 }
 
 /** Leaders change all the time, in the middle of their steps. */
-const elections: Theme = (random) => ({
-  ...random.pick([{ nodes: 3 }, { nodes: 3 }, { nodes: 4 }, { nodes: 5, n: 5 }]),
-  faults: [...usualAmbushes, ...some(random, ['bounce', 'bounce', 'depose', 'lag', 'shard', 'delay'], 1)],
+function elections(random: SeededRandom, faults: readonly FaultKind[]): ReturnType<Theme> {
+  const size = random.pick([{ nodes: 3 }, { nodes: 3 }, { nodes: 4 }, { nodes: 5, n: 5 }])
+  return { ...size, faults: [...faults, random.pick(['bounce', 'bounce', 'mute', 'lag', 'shard', 'delay'])] }
+}
+
+const deposals: Theme = (random) => elections(random, ['depose', 'depose', 'strand'])
+const relapses: Theme = (random) => elections(random, ['relapse', 'relapse', 'strand'])
+const tornSteps: Theme = (random) => ({
+  ...elections(random, ['tear', 'tear']),
+  features: ['transfers', ...random.shuffle<Feature>(['registers', 'retries', 'impatience']).slice(0, random.below(3))],
 })
 
 const moves: Theme = (random) => ({
@@ -40,7 +47,7 @@ const members: Theme = (random) => ({
   members: random.between(3, 4),
   changesMax: 2,
   thinkMsMax: 2000,
-  faults: ['members', ...some(random, [...usualAmbushes, 'kill', 'partition'], 2)],
+  faults: ['members', ...some(random, ['strand', 'tear', 'depose', 'kill', 'partition'], 2)],
 })
 
 /** One node loses its disk, or gets an old one, within the limits of docs/guarantees.md. */
@@ -51,6 +58,8 @@ const disks: Theme = (random) => ({
     ...some(random, ['strand', 'depose', 'mute', 'mute', 'lag'], 3),
   ],
 })
+
+const amnesia: Theme = (random) => ({ faults: ['forget', 'forget', 'forget', random.pick(['lostDisk', 'oldSnapshot'])] })
 
 const oneFault: Theme = (random) => ({
   nodes: random.between(3, 5),
@@ -75,7 +84,7 @@ const purges: Theme = (random) => ({
 })
 
 /** The themes of the seeds, in turn. */
-const themes: readonly Theme[] = [elections, mixed, moves, disks, elections, oneFault, elections, disks, moves, purges]
+const themes: readonly Theme[] = [deposals, mixed, moves, disks, tornSteps, oneFault, relapses, amnesia, moves, purges]
 const membersOneIn = 50
 
 export function strongProfileOf(seed: string, operations: number): ClusterSimOptions {

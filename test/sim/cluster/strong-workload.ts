@@ -41,6 +41,8 @@ type Pending = {
   /** `ClusterSim.leaps.length` when it began. */
   readonly leaps: number
   attempts: number
+  /** The client uses the longest timeout, and does not give up early. */
+  readonly isPatient: boolean
   readonly done: () => void
 }
 
@@ -91,13 +93,17 @@ export class StrongWorkload {
 
   /** Reads every key at one node. */
   readAll(at: SimNode): void {
-    for (const key of this.#sim.keys) this.#request(this.#client(0), this.#sim.bucket, [get(key)], () => {}, at)
+    for (const key of this.#sim.keys) this.send(at, get(key))
+  }
+
+  /** Sends a request beside those of the tasks, by default to any node. */
+  send(at: SimNode | undefined, operation: StrongOperation): void {
+    this.#request(this.#client(0), this.#sim.bucket, [operation], () => {}, at, true)
   }
 
   /** Deletes the registers among these keys, by default each at any node. */
   deleteAll(keys: readonly string[], at?: SimNode): void {
-    for (const key of keys.filter((each) => each.includes('register')))
-      this.#request(this.#client(0), this.#sim.bucket, [{ op: 'delete', key }], () => {}, at)
+    for (const key of keys.filter((each) => each.includes('register'))) this.send(at, { op: 'delete', key })
   }
 
   /** Reads all keys when the faults are over, one by one and then together. Each read must succeed. */
@@ -160,6 +166,7 @@ export class StrongWorkload {
     operations: readonly StrongOperation[],
     done: (request: StrongRequest) => void,
     at?: SimNode,
+    isPatient = false,
   ): void {
     const { events, random, leaps } = this.#sim
     const { library } = client
@@ -182,7 +189,7 @@ export class StrongWorkload {
       library.open.delete(sequence)
       done(request)
     }
-    this.#attempt({ client, bucket, request, name, leaps: leaps.length, attempts: 0, done: end }, at)
+    this.#attempt({ client, bucket, request, name, leaps: leaps.length, attempts: 0, isPatient, done: end }, at)
     if (this.#features.has('levels') && random.chance(1, 8)) this.#readOne(bucket, operations[0]!.key)
   }
 
@@ -194,7 +201,7 @@ export class StrongWorkload {
     const { request, name, client } = pending
     const beganMs = events.nowMs
     const mustSucceed = isHealed ? !request.operations.some(isWrite) && sim.isSettled : sim.mustServe(at)
-    const timeoutMs = mustSucceed ? timeoutsMs.at(-1)! : random.pick(timeoutsMs)
+    const timeoutMs = mustSucceed || pending.isPatient ? timeoutsMs.at(-1)! : random.pick(timeoutsMs)
     const isRepeat = pending.attempts++ > 0
     const signal = { aborted: false }
     let isWaiting = true
@@ -211,7 +218,7 @@ export class StrongWorkload {
       if (isWaiting) fail('no response')
       end(false)
     })
-    if (this.#features.has('impatience') && !isHealed && random.chance(1, 6)) {
+    if (this.#features.has('impatience') && !isHealed && !pending.isPatient && random.chance(1, 6)) {
       events.after(random.fraction() * random.pick(impatiencesMs), () => {
         signal.aborted = isWaiting && random.chance(3, 4)
         end(false)
