@@ -60,7 +60,7 @@ const found: readonly Omit<Bug, 'test'>[] = [
         isReading() ? done(undefined) : original(partition, term, done),
       )
     },
-    foundBySeed: 20,
+    foundBySeed: 0,
   },
   { name: 'uses its term again after a restart', plant: resumeTerms, foundBySeed: 0 },
   {
@@ -79,7 +79,7 @@ const found: readonly Omit<Bug, 'test'>[] = [
         return isAccepting() ? [this.readersOf(partition, n)] : original(partition, n)
       })
     },
-    foundBySeed: 8,
+    foundBySeed: 0,
   },
   {
     name: 'lets a restored disk vote',
@@ -90,7 +90,7 @@ const found: readonly Omit<Bug, 'test'>[] = [
           read: (bucketId, key, timeoutMs, done) => localShards.read(bucketId, key, timeoutMs, done, true),
         }),
       })),
-    foundBySeed: 7,
+    foundBySeed: 0,
   },
   {
     name: 'does not record a failed condition',
@@ -107,7 +107,7 @@ const found: readonly Omit<Bug, 'test'>[] = [
         const kind = step.kind === StepKind.claimIntent ? StepKind.deleteIntent : step.kind
         original(bucketId, key, { ...step, kind }, ...rest)
       }),
-    foundBySeed: 4,
+    foundBySeed: 0,
   },
   {
     name: 'reads a key of a running transaction without its leader',

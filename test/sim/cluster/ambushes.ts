@@ -95,9 +95,9 @@ export class Ambushes {
 
   #spring(from: string, to: string, bytes: Uint8Array): void {
     const message = decodePeerMessage(bytes.subarray(dataBodyStart))
-    if (message === undefined || !('term' in message) || !hasLeader(message.term ?? 0)) return
+    if ((message?.type !== 'read' && message?.type !== 'merge') || !hasLeader(message.term ?? 0)) return
     const named = (name: string): SimNode => this.#sim.nodes.find((node) => node.name === name)!
-    const moments: Moment[] = [message.type === 'read' ? 'read' : 'merge']
+    const moments: Moment[] = [message.type]
     if (message.type === 'merge') {
       const merge = { atMs: this.#sim.events.nowMs, key: String(message.key) }
       if (merge.atMs === this.#lastMerge.atMs && merge.key !== this.#lastMerge.key) moments.push('nextKey')

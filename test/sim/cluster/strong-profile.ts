@@ -59,7 +59,9 @@ const disks: Theme = (random) => ({
   ],
 })
 
-const amnesia: Theme = (random) => ({ faults: ['forget', 'forget', 'forget', random.pick(['lostDisk', 'oldSnapshot'])] })
+const amnesia: Theme = (random) => ({
+  faults: ['forget', 'forget', 'forget', random.pick(['lostDisk', 'oldSnapshot'])],
+})
 
 const oneFault: Theme = (random) => ({
   nodes: random.between(3, 5),
