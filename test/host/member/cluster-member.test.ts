@@ -725,7 +725,7 @@ test('A member that warms up is not ready, stores nothing, and stops for the fir
   await second.joined
   const counted = t.mock.method(ClientCounters.prototype, 'request').mock
   const hasStatus = (status: number): boolean => counted.calls.some((call) => call.arguments[1] === status)
-  await until('Reads and writes get responses', () => hasStatus(404) && hasStatus(412))
+  await until('Reads and writes get responses', () => hasStatus(404) && hasStatus(400))
   counted.restore()
   assert.match((await request(second, 'GET', '/readyz')).body.toString(), /warming up/)
   assert.doesNotMatch((await request(second, 'GET', '/metrics')).body.toString(), /operation="put".* [1-9]\d*$/m)
