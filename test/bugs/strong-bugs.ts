@@ -60,9 +60,9 @@ const found: readonly Omit<Bug, 'test'>[] = [
         isReading() ? done(undefined) : original(partition, term, done),
       )
     },
-    foundBySeed: 0,
+    foundBySeed: 10,
   },
-  { name: 'uses its term again after a restart', plant: resumeTerms, foundBySeed: 0 },
+  { name: 'uses its term again after a restart', plant: resumeTerms, foundBySeed: 6 },
   {
     name: 'does not read a key at its first use in a term',
     plant: () =>
@@ -79,7 +79,7 @@ const found: readonly Omit<Bug, 'test'>[] = [
         return isAccepting() ? [this.readersOf(partition, n)] : original(partition, n)
       })
     },
-    foundBySeed: 0,
+    foundBySeed: 8,
   },
   {
     name: 'lets a restored disk vote',
@@ -90,7 +90,7 @@ const found: readonly Omit<Bug, 'test'>[] = [
           read: (bucketId, key, timeoutMs, done) => localShards.read(bucketId, key, timeoutMs, done, true),
         }),
       })),
-    foundBySeed: 0,
+    foundBySeed: 7,
   },
   {
     name: 'does not record a failed condition',
@@ -98,7 +98,7 @@ const found: readonly Omit<Bug, 'test'>[] = [
       wrapFunction(withResponse, (original, note, writer, response) =>
         'code' in decodeResponse(response)! ? note : original(note, writer, response),
       ),
-    foundBySeed: 0,
+    foundBySeed: 10,
   },
   {
     name: 'leaves half a transaction after a change of leader',
@@ -107,12 +107,12 @@ const found: readonly Omit<Bug, 'test'>[] = [
         const kind = step.kind === StepKind.claimIntent ? StepKind.deleteIntent : step.kind
         original(bucketId, key, { ...step, kind }, ...rest)
       }),
-    foundBySeed: 0,
+    foundBySeed: 4,
   },
   {
     name: 'reads a key of a running transaction without its leader',
     plant: () => wrapFunction(isSettled, (original, { note: _, ...set }, nowMs) => original(set, nowMs)),
-    foundBySeed: 0,
+    foundBySeed: 4,
   },
   {
     name: 'answers a read as the leader without confirming its term',

@@ -38,7 +38,7 @@ const downtimesMs = [5, 5, 5, 800]
 const deposedMs = { stalled: 900, alone: 600 }
 /** No client writes this key, which would soon replace a stranded record. */
 const coldKey = '{tag0}cold'
-const relapseMs = { step: 4, starting: 400, serving: 40, cutOff: 200 }
+const relapseMs = { step: 4, starting: 400, serving: 100, cutOff: 300 }
 const forgetMs = { writing: 150, stalled: 2000 }
 
 export class Ambushes {
@@ -146,16 +146,19 @@ export class Ambushes {
     }
     const read = (): void => {
       if (!leader.isUp || leader.node.topology === undefined) return later(5, read)
-      strong?.send(leader, { op: 'get', key: coldKey })
-      later(relapseMs.serving, () => {
-        cutOff(relapseMs.cutOff)
-        strong?.send(random.pick(others), { op: 'get', key: coldKey })
-      })
+      cutOff(0)
+      strong?.send(leader, { op: 'get', key: coldKey }, () =>
+        later(1, () => {
+          cutOff(relapseMs.cutOff)
+          strong?.send(random.pick(others), { op: 'get', key: coldKey })
+        }),
+      )
     }
     this.#blockedUntilMs = untilMs
     strong?.send(leader, { op: 'put', key: coldKey, value: `before ${untilMs}` })
     later(relapseMs.step, () => {
-      cutOff(2 * relapseMs.step)
+      // Its refusals while it starts would make another replica take over.
+      cutOff(relapseMs.starting)
       strong?.send(leader, { op: 'put', key: coldKey, value: `stranded ${untilMs}` })
       later(relapseMs.step, () => {
         this.#restart(leader, 1)

@@ -97,8 +97,8 @@ export class StrongWorkload {
   }
 
   /** Sends a request beside those of the tasks, by default to any node. */
-  send(at: SimNode | undefined, operation: StrongOperation): void {
-    this.#request(this.#client(0), this.#sim.bucket, [operation], () => {}, at, true)
+  send(at: SimNode | undefined, operation: StrongOperation, done = (): void => {}): void {
+    this.#request(this.#client(0), this.#sim.bucket, [operation], done, at, true)
   }
 
   /** Deletes the registers among these keys, by default each at any node. */
