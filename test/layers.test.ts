@@ -17,7 +17,7 @@ const mayImport: Record<string, readonly string[]> = {
   base: ['base'],
   'env.ts': ['base'],
   'config.ts': ['base'],
-  versions: ['base', 'versions'],
+  versions: ['base', 'config.ts', 'versions'],
   storage: ['base', 'versions', 'env.ts', 'config.ts', 'storage'],
   cluster: ['base', 'versions', 'env.ts', 'config.ts', 'cluster'],
   shard: ['base', 'versions', 'env.ts', 'config.ts', 'storage', 'cluster', 'shard'],

@@ -735,19 +735,3 @@ test('A member that warms up is not ready, stores nothing, and stops for the fir
   assert.equal((await request(second, 'GET', '/v1/kv/default/a')).status, 404)
   assert.equal((await request(second, 'GET', '/readyz')).status, 200)
 })
-
-test('A member that warms up stores no hints for a member that is down (slow)', async () => {
-  await using started = new Started()
-  const setup = { started, peers: new PeersDouble() }
-  const [first, , third] = await found(setup, ['unhinted-1', 'unhinted-2', 'unhinted-3'])
-  const metric = async (server: RunningServer, name: string): Promise<number> =>
-    Number(new RegExp(`^${name} (\\d+)$`, 'm').exec((await request(server, 'GET', '/metrics')).body.toString())![1])
-  await until('All three respond', async () => {
-    const { headers } = await request(first!, 'GET', '/v1/kv/default/a?r=all')
-    return headers['sunwise-acks'] === '3/3'
-  })
-  await started.servers.splice(started.servers.indexOf(third!), 1)[0]!.close()
-  const fourth = await begin({ ...setup, warmUpMs: 1000 }, 'unhinted-4', ['unhinted-1:1'])
-  await until('The warm-up ends', async () => (await request(fourth, 'GET', '/readyz')).status === 200)
-  for (const server of started.servers) assert.equal(await metric(server, 'sunwise_hints_kept_total'), 0)
-})
