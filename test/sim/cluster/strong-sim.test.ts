@@ -195,8 +195,9 @@ test('Strong buckets: lost messages of a step hold up its partition for less tha
 })
 
 test('Strong buckets: a node whose clock is an hour behind reaches the leader', () => {
-  const { client, second, third } = simCluster('clock behind')
-  second.jumpClock(-3_600_000)
-  client.put(second, key, 'second')
+  const { sim, client, third } = simCluster('clock behind', { nodes: 4 })
+  const other = sim.nodes.find((node) => !sim.replicasOf(key).includes(node))!
+  other.jumpClock(-3_600_000)
+  client.put(other, key, 'second')
   assert.deepEqual(client.values(third, key), ['second'])
 })

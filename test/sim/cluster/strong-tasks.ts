@@ -50,10 +50,13 @@ export const tasks: Record<TaskKind, (context: TaskContext) => Task> = {
       if (seen !== undefined) yield [drawWrite(context, key, asSeen(seen[0]!))]
       if (random.chance(1, 2)) yield [get(key)]
     } else {
-      yield Array.from({ length: random.between(2, 4) }, (): StrongOperation => {
+      const length = random.between(2, 4)
+      yield Array.from({ length }, (_, index): StrongOperation => {
         const other = random.pick(keys)
+        // The checker's model lets no value expire within the transaction that writes it.
+        const own = index === length - 1 ? context : { ...context, drawTtl: () => undefined }
         if (random.chance(1, 6)) return { op: 'check', key: other, ifMatch: '*' }
-        return random.chance(1, 4) ? get(other) : drawWrite(context, other, drawCondition(random))
+        return random.chance(1, 4) ? get(other) : drawWrite(own, other, drawCondition(random))
       })
     }
   },
