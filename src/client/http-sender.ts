@@ -447,8 +447,9 @@ export class HttpSender {
     // unknown outcome.
     const leastMs = Math.min(2 * (nowMs - attempt.startedAtMs), isElsewhere ? (call.isRead ? 0 : RETRY_MS_MAX) : NEVER)
     if (isOver || request.attempts >= this.#options.attemptsMax || nowMs + pauseMs + leastMs >= request.deadlineMs) {
-      // The reason that a server gave says more than the silence of a last, short attempt.
-      const isSilence = error.code === 'TIMEOUT' && error.outcome === 'none'
+      // The reason that a server gave says more than a last attempt that was short, or met a dead server.
+      const isUnreached = error.code === 'NOT_READY' && response === undefined
+      const isSilence = (error.code === 'TIMEOUT' || isUnreached) && error.outcome === 'none'
       return this.#fail(request, isSilence ? (request.refusal ?? error) : error)
     }
     if (error.outcome !== 'none' && !call.isRead) {

@@ -189,6 +189,17 @@ test('Client retries a request that surely had no effect on another server', asy
   assert.equal(fixture.requests, 1, 'a permanent failure is not retried')
 })
 
+test('Client reports the refusal of a live server, although its last attempt met a dead one', async () => {
+  await using live = await Fixture.start(1)
+  const dead = await FakeServer.start()
+  const endpoints = [live.servers[0]!.origin, dead.origin]
+  await dead[Symbol.asyncDispose]()
+  live.failNext(1000, 'QUORUM_NOT_MET', { outcome: 'none' })
+  await using client = connect({ endpoints, attemptsMax: 2 })
+  // Each server is the first for some of these calls.
+  for (let call = 0; call < 4; call++) await rejectsWith(client.put('k', 'v'), 'QUORUM_NOT_MET', 'none')
+})
+
 test('A condition that fails in a repeat has surely changed nothing', async () => {
   await using fixture = await Fixture.start(2)
   fixture.failNext(1, 'QUORUM_NOT_MET')
