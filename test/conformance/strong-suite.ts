@@ -122,6 +122,14 @@ export function strongSuite(name: string, open: () => Promise<Store>): void {
     assert.deepEqual([(await once()).total, (await strong.increment('hits')).total, (await once()).total], [50, 51, 50])
   })
 
+  strongTest('increment() refuses the idempotency key of a put, which has no total', async (strong) => {
+    const once = { idempotencyKey: 'message-1' }
+    await strong.put('reused', 5, once)
+    await rejectsWith(strong.increment('reused', 1, once), 'CONFLICT', 'none', /use a new one/)
+    await rejectsWith(strong.transaction([], [{ op: 'increment', key: 'reused' }], once), 'CONFLICT', 'none')
+    assert.equal((await strong.get('reused'))!.json(), 5)
+  })
+
   strongTest('increment() refuses other values and overflows, and changes nothing', async (strong) => {
     const refusals = [
       ...['text', '', '1.5', '01', '+1', '-0', ' 1', '1e3', '9223372036854775808'].map(

@@ -13,7 +13,7 @@ import { Limits, versionSetBytesMax } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import { intentKeyOf } from '../../shard/intent-key.ts'
 import { StepKind } from '../../shard/step-command.ts'
-import { bareMutation } from '../../versions/mutation.ts'
+import { bareMutation, MutationKinds } from '../../versions/mutation.ts'
 import { etagText } from '../../versions/strong/note.ts'
 import { isSettled } from '../../versions/strong/step.ts'
 import {
@@ -139,13 +139,12 @@ export class StrongRequests {
   #run(bucket: Bucket, request: StepRequest, deadlineMs: number, options: TransactionOptions, done: Done): void {
     const { forwards, localShards, clock } = this.#options
     const { key } = request.operations[0]!
-    const count = request.operations.length
     const isRepeat = options.isRepeat === true
     const responded: Callback<ForwardResult> = (error, result) => {
       if (result === undefined) return done(error)
       const { response, receipt, mayHaveApplied } = result
       if ('code' in response) done(errorOf(response, mayHaveApplied || isRepeat))
-      else if (response.length !== count) done(reusedId())
+      else if (!fitsRequest(response, request)) done(reusedId())
       else done(undefined, response, receipt)
     }
     if (forwards !== undefined) {
@@ -224,6 +223,16 @@ function withoutOperation(error: SunwiseError): SunwiseError {
 const refusalTexts: Readonly<Partial<Record<Failure['code'], string>>> = {
   REQUEST_TOO_LARGE: 'The values that the transaction writes are too large together; split it',
   OVERLOADED: 'Too many writes to the key wait for their responses; try again',
+}
+
+/** A stored response can be that of another request with the same idempotency key. */
+function fitsRequest(results: readonly OperationResult[], { operations }: StepRequest): boolean {
+  if (results.length !== operations.length) return false
+  for (let index = 0; index < results.length; index++) {
+    const { isRead, returnsValue } = MutationKinds[operations[index]!.mutation.kind]
+    if (returnsValue && isRead !== true && results[index]!.shown === undefined) return false
+  }
+  return true
 }
 
 function reusedId(): SunwiseError {
