@@ -1,6 +1,6 @@
 /** What the adapters share: where they keep their keys, and how they pass on times to live. */
 import type { Bucket, Store } from '../api/store.ts'
-import type { SunwiseError } from '../base/errors.ts'
+import { SunwiseError } from '../base/errors.ts'
 import { OptionValidator } from '../base/option-validator.ts'
 import { Limits } from '../config.ts'
 
@@ -16,7 +16,7 @@ export type KeySpace = { readonly bucket: Bucket; readonly prefix: string }
 /**
  * Returns the bucket and the prefix of an adapter. `others` names its further options.
  *
- * @throws BAD_CONFIG if an option is unknown
+ * @throws BAD_CONFIG if `store` is no store, or an option is unknown
  */
 export function keySpaceOf(
   store: Store,
@@ -24,6 +24,10 @@ export function keySpaceOf(
   defaults: { readonly bucket: string; readonly prefix: string },
   others: Readonly<Record<string, true>> = {},
 ): KeySpace {
+  if (typeof (store as Partial<Store> | undefined)?.bucket !== 'function') {
+    const advice = "pass the result of connect() or of await open(), and name a bucket with the option 'bucket'"
+    throw new SunwiseError('BAD_CONFIG', `The first argument is not a store; ${advice}`)
+  }
   const known = { bucket: true, prefix: true, ...others } as const
   new OptionValidator<AdapterOptions>(known, { ttl: 'ttlMs', timeout: 'timeoutMs' }, 'BAD_CONFIG').check(options)
   return { bucket: store.bucket(options.bucket ?? defaults.bucket), prefix: options.prefix ?? defaults.prefix }

@@ -436,7 +436,8 @@ function operationOf(operation: BatchOperation, isDelayed: boolean): Operation {
 /** Returns the operand of an increment whose total is a number. @throws BAD_REQUEST */
 function operandOf(by = 1): Uint8Array {
   if (Number.isSafeInteger(by)) return Buffer.from(`${by}${safeSuffix}`, 'latin1')
-  throw new SunwiseError('BAD_REQUEST', `The amount ${quote(String(by))} of an increment is not a safe integer`)
+  const given = typeof by === 'number' ? by : `of type ${typeof by}`
+  throw new SunwiseError('BAD_REQUEST', `The amount of an increment is ${given}; expected a safe integer, such as 1`)
 }
 
 const totalOf = ({ value }: WriteResponse): number => Number(String.fromCharCode(...value!))

@@ -84,7 +84,7 @@ export const ErrorTable = {
   ),
   TOO_MANY_LOGINS: row(429, 'Too many passwords wait for a check', 'none', true, 5),
   OVERLOADED: row(503, 'A queue of this node is full', 'none', true, 5),
-  SHARD_UNAVAILABLE: row(503, 'The shard that owns the key is restarting', 'none', true, 5),
+  SHARD_UNAVAILABLE: row(503, 'The shard that owns the key is restarting, or its node is down', 'none', true, 5),
   QUORUM_NOT_MET: row(503, 'Too few replicas responded', 'unknown', true, 5),
   SESSION_NOT_MET: row(503, 'No reachable replica has caught up with the session', 'none', true, 5),
   NOT_READY: row(503, 'The node is starting or stopping', 'none', true, 5),

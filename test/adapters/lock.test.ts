@@ -55,6 +55,7 @@ test('Lock: acquire and release', (t) =>
       await rejectsWith(acquireLock(store, 'a', { bucket: 'available' }), 'NEEDS_STRONG_BUCKET')
       await rejectsWith(acquireLock(store, 'a', { ttlMs: Number.POSITIVE_INFINITY }), 'BAD_TTL')
       await rejectsWith(acquireLock(store, 'a', { ttl: 5 } as never), 'BAD_CONFIG', 'none', /use 'ttlMs'/)
+      await rejectsWith(acquireLock(store.bucket('strong') as never, 'a'), 'BAD_CONFIG', 'none', /option 'bucket'/)
     },
     'an acquire whose response is lost does not wait for its own lease': async (store) => {
       await using lock = await tryLock(failingOnce(store, 'put', 'applied').store, 'a', long)
