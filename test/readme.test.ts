@@ -292,7 +292,8 @@ test('Every command, script, flag, variable and metric that the pages name exist
   ]
   const flags = new Set([...(await commandFlags()).values()].flatMap((own) => [...own]))
   for (const [flag] of text.matchAll(/(?<![\w-])--[a-z][a-z0-9-]+/g)) {
-    const isKnown = flags.has(flag) || foreign.includes(flag) || new RegExp(`\\b${flag.slice(2)}: \\{`).test(options)
+    const declared = new RegExp(`\\b${flag.slice(2)}: \\{|const names = \\[.*'${flag.slice(2)}'`)
+    const isKnown = flags.has(flag) || foreign.includes(flag) || declared.test(options)
     assert.ok(isKnown, `There is no flag ${flag}`)
   }
   const variables = [
