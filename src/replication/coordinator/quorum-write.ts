@@ -50,9 +50,9 @@ import {
 } from '../quorum.ts'
 import type { MergeResponse, ReplicaWriteResponse } from '../replica/replica.ts'
 import type { Callback, ClientSignal, Receipt } from '../requests.ts'
+import { StallWatch } from '../stall-watch.ts'
 import type { Postponed } from './postponed.ts'
 import type { Found, QuorumReads } from './quorum-read.ts'
-import { StallWatch } from './stall-watch.ts'
 import { type Acked, WriteAcks, type WriteAcksOptions, type WriteTarget } from './write-acks.ts'
 import { WriteNaming, type WriteNamingOptions } from './write-naming.ts'
 

@@ -148,7 +148,7 @@ export class StrongRequests {
       else done(undefined, response, receipt)
     }
     if (forwards !== undefined) {
-      return forwards.send(bucket, partitionOfKey(key), request, deadlineMs, options.signal, responded)
+      return forwards.send(bucket, partitionOfKey(key), request, deadlineMs, options, responded)
     }
     const step = { kind: StepKind.run, term: 0, firstSequence: 0, known: [], items: [encodeRequest(request)] }
     const timeoutMs = Math.ceil(deadlineMs - clock.monotonicMs())

@@ -32,6 +32,7 @@ import {
   lacksCapacity,
   retryDelayMs,
   suspectWaitMs,
+  tooLate,
   unreachable,
   waitsForSuspects,
   withOutcome,
@@ -40,7 +41,8 @@ import type { Promises } from '../replica/promises.ts'
 import { clientCall, type Led } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
-import type { Bucket, Callback, ClientSignal, Receipt } from '../requests.ts'
+import type { Bucket, Callback, ClientSignal, Receipt, WriteOptions } from '../requests.ts'
+import { StallWatch } from '../stall-watch.ts'
 import { Backoff } from './backoff.ts'
 import { candidatesOf, leaderOf } from './candidates.ts'
 import type { Leader, Majorities } from './leader.ts'
@@ -70,13 +72,19 @@ type Forward = {
   readonly partition: number
   request: Uint8Array
   readonly isWrite: boolean
+  /** It has an operation that may need more space. */
+  readonly mayGrow: boolean
   /** This node's number for the request. 0 if it has another or none. */
   readonly sequence: number
   readonly beganMs: number
   readonly deadlineMs: number
   readonly signal: ClientSignal | undefined
+  /** When its client asked, if it got a later time than that and was not sent since. */
+  askedMs: number | undefined
   /** The replicas that did not lead it. */
   silent: string[]
+  /** A replica that has failed it twice. Its new terms no longer protect it (backoff.ts). */
+  failing: string | undefined
   /** The attempt that it waits for. */
   attempt: { readonly node: string; readonly term: number } | undefined
   /** When to make the next attempt, if there is no reason before. */
@@ -100,6 +108,7 @@ export class Forwards {
   readonly #options: ForwardsOptions
   readonly #forwards = new Set<Forward>()
   readonly #backoff = new Backoff()
+  readonly #stalls: StallWatch
   readonly #writerId: number
   #lastSequence = 0
   /** This node's sequences that wait for a response, by partition, lowest first. */
@@ -107,6 +116,7 @@ export class Forwards {
 
   constructor(options: ForwardsOptions) {
     this.#options = options
+    this.#stalls = new StallWatch(options.clock)
     this.#writerId = (options.random.u32() >>> 11) * 0x1_0000_0000 + options.random.u32()
   }
 
@@ -116,7 +126,7 @@ export class Forwards {
     partition: number,
     { writer, operations }: StepRequest,
     deadlineMs: number,
-    signal: ClientSignal | undefined,
+    { signal, beganMs: askedMs }: Pick<WriteOptions, 'signal' | 'beganMs'>,
     done: Callback<ForwardResult>,
   ): void {
     const { clock, majorities } = this.#options
@@ -128,11 +138,14 @@ export class Forwards {
       partition,
       request,
       isWrite,
+      mayGrow: operations.some(({ mutation }) => mutation.kind === 'put' || mutation.kind === 'increment'),
       sequence: own?.sequence ?? 0,
       beganMs: clock.monotonicMs(),
       deadlineMs,
       signal,
+      askedMs,
       silent: [],
+      failing: undefined,
       attempt: undefined,
       retryAtMs: 0,
       transients: 0,
@@ -150,8 +163,8 @@ export class Forwards {
 
   /** Handles deadlines, retries and silent leaders. */
   tick(): void {
-    const { clock, reachability } = this.#options
-    const nowMs = clock.monotonicMs()
+    const { reachability } = this.#options
+    const nowMs = this.#stalls.now()
     for (const forward of [...this.#forwards]) {
       const { attempt, deadlineMs, retryAtMs } = forward
       if (!this.#forwards.has(forward)) continue
@@ -169,7 +182,8 @@ export class Forwards {
   }
 
   /** Whether a node is the leader, and so new that it must not be displaced yet. */
-  #isProtected({ partition, bucket }: Forward, node: string): boolean {
+  #isProtected({ partition, bucket, failing }: Forward, node: string): boolean {
+    if (node === failing) return false
     const { promises, routing, clock } = this.#options
     const term = promises.of(partition, bucket.n)
     return this.#backoff.protects(partition, term, clock.monotonicMs()) && leaderOf(routing(), partition, term) === node
@@ -191,6 +205,9 @@ export class Forwards {
     if (forward.signal?.aborted === true) {
       return this.#fail(forward, new SunwiseError('ABORTED', 'The client stopped waiting for the request'))
     }
+    // Its client may have repeated it elsewhere during a stall, so long ago that the key has forgotten.
+    if (forward.askedMs !== undefined && this.#stalls.isCatchingUp(forward.askedMs))
+      return this.#wait(forward, tooLate())
     const groups = routing.writersOf(partition, bucket.n)
     const minority = unreachable(groups, 'quorum', routing)
     if (minority !== undefined) {
@@ -205,6 +222,7 @@ export class Forwards {
     const { node, silent } = choice
     const attempt = { node, term }
     forward.attempt = attempt
+    forward.askedMs = undefined
     forward.retryAtMs = 2 * clock.monotonicMs() - forward.beganMs + resendMs
     forward.unknown++
     const call = clientCall(clock, deadlineMs)
@@ -256,8 +274,10 @@ export class Forwards {
       this.#attempt(forward)
     else if (failure.code === 'NOT_LEADER' || (isTransient(failure) && ++forward.transients < transientsMax))
       this.#wait(forward, failure)
-    else if (concernsOneReplica(failure) && !isFullEverywhere(forward, failure)) this.#tryAnother(forward, attempt.node)
-    else this.#fail(forward, failure)
+    else if (concernsOneReplica(failure) && !isFullEverywhere(forward, failure)) {
+      if (forward.silent.includes(attempt.node)) forward.failing = attempt.node
+      this.#tryAnother(forward, attempt.node)
+    } else this.#fail(forward, failure)
   }
 
   #respond(forward: Forward, { response: bytes, receipt }: Led): void {
@@ -272,6 +292,7 @@ export class Forwards {
       const { writer, operations } = decodeRequest(forward.request)!
       if (writer !== undefined && (!writer.isRepeat || writer.isKeyed) && writer.timeMs <= response.closedMs) {
         forward.request = encodeRequest({ writer: { ...writer, timeMs: response.closedMs + 1 }, operations })
+        forward.askedMs = forward.beganMs
         return this.#attempt(forward)
       }
     }
@@ -305,9 +326,12 @@ export class Forwards {
   }
 }
 
-/** Whether a second leader has no capacity either. Further ones would find no majority. */
-function isFullEverywhere({ silent, bucket }: Forward, { code, extra }: SunwiseError): boolean {
-  return extra?.['refusals'] !== undefined || (lacksCapacity(code) && silent.length + 1 >= Math.min(2, bucket.n))
+/** Whether further leaders would find no majority with capacity either. */
+function isFullEverywhere({ silent, bucket, mayGrow }: Forward, { code, extra }: SunwiseError): boolean {
+  // Full replicas keep refusing what a failed write has left with their leader. As leaders they
+  // complete or defeat it, so reads and deletes turn to them.
+  if (extra?.['refusals'] !== undefined) return mayGrow || silent.length + 1 >= bucket.n
+  return lacksCapacity(code) && silent.length + 1 >= Math.min(2, bucket.n)
 }
 
 function timedOut({ attempt, failure, partition }: Forward): SunwiseError {

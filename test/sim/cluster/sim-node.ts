@@ -600,6 +600,14 @@ export class SimNode {
     return this.clock.epochMs() - nowMs - this.#exactMs
   }
 
+  /** Tells the shard that its disk is full, as the disk monitor does. A reserve is still free. */
+  reportFullDisk(): void {
+    const words = new Int32Array(this.#run!.thread.memory.control)
+    Atomics.store(words, ControlWord.diskFreeKiB, 1 << 20)
+    Atomics.store(words, ControlWord.diskFull, 1)
+    Atomics.add(words, ControlWord.diskVersion, 1)
+  }
+
   /** Sets the wall clock forward or back, and changes its rate. */
   jumpClock(byMs: number, rate = 1): void {
     this.noteOffset()

@@ -201,3 +201,53 @@ test('Strong buckets: a node whose clock is an hour behind reaches the leader', 
   client.put(other, key, 'second')
   assert.deepEqual(client.values(third, key), ['second'])
 })
+
+test('Strong buckets: reads and deletes go on after a majority with full disks has refused a write', () => {
+  for (const isTransaction of [false, true]) {
+    const { sim, client, leader, second, third } = simCluster('two full')
+    client.put(leader, '{key}other', 'other')
+    sim.pass(100)
+    for (const node of [second, third]) node.reportFullDisk()
+    const put = { op: 'put', key: Buffer.from(key), value: Buffer.from('much longer') } as const
+    let code: string | undefined
+    const done = (error: Error | undefined): void => {
+      code = error?.message ?? 'applied'
+    }
+    const both = [put, { ...put, key: Buffer.from('{key}new') }]
+    leader.act(({ coordinator }) =>
+      isTransaction ? coordinator.transact(sim.bucket, both, {}, done) : coordinator.mutate(sim.bucket, put, done),
+    )
+    sim.pass(1000)
+    assert.match(code!, /has a full disk/)
+    client.delete(leader, '{key}other')
+    const [first, ...others] = [leader, second, third].map((at) => textOf(client.get(at, key)))
+    assert.deepEqual(others, [first, first])
+    assert.notEqual(client.attempt(leader, '{key}more', 'value').error, undefined)
+  }
+})
+
+test('Strong buckets: a batch that its client repeated elsewhere does not go on after a long pause', () => {
+  const { sim, client, leader, second, third } = simCluster('paused batch')
+  const operationsOf = (isRepeat: boolean) =>
+    [1, 2].map((sequence) => {
+      const options = { id: 7, sequence, openFrom: 1, issuedAtMs, isRepeat }
+      return { op: 'increment', key: Buffer.from('{key}count'), value: Buffer.from('1'), options } as const
+    })
+  const issuedAtMs = Math.floor(second.clock.epochMs())
+  const signal = { aborted: false }
+  // The response to the first increment arrives during the pause.
+  sim.network.clog(leader.name, second.name, 50)
+  second.act(({ coordinator }) =>
+    coordinator.batch(sim.bucket, operationsOf(false), { signal, timeoutMs: 120_000 }, () => {}),
+  )
+  sim.pass(10)
+  second.pause(70_000)
+  // A node that continues first handles its work, and only then sees the closed connection.
+  sim.events.after(70_500, () => Object.assign(signal, { aborted: true }))
+  sim.pass(1000)
+  third.act(({ coordinator }) => coordinator.batch(sim.bucket, operationsOf(true), {}, () => {}))
+  sim.pass(1000)
+  assert.deepEqual(client.values(third, '{key}count'), ['2'])
+  sim.pass(75_000)
+  assert.deepEqual(client.values(third, '{key}count'), ['2'])
+})

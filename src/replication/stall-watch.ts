@@ -2,7 +2,7 @@
  * Notices that this thread was paused or starved. A client may have gone meanwhile, and its signal
  * says so only once the listeners have caught up with their sockets.
  */
-import type { Clock } from '../../env.ts'
+import type { Clock } from '../env.ts'
 
 /** A gap between ticks of this length is a stall. */
 const stallMsMin = 200
