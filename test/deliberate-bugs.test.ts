@@ -42,7 +42,7 @@ const sampleNames = [
   'lists from the live replicas, however few',
   'ignores the checksum of a catalog row',
   'accepts the certificate of another node',
-  'repeats a conditional write whose outcome is unknown',
+  'lets a key forget the response to a write that is still open',
   'keeps its actor after unsynced writes may have been lost',
   'acknowledges before the log write',
   'acknowledges a synced write before its sync',

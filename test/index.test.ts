@@ -633,17 +633,14 @@ test('Store.batch() applies operations and returns their results in order', asyn
   assert.deepEqual(await strong.batch([]), [])
 })
 
-test('Store.batch() takes 1,000 operations and refuses 1,001', async () => {
+test('Store.batch() takes more operations than fit into one request', async () => {
   const operations = Array.from(
     { length: 1001 },
     (_, index): BatchOperation => ({ op: 'put', key: `batch ${index}`, value: String(index) }),
   )
-  const error = await rejectsWith(store.batch(operations), 'REQUEST_TOO_LARGE')
-  assert.equal(error.outcome, 'none')
-  assert.equal(store.getSync('batch 0'), undefined)
-  const results = await store.batch(operations.slice(0, 1000))
+  const results = await store.batch(operations)
   assert.ok(results.every((result) => result.error === undefined))
-  for (let index = 0; index < 1000; index++) assert.equal(textOf(store.getSync(`batch ${index}`)), String(index))
+  for (let index = 0; index < 1001; index++) assert.equal(textOf(store.getSync(`batch ${index}`)), String(index))
 })
 
 // Lists and buckets.

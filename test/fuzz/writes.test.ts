@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import { partitionOfKey } from '../../src/cluster/slots.ts'
 import type { Merged, WrittenSet } from '../../src/replication/replica/local-shards.ts'
 import { ActorRegistry } from '../../src/versions/actor-registry.ts'
-import { apply } from '../../src/versions/mutation.ts'
+import { apply, needsStrongBucket } from '../../src/versions/mutation.ts'
 import { decodeMutation, encodeMutation } from '../../src/versions/mutation-codec.ts'
 import { decodeSet, encodeSet } from '../../src/versions/set-codec.ts'
 import { emptyNote, encodeNote } from '../../src/versions/strong/note.ts'
@@ -68,6 +68,8 @@ fuzz('a mutation has one form in bytes, and applying it leaves a valid set', () 
     const mutation = decodeMutation(input)
     if (mutation === undefined) return false
     assert.equal(Buffer.compare(encodeMutation(mutation), input), 0)
+    // A shard gives these only to a step.
+    if (needsStrongBucket(mutation)) return true
     const actors = new ActorRegistry()
     const set = decoded(encodedSets[random.below(sets.length)]!, actors)
     const actor = actors.indexOf(0x1234_5678, 0x9abc_def0)
