@@ -325,6 +325,9 @@ test('Store.drop(): a power cut at any moment leaves the whole partition or none
     for (let index = 0; index < 20; index++) assert.ok(run.hasHint(index), `${where}: hint ${index}`)
     const dotSet = run.store.dotSetOf(moved)
     if (reached.isDropped) {
+      // A dropped partition is not served. The restart must go on removing its data from the tables.
+      const { dropped } = run.store.partitions
+      run.until(`${where}: removed`, () => !dropped.has(moved) || dropped.isGone(moved))
       for (const [name, value] of run.gone) assert.notEqual(run.valueOf(name), value, `${where}: ${name} came back`)
     } else if (dotSet !== undefined) {
       assert.ok(!dotSet.isEmpty, where)
