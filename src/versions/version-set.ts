@@ -187,18 +187,24 @@ function compareDots(a: VectorEntry, b: VectorEntry): number {
 
 /**
  * A client may use an idempotency key again once it is forgotten, which is at least a minute after
- * its ten. That is a new write with an old id, and its time tells it from a copy.
+ * its ten. That is a new write with an old id, and only its time tells it from a late copy.
  */
 const lateUsMax = 30_000_000
 const copiesApartUsMax = 600_000_000 + lateUsMax
 
-/** Whether two versions come from the same write. */
+/** Whether two versions come from the same write. Nodes with any clocks may have stamped them. */
 export function areCopies(a: Version, b: Version): boolean {
   if (a.stamp === undefined || b.stamp === undefined) return a === b
   if (a.stamp.id !== b.stamp.id || a.isBlind !== b.isBlind) return false
-  if (a.stamp.id === noId && !a.isBlind) return a === b
   // A blind write may be stamped again. The later stamp then replaces the earlier one.
-  return Math.abs(a.stamp.timeUs - b.stamp.timeUs) <= (a.isBlind ? 0 : copiesApartUsMax)
+  if (a.isBlind) return a.stamp.timeUs === b.stamp.timeUs
+  return a.stamp.id !== noId || a === b
+}
+
+/** Whether a version must go with one that was replaced. A new write with an old id must not. */
+function isLateCopy(version: Version, replaced: Version): boolean {
+  const apartUs = Math.abs((version.stamp?.timeUs ?? 0) - (replaced.stamp?.timeUs ?? 0))
+  return areCopies(version, replaced) && apartUs <= copiesApartUsMax
 }
 
 /** Whether the set keeps the id of a write. */
@@ -375,7 +381,7 @@ function merge(a: VersionSet, b: VersionSet, dotSet: DotCover | undefined, their
   }
   const versions = unseen.filter(
     (version) =>
-      !hasReplaced(a, version) && !hasReplaced(b, version) && !replaced.some((other) => areCopies(other, version)),
+      !hasReplaced(a, version) && !hasReplaced(b, version) && !replaced.some((other) => isLateCopy(version, other)),
   )
   const vector = joinVectors(a.vector, b.vector)
   const cutoff = laterStamp(a.cutoff, b.cutoff)

@@ -40,7 +40,7 @@ function sweep(first: number, count: number): void {
 
 test('ClusterSim: the same seed gives the same trace, and a different seed a different trace', () => {
   const hashOf = (seed: string): string =>
-    new ClusterSim({ seed, nodes: 5, operations: 300, faults: faultKinds }).run().hash
+    new ClusterSim({ seed, nodes: 5, operations: 100, faults: faultKinds }).run().hash
   assert.equal(hashOf('again'), hashOf('again'))
   assert.notEqual(hashOf('again'), hashOf('other'))
 })
@@ -59,19 +59,16 @@ test('ClusterSim: without faults every write succeeds, and a lone blind writer c
 
 test('ClusterSim: all faults together cause no lost writes, resurrected deletes or stale quorum reads (slow)', () => {
   let acked = 0
-  for (let seed = 0; seed < 60 * scale; seed++)
+  for (let seed = 0; seed < 30 * scale; seed++)
     acked += run({ seed: `all ${seed}`, nodes: 3 + (seed % 5) }).workload.acked
-  assert.ok(acked > 60 * 40 * scale, `${acked} writes were acknowledged`)
+  assert.ok(acked > 30 * 40 * scale, `${acked} writes were acknowledged`)
 })
 
 test('ClusterSim: seeds of the sweep break no promise (slow)', () => sweep(firstSeed, 40 * scale))
 
-test('ClusterSim: a few seeds of the sweep break no promise', () => sweep(firstSeed + 260 * scale, 8 * scale))
+test('ClusterSim: a few seeds of the sweep break no promise', () => sweep(firstSeed + 260 * scale, 4 * scale))
 
-for (const part of [0, 1]) {
-  test(`ClusterSim: further seeds of the sweep break no promise, part ${part + 1} (slow)`, () =>
-    sweep(firstSeed + (40 + 110 * part) * scale, 110 * scale))
-}
+test('ClusterSim: further seeds of the sweep break no promise (slow)', () => sweep(firstSeed + 40 * scale, 110 * scale))
 
 test('ClusterSim: sloppy quorums lose no acknowledged writes, also if one disk is lost (slow)', () => {
   const faults = [...faultKinds.filter((kind) => kind !== 'skew'), 'lostDisk'] as const

@@ -1156,7 +1156,7 @@ export class ClusterSim {
    * target is reachable.
    */
   get #isLeftToHints(): boolean {
-    if (this.hasMoves) return false
+    if (this.hasMoves || this.nodes.some(({ refusedHints }) => refusedHints > 0)) return false
     return this.nodes.every(({ exchangePauseMs, shardStarts }) => exchangePauseMs > movesMs && shardStarts === 1)
   }
 

@@ -165,6 +165,8 @@ export class SimNode {
   starts = 0
   /** Number of times that the shard was opened. */
   shardStarts = 0
+  /** Hints that it could not store for keys of other nodes. Only an exchange makes up for those. */
+  refusedHints = 0
   /** Number of times that the shard stopped, alone or with the node. */
   shardStops = 0
   /**
@@ -288,6 +290,12 @@ export class SimNode {
       adopted: ({ buckets, nextBucketId }) =>
         this.#adoptBuckets({ live: new Set(buckets.map(({ id }) => id)), below: nextBucketId }),
     })
+    const keep = node.hints.keep.bind(node.hints)
+    node.hints.keep = (target, bucketId, key, set, durability, done) =>
+      keep(target, bucketId, key, set, durability, (error, isDurable) => {
+        if (error !== undefined) this.refusedHints++
+        done(error, isDurable)
+      })
     let worker: Coordinator | undefined
     const ownReads = (): Coordinator => {
       worker ??= new Coordinator({
