@@ -1,0 +1,240 @@
+/**
+ * Deliberate bugs in the write path: one for each of its rules. No test was written for them. The
+ * random sweep of the simulator must find each one.
+ */
+
+import { QuorumReads } from '../../src/replication/coordinator/quorum-read.ts'
+import { type QuorumWrite, QuorumWrites } from '../../src/replication/coordinator/quorum-write.ts'
+import { ResponseBuilder } from '../../src/replication/coordinator/response-builder.ts'
+import { OpenSession } from '../../src/replication/coordinator/sessions.ts'
+import { StallWatch } from '../../src/replication/coordinator/stall-watch.ts'
+import { WriteAcks } from '../../src/replication/coordinator/write-acks.ts'
+import { WriteNaming } from '../../src/replication/coordinator/write-naming.ts'
+import { OwnReplica } from '../../src/replication/replica/own-replica.ts'
+import { ShardResponses } from '../../src/shard/shard-responses.ts'
+import { isLeftOut, isPurgeable } from '../../src/storage/purgeable.ts'
+import { DotSet } from '../../src/versions/dot-set.ts'
+import { apply, hasApplied, type Mutation } from '../../src/versions/mutation.ts'
+import { decodeMutation, encodeMutation } from '../../src/versions/mutation-codec.ts'
+import { stableOf } from '../../src/versions/stability.ts'
+import { compareStamps } from '../../src/versions/stamp.ts'
+import {
+  agreesWith,
+  forgetIds,
+  isLive,
+  keepId,
+  liveVersions,
+  shownToWriter,
+  sync,
+  syncWithDotSet,
+  type VersionSet,
+} from '../../src/versions/version-set.ts'
+import type { Bug } from './bug.ts'
+import { randomSweep } from './catchers.ts'
+import { during, withOptions, wrap, wrapFunction, wrapGetter } from './inject.ts'
+
+/** Changes each write before its node coordinates it. */
+function changeWrites(change: (write: QuorumWrite) => Partial<QuorumWrite>): void {
+  wrap(QuorumWrites, 'write', (original, write, done) => original({ ...write, ...change(write) }, done))
+}
+
+/** Changes each mutation on its way to the replica that names it. */
+function changeMutations(change: (mutation: Mutation) => Partial<Mutation>): void {
+  wrap(WriteNaming, 'name', (original, request, ...rest) => {
+    const mutation = decodeMutation(request.mutation)!
+    original({ ...request, mutation: encodeMutation({ ...mutation, ...change(mutation) }) }, ...rest)
+  })
+}
+
+/** Changes the sets that reads and replicas merge. */
+function changeMerges(change: (set: VersionSet) => VersionSet): void {
+  wrapFunction(sync, (original, a, b) => original(change(a), change(b)))
+  wrapFunction(syncWithDotSet, (original, local, incoming, dotSet) => original(change(local), change(incoming), dotSet))
+}
+
+const found: readonly Omit<Bug, 'test'>[] = [
+  // The order of blind writes.
+  {
+    name: 'ignores the cutoff in a merge',
+    plant: () => changeMerges((set) => ({ ...set, cutoff: undefined })),
+    foundBySeed: 0,
+  },
+  {
+    name: 'lets a stamp replace a write that had a context',
+    plant: () =>
+      changeMerges((set) => {
+        const versions = set.versions.filter(({ stamp }) => compareStamps(stamp, set.cutoff) >= 0)
+        return versions.length === set.versions.length ? set : { ...set, versions }
+      }),
+    foundBySeed: 0,
+  },
+  {
+    name: 'replaces by dots in a first pass',
+    plant: () =>
+      wrapFunction(apply, (original, set, mutation, ...rest) => {
+        const { isBlind, context, stamp } = mutation
+        const wins = isBlind && context === undefined && compareStamps(stamp, set.cutoff) > 0
+        return original(wins && !hasApplied(set, mutation) ? { ...set, versions: [] } : set, mutation, ...rest)
+      }),
+    foundBySeed: 0,
+  },
+  {
+    name: 'ignores what acks say about a first pass',
+    plant: () => wrapFunction(agreesWith, () => true),
+    foundBySeed: 0,
+  },
+  {
+    name: 'accepts an ack with the new version alone, whatever else it has seen',
+    plant: () =>
+      wrapFunction(agreesWith, (original, merged, sent) => original({ ...merged, vector: sent.vector }, sent)),
+    foundBySeed: 0,
+  },
+  {
+    name: 'accepts an ack that shows no value',
+    plant: () =>
+      wrapFunction(
+        agreesWith,
+        (original, merged, sent) => merged.versions.every(({ tombstone }) => tombstone) || original(merged, sent),
+      ),
+    foundBySeed: 0,
+  },
+  {
+    name: 'stamps a second pass above the cutoff of one replica only',
+    plant: () =>
+      wrap(WriteAcks, 'collect', (original, target, bytes, node, response, check, done) =>
+        original(target, bytes, node, response, check, (error, acked) =>
+          done(error, acked && { ...acked, disputes: [] }),
+        ),
+      ),
+    foundBySeed: 0,
+  },
+  {
+    name: 'replaces nothing by dots in a second pass',
+    plant: () =>
+      changeMutations(({ isBlind, context }) => (isBlind && context ? { context: { ...context, vector: [] } } : {})),
+    foundBySeed: 0,
+  },
+  {
+    name: 'takes a resyncing replica as a witness',
+    plant: () => {
+      const [writing, merging] = [during(OwnReplica, 'write'), during(OwnReplica, 'merge')]
+      wrap(OwnReplica, 'isResyncing', (original, partition) => !writing() && !merging() && original(partition))
+    },
+    foundBySeed: 0,
+  },
+  {
+    name: 'ignores the latest stamp of a session',
+    plant: () => wrapGetter(OpenSession, 'latestUs', () => 0),
+    foundBySeed: 0,
+  },
+
+  // Clients that give up.
+  {
+    name: 'stamps a write again after its client has gone',
+    plant: () => changeWrites(({ signal }) => (signal?.aborted ? {} : { signal: undefined })),
+    foundBySeed: 0,
+  },
+  {
+    name: 'stamps a write again directly after a pause',
+    plant: () => wrap(StallWatch, 'isCatchingUp', () => false),
+    foundBySeed: 0,
+  },
+  {
+    name: 'stamps a write again after its deadline',
+    plant: () => changeWrites(({ deadlineMs, ownOnly }) => (ownOnly ? {} : { deadlineMs: deadlineMs + 2000 })),
+    foundBySeed: 0,
+  },
+
+  // Contexts.
+  {
+    name: 'returns no context for an absent key',
+    plant: () =>
+      wrap(ResponseBuilder, 'ofFound', (original, ...args) => {
+        const response = original(...args)
+        return response.etag === undefined ? { ...response, context: undefined } : response
+      }),
+    foundBySeed: 0,
+  },
+  {
+    name: 'covers the winner in the response to a write that lost',
+    plant: () => wrapFunction(shownToWriter, (original, set, written) => (written ? original(set, written) : set)),
+    foundBySeed: 0,
+  },
+  {
+    name: 'covers a blind sibling by the cutoff in the response to a write',
+    plant: () =>
+      wrapFunction(shownToWriter, (original, set, written) => ({ ...original(set, written), cutoff: set.cutoff })),
+    foundBySeed: 0,
+  },
+
+  // Copies and repeats.
+  {
+    name: 'waits for a silent replica to name a write',
+    plant: () => wrap(WriteNaming, 'tick', () => {}),
+    foundBySeed: 0,
+  },
+  {
+    name: 'shows each copy of a write',
+    plant: () => wrapFunction(liveVersions, (_, { versions }, nowMs) => versions.filter((each) => isLive(each, nowMs))),
+    foundBySeed: 0,
+  },
+  {
+    name: 'keeps no id of a write that two replicas may have named',
+    plant: () =>
+      wrapFunction(keepId, (original, set, kept) =>
+        // Idempotency keys are kept beyond the time of their write.
+        set.versions.some(({ stamp }) => stamp?.id === kept.id && kept.timeUs - stamp.timeUs < 1e6)
+          ? set
+          : original(set, kept),
+      ),
+    foundBySeed: 0,
+  },
+  {
+    name: 'forgets the id of a write that has no version left',
+    plant: () =>
+      wrapFunction(forgetIds, (original, set, ...rest) => {
+        const keptIds = set.keptIds.filter(({ id }) => set.versions.some(({ stamp }) => stamp?.id === id))
+        return original(keptIds.length === set.keptIds.length ? set : { ...set, keptIds }, ...rest)
+      }),
+    foundBySeed: 0,
+  },
+  {
+    name: 'keeps no idempotency key of a delete',
+    plant: () => changeMutations(({ kind }) => (kind === 'delete' ? { keepsIdUntilUs: 0 } : {})),
+    foundBySeed: 0,
+  },
+  {
+    name: 'looks for an idempotency key in the set of one replica',
+    plant: () => withOptions(QuorumReads, () => ({ fetchesAllSets: false })),
+    foundBySeed: 0,
+  },
+
+  // Purges.
+  {
+    name: 'purges a tombstone before the horizon has passed it',
+    plant: () =>
+      wrapFunction(
+        isPurgeable,
+        (original, u8, i32, at, stable) =>
+          isLeftOut(u8, i32, at, stable) && original(u8, i32, at, { ...stable, horizonMs: Infinity }),
+      ),
+    foundBySeed: 0,
+  },
+  {
+    name: 'names a write whose stamp is before the closed time',
+    plant: () => wrapGetter(ShardResponses, 'closedMs', () => 0),
+    foundBySeed: 0,
+  },
+  {
+    name: 'advances the horizon before the dots named until then are stable',
+    plant: () =>
+      wrapFunction(stableOf, (original, replicas, graceMs) => {
+        const idle = replicas.map(({ nowMs }) => ({ nowMs, dotSet: new DotSet() }))
+        const { vector } = original(replicas, graceMs).stable
+        return { stable: { vector, horizonMs: original(idle, graceMs).stable.horizonMs }, pending: undefined }
+      }),
+    foundBySeed: 0,
+  },
+]
+
+export const bugs: readonly Bug[] = found.map((bug) => ({ ...bug, test: randomSweep }))
