@@ -67,6 +67,7 @@ const sampleNames = [
   'accepts a context without authenticating it',
   'forgets a delete that one replica still lacks',
   'forgets the vector of the losing side of a merge',
+  'lets a stamp replace a write that had a context',
 ]
 const sample = bugs.filter(({ name }) => sampleNames.includes(name))
 

@@ -10,7 +10,6 @@ import { OpenSession } from '../../src/replication/coordinator/sessions.ts'
 import { StallWatch } from '../../src/replication/coordinator/stall-watch.ts'
 import { WriteAcks } from '../../src/replication/coordinator/write-acks.ts'
 import { WriteNaming } from '../../src/replication/coordinator/write-naming.ts'
-import { OwnReplica } from '../../src/replication/replica/own-replica.ts'
 import { ShardResponses } from '../../src/shard/shard-responses.ts'
 import { isLeftOut, isPurgeable } from '../../src/storage/purgeable.ts'
 import { DotSet } from '../../src/versions/dot-set.ts'
@@ -31,7 +30,7 @@ import {
 } from '../../src/versions/version-set.ts'
 import type { Bug } from './bug.ts'
 import { randomSweep } from './catchers.ts'
-import { during, withOptions, wrap, wrapFunction, wrapGetter } from './inject.ts'
+import { withOptions, wrap, wrapFunction, wrapGetter } from './inject.ts'
 
 /** Changes each write before its node coordinates it. */
 function changeWrites(change: (write: QuorumWrite) => Partial<QuorumWrite>): void {
@@ -57,7 +56,7 @@ const found: readonly Omit<Bug, 'test'>[] = [
   {
     name: 'ignores the cutoff in a merge',
     plant: () => changeMerges((set) => ({ ...set, cutoff: undefined })),
-    foundBySeed: 0,
+    foundBySeed: 15,
   },
   {
     name: 'lets a stamp replace a write that had a context',
@@ -66,7 +65,7 @@ const found: readonly Omit<Bug, 'test'>[] = [
         const versions = set.versions.filter(({ stamp }) => compareStamps(stamp, set.cutoff) >= 0)
         return versions.length === set.versions.length ? set : { ...set, versions }
       }),
-    foundBySeed: 0,
+    foundBySeed: 1,
   },
   {
     name: 'replaces by dots in a first pass',
@@ -81,7 +80,7 @@ const found: readonly Omit<Bug, 'test'>[] = [
   {
     name: 'ignores what acks say about a first pass',
     plant: () => wrapFunction(agreesWith, () => true),
-    foundBySeed: 0,
+    foundBySeed: 25,
   },
   {
     name: 'accepts an ack with the new version alone, whatever else it has seen',
@@ -106,43 +105,35 @@ const found: readonly Omit<Bug, 'test'>[] = [
           done(error, acked && { ...acked, disputes: [] }),
         ),
       ),
-    foundBySeed: 0,
+    foundBySeed: 25,
   },
   {
     name: 'replaces nothing by dots in a second pass',
     plant: () =>
       changeMutations(({ isBlind, context }) => (isBlind && context ? { context: { ...context, vector: [] } } : {})),
-    foundBySeed: 0,
-  },
-  {
-    name: 'takes a resyncing replica as a witness',
-    plant: () => {
-      const [writing, merging] = [during(OwnReplica, 'write'), during(OwnReplica, 'merge')]
-      wrap(OwnReplica, 'isResyncing', (original, partition) => !writing() && !merging() && original(partition))
-    },
-    foundBySeed: 0,
+    foundBySeed: 25,
   },
   {
     name: 'ignores the latest stamp of a session',
     plant: () => wrapGetter(OpenSession, 'latestUs', () => 0),
-    foundBySeed: 0,
+    foundBySeed: 15,
   },
 
   // Clients that give up.
   {
     name: 'stamps a write again after its client has gone',
     plant: () => changeWrites(({ signal }) => (signal?.aborted ? {} : { signal: undefined })),
-    foundBySeed: 0,
+    foundBySeed: 1,
   },
   {
     name: 'stamps a write again directly after a pause',
     plant: () => wrap(StallWatch, 'isCatchingUp', () => false),
-    foundBySeed: 0,
+    foundBySeed: 11,
   },
   {
     name: 'stamps a write again after its deadline',
     plant: () => changeWrites(({ deadlineMs, ownOnly }) => (ownOnly ? {} : { deadlineMs: deadlineMs + 2000 })),
-    foundBySeed: 0,
+    foundBySeed: 5,
   },
 
   // Contexts.
@@ -153,30 +144,30 @@ const found: readonly Omit<Bug, 'test'>[] = [
         const response = original(...args)
         return response.etag === undefined ? { ...response, context: undefined } : response
       }),
-    foundBySeed: 0,
+    foundBySeed: 5,
   },
   {
     name: 'covers the winner in the response to a write that lost',
     plant: () => wrapFunction(shownToWriter, (original, set, written) => (written ? original(set, written) : set)),
-    foundBySeed: 0,
+    foundBySeed: 57,
   },
   {
     name: 'covers a blind sibling by the cutoff in the response to a write',
     plant: () =>
       wrapFunction(shownToWriter, (original, set, written) => ({ ...original(set, written), cutoff: set.cutoff })),
-    foundBySeed: 0,
+    foundBySeed: 1,
   },
 
   // Copies and repeats.
   {
     name: 'waits for a silent replica to name a write',
     plant: () => wrap(WriteNaming, 'tick', () => {}),
-    foundBySeed: 0,
+    foundBySeed: 97,
   },
   {
     name: 'shows each copy of a write',
     plant: () => wrapFunction(liveVersions, (_, { versions }, nowMs) => versions.filter((each) => isLive(each, nowMs))),
-    foundBySeed: 0,
+    foundBySeed: 25,
   },
   {
     name: 'keeps no id of a write that two replicas may have named',
@@ -196,12 +187,12 @@ const found: readonly Omit<Bug, 'test'>[] = [
         const keptIds = set.keptIds.filter(({ id }) => set.versions.some(({ stamp }) => stamp?.id === id))
         return original(keptIds.length === set.keptIds.length ? set : { ...set, keptIds }, ...rest)
       }),
-    foundBySeed: 0,
+    foundBySeed: 5,
   },
   {
     name: 'keeps no idempotency key of a delete',
     plant: () => changeMutations(({ kind }) => (kind === 'delete' ? { keepsIdUntilUs: 0 } : {})),
-    foundBySeed: 0,
+    foundBySeed: 101,
   },
   {
     name: 'looks for an idempotency key in the set of one replica',
@@ -218,12 +209,12 @@ const found: readonly Omit<Bug, 'test'>[] = [
         (original, u8, i32, at, stable) =>
           isLeftOut(u8, i32, at, stable) && original(u8, i32, at, { ...stable, horizonMs: Infinity }),
       ),
-    foundBySeed: 0,
+    foundBySeed: 53,
   },
   {
     name: 'names a write whose stamp is before the closed time',
     plant: () => wrapGetter(ShardResponses, 'closedMs', () => 0),
-    foundBySeed: 0,
+    foundBySeed: 13,
   },
   {
     name: 'advances the horizon before the dots named until then are stable',

@@ -8,6 +8,7 @@ import { seed as firstSeed, scale } from '../../tier.ts'
 import { ClusterSim, type ClusterSimOptions, faultKinds, losingKinds } from './cluster-sim.ts'
 import { Channel, tap } from './message-tap.ts'
 import { clientsOf, profileOf } from './profile.ts'
+import { SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
 
 const sweepOperations = 200
@@ -162,26 +163,26 @@ test('ClusterSim: writes acknowledged by fallbacks survive rolling crashes and a
   }
 })
 
-test('ClusterSim: a coordinator stores the hint for a down replica before it applies the write', () => {
-  for (let seed = 0; seed < 20 * scale; seed++) {
-    const sim = new ClusterSim({ seed: `before ${seed}`, nodes: 3, operations: 0, faults: [], keys: ['key'] })
-    sim.start()
-    sim.pass(500)
-    const [first, , last] = sim.replicasOf('key')
-    last!.kill()
-    sim.passUntilNoticed()
-    // The node is killed before any response, and perhaps before it writes anything.
-    first!.act(({ coordinator }) =>
-      coordinator.mutate(sim.bucket, { op: 'put', key: Buffer.from('key'), value: Buffer.from('value') }, () => {}),
-    )
-    sim.pass(0.02 * seed)
-    first!.kill()
-    sim.pass(1000)
-    first!.start()
-    sim.pass(2000)
-    const isWritten = Buffer.from(sim.held(first!, 'key')).includes('value')
-    if (isWritten) assert.deepEqual(first!.node.hints.counts(), [[last!.nodeId, 1]], `seed ${seed}`)
-  }
+test('ClusterSim: a down replica gets a write whose coordinator was killed before it stored the hint', () => {
+  const sim = new ClusterSim({ seed: 'no hint', nodes: 3, operations: 0, faults: [], keys: ['key'] })
+  const client = new SimClient(sim).start()
+  const [first, second, last] = sim.replicasOf('key') as [SimNode, SimNode, SimNode]
+  last.kill()
+  sim.passUntilNoticed()
+  // The coordinator stores hints once the second replica has responded, or has been silent for long.
+  sim.network.cut(first.name, second.name)
+  client.begin(first, 'key', 'value')
+  sim.pass(50)
+  first.kill()
+  sim.network.mend()
+  first.start()
+  sim.pass(2000)
+  assert.equal(client.held(first, 'key'), 'value')
+  assert.equal(first.node.hints.count, 0)
+  last.start()
+  client.settle()
+  for (const node of [second, last]) assert.equal(client.held(node, 'key'), 'value', node.name)
+  sim.dispose()
 })
 
 test('ClusterSim: hints reach their targets despite lost messages', () => {
@@ -264,7 +265,7 @@ test('ClusterSim: an exchange that fails to repair a key does not merge dot sets
   sim.network.deliver = (from, to, bytes) => {
     const message =
       bytes[0] === 1 && from === writer!.name ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
-    if (message?.type === 'write') return
+    if (message?.type === 'merge') return
     if (message?.type !== 'readResponse') return deliver(from, to, bytes)
     failed++
     const failure = { code: 'OVERLOADED', outcome: 'none' } as const
@@ -285,7 +286,7 @@ test('ClusterSim: an exchange that fails to repair a key does not merge dot sets
 test('ClusterSim: a restarted node ignores late responses to its previous process', () => {
   const keys = Array.from({ length: 20 }, (_, index) => `{tag}key${index}`)
   const sim = new ClusterSim({ seed: 'late response', nodes: 2, operations: 0, faults: [], keys })
-  // The first replica coordinates its own writes.
+  // A replica names the writes that it receives, and sends them to the other.
   const [first, second] = sim.replicasOf(keys[0]!)
   let acked = 0
   const put = (key: string): void => {
@@ -306,11 +307,11 @@ test('ClusterSim: a restarted node ignores late responses to its previous proces
   let lostWrites = 0
   tap(sim, ({ from, to, channel, body }) => {
     const message = channel === Channel.data ? decodePeerMessage(body) : undefined
-    if (first!.starts === 1 && from === second!.name && message?.type === 'writeResponse') {
+    if (first!.starts === 1 && from === second!.name && message?.type === 'mergeResponse') {
       lateResponses.set(message.requestId, body)
       return false
     }
-    if (first!.starts === 1 || from !== first!.name || message?.type !== 'write') return true
+    if (first!.starts === 1 || from !== first!.name || message?.type !== 'merge') return true
     // Drop the write. If a late response to the earlier process has the same id, deliver that.
     lostWrites++
     const response = lateResponses.get(message.requestId)

@@ -144,6 +144,10 @@ export type ClusterSimOptions = {
   readonly valueBytes?: number
   /** Maximum milliseconds between a response and the client's next operation. Default: a few. */
   readonly thinkMsMax?: number
+  /** Faults strike this many times as often as usual. Default: 1. */
+  readonly faultRate?: number
+  /** With the fault `lag`, one in this many links is slow. Default: 3. */
+  readonly lagOneIn?: number
   /** Share of deletes among the writes. Default: 25. */
   readonly deletePercent?: number
   /** Maximum offset of a clock with the fault `offset`. Default: 240. */
@@ -616,7 +620,7 @@ export class ClusterSim {
   // Faults.
 
   #planFault(): void {
-    this.events.after(20 + this.random.fraction() * 500, () => {
+    this.events.after((20 + this.random.fraction() * 500) / (this.options.faultRate ?? 1), () => {
       if (this.isHealed) return
       this.#checkLimits()
       if (!this.#isRollingBack) this.#strike(this.random.pick(this.options.faults))
@@ -768,7 +772,7 @@ export class ClusterSim {
     const slowMs = random.pick(lagsMs)
     for (const from of nodes) {
       for (const to of nodes)
-        network.lag(from.name, to.name, random.chance(1, 3) ? slowMs * 4 ** (random.fraction() - 0.5) : 0)
+        network.lag(from.name, to.name, random.chance(1, this.options.lagOneIn ?? 3) ? slowMs * 4 ** (random.fraction() - 0.5) : 0)
     }
   }
 

@@ -74,7 +74,24 @@ const streaks = {
   keys: keysInTwoPartitions(4),
 } satisfies Partial<ClusterSimOptions>
 
-type Theme = 'mixed' | 'order' | 'streaks' | 'purges' | 'oneFault'
+/**
+ * All kinds of writes follow each other closely on two keys, by clocks that differ. Few links are
+ * slow, so most writes end before the next one begins, but miss a replica.
+ */
+const conflicts = {
+  nodes: 5,
+  faults: ['lag', 'lag'],
+  lagOneIn: 6,
+  conflict: 'siblings',
+  clients: 6,
+  thinkMsMax: 60,
+  valueBytes: 10,
+  deletePercent: 20,
+  exchangePauseMs: seldomMs,
+  keys: ['{tag0}key0', '{tag0}key1'],
+} satisfies Partial<ClusterSimOptions>
+
+type Theme = 'mixed' | 'order' | 'conflicts' | 'streaks' | 'purges' | 'oneFault'
 /** Themes of the seeds, in turn. */
 const themes: readonly Theme[] = [
   'mixed',
@@ -86,7 +103,7 @@ const themes: readonly Theme[] = [
   'mixed',
   'oneFault',
   'streaks',
-  'order',
+  'conflicts',
 ]
 
 /** Draws the run of a seed. */
@@ -96,7 +113,7 @@ export function profileOf(seed: string, operations: number): ClusterSimOptions {
   const profile =
     theme === 'mixed' ? mixedProfileOf(seed, operations) : themedProfileOf(seed, operations, theme, random)
   // The checker is sharpest with equal clocks. Wrong ones test that order does not rely on them.
-  const offsetMsMax = random.pick([0, 0, 5, 240, 240])
+  const offsetMsMax = theme === 'conflicts' ? 240 : random.pick([0, 0, 5, 240, 240])
   const faults: FaultKind[] = [...profile.faults]
   if (offsetMsMax > 0) faults.push('offset')
   // Without leaps, no tombstone of a blind delete may be purged.
@@ -111,6 +128,8 @@ function themedProfileOf(seed: string, operations: number, theme: Theme, random:
   if (theme === 'oneFault') return { ...common, ...oneFault }
   if (theme === 'purges') return { ...common, ...purges }
   if (theme === 'streaks') return { ...common, ...streaks }
+  if (theme === 'conflicts')
+    return { ...common, ...conflicts, features: clientsOf(seed, ['blindWrites', 'levels', 'retries', 'ownResponses']).features }
   // Few clients write few keys while replicas lag. Writes that overlap could replace each other in
   // any order, which would hide faults.
   const isWeak = random.chance(1, 5)

@@ -36,6 +36,26 @@ test('Write order: a quorum write replaces the one before it, whatever the clock
   }
 })
 
+test('Write order: a write replaces a value of which its witness has only a trace in the vector', () => {
+  const { sim, client, replicas } = simCluster('trace', { exchangePauseMs: 1e9 })
+  const [keeper, witness, behind] = replicas
+  const { context } = client.get(keeper, 'key')
+  sim.network.cut(keeper.name, behind.name)
+  client.put(keeper, 'key', 'earlier', { context })
+  // Only the witness replaces the value, by a version that the next stamp drops.
+  for (const node of [keeper, behind]) sim.network.cut(witness.name, node.name)
+  client.put(witness, 'key', 'between', { w: 'one' })
+  sim.pass(10)
+  sim.network.mend()
+  sim.network.cut(behind.name, keeper.name)
+  client.put(behind, 'key', 'later')
+  sim.network.mend()
+  assert.equal(client.held(keeper, 'key'), 'earlier')
+  partFromData(client, witness)
+  assert.deepEqual(client.values(behind, 'key'), ['later'])
+  sim.dispose()
+})
+
 test('Write order: a write wins over a purged tombstone after a restart with the clock set back', () => {
   const { sim, client, replicas } = simCluster('purged', {})
   const [first, second, third] = replicas
