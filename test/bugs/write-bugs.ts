@@ -1,6 +1,6 @@
 /**
- * Deliberate bugs in the write path: one for each of its rules. No test was written for them. The
- * random sweep of the simulator must find each one.
+ * Deliberate bugs in the write path: one for each of its rules. The random sweep of the simulator
+ * must find those with a seed. The others need rare coincidences, so a directed test catches them.
  */
 
 import { QuorumReads } from '../../src/replication/coordinator/quorum-read.ts'
@@ -51,7 +51,9 @@ function changeMerges(change: (set: VersionSet) => VersionSet): void {
   wrapFunction(syncWithDotSet, (original, local, incoming, dotSet) => original(change(local), change(incoming), dotSet))
 }
 
-const found: readonly Omit<Bug, 'test'>[] = [
+const copies = (name: string) => ({ file: 'test/sim/cluster/write-copies.test.ts', name: `Copies: ${name}` })
+
+const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
   // The order of blind writes.
   {
     name: 'ignores the cutoff in a merge',
@@ -75,7 +77,7 @@ const found: readonly Omit<Bug, 'test'>[] = [
         const wins = isBlind && context === undefined && compareStamps(stamp, set.cutoff) > 0
         return original(wins && !hasApplied(set, mutation) ? { ...set, versions: [] } : set, mutation, ...rest)
       }),
-    foundBySeed: 0,
+    foundBySeed: 255,
   },
   {
     name: 'ignores what acks say about a first pass',
@@ -86,7 +88,11 @@ const found: readonly Omit<Bug, 'test'>[] = [
     name: 'accepts an ack with the new version alone, whatever else it has seen',
     plant: () =>
       wrapFunction(agreesWith, (original, merged, sent) => original({ ...merged, vector: sent.vector }, sent)),
-    foundBySeed: 0,
+    test: {
+      file: 'test/sim/cluster/write-order.test.ts',
+      name: 'Write order: a write replaces a value of which its witness has only a trace in the vector',
+    },
+    foundBySeed: 89,
   },
   {
     name: 'accepts an ack that shows no value',
@@ -95,7 +101,7 @@ const found: readonly Omit<Bug, 'test'>[] = [
         agreesWith,
         (original, merged, sent) => merged.versions.every(({ tombstone }) => tombstone) || original(merged, sent),
       ),
-    foundBySeed: 0,
+    foundBySeed: 29,
   },
   {
     name: 'stamps a second pass above the cutoff of one replica only',
@@ -178,7 +184,7 @@ const found: readonly Omit<Bug, 'test'>[] = [
           ? set
           : original(set, kept),
       ),
-    foundBySeed: 0,
+    test: copies('a write with a context that two replicas named is shown once, and both copies are replaced together'),
   },
   {
     name: 'forgets the id of a write that has no version left',
@@ -197,7 +203,7 @@ const found: readonly Omit<Bug, 'test'>[] = [
   {
     name: 'looks for an idempotency key in the set of one replica',
     plant: () => withOptions(QuorumReads, () => ({ fetchesAllSets: false })),
-    foundBySeed: 0,
+    test: copies('a put or delete with an idempotency key is not applied again, whichever replica missed it'),
   },
 
   // Purges.
@@ -224,8 +230,11 @@ const found: readonly Omit<Bug, 'test'>[] = [
         const { vector } = original(replicas, graceMs).stable
         return { stable: { vector, horizonMs: original(idle, graceMs).stable.horizonMs }, pending: undefined }
       }),
-    foundBySeed: 0,
+    test: {
+      file: 'test/versions/stability.test.ts',
+      name: 'stableOf() holds a time back until the dots of that time are stable',
+    },
   },
 ]
 
-export const bugs: readonly Bug[] = found.map((bug) => ({ ...bug, test: randomSweep }))
+export const bugs: readonly Bug[] = planted.map((bug) => ({ test: randomSweep, ...bug }))

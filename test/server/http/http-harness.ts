@@ -141,6 +141,13 @@ export class Harness {
     return ca === undefined ? connect(this.port, '127.0.0.1') : connectTls(this.port, '127.0.0.1', { ca })
   }
 
+  /** Like `connect`, but also returns the TCP socket below TLS, which alone can send a reset. */
+  connectWithTcp(): { readonly socket: Socket; readonly tcp: Socket } {
+    const ca = this.#path?.tls?.ca
+    const tcp = connect(this.port, '127.0.0.1')
+    return { socket: ca === undefined ? tcp : connectTls({ socket: tcp, host: '127.0.0.1', ca }), tcp }
+  }
+
   /** Returns the server's socket of the next connection. */
   nextSocket(): Promise<Socket> {
     const { promise, resolve } = Promise.withResolvers<Socket>()

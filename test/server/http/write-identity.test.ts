@@ -69,12 +69,12 @@ testEveryPath(
     const fields = `HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: ${body.length}`
     for (const line of [`PUT ${path}`, 'POST /v1/batch/default']) {
       for (const leave of ['destroy', 'resetAndDestroy'] as const) {
-        const socket = harness.connect()
+        const { socket, tcp } = harness.connectWithTcp()
         socket.write(harness.onPath(`${line} ${fields}\r\n\r\n${body}`))
         await until('the write has started', () => coordinator.held.length === 1)
         const signal = (coordinator.lastOptions as WriteOptions).signal!
         assert.equal(signal.aborted, false)
-        socket[leave]()
+        tcp[leave]()
         await until(`the signal of ${line} aborts after ${leave}`, () => signal.aborted)
         coordinator.held.pop()!()
       }

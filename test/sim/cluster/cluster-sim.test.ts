@@ -180,7 +180,8 @@ test('ClusterSim: a down replica gets a write whose coordinator was killed befor
   assert.equal(client.held(first, 'key'), 'value')
   assert.equal(first.node.hints.count, 0)
   last.start()
-  client.settle()
+  // Exchanges find the difference.
+  sim.pass(10_000)
   for (const node of [second, last]) assert.equal(client.held(node, 'key'), 'value', node.name)
   sim.dispose()
 })

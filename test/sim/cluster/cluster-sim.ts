@@ -146,8 +146,12 @@ export type ClusterSimOptions = {
   readonly thinkMsMax?: number
   /** Faults strike this many times as often as usual. Default: 1. */
   readonly faultRate?: number
+  /** Slow links delay only merges, so a replica that is behind can still coordinate at full speed. */
+  readonly lagsOnlyMerges?: boolean
   /** With the fault `lag`, one in this many links is slow. Default: 3. */
   readonly lagOneIn?: number
+  /** Clients read this many times less often than usual. Reads repair replicas, which hides faults. */
+  readonly readsOneIn?: number
   /** Share of deletes among the writes. Default: 25. */
   readonly deletePercent?: number
   /** Maximum offset of a clock with the fault `offset`. Default: 240. */
@@ -310,7 +314,9 @@ export class ClusterSim {
       this.#byName.set(node.name, node)
       node.exchangePauseMs = options.exchangePauseMs ?? exchangePauseMs
     }
-    this.network.namesWrite = (bytes) => bytes[0] === Channel.data && bytes[dataBodyStart + 1] === PeerMessageType.write
+    const typeOf = (bytes: Uint8Array) => (bytes[0] === Channel.data ? bytes[dataBodyStart + 1] : undefined)
+    this.network.namesWrite = (bytes) => typeOf(bytes) === PeerMessageType.write
+    if (options.lagsOnlyMerges === true) this.network.canLag = (bytes) => typeOf(bytes) === PeerMessageType.merge
     this.network.deliver = (from, to, bytes, sentMs) => {
       this.note('m', from, to, bytes.length)
       this.#byName.get(to)?.receive({ nodeId: idOf(from), address: from }, bytes, sentMs)
@@ -772,7 +778,11 @@ export class ClusterSim {
     const slowMs = random.pick(lagsMs)
     for (const from of nodes) {
       for (const to of nodes)
-        network.lag(from.name, to.name, random.chance(1, this.options.lagOneIn ?? 3) ? slowMs * 4 ** (random.fraction() - 0.5) : 0)
+        network.lag(
+          from.name,
+          to.name,
+          random.chance(1, this.options.lagOneIn ?? 3) ? slowMs * 4 ** (random.fraction() - 0.5) : 0,
+        )
     }
   }
 

@@ -134,6 +134,18 @@ test('History: a blind quorum write replaces acknowledged writes, whatever the c
   assert.equal(deleted.ends([], { clocksApartMs }), 'lost write')
 })
 
+test('History: a blind write may show and then lose to an earlier one, but only while it runs', () => {
+  const endOf = (readMs: number): string | undefined => {
+    const story = new Story()
+    const earlier = story.put(0, 10, { acks: 1, witnesses: 1 })
+    const later = story.put(20, 100, { acks: 3, witnesses: 3 })
+    story.read(30, 40, [later]).read(readMs, readMs + 10, [earlier])
+    return story.ends([later], { clocksApartMs: 200 })
+  }
+  assert.equal(endOf(50), undefined)
+  assert.equal(endOf(110), 'resurrection')
+})
+
 test('History: below a majority, clocks order blind writes, but a session keeps its order', () => {
   const verdictOf = (clocksApartMs: number, more: Written = {}): string | undefined => {
     const story = new Story()

@@ -397,7 +397,9 @@ class KeyChecker {
   #mayCover(by: WriteRecord, write: WriteRecord, observation: Observation): boolean {
     if (by.context !== undefined) return by.context.shown.includes(write.id)
     const isInReach = write.beganMs <= lastStampOf(by) || (write.context === undefined && this.#mayOutrank(by, write))
-    if (!isInReach || (isBlind(write) && isBlind(by) && this.#follows(write, by))) return false
+    // Its first pass may lose to an earlier write, so the order holds only where it is known to be complete.
+    const isOrdered = isBlind(write) && isBlind(by) && this.#follows(write, by) && isKnownTo(write, observation)
+    if (!isInReach || isOrdered) return false
     return !this.#hasOutlived(write, by, observation)
   }
 

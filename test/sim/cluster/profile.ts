@@ -75,20 +75,37 @@ const streaks = {
 } satisfies Partial<ClusterSimOptions>
 
 /**
- * All kinds of writes follow each other closely on two keys, by clocks that differ. Few links are
- * slow, so most writes end before the next one begins, but miss a replica.
+ * Replicas miss writes, and then coordinate the next ones. Hardly any read repairs them, so the
+ * order of writes rests on what the acks say.
  */
 const conflicts = {
-  nodes: 5,
-  faults: ['lag', 'lag'],
-  lagOneIn: 6,
+  nodes: 3,
   conflict: 'siblings',
-  clients: 6,
-  thinkMsMax: 60,
+  lagsOnlyMerges: true,
+  readsOneIn: 10,
   valueBytes: 10,
-  deletePercent: 20,
   exchangePauseMs: seldomMs,
+} satisfies Partial<ClusterSimOptions>
+/** Puts follow deletes by wrong clocks. Few writes overlap, because those may replace each other. */
+const afterDeletes = {
+  faults: ['lag', 'offset'],
+  offsetMsMax: 240,
+  features: ['ownResponses', 'blindWrites'],
+  clients: 2,
+  thinkMsMax: 20,
+  deletePercent: 30,
   keys: ['{tag0}key0', '{tag0}key1'],
+} satisfies Partial<ClusterSimOptions>
+/** Writes of all levels meet on one key, and each of them reaches other replicas. */
+const crowded = {
+  faults: ['lag'],
+  faultRate: 100,
+  lagOneIn: 2,
+  features: ['ownResponses', 'levels', 'blindWrites'],
+  clients: 10,
+  thinkMsMax: 300,
+  deletePercent: 0,
+  keys: ['{tag0}key0'],
 } satisfies Partial<ClusterSimOptions>
 
 type Theme = 'mixed' | 'order' | 'conflicts' | 'streaks' | 'purges' | 'oneFault'
@@ -110,10 +127,12 @@ const themes: readonly Theme[] = [
 export function profileOf(seed: string, operations: number): ClusterSimOptions {
   const random = new SeededRandom(`theme ${seed}`)
   const theme = themes[Number(seed) % themes.length] ?? random.pick(themes)
+  if (theme === 'conflicts')
+    return { seed, operations, ...conflicts, ...(random.chance(1, 4) ? afterDeletes : crowded) }
   const profile =
     theme === 'mixed' ? mixedProfileOf(seed, operations) : themedProfileOf(seed, operations, theme, random)
   // The checker is sharpest with equal clocks. Wrong ones test that order does not rely on them.
-  const offsetMsMax = theme === 'conflicts' ? 240 : random.pick([0, 0, 5, 240, 240])
+  const offsetMsMax = random.pick([0, 0, 5, 240, 240])
   const faults: FaultKind[] = [...profile.faults]
   if (offsetMsMax > 0) faults.push('offset')
   // Without leaps, no tombstone of a blind delete may be purged.
@@ -128,8 +147,6 @@ function themedProfileOf(seed: string, operations: number, theme: Theme, random:
   if (theme === 'oneFault') return { ...common, ...oneFault }
   if (theme === 'purges') return { ...common, ...purges }
   if (theme === 'streaks') return { ...common, ...streaks }
-  if (theme === 'conflicts')
-    return { ...common, ...conflicts, features: clientsOf(seed, ['blindWrites', 'levels', 'retries', 'ownResponses']).features }
   // Few clients write few keys while replicas lag. Writes that overlap could replace each other in
   // any order, which would hide faults.
   const isWeak = random.chance(1, 5)

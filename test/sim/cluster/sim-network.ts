@@ -54,6 +54,8 @@ export class SimNetwork {
    * It is late more often than others, since that is when it can do harm.
    */
   namesWrite: (bytes: Uint8Array) => boolean = () => false
+  /** Whether a slow link delays a message. */
+  canLag: (bytes: Uint8Array) => boolean = () => true
   sent = 0
   lost = 0
   repeated = 0
@@ -91,7 +93,8 @@ export class SimNetwork {
     const isFavored = lateOneIn > 0 && bytes !== undefined && this.namesWrite(bytes)
     const lateMs = this.#draws(isFavored ? lateWriteOneIn : lateOneIn) ? this.#random.fraction() * lateMsMax : 0
     if (lateMs > 0) this.#lateUntilMs = Math.max(this.#lateUntilMs, this.#events.nowMs + lateMs)
-    const lagMs = this.#lagsMs.size > 0 ? (this.#lagsMs.get(linkOf(from, to)) ?? 0) : 0
+    const isLagging = this.#lagsMs.size > 0 && (bytes === undefined || this.canLag(bytes))
+    const lagMs = isLagging ? (this.#lagsMs.get(linkOf(from, to)) ?? 0) : 0
     const delayMs = clogMs + lateMs + lagMs + usualDelayMs + this.#random.fraction() ** 4 * this.faults.delayMsMax
     const size = bytes?.length ?? 0
     const sentMs = this.#events.nowMs

@@ -433,7 +433,7 @@ export class Workload {
     client.key = key
     const known = client.seen.get(space.prefix + key)
     const isBlind = random.chance(isMostlyBlind ? 6 : 2, 10)
-    if (random.chance(known === undefined && !isBlind ? 8 : 4, 10))
+    if (random.chance(known === undefined && !isBlind ? 8 : 4, 10 * (this.#sim.options.readsOneIn ?? 1)))
       return { key, r: client.session === undefined ? this.#drawLevel(space) : 'one' }
     const kind = random.chance(this.#sim.options.deletePercent ?? deletePercentDefault, 100) ? 'delete' : 'put'
     return this.#drawWrite(client, bucket, key, kind, isBlind ? undefined : known)
