@@ -98,7 +98,7 @@ export const bugs: readonly Bug[] = [
         return { stable: { ...stable, vector }, pending }
       }),
     test: regression('gc grace. Deletes hold although a replica was down for weeks'),
-    foundBySeed: 1_000_345,
+    foundBySeed: 1_000_106,
   },
   {
     name: 'forgets expired values by the fastest clock',

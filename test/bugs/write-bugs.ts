@@ -77,7 +77,10 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
         const wins = isBlind && context === undefined && compareStamps(stamp, set.cutoff) > 0
         return original(wins && !hasApplied(set, mutation) ? { ...set, versions: [] } : set, mutation, ...rest)
       }),
-    foundBySeed: 255,
+    test: {
+      file: 'test/versions/mutation.test.ts',
+      name: 'apply() stores a first pass only if it is later than the cutoff and has no siblings',
+    },
   },
   {
     name: 'ignores what acks say about a first pass',
@@ -184,7 +187,7 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
           ? set
           : original(set, kept),
       ),
-    test: copies('a write with a context that two replicas named is shown once, and both copies are replaced together'),
+    test: copies('a replica does not name a hedged write that reaches it after it was replaced'),
   },
   {
     name: 'forgets the id of a write that has no version left',

@@ -152,6 +152,8 @@ export type ClusterSimOptions = {
   readonly lagOneIn?: number
   /** Clients read this many times less often than usual. Reads repair replicas, which hides faults. */
   readonly readsOneIn?: number
+  /** Clients read a key before they write it, and always send the context. */
+  readonly hasOnlyContexts?: boolean
   /** Share of deletes among the writes. Default: 25. */
   readonly deletePercent?: number
   /** Maximum offset of a clock with the fault `offset`. Default: 240. */

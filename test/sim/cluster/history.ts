@@ -374,7 +374,8 @@ class KeyChecker {
   /**
    * Returns the writes that an observation does not account for. It accounts for those that it
    * shows, deletes, values that may have expired, and all that these may have covered, directly or
-   * indirectly. Withdrawn creates are accounted for, too, but cover nothing.
+   * indirectly. Withdrawn creates are accounted for, too, but cover nothing. So are blind writes
+   * whose first pass may have lost, unless the observation must reflect the complete write.
    */
   #unaccountedIn(observation: Observation, shown: readonly number[]): readonly WriteRecord[] {
     const stack: WriteRecord[] = []
@@ -385,21 +386,23 @@ class KeyChecker {
       if (isRoot) stack.push(write)
       else open.push(write)
     }
+    const blind: WriteRecord[] = []
     // The latest writes cover the most, so they come first.
     for (let by = stack.pop(); by !== undefined && open.length > 0; by = stack.pop()) {
+      if (isBlind(by)) blind.push(by)
       const left: WriteRecord[] = []
       for (const write of open) (this.#mayCover(by, write, observation) ? stack : left).push(write)
       open = left
     }
-    return open.filter(({ isWithdrawn }) => isWithdrawn !== true)
+    const mayHaveLost = (write: WriteRecord): boolean =>
+      isBlind(write) && !isKnownTo(write, observation) && blind.some((by) => this.#mayOutrank(by, write))
+    return open.filter((write) => write.isWithdrawn !== true && !mayHaveLost(write))
   }
 
   #mayCover(by: WriteRecord, write: WriteRecord, observation: Observation): boolean {
     if (by.context !== undefined) return by.context.shown.includes(write.id)
     const isInReach = write.beganMs <= lastStampOf(by) || (write.context === undefined && this.#mayOutrank(by, write))
-    // Its first pass may lose to an earlier write, so the order holds only where it is known to be complete.
-    const isOrdered = isBlind(write) && isBlind(by) && this.#follows(write, by) && isKnownTo(write, observation)
-    if (!isInReach || isOrdered) return false
+    if (!isInReach || (isBlind(write) && isBlind(by) && this.#follows(write, by))) return false
     return !this.#hasOutlived(write, by, observation)
   }
 

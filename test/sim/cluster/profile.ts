@@ -36,11 +36,17 @@ const restarting: readonly FaultKind[] = ['kill', 'shard', 'power', 'diskError']
  */
 const outages = {
   nodes: 3,
-  // Lost messages would hold up exchanges.
-  faults: ['outage', 'repeat', 'delay', 'skew', 'repeat', 'delay', 'skew'],
+  // Lost messages would hold up exchanges. Churn recycles memory.
+  faults: ['outage', 'churn', 'churn'],
+  features: [],
+  durability: 'sync',
+  deletePercent: 40,
+  // The tombstones of blind writes wait for the horizon, which takes longer than a run.
+  hasOnlyContexts: true,
+  conflict: 'siblings',
   exchangePauseMs: 100,
   thinkMsMax: 6000,
-  valueBytes: largeValueBytes,
+  valueBytes: 10,
   keys: keysInTwoPartitions(16),
 } satisfies Partial<ClusterSimOptions>
 

@@ -432,8 +432,10 @@ export class Workload {
     const key = usual.includes(client.key) && random.chance(1, 2) ? client.key : random.pick(keys)
     client.key = key
     const known = client.seen.get(space.prefix + key)
-    const isBlind = random.chance(isMostlyBlind ? 6 : 2, 10)
-    if (random.chance(known === undefined && !isBlind ? 8 : 4, 10 * (this.#sim.options.readsOneIn ?? 1)))
+    const { hasOnlyContexts = false, readsOneIn = 1 } = this.#sim.options
+    const isBlind = !hasOnlyContexts && random.chance(isMostlyBlind ? 6 : 2, 10)
+    const mustRead = hasOnlyContexts && known === undefined
+    if (mustRead || random.chance(known === undefined && !isBlind ? 8 : 4, 10 * readsOneIn))
       return { key, r: client.session === undefined ? this.#drawLevel(space) : 'one' }
     const kind = random.chance(this.#sim.options.deletePercent ?? deletePercentDefault, 100) ? 'delete' : 'put'
     return this.#drawWrite(client, bucket, key, kind, isBlind ? undefined : known)

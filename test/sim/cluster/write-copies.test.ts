@@ -66,6 +66,18 @@ for (const kind of ['blind write', 'write with a context'] as const) {
   })
 }
 
+test('Copies: a replica does not name a hedged write that reaches it after it was replaced', () => {
+  const { sim, client, replicas, other, context } = simCluster('late request')
+  const [slow, second] = replicas
+  sim.network.clog(other.name, slow.name, 1000)
+  const written = client.put(other, 'key', 'hedged', { context })
+  assert.equal(client.held(slow, 'key'), 'base')
+  client.put(second, 'key', 'next', { context: written.context, w: 'all' })
+  sim.pass(1500)
+  assertShown(client, ['next'], 'After the late request')
+  sim.dispose()
+})
+
 test('Copies: a put or delete with an idempotency key is not applied again, whichever replica missed it', () => {
   for (const value of ['keyed', undefined]) {
     const { sim, client, replicas } = simCluster('keyed')
