@@ -232,10 +232,12 @@ test('Regression: gc grace. Deletes hold although a replica was down for weeks (
   const { sim } = client
   const keys = Array.from({ length: 20 }, (_, index) => `{tag}away${index}`)
   const [first, second, third] = sim.replicasOf(key)
-  for (const each of keys) client.put(first!, each, 'old', { w: 'all' })
+  // The horizon keeps the tombstones of blind writes. Those of the other half depend on dots alone.
+  const contextOf = (each: string) => (keys.indexOf(each) % 2 === 0 ? undefined : client.get(first!, each).context)
+  for (const each of keys) client.put(first!, each, 'old', { w: 'all', context: contextOf(each) })
   client.settle()
   kill(client, third!)
-  for (const each of keys) client.delete(first!, each)
+  for (const each of keys) client.delete(first!, each, { context: contextOf(each) })
   // A month passes, hints grow too old, and memory is recycled many times.
   for (const { clock } of sim.nodes) clock.jumpEpoch(30 * 86_400_000)
   sim.pass(60_000)

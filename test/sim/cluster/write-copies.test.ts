@@ -69,10 +69,13 @@ for (const kind of ['blind write', 'write with a context'] as const) {
 test('Copies: a replica does not name a hedged write that reaches it after it was replaced', () => {
   const { sim, client, replicas, other, context } = simCluster('late request')
   const [slow, second] = replicas
+  // Only the request to name the write is late. A late merge would remove the copy.
   sim.network.clog(other.name, slow.name, 1000)
-  const written = client.put(other, 'key', 'hedged', { context })
-  assert.equal(client.held(slow, 'key'), 'base')
-  client.put(second, 'key', 'next', { context: written.context, w: 'all' })
+  const hedged = client.begin(other, 'key', 'hedged', { context })
+  sim.pass(1)
+  sim.network.clog(other.name, slow.name, 0)
+  sim.pass(500)
+  client.put(second, 'key', 'next', { context: hedged.response!.context, w: 'all' })
   sim.pass(1500)
   assertShown(client, ['next'], 'After the late request')
   sim.dispose()
