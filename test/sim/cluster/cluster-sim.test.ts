@@ -113,7 +113,7 @@ test('ClusterSim: with far more data than memory, no write is lost and no delete
     run({ seed: `tables ${seed}`, nodes: 3, hasManyKeys: true, operations: 800 })
 })
 
-test('ClusterSim: writes acknowledged by fallbacks survive rolling crashes and a lost replica disk', () => {
+test('ClusterSim: writes acknowledged by fallbacks survive rolling crashes and a lost replica disk (slow)', () => {
   const keys = Array.from({ length: 40 }, (_, index) => `{tag${index % 10}}key${index}`)
   for (let seed = 0; seed < 3 * scale; seed++) {
     const sim = new ClusterSim({ seed: `fallbacks ${seed}`, nodes: 5, operations: 0, faults: [], keys, sloppy: true })

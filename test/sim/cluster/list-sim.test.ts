@@ -40,7 +40,7 @@ function run(name: string, seeds: number, listsMin: number, options: Partial<Clu
   assert.ok(listed >= seeds * listsMin * scale, `${listed} lists`)
 }
 
-test('Lists: under all faults, acknowledged keys are listed once and deleted keys never', () => {
+test('Lists: under all faults, acknowledged keys are listed once and deleted keys never (slow)', () => {
   run('lists', 3, 4, { faults: faultKinds })
 })
 

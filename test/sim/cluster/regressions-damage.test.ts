@@ -266,7 +266,7 @@ for (const [when, isBeforeJoin] of [
   })
 }
 
-test('Regression: damage is remembered across restarts until it is repaired', () => {
+test('Regression: damage is remembered across restarts until it is repaired (slow)', () => {
   const { client, sim, second, bad } = filled('damage and one more start')
   second.kill()
   bad.kill()

@@ -34,7 +34,7 @@ function seen({ sim }: SimClient, at: SimNode, timeoutMs = 500): string {
   return response!
 }
 
-test('Regression: restoring an old disk image does not bring back deleted values', () => {
+test('Regression: restoring an old disk image does not bring back deleted values (slow)', () => {
   const client = simCluster('old copy')
   const { sim } = client
   const [first, second, third] = sim.replicasOf(key)

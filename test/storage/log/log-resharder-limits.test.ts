@@ -6,7 +6,7 @@ import { temporaryDirectory } from '../../support/temporary-directory.ts'
 
 const MiB = 1024 * 1024
 
-test('A store refuses to start if a value is too large for the new segments, and keeps it', async (t) => {
+test('A store refuses to start if a value is too large for the new segments, and keeps it (slow)', async (t) => {
   const dir = temporaryDirectory(t)
   const large = { dir, shards: 1, durability: 'os', valueBytesMax: 16 * MiB, memoryBytes: 1100 * MiB } as const
   {
