@@ -9,12 +9,12 @@ import type { Readable } from 'node:stream'
 import type { SunwiseError } from '../../base/errors.ts'
 import { type CommandContext, clientOf, integerFrom, parsedOption, textOption } from '../command-context.ts'
 import { type ExitCode, exitCodeOf, reportFailure } from '../failure.ts'
-import { ImportReader, type Piece } from './import-reader.ts'
-import { parseImportRecord } from './import-record.ts'
-import { Importer } from './importer.ts'
 import { ProgressBar, type ProgressState } from '../progress.ts'
 import { formatBytes, formatCount, formatDuration } from '../quantity.ts'
 import { note, print } from '../terminal.ts'
+import { ImportReader, type Piece } from './import-reader.ts'
+import { parseImportRecord } from './import-record.ts'
+import { Importer } from './importer.ts'
 
 const CHUNK_BYTES = 256 * 1024
 /** Number of problems that are printed. Further ones are only counted. */
