@@ -127,6 +127,8 @@ export type NodeOptions = {
   readonly sharedRouting: SharedRouting
   /** Allocates memory for values and contexts of responses. Default: a new array for each. */
   readonly allocate?: Allocate
+  /** Returns whether this node was away, and has yet to learn what changed meanwhile. */
+  readonly isCatchingUp?: () => boolean
   /** Called when this node has switched to another epoch. */
   readonly adopted?: (topology: Topology) => void
   /** Called each time another node shows a different topology for the same epoch. */

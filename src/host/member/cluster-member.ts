@@ -542,6 +542,7 @@ export class ClusterMember {
       describe: (sinceMs) => host.status.describe(sinceMs),
       sharedRouting: host.sharedRouting,
       allocate: Buffer.allocUnsafe,
+      isCatchingUp: () => this.#gate?.isCatchingUp === true,
       adopted: (topology) => this.#adopt(topology),
       logger: host.logger,
       forked: (epoch, nodeId) => this.#noteFork(epoch, nodeId),

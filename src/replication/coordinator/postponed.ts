@@ -12,6 +12,8 @@ export type PostponedOptions = {
   readonly budget: ByteBudget
   /** Returns why a request of this size is refused, or undefined if it is accepted. */
   readonly refusal: (bytes: number) => SunwiseError | undefined
+  /** Returns whether this node was away, and has yet to learn what changed meanwhile. */
+  readonly isCatchingUp?: () => boolean
 }
 
 /** The nodes that a request needs for its quorum. `groups` and `fallbacks` return the current nodes. */
@@ -45,13 +47,14 @@ export class Postponed {
 
   /**
    * Begins a request. If too few replicas respond and others are only suspected, first waits up to
-   * `suspectWaitMs` for them to respond.
+   * `suspectWaitMs` for them to respond, and for this node to catch up with them.
    */
   whenReachable(needed: Needed, begin: () => void, untilMs?: number): void {
     const { groups, fallbacks, level, heldBytes, deadlineMs } = needed
     const routing = this.#options.routing()
     const areAllThere = groups().every((group) => group.every((node) => routing.isAlive(node)))
-    if (areAllThere || !waitsForSuspects(groups(), level, fallbacks(), routing)) return begin()
+    const isReady = areAllThere || !waitsForSuspects(groups(), level, fallbacks(), routing)
+    if (isReady && (untilMs === undefined || this.#options.isCatchingUp?.() !== true)) return begin()
     const endMs = untilMs ?? Math.min(deadlineMs, this.#options.clock.monotonicMs() + suspectWaitMs)
     if (!this.add(heldBytes, endMs, () => this.whenReachable(needed, begin, endMs))) begin()
   }

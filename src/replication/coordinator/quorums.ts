@@ -57,6 +57,10 @@ export type QuorumsOptions = {
   readonly hints: HintSink
   /** Returns the current topology. */
   readonly routing: () => Routing
+  /** Returns a bucket of the current topology. The object is the same until a bucket changes. */
+  readonly bucketOf?: (id: number) => Bucket | undefined
+  /** See `PostponedOptions`. */
+  readonly isCatchingUp?: () => boolean
   /** 16 bytes that all nodes of the cluster share. */
   readonly clusterKey: Uint8Array
   /** Durability for buckets that do not set one. */
@@ -243,7 +247,12 @@ export class Quorums implements Majorities {
       signal: options.signal,
       beganMs: options.beganMs,
     }
-    this.#whenWritable(write, () => this.#writes.write(write, done))
+    const { bucketOf } = this.#options
+    const settings = bucketOf?.(bucket.id)
+    // The mutation depends on the bucket's settings, which this node may learn while the write waits.
+    this.#whenWritable(write, () =>
+      bucketOf?.(bucket.id) === settings ? this.#writes.write(write, done) : done(bucketsChanged(), undefined),
+    )
   }
 
   #whenWritable({ bucket, key, mutation, level, sloppy, deadlineMs }: QuorumWrite, begin: () => void): void {
@@ -302,4 +311,8 @@ export class Quorums implements Majorities {
   #deadline(timeoutMs: number | undefined): number {
     return this.#options.clock.monotonicMs() + (timeoutMs ?? Limits.timeoutMsDefault)
   }
+}
+
+function bucketsChanged(): SunwiseError {
+  return new SunwiseError('NOT_READY', 'The buckets have changed while this node was away; try again')
 }
