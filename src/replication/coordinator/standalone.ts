@@ -39,7 +39,7 @@ export function standalone(
   readonly quorums: Quorums
 } {
   const random = new SeededRandom(0)
-  const hints = { missed: noPeers, keep: noPeers }
+  const hints = { missed: noPeers, missedHere: noPeers, keep: noPeers }
   const own = new OwnReplica({ ...options, hints })
   const quorums = new Quorums({
     ...options,

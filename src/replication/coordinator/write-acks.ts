@@ -371,13 +371,14 @@ export class WriteAcks {
     operation.silentAtMs = Number.POSITIVE_INFINITY
     if (missed.size === 0 && waiting.size === 0) return
     const silent = waiting.nodes().filter((node) => waiting.get(node) === undefined)
+    const holders = acks.nodes().filter((node) => !acks.get(node)!.isFallback)
     for (const node of [...missed.nodes(), ...silent]) {
-      // If this node's own shard fails, it cannot store a hint either. An exchange repairs it.
-      if (covered.has(node) || node === self) continue
+      if (covered.has(node)) continue
       covered.set(node, true)
       // If this node has the write, the hint is delivered with what it then has of the key.
-      if (acks.get(self)?.isFallback === false) hints.missed(node, bucket.id, key)
-      else hints.keep(node, bucket.id, key, bytes, 'os', () => {})
+      if (holders.includes(self)) hints.missed(node, bucket.id, key)
+      else if (node !== self) hints.keep(node, bucket.id, key, bytes, 'os', () => {})
+      else if (holders.length > 0) hints.missedHere(holders[0]!, key)
     }
   }
 }

@@ -191,6 +191,10 @@ export class HintStore implements HintSink {
     } else if (!hint.isKeeping || !hint.isWaiting) this.#keep(hint)
   }
 
+  missedHere(holder: string, key: Uint8Array): void {
+    this.#options.tracker.markDirty(partitionOfKey(key), holder)
+  }
+
   keep(
     target: string,
     bucketId: number,

@@ -161,6 +161,11 @@ export type HintSink = {
    */
   missed(target: string, bucketId: number, key: Uint8Array): void
   /**
+   * For a write that this node's own shard missed, which could not store a hint either: an exchange
+   * with `holder` repairs the key soon.
+   */
+  missedHere(holder: string, key: Uint8Array): void
+  /**
    * For a key that this node does not replicate: stores the versions themselves. `done` without an
    * error means that they are stored with the requested durability.
    */

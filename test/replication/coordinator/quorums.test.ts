@@ -61,7 +61,7 @@ function fixture(self: string, replicas: readonly string[] = ['a', 'b', 'c'], pe
       },
       calls,
     ),
-    hints: { missed: () => {}, keep: () => {} },
+    hints: { missed: () => {}, missedHere: () => {}, keep: () => {} },
     routing: () => ({
       epoch: 1,
       readersOf: () => replicas,

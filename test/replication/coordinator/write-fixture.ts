@@ -60,6 +60,7 @@ export class WriteFixture {
 
   readonly hints: HintSink = {
     missed: (node) => this.hinted.push(`key for ${node}`),
+    missedHere: (node) => this.hinted.push(`exchange with ${node}`),
     keep: (node) => this.hinted.push(`set for ${node}`),
   }
 

@@ -45,6 +45,20 @@ function refuse(node: SimNode, code: ErrorCode, outcome: 'none' | 'unknown', tim
   }
 }
 
+test('Coordinator: a receiver whose own disk refused a write gets it without waiting for a routine exchange', () => {
+  const { sim, client } = simCluster('own disk', 3, { exchangePauseMs: neverMs })
+  const [at] = sim.replicasOf('key') as [SimNode]
+  const { localShards } = at.node
+  const { merge } = localShards
+  refuse(at, 'DISK_FULL', 'none', 1)
+  localShards.merge = (...requested) => requested[6](new SunwiseError('DISK_FULL', 'Refused by the test'), undefined)
+  client.put(at, 'key', 'value')
+  sim.pass(2000)
+  assert.equal(client.held(at, 'key'), undefined)
+  localShards.merge = merge
+  assert.ok(sim.passUntil(() => client.held(at, 'key') === 'value', 30_000))
+})
+
 test('Coordinator: the next replica takes a write that the first one refuses', () => {
   for (const code of ['TABLE_CORRUPT', 'SHARD_UNAVAILABLE', 'DISK_FULL'] as const) {
     const { sim, client } = simCluster(`next replica ${code}`, 5)
