@@ -267,6 +267,11 @@ export const Limits = {
   shardColdCommandsMax: 4096,
   shardColdBytesMax: 16 * MiB,
   /**
+   * Memory for the table blocks that one thread is reading for its own requests. At the limit,
+   * further reads wait in their shards.
+   */
+  threadLoadBytesMax: 4 * MiB,
+  /**
    * Memory per replicated partition for the list of records that will leave its hash tree
    * (storage/partitions/purge-list.ts). It fits about a thousand deletes and expiring versions,
    * and is no larger than the tree. If there are more, the ones that expire last are omitted, and

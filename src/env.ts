@@ -110,6 +110,11 @@ export type Disk = {
    */
   readHandleNow(handle: number, buffer: Uint8Array, start: number, end: number, at: number): number
   /**
+   * Like `readHandleNow`, but `done` runs later. If the file is closed before that, the result is
+   * an error or the bytes of another file.
+   */
+  readHandle(handle: number, buffer: Uint8Array, start: number, end: number, at: number, done: ReadDone): void
+  /**
    * Creates or reopens a file, fills it with zeros up to `bytes`, and makes its content and its
    * directory entry durable. Later writes below `bytes` need no new space, so `DISK_FULL` is
    * reported here. After an error, the file may exist with some of the zeros.

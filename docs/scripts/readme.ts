@@ -224,6 +224,7 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   ringMessageBytesMax: undefined,
   shardColdCommandsMax: undefined,
   shardColdBytesMax: undefined,
+  threadLoadBytesMax: undefined,
   purgeListBytesMax: undefined,
   shardComparesPendingMax: undefined,
   shardResponsesPendingMax: undefined,

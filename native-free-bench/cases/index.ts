@@ -5,6 +5,7 @@ import { clientGet, clientMix, clientProxy, clientPut, clientSerial } from './cl
 import { clusterKill, clusterSlowNode } from './cluster-faults.ts'
 import { clusterGet, clusterPut } from './cluster-get-put.ts'
 import { clusterJoin } from './cluster-join.ts'
+import { coldGetConcurrent, coldGetSerial } from './cold-get.ts'
 import { httpGet, httpPipelined, httpPut } from './http-get-put.ts'
 import { memoryGet, memoryGetInto } from './memory-get.ts'
 import { strongGet, strongIncrement, strongPut } from './strong.ts'
@@ -15,7 +16,7 @@ import { unsyncedPut } from './unsynced-put.ts'
 import { ycsb } from './ycsb.ts'
 
 export const allCases: readonly Case[] = [
-  ...[memoryGet, memoryGetInto, tableGet, tableGetCold],
+  ...[memoryGet, memoryGetInto, tableGet, tableGetCold, coldGetSerial, coldGetConcurrent],
   ...[syncedPut, unsyncedPut, batchPut, tableFill, tableFill1kb],
   ...ycsb,
   ...[httpGet, httpPut, httpPipelined, clientGet, clientPut, clientMix, clientSerial, clientProxy],

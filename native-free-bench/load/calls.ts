@@ -1,5 +1,6 @@
 /** The load generator for libraries and clients: loops that call a function. */
 import { setTimeout as delay } from 'node:timers/promises'
+import type { Measurement } from '../harness/case.ts'
 import type { Histogram } from './histogram.ts'
 
 /** Reading the clock after every call would cost as much as a fast call. */
@@ -33,6 +34,16 @@ export async function closedLoop(
   }
   await Promise.all(Array.from({ length: inFlight }, caller))
   return { calls, perSecond: (calls * 1000) / (performance.now() - startMs) }
+}
+
+/** Measures a number of reads, with their CPU time in all threads and their bytes from the device. */
+export async function measureReads(reads: number, inFlight: number, read: () => unknown): Promise<Measurement> {
+  const before = process.resourceUsage()
+  const { perSecond } = await closedLoop({ calls: reads }, inFlight, read)
+  const after = process.resourceUsage()
+  const cpuMicros = after.userCPUTime + after.systemCPUTime - before.userCPUTime - before.systemCPUTime
+  const deviceBytes = 512 * (after.fsRead - before.fsRead)
+  return { value: perSecond, metrics: { 'CPU µs/op': cpuMicros / reads, 'device bytes/op': deviceBytes / reads } }
 }
 
 /**

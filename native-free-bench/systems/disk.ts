@@ -1,13 +1,16 @@
-/** The disk itself: the least work that any store must do to make records durable. */
-import { closeSync, fdatasyncSync, fsyncSync, openSync, writeSync } from 'node:fs'
+/** The disk itself: the least work that any store must do to make records durable, or to read one. */
+import { closeSync, fdatasyncSync, fsyncSync, openSync, read, readSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
+import { SeededRandom } from '../../src/base/seeded-random.ts'
 import type { Measurement, System } from '../harness/case.ts'
-import { closedLoop } from '../load/calls.ts'
+import { closedLoop, measureReads } from '../load/calls.ts'
 import { defaultValueBytes, keyBytes } from '../load/dataset.ts'
+import type { RandomReadOptions } from './library-options.ts'
 
 type Options = { readonly directory: string; readonly roundMs: number; readonly recordsPerSync: number }
 
 const fileBytes = 16 * 2 ** 20
+const pageBytes = 4096
 
 /** Appends records to a preallocated file, with one write and one fdatasync per group. */
 export function append({ directory, roundMs, recordsPerSync }: Options): System {
@@ -25,4 +28,25 @@ export function append({ directory, roundMs, recordsPerSync }: Options): System 
     value: recordsPerSync * (await closedLoop({ durationMs: roundMs }, 1, commit)).perSecond,
   })
   return { run, close: () => closeSync(file) }
+}
+
+/** Reads random pages of a file as large as the data. Concurrent reads use Node's thread pool. */
+export function randomRead({ directory, keys, valueBytes, reads, inFlight }: RandomReadOptions): System {
+  const file = openSync(join(directory, `read-${process.pid}`), 'w+')
+  const random = new SeededRandom('pages')
+  const chunk = Buffer.alloc(2 ** 20)
+  random.fill(chunk)
+  let bytes = 0
+  while (bytes < keys * valueBytes) bytes += writeSync(file, chunk)
+  fsyncSync(file)
+  const nextOffset = (): number => random.below(Math.floor(bytes / pageBytes)) * pageBytes
+  const readNow = (): number => readSync(file, chunk, 0, pageBytes, nextOffset())
+  const readOnPool = (): Promise<void> =>
+    new Promise((resolve, reject) => {
+      read(file, chunk, 0, pageBytes, nextOffset(), (error) => (error === null ? resolve() : reject(error)))
+    })
+  return {
+    run: () => measureReads(reads, inFlight, inFlight === 1 ? readNow : readOnPool),
+    close: () => closeSync(file),
+  }
 }

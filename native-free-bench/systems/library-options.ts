@@ -23,3 +23,5 @@ export type LibraryYcsbOptions = LibraryOptions & YcsbOptions
 export type TableOptions = LibraryOptions & { readonly memoryBytes: number }
 
 export type ColdGetOptions = TableOptions & { readonly reads: number }
+
+export type RandomReadOptions = ColdGetOptions & { readonly valueBytes: number; readonly inFlight: number }

@@ -7,7 +7,7 @@ import { type BatchOperation, type LocalStore, open } from '../../src/index.ts'
 import type { Measurement, System } from '../harness/case.ts'
 import { dropPageCache } from '../harness/data-directory.ts'
 import { bytesWritten } from '../harness/machine.ts'
-import { closedLoop, type Throughput, timeSyncCalls } from '../load/calls.ts'
+import { closedLoop, measureReads, type Throughput, timeSyncCalls } from '../load/calls.ts'
 import { Dataset, keyBuffer, keyBytes } from '../load/dataset.ts'
 import { ycsbRound } from '../load/ycsb.ts'
 import type {
@@ -16,6 +16,7 @@ import type {
   LibraryOptions,
   LibraryYcsbOptions,
   PutOptions,
+  RandomReadOptions,
   TableOptions,
 } from './library-options.ts'
 
@@ -120,6 +121,14 @@ export async function coldTableGet(options: ColdGetOptions & { readonly inFlight
   return { run, close: () => opened.store.close() }
 }
 
+/** Reads keys that all have a value, with `get`. */
+export async function randomGet(options: RandomReadOptions): Promise<System> {
+  const { store, data } = await openLoaded(options)
+  await untilCompacted()
+  const read = async (): Promise<void> => data.checkLength((await store.get(keyBuffer(data.nextIndex())))?.value.length)
+  return { run: () => measureReads(options.reads, options.inFlight, read), close: () => store.close() }
+}
+
 type OpenOptions = LibraryOptions & { readonly memoryBytes?: number; readonly isSynced?: boolean }
 
 async function openEmpty(options: OpenOptions): Promise<Opened> {
@@ -150,11 +159,16 @@ function fillRandom({ store, data }: Opened, inFlight: number): Promise<Throughp
 async function openCompacted(options: TableOptions): Promise<Opened> {
   const opened = await openEmpty(options)
   await fillRandom(opened, 64)
+  await untilCompacted()
+  return opened
+}
+
+async function untilCompacted(): Promise<void> {
   const deadlineMs = performance.now() + compactionTimeoutMs
   while (performance.now() < deadlineMs) {
     const before = bytesWritten()
     await delay(idleMs)
-    if (bytesWritten() - before < idleBytes) return opened
+    if (bytesWritten() - before < idleBytes) return
   }
   throw new Error(`Compaction did not finish within ${compactionTimeoutMs / 1000} s`)
 }

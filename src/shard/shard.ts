@@ -66,7 +66,7 @@ import {
 } from './shard-responses.ts'
 import { publishStatistics } from './shard-statistics.ts'
 import { Steps } from './steps.ts'
-import { type WaitingCommand, WaitingCommands } from './waiting-commands.ts'
+import { WaitingCommands } from './waiting-commands.ts'
 
 export type ShardEvents = {
   /**
@@ -138,7 +138,6 @@ export class Shard {
     )
     this.#waiting = new WaitingCommands(this.store, {
       apply: ({ thread, u8, i32 }) => this.receive(thread, u8, i32, 0, u8.length),
-      fail: (command, error) => this.#failRead(command, error),
       resumed: () => {
         this.flush()
         events.resumed()
@@ -872,13 +871,6 @@ export class Shard {
     if (error.code === 'STORE_FULL') this.counts.refusedFull++
     this.#responses.toWrite(thread, requestId, errorNumberOf.get(error.code)!, OutcomeNumber.none, 0, false)
     this.#noteFailure()
-  }
-
-  /** Handles a command for which a table block could not be read. */
-  #failRead({ thread, u8, i32 }: WaitingCommand, error: SunwiseError): void {
-    const requestId = i32[CommandWord.requestId]! >>> 0
-    if (u8[0] === FrameKind.get) this.#responses.failedRead(thread, requestId, errorNumberOf.get(error.code)!)
-    else this.#refuse(thread, requestId, withoutOutcome(error))
   }
 
   #noteFailure(): void {

@@ -8,11 +8,10 @@
  * with the same hash wait behind it. This keeps commands on one key in order.
  */
 import { pad4 } from '../base/bytes.ts'
-import type { SunwiseError } from '../base/errors.ts'
 import { plantedBug } from '../base/planted-bug.ts'
 import { Limits } from '../config.ts'
 import type { Store } from '../storage/store.ts'
-import type { LoadedBlock } from '../storage/tables/table-finder.ts'
+import { type LoadedBlock, noBlocks } from '../storage/tables/loaded-blocks.ts'
 import { FrameKind } from './command.ts'
 
 export type WaitingCommand = { readonly thread: number; readonly u8: Uint8Array; readonly i32: Int32Array }
@@ -23,12 +22,9 @@ type ColdKey = { readonly hash: number; readonly commands: WaitingCommand[]; rea
 export type Continuation = {
   /** Applies a command. It can call `park` or `waitForBlock` again. */
   readonly apply: (command: WaitingCommand) => void
-  readonly fail: (command: WaitingCommand, error: SunwiseError) => void
   /** Some commands on a cold key were applied, outside an iteration. */
   readonly resumed: () => void
 }
-
-const noBlocks: readonly LoadedBlock[] = []
 
 export class WaitingCommands {
   readonly #store: Store
@@ -144,15 +140,14 @@ export class WaitingCommands {
   }
 
   #load(cold: ColdKey): void {
-    this.#store.tables.reads.load((error, loaded) => this.#resume(cold, error, loaded))
+    this.#store.tables.finder.load((loaded) => this.#resume(cold, loaded))
   }
 
   /**
    * Resumes the commands of a key after a block was read, until one of them needs another block.
    */
-  #resume(cold: ColdKey, error: SunwiseError | undefined, loaded: LoadedBlock | undefined): void {
-    let failure = error
-    if (loaded !== undefined) cold.loaded.push(loaded)
+  #resume(cold: ColdKey, loaded: LoadedBlock): void {
+    cold.loaded.push(loaded)
     this.#resuming = cold
     this.#mustLoadMore = false
     const parkedBefore = this.#parked.length
@@ -160,9 +155,7 @@ export class WaitingCommands {
       const command = cold.commands[0]!
       // If a command found no space, those behind it must wait for space too.
       if (this.#parked.length > parkedBefore) this.#parked.push(command)
-      else if (failure !== undefined) this.#continuation.fail(command, failure)
       else this.#continuation.apply(command)
-      failure = undefined
       if (this.#mustLoadMore) break
       cold.commands.shift()
       this.#coldCommands--
@@ -170,11 +163,11 @@ export class WaitingCommands {
     }
     this.#resuming = undefined
     BUG: if (plantedBug === 'releases a block that is in use' && this.#mustLoadMore)
-      this.#store.tables.reads.takeBack(cold.loaded)
+      this.#store.tables.finder.release(cold.loaded)
     if (this.#mustLoadMore) this.#load(cold)
     else {
       this.#cold.delete(cold.hash)
-      this.#store.tables.reads.takeBack(cold.loaded)
+      this.#store.tables.finder.release(cold.loaded)
     }
     this.#continuation.resumed()
   }

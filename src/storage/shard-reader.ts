@@ -4,8 +4,8 @@
  * readers can find it in a table. So a key that is found in neither was absent when memory was
  * read.
  *
- * A read that would block on a slow disk returns `notResident`. The caller then queries the shard
- * thread, which reads without blocking.
+ * A read that would block on a slow disk returns `notResident`. The caller then loads the block
+ * through `tables`, and repeats the read with it.
  *
  * There is one reader per thread and shard. It is replaced when the shard's memory is.
  */
@@ -13,20 +13,19 @@ import { copyWords, pad4 } from '../base/bytes.ts'
 import type { ActorTable } from '../versions/version-set.ts'
 import { type MemtableReader, ReadResult } from './memory/memtable-reader.ts'
 import { RecordFlag, recordBytesAt, simpleValueStart, valuePadding } from './record.ts'
+import { type LoadedBlock, noBlocks } from './tables/loaded-blocks.ts'
 import { Seek, type TableFinder } from './tables/table-finder.ts'
+
+export type BlockLoader = Pick<TableFinder, 'wanted' | 'load' | 'release'>
 
 /** The part of a reader that is needed to read keys. */
 export type KeyReader = Pick<
   MemtableReader,
-  | 'isUp'
-  | 'mayHoldUnsynced'
-  | 'recoveredPosition'
-  | 'syncedPosition'
-  | 'actors'
-  | 'neededBytes'
-  | 'readRecord'
-  | 'readValue'
+  'isUp' | 'mayHoldUnsynced' | 'recoveredPosition' | 'syncedPosition' | 'actors' | 'neededBytes' | 'readValue'
 > & {
+  readRecord: ShardReader['readRecord']
+  /** Loads the block that a read needs after `notResident`. Without it, only the shard can. */
+  readonly tables?: BlockLoader
   /** See PartitionFlags. */
   isResyncing?(partition: number): boolean
   isDamaged?(partition: number): boolean
@@ -69,6 +68,10 @@ export class ShardReader implements KeyReader {
     return this.#resident.syncedPosition
   }
 
+  get tables(): BlockLoader {
+    return this.#finder
+  }
+
   isResyncing(partition: number): boolean {
     return this.#finder.flags.isResyncing(partition)
   }
@@ -81,7 +84,12 @@ export class ShardReader implements KeyReader {
     return this.#resident.actors
   }
 
-  /** See MemtableReader. @throws TABLE_CORRUPT, DISK_FAILED */
+  /**
+   * See MemtableReader. With `loaded`, it continues a read that returned `notResident`. That read
+   * has searched memory already, so it does not see writes that began after it.
+   *
+   * @throws TABLE_CORRUPT, DISK_FAILED
+   */
   readRecord(
     partition: number,
     hash: number,
@@ -90,12 +98,15 @@ export class ShardReader implements KeyReader {
     keyStart: number,
     keyBytes: number,
     i32: Int32Array,
+    loaded: readonly LoadedBlock[] = noBlocks,
   ): number {
-    const result = this.#resident.readRecord(partition, hash, bucketId, key, keyStart, keyBytes, i32)
-    this.neededBytes = this.#resident.neededBytes
-    if (result !== ReadResult.absent || this.#finder.isEmpty) return result
     const finder = this.#finder
-    const found = this.#finder.seek(partition, bucketId, key, keyStart, keyBytes)
+    if (loaded.length === 0) {
+      const result = this.#resident.readRecord(partition, hash, bucketId, key, keyStart, keyBytes, i32)
+      this.neededBytes = this.#resident.neededBytes
+      if (result !== ReadResult.absent || finder.isEmpty) return result
+    }
+    const found = finder.seek(partition, bucketId, key, keyStart, keyBytes, loaded)
     if (found !== Seek.found) return resultOf(found)
     const bytes = recordBytesAt(finder.i32, finder.at)
     if (bytes > i32.length << 2) {

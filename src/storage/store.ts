@@ -54,7 +54,8 @@ import { ControlWord, type ShardMemory } from './shard-memory.ts'
 import { Flusher } from './space/flusher.ts'
 import { type AllocationKind, MemoryBudget } from './space/memory-budget.ts'
 import { Recycler } from './space/recycler.ts'
-import { type LoadedBlock, Seek } from './tables/table-finder.ts'
+import type { LoadedBlock } from './tables/loaded-blocks.ts'
+import { Seek } from './tables/table-finder.ts'
 import { Tables, type TablesOptions } from './tables/tables.ts'
 
 export type StoreOptions = {
@@ -399,7 +400,7 @@ export class Store {
    *
    *    0   no table has the key
    *   -1   no space, see `refusal`
-   *   -2   a block must be read first: call `TableReads.load`, retry with all blocks in `loaded`
+   *   -2   a block must be read first: call `TableFinder.load`, retry with all blocks in `loaded`
    *
    * With `isForDelete` a full disk does not prevent the copy.
    *

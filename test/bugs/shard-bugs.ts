@@ -18,7 +18,6 @@ import { recordBucket, simpleActor } from '../../src/storage/record.ts'
 import { Store } from '../../src/storage/store.ts'
 import { PageReads } from '../../src/storage/tables/page-reads.ts'
 import { Seek, TableFinder } from '../../src/storage/tables/table-finder.ts'
-import { TableReads } from '../../src/storage/tables/table-reads.ts'
 import { apply } from '../../src/versions/mutation.ts'
 import { decodeMutation } from '../../src/versions/mutation-codec.ts'
 import { covers } from '../../src/versions/version-set.ts'
@@ -114,7 +113,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'never releases the buffers of blocks',
-    plant: () => wrap(TableReads, 'takeBack', () => {}),
+    plant: () => wrap(TableFinder, 'release', () => {}),
     test: {
       file: 'test/shard/cold-keys.test.ts',
       name: 'Shard: keeps a table block while a command needs it, then reuses its buffer',

@@ -332,6 +332,24 @@ export function diskSuite(name: string, makeDisk: DiskMaker): void {
     assert.equal(textOf(buffer.slice(0, 12)), 'content of b')
   })
 
+  on('a handle reads asynchronously, alone and with others, until it is closed', async (under) => {
+    const { disk } = under
+    const file = writeText(disk, 'a', 'content of a')
+    const readAt = (at: number): Promise<string> =>
+      outcome<[string]>(under, (done) => {
+        const buffer = new Uint8Array(8)
+        disk.readHandle(file.handle, buffer, 2, 6, at, (error, bytes) =>
+          done(error?.code ?? textOf(buffer.slice(2, 2 + bytes))),
+        )
+      }).then(([text]) => text)
+    assert.equal(await readAt(0), 'cont')
+    assert.equal(await readAt(10), ' a')
+    assert.deepEqual(await Promise.all([3, 10, 12].map(readAt)), ['tent', ' a', ''])
+    file.close()
+    assert.equal(await readAt(0), 'DISK_FAILED')
+    assert.deepEqual(await Promise.all([0, 1].map(readAt)), ['DISK_FAILED', 'DISK_FAILED'])
+  })
+
   on('renames and removals survive a power cut once their directories are synced', async (under, t) => {
     if (under.powerCut === undefined) return t.skip('power cuts are simulated only')
     const { disk } = under

@@ -10,7 +10,7 @@ import type {
   BatchOperation as CoordinatorOperation,
   BatchResult as CoordinatorResult,
 } from '../../src/replication/requests.ts'
-import type { LoadedBlock } from '../../src/storage/tables/table-finder.ts'
+import type { LoadedBlock } from '../../src/storage/tables/loaded-blocks.ts'
 import type { Tables } from '../../src/storage/tables/tables.ts'
 import { SimCatalog } from '../sim/sim-catalog.ts'
 import { SimClock } from '../sim/sim-clock.ts'
@@ -38,17 +38,15 @@ class BlockWatch {
   several = 0
 
   constructor(tables: Tables) {
-    const load = tables.reads.load.bind(tables.reads)
-    tables.reads.load = (done) =>
-      load((error, loaded) => {
-        if (loaded !== undefined) {
-          this.loads++
-          this.buffers.add(loaded.u8.buffer)
-          this.#asRead.set(loaded, loaded.u8.slice())
-        }
-        done(error, loaded)
-      })
     const { finder } = tables
+    const load = finder.load.bind(finder)
+    finder.load = (done) =>
+      load((loaded) => {
+        this.loads++
+        this.buffers.add(loaded.u8.buffer)
+        this.#asRead.set(loaded, loaded.u8.slice())
+        done(loaded)
+      })
     const seek = finder.seek.bind(finder)
     finder.seek = (partition, bucketId, key, keyStart, keyBytes, loaded = []) => {
       if (loaded.length > 1) this.several++

@@ -291,6 +291,16 @@ export class SimDisk implements Disk {
     return file.readNow(buffer, start, end, at)
   }
 
+  readHandle(handle: number, buffer: Uint8Array, start: number, end: number, at: number, done: ReadDone): void {
+    const file = this.#handles.get(handle)
+    if (file !== undefined) return file.read(buffer, start, end, at, done)
+    this.#submit(
+      {},
+      () => {},
+      () => done(ioError('read', `handle ${handle}`, 'EBADF'), 0),
+    )
+  }
+
   removeNow(path: string): void {
     this.now((done) => this.remove(path, done))
   }

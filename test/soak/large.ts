@@ -96,7 +96,7 @@ const total = (name: string): number =>
     `sunwise_shard_${name}`,
     memories.map(({ control }) => control),
   )
-/** Number of read system calls of this thread, and of blocks that the pool read for it. */
+/** Number of read system calls of this thread, and of blocks that were read asynchronously. */
 const readCalls = (): number =>
   Number(/syscr: (\d+)/.exec(readFileSync('/proc/thread-self/io', 'utf8'))![1]) + total('table_slow_reads_total')
 /** Bytes that this process has read from the device for any reason. */
@@ -269,7 +269,7 @@ class LargeStore {
     const loads = total('table_slow_reads_total') - loadsBefore
     const deviceMiB = Math.round((deviceBytes() - deviceBefore) / MiB)
     this.say(
-      `${phase}: ${operations} in ${seconds.toFixed(1)} s, ${calls} read calls each, ${loads} of them by the pool, ${deviceMiB} MiB from the device; at most ${memory} MiB resident, ${own} without this thread's heap; ${this.wrong.length} wrong`,
+      `${phase}: ${operations} in ${seconds.toFixed(1)} s, ${calls} read calls each, ${loads} of them asynchronous, ${deviceMiB} MiB from the device; at most ${memory} MiB resident, ${own} without this thread's heap; ${this.wrong.length} wrong`,
     )
     if (phase === 'reads' || phase === 'absent') this.stats[`${phase}Calls`] = Number(calls)
   }

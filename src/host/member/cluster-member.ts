@@ -646,6 +646,7 @@ export class ClusterMember {
     // After a pause of the process, responses that arrived in time may still be in the ring
     // buffers. Handle them before checking deadlines.
     this.#runtime.links.drain(() => true, iterationMsMax)
+    this.#runtime.tick()
     this.#admission?.tick(nowMs)
     this.#node?.tick()
     this.#gateOf()?.tick(nowMs)

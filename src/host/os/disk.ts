@@ -2,8 +2,8 @@
  * Implements `Disk` with node:fs, below one root directory.
  *
  * `writeNow` copies into the page cache and takes a few microseconds. A sync runs inline while
- * syncs are fast (see `InlineSyncPolicy`), and otherwise on the thread pool. All other operations
- * that wait for the device use the pool.
+ * syncs are fast (see `InlineSyncPolicy`), and otherwise on the thread pool. `ReadScheduler` makes
+ * that choice for `readHandle`. All other operations that wait for the device use the pool.
  *
  * Errors: no space or quota is DISK_FULL, no free file descriptor is OVERLOADED, everything else is
  * DISK_FAILED. The message has the path, and the cause is the system's error. After a failed sync,
@@ -44,6 +44,7 @@ import { inheritOwner } from './file-owner.ts'
 import { InlineSyncPolicy } from './inline-sync-policy.ts'
 import { makeDirectories } from './make-directory.ts'
 import { checkPinned, type PinnedDirectory } from './pinned-directory.ts'
+import { ReadScheduler, type ScheduledRead } from './read-scheduler.ts'
 import { isDescriptorShortage } from './resource-limits.ts'
 import { runDelayMs } from './run-delay.ts'
 
@@ -51,6 +52,8 @@ import { runDelayMs } from './run-delay.ts'
 const zeros = new Uint8Array(1024 * 1024)
 const fileMode = 0o600
 const directoryMode = 0o700
+/** One for all disks of the thread, because an inline read delays the reads of all of them. */
+const readScheduler = new ReadScheduler(() => performance.now())
 
 /** Converts a file system error to a coded error. */
 export function diskError(action: string, path: string, error: unknown): SunwiseError {
@@ -156,18 +159,25 @@ export class HostDisk implements Disk {
   readHandleNow(handle: number, buffer: Uint8Array, start: number, end: number, at: number): number {
     assert(start >= 0 && start <= end && end <= buffer.length && at >= 0, 'A range must lie within its buffer')
     this.counters.reads++
-    let next = start
     try {
-      while (next < end) {
-        const count = readSync(handle, buffer, next, end - next, at + next - start)
-        if (count === 0) break
-        next += count
-      }
+      const bytes = readFully(handle, buffer, start, end, at)
+      this.counters.readBytes += bytes
+      return bytes
     } catch (error) {
       throw this.failure('read', `handle ${handle}`, error)
     }
-    this.counters.readBytes += next - start
-    return next - start
+  }
+
+  readHandle(handle: number, buffer: Uint8Array, start: number, end: number, at: number, done: ReadDone): void {
+    assert(start >= 0 && start <= end && end <= buffer.length && at >= 0, 'A range must lie within its buffer')
+    this.counters.reads++
+    readScheduler.add(
+      new RangeRead(handle, buffer, start, end, at, (cause, bytes) => {
+        this.counters.readBytes += bytes
+        // The error is not counted, because the file may just have been closed.
+        done(cause === undefined ? undefined : diskError('read', `handle ${handle}`, cause), bytes)
+      }),
+    )
   }
 
   removeNow(path: string): void {
@@ -306,6 +316,74 @@ export class HostDisk implements Disk {
   }
 }
 
+/** Returns the number of bytes read, which is less than the range only at the end of the file. */
+function readFully(descriptor: number, buffer: Uint8Array, start: number, end: number, at: number): number {
+  let next = start
+  while (next < end) {
+    const count = readSync(descriptor, buffer, next, end - next, at + next - start)
+    if (count === 0) break
+    next += count
+  }
+  return next - start
+}
+
+/** Like `readFully`, but reports the system's error and the number of bytes to a callback. */
+class RangeRead implements ScheduledRead {
+  readonly bytes: number
+  readonly #descriptor: number
+  readonly #buffer: Uint8Array
+  readonly #start: number
+  readonly #at: number
+  readonly #done: (cause: unknown, bytes: number) => void
+  #count = 0
+  #cause: unknown
+
+  constructor(
+    descriptor: number,
+    buffer: Uint8Array,
+    start: number,
+    end: number,
+    at: number,
+    done: (cause: unknown, bytes: number) => void,
+  ) {
+    this.bytes = end - start
+    this.#descriptor = descriptor
+    this.#buffer = buffer
+    this.#start = start
+    this.#at = at
+    this.#done = done
+  }
+
+  runInline(): void {
+    try {
+      this.#count = readFully(this.#descriptor, this.#buffer, this.#start, this.#start + this.bytes, this.#at)
+    } catch (error) {
+      this.#cause = error
+    }
+  }
+
+  runOnPool(ended: (read: ScheduledRead) => void): void {
+    const before = this.#count
+    read(
+      this.#descriptor,
+      this.#buffer,
+      this.#start + before,
+      this.bytes - before,
+      this.#at + before,
+      (error, count) => {
+        if (error === null) this.#count += count
+        else this.#cause = error
+        if (error !== null || count === 0 || this.#count === this.bytes) ended(this)
+        else this.runOnPool(ended)
+      },
+    )
+  }
+
+  finish(): void {
+    this.#done(this.#cause, this.#count)
+  }
+}
+
 function parentOf(path: string): string {
   const parent = dirname(path)
   return parent === '.' ? '' : parent
@@ -395,39 +473,25 @@ class HostFile implements DiskFile {
   readNow(buffer: Uint8Array, start: number, end: number, at: number): number {
     this.#checkRange(buffer, start, end, at)
     this.#disk.counters.reads++
-    let next = start
     try {
-      while (next < end) {
-        const count = readSync(this.#descriptor, buffer, next, end - next, at + next - start)
-        if (count === 0) break
-        next += count
-      }
+      const bytes = readFully(this.#descriptor, buffer, start, end, at)
+      this.#disk.counters.readBytes += bytes
+      return bytes
     } catch (error) {
       throw this.#disk.failure('read', this.path, error)
     }
-    this.#disk.counters.readBytes += next - start
-    return next - start
   }
 
   read(buffer: Uint8Array, start: number, end: number, at: number, done: ReadDone): void {
     this.#checkRange(buffer, start, end, at)
     this.#disk.counters.reads++
     this.#inFlight++
-    let next = start
-    const finish = (error: SunwiseError | undefined): void => {
-      this.#disk.counters.readBytes += next - start
+    new RangeRead(this.#descriptor, buffer, start, end, at, (cause, bytes) => {
+      const error = cause === undefined ? undefined : this.#disk.failure('read', this.path, cause)
+      this.#disk.counters.readBytes += bytes
       this.#noteCompleted()
-      done(error, next - start)
-    }
-    const more = (): void => {
-      read(this.#descriptor, buffer, next, end - next, at + next - start, (error, count) => {
-        if (error !== null) return finish(this.#disk.failure('read', this.path, error))
-        next += count
-        if (count === 0 || next === end) return finish(undefined)
-        more()
-      })
-    }
-    more()
+      done(error, bytes)
+    }).runOnPool((ended) => ended.finish())
   }
 
   writeNow(buffer: Uint8Array, start: number, end: number, at: number): void {

@@ -2,7 +2,7 @@
  * Takes the requests of clients. Every serving thread has one coordinator, in an embedded store, a
  * single server and a cluster member alike. It checks a request and takes the shortest path:
  *
- *   shared memory   a read that needs one replica, if this node is one
+ *   this thread     a read that needs one replica, if this node is one
  *   own shard       a write to a partition that only this node holds (single-replica-write.ts)
  *   steps           what a strong bucket must order (strong-requests.ts)
  *   quorums         everything else (quorums.ts)
@@ -19,10 +19,11 @@ import { partitionOfKey, partitionOfSlot, slotOfKey } from '../../cluster/slots.
 import { type Durability, Limits, versionSetBytesMax } from '../../config.ts'
 import type { Clock, Random } from '../../env.ts'
 import type { Allocate } from '../../storage/record.ts'
+import { type LoadedBlock, noBlocks } from '../../storage/tables/loaded-blocks.ts'
 import { isSettled } from '../../versions/strong/step.ts'
 import { checkBatch, checkList, checkRead, checkTimeout, checkTransaction, checkWrite } from '../checks.ts'
 import { acksNeeded, checkLevel, decodedSet, isTransient } from '../quorum.ts'
-import type { LocalShards } from '../replica/local-shards.ts'
+import { type LocalShards, needsBlock } from '../replica/local-shards.ts'
 import { isSoleHolder, replicasInRoute, type SharedRouting } from '../replica/shared-routing.ts'
 import type {
   BatchOperation,
@@ -207,18 +208,47 @@ export class Coordinator implements DataRequests {
   ): void {
     const problem = checkRead(bucket, key, options)
     if (problem !== undefined) return done(problem, undefined)
-    const response = session === undefined ? this.#readHere(bucket, key, options) : undefined
-    if (response === undefined) this.#readReplicas(bucket, key, options, session, done)
-    else done(undefined, response)
+    if (session !== undefined) return this.#readReplicas(bucket, key, options, session, done)
+    if (!this.#tryRead(bucket, key, options, noBlocks, done)) this.#readCold(bucket, pooledCopyOf(key), options, done)
   }
 
-  /** Reads shared memory. Returns undefined if the read needs another replica or another thread. */
-  #readHere(bucket: Bucket, key: Uint8Array, options: ReadOptions): ReadResponse | undefined {
+  /** Returns false if the read needs a block of a table. Otherwise `done` is called, now or later. */
+  #tryRead(
+    bucket: Bucket,
+    key: Uint8Array,
+    options: ReadOptions,
+    loaded: readonly LoadedBlock[],
+    done: Callback<ReadResponse>,
+  ): boolean {
+    const response = this.#readHere(bucket, key, options, loaded)
+    if (response === needsBlock) return false
+    if (response === undefined) this.#readReplicas(bucket, key, options, undefined, done)
+    else done(undefined, response)
+    return true
+  }
+
+  #readCold(bucket: Bucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadResponse>): void {
+    this.#options.localShards.load<ReadResponse>(
+      partitionOfKey(key),
+      options.timeoutMs ?? Limits.timeoutMsDefault,
+      (loaded, finish) => this.#tryRead(bucket, key, options, loaded, finish),
+      done,
+    )
+  }
+
+  /** Reads this node's replica. Returns undefined if the read needs another replica or another thread. */
+  #readHere(
+    bucket: Bucket,
+    key: Uint8Array,
+    options: ReadOptions,
+    loaded: readonly LoadedBlock[],
+  ): ReadResponse | typeof needsBlock | undefined {
     const { sharedRouting, localShards } = this.#options
     const partition = partitionOfKey(key)
     const routeWord = sharedRouting.at(partition)
     if (!this.#mayReadHere(routeWord, bucket, options)) return undefined
-    const set = localShards.readNow(partition, bucket.id, key, this.#responses.allocate)
+    const set = localShards.readNow(partition, bucket.id, key, this.#responses.allocate, loaded)
+    if (set === needsBlock) return set
     // The shared routing changes before a partition is dropped.
     if (set === undefined || sharedRouting.at(partition) !== routeWord) return undefined
     const reader = localShards.readerOf(partition)
@@ -276,14 +306,28 @@ export class Coordinator implements DataRequests {
       return nodeThread({ op: 'batch', bucketId: bucket.id, operations, options }, done)
     }
     this.#inSession(options.session, resultsInSession, done, (session, responded) => {
+      const hasLocalWrites = member === undefined && operations.some(({ op }) => op !== 'get')
       const target: BatchTarget = {
         getAfterWrites:
           member === undefined ? (key, own, got) => this.#getAfterWrites(bucket, key, own, got) : undefined,
-        get: (key, own, got) => this.#get(bucket, key, own, session, got),
+        get: (key, own, got) =>
+          hasLocalWrites ? this.#getBeforeWrites(bucket, key, own, got) : this.#get(bucket, key, own, session, got),
         write: (write, written) => this.#write(bucket, write, session, written),
       }
       runBatch(target, clock, operations, options, responded)
     })
+  }
+
+  /**
+   * Reads a key before all writes sent later: at once, or else through its shard, which keeps the
+   * order. Used only outside a cluster.
+   */
+  #getBeforeWrites(bucket: Bucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadResponse>): void {
+    const problem = checkRead(bucket, key, options)
+    if (problem !== undefined) return done(problem, undefined)
+    const response = this.#readHere(bucket, key, options, noBlocks)
+    if (response === undefined || response === needsBlock) this.#getAfterWrites(bucket, key, options, done)
+    else done(undefined, response)
   }
 
   /** Reads a key through its shard, after all writes sent earlier. Used only outside a cluster. */

@@ -33,6 +33,12 @@ const spinningRoundsMax = 100
 /** Number of pauses before the read fails. */
 const pausesMax = 2_000
 
+/** One object for all reads: callers expect this error, and a stack trace costs more than a read. */
+const notResident = new SunwiseError(
+  'NOT_RESIDENT',
+  'This thread cannot read the key without waiting; use the asynchronous read',
+)
+
 export class LocalReads {
   readonly #options: LocalReadsOptions
   readonly #hash: KeyHash
@@ -95,7 +101,7 @@ export class LocalReads {
         }
       } else if (result === ReadResult.unavailable) {
         throw new SunwiseError('SHARD_UNAVAILABLE', 'The shard that owns the key is recovering; try again')
-      } else if (result === ReadResult.notResident) throw notResident()
+      } else if (result === ReadResult.notResident) throw notResident
     }
   }
 
@@ -142,7 +148,7 @@ export class LocalReads {
   #waitFor(round: number): void {
     if (round < promptRoundsMax) return
     const { pause } = this.#options
-    if (pause === undefined) throw notResident()
+    if (pause === undefined) throw notResident
     if (round < spinningRoundsMax) return
     if (round >= spinningRoundsMax + pausesMax) {
       throw new SunwiseError('OVERLOADED', 'The key changes faster than it can be read here; try again')
@@ -180,14 +186,7 @@ export class LocalReads {
         this.#recordBytes = new Uint8Array(this.#record.buffer)
       } else if (result === ReadResult.unavailable) {
         throw new SunwiseError('SHARD_UNAVAILABLE', 'The shard that owns the key is recovering; try again')
-      } else if (result === ReadResult.notResident) throw notResident()
+      } else if (result === ReadResult.notResident) throw notResident
     }
   }
-}
-
-function notResident(): SunwiseError {
-  return new SunwiseError(
-    'NOT_RESIDENT',
-    'This thread cannot read the key without its shard; use the asynchronous read',
-  )
 }

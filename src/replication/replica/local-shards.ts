@@ -2,6 +2,8 @@
  * Sends commands to the shards of this node and matches their responses. own-replica.ts builds the
  * `Replica` calls on it. Version sets have the encoding used between nodes (versions/set-codec.ts).
  *
+ * Reads of single keys run on the calling thread, which also loads the table blocks that they need.
+ *
  * It knows nothing of other nodes, quorum levels or receipts. The class has no thread: requests
  * take a callback, `receive` handles responses, and `tick` checks deadlines.
  */
@@ -45,6 +47,7 @@ import type { ActorId } from '../../storage/log/log-control.ts'
 import { ReadResult } from '../../storage/memory/memtable-reader.ts'
 import { type Allocate, decodeRecord } from '../../storage/record.ts'
 import type { KeyReader } from '../../storage/shard-reader.ts'
+import { blockBufferBytes, type LoadedBlock, noBlocks } from '../../storage/tables/loaded-blocks.ts'
 import { encodeSet } from '../../versions/set-codec.ts'
 import { emptyVersionSet, type VersionSet } from '../../versions/version-set.ts'
 import { messageOf } from '../checks.ts'
@@ -138,7 +141,19 @@ type Waiting<Response> = {
   done(error: SunwiseError | undefined, response: Response | undefined): void
 }
 
-type Pending = SummaryReader | Waiting<unknown>
+/** A read that waits for the disk on this thread. */
+type Loading<Response> = {
+  readonly kind: 'load'
+  done(error: SunwiseError | undefined, response: Response | undefined): void
+}
+
+type Pending = SummaryReader | Waiting<unknown> | Loading<unknown>
+
+/** Continues a read with the blocks loaded so far. False: it needs another one, and `done` is not called. */
+type ContinueRead<Response> = (loaded: readonly LoadedBlock[], done: Done<Response>) => boolean
+
+/** The result of a read that must continue with `LocalShards.load`. */
+export const needsBlock = 'needs a block'
 
 const noDotSet = new Uint8Array(0)
 /** The encoded set of a key that was never written. */
@@ -149,6 +164,8 @@ export class LocalShards {
   readonly #hash: KeyHash
   readonly #pending = new PendingTable<Pending>()
   readonly #touched = new Uint8Array(Limits.partitions)
+  /** Memory of the blocks that are being read. Reads of requests that have timed out count too. */
+  #loadingBytes = 0
   #scratch = new Int32Array(16 * 1024)
   #scratchBytes = new Uint8Array(this.#scratch.buffer)
 
@@ -187,7 +204,7 @@ export class LocalShards {
   /** Fails requests that the shards did not respond in time. */
   tick(): void {
     this.#pending.sweep(this.#options.clock.monotonicMs(), (request) => {
-      const message = 'The shard did not respond before the deadline'
+      const message = `The ${request.kind === 'load' ? 'disk' : 'shard'} did not respond before the deadline`
       request.done(new SunwiseError('TIMEOUT', message, { outcome: outcomeFor(request) }), undefined)
     })
   }
@@ -327,20 +344,62 @@ export class LocalShards {
    * partition may have lost data, except for repair.
    */
   read(bucketId: number, key: Uint8Array, timeoutMs: number, done: Done<StoredSet>, isForRepair = false): void {
-    const slot = slotOfKey(key, 0, key.length)
-    const shard = this.#shardOf(slot)
-    const partition = partitionOfSlot(slot)
-    if (!isForRepair && this.isResyncing(partition)) return done(this.#refusal(partition), undefined)
-    let found: VersionSet | undefined
-    try {
-      found = this.#readResident(partition, bucketId, key, pooledBytes)
-    } catch (error) {
-      // A table or the disk is damaged. Other keys may still be readable.
-      if (error instanceof SunwiseError) return done(error, undefined)
-      throw error
+    const partition = partitionOfSlot(slotOfKey(key, 0, key.length))
+    if (this.#tryRead(partition, bucketId, key, timeoutMs, isForRepair, noBlocks, done)) return
+    const ownKey = pooledCopyOf(key)
+    const resume: ContinueRead<StoredSet> = (loaded, finish) =>
+      this.#tryRead(partition, bucketId, ownKey, timeoutMs, isForRepair, loaded, finish)
+    this.load(partition, timeoutMs, resume, done)
+  }
+
+  /** Returns false if the read needs a block. Otherwise `done` is called, now or later. */
+  #tryRead(
+    partition: number,
+    bucketId: number,
+    key: Uint8Array,
+    timeoutMs: number,
+    isForRepair: boolean,
+    loaded: readonly LoadedBlock[],
+    done: Done<StoredSet>,
+  ): boolean {
+    const found =
+      !isForRepair && this.isResyncing(partition)
+        ? this.#refusal(partition)
+        : this.#readResident(partition, bucketId, key, pooledBytes, loaded)
+    if (found === needsBlock) return false
+    const shard = shardOfPartition(partition, this.#options.shards.count)
+    if (found === undefined) this.readInShard(bucketId, key, false, timeoutMs, done)
+    else if (found instanceof SunwiseError) done(found, undefined)
+    else done(undefined, this.#storedSet(this.#encoded(found, shard), shard))
+    return true
+  }
+
+  /**
+   * Loads blocks for a read until `resume` needs no more. Call it at once after `needsBlock`. The
+   * read counts as one pending request until it ends.
+   */
+  load<Response>(partition: number, timeoutMs: number, resume: ContinueRead<Response>, done: Done<Response>): void {
+    const shard = shardOfPartition(partition, this.#options.shards.count)
+    const reader = this.#options.readerOf(shard)
+    const tables = reader.tables!
+    const requestId = this.#add({ kind: 'load', done }, shard, timeoutMs)
+    const finish: Done<Response> = (error, response) => {
+      if (this.#pending.take(requestId) !== undefined) done(error, response)
     }
-    if (found !== undefined) done(undefined, this.#storedSet(this.#encoded(found, shard), shard))
-    else this.readInShard(bucketId, key, false, timeoutMs, done)
+    const blocks: LoadedBlock[] = []
+    const loadNext = (): void => {
+      const bytes = blockBufferBytes(tables.wanted.bytes)
+      this.#loadingBytes += bytes
+      tables.load((block) => {
+        this.#loadingBytes -= bytes
+        blocks.push(block)
+        // The files of a shard close when it stops.
+        if (!reader.isUp || reader !== this.#options.readerOf(shard)) finish(recovering(shard), undefined)
+        else if (this.#pending.has(requestId) && !resume(blocks, finish)) return loadNext()
+        tables.release(blocks)
+      })
+    }
+    loadNext()
   }
 
   /**
@@ -517,6 +576,7 @@ export class LocalShards {
     if (request === undefined) return false
     const errorNumber = u8[start + 2]! | (u8[start + 3]! << 8)
     if (request.kind === 'summary') request.receive(errorNumber, u8, i32, start)
+    else if (request.kind === 'load') assert(false, 'A load sends no command')
     else if (errorNumber === 0) request.done(undefined, request.decode(u8, i32, start))
     else {
       const code = errorCodeOf(errorNumber)
@@ -550,29 +610,53 @@ export class LocalShards {
     return this.#options.readerOf(shardOfPartition(partition, this.#options.shards.count))
   }
 
-  /** Reads a key on this thread. Returns undefined if `read` would wait or fail. */
-  readNow(partition: number, bucketId: number, key: Uint8Array, allocate: Allocate): VersionSet | undefined {
+  /**
+   * Reads a key on this thread, with the blocks that `load` has read for it. Returns undefined if
+   * `read` would fail or ask the shard.
+   */
+  readNow(
+    partition: number,
+    bucketId: number,
+    key: Uint8Array,
+    allocate: Allocate,
+    loaded = noBlocks,
+  ): VersionSet | typeof needsBlock | undefined {
     if (this.isResyncing(partition)) return undefined
-    try {
-      return this.#readResident(partition, bucketId, key, allocate)
-    } catch (error) {
-      if (error instanceof SunwiseError) return undefined
-      throw error
-    }
+    const found = this.#readResident(partition, bucketId, key, allocate, loaded)
+    return found instanceof SunwiseError ? undefined : found
   }
 
   /** Returns undefined if only the shard that owns the key can read it. */
-  #readResident(partition: number, bucketId: number, key: Uint8Array, allocate: Allocate): VersionSet | undefined {
+  #readResident(
+    partition: number,
+    bucketId: number,
+    key: Uint8Array,
+    allocate: Allocate,
+    loaded: readonly LoadedBlock[],
+  ): VersionSet | SunwiseError | typeof needsBlock | undefined {
     const reader = this.readerOf(partition)
     const hash = this.hashOf(bucketId, key)
     for (;;) {
-      const bytes = reader.readRecord(partition, hash, bucketId, key, 0, key.length, this.#scratch)
+      let bytes: number
+      try {
+        bytes = reader.readRecord(partition, hash, bucketId, key, 0, key.length, this.#scratch, loaded)
+      } catch (error) {
+        // A table or the disk is damaged. Other keys may still be readable.
+        if (error instanceof SunwiseError) return error
+        throw error
+      }
       if (bytes > 0) return decodeRecord(this.#scratchBytes, this.#scratch, 0, allocate)
       if (bytes === ReadResult.absent) return emptyVersionSet
+      if (bytes === ReadResult.notResident && this.#mayLoad(reader)) return needsBlock
       if (bytes !== ReadResult.tooSmall) return undefined
       this.#scratch = new Int32Array(1 << Math.ceil(Math.log2(reader.neededBytes >>> 2) + 0.01))
       this.#scratchBytes = new Uint8Array(this.#scratch.buffer)
     }
+  }
+
+  #mayLoad({ tables }: KeyReader): boolean {
+    if (tables === undefined || this.#pending.isFull) return false
+    return this.#loadingBytes + blockBufferBytes(tables.wanted.bytes) <= Limits.threadLoadBytesMax
   }
 
   #storedSet(set: Uint8Array, shard: number): StoredSet {
@@ -592,9 +676,7 @@ export class LocalShards {
   /** Reserves space for a frame, or returns an error. Nothing is sent yet. */
   #begin(shard: number, bytes: number): FrameTarget | SunwiseError {
     const { shards } = this.#options
-    if (!shards.isUp(shard)) {
-      return new SunwiseError('SHARD_UNAVAILABLE', `Shard ${shard}, which owns the key, is recovering; try again`)
-    }
+    if (!shards.isUp(shard)) return recovering(shard)
     if (this.#pending.isFull) {
       return new SunwiseError(
         'OVERLOADED',
@@ -613,10 +695,14 @@ export class LocalShards {
   }
 }
 
+function recovering(shard: number): SunwiseError {
+  return new SunwiseError('SHARD_UNAVAILABLE', `Shard ${shard}, which owns the key, is recovering; try again`)
+}
+
 /** A write may take effect once it was sent. A read never does. */
 function outcomeFor(request: Pending): 'unknown' | 'none' {
   BUG: if (plantedBug === 'reports an unacknowledged local write as not applied') return 'none'
-  return request.kind === 'read' ? 'none' : 'unknown'
+  return request.kind === 'read' || request.kind === 'load' ? 'none' : 'unknown'
 }
 
 /** Returns a copy of the bytes in a set response. */

@@ -42,6 +42,11 @@ export class PendingTable<Request> {
     return ((this.#generations[slot]! << slotBits) | slot) >>> 0
   }
 
+  has(requestId: number): boolean {
+    const slot = requestId & slotMask
+    return this.#requests[slot] !== undefined && this.#generations[slot] === requestId >>> slotBits
+  }
+
   /** Removes a request and returns it, or undefined if it is no longer there. */
   take(requestId: number): Request | undefined {
     const slot = requestId & slotMask

@@ -38,7 +38,7 @@ import { contentOf } from '../../versions/strong/step.ts'
 import { decodeRequest } from '../../versions/strong/step-codec.ts'
 import type { VersionSet } from '../../versions/version-set.ts'
 import { decodedSet, tooLate, unreachable, withOutcome, wrongEpoch } from '../quorum.ts'
-import { emptySet, type LocalShards } from '../replica/local-shards.ts'
+import { emptySet, type LocalShards, needsBlock } from '../replica/local-shards.ts'
 import { notLeader, type Promises } from '../replica/promises.ts'
 import type { LeadRequest, Led } from '../replica/replica.ts'
 import type { Routing } from '../replica/routing.ts'
@@ -340,7 +340,8 @@ export class Leader {
     if (groups.length === 1 && groups[0]!.length === 1) return next([])
     const reads: KeyRead[] = []
     for (const key of keys.length === 1 ? keys : new Map(keys.map((each) => [keyText(each), each])).values()) {
-      const own = localShards.readNow(partition, bucket.id, key, withoutValues)?.cutoff
+      const set = localShards.readNow(partition, bucket.id, key, withoutValues)
+      const own = set === needsBlock ? undefined : set?.cutoff
       if (own?.timeUs !== run.term.number) for (const group of groups) reads.push({ key, group, own })
     }
     if (reads.length === 0) return next([])

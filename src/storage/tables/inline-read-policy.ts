@@ -2,8 +2,8 @@
  * Decides whether a thread that serves requests may read tables itself. A block in the kernel's
  * cache takes one or two microseconds, far less than handing the read to another thread. A block on
  * disk may take any time. So the thread reads directly while almost all recent reads were fast.
- * After a few slow ones, reads go through the thread pool for a while. Trial reads then show
- * whether direct reads are fast again.
+ * After a few slow ones, reads are asynchronous for a while. Trial reads then show whether direct
+ * reads are fast again.
  *
  * A read can also be slow because the thread was preempted. If the system shows that the device
  * read nothing, the read does not count as slow.

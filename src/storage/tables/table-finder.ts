@@ -5,9 +5,9 @@
  * then in the file.
  *
  * `find` blocks until the block is read. `seek` reads the file only while reads are fast
- * (inline-read-policy.ts). Otherwise it returns which block it needs. Every block is checked when
- * it is read from the file. A damaged block throws TABLE_CORRUPT, and is never mistaken for a value
- * or a missing key.
+ * (inline-read-policy.ts). Otherwise it returns that it needs a block, which `load` reads without
+ * blocking. Every block from the file is checked before it is searched. A damaged block throws
+ * TABLE_CORRUPT, and is never mistaken for a value or a missing key.
  *
  * table-view.ts explains why no table disappears during a search. There is one finder per thread
  * and shard.
@@ -31,6 +31,7 @@ import {
 } from '../record.ts'
 import { filterSeed } from './bloom-filter.ts'
 import type { ReadPolicy } from './inline-read-policy.ts'
+import { type LoadedBlock, noBlocks, releaseBlocks, takeBlockBuffer } from './loaded-blocks.ts'
 import { PartitionFlags } from './partition-flags.ts'
 import {
   type BlockCodec,
@@ -46,7 +47,7 @@ import { blockOffset, findBlock, metaActors, metaIsComplete, metaMayContain } fr
 import { noHandle, pinWords, runsMax, SlotWord, slotWords, type TableMemory, ViewWord } from './table-view.ts'
 
 export type TableFinderOptions = {
-  readonly disk: Pick<Disk, 'readHandleNow'>
+  readonly disk: Pick<Disk, 'readHandleNow' | 'readHandle'>
   readonly memory: TableMemory
   readonly crc32: Crc32
   readonly codec: BlockCodec | undefined
@@ -57,27 +58,19 @@ export type TableFinderOptions = {
 }
 
 /**
- * Results of `seek`. `waits`: a block must be read first, see `wanted`. `changing`: the shard
+ * Results of `seek`. `waits`: a block must be read first, see `load`. `changing`: the shard
  * thread has been changing the view for too long. It is waiting for a CPU, or has crashed.
  */
 export const Seek = { absent: 0, found: 1, waits: 2, changing: 3 } as const
 
-/**
- * A block that a search needs. Use it in the same iteration of the shard thread: later the table in
- * `slot` may be closed.
- */
+/** A block that a search needs. */
 export type WantedBlock = {
-  slot: number
+  handle: number
   opening: number
   block: number
   offset: number
   bytes: number
 }
-
-/** A block that was read for a search, already checked. */
-export type LoadedBlock = { readonly opening: number; readonly block: number; readonly u8: Uint8Array }
-
-const noBlocks: readonly LoadedBlock[] = []
 
 /** Size of the buffer kept between reads, in bytes. A larger block gets a temporary one. */
 const keptBytes = 64 * 1024
@@ -112,7 +105,7 @@ export class TableFinder {
   at = 0
 
   /** The block that the last `seek` needs, if it returned `waits`. */
-  readonly wanted: WantedBlock = { slot: 0, opening: 0, block: 0, offset: 0, bytes: 0 }
+  readonly wanted: WantedBlock = { handle: 0, opening: 0, block: 0, offset: 0, bytes: 0 }
   #mustWait = true
   #loaded: readonly LoadedBlock[] = noBlocks
 
@@ -158,8 +151,8 @@ export class TableFinder {
   }
 
   /**
-   * Like `find`, but returns Seek.waits instead of blocking on a slow disk. Read the block that
-   * `wanted` names and call again with all blocks read for this search.
+   * Like `find`, but returns Seek.waits instead of blocking on a slow disk. Then call `load`, and
+   * call again with all blocks that were loaded for this search.
    *
    * @throws TABLE_CORRUPT, DISK_FAILED
    */
@@ -174,6 +167,28 @@ export class TableFinder {
     this.#mustWait = false
     this.#loaded = loaded
     return this.#lookup(partition, bucketId, key, keyStart, keyBytes, false)
+  }
+
+  /**
+   * Reads the block that the last `seek` needs, without blocking. `done` runs later. The next
+   * `seek` throws if the read has failed.
+   *
+   * The view is not pinned meanwhile, so the table may be closed and its handle reused. Whatever is
+   * read then does no harm: no later search visits a table with that opening.
+   */
+  load(done: (loaded: LoadedBlock) => void): void {
+    const { handle, opening, block, offset, bytes } = this.wanted
+    const u8 = takeBlockBuffer(bytes)
+    Atomics.add(this.#control, ViewWord.slowReads, 1)
+    Atomics.add(this.#control, ViewWord.loads, 1)
+    this.#options.disk.readHandle(handle, u8, 0, bytes, offset, (error, read) =>
+      done({ opening, block, u8: read === bytes ? u8 : u8.subarray(0, read), error }),
+    )
+  }
+
+  /** Takes back the blocks of a search that has ended. */
+  release(loaded: readonly LoadedBlock[]): void {
+    releaseBlocks(loaded)
   }
 
   /** Tests only the filters and reads no file. False: no table has the key. */
@@ -303,8 +318,14 @@ export class TableFinder {
     let found = this.#findInCache(opening, block, bucketId, key, keyStart, keyBytes)
     if (found === undefined) {
       const loaded = this.#loadedBlock(opening, block)
-      if (loaded !== undefined) this.#take(loaded)
-      else if (!this.#read(slot, meta, base, block)) return Seek.waits
+      const offset = blockOffset(meta, base, block)
+      const bytes = blockOffset(meta, base, block + 1) - offset
+      const read = loaded === undefined ? this.#read(slot, block, offset, bytes) : this.#take(slot, loaded)
+      if (read < 0) return Seek.waits
+      const idLow = this.#slots[slot + SlotWord.tableIdLow]!
+      if (read !== bytes || !isBlock(this.#buffer, this.#words, 0, bytes, idLow, block, this.#options.crc32)) {
+        throw this.#damaged(slot, damagedBlock(idLow, block, offset))
+      }
       found = this.#findInBuffer(slot, block, loaded !== undefined, bucketId, key, keyStart, keyBytes)
     }
     if (!found) return Seek.absent
@@ -383,27 +404,28 @@ export class TableFinder {
     return undefined
   }
 
-  #take({ u8 }: LoadedBlock): void {
+  /** Copies a loaded block into the buffer, and returns its length. */
+  #take(slot: number, { u8, error }: LoadedBlock): number {
+    if (error !== undefined) throw this.#damaged(slot, error)
     this.#ensureCapacity(u8.length)
     this.#buffer.set(u8)
+    return u8.length
   }
 
   /**
-   * Reads a block into the buffer and checks it. False: reading might block, so `wanted` was set
-   * instead.
+   * Reads a block into the buffer, and returns the number of bytes read. -1: reading might block,
+   * so `wanted` was set instead.
    */
-  #read(slot: number, meta: Int32Array, base: number, block: number): boolean {
-    const { disk, crc32, readPolicy } = this.#options
-    const offset = blockOffset(meta, base, block)
-    const bytes = blockOffset(meta, base, block + 1) - offset
+  #read(slot: number, block: number, offset: number, bytes: number): number {
+    const { disk, readPolicy } = this.#options
     if (!this.#mustWait && readPolicy !== undefined && !readPolicy.mayWait()) {
       const { wanted } = this
-      wanted.slot = slot / slotWords
+      wanted.handle = this.#slots[slot + SlotWord.handle]!
       wanted.opening = this.#slots[slot + SlotWord.opening]!
       wanted.block = block
       wanted.offset = offset
       wanted.bytes = bytes
-      return false
+      return -1
     }
     this.#ensureCapacity(bytes)
     this.blockReads++
@@ -415,11 +437,7 @@ export class TableFinder {
       throw error instanceof SunwiseError ? this.#damaged(slot, error) : error
     }
     if (readPolicy?.end(startMs, bytes) === true) Atomics.add(this.#control, ViewWord.slowReads, 1)
-    const idLow = this.#slots[slot + SlotWord.tableIdLow]!
-    if (read !== bytes || !isBlock(this.#buffer, this.#words, 0, bytes, idLow, block, crc32)) {
-      throw this.#damaged(slot, damagedBlock(idLow, block, offset))
-    }
-    return true
+    return read
   }
 
   /** Reports damage or a read error to the shard thread, which then checks the table. */

@@ -1,19 +1,17 @@
 /**
- * Reads of a shard's tables on the shard thread, other than key lookups (table-finder.ts): blocks
- * that are loaded without blocking, and ordered sources for lists and passes.
+ * Reads of a shard's tables on the shard thread, other than key lookups (table-finder.ts): ordered
+ * sources for lists and passes, and their prefetching on a slow disk.
  */
-import { assert } from '../../base/assert.ts'
-import type { SunwiseError } from '../../base/errors.ts'
 import type { Crc32 } from '../../env.ts'
 import type { LogActors } from '../log/log-actors.ts'
 import type { ActorId } from '../log/log-control.ts'
 import type { ReadPolicy } from './inline-read-policy.ts'
 import type { MergeInput } from './merging-iterator.ts'
 import { type FetchedBlocks, type FetchedPage, PageReads } from './page-reads.ts'
-import { type BlockCodec, blockBytesWanted, isBlock, tableIdText } from './sstable.ts'
+import { type BlockCodec, blockBytesWanted } from './sstable.ts'
 import { TableIterator } from './sstable-iterator.ts'
 import { blockOffset, findBlock, firstBlockOf } from './sstable-meta.ts'
-import { damagedBlock, damagedTable, type LoadedBlock, type TableFinder } from './table-finder.ts'
+import { damagedTable, type TableFinder } from './table-finder.ts'
 import type { TableHealth } from './table-health.ts'
 import type { TableManifest } from './table-manifest.ts'
 import { SeekingSource } from './table-sources.ts'
@@ -40,69 +38,17 @@ const listPortionBytes = 16 * 1024
  */
 const pageBytes = 128 * 1024
 const pageBlocksMin = 3
-/**
- * Size and number of pooled buffers for block reads. The size fits most blocks. The number covers
- * the reads that are usually pending at a time.
- */
-const spareBytes = 8 * 1024
-const spareMax = 128
 
 export class TableReads {
   readonly #tables: ReadTables
-  /** Buffers of blocks that are no longer in use. */
-  readonly #spare: ArrayBuffer[] = []
-  /** Blocks read asynchronously because the disk was slow. */
-  loads = 0
 
   constructor(tables: ReadTables) {
     this.#tables = tables
   }
 
-  /**
-   * Reads the block that the last search of `finder` needs, without blocking. `done` runs in a
-   * later iteration, with the block or with TABLE_CORRUPT or DISK_FAILED.
-   */
-  load(done: (error: SunwiseError | undefined, loaded: LoadedBlock | undefined) => void): void {
-    const { slot, opening, block, offset, bytes } = this.#tables.finder.wanted
-    let table: OpenTable | undefined
-    for (const open of this.#tables.open.values()) if (open.slot === slot) table = open
-    assert(table !== undefined, 'A table that was just found must be open')
-    const { file, tableId } = table
-    const u8 = this.#bufferFor(bytes)
-    table.reads++
-    this.loads++
-    // The block is read here because the reader's thread found the disk slow.
-    this.#tables.view.countSlowRead()
-    file.read(u8, 0, bytes, offset, (error, read) => {
-      table.reads--
-      if (error !== undefined) {
-        this.#tables.health.suspect(tableIdText(tableId))
-        return done(error, undefined)
-      }
-      const words = new Int32Array(u8.buffer)
-      if (read !== bytes || !isBlock(u8, words, 0, bytes, tableId.low | 0, block, this.#tables.crc32)) {
-        this.#tables.health.suspect(tableIdText(tableId))
-        return done(damagedBlock(tableId.low, block, offset), undefined)
-      }
-      done(undefined, { opening, block, u8 })
-    })
-  }
-
-  /** Takes back the buffers of blocks that `load` returned. They must no longer be in use. */
-  takeBack(loaded: readonly LoadedBlock[]): void {
-    for (const { u8 } of loaded) {
-      const buffer = u8.buffer as ArrayBuffer
-      if (buffer.byteLength === spareBytes && this.#spare.length < spareMax) this.#spare.push(buffer)
-    }
-  }
-
-  /**
-   * Returns a buffer for a block. Reuses buffers, because the garbage collector frees memory
-   * outside the heap late: megabytes would pile up.
-   */
-  #bufferFor(bytes: number): Uint8Array {
-    if (bytes > spareBytes) return new Uint8Array(bytes)
-    return new Uint8Array(this.#spare.pop() ?? new ArrayBuffer(spareBytes), 0, bytes)
+  /** Blocks that any thread has read asynchronously because the disk was slow. */
+  get loads(): number {
+    return this.#tables.view.loads
   }
 
   /** Whether the shard thread may block on table reads now. */

@@ -18,7 +18,7 @@
  * A reader pins the version that it sees, and checks that the version is still current. Then it
  * reads the runs and the tables that they name. After a table has been removed from the runs, its
  * file is closed and its memory reused only when no older pin exists. So a table never disappears
- * during a read, and a handle never refers to another file.
+ * during a search, and its handle never refers to another file.
  */
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
@@ -45,7 +45,8 @@ export const flushReader: number = readersMax - 1
 
 /**
  * Words of the control block. Counters that any thread writes are on a separate cache line: slow
- * reads, reads that found damage, and the low half of the id of the last damaged table.
+ * reads, reads that found damage, the low half of the id of the last damaged table, and blocks
+ * that were loaded without blocking.
  */
 export const ViewWord = {
   version: 0,
@@ -53,6 +54,7 @@ export const ViewWord = {
   slowReads: 32,
   damagedReads: 33,
   damagedTable: 34,
+  loads: 35,
   resyncing: 64,
   damaged: 64 + Limits.partitions / 32,
 } as const
@@ -114,7 +116,7 @@ export type OpenTable = {
   readonly isComplete: boolean
   /** False: the table keeps its place in the runs, and every read of it throws TABLE_CORRUPT. */
   readonly isReadable: boolean
-  /** Number of the shard thread's reads in progress. The file stays open until they end. */
+  /** Number of reads in progress for pages of lists. The file stays open until they end. */
   reads: number
 }
 
@@ -180,6 +182,11 @@ export class TableView {
   /** Number of entries that the caches have evicted. */
   get cacheDisplaced(): number {
     return this.#blocks.displaced + this.#records.displaced
+  }
+
+  /** Number of blocks that any thread has loaded without blocking. Wraps as a u32. */
+  get loads(): number {
+    return Atomics.load(this.#control, ViewWord.loads) >>> 0
   }
 
   countSlowRead(): void {

@@ -50,6 +50,7 @@ function forgetfulDisk(): Disk {
     openNow: fileOf,
     createNow: fileOf,
     readHandleNow: () => 0,
+    readHandle: (_handle, _buffer, _start, _end, _at, done) => done(undefined, 0),
     create: (path, _bytes, done) => done(undefined, fileOf(path)),
     rename: (_from, _to, done) => done(undefined),
     remove: (_path, done) => done(undefined),

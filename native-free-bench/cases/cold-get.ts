@@ -1,0 +1,51 @@
+/**
+ * Random reads of ten times as much data as memory, against the random reads of the device. The
+ * page cache is dropped before each round. A round ends long before the files are back in it.
+ */
+import { type Case, type Settings, type System, scaled } from '../harness/case.ts'
+import { inChild } from '../harness/child-process.ts'
+import { dropPageCache } from '../harness/data-directory.ts'
+
+/** This process drops the cache, because a process is slow for a while after it has started another. */
+function cold({ directory }: Settings, system: System): System {
+  const run = (): ReturnType<System['run']> => {
+    dropPageCache(directory)
+    return system.run()
+  }
+  return { ...system, run }
+}
+
+function coldCase(name: string, title: string, inFlight: number, target: number): Case {
+  const optionsOf = (settings: Settings) => ({
+    ...settings,
+    keys: scaled(1_000_000, settings),
+    valueBytes: 1000,
+    memoryBytes: 96 * 2 ** 20,
+    reads: scaled(10_000, settings),
+    inFlight,
+  })
+  return {
+    name,
+    title,
+    setup: `1M keys of 1 KB, 96 MiB of memory, ${inFlight} in flight. The page cache is dropped before each round of 10,000 reads.`,
+    unit: 'op/s',
+    estimatedSeconds: 60,
+    sunwise: async (settings) => cold(settings, await inChild('sunwise-library', 'randomGet', optionsOf(settings))),
+    baselines: [
+      {
+        name: 'disk',
+        usage: `${inFlight === 1 ? 'fs.readSync' : 'fs.read'} of 4 KiB`,
+        target,
+        start: async (settings) => cold(settings, await inChild('disk', 'randomRead', optionsOf(settings))),
+      },
+    ],
+  }
+}
+
+export const coldGetSerial = coldCase('cold-get-serial', 'In the process: read 1 KB from disk, one at a time', 1, 0.6)
+export const coldGetConcurrent = coldCase(
+  'cold-get-concurrent',
+  'In the process: read 1 KB from disk, 64 at a time',
+  64,
+  0.5,
+)

@@ -1,0 +1,187 @@
+/** Tests reads that load table blocks on the calling thread, because the disk is slow. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { Limits } from '../../../src/config.ts'
+import type { StoredSet } from '../../../src/replication/replica/local-shards.ts'
+import type { BatchResult, ReadResponse, WriteResponse } from '../../../src/replication/requests.ts'
+import { blockBufferBytes } from '../../../src/storage/tables/loaded-blocks.ts'
+import { ViewWord } from '../../../src/storage/tables/table-view.ts'
+import { SimCatalog } from '../../sim/sim-catalog.ts'
+import { SimClock } from '../../sim/sim-clock.ts'
+import { SimDisk } from '../../sim/sim-disk.ts'
+import { SimJobs } from '../../sim/sim-jobs.ts'
+import { bytesOf, textOf } from '../../support/bytes.ts'
+import { bucketOf, type Result, ShardFixture, send } from '../../support/shard-fixture.ts'
+import { tableJobs } from '../../support/sim-store.ts'
+
+const keys = 200
+const keyOf = (index: number): Uint8Array => bytesOf(`{${index % 7}}key${index}`)
+const valueText = (index: number, version = 'first'): string => `${version} ${index} ${'v'.repeat(1200)}`
+const textIn = (response: ReadResponse | undefined): string => textOf(response!.values[0]!.value)
+
+/** A shard whose first keys are only in tables. It has no memory to spare for caches. */
+class ColdShard {
+  readonly random = new SeededRandom('cold')
+  readonly disk = new SimDisk({ random: this.random.fork('disk'), completions: 'queued' })
+  readonly jobs = new SimJobs(this.disk, tableJobs)
+  readonly clock = new SimClock()
+  readonly fixture: ShardFixture
+  /** While set, the callbacks of loads wait here, and their reads have not started. */
+  held: (() => void)[] | undefined
+
+  constructor() {
+    const readHandle = this.disk.readHandle.bind(this.disk)
+    this.disk.readHandle = (...args) => {
+      if (this.held === undefined) readHandle(...args)
+      else this.held.push(() => readHandle(...args))
+    }
+    const catalog = new SimCatalog({ random: this.random.fork('catalog'), completions: 'immediate' })
+    const readPolicy = { mayWait: () => false, begin: () => 0, end: () => false }
+    this.fixture = new ShardFixture({
+      disk: this.disk,
+      clock: this.clock,
+      segmentBytes: 16384,
+      segments: 24,
+      budgetBytes: 8 * 16384,
+      tables: { catalog, jobs: this.jobs, random: this.random.fork('tables'), readPolicy },
+    }).open(() => this.disk.drain(this.random))
+    for (let index = 0; index < keys; index++) this.put(index, 'first')
+  }
+
+  get shardReads(): number {
+    return this.fixture.shards[0]!.counts.shardThreadReads
+  }
+
+  put(index: number, version: string): void {
+    const write = { op: 'put', key: keyOf(index), value: bytesOf(valueText(index, version)) } as const
+    const result = send<WriteResponse>((done) => this.fixture.coordinator.mutate(bucketOf(), write, done))
+    assert.equal(this.finish(result).error, undefined)
+  }
+
+  get(index: number, timeoutMs = 600_000): Result<ReadResponse> {
+    const key = keyOf(index)
+    const result = send<ReadResponse>((done) => this.fixture.coordinator.get(bucketOf(), key, { timeoutMs }, done))
+    // The caller may reuse its key at once.
+    key.fill(0)
+    return result
+  }
+
+  release(): void {
+    const held = this.held!
+    this.held = undefined
+    for (const start of held) start()
+    this.disk.drain(this.random)
+  }
+
+  runUntil(isDone: () => boolean): void {
+    for (let round = 0; !isDone(); round++) {
+      assert.ok(round < 5000, 'The shard makes progress')
+      this.clock.advance(1)
+      this.fixture.tick()
+      this.jobs.runNext(this.random)
+      this.disk.drain(this.random)
+    }
+  }
+
+  finish<Response>(result: Result<Response>): Result<Response> {
+    this.runUntil(() => result.calls > 0)
+    return result
+  }
+}
+
+test('A cold read loads one block on the calling thread, and does not ask the shard', () => {
+  const shard = new ColdShard()
+  const { replica, store } = shard.fixture
+  const { loads } = store.tables.reads
+  for (let index = 0; index < 50; index++) {
+    const result = shard.get(index)
+    const stored = send<StoredSet>((done) => replica.read(bucketOf().id, keyOf(50 + index), 1000, done))
+    assert.equal(result.calls + stored.calls, 0)
+    shard.disk.drain(shard.random)
+    assert.equal(textIn(result.response), valueText(index))
+    assert.ok(Buffer.from(stored.response!.set).includes(valueText(50 + index)))
+  }
+  assert.equal(shard.shardReads, 0)
+  assert.ok(store.tables.reads.loads - loads <= 105, `${store.tables.reads.loads - loads} blocks for 100 reads`)
+})
+
+test('A cold read does not see a write that was sent after it', () => {
+  const shard = new ColdShard()
+  shard.held = []
+  const result = shard.get(3)
+  shard.put(3, 'second')
+  assert.equal(textIn(shard.get(3).response), valueText(3, 'second'))
+  shard.release()
+  assert.equal(textIn(result.response), valueText(3))
+})
+
+test('A cold read in a batch stays before a later write of its key, also if tables change', () => {
+  const shard = new ColdShard()
+  shard.held = []
+  const operations = [
+    { op: 'get', key: keyOf(3) },
+    { op: 'put', key: keyOf(3), value: bytesOf('second') },
+  ] as const
+  const result = send<readonly BatchResult[]>((done) =>
+    shard.fixture.coordinator.batch(bucketOf(), operations, { timeoutMs: 600_000 }, done),
+  )
+  for (let index = keys; index < 2 * keys; index++) shard.put(index, 'first')
+  shard.release()
+  const [read] = shard.finish(result).response!
+  assert.equal(textIn((read as { response?: ReadResponse }).response), valueText(3))
+})
+
+test('A cold read continues if a compaction closes its table, and reports no damage', () => {
+  const shard = new ColdShard()
+  const tablePaths = (): string[] => shard.disk.paths().filter((path) => path.startsWith('tables/'))
+  const before = tablePaths()
+  shard.held = []
+  const results = Array.from({ length: 20 }, (_, index) => shard.get(index))
+  for (let write = 0; tablePaths().some((path) => before.includes(path)); write++) {
+    assert.ok(write < 20 * keys, 'Compactions replace all tables')
+    shard.put(20 + (write % keys), 'second')
+  }
+  shard.release()
+  for (const [index, result] of results.entries()) assert.equal(textIn(result.response), valueText(index))
+  assert.equal(new Int32Array(shard.fixture.memories[0]!.tables.control)[ViewWord.damagedReads], 0)
+})
+
+test('A cold read of a damaged block fails, and starts a check of the table', () => {
+  const shard = new ColdShard()
+  for (const path of shard.disk.paths()) {
+    const at = path.startsWith('tables/') ? Buffer.from(shard.disk.bytesOf(path)).indexOf(valueText(3)) : -1
+    if (at >= 0) shard.disk.flipBit(path, at + 100, 2)
+  }
+  assert.equal(shard.finish(shard.get(3)).error?.code, 'TABLE_CORRUPT')
+  assert.equal(textIn(shard.finish(shard.get(4)).response), valueText(4))
+  shard.runUntil(() => shard.fixture.store.tables.damagedTables > 0)
+})
+
+test('Cold reads of a hung disk time out, and their memory stays bounded', () => {
+  const shard = new ColdShard()
+  const loadsMax = Limits.threadLoadBytesMax / blockBufferBytes(1)
+  shard.held = []
+  const results = Array.from({ length: loadsMax }, () => shard.get(3, 100))
+  shard.clock.advance(101)
+  shard.fixture.tick()
+  for (const { error } of results) assert.deepEqual([error?.code, error?.outcome], ['TIMEOUT', 'none'])
+  const further = shard.get(3)
+  assert.equal(shard.held.length, loadsMax)
+  shard.fixture.iterate()
+  assert.equal(shard.shardReads, 1, 'Further reads wait in the shard')
+  shard.release()
+  assert.equal(textIn(shard.finish(further).response), valueText(3))
+  const { shardReads } = shard
+  assert.equal(textIn(shard.finish(shard.get(4)).response), valueText(4))
+  assert.equal(shard.shardReads, shardReads)
+})
+
+test('A cold read fails if its shard stops meanwhile', () => {
+  const shard = new ColdShard()
+  shard.held = []
+  const stored = send<StoredSet>((done) => shard.fixture.replica.read(bucketOf().id, keyOf(3), 1000, done))
+  shard.fixture.takeDown(0)
+  shard.release()
+  assert.equal(stored.error?.code, 'SHARD_UNAVAILABLE')
+})
