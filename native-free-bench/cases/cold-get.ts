@@ -6,7 +6,7 @@ import { type Case, type Settings, type System, scaled } from '../harness/case.t
 import { inChild } from '../harness/child-process.ts'
 import { dropPageCache } from '../harness/data-directory.ts'
 
-/** This process drops the cache, because a process is slow for a while after it has started another. */
+/** Drops the cache here, because starting `dd` would slow the measured process for a while. */
 function cold({ directory }: Settings, system: System): System {
   const run = (): ReturnType<System['run']> => {
     dropPageCache(directory)

@@ -36,7 +36,7 @@ export async function closedLoop(
   return { calls, perSecond: (calls * 1000) / (performance.now() - startMs) }
 }
 
-/** Measures a number of reads, with their CPU time in all threads and their bytes from the device. */
+/** Measures reads, with their CPU time in all threads and their bytes from the device. */
 export async function measureReads(reads: number, inFlight: number, read: () => unknown): Promise<Measurement> {
   const before = process.resourceUsage()
   const { perSecond } = await closedLoop({ calls: reads }, inFlight, read)

@@ -1,4 +1,4 @@
-/** The disk itself: the least work that any store must do to make records durable, or to read one. */
+/** The disk itself: the least work that any store must do to write or read records. */
 import { closeSync, fdatasyncSync, fsyncSync, openSync, read, readSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
 import { SeededRandom } from '../../src/base/seeded-random.ts'

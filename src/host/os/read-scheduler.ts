@@ -29,7 +29,7 @@ const readMs = 0.25
 const earnedMsMax = 0.05
 const creditMsStart = 1
 const creditMsMax = 20
-/** When the credit is used up, the device counts as slow for this many times the new credit and the debt. */
+/** Without credit, all reads use the pool for this many times the debt and the new credit. */
 const backoffFactor = 50
 
 export class ReadScheduler {

@@ -212,7 +212,7 @@ export class Coordinator implements DataRequests {
     if (!this.#tryRead(bucket, key, options, noBlocks, done)) this.#readCold(bucket, pooledCopyOf(key), options, done)
   }
 
-  /** Returns false if the read needs a block of a table. Otherwise `done` is called, now or later. */
+  /** Returns false if the read needs a block. Otherwise `done` is called, now or later. */
   #tryRead(
     bucket: Bucket,
     key: Uint8Array,
@@ -236,7 +236,7 @@ export class Coordinator implements DataRequests {
     )
   }
 
-  /** Reads this node's replica. Returns undefined if the read needs another replica or another thread. */
+  /** Reads this node's replica. Undefined: the read needs another replica or another thread. */
   #readHere(
     bucket: Bucket,
     key: Uint8Array,

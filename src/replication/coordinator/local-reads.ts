@@ -33,7 +33,7 @@ const spinningRoundsMax = 100
 /** Number of pauses before the read fails. */
 const pausesMax = 2_000
 
-/** One object for all reads: callers expect this error, and a stack trace costs more than a read. */
+/** One object for all reads: callers expect this error, and a stack trace is expensive. */
 const notResident = new SunwiseError(
   'NOT_RESIDENT',
   'This thread cannot read the key without waiting; use the asynchronous read',

@@ -149,7 +149,7 @@ type Loading<Response> = {
 
 type Pending = SummaryReader | Waiting<unknown> | Loading<unknown>
 
-/** Continues a read with the blocks loaded so far. False: it needs another one, and `done` is not called. */
+/** Continues a read with its blocks. False: it needs another one, and `done` is not called. */
 type ContinueRead<Response> = (loaded: readonly LoadedBlock[], done: Done<Response>) => boolean
 
 /** The result of a read that must continue with `LocalShards.load`. */
