@@ -252,7 +252,10 @@ export class Forwards {
     const candidates = candidatesOf(routing, partition, bucket.n)
     const others = candidates.filter((node) => !isSilent(node))
     const node = others.find((other) => other !== self) ?? others[0]
-    if (node !== undefined) return { node, silent: candidates.filter(isSilent) }
+    // A node that hears no majority could not lead, but its term would depose a leader that can.
+    const hearsMajority = 2 * candidates.filter((other) => !this.#seemsSilent(other)).length > candidates.length
+    if (node !== undefined && (node !== self || leader === self || hearsMajority))
+      return { node, silent: candidates.filter(isSilent) }
     // All have had their turn, so the next attempt starts over.
     forward.silent = []
     return undefined

@@ -1,6 +1,7 @@
 /** Strong buckets in the simulated cluster: seeds of the sweep, and single cases step by step. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { decodePeerMessage, type PeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
 import type { ReadResponse } from '../../../src/replication/requests.ts'
@@ -122,6 +123,20 @@ test('Strong buckets: a term that only the receiver of a request knows does not 
   const beganMs = sim.events.nowMs
   client.put(leader, key, 'second')
   assert.ok(sim.events.nowMs - beganMs < 1000, `${sim.events.nowMs - beganMs} ms`)
+})
+
+test('Strong buckets: a node that can send but hears nothing does not depose the leader', () => {
+  const { sim, client, leader, second, third } = simCluster('deaf')
+  const termAt = ({ node }: SimNode): number => node.promises.of(partitionOfKey(Buffer.from(key)), 3)
+  const term = termAt(leader)
+  for (const other of [leader, second]) sim.network.cut(other.name, third.name)
+  // Its requests to the second replica would make that one take over.
+  tapData(sim, ({ type }, { from }) => type !== 'forward' || from !== third.name)
+  for (let round = 0; round < 10; round++) {
+    client.begin(third, key, 'deaf')
+    sim.pass(300)
+  }
+  assert.deepEqual([leader, second].map(termAt), [term, term])
 })
 
 test('Strong buckets: a value that expired on its way to the leader is gone for the next request of its step', () => {
