@@ -28,6 +28,7 @@ import { type Durability, Limits } from './config.ts'
 import type { Catalog, Clock, Logger, Network, Random, Shards } from './env.ts'
 import { Coordinator } from './replication/coordinator/coordinator.ts'
 import { Quorums } from './replication/coordinator/quorums.ts'
+import type { Defer } from './replication/coordinator/read-groups.ts'
 import { AntiEntropy } from './replication/repair/anti-entropy.ts'
 import { Backlogs } from './replication/repair/backlogs.ts'
 import { HintStore } from './replication/repair/hint-store.ts'
@@ -125,6 +126,8 @@ export type NodeOptions = {
   readonly describe?: (sinceMs: number | undefined) => NodeDescription
   /** Shows all threads of this node which requests need no other node. */
   readonly sharedRouting: SharedRouting
+  /** Lets reads that begin together form a group. */
+  readonly defer: Defer
   /** Allocates memory for values and contexts of responses. Default: a new array for each. */
   readonly allocate?: Allocate
   /** Returns whether this node was away, and has yet to learn what changed meanwhile. */

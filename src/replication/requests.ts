@@ -309,6 +309,28 @@ export type DataRequests = {
   list(bucket: Bucket, options: ListOptions, done: Callback<ListPage>): void
 }
 
+/** Asks for other replicas to confirm a group of reads (coordinator/read-groups.ts). */
+export type DigestCheck = {
+  readonly op: 'confirm'
+  readonly bucketId: number
+  /** Encoded (replica/digest-list.ts). */
+  readonly digests: Uint8Array
+  /** How many replicas must agree, this node's included. */
+  readonly needed: number
+  /** The epoch in which this node's own replica was read. */
+  readonly epoch: number
+  /** Whether all that it showed was on stable storage. */
+  readonly isDurable: boolean
+  readonly options: Pick<ReadOptions, 'timeoutMs'>
+}
+
+export type Confirmed = {
+  /** One byte for each key: 1 if enough replicas agree. Empty if the replicas were not compared. */
+  readonly areSame: Uint8Array
+  /** Present if the replicas were compared. */
+  readonly receipt?: Receipt
+}
+
 /** One call of `DataRequests` as a plain object. For a delete, `value` is empty. */
 export type DataRequest = { readonly bucketId: number } & (
   | { readonly op: 'get'; readonly key: Uint8Array; readonly options: ReadOptions }
@@ -325,6 +347,7 @@ export type DataRequest = { readonly bucketId: number } & (
       readonly options: TransactionOptions
     }
   | { readonly op: 'list'; readonly options: ListOptions }
+  | DigestCheck
 )
 
 /** The response to each kind of request. */
@@ -333,6 +356,7 @@ export type DataResponses = Record<WriteKind, WriteResponse> & {
   readonly transaction: TransactionResponse
   readonly batch: readonly BatchResult[]
   readonly list: ListPage
+  readonly confirm: Confirmed
 }
 
 /** Queries the node thread of a cluster member to coordinate a request. */

@@ -526,6 +526,10 @@ export function digest(set: Pick<VersionSet, 'versions'>, actors: ActorTable): D
   return sum
 }
 
+export function isSameDigest(a: Digest, b: Digest): boolean {
+  return a.low === b.low && a.high === b.high
+}
+
 /** Returns the digest of a set with this single version, without building the set. */
 export function digestOfDot(actorLow: number, actorHigh: number, counter: number, isTombstone: boolean): Digest {
   const sum = { low: 0, high: 0 }

@@ -10,6 +10,7 @@ import { WriteNaming } from '../../src/replication/coordinator/write-naming.ts'
 import { bucketNotHere, isTransientForRead, quorumNotMet } from '../../src/replication/quorum.ts'
 import { LocalShards } from '../../src/replication/replica/local-shards.ts'
 import { PeerCalls } from '../../src/replication/replica/peer-calls.ts'
+import { Promises } from '../../src/replication/replica/promises.ts'
 import { mergePages } from '../../src/replication/replica/replica-pages.ts'
 import { ReplicaServer } from '../../src/replication/replica/replica-server.ts'
 import { readWithSeen } from '../../src/replication/replica/seen-dots.ts'
@@ -17,7 +18,7 @@ import { SharedRouting } from '../../src/replication/replica/shared-routing.ts'
 import { TopologyRouting } from '../../src/replication/replica/topology-routing.ts'
 import { Forwards } from '../../src/replication/strong/forwards.ts'
 import { ShardReader } from '../../src/storage/shard-reader.ts'
-import { emptyVersionSet, shownToWriter } from '../../src/versions/version-set.ts'
+import { emptyVersionSet, isSameDigest, shownToWriter } from '../../src/versions/version-set.ts'
 import type { Bug } from './bug.ts'
 import {
   allFaults,
@@ -36,6 +37,11 @@ import {
   topologyRegression,
 } from './catchers.ts'
 import { during, overriding, stubIf, withOptions, wrap, wrapFunction, wrapGetter } from './inject.ts'
+
+const readGroupsTest = (name: string) => ({
+  file: 'test/sim/cluster/read-groups.test.ts',
+  name: `Read groups: ${name}`,
+})
 
 export const bugs: readonly Bug[] = [
   {
@@ -99,6 +105,25 @@ export const bugs: readonly Bug[] = [
     name: 'reports an unknown bucket as deleted',
     plant: () => wrapFunction(bucketNotHere, (original, id) => original(id, true)),
     test: bucketsTest('a forwarded write completes once the coordinator learns of the bucket'),
+  },
+  {
+    name: 'confirms digests that differ',
+    plant: () => {
+      const isConfirming = during(ReplicaServer, 'receive')
+      wrapFunction(isSameDigest, (original, a, b) => isConfirming()?.[1].type === 'confirm' || original(a, b))
+    },
+    test: readGroupsTest('only the keys that differ are read in full'),
+    foundBySeed: 1_000_000,
+  },
+  {
+    name: 'confirms a record of an earlier term',
+    plant: () => wrap(Promises, 'isLatest', () => true),
+    test: readGroupsTest('a replica does not confirm a strong record once it has promised a later term'),
+  },
+  {
+    name: 'confirms digests in a partition that lost data',
+    plant: () => stubIf(during(LocalShards, 'readNow'), LocalShards, 'isResyncing', false),
+    test: readGroupsTest('a replica that lost its disk does not confirm that a key is absent'),
   },
   {
     name: 'skips read repair',

@@ -16,7 +16,11 @@ export function replicasOf(
     localShards: shards as ReplicasOptions['localShards'],
     hints: { keep: () => assert.fail('This node is no fallback') },
     calls,
-    promises: new Promises({ catalog, routing: () => ({ changedAt: () => 1 }), advance: (done) => done(undefined) }),
+    promises: new Promises({
+      catalog,
+      routing: () => ({ changedAt: () => 1, writersOf: () => [] }),
+      advance: (done) => done(undefined),
+    }),
     routing: () => ({ epoch: epoch(), epochsAt: () => ({ epoch: epoch(), minEpoch: epoch() }) }),
   })
 }

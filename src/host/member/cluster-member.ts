@@ -541,6 +541,7 @@ export class ClusterMember {
       seeds: this.#seeds,
       describe: (sinceMs) => host.status.describe(sinceMs),
       sharedRouting: host.sharedRouting,
+      defer: process.nextTick,
       allocate: Buffer.allocUnsafe,
       isCatchingUp: () => this.#gate?.isCatchingUp === true,
       adopted: (topology) => this.#adopt(topology),

@@ -222,5 +222,5 @@ function timeoutOf(request: NodeRequest): number {
 
 function isWrite(request: NodeRequest): boolean {
   if (request.op === 'batch') return request.operations.some(({ op }) => op !== 'get')
-  return request.op !== 'get' && request.op !== 'list' && request.op !== 'query'
+  return request.op !== 'get' && request.op !== 'confirm' && request.op !== 'list' && request.op !== 'query'
 }

@@ -99,6 +99,7 @@ export class ThreadRuntime {
       ...own,
       member: member.nodeId,
       sharedRouting,
+      defer: process.nextTick,
       nodeThread: callNode as Coordinate,
     })
     this.cluster = {
@@ -109,6 +110,7 @@ export class ThreadRuntime {
 
   /** Whether a request of this thread waits for its response. */
   get isWaiting(): boolean {
+    this.coordinator.flush()
     const others = (this.#quorums ?? this.#toNode)?.pendingCount ?? 0
     return this.localShards.pendingCount + others + this.adminCalls.waitingCount > 0
   }
@@ -141,6 +143,7 @@ export class ThreadRuntime {
 
   /** Fails all requests, because the store is closing or has failed. */
   close(error: SunwiseError): void {
+    this.coordinator.flush()
     this.localShards.close()
     this.#toNode?.close()
     this.adminCalls.fail(error)

@@ -3,11 +3,12 @@
  * single server and a cluster member alike. It checks a request and takes the shortest path:
  *
  *   this thread     a read that needs one replica, if this node is one
+ *   read groups     a read that needs more, which only confirm this node's replica (read-groups.ts)
  *   own shard       a write to a partition that only this node holds (single-replica-write.ts)
  *   steps           what a strong bucket must order (strong-requests.ts)
  *   quorums         everything else (quorums.ts)
  *
- * The shared routing says which partitions allow the first two paths. In a cluster only the node
+ * The shared routing says which partitions allow the first three paths. In a cluster only the node
  * thread has a `Quorums`, and other threads forward the remaining requests to it. A node outside a
  * cluster is its only member (standalone.ts), and each serving thread has its own `Quorums`.
  *
@@ -20,7 +21,8 @@ import { type Durability, Limits, versionSetBytesMax } from '../../config.ts'
 import type { Clock, Random } from '../../env.ts'
 import type { Allocate } from '../../storage/record.ts'
 import { type LoadedBlock, noBlocks } from '../../storage/tables/loaded-blocks.ts'
-import { isSettled } from '../../versions/strong/step.ts'
+import { isSettled, termOfRecord } from '../../versions/strong/step.ts'
+import { digest } from '../../versions/version-set.ts'
 import { checkBatch, checkList, checkRead, checkTimeout, checkTransaction, checkWrite } from '../checks.ts'
 import { acksNeeded, checkLevel, decodedSet, isTransient } from '../quorum.ts'
 import { type LocalShards, needsBlock } from '../replica/local-shards.ts'
@@ -50,6 +52,7 @@ import type { Forwards } from '../strong/forwards.ts'
 import { type BatchTarget, runBatch } from './batch.ts'
 import { Mutations } from './mutations.ts'
 import type { Quorums } from './quorums.ts'
+import { type Defer, ReadGroups } from './read-groups.ts'
 import { ResponseBuilder } from './response-builder.ts'
 import { type OpenSession, readInSession, resultsInSession, writtenInSession } from './sessions.ts'
 import { SingleReplicaWrite } from './single-replica-write.ts'
@@ -63,6 +66,8 @@ export type CoordinatorOptions = {
   readonly random: Random
   readonly localShards: LocalShards
   readonly sharedRouting: SharedRouting
+  /** Without it, reads form no groups. */
+  readonly defer?: Defer | undefined
   /** Durability for buckets that set none. */
   readonly durability: Durability
   /** Allocates memory for values and contexts of responses. Default: a new array for each. */
@@ -79,6 +84,7 @@ export class Coordinator implements DataRequests {
   readonly #options: CoordinatorOptions
   readonly #responses: ResponseBuilder
   readonly #mutations: Mutations
+  readonly #readGroups: ReadGroups | undefined
   /** Undefined on the threads that leave such requests to the node thread. */
   readonly #strong: StrongRequests | undefined
 
@@ -86,7 +92,16 @@ export class Coordinator implements DataRequests {
     this.#options = options
     this.#responses = new ResponseBuilder(options)
     this.#mutations = new Mutations({ ...options, mac: () => this.#responses.mac })
-    const { clock, localShards, quorums, forwards } = options
+    const { clock, localShards, quorums, forwards, nodeThread, defer } = options
+    this.#readGroups =
+      defer &&
+      new ReadGroups({
+        clock,
+        defer,
+        check: (bucket, request, done) =>
+          quorums ? quorums.confirm(bucket, request, done) : nodeThread(request, done),
+        readInFull: (bucket, key, own, done) => this.#readReplicas(bucket, key, own, undefined, done),
+      })
     this.#strong =
       quorums &&
       new StrongRequests({
@@ -97,6 +112,11 @@ export class Coordinator implements DataRequests {
         mutations: this.#mutations,
         responses: this.#responses,
       })
+  }
+
+  /** Hands over the reads that wait for `defer`. Call this before counting or failing requests. */
+  flush(): void {
+    this.#readGroups?.flush()
   }
 
   // Writes.
@@ -220,11 +240,9 @@ export class Coordinator implements DataRequests {
     loaded: readonly LoadedBlock[],
     done: Callback<ReadResponse>,
   ): boolean {
-    const response = this.#readHere(bucket, key, options, loaded)
-    if (response === needsBlock) return false
-    if (response === undefined) this.#readReplicas(bucket, key, options, undefined, done)
-    else done(undefined, response)
-    return true
+    const result = this.#readHere(bucket, key, options, loaded, done)
+    if (result === false) this.#readReplicas(bucket, key, options, undefined, done)
+    return result !== needsBlock
   }
 
   #readCold(bucket: Bucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadResponse>): void {
@@ -236,27 +254,51 @@ export class Coordinator implements DataRequests {
     )
   }
 
-  /** Reads this node's replica. Undefined: the read needs another replica or another thread. */
+  /**
+   * Reads this node's replica, and has others confirm it if the read needs them. Calls `done`, now or
+   * later, only if it returns true. False: the key must be read in full.
+   */
   #readHere(
     bucket: Bucket,
     key: Uint8Array,
     options: ReadOptions,
     loaded: readonly LoadedBlock[],
-  ): ReadResponse | typeof needsBlock | undefined {
-    const { sharedRouting, localShards } = this.#options
+    done: Callback<ReadResponse>,
+  ): boolean | typeof needsBlock {
+    const { sharedRouting, localShards, clock } = this.#options
     const partition = partitionOfKey(key)
     const routeWord = sharedRouting.at(partition)
-    if (!this.#mayReadHere(routeWord, bucket, options)) return undefined
+    const needed = this.#mayReadHere(routeWord, bucket, options) ? 1 : this.#neededInGroup(routeWord, bucket, options)
+    if (needed === undefined) return false
     const set = localShards.readNow(partition, bucket.id, key, this.#responses.allocate, loaded)
-    if (set === needsBlock) return set
+    // In a full read, all replicas wait for their disks at the same time.
+    if (set === needsBlock) return needed === 1 && set
     // The shared routing changes before a partition is dropped.
-    if (set === undefined || sharedRouting.at(partition) !== routeWord) return undefined
+    if (set === undefined || sharedRouting.at(partition) !== routeWord) return false
     const reader = localShards.readerOf(partition)
-    if (bucket.consistency !== 'strong')
-      return this.#responses.ofOwnReplica(bucket, key, partition, set, reader, routeWord)
     const linearizable = isLinearizable(bucket, options)
-    if (linearizable && !isSettled(set, this.#options.clock.epochMs())) return undefined
-    return this.#responses.ofStrong(set, this.#responses.ownReceipt(routeWord, bucket.n, true, 0), linearizable)
+    if (linearizable && !isSettled(set, clock.epochMs())) return false
+    const response =
+      bucket.consistency === 'strong'
+        ? this.#responses.ofStrong(set, this.#responses.ownReceipt(routeWord, bucket.n, true, 0), linearizable)
+        : this.#responses.ofOwnReplica(bucket, key, partition, set, reader, routeWord)
+    if (needed === 1) {
+      done(undefined, response)
+      return true
+    }
+    // Only a record of an available bucket may have the term 0.
+    const term = linearizable ? Math.max(1, termOfRecord(set)) : 0
+    const read = { key: pooledCopyOf(key), digest: digest(set, reader.actors), term, response, r: options.r, done }
+    this.#readGroups!.add(bucket, sharedRouting.readersAt(partition, bucket.n), needed, options.timeoutMs, read)
+    return true
+  }
+
+  /** Returns how many replicas must agree on a read. Undefined if it cannot join a group. */
+  #neededInGroup(routeWord: number, bucket: Bucket, options: ReadOptions): number | undefined {
+    if (this.#readGroups?.isFull !== false || options.session !== undefined) return undefined
+    const replicas = replicasInRoute(routeWord, bucket.n)
+    const needed = acksNeeded(isLinearizable(bucket, options) ? 'quorum' : (options.r ?? bucket.r), replicas)
+    return needed > 1 && needed <= replicas ? needed : undefined
   }
 
   #mayReadHere(routeWord: number, bucket: Bucket, options: ReadOptions): boolean {
@@ -325,9 +367,7 @@ export class Coordinator implements DataRequests {
   #getBeforeWrites(bucket: Bucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadResponse>): void {
     const problem = checkRead(bucket, key, options)
     if (problem !== undefined) return done(problem, undefined)
-    const response = this.#readHere(bucket, key, options, noBlocks)
-    if (response === undefined || response === needsBlock) this.#getAfterWrites(bucket, key, options, done)
-    else done(undefined, response)
+    if (this.#readHere(bucket, key, options, noBlocks, done) !== true) this.#getAfterWrites(bucket, key, options, done)
   }
 
   /** Reads a key through its shard, after all writes sent earlier. Used only outside a cluster. */
@@ -389,7 +429,11 @@ export class Coordinator implements DataRequests {
   coordinate(bucket: Bucket, request: DataRequest, done: Callback<unknown>): void {
     switch (request.op) {
       case 'get':
-        return this.get(bucket, request.key, request.options, done)
+        // That thread has tried the shorter paths.
+        if (request.options.session !== undefined) return this.get(bucket, request.key, request.options, done)
+        return this.#readReplicas(bucket, request.key, request.options, undefined, done)
+      case 'confirm':
+        return this.#options.quorums!.confirm(bucket, request, done)
       case 'batch':
         return this.batch(bucket, request.operations, request.options, done)
       case 'transaction':

@@ -1,7 +1,8 @@
 /**
- * Reads keys that have replicas on several nodes. One replica returns the version set, others
- * return its digest. If they differ, all sets are fetched and merged. Stale replicas get the merged
- * set before the client gets its response, so no later read returns older data.
+ * Reads one key in full, if a group of reads could not settle it (read-groups.ts). One replica
+ * returns the version set, others return its digest. If they differ, all sets are fetched and merged.
+ * Stale replicas get the merged set before the client gets its response, so no later read returns
+ * older data.
  *
  * If a response takes longer than usual, one more replica is queried (Dean, Barroso, "The Tail at
  * Scale", CACM 2013). If replicas refuse because they are at another epoch or lost data, the read
@@ -33,7 +34,14 @@ import type { Clock } from '../../env.ts'
 import type { ActorRegistry } from '../../versions/actor-registry.ts'
 import type { ContextEntry } from '../../versions/context.ts'
 import { encodeSet } from '../../versions/set-codec.ts'
-import { type Digest, digest, emptyVersionSet, sync, type VersionSet } from '../../versions/version-set.ts'
+import {
+  type Digest,
+  digest,
+  emptyVersionSet,
+  isSameDigest,
+  sync,
+  type VersionSet,
+} from '../../versions/version-set.ts'
 import { acksNeeded, decodedSet, isTransientForRead, lacksCapacity, quorumNotMet, retryDelayMs } from '../quorum.ts'
 import { clientCall, type ReplicaReadResponse } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
@@ -362,14 +370,14 @@ export class QuorumReads {
     const received = responses.values()
     const whole = received.find(({ set }) => set !== undefined)
     BUG: if (plantedBug === 'ignores differing responses' && whole) return this.#respond(id, read, whole.set!)
-    if (whole !== undefined && received.every((response) => sameDigest(response.digest, whole.digest))) {
+    if (whole !== undefined && received.every((response) => isSameDigest(response.digest, whole.digest))) {
       return this.#respond(id, read, whole.set!)
     }
     if (responses.size > needed && this.#respondIfAgreed(id, read)) return
     if (
       read.inTerm !== undefined &&
       !hasLeader(read.inTerm.term) &&
-      received.some((each) => !sameDigest(each.digest, received[0]!.digest))
+      received.some((each) => !isSameDigest(each.digest, received[0]!.digest))
     ) {
       return this.#respond(id, read, emptyVersionSet, Number.POSITIVE_INFINITY)
     }
@@ -394,7 +402,7 @@ export class QuorumReads {
     const { responses, needed } = read
     for (const { set, digest: agreed } of responses.values()) {
       if (set === undefined) continue
-      const others = responses.nodes().filter((node) => !sameDigest(responses.get(node)!.digest, agreed))
+      const others = responses.nodes().filter((node) => !isSameDigest(responses.get(node)!.digest, agreed))
       if (responses.size - others.length < needed) continue
       const left = new NodeMap<ReplicaResponse>()
       for (const node of responses.nodes()) if (!others.includes(node)) left.set(node, responses.get(node)!)
@@ -446,7 +454,7 @@ export class QuorumReads {
     const bytes = encodeSet(merged, this.#options.actors)
     const durability = bucket.durability ?? this.#options.durability
     const call = clientCall(this.#options.clock, deadlineMs)
-    const stale = responses.nodes().filter((node) => !sameDigest(responses.get(node)!.digest, target))
+    const stale = responses.nodes().filter((node) => !isSameDigest(responses.get(node)!.digest, target))
     BUG: if (plantedBug === 'skips read repair') stale.length = 0
     for (const node of stale) read.repairing.set(node, true)
     for (const node of stale) {
@@ -571,10 +579,6 @@ function showsSeen({ dots, responses, replicas }: Read): boolean {
   const all = allSeen(dots)
   // A sole replica keeps no clock, but has everything that was ever written.
   return (seen & all) === all || (replicas === 1 && (seen & aloneBit) !== 0)
-}
-
-function sameDigest(a: Digest, b: Digest): boolean {
-  return a.low === b.low && a.high === b.high
 }
 
 /**

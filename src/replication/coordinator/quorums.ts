@@ -3,8 +3,8 @@
  * that received a request coordinates it:
  *
  * write  One replica applies it, the others merge the result. W acks complete it (quorum-write.ts).
- * get    One replica returns the version set, others return digests. Differences are merged and
- *        repaired. R equal replicas complete it (quorum-read.ts).
+ * get    R equal replicas complete it. They compare digests for groups of keys (digest-checks.ts).
+ *        Differences are read in full, merged and repaired (quorum-read.ts).
  * list   See quorum-list.ts.
  *
  * The leaders of strong buckets use the same reads and acks, with their terms (../strong/leader.ts).
@@ -23,8 +23,10 @@ import { ActorRegistry } from '../../versions/actor-registry.ts'
 import type { ContextEntry } from '../../versions/context.ts'
 import type { Mutation } from '../../versions/mutation.ts'
 import { encodeMutation } from '../../versions/mutation-codec.ts'
+import { termOfRecord } from '../../versions/strong/step.ts'
 import type { VersionSet } from '../../versions/version-set.ts'
 import { checkLevel, isTransientForRead } from '../quorum.ts'
+import type { Promises } from '../replica/promises.ts'
 import type { HintSink } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
@@ -32,6 +34,8 @@ import { firstTerm } from '../replica/term.ts'
 import type {
   Bucket,
   Callback,
+  Confirmed,
+  DigestCheck,
   ListOptions,
   QuorumLevel,
   ReadOptions,
@@ -40,6 +44,7 @@ import type {
   WriteOptions,
 } from '../requests.ts'
 import type { Majorities, TermKey } from '../strong/leader.ts'
+import { DigestChecks } from './digest-checks.ts'
 import { type InspectedReplica, KeyInspector } from './key-inspector.ts'
 import { Postponed } from './postponed.ts'
 import { type FoundPage, type ListSpan, QuorumList } from './quorum-list.ts'
@@ -55,6 +60,8 @@ export type QuorumsOptions = {
   readonly random: Random
   readonly replicas: Pick<Replicas, 'of' | 'own' | 'remote'>
   readonly hints: HintSink
+  /** Undefined outside of a cluster. */
+  readonly promises?: Pick<Promises, 'isLatest'>
   /** Returns the current topology. */
   readonly routing: () => Routing
   /** Returns a bucket of the current topology. The object is the same until a bucket changes. */
@@ -82,6 +89,7 @@ export class Quorums implements Majorities {
   /** Resolves the actor indexes in returned version sets. */
   readonly actors = new ActorRegistry()
   readonly budget: ByteBudget
+  readonly #checks: DigestChecks
   readonly #reads: QuorumReads
   readonly #writes: QuorumWrites
   readonly #priorReads: QuorumReads
@@ -100,6 +108,7 @@ export class Quorums implements Majorities {
       budget: this.budget,
       refusal: (bytes: number) => this.refusal(bytes),
     }
+    this.#checks = new DigestChecks(common)
     this.#reads = new QuorumReads(common)
     this.#priorReads = new QuorumReads({ ...common, fetchesAllSets: true })
     this.#postponed = new Postponed(common)
@@ -117,6 +126,11 @@ export class Quorums implements Majorities {
   /** Bytes of keys, values and version sets that unfinished requests hold. */
   get pendingBytes(): number {
     return this.budget.bytes
+  }
+
+  /** Has other replicas confirm a group of reads. */
+  confirm(bucket: Bucket, request: DigestCheck, done: Callback<Confirmed>): void {
+    this.#checks.check(bucket, request, done)
   }
 
   /** Reads a key. The caller must have validated the request, and must not modify `key`. */
@@ -194,8 +208,7 @@ export class Quorums implements Majorities {
           // The leader waits for replicas that are not ready, and follows the topology meanwhile.
           if (found === undefined) return done(isTransientForRead(error) ? undefined : error, undefined)
           const { set, promised = Number.POSITIVE_INFINITY } = found
-          const term = set.versions.length === 0 ? Number.MAX_SAFE_INTEGER : (set.cutoff?.timeUs ?? 0)
-          const isChosen = promised <= term && routing().changedAt(partition) === stageEpoch
+          const isChosen = promised <= termOfRecord(set) && routing().changedAt(partition) === stageEpoch
           done(undefined, isChosen ? found : undefined)
         }
         this.#reads.read(bucket, key, 'quorum', deadlineMs, responded, { inTerm, isPatient: false })
@@ -224,6 +237,7 @@ export class Quorums implements Majorities {
   tick(): void {
     this.#writes.tick()
     this.#accepts.tick()
+    this.#checks.tick()
     this.#reads.tick()
     this.#priorReads.tick()
     this.#lists.tick()

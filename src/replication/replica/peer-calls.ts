@@ -16,6 +16,7 @@ import { refusalsText } from '../quorum.ts'
 import type { Callback } from '../requests.ts'
 import {
   type CompareResponseMessage,
+  type ConfirmResponseMessage,
   encodeNumbered,
   type ForwardResponseMessage,
   type ListResponseMessage,
@@ -34,6 +35,7 @@ type Responses = {
   readonly write: WriteResponseMessage
   readonly merge: MergeResponseMessage
   readonly read: ReadResponseMessage
+  readonly confirm: ConfirmResponseMessage
   readonly forward: ForwardResponseMessage
   readonly compare: CompareResponseMessage
   readonly list: ListResponseMessage
@@ -87,6 +89,7 @@ const responseTypes = {
   write: 'writeResponse',
   merge: 'mergeResponse',
   read: 'readResponse',
+  confirm: 'confirmResponse',
   forward: 'forwardResponse',
   compare: 'compareResponse',
   list: 'listResponse',

@@ -1,7 +1,7 @@
 /**
  * Messages about keys between the coordinators and replicas of different nodes. One message is one
- * operation. The transport packs many into a frame, and adds checksum, cluster and sender.
- * Little-endian, version 6:
+ * call. The transport packs many into a frame, and adds checksum, cluster and sender.
+ * Little-endian, version 7:
  *
  *   0 u8 version   1 u8 type   2 u8 purpose: 0 client, 1 handoff, 2 repair   3 u8 0
  *   4 u32 requestId   8 u32 epoch   12 u32 minEpoch   16 u32 timeoutMs
@@ -21,6 +21,10 @@
  * 4 readResponse
  *   20 failure | u32 bootId | u8 flags: 1 the set, 2 durable, 4 dots, 8 term | u32 digestLow
  *      | u32 digestHigh | (1) set | (4) u16 bits (seen-dots.ts) | (8) u64 promised
+ * 13 confirm  say which of these keys have the same digest here
+ *   20 u32 bucketId   24 u8 n   25 digests (digest-list.ts)
+ * 14 confirmResponse
+ *   20 failure | u8 flags: 1 durable | verdicts: for each key u8, 1 if it is the same
  * 11 write    name this write
  *   20 u32 bucketId   24 u32 versionSetBytesMax   28 u8 durability   29 key | mutation
  * 12 writeResponse
@@ -58,6 +62,7 @@
  * (NOT_LEADER) u64 term }. The list names the replicas without capacity. Messages carry codes as
  * text, because error numbers may change between releases.
  *
+ * Digests and verdicts are each a u32 length and the bytes.
  * Key, set, mutation (versions/mutation-codec.ts), target, node, prefix, after, end, entries, numbers,
  * dot set, stable, attested (versions/stability.ts), request and response are each a u32 length and
  * the bytes. The decoder accepts only this form and never throws.
@@ -73,7 +78,7 @@ import { dotsPerKeyMax } from '../../versions/session-token.ts'
 import type { Digest } from '../../versions/version-set.ts'
 import type { ReplicaRefusal } from '../quorum.ts'
 
-export const peerMessageVersion = 6
+export const peerMessageVersion = 7
 
 /** Why a node sends a request: for a client, to hand over a hint, or to repair a replica. */
 export type Purpose = 'client' | 'handoff' | 'repair'
@@ -172,6 +177,19 @@ export type ReadResponseMessage = Head & {
   readonly seen?: number | undefined
   readonly promised?: number | undefined
 }
+/** See replica.ts: ConfirmRequest. */
+export type ConfirmMessage = Head & {
+  readonly type: 'confirm'
+  readonly bucketId: number
+  readonly n: number
+  readonly digests: Uint8Array
+}
+export type ConfirmResponseMessage = Head & {
+  readonly type: 'confirmResponse'
+  readonly failure: PeerFailure | undefined
+  readonly isDurable: boolean
+  readonly areSame: Uint8Array
+}
 /** See replica.ts: LeadRequest. */
 export type ForwardMessage = Head & {
   readonly type: 'forward'
@@ -241,11 +259,19 @@ export type ListResponseMessage = Head & {
   readonly end: Uint8Array | undefined
   readonly entries: Uint8Array
 }
-export type RequestMessage = WriteMessage | MergeMessage | ReadMessage | ForwardMessage | CompareMessage | ListMessage
+export type RequestMessage =
+  | WriteMessage
+  | MergeMessage
+  | ReadMessage
+  | ConfirmMessage
+  | ForwardMessage
+  | CompareMessage
+  | ListMessage
 export type ResponseMessage =
   | WriteResponseMessage
   | MergeResponseMessage
   | ReadResponseMessage
+  | ConfirmResponseMessage
   | ForwardResponseMessage
   | CompareResponseMessage
   | ListResponseMessage
@@ -269,6 +295,8 @@ export const PeerMessageType = {
   listResponse: 10,
   write: 11,
   writeResponse: 12,
+  confirm: 13,
+  confirmResponse: 14,
 } as const
 const purposes = [undefined, 'handoff', 'repair'] as const
 const durabilityByNumber: (Durability | undefined)[] = []
@@ -308,6 +336,8 @@ export function failedResponse(
       return { ...head, type: 'mergeResponse', credit: 0, isResyncing: false, closedMs: 0, outline: undefined }
     case 'read':
       return { ...head, type: 'readResponse', bootId: 0, digest: { low: 0, high: 0 }, set: undefined }
+    case 'confirm':
+      return { ...head, type: 'confirmResponse', areSame: nothing }
     case 'forward':
       return { ...head, type: 'forwardResponse', replicas: 0, acks: [], response: nothing }
     case 'compare':
@@ -417,6 +447,16 @@ export function encodeNumbered(
       if (message.set !== undefined) writer.bytes(message.set)
       if (message.seen !== undefined) writer.u16(message.seen)
       if (message.promised !== undefined) writer.u64(message.promised)
+      break
+    case 'confirm':
+      writer.u32(message.bucketId)
+      writer.u8(message.n)
+      writer.bytes(message.digests)
+      break
+    case 'confirmResponse':
+      writeFailure(writer, message.failure)
+      writer.u8(message.isDurable ? 1 : 0)
+      writer.bytes(message.areSame)
       break
     case 'forward':
       writer.u32(message.bucketId)
@@ -605,6 +645,19 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
       } as const
       const withSeen = (flags & 4) === 0 ? response : { ...response, seen: reader.u16() }
       return (flags & 8) === 0 ? withSeen : Object.assign(withSeen, { promised: reader.u64() })
+    }
+    case PeerMessageType.confirm: {
+      const bucketId = reader.u32()
+      const n = reader.u8()
+      if (!isBucket(bucketId) || n < 1 || n > Limits.replicasMax) return undefined
+      return { requestId, epoch, minEpoch, timeoutMs, type: 'confirm', bucketId, n, digests: reader.view() }
+    }
+    case PeerMessageType.confirmResponse: {
+      const failure = readFailure(reader)
+      const flags = reader.u8()
+      if (failure === null || flags > 1) return undefined
+      const type = 'confirmResponse'
+      return { requestId, epoch, minEpoch, timeoutMs, type, failure, isDurable: flags === 1, areSame: reader.view() }
     }
     case PeerMessageType.forward:
       return readForward(reader, head)

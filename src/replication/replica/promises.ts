@@ -17,7 +17,7 @@ import { firstTerm, replicaCountOf, withReplicaCount } from './term.ts'
 
 export type PromisesOptions = {
   readonly catalog: Pick<Catalog, 'get' | 'commit'>
-  readonly routing: () => Pick<Routing, 'changedAt'>
+  readonly routing: () => Pick<Routing, 'changedAt' | 'writersOf'>
   /** Makes the other members notice if this node's files lose what it stores next (rollback-check.ts). */
   readonly advance: (done: Done) => void
 }
@@ -47,6 +47,15 @@ export class Promises {
   of(partition: number, n: number): number {
     const first = firstTerm(this.#options.routing().changedAt(partition), n)
     return Math.max(first, this.#rows.get(n)?.known[partition] ?? 0)
+  }
+
+  /**
+   * Returns whether the next leader is sure to start from a record of this term, if a majority
+   * shows it. Call this after reading the record.
+   */
+  isLatest(partition: number, n: number, term: number): boolean {
+    // During a move, the next leader may read only the other group.
+    return this.of(partition, n) <= term && this.#options.routing().writersOf(partition, n).length === 1
   }
 
   /** Returns the highest term for any `n`. */

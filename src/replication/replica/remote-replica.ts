@@ -13,6 +13,8 @@ import type {
   Call,
   CompareRequest,
   CompareResponse,
+  ConfirmRequest,
+  ConfirmResponse,
   LeadRequest,
   Led,
   MergeRequest,
@@ -69,6 +71,20 @@ export class RemoteReplica implements Replica {
       call,
       term === undefined ? done : this.#learning(partition, done),
     )
+  }
+
+  /** Compares the digests of a group of keys. */
+  confirm({ epoch, bucketId, n, digests }: ConfirmRequest, call: Call, done: Callback<ConfirmResponse>): void {
+    const message = {
+      type: 'confirm',
+      epoch,
+      minEpoch: epoch,
+      timeoutMs: call.timeoutMs,
+      bucketId,
+      n,
+      digests,
+    } as const
+    this.#options.calls.request(this.#node, message, call, done)
   }
 
   merge(request: MergeRequest, call: Call, done: Callback<MergeResponse>): void {

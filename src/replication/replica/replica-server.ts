@@ -8,15 +8,18 @@ import { partitionOfKey } from '../../cluster/slots.ts'
 import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import { CompareVerb } from '../../shard/command.ts'
+import { withoutValues } from '../../storage/record.ts'
 import { ActorRegistry } from '../../versions/actor-registry.ts'
 import { hasNote } from '../../versions/set-codec.ts'
-import { digest } from '../../versions/version-set.ts'
+import { digest, isSameDigest } from '../../versions/version-set.ts'
 import { bucketNotHere, decodedSet, isTransient, nodesOf, type ReplicaRefusal, tooLate, wrongEpoch } from '../quorum.ts'
 import type { Bucket, Callback } from '../requests.ts'
+import { decodeDigestList } from './digest-list.ts'
 import type { HintCredit } from './hint-credit.ts'
-import { type LocalShards, upTo } from './local-shards.ts'
+import { type LocalShards, needsBlock, upTo } from './local-shards.ts'
 import {
   type CompareMessage,
+  type ConfirmMessage,
   encodePeerMessage,
   type ForwardMessage,
   failedResponse,
@@ -34,15 +37,17 @@ import type { Replicas } from './replicas.ts'
 import type { Routing } from './routing.ts'
 
 export type ReplicaServerOptions = {
+  /** This node. */
+  readonly self: string
   readonly clock: Clock
   /** Runs a request to a strong bucket as its leader (../strong/leader.ts). */
   readonly lead: (bucket: Bucket, request: LeadRequest, timeoutMs: number, done: Callback<Led>) => void
-  readonly promises: Pick<Promises, 'highestOf'>
+  readonly promises: Pick<Promises, 'highestOf' | 'isLatest'>
   readonly bucketOf: (id: number) => Bucket | undefined
   /** Returns a random number that changes with each start of the node. */
   readonly bootId: () => number
   readonly replicas: Pick<Replicas, 'own'>
-  readonly localShards: Pick<LocalShards, 'compare'>
+  readonly localShards: Pick<LocalShards, 'compare' | 'readNow' | 'readerOf'>
   /** Limits the hints that this node accepts from others. */
   readonly credit: HintCredit
   /** Called if another node needs a partition that lost data here. It is then compared at once. */
@@ -63,6 +68,7 @@ export type ReplicaServerOptions = {
 /** The requests that change nothing, by the type of their response. */
 const readTypes: Partial<Record<ResponseMessage['type'], RequestMessage['type']>> = {
   readResponse: 'read',
+  confirmResponse: 'confirm',
   listResponse: 'list',
   compareResponse: 'compare',
 }
@@ -78,6 +84,7 @@ export class ReplicaServer {
 
   receive(from: string, message: RequestMessage): void {
     if (message.type === 'forward') return this.#lead(from, message)
+    if (message.type === 'confirm') return this.#confirm(from, message)
     const call = { purpose: message.purpose ?? 'client', timeoutMs: message.timeoutMs } as const
     if (message.type === 'merge') this.#merge(from, message, call)
     else if (message.type === 'write') this.#write(from, message, call)
@@ -198,6 +205,27 @@ export class ReplicaServer {
     })
   }
 
+  /** Never waits for the shard or for a slow disk. Such keys are left to full reads. */
+  #confirm(from: string, { requestId, epoch, bucketId, n, digests }: ConfirmMessage): void {
+    const { self, localShards, promises } = this.#options
+    const routing = this.#options.routing()
+    if (epoch !== routing.epoch) return this.#fail(from, { type: 'confirm', requestId }, wrongEpoch())
+    const list = decodeDigestList(digests) ?? []
+    const areSame = new Uint8Array(list.length)
+    let isDurable = true
+    for (const [at, { key, digest: expected, term }] of list.entries()) {
+      const partition = partitionOfKey(key)
+      if (!routing.readersOf(partition, n).includes(self)) continue
+      const set = localShards.readNow(partition, bucketId, key, withoutValues)
+      const reader = localShards.readerOf(partition)
+      if (set === undefined || set === needsBlock || !isSameDigest(digest(set, reader.actors), expected)) continue
+      if (term === 0 || promises.isLatest(partition, n, term)) areSame[at] = 1
+      if (reader.mayHoldUnsynced) isDurable = false
+    }
+    const type = 'confirmResponse'
+    this.#respond(from, { type, requestId, epoch, minEpoch: 0, timeoutMs: 0, failure: undefined, isDurable, areSame })
+  }
+
   #lead(from: string, message: ForwardMessage): void {
     const { bucketOf, lead, routing, clock } = this.#options
     const { requestId, bucketId, partition, untilMs, timeoutMs } = message
@@ -287,7 +315,7 @@ export class ReplicaServer {
     return { requestId, epoch: this.#options.routing().epoch, minEpoch: 0, timeoutMs: 0, failure: undefined }
   }
 
-  #fail(to: string, request: RequestMessage, error: SunwiseError): void {
+  #fail(to: string, request: Pick<RequestMessage, 'type' | 'requestId'>, error: SunwiseError): void {
     this.#respond(to, failedResponse(request, this.#options.routing().epoch, failureOf(error)))
   }
 

@@ -94,6 +94,22 @@ export type ReplicaReadResponse = {
   readonly bootId?: number
 }
 
+export type ConfirmRequest = {
+  /** A replica at another epoch fails with WRONG_EPOCH. */
+  readonly epoch: number
+  readonly bucketId: number
+  /** The bucket's number of replicas. */
+  readonly n: number
+  /** Encoded (digest-list.ts). */
+  readonly digests: Uint8Array
+}
+
+export type ConfirmResponse = {
+  /** One byte for each key: 1 if the replica serves its reads, and has the same digest at hand. */
+  readonly areSame: Uint8Array
+  readonly isDurable: boolean
+}
+
 export type MergeRequest = ReplicaKey & {
   readonly set: Uint8Array
   readonly durability: Durability

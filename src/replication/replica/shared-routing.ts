@@ -9,6 +9,7 @@
  *       bits 3-5   number of these replicas
  *       bit 6      the cluster has no other member, and no other node ever held the partition
  *       bits 7-31  epoch of the topology
+ * then u32 for each partition and each n: a bit for each of the first n replicas that serve reads
  *
  * One word describes a partition, so no reader sees half of an update. All words are cleared before
  * the node adopts another epoch. A reader checks the word before and after its read. If it is the
@@ -29,9 +30,10 @@ const epochBits = 32 - epochShift
 const firstEpoch = 1
 
 export class SharedRouting {
-  static readonly bytes = keyBytes + 4 * Limits.partitions
+  static readonly bytes = keyBytes + 4 * Limits.partitions * (1 + Limits.replicasMax)
   readonly #key: Uint8Array
   readonly #words: Uint32Array
+  readonly #readers: Uint32Array
   /**
    * The word of all partitions if the shared routing never changes, otherwise 0. Saves atomic
    * loads.
@@ -40,7 +42,8 @@ export class SharedRouting {
 
   constructor(memory = new SharedArrayBuffer(SharedRouting.bytes)) {
     this.#key = new Uint8Array(memory, 0, keyBytes)
-    this.#words = new Uint32Array(memory, keyBytes)
+    this.#words = new Uint32Array(memory, keyBytes, Limits.partitions)
+    this.#readers = new Uint32Array(memory, keyBytes + this.#words.byteLength)
   }
 
   /** Returns the shared routing of a node that is in no cluster. */
@@ -65,6 +68,14 @@ export class SharedRouting {
     return this.#fixed || Atomics.load(this.#words, partition)
   }
 
+  /**
+   * Returns a number that is equal for partitions with the same replicas, in a bucket with `n` of
+   * them. It only serves to group reads, and may be outdated or equal for others, too.
+   */
+  readersAt(partition: number, n: number): number {
+    return this.#readers[partition * Limits.replicasMax + n - 1]! | 0
+  }
+
   /** Clears the shared routing. Readers query the node thread about every partition. */
   clear(): void {
     for (let partition = 0; partition < Limits.partitions; partition++) Atomics.store(this.#words, partition, 0)
@@ -76,11 +87,16 @@ export class SharedRouting {
    */
   publish({ epoch, partitions, members }: Topology, self: string, isWhole: (partition: number) => boolean): boolean {
     let isAll = true
+    const bits = new Map(members.map(({ nodeId }, index) => [nodeId, 1 << index]))
     for (const [partition, state] of partitions.entries()) {
       const readers = readSet(state)
       const rank = 1 + readers.indexOf(self)
       const isPublished = rank > 0 && epoch < 2 ** epochBits && isWhole(partition)
       if (rank > 0 && !isPublished) isAll = false
+      for (let at = 0, mask = 0; isPublished && at < Limits.replicasMax; at++) {
+        if (at < readers.length) mask |= bits.get(readers[at]!) ?? 0
+        this.#readers[partition * Limits.replicasMax + at] = mask
+      }
       const isSole = members.length === 1 && readers.length === 1 && state.since === firstEpoch
       Atomics.store(this.#words, partition, isPublished ? wordOf(epoch, isSole, readers.length, rank) : 0)
     }

@@ -81,6 +81,11 @@ export function isSettled({ versions, note }: VersionSet, nowMs: number): boolea
   return !versions.some((version) => hasExpired(version, nowMs))
 }
 
+/** Returns the term of a record. Nothing that a later leader finds can precede an absent one. */
+export function termOfRecord({ versions, cutoff }: VersionSet): number {
+  return versions.length === 0 ? Number.MAX_SAFE_INTEGER : (cutoff?.timeUs ?? 0)
+}
+
 /** Returns the value of a strong record, even if it has expired. */
 export function contentOf({ versions }: VersionSet): Content | undefined {
   return versions[0]?.tombstone === false ? versions[0] : undefined

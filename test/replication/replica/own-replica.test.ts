@@ -34,7 +34,7 @@ class Fixture {
     hints: { keep: () => assert.fail('This node is no fallback') },
     promises: new Promises({
       catalog: this.catalog,
-      routing: () => ({ changedAt: () => 1 }),
+      routing: () => ({ changedAt: () => 1, writersOf: () => [] }),
       advance: (done) => done(undefined),
     }),
   })

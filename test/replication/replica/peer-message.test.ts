@@ -111,6 +111,8 @@ const arbitraryMessage = fc
       seen: fc.integer({ min: 0, max: 0xffff }),
       promised: term,
     }),
+    fc.record({ ...head, type: fc.constant('confirm'), bucketId, n: fc.integer({ min: 1, max: 5 }), digests: bytes }),
+    fc.record({ ...head, type: fc.constant('confirmResponse'), failure, isDurable: fc.boolean(), areSame: bytes }),
     fc.record({
       ...head,
       type: fc.constant('forward'),
@@ -294,7 +296,7 @@ test('decodePeerMessage() decodes unknown error codes as INTERNAL', () => {
 test('encodePeerMessage() is the protocol between nodes: its bytes never change', () => {
   const hexOf = (message: PeerMessage): string => Buffer.from(encodePeerMessage(message)).toString('hex')
   const common = { requestId: 0x0102_0304, epoch: 5, minEpoch: 4, timeoutMs: 6 }
-  const start = '06TT0000 04030201 05000000 04000000 06000000'
+  const start = '07TT0000 04030201 05000000 04000000 06000000'
   const expected = (type: string, rest: string): string => (start.replace('TT', type) + rest).replaceAll(' ', '')
   assert.equal(
     hexOf({
@@ -313,6 +315,14 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
     hexOf({ ...common, type: 'read', bucketId: 7, key: Uint8Array.of(0xaa), wantsSet: true }),
     expected('02', '07000000 01 00 0000 01000000 aa'),
   )
+  assert.equal(
+    hexOf({ ...common, type: 'confirm', bucketId: 7, n: 3, digests: Uint8Array.of(0xaa) }),
+    expected('0d', '07000000 03 01000000 aa'),
+  )
+  assert.equal(
+    hexOf({ ...common, type: 'confirmResponse', failure: undefined, isDurable: true, areSame: Uint8Array.of(1, 0) }),
+    expected('0e', '00 01 02000000 0100'),
+  )
   const ofRepair = hexOf({
     ...common,
     purpose: 'repair',
@@ -321,7 +331,7 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
     key: Uint8Array.of(0xaa),
     wantsSet: true,
   })
-  assert.equal(ofRepair.slice(0, 8), '06020200')
+  assert.equal(ofRepair.slice(0, 8), '07020200')
   const dots = [{ high: 2, low: 1, counter: 2 ** 32 + 3 }]
   assert.equal(
     hexOf({ ...common, type: 'read', bucketId: 7, key: Uint8Array.of(0xaa), wantsSet: false, dots }),

@@ -19,7 +19,7 @@ class Fixture {
   readonly promises = this.restart()
 
   restart(): Promises {
-    const routing = () => ({ changedAt: () => this.epoch })
+    const routing = () => ({ changedAt: () => this.epoch, writersOf: () => [] })
     return new Promises({ catalog: this.catalog, routing, advance: (done) => this.advance(done) })
   }
 

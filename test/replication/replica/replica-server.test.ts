@@ -28,10 +28,10 @@ class Fixture {
     bootId: () => this.bootId,
     dropsOf: () => this.drops,
     repairFirst: () => {},
-    promises: { highestOf: () => 77 },
+    promises: { highestOf: () => 77, isLatest: () => true },
     isRetiredBucket: () => false,
     routing: () => ({ epoch: 1, accepts: () => true, holds: () => true }) as unknown as Routing,
-    localShards: this.#shards,
+    localShards: this.#shards as LocalShards,
     replicas: replicasOf('n0', this.#shards),
     send: (_to, bytes) =>
       this.refusals-- <= 0 && this.said.push(decodePeerMessage(bytes) as CompareResponseMessage) > 0,

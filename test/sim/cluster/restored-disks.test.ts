@@ -160,7 +160,7 @@ test('Restored disks: a member that joined after the snapshot gets no data befor
   tap(sim, ({ from, to, channel, body }) => {
     if (from !== restored.name && to !== restored.name) return true
     const message = channel === Channel.data && to === joiner.name ? decodePeerMessage(body) : undefined
-    if (message?.type === 'readResponse') responses.add(message.failure?.code)
+    if (message?.type === 'readResponse' || message?.type === 'confirmResponse') responses.add(message.failure?.code)
     return channel === Channel.membership || (channel === Channel.data && [from, to].includes(joiner.name))
   })
   restored.start()

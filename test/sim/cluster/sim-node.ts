@@ -261,7 +261,7 @@ export class SimNode {
       hashSeed,
       durability: this.#options.durability,
     }
-    const node = new Node({
+    const node: Node = new Node({
       ...common,
       nodeId: this.nodeId,
       address: this.name,
@@ -286,6 +286,11 @@ export class SimNode {
       repairBytesPerSecond: this.#options.repairBytesPerSecond,
       hintBytesMax: this.#options.hintBytesMax,
       sharedRouting,
+      // As between a worker and the node thread, anything may happen before a group is sent.
+      defer: (flush) =>
+        events.after(this.#options.isSteady ? 0 : this.#random.fraction() * iterationMsMax, () => {
+          if (this.#run?.node === node) this.act(flush)
+        }),
       sessionBytesMax: this.#options.sessionBytesMax,
       adopted: ({ buckets, nextBucketId }) =>
         this.#adoptBuckets({ live: new Set(buckets.map(({ id }) => id)), below: nextBucketId }),
