@@ -112,6 +112,8 @@ export type NodeOptions = {
   readonly seeds: readonly string[]
   /** Pause between two exchanges with other nodes, in milliseconds. */
   readonly exchangePauseMs: number
+  /** Routine exchanges that the node runs together while it is idle. Default: 1. */
+  readonly idleExchangeGroup?: number
   /**
    * Limit for hints, exchanges and moves together. Default: `Limits.repairBytesPerSecondDefault`.
    */
@@ -134,6 +136,8 @@ export type NodeOptions = {
   readonly isCatchingUp?: () => boolean
   /** Called when this node has switched to another epoch. */
   readonly adopted?: (topology: Topology) => void
+  /** Called when the node stops being idle. */
+  readonly woke?: () => void
   /** Called each time another node shows a different topology for the same epoch. */
   readonly forked?: (epoch: number, nodeId: string) => void
 }
@@ -154,6 +158,8 @@ export const incarnationCodec = new Codec(1, uint)
 const barredWaitMs = 10_000
 /** Time that a client's change waits for voters that seem down. They may have just returned. */
 const majorityWaitMs = 1_000
+/** Ticks without work after which a node is idle. */
+const quietTicksMin = 40
 
 export class Node {
   readonly localShards: LocalShards
@@ -194,6 +200,7 @@ export class Node {
   #isAllPublished = true
   /** Since when barred voters block changes. Undefined: they do not. */
   #barredSinceMs: number | undefined
+  #quietTicks = 0
   /** Number of messages from peers that could not be decoded. */
   malformed = 0
 
@@ -307,6 +314,7 @@ export class Node {
       ...common,
       localShards: this.localShards,
       pauseMs: options.exchangePauseMs,
+      groupSize: () => (this.isIdle ? (options.idleExchangeGroup ?? 1) : 1),
       partitions: this.replicaManager,
       onLargeDiff: (partition) => {
         const { since } = this.#routing!.topology.partitions[partition]!
@@ -434,8 +442,27 @@ export class Node {
     return this.#routing?.topology
   }
 
+  /** Whether only routine work was done lately. An idle node gains nothing from frequent ticks. */
+  get isIdle(): boolean {
+    return this.#quietTicks >= quietTicksMin
+  }
+
+  /** Notes work that is not routine. Call this with each request of a client. */
+  wake(): void {
+    if (this.isIdle) this.#options.woke?.()
+    this.#quietTicks = 0
+  }
+
+  /** Whether any work is left that advances on ticks. */
+  get #hasWork(): boolean {
+    const { quorums, hints, repairs, repairBudget, topologyLog, replicaManager } = this
+    const waiting = quorums.pendingCount + hints.count + repairs.dirtyCount + repairBudget.waiting
+    return waiting + topologyLog.changesPending > 0 || hints.isLoading || !replicaManager.isAtRest
+  }
+
   /** Changes the topology. Calls `done` once. */
   change(apply: TopologyChange, done: ChangeDone, whyHopeless?: WhyHopeless): void {
+    this.wake()
     const barred = this.barredVoters
     const nowMs = this.#options.clock.monotonicMs()
     const mayWait = barred?.down.length === 0 && nowMs < (this.#barredSinceMs ?? nowMs) + barredWaitMs
@@ -549,6 +576,7 @@ export class Node {
 
   /** Withdraws what this node reported about its data, because some may be lost. */
   #invalidate(): void {
+    this.wake()
     this.#bootId = this.#options.random.u32()
     this.exchanges.cut()
     this.repairs.invalidate()
@@ -586,6 +614,7 @@ export class Node {
       return
     }
     if (!isRequest(message)) this.reachability.responded(from.nodeId)
+    else if (message.type !== 'compare') this.wake()
     const progress = new ByteReader(bytes, 1, dataBodyStart)
     this.#rollback.peers.notePosition(from.nodeId, progress.u32(), progress.u64())
     const epoch = this.topologyLog.topology?.epoch
@@ -631,7 +660,7 @@ export class Node {
     this.localShards.receive(u8, i32, start)
   }
 
-  /** Call this every 20 to 100 ms. */
+  /** Call this every 20 to 100 ms. The longer interval suits a node that `isIdle`. */
   tick(): void {
     const nowMs = this.#options.clock.monotonicMs()
     this.membership.tick(nowMs)
@@ -652,6 +681,8 @@ export class Node {
       if (founds !== undefined && !this.#isFounding) this.#found(founds)
       return
     }
+    if (this.#hasWork) this.wake()
+    else if (!this.isIdle) this.#quietTicks++
     this.localShards.tick()
     this.quorums.tick()
     this.#leader.tick()
@@ -679,6 +710,7 @@ export class Node {
   /** Switches to another topology. */
   #adopt(topology: Topology, before: Topology | undefined): void {
     const { valueBytesMax = Limits.valueBytesDefault, sharedRouting } = this.#options
+    this.wake()
     // No thread may respond under the old epoch once this node acts under the new one.
     sharedRouting.clear()
     if (topology.buckets !== before?.buckets)

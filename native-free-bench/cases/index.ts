@@ -3,7 +3,9 @@ import type { Case } from '../harness/case.ts'
 import { batchPut } from './batch-put.ts'
 import { clientGet, clientMix, clientProxy, clientPut, clientSerial } from './client-get-put.ts'
 import { clusterKill, clusterSlowNode } from './cluster-faults.ts'
+import { clusterFirstSecond } from './cluster-first-second.ts'
 import { clusterGet, clusterPut } from './cluster-get-put.ts'
+import { clusterIdle } from './cluster-idle.ts'
 import { clusterJoin } from './cluster-join.ts'
 import { coldGetConcurrent, coldGetSerial } from './cold-get.ts'
 import { httpGet, httpPipelined, httpPut } from './http-get-put.ts'
@@ -21,6 +23,7 @@ export const allCases: readonly Case[] = [
   ...ycsb,
   ...[httpGet, httpPut, httpPipelined, clientGet, clientPut, clientMix, clientSerial, clientProxy],
   ...[clusterGet, clusterPut, clusterKill, clusterSlowNode, clusterJoin],
+  ...[clusterFirstSecond, clusterIdle],
   ...[strongGet, strongPut, strongIncrement],
 ]
 

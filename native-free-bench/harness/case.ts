@@ -1,7 +1,7 @@
 /** The types that describe a case. README.md explains the terms. */
 
 /** Higher is better for rates, lower for all other units. */
-export type Unit = 'op/s' | 'keys/s' | 'ns/op' | 'x normal p99'
+export type Unit = 'op/s' | 'keys/s' | 'ns/op' | 'x normal p99' | '% of a core'
 
 /** Secondary figures, by a name that includes the unit. */
 export type Metrics = Readonly<Record<string, number>>

@@ -119,6 +119,11 @@ export class Cluster implements Servers {
 
   /** Founds a cluster of three nodes, and loads `data` into a bucket. */
   static start(directory: string, data: Dataset, bucket = 'default'): Promise<Cluster> {
+    return Cluster.found(directory, ({ origin }) => load({ endpoints: [origin] }, data, bucket))
+  }
+
+  /** Founds a cluster of three nodes. Calls `prepare` with one of them when all are ready. */
+  static found(directory: string, prepare?: (node: SunwiseNode) => Promise<void>): Promise<Cluster> {
     return Processes.start(async (processes) => {
       const seeds = await Promise.all([peerAddress(), peerAddress(), peerAddress()])
       const cluster = new Cluster(processes, directory, seeds)
@@ -126,7 +131,7 @@ export class Cluster implements Servers {
       const init = `${cluster.nodes[0]!.origin}/v1/cluster/init`
       await waitUntil('the cluster is founded', async () => (await fetch(init, { method: 'POST' })).ok)
       await cluster.balanced()
-      await load({ endpoints: [cluster.nodes[0]!.origin] }, data, bucket)
+      await prepare?.(cluster.nodes[0]!)
       return cluster
     })
   }

@@ -12,6 +12,7 @@ import { partitionOfSlot } from '../cluster/slots.ts'
 import type { Logger } from '../env.ts'
 import { firstTerm } from '../replication/replica/term.ts'
 import { protocols } from '../server/protocols.ts'
+import { idleTickMs, Ticker } from '../server/ticker.ts'
 import { Shard } from '../shard/shard.ts'
 import { isRetired, type KnownBuckets, retiresMore } from '../storage/known-buckets.ts'
 import type { ActorId } from '../storage/log/log-control.ts'
@@ -43,8 +44,10 @@ import { iterationMsMax, ThreadLoop } from './threads/thread-loop.ts'
 import { ThreadRuntime } from './threads/thread-runtime.ts'
 
 const tickMs = 20
-/** An idle thread ticks less often, because waking up costs more than the background work. */
-const idleTickMs = 100
+/** After this many ticks without writes or background work, a shard sleeps until its next event. */
+const quietTicksMin = 20
+/** A sleeping shard still ticks, for its heartbeat and for work that time alone makes due. */
+const asleepTickMs = 500
 
 assert(parentPort !== null, 'A shard worker must run in a worker thread')
 const port = parentPort
@@ -147,6 +150,7 @@ const groupCommit = new GroupCommit()
 let isServing = false
 const loop = new ThreadLoop(runtime.links, runtime.bell, () => {
   if (!isServing) return 'idle'
+  if (dueMs === asleepTickMs) wake()
   const wasBlocked = !shard.canAccept
   const messages = runtime.links.drain(() => shard.canAccept, iterationMsMax)
   const { openRecords, mustSync } = shard.store
@@ -169,34 +173,46 @@ runtime.links.handle(
 )
 runtime.connect(init)
 
+const metrics = shardMetricsOf(memory.control)
+/** At most the sync interval, so that the first write after an idle period is synced in time too. */
+const idleMs = Math.max(tickMs, Math.min(idleTickMs, own.syncIntervalMs))
+let lastTickMs = 0
+let dueMs = tickMs
+let lastWrites = 0
+let quietTicks = 0
+const ticker = new Ticker(() => {
+  const nowMs = performance.now()
+  // After a pause of the process, responses that came in time may still be in the ring buffers.
+  // Take them all before requests are checked for timeouts.
+  const isLate = nowMs - lastTickMs > dueMs + 4 * tickMs
+  control[ControlWord.lateUs] = Math.max(0, Math.round((nowMs - lastTickMs - dueMs) * 1000))
+  lastTickMs = nowMs
+  const messages = runtime.links.drain(() => shard.canAccept, isLate ? Number.POSITIVE_INFINITY : iterationMsMax)
+  shard.tick()
+  publishShardMetrics(shard, metrics)
+  runtime.tick()
+  Atomics.add(control, ControlWord.heartbeat, 1)
+  const isIdle = messages === 0 && !runtime.isWaiting && shard.isIdle && shard.store.isDurableOncePublished
+  // Frames that a tick sends schedule an iteration themselves. A stop needs an iteration that
+  // finds the shard idle.
+  if (!isIdle || closing !== undefined) loop.schedule()
+  quietTicks = shard.counts.writes === lastWrites && shard.store.isAtRest ? quietTicks + 1 : 0
+  lastWrites = shard.counts.writes
+  dueMs = !isIdle ? tickMs : quietTicks < quietTicksMin ? idleMs : asleepTickMs
+  return dueMs
+})
+
+function wake(): void {
+  lastTickMs = performance.now()
+  dueMs = idleMs
+  ticker.wake(dueMs)
+}
+
 function beginService(): void {
   isServing = true
-  const metrics = shardMetricsOf(memory.control)
   publishShardMetrics(shard, metrics)
-  let lastTickMs = performance.now()
-  // At most the sync interval, so that the first write after an idle period is synced in time too.
-  const longestMs = Math.max(tickMs, Math.min(idleTickMs, own.syncIntervalMs))
-  let dueMs = tickMs
-  const tick = (): void => {
-    const nowMs = performance.now()
-    // After a pause of the process, responses that came in time may still be in the ring buffers.
-    // Take them all before requests are checked for timeouts.
-    const isLate = nowMs - lastTickMs > dueMs + 4 * tickMs
-    control[ControlWord.lateUs] = Math.max(0, Math.round((nowMs - lastTickMs - dueMs) * 1000))
-    lastTickMs = nowMs
-    const messages = runtime.links.drain(() => shard.canAccept, isLate ? Number.POSITIVE_INFINITY : iterationMsMax)
-    shard.tick()
-    publishShardMetrics(shard, metrics)
-    runtime.tick()
-    Atomics.add(control, ControlWord.heartbeat, 1)
-    const isIdle = messages === 0 && !runtime.isWaiting && shard.isIdle && shard.store.isDurableOncePublished
-    // Frames that a tick sends schedule an iteration themselves. A stop needs an iteration that
-    // finds the shard idle.
-    if (!isIdle || closing !== undefined) loop.schedule()
-    dueMs = isIdle ? longestMs : tickMs
-    setTimeout(tick, dueMs)
-  }
-  setTimeout(tick, dueMs)
+  lastTickMs = performance.now()
+  ticker.wake(dueMs)
   loop.schedule()
 }
 

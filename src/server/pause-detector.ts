@@ -9,11 +9,10 @@
  * iteration, and the end of the connection in the iteration after that. So it has caught up after
  * two iterations in a row without a new connection.
  */
+import { onIdleTicks } from './ticker.ts'
 
 /** The shortest stall that counts. The client library leaves a stalled node soon after. */
 export const pauseMsMin = 200
-/** Interval at which an idle thread updates the detector, in milliseconds. */
-const pollIntervalMs = 100
 const quietIterations = 2
 /**
  * New connections could keep the detector waiting forever. At most this many can have queued up during
@@ -24,7 +23,7 @@ const acceptedMax = 512
 export class PauseDetector {
   readonly #nowMs: () => number
   #polledMs = 0
-  #timer: NodeJS.Timeout | undefined
+  #stopTicks: (() => void) | undefined
   #stalledMs = 0
   #accepted = 0
   #isQuiet = true
@@ -41,12 +40,12 @@ export class PauseDetector {
 
   start(): void {
     this.#polledMs = this.#nowMs()
-    this.#timer = setInterval(() => this.poll(), pollIntervalMs).unref()
+    this.#stopTicks = onIdleTicks(() => this.poll())
   }
 
   stop(): void {
-    clearInterval(this.#timer)
-    this.#timer = undefined
+    this.#stopTicks?.()
+    this.#stopTicks = undefined
   }
 
   /** Updates `isCatchingUp`. Call this before handling input. */
@@ -54,7 +53,7 @@ export class PauseDetector {
     const nowMs = this.#nowMs()
     const stalledMs = nowMs - this.#polledMs
     this.#polledMs = nowMs
-    if (stalledMs < pauseMsMin || this.#timer === undefined) return
+    if (stalledMs < pauseMsMin || this.#stopTicks === undefined) return
     this.#stalledMs = this.isCatchingUp ? this.#stalledMs + stalledMs : stalledMs
     this.#accepted = 0
     this.#quietIterations = 0

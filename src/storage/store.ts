@@ -241,6 +241,14 @@ export class Store {
     return this.isPublished && !this.log.syncing && !this.log.retiring && !isBusyWithTables
   }
 
+  /** Whether no background work is in progress that advances by a fixed amount per `step`. */
+  get isAtRest(): boolean {
+    const { sweep, partitions, tables, recycler, budget } = this
+    const isScanning = sweep.isActive || partitions.trees.isChecking || partitions.dropped.isActive || tables.isCounting
+    const isFreeing = recycler.isBusy || !this.#flusher.isIdle || budget.isDiskFull
+    return !isScanning && !isFreeing
+  }
+
   /** Whether the shard thread may accept more commands now. If not, it must flush first. */
   get canAccept(): boolean {
     const log = this.log

@@ -40,10 +40,11 @@ import {
   type MoveProgress,
   missingOf,
   stageOfMoves,
+  unsettledOf,
   workOf,
 } from './moves.ts'
 import type { ChangeDone, TopologyChange } from './proposals.ts'
-import { isSettled, type PartitionState, replicaCountsOf, type Stage, type Topology } from './topology.ts'
+import { type PartitionState, replicaCountsOf, type Stage, type Topology } from './topology.ts'
 import { finish } from './transitions.ts'
 
 export type MoveDriverOptions = {
@@ -146,7 +147,7 @@ export class MoveDriver {
       this.#batchSize.forget()
       return
     }
-    const moving = topology.partitions.filter((partition) => !isSettled(partition) || partition.stage !== 'stable')
+    const moving = unsettledOf(topology)
     if (moving.length === 0) return this.#finish(topology)
     const members = new Set(topology.members.map((member) => member.nodeId))
     for (const known of this.#reported.keys()) if (!members.has(known)) this.#reported.delete(known)

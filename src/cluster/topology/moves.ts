@@ -39,9 +39,21 @@ export function stageOfMoves({ partitions }: Topology): Stage {
   return partitions.find(({ stage }) => stage !== 'stable')?.stage ?? 'stable'
 }
 
-/** Returns how many partitions move or are planned to. */
-export function movesLeft({ partitions }: Topology): number {
-  return partitions.reduce((sum, partition) => sum + (isSettled(partition) ? 0 : 1), 0)
+/** Ticks ask for this often, and a topology never changes. */
+const unsettled = new WeakMap<Topology['partitions'], Topology['partitions']>()
+
+/** Returns the partitions that move or are planned to. */
+export function unsettledOf({ partitions }: Topology): Topology['partitions'] {
+  let found = unsettled.get(partitions)
+  if (found === undefined) {
+    found = partitions.filter((partition) => !isSettled(partition))
+    unsettled.set(partitions, found)
+  }
+  return found
+}
+
+export function movesLeft(topology: Topology): number {
+  return unsettledOf(topology).length
 }
 
 /**

@@ -42,6 +42,7 @@ import {
   type Peer,
   type Respond,
 } from '../../replication/replica/peer-network.ts'
+import { idleTickMs, Ticker } from '../../server/ticker.ts'
 import type { ServerCertificate } from '../../server/tls-acceptor.ts'
 import { DirectoryApi } from '../directory-api.ts'
 import type { Decision } from '../metadata-registry.ts'
@@ -114,6 +115,7 @@ export type ClusterMemberOptions = MemberSettings & {
   readonly node?: Partial<Pick<NodeOptions, 'membership' | 'exchangePauseMs'>> | undefined
 }
 
+/** Tick interval of a node that is not idle. */
 const tickMs = 25
 /**
  * A stopping node waits at most `responseTimeoutMs` for requests in progress. Before that, it gives
@@ -129,6 +131,8 @@ const movingTickMs = 5
 const moveRequestIntervalMs = 50
 /** Pause between two exchanges with other replicas, in milliseconds. */
 const exchangePauseMsDefault = 100
+/** Routine exchanges that an idle node runs together. */
+const idleExchangeGroup = 32
 /** Interval for updating the shared status. */
 const statusIntervalMs = 250
 const usersProposalRetryMs = 5_000
@@ -137,7 +141,7 @@ export class ClusterMember {
   readonly #options: ClusterMemberOptions
   readonly #runtime: ThreadRuntime
   readonly #loop: ThreadLoop
-  #timer: NodeJS.Timeout
+  readonly #ticker: Ticker
   #peers: Peers | undefined
   #admission: Admission | undefined
   #node: Node | undefined
@@ -287,7 +291,8 @@ export class ClusterMember {
     host.metrics.member = () => ({ node: this.#node, peers: this.#peers?.traffic() })
     host.metadata.decide = (change) => this.#decideMetadata(change)
     host.serveApi = (serving) => this.#directoryApi.serve(this.#listenerOptionsOf(serving), host.directory.path)
-    this.#timer = setTimeout(() => this.#tick(), tickMs)
+    this.#ticker = new Ticker(() => this.#tick())
+    this.#ticker.wake(tickMs)
     this.#loop.schedule()
   }
 
@@ -387,7 +392,7 @@ export class ClusterMember {
     while (pending() > 0 && performance.now() < endMs) await delay(1)
     this.#isClosed = true
     this.#lifecycle.close()
-    clearTimeout(this.#timer)
+    this.#ticker.stop()
     this.#loop.stop()
     this.#options.host.sharedRouting.clear()
     this.#node?.stop()
@@ -513,6 +518,7 @@ export class ClusterMember {
     this.#admission = undefined
     this.#node = new Node({
       exchangePauseMs: exchangePauseMsDefault,
+      idleExchangeGroup,
       moves: { requestIntervalMs: moveRequestIntervalMs },
       ...this.#options.node,
       nodeId: host.identity.nodeId,
@@ -545,6 +551,7 @@ export class ClusterMember {
       allocate: Buffer.allocUnsafe,
       isCatchingUp: () => this.#gate?.isCatchingUp === true,
       adopted: (topology) => this.#adopt(topology),
+      woke: () => this.#ticker.wake(tickMs),
       logger: host.logger,
       forked: (epoch, nodeId) => this.#noteFork(epoch, nodeId),
     })
@@ -642,7 +649,8 @@ export class ClusterMember {
     this.#options.onFatal(failure)
   }
 
-  #tick(): void {
+  /** Returns the time until the next tick. */
+  #tick(): number {
     const nowMs = this.#runtime.clock.monotonicMs()
     // After a pause of the process, responses that arrived in time may still be in the ring
     // buffers. Handle them before checking deadlines.
@@ -661,8 +669,11 @@ export class ClusterMember {
       this.#sharedStatus.update(this.#node)
       this.#proposeOwnUsers(nowMs)
     }
+    const isSettled = !this.#isMoving && this.memberStatus === 'member' && this.#gate?.isCatchingUp === false
+    // Frames that a tick sends schedule an iteration themselves.
+    if (isSettled && this.#node?.isIdle === true) return idleTickMs
     this.#loop.schedule()
-    if (!this.#isClosed) this.#timer = setTimeout(() => this.#tick(), this.#isMoving ? movingTickMs : tickMs)
+    return this.#isMoving ? movingTickMs : tickMs
   }
 
   // Incoming messages.
@@ -676,7 +687,7 @@ export class ClusterMember {
     // A node that is in a cluster does not vote for founders.
     if (response !== undefined && this.#node === undefined) respond?.(admissionMessage(response))
     this.#node?.receive(from, bytes, respond)
-    this.#loop.schedule()
+    if (this.#node?.isIdle !== true) this.#loop.schedule()
   }
 
   #receiveHost(message: ToThread): void {
@@ -716,6 +727,7 @@ export class ClusterMember {
     const respond: typeof done = (error, result) => done(error && errorWithNames(error, node.topology!), result)
     if (request.op === 'query') return this.#admin.query(node, request.query, respond)
     if (request.op === 'change') return this.#admin.change(node, request.change, request.requester, respond)
+    node.wake()
     this.#gateOf()!.run(request, respond)
   }
 

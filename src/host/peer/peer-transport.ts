@@ -18,6 +18,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
 import { type CertificateFiles, Limits } from '../../config.ts'
 import type { Clock, Lane, Logger, Network, Random } from '../../env.ts'
+import { onIdleTicks } from '../../server/ticker.ts'
 import type { Peer, Respond } from '../../replication/replica/peer-network.ts'
 import { isLoopback } from '../../server/address.ts'
 import type { ReloadingCertificate } from '../os/reloading-certificate.ts'
@@ -85,7 +86,6 @@ export type PeerStatus = {
   readonly roundTripMs: number | undefined
 }
 
-const tickMs = 100
 const linksMax = { bulk: Limits.peerAddressesMax, probe: Limits.peerProbeConnectionsOutMax } as const
 const inboundMax = { bulk: Limits.peerConnectionsMax, probe: Limits.peerProbeConnectionsInMax } as const
 
@@ -104,7 +104,7 @@ export class PeerTransport implements Network {
   readonly #leaving = new Set<InboundConnection>()
   readonly #sockets: PeerSockets
   readonly #certificates: ReloadingCertificate | undefined
-  #timer: NodeJS.Timeout | undefined
+  #stopTicks: (() => void) | undefined
   #clusterId: string | undefined
   #address = ''
   #port = 0
@@ -271,7 +271,7 @@ export class PeerTransport implements Network {
     for (const connection of this.#allInbound()) connection.close()
     await within(Math.min(graceMs, 200), closed)
     for (const link of links) link.close()
-    clearInterval(this.#timer)
+    this.#stopTicks?.()
     this.#sockets.destroyAll()
     await this.#sockets.stopListening()
   }
@@ -286,7 +286,7 @@ export class PeerTransport implements Network {
     this.#address = advertised ?? formatPeerAddress({ host, port: this.#port })
     // Run after pending input. After a pause of this process, responses may be waiting, and their
     // peers are not dead.
-    this.#timer = setInterval(() => setImmediate(() => this.tick()), tickMs)
+    this.#stopTicks = onIdleTicks(() => setImmediate(() => this.tick()))
   }
 
   /**

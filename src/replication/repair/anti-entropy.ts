@@ -27,8 +27,9 @@
  *
  * Dirty pairs (repair-tracker.ts) and those that a move waits for start at once. Several run
  * concurrently, since each mostly waits for threads and peers. The other pairs get routine
- * exchanges: round-robin, one at a time, with pauses. A node runs at most one exchange per
- * partition. Otherwise keys that one repairs while the other reads the tree would look like
+ * exchanges: round-robin, one at a time, with pauses. An idle node runs a group of them together and
+ * then pauses once for each, so that its threads wake less often. A node runs at most one exchange
+ * per partition. Otherwise keys that one repairs while the other reads the tree would look like
  * differences. If this node may have lost data, all its exchanges end.
  *
  * Everything sent waits for the repair budget. The class has no thread: `tick` drives it.
@@ -47,7 +48,7 @@ import type { Bucket } from '../requests.ts'
 import { type Direction, type ExchangeOptions, ReplicaExchange, responseTimeoutMs } from './exchange.ts'
 import type { PartitionReplica, WantedPartition } from './partition-replica.ts'
 import type { RepairBudget } from './repair-budget.ts'
-import type { RepairTracker } from './repair-tracker.ts'
+import type { DirtyPair as Pair, RepairTracker } from './repair-tracker.ts'
 
 export type AntiEntropyOptions = {
   readonly self: string
@@ -64,6 +65,8 @@ export type AntiEntropyOptions = {
   readonly durability: Durability
   /** Pause between two routine exchanges, in milliseconds. */
   readonly pauseMs: number
+  /** Returns how many routine exchanges may run before the next pause. Default: 1. */
+  readonly groupSize?: () => number
   /** Called when more of a partition differs than one exchange can repair. */
   readonly onLargeDiff: (partition: number) => void
 }
@@ -97,6 +100,8 @@ const routineEvery = 8
 /** Retry delays for dirty and wanted pairs: after none could begin, and after one failed. */
 const urgentPauseMs = 100
 const failedPauseMs = 1000
+/** A group counts for at least this share of its size, so that a node with little data sleeps too. */
+const groupShareMin = 0.25
 
 const nothing = new Uint8Array(0)
 
@@ -107,8 +112,10 @@ export class AntiEntropy {
   /** Running exchanges by partition. */
   readonly #underWay = new Map<number, ReplicaExchange>()
   #isBeginning = false
-  /** When the next routine exchange begins. Infinite while one is running. */
+  /** When the next group of routine exchanges begins. Infinite while one is running. */
   #nextMs: number
+  /** The running group: its pairs that have not begun, its running exchanges, the pause after it. */
+  readonly #group = { waiting: [] as Pair[], running: 0, pauseMs: 0 }
   #nextUrgentMs = 0
   /** Round-robin position: index of the held partition, and of the peer among its other nodes. */
   #heldAt = 0
@@ -167,11 +174,14 @@ export class AntiEntropy {
    * deleted and expired data would stay forever.
    */
   #noteAlone(nowMs: number): void {
-    const { partitions, localShards, pauseMs } = this.#options
-    const { alone } = partitions
-    this.#nextAloneMs = nowMs + pauseMs
-    if (alone.length === 0) return
-    const partition = alone[this.#aloneAt++ % alone.length]!
+    const { alone } = this.#options.partitions
+    const count = Math.min(alone.length, this.#groupSize)
+    this.#nextAloneMs = nowMs + this.#pauseMsAfter(count)
+    for (let left = count; left > 0; left--) this.#noteStable(alone[this.#aloneAt++ % alone.length]!)
+  }
+
+  #noteStable(partition: number): void {
+    const { partitions, localShards } = this.#options
     localShards.compare(CompareVerb.joinStable, partition, nothing, responseTimeoutMs, (_error, bytes) => {
       const own = bytes === undefined ? 'length' : decodeAttested(bytes, this.#actors.indexOf)
       if (typeof own === 'string' || own.attested === undefined) return
@@ -180,6 +190,14 @@ export class AntiEntropy {
       const stable = encodeStable(stableOf([own.attested], Limits.expiryGraceMs).stable, this.#actors)
       localShards.compare(CompareVerb.joinStable, partition, stable, responseTimeoutMs, () => {})
     })
+  }
+
+  get #groupSize(): number {
+    return this.#options.groupSize?.() ?? 1
+  }
+
+  #pauseMsAfter(count: number): number {
+    return this.#options.pauseMs * Math.max(count, Math.ceil(this.#groupSize * groupShareMin))
   }
 
   #beginSome(nowMs: number): void {
@@ -195,7 +213,7 @@ export class AntiEntropy {
    * there are none, and once every `routineEvery` exchanges. Returns false if none can begin now.
    */
   #beginNext(nowMs: number): boolean {
-    const isDue = nowMs >= this.#nextMs
+    const isDue = nowMs >= this.#nextMs || this.#group.waiting.length > 0
     BUG: if (plantedBug === 'starves routine exchanges' && this.#begun % routineEvery === 0) this.#begun++
     if (isDue && this.#begun % routineEvery === 0 && this.#beginRoutine()) return true
     if (nowMs >= this.#nextUrgentMs) {
@@ -206,11 +224,43 @@ export class AntiEntropy {
     }
     if (!isDue) return false
     if (this.#beginRoutine()) return true
-    this.#nextMs = nowMs + this.#options.pauseMs
+    if (this.#group.running === 0) this.#nextMs = nowMs + this.#group.pauseMs
     return false
   }
 
+  /** Begins the next exchange of the group, or of a new one. Returns false if none can begin. */
   #beginRoutine(): boolean {
+    const { partitions, routing } = this.#options
+    const group = this.#group
+    if (group.waiting.length === 0) this.#chooseGroup()
+    // A pair waits only for the group's own exchanges. The next round has the pairs that are left out.
+    group.waiting = group.waiting.filter(
+      ({ partition, peer }) =>
+        this.#underWay.get(partition)?.isUrgent !== true &&
+        partitions.othersOf(partition).includes(peer) &&
+        !partitions.isBusy(partition) &&
+        routing().isAlive(peer),
+    )
+    const index = group.waiting.findIndex(({ partition }) => !this.#underWay.has(partition))
+    if (index < 0) return false
+    const { partition, peer } = group.waiting.splice(index, 1)[0]!
+    this.#begin(partition, peer, false)
+    return true
+  }
+
+  /** Chooses the next pairs in turn, each at most once. */
+  #chooseGroup(): void {
+    const { waiting } = this.#group
+    const size = this.#groupSize
+    while (waiting.length < size) {
+      const next = this.#nextPair()
+      if (next === undefined || (next.partition === waiting[0]?.partition && next.peer === waiting[0].peer)) break
+      waiting.push(next)
+    }
+    this.#group.pauseMs = this.#pauseMsAfter(waiting.length)
+  }
+
+  #nextPair(): Pair | undefined {
     const { partitions, routing } = this.#options
     const { held } = partitions
     for (let passed = 0; passed <= held.length; ) {
@@ -225,10 +275,9 @@ export class AntiEntropy {
       }
       this.#otherAt++
       if (this.#underWay.has(next.partition) || !routing().isAlive(peer)) continue
-      this.#begin(next.partition, peer, false)
-      return true
+      return { partition: next.partition, peer }
     }
-    return false
+    return undefined
   }
 
   /** Begins an exchange for a dirty pair. Returns false if none can begin. */
@@ -285,7 +334,10 @@ export class AntiEntropy {
     const begun = this.#options.tracker.begin(partition, peer, this.#options.partitions.epoch)
     const exchange = new ReplicaExchange(begun, isUrgent, this.#common, wanted)
     this.#underWay.set(partition, exchange)
-    if (!isUrgent) this.#nextMs = Number.POSITIVE_INFINITY
+    if (!isUrgent) {
+      this.#group.running++
+      this.#nextMs = Number.POSITIVE_INFINITY
+    }
     exchange.begin()
   }
 
@@ -338,13 +390,13 @@ export class AntiEntropy {
   }
 
   #ended(exchange: ReplicaExchange): void {
-    const { tracker, clock, pauseMs } = this.#options
+    const { tracker, clock } = this.#options
     const { begun, partition, peer, isUrgent, isPartial, isPeerResyncing, isCut, generation, repaired } = exchange
     const { lacksHere, lacksThere } = exchange
     const nowMs = clock.monotonicMs()
     if (!lacksHere) this.#noteSource(exchange)
     this.#underWay.delete(partition)
-    if (!isUrgent) this.#nextMs = nowMs + pauseMs
+    if (!isUrgent && --this.#group.running === 0) this.#nextMs = nowMs + this.#group.pauseMs
     this.ended++
     this.keysRepaired += repaired
     if (exchange.isDiffering) this.differing++

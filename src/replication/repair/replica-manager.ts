@@ -49,6 +49,7 @@ export class ReplicaManager implements ComparedPartitions {
   #untracked: readonly PartitionReplica[] = []
   #moving: readonly PartitionReplica[] = []
   #leftOver: readonly PartitionReplica[] = []
+  #alone: readonly PartitionReplica[] = []
   /** Requests to the shards from before the last `adopt` that have not ended. */
   #before: ReadonlySet<object> = new Set()
   /** Commands that the shards have not responded yet. */
@@ -93,6 +94,7 @@ export class ReplicaManager implements ComparedPartitions {
       if (each.initialDotSet === 'all' || (wasAlone && each.initialDotSet !== undefined)) localShards.touch(partition)
     }
     this.held = this.#replicas.filter(({ others }) => others.length > 0)
+    this.#alone = this.#replicas.filter(({ isAlone }) => isAlone)
     this.#select()
     this.#before = localShards.underWay()
     this.#track()
@@ -145,7 +147,7 @@ export class ReplicaManager implements ComparedPartitions {
    * agreement.
    */
   get alone(): readonly number[] {
-    return numbersOf(this.#replicas.filter((each) => each.isAlone && this.isTouched(each.partition)))
+    return numbersOf(this.#alone.filter(({ partition }) => this.isTouched(partition)))
   }
 
   get wanted(): readonly WantedPartition[] {
@@ -162,6 +164,12 @@ export class ReplicaManager implements ComparedPartitions {
   /** Whether all partitions were checked for data since the start. */
   get hasScanned(): boolean {
     return !this.#isScanning && this.#nextToScan >= Limits.partitions
+  }
+
+  /** Whether ticks have nothing to do but look for new damage. */
+  get isAtRest(): boolean {
+    const left = this.#untracked.length + this.#leftOver.length + this.#options.resyncList.all.size
+    return left === 0 && this.hasScanned && this.epoch === this.#topology?.epoch
   }
 
   get progress(): MoveProgress {

@@ -39,7 +39,7 @@ export class ResyncList {
   }
 
   /** In any order. Partitions may be deleted during the iteration. */
-  get all(): Iterable<number> {
+  get all(): ReadonlySet<number> {
     return this.#partitions
   }
 

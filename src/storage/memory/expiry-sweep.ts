@@ -58,9 +58,13 @@ export class ExpirySweep {
     this.#retiredLeft = Limits.partitions + 1
   }
 
+  get isActive(): boolean {
+    return this.#store.live.expiring !== 0 || this.#retiredLeft !== 0
+  }
+
   step(epochMs: number): void {
-    const { index, live, partitions } = this.#store
-    if (live.expiring === 0 && this.#retiredLeft === 0) return
+    const { index, partitions } = this.#store
+    if (!this.isActive) return
     const due: number[] = []
     for (let chunks = 0; chunks < chunksPerStep && due.length < recordsMax; chunks++) {
       if (this.#position >= index.directorySize(this.#partition)) {

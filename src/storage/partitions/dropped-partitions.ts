@@ -127,6 +127,11 @@ export class DroppedPartitions {
     this.#pendingDrops.delete(partition)
   }
 
+  /** Whether a drop is in progress. */
+  get isActive(): boolean {
+    return this.#pendingDrops.size > 0
+  }
+
   /** Continues the removal. Call every 20 to 100 ms. */
   step(): void {
     let recordsLeft = recordsPerStep

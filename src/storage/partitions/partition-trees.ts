@@ -117,6 +117,10 @@ export class PartitionTrees {
     this.#trees.delete(partition)
   }
 
+  get isChecking(): boolean {
+    return this.#check !== undefined
+  }
+
   /** Continues the current check, or starts one if it is due. Call it every 20 to 100 ms. */
   tick(nowMs: number): void {
     if (this.#check === undefined) {

@@ -46,6 +46,10 @@ export class MemoryDeletions {
     this.#source = source
   }
 
+  get isCounting(): boolean {
+    return this.#partition < Limits.partitions
+  }
+
   /** Returns how many records in a partition's tables are deleted in memory. */
   of(partition: number): number {
     return this.#counts[partition]!
@@ -69,7 +73,7 @@ export class MemoryDeletions {
    * new results. The next count starts at least `pauseMs` later.
    */
   step(monotonicMs: number, pauseMs: number): boolean {
-    if (this.#partition >= Limits.partitions) {
+    if (!this.isCounting) {
       const { tombstones } = this.#source.live
       if (monotonicMs < this.#nextMs || tombstones === this.#tombstonesSeen) return false
       this.#tombstonesSeen = tombstones

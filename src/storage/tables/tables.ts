@@ -285,6 +285,11 @@ export class Tables {
     return this.#debt
   }
 
+  /** Whether the records that were deleted in memory are being counted. */
+  get isCounting(): boolean {
+    return this.#deletions.isCounting
+  }
+
   /**
    * Whether a row change is in progress. The store must not close until it has ended, or it would
    * not know what the catalog holds.

@@ -11,13 +11,17 @@ import { admissionCodec } from '../../../src/cluster/membership/admission.ts'
 import { topologyLogCodec } from '../../../src/cluster/topology/topology-log-messages.ts'
 import type { OpenPeers } from '../../../src/host/member/cluster-member.ts'
 import { tcpPeers } from '../../../src/host/member/tcp-peers.ts'
+import type { NodeHost } from '../../../src/host/node-host.ts'
 import { HostCatalog } from '../../../src/host/os/catalog.ts'
 import { type RunningServer, startServer } from '../../../src/host/server.ts'
+import { Node } from '../../../src/node.ts'
 import type { InspectedReplica } from '../../../src/replication/coordinator/key-inspector.ts'
 import { admissionOf } from '../../../src/replication/replica/peer-network.ts'
 import type { Receipt } from '../../../src/replication/requests.ts'
 import { ClientCounters } from '../../../src/server/client-counters.ts'
+import { ControlWord } from '../../../src/storage/shard-memory.ts'
 import { type HttpResponse, pathOf, problemOf, requestAt } from '../../process/server-process.ts'
+import { onIdleTicks, Ticker } from '../../../src/server/ticker.ts'
 import { testLog } from '../../support/event-log.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { until } from '../../support/wait.ts'
@@ -714,6 +718,43 @@ test('A member logs once that another node has a different topology of the same 
   assert.equal(reported.length, 1)
   assert.match(reported[0]!, new RegExp(`different topologies for epoch ${epoch}: .* "sunwise cluster members" `))
   assert.match((await request(server, 'GET', '/v1/status')).body.toString(), /"kind":"forked"/)
+})
+
+test('Idle members tick only with the shared timer of their thread, and a write wakes them (slow)', async (t) => {
+  await using started = new Started()
+  const [first] = await found({ started, peers: new PeersDouble() }, ['idle-1', 'idle-2'])
+  const ticks = t.mock.method(Node.prototype, 'tick').mock
+  // The ticks of both members between two ticks of the shared timer.
+  const counts: number[] = []
+  const nodes = new Set<Node>()
+  t.after(
+    onIdleTicks(() => {
+      counts.push(ticks.callCount())
+      for (const call of ticks.calls) nodes.add(call.this as Node)
+      ticks.resetCalls()
+    }),
+  )
+  const idleCount = (): number => [...nodes].filter(({ isIdle }) => isIdle).length
+  const sleeps = (): boolean => idleCount() === 2 && counts.length >= 5 && counts.slice(-5).every((count) => count === 2)
+  await until('both members sleep', sleeps)
+  const wakes = t.mock.method(Ticker.prototype, 'wake').mock
+  assert.ok((await request(first!, 'PUT', '/v1/kv/default/a?w=all', 'v')).status < 300)
+  assert.equal(new Set(wakes.calls.map((call) => call.this)).size, 2)
+  counts.length = 0
+  await until('both members sleep again, although they now compare a partition', sleeps)
+})
+
+test('An idle shard wakes far less often than the shared timer fires (slow)', async (t) => {
+  await using started = new Started()
+  const server = await begin({ started, peers: new PeersDouble() }, 'idle-shard')
+  assert.ok((await request(server, 'PUT', '/v1/kv/default/a', 'v')).status < 300)
+  const control = new Int32Array((server as RunningServer & { node: NodeHost }).node.memories[0]!.control)
+  // Each tick and each iteration of the shard is one heartbeat.
+  const beats: number[] = []
+  t.after(onIdleTicks(() => beats.push(Atomics.load(control, ControlWord.heartbeat))))
+  await until('the shard sleeps', () => beats.length > 20 && beats.at(-1)! - beats.at(-21)! <= 6)
+  const asleep = beats.at(-1)!
+  await until('its heartbeat goes on', () => beats.at(-1)! > asleep)
 })
 
 test('A member that warms up is not ready, stores nothing, and stops for the first client', async (t) => {

@@ -52,6 +52,7 @@ class Fixture {
   /** Partitions that lost data on this node, with their generations. */
   readonly resyncs = new Map<number, number>()
   epoch = 1
+  groupSize = 1
   /** Partition and peer of each exchange that began. */
   begun: string[] = []
   /** Partitions of the exchanges that wait for a response. */
@@ -100,6 +101,7 @@ class Fixture {
     isRetiredBucket: () => false,
     durability: 'sync',
     pauseMs: 500,
+    groupSize: () => this.groupSize,
     onLargeDiff: () => {},
   })
   readonly #responses: (() => void)[] = []
@@ -258,6 +260,32 @@ test('AntiEntropy: routine comparisons run one at a time', () => {
   const fixture = new Fixture()
   fixture.pass(20_000)
   assert.equal(fixture.mostUnderWay, 1)
+})
+
+test('AntiEntropy: an idle node compares in groups, and a round takes no longer', () => {
+  const fixture = new Fixture()
+  fixture.groupSize = 16
+  fixture.held = Array.from({ length: 64 }, (_, index) => ({ partition: 10 + index, others: ['n1', 'n2'] }))
+  const seconds = Array.from({ length: 64 }, () => fixture.pass(1000))
+  const begun = seconds.flat()
+  assert.equal(begun.length, 128)
+  assert.equal(new Set(begun).size, 128)
+  const busySeconds = seconds.filter(({ length }) => length > 0).length
+  assert.ok(busySeconds <= 16, `Exchanges began in ${busySeconds} seconds`)
+})
+
+test('AntiEntropy: a group has each pair once, and skips a partition that has left meanwhile', () => {
+  const fixture = new Fixture()
+  fixture.groupSize = 16
+  assert.deepEqual(fixture.pass(2000).sort(), ['1 n1', '1 n2', '3 n1', '3 n2'])
+  fixture.begun = []
+  fixture.clock.advance(2000)
+  fixture.exchanges.tick()
+  assert.equal(fixture.begun.length, 2)
+  fixture.held = []
+  fixture.respond()
+  assert.deepEqual(fixture.begun.slice(2), [])
+  assert.deepEqual(fixture.pass(5000), [])
 })
 
 test('AntiEntropy: compares for a move only after this node has adopted its epoch', () => {

@@ -1,0 +1,67 @@
+/**
+ * Runs the periodic work of a thread. Waking up costs more than that work, so all idle parts of a
+ * thread share one timer. A part has a timer of its own only while it needs another rate. No timer
+ * here keeps the thread alive.
+ */
+
+/** Interval of the shared timer. The pause detector needs this rate to notice short pauses. */
+export const idleTickMs = 100
+
+const idle = new Set<() => void>()
+let sharedTimer: NodeJS.Timeout | undefined
+
+/** Calls `tick` every `idleTickMs`, until the returned function is called. */
+export function onIdleTicks(tick: () => void): () => void {
+  idle.add(tick)
+  sharedTimer ??= setInterval(tickAll, idleTickMs).unref()
+  return () => {
+    idle.delete(tick)
+    if (idle.size > 0) return
+    clearInterval(sharedTimer)
+    sharedTimer = undefined
+  }
+}
+
+function tickAll(): void {
+  for (const tick of idle) tick()
+}
+
+/** Ticks a part whose rate depends on how busy it is. */
+export class Ticker {
+  readonly #tick: () => number
+  #intervalMs = Number.POSITIVE_INFINITY
+  #timer: NodeJS.Timeout | undefined
+  #leaveShared: (() => void) | undefined
+  #isStopped = false
+
+  /** `tick` returns the longest time until its next call. The ticks begin with `wake`. */
+  constructor(tick: () => number) {
+    this.#tick = tick
+  }
+
+  /** Ticks within `intervalMs`, even if the last tick asked for a longer time. */
+  wake(intervalMs: number): void {
+    if (intervalMs < this.#intervalMs) this.#schedule(intervalMs)
+  }
+
+  stop(): void {
+    this.#isStopped = true
+    this.#cancel()
+  }
+
+  readonly #run = (): void => this.#schedule(this.#tick())
+
+  #schedule(intervalMs: number): void {
+    if (this.#isStopped || (intervalMs === idleTickMs && this.#leaveShared !== undefined)) return
+    this.#cancel()
+    this.#intervalMs = intervalMs
+    if (intervalMs === idleTickMs) this.#leaveShared = onIdleTicks(this.#run)
+    else this.#timer = setTimeout(this.#run, intervalMs).unref()
+  }
+
+  #cancel(): void {
+    clearTimeout(this.#timer)
+    this.#leaveShared?.()
+    this.#leaveShared = undefined
+  }
+}
