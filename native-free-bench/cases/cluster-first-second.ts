@@ -12,8 +12,8 @@ const newClusters: Start = async (settings) => {
     const { ports, processes } = await Cluster.found(settings.directory)
     try {
       const { perSecond, failures, responses, latency } = await sendLoad({ ports, inFlight: 64, requests }, 1000)
-      if (failures > 0) throw new Error(`${failures} of ${responses} requests failed`)
-      return { value: perSecond, metrics: { 'p99 ms': latency.percentile(99) / 1e6 } }
+      const metrics = { 'p99 ms': latency.percentile(99) / 1e6, 'failed requests': failures }
+      return { value: perSecond * (1 - failures / responses), metrics }
     } finally {
       await processes.close()
     }

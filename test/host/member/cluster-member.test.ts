@@ -19,9 +19,9 @@ import type { InspectedReplica } from '../../../src/replication/coordinator/key-
 import { admissionOf } from '../../../src/replication/replica/peer-network.ts'
 import type { Receipt } from '../../../src/replication/requests.ts'
 import { ClientCounters } from '../../../src/server/client-counters.ts'
+import { onIdleTicks, Ticker } from '../../../src/server/ticker.ts'
 import { ControlWord } from '../../../src/storage/shard-memory.ts'
 import { type HttpResponse, pathOf, problemOf, requestAt } from '../../process/server-process.ts'
-import { onIdleTicks, Ticker } from '../../../src/server/ticker.ts'
 import { testLog } from '../../support/event-log.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { until } from '../../support/wait.ts'
@@ -735,7 +735,8 @@ test('Idle members tick only with the shared timer of their thread, and a write 
     }),
   )
   const idleCount = (): number => [...nodes].filter(({ isIdle }) => isIdle).length
-  const sleeps = (): boolean => idleCount() === 2 && counts.length >= 5 && counts.slice(-5).every((count) => count === 2)
+  const sleeps = (): boolean =>
+    idleCount() === 2 && counts.length >= 5 && counts.slice(-5).every((count) => count === 2)
   await until('both members sleep', sleeps)
   const wakes = t.mock.method(Ticker.prototype, 'wake').mock
   assert.ok((await request(first!, 'PUT', '/v1/kv/default/a?w=all', 'v')).status < 300)
