@@ -10,7 +10,7 @@
 
 import type { ByteBudget } from '../../base/byte-budget.ts'
 import { keptBytesOf } from '../../base/byte-pool.ts'
-import type { SunwiseError } from '../../base/errors.ts'
+import { SunwiseError } from '../../base/errors.ts'
 import { IntMap } from '../../base/int-map.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
@@ -313,8 +313,8 @@ export class WriteAcks {
   /** Whether a check needs the responses of further replicas, although the level is met. */
   #awaitsOthers(operation: WriteOperation): boolean {
     const { check, waiting, silentAtMs } = operation
-    if (check === undefined || waiting.size === 0) return false
-    return !isMet(operation, 'whole') && this.#options.clock.monotonicMs() < silentAtMs
+    if (check === undefined || isMet(operation, 'whole')) return false
+    return mayMissEarlier(operation) || (waiting.size > 0 && this.#options.clock.monotonicMs() < silentAtMs)
   }
 
   #respond(operation: WriteOperation): void {
@@ -355,12 +355,13 @@ export class WriteAcks {
   /** Ends a write, at its deadline or when no response is outstanding. */
   #expire(id: number, operation: WriteOperation): void {
     if (!this.#writes.delete(id)) return
-    const { done, acks, level, groups, refusals, heldBytes } = operation
+    const { done, acks, resyncing, level, groups, refusals, heldBytes } = operation
     this.#options.budget.leave(heldBytes)
     this.#storeHints(operation)
     if (done === undefined) return
     operation.done = undefined
     const needed = Math.max(...groups.map((group) => acksNeeded(level, group.length)))
+    if (isMet(operation, 'all') && resyncing.size > 0) return done(cannotOrder(resyncing.nodes()), undefined)
     done(quorumNotMet(needed, acks.size, nodesOf(groups).length, 'partial', refusals), undefined)
   }
 
@@ -400,6 +401,27 @@ function isMet(operation: WriteOperation, counted: Counted): boolean {
     BUG: if (plantedBug === 'needs only one ack') return count >= 1
     return count >= acksNeeded(level, group.length)
   })
+}
+
+/**
+ * Returns whether a write to a majority may have missed an earlier one: a replica that confirmed
+ * both has lost it since, and the other replicas that have it did not respond.
+ */
+function mayMissEarlier({ groups, level, sloppy, acks, resyncing }: WriteOperation): boolean {
+  // An earlier write reached a majority of every group, so one group that shows it is enough.
+  return groups.every((group) => {
+    const needed = acksNeeded(level, group.length)
+    const responded = group.filter((node) => acks.has(node))
+    const whole = responded.filter((node) => !resyncing.has(node))
+    return !sloppy && 2 * needed > group.length && responded.length < group.length && 2 * whole.length <= group.length
+  })
+}
+
+function cannotOrder(resyncing: readonly string[]): SunwiseError {
+  const message =
+    `Cannot replace the earlier writes of the key: ${resyncing.join(', ')} may have lost them, and another replica ` +
+    'does not respond. Start that replica, or write with w=one'
+  return new SunwiseError('RESYNCING', message, { outcome: 'partial' })
 }
 
 /**

@@ -125,15 +125,27 @@ test('WriteAcks sends the term of a leader, and counts no replica that refuses i
   assert.deepEqual(results, ['ac'])
 })
 
-test('WriteAcks: a check waits up to a second for another replica if one has lost data', () => {
+test('WriteAcks: a check that need not keep the order waits up to a second if a replica has lost data', () => {
   for (const isSilent of [false, true]) {
     const fixture = new WriteFixture()
-    const { acks, results, merges } = start(fixture, {}, hasOutline)
+    const { acks, results, merges } = start(fixture, { sloppy: true }, hasOutline)
     merges.respond('b', { ...ack, isResyncing: true })
     fixture.pass(990, acks)
     assert.equal(results.length, 0)
     if (isSilent) fixture.pass(10, acks)
     else merges.respond('c', dispute)
     assert.deepEqual(results, [isSilent ? 'ab' : 'abc disputed'])
+  }
+})
+
+test('WriteAcks: a check of a majority needs the third replica if the second has lost data', () => {
+  for (const responds of [false, true]) {
+    const fixture = new WriteFixture()
+    const { acks, results, merges } = start(fixture, {}, hasOutline)
+    merges.respond('b', { ...ack, isResyncing: true })
+    fixture.pass(1500, acks)
+    assert.equal(results.length, 0)
+    merges.respond('c', responds ? { ...dispute, isResyncing: true } : failure('DISK_FAILED'))
+    assert.deepEqual(results, [responds ? 'abc disputed' : 'RESYNCING partial'])
   }
 })

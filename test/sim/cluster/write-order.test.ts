@@ -100,6 +100,26 @@ test('Write order: a replica that lost its disk does not vouch for the order of 
   sim.dispose()
 })
 
+test('Write order: a delete fails while the only replica that still has the value is down', () => {
+  const { sim, client, replicas } = simCluster('lost disk, one down', { exchangePauseMs: 1e9 })
+  const [keeper, emptied, behind] = replicas
+  const mendBehind = partFromData(client, behind)
+  client.put(emptied, 'key', 'earlier', { context: client.get(emptied, 'key').context })
+  emptied.loseDisk()
+  keeper.kill()
+  mendBehind()
+  emptied.start()
+  assert.ok(sim.passUntil(() => emptied.node.topology !== undefined && behind.node.isAlive(emptied.nodeId), 20_000))
+  sim.pass(5000)
+  const { error } = client.attempt(behind, 'key', undefined)
+  assert.deepEqual([error?.code, error?.outcome], ['RESYNCING', 'partial'])
+  keeper.start()
+  sim.passUntilNoticed()
+  client.delete(behind, 'key')
+  assert.deepEqual(client.values(keeper, 'key', 'all'), [])
+  sim.dispose()
+})
+
 test('Write order: below a quorum the clocks decide, except within a session', () => {
   for (const hasSession of [false, true]) {
     const { sim, client, replicas } = simCluster('session', { exchangePauseMs: 1e9 })
