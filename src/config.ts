@@ -177,9 +177,9 @@ export const Limits = {
    */
   listWholeKeysMax: 1000,
   /**
-   * Share of a shard's memory budget for the key orders that lists of large partitions need. Beyond
-   * it, the least recently used order is dropped. If a single order exceeds it, that order is
-   * truncated, and the list waits for a new order for the remaining keys.
+   * Share of a shard's memory budget for the key orders of lists. Beyond it, small partitions are
+   * scanned, and a large one drops the least recently used order. If a single order exceeds it, that
+   * order is truncated, and the list waits for a new order for the remaining keys.
    */
   listOrdersShare: 1 / 16,
   /** A key order that no list has used for this long is dropped. */

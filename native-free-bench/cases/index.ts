@@ -7,6 +7,7 @@ import { clusterFirstSecond } from './cluster-first-second.ts'
 import { clusterGet, clusterPut } from './cluster-get-put.ts'
 import { clusterIdle } from './cluster-idle.ts'
 import { clusterJoin } from './cluster-join.ts'
+import { clusterList } from './cluster-list.ts'
 import { coldGetConcurrent, coldGetSerial } from './cold-get.ts'
 import { httpGet, httpPipelined, httpPut } from './http-get-put.ts'
 import { memoryGet, memoryGetInto } from './memory-get.ts'
@@ -22,7 +23,7 @@ export const allCases: readonly Case[] = [
   ...[syncedPut, unsyncedPut, batchPut, tableFill, tableFill1kb],
   ...ycsb,
   ...[httpGet, httpPut, httpPipelined, clientGet, clientPut, clientMix, clientSerial, clientProxy],
-  ...[clusterGet, clusterPut, clusterKill, clusterSlowNode, clusterJoin],
+  ...[clusterGet, clusterPut, clusterList, clusterKill, clusterSlowNode, clusterJoin],
   ...[clusterFirstSecond, clusterIdle],
   ...[strongGet, strongPut, strongIncrement],
 ]

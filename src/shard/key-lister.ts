@@ -1,25 +1,26 @@
 /**
  * Finds the next keys of a bucket in one partition, in ascending or descending order.
  *
- * The hash table in memory is not sorted. For a small partition, a pass over the table keeps only
- * the first keys. A large one has a sorted index, its key order (sorted-keys-cache.ts). So a
- * page costs one short pass or a few leaves, and no more memory or sorting than the page needs.
+ * The hash table in memory is not sorted. If the partition has a key order (sorted-keys-cache.ts),
+ * a page seeks its first key there. Otherwise a pass over the table keeps only the first keys.
  * Records from tables are merged in. A record in memory, dead or alive, hides those in tables.
  *
  * A page ends early after too many dead records, or if it would need another read from a slow disk.
  * All of this happens within one iteration, so a page is a snapshot.
  */
+import { PoolingAllocator } from '../base/buffer-allocator.ts'
 import { compareBytes, copyWords } from '../base/bytes.ts'
 import { plantedBug } from '../base/planted-bug.ts'
 import { type Arena, slabWordMask, wordsPerSlabBits } from '../storage/memory/arena.ts'
 import type { HashIndex } from '../storage/memory/hash-index.ts'
 import { compareRecords, compareTo, type SortedKeys } from '../storage/memory/sorted-keys.ts'
 import { isLiveRecord, recordBucket, recordBytesAt, recordHeaderBytes, recordKeyBytes } from '../storage/record.ts'
-import { MergingIterator } from '../storage/tables/merging-iterator.ts'
+import { type MergeInput, MergingIterator, type MergingIteratorOptions } from '../storage/tables/merging-iterator.ts'
 import type { PageReads } from '../storage/tables/page-reads.ts'
 import { compareRecordKey } from '../storage/tables/sstable.ts'
 import type { Tables } from '../storage/tables/tables.ts'
 import { type BucketRange, isInRange, startOf } from './key-range.ts'
+import { passEntriesMax } from './sorted-keys-cache.ts'
 
 /** Selects the keys of a page. */
 export type KeySearch = BucketRange & {
@@ -63,12 +64,15 @@ type Resident = {
 const residentMax = 1024
 /** Size of the blocks into which records of tables are copied. */
 const copiesBytes = 64 * 1024
+/** Memory for reading tables that is kept between pages. */
+const buffersBytesKept = 256 * 1024
 
 export class KeyLister {
   readonly #arena: Arena
   readonly #index: HashIndex
   readonly #tables: Tables
   readonly #copies = new RecordCopies()
+  readonly #buffers = new PoolingAllocator(buffersBytesKept)
   #found: number[] = []
   /** Address of the last key that can still be chosen, or 0 if there is no bound yet. */
   #bound = 0
@@ -87,18 +91,24 @@ export class KeyLister {
    */
   firstKeys(partition: number, range: KeySearch, order?: SortedKeys, reads?: PageReads): KeyPage | undefined {
     const { bucketId, isReverse } = range
-    const inputs = this.#tables.reads.sourcesOf(partition, bucketId, startOf(range), reads, isReverse)
-    const tables = inputs.length === 0 ? undefined : new MergingIterator({ ...neverDrops, inputs, isReverse })
+    // Pages hold copies, so the buffers of the previous one are free.
+    this.#buffers.end()
+    const options = { reads, isReverse, until: range.high, memory: this.#buffers }
+    const inputs = this.#tables.reads.sourcesOf(partition, bucketId, startOf(range), options)
+    const tables = inputs.length === 0 ? undefined : new MergingIterator(mergeOptions(inputs, isReverse))
     if (reads?.isCut === true) return undefined
     // Dead records in memory hide records in tables.
     const withDead = range.withDead || tables !== undefined
     const limit = Math.min(range.limit, residentMax)
-    const resident =
-      order === undefined
-        ? this.#inPartition(partition, range, limit, withDead)
-        : isReverse
-          ? this.#inReverseOrder(order, range, limit, withDead)
-          : this.#inOrder(order, range, limit, withDead)
+    let resident: Resident | undefined
+    if (order !== undefined)
+      resident = isReverse
+        ? this.#inReverseOrder(order, range, limit, withDead)
+        : this.#inOrder(order, range, limit, withDead)
+    // Dead keys end a search in an order early. A pass keeps a small partition in one page.
+    const isCut = resident?.through !== undefined && resident.records.length < limit
+    if (resident === undefined || (isCut && this.#index.entriesOf(partition) <= passEntriesMax))
+      resident = this.#inPartition(partition, range, limit, withDead)
     return mergePage(resident, tables, range, reads, this.#copies)
   }
 
@@ -131,11 +141,10 @@ export class KeyLister {
   #inOrder(order: SortedKeys, range: KeySearch, limit: number, withDead: boolean): Resident {
     const { bucketId, low, high } = range
     const records: ListedRecord[] = []
-    const belongs = (address: number): boolean => this.#belongs(address, range, withDead)
-    let visits = 0
+    const { lookups } = order
     for (let leaf = order.leafOf(bucketId, low, 0, low.length); leaf < order.leaves; leaf++) {
-      visits += order.countOf(leaf)
-      for (const address of order.recordsOf(leaf, belongs)) records.push(this.#recordAt(address))
+      records.push(...this.#inLeaf(order, leaf, range, withDead))
+      const visits = order.lookups - lookups
       const last = order.lastOf(leaf)
       if (last === undefined || last.bucketId > bucketId) break
       if (high !== undefined && compareTo(last, bucketId, high, 0, high.length) >= 0) break
@@ -144,7 +153,7 @@ export class KeyLister {
       // The order may end before the partition does.
       if (isEnough || leaf + 1 === order.leaves) return { records, visits, through: last.key }
     }
-    return { records, visits, through: undefined }
+    return { records, visits: order.lookups - lookups, through: undefined }
   }
 
   /** Ends with the greatest key of a leaf, because the least one of a leaf is not known. */
@@ -152,8 +161,8 @@ export class KeyLister {
     const { bucketId, low } = range
     const high = startOf(range)
     const records: ListedRecord[] = []
-    const belongs = (address: number): boolean => this.#belongs(address, range, withDead)
     const first = order.leafOf(bucketId, high, 0, high.length)
+    const { lookups } = order
     let visits = 0
     for (let leaf = first; leaf >= 0; leaf--) {
       const last = order.lastOf(leaf)
@@ -161,8 +170,8 @@ export class KeyLister {
       // The order may begin after the partition does.
       const isEnd =
         records.length >= limit || visits >= 2 * residentMax || (leaf === 0 && !order.includes(bucketId, low))
-      visits += order.countOf(leaf)
-      const found = order.recordsOf(leaf, belongs).map((address) => this.#recordAt(address))
+      const found = this.#inLeaf(order, leaf, range, withDead)
+      visits = order.lookups - lookups
       if (isEnd) {
         const { key } = last!
         const greatest = found.filter(
@@ -173,6 +182,15 @@ export class KeyLister {
       records.push(...found.reverse())
     }
     return { records, visits, through: undefined }
+  }
+
+  #inLeaf(order: SortedKeys, leaf: number, range: KeySearch, withDead: boolean): ListedRecord[] {
+    const records: ListedRecord[] = []
+    for (const address of order.recordsOf(leaf, range.bucketId, range.low, range.high)) {
+      const record = this.#recordAt(address)
+      if (withDead || isLiveRecord(record.u8, record.i32, record.at, range.nowMs)) records.push(record)
+    }
+    return records
   }
 
   #recordAt(address: number): ListedRecord {
@@ -189,12 +207,12 @@ export class KeyLister {
   }
 }
 
-const neverDrops = {
-  nowMs: 0,
-  graceMs: 0,
-  dropsTombstones: false,
-  isRetiredBucket: () => false,
-} as const
+const never = (): boolean => false
+
+/** Returns the options of a merge that drops nothing. */
+function mergeOptions(inputs: readonly MergeInput[], isReverse: boolean): MergingIteratorOptions {
+  return { inputs, isReverse, nowMs: 0, graceMs: 0, dropsTombstones: false, isRetiredBucket: never }
+}
 
 /** Returns the factor that turns the order of keys into that of the search. */
 const signOf = ({ isReverse }: BucketRange): number => (isReverse ? -1 : 1)
@@ -220,7 +238,6 @@ function mergePage(
   const records: ListedRecord[] = []
   const { through } = resident
   let { visits } = resident
-  BUG: if (plantedBug === 'does not count visits in memory') visits = 0
   let taken = 0
   let next = 0
   let copiedBytes = 0

@@ -9,6 +9,7 @@
 import { pooledBytes } from '../base/byte-pool.ts'
 import { ByteWriter, pad4 } from '../base/bytes.ts'
 import { errorNumberOf, SunwiseError } from '../base/errors.ts'
+import { plantedBug } from '../base/planted-bug.ts'
 import { Limits } from '../config.ts'
 import type { FrameTarget } from '../env.ts'
 import {
@@ -24,7 +25,7 @@ import type { FetchedPage } from '../storage/tables/page-reads.ts'
 import { encodeSet } from '../versions/set-codec.ts'
 import type { ActorTable } from '../versions/version-set.ts'
 import { FrameKind, joinHalves, ListEnd, ListFlag, listCommandBytes, recordsResponseBytes } from './command.ts'
-import { KeyLister, type KeyPage, type KeySearch, keyOf, type ListedRecord } from './key-lister.ts'
+import { KeyLister, type KeyPage, keyOf, type ListedRecord } from './key-lister.ts'
 import { type KeySelection, rangeOf, startOf } from './key-range.ts'
 import { SortedKeysCache } from './sorted-keys-cache.ts'
 
@@ -49,6 +50,8 @@ const partitionVisitsMax = 2000
 const partitionsMax = 256
 /** Cost of visiting an empty partition, in records. */
 const visitsPerPartition = 20
+/** Cost of waiting for a slow disk, in records. It bounds the time until a response. */
+const visitsPerFetch = 500
 /** Maximum records checked for one response, over all iterations. */
 const visitsPerResponseMax = 50_000
 /** Lists that fetch blocks at the same time. Each may hold a few hundred KiB. */
@@ -185,7 +188,12 @@ export class Lists {
   #serve(wanted: ListCommand): number {
     const { store, monotonicMs } = this.#options
     const { partitions, bucketId, limit, prefix, bounds, nowMs, isMerged } = wanted
+    const usedMs = monotonicMs()
     let { after } = wanted
+    // One object serves all partitions, because most of them may cost only a seek.
+    const { bytesMax } = wanted
+    const search = { bucketId, nowMs, withDead: isMerged, limit, visitsMax, bytesMax }
+    let range = Object.assign(rangeOf(wanted), search)
     let index = 0
     const chosen: ListedRecord[] = []
     let visited = 0
@@ -196,21 +204,18 @@ export class Lists {
       const staysWhole = wanted.wholePartitions && after === undefined
       const capacity = staysWhole ? Math.max(limit - chosen.length, Limits.listWholeKeysMax) : limit - chosen.length
       // Request one extra key, to find out whether the partition has more.
-      const range: KeySearch = {
-        bucketId,
-        nowMs,
-        withDead: isMerged,
-        limit: capacity + 1,
-        visitsMax: Math.max(1, Math.min(partitionVisitsMax, visitsMax - visited)),
-        bytesMax: wanted.bytesMax,
-        ...rangeOf({ prefix, after, bounds }),
-      }
-      const isLarge = this.#orders.isNeeded(partition)
-      const order = isLarge ? this.#orders.find(partition, range, monotonicMs()) : undefined
-      if (isLarge && order === undefined) {
+      range.limit = capacity + 1
+      range.visitsMax = Math.max(1, Math.min(partitionVisitsMax, visitsMax - visited))
+      let order = this.#orders.find(partition, range, usedMs)
+      if (order === undefined && this.#orders.isNeeded(partition)) {
         if (!isFirst) break
         this.#orders.make(partition, range, () => this.#queue.push(wanted))
         return visited
+      }
+      // A list without a prefix takes the keys that its pass visits, and gains little from an order.
+      if (order === undefined && prefix.length > 0) {
+        order = this.#orders.makeNow(partition, usedMs)
+        if (order !== undefined) visited += store.index.entriesOf(partition)
       }
       let page: KeyPage | undefined
       try {
@@ -235,6 +240,7 @@ export class Lists {
         return visited
       }
       visited += page.visits + visitsPerPartition
+      BUG: if (plantedBug === 'does not count visits in memory') visited = 0
       const before = chosen.length
       const isWhole = staysWhole && page.stoppedAt === undefined && page.records.length <= capacity
       // A partition that does not fit starts the next response, which has the most space.
@@ -255,6 +261,7 @@ export class Lists {
         const isFinal = chosen.length >= limit
         return this.#respond(wanted, chosen, bytes, visited, { index, continues: ListEnd.afterKey, stoppedAt, isFinal })
       }
+      if (after !== undefined) range = Object.assign(rangeOf({ prefix, after: undefined, bounds }), search)
       after = undefined
       index++
     }
@@ -277,10 +284,11 @@ export class Lists {
         wanted.partitions[0]!,
         wanted.bucketId,
         startOf(range),
-        range.isReverse,
+        { isReverse: range.isReverse, until: range.high },
         (fetched) => {
           this.#fetches--
-          this.#queue.push({ ...wanted, fetched })
+          const found = { ...wanted.found, visits: wanted.found.visits + visitsPerFetch }
+          this.#queue.push({ ...wanted, fetched, found })
           this.#fetch()
           this.#options.resumed()
         },

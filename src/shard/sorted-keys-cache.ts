@@ -1,21 +1,24 @@
 /**
- * Maintains the key orders of large partitions (storage/memory/sorted-keys.ts). The first list that
- * needs an order starts its construction, one slice per iteration. Orders are kept up to date while
- * lists use them. Their memory is bounded: the least recently used order is dropped first. If a
- * single order exceeds the bound, it is truncated, and a list needs a new order for the remaining
- * keys.
+ * Maintains the key orders of partitions (storage/memory/sorted-keys.ts). Orders are kept up to date
+ * while lists use them, and their memory is bounded.
+ *
+ * A list of a large partition needs an order. The first list starts its construction, one slice per
+ * iteration. The least recently used orders are dropped to make space. If a single order exceeds the
+ * bound, it is truncated, and a list needs a new order for the remaining keys.
+ *
+ * A small partition gets an order at once when a list seeks a prefix in it, but only from free
+ * memory. Lists visit partitions in a cycle, so each would drop the orders that the next one needs.
  */
 import { Limits } from '../config.ts'
 import type { Arena } from '../storage/memory/arena.ts'
 import type { HashIndex } from '../storage/memory/hash-index.ts'
-import { orderBytesPerKey, SortedKeys } from '../storage/memory/sorted-keys.ts'
+import { orderBytesOf, SortedKeys } from '../storage/memory/sorted-keys.ts'
 import { type BucketRange, startOf } from './key-range.ts'
 
-/**
- * Partitions with more keys in memory get an order. A pass over this many takes less than a
- * millisecond.
- */
-const passEntriesMax = 8192
+/** A partition with more keys in memory is large. A pass over this many fits into an iteration. */
+export const passEntriesMax = 8192
+/** A pass over this many keys is as fast as a search in an order. */
+const tinyEntriesMax = 16
 /** Hash table entries processed per slice, in about half a millisecond. */
 const sliceEntries = 512
 
@@ -33,9 +36,10 @@ export class SortedKeysCache {
   readonly #index: HashIndex
   readonly #bytesMax: number
   /** Finished orders by partition, least recently used first. */
-  readonly #made = new Map<number, Directed & { readonly usedMs: number }>()
+  readonly #made = new Map<number, Directed & { usedMs: number }>()
   /** Orders that lists wait for. The first one is under construction. */
   readonly #wanted: Build[] = []
+  #bytes = 0
 
   constructor(arena: Arena, index: HashIndex, bytesMax: number) {
     this.#arena = arena
@@ -43,11 +47,9 @@ export class SortedKeysCache {
     this.#bytesMax = bytesMax
   }
 
-  /** Memory of all orders, in bytes. */
+  /** Memory of all orders, in bytes. New keys count from the next `forget` on. */
   get bytes(): number {
-    let bytes = this.#wanted[0]?.order.bytes ?? 0
-    for (const { order } of this.#made.values()) bytes += order.bytes
-    return bytes
+    return this.#bytes
   }
 
   /** Whether a list waits for an order. */
@@ -67,8 +69,22 @@ export class SortedKeysCache {
     const made = this.#made.get(partition)
     if (made === undefined || !covers(made.order, range)) return undefined
     this.#made.delete(partition)
-    this.#made.set(partition, { ...made, usedMs: nowMs })
+    this.#made.set(partition, made)
+    made.usedMs = nowMs
     return made.order
+  }
+
+  /** Returns a new order of a small partition, or undefined if it does not pay or does not fit. */
+  makeNow(partition: number, nowMs: number): SortedKeys | undefined {
+    const entries = this.#index.entriesOf(partition)
+    if (entries <= tinyEntriesMax || this.#bytes + orderBytesOf(entries) > this.#bytesMax) return undefined
+    const order = new SortedKeys(this.#arena, this.#index, partition, undefined)
+    order.fillAtOnce()
+    this.#made.delete(partition)
+    this.#made.set(partition, { order, isReverse: false, usedMs: nowMs })
+    this.#bytes += order.bytes
+    this.#watch()
+    return order
   }
 
   /** Creates an order that `find` did not return. Calls `done` when it is finished. */
@@ -79,7 +95,7 @@ export class SortedKeysCache {
       return
     }
     // An existing order that does not cover the range was cut short. The next one starts with it.
-    const isSmall = this.#index.entriesOf(partition) * orderBytesPerKey <= this.#bytesMax
+    const isSmall = orderBytesOf(this.#index.entriesOf(partition)) <= this.#bytesMax
     const isWhole = isSmall && !this.#made.has(partition)
     const { bucketId, isReverse } = range
     const start = isWhole ? undefined : { bucketId, key: startOf(range) }
@@ -107,23 +123,34 @@ export class SortedKeysCache {
   /** Drops orders that no list has used for a while, because each new key must update them. */
   forget(nowMs: number): void {
     if (this.#made.size === 0) return
-    for (const [partition, { usedMs }] of this.#made) {
-      if (nowMs - usedMs > Limits.listOrderIdleMs) this.#made.delete(partition)
+    let last: Directed | undefined
+    for (const made of this.#made.values()) {
+      if (nowMs - made.usedMs > Limits.listOrderIdleMs) this.#made.delete(made.order.partition)
+      else last = made
     }
-    const last = [...this.#made.values()].at(-1)
-    if (last !== undefined) this.#keepWithin(last)
+    if (last === undefined) this.#countBytes()
+    else this.#keepWithin(last)
     this.#watch()
+  }
+
+  #countBytes(): void {
+    this.#bytes = this.#wanted[0]?.order.bytes ?? 0
+    for (const { order } of this.#made.values()) this.#bytes += order.bytes
   }
 
   /** Frees memory for an order. Cuts it short if nothing else can be dropped. */
   #keepWithin({ order, isReverse }: Directed): void {
+    this.#countBytes()
     for (const [partition, other] of this.#made) {
-      if (this.bytes <= this.#bytesMax) return
-      if (other.order !== order) this.#made.delete(partition)
+      if (this.#bytes <= this.#bytesMax) return
+      if (other.order === order) continue
+      this.#made.delete(partition)
+      this.#bytes -= other.order.bytes
     }
     // A reverse list cannot use the first leaf of an order whose start is cut off.
     if (isReverse) while (order.bytes > this.#bytesMax && order.leaves > 2) order.shortenStart()
     else while (order.bytes > this.#bytesMax && order.leaves > 1) order.shorten()
+    this.#countBytes()
   }
 
   #watch(): void {

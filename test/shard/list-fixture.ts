@@ -18,6 +18,7 @@ const segmentBytes = 65536
 /** Counts the synchronous reads of tables. */
 class WatchedDisk extends SimDisk {
   readsNow = 0
+  bytesReadNow = 0
 
   override openNow(path: string): DiskFile {
     const file = super.openNow(path)
@@ -25,6 +26,7 @@ class WatchedDisk extends SimDisk {
     const readNow = file.readNow.bind(file)
     file.readNow = (buffer, start, end, at) => {
       this.readsNow++
+      this.bytesReadNow += end - start
       return readNow(buffer, start, end, at)
     }
     return file

@@ -57,7 +57,7 @@ test('Lists of ranges merge memory and tables, in both directions and on a disk 
 test('Lists of ranges use the key order of a large tag, also one that does not fit its memory', () => {
   const names = namesOf(30_000)
   for (const isCut of [false, true]) {
-    const fixture = new ListFixture({ seed: 3, segments: isCut ? 40 : 80, hasTables: false })
+    const fixture = new ListFixture({ seed: 3, segments: isCut ? 60 : 140, hasTables: false })
     fixture.put(names)
     const gap = names.slice(10_000, 14_000)
     fixture.delete(gap)

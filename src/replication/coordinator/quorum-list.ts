@@ -5,7 +5,7 @@
  *
  * Each node gets one request for all its partitions in the round. It returns them in order until
  * its response is full. The round ends where the shortest response ends, and the next round
- * begins there.
+ * begins there. A list with a prefix starts with all partitions, so few matches need one round.
  *
  * If nodes are slower than usual, one more replica of each pending partition is queried, as for
  * reads (quorum-read.ts). Slow nodes are queried last for the rest of the list. An error concerns
@@ -85,8 +85,11 @@ type PartitionRead = {
   readonly others: string[]
   /** Replicas that could not be reached so far. They join `others` once they can. */
   unreachable: readonly string[]
-  readonly waiting: Set<string>
-  readonly pages: Map<string, ReplicaPage>
+  /** Replicas that were queried, and have not responded yet. */
+  readonly waiting: string[]
+  /** Replicas that responded, and their responses. */
+  readonly nodes: string[]
+  readonly pages: ReplicaPage[]
 }
 
 /** A request to one node. */
@@ -145,7 +148,8 @@ type List = {
 
 /**
  * Number of partitions in the first round. If they do not fill the page, the bucket has few keys,
- * and one more round may read all others.
+ * and one more round may read all others. Only the first page of a prefix reads all at once: few
+ * keys match most prefixes, and a later page shows that many do.
  */
 const firstWindow = 64
 /**
@@ -160,6 +164,7 @@ const requestBytesMax = 1024 * 1024
  */
 const deadKeysMax = 4096
 const noBytes = new Uint8Array(0)
+const noNodes: readonly string[] = []
 
 export class QuorumList {
   readonly #options: QuorumListOptions
@@ -215,7 +220,7 @@ export class QuorumList {
       endPartition,
       partition,
       after,
-      window: firstWindow,
+      window: prefix.length > 0 && options.cursor === undefined ? Limits.partitions : firstWindow,
       round: [],
       hedgeAtMs: 0,
       againAtMs: Number.POSITIVE_INFINITY,
@@ -280,10 +285,18 @@ export class QuorumList {
     const { self } = this.#options
     const routing = this.#options.routing()
     const readers = routing.readersOf(partition, bucket.n)
+    const others: string[] = []
+    let unreachable = noNodes
     // Querying this node's own replica is cheapest.
     const rankOf = (node: string): number => (slow.has(node) ? 2 : node === self ? 0 : 1)
-    const others = readers.filter((node) => routing.isAlive(node)).sort((a, b) => rankOf(a) - rankOf(b))
-    const unreachable = readers.filter((node) => !others.includes(node))
+    // An insertion sort. `sort` would cost more than all else that a partition without keys needs.
+    for (const node of readers) {
+      if (routing.isAlive(node)) {
+        let place = others.length
+        for (; place > 0 && rankOf(others[place - 1]!) > rankOf(node); place--) others[place] = others[place - 1]!
+        others[place] = node
+      } else unreachable = [...unreachable, node]
+    }
     const needed = acksNeeded(level, readers.length)
     const { epoch } = routing
     return {
@@ -293,8 +306,9 @@ export class QuorumList {
       epoch,
       others,
       unreachable,
-      waiting: new Set(),
-      pages: new Map(),
+      waiting: [],
+      nodes: [],
+      pages: [],
     }
   }
 
@@ -303,8 +317,9 @@ export class QuorumList {
     const byNode = new Map<string, PartitionRead[]>()
     for (const read of reads) {
       const { needed, pages, waiting, others } = read
-      for (const node of others.splice(0, Math.max(1, needed - pages.size - waiting.size))) {
-        waiting.add(node)
+      for (let left = Math.max(1, needed - pages.length - waiting.length); left > 0 && others.length > 0; left--) {
+        const node = others.shift()!
+        waiting.push(node)
         const requested = byNode.get(node)
         if (requested === undefined) byNode.set(node, [read])
         else requested.push(read)
@@ -346,13 +361,16 @@ export class QuorumList {
   #take(query: PageQuery, response: StoredPage | SunwiseError): void {
     if (!query.list.queries.delete(query)) return
     const { list, node, reads, range, sentMs } = query
-    for (const { waiting } of reads) waiting.delete(node)
+    for (const { waiting } of reads) remove(waiting, node)
     const pages = response instanceof SunwiseError ? response : (readPages(range, response) ?? unreadable(node))
     if (pages instanceof SunwiseError) return this.#queryOthers(list, reads, pages)
     if (node !== this.#options.self) this.#latency.record(this.#options.clock.monotonicMs() - sentMs)
     // Otherwise a silent node would rank no lower than one that was late once.
     list.slow.delete(node)
-    for (const [index, page] of pages.entries()) reads[index]!.pages.set(node, page)
+    for (let index = 0; index < pages.length; index++) {
+      reads[index]!.nodes.push(node)
+      reads[index]!.pages.push(pages[index]!)
+    }
     const last = reads[pages.length - 1]!
     const isCut = pages.at(-1)!.end !== undefined
     endBefore(list, isCut ? last.partition + 1 : reads[pages.length]?.partition)
@@ -361,7 +379,7 @@ export class QuorumList {
 
   /** Queries other replicas, because a node failed. */
   #queryOthers(list: List, reads: readonly PartitionRead[], failure: SunwiseError): void {
-    const lacking = reads.filter((read) => isInRound(list, read) && !isEnough(read, read.waiting.size))
+    const lacking = reads.filter((read) => isInRound(list, read) && !isEnough(read, read.waiting.length))
     const stuck = lacking.find(({ others }) => others.length === 0)
     if (stuck !== undefined && stuck.partition === list.partition) return this.#failRound(list, stuck, failure)
     endBefore(list, stuck?.partition)
@@ -380,7 +398,7 @@ export class QuorumList {
     // A node that timed out may still be alive, so ask it again over a new connection.
     if (isTransientForRead(failure) || failure.code === 'TIMEOUT') return this.#repeatRound(list)
     const isNotMet = failure.code === 'QUORUM_NOT_MET'
-    this.#fail(list, isNotMet ? notMet(read, read.pages.size) : ofPartition(read.partition, failure))
+    this.#fail(list, isNotMet ? notMet(read, read.pages.length) : ofPartition(read.partition, failure))
   }
 
   #hedge(list: List, nowMs: number): void {
@@ -413,14 +431,20 @@ export class QuorumList {
    * partition.
    */
   #takePartition(list: List, read: PartitionRead): boolean {
+    // Most partitions of a prefix have no keys, and do not lower the receipt of the page.
+    if (addsNothing(read, list.receipt)) {
+      list.partition = read.partition + 1
+      list.after = undefined
+      return true
+    }
     const receipt = receiptOf(read)
     list.receipt = list.receipt === undefined ? receipt : leastReceipt(list.receipt, receipt)
-    const { keys, reach } = mergePages([...read.pages.values()], list.scope.bounds?.isReverse)
+    const { keys, reach } = mergePages(read.pages, list.scope.bounds?.isReverse)
     // A sole replica on this node skips dead keys without reporting them, and stops early if there
     // are many. So an early end counts as many dead keys.
     if (read.replicas === 1 && reach !== undefined) list.dead += keysPerRequest
     const nowMs = this.#options.clock.epochMs()
-    const mayLackSets = read.replicas === 1 && read.pages.has(this.#options.self) && !list.withValues
+    const mayLackSets = read.replicas === 1 && read.nodes.includes(this.#options.self) && !list.withValues
     for (let index = 0; index < keys.length; index++) {
       const { key, sets } = keys[index]!
       // If this node is the only replica, it leaves out the set of a key that it knows to be live.
@@ -480,10 +504,10 @@ export class QuorumList {
     const silent = list.round.filter((read) => !isEnough(read))
     const { partition, waiting, pages, needed } = silent[0]!
     const others = silent.length === 1 ? '' : ` (${silent.length - 1} more partitions are affected)`
-    const who = waiting.size === 0 ? '' : `: no response from ${[...waiting].join(', ')}`
+    const who = waiting.length === 0 ? '' : `: no response from ${waiting.join(', ')}`
     const message =
       `Cannot list partition ${partition}: ` +
-      `${pages.size} of the ${needed} required replicas responded before the deadline${others}${who}`
+      `${pages.length} of the ${needed} required replicas responded before the deadline${others}${who}`
     this.#fail(list, new SunwiseError('TIMEOUT', message, { outcome: 'none', extra: { partition } }))
   }
 
@@ -530,7 +554,7 @@ function nextWindow({ round, window, keys, limit }: List, added: number): number
 
 /** Returns whether enough replicas responded, counting `more` responses that are still expected. */
 function isEnough({ pages, needed }: PartitionRead, more = 0): boolean {
-  return pages.size + more >= needed
+  return pages.length + more >= needed
 }
 
 /** Returns whether the page takes all keys returned for a partition, even beyond its limit. */
@@ -552,9 +576,23 @@ function isPageFull({ keys, limit, bytes }: List): boolean {
   return keys.length >= limit || bytes >= Limits.listResponseBytesMax
 }
 
-function receiptOf({ pages, replicas, epoch }: PartitionRead): Receipt {
-  const nodes: ReceiptNode[] = []
-  for (const [node, { isDurable }] of pages) nodes.push({ node, isFallback: false, isDurable })
+function addsNothing({ pages }: PartitionRead, receipt: Receipt | undefined): boolean {
+  if (receipt === undefined || pages.length < receipt.acks) return false
+  return pages.every(
+    (page) => page.entries.length === 0 && page.end === undefined && (page.isDurable || !receipt.durable),
+  )
+}
+
+/** Removes a node that is in the array, and keeps the order of the others. */
+function remove(nodes: string[], node: string): void {
+  for (let index = nodes.indexOf(node); index < nodes.length - 1; index++) nodes[index] = nodes[index + 1]!
+  nodes.pop()
+}
+
+function receiptOf({ nodes: names, pages, replicas, epoch }: PartitionRead): Receipt {
+  const nodes = names.map(
+    (node, index): ReceiptNode => ({ node, isFallback: false, isDurable: pages[index]!.isDurable }),
+  )
   const durable = nodes.every(({ isDurable }) => isDurable)
   return { acks: nodes.length, replicas, sloppy: false, durable, epoch, nodes, repaired: 0 }
 }

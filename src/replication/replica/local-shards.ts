@@ -431,10 +431,31 @@ export class LocalShards {
 
   /**
    * Returns the next keys of partitions with their version sets, including deleted keys. Always
-   * covers the first partition. Later ones are included as long as they fit, belong to the same
-   * shard and have lost no data.
+   * covers the first partition. Later ones are included as long as they fit and have lost no data.
+   * One shard continues where the previous one ended, so that another node needs only one request.
    */
   list(request: ReplicaListRequest, timeoutMs: number, done: Done<StoredPage>): void {
+    const { clock, shards } = this.#options
+    const { partitions, limit, bytesMax } = request
+    const deadlineMs = clock.monotonicMs() + timeoutMs
+    const shardAt = (index: number): number => shardOfPartition(partitions[index]!, shards.count)
+    this.#listInShard(request, timeoutMs, (error, page) => {
+      // A sole replica is on this node, and gives each shard a whole response.
+      if (page === undefined || request.sole !== undefined) return done(error, page)
+      const { entries, covered, end } = page
+      const isShardDone = end === undefined && covered < partitions.length && shardAt(covered) !== shardAt(0)
+      const keysLeft = isShardDone ? limit - entryCountOf(entries) : 0
+      const leftMs = deadlineMs - clock.monotonicMs()
+      if (keysLeft <= 0 || entries.length >= bytesMax || leftMs <= 0) return done(undefined, page)
+      const rest = { partitions: partitions.slice(covered), limit: keysLeft, bytesMax: bytesMax - entries.length }
+      // An error concerns a later partition. The next request gets it.
+      this.list({ ...request, ...rest, after: undefined }, leftMs, (_error, more) =>
+        done(undefined, more === undefined ? page : joinPages(page, more)),
+      )
+    })
+  }
+
+  #listInShard(request: ReplicaListRequest, timeoutMs: number, done: Done<StoredPage>): void {
     const { count } = this.#options.shards
     const first = request.partitions[0]!
     if (this.isResyncing(first)) return done(this.#refusal(first), undefined)
@@ -745,4 +766,19 @@ function setIn(u8: Uint8Array, i32: Int32Array, start: number): VersionSet | und
 export function upTo<Item>(items: readonly Item[], isEnd: (item: Item) => boolean): readonly Item[] {
   const end = items.findIndex(isEnd)
   return end < 0 ? items : items.slice(0, end)
+}
+
+function entryCountOf(entries: Uint8Array): number {
+  const reader = new ByteReader(entries)
+  let count = 0
+  for (; reader.remaining > 0; count++) reader.skip(reader.u16() + reader.u32())
+  return count
+}
+
+function joinPages(first: StoredPage, second: StoredPage): StoredPage {
+  const entries = new Uint8Array(first.entries.length + second.entries.length)
+  entries.set(first.entries)
+  entries.set(second.entries, first.entries.length)
+  const isDurable = first.isDurable && second.isDurable
+  return { entries, covered: first.covered + second.covered, end: second.end, isDurable }
 }

@@ -111,11 +111,14 @@ export function readPages(
   }
   // Copies, so that a page does not keep the whole message in memory.
   const lastEnd = end === undefined ? undefined : copyOf(end)
-  return partitions.slice(0, covered).map((_, index) => ({
-    entries: copyOf(bytes, pageStarts[index] ?? bytes.length, pageStarts[index + 1]),
-    end: index === covered - 1 ? lastEnd : undefined,
-    isDurable,
-  }))
+  const empty = { entries: noBytes, end: undefined, isDurable }
+  return partitions.slice(0, covered).map((_, index) => {
+    const start = pageStarts[index] ?? bytes.length
+    const stop = pageStarts[index + 1] ?? bytes.length
+    const pageEnd = index === covered - 1 ? lastEnd : undefined
+    if (start === stop && pageEnd === undefined) return empty
+    return { entries: copyOf(bytes, start, stop), end: pageEnd, isDurable }
+  })
 }
 
 /** Decodes the entries of a page from `readPages`. The sets are views of the page. */

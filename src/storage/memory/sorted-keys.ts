@@ -2,13 +2,18 @@
  * Keeps the in-memory keys of one partition in order. The hash table has no order, and a list must
  * find the next keys without visiting all of them.
  *
- * Only the hashes of the keys are stored, in leaves. A leaf has the hashes of all keys after the
- * previous leaf, up to and including `last`, unsorted. To read a leaf, its hashes are looked up in
- * the hash table and the records found are sorted.
+ * Keys are stored as hashes, in leaves. A leaf has the hashes of all keys after the previous leaf,
+ * up to and including `last`, in the order of their keys. Beside each hash is a head: four bytes of
+ * the key, after the prefix that the leaf's keys share. A binary search compares heads. Only where
+ * they are equal, it looks up the hash in the hash table and compares the record.
  *
- * A key therefore costs little more than four bytes, whatever its length. Replacing, moving or
- * removing a record needs no update here. A hash that is a duplicate or leads to no record is
- * ignored, and removed when its leaf is divided. Only new keys must be reported, with `add`.
+ * A key therefore costs little more than eight bytes, whatever its length. Replacing, moving or
+ * removing a record needs no update here: a hash that leads to no record is removed when it is met.
+ * Only new keys must be reported, with `add`. It appends their hashes to a leaf, and the next
+ * search moves them to their places.
+ *
+ * A hash that occurs twice in a leaf may lead to another key than the one whose place it has. Such
+ * a leaf is rare. Each search then reads and sorts all of it.
  *
  * A pass over the hash table builds the order in slices, between which writes continue. Hashes do
  * not follow the order of keys, so the first slices are a fair sample. So leaves are split early,
@@ -28,15 +33,32 @@ type Leaf = {
    * The greatest key that belongs to this leaf. Undefined: every key after the previous leaf does.
    */
   readonly last: KeyPosition | undefined
-  readonly hashes: Int32Array
+  /** Only the last leaf may have space for fewer than `leafHashesMax`. */
+  hashes: Int32Array
+  /** For each sorted hash, `headIn` of its key. */
+  heads: Uint32Array
+  /** The first `shared` bytes of this position were common to all keys at the last sort. */
+  prefix: KeyPosition
+  shared: number
   count: number
+  /** Number of hashes at the start that are distinct, and in the order of their keys. */
+  sorted: number
 }
+
+/** A record in the hash table. `head` is only used while sorting. */
+type Entry = { readonly hash: number; readonly address: number; head: number }
 
 /** Maximum number of hashes in a leaf, at the start of the pass and at its end. */
 const leafHashesMin = 32
 const leafHashesMax = 512
-/** Memory of a leaf in bytes, with its key and objects. */
-const leafBytes = leafHashesMax * 4 + 256
+/** Memory of an order in bytes, without its leaves. */
+const orderBytes = 512
+/** Memory of a leaf in bytes: its key and objects, and all of it. */
+const leafObjectBytes = 512
+const bytesPerHash = 8
+const leafBytes = leafHashesMax * bytesPerHash + leafObjectBytes
+/** Placing one new hash in a leaf costs as much as sorting this many. */
+const insertionCost = 8
 /**
  * Bytes of a key that are compared at once as a number. They must fit into the 53 bits of a double.
  */
@@ -45,8 +67,13 @@ const headBytes = 6
  * A full leaf is only cleaned, not divided, if at most this share of its hashes leads to records.
  */
 const keptShare = 3 / 4
-/** Memory per key in bytes, if leaves are two thirds full. */
-export const orderBytesPerKey: number = leafBytes / (leafHashesMax * (2 / 3))
+/** Number of hashes in a leaf of `fillAtOnce`. The remaining space is for new keys. */
+const leafHashesFilled = leafHashesMax * keptShare
+const noKey = new Uint8Array(0)
+
+/** Returns the expected memory of an order in bytes, if leaves are two thirds full. */
+export const orderBytesOf = (keys: number): number =>
+  orderBytes + leafObjectBytes + (keys * leafBytes) / (leafHashesMax * (2 / 3))
 
 export class SortedKeys {
   readonly partition: number
@@ -60,9 +87,14 @@ export class SortedKeys {
    * `#heads` has the bytes that follow it in each key.
    */
   #shared = Number.POSITIVE_INFINITY
-  #heads = new Float64Array(64)
+  #heads = new Float64Array(1)
   /** Share of the hash table that the pass has visited. The table is in the order of the hashes. */
   #share = 0
+  /** The leaf that `#addressAt` searches, and its result. */
+  #wantedLeaf = 0
+  #found = 0
+  /** Number of hashes that were looked up in the hash table so far. */
+  lookups = 0
 
   /** Keys before `from` and after `until` are left out. */
   constructor(arena: Arena, index: HashIndex, partition: number, from: KeyPosition | undefined, until?: KeyPosition) {
@@ -70,7 +102,7 @@ export class SortedKeys {
     this.#index = index
     this.partition = partition
     this.#from = from
-    this.#leaves = [leafUpTo(until)]
+    this.#leaves = [leafUpTo(until, 0)]
     if (until !== undefined) this.#noteHead(0, until)
   }
 
@@ -80,7 +112,8 @@ export class SortedKeys {
   }
 
   get bytes(): number {
-    return this.#leaves.length * leafBytes
+    const leaves = this.#leaves
+    return orderBytes + (leaves.length - 1) * leafBytes + leafObjectBytes + leaves.at(-1)!.hashes.length * bytesPerHash
   }
 
   get leaves(): number {
@@ -120,6 +153,21 @@ export class SortedKeys {
     }
   }
 
+  /** Replaces `fill` for a small partition: one pass and one sort. The order must have no bounds. */
+  fillAtOnce(): void {
+    const entries: Entry[] = []
+    for (let position = 0; position < this.#index.directorySize(this.partition); )
+      position = this.#index.visitChunk(this.partition, position, (address, hash) => {
+        entries.push({ hash: hash | 0, address, head: 0 })
+      })
+    sortEntries(this.#arena, entries)
+    let start = 0
+    for (; entries.length - start > leafHashesFilled; start += leafHashesFilled)
+      this.#insertLeaf(this.#leaves.length - 1, entries.slice(start, start + leafHashesFilled))
+    this.#assign(this.#leaves.at(-1)!, entries.slice(start))
+    this.#share = 1
+  }
+
   /** Adds a key that had no record in memory before. */
   add(address: number, hash: number): void {
     // The pass has not reached this hash yet, and will add the key.
@@ -148,7 +196,7 @@ export class SortedKeys {
     const leaves = this.#leaves
     const bounded = leaves.at(-1)!.last === undefined ? leaves.length - 1 : leaves.length
     if (bounded === 0) return 0
-    const order = this.#shared === 0 ? 0 : compareShared(leaves[0]!.last!, this.#shared, bucketId, u8, start, end)
+    const order = compareShared(leaves[0]!.last!, this.#shared, bucketId, u8, start, end)
     if (order !== 0) return order > 0 ? 0 : bounded
     const head = headOf(this.#shared, bucketId, u8, start, end)
     let low = 0
@@ -172,21 +220,116 @@ export class SortedKeys {
     return this.#leaves[leaf]!.last
   }
 
-  /** Returns the number of hashes in a leaf. */
-  countOf(leaf: number): number {
-    return this.#leaves[leaf]!.count
+  /**
+   * Returns the addresses of a leaf's records in a bucket, in key order. Their keys are in [low,
+   * high). Without `high`, the range ends with the bucket.
+   */
+  recordsOf(position: number, bucketId: number, low: Uint8Array, high: Uint8Array | undefined): number[] {
+    const leaf = this.#leaves[position]!
+    const endBucket = high === undefined ? bucketId + 1 : bucketId
+    const end = high ?? noKey
+    if (!this.#placeNewHashes(position)) {
+      const entries = this.#entriesOf(position)
+      this.#assign(leaf, entries)
+      return entries
+        .map(({ address }) => address)
+        .filter((address) => !this.#isBefore(address, bucketId, low) && this.#isBefore(address, endBucket, end))
+    }
+    const found: number[] = []
+    const endHead = headIn(leaf, endBucket, end)
+    for (let entry = this.#seek(position, bucketId, low); entry < leaf.count && leaf.heads[entry]! <= endHead; ) {
+      const address = this.#addressAt(position, entry)
+      if (address === 0) continue
+      if (!this.#isBefore(address, endBucket, end)) break
+      found.push(address)
+      entry++
+    }
+    return found
   }
 
-  /** Returns the addresses of a leaf's records for which `belongs` is true, in key order. */
-  recordsOf(leaf: number, belongs: (address: number) => boolean): number[] {
-    const { hashes, count } = this.#leaves[leaf]!
-    const found: number[] = []
-    const visit = (address: number): void => {
-      if (belongs(address) && this.#isIn(leaf, address)) found.push(address)
+  /** Moves the appended hashes of a leaf to their places. Returns false if the leaf needs a sort. */
+  #placeNewHashes(position: number): boolean {
+    const leaf = this.#leaves[position]!
+    const { hashes, heads } = leaf
+    if ((leaf.count - leaf.sorted) * insertionCost > leaf.sorted) return false
+    for (let entry = leaf.sorted; entry < leaf.count; entry++) if (hashes.indexOf(hashes[entry]!) < entry) return false
+    while (leaf.sorted < leaf.count) {
+      const address = this.#addressAt(position, leaf.sorted)
+      if (address === 0) continue
+      const { bucketId, key } = this.#positionOf(address)
+      const place = this.#seek(position, bucketId, key)
+      const hash = hashes[leaf.sorted]!
+      hashes.copyWithin(place + 1, place, leaf.sorted)
+      heads.copyWithin(place + 1, place, leaf.sorted++)
+      hashes[place] = hash
+      heads[place] = headIn(leaf, bucketId, key)
     }
-    for (let entry = 0; entry < count; entry++) this.#index.visitHash(this.partition, hashes[entry]!, visit)
-    found.sort((a, b) => compareRecords(this.#arena, a, b))
-    return found.filter((address, position) => address !== found[position - 1])
+    return true
+  }
+
+  /** Returns the first sorted entry of a leaf that is not before a key. */
+  #seek(position: number, bucketId: number, key: Uint8Array): number {
+    const leaf = this.#leaves[position]!
+    const head = headIn(leaf, bucketId, key)
+    let low = 0
+    let high = leaf.sorted
+    while (low < high) {
+      const middle = (low + high) >>> 1
+      if (leaf.heads[middle] !== head) {
+        if (leaf.heads[middle]! < head) low = middle + 1
+        else high = middle
+        continue
+      }
+      const address = this.#addressAt(position, middle)
+      if (address === 0) high--
+      else if (this.#isBefore(address, bucketId, key)) low = middle + 1
+      else high = middle
+    }
+    return low
+  }
+
+  /** Returns the record of a leaf's entry. If it has none, removes the entry and returns 0. */
+  #addressAt(position: number, entry: number): number {
+    const leaf = this.#leaves[position]!
+    this.#wantedLeaf = position
+    this.#found = 0
+    this.lookups++
+    this.#index.visitHash(this.partition, leaf.hashes[entry]!, this.#noteFound)
+    if (this.#found !== 0) return this.#found
+    leaf.hashes.copyWithin(entry, entry + 1, leaf.count--)
+    if (entry < leaf.sorted) leaf.heads.copyWithin(entry, entry + 1, leaf.sorted--)
+    return 0
+  }
+
+  readonly #noteFound = (address: number): void => {
+    if (this.#isIn(this.#wantedLeaf, address)) this.#found = address
+  }
+
+  #isBefore(address: number, bucketId: number, key: Uint8Array): boolean {
+    const slab = address >>> wordsPerSlabBits
+    const at = (address & slabWordMask) << 2
+    const own = recordBucket(this.#arena.i32[slab]!, at)
+    if (own !== bucketId) return own < bucketId
+    const u8 = this.#arena.u8[slab]!
+    const start = at + recordHeaderBytes
+    return compareBytes(u8, start, start + recordKeyBytes(u8, at), key, 0, key.length) < 0
+  }
+
+  /** Looks up all hashes of a leaf. Returns each record once, in key order. */
+  #entriesOf(position: number): Entry[] {
+    const { hashes, count } = this.#leaves[position]!
+    const entries: Entry[] = []
+    let hash = 0
+    const visit = (address: number): void => {
+      if (this.#isIn(position, address)) entries.push({ hash, address, head: 0 })
+    }
+    for (let entry = 0; entry < count; entry++) {
+      hash = hashes[entry]!
+      this.#index.visitHash(this.partition, hash, visit)
+    }
+    this.lookups += count
+    sortEntries(this.#arena, entries)
+    return entries.filter(({ address }, index) => address !== entries[index - 1]?.address)
   }
 
   #take(address: number, hash: number): void {
@@ -203,6 +346,7 @@ export class SortedKeys {
       position = this.leafOf(bucketId, u8, start, end)
     }
     const leaf = this.#leaves[position]!
+    reserve(leaf, leaf.count + 1)
     leaf.hashes[leaf.count++] = hash
   }
 
@@ -220,33 +364,47 @@ export class SortedKeys {
    */
   #divide(position: number): void {
     const leaf = this.#leaves[position]!
-    const entries: { readonly hash: number; readonly address: number }[] = []
-    let hash = 0
-    const visit = (address: number): void => {
-      if (this.#isIn(position, address)) entries.push({ hash, address })
-    }
-    for (let entry = 0; entry < leaf.count; entry++) {
-      hash = leaf.hashes[entry]!
-      this.#index.visitHash(this.partition, hash, visit)
-    }
-    entries.sort((a, b) => compareRecords(this.#arena, a.address, b.address))
-    const kept = entries.filter(({ address }, position) => address !== entries[position - 1]?.address)
+    const kept = this.#entriesOf(position)
     const middle = kept.length <= leaf.count * keptShare ? 0 : kept.length >>> 1
-    leaf.count = 0
-    for (let entry = middle; entry < kept.length; entry++) leaf.hashes[leaf.count++] = kept[entry]!.hash
-    BUG: if (plantedBug === 'loses a key when a leaf splits' && middle > 0) leaf.count--
-    if (middle === 0) return
-    const lower = leafUpTo(this.#positionOf(kept[middle - 1]!.address))
-    for (let entry = 0; entry < middle; entry++) lower.hashes[lower.count++] = kept[entry]!.hash
-    this.#leaves.splice(position, 0, lower)
-    this.#noteHead(position, lower.last!)
+    BUG: if (plantedBug === 'loses a key when a leaf splits' && middle > 0) kept.pop()
+    this.#assign(leaf, kept.slice(middle))
+    if (middle > 0) this.#insertLeaf(position, kept.slice(0, middle))
+  }
+
+  #insertLeaf(position: number, entries: readonly Entry[]): void {
+    const leaf = leafUpTo(this.#positionOf(entries.at(-1)!.address), leafHashesMax)
+    this.#assign(leaf, entries)
+    this.#leaves.splice(position, 0, leaf)
+    this.#noteHead(position, leaf.last!)
+  }
+
+  /** Replaces the content of a leaf. `entries` are in key order. */
+  #assign(leaf: Leaf, entries: readonly Entry[]): void {
+    const count = entries.length
+    reserve(leaf, count)
+    leaf.count = leaf.sorted = count
+    if (count === 0) return
+    const { bucketId, key } = this.#positionOf(entries[0]!.address)
+    leaf.shared = sharedBytes(this.#positionOf(entries.at(-1)!.address), bucketId, key, 0, key.length)
+    leaf.prefix = { bucketId, key: key.slice(0, Math.max(0, leaf.shared - 4)) }
+    for (let index = 0; index < count; index++) {
+      const { hash, address } = entries[index]!
+      const u8 = this.#arena.u8[address >>> wordsPerSlabBits]!
+      const at = (address & slabWordMask) << 2
+      const start = at + recordHeaderBytes
+      const ownBucket = recordBucket(this.#arena.i32[address >>> wordsPerSlabBits]!, at)
+      leaf.heads[index] = headIn(leaf, ownBucket, u8, start, start + recordKeyBytes(u8, at))
+      leaf.hashes[index] = scratch[index] = hash
+    }
+    scratch.subarray(0, count).sort()
+    for (let index = 1; index < count; index++) if (scratch[index] === scratch[index - 1]) leaf.sorted = 0
   }
 
   /** Adds the greatest key of a new leaf to `#heads`, which `leafOf` searches. */
   #noteHead(position: number, { bucketId, key }: KeyPosition): void {
     const leaves = this.#leaves
     const other = leaves[position === 0 ? 1 : 0]?.last
-    const shared = other === undefined ? 4 + key.length : sharedBytes(other, bucketId, key)
+    const shared = other === undefined ? 4 + key.length : sharedBytes(other, bucketId, key, 0, key.length)
     if (this.#heads.length < leaves.length) {
       const heads = new Float64Array(2 * leaves.length)
       heads.set(this.#heads)
@@ -269,7 +427,8 @@ export class SortedKeys {
     const end = start + recordKeyBytes(u8, at)
     const { last } = this.#leaves[leaf]!
     if (last !== undefined && compareTo(last, bucketId, u8, start, end) < 0) return false
-    return leaf === 0 || compareTo(this.#leaves[leaf - 1]!.last!, bucketId, u8, start, end) < 0
+    if (leaf > 0) return compareTo(this.#leaves[leaf - 1]!.last!, bucketId, u8, start, end) < 0
+    return this.#from === undefined || compareTo(this.#from, bucketId, u8, start, end) <= 0
   }
 
   #positionOf(address: number): KeyPosition {
@@ -283,15 +442,69 @@ export class SortedKeys {
   }
 }
 
-function leafUpTo(last: KeyPosition | undefined): Leaf {
-  return { last, hashes: new Int32Array(leafHashesMax), count: 0 }
+function leafUpTo(last: KeyPosition | undefined, capacity: number): Leaf {
+  const [hashes, heads] = [new Int32Array(capacity), new Uint32Array(capacity)]
+  return { last, hashes, heads, prefix: { bucketId: 0, key: noKey }, shared: 0, count: 0, sorted: 0 }
+}
+
+/** Makes space for `count` hashes in a leaf, and for some more. */
+function reserve(leaf: Leaf, count: number): void {
+  if (count <= leaf.hashes.length) return
+  const hashes = new Int32Array(Math.min(leafHashesMax, count + (count >>> 2) + 8))
+  const heads = new Uint32Array(hashes.length)
+  hashes.set(leaf.hashes)
+  heads.set(leaf.heads)
+  leaf.hashes = hashes
+  leaf.heads = heads
+}
+
+/** Space for the hashes of a leaf in numeric order, which shows duplicates. */
+const scratch = new Int32Array(leafHashesMax)
+
+/**
+ * Returns the head of a key in a leaf. A greater key never has a smaller head, even if it lacks the
+ * prefix of the leaf.
+ */
+function headIn({ prefix, shared }: Leaf, bucketId: number, u8: Uint8Array, start = 0, end = u8.length): number {
+  const order = compareShared(prefix, shared, bucketId, u8, start, end)
+  if (order !== 0) return order > 0 ? 0 : 0xffff_ffff
+  return Math.floor(headOf(shared, bucketId, u8, start, end) / 2 ** (8 * (headBytes - 4)))
+}
+
+/** Sorts by key. Most comparisons need only the first bytes after the prefix that all keys share. */
+function sortEntries(arena: Arena, entries: Entry[]): void {
+  let first: KeyPosition | undefined
+  let shared = Number.POSITIVE_INFINITY
+  for (const { address } of entries) {
+    const u8 = arena.u8[address >>> wordsPerSlabBits]!
+    const at = (address & slabWordMask) << 2
+    const bucketId = recordBucket(arena.i32[address >>> wordsPerSlabBits]!, at)
+    const start = at + recordHeaderBytes
+    const end = start + recordKeyBytes(u8, at)
+    first ??= { bucketId, key: u8.subarray(start, end) }
+    shared = Math.min(shared, sharedBytes(first, bucketId, u8, start, Math.min(end, start + shared)))
+  }
+  for (const entry of entries) {
+    const slab = entry.address >>> wordsPerSlabBits
+    const u8 = arena.u8[slab]!
+    const at = (entry.address & slabWordMask) << 2
+    const start = at + recordHeaderBytes
+    entry.head = headOf(shared, recordBucket(arena.i32[slab]!, at), u8, start, start + recordKeyBytes(u8, at))
+  }
+  entries.sort((a, b) => (a.head === b.head ? compareRecords(arena, a.address, b.address) : a.head < b.head ? -1 : 1))
 }
 
 /** Returns the length of the common prefix of two keys in bytes, including four for the bucket. */
-function sharedBytes({ bucketId, key }: KeyPosition, otherBucket: number, other: Uint8Array): number {
+function sharedBytes(
+  { bucketId, key }: KeyPosition,
+  otherBucket: number,
+  u8: Uint8Array,
+  start: number,
+  end: number,
+): number {
   if (bucketId !== otherBucket) return Math.clz32(bucketId ^ otherBucket) >>> 3
   let bytes = 0
-  while (bytes < key.length && bytes < other.length && key[bytes] === other[bytes]) bytes++
+  while (bytes < key.length && start + bytes < end && key[bytes] === u8[start + bytes]) bytes++
   return 4 + bytes
 }
 
@@ -306,8 +519,7 @@ function compareShared(
   start: number,
   end: number,
 ): number {
-  if (shared < 4)
-    return Math.floor(bucketId / 2 ** (32 - 8 * shared)) - Math.floor(otherBucket / 2 ** (32 - 8 * shared))
+  if (shared < 4) return shared === 0 ? 0 : (bucketId >>> (32 - 8 * shared)) - (otherBucket >>> (32 - 8 * shared))
   if (bucketId !== otherBucket) return bucketId - otherBucket
   return compareBytes(key, 0, shared - 4, u8, start, Math.min(end, start + shared - 4))
 }

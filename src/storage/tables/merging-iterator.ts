@@ -95,6 +95,9 @@ export type MergeCounts = {
   hidden: number
 }
 
+const noBytes = new Uint8Array(0)
+const noWords = new Int32Array(0)
+
 export class MergingIterator {
   readonly counts: MergeCounts = { records: 0, superseded: 0, expired: 0, droppedTombstones: 0, retired: 0, hidden: 0 }
   readonly #options: MergingIteratorOptions
@@ -109,9 +112,9 @@ export class MergingIterator {
   readonly #closers = new Map<MergeInput, LateMergeInput>()
   /** The input of the last returned record. It advances at the next call of `next`. */
   #lastInput: MergeInput | undefined
-  /** Buffer for a modified record. */
-  #own = new Uint8Array(4096)
-  #ownWords = new Int32Array(this.#own.buffer)
+  /** Buffer for a modified record. It is allocated at its first use, because a list merges often. */
+  #own = noBytes
+  #ownWords = noWords
 
   /** The record that `next` found. Valid until the next call. */
   u8: Uint8Array = this.#own
@@ -321,7 +324,7 @@ export class MergingIterator {
 
   #ensureCapacity(bytes: number): void {
     if (bytes <= this.#own.length) return
-    let length = this.#own.length
+    let length = Math.max(1024, this.#own.length)
     while (length < bytes) length *= 2
     this.#own = new Uint8Array(length)
     this.#ownWords = new Int32Array(this.#own.buffer)

@@ -29,6 +29,8 @@ export type TableIteratorOptions = {
   readonly codec?: BlockCodec | undefined
   readonly firstPartition: number
   readonly endPartition: number
+  /** Ends the iteration before this block. Default: the first one of `endPartition`. */
+  readonly endBlock?: number
   /** Bytes to read at a time. A larger block is read whole. */
   readonly portionBytes: number
   /**
@@ -42,9 +44,9 @@ export type TableIteratorOptions = {
    * Returns the end of the blocks that may be read now, given the next block and the range's end.
    * If it returns `block`, the iteration ends there. Default: `end`.
    */
-  readonly reach?: (block: number, end: number) => number
+  readonly reach?: ((block: number, end: number) => number) | undefined
   /** Where buffers come from. Default: new memory. */
-  readonly memory?: BufferAllocator
+  readonly memory?: BufferAllocator | undefined
 }
 
 export class TableIterator {
@@ -79,7 +81,7 @@ export class TableIterator {
     assert(firstPartition < endPartition, 'An iterator must cover at least one partition')
     this.#metaU8 = new Uint8Array(meta.buffer, meta.byteOffset, meta.byteLength)
     this.#nextBlock = firstBlockOf(meta, 0, firstPartition)
-    this.#endBlock = firstBlockOf(meta, 0, endPartition)
+    this.#endBlock = options.endBlock ?? firstBlockOf(meta, 0, endPartition)
     this.#memory = options.memory ?? plainAllocator
     this.#portionU8 = this.#memory.allocate(portionBytes)
     this.#portionI32 = new Int32Array(this.#portionU8.buffer)

@@ -2,6 +2,7 @@
  * Reads of a shard's tables on the shard thread, other than key lookups (table-finder.ts): ordered
  * sources for lists and passes, and their prefetching on a slow disk.
  */
+import type { BufferAllocator } from '../../base/buffer-allocator.ts'
 import type { Crc32 } from '../../env.ts'
 import type { LogActors } from '../log/log-actors.ts'
 import type { ActorId } from '../log/log-control.ts'
@@ -27,6 +28,21 @@ export type ReadTables = {
   readonly crc32: Crc32
   readonly codec: BlockCodec | undefined
   readonly readPolicy: ReadPolicy | undefined
+}
+
+/** The direction of a read from a key on, and how far it goes. */
+export type ReadExtent = {
+  /** Reads the records before the key, in descending order. */
+  readonly isReverse?: boolean
+  /** An ascending read needs no keys from this one on, so their blocks are not read. */
+  readonly until?: Uint8Array | undefined
+}
+
+export type SourceOptions = ReadExtent & {
+  /** With these, no read blocks for long, and the sources may end early. */
+  readonly reads?: PageReads | undefined
+  /** Where buffers come from. The sources do not release them. */
+  readonly memory?: BufferAllocator
 }
 
 /** Bytes that a list reads from a table at a time. */
@@ -70,7 +86,7 @@ export class TableReads {
     partition: number,
     bucketId: number,
     key: Uint8Array,
-    isReverse: boolean,
+    extent: ReadExtent,
     done: (fetched: FetchedPage) => void,
   ): void {
     const fetched = new Map<string, FetchedBlocks | undefined>()
@@ -84,7 +100,8 @@ export class TableReads {
       const meta = this.#tables.view.metaOf(table)
       const block = findBlockIn(meta, partition, bucketId, key)
       if (block < 0) continue
-      const [first, blocksEnd] = blocksOfPage(meta, partition, block, isReverse)
+      const endBlock = endBlockOf(meta, partition, bucketId, extent)
+      const [first, blocksEnd] = blocksOfPage(meta, partition, block, endBlock, extent.isReverse === true)
       const offset = blockOffset(meta, 0, first)
       const u8 = new Uint8Array(blockOffset(meta, 0, blocksEnd) - offset)
       left++
@@ -102,40 +119,38 @@ export class TableReads {
 
   /**
    * Returns the records of a partition's tables from (bucketId, key) on, newest table first. Merge
-   * them within this iteration. With `reads`, no read blocks for long, and the sources may end
-   * early. With `isReverse`, they have the records before the key, in descending order.
+   * them within this iteration.
    *
    * @throws TABLE_CORRUPT, DISK_FAILED, both from here and from the sources
    */
-  sourcesOf(partition: number, bucketId: number, key: Uint8Array, reads?: PageReads, isReverse = false): MergeInput[] {
-    const { codec } = this.#tables
-    return this.#tables
-      .rows()
-      .rowsOf(partition)
-      .flatMap((row) => {
-        const table = this.#tables.open.get(row.tableId)!
-        if (!table.isReadable) throw damagedTable(table.tableId.low)
-        const meta = this.#tables.view.metaOf(table)
-        // A small table has no records of most partitions.
-        if (firstBlockOf(meta, 0, partition) === firstBlockOf(meta, 0, partition + 1)) return []
-        const iterator = new TableIterator({
-          file: reads === undefined ? table.file : reads.fileOf(row.tableId, table.file),
-          meta,
-          crc32: this.#tables.crc32,
-          codec,
-          firstPartition: partition,
-          endPartition: partition + 1,
-          // A portion reads ahead, which is the wrong direction for a reverse list.
-          portionBytes: isReverse ? blockBytesWanted : listPortionBytes,
-          throttle: () => {},
-          ...(reads === undefined
-            ? {}
-            : { reach: (block: number, end: number) => reads.reach(row.tableId, block, end) }),
-        })
-        const suspect = (): void => this.#tables.health.suspect(row.tableId)
-        const source = new SeekingSource(iterator, partition, bucketId, key, isReverse, suspect)
-        return { source, isComplete: table.isComplete, actorIndices: indicesOf(table.actors, this.#tables.actors) }
+  sourcesOf(partition: number, bucketId: number, key: Uint8Array, options: SourceOptions = {}): MergeInput[] {
+    const { reads, memory, isReverse = false } = options
+    const { rows, open, view, crc32, codec, health, actors } = this.#tables
+    const inputs: MergeInput[] = []
+    for (const { tableId } of rows().rowsOf(partition)) {
+      const table = open.get(tableId)!
+      if (!table.isReadable) throw damagedTable(table.tableId.low)
+      const meta = view.metaOf(table)
+      // A small table has no records of most partitions.
+      if (firstBlockOf(meta, 0, partition) === firstBlockOf(meta, 0, partition + 1)) continue
+      const iterator = new TableIterator({
+        file: reads === undefined ? table.file : reads.fileOf(tableId, table.file),
+        meta,
+        crc32,
+        codec,
+        firstPartition: partition,
+        endPartition: partition + 1,
+        endBlock: endBlockOf(meta, partition, bucketId, options),
+        // A portion reads ahead, which is the wrong direction for a reverse list.
+        portionBytes: isReverse ? blockBytesWanted : listPortionBytes,
+        throttle: () => {},
+        reach: reads && ((block, end) => reads.reach(tableId, block, end)),
+        memory,
       })
+      const source = new SeekingSource(iterator, partition, bucketId, key, isReverse, () => health.suspect(tableId))
+      inputs.push({ source, isComplete: table.isComplete, actorIndices: indicesOf(table.actors, actors) })
+    }
+    return inputs
   }
 
   /** Whether a table may have records of a partition. */
@@ -170,14 +185,26 @@ function findBlockIn(meta: Int32Array, partition: number, bucketId: number, key:
   return findBlock(u8, meta, 0, partition, bucketId, key, 0, key.length)
 }
 
+/** Returns the end of the blocks that a read may need. The table must have records of the partition. */
+function endBlockOf(meta: Int32Array, partition: number, bucketId: number, { isReverse, until }: ReadExtent): number {
+  if (isReverse === true || until === undefined) return firstBlockOf(meta, 0, partition + 1)
+  return findBlockIn(meta, partition, bucketId, until) + 1
+}
+
 /** Returns the first block and the end of the blocks to prefetch for a page that starts in `block`. */
-function blocksOfPage(meta: Int32Array, partition: number, block: number, isReverse: boolean): [number, number] {
+function blocksOfPage(
+  meta: Int32Array,
+  partition: number,
+  block: number,
+  endBlock: number,
+  isReverse: boolean,
+): [number, number] {
   const fits = (first: number, end: number): boolean =>
     end - first <= pageBlocksMin || blockOffset(meta, 0, end) - blockOffset(meta, 0, first) <= pageBytes
   let first = block
   let end = block + 1
   if (isReverse) while (first > firstBlockOf(meta, 0, partition) && fits(first - 1, end)) first--
-  else while (end < firstBlockOf(meta, 0, partition + 1) && fits(first, end + 1)) end++
+  else while (end < endBlock && fits(first, end + 1)) end++
   return [first, end]
 }
 

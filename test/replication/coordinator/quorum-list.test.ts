@@ -6,7 +6,7 @@ import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { type FoundPage, leastReceipt, QuorumList } from '../../../src/replication/coordinator/quorum-list.ts'
 import type { Replica } from '../../../src/replication/replica/replica.ts'
 import type { Routing } from '../../../src/replication/replica/routing.ts'
-import type { Receipt } from '../../../src/replication/requests.ts'
+import type { ListOptions, Receipt } from '../../../src/replication/requests.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { bytesOf } from '../../support/bytes.ts'
@@ -20,7 +20,7 @@ const keyOfPartition = new Map(
  * Lists on the node 'self'. `holder` is the only replica, and responds with one key per partition
  * and no sets. `rounds` has the number of partitions that each round requested.
  */
-function listFrom(holder: string, limit: number, keyOf = keyOfPartition) {
+function listFrom(holder: string, limit: number, keyOf = keyOfPartition, options: Partial<ListOptions> = {}) {
   const rounds: number[] = []
   const page: Replica['page'] = ({ partitions }, _, done) => {
     rounds.push(partitions.length)
@@ -41,7 +41,9 @@ function listFrom(holder: string, limit: number, keyOf = keyOfPartition) {
     routing: () => routing as Routing,
     clusterKey: new Uint8Array(16),
     actors: new ActorRegistry(),
-  }).list(bucketOf(), { limit, values: false, r: 'one' }, (error, found) => Object.assign(result, { error, found }))
+  }).list(bucketOf(), { limit, values: false, r: 'one', ...options }, (error, found) =>
+    Object.assign(result, { error, found }),
+  )
   return { rounds, ...result }
 }
 
@@ -60,6 +62,13 @@ test('QuorumList: after a round without keys, one more round reads all other par
   const { rounds, found } = listFrom('self', 10, new Map())
   assert.deepEqual(rounds, [64, 960])
   assert.deepEqual([found?.keys, found?.cursor], [[], undefined])
+})
+
+test('QuorumList: the first page of a prefix reads all partitions in one round, and later pages read few', () => {
+  const prefix = bytesOf('key')
+  const first = listFrom('self', 10, keyOfPartition, { prefix })
+  assert.deepEqual(first.rounds, [1024])
+  assert.deepEqual(listFrom('self', 10, keyOfPartition, { prefix, cursor: first.found!.cursor! }).rounds, [64])
 })
 
 test('leastReceipt(): a page is only as durable as its least durable partition', () => {

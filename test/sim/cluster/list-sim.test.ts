@@ -179,6 +179,22 @@ test('Lists: listing 100 keys takes few messages, and is fast when two nodes are
   }
 })
 
+test('Lists: a prefix with few keys takes one request per node', () => {
+  const few = Array.from({ length: 50 }, (_, index) => `key${index}`)
+  const client = new SimClient(new ClusterSim({ seed: 'once', nodes: 3, operations: 0, faults: [], keys: few })).start()
+  const { sim } = client
+  for (const key of few) client.put(sim.nodes[0]!, key, key, { w: 'all' })
+  const { deliver } = sim.network
+  const asked: unknown[] = []
+  sim.network.deliver = (from, to, bytes) => {
+    if (bytes[0] === 1 && decodePeerMessage(bytes.subarray(dataBodyStart))?.type === 'list') asked.push(to)
+    deliver(from, to, bytes)
+  }
+  assert.deepEqual(listed(client, sim.nodes[0]!, { prefix: Buffer.from('key') }), inListOrder(few))
+  assert.deepEqual([asked.length, new Set(asked).size], [2, 2])
+  sim.dispose()
+})
+
 test('Lists: a page fails with the partition that lacks replicas, unless r requests fewer', () => {
   const client = new SimClient(new ClusterSim({ seed: 'few', nodes: 3, operations: 0, faults: [], keys })).start()
   const { sim } = client

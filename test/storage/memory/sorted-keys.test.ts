@@ -94,10 +94,14 @@ class Keys {
   }
 }
 
-function namesIn(keys: Keys, order: SortedKeys): string[] {
+/** Returns the names of both buckets. Each has those in [low, high). */
+function namesIn(keys: Keys, order: SortedKeys, low = '', high?: string): string[] {
   const names: string[] = []
-  for (let leaf = 0; leaf < order.leaves; leaf++) {
-    for (const address of order.recordsOf(leaf, () => true)) names.push(keys.nameAt(address))
+  const end = high === undefined ? undefined : bytesOf(high)
+  for (const bucketId of [1, 2]) {
+    for (let leaf = 0; leaf < order.leaves; leaf++) {
+      for (const address of order.recordsOf(leaf, bucketId, bytesOf(low), end)) names.push(keys.nameAt(address))
+    }
   }
   return names
 }
@@ -138,6 +142,28 @@ test('SortedKeys lists all keys in order while keys are added, moved and removed
     leaves += order.leaves
   }
   assert.ok(leaves > 200 * scale, `${leaves} leaves`)
+})
+
+test('SortedKeys seeks a range while single keys come and go, also if hashes are reused', () => {
+  for (let seed = 1; seed <= 9 * scale; seed++) {
+    const random = new SeededRandom(seed)
+    const keys = new Keys(random, [0xffff_ffff, 0xff00_003f, 0xe000_003f][seed % 3]!)
+    const count = [30, 150, 1000][Math.floor(seed / 3) % 3]!
+    const drawName = (): string => `${random.pick(['a', 'long name ', 'long names '])}${random.below(count)}`
+    for (let left = count; left > 0; left--) keys.put(drawName(), random.between(1, 2))
+    const order = new SortedKeys(keys.arena, keys.index, partition, undefined)
+    order.fillAtOnce()
+    keys.index.added = (_, hash, address) => order.add(address, hash)
+    for (let round = 0; round < 100; round++) {
+      for (let left = random.below(4); left > 0; left--) {
+        keys.remove(random.pick([...keys.entries.keys()]))
+        for (const { size } = keys.entries; keys.entries.size === size; ) keys.put(drawName(), random.between(1, 2))
+      }
+      const [low, high] = [drawName(), drawName()].sort() as [string, string]
+      const wanted = keys.sorted.filter((id) => id.slice(2) >= low && id.slice(2) < high)
+      assert.deepEqual(namesIn(keys, order, low, high), wanted, `Seed ${seed}, round ${round}`)
+    }
+  }
 })
 
 test('A shortened SortedKeys reports its range, and the next one continues from there', () => {
