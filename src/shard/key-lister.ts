@@ -90,9 +90,16 @@ export class KeyLister {
    * @throws TABLE_CORRUPT, DISK_FAILED
    */
   firstKeys(partition: number, range: KeySearch, order?: SortedKeys, reads?: PageReads): KeyPage | undefined {
+    try {
+      return this.#search(partition, range, order, reads)
+    } finally {
+      // A page holds copies of the records from tables.
+      this.#buffers.end()
+    }
+  }
+
+  #search(partition: number, range: KeySearch, order?: SortedKeys, reads?: PageReads): KeyPage | undefined {
     const { bucketId, isReverse } = range
-    // Pages hold copies, so the buffers of the previous one are free.
-    this.#buffers.end()
     const options = { reads, isReverse, until: range.high, memory: this.#buffers }
     const inputs = this.#tables.reads.sourcesOf(partition, bucketId, startOf(range), options)
     const tables = inputs.length === 0 ? undefined : new MergingIterator(mergeOptions(inputs, isReverse))

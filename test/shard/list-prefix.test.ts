@@ -10,7 +10,7 @@ import type { BatchResult } from '../../src/replication/requests.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
-import { bucketOf, ShardFixture } from '../support/shard-fixture.ts'
+import { bucketOf, ShardFixture, send } from '../support/shard-fixture.ts'
 import { ListFixture } from './list-fixture.ts'
 
 const partitions = 40
@@ -101,7 +101,7 @@ test('One response of a replica covers all its shards, within the limits of keys
   const keys = Array.from({ length: 90 }, (_, index) => bytesOf(`key${index}`))
   const puts = keys.map((key) => ({ op: 'put' as const, key, value: new Uint8Array(100) }))
   fixture.wait<readonly BatchResult[]>((done) => fixture.coordinator.batch(bucketOf(), puts, {}, done))
-  const names = keys.map(textOf).sort()
+  const names = keys.map((key) => textOf(key)).sort()
   const inOrder = names.sort((a, b) => partitionOfKey(bytesOf(a)) - partitionOfKey(bytesOf(b)))
   const all = Array.from({ length: Limits.partitions }, (_, partition) => partition)
   const range = { partitions: all, prefix: bytesOf('key'), after: undefined }
@@ -116,4 +116,31 @@ test('One response of a replica covers all its shards, within the limits of keys
   const half = list(1000, Math.floor(whole.entries.length / 2))
   assert.deepEqual(half.names, inOrder.slice(0, half.names.length))
   assert.ok(half.names.length > 35 && half.names.length < 55, `${half.names.length} keys`)
+})
+
+test('A replica does not list a partition as empty that it drops during the list', (t) => {
+  // The last shard has this key. It finishes the drop while the first shard holds up the list.
+  const key = tags.map((tag) => bytesOf(tag)).find((tag) => partitionOfKey(tag) > 700)!
+  const partition = partitionOfKey(key)
+  const all = Array.from({ length: Limits.partitions }, (_, each) => each)
+  const range = { partitions: all.filter((each) => each !== partition + 1), prefix: key, after: undefined }
+  const request = { ...range, bucketId: bucketOf().id, limit: 10, bytesMax: 10_000, withValues: false }
+  const listWhileDropping = (dropped: number) => {
+    const disk = new SimDisk({ random: new SeededRandom(6) })
+    const fixture = new ShardFixture({ disk, clock: new SimClock(), shards: 3 }).open()
+    const puts = [{ op: 'put' as const, key, value: key }]
+    fixture.wait<readonly BatchResult[]>((done) => fixture.coordinator.batch(bucketOf(), puts, {}, done))
+    const stalled = t.mock.method(fixture.shards[0]!, 'flush', () => {})
+    const result = send<StoredPage>((done) => fixture.replica.list(request, 10_000, done))
+    fixture.replica.drop([dropped], 10_000, () => {})
+    for (let round = 0; round < 20; round++) {
+      fixture.options.clock.advance(100)
+      fixture.tick()
+    }
+    stalled.mock.restore()
+    fixture.settle()
+    return result.error?.code ?? entriesOf(result.response!).length
+  }
+  assert.equal(listWhileDropping(partition), 'WRONG_EPOCH')
+  assert.equal(listWhileDropping(partition + 1), 1)
 })

@@ -289,7 +289,7 @@ export class QuorumList {
     let unreachable = noNodes
     // Querying this node's own replica is cheapest.
     const rankOf = (node: string): number => (slow.has(node) ? 2 : node === self ? 0 : 1)
-    // An insertion sort. `sort` would cost more than all else that a partition without keys needs.
+    // An insertion sort, because this runs for every partition and `sort` allocates.
     for (const node of readers) {
       if (routing.isAlive(node)) {
         let place = others.length
@@ -391,7 +391,7 @@ export class QuorumList {
   }
 
   /**
-   * Too few replicas of the first partition response. Repeats the round later if the cause is
+   * Too few replicas of the first partition respond. Repeats the round later if the cause is
    * temporary.
    */
   #failRound(list: List, read: PartitionRead, failure: SunwiseError): void {

@@ -51,6 +51,7 @@ import { blockBufferBytes, type LoadedBlock, noBlocks } from '../../storage/tabl
 import { encodeSet } from '../../versions/set-codec.ts'
 import { emptyVersionSet, type VersionSet } from '../../versions/version-set.ts'
 import { messageOf } from '../checks.ts'
+import { wrongEpoch } from '../quorum.ts'
 import { PendingTable } from './pending.ts'
 
 export type LocalShardsOptions = {
@@ -164,6 +165,9 @@ export class LocalShards {
   readonly #hash: KeyHash
   readonly #pending = new PendingTable<Pending>()
   readonly #touched = new Uint8Array(Limits.partitions)
+  /** Number of calls of `drop`, and for each partition the number of the last call that named it. */
+  #drops = 0
+  readonly #lastDrops = new Uint32Array(Limits.partitions)
   /** Memory of the blocks that are being read. Reads of requests that have timed out count too. */
   #loadingBytes = 0
   #scratch = new Int32Array(16 * 1024)
@@ -439,7 +443,11 @@ export class LocalShards {
     const { partitions, limit, bytesMax } = request
     const deadlineMs = clock.monotonicMs() + timeoutMs
     const shardAt = (index: number): number => shardOfPartition(partitions[index]!, shards.count)
+    const drops = this.#drops
     this.#listInShard(request, timeoutMs, (error, page) => {
+      // A list takes several iterations. A partition that was dropped meanwhile would seem empty.
+      if (this.#drops > drops && partitions.some((partition) => this.#lastDrops[partition]! > drops))
+        return done(wrongEpoch(), undefined)
       // A sole replica is on this node, and gives each shard a whole response.
       if (page === undefined || request.sole !== undefined) return done(error, page)
       const { entries, covered, end } = page
@@ -495,6 +503,8 @@ export class LocalShards {
    * not stored the deletion durably yet.
    */
   drop(partitions: readonly number[], timeoutMs: number, done: (error: SunwiseError | undefined) => void): void {
+    this.#drops++
+    for (const partition of partitions) this.#lastDrops[partition] = this.#drops
     this.#sendToShards(FrameKind.drop, partitions, false, false, timeoutMs, done)
   }
 

@@ -7,7 +7,7 @@
  * the key, after the prefix that the leaf's keys share. A binary search compares heads. Only where
  * they are equal, it looks up the hash in the hash table and compares the record.
  *
- * A key therefore costs little more than eight bytes, whatever its length. Replacing, moving or
+ * A key therefore takes eight bytes of a leaf, whatever its length. Replacing, moving or
  * removing a record needs no update here: a hash that leads to no record is removed when it is met.
  * Only new keys must be reported, with `add`. It appends their hashes to a leaf, and the next
  * search moves them to their places.

@@ -144,7 +144,7 @@ export class PartitionPasses {
     const { bucketId, key } = pass.nextInTables!
     this.#isReading = true
     // This puts the data into the kernel's cache, so reading it again does not block for long.
-    this.#source.tables.reads.fetchPage(pass.partition, bucketId, key, false, () => {
+    this.#source.tables.reads.fetchPage(pass.partition, bucketId, key, {}, () => {
       this.#isReading = false
       this.#fetched = pass
       done()
