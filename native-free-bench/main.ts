@@ -64,7 +64,7 @@ async function main(named: readonly Case[], options: Options): Promise<void> {
   const results = await runCases(cases, options)
   if (results.length === 0) return
   console.log(`\n${terminalTable(results)}`)
-  console.log('The spread says how much the ratio varied between the rounds. For ns/op, lower is faster.')
+  console.log('The spread says how much the ratio varied between the rounds. For times, lower is faster.')
   console.log(`Measured in ${formatDuration(performance.now())}: ${results[0]!.environment}`)
   if (results.length < cases.length) console.log(`${cases.length - results.length} of the cases failed: see above.`)
   if (options.smoke) return console.log('This was a smoke run. Its figures mean nothing.')

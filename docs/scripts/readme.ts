@@ -18,13 +18,8 @@ import { PassThrough } from 'node:stream'
 import { parse } from 'yaml'
 import { drawChart } from '../../native-free-bench/report/chart.ts'
 import { readPublished } from '../../native-free-bench/report/published.ts'
-import {
-  metricsTable,
-  resultsTable,
-  setupTable,
-  sizingTable,
-  summaryTable,
-} from '../../native-free-bench/report/tables.ts'
+import { machinesTable, sizingTable } from '../../native-free-bench/report/sizing.ts'
+import { metricsTable, resultsTable, setupTable, summaryTable } from '../../native-free-bench/report/tables.ts'
 import { type ErrorCode, ErrorTable } from '../../src/base/errors.ts'
 import { EventTable } from '../../src/base/events.ts'
 import { freePort } from '../../src/cli/node/dev-ports.ts'
@@ -687,6 +682,7 @@ export async function generatedSections(): Promise<Readonly<Record<string, strin
     'bench-metrics': metricsTable(benchmarks),
     'bench-setups': setupTable(benchmarks),
     sizing: sizingTable(benchmarks),
+    machines: machinesTable(benchmarks),
     errors: errorTable(),
     events: eventTable(),
     limits: limitTable(),

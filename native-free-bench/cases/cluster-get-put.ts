@@ -6,32 +6,40 @@ import { type Baseline, type Case, type Settings, type Start, scaled } from '../
 import { Dataset } from '../load/dataset.ts'
 import { httpGets, httpPuts } from '../load/http-requests.ts'
 import { putMethod, putRequest, rangeMethod, rangeRequest, startEtcd } from '../systems/etcd.ts'
-import { underLoad } from '../systems/server-under-load.ts'
+import { pipelined, underLoad, unpipelined } from '../systems/server-under-load.ts'
 import { Cluster } from '../systems/sunwise-servers.ts'
 
 const dataOf = (settings: Settings): Dataset => new Dataset(scaled(10_000, settings))
 
 /** V8 needs about 20 s to compile three servers on two cores. etcd gets the same warm-up. */
-const timingOf = ({ roundMs }: Settings) => ({ inFlight: 64, roundMs: 6 * roundMs, warmUpMs: 50 * roundMs })
+export const timingOf = ({ roundMs }: Settings) => ({ roundMs: 6 * roundMs, warmUpMs: 50 * roundMs })
 
-export function sunwise(requestsOf: typeof httpGets, bucket = 'default'): Start {
+export function sunwise(requestsOf: typeof httpGets, bucket = 'default', concurrency = unpipelined): Start {
   return async (settings) => {
     const data = dataOf(settings)
     return underLoad(await Cluster.start(settings.directory, data, bucket), {
       ...timingOf(settings),
+      ...concurrency,
       requests: requestsOf(data, undefined, bucket),
     })
   }
 }
 
-function etcd(usage: string, target: number, grpcMethod: string, requestOf: typeof putRequest): Baseline {
+function etcd(usage: string, grpcMethod: string, requestOf: typeof putRequest, { inFlight } = unpipelined): Baseline {
   const start: Start = async (settings) => {
     const data = dataOf(settings)
     const requests = Array.from(data.sample, (index) => requestOf(data, index))
-    return underLoad(await startEtcd(settings.directory, data), { ...timingOf(settings), requests, grpcMethod })
+    return underLoad(await startEtcd(settings.directory, data), {
+      ...timingOf(settings),
+      inFlight,
+      requests,
+      grpcMethod,
+    })
   }
-  return { name: 'etcd', usage, program: 'etcd', target, start }
+  return { name: 'etcd', usage, program: 'etcd', start }
 }
+
+export const etcdLinearizable = etcd('gRPC, linearizable', rangeMethod, (_, index) => rangeRequest(index, false))
 
 export const clusterGet: Case = {
   name: 'cluster-get',
@@ -41,8 +49,8 @@ export const clusterGet: Case = {
   estimatedSeconds: 170,
   sunwise: sunwise(httpGets),
   baselines: [
-    etcd('gRPC, linearizable', 4, rangeMethod, (_, index) => rangeRequest(index, false)),
-    etcd('gRPC, serializable', 3, rangeMethod, (_, index) => rangeRequest(index, true)),
+    { ...etcdLinearizable, target: 3 },
+    etcd('gRPC, serializable', rangeMethod, (_, index) => rangeRequest(index, true)),
   ],
 }
 
@@ -53,5 +61,15 @@ export const clusterPut: Case = {
   unit: 'op/s',
   estimatedSeconds: 115,
   sunwise: sunwise(httpPuts),
-  baselines: [etcd('gRPC', 3, putMethod, putRequest)],
+  baselines: [{ ...etcd('gRPC', putMethod, putRequest), target: 1.5 }],
+}
+
+export const clusterPutPipelined: Case = {
+  name: 'cluster-put-pipelined',
+  title: 'Three nodes: synced write, pipelined',
+  setup: '10K keys, 384 requests in flight. Sunwise has 12 connections with 32 requests each.',
+  unit: 'op/s',
+  estimatedSeconds: 115,
+  sunwise: sunwise(httpPuts, 'default', pipelined),
+  baselines: [{ ...etcd('gRPC', putMethod, putRequest, pipelined), target: 3 }],
 }

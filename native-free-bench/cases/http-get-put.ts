@@ -6,10 +6,8 @@ import { type Case, type Settings, type System, scaled } from '../harness/case.t
 import { Dataset, defaultValueBytes, mixValueBytes } from '../load/dataset.ts'
 import { httpGets, httpMix, httpPuts } from '../load/http-requests.ts'
 import { startFastify } from '../systems/fastify.ts'
-import { type ServerLoad, type Servers, underLoad } from '../systems/server-under-load.ts'
+import { type Concurrency, pipelined, type Servers, underLoad, unpipelined } from '../systems/server-under-load.ts'
 import { type Security, startServer } from '../systems/sunwise-servers.ts'
-
-type Concurrency = Pick<ServerLoad, 'inFlight' | 'connections'>
 
 type Work = Pick<Case, 'name' | 'title' | 'setup'> & {
   readonly requestsOf: typeof httpGets
@@ -18,8 +16,6 @@ type Work = Pick<Case, 'name' | 'title' | 'setup'> & {
   readonly concurrency: Concurrency
   readonly target: number
 }
-
-const unpipelined: Concurrency = { inFlight: 64 }
 
 function httpCase({ requestsOf, valueBytes, concurrency, target, ...description }: Work): Case {
   const dataOf = (settings: Settings): Dataset => new Dataset(scaled(10_000, settings), valueBytes)
@@ -79,6 +75,6 @@ export const httpPipelined = httpCase({
     'Sunwise has 12 connections with 32 requests each, fastify 64 connections with one.',
   requestsOf: httpMix,
   valueBytes: mixValueBytes,
-  concurrency: { inFlight: 12 * 32, connections: 12 },
+  concurrency: pipelined,
   target: 4,
 })

@@ -4,14 +4,15 @@ import { batchPut } from './batch-put.ts'
 import { clientGet, clientMix, clientProxy, clientPut, clientSerial } from './client-get-put.ts'
 import { clusterKill, clusterSlowNode } from './cluster-faults.ts'
 import { clusterFirstSecond } from './cluster-first-second.ts'
-import { clusterGet, clusterPut } from './cluster-get-put.ts'
+import { clusterGet, clusterPut, clusterPutPipelined } from './cluster-get-put.ts'
 import { clusterIdle } from './cluster-idle.ts'
 import { clusterJoin } from './cluster-join.ts'
 import { clusterList } from './cluster-list.ts'
 import { coldGetConcurrent, coldGetSerial } from './cold-get.ts'
 import { httpGet, httpPipelined, httpPut } from './http-get-put.ts'
 import { memoryGet, memoryGetInto } from './memory-get.ts'
-import { strongGet, strongIncrement, strongPut } from './strong.ts'
+import { mixCpu, mixLatency, mixNodeThreads } from './mix.ts'
+import { strongGet, strongIncrement, strongPut, strongSwap } from './strong.ts'
 import { syncedPut } from './synced-put.ts'
 import { tableFill, tableFill1kb } from './table-fill.ts'
 import { tableGet, tableGetCold } from './table-get.ts'
@@ -23,10 +24,11 @@ export const allCases: readonly Case[] = [
   ...[syncedPut, unsyncedPut, batchPut, tableFill, tableFill1kb],
   ...ycsb,
   ...[httpGet, httpPut, httpPipelined, clientGet, clientPut, clientMix, clientSerial, clientProxy],
-  ...[clusterGet, clusterPut, clusterList, clusterKill, clusterSlowNode, clusterJoin],
+  ...[clusterGet, clusterPut, clusterPutPipelined, clusterList, clusterKill, clusterSlowNode, clusterJoin],
   ...[clusterFirstSecond, clusterIdle],
-  ...[strongGet, strongPut, strongIncrement],
+  ...[strongGet, strongPut, strongSwap, strongIncrement],
+  ...[mixCpu, mixNodeThreads, mixLatency],
 ]
 
 /** The cases of the README and of the chart. `npm run bench` runs these by default. */
-export const readmeCases: readonly Case[] = [memoryGet, tableGet, syncedPut, clientGet, clientPut, clusterPut]
+export const readmeCases: readonly Case[] = [memoryGet, tableGet, syncedPut, clientGet, clientPut, clusterPut, mixCpu]

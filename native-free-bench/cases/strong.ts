@@ -1,7 +1,12 @@
-/** What a strong bucket costs on three nodes, compared with an available one. */
+/** What a strong bucket costs on three nodes, compared with an available one and with etcd. */
 import type { Baseline, Case, Start } from '../harness/case.ts'
-import { httpGets, httpPuts, httpRequest } from '../load/http-requests.ts'
-import { sunwise } from './cluster-get-put.ts'
+import { compareAndSwap, type SwapProtocol } from '../load/compare-and-swap.ts'
+import { Dataset } from '../load/dataset.ts'
+import { httpGets, httpPuts, httpRequest, httpSwap } from '../load/http-requests.ts'
+import { etcdSwap, startEtcd, txnMethod } from '../systems/etcd.ts'
+import { type Servers, underLoad, unpipelined } from '../systems/server-under-load.ts'
+import { Cluster } from '../systems/sunwise-servers.ts'
+import { etcdLinearizable, sunwise, timingOf } from './cluster-get-put.ts'
 
 const baseline = (usage: string, target: number, start: Start): Baseline => ({ name: 'Sunwise', usage, target, start })
 
@@ -10,9 +15,12 @@ export const strongGet: Case = {
   title: 'Three nodes: linearizable read',
   setup: '10K keys in a strong bucket, 64 requests in flight.',
   unit: 'op/s',
-  estimatedSeconds: 125,
+  estimatedSeconds: 170,
   sunwise: sunwise(httpGets, 'strong'),
-  baselines: [baseline('quorum read in an available bucket', 0.9, sunwise(httpGets))],
+  baselines: [
+    { ...etcdLinearizable, target: 2.5 },
+    baseline('quorum read in an available bucket', 0.9, sunwise(httpGets)),
+  ],
 }
 
 export const strongPut: Case = {
@@ -23,6 +31,38 @@ export const strongPut: Case = {
   estimatedSeconds: 125,
   sunwise: sunwise(httpPuts, 'strong'),
   baselines: [baseline('write in an available bucket', 0.7, sunwise(httpPuts))],
+}
+
+function swaps<Version>(
+  start: (directory: string, data: Dataset) => Promise<Servers>,
+  protocol: SwapProtocol<Version>,
+  grpcMethod?: string,
+): Start {
+  return async (settings) => {
+    const { inFlight } = unpipelined
+    // A smoke run must get beyond the writes that create the keys.
+    const requests = compareAndSwap(new Dataset(settings.isSmoke ? inFlight : 10_000), inFlight, protocol)
+    const servers = await start(settings.directory, new Dataset(1))
+    return underLoad(servers, { ...timingOf(settings), inFlight, requests, grpcMethod })
+  }
+}
+
+export const strongSwap: Case = {
+  name: 'strong-swap',
+  title: 'Three nodes: compare-and-swap',
+  setup: '10K keys, 64 requests in flight. Each requires the version that the previous write of its key returned.',
+  unit: 'op/s',
+  estimatedSeconds: 115,
+  sunwise: swaps((directory, data) => Cluster.start(directory, data, 'strong'), httpSwap),
+  baselines: [
+    {
+      name: 'etcd',
+      usage: 'gRPC, transaction',
+      program: 'etcd',
+      target: 1.2,
+      start: swaps(startEtcd, etcdSwap, txnMethod),
+    },
+  ],
 }
 
 const increments = (): Uint8Array[] => [httpRequest('POST', '/v1/kv/strong/counter?increment=1', new Uint8Array(0))]

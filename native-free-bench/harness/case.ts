@@ -1,7 +1,7 @@
 /** The types that describe a case. README.md explains the terms. */
 
-/** Higher is better for rates, lower for all other units. */
-export type Unit = 'op/s' | 'keys/s' | 'ns/op' | 'x normal p99' | '% of a core'
+/** Higher is better for rates and for the share of fast requests, lower for all other units. */
+export type Unit = 'op/s' | 'keys/s' | 'ns/op' | 'µs/op' | 'x normal p99' | '% of a core' | '% below 1 ms'
 
 /** Secondary figures, by a name that includes the unit. */
 export type Metrics = Readonly<Record<string, number>>
@@ -56,7 +56,7 @@ export type Case = {
   readonly estimatedSeconds: number
   /** Every round starts with an empty store, so there is no warm-up round. */
   readonly startsEmpty?: boolean
-  /** For a case without baselines: the highest value that the project is content with. */
+  /** For a case without baselines: the worst value that the project is content with. */
   readonly limit?: number
   readonly sunwise: Start
   readonly baselines: readonly Baseline[]

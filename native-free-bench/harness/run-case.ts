@@ -56,7 +56,8 @@ export async function runCase(
       onStep(`round ${round + 1} of ${rounds}`, round)
       for (const [index, system] of systems.entries()) {
         const measurement = await system.run()
-        if (!(measurement.value > 0 && Number.isFinite(measurement.value))) {
+        const isPossible = measurement.value > 0 || (measurement.value === 0 && unit === '% below 1 ms')
+        if (!(isPossible && Number.isFinite(measurement.value))) {
           throw new Error(`${installed[index - 1]?.name ?? 'Sunwise'} measured ${measurement.value} ${unit}`)
         }
         measured[index]!.push(measurement)

@@ -3,6 +3,7 @@
  * depends only on the sizes, so every system gets the same keys and values in the same order.
  */
 import { SeededRandom } from '../../src/base/seeded-random.ts'
+import { ScrambledChooser } from './key-chooser.ts'
 
 export const keyBytes = 16
 export const defaultValueBytes = 100
@@ -31,17 +32,18 @@ export function keyBuffer(index: number): Buffer {
 export class Dataset {
   readonly count: number
   readonly valueBytes: number
-  /** Uniformly random record numbers, drawn in advance so that a round does not pay for them. */
+  /** Random record numbers, drawn in advance so that a round does not pay for them. */
   readonly sample: Uint32Array
   readonly #pool = Buffer.allocUnsafeSlow(poolBytes)
   #position = 0
 
-  constructor(count: number, valueBytes = defaultValueBytes) {
+  constructor(count: number, valueBytes = defaultValueBytes, distribution: 'uniform' | 'zipfian' = 'uniform') {
     this.count = count
     this.valueBytes = valueBytes
     const random = new SeededRandom('dataset')
     random.fill(this.#pool)
-    this.sample = Uint32Array.from({ length: Math.min(count, sampleMax) }, () => random.below(count))
+    const zipfian = distribution === 'zipfian' ? new ScrambledChooser(random, count) : undefined
+    this.sample = Uint32Array.from({ length: Math.min(count, sampleMax) }, () => zipfian?.next() ?? random.below(count))
   }
 
   /** Returns the value of record `index`, without copying it. */

@@ -27,13 +27,13 @@ export function grpcMessage(message: Uint8Array): Uint8Array {
   return Buffer.concat([prefix, message])
 }
 
-type Call = { readonly slot: number; hasMessage: boolean }
+type Call = { readonly slot: number; message: Buffer | undefined }
 
 export class GrpcConnection {
   /** Calls that ended without a message. A gRPC server reports an error with headers alone. */
   failures = 0
   readonly #write: (bytes: Buffer) => void
-  readonly #onResponse: (slot: number) => void
+  readonly #onResponse: (slot: number, message: Buffer | undefined) => void
   readonly #calls = new Map<number, Call>()
   /** Calls that wait until the server's flow control admits them. */
   readonly #waiting: { readonly slot: number; readonly message: Uint8Array }[] = []
@@ -43,8 +43,12 @@ export class GrpcConnection {
   #receivedBytes = 0
   #partialFrame: Buffer | undefined
 
-  /** `method` is the path of the calls. `onResponse` receives the slot of each finished call. */
-  constructor(method: string, write: (bytes: Buffer) => void, onResponse: (slot: number) => void) {
+  /** `method` is the path of the calls. `onResponse` receives each finished call. */
+  constructor(
+    method: string,
+    write: (bytes: Buffer) => void,
+    onResponse: (slot: number, message: Buffer | undefined) => void,
+  ) {
     this.#write = write
     this.#onResponse = onResponse
     const literal = (text: string): number[] => [text.length, ...Buffer.from(text)]
@@ -67,7 +71,7 @@ export class GrpcConnection {
     this.#sendWindow -= message.length
     const stream = this.#nextStream
     this.#nextStream += 2
-    this.#calls.set(stream, { slot, hasMessage: false })
+    this.#calls.set(stream, { slot, message: undefined })
     const headers = frame(Frame.headers, Flag.endHeaders, stream, this.#headers)
     this.#headers = indexedHeaders
     this.#write(Buffer.concat([headers, frame(Frame.data, Flag.endStream, stream, message)]))
@@ -88,7 +92,7 @@ export class GrpcConnection {
   }
 
   #handle(type: number, flags: number, stream: number, payload: Buffer): void {
-    if (type === Frame.data) this.#onData(stream, payload.length)
+    if (type === Frame.data) this.#onData(stream, payload)
     else if (type === Frame.reset || (type === Frame.headers && flags & Flag.endStream)) this.#end(stream)
     else if (type === Frame.windowUpdate && stream === 0) {
       this.#sendWindow += payload.readUInt32BE(0)
@@ -100,10 +104,10 @@ export class GrpcConnection {
     }
   }
 
-  #onData(stream: number, bytes: number): void {
+  #onData(stream: number, payload: Buffer): void {
     const call = this.#calls.get(stream)
-    if (call !== undefined && bytes > 0) call.hasMessage = true
-    this.#receivedBytes += bytes
+    if (call !== undefined && payload.length > 0) call.message = payload
+    this.#receivedBytes += payload.length
     if (this.#receivedBytes < windowStepBytes) return
     this.#write(windowUpdate(this.#receivedBytes))
     this.#receivedBytes = 0
@@ -113,8 +117,8 @@ export class GrpcConnection {
     const call = this.#calls.get(stream)
     if (call === undefined) return
     this.#calls.delete(stream)
-    if (!call.hasMessage) this.failures++
-    this.#onResponse(call.slot)
+    if (call.message === undefined) this.failures++
+    this.#onResponse(call.slot, call.message)
   }
 }
 

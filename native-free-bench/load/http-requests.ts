@@ -1,8 +1,15 @@
 /** Prepared HTTP requests for the sample of a dataset. */
+import type { SwapProtocol } from './compare-and-swap.ts'
 import { type Dataset, isWriteOfMix, keyText } from './dataset.ts'
 
-export function httpRequest(method: string, path: string, body?: Uint8Array, token?: string): Uint8Array {
-  const lines = [`${method} ${path} HTTP/1.1`, 'Host: 127.0.0.1']
+export function httpRequest(
+  method: string,
+  path: string,
+  body?: Uint8Array,
+  token?: string,
+  ...fields: string[]
+): Uint8Array {
+  const lines = [`${method} ${path} HTTP/1.1`, 'Host: 127.0.0.1', ...fields]
   if (token !== undefined) lines.push(`Authorization: Bearer ${token}`)
   if (body !== undefined) lines.push('Content-Type: application/octet-stream', `Content-Length: ${body.length}`)
   return Buffer.concat([Buffer.from(`${lines.join('\r\n')}\r\n\r\n`), body ?? Buffer.alloc(0)])
@@ -19,6 +26,17 @@ export function httpPuts(data: Dataset, token?: string, bucket = 'default'): Uin
 }
 
 export function httpMix(data: Dataset, token?: string): Uint8Array[] {
-  const puts = httpPuts(data, token)
-  return httpGets(data, token).map((get, position) => (isWriteOfMix(position) ? puts[position]! : get))
+  return Array.from(data.sample, (index, position) =>
+    isWriteOfMix(position)
+      ? httpRequest('PUT', pathOf(index, 'default'), data.value(index), token)
+      : httpRequest('GET', pathOf(index, 'default'), undefined, token),
+  )
+}
+
+export const httpSwap: SwapProtocol<string> = {
+  request(data, index, etag) {
+    const condition = etag === undefined ? 'If-None-Match: *' : `If-Match: ${etag}`
+    return httpRequest('PUT', pathOf(index, 'strong'), data.value(index), undefined, condition)
+  },
+  versionOf: (header) => /^HTTP\/1\.1 2.*\r\netag: *("\w+")/is.exec(header.toString())?.[1],
 }

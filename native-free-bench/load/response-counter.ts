@@ -6,6 +6,7 @@ const headerBytesMax = 64 * 1024
 export class ResponseCounter {
   /** Responses with a status other than 2xx. */
   failures = 0
+  lastHeader = ''
   #bodyBytesLeft = 0
   #partialHeader: Buffer | undefined
 
@@ -22,7 +23,8 @@ export class ResponseCounter {
           this.#partialHeader = bytes.subarray(offset)
           break
         }
-        this.#bodyBytesLeft = this.#parseHeader(bytes.toString('latin1', offset, end))
+        this.lastHeader = bytes.toString('latin1', offset, end)
+        this.#bodyBytesLeft = this.#parseHeader(this.lastHeader)
         offset = end + headerEnd.length
       } else {
         const skipped = Math.min(this.#bodyBytesLeft, bytes.length - offset)

@@ -13,6 +13,16 @@ import { GrpcConnection } from './grpc-connection.ts'
 import { Histogram } from './histogram.ts'
 import { ResponseCounter } from './response-counter.ts'
 
+/** The header of an HTTP response, or a gRPC message. A failed gRPC call has an empty text. */
+export type ResponseData = string | Buffer
+
+/** Builds requests one by one. With pipelining, `response` may be that of a later request. */
+export type RequestSource = {
+  request(slot: number): Uint8Array
+  /** An exception fails the run. */
+  onResponse(slot: number, response: ResponseData): void
+}
+
 export type LoadOptions = {
   /** Ports on 127.0.0.1. The requests are spread evenly over them. */
   readonly ports: readonly number[]
@@ -22,8 +32,8 @@ export type LoadOptions = {
   readonly connections?: number | undefined
   /** With this certificate of an authority, the connections use TLS. */
   readonly ca?: string | undefined
-  /** Complete requests. The generator cycles through them. */
-  readonly requests: readonly Uint8Array[]
+  /** Complete requests, which the generator cycles through, or their source. */
+  readonly requests: readonly Uint8Array[] | RequestSource
   /** Sends the requests as gRPC messages to this method, over one connection per port. */
   readonly grpcMethod?: string | undefined
 }
@@ -66,7 +76,7 @@ export async function sendLoad(options: LoadOptions, durationMs: number, perSeco
 }
 
 class LoadRun {
-  readonly #requests: readonly Uint8Array[]
+  readonly #source: RequestSource
   readonly #ca: string | undefined
   readonly #durationMs: number
   /** Time between two due requests. 0 in a closed loop. */
@@ -85,7 +95,8 @@ class LoadRun {
   constructor(options: LoadOptions, durationMs: number, perSecond?: number) {
     const { ports, inFlight, connections = inFlight, requests, grpcMethod } = options
     this.#ca = options.ca
-    this.#requests = requests
+    this.#source =
+      'request' in requests ? requests : { request: () => requests[this.#sent % requests.length]!, onResponse() {} }
     this.#durationMs = durationMs
     this.#intervalMs = perSecond === undefined ? 0 : 1000 / perSecond
     this.#freeSlots = Array.from({ length: inFlight }, (_, slot) => slot)
@@ -122,7 +133,7 @@ class LoadRun {
       if (responses > waiting.length) throw new Error('The server sent more responses than requests')
       // The requests that follow one read leave in one write.
       if (responses > 1) socket.cork()
-      for (let left = responses; left > 0; left--) this.#onResponse(waiting.shift()!)
+      for (let left = responses; left > 0; left--) this.#onResponse(waiting.shift()!, counter.lastHeader)
       if (responses > 1) socket.uncork()
     })
     const send = (slot: number, request: Uint8Array): void => {
@@ -142,7 +153,7 @@ class LoadRun {
     const grpc = new GrpcConnection(
       method,
       (bytes) => socket.write(bytes),
-      (slot) => this.#onResponse(slot),
+      (slot, message) => this.#onResponse(slot, message ?? ''),
     )
     return { socket, counter: grpc, send: (slot, request) => grpc.call(slot, request) }
   }
@@ -176,7 +187,8 @@ class LoadRun {
     while (this.#freeSlots.length > 0 && !this.#hasSentAll(nowMs) && this.#dueMs(nowMs) <= nowMs) {
       const slot = this.#freeSlots.pop()!
       this.#sinceMs[slot] = this.#dueMs(nowMs)
-      const request = this.#requests[this.#sent++ % this.#requests.length]!
+      const request = this.#source.request(slot)
+      this.#sent++
       this.#connections[slot % this.#connections.length]!.send(slot, request)
     }
   }
@@ -190,9 +202,10 @@ class LoadRun {
     setImmediate(() => this.#poll())
   }
 
-  #onResponse(slot: number): void {
+  #onResponse(slot: number, response: ResponseData): void {
     const nowMs = performance.now()
     this.#latency.record((nowMs - this.#sinceMs[slot]!) * 1e6)
+    this.#source.onResponse(slot, response)
     this.#responses++
     this.#freeSlots.push(slot)
     this.#sendDue(nowMs)

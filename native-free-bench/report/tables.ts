@@ -3,7 +3,6 @@ import { textTable } from '../../src/cli/text-table.ts'
 import type { Unit } from '../harness/case.ts'
 import type { BaselineResult, CaseResult, Medians } from '../harness/run-case.ts'
 import { rounded } from '../harness/statistics.ts'
-import { serverCpu } from '../systems/server-under-load.ts'
 import { comparisonsOf, headlines, type PublishedResult } from './published.ts'
 
 /** Above this spread, a ratio is marked as noisy. */
@@ -27,6 +26,15 @@ const labelOf = ({ name, usage }: BaselineResult): string => `${name} (${usage})
 
 function spreadText({ spread }: BaselineResult): string {
   return spread === undefined ? '' : `${Math.round(100 * spread)} %${spread > spreadMax ? ', noisy' : ''}`
+}
+
+function limitText({ limit, unit, sunwise }: CaseResult): string {
+  if (limit === undefined) return ''
+  const [text, isMissed] =
+    unit === '% below 1 ms'
+      ? [`at least ${limit} %`, sunwise.value < limit]
+      : [`at most ${limit}x`, sunwise.value > limit]
+  return isMissed ? `${text}, missed` : text
 }
 
 /** The table at the end of a run. */
@@ -67,9 +75,9 @@ export function summaryTable(results: readonly CaseResult[]): string {
 /** One row for each comparison, or for a case without baselines. */
 export function resultsTable(results: readonly CaseResult[]): string {
   const rows = results.flatMap((result) => {
-    const { name, title, unit, sunwise, limit } = result
+    const { name, title, unit, sunwise } = result
     const own = [`\`${name}\``, title, valueText(sunwise.value, unit)]
-    if (result.baselines.length === 0) return [[...own, '', '', limit === undefined ? '' : `at most ${limit}x`, '']]
+    if (result.baselines.length === 0) return [[...own, '', '', limitText(result), '']]
     return comparisonsOf(result).map(({ baseline, value, ratio }) => [
       ...own,
       `${labelOf(baseline)}: ${valueText(value, unit)}`,
@@ -109,28 +117,6 @@ export function setupTable(results: readonly PublishedResult[]): string {
   return `${markdownTable(['Case', 'Setup', 'Run'], rows)}\n\n${list.join('\n')}`
 }
 
-/** Reads and writes per second, for the sizing table. */
-const exampleLoads = [
-  [1000, 100],
-  [10_000, 1000],
-  [10_000, 10_000],
-  [120_000, 12_000],
-] as const
-
-/** Extrapolates from the CPU time of a cluster's requests to the cores that a load needs. */
-export function sizingTable(results: readonly CaseResult[]): string {
-  const microsOf = (name: string): number => results.find((each) => each.name === name)!.sunwise.metrics[serverCpu]!
-  const [read, write] = [microsOf('cluster-get'), microsOf('cluster-put')]
-  const rows = exampleLoads.map(([reads, writes]) => {
-    const cores = (reads * read + writes * write) / 1e6
-    return [numberText(reads), numberText(writes), cores.toFixed(1), String(Math.ceil(2 * cores))]
-  })
-  return [
-    `Measured CPU time of all nodes together: ${numberText(read)} µs per read, ${numberText(write)} µs per write.`,
-    markdownTable(['Reads per second', 'Writes per second', 'Busy cores', 'Cores to plan'], rows),
-  ].join('\n\n')
-}
-
-function markdownTable(head: readonly string[], rows: readonly (readonly string[])[]): string {
+export function markdownTable(head: readonly string[], rows: readonly (readonly string[])[]): string {
   return [head, head.map(() => '---'), ...rows].map((cells) => `| ${cells.join(' | ')} |`).join('\n')
 }

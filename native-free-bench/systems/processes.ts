@@ -50,8 +50,8 @@ export class Processes {
   }
 
   /** Returns the CPU time that the running processes have used. */
-  cpuMicros(): number {
-    return [...this.#running].reduce((sum, { pid }) => sum + cpuMicrosOf(pid!), 0)
+  cpuMicros(threads: 'all' | 'main' = 'all'): number {
+    return [...this.#running].reduce((sum, { pid }) => sum + cpuMicrosOf(pid!, threads), 0)
   }
 
   async close(): Promise<void> {

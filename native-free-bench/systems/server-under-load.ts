@@ -18,16 +18,25 @@ export type ServerLoad = Omit<LoadOptions, 'ports' | 'ca'> & {
   readonly warmUpMs: number
 }
 
+export type Concurrency = Pick<ServerLoad, 'inFlight' | 'connections'>
+
+export const unpipelined: Concurrency = { inFlight: 64 }
+export const pipelined: Concurrency = { inFlight: 12 * 32, connections: 12 }
+
 /** The CPU time of all server processes, divided by the number of requests. */
 export const serverCpu = 'server CPU µs/op'
 
+/** Like `sendLoad`, but throws if a request fails. */
+export async function sendChecked(options: LoadOptions, durationMs: number, perSecond?: number): Promise<LoadResult> {
+  const result = await sendLoad(options, durationMs, perSecond)
+  if (result.failures > 0) throw new Error(`${result.failures} of ${result.responses} requests failed`)
+  return result
+}
+
 /** Each round measures the peak throughput, and then the latency at half of that rate. */
 export function underLoad({ ports, processes, ca }: Servers, load: ServerLoad): System {
-  const send = async (durationMs: number, perSecond?: number): Promise<LoadResult> => {
-    const result = await sendLoad({ ...load, ports, ca }, durationMs, perSecond)
-    if (result.failures > 0) throw new Error(`${result.failures} of ${result.responses} requests failed`)
-    return result
-  }
+  const send = (durationMs: number, perSecond?: number): Promise<LoadResult> =>
+    sendChecked({ ...load, ports, ca }, durationMs, perSecond)
   let peak = 0
   const run = async (): Promise<Measurement> => {
     if (peak === 0) await send(load.warmUpMs)

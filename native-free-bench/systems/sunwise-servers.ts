@@ -1,4 +1,4 @@
-/** Processes of `sunwise start`, each with one shard. They sync every write before they respond. */
+/** Processes of `sunwise start`, by default with one shard. They sync each write before they respond. */
 import { type ChildProcess, execFile } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempSync, readFileSync } from 'node:fs'
@@ -110,23 +110,30 @@ export class Cluster implements Servers {
   readonly #directory: string
   /** The peer addresses of the first three nodes. */
   readonly #seeds: readonly string[]
+  /** These override the default flags of each node. */
+  readonly #flags: readonly string[]
 
-  private constructor(processes: Processes, directory: string, seeds: readonly string[]) {
+  private constructor(processes: Processes, directory: string, seeds: readonly string[], flags: readonly string[]) {
     this.processes = processes
     this.#seeds = seeds
+    this.#flags = flags
     this.#directory = directory
   }
 
   /** Founds a cluster of three nodes, and loads `data` into a bucket. */
-  static start(directory: string, data: Dataset, bucket = 'default'): Promise<Cluster> {
-    return Cluster.found(directory, ({ origin }) => load({ endpoints: [origin] }, data, bucket))
+  static start(directory: string, data: Dataset, bucket = 'default', flags: readonly string[] = []): Promise<Cluster> {
+    return Cluster.found(directory, ({ origin }) => load({ endpoints: [origin] }, data, bucket), flags)
   }
 
   /** Founds a cluster of three nodes. Calls `prepare` with one of them when all are ready. */
-  static found(directory: string, prepare?: (node: SunwiseNode) => Promise<void>): Promise<Cluster> {
+  static found(
+    directory: string,
+    prepare?: (node: SunwiseNode) => Promise<void>,
+    flags: readonly string[] = [],
+  ): Promise<Cluster> {
     return Processes.start(async (processes) => {
       const seeds = await Promise.all([peerAddress(), peerAddress(), peerAddress()])
-      const cluster = new Cluster(processes, directory, seeds)
+      const cluster = new Cluster(processes, directory, seeds, flags)
       for (const seed of seeds) await cluster.addNode(seed)
       const init = `${cluster.nodes[0]!.origin}/v1/cluster/init`
       await waitUntil('the cluster is founded', async () => (await fetch(init, { method: 'POST' })).ok)
@@ -143,7 +150,7 @@ export class Cluster implements Servers {
   /** Starts another node. Its share of the data moves to it without a rate limit. */
   async addNode(peer?: string): Promise<void> {
     const addresses = [`--peer=${peer ?? (await peerAddress())}`, `--join=${this.#seeds.join(',')}`]
-    const flags = [...addresses, '--memory=288mb', '--repair-rate=1tb']
+    const flags = [...addresses, '--memory=288mb', '--repair-rate=1tb', ...this.#flags]
     this.nodes.push(await SunwiseNode.start(this.processes, this.#directory, flags))
   }
 

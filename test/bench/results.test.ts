@@ -4,6 +4,7 @@ import { test } from 'node:test'
 import type { Baseline, Case, Start, Unit } from '../../native-free-bench/harness/case.ts'
 import { type CaseResult, runCase } from '../../native-free-bench/harness/run-case.ts'
 import { withNewResults } from '../../native-free-bench/report/published.ts'
+import { machinesTable } from '../../native-free-bench/report/sizing.ts'
 import { resultsTable, summaryTable } from '../../native-free-bench/report/tables.ts'
 import { measurementOf } from '../../native-free-bench/systems/rocksdb.ts'
 
@@ -72,6 +73,32 @@ test('Publishing keeps the results of other cases, and of cases with a missing b
     merged.map(({ name, environment }) => `${name} ${environment}`),
     ['memory-get old', 'table-get old', 'http-get new'],
   )
+})
+
+test('machinesTable() computes nodes and cores from the measured CPU times, once there are any', () => {
+  assert.match(machinesTable([]), /no published results/)
+  const metrics = {
+    'server CPU µs/op': 30,
+    'node threads CPU µs/op': 10,
+    'server CPU µs/op without pipelining': 100,
+    'node threads CPU µs/op without pipelining': 20,
+  }
+  const common = { title: '', setup: '', baselines: [] }
+  const costs: CaseResult = { ...common, name: 'mix-node-threads', unit: 'µs/op', sunwise: { value: 10, metrics } }
+  const sunwise = { value: 75, metrics: {} }
+  const latency: CaseResult = { ...common, name: 'mix-latency', unit: '% below 1 ms', limit: 80, sunwise }
+  const table = machinesTable([costs, latency])
+  for (const text of [
+    'Busy cores of all nodes | 4.0 | 13.2 |',
+    'node threads | 1.3 | 2.6 |',
+    '**Nodes** | 3 | at least 6 |',
+    '**Cores per node** | 3 | 5 |',
+    'its log, MB/s | 12 | 6 |',
+    'sends, MB/s | 48 | 24 |',
+    '75 % took less than 1 ms',
+  ])
+    assert.ok(table.includes(text), `${text} in\n${table}`)
+  assert.match(resultsTable([latency]), /\| at least 80 %, missed \|/)
 })
 
 test("measurementOf() reads the rate of one benchmark from db_bench's output", () => {

@@ -1,0 +1,143 @@
+/**
+ * The mix on three nodes: the load that docs/operations/sizing.md plans machines for. The servers
+ * share the cores with the load generator, so CPU time says more than the peak rate does.
+ */
+import { type Baseline, type Case, type Settings, type Start, scaled } from '../harness/case.ts'
+import { Dataset, mixValueBytes } from '../load/dataset.ts'
+import { httpMix } from '../load/http-requests.ts'
+import { startFastify } from '../systems/fastify.ts'
+import {
+  type Concurrency,
+  pipelined,
+  type Servers,
+  sendChecked,
+  serverCpu,
+  unpipelined,
+} from '../systems/server-under-load.ts'
+import { Cluster } from '../systems/sunwise-servers.ts'
+import { timingOf } from './cluster-get-put.ts'
+
+export const nodeThreadsCpu = 'node threads CPU µs/op'
+export const withoutPipelining = (metric: string): string => `${metric} without pipelining`
+export const latencyPerSecond = 2000
+
+const mix = '200K keys of 1,000 bytes in memory, zipfian, 10 reads to 1 synced write.'
+const connections = 'Sunwise has 12 connections with 32 requests each, fastify 64 connections with one.'
+
+const dataOf = (settings: Settings): Dataset => new Dataset(scaled(200_000, settings), mixValueBytes, 'zipfian')
+
+class MixLoad {
+  readonly #servers: Servers
+  readonly #requests: readonly Uint8Array[]
+  /** Each run continues the sample. Otherwise a short one would always use the same few keys. */
+  #sent = 0
+
+  constructor(servers: Servers, data: Dataset) {
+    this.#servers = servers
+    this.#requests = httpMix(data)
+  }
+
+  static async ofCluster(settings: Settings, shards: number): Promise<MixLoad> {
+    const data = dataOf(settings)
+    const flags = [`--shards=${shards}`, '--memory=1gb']
+    return new MixLoad(await Cluster.start(settings.directory, data, 'default', flags), data)
+  }
+
+  /** Returns the result, and the CPU time per request of all threads and of the main threads. */
+  async send(concurrency: Concurrency, durationMs: number, perSecond?: number) {
+    const { ports, processes } = this.#servers
+    const requests = { request: () => this.#requests[this.#sent++ % this.#requests.length]!, onResponse() {} }
+    const [sent, all, main] = [this.#sent, processes.cpuMicros(), processes.cpuMicros('main')]
+    for (;;) {
+      const result = await sendChecked({ ...concurrency, ports, requests }, durationMs, perSecond)
+      const [allMicros, mainMicros] = [processes.cpuMicros() - all, processes.cpuMicros('main') - main]
+      // Linux counts in steps of 10 ms, which a smoke run may not reach.
+      if (allMicros > 0 && mainMicros > 0)
+        return { ...result, all: allMicros / (this.#sent - sent), main: mainMicros / (this.#sent - sent) }
+    }
+  }
+
+  /** Returns a round's duration. The first round is long, so that V8 can compile the servers. */
+  durationMs(settings: Settings): number {
+    const { warmUpMs, roundMs } = timingOf(settings)
+    return this.#sent === 0 ? warmUpMs : roundMs
+  }
+
+  readonly close = (): Promise<void> => this.#servers.processes.close()
+}
+
+/** The node thread is the main thread of its process. With one shard, it also serves the clients. */
+function cpuTime(shards: number, threads: 'all' | 'main'): Start {
+  return async (settings) => {
+    const load = await MixLoad.ofCluster(settings, shards)
+    const run = async () => {
+      const durationMs = load.durationMs(settings)
+      const [deep, single] = [await load.send(pipelined, durationMs), await load.send(unpipelined, durationMs / 2)]
+      const metrics = {
+        'op/s': deep.perSecond,
+        [serverCpu]: deep.all,
+        [nodeThreadsCpu]: deep.main,
+        [withoutPipelining(serverCpu)]: single.all,
+        [withoutPipelining(nodeThreadsCpu)]: single.main,
+      }
+      return { value: deep[threads], metrics }
+    }
+    return { run, close: load.close }
+  }
+}
+
+function fastify(target: number): Baseline {
+  const start: Start = async (settings) => {
+    const load = new MixLoad(await startFastify(mixValueBytes), dataOf(settings))
+    const run = async () => {
+      const { all, perSecond } = await load.send(unpipelined, load.durationMs(settings))
+      return { value: all, metrics: { 'op/s': perSecond } }
+    }
+    return { run, close: load.close }
+  }
+  return { name: 'bare fastify', usage: 'stores nothing', target, start }
+}
+
+export const mixCpu: Case = {
+  name: 'mix-cpu',
+  title: 'Three nodes: CPU time, 1 KB, 10 reads to 1 write, pipelined',
+  setup: `${mix} The time is that of all three nodes, with one shard each. ${connections}`,
+  unit: 'µs/op',
+  estimatedSeconds: 140,
+  sunwise: cpuTime(1, 'all'),
+  baselines: [fastify(1.25)],
+}
+
+export const mixNodeThreads: Case = {
+  name: 'mix-node-threads',
+  title: 'Three nodes: CPU time of the node threads, 1 KB, 10 reads to 1 write',
+  setup: `${mix} The time is that of the three node threads, with two shards each. ${connections}`,
+  unit: 'µs/op',
+  estimatedSeconds: 140,
+  sunwise: cpuTime(2, 'main'),
+  baselines: [fastify(2.5)],
+}
+
+export const mixLatency: Case = {
+  name: 'mix-latency',
+  title: 'Three nodes: latency at 2,000 requests per second, 1 KB, 10 reads to 1 write',
+  setup: `${mix} One shard per node, no pipelining. Latency counts from the time when a request was due.`,
+  unit: '% below 1 ms',
+  estimatedSeconds: 90,
+  limit: 80,
+  async sunwise(settings) {
+    const load = await MixLoad.ofCluster(settings, 1)
+    const { warmUpMs, roundMs } = timingOf(settings)
+    let isWarm = false
+    const run = async () => {
+      if (!isWarm) await load.send(unpipelined, warmUpMs)
+      isWarm = true
+      const { latency, all } = await load.send(unpipelined, 2 * roundMs, latencyPerSecond)
+      const [p50, p99] = [latency.percentile(50) / 1e6, latency.percentile(99) / 1e6]
+      const metrics = { 'p50 ms': p50, 'p99 ms': p99, [serverCpu]: all }
+      return { value: (100 * latency.countAtMost(1e6)) / latency.count(), metrics }
+    }
+    return { run, close: load.close }
+  },
+  baselines: [],
+}
