@@ -14,10 +14,16 @@ const dataOf = (settings: Settings): Dataset => new Dataset(scaled(10_000, setti
 /** V8 needs about 20 s to compile three servers on two cores. etcd gets the same warm-up. */
 export const timingOf = ({ roundMs }: Settings) => ({ roundMs: 6 * roundMs, warmUpMs: 50 * roundMs })
 
+/** The systems of one case share a cluster. Each must use another bucket. */
+const clusters = new WeakMap<Settings, Promise<Cluster>>()
+
 export function sunwise(requestsOf: typeof httpGets, bucket = 'default', concurrency = unpipelined): Start {
   return async (settings) => {
     const data = dataOf(settings)
-    return underLoad(await Cluster.start(settings.directory, data, bucket), {
+    if (!clusters.has(settings)) clusters.set(settings, Cluster.found(settings.directory))
+    const cluster = await clusters.get(settings)!
+    await cluster.load(data, bucket)
+    return underLoad(cluster, {
       ...timingOf(settings),
       ...concurrency,
       requests: requestsOf(data, undefined, bucket),

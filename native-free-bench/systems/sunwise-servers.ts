@@ -147,6 +147,16 @@ export class Cluster implements Servers {
     return this.nodes.map(({ port }) => port)
   }
 
+  /** Loads `data` into a bucket. Stops the nodes if that fails. */
+  async load(data: Dataset, bucket: string): Promise<void> {
+    try {
+      await load({ endpoints: [this.nodes[0]!.origin] }, data, bucket)
+    } catch (error) {
+      await this.processes.close()
+      throw error
+    }
+  }
+
   /** Starts another node. Its share of the data moves to it without a rate limit. */
   async addNode(peer?: string): Promise<void> {
     const addresses = [`--peer=${peer ?? (await peerAddress())}`, `--join=${this.#seeds.join(',')}`]
