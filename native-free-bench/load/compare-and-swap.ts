@@ -21,7 +21,10 @@ export function compareAndSwap<Version>(data: Dataset, slots: number, protocol: 
     onResponse(slot, response) {
       const index = indexes[slot]!
       const version = protocol.versionOf(response)
-      if (version === undefined) throw new Error(`A compare-and-swap of record ${index} failed: ${response}`)
+      if (version === undefined) {
+        const text = typeof response === 'string' ? response : response.toString('hex')
+        throw new Error(`A compare-and-swap of record ${index} failed: ${text}`)
+      }
       versions.set(index, version)
       indexes[slot] = index + slots < data.count ? index + slots : slot + 1
     },
