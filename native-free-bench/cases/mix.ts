@@ -66,7 +66,7 @@ class MixLoad {
   readonly close = (): Promise<void> => this.#servers.processes.close()
 }
 
-/** The node thread is the main thread of its process. With one shard, it also serves the clients. */
+/** The node thread is the main thread. With one shard, it also serves the clients. */
 function cpuTime(shards: number, threads: 'all' | 'main'): Start {
   return async (settings) => {
     const load = await MixLoad.ofCluster(settings, shards)

@@ -1,4 +1,4 @@
-/** What a strong bucket costs on three nodes, compared with an available one beside it, and with etcd. */
+/** What a strong bucket costs on three nodes, compared with an available one and with etcd. */
 import type { Baseline, Case, Start } from '../harness/case.ts'
 import { compareAndSwap, type SwapProtocol } from '../load/compare-and-swap.ts'
 import { Dataset } from '../load/dataset.ts'

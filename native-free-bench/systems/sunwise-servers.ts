@@ -1,4 +1,4 @@
-/** Processes of `sunwise start`, by default with one shard. They sync each write before they respond. */
+/** Processes of `sunwise start`, by default with one shard. They sync every write. */
 import { type ChildProcess, execFile } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempSync, readFileSync } from 'node:fs'

@@ -165,7 +165,7 @@ export class LocalShards {
   readonly #hash: KeyHash
   readonly #pending = new PendingTable<Pending>()
   readonly #touched = new Uint8Array(Limits.partitions)
-  /** Number of calls of `drop`, and for each partition the number of the last call that named it. */
+  /** Number of calls of `drop`, and for each partition the last call that named it. */
   #drops = 0
   readonly #lastDrops = new Uint32Array(Limits.partitions)
   /** Memory of the blocks that are being read. Reads of requests that have timed out count too. */
