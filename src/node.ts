@@ -128,7 +128,7 @@ export type NodeOptions = {
   readonly describe?: (sinceMs: number | undefined) => NodeDescription
   /** Shows all threads of this node which requests need no other node. */
   readonly sharedRouting: SharedRouting
-  /** Lets reads that begin together form a group. */
+  /** Lets reads or writes that arrive together form a group. */
   readonly defer: Defer
   /** Allocates memory for values and contexts of responses. Default: a new array for each. */
   readonly allocate?: Allocate

@@ -2,7 +2,8 @@
  * Deliberate bugs in writes that were chosen without a look at the simulator's checkers. They show
  * whether it finds mistakes that it was not built for.
  */
-import { type Acked, WriteAcks, type WriteTarget } from '../../src/replication/coordinator/write-acks.ts'
+import { WriteAcks } from '../../src/replication/coordinator/write-acks.ts'
+import type { Acked, WriteTarget } from '../../src/replication/coordinator/write-group.ts'
 import { WriteNaming } from '../../src/replication/coordinator/write-naming.ts'
 import { OwnReplica } from '../../src/replication/replica/own-replica.ts'
 import { apply, seenIn } from '../../src/versions/mutation.ts'

@@ -44,6 +44,13 @@ export class NodeMap<Value> {
     return true
   }
 
+  copy(): NodeMap<Value> {
+    const copy = new NodeMap<Value>()
+    copy.#nodes = this.#nodes.slice()
+    copy.#values = this.#values.slice()
+    return copy
+  }
+
   /** Returns a copy of the keys, in insertion order. */
   nodes(): readonly string[] {
     return this.#nodes.slice()

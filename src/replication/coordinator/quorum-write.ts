@@ -53,7 +53,8 @@ import type { Callback, ClientSignal, Receipt } from '../requests.ts'
 import { StallWatch } from '../stall-watch.ts'
 import type { Postponed } from './postponed.ts'
 import type { Found, QuorumReads } from './quorum-read.ts'
-import { type Acked, WriteAcks, type WriteAcksOptions, type WriteTarget } from './write-acks.ts'
+import { WriteAcks, type WriteAcksOptions } from './write-acks.ts'
+import type { Acked, WriteTarget } from './write-group.ts'
 import { WriteNaming, type WriteNamingOptions } from './write-naming.ts'
 
 export type QuorumWritesOptions = WriteNamingOptions &

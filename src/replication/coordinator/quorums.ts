@@ -50,6 +50,7 @@ import { Postponed } from './postponed.ts'
 import { type FoundPage, type ListSpan, QuorumList } from './quorum-list.ts'
 import { type Found, QuorumReads } from './quorum-read.ts'
 import { type QuorumWrite, QuorumWrites, type WriteResult } from './quorum-write.ts'
+import type { Defer } from './read-groups.ts'
 import { OpenSession, sessionOf } from './sessions.ts'
 import { WriteAcks } from './write-acks.ts'
 
@@ -66,6 +67,8 @@ export type QuorumsOptions = {
   readonly routing: () => Routing
   /** Returns a bucket of the current topology. The object is the same until a bucket changes. */
   readonly bucketOf?: (id: number) => Bucket | undefined
+  /** Without it, writes form no groups. */
+  readonly defer?: Defer
   /** See `PostponedOptions`. */
   readonly isCatchingUp?: () => boolean
   /** 16 bytes that all nodes of the cluster share. */

@@ -14,7 +14,7 @@ import { tooLate } from '../quorum.ts'
 import { digestsPerListMax, encodeDigestList, type KeyDigest } from '../replica/digest-list.ts'
 import type { Bucket, Callback, Confirmed, DigestCheck, ReadOptions, ReadResponse, Receipt } from '../requests.ts'
 
-/** Calls a function once the thread has begun the requests that it has received so far. */
+/** Calls a function, at the latest when the thread has handled all that it has received so far. */
 export type Defer = (run: () => void) => void
 
 export type ReadGroupsOptions = {
@@ -68,6 +68,7 @@ export class ReadGroups {
   /** Adds a read that `needed` replicas must agree on, this node's included. */
   add(bucket: Bucket, readers: number, needed: number, timeoutMs: number | undefined, read: OwnRead): void {
     const { values, receipt } = read.response
+    const isFirst = this.#open.length === 0
     const group = this.#groupOf(bucket, readers, needed, timeoutMs ?? Limits.timeoutMsDefault, receipt)
     let bytes = overheadBytes + read.key.length
     for (const { value } of values) bytes += value.length
@@ -76,6 +77,7 @@ export class ReadGroups {
     group.isDurable &&= receipt.durable
     group.reads.push(read)
     if (group.reads.length === digestsPerListMax || this.#open.length === openGroupsMax) this.flush()
+    else if (isFirst) this.#options.defer(this.flush)
   }
 
   /** Sends the open groups. */
@@ -91,10 +93,9 @@ export class ReadGroups {
       if (hasSameReplicas && group.bucket === bucket && group.needed === needed && group.timeoutMs === timeoutMs)
         return group
     }
-    const { clock, defer } = this.#options
-    const beganMs = clock.monotonicMs()
+    const beganMs = this.#options.clock.monotonicMs()
     const group = { bucket, readers, needed, replicas, epoch, timeoutMs, beganMs, reads: [], isDurable: true, bytes: 0 }
-    if (this.#open.push(group) === 1) defer(this.flush)
+    this.#open.push(group)
     return group
   }
 

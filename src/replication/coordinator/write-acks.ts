@@ -1,10 +1,14 @@
 /**
- * Sends the version set of a write to the replicas of its key, and counts their acks. While a
+ * Sends the version sets of writes to the replicas of their keys, and counts the acks. While a
  * partition moves, the level must be reached among both the old and the new replicas. If the topology
- * changes meanwhile, the response waits for the current replicas. Replicas that missed the set get a
+ * changes meanwhile, the response waits for the current replicas. Replicas that missed a set get a
  * hint. With `sloppy`, a fallback node keeps it for them, and its ack counts.
  *
- * responded  W replicas of each group have the set, or no further ack can come.
+ * Writes that are named together and have the same replicas form a group (write-group.ts). Each
+ * replica gets one message for them. Nothing waits for a group to fill.
+ *
+ * open       Writes may join, until the thread has handled what it has received so far.
+ * responded  W replicas of each list have the sets, or no further ack can come.
  * ended      No response is outstanding.
  */
 
@@ -14,22 +18,29 @@ import { SunwiseError } from '../../base/errors.ts'
 import { IntMap } from '../../base/int-map.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
-import type { Durability } from '../../config.ts'
 import type { Clock } from '../../env.ts'
-import {
-  acksNeeded,
-  isTransient,
-  lacksCapacity,
-  nodesOf,
-  quorumNotMet,
-  type ReplicaRefusal,
-  retryDelayMs,
-} from '../quorum.ts'
-import { clientCall, type HintSink, type MergeResponse } from '../replica/replica.ts'
+import { acksNeeded, isTransient, lacksCapacity, nodesOf, quorumNotMet, retryDelayMs } from '../quorum.ts'
+import { clientCall, type HintSink, type MergeResponse, type MergeResult } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
-import type { Bucket, Callback, QuorumLevel, Receipt, ReceiptNode } from '../requests.ts'
-import { NodeMap } from './node-map.ts'
+import type { Callback } from '../requests.ts'
+import type { Defer } from './read-groups.ts'
+import {
+  type AckCheck,
+  type Acked,
+  groupFor,
+  hasAck,
+  hasRoomFor,
+  hasWriters,
+  isMet,
+  leaveGroup,
+  mayMissEarlier,
+  noteAck,
+  receiptOf,
+  type SetWrite,
+  type WriteGroup,
+  type WriteTarget,
+} from './write-group.ts'
 
 export type WriteAcksOptions = {
   /** This node. */
@@ -39,85 +50,18 @@ export type WriteAcksOptions = {
   readonly routing: () => Routing
   readonly hints: HintSink
   readonly budget: ByteBudget
+  /** Without it, each write is sent at once and alone. */
+  readonly defer?: Defer | undefined
 }
-
-/** The key of a write, and how many of its replicas must have the write by when. */
-export type WriteTarget = {
-  readonly bucket: Bucket
-  readonly key: Uint8Array
-  readonly level: QuorumLevel
-  readonly sloppy: boolean
-  readonly durability: Durability
-  readonly deadlineMs: number
-  /** Set by the leader of a strong bucket. A replica that has promised a later term does not ack. */
-  readonly term?: number | undefined
-}
-
-/** Asks the replicas what else they know of the key. Returns whether a response speaks against the write. */
-export type AckCheck = (response: MergeResponse) => boolean
-
-export type Acked = {
-  readonly receipt: Receipt
-  readonly disputes: readonly MergeResponse[]
-}
-
-/** A set on its way to the replicas. */
-type WriteOperation = Omit<WriteTarget, 'key'> & {
-  readonly partition: number
-  key: Uint8Array
-  bytes: Uint8Array
-  readonly heldBytes: number
-  /**
-   * Whether the bytes are still slices of larger blocks. A write that takes longer gets copies
-   * (`keep`).
-   */
-  isPooled: boolean
-  groups: readonly (readonly string[])[]
-  epoch: number
-  /** Undefined after the write got a response. */
-  check: AckCheck | undefined
-  /** Nodes that have the set. */
-  readonly acks: NodeMap<ReceiptNode>
-  /** Replicas that dispute the write. */
-  readonly disputes: NodeMap<MergeResponse>
-  /** Replicas that lost data, so that they cannot tell what else was written. */
-  readonly resyncing: NodeMap<true>
-  /**
-   * Nodes that have not responded yet. For a fallback, the value is the replica that it replaces.
-   */
-  readonly waiting: NodeMap<string | undefined>
-  /** Replicas that missed the write and need a hint. */
-  readonly missed: NodeMap<true>
-  /** Those of them that were not asked, because they could not be reached. */
-  unreached: string[] | undefined
-  /** Replicas for which a fallback or a hint has the write. */
-  readonly covered: NodeMap<true>
-  /** Fallbacks that refused the write. */
-  readonly refusedFallbacks: NodeMap<true>
-  /** Replicas that have no capacity for the write. */
-  refusals: ReplicaRefusal[] | undefined
-  /**
-   * When to resend the write, by node. These nodes refused it, because they did not yet agree on
-   * who holds the key.
-   */
-  readonly resendAtMs: NodeMap<number>
-  /**
-   * From then on, replicas that are still silent are not waited for if the level is met without them.
-   * They get a hint, in case this node stops before the deadline.
-   */
-  silentAtMs: number
-  /** Undefined after the write got a response. */
-  done: Callback<Acked> | undefined
-}
-
-/** Which acks count: all, or those of replicas that lost no data. */
-type Counted = 'all' | 'whole'
 
 const silentMs = 1000
+const openGroupsMax = 32
 
 export class WriteAcks {
   readonly #options: WriteAcksOptions
-  readonly #writes = new IntMap<WriteOperation>()
+  #open: WriteGroup[] = []
+  /** The groups that were sent and have not ended. */
+  readonly #sent = new IntMap<WriteGroup>()
   #lastId = 0
 
   constructor(options: WriteAcksOptions) {
@@ -127,16 +71,16 @@ export class WriteAcks {
   /** Handles deadlines, retries and hints. */
   tick(): void {
     const nowMs = this.#options.clock.monotonicMs()
-    for (const [id, operation] of this.#writes) {
-      if (operation.deadlineMs <= nowMs) this.#expire(id, operation)
+    for (const [, group] of this.#sent) {
+      if (group.deadlineMs <= nowMs) this.#expire(group)
       else {
-        if (operation.isPooled) keep(operation)
-        if (operation.resendAtMs.size > 0) this.#resend(id, operation, nowMs)
-        if (operation.unreached !== undefined && operation.done !== undefined) this.#sendToReturned(id, operation)
-        if (operation.silentAtMs > nowMs) continue
-        if (operation.done !== undefined) this.#evaluate(id, operation)
+        if (group.isPooled) keep(group)
+        if (group.resendAtMs.size > 0) for (const alone of this.#split(group)) this.#resend(alone, nowMs)
+        if (group.unreached !== undefined && !group.hasResponded) this.#sendToReturned(group)
+        if (group.silentAtMs > nowMs) continue
+        if (!group.hasResponded) this.#evaluate(group)
         BUG: if (plantedBug === 'leaves no hint before the deadline') continue
-        if (operation.done === undefined) this.#storeHints(operation)
+        if (group.hasResponded) this.#storeHints(group)
       }
     }
   }
@@ -146,275 +90,269 @@ export class WriteAcks {
    * the set already, and `response` is its ack.
    */
   collect(
-    { bucket, key, level, sloppy, durability, deadlineMs, term }: WriteTarget,
-    bytes: Uint8Array,
+    target: WriteTarget,
+    set: Uint8Array,
     node: string | undefined,
     response: MergeResponse | undefined,
     check: AckCheck | undefined,
     done: Callback<Acked>,
   ): void {
+    const { clock, budget, defer } = this.#options
+    const { key, bucket, term, deadlineMs } = target
     const routing = this.#options.routing()
     const partition = partitionOfKey(key)
-    const operation: WriteOperation = {
-      bucket,
-      key,
-      partition,
-      durability,
-      level,
-      sloppy,
-      deadlineMs,
-      term,
-      groups: routing.writersOf(partition, bucket.n),
-      epoch: routing.epoch,
-      bytes,
-      heldBytes: key.length + bytes.length,
-      isPooled: true,
-      check,
-      acks: new NodeMap(),
-      disputes: new NodeMap(),
-      resyncing: new NodeMap(),
-      waiting: new NodeMap(),
-      missed: new NodeMap(),
-      unreached: undefined,
-      covered: new NodeMap(),
-      refusedFallbacks: new NodeMap(),
-      refusals: undefined,
-      resendAtMs: new NodeMap(),
-      silentAtMs: this.#options.clock.monotonicMs() + silentMs,
-      done,
+    const writers = routing.writersOf(partition, bucket.n)
+    const bytes = key.length + set.length
+    const isChecked = check !== undefined
+    const isFirst = this.#open.length === 0
+    let group = this.#open.find(
+      (open) =>
+        open.epoch === routing.epoch &&
+        open.isChecked === isChecked &&
+        hasRoomFor(open, target, bytes) &&
+        hasWriters(open, writers) &&
+        hasAck(open, node, response),
+    )
+    if (group === undefined) {
+      group = groupFor(target, isChecked, writers, routing.epoch, clock.monotonicMs() + silentMs)
+      if (node !== undefined) noteAck(group, node, false, response!)
+      this.#open.push(group)
     }
-    if (node !== undefined) noteAck(operation, node, false, response!)
-    this.#lastId = (this.#lastId + 1) | 0
-    const id = this.#lastId
-    this.#writes.set(id, operation)
-    this.#options.budget.enter(operation.heldBytes)
-    this.#spread(id, operation)
-    this.#evaluate(id, operation)
+    group.writes.push({ partition, key, set, term, check, done, group })
+    group.bytes += bytes
+    group.deadlineMs = Math.max(group.deadlineMs, deadlineMs)
+    budget.enter(bytes)
+    if (defer === undefined || this.#open.length === openGroupsMax) this.#flush()
+    else if (isFirst) defer(this.#flush)
   }
 
-  /** Sends a write to every replica that did not get it yet. */
-  #spread(id: number, operation: WriteOperation): void {
+  readonly #flush = (): void => {
+    const groups = this.#open
+    this.#open = []
+    for (const group of groups) {
+      this.#register(group)
+      this.#spread(group)
+      this.#evaluate(group)
+    }
+  }
+
+  #register(group: WriteGroup): WriteGroup {
+    this.#lastId = (this.#lastId + 1) | 0
+    group.id = this.#lastId
+    this.#sent.set(group.id, group)
+    return group
+  }
+
+  #hasEnded(group: WriteGroup): boolean {
+    return this.#sent.get(group.id) !== group
+  }
+
+  /** Returns a group that has only this write. */
+  #alone(write: SetWrite): WriteGroup {
+    return write.group.writes.length === 1 ? write.group : this.#register(leaveGroup(write))
+  }
+
+  /** Gives each write a group of its own. Call this before asking for the replicas of a partition. */
+  #split({ writes }: WriteGroup): WriteGroup[] {
+    return writes.map((write) => this.#alone(write))
+  }
+
+  /** Sends the writes to every replica that did not get them yet. */
+  #spread(group: WriteGroup): void {
     const routing = this.#options.routing()
-    for (const node of nodesOf(operation.groups)) {
-      if (operation.acks.has(node) || operation.waiting.has(node) || operation.missed.has(node)) continue
-      if (routing.isAlive(node) && this.#sendWrite(id, operation, node, undefined)) {
-        operation.waiting.set(node, undefined)
+    for (const node of nodesOf(group.writers)) {
+      if (group.acks.has(node) || group.waiting.has(node) || group.missed.has(node)) continue
+      if (routing.isAlive(node) && this.#send(group, node, undefined)) {
+        group.waiting.set(node, undefined)
         continue
       }
-      if (!routing.isAlive(node)) operation.unreached = [...(operation.unreached ?? []), node]
-      this.#miss(id, operation, node)
+      if (!routing.isAlive(node)) group.unreached = [...(group.unreached ?? []), node]
+      this.#miss(group, node)
     }
   }
 
-  /** Sends a write to replicas that can be reached again, because those that it waits for may have failed. */
-  #sendToReturned(id: number, operation: WriteOperation): void {
+  /** Sends the writes to replicas that can be reached again, because those that they wait for may have failed. */
+  #sendToReturned(group: WriteGroup): void {
     const routing = this.#options.routing()
-    operation.unreached = operation.unreached?.filter((node) => {
-      if (!routing.isAlive(node) || !this.#sendWrite(id, operation, node, undefined)) return true
-      operation.missed.delete(node)
-      operation.waiting.set(node, undefined)
+    group.unreached = group.unreached?.filter((node) => {
+      if (!routing.isAlive(node) || !this.#send(group, node, undefined)) return true
+      group.missed.delete(node)
+      group.waiting.set(node, undefined)
       return false
     })
   }
 
-  /** Sends a write to a replica or a fallback. Returns false if that fails at once. */
-  #sendWrite(id: number, operation: WriteOperation, node: string, hintFor: string | undefined): boolean {
+  /** Sends the writes to a replica or a fallback. Returns false if that fails at once. */
+  #send(group: WriteGroup, node: string, hintFor: string | undefined): boolean {
     const { replicas, clock } = this.#options
-    const { partition, bucket, key, bytes: set, durability, deadlineMs, term } = operation
-    const isChecked = operation.check !== undefined
-    const request = { partition, bucketId: bucket.id, key, set, isChecked, durability, hintFor, term }
+    const { bucket, durability, isChecked, deadlineMs, writes } = group
+    const request = { bucketId: bucket.id, durability, isChecked, hintFor, entries: writes }
     let isSent: boolean | undefined
-    replicas.of(node).merge(request, clientCall(clock, deadlineMs), (error, response) => {
-      if (error !== undefined && hintFor === undefined && lacksCapacity(error.code))
-        operation.refusals = [...(operation.refusals ?? []), { node, code: error.code }]
-      // A success needs a shard or a peer, so only a failure can come before `merge` returns.
-      if (isSent === undefined) isSent = false
-      else if (this.#writes.get(id) === operation) this.#receiveWritten(id, operation, node, error, response)
+    replicas.of(node).mergeGroup(request, clientCall(clock, deadlineMs), (error, results) => {
+      if (isSent !== undefined) return this.#receive(writes, node, error ?? results!)
+      // A success needs a shard or a peer, so only failures can come before the call returns.
+      isSent = false
+      if (hintFor === undefined) noteRefusal(group, node, error ?? (results![0] as SunwiseError))
     })
     isSent ??= true
     return isSent
   }
 
-  /** Notes that a replica needs a hint. If fallbacks are allowed, sends the write to one. */
-  #miss(id: number, operation: WriteOperation, node: string): void {
-    operation.missed.set(node, true)
-    if (!operation.sloppy || operation.done === undefined) return
-    const { acks, waiting, refusedFallbacks, partition, bucket } = operation
+  /** Notes that a replica needs hints. If fallbacks are allowed, sends the write to one. */
+  #miss(group: WriteGroup, node: string): void {
+    group.missed.set(node, true)
+    if (!group.sloppy || group.hasResponded) return
+    const { acks, waiting, refusedFallbacks, writes, bucket } = group
     const routing = this.#options.routing()
-    for (const fallback of routing.fallbacksOf(partition, bucket.n, node)) {
+    for (const fallback of routing.fallbacksOf(writes[0]!.partition, bucket.n, node)) {
       if (acks.has(fallback) || waiting.has(fallback) || refusedFallbacks.has(fallback)) continue
-      if (!routing.isAlive(fallback) || !this.#sendWrite(id, operation, fallback, node)) continue
+      if (!routing.isAlive(fallback) || !this.#send(group, fallback, node)) continue
       waiting.set(fallback, node)
       return
     }
   }
 
-  #receiveWritten(
-    id: number,
-    operation: WriteOperation,
-    from: string,
-    error?: SunwiseError,
-    response?: MergeResponse,
-  ): void {
-    if (!operation.waiting.has(from)) return
-    const hintFor = operation.waiting.get(from)
-    if (hintFor === undefined && operation.done !== undefined && isTransient(error)) {
-      // One of the nodes is an epoch behind, or does not keep the partition yet. They will soon
-      // agree.
-      operation.resendAtMs.set(from, this.#options.clock.monotonicMs() + retryDelayMs)
-      return
+  /** Handles the response to one call. Some of its writes may have left their group since. */
+  #receive(writes: readonly SetWrite[], from: string, results: readonly MergeResult[] | SunwiseError): void {
+    const groups: WriteGroup[] = []
+    /** The result of all writes that stay in their groups: a failed call, or the first plain ack. */
+    let shared: MergeResult | undefined = results instanceof SunwiseError ? results : undefined
+    for (let at = 0; at < writes.length; at++) {
+      const write = writes[at]!
+      if (this.#hasEnded(write.group)) continue
+      const result = results instanceof SunwiseError ? results : results[at]!
+      const isDisputed = !(result instanceof SunwiseError) && write.check?.(result) === true
+      if (!isDisputed && isPlainAck(result)) shared ??= result
+      if (isDisputed || !isAlike(result, shared)) this.#receiveWritten(this.#alone(write), from, result, isDisputed)
+      else if (!groups.includes(write.group)) groups.push(write.group)
     }
-    operation.waiting.delete(from)
-    BUG: if (plantedBug === 'counts a failure as an ack')
-      [error, response] = [undefined, response ?? { isDurable: false }]
-    if (error !== undefined) {
-      if (hintFor !== undefined) operation.refusedFallbacks.set(from, true)
-      this.#miss(id, operation, hintFor ?? from)
-    } else {
-      noteAck(operation, from, hintFor !== undefined, response!)
-      if (hintFor !== undefined) operation.covered.set(hintFor, true)
-      else if (operation.check?.(response!) === true) operation.disputes.set(from, response!)
-    }
-    this.#evaluate(id, operation)
+    for (const group of groups) this.#receiveWritten(group, from, shared!, false)
   }
 
-  /** Retries replicas that failed transiently. Skips nodes that no longer own the key. */
-  #resend(id: number, operation: WriteOperation, nowMs: number): void {
-    const routing = this.#options.routing()
-    for (const node of operation.resendAtMs.nodes()) {
-      if (operation.resendAtMs.get(node)! > nowMs) continue
-      operation.resendAtMs.delete(node)
-      const isReplica = nodesOf(routing.writersOf(operation.partition, operation.bucket.n)).includes(node)
-      if (isReplica && routing.isAlive(node) && this.#sendWrite(id, operation, node, undefined)) continue
-      operation.waiting.delete(node)
-      this.#miss(id, operation, node)
+  #receiveWritten(group: WriteGroup, from: string, result: MergeResult, isDisputed: boolean): void {
+    if (!group.waiting.has(from)) return
+    const hintFor = group.waiting.get(from)
+    if (hintFor === undefined && result instanceof SunwiseError) {
+      noteRefusal(group, from, result)
+      if (!group.hasResponded && isTransient(result)) {
+        // One of the nodes is an epoch behind, or does not keep the partition yet. They will soon
+        // agree.
+        group.resendAtMs.set(from, this.#options.clock.monotonicMs() + retryDelayMs)
+        return
+      }
     }
-    this.#evaluate(id, operation)
+    group.waiting.delete(from)
+    BUG: if (plantedBug === 'counts a failure as an ack' && result instanceof SunwiseError)
+      result = { isDurable: false }
+    if (result instanceof SunwiseError) {
+      if (hintFor !== undefined) group.refusedFallbacks.set(from, true)
+      this.#miss(group, hintFor ?? from)
+    } else {
+      noteAck(group, from, hintFor !== undefined, result)
+      if (hintFor !== undefined) group.covered.set(hintFor, true)
+      else if (isDisputed) group.disputes.set(from, result)
+    }
+    this.#evaluate(group)
+  }
+
+  /** Retries a single write at replicas that failed transiently. Skips nodes that no longer own its key. */
+  #resend(group: WriteGroup, nowMs: number): void {
+    const routing = this.#options.routing()
+    for (const node of group.resendAtMs.nodes()) {
+      if (group.resendAtMs.get(node)! > nowMs) continue
+      group.resendAtMs.delete(node)
+      const isReplica = nodesOf(routing.writersOf(group.writes[0]!.partition, group.bucket.n)).includes(node)
+      if (isReplica && routing.isAlive(node) && this.#send(group, node, undefined)) continue
+      group.waiting.delete(node)
+      this.#miss(group, node)
+    }
+    this.#evaluate(group)
   }
 
   /**
-   * Responds to a write when enough replicas have it, or when no further ack can come. Ends it when no
-   * response is outstanding.
+   * Responds to the writes when enough replicas have them, or when no further ack can come. Ends the
+   * group when no response is outstanding.
    */
-  #evaluate(id: number, operation: WriteOperation): void {
-    if (operation.done !== undefined && isMet(operation, 'all')) {
+  #evaluate(group: WriteGroup): void {
+    if (!group.hasResponded && isMet(group, 'all')) {
       const routing = this.#options.routing()
-      if (routing.epoch !== operation.epoch) {
+      if (routing.epoch !== group.epoch) {
         // The current replicas must have the write, not the earlier ones.
-        operation.epoch = routing.epoch
-        operation.groups = routing.writersOf(operation.partition, operation.bucket.n)
-        this.#spread(id, operation)
+        for (const alone of this.#split(group)) {
+          alone.epoch = routing.epoch
+          alone.writers = routing.writersOf(alone.writes[0]!.partition, alone.bucket.n)
+          this.#spread(alone)
+          this.#evaluate(alone)
+        }
+        return
       }
-      if (isMet(operation, 'all') && !this.#awaitsOthers(operation)) this.#respond(operation)
+      if (!this.#awaitsOthers(group))
+        respond(group, undefined, { receipt: receiptOf(group), disputes: group.disputes.values() })
     }
-    if (operation.waiting.size === 0) this.#expire(id, operation)
+    if (group.waiting.size === 0) this.#expire(group)
   }
 
   /** Whether a check needs the responses of further replicas, although the level is met. */
-  #awaitsOthers(operation: WriteOperation): boolean {
-    const { check, waiting, silentAtMs } = operation
-    if (check === undefined || isMet(operation, 'whole')) return false
-    return mayMissEarlier(operation) || (waiting.size > 0 && this.#options.clock.monotonicMs() < silentAtMs)
+  #awaitsOthers(group: WriteGroup): boolean {
+    const { isChecked, waiting, silentAtMs } = group
+    if (!isChecked || isMet(group, 'whole')) return false
+    return mayMissEarlier(group) || (waiting.size > 0 && this.#options.clock.monotonicMs() < silentAtMs)
   }
 
-  #respond(operation: WriteOperation): void {
-    const { done, disputes } = operation
-    operation.done = undefined
-    operation.check = undefined
-    done?.(undefined, { receipt: this.#receiptOf(operation), disputes: disputes.values() })
+  /** Ends a group, at its deadline or when no response is outstanding. */
+  #expire(group: WriteGroup): void {
+    if (!this.#sent.delete(group.id)) return
+    const { acks, resyncing, level, writers, refusals } = group
+    for (const { key, set } of group.writes) this.#options.budget.leave(key.length + set.length)
+    this.#storeHints(group)
+    if (group.hasResponded) return
+    if (isMet(group, 'all') && resyncing.size > 0) return respond(group, cannotOrder(resyncing.nodes()), undefined)
+    const needed = Math.max(...writers.map((nodes) => acksNeeded(level, nodes.length)))
+    respond(group, quorumNotMet(needed, acks.size, nodesOf(writers).length, 'partial', refusals), undefined)
   }
 
-  #receiptOf({ acks, groups, epoch }: WriteOperation): Receipt {
-    const replicaNodes = nodesOf(groups)
-    const nodes: ReceiptNode[] = []
-    let fallbacks = 0
-    let durable = true
-    for (const ack of acks.values()) {
-      BUG: if (
-        plantedBug === 'counts former replicas in a receipt' &&
-        !ack.isFallback &&
-        !replicaNodes.includes(ack.node)
-      )
-        nodes.push(ack)
-      // Ignore acks from nodes that lost the key in a later epoch.
-      if (!ack.isFallback && !replicaNodes.includes(ack.node)) continue
-      nodes.push(ack)
-      if (ack.isFallback) fallbacks++
-      if (!ack.isDurable) durable = false
-    }
-    return {
-      acks: nodes.length - fallbacks,
-      replicas: replicaNodes.length,
-      sloppy: fallbacks > 0,
-      durable,
-      epoch,
-      nodes,
-    }
-  }
-
-  /** Ends a write, at its deadline or when no response is outstanding. */
-  #expire(id: number, operation: WriteOperation): void {
-    if (!this.#writes.delete(id)) return
-    const { done, acks, resyncing, level, groups, refusals, heldBytes } = operation
-    this.#options.budget.leave(heldBytes)
-    this.#storeHints(operation)
-    if (done === undefined) return
-    operation.done = undefined
-    const needed = Math.max(...groups.map((group) => acksNeeded(level, group.length)))
-    if (isMet(operation, 'all') && resyncing.size > 0) return done(cannotOrder(resyncing.nodes()), undefined)
-    done(quorumNotMet(needed, acks.size, nodesOf(groups).length, 'partial', refusals), undefined)
-  }
-
-  /** Stores hints for the replicas that missed the set or are still silent. */
-  #storeHints(operation: WriteOperation): void {
-    const { bucket, key, bytes, missed, waiting, covered, acks } = operation
+  /** Stores hints for the replicas that missed the sets or are still silent. */
+  #storeHints(group: WriteGroup): void {
+    const { bucket, writes, missed, waiting, covered, acks } = group
     const { self, hints } = this.#options
-    operation.silentAtMs = Number.POSITIVE_INFINITY
+    group.silentAtMs = Number.POSITIVE_INFINITY
     if (missed.size === 0 && waiting.size === 0) return
     const silent = waiting.nodes().filter((node) => waiting.get(node) === undefined)
     const holders = acks.nodes().filter((node) => !acks.get(node)!.isFallback)
     for (const node of [...missed.nodes(), ...silent]) {
       if (covered.has(node)) continue
       covered.set(node, true)
-      // If this node has the write, the hint is delivered with what it then has of the key.
-      if (holders.includes(self)) hints.missed(node, bucket.id, key)
-      else if (node !== self) hints.keep(node, bucket.id, key, bytes, 'os', () => {})
-      else if (holders.length > 0) hints.missedHere(holders[0]!, key)
+      for (const { key, set } of writes) {
+        // If this node has the write, the hint is delivered with what it then has of the key.
+        if (holders.includes(self)) hints.missed(node, bucket.id, key)
+        else if (node !== self) hints.keep(node, bucket.id, key, set, 'os', () => {})
+        else if (holders.length > 0) hints.missedHere(holders[0]!, key)
+      }
     }
   }
 }
 
-function noteAck(operation: WriteOperation, node: string, isFallback: boolean, response: MergeResponse): void {
-  operation.acks.set(node, { node, isFallback, isDurable: response.isDurable })
-  if (response.isResyncing === true) operation.resyncing.set(node, true)
+function respond(group: WriteGroup, error: SunwiseError | undefined, acked: Acked | undefined): void {
+  group.hasResponded = true
+  group.isChecked = false
+  for (const write of group.writes) {
+    const done = write.done!
+    write.done = undefined
+    write.check = undefined
+    done(error, acked)
+  }
 }
 
-/** Returns whether every group of replicas has enough acks. */
-function isMet(operation: WriteOperation, counted: Counted): boolean {
-  const { groups, level, acks, resyncing, covered, sloppy } = operation
-  return groups.every((group) => {
-    let count = 0
-    for (const node of group) {
-      const isLeftOut = counted === 'whole' && resyncing.has(node)
-      if (!isLeftOut && (acks.get(node)?.isFallback === false || (sloppy && covered.has(node)))) count++
-    }
-    BUG: if (plantedBug === 'needs only one ack') return count >= 1
-    return count >= acksNeeded(level, group.length)
-  })
+function isPlainAck(result: MergeResult | undefined): result is MergeResponse {
+  return result !== undefined && !(result instanceof SunwiseError) && result.isResyncing !== true
 }
 
-/**
- * Returns whether a write to a majority may have missed an earlier one: a replica that confirmed
- * both has lost it since, and the other replicas that have it did not respond.
- */
-function mayMissEarlier({ groups, level, sloppy, acks, resyncing }: WriteOperation): boolean {
-  // An earlier write reached a majority of every group, so one group that shows it is enough.
-  return groups.every((group) => {
-    const needed = acksNeeded(level, group.length)
-    const responded = group.filter((node) => acks.has(node))
-    const whole = responded.filter((node) => !resyncing.has(node))
-    return !sloppy && 2 * needed > group.length && responded.length < group.length && 2 * whole.length <= group.length
-  })
+function isAlike(a: MergeResult, b: MergeResult | undefined): boolean {
+  return a === b || (isPlainAck(a) && isPlainAck(b) && a.isDurable === b.isDurable)
+}
+
+function noteRefusal(group: WriteGroup, node: string, { code }: SunwiseError): void {
+  if (lacksCapacity(code)) group.refusals = [...(group.refusals ?? []), { node, code }]
 }
 
 function cannotOrder(resyncing: readonly string[]): SunwiseError {
@@ -425,11 +363,13 @@ function cannotOrder(resyncing: readonly string[]): SunwiseError {
 }
 
 /**
- * Copies the bytes of a slow write. Thousands of writes may wait for an unresponsive replica. Each
- * must retain only the bytes that it was charged for, not the pooled blocks that contain them.
+ * Copies the bytes of slow writes. Thousands may wait for an unresponsive replica. Each must retain
+ * only the bytes that it was charged for, not the pooled blocks that contain them.
  */
-function keep(operation: WriteOperation): void {
-  operation.isPooled = false
-  operation.key = keptBytesOf(operation.key)
-  operation.bytes = keptBytesOf(operation.bytes)
+function keep(group: WriteGroup): void {
+  group.isPooled = false
+  for (const write of group.writes) {
+    write.key = keptBytesOf(write.key)
+    write.set = keptBytesOf(write.set)
+  }
 }

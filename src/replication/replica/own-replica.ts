@@ -12,14 +12,17 @@ import type {
   CompareRequest,
   CompareResponse,
   HintSink,
+  MergeGroupRequest,
   MergeRequest,
   MergeResponse,
+  MergeResult,
   ReadRequest,
   Replica,
   ReplicaReadResponse,
   ReplicaWriteResponse,
   WriteRequest,
 } from './replica.ts'
+import { mergeEach } from './replica.ts'
 import { readWithSeen } from './seen-dots.ts'
 import { hasLeader, replicaCountOf } from './term.ts'
 
@@ -123,6 +126,15 @@ export class OwnReplica implements Replica {
     }
     this.#hints.keep(hintFor, bucketId, key, set, durability, (error, isDurable) =>
       done(error, error === undefined ? { isDurable } : undefined),
+    )
+  }
+
+  mergeGroup(request: MergeGroupRequest, call: Call, done: Callback<readonly MergeResult[]>): void {
+    const { entries, ...common } = request
+    mergeEach(
+      entries,
+      ({ partition, key, set, term }, merged) => this.merge({ ...common, partition, key, set, term }, call, merged),
+      (results) => done(undefined, results),
     )
   }
 

@@ -61,6 +61,16 @@ export class CallError extends SunwiseError {
   }
 }
 
+/** Returns the error for a failure that a node has reported. */
+export function refusedBy(node: string, failure: PeerFailure, credit = 0): CallError {
+  const { code, quorum } = failure
+  const message =
+    quorum?.refusals === undefined
+      ? `${messageOf(code)} (${node})`
+      : refusalsText(quorum.needed, quorum.replicas, quorum.refusals)
+  return new CallError('refused', message, failure, credit)
+}
+
 /** Calls whose messages have their own channel and format. */
 export type SideCalls<Expected> = {
   /** Starts a call. `send` sends the request with this id. Calls `done` exactly once. */
@@ -170,15 +180,7 @@ export class PeerCalls {
     call.throttle?.charge(sizeOf(response))
     const { failure } = response
     if (failure === undefined) call.done(undefined, response as never)
-    else {
-      const credit = response.type === 'mergeResponse' ? response.credit : 0
-      const { code, quorum } = failure
-      const message =
-        quorum?.refusals === undefined
-          ? `${messageOf(code)} (${from})`
-          : refusalsText(quorum.needed, quorum.replicas, quorum.refusals)
-      call.done(new CallError('refused', message, failure, credit), undefined)
-    }
+    else call.done(refusedBy(from, failure), undefined)
     return true
   }
 

@@ -1,22 +1,22 @@
 /**
  * Messages about keys between the coordinators and replicas of different nodes. One message is one
  * call. The transport packs many into a frame, and adds checksum, cluster and sender.
- * Little-endian, version 7:
+ * Little-endian, version 8:
  *
  *   0 u8 version   1 u8 type   2 u8 purpose: 0 client, 1 handoff, 2 repair   3 u8 0
  *   4 u32 requestId   8 u32 epoch   12 u32 minEpoch   16 u32 timeoutMs
  *   (purpose, minEpoch and timeoutMs are 0 in responses)
  *
- * 1 merge     merge this version set, or keep it as a hint for another replica
- *   20 u32 bucketId   24 u8 flags: 1 checked, 2 hint, 4 term   25 u8 durability   26 u16 0
- *   28 key | set | (2) target | (4) u64 term (term.ts)
+ * 1 merge     merge these version sets, or keep them as hints for another replica
+ *   20 u32 bucketId   24 u8 flags: 1 checked, 2 hint   25 u8 durability   26 u16 count
+ *   28 count x { key, set, u8 flags: 1 term, (1) u64 term (term.ts) } | (2) target
  * 2 read      return the digest of a key's version set
  *   20 u32 bucketId   24 u8 flags: 1 also return the set, 2 dots, 4 term   25 u8 0   26 u16 0
  *   28 key | (2) u8 count, count x { u32 actorLow, u32 actorHigh, u32 counterLow, u16 counterHigh }:
  *        return which of these writes the replica has seen | (4) u64 term
  * 3 mergeResponse
- *   20 failure | u8 flags: 1 durable, 2 resyncing, 4 outline, 8 had a value | u16 credit
- *      | u64 closedMs | (4) set
+ *   20 failure | u16 credit | u16 count, count x { failure, and if there is none:
+ *        u8 flags: 1 durable, 2 resyncing, 4 outline, 8 had a value, u64 closedMs, (4) set }
  *      credit: limit of hints in flight to this replica from now on; 0 unless the set was a hint
  * 4 readResponse
  *   20 failure | u32 bootId | u8 flags: 1 the set, 2 durable, 4 dots, 8 term | u32 digestLow
@@ -78,7 +78,7 @@ import { dotsPerKeyMax } from '../../versions/session-token.ts'
 import type { Digest } from '../../versions/version-set.ts'
 import type { ReplicaRefusal } from '../quorum.ts'
 
-export const peerMessageVersion = 7
+export const peerMessageVersion = 8
 
 /** Why a node sends a request: for a client, to hand over a hint, or to repair a replica. */
 export type Purpose = 'client' | 'handoff' | 'repair'
@@ -131,16 +131,15 @@ export type WriteResponseMessage = Head & {
   readonly closedMs: number
   readonly set: Uint8Array
 }
+export type MergeEntry = { readonly key: Uint8Array; readonly set: Uint8Array; readonly term?: number | undefined }
 export type MergeMessage = Head & {
   readonly type: 'merge'
   readonly bucketId: number
   readonly isChecked: boolean
   readonly durability: Durability
-  readonly key: Uint8Array
-  readonly set: Uint8Array
-  /** The replica that this hint is for. */
+  readonly entries: readonly MergeEntry[]
+  /** The replica that these hints are for. */
   readonly hintFor: string | undefined
-  readonly term?: number | undefined
 }
 export type ReadMessage = Head & {
   readonly type: 'read'
@@ -152,19 +151,24 @@ export type ReadMessage = Head & {
   readonly term?: number | undefined
 }
 /** See replica.ts: MergeResponse. */
+export type MergedEntry = {
+  readonly isDurable: boolean
+  readonly isResyncing?: boolean | undefined
+  readonly hadValue?: boolean | undefined
+  readonly closedMs?: number | undefined
+  readonly outline?: Uint8Array | undefined
+}
 export type MergeResponseMessage = Head & {
   readonly type: 'mergeResponse'
+  /** Set if the node has looked at none of the entries. */
   readonly failure: PeerFailure | undefined
-  readonly isDurable: boolean
   /**
    * Maximum number of hints that the requester may have in flight to this replica from now on. 0:
    * none for a while, or the write was not a hint.
    */
   readonly credit: number
-  readonly isResyncing: boolean
-  readonly hadValue?: boolean | undefined
-  readonly closedMs: number
-  readonly outline: Uint8Array | undefined
+  /** One for each entry. */
+  readonly results: readonly (MergedEntry | PeerFailure)[]
 }
 export type ReadResponseMessage = Head & {
   readonly type: 'readResponse'
@@ -306,6 +310,8 @@ for (const durability of Object.keys(DurabilityNumber) as Durability[]) {
 const nameBytesMax = 256
 /** Maximum number of tree nodes or leaves in one message. */
 export const comparedNodesMax = 64
+/** Maximum number of version sets in one merge message. */
+export const mergeEntriesMax = 128
 const nothing = new Uint8Array(0)
 const texts = new AsciiStringCache()
 const noQuorum = { needed: 0, acks: 0, replicas: 0 }
@@ -333,7 +339,7 @@ export function failedResponse(
     case 'write':
       return { ...head, type: 'writeResponse', isResyncing: false, closedMs: 0, set: nothing }
     case 'merge':
-      return { ...head, type: 'mergeResponse', credit: 0, isResyncing: false, closedMs: 0, outline: undefined }
+      return { ...head, type: 'mergeResponse', credit: 0, results: [] }
     case 'read':
       return { ...head, type: 'readResponse', bootId: 0, digest: { low: 0, high: 0 }, set: undefined }
     case 'confirm':
@@ -400,15 +406,11 @@ export function encodeNumbered(
       break
     case 'merge':
       writer.u32(message.bucketId)
-      writer.u8(
-        (message.isChecked ? 1 : 0) | (message.hintFor === undefined ? 0 : 2) | (message.term === undefined ? 0 : 4),
-      )
+      writer.u8((message.isChecked ? 1 : 0) | (message.hintFor === undefined ? 0 : 2))
       writer.u8(DurabilityNumber[message.durability])
-      writer.u16(0)
-      writer.bytes(message.key)
-      writer.bytes(message.set)
+      writer.u16(message.entries.length)
+      for (const entry of message.entries) writeMergeEntry(writer, entry)
       if (message.hintFor !== undefined) writer.text(message.hintFor)
-      if (message.term !== undefined) writer.u64(message.term)
       break
     case 'read':
       writer.u32(message.bucketId)
@@ -423,15 +425,9 @@ export function encodeNumbered(
       break
     case 'mergeResponse':
       writeFailure(writer, message.failure)
-      writer.u8(
-        (message.isDurable ? 1 : 0) |
-          (message.isResyncing ? 2 : 0) |
-          (message.outline === undefined ? 0 : 4) |
-          (message.hadValue ? 8 : 0),
-      )
       writer.u16(message.credit)
-      writer.u64(message.closedMs)
-      if (message.outline !== undefined) writer.bytes(message.outline)
+      writer.u16(message.results.length)
+      for (const result of message.results) writeMergeResult(writer, result)
       break
     case 'readResponse':
       writeFailure(writer, message.failure)
@@ -571,26 +567,13 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
       const bucketId = reader.u32()
       const flags = reader.u8()
       const durability = durabilityOf(reader.u8())
-      if (flags > 7 || durability === undefined || reader.u16() !== 0) return undefined
-      const key = reader.view()
-      const set = reader.view()
+      const entries = readMergeList(reader, readMergeEntry)
+      if (flags > 3 || durability === undefined || !entries?.length) return undefined
       const hintFor = (flags & 2) !== 0 ? reader.text(texts, Limits.hintTargetBytesMax) : undefined
       // The target is part of the key of the hint's record, whose length is limited.
-      if (!isKey(key) || !isBucket(bucketId) || ((flags & 2) !== 0 && !hintFor)) return undefined
-      const merge = {
-        requestId,
-        epoch,
-        minEpoch,
-        timeoutMs,
-        type: 'merge',
-        bucketId,
-        isChecked: (flags & 1) !== 0,
-        durability,
-        key,
-        set,
-        hintFor,
-      } as const
-      return (flags & 4) === 0 ? merge : Object.assign(merge, { term: reader.u64() })
+      if (!isBucket(bucketId) || ((flags & 2) !== 0 && !hintFor)) return undefined
+      const isChecked = (flags & 1) !== 0
+      return { requestId, epoch, minEpoch, timeoutMs, type: 'merge', bucketId, isChecked, durability, entries, hintFor }
     }
     case PeerMessageType.read: {
       const bucketId = reader.u32()
@@ -606,22 +589,10 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
     }
     case PeerMessageType.mergeResponse: {
       const failure = readFailure(reader)
-      const flags = reader.u8()
-      if (failure === null || flags > 15) return undefined
-      const message: MergeResponseMessage = {
-        requestId,
-        epoch,
-        minEpoch,
-        timeoutMs,
-        type: 'mergeResponse',
-        failure,
-        isDurable: (flags & 1) !== 0,
-        isResyncing: (flags & 2) !== 0,
-        credit: reader.u16(),
-        closedMs: reader.u64(),
-        outline: (flags & 4) !== 0 ? reader.view() : undefined,
-      }
-      return flags & 8 ? { ...message, hadValue: true } : message
+      const credit = reader.u16()
+      const results = readMergeList(reader, readMergeResult)
+      if (failure === null || results === undefined) return undefined
+      return { requestId, epoch, minEpoch, timeoutMs, type: 'mergeResponse', failure, credit, results }
     }
     case PeerMessageType.readResponse: {
       const failure = readFailure(reader)
@@ -802,6 +773,56 @@ function readForward(reader: ByteReader, { requestId, epoch, minEpoch, timeoutMs
   const request = reader.view()
   if (partition >= Limits.partitions || !isBucket(bucketId)) return undefined
   return { requestId, epoch, minEpoch, timeoutMs, type: 'forward', bucketId, partition, untilMs, term, silent, request }
+}
+
+function writeMergeEntry(writer: ByteWriter, { key, set, term }: MergeEntry): void {
+  writer.bytes(key)
+  writer.bytes(set)
+  writer.u8(term === undefined ? 0 : 1)
+  if (term !== undefined) writer.u64(term)
+}
+
+function readMergeEntry(reader: ByteReader): MergeEntry | undefined {
+  const key = reader.view()
+  const set = reader.view()
+  const flags = reader.u8()
+  return flags > 1 || !isKey(key) ? undefined : { key, set, term: flags === 1 ? reader.u64() : undefined }
+}
+
+function writeMergeResult(writer: ByteWriter, result: MergedEntry | PeerFailure): void {
+  if ('code' in result) return writeFailure(writer, result)
+  const { isDurable, isResyncing, outline, hadValue, closedMs = 0 } = result
+  writeFailure(writer, undefined)
+  writer.u8((isDurable ? 1 : 0) | (isResyncing ? 2 : 0) | (outline === undefined ? 0 : 4) | (hadValue ? 8 : 0))
+  writer.u64(closedMs)
+  if (outline !== undefined) writer.bytes(outline)
+}
+
+function readMergeResult(reader: ByteReader): MergedEntry | PeerFailure | undefined {
+  const failure = readFailure(reader)
+  if (failure !== undefined) return failure ?? undefined
+  const flags = reader.u8()
+  if (flags > 15) return undefined
+  return {
+    isDurable: (flags & 1) !== 0,
+    isResyncing: (flags & 2) !== 0,
+    hadValue: (flags & 8) !== 0,
+    closedMs: reader.u64(),
+    outline: (flags & 4) !== 0 ? reader.view() : undefined,
+  }
+}
+
+/** Reads the entries of a merge, or their results. */
+function readMergeList<Item>(reader: ByteReader, read: (reader: ByteReader) => Item | undefined): Item[] | undefined {
+  const count = reader.u16()
+  if (count > mergeEntriesMax) return undefined
+  const items: Item[] = []
+  while (items.length < count) {
+    const item = read(reader)
+    if (item === undefined) return undefined
+    items.push(item)
+  }
+  return items
 }
 
 function writeFailure(writer: ByteWriter, failure: PeerFailure | undefined): void {

@@ -3,11 +3,12 @@
  * the partition's minEpoch, so the other node can refuse it if their topologies are too far apart.
  * Every error is a `CallError` (peer-calls.ts).
  */
+import { SunwiseError } from '../../base/errors.ts'
 import type { ReplicaListRequest } from '../../shard/command-codec.ts'
 import type { Callback, Receipt } from '../requests.ts'
 import type { LocalShards, StoredPage } from './local-shards.ts'
-import type { PeerCalls } from './peer-calls.ts'
-import type { ForwardResponseMessage } from './peer-message.ts'
+import { type PeerCalls, refusedBy } from './peer-calls.ts'
+import type { ForwardResponseMessage, MergeResponseMessage, PeerFailure } from './peer-message.ts'
 import type { Promises } from './promises.ts'
 import type {
   Call,
@@ -17,8 +18,10 @@ import type {
   ConfirmResponse,
   LeadRequest,
   Led,
+  MergeGroupRequest,
   MergeRequest,
   MergeResponse,
+  MergeResult,
   ReadRequest,
   Replica,
   ReplicaReadResponse,
@@ -34,6 +37,8 @@ export type RemoteReplicaOptions = {
   readonly promises: Pick<Promises, 'learn' | 'adopt'>
   readonly localShards: Pick<LocalShards, 'isResyncing'>
 }
+
+const noResult: PeerFailure = { code: 'INTERNAL', outcome: 'unknown' }
 
 export class RemoteReplica implements Replica {
   readonly #node: string
@@ -88,22 +93,42 @@ export class RemoteReplica implements Replica {
   }
 
   merge(request: MergeRequest, call: Call, done: Callback<MergeResponse>): void {
-    const { calls, routing } = this.#options
-    const { partition, bucketId, key, set, isChecked = false, durability, hintFor, term } = request
-    const { epoch, minEpoch } = routing().epochsAt(partition)
+    const { bucketId, durability, isChecked, hintFor } = request
+    this.mergeGroup({ bucketId, durability, isChecked, hintFor, entries: [request] }, call, (error, results) => {
+      const result = error ?? results![0]!
+      if (result instanceof SunwiseError) done(result, undefined)
+      else done(undefined, result)
+    })
+  }
+
+  mergeGroup(request: MergeGroupRequest, call: Call, done: Callback<readonly MergeResult[]>): void {
+    const { bucketId, isChecked = false, durability, hintFor, entries } = request
+    const routing = this.#options.routing()
+    const partitions = entries.map(({ partition }) => partition)
+    const { epoch } = routing
+    const minEpoch = minEpochOf(routing, partitions)
     const { timeoutMs } = call
-    calls.request(
+    this.#options.calls.request(
       this.#node,
-      { type: 'merge', epoch, minEpoch, timeoutMs, bucketId, isChecked, durability, key, set, hintFor, term },
+      { type: 'merge', epoch, minEpoch, timeoutMs, bucketId, isChecked, durability, entries, hintFor },
       call,
-      term === undefined ? done : this.#learning(partition, done),
+      (error, response) => done(error, response && this.#resultsOf(partitions, call, response)),
     )
+  }
+
+  #resultsOf(partitions: readonly number[], call: Call, { results, credit }: MergeResponseMessage): MergeResult[] {
+    return partitions.map((partition, at) => {
+      const result = results[at] ?? noResult
+      if (!('code' in result)) return call.purpose === 'handoff' ? { ...result, credit } : result
+      if (result.term !== undefined) this.#options.promises.learn(partition, result.term)
+      return refusedBy(this.#node, result, credit)
+    })
   }
 
   page(request: ReplicaListRequest, call: Call, done: Callback<StoredPage>): void {
     const { calls, routing } = this.#options
     const { epoch } = routing()
-    const minEpoch = Math.max(...request.partitions.map((partition) => routing().epochsAt(partition).minEpoch))
+    const minEpoch = minEpochOf(routing(), request.partitions)
     calls.request(this.#node, { ...request, type: 'list', epoch, minEpoch, timeoutMs: call.timeoutMs }, call, done)
   }
 
@@ -143,6 +168,10 @@ export class RemoteReplica implements Replica {
       done(error, response)
     }
   }
+}
+
+function minEpochOf(routing: Pick<Routing, 'epochsAt'>, partitions: readonly number[]): number {
+  return partitions.reduce((highest, partition) => Math.max(highest, routing.epochsAt(partition).minEpoch), 0)
 }
 
 function receiptOf({ acks, replicas, epoch }: ForwardResponseMessage): Receipt {

@@ -24,6 +24,7 @@ import {
   type ForwardMessage,
   failedResponse,
   type ListMessage,
+  type MergeEntry,
   type MergeMessage,
   type PeerFailure,
   type ReadMessage,
@@ -32,7 +33,7 @@ import {
   type WriteMessage,
 } from './peer-message.ts'
 import type { Promises } from './promises.ts'
-import type { Call, LeadRequest, Led, MergeResponse } from './replica.ts'
+import { type Call, type LeadRequest, type Led, type MergeResponse, type MergeResult, mergeEach } from './replica.ts'
 import type { Replicas } from './replicas.ts'
 import type { Routing } from './routing.ts'
 
@@ -129,35 +130,39 @@ export class ReplicaServer {
   }
 
   #merge(from: string, message: MergeMessage, call: Call): void {
+    const ended = call.purpose === 'handoff' ? this.#options.credit.begin(from) : undefined
+    mergeEach(
+      message.entries,
+      (entry, done) => this.#mergeEntry(from, message, entry, call, done),
+      (results) => {
+        const errors = results.filter((result) => result instanceof SunwiseError)
+        if (errors.length > 0) this.#noteOversized(message, results)
+        this.#respond(from, {
+          type: 'mergeResponse',
+          requestId: message.requestId,
+          epoch: this.#options.routing().epoch,
+          minEpoch: 0,
+          timeoutMs: 0,
+          failure: undefined,
+          // A hint that was misrouted or came too early is not a sign of overload.
+          credit: ended?.(errors.every(isTransient)) ?? 0,
+          results: results.map((result) => (result instanceof SunwiseError ? failureOf(result) : result)),
+        })
+      },
+    )
+  }
+
+  #mergeEntry(from: string, message: MergeMessage, entry: MergeEntry, call: Call, done: Callback<MergeResponse>): void {
     const { replicas, routing } = this.#options
-    const { requestId, bucketId, key, set, isChecked, durability, hintFor, term } = message
-    const isHandoff = call.purpose === 'handoff'
-    const ended = isHandoff ? this.#options.credit.begin(from) : undefined
+    const { bucketId, isChecked, durability, hintFor } = message
+    const { key, set, term } = entry
     const partition = partitionOfKey(key)
-    const respond = (error: SunwiseError | undefined, merged?: MergeResponse): void => {
-      if (error?.code === 'VERSION_SET_TOO_LARGE') this.#options.oversized?.note(partition)
-      this.#respond(from, {
-        type: 'mergeResponse',
-        requestId,
-        epoch: routing().epoch,
-        minEpoch: 0,
-        timeoutMs: 0,
-        failure: error && failureOf(error),
-        isDurable: merged?.isDurable === true,
-        // A hint that was misrouted or came too early is not a sign of overload.
-        credit: ended?.(error === undefined || isTransient(error)) ?? 0,
-        isResyncing: merged?.isResyncing === true,
-        hadValue: merged?.hadValue,
-        closedMs: merged?.closedMs ?? 0,
-        outline: merged?.outline,
-      })
-    }
     const refusal = this.#refusal(message, partition)
-    if (refusal !== undefined) return respond(refusal)
+    if (refusal !== undefined) return done(refusal, undefined)
     // The key of a late hint may have been deleted long ago. A replica that lost data cannot tell.
-    if (isHandoff && replicas.own.isResyncing(partition)) {
+    if (call.purpose === 'handoff' && replicas.own.isResyncing(partition)) {
       this.#options.repairFirst(partition)
-      return respond(notCompared(partition))
+      return done(notCompared(partition), undefined)
     }
     // A move has copied every strong record that a majority accepted. What else a former replica
     // has may be older than a tombstone that is gone.
@@ -166,9 +171,16 @@ export class ReplicaServer {
       hasNote(set) &&
       !nodesOf(routing().writersOf(partition, Limits.replicasMax)).includes(from)
     ) {
-      return respond(undefined, { isDurable: true })
+      return done(undefined, { isDurable: true })
     }
-    replicas.own.merge({ partition, bucketId, key, set, isChecked, durability, hintFor, term }, call, respond)
+    replicas.own.merge({ partition, bucketId, key, set, isChecked, durability, hintFor, term }, call, done)
+  }
+
+  #noteOversized({ entries }: MergeMessage, results: readonly MergeResult[]): void {
+    for (const [at, result] of results.entries()) {
+      if (result instanceof SunwiseError && result.code === 'VERSION_SET_TOO_LARGE')
+        this.#options.oversized?.note(partitionOfKey(entries[at]!.key))
+    }
   }
 
   #read(from: string, message: ReadMessage, call: Call): void {

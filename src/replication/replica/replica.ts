@@ -28,6 +28,8 @@ export type Replica = {
   read(request: ReadRequest, call: Call, done: Callback<ReplicaReadResponse>): void
   /** Merges versions of a key. Merging the same versions twice is harmless. */
   merge(request: MergeRequest, call: Call, done: Callback<MergeResponse>): void
+  /** Like `merge`, for several keys in one call. Each key has its own result. */
+  mergeGroup(request: MergeGroupRequest, call: Call, done: Callback<readonly MergeResult[]>): void
   /** Returns the next keys of partitions, including deleted keys. */
   page(request: ReplicaListRequest, call: Call, done: Callback<StoredPage>): void
   /** Returns a part of a partition's hash tree. */
@@ -126,6 +128,29 @@ export type MergeResponse = Merged & {
   readonly isResyncing?: boolean | undefined
   /** After a handoff to another node: the number of hints it accepts at a time (hint-credit.ts). */
   readonly credit?: number
+}
+
+export type MergeGroupRequest = Pick<MergeRequest, 'bucketId' | 'durability' | 'isChecked' | 'hintFor'> & {
+  /** 1 to `mergeEntriesMax`. */
+  readonly entries: readonly Pick<MergeRequest, 'partition' | 'key' | 'set' | 'term'>[]
+}
+
+export type MergeResult = MergeResponse | SunwiseError
+
+/** Starts `merge` for each entry, and calls `done` when all have ended. */
+export function mergeEach<Entry>(
+  entries: readonly Entry[],
+  merge: (entry: Entry, done: Callback<MergeResponse>) => void,
+  done: (results: readonly MergeResult[]) => void,
+): void {
+  const results = new Array<MergeResult>(entries.length)
+  let left = entries.length
+  for (let at = 0; at < entries.length; at++) {
+    merge(entries[at]!, (error, merged) => {
+      results[at] = error ?? merged!
+      if (--left === 0) done(results)
+    })
+  }
 }
 
 /** A request for the leader of a partition in a strong bucket (../strong/). */

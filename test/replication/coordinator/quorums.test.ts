@@ -138,7 +138,9 @@ test('Quorums copies the key and value before put() returns', () => {
   name(writes.shift()!)
   const messages = sent.map(decodePeerMessage)
   assert.deepEqual(
-    messages.map((message) => (message?.type === 'merge' ? Buffer.from(message.key).toString() : message?.type)),
+    messages.map((message) =>
+      message?.type === 'merge' ? Buffer.from(message.entries[0]!.key).toString() : message?.type,
+    ),
     ['key', 'key'],
   )
   // A context is valid only for its own key, so the coordinator has copied the key.
@@ -177,11 +179,8 @@ test('Quorums: writes that wait for a hung replica retain only their own memory'
         minEpoch: 0,
         timeoutMs: 0,
         failure: undefined,
-        isDurable: true,
         credit: 0,
-        isResyncing: false,
-        closedMs: 0,
-        outline: undefined,
+        results: [{ isDurable: true }],
       }
       if (!isSilent) calls.receive(targets[0]!, { ...response, type: 'mergeResponse' })
       targets.shift()
@@ -267,12 +266,9 @@ test('Quorums: a late, stale replica counts for a read only after it was repaire
     calls.receive('c', {
       ...headOf('c'),
       type: 'mergeResponse',
-      failure: problem,
-      isDurable: true,
+      failure: undefined,
       credit: 0,
-      isResyncing: false,
-      closedMs: 0,
-      outline: undefined,
+      results: [problem ?? { isDurable: true }],
     })
     assert.deepEqual(
       receipt?.nodes?.map(({ node }) => node),

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { type AckCheck, WriteAcks, type WriteTarget } from '../../../src/replication/coordinator/write-acks.ts'
+import { WriteAcks } from '../../../src/replication/coordinator/write-acks.ts'
+import type { AckCheck, WriteTarget } from '../../../src/replication/coordinator/write-group.ts'
 import { retryDelayMs } from '../../../src/replication/quorum.ts'
 import { failure, WriteFixture } from './write-fixture.ts'
 

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { ByteBudget } from '../../../src/base/byte-budget.ts'
 import { type ErrorCode, type Outcome, SunwiseError } from '../../../src/base/errors.ts'
-import type { WriteTarget } from '../../../src/replication/coordinator/write-acks.ts'
+import type { WriteTarget } from '../../../src/replication/coordinator/write-group.ts'
 import type {
   HintSink,
   MergeRequest,
@@ -11,6 +11,7 @@ import type {
   ReplicaWriteResponse,
   WriteRequest,
 } from '../../../src/replication/replica/replica.ts'
+import { mergeEach } from '../../../src/replication/replica/replica.ts'
 import type { Routing } from '../../../src/replication/replica/routing.ts'
 import type { Callback } from '../../../src/replication/requests.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
@@ -47,8 +48,12 @@ export class WriteFixture {
   readonly budget = new ByteBudget(10_000)
   readonly writes = new Calls<WriteRequest, ReplicaWriteResponse>()
   readonly merges = new Calls<MergeRequest, MergeResponse>()
+  /** The number of keys in each call of `mergeGroup`. */
+  readonly groupSizes: number[] = []
   /** The replicas of every key. Two groups mean that it moves. */
   groups = [['a', 'b', 'c']]
+  /** Partitions that have other replicas. */
+  readonly writersByPartition = new Map<number, string[][]>()
   epoch = 1
   readonly down = new Set<string>()
   readonly suspects = new Set<string>()
@@ -68,6 +73,14 @@ export class WriteFixture {
     of: (node: string): Replica => ({
       write: (request, _call, done) => this.writes.waiting.push({ node, request, done }),
       merge: (request, _call, done) => this.merges.waiting.push({ node, request, done }),
+      mergeGroup: ({ entries, ...common }, _call, done) => {
+        this.groupSizes.push(entries.length)
+        mergeEach(
+          entries,
+          (entry, merged) => this.merges.waiting.push({ node, request: { ...common, ...entry }, done: merged }),
+          (results) => done(undefined, results),
+        )
+      },
       read: () => assert.fail('No read is expected'),
       page: () => assert.fail('No list is expected'),
       compare: () => assert.fail('No comparison is expected'),
@@ -77,7 +90,7 @@ export class WriteFixture {
   readonly routing = (): Routing => ({
     epoch: this.epoch,
     readersOf: () => this.groups[0]!,
-    writersOf: () => this.groups,
+    writersOf: (partition) => this.writersByPartition.get(partition) ?? this.groups,
     fallbacksOf: () => ['f', 'g'],
     isSuspect: (node) => this.suspects.has(node),
     isAlive: (node) => !this.down.has(node) && !this.suspects.has(node),

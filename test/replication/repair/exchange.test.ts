@@ -104,6 +104,7 @@ class Fixture {
     },
     write: () => assert.fail('An exchange names no writes'),
     merge: () => assert.fail('This node has nothing to send'),
+    mergeGroup: () => assert.fail('This node has nothing to send'),
     page: () => assert.fail('An exchange reads no pages'),
   }
 }

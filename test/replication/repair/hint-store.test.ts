@@ -173,12 +173,9 @@ class HintFixture {
     this.calls.receive(to, {
       type: 'mergeResponse',
       ...head,
-      failure,
-      isDurable: true,
+      failure: undefined,
       credit: this.credit,
-      isResyncing: false,
-      closedMs: 0,
-      outline: undefined,
+      results: [failure ?? { isDurable: true }],
     })
     this.fixture.settle()
   }
@@ -189,7 +186,9 @@ class HintFixture {
     for (let tick = 0; tick < ticks && (this.hints.count > 0 || this.hints.isLoading); tick++) {
       this.pass()
       for (const each of this.sent.splice(0)) {
-        taken.push(`${each.to} ${textOf(each.message.key)} ${valuesOf(each.message.set).join('+')}`.trimEnd())
+        taken.push(
+          `${each.to} ${textOf(each.message.entries[0]!.key)} ${valuesOf(each.message.entries[0]!.set).join('+')}`.trimEnd(),
+        )
         this.respond(each)
       }
     }
@@ -286,11 +285,8 @@ test('HintStore: keeps a write that arrives while an earlier hint for its key is
     minEpoch: 0,
     timeoutMs: 0,
     failure: undefined,
-    isDurable: true,
     credit: 1,
-    isResyncing: false,
-    closedMs: 0,
-    outline: undefined,
+    results: [{ isDurable: true }],
   } as const
   node.calls.receive('n1', { ...written, requestId: message.requestId })
   node.hints.missed('n1', bucketId, bytesOf('b'))
@@ -406,7 +402,7 @@ test('HintStore: keeps an old hint that only a fallback has until one replica ac
   node.pass()
   const [sent] = node.sent.splice(0)
   assert.equal(sent?.to, 'n2')
-  assert.deepEqual(valuesOf(sent!.message.set), ['one'])
+  assert.deepEqual(valuesOf(sent!.message.entries[0]!.set), ['one'])
   assert.equal(node.hints.count, 1, 'The hint stays until the peer acknowledges it')
   node.respond(sent!)
   assert.equal(node.hints.count, 0)
@@ -451,7 +447,7 @@ test('HintStore: delivery stays within the repair budget', () => {
   for (let tick = 0; tick < 40; tick++) {
     node.pass()
     for (const each of node.sent.splice(0)) {
-      bytes += each.message.set.length
+      bytes += each.message.entries[0]!.set.length
       node.respond(each)
     }
   }

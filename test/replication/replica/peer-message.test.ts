@@ -7,6 +7,7 @@ import {
   comparedNodesMax,
   decodePeerMessage,
   encodePeerMessage,
+  mergeEntriesMax,
   type PeerMessage,
 } from '../../../src/replication/replica/peer-message.ts'
 import { dotsPerKeyMax } from '../../../src/versions/session-token.ts'
@@ -45,6 +46,14 @@ const failure = fc.oneof(
 
 const ack = { failure, isDurable: fc.boolean(), isResyncing: fc.boolean(), closedMs: fc.maxSafeNat() }
 
+const mergedEntry = fc.record({
+  isDurable: fc.boolean(),
+  isResyncing: fc.boolean(),
+  hadValue: fc.boolean(),
+  closedMs: fc.maxSafeNat(),
+  outline: fc.option(bytes, { nil: undefined }),
+})
+
 const arbitraryMessage = fc
   .oneof(
     fc.record({
@@ -63,20 +72,11 @@ const arbitraryMessage = fc
       bucketId,
       isChecked: fc.boolean(),
       durability,
-      key,
-      set: bytes,
+      entries: fc.array(fc.record({ key, set: bytes, term: fc.option(term, { nil: undefined }) }), {
+        minLength: 1,
+        maxLength: 3,
+      }),
       hintFor: fc.option(node, { nil: undefined }),
-    }),
-    fc.record({
-      ...head,
-      type: fc.constant('merge'),
-      bucketId,
-      isChecked: fc.boolean(),
-      durability,
-      key,
-      set: bytes,
-      hintFor: fc.constant(undefined),
-      term,
     }),
     fc.record({ ...head, type: fc.constant('read'), bucketId, key, wantsSet: fc.boolean(), term }),
     fc.record({ ...head, purpose, type: fc.constant('read'), bucketId, key, wantsSet: fc.boolean() }),
@@ -86,10 +86,16 @@ const arbitraryMessage = fc
     ),
     fc.record({
       ...head,
-      ...ack,
       type: fc.constant('mergeResponse'),
+      failure,
       credit: fc.nat(0xffff),
-      outline: fc.option(bytes, { nil: undefined }),
+      results: fc.array(
+        fc.oneof(
+          mergedEntry,
+          failure.filter((each) => each !== undefined),
+        ),
+        { maxLength: 3 },
+      ),
     }),
     fc.record({
       ...head,
@@ -225,7 +231,7 @@ test('decodePeerMessage() refuses empty and oversized keys', () => {
   }
 })
 
-test('decodePeerMessage() refuses oversized comparisons and invalid hint targets', () => {
+test('decodePeerMessage() refuses oversized comparisons and merges, and invalid hint targets', () => {
   const isTaken = (message: PeerMessage): boolean => decodePeerMessage(encodePeerMessage(message)) !== undefined
   const head = { requestId: 1, ...epochs, timeoutMs: 1 } as const
   const compare = {
@@ -244,9 +250,12 @@ test('decodePeerMessage() refuses oversized comparisons and invalid hint targets
     bucketId: 1,
     isChecked: false,
     durability: 'sync',
-    key: Uint8Array.of(1),
   } as const
-  const hintFor = (name: string): boolean => isTaken({ ...write, set: new Uint8Array(8), hintFor: name })
+  const entry = { key: Uint8Array.of(1), set: new Uint8Array(8) }
+  const hasEntries = (length: number): boolean =>
+    isTaken({ ...write, entries: Array.from({ length }, () => entry), hintFor: undefined })
+  assert.deepEqual([0, 1, mergeEntriesMax, mergeEntriesMax + 1].map(hasEntries), [false, true, true, false])
+  const hintFor = (name: string): boolean => isTaken({ ...write, entries: [entry], hintFor: name })
   assert.ok(hintFor('n'.repeat(Limits.hintTargetBytesMax)))
   assert.ok(!hintFor('n'.repeat(Limits.hintTargetBytesMax + 1)))
   assert.ok(!hintFor(''))
@@ -281,11 +290,8 @@ test('decodePeerMessage() decodes unknown error codes as INTERNAL', () => {
     minEpoch: 1,
     timeoutMs: 0,
     failure: { code: 'TIMEOUT', outcome: 'unknown' },
-    isDurable: false,
     credit: 0,
-    isResyncing: false,
-    closedMs: 0,
-    outline: undefined,
+    results: [],
   })
   encoded[21] = 'X'.charCodeAt(0)
   const decoded = decodePeerMessage(encoded)
@@ -296,7 +302,7 @@ test('decodePeerMessage() decodes unknown error codes as INTERNAL', () => {
 test('encodePeerMessage() is the protocol between nodes: its bytes never change', () => {
   const hexOf = (message: PeerMessage): string => Buffer.from(encodePeerMessage(message)).toString('hex')
   const common = { requestId: 0x0102_0304, epoch: 5, minEpoch: 4, timeoutMs: 6 }
-  const start = '07TT0000 04030201 05000000 04000000 06000000'
+  const start = '08TT0000 04030201 05000000 04000000 06000000'
   const expected = (type: string, rest: string): string => (start.replace('TT', type) + rest).replaceAll(' ', '')
   assert.equal(
     hexOf({
@@ -305,11 +311,10 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
       bucketId: 7,
       isChecked: true,
       durability: 'sync',
-      key: Uint8Array.of(0xaa),
-      set: Uint8Array.of(0xbb, 0xcc),
+      entries: [{ key: Uint8Array.of(0xaa), set: Uint8Array.of(0xbb, 0xcc) }],
       hintFor: 'n1',
     }),
-    expected('01', '07000000 03 02 0000 01000000 aa 02000000 bbcc 02000000 6e31'),
+    expected('01', '07000000 03 02 0100 01000000 aa 02000000 bbcc 00 02000000 6e31'),
   )
   assert.equal(
     hexOf({ ...common, type: 'read', bucketId: 7, key: Uint8Array.of(0xaa), wantsSet: true }),
@@ -331,7 +336,7 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
     key: Uint8Array.of(0xaa),
     wantsSet: true,
   })
-  assert.equal(ofRepair.slice(0, 8), '07020200')
+  assert.equal(ofRepair.slice(0, 8), '08020200')
   const dots = [{ high: 2, low: 1, counter: 2 ** 32 + 3 }]
   assert.equal(
     hexOf({ ...common, type: 'read', bucketId: 7, key: Uint8Array.of(0xaa), wantsSet: false, dots }),
@@ -347,26 +352,23 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
       ...common,
       type: 'mergeResponse',
       failure: { code: 'CLOSED', outcome: 'none' },
-      isDurable: false,
       credit: 3,
-      isResyncing: false,
-      closedMs: 0,
-      outline: undefined,
+      results: [],
     }),
-    expected('03', '06 434c4f534544 00 000000 00 00 0300 0000000000000000'),
+    expected('03', '06 434c4f534544 00 000000 00 0300 0000'),
   )
   assert.equal(
     hexOf({
       ...common,
       type: 'mergeResponse',
       failure: undefined,
-      isDurable: true,
       credit: 0,
-      isResyncing: true,
-      closedMs: 2 ** 32 + 9,
-      outline: Uint8Array.of(0xbb),
+      results: [
+        { isDurable: true, isResyncing: true, closedMs: 2 ** 32 + 9, outline: Uint8Array.of(0xbb) },
+        { code: 'CLOSED', outcome: 'none' },
+      ],
     }),
-    expected('03', '00 07 0000 0900000001000000 01000000 bb'),
+    expected('03', '00 0000 0200 00 07 0900000001000000 01000000 bb 06 434c4f534544 00 000000 00'),
   )
   const few = { code: 'CLOSED', outcome: 'partial', quorum: { needed: 3, acks: 1, replicas: 5 } } as const
   assert.equal(
@@ -374,13 +376,10 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
       ...common,
       type: 'mergeResponse',
       failure: few,
-      isDurable: false,
       credit: 3,
-      isResyncing: false,
-      closedMs: 0,
-      outline: undefined,
+      results: [],
     }),
-    expected('03', '06 434c4f534544 01 030105 00 00 0300 0000000000000000'),
+    expected('03', '06 434c4f534544 01 030105 00 0300 0000'),
   )
   assert.equal(
     hexOf({
@@ -467,8 +466,15 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
     expected('02', '07000000 05 00 0000 01000000 aa 0900000001000000'),
   )
   assert.equal(
-    hexOf({ ...ofKey, type: 'merge', isChecked: false, durability: 'sync', set: entries, hintFor: undefined }),
-    expected('01', '07000000 04 02 0000 01000000 aa 02000000 ccdd 0900000001000000'),
+    hexOf({
+      ...ofKey,
+      type: 'merge',
+      isChecked: false,
+      durability: 'sync',
+      entries: [{ ...ofKey, set: entries }],
+      hintFor: undefined,
+    }),
+    expected('01', '07000000 00 02 0100 01000000 aa 02000000 ccdd 01 0900000001000000'),
   )
   assert.equal(
     hexOf({ ...found, digest: { low: 1, high: 2 }, set: undefined, promised: term }),
@@ -511,7 +517,12 @@ const forward = {
 test("decodePeerMessage() takes no message about a bucket that is another node's own", () => {
   const head = { requestId: 1, epoch: 1, minEpoch: 1, timeoutMs: 1000, key: bytesOf('key') }
   const isTaken = (bucketId: number): readonly boolean[] => {
-    const write = { isChecked: false, durability: 'sync', set: emptySet, hintFor: undefined } as const
+    const write = {
+      isChecked: false,
+      durability: 'sync',
+      entries: [{ ...head, set: emptySet }],
+      hintFor: undefined,
+    } as const
     const mutation = new Uint8Array(0)
     return [
       encodePeerMessage({ ...head, ...write, type: 'merge', bucketId }),

@@ -95,11 +95,13 @@ export class Ambushes {
 
   #spring(from: string, to: string, bytes: Uint8Array): void {
     const message = decodePeerMessage(bytes.subarray(dataBodyStart))
-    if ((message?.type !== 'read' && message?.type !== 'merge') || !hasLeader(message.term ?? 0)) return
+    if (message?.type !== 'read' && message?.type !== 'merge') return
+    const { key, term = 0 } = message.type === 'merge' ? message.entries[0]! : message
+    if (!hasLeader(term)) return
     const named = (name: string): SimNode => this.#sim.nodes.find((node) => node.name === name)!
     const moments: Moment[] = [message.type]
     if (message.type === 'merge') {
-      const merge = { atMs: this.#sim.events.nowMs, key: String(message.key) }
+      const merge = { atMs: this.#sim.events.nowMs, key: String(key) }
       if (merge.atMs === this.#lastMerge.atMs && merge.key !== this.#lastMerge.key) moments.push('nextKey')
       this.#lastMerge = merge
     }

@@ -286,11 +286,15 @@ export class SimNode {
       repairBytesPerSecond: this.#options.repairBytesPerSecond,
       hintBytesMax: this.#options.hintBytesMax,
       sharedRouting,
-      // As between a worker and the node thread, anything may happen before a group is sent.
-      defer: (flush) =>
-        events.after(this.#options.isSteady ? 0 : this.#random.fraction() * iterationMsMax, () => {
+      // As between a worker and the node thread, anything may happen before a group is sent. Some
+      // groups are sent at once, as full ones are, so that faults can also strike between two keys.
+      defer: (flush) => {
+        const delayMs = this.#options.isSteady ? 0 : (2 * this.#random.fraction() - 1) * iterationMsMax
+        if (delayMs < 0) return flush()
+        events.after(delayMs, () => {
           if (this.#run?.node === node) this.act(flush)
-        }),
+        })
+      },
       sessionBytesMax: this.#options.sessionBytesMax,
       adopted: ({ buckets, nextBucketId }) =>
         this.#adoptBuckets({ live: new Set(buckets.map(({ id }) => id)), below: nextBucketId }),

@@ -160,7 +160,7 @@ test('Strong buckets: a read transaction and single reads see two writes in the 
   const { deliver } = sim.network
   sim.network.deliver = (from, to, bytes) => {
     const message = bytes[0] === Channel.data ? decodePeerMessage(bytes.subarray(dataBodyStart)) : undefined
-    const isOfA = message?.type === 'merge' && Buffer.from(message.key).toString() === a
+    const isOfA = message?.type === 'merge' && message.entries.some(({ key }) => Buffer.from(key).toString() === a)
     const isLate = isOfA || ((message?.type === 'read' || message?.type === 'confirm') && to === leader.name)
     sim.events.after(isLate ? 2000 : 0, () => deliver(from, to, bytes))
   }
