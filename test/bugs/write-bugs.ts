@@ -8,7 +8,9 @@ import { type QuorumWrite, QuorumWrites } from '../../src/replication/coordinato
 import { ResponseBuilder } from '../../src/replication/coordinator/response-builder.ts'
 import { OpenSession } from '../../src/replication/coordinator/sessions.ts'
 import { WriteAcks } from '../../src/replication/coordinator/write-acks.ts'
+import { hasWriters } from '../../src/replication/coordinator/write-group.ts'
 import { WriteNaming } from '../../src/replication/coordinator/write-naming.ts'
+import { RemoteReplica } from '../../src/replication/replica/remote-replica.ts'
 import { StallWatch } from '../../src/replication/stall-watch.ts'
 import { ShardResponses } from '../../src/shard/shard-responses.ts'
 import { isLeftOut, isPurgeable } from '../../src/storage/purgeable.ts'
@@ -126,6 +128,27 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
     name: 'ignores the latest stamp of a session',
     plant: () => wrapGetter(OpenSession, 'latestUs', () => 0),
     foundBySeed: 15,
+  },
+
+  // Groups.
+  {
+    name: 'takes the result of the first key of a group for all keys',
+    plant: () =>
+      wrap(RemoteReplica, 'mergeGroup', (original, request, call, done) =>
+        original(request, call, (error, results) => done(error, results?.map(() => results[0]!))),
+      ),
+    test: {
+      file: 'test/sim/cluster/write-groups.test.ts',
+      name: 'Write groups: only the key that the naming replica had missed takes a second pass',
+    },
+  },
+  {
+    name: 'groups writes that have different replicas',
+    plant: () => wrapFunction(hasWriters, () => true),
+    test: {
+      file: 'test/sim/cluster/write-groups.test.ts',
+      name: 'Write groups: each key reaches its own replicas in a larger cluster',
+    },
   },
 
   // Clients that give up.
