@@ -30,6 +30,8 @@ export const silenceMs = 1500
 const overdueMs = 250
 /** Time in which a healthy member responds to a ping. */
 const pongMs = 150
+/** Time for which an overdue response is remembered. A slow link gives another one with each idle ping. */
+const slowMemoryMs = 3000
 /** Time without a response after which an idle member is pinged. */
 const idleMs = 1000
 /** Maximum number of idle members that are pinged per `idleMs`. Larger clusters take longer. */
@@ -47,6 +49,9 @@ type Peer = {
   /** Since when a response is expected. Infinite if none is. */
   expectedMs: number
   pingedMs: number
+  /** The latest wait for an overdue response, and when it ended. */
+  slowWaitMs: number
+  slowAtMs: number
 }
 
 export class Reachability {
@@ -70,6 +75,8 @@ export class Reachability {
       isSilent: false,
       respondedMs: Number.NEGATIVE_INFINITY,
       expectedMs: Number.POSITIVE_INFINITY,
+      slowWaitMs: 0,
+      slowAtMs: 0,
       // Spreads the first pings over one interval.
       pingedMs: this.#awakeMs - (intervalMs * index) / others.length,
     })
@@ -99,10 +106,19 @@ export class Reachability {
     return this.stateOf(nodeId) === 'suspect'
   }
 
-  /** Returns whether a node has let a request and a ping wait. It may be about to become silent. */
+  /**
+   * Returns whether a node has let a request and a ping wait. It may be about to become silent. If
+   * all members have been slow of late, the network or this node is, and each gets that much longer.
+   */
   isOverdue(nodeId: string): boolean {
-    const peer = this.#peers.get(nodeId)
-    return peer !== undefined && this.#awakeMs - peer.expectedMs >= overdueMs + pongMs
+    const lateMs = this.#awakeMs - (this.#peers.get(nodeId)?.expectedMs ?? this.#awakeMs) - overdueMs - pongMs
+    if (lateMs < 0) return false
+    const responding = [...this.#peers.values()].filter(({ isSilent }) => !isSilent)
+    return responding.length === 0 || responding.some((peer) => lateMs >= this.#recentWaitMs(peer))
+  }
+
+  #recentWaitMs({ slowWaitMs, slowAtMs }: Peer): number {
+    return this.#awakeMs - slowAtMs < slowMemoryMs ? slowWaitMs : 0
   }
 
   /** Call this with each request to a node. */
@@ -115,6 +131,11 @@ export class Reachability {
   responded(nodeId: string): void {
     const peer = this.#peers.get(nodeId)
     if (peer === undefined) return
+    const waitMs = this.#awakeMs - peer.expectedMs
+    if (!peer.isSilent && waitMs >= overdueMs) {
+      peer.slowWaitMs = waitMs
+      peer.slowAtMs = this.#awakeMs
+    }
     peer.isSilent = false
     peer.respondedMs = this.#awakeMs
     peer.expectedMs = Number.POSITIVE_INFINITY

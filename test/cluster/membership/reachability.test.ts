@@ -96,3 +96,26 @@ test('Reachability: a lost member is suspect at once, gets no pings while dead, 
   fixture.pass(250)
   assert.ok(fixture.reachability.isAlive('p0'))
 })
+
+test('Reachability: a member is overdue later only while all members respond late', () => {
+  for (const [slow, idleMs, expectedMs] of [
+    [['p0'], 0, 400],
+    [['p0', 'p1'], 0, 1000],
+    [['p0', 'p1'], 3000, 400],
+  ] as const) {
+    const fixture = new Fixture(2)
+    const { reachability, mute } = fixture
+    for (const peer of slow) reachability.requested(peer)
+    for (const peer of slow) mute.add(peer)
+    fixture.pass(600)
+    for (const peer of slow) reachability.responded(peer)
+    mute.clear()
+    fixture.pass(idleMs)
+    mute.add('p0')
+    reachability.requested('p0')
+    fixture.pass(expectedMs - tickMs)
+    assert.equal(reachability.isOverdue('p0'), false)
+    fixture.pass(tickMs)
+    assert.equal(reachability.isOverdue('p0'), true)
+  }
+})

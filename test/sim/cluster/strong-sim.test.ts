@@ -186,7 +186,7 @@ test('Strong buckets: writes complete on links so slow that every leader seems s
   const { sim, client, leader, second, third } = simCluster('slow links')
   for (const from of sim.nodes) for (const to of sim.nodes) sim.network.lag(from.name, to.name, 300)
   for (let round = 0; round < 5; round++) {
-    const writes = [leader, second, third].map((at) => client.begin(at, key, `${round}`, { timeoutMs: 15_000 }))
+    const writes = [leader, second, third].map((at) => client.begin(at, key, `${round}`))
     sim.pass(15_000)
     assert.deepEqual(
       writes.map(({ error, isDone }) => error?.code ?? (isDone ? 'done' : 'pending')),
