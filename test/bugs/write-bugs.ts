@@ -135,7 +135,12 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
     name: 'takes the result of the first key of a group for all keys',
     plant: () =>
       wrap(RemoteReplica, 'mergeGroup', (original, request, call, done) =>
-        original(request, call, (error, results) => done(error, results?.map(() => results[0]!))),
+        original(request, call, (error, results) =>
+          done(
+            error,
+            results?.map(() => results[0]!),
+          ),
+        ),
       ),
     test: {
       file: 'test/sim/cluster/write-groups.test.ts',

@@ -316,7 +316,11 @@ test('ClusterSim: a restarted node ignores late responses to its previous proces
     if (response !== undefined) sim.network.send(to, from, Uint8Array.of(Channel.data, ...response))
     return false
   })
-  for (const key of keys) put(key)
+  // One after another, so that each write has a message and an id of its own.
+  for (const key of keys) {
+    put(key)
+    sim.pass(20)
+  }
   sim.pass(100)
   assert.equal(lateResponses.size, keys.length)
   first!.kill()

@@ -332,6 +332,7 @@ export class ClusterSim {
           sessionBytesMax: options.sessionBytesMax ?? Limits.sessionBytesMax,
           syncIntervalMs: options.syncIntervalMs ?? 100,
           isSteady: options.isSteady ?? false,
+          hasFaults: options.faults.length > 0,
           commitMsMax: options.commitMsMax,
           died: (node) => this.#startLater(node),
         }),

@@ -66,6 +66,7 @@ export type SimNodeOptions = {
    * random.
    */
   readonly isSteady: boolean
+  readonly hasFaults: boolean
   /** Maximum time that the node's commits to its catalog take. Undefined: they end at once. */
   readonly commitMsMax?: number | undefined
   /** Called when the process exits by itself, for example after a disk error. */
@@ -289,9 +290,8 @@ export class SimNode {
       // As between a worker and the node thread, anything may happen before a group is sent. Some
       // groups are sent at once, as full ones are, so that faults can also strike between two keys.
       defer: (flush) => {
-        const delayMs = this.#options.isSteady ? 0 : (2 * this.#random.fraction() - 1) * iterationMsMax
-        if (delayMs < 0) return flush()
-        events.after(delayMs, () => {
+        if (this.#options.hasFaults && this.#random.fraction() < 0.5) return flush()
+        events.after(this.#options.isSteady ? 0 : this.#random.fraction() * iterationMsMax, () => {
           if (this.#run?.node === node) this.act(flush)
         })
       },
