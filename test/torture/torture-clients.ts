@@ -86,6 +86,8 @@ export class TortureClients {
   readonly #agent = new Agent({ keepAlive: true })
   #load: Load | undefined
   #sessions = 0
+  /** The writes that only one node has acknowledged, with its id. */
+  readonly #soleHolders = new Map<WriteRecord, string>()
 
   constructor(options: ClientsOptions) {
     this.#options = options
@@ -209,6 +211,13 @@ export class TortureClients {
     return { context: contextOf(response), response: observation }
   }
 
+  /** These nodes have lost their disks. A write that only one of them had acknowledged may be gone. */
+  noteLostDisks(nodeIds: ReadonlySet<string>): void {
+    for (const [write, holder] of this.#soleHolders) {
+      if (nodeIds.has(holder)) Object.assign(write, { outcome: 'maybe', endedMs: Infinity })
+    }
+  }
+
   /** Sends a write. If it has an identity, repeats it at any node while its outcome is unknown. */
   async #write(
     first: TorturedNode,
@@ -221,7 +230,7 @@ export class TortureClients {
     const method = write.kind === 'put' ? 'PUT' : 'DELETE'
     stats.writes++
     for (let repeats = 0, at = first; ; repeats++) {
-      const path = `${pathOf(write.key)}${query}${repeats > 0 && identity === 'id' ? '&repeat=1' : ''}`
+      const path = `${pathOf(write.key)}${query}&receipt=1${repeats > 0 && identity === 'id' ? '&repeat=1' : ''}`
       const headers = { ...headersOf(session), ...request.headers }
       const waitMs = random.chance(1, impatientOneIn) ? random.between(1, impatienceMsMax) : patienceMs
       this.#record(request, await this.#sendRequest(at, method, path, body, headers, waitMs), session)
@@ -248,7 +257,9 @@ export class TortureClients {
     }
     goOn(session, response)
     if (session !== undefined) write.session = session.id
-    const acks = acksOf(receiptOf(response), level, defaultSpace)
+    const receipt = receiptOf(response)
+    if (receipt.nodes?.length === 1) this.#soleHolders.set(write, receipt.nodes[0]!.node)
+    const acks = acksOf(receipt, level, defaultSpace)
     const majority = acksAt('quorum', defaultSpace)
     write.outcome = 'acked'
     write.endedMs = nowMs()

@@ -89,6 +89,8 @@ export class TortureRun implements AsyncDisposable {
   readonly #options: RunOptions
   readonly #random: SeededRandom
   readonly #beganMs = performance.now()
+  /** Ids of the nodes whose disk was wiped or replaced by an old one in this round. */
+  readonly #lostDisks = new Set<string>()
   /** The final state of each round, with the history to check it against. */
   readonly #settled: { readonly history: History; readonly observations: readonly FinalObservation[] }[] = []
   /** The strong clients of each round that was right. */
@@ -145,6 +147,7 @@ export class TortureRun implements AsyncDisposable {
     const round = ++this.rounds
     const { cluster, stats, refusals } = this
     const history = new History()
+    this.#lostDisks.clear()
     const keys = Array.from({ length: keysPerRound }, (_, index) => `{t${index % tags}}${round}/${index}`)
     const random = this.#options.random.fork(`round ${round}`)
     const nowMs = (): number => this.nowMs
@@ -167,6 +170,7 @@ export class TortureRun implements AsyncDisposable {
       // Waits until short-lived values have expired on all clocks. Until then, replicas may differ.
       await sleep(Math.max(0, expiredMs - this.nowMs))
       const observations = await finalObservations(cluster, history, keys, nowMs)
+      clients.noteLostDisks(this.#lostDisks)
       history.check(observations, true, this.#clocks)
       this.#settled.push({ history, observations })
       this.#strong.push(strong)
@@ -324,6 +328,7 @@ export class TortureRun implements AsyncDisposable {
       await sleep(downMs * 2)
       return cluster.resume(node)
     }
+    if (kind === 'wipe' || kind === 'snapshot') this.#lostDisks.add(node.nodeId)
     if (kind === 'restart') await cluster.stop(node)
     else await cluster.kill(node)
     if (kind === 'skew') node.clockOffsetMs = Math.round((this.#random.fraction() - 0.5) * skewMsMax)
