@@ -4,12 +4,13 @@
  *
  * This is the search of Wing and Gong, with Lowe's memory of visited positions. It goes depth
  * first, but leaves an expensive position for later instead of exhausting it. Keys
- * that no transaction connects are checked separately. Three rules keep the search short, and none
+ * that no transaction connects are checked separately. Four rules keep the search short, and none
  * changes its verdict:
  *
  *   - Calls that saw ETags of one key are tried in the order of these ETags.
  *   - A read that fits the present state is placed at once, without alternatives.
  *   - A call with an unknown outcome is placed only directly before a call that it can affect.
+ *   - Of equal calls with unknown outcomes, the one that started first is placed first.
  */
 import { apply, type Call, isWrite, type State } from './model.ts'
 
@@ -172,13 +173,12 @@ class Search {
   #deepest: Position
 
   constructor(calls: readonly Call[], keys: readonly string[], stepsMax: number) {
-    const isTimed = calls.some((call) => call.operations.some((each) => 'expiry' in each && each.expiry !== undefined))
     this.#entries = calls.map((call, id) => ({
       id,
       call,
       keys: keysOf(call),
       ranks: ranksOf(call),
-      signature: call.outcome.kind === 'unknown' ? JSON.stringify([call.operations, isTimed && call.startedAt]) : '',
+      signature: call.outcome.kind === 'unknown' ? JSON.stringify(call.operations) : '',
     }))
     this.#keys = keys
     this.#stepsMax = stepsMax
@@ -294,11 +294,11 @@ class Search {
     visited.add(this.#stateName(from.state), from.optional)
     const queue: Detour[] = [{ position: from, chain: [] }]
     for (const { position, chain } of queue) {
-      const tried = new Set<string>()
-      for (const entry of usable.toReversed()) {
+      /** By signature, the call that started first. */
+      const firsts = new Map<string, Entry>()
+      for (const entry of usable.toReversed()) if (!chain.includes(entry)) firsts.set(entry.signature, entry)
+      for (const entry of firsts.values()) {
         if (this.steps > this.#stepsMax) return
-        if (chain.includes(entry) || tried.has(entry.signature)) continue
-        tried.add(entry.signature)
         for (const state of this.#apply(position.state, entry, from.until)) {
           const optional = position.optional.filter((other) => other !== entry)
           if (!visited.add(this.#stateName(state), optional)) continue
