@@ -173,8 +173,15 @@ export class Forwards {
       if (deadlineMs <= nowMs) this.#fail(forward, timedOut(forward))
       else if (attempt !== undefined && this.#seemsSilent(attempt.node) && !this.#isProtected(forward, attempt.node)) {
         this.#tryAnother(forward, attempt.node)
-      } else if (retryAtMs <= nowMs) this.#attempt(forward)
+      } else if (retryAtMs <= nowMs || this.#isOvertaken(forward)) this.#attempt(forward)
     }
+  }
+
+  /** Whether another node has become the leader since the latest attempt. */
+  #isOvertaken({ attempt, partition, bucket }: Forward): boolean {
+    const { promises, routing } = this.#options
+    const term = promises.of(partition, bucket.n)
+    return attempt !== undefined && term > attempt.term && leaderOf(routing(), partition, term) !== attempt.node
   }
 
   #seemsSilent(node: string): boolean {

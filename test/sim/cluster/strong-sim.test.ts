@@ -209,6 +209,16 @@ test('Strong buckets: lost messages of a step hold up its partition for less tha
   }
 })
 
+test('Strong buckets: a lost request goes to a new leader as soon as its node knows of one', () => {
+  const { sim, client, leader, second, third } = simCluster('lost request')
+  tapData(sim, ({ type }, { to }) => type !== 'forward' || to !== leader.name)
+  const lost = client.begin(second, key, 'second')
+  sim.network.cut(third.name, leader.name)
+  client.put(third, key, 'third')
+  assert.ok(sim.passUntil(() => lost.isDone, 200))
+  assert.equal(lost.error, undefined)
+})
+
 test('Strong buckets: a node whose clock is an hour behind reaches the leader', () => {
   const { sim, client, third } = simCluster('clock behind', { nodes: 4 })
   const other = sim.nodes.find((node) => !sim.replicasOf(key).includes(node))!
