@@ -218,6 +218,15 @@ export const Limits = {
    * gigabit link, which leaves the rest to requests. 100 GiB move in less than an hour.
    */
   repairBytesPerSecondDefault: 32 * MiB,
+  /** Tables that a node receives at a time. Each waits in memory until it is written. */
+  ingestsMax: 4,
+  /** Size of a received table: this share of a shard's memory, at most `ingestBytesMax`. */
+  ingestShare: 1 / 64,
+  ingestBytesMax: 16 * MiB,
+  /** Size of one chunk of a transfer, unless it has only one key. */
+  transferChunkBytesMax: 256 * KiB,
+  /** Keys of a received table that are merged at a time, because the replica holds them already. */
+  transferMergesMax: 256,
   /**
    * Requests of one thread that can wait for shards. Further ones get 503 OVERLOADED with outcome
    * none.

@@ -25,7 +25,7 @@ import { isRetiredBucket, type Topology } from './cluster/topology/topology.ts'
 import { TopologyLog } from './cluster/topology/topology-log.ts'
 import { CatalogTopologyLogStore } from './cluster/topology/topology-log-store.ts'
 import { type Durability, Limits } from './config.ts'
-import type { Catalog, Clock, Logger, Network, Random, Shards } from './env.ts'
+import type { Catalog, Clock, Crc32, Logger, Network, Random, Shards } from './env.ts'
 import { Coordinator } from './replication/coordinator/coordinator.ts'
 import { Quorums } from './replication/coordinator/quorums.ts'
 import type { Defer } from './replication/coordinator/read-groups.ts'
@@ -85,6 +85,7 @@ export type NodeOptions = {
   readonly shards: Shards
   readonly readerOf: (shard: number) => KeyReader
   readonly hashSeed: HashSeed
+  readonly crc32: Crc32
   readonly clusterKey: Uint8Array
   readonly durability: Durability
   /** Limit for values, in bytes. Buckets may only lower it. Default: `Limits.valueBytesDefault`. */
@@ -329,7 +330,7 @@ export class Node {
     const lead: Leader['lead'] = (...request) => leader.lead(...request)
     this.#server = new ReplicaServer({ ...common, lead, bootId, localShards, credit, repairFirst, dropsOf })
     const liveBuckets = (): Iterable<Bucket> => this.#buckets.values()
-    this.transfers = new Transfers({ ...common, buckets: liveBuckets })
+    this.transfers = new Transfers({ ...common, localShards, buckets: liveBuckets })
     this.#rollback = new RollbackCheck({
       self: nodeId,
       actor: options.actor,

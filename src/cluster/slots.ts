@@ -58,3 +58,9 @@ export function shardOfPartition(partition: number, shards: number): number {
 export function firstPartitionOfShard(shard: number, shards: number): number {
   return Math.ceil((shard * Limits.partitions) / shards)
 }
+
+/** Returns the slot of a key, or -1 if the key does not belong to the partition. */
+export function slotInPartition(partition: number, key: Uint8Array, start: number, end: number): number {
+  const slot = slotOfKey(key, start, end)
+  return partitionOfSlot(slot) === partition ? slot : -1
+}

@@ -68,6 +68,18 @@
  *                 -> u64 x count: the actor's highest counter seen in this partition and in those
  *                    after it, or 0
  *
+ * These verbs store what a transfer has received (storage/partitions/ingests.ts):
+ *
+ *     addChunk    u32 id, u32 index, u32 bucketId, u32 checksum | chunk (storage/tables/ingest.ts)
+ *                 -> u8 1 if the ingest has enough for a table
+ *     ingest      u32 id
+ *                 -> empty, once the table is durable
+ *     unmerged    u32 id
+ *                 -> the next keys that the table lacks, each { u32 bucketId, entry of its chunk }.
+ *                    Empty at the end
+ *     discard     u32 id
+ *                 -> empty
+ *
  * List command: returns keys from one partition on, until a work limit is reached.
  *
  *      0 u8 kind   1 u8 ListFlag   2 u16 partition   4 u32 requestId   8 u32 bucketId
@@ -171,6 +183,10 @@ export const CompareVerb = {
   trace: 7,
   isWhole: 8,
   counters: 9,
+  addChunk: 10,
+  ingest: 11,
+  unmerged: 12,
+  discard: 13,
 } as const
 
 /**

@@ -56,6 +56,9 @@ export class PartitionCompare {
       return Uint8Array.from({ length: payload[0] ?? 1 }, (_, index) => this.#trace(partition + index))
     if (verb === CompareVerb.isWhole) return this.#isWhole(partition, payload)
     if (verb === CompareVerb.counters) return this.#counters(partition, payload)
+    if (verb >= CompareVerb.addChunk) return this.#ingest(verb, partition, payload, done)
+    if (verb !== CompareVerb.dotSet && verb !== CompareVerb.resync && this.#store.ingests.isChanging(partition))
+      throw changing(partition)
     const dotSet = this.#store.dotSetOf(partition)
     if (dotSet === undefined) {
       if (verb === CompareVerb.dotSet) return nothing
@@ -79,26 +82,49 @@ export class PartitionCompare {
     }
   }
 
+  #ingest(verb: number, partition: number, payload: Uint8Array, done: Done): Uint8Array | undefined {
+    const { ingests } = this.#store
+    const reader = new ByteReader(payload)
+    const id = reader.u32()
+    switch (verb) {
+      case CompareVerb.addChunk: {
+        const index = reader.u32()
+        const chunk = { partition, bucketId: reader.u32(), checksum: reader.u32() }
+        return Uint8Array.of(ingests.add(id, index, chunk, reader.view(reader.remaining)) ? 1 : 0)
+      }
+      case CompareVerb.ingest:
+        ingests.commit(id, (error) => done(error, nothing))
+        return undefined
+      case CompareVerb.unmerged:
+        return ingests.nextUnmerged(id)
+      case CompareVerb.discard:
+        ingests.discard(id)
+        return nothing
+      default:
+        throw new SunwiseError('UNPROCESSABLE', `Unknown partition query ${verb}`)
+    }
+  }
+
   #children(partition: number, payload: Uint8Array, done: Done): Uint8Array | undefined {
     const nodes = numbersOf(payload, treeNodes - treeLeaves)
     const { trees } = this.#store.partitions
     const present = trees.treeOf(partition)
     if (present !== undefined) return childrenOf(present, nodes)
-    const later = this.#later(done)
+    const later = this.#later(partition, done)
     trees.query(partition, (error, tree) => later(error, error === undefined ? childrenOf(tree, nodes) : nothing))
     return undefined
   }
 
   #leafKeys(partition: number, payload: Uint8Array, done: Done): undefined {
     const leaves = numbersOf(payload, treeLeaves)
-    const later = this.#later(done)
+    const later = this.#later(partition, done)
     this.#leafQueries.query(partition, leaves, (error, keys) =>
       later(error, error === undefined ? keys.encode() : nothing),
     )
   }
 
   /** Counts a waiting query until `done` is called. @throws OVERLOADED */
-  #later(done: Done): Done {
+  #later(partition: number, done: Done): Done {
     if (this.#waiting >= Limits.shardComparesPendingMax) {
       throw new SunwiseError(
         'OVERLOADED',
@@ -108,7 +134,7 @@ export class PartitionCompare {
     this.#waiting++
     return (error, result) => {
       this.#waiting--
-      done(error, result)
+      done(this.#store.ingests.isChanging(partition) ? changing(partition) : error, result)
     }
   }
 
@@ -183,6 +209,10 @@ export class PartitionCompare {
 function childrenOf(tree: HashTree, nodes: readonly number[]): Uint8Array {
   const lanes = tree.children(nodes)
   return new Uint8Array(lanes.buffer, lanes.byteOffset, lanes.byteLength)
+}
+
+function changing(partition: number): SunwiseError {
+  return new SunwiseError('NOT_READY', `Cannot compare partition ${partition}: it is receiving a table; try again`)
 }
 
 function malformed(fault: DotSetFault): SunwiseError {

@@ -238,6 +238,7 @@ export class Shard {
    */
   flush(): void {
     this.store.flush()
+    this.store.ingests.advance()
     this.#partitions.respondToTrack()
     this.#isDelayed = this.store.budget.isDelayed(this.#clock.monotonicMs())
     if (this.#waiting.retryParked()) this.store.flush()

@@ -38,6 +38,7 @@ import { ExpirySweep } from './memory/expiry-sweep.ts'
 import { HashIndex } from './memory/hash-index.ts'
 import { LiveRecords } from './memory/live-records.ts'
 import { StagedRecords } from './memory/staged-records.ts'
+import { Ingests } from './partitions/ingests.ts'
 import { PartitionPasses } from './partitions/partition-passes.ts'
 import { RecordHasher } from './partitions/record-hasher.ts'
 import { ShardPartitions } from './partitions/shard-partitions.ts'
@@ -147,6 +148,8 @@ export class Store {
   readonly passes: PartitionPasses
   /** Partitions that have replicas on other nodes, or have moved there. */
   readonly partitions: ShardPartitions
+  /** Tables that transfers bring. */
+  readonly ingests: Ingests
 
   readonly recycler: Recycler
   readonly budget: MemoryBudget
@@ -183,6 +186,7 @@ export class Store {
     // These parts use the store itself. The type of their parameter lists what they use.
     this.passes = new PartitionPasses(this)
     this.partitions = new ShardPartitions(this)
+    this.ingests = new Ingests(this)
     this.recycler = new Recycler(this)
     this.budget = new MemoryBudget(this)
     this.sweep = new ExpirySweep(this)
@@ -261,12 +265,17 @@ export class Store {
    * `step` does not help.
    */
   get waitsForJob(): boolean {
-    return this.hasRecovered && this.#flusher.isWaiting
+    return this.hasRecovered && (this.#flusher.isWaiting || (this.ingests.isWriting && this.#flusher.isDue))
   }
 
-  /** Whether a flush is running that may have read the index earlier. */
+  /** Whether a flush or an ingest is running, whose table may have records that were dropped since. */
   get isFlushing(): boolean {
-    return this.hasRecovered && this.#flusher.isFlushing
+    return this.hasRecovered && (this.#flusher.isFlushing || this.ingests.isWriting)
+  }
+
+  /** Whether a flush is in progress or about to begin. */
+  get wantsFlush(): boolean {
+    return this.#flusher.isFlushing || (this.#flusher.isIdle && this.#flusher.isDue)
   }
 
   /** Number of times that the log or the tables ran out of disk space. */
@@ -635,7 +644,7 @@ export class Store {
       else {
         // Other nodes store this position. Syncs of control records alone leave it unchanged, so
         // that an idle cluster stores nothing.
-        if (through > this.#synced) this.#positions[ControlWord.syncedPosition / 2] = this.log.syncedPosition
+        if (through > this.#synced) this.announcePosition()
         this.#synced = through
         this.#publish(through)
         BUG: if (plantedBug === 'publishes writes that came after a sync began') this.#publish(this.#written)
@@ -643,8 +652,14 @@ export class Store {
       }
       // A sync on the thread pool ends in a later iteration, so continue from here.
       if (isLate && failure === undefined) this.flush()
+      if (isLate) this.ingests.advance()
     })
     finished = true
+  }
+
+  /** Publishes how far the log is synced. Other nodes then notice if the files fall behind that. */
+  announcePosition(): void {
+    this.#positions[ControlWord.syncedPosition / 2] = this.log.syncedPosition
   }
 
   /**
@@ -810,6 +825,7 @@ export class Store {
     this.sweep.step(removalMs)
     this.partitions.trees.tick(monotonicMs)
     this.partitions.dropped.step()
+    this.ingests.tick(monotonicMs)
     this.tables.step(monotonicMs, epochMs, removalMs, {
       freeBytes: this.budget.diskBytes,
       isLowOnSpace: Atomics.load(this.#control, ControlWord.diskLow) === 1,
@@ -862,6 +878,7 @@ export class Store {
     )
     // A job that ends during the sync must not change the catalog any more.
     this.tables.freeze()
+    this.ingests.close()
     log.sync((error) => {
       log.close()
       this.tables.close()

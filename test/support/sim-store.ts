@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import type { SunwiseError } from '../../src/base/errors.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
-import { firstPartitionOfShard, partitionOfSlot } from '../../src/cluster/slots.ts'
+import { firstPartitionOfShard, partitionOfSlot, slotInPartition } from '../../src/cluster/slots.ts'
 import type { Disk, JobWorld } from '../../src/env.ts'
 import { nativeCrc32 as crc32, zstd } from '../../src/host/os/native-codecs.ts'
 import type { LogSeal, LogSecret } from '../../src/storage/log/log-group.ts'
@@ -11,6 +11,7 @@ import { createShardMemory } from '../../src/storage/shard-memory.ts'
 import type { Store, StoreOptions } from '../../src/storage/store.ts'
 import { type CompactionInput, compact } from '../../src/storage/tables/compaction.ts'
 import { flush } from '../../src/storage/tables/flush.ts'
+import { ingest } from '../../src/storage/tables/ingest.ts'
 import { commitTables, loadTables } from '../../src/storage/tables/table-catalog.ts'
 import { checkTableFile } from '../../src/storage/tables/table-check.ts'
 import type { TablesOptions } from '../../src/storage/tables/tables.ts'
@@ -28,6 +29,7 @@ const tools = { crc32, codec: zstd }
 /** The jobs of a store, for `SimJobs`. */
 export const tableJobs = {
   flush: (input: never, world: JobWorld) => flush(input, world, tools),
+  ingest: (input: never, world: JobWorld) => ingest(input, world, tools, slotInPartition),
   compact: (input: CompactionInput, world: JobWorld) => compact(input, world, tools),
   check: (input: never, world: JobWorld) => checkTableFile(input, world, tools),
 }

@@ -48,6 +48,7 @@ import { DirectoryApi } from '../directory-api.ts'
 import type { Decision } from '../metadata-registry.ts'
 import type { NodeHost } from '../node-host.ts'
 import { HostClock } from '../os/clock.ts'
+import { nativeCrc32 } from '../os/native-codecs.ts'
 import { HostRandom } from '../os/random.ts'
 import type { PeerTraffic } from '../peer/peer-counters.ts'
 import type { ThreadListeners, ThreadListenersOptions } from '../thread-listeners.ts'
@@ -525,6 +526,7 @@ export class ClusterMember {
       address: this.#peers!.address,
       clock,
       wallClock: new HostClock(),
+      crc32: nativeCrc32,
       random: new HostRandom(),
       catalog: host.catalog,
       network: {

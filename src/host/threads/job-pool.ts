@@ -1,7 +1,7 @@
 /**
  * Implements `Jobs` with piscina. Flushes have their own thread, because writers wait for them.
- * They never queue behind a compaction, which may take seconds. Threads start with the first job
- * and end after a while without jobs.
+ * They never queue behind a compaction, which may take seconds. Ingests use it too, because flushes
+ * wait for them. Threads start with the first job and end after a while without jobs.
  */
 import type { Piscina } from 'piscina'
 import { SunwiseError } from '../../base/errors.ts'
@@ -41,7 +41,7 @@ export class JobPool implements Jobs {
         undefined,
       )
     }
-    const isThrottled = kind !== 'flush'
+    const isThrottled = kind !== 'flush' && kind !== 'ingest'
     if (isThrottled) this.#background ??= makePool(compactionThreads())
     else this.#urgent ??= makePool(1)
     const pool = isThrottled ? this.#background! : this.#urgent!

@@ -1,16 +1,18 @@
 /**
  * Runs in a thread of the job pool. It runs one job at a time and may block on the disk. It gives
  * way to the threads that serve requests: it has a lower priority, works in short bursts, and has a
- * rate limit. A flush has no rate limit, because writers wait for it.
+ * rate limit. A flush has no rate limit, because writers wait for it. The repair rate limits an ingest.
  */
 import { readlinkSync } from 'node:fs'
 import { setPriority } from 'node:os'
 import { PoolingAllocator } from '../../base/buffer-allocator.ts'
 import { SunwiseError } from '../../base/errors.ts'
+import { slotInPartition } from '../../cluster/slots.ts'
 import { Limits } from '../../config.ts'
 import type { JobWorld } from '../../env.ts'
 import { type CompactionInput, type CompactionOutput, compact } from '../../storage/tables/compaction.ts'
 import { type FlushInput, type FlushOutput, flush, type StorageTools } from '../../storage/tables/flush.ts'
+import { type IngestInput, type IngestOutput, ingest } from '../../storage/tables/ingest.ts'
 import { checkTableFile, type TableCheck, type TableCheckInput } from '../../storage/tables/table-check.ts'
 import { HostDisk } from '../os/disk.ts'
 import { nativeCrc32, zstd } from '../os/native-codecs.ts'
@@ -22,6 +24,7 @@ const tools: StorageTools = { crc32: nativeCrc32, codec: zstd }
 /** The jobs of the pool, by kind. */
 const jobs: Readonly<Record<string, (input: never, world: JobWorld) => unknown>> = {
   flush: (input: FlushInput, world: JobWorld): FlushOutput => flush(input, world, tools),
+  ingest: (input: IngestInput, world: JobWorld): IngestOutput => ingest(input, world, tools, slotInPartition),
   check: (input: TableCheckInput, world: JobWorld): TableCheck => checkTableFile(input, world, tools),
   compact: (input: CompactionInput, world: JobWorld): CompactionOutput => compact(input, world, tools),
 }

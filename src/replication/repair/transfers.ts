@@ -1,33 +1,41 @@
 /**
- * Fills partitions that are new to this node. An exchange (anti-entropy.ts) repairs differences key
- * by key, which is too slow if all keys are missing. So a new replica first copies the data of an
- * existing one, bucket by bucket and page by page, including dead keys. It merges each page into
- * its own shard. The exchange that follows finds few differences, and proves that nothing is
- * missing. No guarantee depends on the transfer.
+ * Fills partitions that are new to this node, or that lost data. An exchange (anti-entropy.ts)
+ * repairs differences key by key, which is too slow if all keys are missing. So the replica first
+ * copies the data of another one, including dead keys, and stores it as whole tables. The exchange
+ * that follows finds few differences, and proves that nothing is missing.
  *
- *   page of a bucket after the last key   ->   a replica that serves reads of that bucket
- *   merged key by key, in few log groups  <-   keys in order, with all versions, up to an end
+ *   a replica that serves reads         this node                its shard
+ *     next keys of a bucket, in order ->  chunk and checksum  ->   collects chunks
+ *                                         ...                      checks them, writes one table
+ *                                         merges one by one   <-   keys that it holds already
+ *                                         advances the cursors
  *
- * Pages are merged and never replace data, because clients write to old and new replicas meanwhile.
- * So a page may come twice, and from any replica. An interrupted transfer continues after the last
- * merged key, even with another replica or after a restart. If no replica returns a page, the
- * exchange does the rest. It skips what cannot be read.
+ * A stream fetches the chunks for one table, from neighbouring partitions of one shard. So the
+ * tables of a node overlap little. storage/partitions/ingests.ts describes the shard's part.
  *
- * Each page waits for the repair budget. At most `transfersMax` partitions are filled at a time.
- * Has no thread of its own: the caller drives it with `adopt` and `tick`.
+ * A chunk never replaces data, because clients write to old and new replicas meanwhile. So it may
+ * come twice, and from any replica. An interrupted transfer continues after its last table, even
+ * with another replica or after a restart. If no replica returns a chunk, the exchange does the
+ * rest. It skips what cannot be read.
+ *
+ * Each chunk waits for the repair budget. Has no thread of its own: the caller drives it with
+ * `adopt` and `tick`.
  */
 import * as v from 'valibot'
+import { ByteReader, ByteWriter, copyOf } from '../../base/bytes.ts'
 import { Codec } from '../../base/codec.ts'
-import type { SunwiseError } from '../../base/errors.ts'
 import { bytes, type Infer, integer, list, maybe, u32 } from '../../base/shape.ts'
+import { partitionOfKey, shardOfPartition } from '../../cluster/slots.ts'
 import type { PartitionState, Topology } from '../../cluster/topology/topology.ts'
 import { type Durability, Limits } from '../../config.ts'
-import type { Catalog, Clock } from '../../env.ts'
+import type { Catalog, Clock, Shards } from '../../env.ts'
+import { CompareVerb } from '../../shard/command.ts'
+import { compareKeys } from '../../shard/key-range.ts'
+import { type LocalShards, upTo } from '../replica/local-shards.ts'
 import type { Call } from '../replica/replica.ts'
-import { entriesOf, type ReplicaPage, readPages } from '../replica/replica-pages.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
-import type { Bucket } from '../requests.ts'
+import type { Bucket, Callback } from '../requests.ts'
 import type { RepairBudget } from './repair-budget.ts'
 
 export type TransfersOptions = {
@@ -35,27 +43,15 @@ export type TransfersOptions = {
   readonly clock: Clock
   readonly catalog: Pick<Catalog, 'get' | 'commit'>
   readonly replicas: Pick<Replicas, 'of' | 'own'>
+  readonly localShards: Pick<LocalShards, 'compare' | 'touch'>
+  readonly shards: Pick<Shards, 'count'>
   readonly routing: () => Routing
+  readonly bucketOf: (id: number) => Bucket | undefined
   /** Returns all buckets, ordered by id. */
   readonly buckets: () => Iterable<Bucket>
   readonly budget: RepairBudget
   /** Durability for buckets that do not set one. */
   readonly durability: Durability
-}
-
-/** Progress of the transfers to this node, for operators. */
-export type TransferProgress = {
-  /** Counted since the last time that there was nothing to transfer. */
-  readonly partitionsDone: number
-  readonly keysDone: number
-  readonly bytesDone: number
-  /** Includes partitions whose transfer is planned. */
-  readonly partitionsLeft: number
-  /**
-   * Estimated from the average size of finished partitions. Undefined before the first one is
-   * finished.
-   */
-  readonly bytesLeft: number | undefined
 }
 
 /**
@@ -92,12 +88,29 @@ type Transfer = {
   notBeforeMs: number
 }
 
+/** The transfers that fill one table. */
+type Stream = {
+  /** Names the ingest in the shard. */
+  readonly id: number
+  /** Ascending, and of one shard. */
+  readonly transfers: readonly Transfer[]
+  /** Index of the transfer that is being fetched. */
+  at: number
+  /** The cursors that apply once the table is stored. */
+  readonly reached: Map<Transfer, TransferCursor | undefined>
+  /** The transfers of which a chunk did not arrive, or was not stored. */
+  readonly failed: Set<Transfer>
+  chunks: number
+  readonly untilMs: number
+}
+
 const rowKey = 'transfers'
-/** Enough parallel transfers to hide the network latency and the sync of each page. */
-const transfersMax = 8
 /** A shard needs about a millisecond to return this number of keys. */
-const keysPerPage = 256
-const pageBytesMax = 256 * 1024
+const keysPerChunk = 512
+/** A slow stream ends its table after this time. That bounds the work that a crash undoes. */
+const streamMsMax = 5000
+/** An ingest may wait for compactions. */
+const ingestTimeoutMs = 30_000
 const responseTimeoutMs = 5000
 const pauseMs = 500
 /** After this number of consecutive failures, the exchange does the rest. */
@@ -110,19 +123,15 @@ export class Transfers {
   readonly #options: TransfersOptions
   readonly #call: Call
   readonly #transfers = new Map<number, Transfer>()
-  /** Number of partitions that will move here but are not streamed yet. */
-  #planned = 0
   /** Transfers that the previous run saved. */
   readonly #stored: ReadonlyMap<number, StoredTransfer>
-  #underWay = 0
+  #streams = 0
+  #lastId = 0
   #isBeginning = false
   #isReady = false
   #isChanged = false
   #isSaving = false
   #nextSaveMs = 0
-  #partitionsDone = 0
-  #keysDone = 0
-  #bytesDone = 0
 
   /** @throws CATALOG_CORRUPT, DISK_FAILED */
   constructor(options: TransfersOptions) {
@@ -138,22 +147,14 @@ export class Transfers {
    */
   adopt({ partitions }: Topology): void {
     const { self } = this.#options
-    const isBeginning = this.#left === 0
-    this.#planned = 0
     for (const [partition, state] of partitions.entries()) {
       const { stage, since } = state
-      const isNew = isNewTo(state, self)
-      if (isNew && stage !== 'streaming') this.#planned++
       if (this.#transfers.get(partition)?.since === since) continue
       if (this.#transfers.delete(partition)) this.#isChanged = true
       const stored = this.#stored.get(partition)
       if (stored?.since === since) this.#add(partition, since, stored.cursor)
-      else if (isNew && stage === 'streaming') this.#add(partition, since, beginning)
+      else if (stage === 'streaming' && isNewTo(state, self)) this.#add(partition, since, beginning)
     }
-    if (!isBeginning || this.#left === 0) return
-    this.#partitionsDone = 0
-    this.#keysDone = 0
-    this.#bytesDone = 0
   }
 
   /**
@@ -161,7 +162,10 @@ export class Transfers {
    * Exchanges resume afterwards.
    */
   fill(partition: number, since: number): void {
-    if (this.#transfers.get(partition)?.since !== since) this.#add(partition, since, beginning)
+    if (this.#transfers.get(partition)?.since === since) return
+    // Resyncs begin one by one. Those that start together share their tables.
+    const notBeforeMs = Math.ceil(this.#options.clock.monotonicMs() / pauseMs) * pauseMs
+    this.#add(partition, since, beginning, notBeforeMs)
   }
 
   /** Returns whether a transfer is filling the partition. Exchanges must wait for it. */
@@ -169,25 +173,7 @@ export class Transfers {
     return this.#transfers.get(partition)?.cursor !== undefined
   }
 
-  get progress(): TransferProgress {
-    const partitionsLeft = this.#left
-    const bytesEach = this.#partitionsDone === 0 ? undefined : this.#bytesDone / this.#partitionsDone
-    return {
-      partitionsDone: this.#partitionsDone,
-      keysDone: this.#keysDone,
-      bytesDone: this.#bytesDone,
-      partitionsLeft,
-      bytesLeft: partitionsLeft === 0 ? 0 : bytesEach && Math.round(bytesEach * partitionsLeft),
-    }
-  }
-
-  get #left(): number {
-    let left = this.#planned
-    for (const { cursor } of this.#transfers.values()) if (cursor !== undefined) left++
-    return left
-  }
-
-  #add(partition: number, since: number, cursor: TransferCursor | undefined): void {
+  #add(partition: number, since: number, cursor: TransferCursor | undefined, notBeforeMs = 0): void {
     this.#transfers.set(partition, {
       partition,
       since,
@@ -195,7 +181,7 @@ export class Transfers {
       isUnderWay: false,
       failures: 0,
       sourceIndex: 0,
-      notBeforeMs: 0,
+      notBeforeMs,
     })
     this.#isChanged = true
   }
@@ -212,49 +198,87 @@ export class Transfers {
   }
 
   #beginSome(nowMs: number): void {
-    // A transfer that ends at once calls this method again. The loop handles it without recursion.
+    // A stream that ends at once calls this method again. The loop handles it without recursion.
     if (!this.#isReady || this.#isBeginning) return
     this.#isBeginning = true
-    for (const transfer of this.#transfers.values()) {
-      if (this.#underWay >= transfersMax) break
-      if (transfer.isUnderWay || transfer.cursor === undefined || transfer.notBeforeMs > nowMs) continue
-      transfer.isUnderWay = true
-      this.#underWay++
-      this.#requestPage(transfer)
+    while (this.#streams < Limits.ingestsMax) {
+      const transfers = this.#choose(nowMs)
+      if (transfers.length === 0) break
+      for (const transfer of transfers) transfer.isUnderWay = true
+      this.#streams++
+      const id = ++this.#lastId
+      this.#fetch({ id, transfers, at: 0, reached: new Map(), failed: new Set(), chunks: 0, untilMs: nowMs + streamMsMax })
     }
     this.#isBeginning = false
   }
 
-  /** Requests the next page of a transfer that is in progress. */
-  #requestPage(transfer: Transfer): void {
-    const { routing, replicas } = this.#options
-    const { partition, sourceIndex, cursor } = transfer
-    if (this.#transfers.get(partition) !== transfer || cursor === undefined) return this.#rest(transfer)
-    const bucket = this.#bucketFrom(cursor.bucketId, partition)
-    if (bucket === undefined) {
-      this.#partitionsDone++
-      return this.#end(transfer)
-    }
-    const sources = this.#sourcesOf(partition, bucket)
-    const from = sources[sourceIndex % sources.length]
-    if (from === undefined) {
-      const { self } = this.#options
-      const isAlone = routing()
-        .readersOf(partition, bucket.n)
-        .every((node) => node === self)
+  /** Returns the transfers for a new stream. It leaves an equal share to each other free stream. */
+  #choose(nowMs: number): readonly Transfer[] {
+    const isDue = ({ isUnderWay, notBeforeMs }: Transfer): boolean => !isUnderWay && notBeforeMs <= nowMs
+    const open = [...this.#transfers.values().filter(({ cursor }) => cursor !== undefined)]
+    const share = Math.ceil(open.filter(isDue).length / (Limits.ingestsMax - this.#streams))
+    if (share === 0) return []
+    open.sort((a, b) => a.partition - b.partition)
+    const { count } = this.#options.shards
+    const first = open.findIndex(isDue)
+    const shard = shardOfPartition(open[first]!.partition, count)
+    const isApart = ({ isUnderWay, partition }: Transfer): boolean =>
+      isUnderWay || shardOfPartition(partition, count) !== shard
+    return upTo(open.slice(first), isApart).filter(isDue).slice(0, share)
+  }
+
+  /** Requests the next chunk of a stream. Stores its table if there is none. */
+  #fetch(stream: Stream): void {
+    const { self, routing, clock } = this.#options
+    const { transfers, reached, failed } = stream
+    for (; stream.at < transfers.length && clock.monotonicMs() < stream.untilMs; stream.at++) {
+      const transfer = transfers[stream.at]!
+      const { partition, sourceIndex } = transfer
+      const cursor = reached.get(transfer) ?? transfer.cursor!
+      if (this.#transfers.get(partition) !== transfer || failed.has(transfer)) continue
+      const bucket = this.#bucketFrom(cursor.bucketId, partition)
+      if (bucket === undefined) {
+        reached.set(transfer, undefined)
+        continue
+      }
+      const sources = this.#sourcesOf(partition, bucket)
+      const from = sources[sourceIndex % sources.length]
+      const after = bucket.id === cursor.bucketId ? cursor.after : undefined
+      if (from !== undefined) return this.#request(stream, from, { bucketId: bucket.id, after })
       // If no other node has the bucket, this counts as a failure, and the exchange brings the
       // other buckets. If its replicas are down, the transfer waits, since an exchange could not
       // continue either.
-      return isAlone ? this.#fail(transfer) : this.#rest(transfer)
+      const readers = routing().readersOf(partition, bucket.n)
+      if (readers.every((node) => node === self)) failed.add(transfer)
+      else transfer.notBeforeMs = clock.monotonicMs() + pauseMs
     }
-    const after = bucket.id === cursor.bucketId ? cursor.after : undefined
-    const range = { partitions: [partition], prefix: noBytes, after }
-    const request = { ...range, bucketId: bucket.id, withValues: true, limit: keysPerPage, bytesMax: pageBytesMax }
-    replicas.of(from).page(request, this.#call, (_error, response) => {
-      const page = response && readPages(range, response)?.[0]
-      if (response === undefined || page === undefined) return this.#fail(transfer)
-      this.#bytesDone += response.entries.length
-      this.#merge(transfer, bucket, page)
+    this.#store(stream)
+  }
+
+  #request(stream: Stream, from: string, { bucketId, after }: TransferCursor): void {
+    const { replicas, localShards } = this.#options
+    const transfer = stream.transfers[stream.at]!
+    const { partition } = transfer
+    const size = { withValues: true, limit: keysPerChunk, bytesMax: Limits.transferChunkBytesMax }
+    const request = { partitions: [partition], bucketId, prefix: noBytes, after, ...size }
+    replicas.of(from).page(request, this.#call, (_error, page) => {
+      if (page?.checksum === undefined || !isProgress(after, page.end)) {
+        stream.failed.add(transfer)
+        return this.#fetch(stream)
+      }
+      const { entries, checksum, end } = page
+      const next = end === undefined ? { bucketId: bucketId + 1, after: undefined } : { bucketId, after: copyOf(end) }
+      stream.reached.set(transfer, next)
+      if (entries.length === 0 || this.#transfers.get(partition) !== transfer) return this.#fetch(stream)
+      const chunk = new ByteWriter(16 + entries.length)
+      for (const word of [stream.id, stream.chunks++, bucketId, checksum]) chunk.u32(word)
+      chunk.raw(entries)
+      localShards.touch(partition)
+      localShards.compare(CompareVerb.addChunk, partition, chunk.written, responseTimeoutMs, (_failure, isFull) => {
+        if (isFull === undefined) this.#abort(stream)
+        else if (isFull[0] === 1) this.#store(stream)
+        else this.#fetch(stream)
+      })
     })
   }
 
@@ -282,52 +306,67 @@ export class Transfers {
       .filter((node) => node !== self && routing().isAlive(node))
   }
 
-  /** Merges a page. The position advances once all of its keys are stored here. */
-  #merge(transfer: Transfer, bucket: Bucket, page: ReplicaPage): void {
-    const entries = entriesOf(page)
-    const { end } = page
-    const { own } = this.#options.replicas
-    const { partition } = transfer
-    const durability = bucket.durability ?? this.#options.durability
-    let left = 1
-    let failure: SunwiseError | undefined
-    const settle = (error: SunwiseError | undefined): void => {
-      failure ??= error
-      if (--left > 0) return
-      if (failure !== undefined) return this.#fail(transfer)
-      transfer.failures = 0
-      transfer.cursor =
-        end === undefined ? { bucketId: bucket.id + 1, after: undefined } : { bucketId: bucket.id, after: end }
-      this.#isChanged = true
-      this.#keysDone += entries.length
-      this.#requestPage(transfer)
-    }
-    for (const { key, set } of entries) {
-      left++
-      own.merge({ partition, bucketId: bucket.id, key, set, durability }, this.#call, settle)
-    }
-    settle(undefined)
+  #store(stream: Stream): void {
+    if (stream.chunks === 0) return this.#end(stream)
+    this.#send(CompareVerb.ingest, stream, (error) => (error === undefined ? this.#merge(stream) : this.#abort(stream)))
   }
 
-  /** Queries another replica after a pause, because a page failed. */
-  #fail(transfer: Transfer): void {
-    transfer.failures++
-    transfer.sourceIndex++
-    if (transfer.failures >= failuresMax) this.#end(transfer)
-    else this.#rest(transfer)
+  /** Merges the next keys that the table lacks, because the replica may know other versions. */
+  #merge(stream: Stream): void {
+    const { replicas, bucketOf } = this.#options
+    this.#send(CompareVerb.unmerged, stream, (_error, entries) => {
+      if (entries === undefined) return this.#abort(stream)
+      if (entries.length === 0) return this.#end(stream)
+      let left = 1
+      const settle = (): void => {
+        if (--left === 0) this.#merge(stream)
+      }
+      for (const reader = new ByteReader(entries); reader.remaining > 0; ) {
+        const bucket = bucketOf(reader.u32())
+        const [keyBytes, setBytes] = [reader.u16(), reader.u32()]
+        const [key, set] = [reader.view(keyBytes), reader.view(setBytes)]
+        const partition = partitionOfKey(key)
+        const transfer = stream.transfers.find((each) => each.partition === partition)!
+        if (bucket === undefined || !stream.reached.has(transfer)) continue
+        const durability = bucket.durability ?? this.#options.durability
+        left++
+        replicas.own.merge({ partition, bucketId: bucket.id, key, set, durability }, this.#call, (error) => {
+          if (error !== undefined) undo(stream, transfer)
+          settle()
+        })
+      }
+      settle()
+    })
   }
 
-  #end(transfer: Transfer): void {
-    transfer.cursor = undefined
-    this.#isChanged = true
-    this.#rest(transfer)
+  #send(verb: number, { id, transfers }: Stream, done: Callback<Uint8Array>): void {
+    const payload = new ByteWriter(4)
+    payload.u32(id)
+    this.#options.localShards.compare(verb, transfers[0]!.partition, payload.written, ingestTimeoutMs, done)
   }
 
-  #rest(transfer: Transfer): void {
+  /** Ends a stream whose data is not stored, or only in part. */
+  #abort(stream: Stream): void {
+    this.#send(CompareVerb.discard, stream, () => {})
+    for (const transfer of stream.reached.keys()) undo(stream, transfer)
+    this.#end(stream)
+  }
+
+  /** Advances the cursors. A transfer that failed queries another replica after a pause. */
+  #end({ transfers, reached, failed }: Stream): void {
     const nowMs = this.#options.clock.monotonicMs()
-    transfer.isUnderWay = false
-    transfer.notBeforeMs = nowMs + pauseMs
-    this.#underWay--
+    for (const [transfer, cursor] of reached) {
+      transfer.cursor = cursor
+      transfer.failures = 0
+    }
+    for (const transfer of failed) {
+      transfer.sourceIndex++
+      transfer.notBeforeMs = nowMs + pauseMs
+      if (++transfer.failures >= failuresMax) transfer.cursor = undefined
+    }
+    for (const transfer of transfers) transfer.isUnderWay = false
+    this.#isChanged ||= reached.size + failed.size > 0
+    this.#streams--
     this.#beginSome(nowMs)
   }
 
@@ -340,15 +379,24 @@ export class Transfers {
       this.#transfers.size === 0
         ? ({ op: 'delete', key: rowKey } as const)
         : ({ op: 'put', key: rowKey, value } as const)
-    // If this is lost, the next run merges some pages again.
+    // If this is lost, the next run fetches some chunks again.
     this.#options.catalog.commit([edit], () => {
       this.#isSaving = false
     })
   }
 }
 
-/** Returns whether a node must receive all data of a partition and does not serve it yet. */
-function isNewTo({ stage, old, new: added }: PartitionState, nodeId: string): boolean {
-  const isOpen = stage === 'stable' || stage === 'writeBothReadOld' || stage === 'streaming'
-  return isOpen && added.includes(nodeId) && !old.includes(nodeId)
+/** Makes a transfer fetch its chunks of this stream again. */
+function undo({ reached, failed }: Stream, transfer: Transfer): void {
+  reached.delete(transfer)
+  failed.add(transfer)
+}
+
+/** A chunk that ends where it began would be requested forever. */
+function isProgress(after: Uint8Array | undefined, end: Uint8Array | undefined): boolean {
+  return after === undefined || end === undefined || compareKeys(end, after) > 0
+}
+
+function isNewTo({ old, new: added }: PartitionState, nodeId: string): boolean {
+  return added.includes(nodeId) && !old.includes(nodeId)
 }

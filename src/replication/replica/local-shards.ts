@@ -94,6 +94,8 @@ export type StoredPage = {
   /** The last covered partition is complete only up to this key. Undefined: it is complete. */
   readonly end: Uint8Array | undefined
   readonly isDurable: boolean
+  /** The CRC-32 of `entries`. Set by other nodes, if the purpose is repair. */
+  readonly checksum?: number | undefined
 }
 
 export type Merged = {

@@ -48,7 +48,8 @@
  *   21 u8 0   22 u32 bucketId   26 u32 limit   30 u32 bytesMax
  *   34 u16 count, count x u16 partition, ascending | prefix | (2) after | (4) from | (4) to
  * 10 listResponse: keys in the order of partitions and keys, including dead keys
- *   20 failure | u16 number of partitions covered | u8 flags: 1 an end, 2 durable | (1) end
+ *   20 failure | u16 number of partitions covered | u8 flags: 1 an end, 2 durable, 4 checksum
+ *      | (1) end | (4) u32 CRC-32 of the entries, in responses to repairs
  *      | entries without gaps { u16 keyBytes, u32 setBytes, key, set }
  *      The last covered partition is covered up to the end, all others completely. Sets have
  *      values only on request. A failure is that of the first partition.
@@ -262,6 +263,7 @@ export type ListResponseMessage = Head & {
   /** The last covered partition may have more keys after this one. Undefined: it has none. */
   readonly end: Uint8Array | undefined
   readonly entries: Uint8Array
+  readonly checksum?: number | undefined
 }
 export type RequestMessage =
   | WriteMessage
@@ -493,8 +495,9 @@ export function encodeNumbered(
     case 'listResponse':
       writeFailure(writer, message.failure)
       writer.u16(message.covered)
-      writer.u8((message.end === undefined ? 0 : 1) | (message.isDurable ? 2 : 0))
+      writer.u8((message.end === undefined ? 0 : 1) | (message.isDurable ? 2 : 0) | (message.checksum === undefined ? 0 : 4))
       if (message.end !== undefined) writer.bytes(message.end)
+      if (message.checksum !== undefined) writer.u32(message.checksum)
       writer.bytes(message.entries)
       break
     case 'forwardResponse':
@@ -685,7 +688,7 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
       const failure = readFailure(reader)
       const covered = reader.u16()
       const flags = reader.u8()
-      if (failure === null || flags > 3) return undefined
+      if (failure === null || flags > 7) return undefined
       const end = (flags & 1) !== 0 ? reader.view() : undefined
       if (end !== undefined && !isKey(end)) return undefined
       return {
@@ -695,6 +698,7 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
         isDurable: (flags & 2) !== 0,
         covered,
         end,
+        ...((flags & 4) !== 0 && { checksum: reader.u32() }),
         entries: reader.view(),
       }
     }

@@ -1,7 +1,6 @@
 /**
  * Decodes pages of keys that replicas return, and merges them by key. The bytes are not trusted.
- * All functions are pure. Lists (quorum-list.ts) and transfers to new replicas (transfers.ts) use
- * them.
+ * All functions are pure. Lists use them (quorum-list.ts).
  */
 import { ByteReader, compareBytes, copyOf } from '../../base/bytes.ts'
 import { partitionOfSlot, slotOfKey } from '../../cluster/slots.ts'

@@ -6,7 +6,7 @@ import { ByteReader } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import { Limits } from '../../config.ts'
-import type { Clock } from '../../env.ts'
+import type { Clock, Crc32 } from '../../env.ts'
 import { CompareVerb } from '../../shard/command.ts'
 import { withoutValues } from '../../storage/record.ts'
 import { ActorRegistry } from '../../versions/actor-registry.ts'
@@ -41,6 +41,7 @@ export type ReplicaServerOptions = {
   /** This node. */
   readonly self: string
   readonly clock: Clock
+  readonly crc32: Crc32
   /** Runs a request to a strong bucket as its leader (../strong/leader.ts). */
   readonly lead: (bucket: Bucket, request: LeadRequest, timeoutMs: number, done: Callback<Led>) => void
   readonly promises: Pick<Promises, 'highestOf' | 'isLatest'>
@@ -269,8 +270,10 @@ export class ReplicaServer {
     if (refusal !== undefined) return this.#fail(from, message, refusal)
     const partitions = upTo(message.partitions, (partition) => this.#refusal(message, partition) !== undefined)
     this.#options.replicas.own.page({ ...message, partitions }, call, (error, page) => {
-      if (page === undefined) this.#fail(from, message, error!)
-      else this.#respond(from, { ...this.#headOf(message), type: 'listResponse', ...page })
+      if (page === undefined) return this.#fail(from, message, error!)
+      const { entries } = page
+      const checksum = call.purpose === 'repair' ? this.#options.crc32(entries, 0, entries.length) : undefined
+      this.#respond(from, { ...this.#headOf(message), type: 'listResponse', ...page, checksum })
     })
   }
 

@@ -30,7 +30,7 @@ export type DroppedStore = {
   readonly index: Pick<HashIndex, 'directorySize' | 'visitChunk' | 'shrink'>
   readonly staged: Pick<StagedRecords, 'end' | 'published'>
   readonly log: Pick<CommitLog, 'isSynced'>
-  /** Whether a flush is running that may have read the index earlier. */
+  /** Whether a flush or an ingest is running, whose table may have records that were dropped since. */
   readonly isFlushing: boolean
   isHint(address: number): boolean
   remove(address: number, hash: number): void

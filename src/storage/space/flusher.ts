@@ -39,6 +39,7 @@ export type FlushedStore = {
   readonly passes: PartitionPasses
   readonly budget: { segmentsAllowed(): number; readonly isDiskFull: boolean; readonly diskBytes: number }
   readonly recycler: { readonly willHelp: boolean }
+  readonly ingests: { readonly isWriting: boolean }
   sync(): void
   hasSuccessor(): boolean
 }
@@ -257,6 +258,8 @@ export class Flusher {
   #begin(): void {
     const { log } = this.#store
     const tables = this.#tables
+    // The table of the ingest would be the newer one, and hide what this flush writes.
+    if (this.#store.ingests.isWriting) return
     // One more run would make reads too slow. Writers wait until some runs are compacted.
     if (tables.runs >= runsMax) return
     // Leave the last free disk space to compactions that free more.

@@ -200,6 +200,12 @@ export class MemoryBudget {
     return undefined
   }
 
+  /** Returns why a table from another node cannot be stored now, or undefined if it can. */
+  refusalOfTable(): SunwiseError | undefined {
+    if (this.isDiskFull) return new SunwiseError('DISK_FULL', 'Cannot store a table: the disk is full; free space')
+    return this.isFullOfTables ? this.fullOfTables() : undefined
+  }
+
   /** Why growth is refused now, for readiness checks and metrics. Undefined if it is not. */
   get writeRefusal(): 'memory' | 'disk' | undefined {
     if (this.isDiskFull || (this.#log.spaceError?.code === 'DISK_FULL' && !this.#log.hasSpare)) return 'disk'

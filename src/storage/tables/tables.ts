@@ -5,6 +5,7 @@
  *
  *   flush:       job writes a table -> load its meta
  *                -> commit rows, stats and the log's flushed end -> publish
+ *   ingest:      the same, but the job writes what a transfer has received
  *   compaction:  job writes tables -> load their metas -> commit rows and stats -> publish
  *                -> remove old tables
  *
@@ -30,6 +31,7 @@ import type { CompactionInput, CompactionOutput } from './compaction.ts'
 import { type Compaction, deadBytesAfter, debt } from './compaction-policy.ts'
 import { CompactionScheduler, type DiskState } from './compaction-scheduler.ts'
 import type { FlushInput, FlushOutput } from './flush.ts'
+import type { IngestInput, IngestOutput, Received } from './ingest.ts'
 import type { ReadPolicy } from './inline-read-policy.ts'
 import { type DeletionsSource, MemoryDeletions } from './memory-deletions.ts'
 import { Scrubber } from './scrubber.ts'
@@ -370,6 +372,32 @@ export class Tables {
       if (error !== undefined) return done(error, undefined)
       const { table, deadShare } = output as FlushOutput
       done(undefined, { tableId: text, table, deadShare })
+    })
+  }
+
+  /** Like `flush`, for the chunks of a transfer. It must not overlap a flush, up to the commit. */
+  ingest(
+    received: Received,
+    done: (error: SunwiseError | undefined, written: (IngestOutput & { readonly tableId: string }) | undefined) => void,
+  ): void {
+    const { directory, random, jobs } = this.#options
+    const { memory, hashSeed } = this.#store.options
+    const tableId = { low: random.u32(), high: random.u32() }
+    const text = tableIdText(tableId)
+    const input: IngestInput = {
+      ...received,
+      memory,
+      hashSeed,
+      actors: this.#store.actors.ids(),
+      path: this.#pathOf(text),
+      directory,
+      tableId,
+      bitsPerKey: bitsPerKeyLast,
+    }
+    jobs.run('ingest', input, (error, output) => {
+      if (this.#isClosed) return
+      this.#view.unpin(flushReader)
+      done(error, error === undefined ? { ...(output as IngestOutput), tableId: text } : undefined)
     })
   }
 

@@ -264,6 +264,7 @@ export class SimNode {
     }
     const node: Node = new Node({
       ...common,
+      crc32,
       nodeId: this.nodeId,
       address: this.name,
       random: this.#random.fork(`node ${this.starts}`),

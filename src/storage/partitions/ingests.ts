@@ -1,0 +1,329 @@
+/**
+ * Turns the chunks of transfers (replication/repair/transfers.ts) into tables of a shard. An ingest
+ * takes these steps, and only one at a time is between `writing` and `settling`:
+ *
+ *   receiving    collects chunks in shared memory
+ *   waiting      for its turn, for a flush, and for compactions that are behind
+ *   writing      a job writes the keys that are new to the shard as a table (tables/ingest.ts)
+ *   noting       syncs the log, if the table keeps ids of writes (log/logged-times.ts)
+ *   committing   one catalog commit adds the table as the newest of its partitions
+ *   settling     syncs the log, so that its position shows the change (repair/rollback-check.ts)
+ *   merging      hands out the other keys, which the caller merges one by one
+ *
+ * Clients write meanwhile. These rules keep that safe:
+ *
+ * - No flush overlaps the job and its commit. So a key that the job did not find can only have
+ *   reached memory since, where it hides the new table. The table never hides a write.
+ * - The dot set does not change. A record that memory hides is just missing, and an exchange
+ *   brings it.
+ * - The job leaves out versions that the dot set covers. Until the ingest has settled, its
+ *   partitions take no part in exchanges. So no tombstone that arrives meanwhile becomes stable and
+ *   is purged, and no exchange counts on a record that a staged write is about to hide.
+ * - A drop waits for the commit, as for that of a flush. An ingest fails if a partition was dropped
+ *   or lost data since its chunks arrived.
+ *
+ * A crash loses the chunks. The next start removes a table that the catalog does not name.
+ */
+import { ByteWriter, u16At, u32At } from '../../base/bytes.ts'
+import { SunwiseError } from '../../base/errors.ts'
+import { Limits } from '../../config.ts'
+import type { Done } from '../../env.ts'
+import type { DotSet } from '../../versions/dot-set.ts'
+import type { CommitLog } from '../log/commit-log.ts'
+import type { LogActors } from '../log/log-actors.ts'
+import { encodeTimes } from '../log/log-control.ts'
+import type { LoggedTimes } from '../log/logged-times.ts'
+import type { StagedRecords } from '../memory/staged-records.ts'
+import type { MemoryBudget } from '../space/memory-budget.ts'
+import { type Chunk, entryHeadBytes, type SeenWrites } from '../tables/ingest.ts'
+import type { PreparedFlush, Tables } from '../tables/tables.ts'
+import type { ShardPartitions } from './shard-partitions.ts'
+
+/** The part of the store that this class uses. */
+export type IngestingStore = {
+  readonly options: { readonly budgetBytes: number; readonly tables: { readonly report: (error: SunwiseError) => void } }
+  readonly actors: LogActors
+  readonly actor: number
+  readonly recordBytesMax: number
+  readonly times: LoggedTimes
+  readonly staged: StagedRecords
+  readonly log: CommitLog
+  readonly tables: Tables
+  readonly partitions: ShardPartitions
+  readonly budget: MemoryBudget
+  /** Whether a flush is in progress or about to begin. */
+  readonly wantsFlush: boolean
+  logControl(encode: () => Uint8Array): boolean
+  flush(): void
+  sync(): void
+  announcePosition(): void
+}
+
+type Step = 'receiving' | 'waiting' | 'writing' | 'noting' | 'committing' | 'settling' | 'merging'
+
+type Ingest = {
+  readonly id: number
+  step: Step
+  bytes: Uint8Array
+  used: number
+  readonly chunks: Chunk[]
+  /** The dot set of each partition when its first chunk arrived. A drop or a loss replaces it. */
+  readonly dotSets: Map<number, DotSet | undefined>
+  done: Done | undefined
+  prepared: PreparedFlush | undefined
+  /** The end of the log and of the staged records that the step waits for. */
+  syncTarget: { readonly position: number; readonly ordinal: number } | undefined
+  unmerged: Uint32Array
+}
+
+/** Writers slow down at twice this debt (space/memory-budget.ts). */
+const debtMax = 0.25
+const spareIdleMs = 10_000
+const noBytes = new Uint8Array(0)
+
+export class Ingests {
+  readonly #store: IngestingStore
+  /** By id, the oldest first. */
+  readonly #ingests = new Map<number, Ingest>()
+  /** Stays until it has settled, even if it was discarded. */
+  #active: Ingest | undefined
+  /** Buffers are reused, because shared memory is freed only after every thread has collected it. */
+  #spare: Uint8Array[] = []
+  #usedMs = 0
+  #nowMs = 0
+  #isAdvancing = false
+
+  constructor(store: IngestingStore) {
+    this.#store = store
+  }
+
+  /** Whether a table is on its way into the catalog. No flush may begin meanwhile. */
+  get isWriting(): boolean {
+    return this.#active !== undefined && this.#active.step !== 'settling'
+  }
+
+  /** Whether a partition must stay out of exchanges. */
+  isChanging(partition: number): boolean {
+    return this.#active?.dotSets.has(partition) === true
+  }
+
+  /**
+   * Adds chunk number `index` to an ingest. The first one begins it. The chunks of a partition come
+   * in order. Returns whether the ingest has enough for a table.
+   *
+   * @throws NOT_READY
+   */
+  add(id: number, index: number, chunk: Omit<Chunk, 'start' | 'end'>, entries: Uint8Array): boolean {
+    const { options, partitions } = this.#store
+    const bytesWanted = Math.min(Limits.ingestBytesMax, Math.ceil(Limits.ingestShare * options.budgetBytes))
+    if (index === 0) this.#begin(id)
+    const ingest = this.#ingestAt(id, 'receiving')
+    if (index !== ingest.chunks.length) throw interrupted()
+    const end = ingest.used + entries.length
+    if (end > ingest.bytes.length) {
+      const grown = new Uint8Array(new SharedArrayBuffer(Math.max(end, bytesWanted + 2 * entries.length)))
+      grown.set(ingest.bytes.subarray(0, ingest.used))
+      ingest.bytes = grown
+    }
+    ingest.bytes.set(entries, ingest.used)
+    ingest.chunks.push({ ...chunk, start: ingest.used, end })
+    ingest.used = end
+    const { partition } = chunk
+    if (!ingest.dotSets.has(partition)) ingest.dotSets.set(partition, partitions.dotSets.dotSetOf(partition))
+    return end >= bytesWanted
+  }
+
+  #begin(id: number): void {
+    this.discard(id)
+    // The command that ends an ingest may have found the queue full.
+    if (this.#ingests.size >= 2 * Limits.ingestsMax) this.discard(this.#ingests.keys().next().value!)
+    this.#ingests.set(id, {
+      id,
+      step: 'receiving',
+      bytes: this.#spare.pop() ?? noBytes,
+      used: 0,
+      chunks: [],
+      dotSets: new Map(),
+      done: undefined,
+      prepared: undefined,
+      syncTarget: undefined,
+      unmerged: new Uint32Array(0),
+    })
+  }
+
+  /**
+   * Stores the keys that are new to the shard. After `done` without an error they are durable.
+   * @throws NOT_READY
+   */
+  commit(id: number, done: Done): void {
+    const ingest = this.#ingestAt(id, 'receiving')
+    ingest.chunks.sort((a, b) => a.partition - b.partition || a.bucketId - b.bucketId || a.start - b.start)
+    ingest.step = 'waiting'
+    ingest.done = done
+  }
+
+  /**
+   * Returns the next entries that the table does not have, each after its u32 bucket id. An empty
+   * result ends the ingest.
+   *
+   * @throws NOT_READY
+   */
+  nextUnmerged(id: number): Uint8Array {
+    const ingest = this.#ingestAt(id, 'merging')
+    const { bytes, chunks, unmerged } = ingest
+    const result = new ByteWriter()
+    let chunk = chunks[0]!
+    let count = 0
+    for (const at of unmerged.subarray(0, Limits.transferMergesMax)) {
+      if (result.length >= Limits.transferChunkBytesMax) break
+      if (at < chunk.start || at >= chunk.end) chunk = chunks.find(({ start, end }) => at >= start && at < end)!
+      result.u32(chunk.bucketId)
+      result.raw(bytes, at, entryHeadBytes + u16At(bytes, at) + u32At(bytes, at + 2))
+      count++
+    }
+    ingest.unmerged = unmerged.subarray(count)
+    if (count === 0) this.discard(id)
+    return result.written
+  }
+
+  /** Forgets an ingest. A table that is being written is still committed. */
+  discard(id: number): void {
+    const ingest = this.#ingests.get(id)
+    if (ingest === undefined) return
+    this.#ingests.delete(id)
+    if (ingest !== this.#active && this.#spare.length < Limits.ingestsMax) this.#spare.push(ingest.bytes)
+    this.#usedMs = this.#nowMs
+    this.#respond(ingest, interrupted())
+  }
+
+  /** Stops all ingests, because the store closes. */
+  close(): void {
+    this.#ingests.clear()
+    this.#active = undefined
+  }
+
+  /** Releases unused buffers. Call it every 20 to 100 ms. */
+  tick(nowMs: number): void {
+    this.#nowMs = nowMs
+    if (this.#spare.length > 0 && nowMs - this.#usedMs > spareIdleMs) this.#spare = []
+  }
+
+  /** Takes the steps that are possible now. Call it at the end of each iteration, and after a sync. */
+  advance(): void {
+    if (this.#isAdvancing || (this.#active === undefined && this.#ingests.size === 0)) return
+    this.#isAdvancing = true
+    const active = this.#active
+    if (active?.step === 'noting' && this.#hasSynced(active)) this.#commit(active)
+    if (active?.step === 'settling') this.#settle(active)
+    if (this.#active === undefined) this.#writeNext()
+    this.#isAdvancing = false
+  }
+
+  #writeNext(): void {
+    const { tables, budget, actors, actor, recordBytesMax, partitions, log, times } = this.#store
+    const ingest = this.#ingests.values().find(({ step }) => step === 'waiting')
+    if (ingest === undefined) return
+    const refusal = log.failure ?? (this.#isCurrent(ingest) ? budget.refusalOfTable() : interrupted())
+    if (refusal !== undefined) return this.#fail(ingest, refusal)
+    if (this.#store.wantsFlush || tables.debt > debtMax) return
+    const seen = new Map<number, SeenWrites>()
+    for (const [partition, dotSet] of ingest.dotSets) {
+      seen.set(partition, { dotSet: dotSet!.encode(actors), nextCounter: partitions.dotSets.nextCounter(partition) })
+    }
+    this.#active = ingest
+    ingest.step = 'writing'
+    tables.ingest({ bytes: ingest.bytes, chunks: ingest.chunks, seen, actor, recordBytesMax }, (error, written) => {
+      if (written === undefined) {
+        if (error!.code !== 'CLOSED') this.#store.options.tables.report(error!)
+        return this.#fail(ingest, error!)
+      }
+      const { tableId, table, unmerged, keptIdsUntilMs } = written
+      ingest.unmerged = unmerged
+      if (table === undefined) return this.#succeed(ingest)
+      ingest.prepared = { tableId, table, deadShare: 0 }
+      if (keptIdsUntilMs === 0) return this.#commit(ingest)
+      times.noteKeptId(keptIdsUntilMs)
+      ingest.step = 'noting'
+      this.advance()
+    })
+  }
+
+  #commit(ingest: Ingest): void {
+    const { tables } = this.#store
+    ingest.step = 'committing'
+    ingest.syncTarget = undefined
+    tables.commitFlush(ingest.prepared!, tables.flushedThrough, this.#nowMs, (error) => {
+      if (error !== undefined) return this.#fail(ingest, error)
+      ingest.step = 'settling'
+      this.#dropTrees(ingest)
+      this.advance()
+    })
+  }
+
+  #settle(ingest: Ingest): void {
+    const { log, staged } = this.#store
+    // A log without space must not keep the partitions out of exchanges after the caller gave up.
+    const isAbandoned = ingest.done === undefined && staged.published === staged.end
+    if (!this.#hasSynced(ingest) && !isAbandoned && log.failure === undefined) return
+    // Writes that were staged before the commit did not know that they hide records of the table.
+    this.#dropTrees(ingest)
+    if (log.failure !== undefined) return this.#fail(ingest, log.failure)
+    this.#store.announcePosition()
+    this.#succeed(ingest)
+  }
+
+  /** Appends the times to the log, and syncs it. Call it again until it returns true. */
+  #hasSynced(ingest: Ingest): boolean {
+    const store = this.#store
+    const { log, staged, times } = store
+    if (ingest.syncTarget === undefined) {
+      store.flush()
+      const before = log.position
+      if (!store.logControl(() => encodeTimes(times.current))) return false
+      store.flush()
+      if (log.position <= before) return false
+      ingest.syncTarget = { position: log.position, ordinal: staged.end }
+    }
+    const { position, ordinal } = ingest.syncTarget
+    if (!log.isSynced(position) && !log.syncing && log.failure === undefined) store.sync()
+    return log.isSynced(position) && staged.published >= ordinal
+  }
+
+  #dropTrees({ dotSets }: Ingest): void {
+    for (const partition of dotSets.keys()) this.#store.partitions.trees.drop(partition)
+  }
+
+  #succeed(ingest: Ingest): void {
+    this.#active = undefined
+    ingest.step = 'merging'
+    this.#respond(ingest, undefined)
+  }
+
+  #fail(ingest: Ingest, error: SunwiseError): void {
+    if (ingest === this.#active) this.#active = undefined
+    this.#respond(ingest, error)
+    if (this.#ingests.get(ingest.id) === ingest) this.discard(ingest.id)
+  }
+
+  #respond(ingest: Ingest, error: SunwiseError | undefined): void {
+    const { done } = ingest
+    ingest.done = undefined
+    done?.(error)
+  }
+
+  /** @throws NOT_READY if the shard has restarted, or a partition has changed */
+  #ingestAt(id: number, step: Step): Ingest {
+    const ingest = this.#ingests.get(id)
+    if (ingest?.step !== step || !this.#isCurrent(ingest)) throw interrupted()
+    return ingest
+  }
+
+  #isCurrent({ dotSets }: Ingest): boolean {
+    const present = this.#store.partitions.dotSets
+    return dotSets.entries().every(([partition, dotSet]) => dotSet !== undefined && dotSet === present.dotSetOf(partition))
+  }
+}
+
+function interrupted(): SunwiseError {
+  return new SunwiseError('NOT_READY', 'The transfer was interrupted on this node, and must be repeated')
+}

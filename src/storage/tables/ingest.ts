@@ -1,0 +1,239 @@
+/**
+ * Writes the chunks that a transfer has received as one table, as a job on a thread of the pool.
+ * The records pass neither the log nor memory. partitions/ingests.ts says why that is safe.
+ *
+ * A chunk has keys of one bucket in one partition, in order. Little-endian, without gaps:
+ *
+ *   u16 keyBytes, u32 setBytes, key, set (versions/set-codec.ts)
+ *
+ * The table gets only the keys that are new to the shard. The job reports the others, and the shard
+ * merges them like any versions from another replica. The bytes of a peer are not trusted.
+ */
+import { ByteReader, compareBytes } from '../../base/bytes.ts'
+import { SunwiseError } from '../../base/errors.ts'
+import { type HashSeed, KeyHash } from '../../base/key-hash.ts'
+import { Limits } from '../../config.ts'
+import type { DiskFile, JobWorld } from '../../env.ts'
+import { ActorRegistry } from '../../versions/actor-registry.ts'
+import { DotSet } from '../../versions/dot-set.ts'
+import { decodeSet } from '../../versions/set-codec.ts'
+import { counterOf, type VersionSet } from '../../versions/version-set.ts'
+import type { ActorId } from '../log/log-control.ts'
+import { MemtableReader, ReadResult } from '../memory/memtable-reader.ts'
+import { encodeRecord, recordBytesOf } from '../record.ts'
+import type { ShardMemory } from '../shard-memory.ts'
+import { abandon, type StorageTools } from './flush.ts'
+import type { TableId } from './sstable.ts'
+import { TableWriter, type WrittenTable } from './sstable-writer.ts'
+import { TableFinder } from './table-finder.ts'
+import { flushReader } from './table-view.ts'
+
+export type Chunk = {
+  readonly partition: number
+  readonly bucketId: number
+  /** The CRC-32 of its bytes, from the node that sent them. */
+  readonly checksum: number
+  /** Where it is in `bytes`. */
+  readonly start: number
+  readonly end: number
+}
+
+/** What a partition has seen when the job starts. */
+export type SeenWrites = {
+  /** Encoded. */
+  readonly dotSet: Uint8Array
+  /** The counter of the next write of this run's actor. */
+  readonly nextCounter: number
+}
+
+/** What an ingest has received, and what the shard knows about its partitions. */
+export type Received = {
+  /** In shared memory. */
+  readonly bytes: Uint8Array
+  /** Ordered by partition, bucket and key. */
+  readonly chunks: readonly Chunk[]
+  readonly seen: ReadonlyMap<number, SeenWrites>
+  /** Index of this run's actor. */
+  readonly actor: number
+  readonly recordBytesMax: number
+}
+
+export type IngestInput = Received & {
+  readonly memory: ShardMemory
+  readonly hashSeed: HashSeed
+  readonly actors: readonly ActorId[]
+  readonly path: string
+  readonly directory: string
+  readonly tableId: TableId
+  readonly bitsPerKey: number
+}
+
+export type IngestOutput = {
+  /** Durable. Undefined if no key was new. */
+  readonly table: WrittenTable | undefined
+  /** Where the entries start that the table does not have, in the order of the chunks. */
+  readonly unmerged: Uint32Array
+  /** The table keeps ids of writes until this time, in milliseconds since 1970. 0: it keeps none. */
+  readonly keptIdsUntilMs: number
+}
+
+/** The lengths of key and set, before each entry. */
+export const entryHeadBytes = 6
+
+/** Returns the slot of a key, or -1 if the key does not belong to the partition. */
+export type SlotIn = (partition: number, key: Uint8Array, start: number, end: number) => number
+
+const noWords = new Int32Array(0)
+
+/**
+ * Runs the job. On an error it removes its file, if the disk allows.
+ * @throws UNPROCESSABLE if a chunk is damaged, DISK_FULL, DISK_FAILED, CLOSED
+ */
+export function ingest(input: IngestInput, world: JobWorld, tools: StorageTools, slotIn: SlotIn): IngestOutput {
+  for (const chunk of input.chunks) {
+    if (tools.crc32(input.bytes, chunk.start, chunk.end) !== chunk.checksum) throw damaged(chunk, 'its checksum is wrong')
+  }
+  const file = world.disk.createNow(input.path)
+  try {
+    const job = new IngestJob(input, world, tools, slotIn, file)
+    for (const chunk of input.chunks) {
+      if (world.isCancelled) throw new SunwiseError('CLOSED', `Writing "${input.path}" was cancelled`)
+      job.add(chunk)
+    }
+    const output = job.finish()
+    file.close()
+    if (output.table === undefined) world.disk.removeNow(input.path)
+    else world.disk.syncDirectoryNow(input.directory)
+    return output
+  } catch (error) {
+    abandon(world, file, input.path)
+    throw error
+  }
+}
+
+class IngestJob {
+  readonly #input: IngestInput
+  readonly #world: JobWorld
+  readonly #slotIn: SlotIn
+  readonly #hash: KeyHash
+  readonly #memtable: MemtableReader
+  readonly #finder: TableFinder
+  readonly #writer: TableWriter
+  /** The shard's actors, then new ones. The shard adds them in this order when it opens the table. */
+  readonly #actors: ActorId[]
+  readonly #registry = new ActorRegistry()
+  readonly #unmerged: number[] = []
+  #keptIdsUntilUs = 0
+  #u8 = new Uint8Array(4096)
+  #i32 = new Int32Array(this.#u8.buffer)
+  /** The previous chunk, and the last key of its partition and bucket. */
+  #previous: Chunk | undefined
+  #lastStart = 0
+  #lastEnd = 0
+
+  constructor(input: IngestInput, world: JobWorld, { crc32, codec }: StorageTools, slotIn: SlotIn, file: DiskFile) {
+    const { memory, tableId, bitsPerKey } = input
+    this.#input = input
+    this.#world = world
+    this.#slotIn = slotIn
+    this.#hash = new KeyHash(input.hashSeed)
+    this.#memtable = new MemtableReader(memory, true)
+    this.#finder = new TableFinder({ disk: world.disk, memory: memory.tables, crc32, codec, reader: flushReader })
+    this.#actors = [...input.actors]
+    for (const { low, high } of input.actors) this.#registry.indexOf(low, high)
+    this.#writer = new TableWriter({
+      file,
+      tableId,
+      crc32,
+      bitsPerKey,
+      actors: this.#actors,
+      isComplete: true,
+      throttle: (bytes) => world.throttle(bytes),
+      memory: world.memory,
+    })
+  }
+
+  readonly #indexOf = (low: number, high: number): number => {
+    const index = this.#registry.indexOf(low, high)
+    if (index === this.#actors.length) this.#actors.push({ low, high })
+    return index
+  }
+
+  add(chunk: Chunk): void {
+    const { bytes, seen, actor, recordBytesMax } = this.#input
+    const { partition, bucketId } = chunk
+    const { dotSet: encoded, nextCounter } = seen.get(partition)!
+    const dotSet = DotSet.decode(encoded, 0, encoded.length, this.#indexOf) as DotSet
+    if (partition !== this.#previous?.partition || bucketId !== this.#previous.bucketId) this.#lastEnd = this.#lastStart
+    this.#previous = chunk
+    this.#world.throttle(0)
+    const reader = new ByteReader(bytes, chunk.start, chunk.end)
+    while (reader.remaining > 0) {
+      const at = chunk.end - reader.remaining
+      const keyBytes = reader.u16()
+      reader.skip(keyBytes + reader.u32())
+      if (reader.failed || keyBytes === 0 || keyBytes > Limits.keyBytesMax) throw damaged(chunk, 'a length is wrong')
+      const keyStart = at + entryHeadBytes
+      const keyEnd = keyStart + keyBytes
+      const slot = this.#slotIn(partition, bytes, keyStart, keyEnd)
+      if (slot < 0 || compareBytes(bytes, keyStart, keyEnd, bytes, this.#lastStart, this.#lastEnd) <= 0) {
+        throw damaged(chunk, 'a key is out of place')
+      }
+      this.#lastStart = keyStart
+      this.#lastEnd = keyEnd
+      const set = this.#mayHold(chunk, keyStart, keyEnd)
+        ? undefined
+        : decodeSet(bytes, keyEnd, chunk.end - reader.remaining, this.#indexOf)
+      if (typeof set === 'string') throw damaged(chunk, `versions are malformed (${set})`)
+      const isNew =
+        set !== undefined &&
+        isUnseen(set, dotSet) &&
+        counterOf(set.vector, actor) < nextCounter &&
+        this.#reserve(recordBytesOf(set, keyBytes)) <= recordBytesMax
+      if (!isNew) {
+        this.#unmerged.push(at)
+        continue
+      }
+      encodeRecord(this.#u8, this.#i32, 0, slot, bucketId, bytes, keyStart, keyBytes, set)
+      this.#writer.add(partition, this.#u8, this.#i32, 0)
+      for (const { timeUs } of set.keptIds) this.#keptIdsUntilUs = Math.max(this.#keptIdsUntilUs, timeUs)
+    }
+  }
+
+  finish(): IngestOutput {
+    return {
+      table: this.#writer.records === 0 ? undefined : this.#writer.finish(),
+      unmerged: Uint32Array.from(this.#unmerged),
+      keptIdsUntilMs: this.#keptIdsUntilUs / 1000,
+    }
+  }
+
+  /** Looks into memory first, like any reader: a record leaves it only after a table has it. */
+  #mayHold({ partition, bucketId }: Chunk, start: number, end: number): boolean {
+    const { bytes } = this.#input
+    this.#hash.update(bucketId, bytes, start, end)
+    return (
+      this.#memtable.readRecord(partition, this.#hash.low, bucketId, bytes, start, end - start, noWords) !==
+        ReadResult.absent || this.#finder.mayHold(partition, bucketId, bytes, start, end - start)
+    )
+  }
+
+  /** Makes space for a record of `bytes`, and returns that number. */
+  #reserve(bytes: number): number {
+    if (bytes <= this.#u8.length) return bytes
+    this.#u8 = new Uint8Array(2 * bytes)
+    this.#i32 = new Int32Array(this.#u8.buffer)
+    return bytes
+  }
+}
+
+/** A version that the partition has seen and no longer stores was deleted. */
+function isUnseen({ versions }: VersionSet, dotSet: DotSet): boolean {
+  for (const { actor, counter } of versions) if (dotSet.covers(actor, counter)) return false
+  return versions.length > 0
+}
+
+function damaged({ partition }: Chunk, reason: string): SunwiseError {
+  const message = `Cannot store data of partition ${partition} from another node: ${reason}. It is requested again`
+  return new SunwiseError('UNPROCESSABLE', message)
+}
