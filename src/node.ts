@@ -330,7 +330,8 @@ export class Node {
     const lead: Leader['lead'] = (...request) => leader.lead(...request)
     this.#server = new ReplicaServer({ ...common, lead, bootId, localShards, credit, repairFirst, dropsOf })
     const liveBuckets = (): Iterable<Bucket> => this.#buckets.values()
-    this.transfers = new Transfers({ ...common, localShards, buckets: liveBuckets })
+    const isOnResyncList = (partition: number): boolean => this.#resyncList.has(partition)
+    this.transfers = new Transfers({ ...common, localShards, isOnResyncList, buckets: liveBuckets })
     this.#rollback = new RollbackCheck({
       self: nodeId,
       actor: options.actor,

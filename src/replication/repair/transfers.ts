@@ -49,6 +49,8 @@ export type TransfersOptions = {
   readonly bucketOf: (id: number) => Bucket | undefined
   /** Returns all buckets, ordered by id. */
   readonly buckets: () => Iterable<Bucket>
+  /** Whether the partition has lost data that is not restored yet. */
+  readonly isOnResyncList: (partition: number) => boolean
   readonly budget: RepairBudget
   /** Durability for buckets that do not set one. */
   readonly durability: Durability
@@ -79,6 +81,8 @@ export const transfersCodec = new Codec(2, list(storedShape, Limits.partitions))
 type Transfer = {
   readonly partition: number
   readonly since: number
+  /** False: it is part of a resync. */
+  readonly isMove: boolean
   cursor: TransferCursor | undefined
   isUnderWay: boolean
   /** Number of consecutive failures. */
@@ -152,20 +156,21 @@ export class Transfers {
       if (this.#transfers.get(partition)?.since === since) continue
       if (this.#transfers.delete(partition)) this.#isChanged = true
       const stored = this.#stored.get(partition)
-      if (stored?.since === since) this.#add(partition, since, stored.cursor)
-      else if (stage === 'streaming' && isNewTo(state, self)) this.#add(partition, since, beginning)
+      const isMove = stage === 'streaming' && isNewTo(state, self)
+      if (stored?.since === since) this.#add(partition, since, isMove, stored.cursor)
+      else if (isMove) this.#add(partition, since, true, beginning)
     }
   }
 
   /**
-   * Starts a transfer because an exchange found many keys missing. Does so at most once per stage.
-   * Exchanges resume afterwards.
+   * Starts a transfer because an exchange found many keys missing. Does so at most once per stage
+   * and resync. Exchanges resume afterwards.
    */
   fill(partition: number, since: number): void {
     if (this.#transfers.get(partition)?.since === since) return
     // Resyncs begin one by one. Those that start together share their tables.
     const notBeforeMs = Math.ceil(this.#options.clock.monotonicMs() / pauseMs) * pauseMs
-    this.#add(partition, since, beginning, notBeforeMs)
+    this.#add(partition, since, false, beginning, notBeforeMs)
   }
 
   /** Returns whether a transfer is filling the partition. Exchanges must wait for it. */
@@ -173,10 +178,11 @@ export class Transfers {
     return this.#transfers.get(partition)?.cursor !== undefined
   }
 
-  #add(partition: number, since: number, cursor: TransferCursor | undefined, notBeforeMs = 0): void {
+  #add(partition: number, since: number, isMove: boolean, cursor: TransferCursor | undefined, notBeforeMs = 0): void {
     this.#transfers.set(partition, {
       partition,
       since,
+      isMove,
       cursor,
       isUnderWay: false,
       failures: 0,
@@ -193,6 +199,12 @@ export class Transfers {
   tick(isReady: boolean): void {
     const nowMs = this.#options.clock.monotonicMs()
     this.#isReady = isReady
+    for (const { partition, isMove, cursor } of this.#transfers.values()) {
+      // The next loss needs a transfer of its own.
+      if (isMove || cursor !== undefined || this.#options.isOnResyncList(partition)) continue
+      this.#transfers.delete(partition)
+      this.#isChanged = true
+    }
     this.#beginSome(nowMs)
     if (this.#isChanged && !this.#isSaving && nowMs >= this.#nextSaveMs) this.#save(nowMs)
   }

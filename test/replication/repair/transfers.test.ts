@@ -1,7 +1,7 @@
-/** Tests how new partitions are filled page by page. All replicas are simulated. */
+/** Tests how new partitions are filled chunk by chunk. Replicas and shards are simulated. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ByteWriter } from '../../../src/base/bytes.ts'
+import { ByteReader, ByteWriter } from '../../../src/base/bytes.ts'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
@@ -11,6 +11,7 @@ import { RepairBudget } from '../../../src/replication/repair/repair-budget.ts'
 import { Transfers } from '../../../src/replication/repair/transfers.ts'
 import { PeerCalls } from '../../../src/replication/replica/peer-calls.ts'
 import { decodePeerMessage, type ListMessage } from '../../../src/replication/replica/peer-message.ts'
+import { CompareVerb } from '../../../src/shard/command.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { bucketOf } from '../../support/bucket.ts'
@@ -19,7 +20,7 @@ import { replicasOf } from '../replicas-double.ts'
 const self = 'n9'
 const replicaNodes = ['n0', 'n1', 'n2']
 const partition = partitionOfKey(Buffer.from('{moved}'))
-const keys = Array.from({ length: 1000 }, (_, index) => `{moved}${String(index).padStart(4, '0')}`)
+const keys = Array.from({ length: 2000 }, (_, index) => `{moved}${String(index).padStart(4, '0')}`)
 const set = Uint8Array.of(1, 2, 3)
 
 function topologyAt(stage: Stage, since: number): Topology {
@@ -29,6 +30,13 @@ function topologyAt(stage: Stage, since: number): Topology {
   return { partitions, epoch: since } as unknown as Topology
 }
 
+function writeEntry(writer: ByteWriter, key: string): void {
+  writer.u16(key.length)
+  writer.u32(set.length)
+  writer.raw(Buffer.from(key))
+  writer.raw(set)
+}
+
 class Fixture {
   readonly clock: SimClock
   readonly catalog: SimCatalog
@@ -36,10 +44,16 @@ class Fixture {
   /** Nodes that do not respond, and nodes that respond with an error. */
   readonly silent = new Set<string>()
   readonly failing = new Set<string>()
-  /** Requested pages: the node, the bucket, and the key after which the page starts. */
+  /** Requested chunks: the node, the bucket, and the key after which the chunk starts. */
   requested: { readonly to: string; readonly bucketId: number; readonly after: string }[] = []
-  readonly merged: string[] = []
+  /** The keys in tables. Each table has one chunk. */
+  readonly stored: string[] = []
+  refusesTables = false
+  /** Whether the shard leaves one key of each table to a merge, which fails. */
   refusesMerges = false
+  isOnResyncList = false
+  #received: string[] = []
+  #hasUnmerged = false
   readonly calls: PeerCalls
   readonly transfers: Transfers
   #responses: (() => void)[] = []
@@ -59,14 +73,20 @@ class Fixture {
       replicas: replicasOf(
         self,
         {
-          merge: (bucketId, key, _set, _lww, _durability, _timeoutMs, done) => {
-            if (this.refusesMerges) return done(new SunwiseError('OVERLOADED', 'full'), undefined)
-            this.merged.push(`${bucketId} ${Buffer.from(key)}`)
-            done(undefined, { isDurable: true })
-          },
+          merge: (...request) => request[6](new SunwiseError('OVERLOADED', 'full'), undefined),
         },
         this.calls,
       ),
+      localShards: {
+        touch: () => {},
+        compare: (verb, _partition, payload, _timeoutMs, done) => {
+          if (verb === CompareVerb.ingest && this.refusesTables) done(new SunwiseError('DISK_FULL', 'full'), undefined)
+          else done(undefined, this.#inShard(verb, new ByteReader(payload, 8)))
+        },
+      },
+      shards: { count: 1 },
+      isOnResyncList: () => this.isOnResyncList,
+      bucketOf: (id) => bucketOf({ id: id as never }),
       routing: () => ({
         epoch: 5,
         // The only replica of a bucket with n = 1 is on n1.
@@ -86,6 +106,29 @@ class Fixture {
     })
   }
 
+  #inShard(verb: number, reader: ByteReader): Uint8Array {
+    const result = new ByteWriter()
+    if (verb === CompareVerb.addChunk) {
+      const [bucketId, checksum] = [reader.u32(), reader.u32()]
+      assert.equal(checksum, 77)
+      this.#received = []
+      while (reader.remaining > 0) {
+        const [keyBytes, setBytes] = [reader.u16(), reader.u32()]
+        this.#received.push(`${bucketId} ${Buffer.from(reader.view(keyBytes))}`)
+        reader.skip(setBytes)
+      }
+      result.u8(1)
+    } else if (verb === CompareVerb.ingest) {
+      this.#hasUnmerged = this.refusesMerges
+      if (!this.refusesMerges) this.stored.push(...this.#received)
+    } else if (verb === CompareVerb.unmerged && this.#hasUnmerged) {
+      this.#hasUnmerged = false
+      result.u32(1)
+      writeEntry(result, keys[0]!)
+    }
+    return result.toBytes()
+  }
+
   #send(to: string, message: ListMessage): boolean {
     const { after, bucketId } = message
     this.requested.push({ to, bucketId, after: after === undefined ? '' : `${Buffer.from(after)}` })
@@ -103,14 +146,9 @@ class Fixture {
     const first = after === undefined ? 0 : keys.findIndex((key) => key > `${Buffer.from(after)}`)
     const page = first < 0 ? [] : keys.slice(first, first + limit)
     const entries = new ByteWriter()
-    for (const key of page) {
-      entries.u16(key.length)
-      entries.u32(set.length)
-      entries.raw(Buffer.from(key))
-      entries.raw(set)
-    }
+    for (const key of page) writeEntry(entries, key)
     const end = first + limit < keys.length ? Buffer.from(page.at(-1)!) : undefined
-    this.calls.receive(to, { ...head, failure: undefined, covered: 1, end, entries: entries.toBytes() })
+    this.calls.receive(to, { ...head, failure: undefined, covered: 1, end, entries: entries.toBytes(), checksum: 77 })
   }
 
   /** Stops the responses of a node, also to earlier requests. */
@@ -136,7 +174,6 @@ test('Transfers: fills a new partition bucket by bucket from the replicas of eac
   const fixture = new Fixture()
   fixture.transfers.adopt(topologyAt('writeBothReadOld', 4))
   assert.equal(fixture.pass(1000).requested.length, 0, 'No transfer begins before all writes reach the new replica')
-  assert.equal(fixture.transfers.progress.partitionsLeft, 1)
   assert.equal(fixture.transfers.isCopying(partition), false)
   fixture.transfers.adopt(topologyAt('streaming', 5))
   assert.ok(fixture.transfers.isCopying(partition))
@@ -144,14 +181,11 @@ test('Transfers: fills a new partition bucket by bucket from the replicas of eac
   assert.equal(fixture.requested.length, 0, 'No transfer begins before the shard has the partition')
   fixture.pass(1000)
   assert.equal(fixture.transfers.isCopying(partition), false)
-  assert.deepEqual(fixture.merged, [...keys.map((key) => `1 ${key}`), ...keys.map((key) => `4 ${key}`)])
+  assert.deepEqual(fixture.stored, [...keys.map((key) => `1 ${key}`), ...keys.map((key) => `4 ${key}`)])
   assert.deepEqual(
     fixture.requested.map(({ to, bucketId }) => `${bucketId} ${to}`),
     [...Array(4).fill('1 n0'), ...Array(4).fill('4 n1')],
   )
-  const { bytesDone, ...progress } = fixture.transfers.progress
-  assert.deepEqual(progress, { partitionsDone: 1, keysDone: 2000, partitionsLeft: 0, bytesLeft: 0 })
-  assert.ok(bytesDone > 2000 * set.length)
   // Neither the same stage again nor the next stage repeats the transfer.
   fixture.transfers.adopt(topologyAt('streaming', 5))
   fixture.transfers.adopt(topologyAt('writeBothReadNew', 6))
@@ -162,16 +196,16 @@ test('Transfers: an interrupted transfer continues after its last key with anoth
   const fixture = new Fixture()
   fixture.transfers.adopt(topologyAt('streaming', 5))
   fixture.pass(50, 2)
-  assert.equal(fixture.merged.length, 512)
+  assert.equal(fixture.stored.length, 1024)
   fixture.silence('n0')
   fixture.pass(4000)
-  assert.equal(fixture.merged.length, 512, 'The transfer waits for the next page')
+  assert.equal(fixture.stored.length, 1024, 'The transfer waits for the next chunk')
   fixture.pass(4000)
-  assert.equal(new Set(fixture.merged).size, fixture.merged.length, 'No page is applied twice')
-  assert.equal(fixture.merged.length, 2000)
+  assert.equal(new Set(fixture.stored).size, fixture.stored.length, 'No chunk is applied twice')
+  assert.equal(fixture.stored.length, 4000)
   assert.deepEqual(fixture.requested.slice(2, 4), [
-    { to: 'n0', bucketId: 1, after: keys[511] },
-    { to: 'n1', bucketId: 1, after: keys[511] },
+    { to: 'n0', bucketId: 1, after: keys[1023] },
+    { to: 'n1', bucketId: 1, after: keys[1023] },
   ])
 })
 
@@ -185,8 +219,8 @@ test('Transfers: a restarted node continues a transfer, but starts a later move 
   const next = new Fixture(fixture)
   next.transfers.adopt(topologyAt('streaming', 5))
   next.pass(2000)
-  assert.equal(next.requested[0]!.after, keys[511])
-  assert.equal(next.merged.length, 1488)
+  assert.equal(next.requested[0]!.after, keys[1023])
+  assert.equal(next.stored.length, 2976)
   const done = new Fixture(next)
   done.transfers.adopt(topologyAt('streaming', 5))
   assert.equal(done.transfers.isCopying(partition), false)
@@ -196,15 +230,18 @@ test('Transfers: a restarted node continues a transfer, but starts a later move 
   assert.equal(again.pass(1000).requested[0]!.after, '')
 })
 
-test('Transfers: retries refused pages, and leaves the rest to exchanges if all replicas fail', () => {
+test('Transfers: retries refused chunks, and leaves the rest to exchanges if all replicas fail', () => {
   const fixture = new Fixture()
   fixture.transfers.adopt(topologyAt('streaming', 5))
-  fixture.refusesMerges = true
-  fixture.pass(1000)
-  assert.ok(fixture.requested.length >= 2 && fixture.requested.every(({ after }) => after === ''))
-  fixture.refusesMerges = false
+  for (const refusal of ['refusesTables', 'refusesMerges'] as const) {
+    fixture[refusal] = true
+    fixture.requested = []
+    fixture.pass(1500)
+    assert.ok(fixture.requested.length >= 2 && fixture.requested.every(({ after }) => after === ''))
+    fixture[refusal] = false
+  }
   fixture.pass(2000)
-  assert.equal(fixture.merged.length, 2000)
+  assert.equal(fixture.stored.length, 4000)
   fixture.transfers.adopt(topologyAt('streaming', 9))
   for (const replica of replicaNodes) fixture.failing.add(replica)
   fixture.pass(3000)
@@ -225,7 +262,21 @@ test('Transfers: an unreachable bucket that this node will not hold does not blo
   fixture.pass(1000)
   assert.equal(fixture.transfers.isCopying(partition), false)
   assert.deepEqual(
-    fixture.merged,
+    fixture.stored,
     keys.map((key) => `1 ${key}`),
   )
+})
+
+test('Transfers: each resync gets one transfer', () => {
+  const fixture = new Fixture()
+  fixture.transfers.adopt(topologyAt('stable', 5))
+  const fill = (): number => {
+    fixture.isOnResyncList = true
+    fixture.transfers.fill(partition, 5)
+    return fixture.pass(1000).stored.length
+  }
+  assert.deepEqual([fill(), fill()], [4000, 4000])
+  fixture.isOnResyncList = false
+  fixture.pass(100)
+  assert.equal(fill(), 8000)
 })

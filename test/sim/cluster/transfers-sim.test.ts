@@ -1,0 +1,155 @@
+/** Transfers between simulated nodes: joins and resyncs, with kills and damaged messages. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { partitionOfKey } from '../../../src/cluster/slots.ts'
+import { changeMembers } from '../../../src/cluster/topology/transitions.ts'
+import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
+import { ClusterSim, type ClusterSimOptions, idOf } from './cluster-sim.ts'
+import { Channel, tap } from './message-tap.ts'
+import { requestChange, SimClient } from './sim-client.ts'
+import type { SimNode } from './sim-node.ts'
+
+const keys = Array.from({ length: 300 }, (_, index) => `{moved}${String(index).padStart(3, '0')}`)
+const partition = partitionOfKey(Buffer.from(keys[0]!))
+const valueOf = (key: string): string => key.padEnd(4000, '.')
+const dataBytes = 4000 * keys.length
+
+/** Two nodes with one large partition, and a third that may join. */
+class Fixture {
+  readonly sim: ClusterSim
+  readonly client: SimClient
+  /** The chunks with keys that have arrived, and when. */
+  readonly chunks: { readonly from: string; readonly entries: Uint8Array; readonly atMs: number }[] = []
+  onChunk = (_entries: Uint8Array): void => {}
+
+  constructor(seed: string, options: Partial<ClusterSimOptions> = {}) {
+    const sim = new ClusterSim({ seed, nodes: 3, members: 2, n: 3, operations: 0, faults: [], ...options })
+    this.sim = sim
+    this.client = new SimClient(sim).start()
+    for (const key of keys) this.client.put(sim.nodes[0]!, key, valueOf(key), { w: 'all' })
+    tap(sim, ({ from, channel, body }) => {
+      const message = channel === Channel.data ? decodePeerMessage(body) : undefined
+      if (message?.type !== 'listResponse' || message.entries.length === 0) return true
+      this.chunks.push({ from, entries: message.entries, atMs: sim.events.nowMs })
+      this.onChunk(message.entries)
+      return true
+    })
+  }
+
+  get third(): SimNode {
+    return this.sim.nodes[2]!
+  }
+
+  get bytesSent(): number {
+    return this.chunks.reduce((sum, { entries }) => sum + entries.length, 0)
+  }
+
+  until(isDone: () => boolean): void {
+    assert.ok(this.sim.passUntil(isDone, 300_000), this.sim.explain())
+  }
+
+  join(): void {
+    const change = { type: 'join', nodeId: idOf('n2'), address: 'n2' } as const
+    const requested = requestChange(this.sim.nodes[0]!, (topology) => changeMembers(topology, [change]))
+    this.until(() => requested.outcome !== undefined)
+  }
+
+  /** Checks that the transfer brought every key, and left nothing to exchanges. */
+  assertTransferred(): void {
+    this.until(() => this.sim.isAtRest)
+    for (const key of keys) assert.equal(this.client.held(this.third, key), valueOf(key))
+    assert.equal(this.third.node.exchanges.keysRepaired, 0)
+  }
+}
+
+/** Routine exchanges would bring keys too. */
+const slow = { repairBytesPerSecond: 100_000, exchangePauseMs: 1e9 }
+
+test('Transfers: a new node receives tables, no faster than the repair rate', () => {
+  const fixture = new Fixture('rate', slow)
+  fixture.join()
+  fixture.assertTransferred()
+  assert.equal(fixture.third.shard.counts.writes, 0, 'No key is merged on its own')
+  const { chunks } = fixture
+  const seconds = (chunks.at(-1)!.atMs - chunks[0]!.atMs) / 1000
+  const rate = (fixture.bytesSent - chunks.at(-1)!.entries.length) / seconds
+  assert.ok(rate < 1.1 * slow.repairBytesPerSecond && rate > 0.7 * slow.repairBytesPerSecond, `${rate} B/s`)
+})
+
+test('Transfers: a new node that loses power continues after its last table', () => {
+  const fixture = new Fixture('receiver', slow)
+  fixture.join()
+  fixture.until(() => fixture.chunks.length === 4)
+  fixture.third.cutPower()
+  fixture.third.start()
+  fixture.assertTransferred()
+  assert.ok(fixture.bytesSent < 1.5 * dataBytes, `${fixture.bytesSent} bytes were sent`)
+})
+
+test('Transfers: another replica continues where a killed one stopped', () => {
+  const fixture = new Fixture('sender', { ...slow, nodes: 4, members: 3, n: 4 })
+  const { sim, chunks } = fixture
+  const change = { type: 'join', nodeId: idOf('n3'), address: 'n3' } as const
+  requestChange(sim.nodes[0]!, (topology) => changeMembers(topology, [change]))
+  fixture.until(() => chunks.length === 2)
+  const sender = sim.nodes.find(({ name }) => name === chunks[1]!.from)!
+  sender.kill()
+  const added = sim.nodes[3]!
+  fixture.until(() => !added.node.transfers.isCopying(partition))
+  for (const key of keys) assert.equal(fixture.client.held(added, key), valueOf(key))
+  assert.equal(added.shard.counts.writes, 0)
+  assert.ok(fixture.bytesSent < 1.1 * dataBytes, `${fixture.bytesSent} bytes were sent`)
+})
+
+test('Transfers: a chunk that is damaged on its way is fetched again', () => {
+  const fixture = new Fixture('damaged', { exchangePauseMs: 1e9 })
+  // Exchanges compare dots, so they would never notice a wrong value.
+  fixture.onChunk = (entries) => {
+    if (fixture.chunks.length === 2) entries[entries.length - 1]! ^= 1
+  }
+  fixture.join()
+  fixture.assertTransferred()
+  assert.ok(fixture.bytesSent > dataBytes + 200_000)
+})
+
+test('Transfers: a disk that is restored to before its tables is noticed', () => {
+  const fixture = new Fixture('restored', slow)
+  const { third } = fixture
+  fixture.join()
+  fixture.until(() => fixture.chunks.length === 1)
+  const before = third.node.localShards.syncedPosition
+  third.takeSnapshot()
+  fixture.assertTransferred()
+  assert.ok(third.node.localShards.syncedPosition > before)
+  third.restoreSnapshot(true)
+  third.start()
+  fixture.until(() => third.rollbacksNoticed === 1)
+})
+
+test('Transfers: a resync merges the tables with what the replica holds', () => {
+  const fixture = new Fixture('resync', { members: 3, exchangePauseMs: 1e9 })
+  const { sim, client, third } = fixture
+  const first = sim.nodes[0]!
+  const [own, changed, deleted] = [keys.slice(0, 20), keys.slice(20, 60), keys.slice(60, 100)]
+  const added = keys.map((key) => `${key}+`)
+  client.writeAlone(third, own)
+  third.takeSnapshot()
+  for (const key of [...own, ...changed, ...deleted]) {
+    const { context } = client.get(first, key)
+    client.put(first, key, deleted.includes(key) ? undefined : 'later', { context })
+  }
+  for (const key of added) client.put(first, key, 'added')
+  third.restoreSnapshot()
+  third.start()
+  fixture.until(() => third.node.transfers.isCopying(partition))
+  fixture.until(() => !third.node.transfers.isCopying(partition))
+  const assertMerged = (node: SimNode): void => {
+    for (const key of own) assert.equal(client.held(node, key), 'its own later')
+    for (const key of changed) assert.equal(client.held(node, key), 'later')
+    for (const key of deleted) assert.equal(client.held(node, key) ?? '†', '†')
+    for (const key of added) assert.equal(client.held(node, key), 'added')
+  }
+  assertMerged(third)
+  fixture.until(() => !third.resyncing.includes(partition))
+  for (const node of sim.nodes) assertMerged(node)
+})
