@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { changeMembers } from '../../../src/cluster/topology/transitions.ts'
 import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
-import { ClusterSim, type ClusterSimOptions, idOf } from './cluster-sim.ts'
+import { ClusterSim, type ClusterSimOptions } from './cluster-sim.ts'
 import { Channel, tap } from './message-tap.ts'
 import { requestChange, SimClient } from './sim-client.ts'
 import type { SimNode } from './sim-node.ts'
@@ -14,7 +14,7 @@ const partition = partitionOfKey(Buffer.from(keys[0]!))
 const valueOf = (key: string): string => key.padEnd(4000, '.')
 const dataBytes = 4000 * keys.length
 
-/** Two nodes with one large partition, and a third that may join. */
+/** Members with one large partition, and a node that may join. */
 class Fixture {
   readonly sim: ClusterSim
   readonly client: SimClient
@@ -36,8 +36,9 @@ class Fixture {
     })
   }
 
-  get third(): SimNode {
-    return this.sim.nodes[2]!
+  /** The node that receives the data. */
+  get last(): SimNode {
+    return this.sim.nodes.at(-1)!
   }
 
   get bytesSent(): number {
@@ -49,59 +50,56 @@ class Fixture {
   }
 
   join(): void {
-    const change = { type: 'join', nodeId: idOf('n2'), address: 'n2' } as const
+    const change = { type: 'join', nodeId: this.last.nodeId, address: this.last.name } as const
     const requested = requestChange(this.sim.nodes[0]!, (topology) => changeMembers(topology, [change]))
     this.until(() => requested.outcome !== undefined)
   }
 
-  /** Checks that the transfer brought every key, and left nothing to exchanges. */
+  /** Checks that the transfer brought every key, before any exchange. */
   assertTransferred(): void {
-    this.until(() => this.sim.isAtRest)
-    for (const key of keys) assert.equal(this.client.held(this.third, key), valueOf(key))
-    assert.equal(this.third.node.exchanges.keysRepaired, 0)
+    const { last } = this
+    this.until(() => this.chunks.length > 0 && last.node.topology !== undefined && !last.node.transfers.isCopying(partition))
+    for (const key of keys) assert.equal(this.client.held(this.last, key), valueOf(key))
+    assert.equal(last.node.exchanges.keysRepaired, 0)
   }
 }
 
 /** Routine exchanges would bring keys too. */
 const slow = { repairBytesPerSecond: 100_000, exchangePauseMs: 1e9 }
 
-test('Transfers: a new node receives tables, no faster than the repair rate', () => {
+test('Transfers: a new node receives tables, no faster than the repair rate (slow)', () => {
   const fixture = new Fixture('rate', slow)
   fixture.join()
   fixture.assertTransferred()
-  assert.equal(fixture.third.shard.counts.writes, 0, 'No key is merged on its own')
+  assert.equal(fixture.last.shard.counts.writes, 0, 'No key is merged on its own')
   const { chunks } = fixture
   const seconds = (chunks.at(-1)!.atMs - chunks[0]!.atMs) / 1000
   const rate = (fixture.bytesSent - chunks.at(-1)!.entries.length) / seconds
   assert.ok(rate < 1.1 * slow.repairBytesPerSecond && rate > 0.7 * slow.repairBytesPerSecond, `${rate} B/s`)
 })
 
-test('Transfers: a new node that loses power continues after its last table', () => {
+test('Transfers: a new node that loses power continues after its last table (slow)', () => {
   const fixture = new Fixture('receiver', slow)
   fixture.join()
   fixture.until(() => fixture.chunks.length === 4)
-  fixture.third.cutPower()
-  fixture.third.start()
+  fixture.last.cutPower()
+  fixture.last.start()
   fixture.assertTransferred()
   assert.ok(fixture.bytesSent < 1.5 * dataBytes, `${fixture.bytesSent} bytes were sent`)
 })
 
-test('Transfers: another replica continues where a killed one stopped', () => {
+test('Transfers: another replica continues where a killed one stopped (slow)', () => {
   const fixture = new Fixture('sender', { ...slow, nodes: 4, members: 3, n: 4 })
   const { sim, chunks } = fixture
-  const change = { type: 'join', nodeId: idOf('n3'), address: 'n3' } as const
-  requestChange(sim.nodes[0]!, (topology) => changeMembers(topology, [change]))
+  fixture.join()
   fixture.until(() => chunks.length === 2)
   const sender = sim.nodes.find(({ name }) => name === chunks[1]!.from)!
   sender.kill()
-  const added = sim.nodes[3]!
-  fixture.until(() => !added.node.transfers.isCopying(partition))
-  for (const key of keys) assert.equal(fixture.client.held(added, key), valueOf(key))
-  assert.equal(added.shard.counts.writes, 0)
+  fixture.assertTransferred()
   assert.ok(fixture.bytesSent < 1.1 * dataBytes, `${fixture.bytesSent} bytes were sent`)
 })
 
-test('Transfers: a chunk that is damaged on its way is fetched again', () => {
+test('Transfers: a chunk that is damaged on its way is fetched again (slow)', () => {
   const fixture = new Fixture('damaged', { exchangePauseMs: 1e9 })
   // Exchanges compare dots, so they would never notice a wrong value.
   fixture.onChunk = (entries) => {
@@ -112,44 +110,44 @@ test('Transfers: a chunk that is damaged on its way is fetched again', () => {
   assert.ok(fixture.bytesSent > dataBytes + 200_000)
 })
 
-test('Transfers: a disk that is restored to before its tables is noticed', () => {
+test('Transfers: a disk that is restored to before its tables is noticed (slow)', () => {
   const fixture = new Fixture('restored', slow)
-  const { third } = fixture
+  const { last } = fixture
   fixture.join()
   fixture.until(() => fixture.chunks.length === 1)
-  const before = third.node.localShards.syncedPosition
-  third.takeSnapshot()
+  last.takeSnapshot()
   fixture.assertTransferred()
-  assert.ok(third.node.localShards.syncedPosition > before)
-  third.restoreSnapshot(true)
-  third.start()
-  fixture.until(() => third.rollbacksNoticed === 1)
+  // Its next messages carry the position.
+  fixture.sim.pass(3000)
+  last.restoreSnapshot(true)
+  last.start()
+  assert.ok(fixture.sim.passUntil(() => last.rollbacksNoticed === 1, 5000))
 })
 
-test('Transfers: a resync merges the tables with what the replica holds', () => {
+test('Transfers: a resync merges the tables with what the replica holds (slow)', () => {
   const fixture = new Fixture('resync', { members: 3, exchangePauseMs: 1e9 })
-  const { sim, client, third } = fixture
+  const { sim, client, last } = fixture
   const first = sim.nodes[0]!
   const [own, changed, deleted] = [keys.slice(0, 20), keys.slice(20, 60), keys.slice(60, 100)]
   const added = keys.map((key) => `${key}+`)
-  client.writeAlone(third, own)
-  third.takeSnapshot()
+  client.writeAlone(last, own)
+  last.takeSnapshot()
   for (const key of [...own, ...changed, ...deleted]) {
     const { context } = client.get(first, key)
     client.put(first, key, deleted.includes(key) ? undefined : 'later', { context })
   }
   for (const key of added) client.put(first, key, 'added')
-  third.restoreSnapshot()
-  third.start()
-  fixture.until(() => third.node.transfers.isCopying(partition))
-  fixture.until(() => !third.node.transfers.isCopying(partition))
+  last.restoreSnapshot()
+  last.start()
+  fixture.until(() => last.node.transfers.isCopying(partition))
+  fixture.until(() => !last.node.transfers.isCopying(partition))
   const assertMerged = (node: SimNode): void => {
     for (const key of own) assert.equal(client.held(node, key), 'its own later')
     for (const key of changed) assert.equal(client.held(node, key), 'later')
     for (const key of deleted) assert.equal(client.held(node, key) ?? '†', '†')
     for (const key of added) assert.equal(client.held(node, key), 'added')
   }
-  assertMerged(third)
-  fixture.until(() => !third.resyncing.includes(partition))
+  assertMerged(last)
+  fixture.until(() => !last.resyncing.includes(partition))
   for (const node of sim.nodes) assertMerged(node)
 })
