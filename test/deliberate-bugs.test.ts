@@ -35,6 +35,7 @@ const sampleNames = [
   'counts only acks of the old replicas during a move',
   'waits forever for a new member that died',
   'removes a down member that may hold the only copy',
+  'flushes during an ingest',
   'ignores the session in a read',
   'skips read repair',
   'ignores differing responses',
