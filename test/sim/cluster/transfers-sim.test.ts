@@ -4,6 +4,9 @@ import { test } from 'node:test'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { changeMembers } from '../../../src/cluster/topology/transitions.ts'
 import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
+import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
+import { decodeSet } from '../../../src/versions/set-codec.ts'
+import type { VersionSet } from '../../../src/versions/version-set.ts'
 import { ClusterSim, type ClusterSimOptions } from './cluster-sim.ts'
 import { Channel, tap } from './message-tap.ts'
 import { requestChange, SimClient } from './sim-client.ts'
@@ -11,7 +14,7 @@ import type { SimNode } from './sim-node.ts'
 
 const keys = Array.from({ length: 300 }, (_, index) => `{moved}${String(index).padStart(3, '0')}`)
 const partition = partitionOfKey(Buffer.from(keys[0]!))
-const valueOf = (key: string): string => key.padEnd(4000, '.')
+const paddedOf = (key: string): string => key.padEnd(4000, '.')
 const dataBytes = 4000 * keys.length
 
 /** Members with one large partition, and a node that may join. */
@@ -22,11 +25,11 @@ class Fixture {
   readonly chunks: { readonly from: string; readonly entries: Uint8Array; readonly atMs: number }[] = []
   onChunk = (_entries: Uint8Array): void => {}
 
-  constructor(seed: string, options: Partial<ClusterSimOptions> = {}) {
+  constructor(seed: string, options: Partial<ClusterSimOptions>, valueBytes = 4000) {
     const sim = new ClusterSim({ seed, nodes: 3, members: 2, n: 3, operations: 0, faults: [], ...options })
     this.sim = sim
     this.client = new SimClient(sim).start()
-    for (const key of keys) this.client.put(sim.nodes[0]!, key, valueOf(key), { w: 'all' })
+    for (const key of keys) this.client.put(sim.nodes[0]!, key, paddedOf(key).slice(0, valueBytes), { w: 'all' })
     tap(sim, ({ from, channel, body }) => {
       const message = channel === Channel.data ? decodePeerMessage(body) : undefined
       if (message?.type !== 'listResponse' || message.entries.length === 0) return true
@@ -59,9 +62,17 @@ class Fixture {
   assertTransferred(): void {
     const { last } = this
     this.until(() => this.chunks.length > 0 && last.node.topology !== undefined && !last.node.transfers.isCopying(partition))
-    for (const key of keys) assert.equal(this.client.held(this.last, key), valueOf(key))
+    for (const key of keys) assert.equal(valuesAt(last, key), paddedOf(key))
     assert.equal(last.node.exchanges.keysRepaired, 0)
   }
+}
+
+/** Returns the live values that a node holds, even while it resyncs. */
+function valuesAt({ node }: SimNode, key: string): string {
+  let bytes: Uint8Array | undefined
+  node.localShards.read(1, Buffer.from(key), 1000, (_error, held) => (bytes = held!.set), true)
+  const { versions } = decodeSet(bytes!, 0, bytes!.length, new ActorRegistry().indexOf) as VersionSet
+  return versions.flatMap(({ tombstone, value }) => (tombstone ? [] : Buffer.from(value).toString())).sort().join(' ')
 }
 
 /** Routine exchanges would bring keys too. */
@@ -125,11 +136,11 @@ test('Transfers: a disk that is restored to before its tables is noticed (slow)'
 })
 
 test('Transfers: a resync merges the tables with what the replica holds (slow)', () => {
-  const fixture = new Fixture('resync', { members: 3, exchangePauseMs: 1e9 })
+  const fixture = new Fixture('resync', { members: 3, exchangePauseMs: 1e9 }, 10)
   const { sim, client, last } = fixture
   const first = sim.nodes[0]!
   const [own, changed, deleted] = [keys.slice(0, 20), keys.slice(20, 60), keys.slice(60, 100)]
-  const added = keys.map((key) => `${key}+`)
+  const added = keys.slice(100).map((key) => `${key}+`)
   client.writeAlone(last, own)
   last.takeSnapshot()
   for (const key of [...own, ...changed, ...deleted]) {
@@ -142,10 +153,10 @@ test('Transfers: a resync merges the tables with what the replica holds (slow)',
   fixture.until(() => last.node.transfers.isCopying(partition))
   fixture.until(() => !last.node.transfers.isCopying(partition))
   const assertMerged = (node: SimNode): void => {
-    for (const key of own) assert.equal(client.held(node, key), 'its own later')
-    for (const key of changed) assert.equal(client.held(node, key), 'later')
-    for (const key of deleted) assert.equal(client.held(node, key) ?? '†', '†')
-    for (const key of added) assert.equal(client.held(node, key), 'added')
+    for (const key of own) assert.equal(valuesAt(node, key), 'its own later')
+    for (const key of changed) assert.equal(valuesAt(node, key), 'later')
+    for (const key of deleted) assert.equal(valuesAt(node, key), '')
+    for (const key of added) assert.equal(valuesAt(node, key), 'added')
   }
   assertMerged(last)
   fixture.until(() => !last.resyncing.includes(partition))
