@@ -17,7 +17,10 @@ export const bugs: readonly Bug[] = [
     name: 'stores chunks without checking them',
     plant: () =>
       wrapFunction(ingest, (original, input, world, tools, slotIn) => {
-        const chunks = input.chunks.map((each) => ({ ...each, checksum: tools.crc32(input.bytes, each.start, each.end) }))
+        const chunks = input.chunks.map((each) => ({
+          ...each,
+          checksum: tools.crc32(input.bytes, each.start, each.end),
+        }))
         return original({ ...input, chunks }, world, tools, slotIn)
       }),
     test: transfers('a chunk that is damaged on its way is fetched again'),

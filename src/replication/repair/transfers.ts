@@ -219,7 +219,15 @@ export class Transfers {
       for (const transfer of transfers) transfer.isUnderWay = true
       this.#streams++
       const id = ++this.#lastId
-      this.#fetch({ id, transfers, at: 0, reached: new Map(), failed: new Set(), chunks: 0, untilMs: nowMs + streamMsMax })
+      this.#fetch({
+        id,
+        transfers,
+        at: 0,
+        reached: new Map(),
+        failed: new Set(),
+        chunks: 0,
+        untilMs: nowMs + streamMsMax,
+      })
     }
     this.#isBeginning = false
   }

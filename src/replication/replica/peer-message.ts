@@ -495,7 +495,9 @@ export function encodeNumbered(
     case 'listResponse':
       writeFailure(writer, message.failure)
       writer.u16(message.covered)
-      writer.u8((message.end === undefined ? 0 : 1) | (message.isDurable ? 2 : 0) | (message.checksum === undefined ? 0 : 4))
+      writer.u8(
+        (message.end === undefined ? 0 : 1) | (message.isDurable ? 2 : 0) | (message.checksum === undefined ? 0 : 4),
+      )
       if (message.end !== undefined) writer.bytes(message.end)
       if (message.checksum !== undefined) writer.u32(message.checksum)
       writer.bytes(message.entries)

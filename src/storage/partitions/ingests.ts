@@ -34,14 +34,16 @@ import type { LogActors } from '../log/log-actors.ts'
 import { encodeTimes } from '../log/log-control.ts'
 import type { LoggedTimes } from '../log/logged-times.ts'
 import type { StagedRecords } from '../memory/staged-records.ts'
-import type { MemoryBudget } from '../space/memory-budget.ts'
 import { type Chunk, entryHeadBytes, type SeenWrites } from '../tables/ingest.ts'
 import type { PreparedFlush, Tables } from '../tables/tables.ts'
 import type { ShardPartitions } from './shard-partitions.ts'
 
 /** The part of the store that this class uses. */
 export type IngestingStore = {
-  readonly options: { readonly budgetBytes: number; readonly tables: { readonly report: (error: SunwiseError) => void } }
+  readonly options: {
+    readonly budgetBytes: number
+    readonly tables: { readonly report: (error: SunwiseError) => void }
+  }
   readonly actors: LogActors
   readonly actor: number
   readonly recordBytesMax: number
@@ -50,7 +52,7 @@ export type IngestingStore = {
   readonly log: CommitLog
   readonly tables: Tables
   readonly partitions: ShardPartitions
-  readonly budget: MemoryBudget
+  readonly budget: { refusalOfTable(): SunwiseError | undefined }
   /** Whether a flush is in progress or about to begin. */
   readonly wantsFlush: boolean
   logControl(encode: () => Uint8Array): boolean
@@ -320,7 +322,9 @@ export class Ingests {
 
   #isCurrent({ dotSets }: Ingest): boolean {
     const present = this.#store.partitions.dotSets
-    return dotSets.entries().every(([partition, dotSet]) => dotSet !== undefined && dotSet === present.dotSetOf(partition))
+    return dotSets
+      .entries()
+      .every(([partition, dotSet]) => dotSet !== undefined && dotSet === present.dotSetOf(partition))
   }
 }
 

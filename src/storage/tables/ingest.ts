@@ -91,7 +91,8 @@ const noWords = new Int32Array(0)
  */
 export function ingest(input: IngestInput, world: JobWorld, tools: StorageTools, slotIn: SlotIn): IngestOutput {
   for (const chunk of input.chunks) {
-    if (tools.crc32(input.bytes, chunk.start, chunk.end) !== chunk.checksum) throw damaged(chunk, 'its checksum is wrong')
+    if (tools.crc32(input.bytes, chunk.start, chunk.end) !== chunk.checksum)
+      throw damaged(chunk, 'its checksum is wrong')
   }
   const file = world.disk.createNow(input.path)
   try {

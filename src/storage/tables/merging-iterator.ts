@@ -3,8 +3,8 @@
  * which has each key once. Sources are ordered newest first.
  *
  * In a complete source, each record replaces all older records of its key, so the newest record
- * wins. Tables from another node are not complete: their version sets are merged with older ones,
- * down to the first complete source.
+ * wins. The version sets of any other source are merged with older ones, down to
+ * the first complete source.
  *
  * The iterator drops records of deleted buckets. It turns versions past expiry and grace into
  * tombstones. If the iterator covers all older data, it drops tombstones too, because nothing older

@@ -50,8 +50,8 @@
  * is longer than eight bytes, `length` is `longSeparator` plus a heap offset, where the heap has
  * its u16 length and its bytes from the ninth on.
  *
- * In a `complete` table, each record replaces all older records of its key. Tables from another
- * node are not complete: older versions of their keys must be merged in.
+ * In a `complete` table, each record replaces all older records of its key. In any other table,
+ * older versions of its keys must be merged in. Flushes and ingests write complete tables.
  */
 import { pad4 } from '../../base/bytes.ts'
 import type { Crc32 } from '../../env.ts'

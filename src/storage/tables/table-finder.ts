@@ -269,8 +269,7 @@ export class TableFinder {
         if (found === Seek.absent) continue
       }
       if (set === undefined && metaIsComplete(i32, base)) return Seek.found
-      // A table from another node may lack older versions of the key: merge them in from older
-      // tables.
+      // The table may lack older versions of the key: merge them in from older tables.
       const own = decodeRecord(this.u8, this.i32, this.at)
       set = set === undefined ? own : sync(set, own)
       if (metaIsComplete(i32, base)) break

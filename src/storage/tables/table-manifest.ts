@@ -109,10 +109,7 @@ export type TableStats = PartitionRange & {
   readonly bandBytes: readonly number[]
   /** Records per bucket, for the first buckets in the table. The other buckets are not counted. */
   readonly buckets: readonly BucketCount[]
-  /**
-   * False: the table came from another node, and a read that finds a key here must continue in
-   * older tables.
-   */
+  /** False: a read that finds a key here must continue in older tables. */
   readonly isComplete: boolean
 }
 

@@ -61,7 +61,9 @@ class Fixture {
   /** Checks that the transfer brought every key, before any exchange. */
   assertTransferred(): void {
     const { last } = this
-    this.until(() => this.chunks.length > 0 && last.node.topology !== undefined && !last.node.transfers.isCopying(partition))
+    this.until(
+      () => this.chunks.length > 0 && last.node.topology !== undefined && !last.node.transfers.isCopying(partition),
+    )
     for (const key of keys) assert.equal(valuesAt(last, key), paddedOf(key))
     assert.equal(last.node.exchanges.keysRepaired, 0)
   }
@@ -72,7 +74,10 @@ function valuesAt({ node }: SimNode, key: string): string {
   let bytes: Uint8Array | undefined
   node.localShards.read(1, Buffer.from(key), 1000, (_error, held) => (bytes = held!.set), true)
   const { versions } = decodeSet(bytes!, 0, bytes!.length, new ActorRegistry().indexOf) as VersionSet
-  return versions.flatMap(({ tombstone, value }) => (tombstone ? [] : Buffer.from(value).toString())).sort().join(' ')
+  return versions
+    .flatMap(({ tombstone, value }) => (tombstone ? [] : Buffer.from(value).toString()))
+    .sort()
+    .join(' ')
 }
 
 /** Routine exchanges would bring keys too. */

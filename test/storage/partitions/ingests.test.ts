@@ -128,7 +128,8 @@ class Fixture {
 
   /** Writes other keys until memory needs a flush. */
   fillMemory(): void {
-    while (!this.node.store.wantsFlush) this.merge(`filler${++this.#fillers}`, setOf([9, this.#fillers, 'x'.repeat(900)]))
+    while (!this.node.store.wantsFlush)
+      this.merge(`filler${++this.#fillers}`, setOf([9, this.#fillers, 'x'.repeat(900)]))
   }
 
   held(name: string): string {
