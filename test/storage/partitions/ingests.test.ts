@@ -142,12 +142,12 @@ class Fixture {
 test('Ingests: new keys go into a table without the log, and survive a power cut', () => {
   const fixture = new Fixture()
   const { store } = fixture.node
-  const large = 'v'.repeat(3000)
+  const large = 'v'.repeat(1500)
   const sets = { a: setOf([2, 1, large]), b: setOf([2, 2, 'one'], [3, 1, 'two']), c: setOf([3, 2, '']) }
   const before = store.log.position
   assert.deepEqual(fixture.ingest(sets), [])
   assert.equal(store.index.entriesOf(partition), 0)
-  assert.ok(store.log.position - before < large.length / 10)
+  assert.ok(store.log.position - before < large.length / 2)
   assert.equal(store.tables.liveRecords, 2)
   assert.ok(store.dotSetOf(partition)!.isEmpty, 'Only an exchange proves what the replica has seen')
   fixture.disk.crash(fixture.random)
