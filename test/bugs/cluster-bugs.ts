@@ -116,7 +116,7 @@ export const bugs: readonly Bug[] = [
       file: 'test/cluster/topology/replica-sets.test.ts',
       name: 'checkEpochs(): if a request is accepted, read and write majorities overlap',
     },
-    foundBySeed: 1_000_250,
+    foundBySeed: 1_000_016,
   },
   {
     name: 'does not advance minEpoch',
