@@ -199,7 +199,7 @@ test('Command: deletes, reads and lists have a fixed encoding', () => {
   fixture.clock.jumpEpoch(0x0000_0200_0000_1000 - fixture.clock.epochMs())
   fixture.coordinator.list(bucket, { limit: 77, values: true, prefix: bytesOf('ke') }, ignored)
   assertFrame(fixture.sent[2]!, [
-    '04 09 4000', // list; with values, as version sets; 64 partitions
+    '04 09 0002', // list; with values, as version sets; for a prefix, all 512 partitions of the shard
     u32(fixture.sent[2]!.i32[1]!),
     '07000080',
     '4d000000', // limit
@@ -209,7 +209,7 @@ test('Command: deletes, reads and lists have a fixed encoding', () => {
     '0000 0000', // no bounds
     '6b65',
     padding(fixture.sent[2]!, 38, 2),
-    ...Array.from({ length: 64 }, (_, partition) => u16(partition)),
+    ...Array.from({ length: 512 }, (_, partition) => u16(partition)),
   ])
 })
 
@@ -342,8 +342,8 @@ test('Command: a list response contains version sets and the cursor to continue'
       // A sole replica leaves out the sets if only keys are listed.
       `${head(3, 22, more)} ${bare(names[0]!)} ${bare(names[1]!)} a5a5 ${end(names[1]!)}`,
       head(4, 68, more) + entry(names[0]!, 1, 'val') + end(names[0]!),
-      // The first round requests 64 partitions.
-      head(5, 0, 64),
+      // A prefix is sought in all partitions, until the work limit of one response is reached.
+      head(5, 0, 300),
       // All keys of a hash tag are in one partition.
       head(6, 0, 1),
     ].map((hex) => hex.replaceAll(' ', '')),
