@@ -99,8 +99,13 @@ export class Mutations {
       isBlind: isReplicated && context === undefined,
       context,
       condition: undefined,
-      keepsIdUntilUs: isKeyed ? 1000 * (this.#lastMs + Limits.idempotencyMs) : mayHaveCopies ? 1000 * this.#lastMs : 0,
+      keepsIdUntilUs: isKeyed || mayHaveCopies ? this.#keptUntilUs(stamp!, isKeyed) : 0,
     }
+  }
+
+  /** A session can move a stamp far ahead of the clock. An id that ends before it would match no copy. */
+  #keptUntilUs({ timeUs }: Stamp, isKeyed: boolean): number {
+    return Math.max(1000 * (this.#lastMs + (isKeyed ? Limits.idempotencyMs : 0)), 1000 * Math.floor(timeUs / 1000))
   }
 
   #stampOf(options: WriteOptions, context: Uint8Array | undefined, afterUs: number): Stamp {

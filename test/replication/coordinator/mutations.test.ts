@@ -105,6 +105,13 @@ test('Mutations keeps the id of an idempotency key and of a repeat with a contex
   )
 })
 
+test('Mutations: a repeat keeps its id until its stamp, also if a session has moved that ahead', () => {
+  const { clock, replicated, contextOf } = fixture()
+  const aheadUs = 1000 * (clock.epochMs() + 3_600_000)
+  for (const options of [{ id: 5, isRepeat: true }, { idempotencyKey: 'once' }])
+    assert.equal(replicated({ ...options, context: contextOf(1) }, aheadUs).keepsIdUntilUs, aheadUs)
+})
+
 test('Mutations: a sole replica gets a stamp only if a retry must find the write', () => {
   const { alone, contextOf } = fixture()
   const context = contextOf(1)
