@@ -19,7 +19,7 @@
  *     leaf node     2+2 value bytes  2 flags  2 key bytes  key  value
  *                   (flag 1: the value is in overflow pages, and their first number is here)
  */
-import { existsSync, readFileSync } from 'node:fs'
+import { existsSync, readFileSync, readSync } from 'node:fs'
 import { join } from 'node:path'
 import { SunwiseError } from '../../base/errors.ts'
 
@@ -83,6 +83,20 @@ export function checkCatalogFile(directory: string): void {
   if (newest.lastPage < walk.highestPage || newest.lastPage * pageBytes > bytes.length + bytesBehindMax) {
     throw damaged(path, `its last page number, ${newest.lastPage}, is invalid`)
   }
+}
+
+/**
+ * Returns the size of the pages, and the number of the last one in use. No commit may be running.
+ * LMDB's `getStats` knows both, but aborts the process if its thread is ended during the call.
+ * @throws CATALOG_CORRUPT, or an error of node:fs
+ */
+export function readUsedPages(descriptor: number, path: string): Pick<Meta, 'pageBytes' | 'lastPage'> {
+  const bytes = Buffer.alloc(512)
+  const metaAt = (position: number): Meta =>
+    readMeta(bytes.subarray(0, readSync(descriptor, bytes, 0, bytes.length, position)), 0, path)
+  const first = metaAt(0)
+  const second = metaAt(first.pageBytes)
+  return first.transaction >= second.transaction ? first : second
 }
 
 function damaged(path: string, why: string): SunwiseError {

@@ -39,7 +39,7 @@ import { otherFormat } from '../../base/other-format.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
 import { Limits } from '../../config.ts'
 import type { Catalog, CatalogEdit, Done } from '../../env.ts'
-import { catalogFileName, checkCatalogFile } from './catalog-file.ts'
+import { catalogFileName, checkCatalogFile, readUsedPages } from './catalog-file.ts'
 import { diskError, zeroFill } from './disk.ts'
 import { inheritOwner } from './file-owner.ts'
 
@@ -182,18 +182,18 @@ export class HostCatalog implements Catalog {
 
   /** Writes zeros after LMDB's last page if the file may lack pages that the commit needs. */
   async #reserveSpace(edits: readonly CatalogEdit[]): Promise<void> {
-    const { pageSize, lastPageNumber } = this.#database.getStats() as { pageSize: number; lastPageNumber: number }
+    const path = join(this.#directory, catalogFileName)
+    const { pageBytes, lastPage } = readUsedPages(this.#descriptor, path)
     let pages = pagesPerCommit
     for (const edit of edits) {
       pages += pagesPerEdit
-      if (edit.op === 'put') pages += Math.ceil(edit.value.length / pageSize)
+      if (edit.op === 'put') pages += Math.ceil(edit.value.length / pageBytes)
     }
-    const bytes = (lastPageNumber + 1 + pages) * pageSize
-    const path = join(this.#directory, catalogFileName)
+    const bytes = (lastPage + 1 + pages) * pageBytes
     const presentBytes = fstatSync(this.#descriptor).size
-    if (presentBytes >= bytes + pagesForSmallCommits * pageSize) return
+    if (presentBytes >= bytes + pagesForSmallCommits * pageBytes) return
     try {
-      await extendFile(this.#descriptor, bytes + (pagesForSmallCommits + pagesPerExtension) * pageSize)
+      await extendFile(this.#descriptor, bytes + (pagesForSmallCommits + pagesPerExtension) * pageBytes)
     } catch (error) {
       const hasFailed = diskError('extend the catalog', path, error).code === 'DISK_FAILED'
       if (hasFailed || pages > pagesOfSmallCommit || presentBytes < bytes) throw error
