@@ -298,8 +298,12 @@ export type ShownSet = Seen & Pick<VersionSet, 'versions'>
  * with its ETag must fail.
  *
  * `written` is a version of the write. Undefined: it has been replaced already.
+ *
+ * If the key has other replicas, pass what the write has `replaced`. The result then covers no more
+ * than that and the write. Otherwise it would cover what the other values have replaced, and a
+ * replica that still lacks such a value would lose the older one, too.
  */
-export function shownToWriter(set: VersionSet, written: Version | undefined): ShownSet {
+export function shownToWriter(set: VersionSet, written: Version | undefined, replaced: Seen = set): ShownSet {
   if (set.versions.length === 1 && written !== undefined) return set
   const own = set.versions.filter((version) => written !== undefined && areCopies(version, written))
   const others = set.versions.filter((version) => !version.tombstone && !own.includes(version))
@@ -307,11 +311,13 @@ export function shownToWriter(set: VersionSet, written: Version | undefined): Sh
   const vector: VectorEntry[] = []
   for (const { actor, counter } of set.vector) {
     const unseen = others.find((version) => version.actor === actor)?.counter ?? counter + 1
-    if (unseen > 1) vector.push({ actor, counter: Math.min(counter, unseen - 1) })
+    const covered = Math.min(counter, unseen - 1, counterOf(replaced.vector, actor))
+    if (covered > 0) vector.push({ actor, counter: covered })
   }
   // The vector covers what an unseen blind version replaced, so the cutoff is just below it.
   const blind = others.find(({ isBlind }) => isBlind)?.stamp
-  const cutoff = blind === undefined ? set.cutoff : stampBefore(blind)
+  const below = blind === undefined ? set.cutoff : stampBefore(blind)
+  const cutoff = compareStamps(below, replaced.cutoff) <= 0 ? below : replaced.cutoff
   const isBeside = written !== undefined && !covers(vector, written.actor, written.counter)
   return { versions: own, vector, cutoff, dot: isBeside ? written : undefined }
 }

@@ -29,6 +29,7 @@ import { encodeSet } from '../../versions/set-codec.ts'
 import { compareStamps, laterStamp, type Stamp } from '../../versions/stamp.ts'
 import {
   covers,
+  emptyVersionSet,
   hasValue,
   joinVectors,
   keepId,
@@ -84,6 +85,8 @@ export type WriteResult = {
   readonly receipt: Receipt
   /** The id in the write's stamp. */
   readonly id: number
+  /** What its context or its stamp covers. */
+  readonly replaced?: Seen | undefined
   /** Only for a delete: whether the key had a value. */
   readonly existed?: boolean | undefined
 }
@@ -239,7 +242,7 @@ export class QuorumWrites {
     this.#acks.collect(write.request, response.set, node, response, disputes, (error, acked) => {
       if (acked === undefined) return this.#fail(write, error!)
       // Every dispute counts. After a move, the replicas that agree may have responded while still empty.
-      if (acked.disputes.length === 0 && isComplete(set, id)) write.done(undefined, resultOf(write, set, acked))
+      if (acked.disputes.length === 0 && isComplete(set, id)) write.done(undefined, this.#resultOf(write, set, acked))
       else this.#secondPass(write, set, acked, node)
     })
   }
@@ -314,8 +317,15 @@ export class QuorumWrites {
     const bytes = response?.set ?? encodeSet(set, this.#options.actors)
     this.#acks.collect(request, bytes, node, response, undefined, (error, acked) => {
       if (acked === undefined) this.#fail(write, error!)
-      else done(undefined, resultOf(write, set, acked))
+      else done(undefined, this.#resultOf(write, set, acked))
     })
+  }
+
+  #resultOf({ mutation, hadValue }: Write, set: VersionSet, { receipt }: Acked): WriteResult {
+    const { stamp, kind, context, isBlind } = mutation
+    const seen = (context && seenIn(context, this.#options.actors)) ?? emptyVersionSet
+    const replaced = { vector: seen.vector, cutoff: isBlind ? stamp : seen.cutoff }
+    return { set, receipt, id: stamp.id, replaced, existed: kind === 'delete' ? hadValue === true : undefined }
   }
 
   #postpone({ request, bytes }: Write, begin: () => void): boolean {
@@ -325,10 +335,6 @@ export class QuorumWrites {
   #fail({ outcome, done }: Write, error: SunwiseError): void {
     done(withOutcome(error, outcome), undefined)
   }
-}
-
-function resultOf({ mutation, hadValue }: Write, set: VersionSet, { receipt }: Acked): WriteResult {
-  return { set, receipt, id: mutation.stamp.id, existed: mutation.kind === 'delete' ? hadValue === true : undefined }
 }
 
 /** Whether a blind write has replaced all that came before it, or is known to have done so. */

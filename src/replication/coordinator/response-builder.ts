@@ -101,13 +101,13 @@ export class ResponseBuilder {
   ofWritten(
     bucket: Bucket,
     key: Uint8Array,
-    { set, receipt, id, existed }: WriteResult,
+    { set, receipt, id, existed, replaced }: WriteResult,
     actors: ActorTable,
   ): WriteResponse {
     const live = this.#shownVersions(bucket, set, actors)
     const expiresAtMs = live.length === 1 ? live[0]!.expiresAtMs : 0
     const written = set.versions.find(({ stamp }) => stamp?.id === id)
-    const visible = shownToWriter(set, written)
+    const visible = shownToWriter(set, written, replaced)
     return {
       etag: digestText(digest(visible, actors)),
       context: this.contextOf(bucket.id, key, partitionOfKey(key), visible, actors),

@@ -78,3 +78,16 @@ test('Responses: a delete knows whether the key existed, also at a replica that 
   assert.equal(client.held(third!, 'key'), 'stale')
   assert.equal(client.delete(third!, 'key').existed, false)
 })
+
+test('Responses: their context removes no value from a replica that lacks what has replaced it', () => {
+  const { sim, client, replicas } = simCluster('hidden replacement', 3)
+  const [first, second, third] = replicas
+  const key = '{key}other'
+  const absent = client.get(first!, key)
+  const base = client.put(first!, key, 'base', { context: absent.context, w: 'all' })
+  for (const { name } of [first!, second!]) sim.network.cut(name, third!.name)
+  client.put(second!, key, 'Ada', { context: base.context })
+  const bob = client.put(second!, key, 'Bob 1', { context: absent.context })
+  client.put(third!, key, 'Bob 2', { context: bob.context, w: 'one' })
+  assert.deepEqual(client.values(third!, key, 'one').sort(), ['Bob 2', 'base'])
+})
