@@ -64,7 +64,9 @@ for (const zones of [
       for (const node of cluster.up) await until('the loss is noticed', () => seesAlive(node, zones.length / 2))
       await runExample(endpoints)
       await using store = connect({ endpoints })
-      await useSessions(store, round)
+      // With r=one and w=one, only the same node is sure to show a login at once.
+      await using oneNode = connect({ endpoints: [cluster.up[0]!.server!.ready.http] })
+      await useSessions(oneNode, round)
       const defaults = await Promise.allSettled(users.map((user) => store.get(user, { timeoutMs: 300 })))
       assert.ok(
         defaults.some(({ status }) => status === 'rejected'),
