@@ -62,11 +62,14 @@ for (const zones of [
     for (const [round, lost] of ['east', 'west'].entries()) {
       await Promise.all(cluster.nodes.filter((_, index) => zones[index] === lost).map((node) => cluster.kill(node)))
       for (const node of cluster.up) await until('the loss is noticed', () => seesAlive(node, zones.length / 2))
-      await runExample(endpoints)
+      // With r=one and w=one, only the same node is sure to show a write at once.
+      for (const [index, { server }] of cluster.up.entries()) {
+        const own = [server!.ready.http]
+        if (index === round % cluster.up.length) await runExample(own)
+        await using oneNode = connect({ endpoints: own })
+        await useSessions(oneNode, 10 * round + index)
+      }
       await using store = connect({ endpoints })
-      // With r=one and w=one, only the same node is sure to show a login at once.
-      await using oneNode = connect({ endpoints: [cluster.up[0]!.server!.ready.http] })
-      await useSessions(oneNode, round)
       const defaults = await Promise.allSettled(users.map((user) => store.get(user, { timeoutMs: 300 })))
       assert.ok(
         defaults.some(({ status }) => status === 'rejected'),
