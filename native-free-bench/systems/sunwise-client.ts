@@ -8,7 +8,7 @@ import { openLoop } from '../load/calls.ts'
 import { Dataset, keyBuffer, keyText } from '../load/dataset.ts'
 import { Histogram } from '../load/histogram.ts'
 import { type ClientLoad, clientUnderLoad } from './client-under-load.ts'
-import { Processes } from './processes.ts'
+import { Processes, waitUntilOk } from './processes.ts'
 import { Cluster, type Security, type SunwiseNode, startAlone } from './sunwise-servers.ts'
 
 export type ServerAccess = { readonly security: Security; readonly proxy?: 'nginx' | 'haproxy' }
@@ -16,6 +16,8 @@ export type ServerAccess = { readonly security: Security; readonly proxy?: 'ngin
 export function oneServer(options: ClientLoad & ServerAccess): Promise<System> {
   return Processes.start(async (processes) => {
     const { port, clientOptions } = await startAlone(processes, options.directory, options.security)
+    // A proxy whose first health check fails refuses requests until later ones have passed.
+    if (options.proxy !== undefined) await waitUntilOk(`http://127.0.0.1:${port}/readyz`)
     const proxy =
       options.proxy && (await startProxy(options.proxy, options.directory, documentedProxy(options.proxy, [port])))
     const client = connect(proxy === undefined ? clientOptions : { ...clientOptions, endpoints: [proxy.origin] })
