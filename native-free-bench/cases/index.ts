@@ -6,7 +6,7 @@ import { clusterKill, clusterSlowNode } from './cluster-faults.ts'
 import { clusterFirstSecond } from './cluster-first-second.ts'
 import { clusterGet, clusterPut, clusterPutPipelined } from './cluster-get-put.ts'
 import { clusterIdle } from './cluster-idle.ts'
-import { clusterJoin } from './cluster-join.ts'
+import { clusterJoin, clusterJoin1kb } from './cluster-join.ts'
 import { clusterList } from './cluster-list.ts'
 import { coldGetConcurrent, coldGetSerial } from './cold-get.ts'
 import { httpGet, httpPipelined, httpPut } from './http-get-put.ts'
@@ -24,8 +24,8 @@ export const allCases: readonly Case[] = [
   ...[syncedPut, unsyncedPut, batchPut, tableFill, tableFill1kb],
   ...ycsb,
   ...[httpGet, httpPut, httpPipelined, clientGet, clientPut, clientMix, clientSerial, clientProxy],
-  ...[clusterGet, clusterPut, clusterPutPipelined, clusterList, clusterKill, clusterSlowNode, clusterJoin],
-  ...[clusterFirstSecond, clusterIdle],
+  ...[clusterGet, clusterPut, clusterPutPipelined, clusterList, clusterKill, clusterSlowNode],
+  ...[clusterJoin, clusterJoin1kb, clusterFirstSecond, clusterIdle],
   ...[strongGet, strongPut, strongSwap, strongIncrement],
   ...[mixCpu, mixNodeThreads, mixLatency],
 ]

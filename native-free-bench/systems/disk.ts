@@ -7,17 +7,22 @@ import { closedLoop, measureReads } from '../load/calls.ts'
 import { defaultValueBytes, keyBytes } from '../load/dataset.ts'
 import type { RandomReadOptions } from './library-options.ts'
 
-type Options = { readonly directory: string; readonly roundMs: number; readonly recordsPerSync: number }
+type Options = {
+  readonly directory: string
+  readonly roundMs: number
+  readonly recordsPerSync: number
+  readonly valueBytes?: number
+}
 
 const fileBytes = 16 * 2 ** 20
 const pageBytes = 4096
 
 /** Appends records to a preallocated file, with one write and one fdatasync per group. */
-export function append({ directory, roundMs, recordsPerSync }: Options): System {
+export function append({ directory, roundMs, recordsPerSync, valueBytes = defaultValueBytes }: Options): System {
   const file = openSync(join(directory, `append-${process.pid}`), 'w')
   writeSync(file, Buffer.alloc(fileBytes))
   fsyncSync(file)
-  const group = Buffer.alloc(recordsPerSync * (keyBytes + defaultValueBytes), 7)
+  const group = Buffer.alloc(recordsPerSync * (keyBytes + valueBytes), 7)
   let offset = 0
   const commit = (): void => {
     if (offset + group.length > fileBytes) offset = 0

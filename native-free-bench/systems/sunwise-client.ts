@@ -74,9 +74,9 @@ export function slowNode(options: ClusterOptions): Promise<System> {
 }
 
 /** Adds a fourth node to a new cluster in each round, and measures until no data moves. */
-export function joiningNode(options: ClusterOptions): System {
+export function joiningNode(options: ClusterOptions & { readonly valueBytes: number }): System {
   const run = async (): Promise<Measurement> => {
-    const data = new Dataset(options.keys)
+    const data = new Dataset(options.keys, options.valueBytes)
     const cluster = await Cluster.start(options.directory, data)
     try {
       let seconds = 0
