@@ -20,6 +20,11 @@ export const stampBytes = 16
 /** In the stamp of a version that is not blind, this id identifies no write. */
 export const noId = 0
 
+/** Whether the id of a write with a context comes from an idempotency key. Such ids are odd. */
+export function isKeyedId(id: number): boolean {
+  return id % 2 === 1
+}
+
 /** Negative if `a` is earlier than `b`. A missing stamp is earlier than all others. */
 export function compareStamps(a: Stamp | undefined, b: Stamp | undefined): number {
   if (a === undefined || b === undefined) return Number(a !== undefined) - Number(b !== undefined)

@@ -40,7 +40,7 @@
  * dot-set.ts.
  */
 import { assert } from '../base/assert.ts'
-import { compareStamps, laterStamp, noId, type Stamp, stampBefore } from './stamp.ts'
+import { compareStamps, isKeyedId, laterStamp, noId, type Stamp, stampBefore } from './stamp.ts'
 
 /** Index of an actor in this node's actor table, a u16. An actor is one incarnation of one node. */
 export type ActorIndex = number
@@ -188,6 +188,7 @@ function compareDots(a: VectorEntry, b: VectorEntry): number {
 /**
  * A client may use an idempotency key again once it is forgotten, which is at least a minute after
  * its ten. That is a new write with an old id, and only its time tells it from a late copy.
+ * Other ids are never used again, so their copies match whatever the clocks say.
  */
 const lateUsMax = 30_000_000
 const copiesApartUsMax = 600_000_000 + lateUsMax
@@ -204,7 +205,7 @@ export function areCopies(a: Version, b: Version): boolean {
 /** Whether a version must go with one that was replaced. A new write with an old id must not. */
 function isLateCopy(version: Version, replaced: Version): boolean {
   const apartUs = Math.abs((version.stamp?.timeUs ?? 0) - (replaced.stamp?.timeUs ?? 0))
-  return areCopies(version, replaced) && apartUs <= copiesApartUsMax
+  return areCopies(version, replaced) && (apartUs <= copiesApartUsMax || !isKeyedId(version.stamp?.id ?? noId))
 }
 
 /** Whether the set keeps the id of a write. */
@@ -218,7 +219,7 @@ function hasReplaced(set: VersionSet, version: Version): boolean {
   if (stamp === undefined) return false
   const isKnown = version.isBlind
     ? compareStamps(set.cutoff, stamp) >= 0
-    : set.keptIds.some(({ id, timeUs }) => id === stamp.id && stamp.timeUs <= timeUs + lateUsMax)
+    : set.keptIds.some(({ id, timeUs }) => id === stamp.id && (!isKeyedId(id) || stamp.timeUs <= timeUs + lateUsMax))
   return isKnown && !set.versions.some((held) => areCopies(held, version))
 }
 
@@ -529,6 +530,21 @@ export function digest(set: Pick<VersionSet, 'versions'>, actors: ActorTable): D
     addDotDigest(sum, actors.lowOf(actor), actors.highOf(actor), counter, tombstone)
   }
   if (set.versions.length > 0) keepFromZero(sum)
+  return sum
+}
+
+/**
+ * Returns the digest that quorum reads compare. It includes the vector, which may be a replica's only
+ * trace that a version was replaced. A read in a term needs no such trace: terms order its versions.
+ */
+export function readDigest(set: VersionSet, actors: ActorTable, isInTerm: boolean): Digest {
+  const sum: MutableDigest = digest(set, actors)
+  // A replica need not store a set without versions, so a repair could not make such vectors equal.
+  if (isInTerm || set.versions.length === 0) return sum
+  // The halves of the actor are swapped, so that an entry differs from a dot.
+  for (const { actor, counter } of set.vector)
+    addDotDigest(sum, actors.highOf(actor), actors.lowOf(actor), counter, false)
+  keepFromZero(sum)
   return sum
 }
 

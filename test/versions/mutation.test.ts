@@ -134,6 +134,17 @@ test('A copy that arrives after its write was replaced is recognized by the cuto
   assert.deepEqual(withLateCopy(create(7)), ['0.2', '1.1'])
 })
 
+test('A copy without an idempotency key goes with its write, however far apart the clocks are', () => {
+  const copy = first('1.1', mutationOf({ stamp: { timeUs: 5 * 3_600_000_000, id: 6 } }))
+  const replacedWith = (keepsIdUntilUs: number): VersionSet[] => {
+    const set = first('0.1', mutationOf({ stamp: { timeUs: 1, id: 6 }, keepsIdUntilUs }))
+    return [set, named(set, '0.2', after(set, 8))]
+  }
+  const [original, replaced] = replacedWith(0)
+  assert.deepEqual(mergedDots(replaced!, sync(original!, copy)), ['0.2'])
+  assert.deepEqual(mergedDots(replacedWith(50)[1]!, copy), ['0.2'])
+})
+
 test('A write that uses a forgotten idempotency key again survives a merge with a stale replica', () => {
   const createAt = (timeUs: number): Mutation =>
     mutationOf({

@@ -22,7 +22,7 @@ import type { Clock, Random } from '../../env.ts'
 import type { Allocate } from '../../storage/record.ts'
 import { type LoadedBlock, noBlocks } from '../../storage/tables/loaded-blocks.ts'
 import { isSettled, termOfRecord } from '../../versions/strong/step.ts'
-import { digest } from '../../versions/version-set.ts'
+import { readDigest } from '../../versions/version-set.ts'
 import { checkBatch, checkList, checkRead, checkTimeout, checkTransaction, checkWrite } from '../checks.ts'
 import { acksNeeded, checkLevel, decodedSet, isTransient } from '../quorum.ts'
 import { type LocalShards, needsBlock } from '../replica/local-shards.ts'
@@ -288,7 +288,8 @@ export class Coordinator implements DataRequests {
     }
     // Only a record of an available bucket may have the term 0.
     const term = linearizable ? Math.max(1, termOfRecord(set)) : 0
-    const read = { key: pooledCopyOf(key), digest: digest(set, reader.actors), term, response, r: options.r, done }
+    const digest = readDigest(set, reader.actors, linearizable)
+    const read = { key: pooledCopyOf(key), digest, term, response, r: options.r, done }
     this.#readGroups!.add(bucket, sharedRouting.readersAt(partition, bucket.n), needed, options.timeoutMs, read)
     return true
   }

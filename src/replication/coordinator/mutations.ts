@@ -125,7 +125,7 @@ export class Mutations {
   #idOf({ id: client, sequence = 0, idempotencyKey }: WriteOptions, context: Uint8Array | undefined): number {
     const id = client === undefined ? undefined : client > sequence ? client - sequence : client + sequence
     const { random, mac } = this.#options
-    if (idempotencyKey === undefined && id === undefined) return idOfHalves(random.u32(), random.u32())
+    if (idempotencyKey === undefined && id === undefined) return idOfHalves(random.u32(), random.u32(), false)
     if (idempotencyKey === undefined && context === undefined) return id!
     const text = idempotencyKey ?? `\n${id}`
     const hash = mac()
@@ -135,7 +135,7 @@ export class Mutations {
     for (let index = 0; index < text.length; index++) hash.updateU32(text.charCodeAt(index))
     if (context !== undefined) hash.update(context, 0, context.length)
     hash.finish()
-    return idOfHalves(hash.low, hash.high)
+    return idOfHalves(hash.low, hash.high, idempotencyKey !== undefined)
   }
 
   /** Returns when a value that is written now expires, in ms since 1970. 0: never. */
@@ -168,7 +168,7 @@ function conditionOf({ ifMatch, ifNoneMatch }: WriteOptions): Condition | undefi
   return { ifMatch: parseETags(ifMatch), ifNoneMatch: ifNoneMatch === '*' }
 }
 
-/** Returns 53 of 64 random bits. */
-function idOfHalves(low: number, high: number): number {
-  return (high >>> 11) * 0x1_0000_0000 + (low >>> 0)
+/** Returns 52 of 64 random bits, and the bit that `isKeyedId` reads. */
+function idOfHalves(low: number, high: number, isKeyed: boolean): number {
+  return (high >>> 11) * 0x1_0000_0000 + 2 * (low >>> 1) + Number(isKeyed)
 }

@@ -2,7 +2,7 @@
  * Reads one key in full, if a group of reads could not settle it (read-groups.ts). One replica
  * returns the version set, others return its digest. If they differ, all sets are fetched and merged.
  * Stale replicas get the merged set before the client gets its response, so no later read returns
- * older data.
+ * older data. A replica that lacks only a part of the vector is stale, too.
  *
  * If a response takes longer than usual, one more replica is queried (Dean, Barroso, "The Tail at
  * Scale", CACM 2013). If replicas refuse because they are at another epoch or lost data, the read
@@ -39,6 +39,7 @@ import {
   digest,
   emptyVersionSet,
   isSameDigest,
+  readDigest,
   sync,
   type VersionSet,
 } from '../../versions/version-set.ts'
@@ -316,18 +317,25 @@ export class QuorumReads {
       term: read.inTerm?.term,
     }
     replicas.of(node).read(request, clientCall(clock, deadlineMs), (error, response) => {
-      if (this.#reads.get(id) === read) this.#take(id, read, node, error ?? this.#decode(response!))
+      if (this.#reads.get(id) === read) this.#take(id, read, node, error ?? this.#decode(read, response!))
     })
   }
 
-  #decode(response: ReplicaReadResponse): ReplicaResponse | SunwiseError {
+  #decode({ inTerm }: Read, response: ReplicaReadResponse): ReplicaResponse | SunwiseError {
     const { isDurable, seen = 0, promised = 0 } = response
     if (response.set === undefined)
       return { digest: response.digest!, set: undefined, bytes: 0, isDurable, seen, promised }
     const { actors } = this.#options
     const set = decodedSet(response.set, actors)
     if (set instanceof SunwiseError) return set
-    return { digest: digest(set, actors), set, bytes: response.set.length, isDurable, seen, promised }
+    return {
+      digest: readDigest(set, actors, inTerm !== undefined),
+      set,
+      bytes: response.set.length,
+      isDurable,
+      seen,
+      promised,
+    }
   }
 
   #take(id: number, read: Read, from: string, response: ReplicaResponse | SunwiseError): void {
@@ -450,7 +458,7 @@ export class QuorumReads {
     if (read.inTerm !== undefined) return this.#respond(id, read, merged, Number.POSITIVE_INFINITY)
     read.merged = merged
     read.hedgeAtMs = this.#options.clock.monotonicMs() + repairMs
-    const target = digest(merged, this.#options.actors)
+    const target = readDigest(merged, this.#options.actors, false)
     const bytes = encodeSet(merged, this.#options.actors)
     const durability = bucket.durability ?? this.#options.durability
     const call = clientCall(this.#options.clock, deadlineMs)
@@ -470,8 +478,11 @@ export class QuorumReads {
   #repairEnded(id: number, read: Read, node: string, result: { readonly isDurable: boolean } | SunwiseError): void {
     read.repairing.delete(node)
     if (!(result instanceof SunwiseError)) {
-      read.repaired++
-      read.responses.set(node, { ...read.responses.get(node)!, isDurable: result.isDurable })
+      const { actors } = this.#options
+      const response = read.responses.get(node)!
+      // The receipt counts only replicas that had other versions.
+      if (!isSameDigest(digest(response.set!, actors), digest(read.merged!, actors))) read.repaired++
+      read.responses.set(node, { ...response, isDurable: result.isDurable })
     } else if (result.code !== 'VERSION_SET_TOO_LARGE') {
       read.failure = result
       read.failed.push(node)

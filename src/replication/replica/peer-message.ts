@@ -10,7 +10,7 @@
  * 1 merge     merge these version sets, or keep them as hints for another replica
  *   20 u32 bucketId   24 u8 flags: 1 checked, 2 hint   25 u8 durability   26 u16 count
  *   28 count x { key, set, u8 flags: 1 term, (1) u64 term (term.ts) } | (2) target
- * 2 read      return the digest of a key's version set
+ * 2 read      return the digest of a key's version set (`readDigest` in version-set.ts)
  *   20 u32 bucketId   24 u8 flags: 1 also return the set, 2 dots, 4 term   25 u8 0   26 u16 0
  *   28 key | (2) u8 count, count x { u32 actorLow, u32 actorHigh, u32 counterLow, u16 counterHigh }:
  *        return which of these writes the replica has seen | (4) u64 term

@@ -11,7 +11,7 @@ import { CompareVerb } from '../../shard/command.ts'
 import { withoutValues } from '../../storage/record.ts'
 import { ActorRegistry } from '../../versions/actor-registry.ts'
 import { hasNote } from '../../versions/set-codec.ts'
-import { digest, isSameDigest } from '../../versions/version-set.ts'
+import { isSameDigest, readDigest } from '../../versions/version-set.ts'
 import { bucketNotHere, decodedSet, isTransient, nodesOf, type ReplicaRefusal, tooLate, wrongEpoch } from '../quorum.ts'
 import type { Bucket, Callback } from '../requests.ts'
 import { decodeDigestList } from './digest-list.ts'
@@ -207,7 +207,7 @@ export class ReplicaServer {
           failure: undefined,
           bootId,
           isDurable: held.isDurable,
-          digest: digest(set, this.#actors),
+          digest: readDigest(set, this.#actors, term !== undefined),
           set: wantsSet ? held.set : undefined,
           seen: held.seen,
           promised: held.promised,
@@ -231,7 +231,8 @@ export class ReplicaServer {
       if (!routing.readersOf(partition, n).includes(self)) continue
       const set = localShards.readNow(partition, bucketId, key, withoutValues)
       const reader = localShards.readerOf(partition)
-      if (set === undefined || set === needsBlock || !isSameDigest(digest(set, reader.actors), expected)) continue
+      if (set === undefined || set === needsBlock) continue
+      if (!isSameDigest(readDigest(set, reader.actors, term !== 0), expected)) continue
       if (term === 0 || promises.isLatest(partition, n, term)) areSame[at] = 1
       if (reader.mayHoldUnsynced) isDurable = false
     }

@@ -8,6 +8,7 @@ import { Mutations } from '../../../src/replication/coordinator/mutations.ts'
 import { ResponseBuilder } from '../../../src/replication/coordinator/response-builder.ts'
 import type { WriteOptions } from '../../../src/replication/requests.ts'
 import type { Mutation } from '../../../src/versions/mutation.ts'
+import { isKeyedId } from '../../../src/versions/stamp.ts'
 import { emptyNote, type Note } from '../../../src/versions/strong/note.ts'
 import { earlierResponse, withoutOldResponses, withResponse } from '../../../src/versions/strong/responses.ts'
 import { emptyVersionSet } from '../../../src/versions/version-set.ts'
@@ -88,6 +89,14 @@ test('Mutations: all nodes give a repeated write the same id, and other writes d
   assert.deepEqual(here.slice(2), there.slice(2))
   assert.equal(new Set([...here, ...there]).size, here.length + 2)
   assert.ok(here.every(Number.isSafeInteger))
+})
+
+test('Mutations: the id of a write with a context tells whether it has an idempotency key', () => {
+  const { replicated, contextOf } = fixture()
+  for (let id = 1; id <= 20; id++) {
+    const isKeyed = (options: WriteOptions) => isKeyedId(replicated({ ...options, context: contextOf(1) }).stamp!.id)
+    assert.deepEqual([{}, { id }, { idempotencyKey: `${id}` }].map(isKeyed), [false, false, true])
+  }
 })
 
 test('Mutations keeps the id of an idempotency key and of a repeat with a context, and no other', () => {

@@ -137,3 +137,36 @@ test('Coordinator: reads stay fast however many have found a replica unreachable
   }
   sim.dispose()
 })
+
+test('Coordinator: a value that a quorum read showed as replaced stays away, although only a vector tells', () => {
+  for (const position of [0, 1]) {
+    const { sim, client } = simCluster('vector')
+    const [unaware, replacer, stale] = sim.replicasOf('key') as [SimNode, SimNode, SimNode]
+    const { deliver } = sim.network
+    /** Lets data pass only between these nodes, and no hints. */
+    const connect = (...nodes: readonly SimNode[]): void => {
+      sim.network.deliver = (from, to, bytes) => {
+        const isHint = bytes[dataBodyStart + 2] === 1
+        const isLinked = [from, to].every((end) => nodes.some(({ name }) => name === end))
+        if (bytes[0] !== 1 || (isLinked && !isHint)) deliver(from, to, bytes)
+      }
+    }
+    const { context } = client.get(replacer, 'key')
+    connect(replacer, stale)
+    client.put(replacer, 'key', 'replaced', { context })
+    connect()
+    client.put(replacer, 'key', 'loser', { w: 1 })
+    sim.pass(50)
+    connect(unaware, replacer)
+    client.put(unaware, 'key', 'winner', { w: 1 })
+    sim.pass(50)
+    assert.deepEqual(
+      [unaware, replacer, stale].map((node) => client.held(node, 'key')),
+      ['winner', 'winner', 'replaced'],
+    )
+    const { values, receipt } = client.get([unaware, replacer][position]!, 'key')
+    assert.deepEqual([values.length, receipt.repaired], [1, 0])
+    connect(unaware, stale)
+    assert.deepEqual(client.values(unaware, 'key'), ['winner'])
+  }
+})
