@@ -343,7 +343,11 @@ export const Limits = {
    * half of them.
    */
   descriptorsKeptShare: 1 / 4,
-  /** HTTP connections of one thread. Further ones are closed at once. */
+  /** Size of one Redis command, or of the commands between MULTI and EXEC. A larger one closes its connection. */
+  redisRequestBytesMax: 17 * MiB,
+  /** Size of the values that one Redis command reads, and of its reply. Beyond it, the command fails. */
+  redisReplyBytesMax: 17 * MiB,
+  /** Connections of one thread and protocol. Further ones are closed at once. */
   connectionsMax: 10_000,
   /**
    * Share of the memory budget for request bodies. All threads divide it, and a body that does not

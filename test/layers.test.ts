@@ -20,10 +20,11 @@ const mayImport: Record<string, readonly string[]> = {
   versions: ['base', 'config.ts', 'versions'],
   storage: ['base', 'versions', 'env.ts', 'config.ts', 'storage'],
   cluster: ['base', 'versions', 'env.ts', 'config.ts', 'cluster'],
-  shard: ['base', 'versions', 'env.ts', 'config.ts', 'storage', 'cluster', 'shard'],
+  redis: ['base', 'versions', 'config.ts', 'cluster', 'redis'],
+  shard: ['base', 'versions', 'env.ts', 'config.ts', 'storage', 'cluster', 'redis', 'shard'],
   replication: ['base', 'versions', 'env.ts', 'config.ts', 'storage', 'cluster', 'shard', 'replication'],
   'node.ts': ['base', 'versions', 'env.ts', 'config.ts', 'storage', 'cluster', 'shard', 'replication', 'node.ts'],
-  server: ['base', 'versions', 'env.ts', 'config.ts', 'storage', 'cluster', 'shard', 'replication', 'server'],
+  server: ['base', 'versions', 'env.ts', 'config.ts', 'storage', 'cluster', 'redis', 'shard', 'replication', 'server'],
 }
 /** Packages without clock, randomness or I/O, which every layer may import. */
 const purePackages = ['valibot', '@msgpack/msgpack']

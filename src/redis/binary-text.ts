@@ -1,0 +1,31 @@
+/**
+ * Keys, values and arguments of Redis commands are **binary text**: strings with one character for
+ * each byte. They compare, slice and key a `Map` like any string, and lose no byte.
+ */
+import { pooledBytes } from '../base/byte-pool.ts'
+import { keyText } from '../base/bytes.ts'
+
+/** Up to this length a loop is faster than a call with a list. */
+const shortBytesMax = 12
+/** Arguments of one call. Many more would overflow the stack. */
+const pieceBytes = 8192
+
+export function textOf(bytes: Uint8Array): string {
+  if (bytes.length <= shortBytesMax) return keyText(bytes)
+  if (bytes.length <= pieceBytes) return String.fromCharCode.apply(null, bytes as unknown as number[])
+  let text = ''
+  for (let at = 0; at < bytes.length; at += pieceBytes) text += textOf(bytes.subarray(at, at + pieceBytes))
+  return text
+}
+
+/** The result is pooled memory (base/byte-pool.ts). */
+export function bytesOf(text: string): Uint8Array {
+  const bytes = pooledBytes(text.length)
+  for (let index = 0; index < text.length; index++) bytes[index] = text.charCodeAt(index)
+  return bytes
+}
+
+/** Returns a copy of an argument. The argument itself keeps all input alive that arrived with it. */
+export function keptTextOf(text: string): string {
+  return textOf(bytesOf(text))
+}

@@ -1,0 +1,80 @@
+/** How a Redis command is declared. server/redis/command-table.ts has all of them. */
+import type { Role } from '../cluster/names.ts'
+import type { Keyspace } from './keyspace.ts'
+import type { Reply } from './reply.ts'
+
+/** A command as the client sent it, in binary text. The first item is its name. */
+export type Args = readonly string[]
+
+/** Where the keys of a command are among its `Args`. With both parts, the range comes first. */
+export type KeyPositions = {
+  /** Every `step`th argument from `first` to `last`. A negative `last` counts from the end: -1 is the last. */
+  readonly range?: { readonly first: number; readonly last: number; readonly step: number }
+  /** The argument at this index says how many keys follow it. */
+  readonly countAt?: number
+}
+
+export const oneKey: KeyPositions = { range: { first: 1, last: 1, step: 1 } }
+export const twoKeys: KeyPositions = { range: { first: 1, last: 2, step: 1 } }
+export const allKeys: KeyPositions = { range: { first: 1, last: -1, step: 1 } }
+
+export type CommandGroup =
+  | 'connection'
+  | 'server'
+  | 'cluster'
+  | 'string'
+  | 'generic'
+  | 'hash'
+  | 'set'
+  | 'transactions'
+  | 'pubsub'
+  | 'scripting'
+
+export type Declaration = {
+  /** In lower case. A subcommand is named like `client|setname`. */
+  readonly name: string
+  readonly group: CommandGroup
+  /** The number of `Args`. A negative one is a minimum: -2 means two or more. */
+  readonly arity: number
+  /** The lowest role that may run it, in the bucket of the selected database. `anyone` needs no login. */
+  readonly role: Role | 'anyone'
+  readonly keys?: KeyPositions
+  /** The arguments after the name, as in `key value [NX | XX]`. */
+  readonly syntax: string
+  /** One sentence for the reference page. A second one says what differs from Redis. */
+  readonly summary: string
+}
+
+/**
+ * A command that depends on nothing but its keys. It runs wherever they are: a write in the step of
+ * their leader (program.ts), a read on the thread of its connection, or either within a script.
+ */
+export type DataCommand = Declaration & {
+  readonly role: 'read' | 'write'
+  readonly keys: KeyPositions
+  /**
+   * Allows keys of several slots, and is then not atomic. A `read` gets all its keys. A write runs
+   * once for each slot with the arguments of its keys, and replies with the `sum`, or with `ok`.
+   */
+  readonly acrossSlots?: 'read' | 'sum' | 'ok'
+  /** The arity is already checked. @throws Refusal, and then nothing changes. */
+  readonly run: (keyspace: Keyspace, args: Args) => Reply
+}
+
+export function hasArity({ arity }: Declaration, args: Args): boolean {
+  return arity < 0 ? args.length >= -arity : args.length === arity
+}
+
+/** Returns the keys of a command. An invalid count gives none, and the command's handler refuses it. */
+export function keysOf({ keys }: Declaration, args: Args): readonly string[] {
+  if (keys === oneKey) return [args[1]!]
+  const found: string[] = []
+  if (keys?.range !== undefined) {
+    const { first, last, step } = keys.range
+    const end = last < 0 ? args.length + last : Math.min(last, args.length - 1)
+    for (let at = first; at <= end; at += step) found.push(args[at]!)
+  }
+  if (keys?.countAt === undefined || !/^[1-9]\d*$/.test(args[keys.countAt] ?? '')) return found
+  const end = keys.countAt + 1 + Number(args[keys.countAt])
+  return end > args.length ? found : found.concat(args.slice(keys.countAt + 1, end))
+}

@@ -1,0 +1,102 @@
+/** Runs data commands on a copy of their keys, and collects what they change. */
+import { SeededRandom } from '../base/seeded-random.ts'
+import { Limits } from '../config.ts'
+import type { Content } from '../versions/mutation.ts'
+import type { Args, DataCommand } from './command.ts'
+import { Refusal, type Reply, replyBytes } from './reply.ts'
+
+export type KeyspaceOptions = {
+  /** Milliseconds since 1970. It is the same for all commands. */
+  readonly nowMs: number
+  readonly valueBytesMax: number
+  /** Decides which members commands like SPOP choose. */
+  readonly seed: number
+  /** Returns the live value that a key has before the first command. @throws Refusal */
+  readonly contentOf: (key: string) => Content | undefined
+}
+
+export const replyTooLarge = new Refusal(
+  `ERR the command would read or return more than ${Limits.redisReplyBytesMax} bytes; ask for less at a time`,
+)
+
+export class Keyspace {
+  readonly nowMs: number
+  readonly valueBytesMax: number
+  readonly #options: KeyspaceOptions
+  /** What finished commands have changed, and what the running one has. Created on demand. */
+  #changes: Map<string, Content | undefined> | undefined
+  #pending: Map<string, Content | undefined> | undefined
+  #readBytes = 0
+  #random: SeededRandom | undefined
+
+  constructor(options: KeyspaceOptions) {
+    this.#options = options
+    this.nowMs = options.nowMs
+    this.valueBytesMax = options.valueBytesMax
+  }
+
+  /** The new value of each changed key. Undefined: it was deleted. */
+  get changes(): ReadonlyMap<string, Content | undefined> {
+    return this.#changes ?? noChanges
+  }
+
+  /** Runs a command whose arity is right. It changes nothing if its reply is an error. */
+  run(command: DataCommand, args: Args, replyBytesMax: number = Limits.redisReplyBytesMax): Reply {
+    this.#pending = undefined
+    this.#readBytes = 0
+    try {
+      const reply = command.run(this, args)
+      if (replyBytes(reply) > replyBytesMax) return replyTooLarge
+      this.#commit()
+      return reply
+    } catch (thrown) {
+      if (thrown instanceof Refusal) return thrown
+      throw thrown
+    }
+  }
+
+  #commit(): void {
+    if (this.#changes === undefined) this.#changes = this.#pending
+    else for (const [key, content] of this.#pending ?? noChanges) this.#changes.set(key, content)
+  }
+
+  // For the handlers of commands.
+
+  get(key: string): Content | undefined {
+    const content = this.#find(key)
+    // One key may be named any number of times.
+    this.#readBytes += content?.value.length ?? 0
+    if (this.#readBytes > Limits.redisReplyBytesMax) throw replyTooLarge
+    return content
+  }
+
+  has(key: string): boolean {
+    return this.#find(key) !== undefined
+  }
+
+  /** Undefined deletes the key. So does a value that has expired. */
+  set(key: string, content: Content | undefined): void {
+    if (content !== undefined) this.checkSize(content.value.length)
+    const isExpired = content !== undefined && content.expiresAtMs !== 0 && content.expiresAtMs <= this.nowMs
+    this.#pending ??= new Map()
+    this.#pending.set(key, isExpired ? undefined : content)
+  }
+
+  /** Refuses a value of this size. Call it before building one that may be huge. */
+  checkSize(bytes: number): void {
+    if (bytes <= this.valueBytesMax) return
+    throw new Refusal(`ERR the value would have ${bytes} bytes, and the limit is ${this.valueBytesMax} (--value-max)`)
+  }
+
+  get random(): SeededRandom {
+    this.#random ??= new SeededRandom(this.#options.seed)
+    return this.#random
+  }
+
+  #find(key: string): Content | undefined {
+    if (this.#pending?.has(key)) return this.#pending.get(key)
+    return this.#changes?.has(key) ? this.#changes.get(key) : this.#options.contentOf(key)
+  }
+}
+
+const noChanges: ReadonlyMap<string, Content | undefined> = new Map()

@@ -1,0 +1,86 @@
+/** What the handler of a server command sees: its connection, and the server of its thread. */
+import type { Args, DataCommand, Declaration } from '../../redis/command.ts'
+import type { Reply, RespVersion } from '../../redis/reply.ts'
+import type { ClientSignal } from '../../replication/requests.ts'
+import type { Secret } from '../auth/authenticator.ts'
+import type { Caller } from '../auth/caller.ts'
+import type { Listener } from '../listener.ts'
+import type { Services } from '../services.ts'
+
+/** What the connections of one thread share. */
+export type RedisServer = {
+  readonly services: Services
+  readonly listener: Listener
+  readonly clients: Set<Client>
+  /** Every command and subcommand by its name. */
+  readonly commands: ReadonlyMap<string, Command>
+}
+
+/** One connection. Text that is kept here must be a copy (redis/binary-text.ts: keptTextOf). */
+export type Client = {
+  readonly server: RedisServer
+  /** Unique in this process. */
+  readonly id: number
+  readonly socket: Pick<
+    import('node:net').Socket,
+    'localAddress' | 'localPort' | 'remoteAddress' | 'remotePort' | 'destroy'
+  >
+  readonly signal: ClientSignal
+  /** By the monotonic clock. */
+  readonly connectedAtMs: number
+  readonly activeAtMs: number
+  version: RespVersion
+  database: number
+  name: string
+  libraryName: string
+  libraryVersion: string
+  /** Undefined until the client has logged in, if the store has users. It follows changes of the users. */
+  readonly caller: Caller | undefined
+  /** Channels and patterns. While it is above 0, RESP2 allows only the commands with `isForSubscribers`. */
+  subscriptions: number
+  /** Undefined unless the client has sent MULTI or WATCH. */
+  transaction: Transaction | undefined
+  /** Checks a secret, and then uses it for all further commands. Rejects with a SunwiseError. */
+  logIn(secret: Secret): Promise<void>
+  logOut(): void
+  /** Sends a message after the replies to all finished commands. Closes a client that reads too slowly. */
+  push(message: Reply): void
+  /** Closes the connection after the reply to the running command. */
+  quit(): void
+  /** Called when the connection closes, by RESET, and when the users change and it loses its login. */
+  readonly resets: Set<() => void>
+}
+
+export type Transaction = {
+  /** The commands since MULTI. Undefined before it. */
+  queued: Call[] | undefined
+  /** A command was refused, so EXEC must fail. */
+  isSpoiled: boolean
+  readonly watched: Watched[]
+  /** Reserved in the listener's `bodyBudget`. */
+  bytes: number
+}
+
+/** A key as WATCH saw it. `etag` is undefined if it had no value. */
+export type Watched = { readonly database: number; readonly key: string; readonly etag: string | undefined }
+
+/**
+ * A command that needs more than its keys. Without keys it runs alone: after all earlier commands of
+ * its connection, and before all later ones. With keys it is in order with the commands of their slot.
+ */
+export type ServerCommand = Declaration & {
+  /** Within MULTI it is normally queued. It may also run at once, or be refused. */
+  readonly inTransaction?: 'runs' | 'refused'
+  readonly isForSubscribers?: true
+  /** Arity and role are already checked. It may throw or reject with a Refusal or a SunwiseError. */
+  readonly serve: (client: Client, args: Args) => Reply | Promise<Reply>
+}
+
+export type Command = DataCommand | ServerCommand
+
+/** A command with its arguments, checked for arity and role. */
+export type Call<Kind extends Command = Command> = {
+  readonly command: Kind
+  readonly args: Args
+  readonly keys: readonly string[]
+}

@@ -1,0 +1,7 @@
+/** The table of all Redis commands. It also gives `COMMAND` and the reference page. */
+import { dataCommands } from '../../redis/data-commands.ts'
+import type { Command } from './client.ts'
+
+const declared: readonly Command[] = [...dataCommands.values()]
+
+export const commands: ReadonlyMap<string, Command> = new Map(declared.map((command) => [command.name, command]))
