@@ -75,7 +75,7 @@
  *     ingest      u32 id
  *                 -> empty, once the table is durable
  *     unmerged    u32 id
- *                 -> the next keys that the table lacks, each { u32 bucketId, entry of its chunk }.
+ *                 -> u32 bucketId | the next entries of that bucket that the table lacks.
  *                    Empty at the end
  *     discard     u32 id
  *                 -> empty

@@ -6,12 +6,14 @@
  * iteration. A list also waits, without blocking other work, for the key order of a large partition
  * (sorted-keys-cache.ts) and for table blocks from a slow disk (storage/tables/page-reads.ts).
  */
+
 import { pooledBytes } from '../base/byte-pool.ts'
 import { ByteWriter, pad4 } from '../base/bytes.ts'
 import { errorNumberOf, SunwiseError } from '../base/errors.ts'
 import { plantedBug } from '../base/planted-bug.ts'
 import { Limits } from '../config.ts'
 import type { FrameTarget } from '../env.ts'
+import { writeEntry } from '../storage/page-entries.ts'
 import {
   decodeRecord,
   RecordFlag,
@@ -359,10 +361,7 @@ export class Lists {
         needsOnlyKeys && (u8[at + 12]! & RecordFlag.simple) !== 0
           ? emptyBytes
           : encodeSet(decodeRecord(u8, i32, at, withValues ? pooledBytes : withoutValues), this.#options.actors)
-      entries.u16(keyBytes)
-      entries.u32(set.length)
-      entries.raw(u8, at + recordHeaderBytes, keyBytes)
-      entries.raw(set)
+      writeEntry(entries, u8, at + recordHeaderBytes, keyBytes, set)
     }
     return entries.written
   }

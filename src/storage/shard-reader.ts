@@ -4,6 +4,11 @@
  * readers can find it in a table. So a key that is found in neither was absent when memory was
  * read.
  *
+ * A compaction drops records that are deleted in memory, which can uncover an older record in
+ * another table. So a search of the tables counts only if their view is the same as before memory
+ * was read. Otherwise the read starts again. The version of the thread's previous search proves
+ * that, and costs a read from memory nothing.
+ *
  * A read that would block on a slow disk returns `notResident`. The caller then loads the block
  * through `tables`, and repeats the read with it.
  *
@@ -86,7 +91,7 @@ export class ShardReader implements KeyReader {
 
   /**
    * See MemtableReader. With `loaded`, it continues a read that returned `notResident`. That read
-   * has searched memory already, so it does not see writes that began after it.
+   * has searched memory already, so it sees later writes only if the tables have changed.
    *
    * @throws TABLE_CORRUPT, DISK_FAILED
    */
@@ -101,12 +106,15 @@ export class ShardReader implements KeyReader {
     loaded: readonly LoadedBlock[] = noBlocks,
   ): number {
     const finder = this.#finder
-    if (loaded.length === 0) {
+    const { version } = finder
+    if (loaded.length === 0 || loaded.at(-1)!.version !== version) {
       const result = this.#resident.readRecord(partition, hash, bucketId, key, keyStart, keyBytes, i32)
       this.neededBytes = this.#resident.neededBytes
       if (result !== ReadResult.absent || finder.isEmpty) return result
     }
     const found = finder.seek(partition, bucketId, key, keyStart, keyBytes, loaded)
+    if (finder.version !== version)
+      return this.readRecord(partition, hash, bucketId, key, keyStart, keyBytes, i32, loaded)
     if (found !== Seek.found) return resultOf(found)
     const bytes = recordBytesAt(finder.i32, finder.at)
     if (bytes > i32.length << 2) {
@@ -132,7 +140,10 @@ export class ShardReader implements KeyReader {
     const result = this.#resident.readValue(partition, hash, bucketId, key, keyStart, keyBytes, u8, i32, at)
     this.neededBytes = this.#resident.neededBytes
     if (result !== ReadResult.absent || this.#finder.isEmpty) return result
+    const { version } = this.#finder
     const found = this.#finder.seek(partition, bucketId, key, keyStart, keyBytes)
+    if (this.#finder.version !== version)
+      return this.readValue(partition, hash, bucketId, key, keyStart, keyBytes, u8, i32, at)
     if (found !== Seek.found) return resultOf(found)
     return this.#copyValue(u8, i32, at)
   }

@@ -22,7 +22,7 @@
  * `adopt` and `tick`.
  */
 import * as v from 'valibot'
-import { ByteReader, ByteWriter, copyOf } from '../../base/bytes.ts'
+import { ByteWriter, copyOf, u32At } from '../../base/bytes.ts'
 import { Codec } from '../../base/codec.ts'
 import { bytes, type Infer, integer, list, maybe, u32 } from '../../base/shape.ts'
 import { partitionOfKey, shardOfPartition } from '../../cluster/slots.ts'
@@ -31,6 +31,7 @@ import { type Durability, Limits } from '../../config.ts'
 import type { Catalog, Clock, Shards } from '../../env.ts'
 import { CompareVerb } from '../../shard/command.ts'
 import { compareKeys } from '../../shard/key-range.ts'
+import { EntryReader } from '../../storage/page-entries.ts'
 import { type LocalShards, upTo } from '../replica/local-shards.ts'
 import type { Call } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
@@ -127,8 +128,8 @@ export class Transfers {
   readonly #options: TransfersOptions
   readonly #call: Call
   readonly #transfers = new Map<number, Transfer>()
-  /** Transfers that the previous run saved. */
-  readonly #stored: ReadonlyMap<number, StoredTransfer>
+  /** Transfers that the previous run saved, until this run continues them. */
+  readonly #stored: Map<number, StoredTransfer>
   #streams = 0
   #lastId = 0
   #isBeginning = false
@@ -157,8 +158,10 @@ export class Transfers {
       if (this.#transfers.delete(partition)) this.#isChanged = true
       const stored = this.#stored.get(partition)
       const isMove = stage === 'streaming' && isNewTo(state, self)
-      if (stored?.since === since) this.#add(partition, since, isMove, stored.cursor)
-      else if (isMove) this.#add(partition, since, true, beginning)
+      if (stored?.since === since) {
+        this.#stored.delete(partition)
+        this.#add(partition, since, isMove, stored.cursor)
+      } else if (isMove) this.#add(partition, since, true, beginning)
     }
   }
 
@@ -199,9 +202,9 @@ export class Transfers {
   tick(isReady: boolean): void {
     const nowMs = this.#options.clock.monotonicMs()
     this.#isReady = isReady
-    for (const { partition, isMove, cursor } of this.#transfers.values()) {
-      // The next loss needs a transfer of its own.
-      if (isMove || cursor !== undefined || this.#options.isOnResyncList(partition)) continue
+    for (const { partition, isMove } of this.#transfers.values()) {
+      // The resync has ended, even if a stored cursor is older. The next loss needs its own transfer.
+      if (isMove || this.#options.isOnResyncList(partition)) continue
       this.#transfers.delete(partition)
       this.#isChanged = true
     }
@@ -341,10 +344,9 @@ export class Transfers {
       const settle = (): void => {
         if (--left === 0) this.#merge(stream)
       }
-      for (const reader = new ByteReader(entries); reader.remaining > 0; ) {
-        const bucket = bucketOf(reader.u32())
-        const [keyBytes, setBytes] = [reader.u16(), reader.u32()]
-        const [key, set] = [reader.view(keyBytes), reader.view(setBytes)]
+      const bucket = bucketOf(u32At(entries, 0))
+      for (const reader = new EntryReader(entries, 4); reader.next(); ) {
+        const { key, set } = reader
         const partition = partitionOfKey(key)
         const transfer = stream.transfers.find((each) => each.partition === partition)!
         if (bucket === undefined || !stream.reached.has(transfer)) continue

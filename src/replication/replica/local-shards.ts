@@ -45,6 +45,7 @@ import {
 import { decodeStepResult, encodeStepCommand, type StepCommand, type StepResult } from '../../shard/step-command.ts'
 import type { ActorId } from '../../storage/log/log-control.ts'
 import { ReadResult } from '../../storage/memory/memtable-reader.ts'
+import { EntryReader } from '../../storage/page-entries.ts'
 import { type Allocate, decodeRecord } from '../../storage/record.ts'
 import type { KeyReader } from '../../storage/shard-reader.ts'
 import { blockBufferBytes, type LoadedBlock, noBlocks } from '../../storage/tables/loaded-blocks.ts'
@@ -87,7 +88,7 @@ export type WrittenSet = StoredSet & {
 
 /** Keys of partitions with this replica's version sets, ordered by partition and key. */
 export type StoredPage = {
-  /** Concatenated, in the format of peer-message.ts. */
+  /** Concatenated, in the format of storage/page-entries.ts. */
   readonly entries: Uint8Array
   /** Number of requested partitions that are covered, at least 1. */
   readonly covered: number
@@ -355,7 +356,22 @@ export class LocalShards {
     const ownKey = pooledCopyOf(key)
     const resume: ContinueRead<StoredSet> = (loaded, finish) =>
       this.#tryRead(partition, bucketId, ownKey, timeoutMs, isForRepair, loaded, finish)
-    this.load(partition, timeoutMs, resume, done)
+    this.load(partition, timeoutMs, resume, this.#unlessLost(partition, isForRepair, done))
+  }
+
+  /** Makes a read that waits fail if its partition loses data meanwhile. The key might seem absent. */
+  #unlessLost(partition: number, isForRepair: boolean, done: Done<StoredSet>): Done<StoredSet> {
+    const drops = this.#drops
+    return (error, stored) => {
+      const loss = stored && this.#lossOf(partition, drops, isForRepair)
+      done(loss ?? error, loss === undefined ? stored : undefined)
+    }
+  }
+
+  /** Returns an error if a partition was dropped after drop number `drops`, or is resyncing. */
+  #lossOf(partition: number, drops: number, mayResync: boolean): SunwiseError | undefined {
+    if (this.#lastDrops[partition]! > drops) return wrongEpoch()
+    return !mayResync && this.isResyncing(partition) ? this.#refusal(partition) : undefined
   }
 
   /** Returns false if the read needs a block. Otherwise `done` is called, now or later. */
@@ -374,7 +390,8 @@ export class LocalShards {
         : this.#readResident(partition, bucketId, key, pooledBytes, loaded)
     if (found === needsBlock) return false
     const shard = shardOfPartition(partition, this.#options.shards.count)
-    if (found === undefined) this.readInShard(bucketId, key, false, timeoutMs, done)
+    if (found === undefined)
+      this.readInShard(bucketId, key, false, timeoutMs, this.#unlessLost(partition, isForRepair, done))
     else if (found instanceof SunwiseError) done(found, undefined)
     else done(undefined, this.#storedSet(this.#encoded(found, shard), shard))
     return true
@@ -447,9 +464,12 @@ export class LocalShards {
     const shardAt = (index: number): number => shardOfPartition(partitions[index]!, shards.count)
     const drops = this.#drops
     this.#listInShard(request, timeoutMs, (error, page) => {
-      // A list takes several iterations. A partition that was dropped meanwhile would seem empty.
-      if (this.#drops > drops && partitions.some((partition) => this.#lastDrops[partition]! > drops))
-        return done(wrongEpoch(), undefined)
+      // A list takes several iterations. A partition that lost data meanwhile would lack keys.
+      // Those after the page are checked for a resync when their turn comes.
+      for (let index = 0; page !== undefined && index < partitions.length; index++) {
+        const loss = this.#lossOf(partitions[index]!, drops, index >= page.covered)
+        if (loss !== undefined) return done(loss, undefined)
+      }
       // A sole replica is on this node, and gives each shard a whole response.
       if (page === undefined || request.sole !== undefined) return done(error, page)
       const { entries, covered, end } = page
@@ -781,9 +801,8 @@ export function upTo<Item>(items: readonly Item[], isEnd: (item: Item) => boolea
 }
 
 function entryCountOf(entries: Uint8Array): number {
-  const reader = new ByteReader(entries)
   let count = 0
-  for (; reader.remaining > 0; count++) reader.skip(reader.u16() + reader.u32())
+  for (const reader = new EntryReader(entries); reader.next(); ) count++
   return count
 }
 

@@ -2,10 +2,10 @@
  * Decodes pages of keys that replicas return, and merges them by key. The bytes are not trusted.
  * All functions are pure. Lists use them (quorum-list.ts).
  */
-import { ByteReader, compareBytes, copyOf } from '../../base/bytes.ts'
+import { compareBytes, copyOf } from '../../base/bytes.ts'
 import { partitionOfSlot, slotOfKey } from '../../cluster/slots.ts'
-import { Limits } from '../../config.ts'
 import { compareKeys, isInRange, type KeySelection, rangeOf } from '../../shard/key-range.ts'
+import { EntryReader } from '../../storage/page-entries.ts'
 import type { StoredPage } from './local-shards.ts'
 
 /** A key and its version set on one replica. */
@@ -21,8 +21,6 @@ export type ReplicaPage = Pick<StoredPage, 'entries' | 'end' | 'isDurable'>
 export type MergedKey = { readonly key: Uint8Array; readonly sets: readonly Uint8Array[] }
 
 const noBytes = new Uint8Array(0)
-/** The lengths of key and set, before each entry. */
-const entryHeadBytes = 6
 
 /**
  * Merges pages by key, in order, up to the first `end`. `reach` is that end, or undefined if no
@@ -75,7 +73,7 @@ export function readPages(
   { entries: bytes, covered, end, isDurable }: StoredPage,
 ): readonly ReplicaPage[] | undefined {
   if (covered < 1 || covered > partitions.length) return undefined
-  const reader = new ByteReader(bytes)
+  const reader = new EntryReader(bytes)
   const range = rangeOf({ prefix, after: undefined, bounds })
   const sign = range.isReverse ? -1 : 1
   const pageStarts = [0]
@@ -85,23 +83,21 @@ export function readPages(
   let previousEnd = previous.length
   const compareToPrevious = (key: Uint8Array, start: number, end: number): number =>
     previousStart === previousEnd ? 1 : sign * compareBytes(key, start, end, previous, previousStart, previousEnd)
-  for (let at = 0; at < bytes.length; at = bytes.length - reader.remaining) {
-    const keyBytes = reader.u16()
-    const start = at + entryHeadBytes
-    reader.skip(keyBytes + reader.u32())
-    if (reader.failed || keyBytes === 0 || keyBytes > Limits.keyBytesMax) return undefined
-    const partition = partitionOfSlot(slotOfKey(bytes, start, start + keyBytes))
+  while (reader.next()) {
+    const { keyStart, keyEnd } = reader
+    const partition = partitionOfSlot(slotOfKey(bytes, keyStart, keyEnd))
     while (partitions[pageStarts.length - 1] !== partition) {
-      if (pageStarts.push(at) > covered) return undefined
+      if (pageStarts.push(reader.start) > covered) return undefined
       // A new partition has no previous key.
       previousEnd = previousStart
     }
-    if (compareToPrevious(bytes, start, start + keyBytes) <= 0) return undefined
-    if (!isInRange(range, bytes, start, start + keyBytes)) return undefined
+    if (compareToPrevious(bytes, keyStart, keyEnd) <= 0) return undefined
+    if (!isInRange(range, bytes, keyStart, keyEnd)) return undefined
     previous = bytes
-    previousStart = start
-    previousEnd = start + keyBytes
+    previousStart = keyStart
+    previousEnd = keyEnd
   }
+  if (reader.failed) return undefined
   if (end !== undefined) {
     // An end before the last key, or one without progress, would make the list loop forever.
     const isBeforeLastKey = compareToPrevious(end, 0, end.length) < 0
@@ -122,15 +118,13 @@ export function readPages(
 
 /** Decodes the entries of a page from `readPages`. The sets are views of the page. */
 export function entriesOf({ entries }: ReplicaPage): readonly PageEntry[] {
-  const reader = new ByteReader(entries)
+  const reader = new EntryReader(entries)
   const decoded: PageEntry[] = []
-  while (reader.remaining > 0) {
-    const keyBytes = reader.u16()
-    const setBytes = reader.u32()
+  while (reader.next()) {
     // Copy the key, so that it does not keep the sets in memory. A page without sets is mostly
     // keys, so there a view is enough.
-    if (setBytes === 0) decoded.push({ key: reader.view(keyBytes), set: noBytes })
-    else decoded.push({ key: reader.raw(keyBytes), set: reader.view(setBytes) })
+    if (reader.end === reader.keyEnd) decoded.push({ key: reader.key, set: noBytes })
+    else decoded.push({ key: copyOf(entries, reader.keyStart, reader.keyEnd), set: reader.set })
   }
   return decoded
 }

@@ -24,7 +24,7 @@
  *
  * A crash loses the chunks. The next start removes a table that the catalog does not name.
  */
-import { ByteWriter, u16At, u32At } from '../../base/bytes.ts'
+import { ByteWriter } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { Done } from '../../env.ts'
@@ -34,7 +34,8 @@ import type { LogActors } from '../log/log-actors.ts'
 import { encodeTimes } from '../log/log-control.ts'
 import type { LoggedTimes } from '../log/logged-times.ts'
 import type { StagedRecords } from '../memory/staged-records.ts'
-import { type Chunk, entryHeadBytes, type SeenWrites } from '../tables/ingest.ts'
+import { EntryReader } from '../page-entries.ts'
+import type { Chunk, SeenWrites } from '../tables/ingest.ts'
 import type { PreparedFlush, Tables } from '../tables/tables.ts'
 import type { ShardPartitions } from './shard-partitions.ts'
 
@@ -165,8 +166,8 @@ export class Ingests {
   }
 
   /**
-   * Returns the next entries that the table does not have, each after its u32 bucket id. An empty
-   * result ends the ingest.
+   * Returns the next entries that the table does not have, after the u32 id of their bucket. An
+   * empty result ends the ingest.
    *
    * @throws NOT_READY
    */
@@ -174,13 +175,19 @@ export class Ingests {
     const ingest = this.#ingestAt(id, 'merging')
     const { bytes, chunks, unmerged } = ingest
     const result = new ByteWriter()
-    let chunk = chunks[0]!
+    let chunk: Chunk | undefined
     let count = 0
     for (const at of unmerged.subarray(0, Limits.transferMergesMax)) {
       if (result.length >= Limits.transferChunkBytesMax) break
-      if (at < chunk.start || at >= chunk.end) chunk = chunks.find(({ start, end }) => at >= start && at < end)!
-      result.u32(chunk.bucketId)
-      result.raw(bytes, at, entryHeadBytes + u16At(bytes, at) + u32At(bytes, at + 2))
+      if (chunk === undefined || at < chunk.start || at >= chunk.end) {
+        const next = chunks.find(({ start, end }) => at >= start && at < end)!
+        if (chunk === undefined) result.u32(next.bucketId)
+        else if (next.bucketId !== chunk.bucketId) break
+        chunk = next
+      }
+      const entry = new EntryReader(bytes, at, chunk.end)
+      entry.next()
+      result.raw(bytes, at, entry.end - at)
       count++
     }
     ingest.unmerged = unmerged.subarray(count)

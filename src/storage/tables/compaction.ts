@@ -181,9 +181,9 @@ export function compact(input: CompactionInput, world: JobWorld, tools: StorageT
  * replaces everything that tables have of the key. It stays in memory until a newer table has it,
  * or until no table has the key.
  *
- * Only tombstones count, not overwrites. A reader may look into memory just before the write and
- * into the new tables just after it, and so find nothing. That is a correct result if the write was
- * a delete, but not if it was an overwrite.
+ * Only tombstones count, not overwrites. A reader may look into memory just before the write, and
+ * then see that no table is left. That is a correct result if the write was a delete, but not if it
+ * was an overwrite. If tables are left, it looks into memory again (shard-reader.ts).
  */
 function deletedIn({
   memory,

@@ -2,17 +2,14 @@
  * Writes the chunks that a transfer has received as one table, as a job on a thread of the pool.
  * The records pass neither the log nor memory. partitions/ingests.ts says why that is safe.
  *
- * A chunk has keys of one bucket in one partition, in order. Little-endian, without gaps:
- *
- *   u16 keyBytes, u32 setBytes, key, set (versions/set-codec.ts)
+ * A chunk has keys of one bucket in one partition, in order. page-entries.ts has the format.
  *
  * The table gets only the keys that are new to the shard. The job reports the others, and the shard
  * merges them like any versions from another replica. The bytes of a peer are not trusted.
  */
-import { ByteReader, compareBytes } from '../../base/bytes.ts'
+import { compareBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { type HashSeed, KeyHash } from '../../base/key-hash.ts'
-import { Limits } from '../../config.ts'
 import type { DiskFile, JobWorld } from '../../env.ts'
 import { ActorRegistry } from '../../versions/actor-registry.ts'
 import { DotSet } from '../../versions/dot-set.ts'
@@ -20,6 +17,7 @@ import { decodeSet } from '../../versions/set-codec.ts'
 import { counterOf, type VersionSet } from '../../versions/version-set.ts'
 import type { ActorId } from '../log/log-control.ts'
 import { MemtableReader, ReadResult } from '../memory/memtable-reader.ts'
+import { EntryReader } from '../page-entries.ts'
 import { encodeRecord, recordBytesOf } from '../record.ts'
 import type { ShardMemory } from '../shard-memory.ts'
 import { abandon, type StorageTools } from './flush.ts'
@@ -76,9 +74,6 @@ export type IngestOutput = {
   /** The table keeps ids of writes until this time, in milliseconds since 1970. 0: it keeps none. */
   readonly keptIdsUntilMs: number
 }
-
-/** The lengths of key and set, before each entry. */
-export const entryHeadBytes = 6
 
 /** Returns the slot of a key, or -1 if the key does not belong to the partition. */
 export type SlotIn = (partition: number, key: Uint8Array, start: number, end: number) => number
@@ -168,14 +163,10 @@ class IngestJob {
     if (partition !== this.#previous?.partition || bucketId !== this.#previous.bucketId) this.#lastEnd = this.#lastStart
     this.#previous = chunk
     this.#world.throttle(0)
-    const reader = new ByteReader(bytes, chunk.start, chunk.end)
-    while (reader.remaining > 0) {
-      const at = chunk.end - reader.remaining
-      const keyBytes = reader.u16()
-      reader.skip(keyBytes + reader.u32())
-      if (reader.failed || keyBytes === 0 || keyBytes > Limits.keyBytesMax) throw damaged(chunk, 'a length is wrong')
-      const keyStart = at + entryHeadBytes
-      const keyEnd = keyStart + keyBytes
+    const reader = new EntryReader(bytes, chunk.start, chunk.end)
+    while (reader.next()) {
+      const { keyStart, keyEnd } = reader
+      const keyBytes = keyEnd - keyStart
       const slot = this.#slotIn(partition, bytes, keyStart, keyEnd)
       if (slot < 0 || compareBytes(bytes, keyStart, keyEnd, bytes, this.#lastStart, this.#lastEnd) <= 0) {
         throw damaged(chunk, 'a key is out of place')
@@ -184,7 +175,7 @@ class IngestJob {
       this.#lastEnd = keyEnd
       const set = this.#mayHold(chunk, keyStart, keyEnd)
         ? undefined
-        : decodeSet(bytes, keyEnd, chunk.end - reader.remaining, this.#indexOf)
+        : decodeSet(bytes, keyEnd, reader.end, this.#indexOf)
       if (typeof set === 'string') throw damaged(chunk, `versions are malformed (${set})`)
       const isNew =
         set !== undefined &&
@@ -192,13 +183,14 @@ class IngestJob {
         counterOf(set.vector, actor) < nextCounter &&
         this.#reserve(recordBytesOf(set, keyBytes)) <= recordBytesMax
       if (!isNew) {
-        this.#unmerged.push(at)
+        this.#unmerged.push(reader.start)
         continue
       }
       encodeRecord(this.#u8, this.#i32, 0, slot, bucketId, bytes, keyStart, keyBytes, set)
       this.#writer.add(partition, this.#u8, this.#i32, 0)
       for (const { timeUs } of set.keptIds) this.#keptIdsUntilUs = Math.max(this.#keptIdsUntilUs, timeUs)
     }
+    if (reader.failed) throw damaged(chunk, 'a length is wrong')
   }
 
   finish(): IngestOutput {

@@ -7,6 +7,8 @@ import type { SunwiseError } from '../../base/errors.ts'
 
 /** The result of a read, not checked yet. `u8` has the bytes that were read. */
 export type LoadedBlock = {
+  /** Version of the view in which the search needed the block. */
+  readonly version: number
   readonly opening: number
   readonly block: number
   readonly u8: Uint8Array

@@ -104,6 +104,8 @@ export class TableFinder {
   i32: Int32Array = this.#words
   at = 0
 
+  /** Version of the view that the last search used. */
+  version = 0
   /** The block that the last `seek` needs, if it returned `waits`. */
   readonly wanted: WantedBlock = { handle: 0, opening: 0, block: 0, offset: 0, bytes: 0 }
   #mustWait = true
@@ -178,11 +180,12 @@ export class TableFinder {
    */
   load(done: (loaded: LoadedBlock) => void): void {
     const { handle, opening, block, offset, bytes } = this.wanted
+    const { version } = this
     const u8 = takeBlockBuffer(bytes)
     Atomics.add(this.#control, ViewWord.slowReads, 1)
     Atomics.add(this.#control, ViewWord.loads, 1)
     this.#options.disk.readHandle(handle, u8, 0, bytes, offset, (error, read) =>
-      done({ opening, block, u8: read === bytes ? u8 : u8.subarray(0, read), error }),
+      done({ version, opening, block, u8: read === bytes ? u8 : u8.subarray(0, read), error }),
     )
   }
 
@@ -230,7 +233,10 @@ export class TableFinder {
       }
       // The version is even and unchanged, so the pin was set before any table named here could be
       // closed.
-      if ((version & 1) === 0 && Atomics.load(this.#control, ViewWord.version) === version) return runs
+      if ((version & 1) === 0 && Atomics.load(this.#control, ViewWord.version) === version) {
+        this.version = version
+        return runs
+      }
     }
     return -1
   }

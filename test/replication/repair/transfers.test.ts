@@ -280,3 +280,33 @@ test('Transfers: each resync gets one transfer', () => {
   fixture.pass(100)
   assert.equal(fill(), 8000)
 })
+
+test('Transfers: a later epoch does not repeat a transfer that was continued after a restart', () => {
+  const fixture = new Fixture()
+  fixture.isOnResyncList = true
+  fixture.transfers.adopt(topologyAt('stable', 5))
+  fixture.transfers.fill(partition, 5)
+  fixture.pass(1500, 2)
+  const next = new Fixture(fixture)
+  next.isOnResyncList = true
+  next.transfers.adopt(topologyAt('stable', 5))
+  assert.equal(next.pass(1000).stored.length, 2976)
+  next.isOnResyncList = false
+  next.pass(100)
+  next.isOnResyncList = true
+  next.transfers.adopt(topologyAt('stable', 5))
+  assert.equal(next.pass(1000).stored.length, 2976)
+  next.transfers.fill(partition, 5)
+  assert.equal(next.pass(1000).stored.length, 2976 + 4000, 'The next loss gets a whole transfer')
+})
+
+test('Transfers: a restart does not continue the transfer of a resync that has ended', () => {
+  const fixture = new Fixture()
+  fixture.isOnResyncList = true
+  fixture.transfers.adopt(topologyAt('stable', 5))
+  fixture.transfers.fill(partition, 5)
+  fixture.pass(1500, 2)
+  const next = new Fixture(fixture)
+  next.transfers.adopt(topologyAt('stable', 5))
+  assert.deepEqual(next.pass(1000).requested, [])
+})

@@ -2,10 +2,13 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { Limits } from '../../../src/config.ts'
-import type { StoredSet } from '../../../src/replication/replica/local-shards.ts'
+import type { StoredPage, StoredSet } from '../../../src/replication/replica/local-shards.ts'
 import type { BatchResult, ReadResponse, WriteResponse } from '../../../src/replication/requests.ts'
+import { MemtableReader } from '../../../src/storage/memory/memtable-reader.ts'
 import { blockBufferBytes } from '../../../src/storage/tables/loaded-blocks.ts'
+import { PartitionFlags } from '../../../src/storage/tables/partition-flags.ts'
 import { ViewWord } from '../../../src/storage/tables/table-view.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
@@ -65,6 +68,11 @@ class ColdShard {
     // The caller may reuse its key at once.
     key.fill(0)
     return result
+  }
+
+  /** Publishes a view with the same tables. A compaction might have dropped keys that memory hides. */
+  changeView(): void {
+    Atomics.add(new Int32Array(this.fixture.memories[0]!.tables.control), ViewWord.version, 2)
   }
 
   release(): void {
@@ -184,4 +192,56 @@ test('A cold read fails if its shard stops meanwhile', () => {
   shard.fixture.takeDown(0)
   shard.release()
   assert.equal(stored.error?.code, 'SHARD_UNAVAILABLE')
+})
+
+test('A cold read fails if its partition is dropped meanwhile', () => {
+  for (const isInShard of [false, true]) {
+    const shard = new ColdShard()
+    const { replica } = shard.fixture
+    const partition = partitionOfKey(keyOf(3))
+    const read = () => send<StoredSet>((done) => replica.read(bucketOf().id, keyOf(3), 600_000, done))
+    shard.held = []
+    if (isInShard) for (let left = Limits.threadLoadBytesMax / blockBufferBytes(1); left > 0; left--) read()
+    const stored = read()
+    shard.fixture.iterate()
+    assert.equal(shard.shardReads, isInShard ? 1 : 0)
+    replica.drop([partition], 600_000, () => {})
+    shard.runUntil(() => shard.fixture.store.partitions.dropped.isGone(partition))
+    shard.release()
+    assert.equal(shard.finish(stored).error?.code, 'WRONG_EPOCH')
+  }
+})
+
+test('A list fails if a resync of its partition begins meanwhile', () => {
+  const shard = new ColdShard()
+  const partition = partitionOfKey(keyOf(3))
+  const range = { partitions: [partition], bucketId: bucketOf().id, prefix: bytesOf(''), after: undefined }
+  const request = { ...range, limit: 10, bytesMax: 10_000, withValues: false }
+  const page = send<StoredPage>((done) => shard.fixture.replica.list(request, 600_000, done))
+  new PartitionFlags(shard.fixture.memories[0]!.tables.control).setResyncing(partition, true)
+  assert.equal(shard.finish(page).error?.code, 'RESYNCING')
+})
+
+test('A cold read looks into memory again if the tables change while its block loads', () => {
+  const shard = new ColdShard()
+  shard.held = []
+  const result = shard.get(3)
+  shard.put(3, 'second')
+  shard.changeView()
+  shard.release()
+  assert.equal(textIn(result.response), valueText(3, 'second'))
+})
+
+test('A read looks into memory again if the tables change just before it searches them', (t) => {
+  const shard = new ColdShard()
+  shard.finish(shard.get(4))
+  const { readRecord } = MemtableReader.prototype
+  const look = t.mock.method(MemtableReader.prototype, 'readRecord')
+  look.mock.mockImplementationOnce(function (this: MemtableReader, ...args) {
+    const found = readRecord.apply(this, args)
+    shard.put(3, 'second')
+    shard.changeView()
+    return found
+  })
+  assert.equal(textIn(shard.finish(shard.get(3)).response), valueText(3, 'second'))
 })

@@ -1,11 +1,12 @@
 /** How a shard stores the chunks of a transfer as tables, while it takes other writes. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ByteReader, ByteWriter } from '../../../src/base/bytes.ts'
+import { ByteWriter, u32At } from '../../../src/base/bytes.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import type { Callback } from '../../../src/replication/requests.ts'
 import { CompareVerb } from '../../../src/shard/command.ts'
+import { EntryReader } from '../../../src/storage/page-entries.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { decodeSet, encodeSet } from '../../../src/versions/set-codec.ts'
 import { emptyVersionSet, type Version, type VersionSet } from '../../../src/versions/version-set.ts'
@@ -95,11 +96,10 @@ class Fixture {
     this.work()
     assert.deepEqual([result.calls, result.error], [1, undefined])
     const names: string[] = []
-    for (const reader = new ByteReader(this.request(CompareVerb.unmerged, [7]).response!); reader.remaining > 0; ) {
-      assert.equal(reader.u32(), 1)
-      const [keyBytes, setBytes] = [reader.u16(), reader.u32()]
-      names.push(Buffer.from(reader.view(keyBytes)).toString().slice(keyOf('').length))
-      reader.skip(setBytes)
+    const entries = this.request(CompareVerb.unmerged, [7]).response!
+    if (entries.length > 0) assert.equal(u32At(entries, 0), 1)
+    for (const reader = new EntryReader(entries, 4); reader.next(); ) {
+      names.push(Buffer.from(reader.key).toString().slice(keyOf('').length))
     }
     return names
   }
@@ -297,4 +297,16 @@ test('Ingests: the log shows that a table arrived, and which ids it keeps', () =
   assert.ok(fixture.node.replica.syncedPosition > before, 'Other nodes notice if the disk loses the table')
   fixture.disk.crash(fixture.random)
   assert.ok(new Fixture(fixture).node.store.times.current.keptIdsUntilMs >= untilMs)
+})
+
+test('Ingests: the keys that are left to a merge come bucket by bucket', () => {
+  const fixture = new Fixture()
+  const chunk = chunkOf({ own: setOf([1, 1, 'lost']) })
+  for (const index of [0, 1]) {
+    fixture.request(CompareVerb.addChunk, [7, index, 1 + index, crc32(chunk, 0, chunk.length)], chunk)
+  }
+  fixture.request(CompareVerb.ingest, [7])
+  fixture.work()
+  const next = (): number[] => [...fixture.request(CompareVerb.unmerged, [7]).response!]
+  assert.deepEqual([next(), next(), next()], [[1, 0, 0, 0, ...chunk], [2, 0, 0, 0, ...chunk], []])
 })

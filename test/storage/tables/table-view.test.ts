@@ -285,7 +285,10 @@ test('TableFinder: large values from a slow disk are served intact from the cach
         const u8 = new Uint8Array(bytes)
         assert.equal(table.file.readNow(u8, 0, bytes, offset), bytes)
         given++
-        assert.equal(writer.seek(partitionOfTables, 1, key, 0, key.length, [{ opening, block, u8 }]), Seek.found)
+        assert.equal(
+          writer.seek(partitionOfTables, 1, key, 0, key.length, [{ version: writer.version, opening, block, u8 }]),
+          Seek.found,
+        )
       }
       const { value } = decodeRecord(writer.u8, writer.i32, writer.at).versions[0]!
       assert.ok(Buffer.compare(value, values[index]!) === 0)
