@@ -347,6 +347,10 @@ export const Limits = {
   redisRequestBytesMax: 17 * MiB,
   /** Size of the values that one Redis command reads, and of its reply. Beyond it, the command fails. */
   redisReplyBytesMax: 17 * MiB,
+  /** Size of the pattern of a Redis scan. A longer one is refused. */
+  redisPatternBytesMax: 4096,
+  /** Comparisons of bytes in one LCS, HSCAN or SSCAN. Beyond it, the command fails. */
+  redisComparisonsMax: 8_000_000,
   /** Connections of one thread and protocol. Further ones are closed at once. */
   connectionsMax: 10_000,
   /**

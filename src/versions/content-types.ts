@@ -25,6 +25,8 @@ export const ContentTypes: readonly string[] = [
   'application/pdf',
   'application/gzip',
   'application/x-ndjson',
+  'application/vnd.sunwise.hash+json',
+  'application/vnd.sunwise.set+json',
 ]
 export const contentTypeSpelledOut = 1
 const codeOfType: ReadonlyMap<string, number> = new Map(

@@ -14,16 +14,17 @@ const integerText = /^(?:0|-?[1-9]\d{0,18})$/
 const bytesMax = 20 + safeSuffix.length
 const safeMax = BigInt(Number.MAX_SAFE_INTEGER)
 
-const isInRange = (integer: bigint): boolean => BigInt.asIntN(64, integer) === integer
+export const isInRange = (integer: bigint): boolean => BigInt.asIntN(64, integer) === integer
 
-function integerOf(text: string): bigint | undefined {
+/** Returns undefined if `text` is not a counter. */
+export function parseCounter(text: string): bigint | undefined {
   const integer = integerText.test(text) ? BigInt(text) : undefined
   return integer !== undefined && isInRange(integer) ? integer : undefined
 }
 
 /** Returns the amount of an operand, or undefined if it is malformed. */
 export function amountOf(operand: string): bigint | undefined {
-  return integerOf(operand.endsWith(safeSuffix) ? operand.slice(0, -safeSuffix.length) : operand)
+  return parseCounter(operand.endsWith(safeSuffix) ? operand.slice(0, -safeSuffix.length) : operand)
 }
 
 function textOf(bytes: Uint8Array): string {
@@ -32,12 +33,17 @@ function textOf(bytes: Uint8Array): string {
   return text
 }
 
-/** Returns the value of a counter after an increment. A missing one counts as 0. */
+/** Returns undefined if a value is not a counter. A missing one counts as 0. */
+export function counterOf(value: Uint8Array | undefined): bigint | undefined {
+  return value === undefined ? 0n : parseCounter(textOf(value))
+}
+
+/** Returns the value of a counter after an increment. */
 export function incremented(value: Uint8Array | undefined, operand: Uint8Array): Uint8Array | ErrorCode {
   const operandText = textOf(operand)
   const amount = amountOf(operandText)
   if (amount === undefined) return 'BAD_REQUEST'
-  const before = value === undefined ? 0n : integerOf(textOf(value))
+  const before = counterOf(value)
   if (before === undefined) return 'NOT_AN_INTEGER'
   const total = before + amount
   const fits = operandText.endsWith(safeSuffix) ? total >= -safeMax && total <= safeMax : isInRange(total)

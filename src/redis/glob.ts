@@ -1,0 +1,59 @@
+/** Redis's patterns: `*`, `?`, `[abc]`, `[^a-c]`, and `\` before a byte that stands for itself. */
+
+/**
+ * Whether a pattern matches all of a binary text. It takes at most the product of their lengths in
+ * steps. `onRetry` receives the steps of each failed attempt, and may throw to end the search.
+ */
+export function matchesGlob(pattern: string, text: string, onRetry?: (steps: number) => void): boolean {
+  let patternAt = 0
+  let textAt = 0
+  // Only the latest star is retried: it can take whatever an earlier one could.
+  let afterStar = -1
+  let starEnd = 0
+  while (textAt < text.length) {
+    if (pattern[patternAt] === '*') {
+      afterStar = ++patternAt
+      if (afterStar === pattern.length) return true
+      starEnd = textAt
+      continue
+    }
+    const end = matchByte(pattern, patternAt, text[textAt]!)
+    if (end > 0) {
+      patternAt = end
+      textAt++
+      continue
+    }
+    onRetry?.(-end - afterStar)
+    if (afterStar < 0) return false
+    patternAt = afterStar
+    textAt = ++starEnd
+  }
+  while (pattern[patternAt] === '*') patternAt++
+  onRetry?.(patternAt)
+  return patternAt === pattern.length
+}
+
+/** Returns where the element at `start` ends, negated if it does not match `byte`. */
+function matchByte(pattern: string, start: number, byte: string): number {
+  const first = pattern[start]
+  if (first === '[') return matchClass(pattern, start + 1, byte)
+  const at = first === '\\' && start + 1 < pattern.length ? start + 1 : start
+  return first === '?' || pattern[at] === byte ? at + 1 : -(at + 1)
+}
+
+/** A class without its closing bracket ends with the pattern. */
+function matchClass(pattern: string, start: number, byte: string): number {
+  const isNegated = pattern[start] === '^'
+  let isListed = false
+  let at = isNegated ? start + 1 : start
+  for (; at < pattern.length && pattern[at] !== ']'; at++) {
+    const isEscape = pattern[at] === '\\' && at + 1 < pattern.length
+    if (isEscape) at++
+    const from = pattern[at]!
+    if (!isEscape && pattern[at + 1] === '-' && at + 2 < pattern.length) at += 2
+    const to = pattern[at]!
+    isListed ||= (byte >= from && byte <= to) || (byte >= to && byte <= from)
+  }
+  const end = Math.min(at + 1, pattern.length)
+  return isListed === isNegated ? -end : end
+}
