@@ -5,7 +5,7 @@
  */
 import { setFlagsFromString } from 'node:v8'
 import type { Compression, Durability } from '../config.ts'
-import { probeBind } from '../server/address.ts'
+import { probeBinds } from '../server/address.ts'
 import { listenersOf } from '../server/protocols.ts'
 import {
   allowsOpenStore,
@@ -25,6 +25,8 @@ import { servingOf } from './serving.ts'
 export type ServerOptions = ClientSecurity & {
   readonly directory: string
   readonly http: { readonly host: string; readonly port: number }
+  /** Address for Redis clients. If left out, the server serves none. */
+  readonly redis?: ServerOptions['http'] | undefined
   /** 0: one per core. */
   readonly shards: number
   readonly memoryBytes: number
@@ -75,8 +77,10 @@ export type ClusterOptions = {
 }
 
 export type RunningServer = {
-  /** The address on which it listens. */
+  /** The address on which it serves HTTP. */
   readonly address: { readonly host: string; readonly port: number }
+  /** Undefined if it serves no Redis clients. */
+  readonly redisAddress: RunningServer['address'] | undefined
   readonly nodeId: string
   readonly shards: number
   readonly recoveredRecords: number
@@ -118,9 +122,8 @@ export async function startListeningNode(
   const certificate = options.tls && (await readClientCertificate(options.tls, options.logger))
   // Binds each port exclusively first. With SO_REUSEPORT alone, a second process could share the
   // port and silently receive half of the requests.
-  const listeners = listenersOf<ServerOptions['http']>(options)
-  for (const [index, each] of listeners.entries())
-    listeners[index] = { ...each, port: await probeBind(each.host, each.port) }
+  const listeners = await probeBinds(listenersOf<ServerOptions['http']>(options))
+  const redis = listeners.find(({ protocol }) => protocol !== 'http')
   // Commands reach a node over HTTP.
   const { host, port } = listeners.find(({ protocol }) => protocol === 'http')!
   const config = configOf(options)
@@ -179,6 +182,7 @@ export async function startListeningNode(
     node,
     member,
     address: { host, port },
+    redisAddress: redis && { host: redis.host, port: redis.port },
     nodeId: node.identity.nodeId,
     shards: node.shards,
     recoveredRecords: node.recoveredRecords,

@@ -53,3 +53,20 @@ export function probeBind(host: string, port: number): Promise<number> {
     })
   })
 }
+
+/** Probes several addresses like `probeBind`, and returns them with ports that differ. */
+export async function probeBinds<Address extends { readonly host: string; readonly port: number }>(
+  addresses: readonly Address[],
+): Promise<Address[]> {
+  const ports = addresses.map(({ port }) => port)
+  const repeated = ports.find((port, index) => port !== 0 && ports.indexOf(port) !== index)
+  if (repeated !== undefined)
+    throw new SunwiseError('BAD_CONFIG', `Port ${repeated} is given for two protocols. Give each its own port`)
+  for (const [index, { host, port: wanted }] of addresses.entries()) {
+    let port = await probeBind(host, wanted)
+    // A probe releases its port, so the system may choose the same one again.
+    while (wanted === 0 && ports.includes(port)) port = await probeBind(host, 0)
+    ports[index] = port
+  }
+  return addresses.map((address, index) => ({ ...address, port: ports[index]! }))
+}

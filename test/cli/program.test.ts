@@ -477,6 +477,7 @@ function fakeStart(fake: Fake, setup: Partial<RunningServer> = {}): Machinery {
       fake.calls.push('start')
       return {
         address: { host: '127.0.0.1', port: 4321 },
+        redisAddress: options.redis && { host: '127.0.0.1', port: 4322 },
         nodeId: 'n1',
         shards: 2,
         recoveredRecords: 7,
