@@ -527,7 +527,7 @@ test('Hundreds of concurrent updates of one key all succeed with few retries', a
   assert.ok(merges < 2 * count, `${merges} merges`)
 })
 
-test('Concurrent updates of one key by many clients all succeed on a saturated server', async () => {
+test('Concurrent updates of one key by many clients all succeed on a saturated server (slow)', async () => {
   await using fixture = await Fixture.startStrong(1)
   // The server handles one request at a time.
   let queue: Promise<unknown> = Promise.resolve()

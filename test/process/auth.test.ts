@@ -111,7 +111,7 @@ test('revoking a token ends its use on open connections with pipelined requests'
   assert.equal((await server.request('GET', pathOf('after'), undefined, root)).status, 404)
 })
 
-test('no password and no token appears in logs, responses, metrics, files or ps', async () => {
+test('no password and no token appears in logs, responses, metrics, files or ps (slow)', async () => {
   const directory = temporaryPath()
   await using server = await startWithAdmin(directory, { flags: ['--peer', '127.0.0.1:0'] })
   const { token } = await createToken(server, 'root')

@@ -105,7 +105,7 @@ class Writer {
   }
 }
 
-test('A cluster of processes keeps all acknowledged writes through a kill, a restart and a join', async () => {
+test('A cluster of processes keeps all acknowledged writes through a kill, a restart and a join (slow)', async () => {
   const writer = new Writer()
   await using a = await ready(start('a', '127.0.0.1:0', []))
   const first = a.ready.peer!

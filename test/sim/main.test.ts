@@ -28,7 +28,7 @@ test('npm run sim: the last line is a JSON result, and equal arguments give equa
   assert.equal(JSON.parse(second.stdout.trim().split('\n').at(-1)!).hash, result.hash)
 })
 
-test('npm run sim: a scenario is printed as it runs, and unknown arguments are refused', () => {
+test('npm run sim: a scenario is printed as it runs, and unknown arguments are refused (slow)', () => {
   const { status, stdout } = run('--scenario', 'siblings')
   assert.equal(status, 0)
   const written = readFileSync(join(import.meta.dirname, '..', 'scenarios', 'siblings.txt'), 'utf8')

@@ -188,7 +188,7 @@ test('Membership: a broken link between two members causes no suspicion', () => 
   assert.deepEqual(sim.observations, [])
 })
 
-test('Membership: a member with a bad connection suspects others less often', (t) => {
+test('Membership: a member with a bad connection suspects others less often (slow)', (t) => {
   const accusations = [membershipDefaults.awarenessMax, 1].map((awarenessMax) => {
     const sim = new MembershipSim('deaf', { awarenessMax })
     sim.start(30)

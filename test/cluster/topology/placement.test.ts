@@ -166,7 +166,7 @@ test('placeReplicas(): placements are valid for any number of partitions, also a
   }
 })
 
-test('placeReplicas(): joins, leaves and weight changes move little more than the fair share', () => {
+test('placeReplicas(): joins, leaves and weight changes move little more than the fair share (slow)', () => {
   for (const isMixed of [false, true]) {
     for (const nodes of nodeCounts) {
       for (const { name, before, after, fair } of changes(nodes, isMixed)) {
