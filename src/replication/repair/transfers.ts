@@ -90,6 +90,8 @@ type Transfer = {
   failures: number
   /** Selects the replica to query. Changes only after a failure. */
   sourceIndex: number
+  /** Maximum number of transfers in a stream that begins with this one. See `#split`. */
+  shareMax: number
   notBeforeMs: number
 }
 
@@ -190,6 +192,7 @@ export class Transfers {
       isUnderWay: false,
       failures: 0,
       sourceIndex: 0,
+      shareMax: Limits.partitions,
       notBeforeMs,
     })
     this.#isChanged = true
@@ -247,7 +250,7 @@ export class Transfers {
     const shard = shardOfPartition(open[first]!.partition, count)
     const isApart = ({ isUnderWay, partition }: Transfer): boolean =>
       isUnderWay || shardOfPartition(partition, count) !== shard
-    return upTo(open.slice(first), isApart).filter(isDue).slice(0, share)
+    return upTo(open.slice(first), isApart).filter(isDue).slice(0, Math.min(share, open[first]!.shareMax))
   }
 
   /** Requests the next chunk of a stream. Stores its table if there is none. */
@@ -331,7 +334,21 @@ export class Transfers {
 
   #store(stream: Stream): void {
     if (stream.chunks === 0) return this.#end(stream)
-    this.#send(CompareVerb.ingest, stream, (error) => (error === undefined ? this.#merge(stream) : this.#abort(stream)))
+    this.#send(CompareVerb.ingest, stream, (error) => {
+      if (error === undefined) this.#merge(stream)
+      else if (error.code === 'UNPROCESSABLE' && stream.reached.size > 1) this.#split(stream)
+      else this.#abort(stream)
+    })
+  }
+
+  /**
+   * Repeats a stream in halves, because one of its chunks is damaged. In the end, only the transfer
+   * of that chunk fails.
+   */
+  #split(stream: Stream): void {
+    for (const transfer of stream.reached.keys()) transfer.shareMax = Math.ceil(stream.reached.size / 2)
+    stream.reached.clear()
+    this.#abort(stream)
   }
 
   /** Merges the next keys that the table lacks, because the replica may know other versions. */
@@ -380,6 +397,7 @@ export class Transfers {
     for (const [transfer, cursor] of reached) {
       transfer.cursor = cursor
       transfer.failures = 0
+      transfer.shareMax = Limits.partitions
     }
     for (const transfer of failed) {
       transfer.sourceIndex++

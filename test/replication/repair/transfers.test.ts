@@ -52,6 +52,11 @@ class Fixture {
   /** Whether the shard leaves one key of each table to a merge, which fails. */
   refusesMerges = false
   isOnResyncList = false
+  /** If set, a table has many chunks, and fails if one is of this partition. */
+  damaged: number | undefined
+  /** By ingest, the partitions of its chunks. Only with `damaged`. */
+  readonly #ingests = new Map<number, number[]>()
+  readonly storedPartitions = new Set<number>()
   #received: string[] = []
   #hasUnmerged = false
   readonly calls: PeerCalls
@@ -79,7 +84,9 @@ class Fixture {
       ),
       localShards: {
         touch: () => {},
-        compare: (verb, _partition, payload, _timeoutMs, done) => {
+        compare: (verb, of, payload, _timeoutMs, done) => {
+          if (this.damaged !== undefined)
+            return done(this.#collect(verb, of, new ByteReader(payload).u32()), new Uint8Array(0))
           if (verb === CompareVerb.ingest && this.refusesTables) done(new SunwiseError('DISK_FULL', 'full'), undefined)
           else done(undefined, this.#inShard(verb, new ByteReader(payload, 8)))
         },
@@ -104,6 +111,15 @@ class Fixture {
       budget: new RepairBudget(this.clock, 1e9),
       durability: 'sync',
     })
+  }
+
+  #collect(verb: number, of: number, id: number): SunwiseError | undefined {
+    const partitions = this.#ingests.get(id) ?? []
+    if (verb === CompareVerb.addChunk) this.#ingests.set(id, [...partitions, of])
+    if (verb !== CompareVerb.ingest) return undefined
+    if (partitions.includes(this.damaged!)) return new SunwiseError('UNPROCESSABLE', 'damaged')
+    for (const each of partitions) this.storedPartitions.add(each)
+    return undefined
   }
 
   #inShard(verb: number, reader: ByteReader): Uint8Array {
@@ -309,4 +325,20 @@ test('Transfers: a restart does not continue the transfer of a resync that has e
   const next = new Fixture(fixture)
   next.transfers.adopt(topologyAt('stable', 5))
   assert.deepEqual(next.pass(1000).requested, [])
+})
+
+test('Transfers: a damaged chunk fails only its own partition', () => {
+  const fixture = new Fixture()
+  const topology = topologyAt('streaming', 5)
+  const count = 5 * Limits.ingestsMax
+  const partitions = Array.from({ length: count }, () => topology.partitions[partition]!)
+  fixture.damaged = 2
+  fixture.transfers.adopt({ ...topology, partitions })
+  fixture.pass(400)
+  assert.equal(fixture.storedPartitions.size, count - 1)
+  assert.deepEqual(
+    [...partitions.keys()].filter((each) => fixture.transfers.isCopying(each)),
+    [2],
+  )
+  assert.equal(fixture.pass(10_000).transfers.isCopying(2), false, 'An exchange does the rest')
 })
