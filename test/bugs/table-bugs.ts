@@ -95,7 +95,7 @@ export const bugs: readonly Bug[] = [
     plant: () => withOptions(MergingIterator, ({ inputs }) => ({ inputs: inputs.toReversed() })),
     test: {
       file: 'test/storage/tables/merging-iterator.test.ts',
-      name: 'MergingIterator: gives the same result as merging whole version sets',
+      name: 'MergingIterator: gives the same result as a model with maps',
     },
   },
   {

@@ -24,8 +24,7 @@
  * Only while the shard is idle:
  *
  *   settle     the newer runs together exceed `idleYoungShare` of the size of the run below them:
- *              compacts them with it. A smaller dead share, or an incomplete run, compacts the
- *              whole stack.
+ *              compacts them with it. A smaller dead share compacts the whole stack.
  *   rewrite    rewrites one run: the oldest if it has many tombstones or expired records, any run
  *              with many records of deleted buckets, or a table whose file is mostly waste.
  *
@@ -193,8 +192,6 @@ export type Compaction = PartitionRange & {
    * The inputs include the oldest run of every partition: tombstones that no replica needs may go.
    */
   readonly isLast: boolean
-  /** Whether the outputs are complete: reads may stop at them. */
-  readonly isComplete: boolean
 }
 
 /** A compaction that a partition needs: rows `newest` to `oldest` of its stack. */
@@ -259,7 +256,6 @@ export function fullCompaction(
     outputLevel: Math.max(...inputs.map(({ level }) => level)),
     outputSequence: inputs[0]!.sequence,
     isLast: true,
-    isComplete: true,
   }
 }
 
@@ -366,8 +362,6 @@ class CompactionPicker {
   #settling(stack: readonly TableRow[], partition: number, ease: number): Candidate | undefined {
     const { idleDeadShareMax, idleYoungShare } = this.#parameters
     if (this.#isDead(stack, partition, idleDeadShareMax * ease)) return whole(stack, 'settle')
-    const last = stack.length - 1
-    if (stack.some((row, index) => index < last && !this.#scoreOf(row).stats.isComplete)) return whole(stack, 'settle')
     let oldest = 0
     let newerBytes = 0
     for (const [index, row] of stack.entries()) {
@@ -517,7 +511,6 @@ class CompactionPicker {
       outputLevel,
       outputSequence: inputs[0]!.sequence,
       isLast,
-      isComplete: isLast || inputs.every((row) => statsOf(this.#stats, row).isComplete),
     }
   }
 

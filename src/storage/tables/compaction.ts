@@ -25,7 +25,7 @@ import {
 import { SalvageReader } from './salvage-reader.ts'
 import type { TableId } from './sstable.ts'
 import { TableIterator } from './sstable-iterator.ts'
-import { metaIsComplete, readTableIndex } from './sstable-meta.ts'
+import { readTableIndex } from './sstable-meta.ts'
 import { TableWriter, type WrittenTable } from './sstable-writer.ts'
 import { BucketSource } from './table-sources.ts'
 
@@ -60,8 +60,6 @@ export type CompactionInput = {
   readonly graceMs: number
   /** The inputs include everything that tables have of the range, so tombstones may be dropped. */
   readonly dropsTombstones: boolean
-  /** Whether the outputs include everything that older tables have. */
-  readonly isComplete: boolean
   /** Partitions whose damaged blocks are left out. Damage in any other is TABLE_CORRUPT. */
   readonly skipsDamageIn?: readonly number[]
   /** Reads and keeps only this bucket. Undefined: keeps all buckets. */
@@ -114,9 +112,8 @@ export function compact(input: CompactionInput, world: JobWorld, tools: StorageT
           const range = { firstPartition, endPartition, portionBytes, throttle }
           const { onlyBucket, skipsDamageIn } = input
           source = new TableIterator({ file, meta, crc32, codec, memory, ...range, skipsDamageIn })
-          const isComplete = metaIsComplete(meta, 0)
-          if (onlyBucket === undefined) return { source, isComplete, actorIndices }
-          return { source: new BucketSource(source, firstPartition, onlyBucket), isComplete, actorIndices }
+          if (onlyBucket === undefined) return { source, actorIndices }
+          return { source: new BucketSource(source, firstPartition, onlyBucket), actorIndices }
         },
         close: () => {
           source?.close()
@@ -148,14 +145,13 @@ export function compact(input: CompactionInput, world: JobWorld, tools: StorageT
       if (writer === undefined) {
         const { path, tableId } = input.outputs[outputs.length]!
         file = disk.createNow(path)
-        const { actors, bitsPerKey, isComplete } = input
+        const { actors, bitsPerKey } = input
         writer = new TableWriter({
           file,
           tableId,
           crc32,
           bitsPerKey,
           actors,
-          isComplete,
           bytesMax: input.tableBytesMax,
           codec: input.compresses ? codec : undefined,
           throttle,

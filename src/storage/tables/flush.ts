@@ -106,7 +106,6 @@ export function flush(input: FlushInput, world: JobWorld, tools: StorageTools): 
           crc32,
           bitsPerKey: input.bitsPerKey,
           actors: input.actors,
-          isComplete: true,
           throttle,
           memory: world.memory,
         })

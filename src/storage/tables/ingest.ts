@@ -143,7 +143,6 @@ class IngestJob {
       crc32,
       bitsPerKey,
       actors: this.#actors,
-      isComplete: true,
       throttle: (bytes) => world.throttle(bytes),
       memory: world.memory,
     })

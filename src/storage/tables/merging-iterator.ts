@@ -2,16 +2,13 @@
  * Merges several sources of records into one sequence. Each source is sorted, and so is the output,
  * which has each key once. Sources are ordered newest first.
  *
- * In a complete source, each record replaces all older records of its key, so the newest record
- * wins. The version sets of any other source are merged with older ones, down to
- * the first complete source.
+ * Each record replaces all older records of its key, so the newest record wins.
  *
  * The iterator drops records of deleted buckets. It turns versions past expiry and grace into
  * tombstones. If the iterator covers all older data, it drops tombstones too, because nothing older
  * can reappear. It removes kept ids whose time has passed, and keeps a tombstone that has others.
  */
-import { assert } from '../../base/assert.ts'
-import { expire, forgetIds, sync, type VersionSet } from '../../versions/version-set.ts'
+import { expire, forgetIds, type VersionSet } from '../../versions/version-set.ts'
 import type { ReplicatedPartitions } from '../log/partition-dot-sets.ts'
 import { isPurgeable, isPurgeableAlone } from '../purgeable.ts'
 import {
@@ -42,8 +39,6 @@ export type RecordSource = {
 
 export type MergeInput = {
   readonly source: RecordSource
-  /** Whether each record replaces all older records of its key. */
-  readonly isComplete: boolean
   /** Maps its actor indices to the output's. Undefined if they are the same. */
   readonly actorIndices: Uint16Array | undefined
 }
@@ -172,7 +167,7 @@ export class MergingIterator {
 
   /**
    * Makes the first input's record the current one. It replaces the other inputs' records of its
-   * key, or is merged with them. Returns false if the record is dropped.
+   * key. Returns false if the record is dropped.
    */
   #take(input: MergeInput): boolean {
     const { source } = input
@@ -180,16 +175,11 @@ export class MergingIterator {
     this.u8 = u8
     this.i32 = i32
     this.at = at
-    if (!input.isComplete && this.#isShared()) {
-      this.#show(this.#mergeDown(input))
+    this.#skip()
+    if (input.actorIndices !== undefined) {
+      this.#copyOwn(u8, i32, at)
+      translateActors(this.#own, this.#ownWords, 0, input.actorIndices)
       ;({ u8, i32, at } = this)
-    } else {
-      this.#skip()
-      if (input.actorIndices !== undefined) {
-        this.#copyOwn(u8, i32, at)
-        translateActors(this.#own, this.#ownWords, 0, input.actorIndices)
-        ;({ u8, i32, at } = this)
-      }
     }
     const { nowMs, graceMs, dropsTombstones, isRetiredBucket, replicated, isDeletedSince } = this.#options
     if (isRetiredBucket(recordBucket(i32, at))) {
@@ -246,22 +236,6 @@ export class MergingIterator {
       this.counts.superseded++
       this.#advanceSecond()
     }
-  }
-
-  /** Merges the versions of the first input's key, down to the first complete input. */
-  #mergeDown(input: MergeInput): VersionSet {
-    let set = setOf(input)
-    let isComplete = input.isComplete
-    while (this.#isShared()) {
-      const second = this.#open[1]!
-      if (!isComplete) {
-        set = sync(set, setOf(second))
-        isComplete = second.isComplete
-      }
-      this.counts.superseded++
-      this.#advanceSecond()
-    }
-    return set
   }
 
   #advanceSecond(): void {
@@ -335,15 +309,4 @@ function compareSources(a: RecordSource, b: RecordSource): number {
   if (a.partition !== b.partition) return a.partition - b.partition
   const keyStart = b.at + recordHeaderBytes
   return compareRecordKey(a.u8, a.i32, a.at, recordBucket(b.i32, b.at), b.u8, keyStart, recordKeyBytes(b.u8, b.at))
-}
-
-/** Decodes an input's record, with the actor indices of the output. */
-function setOf(input: MergeInput): VersionSet {
-  const { u8, i32, at } = input.source
-  assert(at >= 0, 'An open input must have a record')
-  if (input.actorIndices === undefined) return decodeRecord(u8, i32, at)
-  const own = u8.slice(at, at + recordBytesAt(i32, at))
-  const words = new Int32Array(own.buffer)
-  translateActors(own, words, 0, input.actorIndices)
-  return decodeRecord(own, words, 0)
 }

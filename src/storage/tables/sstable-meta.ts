@@ -17,7 +17,6 @@ import {
   footMagic,
   indexEntryWords,
   longSeparator,
-  MetaFlag,
   MetaWord,
   metaHeaderWords,
   metaMagic,
@@ -226,10 +225,6 @@ export function metaActors(i32: Int32Array, base: number): ActorId[] {
     actors.push({ low: i32[table + 2 * index]! >>> 0, high: i32[table + 2 * index + 1]! >>> 0 })
   }
   return actors
-}
-
-export function metaIsComplete(i32: Int32Array, base: number): boolean {
-  return (i32[base + MetaWord.flags]! & MetaFlag.complete) !== 0
 }
 
 /**

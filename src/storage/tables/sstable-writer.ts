@@ -34,7 +34,6 @@ import {
   footMagic,
   indexEntryWords,
   longSeparator,
-  MetaFlag,
   MetaWord,
   metaHeaderWords,
   metaMagic,
@@ -56,8 +55,6 @@ export type TableWriterOptions = {
   readonly bitsPerKey: number
   /** The actors that the records name by index. */
   readonly actors: readonly ActorId[]
-  /** Whether each record replaces all older records of its key. */
-  readonly isComplete: boolean
   /** Compresses blocks that shrink by at least an eighth. Default: no compression. */
   readonly codec?: BlockCodec | undefined
   /**
@@ -481,7 +478,7 @@ export class TableWriter {
   }
 
   #meta(blocksEnd: number, bandBytes: readonly number[]): { readonly meta: Uint8Array; readonly metaBytes: number } {
-    const { tableId, bitsPerKey, actors, isComplete, crc32 } = this.#options
+    const { tableId, bitsPerKey, actors, crc32 } = this.#options
     const lines = filterLines(this.#totalRecords, bitsPerKey)
     const probes = filterProbes(bitsPerKey)
     const partitions = this.#directory.length / directoryEntryWords
@@ -497,7 +494,6 @@ export class TableWriter {
     const words = new Int32Array(meta.buffer)
     words[MetaWord.magic] = metaMagic
     words[MetaWord.bytes] = bytes
-    words[MetaWord.flags] = isComplete ? MetaFlag.complete : 0
     words[MetaWord.tableIdLow] = tableId.low
     words[MetaWord.tableIdHigh] = tableId.high
     words[MetaWord.firstPartition] = this.#firstPartition

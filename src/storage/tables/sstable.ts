@@ -17,7 +17,7 @@
  *
  *   meta: loaded into memory unchanged; starts at a multiple of 4; a multiple of 64 long;
  *   its words have 4 bytes:
- *      0 magic 'SWM1'        1 crc32 of bytes [8, metaBytes)   2 metaBytes     3 flags (1 complete)
+ *      0 magic 'SWM1'        1 crc32 of bytes [8, metaBytes)   2 metaBytes     3 zero
  *      4, 5 table id         6 firstPartition                  7 partitions
  *      8 blocks              9 filterLines                    10 filterProbes  11 actors
  *     12 directory          13 index                          14 heap          15 heapBytes
@@ -50,14 +50,13 @@
  * is longer than eight bytes, `length` is `longSeparator` plus a heap offset, where the heap has
  * its u16 length and its bytes from the ninth on.
  *
- * In a `complete` table, each record replaces all older records of its key. In any other table,
- * older versions of its keys must be merged in. Flushes and ingests write complete tables.
+ * Each record replaces all older records of its key.
  */
 import { pad4 } from '../../base/bytes.ts'
 import type { Crc32 } from '../../env.ts'
 import { recordBytesAt, recordHeaderBytes, recordKeyBytes } from '../record.ts'
 
-export const tableFormatVersion = 3
+export const tableFormatVersion = 4
 export const tableMagic = 0x31545753
 export const metaMagic = 0x314d5753
 export const footMagic = 0x31465753
@@ -81,7 +80,6 @@ export const MetaWord = {
   magic: 0,
   crc: 1,
   bytes: 2,
-  flags: 3,
   tableIdLow: 4,
   tableIdHigh: 5,
   firstPartition: 6,
@@ -109,8 +107,6 @@ export const MetaWord = {
 export const metaHeaderWords = 32
 export const directoryEntryWords = 3
 export const indexEntryWords = 4
-
-export const MetaFlag = { complete: 1 } as const
 
 /** Unique id of a table, two u32. It is never reused. */
 export type TableId = { readonly low: number; readonly high: number }

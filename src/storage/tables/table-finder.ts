@@ -18,17 +18,8 @@ import { SunwiseError } from '../../base/errors.ts'
 import { KeyHash } from '../../base/key-hash.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
 import type { Crc32, Disk } from '../../env.ts'
-import { sync, type VersionSet } from '../../versions/version-set.ts'
 import { SharedCache } from '../memory/shared-cache.ts'
-import {
-  decodeRecord,
-  encodeRecord,
-  recordBytesAt,
-  recordBytesOf,
-  recordHeaderBytes,
-  recordSlot,
-  translateActors,
-} from '../record.ts'
+import { recordBytesAt, recordHeaderBytes, translateActors } from '../record.ts'
 import { filterSeed } from './bloom-filter.ts'
 import type { ReadPolicy } from './inline-read-policy.ts'
 import { type LoadedBlock, noBlocks, releaseBlocks, takeBlockBuffer } from './loaded-blocks.ts'
@@ -43,7 +34,7 @@ import {
   isBlock,
 } from './sstable.ts'
 import { decompressBlock } from './sstable-iterator.ts'
-import { blockOffset, findBlock, metaActors, metaIsComplete, metaMayContain } from './sstable-meta.ts'
+import { blockOffset, findBlock, metaActors, metaMayContain } from './sstable-meta.ts'
 import { noHandle, pinWords, runsMax, SlotWord, slotWords, type TableMemory, ViewWord } from './table-view.ts'
 
 export type TableFinderOptions = {
@@ -251,7 +242,6 @@ export class TableFinder {
     isProbe: boolean,
   ): number {
     this.#hash.update(bucketId, key, keyStart, keyStart + keyBytes)
-    let set: VersionSet | undefined
     for (let run = 0; run < runs; run++) {
       const slot = this.#found[run]! * slotWords
       if (this.#slots[slot + SlotWord.handle] === noHandle) {
@@ -274,15 +264,9 @@ export class TableFinder {
         if (found === Seek.waits) return found
         if (found === Seek.absent) continue
       }
-      if (set === undefined && metaIsComplete(i32, base)) return Seek.found
-      // The table may lack older versions of the key: merge them in from older tables.
-      const own = decodeRecord(this.u8, this.i32, this.at)
-      set = set === undefined ? own : sync(set, own)
-      if (metaIsComplete(i32, base)) break
+      return Seek.found
     }
-    if (set === undefined) return Seek.absent
-    this.#showMerged(set, bucketId, key, keyStart, keyBytes)
-    return Seek.found
+    return Seek.absent
   }
 
   /** Looks for a key's record in the record cache. */
@@ -499,16 +483,6 @@ export class TableFinder {
     const slab = this.#options.memory.metas[this.#slots[slot + SlotWord.slab]!]!
     const actors = metaActors(meta, this.#slots[slot + SlotWord.meta]!).length
     translateActors(this.u8, this.i32, this.at, new Uint16Array(slab, indices * 4, actors))
-  }
-
-  #showMerged(set: VersionSet, bucketId: number, key: Uint8Array, keyStart: number, keyBytes: number): void {
-    const slot = recordSlot(this.u8, this.at)
-    const own = key.slice(keyStart, keyStart + keyBytes)
-    this.#ensureCapacity(recordBytesOf(set, keyBytes))
-    encodeRecord(this.#buffer, this.#words, 0, slot, bucketId, own, 0, keyBytes, set)
-    this.u8 = this.#buffer
-    this.i32 = this.#words
-    this.at = 0
   }
 
   #ensureCapacity(bytes: number): void {

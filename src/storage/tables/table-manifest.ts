@@ -25,7 +25,7 @@
  *      0 u8 formatVersion (1)    1 u8 level    2 u16 endPartition    4 u48 sequence
  *
  *   table/TABLEID                    the stats of one table
- *      0 u8  formatVersion (2)       1 u8 flags (1: complete)
+ *      0 u8  formatVersion (3)       1 u8 zero
  *      2 u16 firstPartition          4 u16 endPartition
  *      6 u16 bands                   8 u48 fileBytes         14 u48 deadBytes
  *     20 u48 earliestExpiryMs       26 u48 medianExpiryMs
@@ -43,7 +43,7 @@ import { Limits } from '../../config.ts'
 import type { CatalogEdit } from '../../env.ts'
 
 export const rowFormatVersion = 1
-export const statsFormatVersion = 2
+export const statsFormatVersion = 3
 /** Maximum number of buckets whose records are counted in a table's stats. */
 export const bucketsCountedMax = 32
 /** Maximum number of bands. A table with fewer partitions has one band per partition. */
@@ -109,8 +109,6 @@ export type TableStats = PartitionRange & {
   readonly bandBytes: readonly number[]
   /** Records per bucket, for the first buckets in the table. The other buckets are not counted. */
   readonly buckets: readonly BucketCount[]
-  /** False: a read that finds a key here must continue in older tables. */
-  readonly isComplete: boolean
 }
 
 export type BucketCount = { readonly bucketId: number; readonly records: number }
@@ -529,7 +527,7 @@ export function encodeStats(stats: TableStats): Uint8Array {
   assert(statsProblem(stats) === undefined, 'Stats must be valid before they are written')
   const writer = new ByteWriter(48 + 6 * stats.bandBytes.length)
   writer.u8(statsFormatVersion)
-  writer.u8(stats.isComplete ? 1 : 0)
+  writer.u8(0)
   writer.u16(stats.firstPartition)
   writer.u16(stats.endPartition)
   writer.u16(stats.bandBytes.length)
@@ -555,11 +553,11 @@ export function decodeStats(key: string, bytes: Uint8Array): TableStats | undefi
   const tableId = /^table\/([0-9a-f]{16})$/.exec(key)?.[1]
   const reader = new ByteReader(bytes)
   if (tableId === undefined || reader.u8() !== statsFormatVersion) return undefined
-  const flags = reader.u8()
+  const padding = reader.u8()
   const firstPartition = reader.u16()
   const endPartition = reader.u16()
   const bands = reader.u16()
-  if (flags > 1 || bands > bandsMax) return undefined
+  if (padding !== 0 || bands > bandsMax) return undefined
   const fileBytes = readU48(reader)
   const deadBytes = readU48(reader)
   const earliestExpiryMs = readU48(reader)
@@ -586,7 +584,6 @@ export function decodeStats(key: string, bytes: Uint8Array): TableStats | undefi
     deadBytes,
     bandBytes,
     buckets,
-    isComplete: flags === 1,
   }
   return reader.failed || reader.remaining > 0 || statsProblem(stats) !== undefined ? undefined : stats
 }

@@ -148,7 +148,7 @@ export class TableReads {
         memory,
       })
       const source = new SeekingSource(iterator, partition, bucketId, key, isReverse, () => health.suspect(tableId))
-      inputs.push({ source, isComplete: table.isComplete, actorIndices: indicesOf(table.actors, actors) })
+      inputs.push({ source, actorIndices: indicesOf(table.actors, actors) })
     }
     return inputs
   }

@@ -28,7 +28,7 @@ import type { Crc32, Disk, DiskFile, Done, ReadDone } from '../../env.ts'
 import type { ActorId } from '../log/log-control.ts'
 import { createSharedCacheMemory, SharedCache, type SharedCacheMemory } from '../memory/shared-cache.ts'
 import { blockBytesWanted, MetaWord, type TableId } from './sstable.ts'
-import { loadMeta, metaActors, metaIsComplete, readActorCount, readTableFoot, tableCorrupt } from './sstable-meta.ts'
+import { loadMeta, metaActors, readActorCount, readTableFoot, tableCorrupt } from './sstable-meta.ts'
 
 /** Maximum number of tables per partition. Writers are stopped well before this limit. */
 export const runsMax = 32
@@ -113,7 +113,6 @@ export type OpenTable = {
   readonly start: number
   readonly bytes: number
   readonly actors: readonly ActorId[]
-  readonly isComplete: boolean
   /** False: the table keeps its place in the runs, and every read of it throws TABLE_CORRUPT. */
   readonly isReadable: boolean
   /** Number of reads in progress for pages of lists. The file stays open until they end. */
@@ -229,8 +228,7 @@ export class TableView {
       this.#slots[at + SlotWord.tableIdLow] = tableId.low
       this.#slots[at + SlotWord.actorIndices] = indicesWord
       this.#slots[at + SlotWord.opening] = ++this.#openings
-      const isComplete = metaIsComplete(i32, base)
-      return { tableId, file, slot, slab, start, bytes: memory.bytes, actors, isComplete, isReadable: true, reads: 0 }
+      return { tableId, file, slot, slab, start, bytes: memory.bytes, actors, isReadable: true, reads: 0 }
     } catch (error) {
       file.close()
       if (memory !== undefined) this.#give(memory)
@@ -260,7 +258,6 @@ export class TableView {
       start: 0,
       bytes: 0,
       actors: [],
-      isComplete: true,
       isReadable: false,
       reads: 0,
     }

@@ -523,7 +523,6 @@ export class Tables {
       nowMs: removalMs,
       graceMs: Limits.expiryGraceMs,
       dropsTombstones: compaction.isLast,
-      isComplete: compaction.isComplete,
       skipsDamageIn: losing,
       onlyBucket: isDrop ? hintBucketId : undefined,
       compresses: this.#options.compresses,
@@ -593,7 +592,7 @@ export class Tables {
     const { firstPartition, endPartition } = table
     const row = { tableId, sequence: this.#rows.newestSequence + 1, level: 0, firstPartition, endPartition }
     const deadBytes = Math.round(deadShare * table.fileBytes)
-    return { row, stats: { ...table, tableId, retainedTombstones: 0, deadBytes, isComplete: true } }
+    return { row, stats: { ...table, tableId, retainedTombstones: 0, deadBytes } }
   }
 
   #compacted(
@@ -602,13 +601,13 @@ export class Tables {
     compaction: Compaction,
     deadBytes: number,
   ): { row: TableRow; stats: TableStats } {
-    const { outputSequence, outputLevel, reason, isLast, isComplete } = compaction
+    const { outputSequence, outputLevel, reason, isLast } = compaction
     const { firstPartition, endPartition, tombstones } = table
     // Rewritten tables count their tombstones as retained, too. Otherwise a table whose tombstones
     // older tables still need would be rewritten again and again.
     const retainedTombstones = isLast || reason === 'rewrite' ? tombstones : 0
     const row = { tableId, sequence: outputSequence, level: outputLevel, firstPartition, endPartition }
-    return { row, stats: { ...table, tableId, retainedTombstones, deadBytes, isComplete } }
+    return { row, stats: { ...table, tableId, retainedTombstones, deadBytes } }
   }
 
   /**

@@ -27,7 +27,6 @@ function makeTable(low: number, records: number): string {
     crc32: nativeCrc32,
     bitsPerKey: 10,
     actors,
-    isComplete: true,
     throttle: () => {},
   })
   for (let index = 0; index < records; index++) {
@@ -56,7 +55,6 @@ function compactionOf(lows: readonly number[], low: number): CompactionInput {
     nowMs: 0,
     graceMs: 0,
     dropsTombstones: true,
-    isComplete: true,
     compresses: false,
     buckets: { live: new Set([1]), below: 2 },
     replicated: new Map(),

@@ -277,7 +277,6 @@ class SimulatedShard {
       deadBytes,
       bandBytes,
       buckets: [],
-      isComplete: true,
     }
     return { cells, stats }
   }
@@ -593,16 +592,9 @@ test('CompactionPolicy: an idle shard compacts runs unless each is over four tim
   assert.deepEqual(picked(stack([1000, 100, 50])), [3, 2])
   assert.deepEqual(picked(stack([1000, 100, 20, 10])), [4, 3, 2])
   assert.deepEqual(picked(stack([1000])), [])
-  // If a tenth is dead, or a run is incomplete, the whole stack is compacted.
+  // If a tenth is dead, the whole stack is compacted.
   assert.deepEqual(picked(stack([1000, 100], { deadBytes: 1759 })), [])
   assert.deepEqual(picked(stack([1000, 100], { deadBytes: 1760 })), [2, 1])
-  const shipped = stack([1000, 10], { isComplete: false })
-  assert.deepEqual(picked(shipped), [2, 1])
-  assert.equal(pickCompaction(shipped.rows, shipped.stats, idle)?.isComplete, true)
-  assert.equal(pickCompaction(shipped.rows, shipped.stats, atWork), undefined)
-  // Compacted without the oldest run, the result stays incomplete.
-  const crowd = stackOf([1, 0, 0, 0, 0, 0], { isComplete: false })
-  assert.equal(pickCompaction(crowd.rows, crowd.stats, atWork)?.isComplete, false)
 })
 
 test('CompactionPolicy: when idle, rewrites an oldest run with many tombstones or expired records', () => {
@@ -791,7 +783,7 @@ test('CompactionPolicy.debt() never falls with another flush', () => {
 
 type Write = { readonly partition: number; readonly key: number; readonly isDelete: boolean }
 type Command =
-  | { readonly kind: 'flush'; readonly writes: readonly Write[]; readonly dead: number; readonly isComplete: boolean }
+  | { readonly kind: 'flush'; readonly writes: readonly Write[]; readonly dead: number }
   | { readonly kind: 'begin'; readonly isIdle: boolean; readonly sharesBusy: boolean }
   | { readonly kind: 'finish'; readonly which: number }
   | { readonly kind: 'crash' }
@@ -884,7 +876,7 @@ class ModelShard {
     return undefined
   }
 
-  #flush({ writes, dead, isComplete }: Extract<Command, { kind: 'flush' }>): void {
+  #flush({ writes, dead }: Extract<Command, { kind: 'flush' }>): void {
     const records = new Map<string, ModelRecord>()
     for (const { partition, key, isDelete } of writes) {
       if (partition < this.rows.firstPartition || partition >= this.rows.endPartition) continue
@@ -894,7 +886,7 @@ class ModelShard {
       else this.#newest.set(`${partition}/${key}`, value)
     }
     if (records.size === 0) return
-    const stats = this.#table([...records.values()], dead, isComplete, 0)
+    const stats = this.#table([...records.values()], dead, 0)
     const { tableId, firstPartition, endPartition } = stats
     const row = { tableId, sequence: this.rows.newestSequence + 1, level: 0, firstPartition, endPartition }
     this.#become(this.rows.apply({ remove: [], add: [{ row, stats }] }), [stats])
@@ -931,7 +923,7 @@ class ModelShard {
     ]) {
       if (part.length === 0) continue
       const held = compaction.isLast ? part.filter(({ value }) => value === undefined).length : 0
-      outputs.push(this.#table(part, compaction.isLast ? 0 : 7, compaction.isComplete, held))
+      outputs.push(this.#table(part, compaction.isLast ? 0 : 7, held))
     }
     const { outputSequence: sequence, outputLevel: level } = compaction
     const add = outputs.map((stats) => {
@@ -988,12 +980,7 @@ class ModelShard {
     }
   }
 
-  #table(
-    records: readonly ModelRecord[],
-    deadBytes: number,
-    isComplete: boolean,
-    retainedTombstones: number,
-  ): TableStats {
+  #table(records: readonly ModelRecord[], deadBytes: number, retainedTombstones: number): TableStats {
     const tableId = idOf(++this.#tables)
     this.#records.set(tableId, records)
     const partitions = records.map(({ partition }) => partition)
@@ -1004,7 +991,7 @@ class ModelShard {
     const tombstones = records.filter(({ value }) => value === undefined).length
     const row = { tableId, sequence: 0, level: 0, firstPartition, endPartition }
     const counts = { records: records.length, fileBytes: 10 * records.length, tombstones, retainedTombstones }
-    return tableOf(row, 1, { ...counts, bandBytes, deadBytes, isComplete }).stats
+    return tableOf(row, 1, { ...counts, bandBytes, deadBytes }).stats
   }
 }
 
@@ -1020,7 +1007,6 @@ const commandOf: fc.Arbitrary<Command> = fc.oneof(
       kind: fc.constant('flush' as const),
       writes: fc.array(writeOf, { minLength: 1, maxLength: 16 }),
       dead: fc.nat(200),
-      isComplete: fc.boolean(),
     }),
   },
   {

@@ -42,7 +42,6 @@ function spaceBytes(young: TableStats, endPartition: number, isLast = true, hidd
     outputLevel: 1,
     outputSequence: 2,
     isLast,
-    isComplete: true,
   }
   const stats = new Map([young, old].map((table) => [table.tableId, table]))
   return compactionSpaceBytes(compaction, TableManifest.from(all, rows), stats)

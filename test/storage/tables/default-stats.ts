@@ -11,5 +11,4 @@ export const defaultStats = {
   medianExpiryMs: 0,
   deadBytes: 0,
   buckets: [],
-  isComplete: true,
 } satisfies Partial<TableStats>

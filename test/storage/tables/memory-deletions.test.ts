@@ -64,7 +64,6 @@ test('compact() drops exactly the keys that are deleted in memory', () => {
       nowMs: 0,
       graceMs: 0,
       dropsTombstones: false,
-      isComplete: true,
       compresses: false,
       buckets: { live: new Set([1]), below: 2 },
       replicated: new Map(),

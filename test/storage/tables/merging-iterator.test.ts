@@ -6,7 +6,7 @@ import {
   MergingIterator,
   type RecordSource,
 } from '../../../src/storage/tables/merging-iterator.ts'
-import { descends, expire, sync, type Vector, type VersionSet } from '../../../src/versions/version-set.ts'
+import { descends, expire, type Vector, type VersionSet } from '../../../src/versions/version-set.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
@@ -44,7 +44,6 @@ class ListSource implements RecordSource {
 
 type Run = {
   readonly entries: readonly Entry[]
-  readonly isComplete: boolean
   readonly indices: Uint16Array | undefined
 }
 
@@ -62,8 +61,8 @@ function mergeAll(
   replicated: readonly number[] = [],
 ): { entries: Entry[]; iterator: MergingIterator } {
   const open = new Set<number>()
-  const inputs = runs.map(({ entries, isComplete, indices }, age): MergeInput | LateMergeInput => {
-    const input = { source: new ListSource(entries), isComplete, actorIndices: indices }
+  const inputs = runs.map(({ entries, indices }, age): MergeInput | LateMergeInput => {
+    const input = { source: new ListSource(entries), actorIndices: indices }
     if (age % 2 === 0) return input
     const begin = (): MergeInput => {
       open.add(age)
@@ -117,20 +116,15 @@ function model(
   retired: readonly number[],
   replicated: readonly number[],
 ): Entry[] {
-  const merged = new Map<string, { entry: Entry; isComplete: boolean }>()
+  const merged = new Map<string, Entry>()
   for (const run of runs) {
     for (const entry of run.entries) {
       const set = renamed(entry.set, run.indices)
-      const newer = merged.get(keyOf(entry))
-      if (newer === undefined) merged.set(keyOf(entry), { entry: { ...entry, set }, isComplete: run.isComplete })
-      else if (!newer.isComplete) {
-        newer.entry = { ...entry, set: sync(newer.entry.set, set) }
-        newer.isComplete = run.isComplete
-      }
+      if (!merged.has(keyOf(entry))) merged.set(keyOf(entry), { ...entry, set })
     }
   }
   return [...merged.values()]
-    .map(({ entry }) =>
+    .map((entry) =>
       replicated.includes(entry.partition) ? entry : { ...entry, set: expire(entry.set, nowMs, graceMs) },
     )
     .map(({ set, ...entry }) => {
@@ -192,11 +186,10 @@ const entry = fc.record({
 
 const run = fc.record({
   entries: fc.array(entry, { maxLength: 20 }).map(sorted),
-  isComplete: fc.boolean(),
   indices: fc.constantFrom(undefined, Uint16Array.of(0, 1, 2), Uint16Array.of(2, 0, 1), Uint16Array.of(7, 3, 300)),
 })
 
-test('MergingIterator: gives the same result as merging whole version sets', () => {
+test('MergingIterator: gives the same result as a model with maps', () => {
   fc.assert(
     fc.property(
       fc.array(run, { minLength: 1, maxLength: 6 }),
@@ -218,14 +211,14 @@ test('MergingIterator: gives the same result as merging whole version sets', () 
 
 test('MergingIterator: nothing in, nothing out', () => {
   assert.deepEqual(mergeAll([], true).entries, [])
-  assert.deepEqual(mergeAll([{ entries: [], isComplete: true, indices: undefined }], true).entries, [])
+  assert.deepEqual(mergeAll([{ entries: [], indices: undefined }], true).entries, [])
 })
 
 test('MergingIterator: a tombstone hides older records, and is dropped only together with them', () => {
   const key = bytesOf('k')
   const gone = { partition: 1, bucketId: 1, key, set: valueSet(new Uint8Array(0), { counter: 2, tombstone: true }) }
   const old = { partition: 1, bucketId: 1, key, set: valueSet(bytesOf('old')) }
-  const runs = [gone, old].map((only) => ({ entries: [only], isComplete: true, indices: undefined }))
+  const runs = [gone, old].map((only) => ({ entries: [only], indices: undefined }))
   assert.deepEqual(mergeAll(runs, false).entries, [gone])
   assert.deepEqual(mergeAll(runs, true).entries, [])
   assert.equal(mergeAll(runs, true).iterator.counts.droppedTombstones, 1)

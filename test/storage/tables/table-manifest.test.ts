@@ -51,7 +51,6 @@ function statsOf(row: TableRow, changes: Partial<TableStats> = {}): TableStats {
     deadBytes: 3,
     bandBytes: new Array<number>(bands).fill(10),
     buckets: [],
-    isComplete: true,
     ...changes,
   }
 }
@@ -295,14 +294,13 @@ test('TableManifest: the key and bytes of table stats do not change', () => {
       { bucketId: 7, records: 0x0fff },
       { bucketId: 0x0102_0304, records: 1 },
     ],
-    isComplete: true,
   }
   assert.equal(statsKey(stats.tableId), 'table/0123456789abcdef')
   const bytes = encodeStats(stats)
   assert.equal(
     bytes.toHex(),
     hex(
-      '02 01 0100 0400 0300',
+      '03 00 0100 0400 0300',
       '010000000a00', // file bytes
       'ff0000000000', // dead bytes
       '000000009001', // earliest expiry
@@ -313,11 +311,9 @@ test('TableManifest: the key and bytes of table stats do not change', () => {
     ),
   )
   assert.deepEqual(decodeStats(statsKey(stats.tableId), bytes), stats)
-  for (const version of [1, 3]) {
+  for (const version of [2, 4]) {
     assert.equal(decodeStats(statsKey(stats.tableId), Uint8Array.of(version, ...bytes.subarray(1))), undefined)
   }
-  const shipped = { ...stats, isComplete: false }
-  assert.deepEqual(decodeStats(statsKey(stats.tableId), encodeStats(shipped)), shipped)
   assert.equal(isTableId(stats.tableId), true)
   assert.equal(isTableId('0123456789abcdeF'), false)
 })
@@ -349,7 +345,7 @@ test('TableManifest: decoding rejects malformed keys and bytes', () => {
   for (let end = 0; end < whole.length; end++) assert.equal(decodeStats(statsAt, whole.subarray(0, end)), undefined)
   assert.equal(decodeStats(statsAt, new Uint8Array([...whole, 0])), undefined)
   const changes: [string, number, number][] = [
-    ['version', 0, 3],
+    ['version', 0, 4],
     ['version', 0, 0],
     ['buckets', whole.length - 9, 2],
     ['records of a bucket', whole.length - 4, 11],

@@ -45,7 +45,6 @@ function writeTable(
     crc32: nativeCrc32,
     bitsPerKey: 10,
     actors,
-    isComplete: true,
     throttle: () => {},
   })
   for (const [index, key] of keys.entries()) {
@@ -123,7 +122,6 @@ test('TableView: remaps the actor indices of a table with 60,000 actors', () => 
     crc32: nativeCrc32,
     bitsPerKey: 10,
     actors: Array.from({ length: many }, (_, index) => ({ low: index, high: 1 })),
-    isComplete: true,
     throttle: () => {},
   })
   const written = [0, 1, 2047, 2048, 2049, many - 1]
