@@ -15,6 +15,7 @@ import type {
   Bucket,
   ETag,
   ListOptions,
+  ProgramRequest,
   QuorumLevel,
   ReadOptions,
   TransactionOperation,
@@ -75,8 +76,24 @@ export function checkTransaction(
       return new SunwiseError(problem.code, problem.message, { extra: { ...problem.extra, operation: index } })
     bytes += value.length
   }
+  return checkTransactionBytes(bucket, bytes) ?? checkTimeout(timeoutMs)
+}
+
+export function checkProgram(
+  bucket: Bucket,
+  { key, checks, value, options }: ProgramRequest,
+): SunwiseError | undefined {
+  if (bucket.consistency !== 'strong') return needsStrongBucket(bucket, 'a program')
+  const problem =
+    checks.length === 0
+      ? checkRead(bucket, key, options)
+      : checkTransaction(bucket, [{ op: 'get', key }, ...checks], options)
+  return problem ?? checkTransactionBytes(bucket, value.length)
+}
+
+function checkTransactionBytes(bucket: Bucket, bytes: number): SunwiseError | undefined {
   const bytesMax = Math.min(versionSetBytesMax(bucket.valueBytesMax), Limits.valueBytesMax)
-  if (bytes <= bytesMax) return checkTimeout(timeoutMs)
+  if (bytes <= bytesMax) return undefined
   return new SunwiseError(
     'REQUEST_TOO_LARGE',
     `Cannot write ${bytes} bytes in one transaction: the limit is ${bytesMax}`,

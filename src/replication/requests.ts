@@ -215,10 +215,22 @@ export type BatchResult =
   | { readonly op: WriteOperation['op']; readonly response: WriteResponse }
   | { readonly op: BatchOperation['op']; readonly error: SunwiseError }
 
-/** A `check` has only a condition. */
-export type TransactionOperation =
-  | BatchOperation
-  | { readonly op: 'check'; readonly key: Uint8Array; readonly options: Pick<WriteOptions, 'ifMatch' | 'ifNoneMatch'> }
+/** An operation that has only a condition. */
+export type Check = {
+  readonly op: 'check'
+  readonly key: Uint8Array
+  readonly options: Pick<WriteOptions, 'ifMatch' | 'ifNoneMatch'>
+}
+
+export type TransactionOperation = BatchOperation | Check
+
+/** A program (redis/program.ts) may use `key` and the keys of the checks. It runs only if they hold. */
+export type ProgramRequest = {
+  readonly key: Uint8Array
+  readonly checks: readonly Check[]
+  readonly value: Uint8Array
+  readonly options: TransactionOptions
+}
 
 export type TransactionResult = Exclude<BatchResult, { readonly error: SunwiseError }> | { readonly op: 'check' }
 
@@ -306,6 +318,8 @@ export type DataRequests = {
     options: TransactionOptions,
     done: Callback<TransactionResponse>,
   ): void
+  /** Runs a program like a transaction. Responds with its output, in pooled memory. */
+  runProgram(bucket: Bucket, request: ProgramRequest, done: Callback<Uint8Array>): void
   list(bucket: Bucket, options: ListOptions, done: Callback<ListPage>): void
 }
 
@@ -346,6 +360,7 @@ export type DataRequest = { readonly bucketId: number } & (
       readonly operations: readonly TransactionOperation[]
       readonly options: TransactionOptions
     }
+  | ({ readonly op: 'program' } & ProgramRequest)
   | { readonly op: 'list'; readonly options: ListOptions }
   | DigestCheck
 )
@@ -354,6 +369,7 @@ export type DataRequest = { readonly bucketId: number } & (
 export type DataResponses = Record<WriteKind, WriteResponse> & {
   readonly get: ReadResponse
   readonly transaction: TransactionResponse
+  readonly program: Uint8Array
   readonly batch: readonly BatchResult[]
   readonly list: ListPage
   readonly confirm: Confirmed

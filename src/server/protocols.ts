@@ -3,6 +3,7 @@ import type { ProtocolServer, Services } from './services.ts'
 
 export const protocols = {
   http: () => import('./http/start.ts'),
+  redis: () => import('./redis/start.ts'),
 } satisfies Record<string, () => Promise<{ createServer(services: Services): ProtocolServer }>>
 
 export type ProtocolName = keyof typeof protocols

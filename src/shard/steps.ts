@@ -10,6 +10,7 @@ import { keyText, u16At } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { KeyHash } from '../base/key-hash.ts'
 import { slotOfKey } from '../cluster/slots.ts'
+import { runProgram } from '../redis/program.ts'
 import { slabWordMask, wordsPerSlabBits } from '../storage/memory/arena.ts'
 import { encodeRecord, recordBytesOf } from '../storage/record.ts'
 import type { Store } from '../storage/store.ts'
@@ -173,6 +174,7 @@ export class Steps {
       closedMs: step.term === 0 ? undefined : horizonMs,
       bytesMax,
       setOf: (key: Uint8Array) => step.keys.get(keyText(key))!.set,
+      program: runProgram,
       undo: (operand: Uint8Array) => this.#undoLogs.respond(step, operand, this.#clock.monotonicMs()),
     }
     const output = runStep(input, requests)

@@ -104,23 +104,25 @@ const kinds = {
       }
     },
   },
+  /** Reads and writes any keys of its request (redis/program.ts). Its output is the value of its result. */
+  program: { code: 7, returnsValue: true, next: (held) => held },
   /** Asks an undo log of the key's partition (strong/undo-codec.ts). Clients cannot send it. */
   undo: { code: 255, isRead: true, next: (held) => held },
 } as const satisfies Record<string, Kind>
 
 export type MutationKind = keyof typeof kinds
-export type WriteKind = Exclude<MutationKind, 'get' | 'check' | 'undo'>
+export type WriteKind = Exclude<MutationKind, 'get' | 'check' | 'program' | 'undo'>
 
 /** What each kind of mutation does. */
 export const MutationKinds: Readonly<Record<MutationKind, Kind>> = kinds
 
 const deleted: Content = { expiresAtMs: 0, contentType: ContentTypes[0]!, value: new Uint8Array(0) }
 
-/** Returns a mutation with nothing but its kind. */
-export function bareMutation(kind: MutationKind): Mutation {
+/** Returns a mutation with nothing but its kind and its operand. */
+export function bareMutation(kind: MutationKind, operand: Uint8Array = deleted.value): Mutation {
   return {
     kind,
-    operand: deleted.value,
+    operand,
     contentType: '',
     expiresAtMs: 0,
     stamp: undefined,

@@ -23,7 +23,15 @@ import type { Allocate } from '../../storage/record.ts'
 import { type LoadedBlock, noBlocks } from '../../storage/tables/loaded-blocks.ts'
 import { isSettled, termOfRecord } from '../../versions/strong/step.ts'
 import { readDigest } from '../../versions/version-set.ts'
-import { checkBatch, checkList, checkRead, checkTimeout, checkTransaction, checkWrite } from '../checks.ts'
+import {
+  checkBatch,
+  checkList,
+  checkProgram,
+  checkRead,
+  checkTimeout,
+  checkTransaction,
+  checkWrite,
+} from '../checks.ts'
 import { acksNeeded, checkLevel, decodedSet, isTransient } from '../quorum.ts'
 import { type LocalShards, needsBlock } from '../replica/local-shards.ts'
 import { isSoleHolder, replicasInRoute, type SharedRouting } from '../replica/shared-routing.ts'
@@ -38,6 +46,7 @@ import type {
   DataRequests,
   ListOptions,
   ListPage,
+  ProgramRequest,
   ReadOptions,
   ReadResponse,
   SessionTokens,
@@ -409,6 +418,13 @@ export class Coordinator implements DataRequests {
     )
   }
 
+  runProgram(bucket: Bucket, request: ProgramRequest, done: Callback<Uint8Array>): void {
+    const problem = checkProgram(bucket, request)
+    if (problem !== undefined) return done(problem, undefined)
+    if (this.#strong !== undefined) return this.#strong.runProgram(bucket, request, done)
+    this.#options.nodeThread!({ op: 'program', bucketId: bucket.id, ...request }, done)
+  }
+
   list(bucket: Bucket, options: ListOptions, done: Callback<ListPage>): void {
     const problem = checkList(bucket, options)
     if (problem !== undefined) return done(problem, undefined)
@@ -439,6 +455,8 @@ export class Coordinator implements DataRequests {
         return this.batch(bucket, request.operations, request.options, done)
       case 'transaction':
         return this.transact(bucket, request.operations, request.options, done)
+      case 'program':
+        return this.runProgram(bucket, request, done)
       case 'list':
         return this.list(bucket, request.options, done)
       default:

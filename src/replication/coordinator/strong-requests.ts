@@ -29,6 +29,7 @@ import type { LocalShards } from '../replica/local-shards.ts'
 import type {
   Bucket,
   Callback,
+  ProgramRequest,
   ReadOptions,
   ReadResponse,
   Receipt,
@@ -126,9 +127,19 @@ export class StrongRequests {
     })
   }
 
+  runProgram(bucket: Bucket, { key, checks, value, options }: ProgramRequest, done: Callback<Uint8Array>): void {
+    const { mutations } = this.#options
+    const operations = checks.map((check) => ({ key: check.key, mutation: mutations.strong(bucket, check) }))
+    operations.push({ key, mutation: bareMutation('program', value) })
+    const request = { writer: mutations.writerOf(options), operations }
+    this.#run(bucket, request, this.#deadline(options.timeoutMs), options, (error, results) =>
+      done(error, results && pooledCopyOf(results.at(-1)!.shown!.value)),
+    )
+  }
+
   /** Sends a request to an undo log of a partition, in the order of its transactions. */
   undo(bucket: Bucket, partition: number, request: UndoRequest, deadlineMs: number, done: Callback<Undone>): void {
-    const mutation = { ...bareMutation('undo'), operand: encodeUndoRequest(request) }
+    const mutation = bareMutation('undo', encodeUndoRequest(request))
     const operations = [{ key: intentKeyOf(partition), mutation }]
     this.#run(bucket, { writer: undefined, operations }, deadlineMs, noOptions, (error, results, receipt) => {
       const shown = results?.[0]?.shown

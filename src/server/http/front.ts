@@ -10,11 +10,11 @@ import type { Clock, Logger } from '../../env.ts'
 import type { BucketAdmin, DataRequests } from '../../replication/requests.ts'
 import type { ClientCounters } from '../client-counters.ts'
 import type { Listener } from '../listener.ts'
+import { Scheduler } from '../scheduler.ts'
 import type { HealthSource, RequestServices, ServerLimits } from '../services.ts'
 import { BudgetQueue } from './budget-queue.ts'
 import { HttpCredentials } from './credentials.ts'
 import { HostList } from './host-list.ts'
-import { Scheduler } from './scheduler.ts'
 
 /** A body that has arrived only in part. */
 export type ArrivingBody = {

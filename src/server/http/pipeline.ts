@@ -10,12 +10,12 @@
  * the connection stops reading, and TCP slows the client down.
  */
 import { Limits } from '../../config.ts'
+import type { ScheduledConnection } from '../scheduler.ts'
 import { writeKinds } from '../write-kinds.ts'
 import type { Front } from './front.ts'
 import { HttpRequest, type RequestConnection, smallResponseBytesMax, waitMsMin } from './http-request.ts'
 import { type KeyOperation, runIfStillAllowed, runKeyOperation } from './key-routes.ts'
 import type { RequestHead } from './request-parser.ts'
-import type { ScheduledConnection } from './scheduler.ts'
 
 // An import of node:http would also load Node's `fetch`.
 const { STATUS_CODES } = process.getBuiltinModule('node:http')

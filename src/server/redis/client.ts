@@ -47,7 +47,7 @@ export type Client = {
   push(message: Reply): void
   /** Closes the connection after the reply to the running command. */
   quit(): void
-  /** Called when the connection closes, by RESET, and when the users change and it loses its login. */
+  /** Called when the connection closes, and by RESET. */
   readonly resets: Set<() => void>
 }
 
@@ -59,6 +59,8 @@ export type Transaction = {
   readonly watched: Watched[]
   /** Reserved in the listener's `bodyBudget`. */
   bytes: number
+  /** Its entry in the client's `resets`. */
+  readonly reset: () => void
 }
 
 /** A key as WATCH saw it. `etag` is undefined if it had no value. */

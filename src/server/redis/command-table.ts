@@ -1,7 +1,8 @@
 /** The table of all Redis commands. It also gives `COMMAND` and the reference page. */
 import { dataCommands } from '../../redis/data-commands.ts'
 import type { Command } from './client.ts'
+import { transactionCommands } from './commands/transactions.ts'
 
-const declared: readonly Command[] = [...dataCommands.values()]
+const declared: readonly Command[] = [...dataCommands.values(), ...transactionCommands]
 
 export const commands: ReadonlyMap<string, Command> = new Map(declared.map((command) => [command.name, command]))

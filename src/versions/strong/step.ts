@@ -29,8 +29,20 @@ export type StepInput = {
   readonly bytesMax: number
   /** Returns what a key of the requests holds before the step. */
   readonly setOf: (key: Uint8Array) => VersionSet
+  /** Runs the operand of a mutation of the kind `program`. Keys are `keyText`. Undefined: it is malformed. */
+  readonly program?: (
+    operand: Uint8Array,
+    nowMs: number,
+    contentOf: (key: string) => Content | undefined,
+  ) => ProgramOutput | undefined
   /** Responds to a mutation of the kind `undo`. */
   readonly undo?: (operand: Uint8Array) => Uint8Array | undefined
+}
+
+export type ProgramOutput = {
+  /** The next values of keys. Undefined deletes one. */
+  readonly changes: ReadonlyMap<string, Content | undefined>
+  readonly output: Uint8Array
 }
 
 export type StepOutput = {
@@ -116,7 +128,7 @@ class Step {
   run(request: StepRequest, isFirst: boolean): Uint8Array | undefined {
     const { writer, operations } = request
     const { kind, operand } = operations[0]!.mutation
-    if (kind === 'undo') return undoResponse(this.#input.undo?.(operand))
+    if (kind === 'undo') return encodeResponse([resultWith(this.#input.undo?.(operand))])
     const entries = operations.map(({ key }) => this.#entryOf(key))
     const hasSeveralKeys = entries.some((entry) => entry !== entries[0])
     if (hasSeveralKeys && this.#writesStale(entries)) return undefined
@@ -192,16 +204,19 @@ class Step {
     const results: OperationResult[] = []
     let shownBytes = 0
     for (let index = 0; index < operations.length; index++) {
-      const { key, mutation } = operations[index]!
+      const { mutation } = operations[index]!
       const entry = entries[index]!
       const { content: held, note: before } = applied.get(entry) ?? entry.state
       const kind = MutationKinds[mutation.kind]
       const content = holds(mutation.condition, held && before.etag) ? kind.next(held, mutation) : 'PRECONDITION_FAILED'
       if (typeof content === 'string') return failure(content, index, entry.state)
-      const note = content === held ? before : this.#changed(before, content?.value !== held?.value)
-      // A write that was long under way brings a value that has already expired.
-      const isExpired = content !== undefined && hasExpired(content, this.#input.nowMs)
-      if (content !== held) applied.set(entry, { key, content: isExpired ? undefined : content, note })
+      if (mutation.kind === 'program') {
+        const output = this.#runProgram(mutation.operand, entries, applied)
+        if (output === undefined) return failure('UNPROCESSABLE', index, entry.state)
+        results.push(resultWith(output))
+        continue
+      }
+      const note = this.#set(entry, content, applied)
       const shown = kind.returnsValue && content
       // One value is always readable.
       if (shown && shownBytes > 0 && shownBytes + shown.value.length > Limits.transactionResponseBytesMax) {
@@ -219,9 +234,33 @@ class Step {
     return results
   }
 
-  #changed({ modifiedAtMs, forgottenMs, isInTransaction, writers }: Note, isValueNew: boolean): Note {
+  /** Returns the output of a program. Undefined if it is malformed, or uses other keys than `entries`. */
+  #runProgram(operand: Uint8Array, entries: readonly Entry[], applied: Changes): Uint8Array | undefined {
+    let hasOtherKeys = false
+    const entryOf = (key: string): Entry => {
+      const entry = this.#entries.get(key)
+      hasOtherKeys ||= entry === undefined || !entries.includes(entry)
+      return entry ?? entries[0]!
+    }
+    const result = this.#input.program?.(operand, this.#input.nowMs, (key) => {
+      const entry = entryOf(key)
+      return (applied.get(entry) ?? entry.state).content
+    })
+    if (result !== undefined) for (const [key, content] of result.changes) this.#set(entryOf(key), content, applied)
+    return hasOtherKeys ? undefined : result?.output
+  }
+
+  /** Adds a key's next value to `applied`, unless it is the same. Returns its note. */
+  #set(entry: Entry, content: Content | undefined, applied: Changes): Note {
     const { nextETag, nowMs } = this.#input
-    return { etag: nextETag(), modifiedAtMs: isValueNew ? nowMs : modifiedAtMs, forgottenMs, isInTransaction, writers }
+    const { key, content: held, note: before } = applied.get(entry) ?? entry.state
+    if (content === held) return before
+    const { forgottenMs, isInTransaction, writers } = before
+    const modifiedAtMs = content?.value === held?.value ? before.modifiedAtMs : nowMs
+    const note = { etag: nextETag(), modifiedAtMs, forgottenMs, isInTransaction, writers }
+    // A write that was long under way brings a value that has already expired.
+    applied.set(entry, { key, content: content && hasExpired(content, nowMs) ? undefined : content, note })
+    return note
   }
 
   /** Applies all changes, or none if their records do not fit into this step. */
@@ -239,9 +278,10 @@ class Step {
   }
 }
 
-function undoResponse(value: Uint8Array | undefined): Uint8Array {
+/** Returns a result that is about no key. */
+function resultWith(value: Uint8Array | undefined): OperationResult {
   const shown = value && { contentType: '', value }
-  return encodeResponse([{ existed: false, etag: undefined, modifiedAtMs: undefined, expiresAtMs: 0, shown }])
+  return { existed: false, etag: undefined, modifiedAtMs: undefined, expiresAtMs: 0, shown }
 }
 
 function hasExpired({ expiresAtMs }: Content, nowMs: number): boolean {

@@ -184,6 +184,10 @@ export class FakeCoordinator implements DataRequests {
     }
   }
 
+  runProgram(): void {
+    throw new Error('HTTP runs no programs')
+  }
+
   list(bucket: Bucket, options: ListOptions, done: Callback<ListPage>): void {
     this.lists++
     this.lastOptions = options

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setImmediate as nextIteration } from 'node:timers/promises'
-import { type ScheduledConnection, Scheduler } from '../../../src/server/http/scheduler.ts'
+import { type ScheduledConnection, Scheduler } from '../../src/server/scheduler.ts'
 
 function connectionOf(name: string, calls: string[]): ScheduledConnection {
   return {

@@ -1,0 +1,70 @@
+/** Looks up a command, and checks that its client may send it. */
+import { slotOfKey } from '../../cluster/slots.ts'
+import { Limits } from '../../config.ts'
+import { type Args, hasArity, keysOf } from '../../redis/command.ts'
+import { Refusal } from '../../redis/reply.ts'
+import type { Call, Client, Command } from './client.ts'
+import { bucketNameOf } from './databases.ts'
+
+const noLogin = new Refusal('NOAUTH Authentication required.')
+/** Errors quote at most this much of a command. */
+const quotedBytesMax = 128
+const nameBytesMax = 32
+
+/** Returns a command with its keys, or why the client cannot run it. */
+export function callOf(client: Client, args: Args): Call | Refusal {
+  const command = commandOf(client, args)
+  if (command instanceof Refusal) return client.caller === undefined ? noLogin : command
+  if (!hasArity(command, args)) return wrongArity(command.name)
+  return permissionRefusal(client, command) ?? { command, args, keys: keysOf(command, args) }
+}
+
+/** Returns why the client's user may not run a command now, if so. */
+export function permissionRefusal({ caller, database }: Client, { name, role }: Command): Refusal | undefined {
+  if (role === 'anyone') return undefined
+  if (caller === undefined) return noLogin
+  if (role === 'monitor' || caller.may(role, bucketNameOf(database))) return undefined
+  const needs = `it needs the role ${role} in the bucket "${bucketNameOf(database)}"`
+  return new Refusal(`NOPERM User ${caller.name} has no permissions to run the '${name}' command: ${needs}`)
+}
+
+function commandOf({ server: { commands } }: Client, args: Args): Command | Refusal {
+  const name = args[0]!.length > nameBytesMax || args[0]!.includes('|') ? '' : args[0]!.toLowerCase()
+  const command = commands.get(name)
+  if (command !== undefined && 'run' in command) return command
+  const second = args[1]?.slice(0, quotedBytesMax)
+  const subcommand = second === undefined ? undefined : commands.get(`${name}|${second.toLowerCase()}`)
+  if (subcommand !== undefined) return subcommand
+  if (command !== undefined) return command
+  if (!commands.keys().some((other) => other.startsWith(`${name}|`))) return unknownCommand(args)
+  if (second === undefined) return wrongArity(name)
+  return new Refusal(`ERR unknown subcommand '${second}'. Try ${name.toUpperCase()} HELP.`)
+}
+
+function unknownCommand([name, ...args]: Args): Refusal {
+  let quoted = ''
+  for (const arg of args)
+    if (quoted.length < quotedBytesMax) quoted += `'${arg.slice(0, quotedBytesMax - quoted.length)}' `
+  return new Refusal(`ERR unknown command '${name!.slice(0, quotedBytesMax)}', with args beginning with: ${quoted}`)
+}
+
+function wrongArity(name: string): Refusal {
+  return new Refusal(`ERR wrong number of arguments for '${name}' command`)
+}
+
+const scratch = new Uint8Array(Limits.keyBytesMax)
+
+/** A longer key than the store allows has the slot of its beginning. */
+export function slotOf(key: string): number {
+  const length = Math.min(key.length, scratch.length)
+  for (let index = 0; index < length; index++) scratch[index] = key.charCodeAt(index)
+  return slotOfKey(scratch, 0, length)
+}
+
+/** Returns the slot of all these keys. Undefined if there are none, or they have several. */
+export function commonSlotOf(keys: readonly string[]): number | undefined {
+  if (keys.length === 0) return undefined
+  const slot = slotOf(keys[0]!)
+  for (let index = 1; index < keys.length; index++) if (slotOf(keys[index]!) !== slot) return undefined
+  return slot
+}

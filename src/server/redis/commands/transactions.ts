@@ -1,0 +1,196 @@
+/**
+ * MULTI, EXEC and WATCH. The data commands of a transaction on one slot are one program, and so
+ * atomic. Its other commands, such as PUBLISH, run after that. With keys of several slots, all run in
+ * order, and nothing is atomic.
+ */
+import { SunwiseError } from '../../../base/errors.ts'
+import { Limits } from '../../../config.ts'
+import { bytesOf, keptTextOf } from '../../../redis/binary-text.ts'
+import { allKeys } from '../../../redis/command.ts'
+import { replyTooLarge } from '../../../redis/keyspace.ts'
+import { nullArray, ok, Refusal, type Reply, replyBytes, status } from '../../../redis/reply.ts'
+import type { ReadResponse } from '../../../replication/requests.ts'
+import { commonSlotOf, permissionRefusal } from '../calls.ts'
+import type { Call, Client, ServerCommand, Transaction, Watched } from '../client.ts'
+import { isDataCall, runInSlot, settled } from '../data-calls.ts'
+import { findBucket } from '../databases.ts'
+import { crossSlot, refusalOf, StoreRefusal } from '../errors.ts'
+import { serve } from '../pipeline.ts'
+
+const queued = status('QUEUED')
+/** Commands of a transaction that run before other clients get their turn. */
+const commandsPerTurn = 256
+
+function transactionOf(client: Client): Transaction {
+  if (client.transaction === undefined) {
+    const reset = (): void => {
+      client.resets.delete(reset)
+      endTransaction(client)
+    }
+    client.transaction = { queued: undefined, isSpoiled: false, watched: [], bytes: 0, reset }
+    client.resets.add(reset)
+  }
+  return client.transaction
+}
+
+/** Forgets the queued commands and the watched keys. */
+export function endTransaction(client: Client): void {
+  const { transaction, server } = client
+  if (transaction === undefined) return
+  server.listener.bodyBudget.release(transaction.bytes)
+  client.resets.delete(transaction.reset)
+  client.transaction = undefined
+}
+
+/** Returns why a transaction cannot keep this many bytes more, or else reserves them. */
+function reserve({ server }: Client, transaction: Transaction, bytes: number): Refusal | undefined {
+  if (transaction.bytes + bytes > Limits.redisRequestBytesMax) {
+    return new Refusal(`ERR a transaction may have at most ${Limits.redisRequestBytesMax} bytes; split it`)
+  }
+  if (!server.listener.bodyBudget.tryReserve(bytes, transaction.bytes)) {
+    return refusalOf(new SunwiseError('OVERLOADED', 'Too many large commands are waiting; try again'))
+  }
+  transaction.bytes += bytes
+  return undefined
+}
+
+/** After MULTI, returns the reply to a command of this size. Returns undefined if the command runs now. */
+export function queueInTransaction(client: Client, call: Call | Refusal, bytes: number): Reply | undefined {
+  const { transaction } = client
+  if (transaction?.queued === undefined) return undefined
+  const mode = call instanceof Refusal || isDataCall(call) ? undefined : (call.command as ServerCommand).inTransaction
+  if (mode === 'runs') return undefined
+  const refusal =
+    call instanceof Refusal
+      ? call
+      : mode === 'refused'
+        ? new Refusal('ERR Command not allowed inside a transaction')
+        : reserve(client, transaction, bytes)
+  if (refusal === undefined) transaction.queued.push(call as Call)
+  else transaction.isSpoiled = true
+  return refusal ?? queued
+}
+
+async function exec(client: Client): Promise<Reply> {
+  const { transaction } = client
+  if (transaction?.queued === undefined) throw new Refusal('ERR EXEC without MULTI')
+  try {
+    if (transaction.isSpoiled) throw new Refusal('EXECABORT Transaction discarded because of previous errors.')
+    return await runQueued(client, transaction.queued, transaction.watched)
+  } catch (thrown) {
+    if (thrown instanceof StoreRefusal && thrown.error.code === 'PRECONDITION_FAILED') return nullArray
+    throw thrown
+  } finally {
+    endTransaction(client)
+  }
+}
+
+async function runQueued(client: Client, calls: readonly Call[], watched: readonly Watched[]): Promise<Reply[]> {
+  const data = calls.filter(isDataCall).filter(({ keys }) => keys.length > 0)
+  const keys = [...watched.map(({ key }) => key), ...calls.flatMap((call) => call.keys)]
+  const hasOneDatabase =
+    watched.every(({ database }) => database === client.database) &&
+    !calls.some(({ command }) => command.name === 'select')
+  const isAtomic = hasOneDatabase && commonSlotOf(keys) !== undefined
+  if (watched.length > 0 && !isAtomic) throw crossSlot
+  const replies = new Map<Call, Reply>()
+  if (isAtomic && data.length + watched.length > 0) {
+    const result = await new Promise<readonly Reply[] | Refusal>((resolve) => runInSlot(client, data, watched, resolve))
+    if (result instanceof Refusal) throw result
+    for (const [index, call] of data.entries()) replies.set(call, result[index]!)
+  }
+  return runInOrder(client, calls, replies)
+}
+
+/** Runs the commands that have no reply yet, one after another. Returns the replies of all. */
+async function runInOrder(client: Client, calls: readonly Call[], known: ReadonlyMap<Call, Reply>): Promise<Reply[]> {
+  const replies: Reply[] = []
+  let bytes = 0
+  for (const call of calls) {
+    if (replies.length % commandsPerTurn === commandsPerTurn - 1) await new Promise(setImmediate)
+    if (client.signal.aborted) break
+    // SELECT may have chosen another bucket.
+    const refusal = bytes > Limits.redisReplyBytesMax ? replyTooLarge : permissionRefusal(client, call.command)
+    const reply = known.has(call)
+      ? known.get(call)!
+      : (refusal ?? (await new Promise<Reply>((resolve) => serve(client, call, resolve))))
+    bytes += replyBytes(reply)
+    replies.push(reply)
+  }
+  return replies
+}
+
+async function watch(client: Client, [, ...keys]: readonly string[]): Promise<Reply> {
+  const transaction = transactionOf(client)
+  if (transaction.queued !== undefined) throw new Refusal('ERR WATCH inside MULTI is not allowed')
+  const { database, server } = client
+  const { watched } = transaction
+  // A client that sends EXEC in spite of a failure here must not get a transaction without a guard.
+  const wasSpoiled = transaction.isSpoiled
+  transaction.isSpoiled = true
+  if (commonSlotOf([...keys, ...watched.map(({ key }) => key)]) === undefined) throw crossSlot
+  const bucket = findBucket(client)
+  if (bucket?.consistency === 'available')
+    throw new Refusal('ERR WATCH needs a strong bucket, and this one is available')
+  for (const key of new Set(keys)) {
+    if (watched.some((each) => each.key === key && each.database === database)) continue
+    if (watched.length === Limits.transactionOperationsMax - 1) {
+      throw new Refusal(`ERR cannot watch more than ${watched.length} keys`)
+    }
+    const found =
+      bucket && (await settled<ReadResponse>((done) => server.services.coordinator.get(bucket, bytesOf(key), {}, done)))
+    const refusal = client.transaction === transaction ? reserve(client, transaction, key.length) : undefined
+    if (refusal !== undefined) throw refusal
+    watched.push({ database, key: keptTextOf(key), etag: found?.values.length ? found.etag : undefined })
+  }
+  transaction.isSpoiled = wasSpoiled
+  return ok
+}
+
+const declared = { group: 'transactions', arity: 1, role: 'monitor', syntax: '', inTransaction: 'runs' } as const
+
+export const transactionCommands: readonly ServerCommand[] = [
+  {
+    ...declared,
+    name: 'multi',
+    summary: 'Begins a transaction. It is atomic only if all its keys have one slot.',
+    serve: (client) => {
+      if (client.transaction?.queued !== undefined) throw new Refusal('ERR MULTI calls can not be nested')
+      transactionOf(client).queued = []
+      return ok
+    },
+  },
+  { ...declared, name: 'exec', summary: 'Runs the commands since MULTI.', serve: exec },
+  {
+    ...declared,
+    name: 'discard',
+    summary: 'Drops the commands since MULTI.',
+    serve: (client) => {
+      if (client.transaction?.queued === undefined) throw new Refusal('ERR DISCARD without MULTI')
+      endTransaction(client)
+      return ok
+    },
+  },
+  {
+    ...declared,
+    name: 'watch',
+    arity: -2,
+    role: 'read',
+    keys: allKeys,
+    syntax: 'key [key ...]',
+    summary: 'Lets the next EXEC fail if a key changes. All keys of that transaction must have one slot.',
+    serve: watch,
+  },
+  {
+    name: 'unwatch',
+    group: 'transactions',
+    arity: 1,
+    role: 'monitor',
+    syntax: '',
+    summary: 'Forgets the watched keys.',
+    serve: (client) => {
+      if (client.transaction?.queued === undefined) endTransaction(client)
+      return ok
+    },
+  },
+]

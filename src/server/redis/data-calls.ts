@@ -1,0 +1,317 @@
+/**
+ * Runs data commands on the store:
+ *
+ *   reads                 fetch the keys, and run on this thread
+ *   with a write          travel to the leader of their slot as one program (redis/program.ts)
+ *   in several slots      are split, if the command allows that
+ *   in available buckets  become puts and deletes, if they do not depend on a value
+ */
+import { SunwiseError, withOutcome } from '../../base/errors.ts'
+import { Limits } from '../../config.ts'
+import { bytesOf, textOf } from '../../redis/binary-text.ts'
+import type { DataCommand } from '../../redis/command.ts'
+import { Keyspace, replyTooLarge } from '../../redis/keyspace.ts'
+import { encodeProgram, repliesIn } from '../../redis/program.ts'
+import { isError, ok, Refusal, type Reply, replyBytes } from '../../redis/reply.ts'
+import type { Bucket, Callback, Check, ReadResponse, TransactionResponse } from '../../replication/requests.ts'
+import type { Content } from '../../versions/mutation.ts'
+import { commonSlotOf, slotOf } from './calls.ts'
+import type { Call, Client, Watched } from './client.ts'
+import { ensureBucket, findBucket } from './databases.ts'
+import { crossSlot, refusalOf, StoreRefusal } from './errors.ts'
+
+export type DataCall = Call<DataCommand>
+
+/** Gets one reply for each command, or why none has run. A watched key that has changed is PRECONDITION_FAILED. */
+export type Replied = (replies: readonly Reply[] | Refusal) => void
+
+const noOptions = {}
+export const nothingWatched: readonly Watched[] = []
+/** Slots of one command that run at a time. */
+const partsMax = 64
+
+export const isDataCall = (call: Call): call is DataCall => 'run' in call.command
+
+/** Runs commands on keys of one slot, in order and as of one moment. Calls `done` once, possibly at once. */
+export function runInSlot(
+  client: Client,
+  calls: readonly DataCall[],
+  watched: readonly Watched[],
+  done: Replied,
+): void {
+  const isWrite = calls.some(isWriteCall)
+  let bucket: Bucket | undefined
+  try {
+    bucket = findBucket(client)
+  } catch (thrown) {
+    return done(refusalOf(thrown))
+  }
+  if (bucket === undefined && isWrite) {
+    ensureBucket(client).then(
+      (created) => write(client, created, calls, watched, done),
+      (thrown) => done(refusalOf(thrown instanceof SunwiseError ? notWritten(thrown) : thrown)),
+    )
+  } else if (bucket === undefined) done(runReads(client, calls, () => undefined))
+  else if (isWrite) write(client, bucket, calls, watched, done)
+  else read(client, bucket, calls, watched, done)
+}
+
+const isWriteCall = ({ command }: DataCall): boolean => command.role === 'write'
+const notWritten = ({ code, message }: SunwiseError): SunwiseError =>
+  new SunwiseError(code, message, { outcome: 'none' })
+const newSeed = (): number => (Math.random() * 0x4000_0000) | 0
+
+function distinctKeysOf(calls: readonly DataCall[]): readonly string[] {
+  const { keys } = calls[0] ?? { keys: [] }
+  return calls.length === 1 && keys.length === 1 ? keys : [...new Set(calls.flatMap((call) => call.keys))]
+}
+
+/** Returns the operations that fail a transaction if a watched key has changed. */
+export function checksOf(watched: readonly Watched[]): Check[] {
+  return watched.map(({ key, etag }) => ({
+    op: 'check',
+    key: bytesOf(key),
+    options: etag === undefined ? { ifNoneMatch: '*' } : { ifMatch: [etag] },
+  }))
+}
+
+function contentIn({ values: [stored] }: ReadResponse): Content | undefined {
+  return stored && { value: stored.value, contentType: stored.contentType, expiresAtMs: stored.expiresAtMs ?? 0 }
+}
+
+// Reads.
+
+function read(
+  client: Client,
+  bucket: Bucket,
+  calls: readonly DataCall[],
+  watched: readonly Watched[],
+  done: Replied,
+): void {
+  const keys = distinctKeysOf(calls)
+  if (keys.length === 1 && watched.length === 0) {
+    return client.server.services.coordinator.get(bucket, bytesOf(keys[0]!), noOptions, (error, response) =>
+      done(response === undefined ? refusalOf(error) : runReads(client, calls, () => contentIn(response))),
+    )
+  }
+  fetch(client, bucket, keys, watched).then(
+    (contents) => done(runReads(client, calls, (key) => contents.get(key))),
+    (thrown) => done(refusalOf(thrown)),
+  )
+}
+
+function runReads(
+  client: Client,
+  calls: readonly DataCall[],
+  contentOf: (key: string) => Content | undefined,
+): Reply[] {
+  const { clock, limits } = client.server.services
+  const keyspace = new Keyspace({
+    nowMs: clock.epochMs(),
+    valueBytesMax: limits.valueBytesMax,
+    seed: newSeed(),
+    contentOf,
+  })
+  if (calls.length === 1) return [keyspace.run(calls[0]!.command, calls[0]!.args)]
+  let bytesLeft: number = Limits.redisReplyBytesMax
+  return calls.map(({ command, args }) => {
+    const reply = keyspace.run(command, args, bytesLeft)
+    bytesLeft -= replyBytes(reply)
+    return reply
+  })
+}
+
+/** Reads keys: as of one moment if they have one slot, and there are not too many for that. */
+async function fetch(
+  client: Client,
+  bucket: Bucket,
+  keys: readonly string[],
+  watched: readonly Watched[],
+): Promise<ReadonlyMap<string, Content | undefined>> {
+  const { coordinator } = client.server.services
+  const contents = new Map<string, Content | undefined>()
+  const isAtomic =
+    bucket.consistency === 'strong' &&
+    keys.length <= Limits.transactionOperationsMax &&
+    commonSlotOf(keys) !== undefined
+  if (isAtomic || watched.length > 0) {
+    const operations = [...keys.map((key) => ({ op: 'get', key: bytesOf(key) }) as const), ...checksOf(watched)]
+    const { results } = await settled<TransactionResponse>((done) =>
+      coordinator.transact(bucket, operations, noOptions, done),
+    )
+    for (const [index, result] of results.entries()) {
+      if (result.op === 'get') contents.set(keys[index]!, contentIn(result.response))
+    }
+    return contents
+  }
+  let bytes = 0
+  await inParts(client, keys, async (key) => {
+    const response = await settled<ReadResponse>((done) => coordinator.get(bucket, bytesOf(key), noOptions, done))
+    contents.set(key, contentIn(response))
+    bytes += response.values[0]?.value.length ?? 0
+    if (bytes > Limits.redisReplyBytesMax) throw replyTooLarge
+  })
+  return contents
+}
+
+// Writes.
+
+function write(
+  client: Client,
+  bucket: Bucket,
+  calls: readonly DataCall[],
+  watched: readonly Watched[],
+  done: Replied,
+): void {
+  if (bucket.consistency !== 'strong') {
+    return void writeAvailable(client, bucket, calls, watched).then(done, (thrown) => done(refusalOf(thrown)))
+  }
+  const keys = distinctKeysOf(calls)
+  const checks = checksOf(watched)
+  for (let index = 1; index < keys.length; index++) {
+    const key = keys[index]!
+    if (!watched.some((each) => each.key === key)) checks.push({ op: 'check', key: bytesOf(key), options: noOptions })
+  }
+  const value = encodeProgram({ version: client.version, seed: newSeed(), valueBytesMax: bucket.valueBytesMax, calls })
+  const request = { key: bytesOf(keys[0]!), checks, value, options: { signal: client.signal } }
+  client.server.services.coordinator.runProgram(bucket, request, (error, output) =>
+    done(output === undefined ? refusalOf(error) : repliesIn(output)),
+  )
+}
+
+/** The keyspace of an available bucket. A command may see whether a key exists only to count deletes. */
+class BlindKeyspace extends Keyspace {
+  isDelete = false
+
+  override get(): never {
+    throw needsStrongBucket
+  }
+
+  override has(key: string): boolean {
+    if (!this.isDelete) throw needsStrongBucket
+    return super.has(key)
+  }
+}
+
+const needsStrongBucket = new Refusal(
+  'ERR the bucket of this database is available, not strong. It allows only reads, DEL, and SET without conditions',
+)
+
+async function writeAvailable(
+  client: Client,
+  bucket: Bucket,
+  calls: readonly DataCall[],
+  watched: readonly Watched[],
+): Promise<readonly Reply[]> {
+  if (watched.length > 0) throw needsStrongBucket
+  const { coordinator, clock } = client.server.services
+  const contents = await fetch(client, bucket, distinctKeysOf(calls), nothingWatched)
+  const { valueBytesMax } = bucket
+  const keyspace = new BlindKeyspace({
+    nowMs: clock.epochMs(),
+    valueBytesMax,
+    seed: 0,
+    contentOf: (key) => contents.get(key),
+  })
+  const replies: Reply[] = []
+  for (const call of calls) {
+    keyspace.isDelete = call.command.acrossSlots === 'sum'
+    const contentOf = (key: string): Content | undefined =>
+      (keyspace.changes.has(key) ? keyspace.changes : contents).get(key)
+    replies.push(isWriteCall(call) ? keyspace.run(call.command, call.args) : runReads(client, [call], contentOf)[0]!)
+  }
+  await writeInParts(client, [...keyspace.changes], ([key, content]) => {
+    const expiry = content?.expiresAtMs ? { expiresAtMs: content.expiresAtMs } : { ttlMs: Number.POSITIVE_INFINITY }
+    const options = { signal: client.signal, ...(content && { contentType: content.contentType, ...expiry }) }
+    const op = content === undefined ? 'delete' : 'put'
+    return settled((done) =>
+      coordinator.mutate(bucket, { op, key: bytesOf(key), value: content?.value, options }, done),
+    )
+  })
+  return replies
+}
+
+// Any keys.
+
+/** Runs one command, whichever slots its keys have. Rejects with a Refusal or a SunwiseError. */
+export async function runAnywhere(client: Client, call: DataCall): Promise<Reply> {
+  const { command, args, keys } = call
+  if (keys.length === 0) return runReads(client, [call], () => undefined)[0]!
+  const isInOneSlot = commonSlotOf(keys) !== undefined
+  if (command.acrossSlots === undefined && !isInOneSlot) return crossSlot
+  const { step } = command.keys.range ?? { step: 1 }
+  const fitsOneRun = isInOneSlot && keys.length <= Limits.transactionOperationsMax
+  if (command.acrossSlots === undefined || command.acrossSlots === 'read' || fitsOneRun) return runOne(client, call)
+  if ((args.length - 1) % step !== 0) return runReads(client, [call], () => undefined)[0]!
+  let sum = 0
+  await writeInParts(client, splitBySlot(call, step), async (parts) => {
+    for (const part of parts) {
+      const reply = await runOne(client, part)
+      if (isError(reply)) throw reply
+      sum += command.acrossSlots === 'sum' ? integerIn(reply) : 0
+    }
+  })
+  return command.acrossSlots === 'sum' ? sum : ok
+}
+
+function runOne(client: Client, call: DataCall): Promise<Reply> {
+  return new Promise((resolve) =>
+    runInSlot(client, [call], nothingWatched, (replies) => resolve(replies instanceof Refusal ? replies : replies[0]!)),
+  )
+}
+
+function integerIn(reply: Reply): number {
+  return typeof reply === 'number' ? reply : Number(textOf((reply as { bytes: Uint8Array }).bytes).slice(1))
+}
+
+/** Returns the commands for each slot. A slot with many keys has several, which must run in order. */
+function splitBySlot({ command, args, keys }: DataCall, step: number): DataCall[][] {
+  const slots = new Map<number, { command: DataCommand; args: string[]; keys: string[] }[]>()
+  for (const [index, key] of keys.entries()) {
+    const parts = slots.get(slotOf(key)) ?? []
+    slots.set(slotOf(key), parts)
+    if ((parts.at(-1)?.keys.length ?? Infinity) >= Limits.transactionOperationsMax) {
+      parts.push({ command, args: [args[0]!], keys: [] })
+    }
+    parts.at(-1)!.keys.push(key)
+    parts.at(-1)!.args.push(...args.slice(1 + index * step, 1 + (index + 1) * step))
+  }
+  return [...slots.values()]
+}
+
+/** Like `inParts`. After a failure other parts may have been written, and the error says so. */
+async function writeInParts<Item>(
+  client: Client,
+  items: readonly Item[],
+  run: (item: Item) => Promise<unknown>,
+): Promise<void> {
+  try {
+    await inParts(client, items, run)
+  } catch (thrown) {
+    if (items.length === 1) throw thrown
+    const refusal = refusalOf(thrown)
+    if (refusal instanceof StoreRefusal) throw withOutcome(refusal.error, 'unknown')
+    throw new Refusal(`UNKNOWN Some keys may be written, but not all: ${refusal.text}`)
+  }
+}
+
+/** Runs some items at a time, and lets other clients go between them. Rejects when all that began have ended. */
+async function inParts<Item>(
+  client: Client,
+  items: readonly Item[],
+  run: (item: Item) => Promise<unknown>,
+): Promise<void> {
+  for (let at = 0; at < items.length; at += partsMax) {
+    if (at > 0) await new Promise(setImmediate)
+    if (client.signal.aborted) throw new SunwiseError('ABORTED', 'The client has closed its connection')
+    const results = await Promise.allSettled(items.slice(at, at + partsMax).map(run))
+    for (const result of results) if (result.status === 'rejected') throw result.reason
+  }
+}
+
+/** Returns a promise of what a request gives its callback. */
+export function settled<Response>(request: (done: Callback<Response>) => void): Promise<Response> {
+  return new Promise((resolve, reject) =>
+    request((error, response) => (error === undefined ? resolve(response!) : reject(error))),
+  )
+}

@@ -1,0 +1,35 @@
+/** Turns the errors of the store into Redis errors. Clients act on the first word. */
+import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
+import { Refusal } from '../../redis/reply.ts'
+
+export const crossSlot = new Refusal("CROSSSLOT Keys in request don't hash to the same slot")
+
+/** The reply for an error of the store. */
+export class StoreRefusal extends Refusal {
+  readonly error: SunwiseError
+
+  constructor(error: SunwiseError) {
+    super(Buffer.from(`${wordOf(error)} ${error.message} (${error.code})`).toString('latin1'))
+    this.error = error
+  }
+}
+
+const words: Readonly<Partial<Record<ErrorCode, string>>> = {
+  CROSS_SLOT: 'CROSSSLOT',
+  FORBIDDEN: 'NOPERM',
+  UNAUTHENTICATED: 'WRONGPASS',
+  STORE_FULL: 'OOM',
+  DISK_FULL: 'OOM',
+}
+
+/** Cluster clients send a command again after TRYAGAIN. No client knows UNKNOWN, so none repeats it. */
+function wordOf({ code, outcome, retryable }: SunwiseError): string {
+  return outcome === 'none' ? (words[code] ?? (retryable ? 'TRYAGAIN' : 'ERR')) : 'UNKNOWN'
+}
+
+/** Returns the reply for whatever a command has thrown. Anything unexpected is an INTERNAL error. */
+export function refusalOf(thrown: unknown): Refusal {
+  if (thrown instanceof Refusal) return thrown
+  const known = thrown instanceof SunwiseError
+  return new StoreRefusal(known ? thrown : new SunwiseError('INTERNAL', 'The command failed', { cause: thrown }))
+}

@@ -1,0 +1,213 @@
+/**
+ * The commands of one connection, from their start until their replies are next in order.
+ *
+ * Commands on different slots run concurrently. Those of one slot wait in its **lane**, and run in the
+ * order of their arrival. Neighbours in a lane that have the same key run as one request, so that a
+ * pipeline on a hot key needs one sync. Any other command runs **alone**.
+ */
+import { SunwiseError } from '../../base/errors.ts'
+import { stackOf } from '../../base/events.ts'
+import { isError, Refusal, type Reply, replyBytes } from '../../redis/reply.ts'
+import { Operation } from '../client-counters.ts'
+import type { Call, Client, Command } from './client.ts'
+import { type DataCall, isDataCall, nothingWatched, runAnywhere, runInSlot } from './data-calls.ts'
+import { refusalOf, StoreRefusal } from './errors.ts'
+
+/** Beyond these limits no further command starts, and TCP slows the client down. */
+const depthMax = 256
+const commandBytesMax = 512 * 1024
+const expectedBytesMax = 8 * 1024 * 1024
+/** Size of the commands that run as one request. */
+const joinedBytesMax = 64 * 1024
+/** A larger reply to a read must fit into the listener's budget. */
+const smallReplyBytesMax = 64 * 1024
+
+const clientError = new SunwiseError('BAD_REQUEST', 'The command was refused')
+const overloaded = new SunwiseError('OVERLOADED', 'Too many large replies wait for slow clients; try again')
+
+type Entry = {
+  readonly call: Call | undefined
+  /** Size of the command, and then of its reply. */
+  bytes: number
+  readonly startedAtMs: number
+  reply: Reply | undefined
+}
+
+export class Pipeline {
+  /** Size of the replies that are not next in order yet, or were not taken. */
+  replyBytes = 0
+  readonly #client: Client
+  readonly #onReply: () => void
+  #entries: Entry[] = []
+  /** The entries before this index were taken. */
+  #first = 0
+  /** The commands that wait, for each slot that has a running one or will have. */
+  readonly #lanes = new Map<number, Entry[]>()
+  /** Slots whose lanes have not started, so that more commands can join. */
+  #newLanes: number[] = []
+  #unfinished = 0
+  #commandBytes = 0
+  #isAlone = false
+  /** Expected size of the next reply. It follows recent ones, and starts cautiously. */
+  #expectedBytes = expectedBytesMax / 32
+
+  /** `onReply` is called when a command has finished. */
+  constructor(client: Client, onReply: () => void) {
+    this.#client = client
+    this.#onReply = onReply
+  }
+
+  get isEmpty(): boolean {
+    return this.#first === this.#entries.length
+  }
+
+  get isRunning(): boolean {
+    return this.#unfinished > 0
+  }
+
+  get hasCapacity(): boolean {
+    if (this.#isAlone || this.#entries.length - this.#first >= depthMax) return false
+    return this.#commandBytes < commandBytesMax && this.#unfinished * this.#expectedBytes < expectedBytesMax
+  }
+
+  /** Removes and returns the next reply, if its command has finished. */
+  takeReply(): Reply | undefined {
+    const entry = this.#entries[this.#first]
+    if (entry?.reply === undefined) return undefined
+    this.replyBytes -= entry.bytes
+    if (++this.#first === this.#entries.length || this.#first === depthMax) {
+      this.#entries = this.isEmpty ? [] : this.#entries.slice(this.#first)
+      this.#first = 0
+    }
+    return entry.reply
+  }
+
+  /** Adds a command that needs no work. */
+  addReply(reply: Reply): void {
+    this.#finish(this.#add(undefined, 0), reply)
+  }
+
+  /** Starts a command while no other is in the pipeline. */
+  addAlone(call: Call, bytes: number): void {
+    this.#isAlone = true
+    const entry = this.#add(call, bytes)
+    serve(this.#client, call, (reply) => {
+      this.#isAlone = false
+      this.#finish(entry, reply)
+    })
+  }
+
+  /** Adds a command whose keys have one slot. Call `startLanes` when no further one follows now. */
+  addToLane(call: Call, bytes: number, slot: number): void {
+    const entry = this.#add(call, bytes)
+    const lane = this.#lanes.get(slot)
+    if (lane !== undefined) return void lane.push(entry)
+    if (call.command.role === 'write') {
+      this.#lanes.set(slot, [entry])
+      return void this.#newLanes.push(slot)
+    }
+    // Most reads on a single node end at once, and never need a lane.
+    if (!this.#run([entry], slot)) this.#lanes.set(slot, [])
+  }
+
+  startLanes(): void {
+    if (this.#newLanes.length === 0) return
+    const slots = this.#newLanes
+    this.#newLanes = []
+    for (const slot of slots) this.#advance(slot)
+  }
+
+  #advance(slot: number): void {
+    const lane = this.#lanes.get(slot)!
+    // Nothing may start after the client has given up: it may have written the key elsewhere since.
+    while (lane.length > 0 && !this.#client.signal.aborted) {
+      if (!this.#run(lane.splice(0, joinedCount(lane)), slot)) return
+    }
+    this.#lanes.delete(slot)
+  }
+
+  /** Runs the first commands of a lane. Returns true if they have ended, and else advances the lane later. */
+  #run(entries: readonly Entry[], slot: number): boolean {
+    let hasEnded = false
+    let hasReturned = false
+    const replied = (replies: readonly Reply[] | Refusal): void => {
+      hasEnded = true
+      for (let at = 0; at < entries.length; at++)
+        this.#finish(entries[at]!, replies instanceof Refusal ? replies : replies[at]!)
+      if (hasReturned) this.#advance(slot)
+    }
+    const first = entries[0]!.call!
+    if (keyOf(first) === undefined) serve(this.#client, first, (reply) => replied([reply]))
+    else runInSlot(this.#client, entries.map(dataCallOf), nothingWatched, replied)
+    hasReturned = true
+    return hasEnded
+  }
+
+  #add(call: Call | undefined, bytes: number): Entry {
+    const entry = { call, bytes, startedAtMs: this.#client.server.services.counters.beginCall(), reply: undefined }
+    this.#entries.push(entry)
+    this.#unfinished++
+    this.#commandBytes += bytes
+    return entry
+  }
+
+  #finish(entry: Entry, given: Reply): void {
+    const { services, listener } = this.#client.server
+    const command = entry.call?.command
+    const bytes = replyBytes(given)
+    const isRefused = bytes > smallReplyBytesMax && command?.role === 'read' && !listener.responseBudget.admits(bytes)
+    const reply = isRefused ? refusalOf(overloaded) : given
+    this.#unfinished--
+    this.#commandBytes -= entry.bytes
+    this.#expectedBytes = Math.max(bytes, this.#expectedBytes - (this.#expectedBytes >> 3))
+    entry.reply = reply
+    entry.bytes = isRefused ? 0 : bytes
+    this.replyBytes += entry.bytes
+    const error = reply instanceof StoreRefusal ? reply.error : isError(reply) ? clientError : undefined
+    if (error?.code === 'INTERNAL' && error.cause !== undefined) {
+      services.logger?.emit('node.error', {
+        what: `The Redis command ${command?.name} failed`,
+        error: stackOf(error.cause),
+      })
+    }
+    services.counters.call(operationOf(command), error, entry.startedAtMs)
+    this.#onReply()
+  }
+}
+
+/** Runs any command, and calls `done` once, possibly at once. */
+export function serve(client: Client, call: Call, done: (reply: Reply) => void): void {
+  let reply: Reply | Promise<Reply>
+  try {
+    reply = 'serve' in call.command ? call.command.serve(client, call.args) : runAnywhere(client, call as DataCall)
+  } catch (thrown) {
+    reply = refusalOf(thrown)
+  }
+  if (reply instanceof Promise) reply.then(done, (thrown) => done(refusalOf(thrown)))
+  else done(reply)
+}
+
+const dataCallOf = ({ call }: Entry): DataCall => call as DataCall
+
+/** Returns the key of a data command that has only one. */
+function keyOf(call: Call): string | undefined {
+  return call.keys.length === 1 && isDataCall(call) ? call.keys[0] : undefined
+}
+
+/** Returns how many commands at the front of a lane run as one request. */
+function joinedCount(lane: readonly Entry[]): number {
+  const key = keyOf(lane[0]!.call!)
+  let bytes = lane[0]!.bytes
+  let count = 1
+  for (; key !== undefined && count < lane.length && keyOf(lane[count]!.call!) === key; count++) {
+    bytes += lane[count]!.bytes
+    if (bytes > joinedBytesMax) break
+  }
+  return count
+}
+
+function operationOf(command: Command | undefined): number {
+  if (command === undefined) return Operation.other
+  if ('run' in command) return command.role === 'read' ? Operation.get : Operation.put
+  return command.name === 'exec' || command.keys?.countAt !== undefined ? Operation.transaction : Operation.other
+}
