@@ -349,8 +349,11 @@ export const Limits = {
   redisReplyBytesMax: 17 * MiB,
   /** Size of the pattern of a Redis scan. A longer one is refused. */
   redisPatternBytesMax: 4096,
-  /** Comparisons of bytes in one LCS, HSCAN or SSCAN. Beyond it, the command fails. */
-  redisComparisonsMax: 8_000_000,
+  /**
+   * Size of the values that one Redis command, transaction or script reads and writes, counted at
+   * each use. Searches count too (redis/keyspace.ts: spend). Beyond it, its further commands fail.
+   */
+  redisWorkBytesMax: 64 * MiB,
   /** Connections of one thread and protocol. Further ones are closed at once. */
   connectionsMax: 10_000,
   /**

@@ -145,6 +145,9 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   zoneBytesMax: undefined,
   memberNameBytesMax: undefined,
   clockOffsetMsMax: 'Clock difference between nodes. Above it, a node warns and uses the time of the others',
+  redisPatternBytesMax: 'Pattern of a Redis scan. A longer one is refused',
+  redisWorkBytesMax:
+    'Values that one Redis command, transaction or script reads and writes, counted at each use. Beyond it: an error',
   movingPartitionsMin: undefined,
   movingPartitionsMax: undefined,
   topologyChangesMax: undefined,

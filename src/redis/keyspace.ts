@@ -19,6 +19,13 @@ export const replyTooLarge = new Refusal(
   `ERR the command would read or return more than ${Limits.redisReplyBytesMax} bytes; ask for less at a time`,
 )
 
+/** A step of `spend` counts like this many bytes of a value. */
+const stepBytes = 8
+
+const tooMuchWork = new Refusal(
+  'ERR the command, transaction or script would keep the server busy for too long; use smaller values or fewer commands',
+)
+
 export class Keyspace {
   readonly nowMs: number
   readonly valueBytesMax: number
@@ -27,6 +34,7 @@ export class Keyspace {
   #changes: Map<string, Content | undefined> | undefined
   #pending: Map<string, Content | undefined> | undefined
   #readBytes = 0
+  #workBytes = 0
   #random: SeededRandom | undefined
 
   constructor(options: KeyspaceOptions) {
@@ -67,7 +75,13 @@ export class Keyspace {
     // One key may be named any number of times.
     this.#readBytes += content?.value.length ?? 0
     if (this.#readBytes > Limits.redisReplyBytesMax) throw replyTooLarge
+    this.#work(content?.value.length ?? 0)
     return content
+  }
+
+  /** Returns 0 if the key never expires, or does not exist. */
+  expiryOf(key: string): number {
+    return this.#find(key)?.expiresAtMs ?? 0
   }
 
   has(key: string): boolean {
@@ -77,6 +91,7 @@ export class Keyspace {
   /** Undefined deletes the key. So does a value that has expired. */
   set(key: string, content: Content | undefined): void {
     if (content !== undefined) this.checkSize(content.value.length)
+    this.#work(content?.value.length ?? 0)
     const isExpired = content !== undefined && content.expiresAtMs !== 0 && content.expiresAtMs <= this.nowMs
     this.#pending ??= new Map()
     this.#pending.set(key, isExpired ? undefined : content)
@@ -86,6 +101,18 @@ export class Keyspace {
   checkSize(bytes: number): void {
     if (bytes <= this.valueBytesMax) return
     throw new Refusal(`ERR the value would have ${bytes} bytes, and the limit is ${this.valueBytesMax} (--value-max)`)
+  }
+
+  /** Counts the steps of a loop that the size of the values does not bound. Call it before or within the loop. */
+  spend(steps: number): void {
+    this.#work(stepBytes * steps)
+  }
+
+  /** All commands share the limit, because nothing else runs on the thread between them. */
+  #work(bytes: number): void {
+    if (bytes === 0) return
+    this.#workBytes += bytes
+    if (this.#workBytes > Limits.redisWorkBytesMax) throw tooMuchWork
   }
 
   get random(): SeededRandom {

@@ -1,30 +1,240 @@
-/** Commands on strings and counters. */
+/** Commands on strings. A plain SET, SETEX or MSET reads nothing, so that it works in available buckets. */
+import { pooledBytes } from '../../base/byte-pool.ts'
+import type { Content } from '../../versions/mutation.ts'
+import { integerOf, syntaxError, wrongArity } from '../arguments.ts'
 import { bytesOf } from '../binary-text.ts'
-import { type DataCommand, oneKey } from '../command.ts'
-import { ok } from '../reply.ts'
+import { type Args, allKeys, type KeyPositions, twoKeys } from '../command.ts'
+import type { Keyspace } from '../keyspace.ts'
+import { ok, Refusal, type Reply } from '../reply.ts'
+import { getTyped, stringContent, typeOf } from '../values.ts'
+import { isTimeForm, positiveExpiryOf, type TimeForm, withExpiry } from './expiry.ts'
+import { commandsOf } from './group.ts'
+import { lcs } from './lcs.ts'
 
-export const stringCommands: readonly DataCommand[] = [
+const getString = (keyspace: Keyspace, key: string): Content | undefined => getTyped(keyspace, key, 'string')
+
+function put(keyspace: Keyspace, key: string, text: string, expiresAtMs = 0): Reply {
+  keyspace.set(key, stringContent(bytesOf(text), expiresAtMs))
+  return ok
+}
+
+type Options = {
+  condition: 'nx' | 'xx' | undefined
+  returnsOld: boolean
+  expiry: TimeForm | 'keepttl' | 'persist' | undefined
+  time: string
+}
+
+/** Parses the options of SET or GETEX. An option may be repeated, but not contradicted. */
+function optionsOf(args: Args, command: 'set' | 'getex'): Options {
+  const options: Options = { condition: undefined, returnsOld: false, expiry: undefined, time: '' }
+  const isSet = command === 'set'
+  for (let at = isSet ? 3 : 2; at < args.length; at++) {
+    const option = args[at]!.toLowerCase()
+    if (isSet && option === 'get') options.returnsOld = true
+    else if (isSet && (option === 'nx' || option === 'xx') && (options.condition ?? option) === option) {
+      options.condition = option
+    } else if ((options.expiry ?? option) !== option) throw syntaxError
+    else if (isSet ? option === 'keepttl' : option === 'persist') options.expiry = isSet ? 'keepttl' : 'persist'
+    else if (isTimeForm(option) && at + 1 < args.length) {
+      options.expiry = option
+      options.time = args[++at]!
+    } else throw syntaxError
+  }
+  return options
+}
+
+function expiryOf(keyspace: Keyspace, args: Args, { expiry, time }: Options): number {
+  return expiry !== undefined && isTimeForm(expiry) ? positiveExpiryOf(keyspace, args, expiry, time) : 0
+}
+
+function set(keyspace: Keyspace, args: Args): Reply {
+  const key = args[1]!
+  if (args.length === 3) return put(keyspace, key, args[2]!)
+  const options = optionsOf(args, 'set')
+  const { condition, returnsOld, expiry } = options
+  const expiresAtMs = expiry === 'keepttl' ? keyspace.get(key)?.expiresAtMs : expiryOf(keyspace, args, options)
+  const old = returnsOld ? (getString(keyspace, key)?.value ?? null) : null
+  if (condition !== undefined && keyspace.has(key) !== (condition === 'xx')) return old
+  put(keyspace, key, args[2]!, expiresAtMs)
+  return returnsOld ? old : ok
+}
+
+function getAndExpire(keyspace: Keyspace, args: Args): Reply {
+  const options = optionsOf(args, 'getex')
+  const held = getString(keyspace, args[1]!)
+  if (held === undefined) return null
+  const expiresAtMs = options.expiry === undefined ? held.expiresAtMs : expiryOf(keyspace, args, options)
+  if (expiresAtMs !== held.expiresAtMs) keyspace.set(args[1]!, withExpiry(held, expiresAtMs))
+  return held.value
+}
+
+function putPairs(keyspace: Keyspace, args: Args): Reply {
+  if (args.length % 2 === 0) throw wrongArity('mset')
+  for (let at = 1; at < args.length; at += 2) put(keyspace, args[at]!, args[at + 1]!)
+  return ok
+}
+
+function putNewPairs(keyspace: Keyspace, args: Args): number {
+  if (args.length % 2 === 0) throw wrongArity('msetnx')
+  for (let at = 1; at < args.length; at += 2) if (keyspace.has(args[at]!)) return 0
+  putPairs(keyspace, args)
+  return 1
+}
+
+/** Writes `text` at `offset`, and fills a gap with zeros. Returns the new size. */
+function overwrite(keyspace: Keyspace, key: string, held: Content | undefined, offset: number, text: string): number {
+  const size = Math.max(held?.value.length ?? 0, offset + text.length)
+  keyspace.checkSize(size)
+  const value = pooledBytes(size)
+  if (held !== undefined) value.set(held.value)
+  value.set(bytesOf(text), offset)
+  keyspace.set(key, stringContent(value, held?.expiresAtMs ?? 0))
+  return size
+}
+
+function setRange(keyspace: Keyspace, args: Args): number {
+  const offset = integerOf(args[2]!)
+  if (offset < 0) throw new Refusal('ERR offset is out of range')
+  const held = getString(keyspace, args[1]!)
+  return args[3] === '' ? (held?.value.length ?? 0) : overwrite(keyspace, args[1]!, held, offset, args[3]!)
+}
+
+function getRange(keyspace: Keyspace, args: Args): Reply {
+  const first = integerOf(args[2]!)
+  const last = integerOf(args[3]!)
+  const value = getString(keyspace, args[1]!)?.value
+  if (value === undefined || (first < 0 && first > last)) return ''
+  const indexOf = (index: number): number => (index < 0 ? Math.max(0, value.length + index) : index)
+  return value.subarray(indexOf(first), indexOf(last) + 1)
+}
+
+const keysOfPairs: KeyPositions = { range: { first: 1, last: -1, step: 2 } }
+const onPairs = { arity: -3, role: 'write', keys: keysOfPairs, syntax: 'key value [key value ...]' } as const
+const onRange = { arity: 4, role: 'read', syntax: 'key start end', run: getRange } as const
+const expirySyntax = 'EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds'
+
+export const stringCommands = commandsOf('string', [
   {
     name: 'get',
-    group: 'string',
     arity: 2,
     role: 'read',
-    keys: oneKey,
     syntax: 'key',
     summary: 'Returns the value of a key.',
-    run: (keyspace, args) => keyspace.get(args[1]!)?.value ?? null,
+    run: (keyspace, args) => getString(keyspace, args[1]!)?.value ?? null,
   },
   {
     name: 'set',
-    group: 'string',
+    arity: -3,
+    role: 'write',
+    syntax: `key value [NX | XX] [GET] [${expirySyntax} | KEEPTTL]`,
+    summary: 'Sets the value of a key.',
+    run: set,
+  },
+  {
+    name: 'setnx',
     arity: 3,
     role: 'write',
-    keys: oneKey,
     syntax: 'key value',
-    summary: 'Sets the value of a key.',
+    summary: 'Sets a key that does not exist.',
+    run: putNewPairs,
+  },
+  {
+    name: 'setex',
+    arity: 4,
+    role: 'write',
+    syntax: 'key seconds value',
+    summary: 'Sets a key with a time to live in seconds.',
+    run: (keyspace, args) => put(keyspace, args[1]!, args[3]!, positiveExpiryOf(keyspace, args, 'ex', args[2]!)),
+  },
+  {
+    name: 'psetex',
+    arity: 4,
+    role: 'write',
+    syntax: 'key milliseconds value',
+    summary: 'Sets a key with a time to live in milliseconds.',
+    run: (keyspace, args) => put(keyspace, args[1]!, args[3]!, positiveExpiryOf(keyspace, args, 'px', args[2]!)),
+  },
+  {
+    name: 'getset',
+    arity: 3,
+    role: 'write',
+    syntax: 'key value',
+    summary: 'Sets a key, and returns its old value.',
+    run: (keyspace, args) => set(keyspace, [...args, 'get']),
+  },
+  {
+    name: 'getdel',
+    arity: 2,
+    role: 'write',
+    syntax: 'key',
+    summary: 'Deletes a key, and returns its value.',
     run: (keyspace, args) => {
-      keyspace.set(args[1]!, { value: bytesOf(args[2]!), contentType: 'application/octet-stream', expiresAtMs: 0 })
-      return ok
+      const held = getString(keyspace, args[1]!)
+      if (held !== undefined) keyspace.set(args[1]!, undefined)
+      return held?.value ?? null
     },
   },
-]
+  {
+    name: 'getex',
+    arity: -2,
+    role: 'write',
+    syntax: `key [${expirySyntax} | PERSIST]`,
+    summary: 'Returns the value of a key, and changes its expiry.',
+    run: getAndExpire,
+  },
+  {
+    name: 'mget',
+    arity: -2,
+    role: 'read',
+    keys: allKeys,
+    acrossSlots: 'read',
+    syntax: 'key [key ...]',
+    summary: 'Returns the values of several keys.',
+    run: (keyspace, args) =>
+      args.slice(1).map((key) => {
+        const held = keyspace.get(key)
+        return held !== undefined && typeOf(held) === 'string' ? held.value : null
+      }),
+  },
+  { ...onPairs, name: 'mset', acrossSlots: 'ok', summary: 'Sets several keys.', run: putPairs },
+  { ...onPairs, name: 'msetnx', summary: 'Sets several keys if none of them exists.', run: putNewPairs },
+  {
+    name: 'append',
+    arity: 3,
+    role: 'write',
+    syntax: 'key value',
+    summary: 'Appends to a string.',
+    run: (keyspace, args) => {
+      const held = getString(keyspace, args[1]!)
+      return overwrite(keyspace, args[1]!, held, held?.value.length ?? 0, args[2]!)
+    },
+  },
+  {
+    name: 'strlen',
+    arity: 2,
+    role: 'read',
+    syntax: 'key',
+    summary: 'Returns the size of a string in bytes.',
+    run: (keyspace, args) => getString(keyspace, args[1]!)?.value.length ?? 0,
+  },
+  { ...onRange, name: 'getrange', summary: 'Returns a part of a string.' },
+  { ...onRange, name: 'substr', summary: 'Is the old name of GETRANGE.' },
+  {
+    name: 'setrange',
+    arity: 4,
+    role: 'write',
+    syntax: 'key offset value',
+    summary: 'Overwrites a part of a string.',
+    run: setRange,
+  },
+  {
+    name: 'lcs',
+    arity: -3,
+    role: 'read',
+    keys: twoKeys,
+    syntax: 'key1 key2 [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN]',
+    summary: 'Returns the longest common subsequence of two strings. It refuses two strings of many kilobytes.',
+    run: lcs,
+  },
+])

@@ -1,0 +1,103 @@
+/**
+ * The stored form of hashes and sets: a JSON object of strings, and a JSON array of strings. Valid
+ * UTF-8 is plain JSON text. Any other byte XX is the lone surrogate `\udcXX`, as in Python's PEP 383.
+ *
+ * `JSON.parse` cannot read the whole value: it would move fields that look like integers to the
+ * front, and build whatever an HTTP client has nested there.
+ */
+import { bytesOf, textOf } from './binary-text.ts'
+import { isUtf8, utf8LengthAt } from './values.ts'
+
+export type CollectionType = 'hash' | 'set'
+
+const brackets = { hash: '{}', set: '[]' } as const
+const quote = 0x22
+const backslash = 0x5c
+const encoder = new TextEncoder()
+
+/** Returns the mark before an item other than the first. The items of a hash alternate between field and value. */
+const separatorOf = (type: CollectionType, index: number): string => (type === 'hash' && index % 2 === 1 ? ':' : ',')
+
+export function encodeHash(hash: ReadonlyMap<string, string>): Uint8Array {
+  const fields: string[] = []
+  for (const [field, value] of hash) fields.push(`${JSON.stringify(field)}:${JSON.stringify(value)}`)
+  return jsonBytesOf(`{${fields.join(',')}}`)
+}
+
+export function encodeSet(members: ReadonlySet<string>): Uint8Array {
+  return jsonBytesOf(JSON.stringify([...members]))
+}
+
+/** `json` is binary text. */
+function jsonBytesOf(json: string): Uint8Array {
+  const bytes = bytesOf(json)
+  if (isUtf8(bytes)) return bytes
+  const escaped = new Uint8Array(6 * bytes.length)
+  let end = 0
+  for (let at = 0; at < bytes.length; ) {
+    const length = utf8LengthAt(bytes, at)
+    for (let left = length; left > 0; left--) escaped[end++] = bytes[at++]!
+    if (length > 0) continue
+    escaped.set(byteEscapes[bytes[at++]! - 0x80]!, end)
+    end += 6
+  }
+  return escaped.slice(0, end)
+}
+
+const byteEscapes = Array.from({ length: 0x80 }, (_, low) => encoder.encode(`\\udc${(0x80 + low).toString(16)}`))
+
+/** Returns the strings of a value in order, as binary text. Returns undefined if it has another form. */
+export function decodeItems(bytes: Uint8Array, type: CollectionType): string[] | undefined {
+  const json = textOf(bytes)
+  const items: string[] = []
+  let at = skipSpace(bytes, 0)
+  if (json[at] !== brackets[type][0]) return undefined
+  for (at = skipSpace(bytes, at + 1); json[at] !== brackets[type][1]; at = skipSpace(bytes, at + 1)) {
+    if (items.length > 0) {
+      if (json[at] !== separatorOf(type, items.length)) return undefined
+      at = skipSpace(bytes, at + 1)
+    }
+    if (bytes[at] !== quote) return undefined
+    const start = ++at
+    let hasEscape = false
+    for (; at < bytes.length && bytes[at] !== quote; at++) {
+      if (bytes[at] !== backslash) continue
+      hasEscape = true
+      at++
+    }
+    const item = hasEscape ? unescaped(json.slice(start, at)) : json.slice(start, at)
+    if (item === undefined) return undefined
+    items.push(item)
+  }
+  const isWhole = skipSpace(bytes, at + 1) === bytes.length && separatorOf(type, items.length) === ','
+  return isWhole ? items : undefined
+}
+
+function skipSpace(bytes: Uint8Array, start: number): number {
+  let at = start
+  while (bytes[at] === 0x20 || bytes[at] === 0x0a || bytes[at] === 0x0d || bytes[at] === 0x09) at++
+  return at
+}
+
+/** Resolves the escapes of a JSON string in binary text. */
+function unescaped(text: string): string | undefined {
+  try {
+    // Afterwards, an escaped "é" would look like the byte E9. So it becomes UTF-8 first.
+    const binary = text.includes('\\u') ? text.replace(escapes, binaryOfEscape) : text
+    const item: string = JSON.parse(`"${binary}"`)
+    return /[\u0100-\uffff]/.test(item) ? undefined : item
+  } catch {
+    return undefined
+  }
+}
+
+/** An escaped backslash, a pair of surrogates, or one code unit outside of ASCII. */
+const escapes = /\\\\|\\ud[89ab][\da-f]{2}\\ud[c-f][\da-f]{2}|\\u(?!00[0-7])[\da-f]{4}/gi
+
+function binaryOfEscape(sequence: string): string {
+  if (sequence.length === 2) return sequence
+  const character: string = JSON.parse(`"${sequence}"`)
+  const code = character.charCodeAt(0)
+  if (code >= 0xdc80 && code <= 0xdcff) return String.fromCharCode(code & 0xff)
+  return character.isWellFormed() ? textOf(encoder.encode(character)) : sequence
+}

@@ -1,0 +1,88 @@
+/** Commands on strings that hold a number. They store it as JSON, like `increment` of the library. */
+import { counterOf, isInRange } from '../../versions/counter.ts'
+import type { Content } from '../../versions/mutation.ts'
+import { bigIntegerOf, notAnInteger } from '../arguments.ts'
+import { bytesOf, textOf } from '../binary-text.ts'
+import type { Args } from '../command.ts'
+import { decimalBytesMax, decimalOf, sumText, zero } from '../decimal.ts'
+import type { Keyspace } from '../keyspace.ts'
+import { Refusal } from '../reply.ts'
+import { getTyped } from '../values.ts'
+import { commandsOf } from './group.ts'
+
+/** Adds two signed 64-bit integers. */
+export function checkedSum(a: bigint, b: bigint): bigint {
+  const sum = a + b
+  if (!isInRange(sum)) throw new Refusal('ERR increment or decrement would overflow')
+  return sum
+}
+
+function numberContent(text: string, held: Content | undefined): Content {
+  return { expiresAtMs: held?.expiresAtMs ?? 0, contentType: 'application/json', value: bytesOf(text) }
+}
+
+function increment(keyspace: Keyspace, key: string, amount: bigint): bigint {
+  const held = getTyped(keyspace, key, 'string')
+  const before = counterOf(held?.value)
+  if (before === undefined) throw notAnInteger
+  const total = checkedSum(before, amount)
+  keyspace.set(key, numberContent(String(total), held))
+  return total
+}
+
+function decrementBy(keyspace: Keyspace, args: Args): bigint {
+  const amount = -bigIntegerOf(args[2]!)
+  if (!isInRange(amount)) throw new Refusal('ERR decrement would overflow')
+  return increment(keyspace, args[1]!, amount)
+}
+
+function incrementByFloat(keyspace: Keyspace, args: Args): string {
+  const held = getTyped(keyspace, args[1]!, 'string')
+  const before = held === undefined ? zero : decimalOf(textOf(held.value.subarray(0, decimalBytesMax + 1)))
+  const total = sumText(before, decimalOf(args[2]!))
+  keyspace.set(args[1]!, numberContent(total, held))
+  return total
+}
+
+export const counterCommands = commandsOf('string', [
+  {
+    name: 'incr',
+    arity: 2,
+    role: 'write',
+    syntax: 'key',
+    summary: 'Adds 1 to an integer.',
+    run: (keyspace, args) => increment(keyspace, args[1]!, 1n),
+  },
+  {
+    name: 'decr',
+    arity: 2,
+    role: 'write',
+    syntax: 'key',
+    summary: 'Subtracts 1 from an integer.',
+    run: (keyspace, args) => increment(keyspace, args[1]!, -1n),
+  },
+  {
+    name: 'incrby',
+    arity: 3,
+    role: 'write',
+    syntax: 'key increment',
+    summary: 'Adds to an integer.',
+    run: (keyspace, args) => increment(keyspace, args[1]!, bigIntegerOf(args[2]!)),
+  },
+  {
+    name: 'decrby',
+    arity: 3,
+    role: 'write',
+    syntax: 'key decrement',
+    summary: 'Subtracts from an integer.',
+    run: decrementBy,
+  },
+  {
+    name: 'incrbyfloat',
+    arity: 3,
+    role: 'write',
+    syntax: 'key increment',
+    summary: 'Adds to a decimal number. The sum is exact to 17 places, and hexadecimal numbers are refused.',
+    run: incrementByFloat,
+  },
+])

@@ -1,0 +1,115 @@
+/** Commands that set and read the expiry of a key. */
+import { isExpiryMs } from '../../base/duration.ts'
+import type { Content } from '../../versions/mutation.ts'
+import { integerOf } from '../arguments.ts'
+import type { Args } from '../command.ts'
+import type { Keyspace } from '../keyspace.ts'
+import { Refusal } from '../reply.ts'
+import { commandsOf, type Entry } from './group.ts'
+
+/** The ways to give an expiry, named like the options of SET. */
+const timeForms = {
+  ex: { unitMs: 1000, isRelative: true },
+  px: { unitMs: 1, isRelative: true },
+  exat: { unitMs: 1000, isRelative: false },
+  pxat: { unitMs: 1, isRelative: false },
+} as const
+
+export type TimeForm = keyof typeof timeForms
+
+export function isTimeForm(option: string): option is TimeForm {
+  return Object.hasOwn(timeForms, option)
+}
+
+const invalidTime = (args: Args): Refusal =>
+  new Refusal(`ERR invalid expire time in '${args[0]!.toLowerCase()}' command`)
+
+function expiryOf({ nowMs }: Keyspace, args: Args, form: TimeForm, time: number): number {
+  const { unitMs, isRelative } = timeForms[form]
+  const atMs = time * unitMs + (isRelative ? nowMs : 0)
+  if (atMs > nowMs ? !isExpiryMs(atMs) : time * unitMs < -(2 ** 63)) throw invalidTime(args)
+  // 0 would mean never.
+  return Math.max(atMs, 1)
+}
+
+/** Parses the expiry of a command like SET, which refuses a time of 0 or less. */
+export function positiveExpiryOf(keyspace: Keyspace, args: Args, form: TimeForm, text: string): number {
+  const time = integerOf(text)
+  if (time <= 0) throw invalidTime(args)
+  return expiryOf(keyspace, args, form, time)
+}
+
+function conditionsOf(args: Args): ReadonlySet<string> {
+  const conditions = new Set<string>()
+  for (const option of args.slice(3)) {
+    if (!/^(?:nx|xx|gt|lt)$/i.test(option)) throw new Refusal(`ERR Unsupported option ${option.slice(0, 128)}`)
+    conditions.add(option.toLowerCase())
+  }
+  if (conditions.has('nx') && conditions.size > 1) {
+    throw new Refusal('ERR NX and XX, GT or LT options at the same time are not compatible')
+  }
+  if (conditions.has('gt') && conditions.has('lt')) {
+    throw new Refusal('ERR GT and LT options at the same time are not compatible')
+  }
+  return conditions
+}
+
+function expire(keyspace: Keyspace, args: Args, form: TimeForm): number {
+  const conditions = conditionsOf(args)
+  const expiresAtMs = expiryOf(keyspace, args, form, integerOf(args[2]!))
+  const held = keyspace.get(args[1]!)
+  if (held === undefined || conditions.has(held.expiresAtMs === 0 ? 'xx' : 'nx')) return 0
+  const heldMs = held.expiresAtMs || Infinity
+  if ((conditions.has('gt') && expiresAtMs <= heldMs) || (conditions.has('lt') && expiresAtMs >= heldMs)) return 0
+  keyspace.set(args[1]!, withExpiry(held, expiresAtMs))
+  return 1
+}
+
+export function withExpiry({ contentType, value }: Content, expiresAtMs: number): Content {
+  return { expiresAtMs, contentType, value }
+}
+
+function persist(keyspace: Keyspace, args: Args): number {
+  const held = keyspace.get(args[1]!)
+  if (held === undefined || held.expiresAtMs === 0) return 0
+  keyspace.set(args[1]!, withExpiry(held, 0))
+  return 1
+}
+
+function timeOf(keyspace: Keyspace, key: string, form: TimeForm): number {
+  const held = keyspace.get(key)
+  if (held === undefined) return -2
+  if (held.expiresAtMs === 0) return -1
+  const { unitMs, isRelative } = timeForms[form]
+  return Math.round(Math.max(0, held.expiresAtMs - (isRelative ? keyspace.nowMs : 0)) / unitMs)
+}
+
+const setter = (name: string, form: TimeForm, time: string, summary: string): Entry => ({
+  name,
+  arity: -3,
+  role: 'write',
+  syntax: `key ${time} [NX | XX | GT | LT]`,
+  summary: `${summary} A time after the year 2286 is refused.`,
+  run: (keyspace, args) => expire(keyspace, args, form),
+})
+
+const getter = (name: string, form: TimeForm, summary: string): Entry => ({
+  name,
+  arity: 2,
+  role: 'read',
+  syntax: 'key',
+  summary,
+  run: (keyspace, args) => timeOf(keyspace, args[1]!, form),
+})
+
+export const expiryCommands = commandsOf('generic', [
+  setter('expire', 'ex', 'seconds', 'Sets the time to live of a key in seconds.'),
+  setter('pexpire', 'px', 'milliseconds', 'Sets the time to live of a key in milliseconds.'),
+  setter('expireat', 'exat', 'unix-time-seconds', 'Sets the expiry of a key in seconds since 1970.'),
+  setter('pexpireat', 'pxat', 'unix-time-milliseconds', 'Sets the expiry of a key in milliseconds since 1970.'),
+  getter('ttl', 'ex', 'Returns the time to live of a key in seconds.'),
+  getter('pttl', 'px', 'Returns the time to live of a key in milliseconds.'),
+  getter('expiretime', 'exat', 'Returns the expiry of a key in seconds since 1970.'),
+  getter('pexpiretime', 'pxat', 'Returns the expiry of a key in milliseconds since 1970.'),
+  { name: 'persist', arity: 2, role: 'write', syntax: 'key', summary: 'Removes the expiry of a key.', run: persist },
+])

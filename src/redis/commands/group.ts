@@ -1,0 +1,19 @@
+/** Shortens the declarations of data commands. */
+import { type CommandGroup, type DataCommand, type KeyPositions, oneKey } from '../command.ts'
+
+export type Entry = Omit<DataCommand, 'group' | 'keys'> & { readonly keys?: KeyPositions }
+
+/** Returns the commands of a group. Without `keys`, the first argument is the only key. */
+export function commandsOf(group: CommandGroup, entries: readonly Entry[]): readonly DataCommand[] {
+  return entries.map(({ name, arity, role, keys = oneKey, syntax, summary, run, acrossSlots }) => ({
+    name,
+    group,
+    arity,
+    role,
+    keys,
+    syntax,
+    summary,
+    run,
+    ...(acrossSlots && { acrossSlots }),
+  }))
+}

@@ -1,0 +1,157 @@
+/** Commands on hashes. Fields keep the order in which they were added. */
+import { bigIntegerOf, syntaxError, wrongArity } from '../arguments.ts'
+import { encodeHash } from '../collection-json.ts'
+import type { Args } from '../command.ts'
+import { decimalOf, sumText } from '../decimal.ts'
+import type { Keyspace } from '../keyspace.ts'
+import { mapOf, ok, Refusal, type Reply } from '../reply.ts'
+import { itemsAt, putCollection, sampleCountOf, sampleOf, scan } from './collections.ts'
+import { checkedSum } from './counters.ts'
+import { commandsOf, type Entry } from './group.ts'
+
+type Hash = Map<string, string>
+
+function hashAt(keyspace: Keyspace, key: string): Hash {
+  const items = itemsAt(keyspace, key, 'hash')
+  const hash: Hash = new Map()
+  for (let at = 0; at < items.length; at += 2) hash.set(items[at]!, items[at + 1]!)
+  return hash
+}
+
+function putHash(keyspace: Keyspace, key: string, hash: Hash): void {
+  putCollection(keyspace, key, 'hash', hash.size === 0 ? undefined : encodeHash(hash), keyspace.expiryOf(key))
+}
+
+/** Returns the number of new fields. */
+function setFields(keyspace: Keyspace, args: Args): number {
+  if (args.length % 2 === 1) throw wrongArity(args[0]!.toLowerCase())
+  const hash = hashAt(keyspace, args[1]!)
+  const before = hash.size
+  for (let at = 2; at < args.length; at += 2) hash.set(args[at]!, args[at + 1]!)
+  putHash(keyspace, args[1]!, hash)
+  return hash.size - before
+}
+
+function setNewField(keyspace: Keyspace, args: Args): number {
+  const hash = hashAt(keyspace, args[1]!)
+  if (hash.has(args[2]!)) return 0
+  putHash(keyspace, args[1]!, hash.set(args[2]!, args[3]!))
+  return 1
+}
+
+function deleteFields(keyspace: Keyspace, args: Args): number {
+  const hash = hashAt(keyspace, args[1]!)
+  const count = args.slice(2).filter((field) => hash.delete(field)).length
+  if (count > 0) putHash(keyspace, args[1]!, hash)
+  return count
+}
+
+function increment(keyspace: Keyspace, args: Args): bigint {
+  const amount = bigIntegerOf(args[3]!)
+  const hash = hashAt(keyspace, args[1]!)
+  const before = bigIntegerOf(hash.get(args[2]!) ?? '0', new Refusal('ERR hash value is not an integer'))
+  const total = checkedSum(before, amount)
+  putHash(keyspace, args[1]!, hash.set(args[2]!, String(total)))
+  return total
+}
+
+function incrementByFloat(keyspace: Keyspace, args: Args): string {
+  const amount = decimalOf(args[3]!)
+  if (amount === 'infinite') throw new Refusal('ERR value is NaN or Infinity')
+  const hash = hashAt(keyspace, args[1]!)
+  const total = sumText(decimalOf(hash.get(args[2]!) ?? '0', new Refusal('ERR hash value is not a float')), amount)
+  putHash(keyspace, args[1]!, hash.set(args[2]!, total))
+  return total
+}
+
+function randomFields(keyspace: Keyspace, args: Args): Reply {
+  const count = args.length === 2 ? 1 : sampleCountOf(args[2]!)
+  const hasValues = args.length > 3
+  if (args.length > 4 || (hasValues && args[3]!.toLowerCase() !== 'withvalues')) throw syntaxError
+  if (hasValues && Math.abs(count) > 2 ** 62) throw new Refusal('ERR value is out of range')
+  const hash = hashAt(keyspace, args[1]!)
+  const fields = sampleOf(keyspace, [...hash.keys()], count)
+  if (args.length === 2) return fields[0] ?? null
+  return hasValues ? { type: 'pairs', items: fields.flatMap((field) => [field, hash.get(field)!]) } : fields
+}
+
+function reader(
+  name: string,
+  arity: number,
+  syntax: string,
+  summary: string,
+  read: (hash: Hash, args: Args) => Reply,
+): Entry {
+  return { name, arity, role: 'read', syntax, summary, run: (keyspace, args) => read(hashAt(keyspace, args[1]!), args) }
+}
+
+const onPairs = { arity: -4, role: 'write', syntax: 'key field value [field value ...]' } as const
+const onNumber = { arity: 4, role: 'write', syntax: 'key field increment' } as const
+
+export const hashCommands = commandsOf('hash', [
+  { ...onPairs, name: 'hset', summary: 'Sets fields of a hash.', run: setFields },
+  {
+    ...onPairs,
+    name: 'hmset',
+    summary: 'Is the old form of HSET.',
+    run: (keyspace, args) => {
+      setFields(keyspace, args)
+      return ok
+    },
+  },
+  {
+    name: 'hsetnx',
+    arity: 4,
+    role: 'write',
+    syntax: 'key field value',
+    summary: 'Sets a field that does not exist.',
+    run: setNewField,
+  },
+  {
+    name: 'hdel',
+    arity: -3,
+    role: 'write',
+    syntax: 'key field [field ...]',
+    summary: 'Deletes fields, and the key with the last one.',
+    run: deleteFields,
+  },
+  { ...onNumber, name: 'hincrby', summary: 'Adds to the integer in a field.', run: increment },
+  {
+    ...onNumber,
+    name: 'hincrbyfloat',
+    summary: 'Adds to the decimal number in a field. It calculates like INCRBYFLOAT.',
+    run: incrementByFloat,
+  },
+  reader('hget', 3, 'key field', 'Returns the value of a field.', (hash, args) => hash.get(args[2]!) ?? null),
+  reader('hmget', -3, 'key field [field ...]', 'Returns the values of several fields.', (hash, args) =>
+    args.slice(2).map((field) => hash.get(field) ?? null),
+  ),
+  reader('hexists', 3, 'key field', 'Returns whether a field exists.', (hash, args) => Number(hash.has(args[2]!))),
+  reader(
+    'hstrlen',
+    3,
+    'key field',
+    "Returns the size of a field's value.",
+    (hash, args) => hash.get(args[2]!)?.length ?? 0,
+  ),
+  reader('hlen', 2, 'key', 'Returns the number of fields.', (hash) => hash.size),
+  reader('hkeys', 2, 'key', 'Returns all fields.', (hash) => [...hash.keys()]),
+  reader('hvals', 2, 'key', 'Returns the values of all fields.', (hash) => [...hash.values()]),
+  reader('hgetall', 2, 'key', 'Returns all fields with their values.', (hash) => mapOf([...hash].flat())),
+  {
+    name: 'hrandfield',
+    arity: -2,
+    role: 'read',
+    syntax: 'key [count [WITHVALUES]]',
+    summary: 'Returns random fields.',
+    run: randomFields,
+  },
+  {
+    name: 'hscan',
+    arity: -3,
+    role: 'read',
+    syntax: 'key cursor [MATCH pattern] [COUNT count] [NOVALUES]',
+    summary: 'Returns the fields that match a pattern. The first call returns all of them.',
+    run: (keyspace, args) => scan(keyspace, args, 'hash'),
+  },
+])
