@@ -509,7 +509,7 @@ const commonFields = /^(Date|Connection|Keep-Alive|Cache-Control|Sunwise-Request
 const started = /^sunwise \S+ ready nodes=\d+ http=(\S+) .*\bpid=(\d+)$/m
 
 /** The ports on the pages. A recording replaces them with consecutive free ports. */
-const documentedPorts = [7070, 7071, 7072, 7073]
+const documentedPorts = [7070, 7071, 7072, 7073, 6379, 6380, 6381]
 const portsTried = 100
 
 async function freePorts(): Promise<readonly number[]> {
@@ -523,9 +523,13 @@ async function freePorts(): Promise<readonly number[]> {
 }
 
 /** Starts the cluster of `npm start` in `directory`. */
-async function startCluster(directory: string, port: number): Promise<{ child: ChildProcess; line: string }> {
-  const words = npmStart()
-  const child = spawn(process.execPath, [program, ...words, '--http', `127.0.0.1:${port}`, '--memory', '128mb'], {
+async function startCluster(
+  directory: string,
+  ports: readonly number[],
+): Promise<{ child: ChildProcess; line: string }> {
+  const [http, redis] = [7070, 6379].map((port) => `127.0.0.1:${ports[documentedPorts.indexOf(port)]}`)
+  const words = [...npmStart(), `--http=${http}`, `--redis=${redis}`, '--memory=128mb']
+  const child = spawn(process.execPath, [program, ...words], {
     cwd: directory,
     env: cleanEnvironment(),
     stdio: ['ignore', 'pipe', 'ignore'],
@@ -538,7 +542,7 @@ async function startCluster(directory: string, port: number): Promise<{ child: C
     })
     child.on('exit', (code) => reject(new Error(`The cluster ended with ${code} before it was ready`)))
   })
-  await untilAtRest(`http://127.0.0.1:${port}`)
+  await untilAtRest(`http://${http}`)
   return { child, line }
 }
 
@@ -614,7 +618,7 @@ export async function recordSession(commands: readonly string[]): Promise<{ read
   try {
     // curl prints a progress meter when its output is not a terminal.
     writeFileSync(join(directory, '.curlrc'), 'silent\nshow-error\n')
-    const { child, line } = await startCluster(directory, ports[0]!)
+    const { child, line } = await startCluster(directory, ports)
     try {
       // The pages call the program by its name.
       const sunwise = `sunwise() { node ${join(root, 'src', 'main.ts')} "$@"; }`

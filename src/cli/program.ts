@@ -25,6 +25,7 @@ export type Machinery = {
 const serverSettings = [
   'dataDir',
   'http',
+  'redis',
   'tlsCert',
   'tlsKey',
   'behindTlsProxy',

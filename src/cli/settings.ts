@@ -26,6 +26,7 @@ export type OutputFormat = 'text' | 'json'
 export type SettingValues = {
   readonly dataDir: string
   readonly http: Address
+  readonly redis: Address
   readonly tlsCert: string
   readonly tlsKey: string
   readonly behindTlsProxy: boolean
@@ -86,6 +87,9 @@ export type Setting<Value> = {
   /** Whether the text is a comma-separated list. A file may then have an array. */
   readonly isList?: true
 }
+
+/** The port that Redis clients use unless they are given another. */
+export const redisPortDefault = 6379
 
 const oneOf =
   <Choice extends string>(...choices: readonly Choice[]) =>
@@ -157,6 +161,15 @@ export const SettingTable: { readonly [Name in SettingName]: Setting<SettingValu
     fallback: '127.0.0.1:7070',
     parse: (text) => parseAddress(text, 7070),
   },
+  redis: {
+    flag: '--redis',
+    argument: '<host:port>',
+    env: 'SUNWISE_REDIS',
+    help: 'address for Redis clients. Without it, start serves none, and dev takes 6379 or the next free port',
+    expected: 'host:port, with a port from 0 to 65535',
+    fallback: undefined,
+    parse: (text) => parseAddress(text, redisPortDefault),
+  },
   tlsCert: {
     flag: '--tls-cert',
     argument: '<file>',
@@ -179,7 +192,7 @@ export const SettingTable: { readonly [Name in SettingName]: Setting<SettingValu
     flag: '--behind-tls-proxy',
     argument: undefined,
     env: 'SUNWISE_BEHIND_TLS_PROXY',
-    help: 'a proxy ends TLS for clients, so --http needs users but no certificate',
+    help: 'a proxy ends TLS for clients, so the server needs users but no certificate',
     expected: 'true or false',
     fallback: 'false',
     parse: parseBoolean,
@@ -524,7 +537,7 @@ export type SettingOrigin = 'flag' | 'environment' | 'file' | 'default'
 
 /** The values of all settings. A value is undefined if it was not given and has no default. */
 export type ResolvedSettings = {
-  readonly values: Partial<SettingValues> & Omit<SettingValues, 'dataDir' | 'peer' | 'weight'>
+  readonly values: Partial<SettingValues> & Omit<SettingValues, 'dataDir' | 'redis' | 'peer' | 'weight'>
   readonly origins: Readonly<Record<SettingName, SettingOrigin>>
   readonly warnings: readonly string[]
 }

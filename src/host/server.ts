@@ -123,7 +123,7 @@ export async function startListeningNode(
   // Binds each port exclusively first. With SO_REUSEPORT alone, a second process could share the
   // port and silently receive half of the requests.
   const listeners = await probeBinds(listenersOf<ServerOptions['http']>(options))
-  const redis = listeners.find(({ protocol }) => protocol !== 'http')
+  const redis = listeners.find(({ protocol }) => protocol === 'redis')
   // Commands reach a node over HTTP.
   const { host, port } = listeners.find(({ protocol }) => protocol === 'http')!
   const config = configOf(options)

@@ -529,6 +529,7 @@ test('start prints one ready line, drains on the first signal and exits on the s
   assert.deepEqual(options, {
     directory: './d',
     http: { host: '::1', port: 0 },
+    redis: undefined,
     shards: 2,
     memoryBytes: 512 * 1024 ** 2,
     durability: 'os',
@@ -666,6 +667,8 @@ test('dev has a default data directory and prints how to use the store', async (
     terminal.errorText,
     /curl -X PUT --data-binary 'hello' http:\/\/127\.0\.0\.1:4321\/v1\/kv\/default\/greeting/,
   )
+  assert.match(terminal.errorText, /redis +redis-cli -u redis:\/\/127\.0\.0\.1:4322 set greeting hello\n/)
+  assert.match(terminal.output, /:4321 redis=redis:\/\/127\.0\.0\.1:4322 data=/)
   assert.equal(terminal.output.split('\n').length, 2, 'stdout holds the ready line only')
   terminal.signal('SIGINT')
   await until('the server drains', () => fake.calls.includes('drain 10000'))
@@ -680,7 +683,12 @@ test('dev with TLS prints examples that trust the authority beside the certifica
   writeFileSync(ca!, '')
   const running = runCommandLine(['dev', '--tls-cert', cert!, '--tls-key', key!], terminal, fakeStart(fake))
   await until('the command explains how to use the store', () => terminal.errorText.includes('Ctrl-C'))
-  for (const hint of [`curl --cacert ${ca} -X PUT`, `curl --cacert ${ca} -i https://`, `:4321 --ca ${ca} &&`])
+  for (const hint of [
+    `curl --cacert ${ca} -X PUT`,
+    `curl --cacert ${ca} -i https://`,
+    `:4321 --ca ${ca} &&`,
+    `redis-cli -u rediss://127.0.0.1:4322 --cacert ${ca} set`,
+  ])
     assert.ok(terminal.errorText.includes(hint), terminal.errorText)
   terminal.signal('SIGINT')
   await until('the server drains', () => fake.calls.includes('drain 10000'))
@@ -698,6 +706,7 @@ test('dev --nodes refuses invalid options before it starts a server', async () =
     [['--nodes', '2', '--peer', '127.0.0.1:0'], /cannot be combined with --peer, --join/],
     [['--nodes', '2', '--zone', 'a'], /cannot be combined with --peer, --join/],
     [['--nodes', '3', '--http', '127.0.0.1:65534'], /does not leave 3 consecutive ports/],
+    [['--nodes', '3', '--redis', '65535'], /--redis 127.0.0.1:65535 does not leave 3 consecutive ports/],
     [['--nodes', '2', '--data-dir', directory], /has more nodes than 2/],
   ]
   for (const [words, why] of refused) {

@@ -9,6 +9,7 @@ import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { decodePeerPorts } from '../../src/cli/node/dev-ports.ts'
+import { RespClient } from '../support/redis.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { program, TestProcess } from '../support/test-process.ts'
 import { until, within } from '../support/wait.ts'
@@ -16,7 +17,13 @@ import { type HttpResponse, pathOf, requestAt } from './server-process.ts'
 
 const directory = temporaryDirectory()
 
-type DevNode = { readonly name: string; readonly http: string; readonly peer: string; readonly pid: number }
+type DevNode = {
+  readonly name: string
+  readonly http: string
+  readonly redis: string
+  readonly peer: string
+  readonly pid: number
+}
 
 function isRunning(pid: number): boolean {
   try {
@@ -103,6 +110,12 @@ test('dev --nodes: all nodes stop together and restart with the same data and po
   )
   await dev.write(0, 'first', 'through n1')
   await dev.check('first', 'through n1')
+  const [first, second] = await Promise.all(
+    dev.nodes.map(({ redis }) => RespClient.connect(Number(new URL(redis).port))),
+  )
+  await first!.call('SET', 'key', 'through Redis')
+  assert.equal(await second!.call('GET', 'key'), 'through Redis')
+  for (const client of [first!, second!]) client.close()
   assert.equal((await dev.stop()).code, 0, dev.stderr)
   assert.deepEqual(
     dev.nodes.map(({ pid }) => isRunning(pid)),

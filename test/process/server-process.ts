@@ -10,6 +10,9 @@ import { until, within } from '../support/wait.ts'
 export type Ready = {
   readonly http: string
   readonly port: number
+  /** The URL and the port for Redis clients, if the server has `--redis`. */
+  readonly redis?: string
+  readonly redisPort?: number
   readonly pid: number
   readonly shards: number
   readonly nodeId: string
@@ -38,6 +41,9 @@ export type StartOptions = {
   /** Maximum number of file descriptors of the process. */
   readonly descriptorsMax?: number
 }
+
+/** Flags that give a server a free port for Redis clients. */
+export const redisFlags = ['--redis', '127.0.0.1:0'] as const
 
 /** A child process that runs the server, ready or not. */
 export class ServerProcess extends TestProcess {
@@ -80,6 +86,13 @@ export class ServerProcess extends TestProcess {
       this.#ready = JSON.parse(this.stdout.slice(0, end)) as Ready
     }
     return this.#ready
+  }
+
+  /** Throws if the server was started without `--redis`. */
+  get redisPort(): number {
+    const { redisPort } = this.ready
+    if (redisPort === undefined) throw new Error('The server has no Redis port: start it with `redisFlags`')
+    return redisPort
   }
 
   /** Waits for the ready line. Returns false if the process ends before. */

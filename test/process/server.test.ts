@@ -4,6 +4,7 @@ import { readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { Agent, request } from 'node:http'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { RespClient } from '../support/redis.ts'
 import { temporaryPath } from '../support/temporary-directory.ts'
 import type { ProcessExit } from '../support/test-process.ts'
 import { until } from '../support/wait.ts'
@@ -147,6 +148,21 @@ test('A non-loopback address is refused without --insecure (slow)', { timeout: 1
   assert.equal(failureOf(ending).code, 'ADDRESS_REFUSED')
   await using insecure = await ServerProcess.start(directory, { flags: ['--http', '0.0.0.0:0', '--insecure'] })
   assert.equal((await insecure.request('PUT', pathOf('key'), 'value')).status, 204)
+})
+
+test('--redis serves the bucket strong, with the same rules for its address as --http (slow)', async () => {
+  const directory = temporaryPath()
+  await using refused = new ServerProcess(directory, { flags: ['--redis', '0.0.0.0:0'] })
+  assert.equal(failureOf(await refused.end()).code, 'ADDRESS_REFUSED')
+  await using server = await ServerProcess.start(directory, { env: { SUNWISE_REDIS: '127.0.0.1:0' } })
+  assert.equal(server.ready.redis, `redis://127.0.0.1:${server.redisPort}`)
+  const client = await RespClient.connect(server.redisPort)
+  await client.call('SET', 'greeting', 'hello')
+  client.close()
+  assert.equal((await server.request('GET', '/v1/kv/strong/greeting')).body.toString(), 'hello')
+  assert.match((await server.request('GET', '/metrics')).body.toString(), /requests_total\{protocol="redis".*\} 1\n/)
+  await using second = new ServerProcess(temporaryPath(), { flags: ['--redis', `127.0.0.1:${server.redisPort}`] })
+  assert.equal(failureOf(await second.end()).code, 'ADDRESS_IN_USE')
 })
 
 test('Changing --shards keeps every key, delete, content type and expiry (slow)', { timeout: 240_000 }, async () => {

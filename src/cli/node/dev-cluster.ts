@@ -20,10 +20,18 @@ import { version } from '../../host/version.ts'
 import { type CommandContext, integerFrom, parsedOption } from '../command-context.ts'
 import { directoryClient } from '../directory-client.ts'
 import type { ExitCode } from '../failure.ts'
-import { formatAddress } from '../quantity.ts'
+import { type Address, formatAddress } from '../quantity.ts'
 import { type SettingName, SettingTable } from '../settings.ts'
 import { printLine } from '../terminal.ts'
-import { devNodesMax, freePort, peerHost, readPeerPorts, writePeerPorts } from './dev-ports.ts'
+import {
+  consecutiveAddresses,
+  devNodesMax,
+  devRedisAddresses,
+  freePort,
+  peerHost,
+  readPeerPorts,
+  writePeerPorts,
+} from './dev-ports.ts'
 import { DevProcess, type NodeReady } from './dev-process.ts'
 import { eventOfLine, logWriter } from './log-lines.ts'
 import { printExamples, printsJson } from './start-command.ts'
@@ -47,7 +55,7 @@ export function devNodesOf(context: CommandContext): number {
 }
 
 /** Settings that differ between the nodes. */
-const ownSettings: readonly SettingName[] = ['dataDir', 'name', 'http', 'peer', 'join', 'output', 'logFormat']
+const ownSettings: readonly SettingName[] = ['dataDir', 'name', 'http', 'redis', 'peer', 'join', 'output', 'logFormat']
 
 /** Returns the command-line options that all nodes share. They inherit the environment anyway. */
 function commonWords({ options, settings }: CommandContext, count: number): string[] {
@@ -64,7 +72,7 @@ function commonWords({ options, settings }: CommandContext, count: number): stri
 }
 
 function checkSettings({ settings }: CommandContext, count: number): void {
-  const { peer, advertise, name, zone, staged, replaces, http, dataDir } = settings
+  const { peer, advertise, name, zone, staged, replaces, dataDir } = settings
   const isOwn = settings.join.length > 0 || staged || [advertise, name, zone, replaces].some((text) => text !== '')
   if (peer !== undefined || isOwn)
     throw new SunwiseError(
@@ -72,11 +80,14 @@ function checkSettings({ settings }: CommandContext, count: number): void {
       '--nodes cannot be combined with --peer, --join, --staged, --replaces, --advertise, --name or --zone: ' +
         'use "sunwise start" for those',
     )
-  if (http.port !== 0 && http.port + count - 1 > 65_535)
+  for (const protocol of ['http', 'redis'] as const) {
+    const address = settings[protocol]
+    if (address === undefined || address.port + count - 1 <= 65_535) continue
     throw new SunwiseError(
       'BAD_CONFIG',
-      `--http ${formatAddress(http)} does not leave ${count} consecutive ports; choose a lower port`,
+      `--${protocol} ${formatAddress(address)} does not leave ${count} consecutive ports; choose a lower port`,
     )
+  }
   if (existsSync(join(dataDir!, nameOf(count))))
     throw new SunwiseError(
       'BAD_CONFIG',
@@ -85,6 +96,8 @@ function checkSettings({ settings }: CommandContext, count: number): void {
 }
 
 const nameOf = (index: number): string => `n${index + 1}`
+
+const portOf = (address: string): number => Number(address.slice(address.lastIndexOf(':') + 1))
 
 class DevCluster {
   readonly #context: CommandContext
@@ -96,8 +109,8 @@ class DevCluster {
   readonly #ports: (number | undefined)[]
   /** Running nodes by index. */
   readonly #nodes: (DevProcess | undefined)[] = []
-  /** First HTTP port of each node. It keeps the port after a restart. */
-  readonly #httpPorts: (number | undefined)[] = []
+  /** Addresses for clients, by node. A node keeps its first ports after a restart. */
+  readonly #addresses: Record<'http' | 'redis', Address[]> = { http: [], redis: [] }
   /** Number of early exits in a row, by node. */
   readonly #ends: number[] = []
   readonly #restarts = new Set<NodeJS.Timeout>()
@@ -127,6 +140,8 @@ class DevCluster {
    */
   async start(count: number): Promise<readonly NodeReady[] | undefined> {
     const ports = await this.#settledPorts(count)
+    this.#addresses.http = consecutiveAddresses(this.#context.settings.http, count)
+    this.#addresses.redis = await devRedisAddresses(this.#context.settings, count)
     if (this.#isStopping) return undefined
     this.#ports[0] = ports[0]!
     writePeerPorts(this.#directory, this.#ports)
@@ -244,12 +259,12 @@ class DevCluster {
   }
 
   #spawn(index: number, peerPort: number, seeds: string): DevProcess {
-    const { host, port } = this.#context.settings.http
     const name = nameOf(index)
     const own = [
       `--data-dir=${join(this.#directory, name)}`,
       `--name=${name}`,
-      `--http=${formatAddress({ host, port: this.#httpPorts[index] ?? (port === 0 ? 0 : port + index) })}`,
+      `--http=${formatAddress(this.#addresses.http[index]!)}`,
+      `--redis=${formatAddress(this.#addresses.redis[index]!)}`,
       `--peer=${formatAddress({ host: peerHost, port: peerPort })}`,
       `--join=${seeds}`,
     ]
@@ -277,8 +292,11 @@ class DevCluster {
 
   #keepPort(index: number, ready: NodeReady | undefined): void {
     if (ready === undefined) return
-    this.#httpPorts[index] = Number(new URL(ready.http).port)
-    this.#ports[index] = Number(ready.peer.slice(ready.peer.lastIndexOf(':') + 1))
+    for (const protocol of ['http', 'redis'] as const) {
+      const addresses = this.#addresses[protocol]
+      addresses[index] = { host: addresses[index]!.host, port: portOf(ready[protocol]) }
+    }
+    this.#ports[index] = portOf(ready.peer)
     try {
       writePeerPorts(this.#directory, this.#ports)
     } catch (error) {
@@ -332,7 +350,8 @@ function readyLine(context: CommandContext, nodes: readonly NodeReady[]): string
     return JSON.stringify({ event: 'ready', version, nodes: named, dataDir: settings.dataDir, pid })
   }
   const http = nodes.map((node) => node.http).join(',')
-  return `sunwise ${version} ready nodes=${nodes.length} http=${http} data=${settings.dataDir} pid=${pid}`
+  const redis = nodes.map((node) => node.redis).join(',')
+  return `sunwise ${version} ready nodes=${nodes.length} http=${http} redis=${redis} data=${settings.dataDir} pid=${pid}`
 }
 
 /** Runs a cluster of `count` nodes until it is stopped or fails. */
@@ -357,7 +376,7 @@ export async function devClusterCommand(context: CommandContext, count: number):
     const nodes = await cluster.start(count)
     if (nodes !== undefined) {
       printLine(terminal.stdout, readyLine(context, nodes))
-      printExamples(context, nodes[0]!.http, nodes.at(-1)!.http)
+      printExamples(context, nodes[0]!.http, nodes.at(-1)!.http, nodes[0]!.redis)
     }
     return (await cluster.ended()) ? 0 : 1
   } finally {

@@ -1,5 +1,6 @@
 /**
- * Stores the peer ports of `dev --nodes`, so that the nodes find each other again after a restart.
+ * Chooses the ports of `dev`. Stores the peer ports of `dev --nodes`, so that the nodes find each
+ * other again after a restart.
  *
  *   <data directory>/dev.json    { "version": 1, "peerPorts": [40117, 40121, null] }
  *
@@ -11,6 +12,8 @@
 import { existsSync, readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
+import type { Address } from '../quantity.ts'
+import { type ResolvedSettings, redisPortDefault } from '../settings.ts'
 
 /** Maximum number of nodes. They all share the memory and processors of this machine. */
 export const devNodesMax = 9
@@ -79,4 +82,31 @@ export function freePort(wanted = 0): Promise<number | undefined> {
       server.close(() => resolve(port))
     })
   })
+}
+
+/** Returns the addresses of `count` nodes, with ports in a row. Port 0 stays 0. */
+export function consecutiveAddresses({ host, port }: Address, count: number): Address[] {
+  return Array.from({ length: count }, (_, index) => ({ host, port: port === 0 ? 0 : port + index }))
+}
+
+/** How far beyond its default `dev` looks for a Redis port. After that, the system chooses one. */
+const redisPortsTried = 100
+
+/**
+ * Returns the Redis addresses of `count` nodes. Without `--redis`, they are on loopback and skip
+ * ports in use, because a developer's machine often runs Redis too.
+ */
+export async function devRedisAddresses(
+  { http, redis }: Pick<ResolvedSettings['values'], 'http' | 'redis'>,
+  count: number,
+): Promise<Address[]> {
+  if (redis !== undefined) return consecutiveAddresses(redis, count)
+  const httpPorts = consecutiveAddresses(http, count).map(({ port }) => port)
+  const ports: number[] = []
+  // If the system chooses the HTTP ports, several clusters may start at once and compete for ports.
+  const end = http.port === 0 ? 0 : redisPortDefault + redisPortsTried
+  for (let port = redisPortDefault; port < end && ports.length < count; port++) {
+    if (!httpPorts.includes(port) && (await freePort(port)) !== undefined) ports.push(port)
+  }
+  return httpPorts.map((_, index) => ({ host: peerHost, port: ports[index] ?? 0 }))
 }

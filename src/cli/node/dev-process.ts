@@ -12,6 +12,7 @@ import type { Readable } from 'node:stream'
 /** The content of the node's ready line. */
 export type NodeReady = {
   readonly http: string
+  readonly redis: string
   readonly peer: string
   readonly nodeId: string
   readonly dataDir: string
@@ -39,9 +40,9 @@ export function takeLines(stream: Readable, take: (line: string) => void): void 
 
 function readyOf(line: string): NodeReady | undefined {
   try {
-    const { event, http, peer, nodeId, dataDir, pid } = JSON.parse(line) as Record<string, unknown>
+    const { event, http, redis, peer, nodeId, dataDir, pid } = JSON.parse(line) as Record<string, unknown>
     if (event !== 'ready' || typeof http !== 'string' || typeof peer !== 'string') return undefined
-    return { http, peer, nodeId: String(nodeId), dataDir: String(dataDir), pid: Number(pid) }
+    return { http, redis: String(redis), peer, nodeId: String(nodeId), dataDir: String(dataDir), pid: Number(pid) }
   } catch {
     return undefined
   }

@@ -25,6 +25,7 @@ import { HostClock } from '../../host/os/clock.ts'
 import { machineMemoryBytes } from '../../host/os/machine-memory.ts'
 import { existingParent } from '../../host/os/make-directory.ts'
 import { isLoopback } from '../../server/address.ts'
+import { listenersOf, type ProtocolName } from '../../server/protocols.ts'
 import { type CommandContext, tlsFilesOf } from '../command-context.ts'
 import type { ExitCode } from '../failure.ts'
 import { type Address, formatAddress, formatBytes, formatCount } from '../quantity.ts'
@@ -181,11 +182,18 @@ function checkSpace(directory: string): Verdict {
   return { check, state: 'ok', detail: formatBytes(bytes) }
 }
 
-async function checkAddress({ http: address, tls }: Examined): Promise<Verdict> {
-  const verdict = await checkPort(address)
-  const node = verdict.state === 'warning' ? await nodeAt(address, tls !== undefined) : undefined
-  if (node === undefined) return verdict
-  return { check: verdict.check, state: 'ok', detail: `${formatAddress(address)} is served by ${node}` }
+/** Only HTTP says which node listens. The same node is assumed to have the other ports in use. */
+async function checkAddresses(settings: Examined): Promise<Verdict[]> {
+  const verdicts: Verdict[] = []
+  let node: string | undefined
+  for (const { protocol, ...address } of listenersOf<Address>(settings)) {
+    const verdict = await checkPort(protocol, address)
+    const isTaken = verdict.state === 'warning'
+    if (isTaken && protocol === 'http') node = await nodeAt(address, settings.tls !== undefined)
+    const detail = `${formatAddress(address)} is served by ${node}`
+    verdicts.push(isTaken && node !== undefined ? { check: verdict.check, state: 'ok', detail } : verdict)
+  }
+  return verdicts
 }
 
 /** Names the Sunwise node that listens at an address, if there is one. */
@@ -209,11 +217,12 @@ async function nodeAt({ host, port }: Address, isTls: boolean): Promise<string |
 /** Throws if `start` would refuse the address or the certificate. */
 async function checkTls(settings: Examined): Promise<Verdict> {
   const check = 'client tls'
-  const { tls, http, behindTlsProxy, insecure = false } = settings
+  const { tls, behindTlsProxy, insecure = false } = settings
   checkEncryption({ ...settings, insecure })
   if (tls === undefined) {
     if (behindTlsProxy === true) return { check, state: 'ok', detail: 'ends at a proxy' }
-    if (isLoopback(http.host)) return { check, state: 'ok', detail: 'not needed on loopback' }
+    if (listenersOf<Address>(settings).every(({ host }) => isLoopback(host)))
+      return { check, state: 'ok', detail: 'not needed on loopback' }
     const advice = 'give --tls-cert and --tls-key from "sunwise cert"'
     return { check, state: 'warning', detail: 'off: data and passwords cross the network unencrypted', advice }
   }
@@ -228,8 +237,9 @@ async function checkTls(settings: Examined): Promise<Verdict> {
   return { check, state: own.validToDate.getTime() < Date.now() ? 'bad' : 'warning', detail: warnings.join('. ') }
 }
 
-function checkPort(address: Address): Promise<Verdict> {
-  const check = 'http address'
+function checkPort(protocol: ProtocolName, address: Address): Promise<Verdict> {
+  const check = `${protocol} address`
+  const advice = `choose another --${protocol}`
   const detail = formatAddress(address)
   return new Promise((settle) => {
     const probe = createServer()
@@ -239,7 +249,7 @@ function checkPort(address: Address): Promise<Verdict> {
         check,
         state: isTaken ? 'warning' : 'bad',
         detail: isTaken ? `${detail} is in use` : `${detail}: ${error.message}`,
-        advice: isTaken ? 'stop the process that listens there, or choose another --http' : 'choose another --http',
+        advice: isTaken ? `stop the process that listens there, or ${advice}` : advice,
       })
     })
     probe.listen({ ...address, exclusive: true }, () => {
@@ -263,9 +273,10 @@ function checkOpenFiles(): Verdict {
 }
 
 /** The settings that `doctor` checks. */
-type Examined = Partial<Omit<ClientSecurity, 'http'>> & {
+type Examined = Partial<Omit<ClientSecurity, ProtocolName>> & {
   readonly dataDir: string
   readonly http: Address
+  readonly redis?: Address | undefined
   readonly memory: number
   readonly shards: number
   readonly valueMax?: number
@@ -327,7 +338,7 @@ export async function examine(settings: Examined, deepCheck: DeepCheck | undefin
     lock,
     await verdictOf('content', () => checkContent(dataDir)),
     await verdictOf('free space', () => checkSpace(dataDir)),
-    await verdictOf('http address', () => checkAddress(settings)),
+    ...(await checkAddresses(settings)),
     await verdictOf('client tls', () => checkTls(settings)),
     await verdictOf('open files', () => checkOpenFiles()),
     await verdictOf('memory', () => checkMemory(settings, !isFree)),

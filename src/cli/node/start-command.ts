@@ -15,7 +15,7 @@ import { type CommandContext, tlsFilesOf } from '../command-context.ts'
 import { type ExitCode, exitCodeOf, reportFailure } from '../failure.ts'
 import { formatAddress } from '../quantity.ts'
 import { note, printLine, styled } from '../terminal.ts'
-import { devNodeDirectories } from './dev-ports.ts'
+import { devNodeDirectories, devRedisAddresses } from './dev-ports.ts'
 import { logWriter } from './log-lines.ts'
 
 /** Starts a server. Tests pass their own function, to run the commands without threads. */
@@ -28,6 +28,11 @@ function originOf({ settings }: CommandContext, server: RunningServer): string {
   return `${settings.tlsCert === '' ? 'http' : 'https'}://${formatAddress(server.address)}`
 }
 
+/** Returns the URL for Redis clients, or undefined if the server serves none. */
+function redisUrlOf({ settings }: CommandContext, { redisAddress }: RunningServer): string | undefined {
+  return redisAddress && `${settings.tlsCert === '' ? 'redis' : 'rediss'}://${formatAddress(redisAddress)}`
+}
+
 /** Log collectors often merge stdout and stderr, so a log in JSON makes the ready line JSON, too. */
 export function printsJson({ output, settings }: CommandContext): boolean {
   return output === 'json' || settings.logFormat === 'json'
@@ -35,6 +40,7 @@ export function printsJson({ output, settings }: CommandContext): boolean {
 
 function readyLine(context: CommandContext, server: RunningServer, directory: string): string {
   const http = originOf(context, server)
+  const redis = redisUrlOf(context, server)
   const { nodeId, shards, recoveredRecords, peerAddress } = server
   const { pid } = process
   if (printsJson(context)) {
@@ -43,6 +49,8 @@ function readyLine(context: CommandContext, server: RunningServer, directory: st
       version,
       http,
       ...server.address,
+      redis,
+      redisPort: server.redisAddress?.port,
       nodeId,
       ...(peerAddress === undefined ? {} : { peer: peerAddress, memberStatus: server.memberStatus }),
       shards,
@@ -51,11 +59,11 @@ function readyLine(context: CommandContext, server: RunningServer, directory: st
       pid,
     })
   }
-  const peer = peerAddress === undefined ? {} : { peer: peerAddress }
   // A removed member serves requests but has no data. The operator must know.
-  const member = server.memberStatus === 'removed' ? { member: 'removed' } : {}
-  const words = { http, data: directory, node: nodeId, ...peer, ...member, shards, recovered: recoveredRecords, pid }
-  const pairs = Object.entries(words).map(([name, value]) => `${name}=${value}`)
+  const member = server.memberStatus === 'removed' ? 'removed' : undefined
+  const node = { node: nodeId, peer: peerAddress, member, shards, recovered: recoveredRecords }
+  const words = Object.entries({ http, redis, data: directory, ...node, pid })
+  const pairs = words.filter(([, value]) => value !== undefined).map(([name, value]) => `${name}=${value}`)
   return `sunwise ${version} ready ${pairs.join(' ')}`
 }
 
@@ -72,7 +80,7 @@ function certificatesOf({ peerCert, peerKey, peerCa }: CommandContext['settings'
 async function serve(
   context: CommandContext,
   startServer: StartServer,
-  hello?: (http: string) => void,
+  hello?: (server: RunningServer) => void,
 ): Promise<ExitCode> {
   const { terminal, settings } = context
   const { dataDir } = settings
@@ -123,6 +131,7 @@ async function serve(
   const options: ServerOptions = {
     directory: dataDir,
     http: settings.http,
+    redis: settings.redis,
     tls: tlsFilesOf(settings),
     behindTlsProxy: settings.behindTlsProxy,
     shards: settings.shards,
@@ -176,7 +185,7 @@ async function serve(
     if (signals === 0 && hasJoined) {
       logger.emit('node.ready', { version, http: originOf(context, server), nodeId: server.nodeId })
       printLine(terminal.stdout, readyLine(context, server, dataDir))
-      hello?.(originOf(context, server))
+      hello?.(server)
     }
     const code = await stopped
     if (code === 0) {
@@ -215,7 +224,7 @@ function authorityOf({ tlsCert }: CommandContext['settings']): string | undefine
 }
 
 /** Prints example commands on stderr. They write to `writtenAt` and read from `readAt`. */
-export function printExamples(context: CommandContext, writtenAt: string, readAt: string): void {
+export function printExamples(context: CommandContext, writtenAt: string, readAt: string, redisUrl: string): void {
   const { terminal } = context
   if (printsJson(context)) return
   const bold = (text: string): string => styled(terminal, terminal.stderr, 'bold', text)
@@ -228,11 +237,17 @@ export function printExamples(context: CommandContext, writtenAt: string, readAt
   note(terminal, `  ${bold('write')}    ${curl} -X PUT --data-binary 'hello' ${writtenAt}/v1/kv/default/greeting`)
   note(terminal, `  ${bold('read')}     ${curl} -i ${readAt}/v1/kv/default/greeting`)
   note(terminal, `  ${bold('or')}       ${program} put greeting hello${write} && ${program} get greeting${read}`)
+  const trust = authority === undefined ? '' : ` --cacert ${authority}`
+  note(terminal, `  ${bold('redis')}    redis-cli -u ${redisUrl}${trust} set greeting hello`)
   note(terminal, `  ${bold('stop')}     Ctrl-C; the data stays in ${context.settings.dataDir}`)
   note(terminal, '')
 }
 
 /** Runs a server for experiments and prints examples on stderr. */
-export function devCommand(context: CommandContext, startServer: StartServer): Promise<ExitCode> {
-  return serve(context, startServer, (http) => printExamples(context, http, http))
+export async function devCommand(context: CommandContext, startServer: StartServer): Promise<ExitCode> {
+  const [redis] = await devRedisAddresses(context.settings, 1)
+  return serve({ ...context, settings: { ...context.settings, redis: redis! } }, startServer, (server) => {
+    const http = originOf(context, server)
+    printExamples(context, http, http, redisUrlOf(context, server)!)
+  })
 }

@@ -3,6 +3,7 @@ import { createServer } from 'node:net'
 import { test } from 'node:test'
 import {
   decodePeerPorts,
+  devRedisAddresses,
   encodePeerPorts,
   freePort,
   readPeerPorts,
@@ -52,4 +53,20 @@ test('freePort() returns the requested port only if it is free', async () => {
   assert.ok(other! > 0 && other !== port)
   await new Promise((resolve) => server.close(resolve))
   assert.equal(await freePort(port), port)
+})
+
+test('devRedisAddresses() skips ports in use, and follows --redis if it is given', async () => {
+  const host = '127.0.0.1'
+  const portsOf = async (settings: Parameters<typeof devRedisAddresses>[0]): Promise<number[]> =>
+    (await devRedisAddresses(settings, 3)).map(({ port }) => port)
+  const http = { host, port: 7070 }
+  const [first] = await portsOf({ http })
+  await using other = createServer()
+  await new Promise<void>((resolve) => other.listen(first, host, resolve))
+  const ports = await portsOf({ http })
+  assert.equal(new Set(ports).size, 3)
+  for (const port of ports) assert.ok(port >= 6379 && port < 6479 && port !== first, `${port}`)
+  assert.ok((await portsOf({ http: { host, port: 6379 } })).every((port) => port > 6381))
+  assert.deepEqual(await portsOf({ http, redis: { host, port: 9000 } }), [9000, 9001, 9002])
+  assert.deepEqual(await portsOf({ http: { host, port: 0 } }), [0, 0, 0])
 })

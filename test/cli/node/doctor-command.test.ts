@@ -147,6 +147,21 @@ test('doctor finds an address in use, too little memory and too many threads', a
   assert.equal(verdictOf(elsewhere, 'http address').state, 'bad')
 })
 
+test('doctor checks the Redis address like the HTTP address', async () => {
+  await using listener = createServer()
+  const port = await listen(listener)
+  const examined = { ...settings, dataDir: join(folder, 'redis') }
+  const taken = verdictOf(
+    await examine({ ...examined, redis: { host: '127.0.0.1', port } }, undefined),
+    'redis address',
+  )
+  assert.deepEqual([taken.state, taken.detail], ['warning', `127.0.0.1:${port} is in use`])
+  assert.match(taken.advice!, /choose another --redis/)
+  const exposed = { ...examined, redis: { host: '0.0.0.0', port: 0 } }
+  assert.equal(verdictOf(await examine(exposed, undefined), 'client tls').state, 'bad')
+  assert.equal(verdictOf(await examine({ ...exposed, insecure: true }, undefined), 'client tls').state, 'warning')
+})
+
 test('doctor prints a table or JSON, and exits with 1 if it finds a problem', async () => {
   const run = async (dataDir: string, ...words: string[]) => {
     const terminal = new FakeTerminal()
