@@ -27,8 +27,9 @@ function caseList(): string {
 }
 
 function reportMissingPrograms(cases: readonly Case[]): void {
-  const missing = cases.flatMap(({ baselines }) => baselines.filter((baseline) => !isInstalled(baseline)))
-  for (const [program, name] of new Map(missing.map(({ program, name }) => [program!, name]))) {
+  const missing = cases.flatMap((each) => [each, ...each.baselines]).filter((each) => !isInstalled(each))
+  for (const [program, users] of Map.groupBy(missing, ({ program }) => program!)) {
+    const name = [...new Set(users.map(({ name }) => name))].join(', ')
     console.error(`Skipping ${name}: ${program} is not on the PATH. On Debian: apt install ${debianPackages[program]}`)
   }
 }
@@ -59,8 +60,9 @@ function publish(results: readonly PublishedResult[]): void {
 }
 
 async function main(named: readonly Case[], options: Options): Promise<void> {
-  const cases = options.all ? allCases : named.length > 0 ? named : readmeCases
-  reportMissingPrograms(cases)
+  const chosen = options.all ? allCases : named.length > 0 ? named : readmeCases
+  reportMissingPrograms(chosen)
+  const cases = chosen.filter(isInstalled)
   const results = await runCases(cases, options)
   if (results.length === 0) return
   console.log(`\n${terminalTable(results)}`)

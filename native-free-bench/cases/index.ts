@@ -12,6 +12,7 @@ import { coldGetConcurrent, coldGetSerial } from './cold-get.ts'
 import { httpGet, httpPipelined, httpPut } from './http-get-put.ts'
 import { memoryGet, memoryGetInto } from './memory-get.ts'
 import { mixCpu, mixLatency, mixNodeThreads } from './mix.ts'
+import { redisCases } from './redis.ts'
 import { strongGet, strongIncrement, strongPut, strongSwap } from './strong.ts'
 import { syncedPut } from './synced-put.ts'
 import { tableFill, tableFill1kb } from './table-fill.ts'
@@ -27,6 +28,7 @@ export const allCases: readonly Case[] = [
   ...[clusterGet, clusterPut, clusterPutPipelined, clusterList, clusterKill, clusterSlowNode],
   ...[clusterJoin, clusterJoin1kb, clusterFirstSecond, clusterIdle],
   ...[strongGet, strongPut, strongSwap, strongIncrement],
+  ...redisCases,
   ...[mixCpu, mixNodeThreads, mixLatency],
 ]
 

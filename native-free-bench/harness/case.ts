@@ -58,15 +58,19 @@ export type Case = {
   readonly startsEmpty?: boolean
   /** For a case without baselines: the worst value that the project is content with. */
   readonly limit?: number
+  /** A program that generates the load. Without it on the PATH, the case is skipped. */
+  readonly program?: Program
   readonly sunwise: Start
   readonly baselines: readonly Baseline[]
 }
 
-/** The programs that baselines need, and the Debian packages that contain them. */
+/** The programs that cases and baselines need, and the Debian packages that contain them. */
 export const debianPackages = {
   db_bench: 'rocksdb-tools',
   etcd: 'etcd-server',
   'redis-server': 'redis-server',
+  'valkey-server': 'valkey-server',
+  'redis-benchmark': 'redis-tools',
   nginx: 'nginx',
   haproxy: 'haproxy',
 }

@@ -37,7 +37,7 @@ function packageVersion(name: string): string {
   return existsSync(path) ? JSON.parse(readFileSync(path, 'utf8')).version : 'not installed'
 }
 
-function programVersion(program: string): string {
+export function programVersion(program: string): string {
   // nginx knows only the short flag, and prints to stderr.
   const { stdout, stderr } = spawnSync(program, [program.match(/nginx|haproxy/) ? '-v' : '--version'])
   return /\d+\.\d+\.\d+/.exec(`${stdout}${stderr}`)?.[0] ?? 'of unknown version'

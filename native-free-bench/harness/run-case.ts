@@ -29,7 +29,7 @@ const idleSampleMs = 250
 /** More background load than this gives the result a warning. */
 const busyCoresMax = 0.5
 
-export function isInstalled({ program }: Baseline): boolean {
+export function isInstalled({ program }: Baseline | Case): boolean {
   return program === undefined || isOnPath(program)
 }
 

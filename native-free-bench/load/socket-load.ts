@@ -23,6 +23,9 @@ export type RequestSource = {
   onResponse(slot: number, response: ResponseData): void
 }
 
+/** Counts the responses of one connection. */
+export type Counter = Pick<ResponseCounter, 'push' | 'failures' | 'lastHeader'>
+
 export type LoadOptions = {
   /** Ports on 127.0.0.1. The requests are spread evenly over them. */
   readonly ports: readonly number[]
@@ -34,6 +37,8 @@ export type LoadOptions = {
   readonly ca?: string | undefined
   /** Complete requests, which the generator cycles through, or their source. */
   readonly requests: readonly Uint8Array[] | RequestSource
+  /** For requests in another protocol than HTTP/1.1. */
+  readonly createCounter?: (() => Counter) | undefined
   /** Sends the requests as gRPC messages to this method, over one connection per port. */
   readonly grpcMethod?: string | undefined
 }
@@ -94,6 +99,7 @@ class LoadRun {
 
   constructor(options: LoadOptions, durationMs: number, perSecond?: number) {
     const { ports, inFlight, connections = inFlight, requests, grpcMethod } = options
+    const { createCounter = () => new ResponseCounter() } = options
     this.#ca = options.ca
     this.#source =
       'request' in requests ? requests : { request: () => requests[this.#sent % requests.length]!, onResponse() {} }
@@ -103,7 +109,9 @@ class LoadRun {
     this.#sinceMs = new Float64Array(inFlight)
     this.#connections =
       grpcMethod === undefined
-        ? Array.from({ length: connections }, (_, index) => this.#connectHttp(ports[index % ports.length]!))
+        ? Array.from({ length: connections }, (_, index) =>
+            this.#connectInOrder(ports[index % ports.length]!, createCounter()),
+          )
         : ports.map((port) => this.#connectGrpc(port, grpcMethod))
   }
 
@@ -124,10 +132,10 @@ class LoadRun {
     for (const { socket } of this.#connections) socket.destroy()
   }
 
-  #connectHttp(port: number): Connection {
+  /** Connects for a protocol whose responses have the order of the requests. */
+  #connectInOrder(port: number, counter: Counter): Connection {
     /** The slots that wait for a response, oldest first. */
     const waiting: number[] = []
-    const counter = new ResponseCounter()
     const socket = this.#connect(port, (chunk) => {
       const responses = counter.push(chunk)
       if (responses > waiting.length) throw new Error('The server sent more responses than requests')

@@ -104,36 +104,42 @@ export function startServer(directory: string, data: Dataset, security: Security
 
 const peerAddress = async (): Promise<string> => `127.0.0.1:${await unusedPort()}`
 
+/** Returns flags that override the defaults of a node, given by its index. */
+type FlagsOf = (node: number) => readonly string[]
+
 export class Cluster implements Servers {
   readonly nodes: SunwiseNode[] = []
   readonly processes: Processes
   readonly #directory: string
   /** The peer addresses of the first three nodes. */
   readonly #seeds: readonly string[]
-  /** These override the default flags of each node. */
-  readonly #flags: readonly string[]
+  readonly #flagsOf: FlagsOf
 
-  private constructor(processes: Processes, directory: string, seeds: readonly string[], flags: readonly string[]) {
+  private constructor(processes: Processes, directory: string, seeds: readonly string[], flagsOf: FlagsOf) {
     this.processes = processes
     this.#seeds = seeds
-    this.#flags = flags
+    this.#flagsOf = flagsOf
     this.#directory = directory
   }
 
   /** Founds a cluster of three nodes, and loads `data` into a bucket. */
   static start(directory: string, data: Dataset, bucket = 'default', flags: readonly string[] = []): Promise<Cluster> {
-    return Cluster.found(directory, ({ origin }) => load({ endpoints: [origin] }, data, bucket), flags)
+    return Cluster.found(
+      directory,
+      ({ origin }) => load({ endpoints: [origin] }, data, bucket),
+      () => flags,
+    )
   }
 
   /** Founds a cluster of three nodes. Calls `prepare` with one of them when all are ready. */
   static found(
     directory: string,
     prepare?: (node: SunwiseNode) => Promise<void>,
-    flags: readonly string[] = [],
+    flagsOf: FlagsOf = () => [],
   ): Promise<Cluster> {
     return Processes.start(async (processes) => {
       const seeds = await Promise.all([peerAddress(), peerAddress(), peerAddress()])
-      const cluster = new Cluster(processes, directory, seeds, flags)
+      const cluster = new Cluster(processes, directory, seeds, flagsOf)
       for (const seed of seeds) await cluster.addNode(seed)
       const init = `${cluster.nodes[0]!.origin}/v1/cluster/init`
       await waitUntil('the cluster is founded', async () => (await fetch(init, { method: 'POST' })).ok)
@@ -160,7 +166,7 @@ export class Cluster implements Servers {
   /** Starts another node. Its share of the data moves to it without a rate limit. */
   async addNode(peer?: string): Promise<void> {
     const addresses = [`--peer=${peer ?? (await peerAddress())}`, `--join=${this.#seeds.join(',')}`]
-    const flags = [...addresses, '--memory=288mb', '--repair-rate=1tb', ...this.#flags]
+    const flags = [...addresses, '--memory=288mb', '--repair-rate=1tb', ...this.#flagsOf(this.nodes.length)]
     this.nodes.push(await SunwiseNode.start(this.processes, this.#directory, flags))
   }
 

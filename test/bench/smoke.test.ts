@@ -15,8 +15,9 @@ test('Every benchmark case measures Sunwise and its installed baselines (slow)',
   const { stdout, stderr } = await bench(['--all', '--smoke', '--rounds', '1']).catch((error: Error) =>
     assert.fail(error.message.replaceAll(/^\[\d+\/\d+\] .*\n/gm, '')),
   )
-  for (const [index, { name, baselines }] of allCases.entries()) {
-    assert.ok(stderr.includes(`[${index + 1}/${allCases.length}] ${name}: round 1 of 1, about `), name)
+  const cases = allCases.filter(isInstalled)
+  for (const [index, { name, baselines }] of cases.entries()) {
+    assert.ok(stderr.includes(`[${index + 1}/${cases.length}] ${name}: round 1 of 1, about `), name)
     const section = stdout.split('\n\n').find((text) => text.includes(`[${name}]`)) ?? ''
     assert.match(section, /^ {2}Sunwise +\d/m, name)
     assert.equal(section.split('x as fast').length - 1, baselines.filter(isInstalled).length, name)
@@ -24,8 +25,9 @@ test('Every benchmark case measures Sunwise and its installed baselines (slow)',
 })
 
 test('The benchmarks name a missing program, and run the other systems (slow)', async () => {
-  const { stdout, stderr } = await bench(['synced-put', '--smoke', '--rounds', '1'], { PATH: '' })
+  const { stdout, stderr } = await bench(['synced-put', 'redis-get', '--smoke', '--rounds', '1'], { PATH: '' })
   assert.match(stderr, /Skipping RocksDB: db_bench is not on the PATH/)
+  assert.match(stderr, /Skipping redis-get-1, redis-get-16, redis-get-64: redis-benchmark is not on the PATH/)
   assert.match(stdout, /RocksDB .* not installed/)
   assert.match(stdout, /lmdb .*x as fast/)
 })
