@@ -296,8 +296,8 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     .option('--lte <key>', 'only keys up to this one')
     .option('--reverse', 'list the greatest key first')
   add(
-    'import <file>',
-    'write records from a file with NDJSON or a JSON array. Use - for standard input',
+    'import <source>',
+    'write records from a file with NDJSON or a JSON array, from standard input (-), or from redis://host:port/db',
     clientSettings,
     {},
     commandsOf(() => import('./data/import-command.ts'))('importCommand'),

@@ -1,57 +1,51 @@
 /**
- * `import FILE` reads NDJSON or a JSON array as a stream, with bounded memory, and writes the
- * records in batches. Invalid or refused records are counted, the first few are shown, and the exit
- * code is not 0. If the server fails, the import ends and prints the number of records to skip next
- * time.
+ * `import SOURCE` reads a file or a Redis server, and writes the records in batches. Invalid or
+ * refused records are counted, the first few are shown, and the exit code is not 0. Keys of Redis
+ * that Sunwise cannot hold are counted by reason, and are no failure. If the server fails, the import
+ * ends and says how to resume it.
  */
-import { open } from 'node:fs/promises'
-import type { Readable } from 'node:stream'
 import type { SunwiseError } from '../../base/errors.ts'
-import { type CommandContext, clientOf, integerFrom, parsedOption, textOption } from '../command-context.ts'
+import type { HttpClient } from '../../client/http-client.ts'
+import { type CommandContext, clientOf, integerFrom, parsedOption } from '../command-context.ts'
 import { type ExitCode, exitCodeOf, reportFailure } from '../failure.ts'
 import { ProgressBar, type ProgressState } from '../progress.ts'
 import { formatBytes, formatCount, formatDuration } from '../quantity.ts'
 import { note, print } from '../terminal.ts'
-import { ImportReader, type Piece } from './import-reader.ts'
-import { parseImportRecord } from './import-record.ts'
+import { openFileSource } from './file-source.ts'
+import type { ImportSource, SkipReason, SourceItem } from './import-source.ts'
 import { Importer } from './importer.ts'
 
-const CHUNK_BYTES = 256 * 1024
 /** Number of problems that are printed. Further ones are only counted. */
 const PROBLEMS_SHOWN = 10
 /** How long temporarily refused records are retried. */
 const RETRY_MS = 60_000
 
-type Input = { readonly stream: Readable; readonly bytesTotal: number | undefined; close(): Promise<void> }
-
-async function openInput(context: CommandContext, file: string): Promise<Input> {
-  if (file === '-') return { stream: context.terminal.stdin, bytesTotal: undefined, close: async () => {} }
-  const handle = await open(file)
-  const { size } = await handle.stat()
-  const stream = handle.createReadStream({ highWaterMark: CHUNK_BYTES, autoClose: false })
-  return { stream, bytesTotal: size, close: () => handle.close() }
+async function openSource(context: CommandContext, name: string, client: HttpClient): Promise<ImportSource> {
+  // Any URL goes there, because the error of a missing file would show its password.
+  if (!name.includes('://')) return openFileSource(context, name)
+  const { openRedisSource } = await import('./redis-source.ts')
+  return openRedisSource(context, name, client)
 }
 
 /** Runs an import. Prints the summary on stderr as text, or on stdout as JSON. */
-export async function importCommand(context: CommandContext, file: string): Promise<ExitCode> {
+export async function importCommand(context: CommandContext, sourceName: string): Promise<ExitCode> {
   const { terminal, output } = context
-  const integer = 'a number'
   const concurrency =
     parsedOption(context, 'concurrency', '--concurrency', integerFrom(1, 64), 'a number from 1 to 64') ?? 8
-  const skip = parsedOption(context, 'skip', '--skip', integerFrom(0), integer) ?? 0
-  const keyField = textOption(context, 'keyField')
 
   const started = performance.now()
-  const seen = { read: 0, bytes: 0, invalid: 0, expired: 0 }
+  const seen = { read: 0, invalid: 0, expired: 0 }
+  const skipped: Partial<Record<SkipReason, number>> = {}
   let shown = 0
   const interruption = new AbortController()
   await using client = clientOf(context, concurrency)
-  const input = await openInput(context, file)
+  await using source = await openSource(context, sourceName, client)
   const importer = new Importer(client, {
+    ...source.importerOptions,
     concurrency,
     retryMs: RETRY_MS,
-    onResult: (ordinal, _, error) => {
-      if (error !== undefined) showProblem(`record ${formatCount(ordinal)}: ${error.message} (${error.code})`)
+    onResult: (ordinal, { key }, error) => {
+      if (error !== undefined) showProblem(`${source.nameOf(ordinal, key)}: ${error.message} (${error.code})`)
     },
   })
   const progress = new ProgressBar(
@@ -60,8 +54,7 @@ export async function importCommand(context: CommandContext, file: string): Prom
       label: 'import',
       count: importer.counts.stored,
       unit: 'records',
-      bytes: seen.bytes,
-      bytesTotal: input.bytesTotal,
+      ...source.progress(),
       failures: importer.counts.failed + importer.counts.unknown + seen.invalid,
       elapsedMs: performance.now() - started,
     }),
@@ -71,43 +64,30 @@ export async function importCommand(context: CommandContext, file: string): Prom
     if (shown <= PROBLEMS_SHOWN) progress.note(text)
     else if (shown === PROBLEMS_SHOWN + 1) progress.note('further problems are only counted')
   }
-  const take = async (piece: Piece): Promise<void> => {
+  const take = async (ordinal: number, item: SourceItem): Promise<void> => {
     seen.read++
-    if (piece.ordinal <= skip) return importer.skip(piece.ordinal)
-    if (piece.bytes === undefined) {
+    if (item.kind === 'record') return importer.add(ordinal, item.record)
+    if (item.kind === 'expired') seen.expired++
+    else if (item.kind === 'problem') {
       seen.invalid++
-      showProblem(`${piece.location}: ${piece.problem}`)
-      return importer.skip(piece.ordinal)
+      showProblem(item.problem)
+    } else if (item.kind === 'skipped') {
+      // The first key of each reason is an example.
+      if (skipped[item.reason] === undefined)
+        progress.note(`skipped ${source.nameOf(ordinal, item.key)}: ${item.reason}`)
+      skipped[item.reason] = (skipped[item.reason] ?? 0) + 1
     }
-    const parsed = parseImportRecord(piece.bytes, keyField, Date.now())
-    if (parsed.kind === 'record') return importer.add(piece.ordinal, parsed.record)
-    if (parsed.kind === 'expired') seen.expired++
-    else {
-      seen.invalid++
-      showProblem(`${piece.location}: ${parsed.problem}`)
-    }
-    return importer.skip(piece.ordinal)
+    return importer.skip(ordinal)
   }
   const release = terminal.onSignal((signal) => {
     if (interruption.signal.aborted) terminal.exit(1)
     else progress.note(`${signal}: finishing active batches; repeat the signal to stop immediately`)
     interruption.abort()
-    input.stream.destroy()
   })
 
   let failure: unknown
   try {
-    const reader = new ImportReader()
-    try {
-      for await (const chunk of input.stream as AsyncIterable<Buffer>) {
-        for (const piece of reader.push(chunk)) await take(piece)
-        seen.bytes += chunk.length
-        if (interruption.signal.aborted || reader.splitter.isStopped) break
-      }
-    } catch (error) {
-      if (!interruption.signal.aborted) throw error
-    }
-    if (!interruption.signal.aborted) for (const piece of reader.end()) await take(piece)
+    await source.read(take, interruption.signal)
     await importer.finish()
   } catch (error) {
     failure = error
@@ -115,7 +95,6 @@ export async function importCommand(context: CommandContext, file: string): Prom
   } finally {
     release()
     progress.stop()
-    await input.close()
   }
 
   const { stored, failed, unknown, bytes } = importer.counts
@@ -124,7 +103,7 @@ export async function importCommand(context: CommandContext, file: string): Prom
   const isCutShort = failure !== undefined || interruption.signal.aborted
   const failures = failed + seen.invalid
   const { read, expired } = seen
-  const summary = { read, stored, repeated, failed: failures, unknown, expired, bytes, resumeAfter }
+  const summary = { read, stored, repeated, failed: failures, unknown, expired, skipped, bytes, resumeAfter }
   if (output === 'json') {
     await print(terminal.stdout, `${JSON.stringify({ ...summary, elapsedMs: Math.round(elapsedMs) })}\n`)
   } else {
@@ -133,10 +112,12 @@ export async function importCommand(context: CommandContext, file: string): Prom
     if (failures > 0) parts.push(`${formatCount(failures)} failed`)
     if (unknown > 0) parts.push(`${formatCount(unknown)} with unknown outcome`)
     if (seen.expired > 0) parts.push(`${formatCount(seen.expired)} already expired`)
+    const reasons = Object.entries(skipped).sort()
+    for (const [reason, count] of reasons) parts.push(`${formatCount(count!)} skipped (${reason})`)
     const speed = `${formatCount(stored / (elapsedMs / 1000))}/s`
     note(terminal, `${parts.join(', ')}; ${formatBytes(bytes)} in ${formatDuration(elapsedMs)} (${speed})`)
   }
-  if (isCutShort) note(terminal, `incomplete; resume with --skip ${resumeAfter}`)
+  if (isCutShort) note(terminal, `incomplete; ${source.resumeAdvice(resumeAfter)}`)
   if (failure !== undefined) {
     reportFailure(terminal, failure, output)
     return exitCodeOf(failure)

@@ -1,0 +1,26 @@
+/** What `import` reads from: a file (file-source.ts) or a Redis server (redis-source.ts). */
+import type { ProgressState } from '../progress.ts'
+import type { ParsedRecord } from './import-record.ts'
+import type { ImporterOptions } from './importer.ts'
+
+/** Why a key of Redis is not copied. */
+export type SkipReason = `type ${string}` | 'value too large' | 'key too long' | 'empty key' | 'expiry too late'
+
+/** One item of a source. The text of a problem says where it is. */
+export type SourceItem =
+  | ParsedRecord
+  | { readonly kind: 'skipped'; readonly reason: SkipReason; readonly key: Uint8Array }
+  /** An item that an earlier import has stored. */
+  | { readonly kind: 'done' }
+
+export type ImportSource = AsyncDisposable & {
+  readonly importerOptions: Pick<ImporterOptions, 'bucket' | 'isRestore'>
+  /** Passes each item to `take`, and waits for it. Ends early when `signal` aborts. */
+  read(take: (ordinal: number, item: SourceItem) => Promise<void>, signal: AbortSignal): Promise<void>
+  /** Returns how much has been read. Without a count, the progress shows the stored records. */
+  progress(): Pick<ProgressState, 'bytes' | 'bytesTotal'> & Partial<ProgressState>
+  /** Returns the name of a record for a message. */
+  nameOf(ordinal: number, key: Uint8Array): string
+  /** Says how to complete an import that has settled all items up to `ordinal`. */
+  resumeAdvice(ordinal: number): string
+}

@@ -1,0 +1,247 @@
+/**
+ * Reads the strings, hashes and sets of one database from a running Redis, or from all primaries of
+ * a Redis Cluster. It sends only reading commands.
+ *
+ * The copy is no snapshot: a key that changes meanwhile is copied in any of its states, or is
+ * missed if it is new. The values of `windowBytes` are in memory at a time. Hashes and sets are read
+ * in pages, so a huge one neither blocks Redis nor fills the memory.
+ */
+import { isIP } from 'node:net'
+import { Redis, type RedisOptions } from 'ioredis'
+import { SunwiseError } from '../../base/errors.ts'
+import type { HttpClient } from '../../client/http-client.ts'
+import { Limits } from '../../config.ts'
+import { dataCommands } from '../../redis/data-commands.ts'
+import { Keyspace } from '../../redis/keyspace.ts'
+import { bucketNameOf, databaseCount } from '../../server/redis/databases.ts'
+import type { Content } from '../../versions/mutation.ts'
+import { type CommandContext, textOption } from '../command-context.ts'
+import { formatAddress } from '../quantity.ts'
+import { redisPortDefault } from '../settings.ts'
+import { jsonText } from '../terminal.ts'
+import type { ImportSource, SkipReason, SourceItem } from './import-source.ts'
+
+/** Keys or members that one scan asks for. */
+const pageCount = 256
+const windowBytes = 256 * 1024 ** 2
+const timeoutMs = 30_000
+
+type Server = Pick<RedisOptions, 'username' | 'password' | 'tls'> & { readonly host: string; readonly port: number }
+
+/** The errors do not show the URL, because it may have a password. */
+function parseUrl(text: string, passwordDefault: string | undefined): { server: Server; database: number } {
+  try {
+    const url = new URL(text)
+    if (
+      !/^rediss?:$/.test(url.protocol) ||
+      url.hostname === '' ||
+      url.search !== '' ||
+      url.hash !== '' ||
+      !/^(\/\d{0,9})?$/.test(url.pathname)
+    )
+      throw new TypeError('Invalid URL')
+    const host = url.hostname.replace(/^\[|\]$/g, '')
+    const server = {
+      host,
+      port: Number(url.port || redisPortDefault),
+      username: decodeURIComponent(url.username),
+      password: decodeURIComponent(url.password) || passwordDefault || '',
+      // Hosted servers need the name to choose their certificate.
+      ...(url.protocol === 'rediss:' && { tls: isIP(host) === 0 ? { servername: host } : {} }),
+    }
+    return { server, database: Number(url.pathname.slice(1)) }
+  } catch {
+    const form = 'redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE]'
+    throw new SunwiseError('BAD_CONFIG', `Cannot read the URL of Redis: write it as ${form}, with percent escapes`)
+  }
+}
+
+/** The error has no cause, because those of ioredis hold the arguments of AUTH. */
+function failureOf(server: Server, error: unknown): SunwiseError {
+  const { message } = error as Error
+  const reason = server.password ? message.replaceAll(server.password, '***') : message
+  return new SunwiseError('SOURCE_FAILED', `Cannot read from Redis at ${formatAddress(server)}: ${reason}`)
+}
+
+/** A connection to one primary. */
+class Primary implements Disposable {
+  readonly #server: Server
+  readonly #redis: Redis
+  /** Why the connection ended. Commands only learn that it did. */
+  #error: unknown
+
+  private constructor(server: Server) {
+    this.#server = server
+    this.#redis = new Redis({
+      ...server,
+      protocol: 2,
+      enableAutoPipelining: true,
+      connectTimeout: timeoutMs,
+      commandTimeout: timeoutMs,
+      retryStrategy: () => null,
+    })
+    this.#redis.on('error', (error) => {
+      this.#error ??= error
+    })
+  }
+
+  /** Sends SELECT itself, because ioredis goes on in database 0 if its own SELECT fails. */
+  static async connect(server: Server, database: number): Promise<Primary> {
+    const primary = new Primary(server)
+    try {
+      if (database !== 0) await primary.use((redis) => redis.select(database))
+      return primary
+    } catch (error) {
+      primary[Symbol.dispose]()
+      throw error
+    }
+  }
+
+  /** @throws SunwiseError `SOURCE_FAILED` */
+  async use<Result>(run: (redis: Redis) => Promise<Result>): Promise<Result> {
+    try {
+      return await run(this.#redis)
+    } catch (error) {
+      throw failureOf(this.#server, this.#error ?? error)
+    }
+  }
+
+  [Symbol.dispose](): void {
+    this.#redis.disconnect()
+  }
+}
+
+/** Returns the server itself, or the primaries of its cluster. */
+async function primariesOf(server: Server): Promise<Server[]> {
+  using first = await Primary.connect(server, 0)
+  const slots = await first.use(async (redis) =>
+    (await redis.info('cluster')).includes('cluster_enabled:1') ? redis.cluster('SLOTS') : undefined,
+  )
+  if (slots === undefined) return [server]
+  const all = slots.map(([, , primary]) => ({ ...server, host: primary![0] || server.host, port: primary![1] }))
+  return [...new Map(all.map((each) => [formatAddress(each), each])).values()]
+}
+
+/** Returns the items of a hash or a set, or undefined if they have more than `bytesMax`. */
+async function scanItems(redis: Redis, key: Buffer, type: 'hash' | 'set', bytesMax: number) {
+  const step = type === 'hash' ? 2 : 1
+  // A scan may return a member twice.
+  const members = new Map<string, Buffer[]>()
+  let bytes = 0
+  let cursor = '0'
+  do {
+    const [next, page] = await redis[type === 'hash' ? 'hscanBuffer' : 'sscanBuffer'](key, cursor, 'COUNT', pageCount)
+    for (let at = 0; at < page.length; at += step) {
+      const [name, member] = [page[at]!.toString('latin1'), page.slice(at, at + step)]
+      if (!members.has(name)) for (const { length } of member) bytes += length
+      members.set(name, member)
+    }
+    if (bytes > bytesMax) return undefined
+    cursor = next.toString()
+  } while (cursor !== '0')
+  return [...members.values()].flat()
+}
+
+async function readString(redis: Redis, key: Buffer, bytesMax: number): Promise<Buffer[] | undefined> {
+  if ((await redis.strlen(key)) > bytesMax) return undefined
+  const value = await redis.getBuffer(key)
+  return value === null ? [] : [value]
+}
+
+const writeCommands = { string: 'set', hash: 'hset', set: 'sadd' } as const
+type CopiedType = keyof typeof writeCommands
+
+/** Returns the value that the write command of `type` stores, or undefined if it is too large. */
+function contentOf(type: CopiedType, items: readonly Buffer[], valueBytesMax: number): Content | undefined {
+  const keyspace = new Keyspace({ nowMs: 0, valueBytesMax, seed: 0, contentOf: () => undefined })
+  const name = writeCommands[type]
+  keyspace.run(dataCommands.get(name)!, [name, 'key', ...items.map((item) => item.toString('latin1'))])
+  return keyspace.changes.get('key')
+}
+
+async function readKey(redis: Redis, key: Buffer, valueBytesMax: number): Promise<SourceItem> {
+  const skipped = (reason: SkipReason): SourceItem => ({ kind: 'skipped', reason, key })
+  const found = await redis.type(key)
+  if (found === 'none') return { kind: 'expired' }
+  if (!Object.hasOwn(writeCommands, found)) return skipped(`type ${found}`)
+  if (key.length === 0) return skipped('empty key')
+  if (key.length > Limits.keyBytesMax) return skipped('key too long')
+  const type = found as CopiedType
+  const items = await (type === 'string'
+    ? readString(redis, key, valueBytesMax)
+    : scanItems(redis, key, type, valueBytesMax))
+  if (items === undefined) return skipped('value too large')
+  // The time to live is relative, so the clock of Redis may differ from this one.
+  const ttlMs = await redis.pttl(key)
+  if (ttlMs === -2 || items.length === 0) return { kind: 'expired' }
+  if (ttlMs > Limits.ttlMsMax) return skipped('expiry too late')
+  const content = contentOf(type, items, valueBytesMax)
+  if (content === undefined) return skipped('value too large')
+  const { value, contentType } = content
+  const expiresAtMs = ttlMs === -1 ? undefined : Date.now() + ttlMs
+  return { kind: 'record', record: { key, value, contentType, ttlMs: undefined, expiresAtMs } }
+}
+
+/** Reads a key again if a client has replaced it with another type meanwhile. */
+function readChangingKey(redis: Redis, key: Buffer, valueBytesMax: number): Promise<SourceItem> {
+  return readKey(redis, key, valueBytesMax).catch((error: Error) =>
+    error.message.startsWith('WRONGTYPE') ? readKey(redis, key, valueBytesMax) : Promise.reject(error),
+  )
+}
+
+/** Returns the bucket of a database, and creates it as the first write of a Redis client would. */
+async function ensureBucketOf(client: HttpClient, database: number): Promise<string> {
+  if (database >= databaseCount) {
+    const message = `Sunwise has the databases 0 to ${databaseCount - 1}, and no ${database}: choose a bucket with --bucket`
+    throw new SunwiseError('BAD_CONFIG', message)
+  }
+  const bucket = bucketNameOf(database)
+  await client.buckets(bucket).catch((error: SunwiseError) => {
+    if (error.code !== 'BUCKET_NOT_FOUND') throw error
+    return client.putBucket(bucket, { consistency: 'strong' })
+  })
+  return bucket
+}
+
+/** Connects to Redis. @throws SunwiseError */
+export async function openRedisSource(context: CommandContext, url: string, client: HttpClient): Promise<ImportSource> {
+  if (context.options['skip'] !== undefined || context.options['keyField'] !== undefined)
+    throw new SunwiseError('BAD_CONFIG', '--skip and --key-field are for files: leave them out for Redis')
+  const { server, database } = parseUrl(url, context.terminal.environment['REDISCLI_AUTH'])
+  const servers = await primariesOf(server)
+  let countTotal = 0
+  for (const each of servers) {
+    using primary = await Primary.connect(each, database)
+    countTotal += await primary.use((redis) => redis.dbsize())
+  }
+  // Only the flag counts: SUNWISE_BUCKET is the default for commands that know no better bucket.
+  const bucket = textOption(context, 'bucket') ?? (await ensureBucketOf(client, database))
+  const valueBytesMax = await client.valueBytesMax()
+  const windowKeys = Math.floor(windowBytes / valueBytesMax)
+  let count = 0
+  return {
+    importerOptions: { bucket, isRestore: true },
+    async read(take, signal) {
+      for (const each of servers) {
+        if (signal.aborted) return
+        using primary = await Primary.connect(each, database)
+        let cursor = '0'
+        do {
+          const [next, keys] = await primary.use((redis) => redis.scanBuffer(cursor, 'COUNT', pageCount))
+          for (let at = 0; at < keys.length && !signal.aborted; at += windowKeys) {
+            const window = keys.slice(at, at + windowKeys)
+            const items = await primary.use((redis) =>
+              Promise.all(window.map((key) => readChangingKey(redis, key, valueBytesMax))),
+            )
+            for (const item of items) await take(++count, item)
+          }
+          cursor = next.toString()
+        } while (cursor !== '0' && !signal.aborted)
+      }
+    },
+    progress: () => ({ count, countTotal, unit: 'keys', bytes: 0, bytesTotal: undefined }),
+    nameOf: (_, key) => `key ${jsonText(Buffer.from(key.subarray(0, 100)).toString())}`,
+    resumeAdvice: () => 'run the import again',
+    [Symbol.asyncDispose]: async () => {},
+  }
+}
