@@ -271,8 +271,6 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   propertiesBytesMax: 'Size of the properties of a bucket. Above it: `REQUEST_TOO_LARGE`',
   redisRequestBytesMax: 'Size of a Redis command, or of a transaction. Above it: an error',
   redisReplyBytesMax: 'Size of what a Redis command reads or returns. Above it: an error',
-  redisPatternBytesMax: undefined,
-  redisComparisonsMax: undefined,
   lingerMs: undefined,
   lingerBytesMax: undefined,
   peerMessageBytesMax: undefined,
