@@ -264,6 +264,17 @@ export const Limits = {
    * larger one is a bug.
    */
   ringMessageBytesMax: 100 * MiB,
+  /** Size of a broadcast, such as a message of pub/sub, and of all its responses. A larger one fails. */
+  broadcastBytesMax: 4 * MiB,
+  /**
+   * Bytes that wait for another thread or member, beyond which broadcasts to it are dropped and
+   * counted. The rest of the queue is kept for data.
+   */
+  broadcastQueueBytesMax: 4 * MiB,
+  /** Broadcasts of one thread that wait for responses. Further ones get OVERLOADED. */
+  broadcastsWaitingMax: 16_384,
+  /** Time for which a broadcast waits for responses, per hop. Later ones are left out. */
+  broadcastHopMs: 500,
   /**
    * Responses of a shard that can wait for the disk. Near the limit, the shard stops reading its
    * ring buffers.
@@ -354,6 +365,17 @@ export const Limits = {
    * each use. Searches count too (redis/keyspace.ts: spend). Beyond it, its further commands fail.
    */
   redisWorkBytesMax: 64 * MiB,
+  /**
+   * Comparisons of bytes to match the channels in one PUBSUB. Beyond it, the command fails. So does
+   * PSUBSCRIBE, if the patterns of a thread could need more for one message.
+   */
+  redisChannelComparisonsMax: 8_000_000,
+  /** Size of the name of a Redis channel, or of a pattern for channels. A longer one is refused. */
+  redisChannelBytesMax: 1024,
+  /** Memory for the subscriptions of one Redis connection. Further ones are refused. */
+  redisSubscriptionBytesMax: 16 * MiB,
+  /** The same for all connections of a thread. */
+  redisSubscriptionBytesAllMax: 64 * MiB,
   /** Connections of one thread and protocol. Further ones are closed at once. */
   connectionsMax: 10_000,
   /**

@@ -562,6 +562,14 @@ export class Node {
     return this.#buckets.get(id)
   }
 
+  /** Returns the other members, even before the topology is in use. None unless this node is a member. */
+  otherMembers(): { readonly address: string; readonly isAlive: boolean }[] {
+    const { members } = this.#peers
+    const self = this.#options.nodeId
+    const others = members.has(self) ? [...members.keys()].filter((nodeId) => nodeId !== self) : []
+    return others.map((nodeId) => ({ address: this.#peers.addressOf(nodeId)!, isAlive: this.isAlive(nodeId) }))
+  }
+
   /** Whether this node can reach a node now. */
   isAlive(nodeId: string): boolean {
     return this.reachability.isAlive(nodeId)

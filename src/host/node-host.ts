@@ -76,6 +76,7 @@ import type {
 } from './threads/messages.ts'
 import { MetadataBroadcast } from './threads/metadata-broadcast.ts'
 import { type BellPort, frontEndThread, type Mailbox, type ShardWorker, ShardWorkers } from './threads/shard-workers.ts'
+import { createBroadcastMemory, droppedBroadcastsOf } from './threads/thread-broadcasts.ts'
 import { errorMessageOf, workerFailure } from './threads/thread-errors.ts'
 import { applicationThread, type Link, threadOfShard } from './threads/thread-links.ts'
 
@@ -117,6 +118,7 @@ export class NodeHost {
   readonly status: StatusMonitor
   readonly #jobs: JobPool
   readonly #compactionThrottle = new CompactionThrottle()
+  readonly #broadcastMemory = createBroadcastMemory()
   readonly #diskMonitor: DiskMonitor
   #slowReads = 0
   /** Seed of the hash tables in memory. */
@@ -179,6 +181,7 @@ export class NodeHost {
       disk: this.#diskMonitor.space,
       memoryBytesMax: residentBytesMax(options.config.memoryBytes),
       crashes: this.crashes,
+      droppedBroadcasts: droppedBroadcastsOf(this.#broadcastMemory),
     }))
     this.status = new StatusMonitor({
       nodeId: identity.nodeId,
@@ -559,6 +562,7 @@ export class NodeHost {
       shards: this.shards,
       memories: this.memories,
       counterMemory: this.metrics.counterMemory,
+      broadcastMemory: this.#broadcastMemory,
       links,
       hashSeed: this.hashSeed,
       clusterKey: Buffer.from(this.identity.clusterKey, 'base64'),

@@ -129,6 +129,7 @@ function servicesOf(
     buckets: runtime.buckets,
     users: runtime.users,
     clock: runtime.clock,
+    broadcasts: runtime.broadcasts,
     limits: serving.limits,
     logger,
     health: { liveProblems: () => [], readyProblems: unready, readyWarnings: warnings },

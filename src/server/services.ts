@@ -6,6 +6,7 @@ import type { UserAdmin } from '../cluster/topology/users.ts'
 import { type Config, httpBytesMax, Limits } from '../config.ts'
 import type { BucketAdmin, Callback, DataRequests } from '../replication/requests.ts'
 import type { Authenticator } from './auth/authenticator.ts'
+import type { Broadcasts } from './broadcasts.ts'
 import type { ClientCounters } from './client-counters.ts'
 import type { Listener, ListenerLimits, ListenerOptions } from './listener.ts'
 
@@ -60,6 +61,7 @@ export type RequestServices = Pick<ListenerOptions, 'clock' | 'logger'> & {
 
 export type Services = RequestServices &
   Pick<ListenerOptions, 'descriptors'> & {
+    readonly broadcasts: Broadcasts
     /** Number of the thread among those that listen. */
     readonly thread: number
     /** Time in which a protocol may send itself requests, so that V8 compiles it. 0 for none. */

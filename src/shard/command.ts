@@ -122,7 +122,8 @@
  *        the set of a key with a single version is left out.
  *
  * The kinds request and response never reach a shard. A serving thread and the node thread of a
- * cluster member exchange them (host/threads/request-link.ts).
+ * cluster member exchange them (host/threads/request-link.ts). Neither does a broadcast
+ * (host/threads/thread-broadcasts.ts).
  */
 
 /** First byte of a frame. */
@@ -139,6 +140,7 @@ export const FrameKind = {
   drop: 11,
   step: 12,
   cancel: 30,
+  broadcast: 31,
   writeResponse: 129,
   recordsResponse: 130,
   setResponse: 131,

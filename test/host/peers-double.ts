@@ -41,6 +41,7 @@ export class PeersDouble {
           })
           return true
         },
+        queueBytesOf: () => 0,
         protocolWith: () => undefined,
         hasDuplicateAt: async () => false,
         traffic: () => ({ connected: 0, queueBytes: 0, counters: new PeerCounters() }),

@@ -73,6 +73,8 @@ export type Peers = Network & {
   readonly address: string
   /** Returns counters of the traffic with other nodes. */
   traffic(): PeerTraffic
+  /** Returns the bytes that wait on the bulk lane to an address. */
+  queueBytesOf(address: string): number
   /**
    * Returns the protocol version used with the node at an address. Undefined while not connected.
    */
@@ -260,6 +262,11 @@ export class ClusterMember {
       this.#loop.schedule,
     )
     this.#runtime.connect(init)
+    this.#runtime.broadcasts.peers = {
+      members: () => (this.#hasClusterUsers ? (this.#node?.otherMembers() ?? []) : []),
+      queueBytesOf: (address) => this.#peers!.queueBytesOf(address),
+      send: (address, packet) => this.#peers!.send(address, packet, 'bulk'),
+    }
     this.#lifecycle = new MemberLifecycle({
       wanted: options,
       self: () => this.#self(),
@@ -681,6 +688,8 @@ export class ClusterMember {
   // Incoming messages.
 
   #receivePeer(from: Peer, bytes: Uint8Array, respond: Respond | undefined): void {
+    if (bytes[0] === Channel.broadcast)
+      return this.#hasClusterUsers ? this.#runtime.broadcasts.receivePeer(from.address, bytes) : undefined
     if (bytes[0] === Channel.epochs)
       return this.#gateOf()?.sync.receive(from.nodeId, bytes.subarray(1), this.#runtime.clock.monotonicMs())
     const admission = admissionOf(bytes)

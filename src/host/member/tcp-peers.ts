@@ -57,6 +57,7 @@ export function tcpPeers(options: TcpPeersOptions): OpenPeers {
           certificateExpiryMs: transport.certificateExpiryMs,
         }
       },
+      queueBytesOf: (address) => transport.queueBytesOf(address),
       protocolWith: (address) => transport.protocolWith(address),
       hasDuplicateAt: (address) => transport.hasDuplicateAt(address),
       setCluster: (id) => transport.setCluster(id),

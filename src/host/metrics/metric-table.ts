@@ -36,6 +36,7 @@ export type MetricSources = {
   readonly disk: Pick<DiskReserve, 'isFull' | 'freeBytes' | 'reserveBytes'>
   readonly memoryBytesMax: number
   readonly crashes: number
+  readonly droppedBroadcasts: number
   readonly certificateExpiryMs: Readonly<Record<'clients' | 'peers', number | undefined>>
   /** Only in a cluster, and only once the node has a topology. */
   readonly node: Node | undefined
@@ -115,6 +116,11 @@ export const metricTable = {
     ),
     host('sunwise_auth_failures_total', 'Requests with a wrong password or token', ({ clients }) =>
       clients.reduce((sum, totals) => sum + totals.of(Counter.authFailures), 0),
+    ),
+    host(
+      'sunwise_broadcasts_dropped_total',
+      'Messages of pub/sub dropped because a thread or member fell behind',
+      ({ droppedBroadcasts }) => droppedBroadcasts,
     ),
   ],
   Node: [

@@ -203,6 +203,11 @@ export class PeerTransport implements Network {
     return this.#linkTo(address, lane)?.send(bytes) ?? false
   }
 
+  /** Returns the bytes that wait on the bulk lane to an address. */
+  queueBytesOf(address: string): number {
+    return this.#links.bulk.get(address)?.queueBytes ?? 0
+  }
+
   /** Sets the node's cluster. Closes connections with nodes of other clusters. */
   setCluster(clusterId: string): void {
     this.#clusterId = clusterId

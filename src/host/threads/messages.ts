@@ -44,6 +44,8 @@ export type ThreadInit = ThreadMetadata & {
   readonly shards: number
   readonly memories: readonly ShardMemory[]
   readonly counterMemory: CounterMemory
+  /** Format: thread-broadcasts.ts. */
+  readonly broadcastMemory: SharedArrayBuffer
   readonly links: readonly Link[]
   readonly hashSeed: HashSeed
   readonly clusterKey: Uint8Array

@@ -66,6 +66,7 @@ export function threadOfShard(shard: number): number {
 
 type CommandHandler = (caller: number, u8: Uint8Array, i32: Int32Array, start: number, bytes: number) => void
 type ResponseHandler = (u8: Uint8Array, i32: Int32Array, start: number) => void
+type BroadcastHandler = (caller: number, u8: Uint8Array, start: number, bytes: number) => void
 
 /** A caller has the thread number in its lowest bits and the run number above them. */
 const threadBits = 8
@@ -97,6 +98,7 @@ export class ThreadLinks implements Shards, Responses {
   #onCommand: CommandHandler = () => {}
   #onResponse: ResponseHandler = () => {}
   #onSend: () => void = () => {}
+  onBroadcast: BroadcastHandler = () => {}
   /**
    * Responses dropped because the caller was gone or its outbox was full. Their requests time out.
    */
@@ -134,6 +136,7 @@ export class ThreadLinks implements Shards, Responses {
       consumer: new RingConsumer(link.incoming, { messageBytesMax: Limits.ringMessageBytesMax }),
       handle: (u8, i32, start, bytes) => {
         if (u8[start]! >= FrameKind.writeResponse) this.#onResponse(u8, i32, start)
+        else if (u8[start] === FrameKind.broadcast) this.onBroadcast(caller, u8, start, bytes)
         else this.#onCommand(caller, u8, i32, start, bytes)
       },
       isDirty: false,
@@ -179,6 +182,11 @@ export class ThreadLinks implements Shards, Responses {
 
   commitResponse(caller: number): void {
     this.commitTo(caller & threadMask)
+  }
+
+  /** Returns the bytes that wait for space in the ring buffer to a thread or a caller. */
+  queueBytesOf(caller: number): number {
+    return this.#peers[caller & threadMask]?.producer.outboxBytes ?? 0
   }
 
   /** Like `begin`, but takes a thread number. */

@@ -27,6 +27,7 @@ import { BucketTable } from './bucket-table.ts'
 import { Doorbell } from './doorbell.ts'
 import type { FromThread, ThreadInit, ToThread } from './messages.ts'
 import { type NodeCall, RequestLink } from './request-link.ts'
+import { ThreadBroadcasts } from './thread-broadcasts.ts'
 import { ThreadLinks, threadOfShard } from './thread-links.ts'
 import { UserTable } from './user-table.ts'
 
@@ -52,6 +53,7 @@ export class ThreadRuntime {
   readonly buckets: BucketTable
   readonly users: UserTable
   readonly adminCalls: AdminCalls
+  readonly broadcasts: ThreadBroadcasts
   readonly readers: ShardReader[]
   readonly #memories: ShardMemory[]
   readonly #blockingReaders: (ShardReader | undefined)[] = []
@@ -81,6 +83,14 @@ export class ThreadRuntime {
     this.users = new UserTable(init, this.adminCalls)
     const { clock, links } = this
     const { member, hashSeed, clusterKey, durability } = init
+    this.broadcasts = new ThreadBroadcasts({
+      thread: init.thread,
+      shards: init.shards,
+      links,
+      isMember: member !== undefined,
+      memory: init.broadcastMemory,
+    })
+    links.onBroadcast = this.broadcasts.receive
     // On the node thread the ring buffers belong to the `Node`, which gets all their responses.
     const shards = nodeCall === undefined ? links : new ThreadLinks(init.shards, this.bell, () => false)
     const readerOf = (shard: number): ShardReader => this.readers[shard]!

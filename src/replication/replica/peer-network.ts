@@ -14,6 +14,7 @@
  *  10 epochs       cluster/topology/epoch-sync.ts
  *  11 ping         no body; cluster/membership/reachability.ts
  *  12 pong         no body; the response to a ping
+ *  13 broadcast    host/threads/thread-broadcasts.ts
  *
  * In a data message, the sender's progress (replication/repair/run-history.ts) precedes the body:
  *
@@ -48,6 +49,7 @@ export const Channel = {
   epochs: 10,
   ping: 11,
   pong: 12,
+  broadcast: 13,
 } as const
 /** Offset of the body in a data message. */
 export const dataBodyStart = 13
@@ -83,12 +85,12 @@ export class PeerNetwork {
 
   /** Returns the id of the member at an address. */
   memberAt(address: string): string | undefined {
-    return [...this.#members.keys()].find((nodeId) => this.#addressOf(nodeId) === address)
+    return [...this.#members.keys()].find((nodeId) => this.addressOf(nodeId) === address)
   }
 
   /** Queues a message for a node. Returns false if it cannot be sent now. */
   send(nodeId: string, channel: number, bytes: Uint8Array): boolean {
-    const address = this.#addressOf(nodeId)
+    const address = this.addressOf(nodeId)
     return address !== undefined && this.sendTo(address, channel, bytes, 'bulk')
   }
 
@@ -100,7 +102,7 @@ export class PeerNetwork {
     return network.send(address, dataMessage(run, position, bytes), lane)
   }
 
-  #addressOf(nodeId: string): string | undefined {
+  addressOf(nodeId: string): string | undefined {
     const agreed = this.#members.get(nodeId)
     // The address that a member announces is newer than the agreed one.
     return agreed === undefined ? this.#nonMembers.get(nodeId) : (this.#options.announcedAddressOf(nodeId) ?? agreed)

@@ -6,12 +6,14 @@ import type { Secret } from '../auth/authenticator.ts'
 import type { Caller } from '../auth/caller.ts'
 import type { Listener } from '../listener.ts'
 import type { Services } from '../services.ts'
+import type { Subscriptions } from './subscriptions.ts'
 
 /** What the connections of one thread share. */
 export type RedisServer = {
   readonly services: Services
   readonly listener: Listener
   readonly clients: Set<Client>
+  readonly subscriptions: Subscriptions
   /** Every command and subcommand by its name. */
   readonly commands: ReadonlyMap<string, Command>
 }

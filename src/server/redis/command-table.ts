@@ -1,8 +1,9 @@
 /** The table of all Redis commands. It also gives `COMMAND` and the reference page. */
 import { dataCommands } from '../../redis/data-commands.ts'
 import type { Command } from './client.ts'
+import { pubsubCommands } from './commands/pubsub.ts'
 import { transactionCommands } from './commands/transactions.ts'
 
-const declared: readonly Command[] = [...dataCommands.values(), ...transactionCommands]
+const declared: readonly Command[] = [...dataCommands.values(), ...transactionCommands, ...pubsubCommands]
 
 export const commands: ReadonlyMap<string, Command> = new Map(declared.map((command) => [command.name, command]))

@@ -5,6 +5,7 @@ import type { ProtocolServer, Services } from '../services.ts'
 import type { RedisServer } from './client.ts'
 import { commands } from './command-table.ts'
 import { Connection } from './connection.ts'
+import { Subscriptions } from './subscriptions.ts'
 
 const tickMs = 1000
 const tlsProfile = {
@@ -24,6 +25,12 @@ export function createServer(services: Services): ProtocolServer {
     tickMs,
     tlsProfile,
   )
-  const server: RedisServer = { services, listener, clients: new Set(), commands }
+  const server: RedisServer = {
+    services,
+    listener,
+    clients: new Set(),
+    subscriptions: new Subscriptions(services.broadcasts),
+    commands,
+  }
   return listener
 }

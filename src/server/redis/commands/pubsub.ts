@@ -1,0 +1,180 @@
+/**
+ * The commands of pub/sub. Channels belong to the whole store and to no database, so a user who is
+ * limited to some buckets cannot use them.
+ */
+import { Limits } from '../../../config.ts'
+import { bytesOf, textOf } from '../../../redis/binary-text.ts'
+import type { Args } from '../../../redis/command.ts'
+import { matchesGlob } from '../../../redis/glob.ts'
+import { Refusal, type Reply } from '../../../redis/reply.ts'
+import type { Client, ServerCommand } from '../client.ts'
+import { refusalOf } from '../errors.ts'
+import { Kind, Operation } from '../subscriptions.ts'
+
+/** @throws Refusal unless the client may use these channels or patterns. */
+export function checkChannels(client: Client, action: 'read' | 'write', names: readonly string[]): void {
+  if (client.caller?.may(action) !== true)
+    throw new Refusal('NOPERM this user has no permissions to access channels, because it is limited to buckets')
+  if (names.some((name) => name.length > Limits.redisChannelBytesMax))
+    throw new Refusal(`ERR a channel or pattern may have at most ${Limits.redisChannelBytesMax} bytes`)
+}
+
+/**
+ * Sends an operation to the subscriptions of all threads, and replies with what `combine` makes of
+ * their responses. It returns no promise unless it has to wait, which keeps a pipeline fast.
+ */
+function broadcast(
+  client: Client,
+  operation: number,
+  kind: Kind,
+  texts: readonly string[],
+  combine: (responses: string[]) => Reply,
+): Reply | Promise<Reply> {
+  const message = [Uint8Array.of(operation, kind), ...texts.map(bytesOf)]
+  let reply: Reply | undefined
+  let settle = (settled: Reply): void => {
+    reply = settled
+  }
+  client.server.services.broadcasts.send(
+    message,
+    operation === Operation.publish ? 'node' : 'cluster',
+    (error, parts) => {
+      try {
+        settle(parts === undefined ? refusalOf(error) : combine(parts.map(textOf)))
+      } catch (thrown) {
+        settle(refusalOf(thrown))
+      }
+    },
+  )
+  return (
+    reply ??
+    new Promise((resolve) => {
+      settle = resolve
+    })
+  )
+}
+
+function confirmation(client: Client, name: string, kind: Kind, channel: string | null): Reply {
+  return { type: 'push', items: [name, channel, client.server.subscriptions.countOf(client, kind)] }
+}
+
+const forSubscribers = { group: 'pubsub', role: 'read', isForSubscribers: true, inTransaction: 'refused' } as const
+
+function subscribe(name: string, kind: Kind, noun: string, summary: string): ServerCommand {
+  const serve = (client: Client, args: Args): Reply => {
+    const { subscriptions } = client.server
+    const channels = args.slice(1)
+    checkChannels(client, 'read', channels)
+    subscriptions.checkCapacity(client, kind, channels)
+    const items = channels.map((channel) => {
+      subscriptions.add(client, kind, channel)
+      return confirmation(client, name, kind, channel)
+    })
+    return { type: 'several', items }
+  }
+  return { ...forSubscribers, name, arity: -2, syntax: `${noun} [${noun} ...]`, summary, serve }
+}
+
+function unsubscribe(name: string, kind: Kind, noun: string, summary: string): ServerCommand {
+  const serve = (client: Client, args: Args): Reply => {
+    const { subscriptions } = client.server
+    const channels = args.length > 1 ? args.slice(1) : subscriptions.namesOf(client, kind)
+    if (channels.length === 0) return confirmation(client, name, kind, null)
+    const items = channels.map((channel) => {
+      subscriptions.remove(client, kind, channel)
+      return confirmation(client, name, kind, channel)
+    })
+    return { type: 'several', items }
+  }
+  return { ...forSubscribers, name, arity: -1, syntax: `[${noun} ...]`, summary, serve }
+}
+
+function publish(name: string, kind: Kind, summary: string): ServerCommand {
+  const serve: ServerCommand['serve'] = (client, args) => {
+    checkChannels(client, 'write', [args[1]!])
+    return broadcast(client, Operation.publish, kind, args.slice(1), (counts) =>
+      counts.reduce((sum, count) => sum + Number(count), 0),
+    )
+  }
+  return { name, group: 'pubsub', arity: 3, role: 'write', syntax: 'channel message', summary, serve }
+}
+
+function countSubscribers(client: Client, kind: Kind, channels: readonly string[]): Reply | Promise<Reply> {
+  checkChannels(client, 'read', channels)
+  return broadcast(client, Operation.count, kind, channels, (counts) => {
+    const sums = channels.map(() => 0)
+    for (const [index, count] of counts.entries()) sums[index % sums.length]! += Number(count)
+    return channels.flatMap((channel, index) => [channel, sums[index]!])
+  })
+}
+
+/** Other threads compare only the literal start of the pattern, so that their work stays small. */
+function listChannels(client: Client, kind: Kind, args: Args): Reply | Promise<Reply> {
+  const [, subcommand, pattern = '*'] = args
+  if (args.length > 3)
+    throw new Refusal(`ERR unknown subcommand or wrong number of arguments for '${subcommand}'. Try PUBSUB HELP.`)
+  checkChannels(client, 'read', [pattern])
+  let comparisons = 0
+  const count = (steps: number): void => {
+    comparisons += steps
+    if (comparisons > Limits.redisChannelComparisonsMax)
+      throw new Refusal('ERR the pattern takes too long to match; simplify it')
+  }
+  return broadcast(client, Operation.list, kind, pattern.split(/[*?[\\]/, 1), (names) =>
+    [...new Set(names)].filter((name) => matchesGlob(pattern, name, count)),
+  )
+}
+
+function countPatterns(client: Client): Reply | Promise<Reply> {
+  checkChannels(client, 'read', [])
+  return broadcast(client, Operation.list, Kind.pattern, [''], (patterns) => new Set(patterns).size)
+}
+
+const question = { group: 'pubsub', role: 'read', arity: -2 } as const
+
+export const pubsubCommands: readonly ServerCommand[] = [
+  subscribe('subscribe', Kind.channel, 'channel', 'Listens to channels.'),
+  subscribe('psubscribe', Kind.pattern, 'pattern', 'Listens to the channels that match patterns.'),
+  subscribe('ssubscribe', Kind.shardChannel, 'channel', 'Listens to shard channels. Every node serves all of them.'),
+  unsubscribe('unsubscribe', Kind.channel, 'channel', 'Stops listening to some or all channels.'),
+  unsubscribe('punsubscribe', Kind.pattern, 'pattern', 'Stops listening to some or all patterns.'),
+  unsubscribe('sunsubscribe', Kind.shardChannel, 'channel', 'Stops listening to some or all shard channels.'),
+  publish('publish', Kind.channel, 'Sends a message to a channel. The reply counts the subscribers of this node.'),
+  publish('spublish', Kind.shardChannel, 'Sends a message to a shard channel. The reply counts as for PUBLISH.'),
+  {
+    ...question,
+    name: 'pubsub|channels',
+    syntax: '[pattern]',
+    summary: 'Returns the channels that have subscribers on any node.',
+    serve: (client, args) => listChannels(client, Kind.channel, args),
+  },
+  {
+    ...question,
+    name: 'pubsub|shardchannels',
+    syntax: '[pattern]',
+    summary: 'Returns the shard channels that have subscribers on any node.',
+    serve: (client, args) => listChannels(client, Kind.shardChannel, args),
+  },
+  {
+    ...question,
+    name: 'pubsub|numsub',
+    syntax: '[channel ...]',
+    summary: 'Counts the subscribers of channels on all nodes.',
+    serve: (client, args) => countSubscribers(client, Kind.channel, args.slice(2)),
+  },
+  {
+    ...question,
+    name: 'pubsub|shardnumsub',
+    syntax: '[channel ...]',
+    summary: 'Counts the subscribers of shard channels on all nodes.',
+    serve: (client, args) => countSubscribers(client, Kind.shardChannel, args.slice(2)),
+  },
+  {
+    ...question,
+    name: 'pubsub|numpat',
+    arity: 2,
+    syntax: '',
+    summary: 'Counts the different patterns that have subscribers on any node.',
+    serve: countPatterns,
+  },
+]

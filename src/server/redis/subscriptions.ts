@@ -1,0 +1,170 @@
+/**
+ * The subscriptions of one thread's clients. No other thread knows them: messages and questions
+ * reach this table as broadcasts (../broadcasts.ts), whose first part is an `Operation` and a `Kind`.
+ *
+ *   operation   further parts       response
+ *   publish     channel, payload    the number of deliveries
+ *   count       names               for each name, the number of its subscribers
+ *   list        prefix              the names that begin with the prefix
+ *
+ * Numbers are decimal text, one part each.
+ */
+import { ByteBudget } from '../../base/byte-budget.ts'
+import { ByteWriter } from '../../base/bytes.ts'
+import { Limits } from '../../config.ts'
+import { bytesOf, keptTextOf, textOf } from '../../redis/binary-text.ts'
+import { matchesGlob } from '../../redis/glob.ts'
+import { Refusal, type Reply, type RespVersion, replyBytes, writeReply } from '../../redis/reply.ts'
+import type { Broadcasts, Parts } from '../broadcasts.ts'
+
+export const Kind = { channel: 0, pattern: 1, shardChannel: 2 } as const
+export type Kind = (typeof Kind)[keyof typeof Kind]
+export const Operation = { publish: 0, count: 1, list: 2 } as const
+
+/** A part of `Client` (client.ts). */
+export type Subscriber = {
+  readonly version: RespVersion
+  subscriptions: number
+  readonly resets: Set<() => void>
+  push(message: Reply): void
+}
+
+/** The names of one client, by kind. */
+type Held = { readonly names: readonly Set<string>[]; bytes: number; readonly reset: () => void }
+
+/** Memory of a subscription besides its name. */
+const overheadBytes = 256
+
+export class Subscriptions {
+  readonly #broadcasts: Pick<Broadcasts, 'listen'>
+  /** By kind, then by name. */
+  readonly #subscribers = Object.values(Kind).map(() => new Map<string, Set<Subscriber>>())
+  readonly #held = new Map<Subscriber, Held>()
+  readonly #memory = new ByteBudget(Limits.redisSubscriptionBytesAllMax)
+  /** What one message can cost at most, if it is matched against all patterns. */
+  readonly #comparisons = new ByteBudget(Limits.redisChannelComparisonsMax)
+
+  constructor(broadcasts: Pick<Broadcasts, 'listen'>) {
+    this.#broadcasts = broadcasts
+  }
+
+  namesOf(client: Subscriber, kind: Kind): string[] {
+    return [...(this.#held.get(client)?.names[kind] ?? [])]
+  }
+
+  /** Returns the count in replies. Redis counts channels and patterns together, and shard channels apart. */
+  countOf(client: Subscriber, kind: Kind): number {
+    const shardChannels = this.#held.get(client)?.names[Kind.shardChannel]?.size ?? 0
+    return kind === Kind.shardChannel ? shardChannels : client.subscriptions - shardChannels
+  }
+
+  /** @throws Refusal unless the client can `add` all of these names. */
+  checkCapacity(client: Subscriber, kind: Kind, names: readonly string[]): void {
+    const held = this.#held.get(client)
+    let bytes = 0
+    let comparisons = 0
+    for (const name of new Set(names)) {
+      if (!held?.names[kind]?.has(name)) bytes += memoryOf(name)
+      if (!this.#subscribers[kind]!.has(name)) comparisons += comparisonsOf(kind, name)
+    }
+    if ((held?.bytes ?? 0) + bytes > Limits.redisSubscriptionBytesMax)
+      throw new Refusal('ERR this connection has too many subscriptions; unsubscribe from some')
+    if (!this.#memory.fits(bytes)) throw new Refusal('ERR this node has too many subscriptions; try another node')
+    if (!this.#comparisons.fits(comparisons))
+      throw new Refusal('ERR the patterns of this node would take too long to match; use fewer, or end them with *')
+  }
+
+  add(client: Subscriber, kind: Kind, argument: string): void {
+    const held = this.#held.get(client) ?? this.#enter(client)
+    if (held.names[kind]!.has(argument)) return
+    const name = keptTextOf(argument)
+    const byName = this.#subscribers[kind]!
+    if (!byName.has(name)) {
+      byName.set(name, new Set())
+      this.#comparisons.reserve(comparisonsOf(kind, name))
+    }
+    byName.get(name)!.add(client)
+    held.names[kind]!.add(name)
+    held.bytes += memoryOf(name)
+    this.#memory.reserve(memoryOf(name))
+    client.subscriptions++
+  }
+
+  remove(client: Subscriber, kind: Kind, name: string): void {
+    const held = this.#held.get(client)
+    if (held === undefined || !held.names[kind]!.delete(name)) return
+    const byName = this.#subscribers[kind]!
+    const subscribers = byName.get(name)!
+    subscribers.delete(client)
+    if (subscribers.size === 0) {
+      byName.delete(name)
+      this.#comparisons.release(comparisonsOf(kind, name))
+    }
+    held.bytes -= memoryOf(name)
+    this.#memory.release(memoryOf(name))
+    if (--client.subscriptions > 0) return
+    client.resets.delete(held.reset)
+    this.#held.delete(client)
+    if (this.#held.size === 0) this.#broadcasts.listen(undefined)
+  }
+
+  #enter(client: Subscriber): Held {
+    const reset = (): void => {
+      for (const kind of Object.values(Kind))
+        for (const name of this.namesOf(client, kind)) this.remove(client, kind, name)
+    }
+    const held = { names: Object.values(Kind).map(() => new Set<string>()), bytes: 0, reset }
+    this.#held.set(client, held)
+    client.resets.add(reset)
+    this.#broadcasts.listen(this.#receive)
+    return held
+  }
+
+  readonly #receive = ([head, ...rest]: Parts): Parts => {
+    const kind = head?.[1] as Kind
+    const byName = this.#subscribers[kind]
+    if (byName === undefined || rest.length === 0) return []
+    const operation = head![0]
+    if (operation === Operation.count) return rest.map((name) => bytesOf(String(byName.get(textOf(name))?.size ?? 0)))
+    const name = textOf(rest[0]!)
+    if (operation === Operation.list) return [...byName.keys()].filter((each) => each.startsWith(name)).map(bytesOf)
+    return rest.length === 2 ? [bytesOf(String(this.#publish(kind, name, rest[1]!)))] : []
+  }
+
+  #publish(kind: Kind, channel: string, payload: Uint8Array): number {
+    const subscribers = this.#subscribers[kind]!.get(channel)
+    let count = subscribers ? push(subscribers, [kind === Kind.channel ? 'message' : 'smessage', channel, payload]) : 0
+    if (kind !== Kind.channel) return count
+    for (const [pattern, clients] of this.#subscribers[Kind.pattern]!)
+      if (matchesGlob(pattern, channel)) count += push(clients, ['pmessage', pattern, channel, payload])
+    return count
+  }
+}
+
+/** Encodes a message once for all its subscribers, and returns how many got it. */
+function push(clients: ReadonlySet<Subscriber>, items: readonly Reply[]): number {
+  const encoded: Partial<Record<RespVersion, Reply>> = {}
+  const count = clients.size
+  for (const client of clients) {
+    encoded[client.version] ??= encode({ type: 'push', items }, client.version)
+    client.push(encoded[client.version]!)
+  }
+  return count
+}
+
+function encode(reply: Reply, version: RespVersion): Reply {
+  const writer = new ByteWriter(replyBytes(reply))
+  writeReply(writer, reply, version)
+  return { type: 'encoded', bytes: writer.written }
+}
+
+function memoryOf(name: string): number {
+  return overheadBytes + name.length
+}
+
+/** Returns the most that matching a channel can cost. The part after a star is tried at each of its bytes. */
+function comparisonsOf(kind: Kind, name: string): number {
+  if (kind !== Kind.pattern) return 0
+  const afterStar = name.includes('*') ? name.length - name.indexOf('*') - 1 : 0
+  return memoryOf(name) + afterStar * Limits.redisChannelBytesMax
+}

@@ -1,0 +1,80 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { Limits } from '../../../src/config.ts'
+import { bytesOf, textOf } from '../../../src/redis/binary-text.ts'
+import type { Refusal } from '../../../src/redis/reply.ts'
+import type { BroadcastListener } from '../../../src/server/broadcasts.ts'
+import { Kind, Operation, type Subscriber, Subscriptions } from '../../../src/server/redis/subscriptions.ts'
+
+function setUp() {
+  let listener: BroadcastListener | undefined
+  const table = new Subscriptions({
+    listen: (given) => {
+      listener = given
+    },
+  })
+  const publish = (channel: string) =>
+    listener?.([Uint8Array.of(Operation.publish, Kind.channel), bytesOf(channel), bytesOf('x')]).map(textOf)
+  /** Subscribes to further names until the table refuses. */
+  const fill = (client: Subscriber, kind: Kind, nameOf: (index: number) => string): string => {
+    try {
+      for (let index = 0; ; index++) {
+        table.checkCapacity(client, kind, [nameOf(index)])
+        table.add(client, kind, nameOf(index))
+      }
+    } catch (refusal) {
+      return (refusal as Refusal).text
+    }
+  }
+  return { table, publish, fill }
+}
+
+const subscriber = () => ({
+  version: 2 as const,
+  subscriptions: 0,
+  resets: new Set<() => void>(),
+  push: () => {},
+})
+
+function reset(client: Subscriber): void {
+  for (const each of [...client.resets]) each()
+}
+
+test('a thread listens only while it has subscribers', () => {
+  const { table, publish } = setUp()
+  const client = subscriber()
+  for (const kind of Object.values(Kind)) table.add(client, kind, 'a')
+  assert.deepEqual(publish('a'), ['2'])
+  reset(client)
+  assert.deepEqual([client.subscriptions, client.resets.size, publish('a')], [0, 0, undefined])
+})
+
+test('the memory of subscriptions is limited for a client and for the thread', () => {
+  const { table, fill } = setUp()
+  const longName = (index: number): string => String(index).padEnd(64 * 1024)
+  const clients = Array.from(
+    { length: Limits.redisSubscriptionBytesAllMax / Limits.redisSubscriptionBytesMax },
+    subscriber,
+  )
+  for (const client of clients) assert.match(fill(client, Kind.channel, longName), /this connection has too many/)
+  table.checkCapacity(clients[0]!, Kind.channel, [longName(0)])
+  assert.match(fill(subscriber(), Kind.channel, longName), /this node has too many/)
+  reset(clients[0]!)
+  assert.doesNotThrow(() => table.checkCapacity(subscriber(), Kind.channel, [longName(0)]))
+})
+
+test('patterns are limited by the work that one message can cause', () => {
+  const { fill } = setUp()
+  const client = subscriber()
+  assert.match(
+    fill(client, Kind.pattern, (index) => `*${'a'.repeat(500)}${index}`),
+    /too long to match/,
+  )
+  assert.ok(client.subscriptions < 20)
+  reset(client)
+  assert.match(
+    fill(client, Kind.pattern, (index) => `room:${index}:*`),
+    /too long to match/,
+  )
+  assert.ok(client.subscriptions > 20_000)
+})
