@@ -1,0 +1,92 @@
+/** The format of programs, and what they do within a step. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { bytesOf, textOf } from '../../src/redis/binary-text.ts'
+import { dataCommands } from '../../src/redis/data-commands.ts'
+import { encodeProgram, runProgram } from '../../src/redis/program.ts'
+import { bareMutation, versionOf } from '../../src/versions/mutation.ts'
+import { encodeNote } from '../../src/versions/strong/note.ts'
+import { runStep, type StepOutput } from '../../src/versions/strong/step.ts'
+import { decodeResponse, type StepRequest } from '../../src/versions/strong/step-codec.ts'
+import { emptyVersionSet, type VersionSet } from '../../src/versions/version-set.ts'
+import { fc } from '../support/property.ts'
+import { nowMs, writerOf } from '../versions/strong/requests.ts'
+
+function programOf(...lines: string[]): Uint8Array {
+  const calls = lines.map((line) => line.split(' ')).map((args) => ({ command: dataCommands.get(args[0]!)!, args }))
+  return encodeProgram({ version: 2, seed: 5, valueBytesMax: 16, calls })
+}
+
+/** Returns a request that declares these keys of one character each. */
+function requestOf(keys: string, ...lines: string[]): StepRequest {
+  const mutationAt = (at: number) =>
+    at < keys.length - 1 ? bareMutation('check') : bareMutation('program', programOf(...lines))
+  return {
+    writer: undefined,
+    operations: [...keys].map((key, at) => ({ key: bytesOf(key), mutation: mutationAt(at) })),
+  }
+}
+
+function step(request: StepRequest, set: VersionSet = emptyVersionSet): StepOutput & { readonly said: string } {
+  let id = 0
+  const nextETag = () => ({ timeUs: 1, id: ++id })
+  const input = { term: 1, nowMs, bytesMax: 1 << 20, closedMs: 0, nextETag, setOf: () => set, program: runProgram }
+  const output = runStep(input, [request])
+  const response = decodeResponse(output.responses[0]!)!
+  const said = 'code' in response ? response.code : textOf(response.at(-1)!.shown!.value).replace(/.\0\0\0|\r\n/gs, ' ')
+  return { ...output, said: said.trim().replace(/ +/g, ' ') }
+}
+
+const valuesIn = ({ writes }: StepOutput): string[] =>
+  writes.map(({ key, content }) => `${textOf(key)}=${textOf(content!.value)}`)
+
+test('Program: has a fixed format', () => {
+  const program = programOf('set k v')
+  assert.equal(
+    Buffer.from(program).toString('hex'),
+    '020500000010000000' + '03000000' + '03000000736574010000006b0100000076',
+  )
+  assert.equal(textOf(runProgram(program, nowMs, () => undefined)!.output), '\x05\0\0\0+OK\r\n')
+})
+
+test('Program: damaged bytes never throw', () => {
+  fc.assert(
+    fc.property(fc.nat(), fc.nat(255), fc.nat(), (at, byte, end) => {
+      const program = programOf('set k 1', 'incrby k 5', 'get k')
+      program[at % program.length] = byte
+      const result = runProgram(program.subarray(0, end % (2 * program.length)), nowMs, () => undefined)
+      assert.ok(result === undefined || result.changes.size <= 2)
+    }),
+  )
+})
+
+test('Program: writes its keys together, and a failed command changes nothing', () => {
+  const output = step(requestOf('ab', 'set a 1', 'incr b', `mset a 2 b ${'x'.repeat(17)}`, 'incr a'))
+  assert.match(output.said, /^\+OK :1 -ERR the value would have 17 bytes.* :2$/)
+  assert.deepEqual(valuesIn(output), ['a=2', 'b=1'])
+  assert.equal(output.isAtomic, true)
+})
+
+test('Program: cannot use a key that its request lacks', () => {
+  const output = step(requestOf('a', 'set a 1', 'set b 1'))
+  assert.equal(output.said, 'UNPROCESSABLE')
+  assert.deepEqual(output.writes, [])
+})
+
+test('Program: a repeat gets the first output, and counts once', () => {
+  const request = { ...requestOf('a', 'incr a'), writer: writerOf() }
+  const { content, note } = step(request).writes[0]!
+  const [dot, cutoff] = [
+    { actor: 0, counter: 1 },
+    { timeUs: 1, id: 9 },
+  ]
+  const set = {
+    versions: [versionOf(content, dot, cutoff, true)],
+    vector: [dot],
+    cutoff,
+    keptIds: [],
+    note: encodeNote(note),
+  }
+  assert.deepEqual([step(request, set).said, step(request, set).writes], [':1', []])
+  assert.equal(step({ ...request, writer: writerOf({ sequence: 2 }) }, set).said, ':2')
+})

@@ -1,0 +1,95 @@
+/** MULTI and WATCH, and commands with keys of several slots, on a real node. */
+import assert from 'node:assert/strict'
+import { after, test } from 'node:test'
+import { type Resp, RespClient, startRedisServer } from '../../../support/redis.ts'
+
+const server = await startRedisServer({ shards: 2 })
+after(() => server.close())
+
+/** Returns the replies to commands that are separated by commas. An error is its first word. */
+async function run(client: RespClient, lines: string): Promise<Resp[]> {
+  const shown = (reply: Resp): Resp =>
+    Array.isArray(reply) ? reply.map(shown) : ((reply as { error?: string } | null)?.error?.split(' ')[0] ?? reply)
+  return (await Promise.all(lines.split(', ').map((line) => client.call(...line.split(' '))))).map(shown)
+}
+const lastOf = async (client: RespClient, lines: string): Promise<Resp> => (await run(client, lines)).at(-1)!
+
+test('MULTI: a command that fails when it runs leaves the others, and one that is refused drops all', async () => {
+  using client = await RespClient.connect(server.port)
+  assert.deepEqual(await lastOf(client, 'MULTI, SET m x, INCR m, UNWATCH, APPEND m y, EXEC'), ['OK', 'ERR', 'OK', 2])
+  assert.deepEqual(await run(client, 'MULTI, SET m z, GET, EXEC, GET m'), ['OK', 'QUEUED', 'ERR', 'EXECABORT', 'xy'])
+  assert.deepEqual(await run(client, 'MULTI, MULTI, DEL m, DISCARD, EXEC, GET m'), [
+    'OK',
+    'ERR',
+    'QUEUED',
+    'OK',
+    'ERR',
+    'xy',
+  ])
+  assert.deepEqual(await lastOf(client, 'MULTI, EXEC'), [])
+})
+
+test('MULTI: keys of several slots run in order, but not with WATCH', async () => {
+  using client = await RespClient.connect(server.port)
+  assert.deepEqual(await lastOf(client, 'MULTI, SET s1 1, SET s2 2, MGET s1 s2, EXEC'), ['OK', 'OK', ['1', '2']])
+  assert.equal(await lastOf(client, 'WATCH s1, MULTI, SET s2 3, EXEC'), 'CROSSSLOT')
+  assert.deepEqual(await run(client, 'WATCH s1 s2, MULTI, SET s2 3, EXEC, GET s2'), [
+    'CROSSSLOT',
+    'OK',
+    'QUEUED',
+    'EXECABORT',
+    '2',
+  ])
+})
+
+test('WATCH: any change of a key fails the transaction, until EXEC or UNWATCH', async () => {
+  using client = await RespClient.connect(server.port)
+  for (const change of ['SET {w}a 1', 'SET {w}a 1', 'EXPIRE {w}a 99', 'DEL {w}a']) {
+    assert.equal(await lastOf(client, `WATCH {w}a, ${change}, MULTI, INCR {w}b, EXEC`), null, change)
+  }
+  assert.equal(await lastOf(client, 'WATCH {w}a, SET {w}a 1, MULTI, EXEC'), null)
+  assert.deepEqual(await lastOf(client, 'WATCH {w}a, GET {w}a, MULTI, INCR {w}b, EXEC'), [1])
+  assert.deepEqual(await lastOf(client, 'WATCH {w}a, DEL {w}a, UNWATCH, MULTI, INCR {w}b, EXEC'), [2])
+})
+
+test('MULTI: concurrent transfers lose nothing, and no reader sees half of one', async () => {
+  const clients = await Promise.all([1, 2, 3, 4].map(() => RespClient.connect(server.port)))
+  await run(clients[0]!, 'MSET {t}a 100 {t}b 0 {t}n 0')
+  await Promise.all(
+    clients.map(async (client) => {
+      for (let done = 0; done < 25; ) {
+        const [a, b, n] = ((await lastOf(client, 'WATCH {t}n, MGET {t}a {t}b {t}n')) as string[]).map(Number)
+        assert.deepEqual([a! + b!, n], [100, b])
+        if ((await lastOf(client, `MULTI, DECR {t}a, INCR {t}b, SET {t}n ${n! + 1}, EXEC`)) !== null) done++
+      }
+    }),
+  )
+  assert.deepEqual(await lastOf(clients[0]!, 'MGET {t}a {t}b {t}n'), ['0', '100', '100'])
+  for (const client of clients) client.close()
+})
+
+test('Many keys: MSET, MGET and DEL take any slots, and other commands take one', async () => {
+  using client = await RespClient.connect(server.port)
+  const keys = Array.from({ length: 600 }, (_, at) => (at % 2 === 0 ? `{one}${at}` : `any${at}`))
+  assert.equal(await client.call('MSET', ...keys.flatMap((key) => [key, key])), 'OK')
+  assert.deepEqual(await client.call('MGET', ...keys), keys)
+  assert.deepEqual(await run(client, 'RENAME any1 any3, MSETNX x 1 y 1, MSET x 1 y, EXISTS x'), [
+    'CROSSSLOT',
+    'CROSSSLOT',
+    'ERR',
+    0,
+  ])
+  assert.equal(await client.call('DEL', ...keys, 'any1', 'missing'), 600)
+})
+
+test('Databases: the first write creates a strong bucket, and an available one takes only plain writes', async () => {
+  using client = await RespClient.connect(server.port)
+  const buckets = `http://127.0.0.1:${server.address.port}/v1/buckets`
+  assert.deepEqual(await run(client, 'SELECT 1, GET d'), ['OK', null])
+  assert.equal((await fetch(`${buckets}/db1`)).status, 404)
+  assert.deepEqual(await run(client, 'INCR d, SELECT 0, GET d'), [1, 'OK', null])
+  assert.match(await (await fetch(`${buckets}/db1`)).text(), /"consistency": ?"strong"/)
+  await fetch(`${buckets}/db2`, { method: 'PUT', headers: { 'content-type': 'application/json' }, body: '{}' })
+  const replies = await run(client, 'SELECT 2, SET d 1 EX 99, GET d, INCR d, SET d 2 NX, DEL d e, GET d')
+  assert.deepEqual(replies, ['OK', 'OK', '1', 'ERR', 'ERR', 1, null])
+})

@@ -1,0 +1,145 @@
+/** Order, pauses and memory of a Redis connection. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { SunwiseError } from '../../../src/base/errors.ts'
+import { Limits } from '../../../src/config.ts'
+import { pauseMsMin } from '../../../src/server/pause-detector.ts'
+import { stalledMs } from '../../../src/server/redis/connection.ts'
+import { commandText, type Resp, type RespClient } from '../../support/redis.ts'
+import { until, untilSteady, within } from '../../support/wait.ts'
+import { budgetBytes, RedisHarness } from './redis-harness.ts'
+
+/** Sends commands in one write, and returns their replies. */
+function pipeline(client: RespClient, ...lines: string[]): Promise<Resp[]> {
+  client.write(lines.map((line) => commandText(line.split(' '))).join(''))
+  return Promise.all(lines.map(() => client.next()))
+}
+
+const errorIn = (reply: Resp | undefined): string => (reply as { error: string }).error
+
+test('Redis connection: slots run concurrently, one slot in order, and replies stay in order', async () => {
+  await using harness = await RedisHarness.start()
+  using client = await harness.connect()
+  const held: (() => void)[] = []
+  harness.held = held
+  const replies = pipeline(client, 'SET {a}1 x', 'SET b y', 'RENAME {a}1 {a}2', 'GET {a}2', 'GET c', 'MGET b {a}2')
+  await untilSteady('the writes start', () => held.length + 1)
+  assert.equal(held.length, 2)
+  harness.held = undefined
+  for (const run of held.reverse()) run()
+  assert.deepEqual(await replies, ['OK', 'OK', 'OK', 'x', null, ['y', 'x']])
+})
+
+test('Redis connection: a pipeline on one key is one request', async () => {
+  await using harness = await RedisHarness.start()
+  using client = await harness.connect()
+  assert.deepEqual(await pipeline(client, 'INCR n', 'INCR n', 'GET n', 'INCR n'), [1, 2, '2', 3])
+  assert.equal(harness.programs, 1)
+})
+
+test('Redis connection: an error says whether the write may have applied', async () => {
+  await using harness = await RedisHarness.start()
+  using client = await harness.connect()
+  harness.held = []
+  const replies = pipeline(client, 'SET a 1', 'SET b 1', 'SET c 1', 'MSET a 1 b 1')
+  for (const code of ['TIMEOUT', 'OVERLOADED', 'DISK_FULL', undefined, 'OVERLOADED'] as const) {
+    await until('a write starts', () => harness.held!.length > 0)
+    harness.held.shift()!(code && new SunwiseError(code, 'No'))
+  }
+  assert.deepEqual(
+    (await replies).map((reply) => errorIn(reply).split(' ')[0]),
+    ['UNKNOWN', 'TRYAGAIN', 'OOM', 'UNKNOWN'],
+  )
+})
+
+test('Redis connection: a client that closes its side still gets its replies', async () => {
+  await using harness = await RedisHarness.start()
+  using client = await harness.connect()
+  client.socket.end('SET a 1\r\nGET a\r\n')
+  assert.deepEqual([await client.next(), await client.next()], ['OK', '1'])
+  await within('the connection closes', client.closed)
+})
+
+test('Redis connection: waiting writes of a client that has gone never start', async () => {
+  await using harness = await RedisHarness.start()
+  const client = await harness.connect()
+  harness.held = []
+  client.write('SET {a}1 x\r\nSET {a}2 x\r\n')
+  await until('the first write starts', () => harness.programs === 1)
+  client.socket.resetAndDestroy()
+  await until('the server notices', () => harness.listener.connectionCount === 0)
+  harness.held.pop()!()
+  assert.equal(harness.programs, 1)
+})
+
+test('Redis connection: after a pause, only writes of clients that are still connected are applied', async () => {
+  await using harness = await RedisHarness.start()
+  using gone = await harness.connect()
+  using waits = await harness.connect()
+  for (const client of [gone, waits]) await client.call('GET', 'a')
+  gone.socket.end('SET gone 1\r\n')
+  const reply = waits.call('SET', 'waits', 1)
+  harness.offsetMs += 2 * pauseMsMin
+  assert.equal(await reply, 'OK')
+  await within('the connection closes', gone.closed)
+  const late = pipeline(waits, 'SET late 1', 'GET waits')
+  harness.offsetMs += Limits.timeoutMsDefault
+  assert.match(errorIn((await late)[0]), /^TRYAGAIN The node was paused/)
+  assert.equal((await late)[1], '1')
+  assert.deepEqual([...harness.contents.keys()], ['waits'])
+  assert.equal(await waits.call('SET', 'later', 1), 'OK')
+})
+
+test('Redis connection: a client may send a long pipeline before it reads', async () => {
+  await using harness = await RedisHarness.start()
+  using client = await harness.connect()
+  await client.call('SET', 'k', 'x'.repeat(100))
+  client.socket.pause()
+  await new Promise((resolve) => client.socket.write(`${'GET k\r\n'.repeat(30_000)}SET last 1\r\n`, resolve))
+  await until('all commands have run', () => harness.contents.has('last'))
+  client.socket.resume()
+  for (let count = 0; count < 30_000; count++) assert.equal(((await client.next()) as string).length, 100)
+})
+
+test('Redis connection: clients that never read stay within the budget, and are closed in the end', async () => {
+  await using harness = await RedisHarness.start()
+  const { responseBudget } = harness.listener
+  using other = await harness.connect()
+  await other.call('SET', 'k', 'x'.repeat(500_000))
+  const slow = await Promise.all([1, 2, 3, 4].map(() => harness.connect()))
+  for (const client of slow) client.socket.pause().write('GET k\r\n'.repeat(20_000))
+  await untilSteady('the replies pile up', () => responseBudget.bytes + 1)
+  assert.ok(
+    responseBudget.bytes > budgetBytes / 2 && responseBudget.bytes <= budgetBytes + 1_000_000,
+    `${responseBudget.bytes}`,
+  )
+  assert.equal(await other.call('STRLEN', 'k'), 500_000)
+  harness.offsetMs += 2 * stalledMs
+  await until('they are closed', () => harness.listener.connectionCount === 1)
+  assert.equal(responseBudget.bytes, 0)
+  for (const client of slow) client.close()
+})
+
+test('Redis connection: an endless pipeline behind slow writes stays in the socket', async () => {
+  await using harness = await RedisHarness.start()
+  using client = await harness.connect()
+  harness.held = []
+  client.write(`SET k ${'x'.repeat(1000)}\r\n`.repeat(40_000))
+  await untilSteady('the server stops reading', () => harness.listener.arrivals)
+  assert.ok(harness.listener.arrivals < 20, `${harness.listener.arrivals} reads`)
+})
+
+test('Redis connection: large commands that never end stay within the budget', async () => {
+  await using harness = await RedisHarness.start()
+  const { bodyBudget } = harness.listener
+  using first = await harness.connect()
+  using second = await harness.connect()
+  const begun = `*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$16000000\r\n${'x'.repeat(6_000_000)}`
+  first.write(begun)
+  await until('the first has arrived', () => bodyBudget.bytes > 6_000_000)
+  second.write(begun)
+  assert.match(errorIn(await second.next()), /^TRYAGAIN Too many large commands/)
+  assert.ok(bodyBudget.bytes <= budgetBytes)
+  first.close()
+  await until('the memory is free', () => bodyBudget.bytes === 0)
+})

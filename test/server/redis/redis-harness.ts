@@ -1,0 +1,86 @@
+/** A Redis listener in front of a map. A test can hold its writes back, and make its clock jump. */
+import type { SunwiseError } from '../../../src/base/errors.ts'
+import type { EpochMs, MonotonicMs } from '../../../src/base/ids.ts'
+import { textOf } from '../../../src/redis/binary-text.ts'
+import { runProgram } from '../../../src/redis/program.ts'
+import type { DataRequests, ReadResponse } from '../../../src/replication/requests.ts'
+import { Caller } from '../../../src/server/auth/caller.ts'
+import { ClientCounters, createCounterMemory } from '../../../src/server/client-counters.ts'
+import type { Listener } from '../../../src/server/listener.ts'
+import { createServer } from '../../../src/server/redis/start.ts'
+import type { Services } from '../../../src/server/services.ts'
+import type { Content } from '../../../src/versions/mutation.ts'
+import { RespClient } from '../../support/redis.ts'
+import { strongBucket } from '../../support/shard-fixture.ts'
+
+export const budgetBytes = 8 * 1024 * 1024
+
+export class RedisHarness implements AsyncDisposable {
+  readonly contents = new Map<string, Content>()
+  readonly listener: Listener
+  /** Programs that have arrived. */
+  programs = 0
+  /** While it is set, each program waits here until the test runs it. */
+  held: ((error?: SunwiseError) => void)[] | undefined
+  /** Added to the monotonic clock. To the listener, a jump looks like a pause. */
+  offsetMs = 0
+  port = 0
+
+  static async start(): Promise<RedisHarness> {
+    const harness = new RedisHarness()
+    harness.port = (await harness.listener.listen({ host: '127.0.0.1', port: 0 })).port
+    return harness
+  }
+
+  constructor() {
+    const coordinator: Pick<DataRequests, 'get' | 'runProgram'> = {
+      get: (_bucket, key, _options, done) => {
+        const content = this.contents.get(textOf(key))
+        done(undefined, { values: content === undefined ? [] : [content] } as unknown as ReadResponse)
+      },
+      runProgram: (_bucket, { value }, done) => {
+        const run = (error?: SunwiseError): void => (error ? done(error, undefined) : done(undefined, this.#run(value)))
+        this.programs++
+        if (this.held === undefined) setImmediate(run)
+        else this.held.push(run)
+      },
+    }
+    const services = {
+      coordinator,
+      buckets: { find: () => ({ ...strongBucket, valueBytesMax: 1 << 20 }) },
+      authenticator: { version: 0, anonymous: Caller.anonymous },
+      health: { readyProblems: () => [] },
+      clock: {
+        monotonicMs: () => (performance.now() + this.offsetMs) as MonotonicMs,
+        epochMs: () => Date.now() as EpochMs,
+      },
+      counters: new ClientCounters(createCounterMemory(['redis'], 1), 'redis'),
+      limits: {
+        valueBytesMax: 1 << 20,
+        connectionsMax: 1000,
+        pendingBodyBytesMax: budgetBytes,
+        pendingResponseBytesMax: budgetBytes,
+      },
+      descriptors: { isTooMany: () => false },
+      thread: 0,
+    }
+    this.listener = createServer(services as unknown as Services) as Listener
+  }
+
+  #run(program: Uint8Array): Uint8Array {
+    const { changes, output } = runProgram(program, Date.now(), (key) => this.contents.get(key))!
+    for (const [key, content] of changes) {
+      if (content === undefined) this.contents.delete(key)
+      else this.contents.set(key, content)
+    }
+    return output
+  }
+
+  connect(): Promise<RespClient> {
+    return RespClient.connect(this.port)
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.listener.drain(0)
+  }
+}
