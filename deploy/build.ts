@@ -16,7 +16,12 @@ import { buildConsoleFile } from './build-console.ts'
 const root = join(import.meta.dirname, '..')
 const dist = join(root, 'dist')
 /** Each group is built by itself. Code that groups share is in `dist/` more than once: splitting it makes many small files. */
-const programGroups = [['main'], ['host/shard-worker'], ['host/threads/job-worker']]
+const programGroups = [
+  ['main'],
+  ['host/shard-worker'],
+  ['host/threads/job-worker'],
+  ['server/redis/scripts/script-worker'],
+]
 const adapters = ['keyv', 'lock', 'next', 'rate-limit', 'session', 'unstorage'].map((name) => `adapters/${name}`)
 // The entries of the first group share one class of errors.
 const libraryGroups = [['index', 'client/connect', ...adapters], ['host/embedded/embedded-node']]

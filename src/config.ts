@@ -104,6 +104,12 @@ export const Limits = {
   storedResponseBytesMax: 4 * KiB,
   /** Size of the values that a transaction reads. Beyond it, it fails with 413 RESPONSE_LIMIT. */
   transactionResponseBytesMax: 8 * MiB,
+  /** A hold ends by itself after this time (versions/strong/holds.ts). It covers `scriptMsMax`. */
+  holdMs: 1_000,
+  /** Held slots of one leader or shard. Further requests run without their hold. */
+  holdsMax: 4_096,
+  /** Requests that wait for holds in the shard of a single node. Further ones are OVERLOADED. */
+  shardHeldBytesMax: 4 * MiB,
   /** Replaced values that a shard keeps for lists of whole transactions (shard/undo-logs.ts). */
   undoBytesMax: 32 * MiB,
   /** A write that leaves at least this many siblings counts as a warning. */
@@ -376,6 +382,18 @@ export const Limits = {
   redisSubscriptionBytesMax: 16 * MiB,
   /** The same for all connections of a thread. */
   redisSubscriptionBytesAllMax: 64 * MiB,
+  /** A Lua script that runs longer is stopped, and changes nothing. */
+  scriptMsMax: 700,
+  /** Size of a script's text. A larger one is refused. */
+  scriptBytesMax: 1 * MiB,
+  /** Scripts that a thread keeps for EVALSHA. Beyond it, the least recently used is forgotten. */
+  scriptCacheBytesMax: 8 * MiB,
+  /** Size of the messages that one script publishes. Beyond it, PUBLISH fails. */
+  scriptMessagesBytesMax: 1 * MiB,
+  /** Threads that run the scripts of one serving thread. Further scripts wait. */
+  scriptThreadsMax: 2,
+  /** Slots whose scripts one serving thread runs at a time, each on a copy of its keys. Further ones wait. */
+  scriptSlotsMax: 64,
   /** Connections of one thread and protocol. Further ones are closed at once. */
   connectionsMax: 10_000,
   /**

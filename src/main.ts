@@ -3,7 +3,7 @@
  * files.
  */
 import { nodeProblem } from './host/node-version.ts'
-import { compileCacheDirectory } from './host/os/compile-cache.ts'
+import { compileCacheDirectory } from './server/compile-cache.ts'
 
 if (nodeProblem === undefined) {
   process.getBuiltinModule('node:module').enableCompileCache(compileCacheDirectory)

@@ -3,9 +3,9 @@
  * its threads first, and gives them their data when it has opened its files.
  */
 import { MessageChannel, type MessagePort, type ResourceLimits, Worker } from 'node:worker_threads'
+import { moduleUrl, workerOptions } from '../server/worker-options.ts'
 import type { WorkerData, WorkerStart } from './threads/messages.ts'
 import type { Link } from './threads/thread-links.ts'
-import { moduleUrl, workerOptions } from './threads/worker-options.ts'
 
 type WaitingThread = { readonly worker: Worker; readonly port: MessagePort }
 

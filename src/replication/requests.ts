@@ -15,6 +15,7 @@ import type { Requester } from '../cluster/topology/requester.ts'
 import type { TopologyBucket } from '../cluster/topology/topology.ts'
 import type { Durability } from '../config.ts'
 import type { WriteKind } from '../versions/mutation.ts'
+import type { Hold } from '../versions/strong/holds.ts'
 
 /** A bucket as requests use it (cluster/topology/buckets.ts: bucketInForce). */
 export type Bucket = TopologyBucket & { readonly id: BucketId; readonly valueBytesMax: number }
@@ -122,7 +123,10 @@ export type WriteOptions = {
 export type TransactionOptions = Pick<
   WriteOptions,
   'timeoutMs' | 'session' | 'signal' | 'id' | 'sequence' | 'openFrom' | 'issuedAtMs' | 'isRepeat' | 'idempotencyKey'
->
+> & {
+  /** Makes other requests for the slot wait from this transaction on, or ends that. */
+  readonly hold?: Hold | undefined
+}
 
 /** One node's part in a response. */
 export type ReceiptNode = {

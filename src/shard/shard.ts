@@ -52,6 +52,7 @@ import {
   type VersionSet,
 } from '../versions/version-set.ts'
 import { CommandAt, CommandFlag, CommandWord, FrameKind, joinHalves, writeCommandBytes } from './command.ts'
+import { HeldSteps } from './held-steps.ts'
 import { isHintValue, mergeHintValues } from './hint-record.ts'
 import { Lists } from './lists.ts'
 import { PartitionCommands } from './partition-commands.ts'
@@ -100,6 +101,7 @@ export class Shard {
   readonly #lists: Lists
   readonly #partitions: PartitionCommands
   readonly #steps: Steps
+  readonly #held: HeldSteps
   readonly #waiting: WaitingCommands
   #unsyncedNoted = false
 
@@ -121,6 +123,7 @@ export class Shard {
     })
     this.#responses = new ShardResponses(this.store, clock, responses)
     this.#steps = new Steps(this.store, clock, this.#responses)
+    this.#held = new HeldSteps(clock)
     this.#lists = new Lists({
       store: this.store,
       endPartition: firstPartitionOfShard(options.shard + 1, options.shards),
@@ -137,7 +140,7 @@ export class Shard {
       this.#refuse(thread, requestId, error),
     )
     this.#waiting = new WaitingCommands(this.store, {
-      apply: ({ thread, u8, i32 }) => this.receive(thread, u8, i32, 0, u8.length),
+      apply: ({ thread, u8, i32 }) => this.#apply(thread, u8, i32, 0, u8.length),
       resumed: () => {
         this.flush()
         events.resumed()
@@ -185,7 +188,13 @@ export class Shard {
 
   /** Whether nothing waits for the disk or for a response. */
   get isIdle(): boolean {
-    return this.#waiting.isEmpty && this.#lists.pendingCount === 0 && this.#responses.isEmpty && this.store.isIdle
+    return (
+      this.#waiting.isEmpty &&
+      this.#held.isEmpty &&
+      this.#lists.pendingCount === 0 &&
+      this.#responses.isEmpty &&
+      this.store.isIdle
+    )
   }
 
   /**
@@ -193,6 +202,24 @@ export class Shard {
    * returns. If an earlier frame from the same batch found no space, this one waits behind it.
    */
   receive(thread: number, u8: Uint8Array, i32: Int32Array, start: number, bytes: number): void {
+    const turn = u8[start] === FrameKind.step ? this.#held.admit(thread, u8, i32, start, bytes) : 'runs'
+    if (turn === 'runs') this.#apply(thread, u8, i32, start, bytes)
+    else if (turn === 'full') {
+      const error = new SunwiseError('OVERLOADED', 'Too many requests wait for scripts; try again')
+      this.#refuse(thread, i32[(start >>> 2) + CommandWord.requestId]! >>> 0, error)
+    }
+  }
+
+  /** Applies the steps whose holds have ended, as far as the shard accepts frames. */
+  #resumeHeld(): void {
+    while (!this.#held.isEmpty && this.canAccept) {
+      const command = this.#held.next()
+      if (command === undefined) return
+      this.#apply(command.thread, command.u8, command.i32, 0, command.u8.length)
+    }
+  }
+
+  #apply(thread: number, u8: Uint8Array, i32: Int32Array, start: number, bytes: number): void {
     this.#waiting.frameBytes = bytes
     if (!this.#waiting.isEmpty && this.#waiting.takes(thread, u8, i32, start)) return
     const kind = u8[start]!
@@ -237,6 +264,7 @@ export class Shard {
    * durable.
    */
   flush(): void {
+    this.#resumeHeld()
     this.store.flush()
     this.store.ingests.advance()
     this.#partitions.respondToTrack()
@@ -254,6 +282,7 @@ export class Shard {
     this.store.partitions.noteDamage()
     this.#lists.tick()
     this.#steps.tick()
+    this.#held.tick()
     if (this.store.partitions.wantsActor) {
       this.store.partitions.wantsActor = false
       this.#events.actorIsStale()

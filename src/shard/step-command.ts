@@ -7,7 +7,7 @@
  *   response   u16 count, count x bytes response | { bytes key, bytes set }, until the end
  */
 import { pooledCopyOf } from '../base/byte-pool.ts'
-import { ByteReader, ByteWriter } from '../base/bytes.ts'
+import { ByteReader, ByteWriter, u64At } from '../base/bytes.ts'
 
 export const StepKind = {
   /** Runs the requests in `items` (versions/strong/step-codec.ts). */
@@ -41,6 +41,8 @@ export type StepResult = {
   readonly written: readonly KeyedSet[]
 }
 
+/** In a command without known sets. */
+const firstItemAt = 23
 const writerBytesKept = 512 * 1024
 const writer = new ByteWriter()
 
@@ -67,6 +69,11 @@ export function decodeStepCommand(u8: Uint8Array, start: number, end: number): S
   const items: Uint8Array[] = []
   while (reader.remaining > 0) items.push(reader.view())
   return { kind, term, firstSequence, known, items }
+}
+
+/** Returns where the only request of a single node's step begins. Undefined for any other command. */
+export function requestWithoutTermAt(u8: Uint8Array, start: number): number | undefined {
+  return u8[start] === StepKind.run && u64At(u8, start + 1) === 0 ? start + firstItemAt : undefined
 }
 
 export function encodeStepResult({ responses, written }: StepResult): Uint8Array {

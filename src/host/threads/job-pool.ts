@@ -7,12 +7,12 @@ import type { Piscina } from 'piscina'
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { Jobs } from '../../env.ts'
+import { moduleUrl, workerOptions } from '../../server/worker-options.ts'
 import { compactionThreads } from '../memory-plan.ts'
 import { isShortage } from '../os/resource-limits.ts'
 import type { JobRate } from './compaction-throttle.ts'
 import { JobControl, type JobResult, type JobTask } from './job-task.ts'
 import { errorOf } from './thread-errors.ts'
-import { moduleUrl, workerOptions } from './worker-options.ts'
 
 const idleMs = 10_000
 /** Time that cancelled jobs have to stop. */

@@ -111,6 +111,7 @@ export class StrongRequests {
     const kinds = operations.map(({ op }) => op)
     const request = {
       writer: mutations.writerOf(options),
+      hold: options.hold,
       operations: operations.map((operation) => ({
         key: operation.key,
         mutation: mutations.strong(bucket, operation),

@@ -124,7 +124,7 @@ export class Forwards {
   send(
     bucket: Bucket,
     partition: number,
-    { writer, operations }: StepRequest,
+    { writer, hold, operations }: StepRequest,
     deadlineMs: number,
     { signal, beganMs: askedMs }: Pick<WriteOptions, 'signal' | 'beganMs'>,
     done: Callback<ForwardResult>,
@@ -132,7 +132,7 @@ export class Forwards {
     const { clock, majorities } = this.#options
     const isWrite = operations.some(({ mutation }) => MutationKinds[mutation.kind].isRead !== true)
     const own = isWrite && writer === undefined ? this.#nextWriter(partition) : undefined
-    const request = encodeRequest({ writer: writer ?? own, operations })
+    const request = encodeRequest({ writer: writer ?? own, hold, operations })
     const forward: Forward = {
       bucket,
       partition,
@@ -299,9 +299,9 @@ export class Forwards {
     const mayHaveApplied = forward.isWrite && forward.unknown > 0
     if ('code' in response && response.closedMs > 0 && !mayHaveApplied) {
       // This node's clock is behind. No leader has the request, so it may take a later time.
-      const { writer, operations } = decodeRequest(forward.request)!
+      const { writer, hold, operations } = decodeRequest(forward.request)!
       if (writer !== undefined && (!writer.isRepeat || writer.isKeyed) && writer.timeMs <= response.closedMs) {
-        forward.request = encodeRequest({ writer: { ...writer, timeMs: response.closedMs + 1 }, operations })
+        forward.request = encodeRequest({ writer: { ...writer, timeMs: response.closedMs + 1 }, hold, operations })
         forward.askedMs = forward.beganMs
         return this.#attempt(forward)
       }

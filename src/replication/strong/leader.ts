@@ -25,7 +25,7 @@
 import type { ByteBudget } from '../../base/byte-budget.ts'
 import { isSameBytes, keyText } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { partitionOfKey } from '../../cluster/slots.ts'
+import { partitionOfKey, slotOfKey } from '../../cluster/slots.ts'
 import { Limits, versionSetBytesMax } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import { intentKeyOf } from '../../shard/intent-key.ts'
@@ -34,6 +34,7 @@ import { withoutValues } from '../../storage/record.ts'
 import type { ActorRegistry } from '../../versions/actor-registry.ts'
 import { encodeSet } from '../../versions/set-codec.ts'
 import { compareStamps, type Stamp } from '../../versions/stamp.ts'
+import { Holds, holdKeyOf } from '../../versions/strong/holds.ts'
 import { contentOf } from '../../versions/strong/step.ts'
 import { decodeRequest } from '../../versions/strong/step-codec.ts'
 import type { VersionSet } from '../../versions/version-set.ts'
@@ -146,6 +147,7 @@ export class Leader {
   readonly #terms = new Map<number, Term>()
   readonly #queues = new Map<number, Queue>()
   readonly #runs = new Set<Run>()
+  readonly #holds = new Holds<{ readonly queue: Queue; readonly waiting: Waiting }>()
   #tickMs = 0
   /** A moving average of the time that a round takes. */
   #roundMs = 0
@@ -162,7 +164,8 @@ export class Leader {
     done: Callback<Led>,
   ): void {
     const { clock, majorities, promises } = this.#options
-    const keys = decodeRequest(request)?.operations.map(({ key }) => key)
+    const decoded = decodeRequest(request)
+    const keys = decoded?.operations.map(({ key }) => key)
     if (
       keys === undefined ||
       bucket.consistency !== 'strong' ||
@@ -175,8 +178,26 @@ export class Leader {
     if (problem !== undefined) return done(problem, undefined)
     majorities.budget.enter(request.length)
     const queue = this.#queueOf(bucket, partition)
-    queue.waiting.push({ request, keys, deadlineMs: clock.monotonicMs() + timeoutMs, done })
+    const nowMs = clock.monotonicMs()
+    const waiting = { request, keys, deadlineMs: nowMs + timeoutMs, done }
+    const { hold } = decoded!
+    const holdKey = holdKeyOf(bucket.id, slotOfKey(keys[0]!, 0, keys[0]!.length))
+    if (!this.#holds.admits(holdKey, hold, nowMs)) {
+      return this.#holds.wait(holdKey, hold, waiting.deadlineMs, { queue, waiting })
+    }
+    queue.waiting.push(waiting)
+    if (hold?.ends === true) this.#resumeHeld(nowMs)
     this.#runNext(queue)
+  }
+
+  /** Queues the requests whose holds have ended. Those of one queue share a step. */
+  #resumeHeld(nowMs: number): void {
+    const queues = new Set<Queue>()
+    for (let held = this.#holds.next(nowMs); held !== undefined; held = this.#holds.next(nowMs)) {
+      held.queue.waiting.push(held.waiting)
+      queues.add(held.queue)
+    }
+    for (const queue of queues) this.#runNext(queue)
   }
 
   /** Ends the steps that wait in vain, so that their requests can go to another replica. */
@@ -184,6 +205,8 @@ export class Leader {
     const nowMs = this.#options.clock.monotonicMs()
     const awakeMs = Math.min(nowMs - this.#tickMs, tickMsMax)
     this.#tickMs = nowMs
+    this.#holds.expire(nowMs)
+    this.#resumeHeld(nowMs)
     for (const run of [...this.#runs]) {
       if (run.diskMs !== undefined) run.diskMs += awakeMs
       if (!this.#continues(run, this.#whyHopeless(run, nowMs))) continue

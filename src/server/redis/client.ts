@@ -6,6 +6,8 @@ import type { Secret } from '../auth/authenticator.ts'
 import type { Caller } from '../auth/caller.ts'
 import type { Listener } from '../listener.ts'
 import type { Services } from '../services.ts'
+import type { ScriptCache } from './scripts/script-cache.ts'
+import type { ScriptRunner } from './scripts/script-runner.ts'
 import type { Subscriptions } from './subscriptions.ts'
 
 /** What the connections of one thread share. */
@@ -16,6 +18,8 @@ export type RedisServer = {
   readonly subscriptions: Subscriptions
   /** Every command and subcommand by its name. */
   readonly commands: ReadonlyMap<string, Command>
+  readonly scriptCache: ScriptCache
+  readonly scriptRunner: ScriptRunner
 }
 
 /** One connection. Text that is kept here must be a copy (redis/binary-text.ts: keptTextOf). */
@@ -76,6 +80,8 @@ export type ServerCommand = Declaration & {
   /** Within MULTI it is normally queued. It may also run at once, or be refused. */
   readonly inTransaction?: 'runs' | 'refused'
   readonly isForSubscribers?: true
+  /** Such commands on one slot apply in the order of their `serve`, so a pipeline starts them together. */
+  readonly keepsOrder?: true
   /** Arity and role are already checked. It may throw or reject with a Refusal or a SunwiseError. */
   readonly serve: (client: Client, args: Args) => Reply | Promise<Reply>
 }

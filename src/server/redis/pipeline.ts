@@ -3,14 +3,14 @@
  *
  * Commands on different slots run concurrently. Those of one slot wait in its **lane**, and run in the
  * order of their arrival. Neighbours in a lane that have the same key run as one request, so that a
- * pipeline on a hot key needs one sync. Any other command runs **alone**.
+ * pipeline on a hot key needs one sync. So do scripts. Any other command runs **alone**.
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { stackOf } from '../../base/events.ts'
 import { isError, Refusal, type Reply, replyBytes } from '../../redis/reply.ts'
 import { Operation } from '../client-counters.ts'
 import type { Call, Client, Command } from './client.ts'
-import { type DataCall, isDataCall, nothingWatched, runAnywhere, runInSlot } from './data-calls.ts'
+import { type DataCall, isDataCall, nothingWatched, type Replied, runAnywhere, runInSlot } from './data-calls.ts'
 import { refusalOf, StoreRefusal } from './errors.ts'
 
 /** Beyond these limits no further command starts, and TCP slows the client down. */
@@ -102,7 +102,7 @@ export class Pipeline {
     const entry = this.#add(call, bytes)
     const lane = this.#lanes.get(slot)
     if (lane !== undefined) return void lane.push(entry)
-    if (call.command.role === 'write') {
+    if (call.command.role === 'write' || keepsOrder(entry)) {
       this.#lanes.set(slot, [entry])
       return void this.#newLanes.push(slot)
     }
@@ -137,7 +137,7 @@ export class Pipeline {
       if (hasReturned) this.#advance(slot)
     }
     const first = entries[0]!.call!
-    if (keyOf(first) === undefined) serve(this.#client, first, (reply) => replied([reply]))
+    if (keyOf(first) === undefined) serveAll(this.#client, entries, replied)
     else runInSlot(this.#client, entries.map(dataCallOf), nothingWatched, replied)
     hasReturned = true
     return hasEnded
@@ -187,6 +187,18 @@ export function serve(client: Client, call: Call, done: (reply: Reply) => void):
   else done(reply)
 }
 
+function serveAll(client: Client, entries: readonly Entry[], done: Replied): void {
+  const replies: Reply[] = []
+  let left = entries.length
+  for (const [at, { call }] of entries.entries()) {
+    serve(client, call!, (reply) => {
+      replies[at] = reply
+      if (--left === 0) done(replies)
+    })
+  }
+}
+
+const keepsOrder = ({ call }: Entry): boolean => 'keepsOrder' in call!.command
 const dataCallOf = ({ call }: Entry): DataCall => call as DataCall
 
 /** Returns the key of a data command that has only one. */
@@ -197,9 +209,11 @@ function keyOf(call: Call): string | undefined {
 /** Returns how many commands at the front of a lane run as one request. */
 function joinedCount(lane: readonly Entry[]): number {
   const key = keyOf(lane[0]!.call!)
+  const joins = (entry: Entry): boolean =>
+    key === undefined ? keepsOrder(lane[0]!) && keepsOrder(entry) : keyOf(entry.call!) === key
   let bytes = lane[0]!.bytes
   let count = 1
-  for (; key !== undefined && count < lane.length && keyOf(lane[count]!.call!) === key; count++) {
+  for (; count < lane.length && joins(lane[count]!); count++) {
     bytes += lane[count]!.bytes
     if (bytes > joinedBytesMax) break
   }

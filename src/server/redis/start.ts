@@ -5,6 +5,8 @@ import type { ProtocolServer, Services } from '../services.ts'
 import type { RedisServer } from './client.ts'
 import { commands } from './command-table.ts'
 import { Connection } from './connection.ts'
+import { ScriptCache } from './scripts/script-cache.ts'
+import { ScriptRunner } from './scripts/script-runner.ts'
 import { Subscriptions } from './subscriptions.ts'
 
 const tickMs = 1000
@@ -29,6 +31,8 @@ export function createServer(services: Services): ProtocolServer {
     services,
     listener,
     clients: new Set(),
+    scriptCache: new ScriptCache(services.nodeId),
+    scriptRunner: new ScriptRunner(services),
     subscriptions: new Subscriptions(services.broadcasts),
     commands,
   }

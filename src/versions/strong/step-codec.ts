@@ -3,7 +3,7 @@
  * responses travel in peer messages and shard commands. Responses and intents are also stored, with
  * the version of the set (../set-codec.ts). Little-endian; "bytes" is a u32 length and the bytes.
  *
- *   request    u8 flags: 1 writer, 2 keyed, 4 repeat
+ *   request    u8 flags: 1 writer, 2 keyed, 4 repeat, 8 hold, 16 ends it | (8) u64 id of the hold
  *              | (1) u64 id, u64 sequence, u64 openFrom, u64 timeMs
  *              | operations, each { bytes key, bytes mutation (../mutation-codec.ts) }
  *   response   u8 0 | results, each { u8 flags: 1 existed, 2 ETag, 4 live, 8 expiry, 16 value,
@@ -17,13 +17,14 @@
  */
 import { AsciiStringCache } from '../../base/ascii-string-cache.ts'
 import { pooledCopyOf } from '../../base/byte-pool.ts'
-import { ByteReader, ByteWriter } from '../../base/bytes.ts'
+import { ByteReader, ByteWriter, u64At } from '../../base/bytes.ts'
 import { type ErrorCode, ErrorTable } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { Content, Mutation } from '../mutation.ts'
 import { decodeMutation, encodeMutation } from '../mutation-codec.ts'
 import { readStamp, type Stamp, writeStamp } from '../stamp.ts'
 import { noteHeadBytes } from '../version-set.ts'
+import type { Hold } from './holds.ts'
 import { decodeNote, encodeNote, type Note, timeMsMax } from './note.ts'
 
 /** Names a request, so that its repeats count once. */
@@ -46,6 +47,7 @@ export type Operation = { readonly key: Uint8Array; readonly mutation: Mutation 
 export type StepRequest = {
   /** Undefined if the request changes nothing, or is never repeated. */
   readonly writer: Writer | undefined
+  readonly hold?: Hold | undefined
   readonly operations: readonly Operation[]
 }
 
@@ -88,8 +90,10 @@ function finish(): Uint8Array {
   return bytes
 }
 
-export function encodeRequest({ writer: by, operations }: StepRequest): Uint8Array {
-  writer.u8(by === undefined ? 0 : 1 | (by.isKeyed ? 2 : 0) | (by.isRepeat ? 4 : 0))
+export function encodeRequest({ writer: by, hold, operations }: StepRequest): Uint8Array {
+  const writerFlags = by === undefined ? 0 : 1 | (by.isKeyed ? 2 : 0) | (by.isRepeat ? 4 : 0)
+  writer.u8(writerFlags | (hold === undefined ? 0 : hold.ends ? 8 | 16 : 8))
+  if (hold !== undefined) writer.u64(hold.id)
   if (by !== undefined) {
     writer.u64(by.id)
     writer.u64(by.sequence)
@@ -106,7 +110,8 @@ export function encodeRequest({ writer: by, operations }: StepRequest): Uint8Arr
 export function decodeRequest(bytes: Uint8Array): StepRequest | undefined {
   const reader = new ByteReader(bytes)
   const flags = reader.u8()
-  const by = flags === 0 ? undefined : readWriter(reader, flags)
+  const hold = flags & 8 ? { id: reader.u64(), ends: (flags & 16) !== 0 } : undefined
+  const by = flags & 1 ? readWriter(reader, flags) : undefined
   const operations: Operation[] = []
   while (reader.remaining > 0 && operations.length < Limits.transactionOperationsMax) {
     const key = reader.view()
@@ -114,9 +119,16 @@ export function decodeRequest(bytes: Uint8Array): StepRequest | undefined {
     if (mutation === undefined || key.length === 0 || key.length > Limits.keyBytesMax) return undefined
     operations.push({ key, mutation })
   }
-  const isWriterValid = by === undefined || (flags < 8 && (flags & 1) !== 0 && by.timeMs <= timeMsMax)
+  const allowedFlags = (by === undefined ? 0 : 1 | 2 | 4) | (hold === undefined ? 0 : 8 | 16)
+  const isValid = (flags & ~allowedFlags) === 0 && (by === undefined || by.timeMs <= timeMsMax)
   const isWhole = !reader.failed && reader.remaining === 0 && operations.length > 0
-  return isWhole && isWriterValid ? { writer: by, operations } : undefined
+  if (!isWhole || !isValid) return undefined
+  return hold === undefined ? { writer: by, operations } : { writer: by, hold, operations }
+}
+
+/** Returns the hold of the request that this node has encoded at `at`, without decoding the rest. */
+export function holdAt(u8: Uint8Array, at: number): Hold | undefined {
+  return u8[at]! & 8 ? { id: u64At(u8, at + 1), ends: (u8[at]! & 16) !== 0 } : undefined
 }
 
 function readWriter(reader: ByteReader, flags: number): Writer {

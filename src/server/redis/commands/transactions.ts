@@ -1,7 +1,7 @@
 /**
  * MULTI, EXEC and WATCH. The data commands of a transaction on one slot are one program, and so
- * atomic. Its other commands, such as PUBLISH, run after that. With keys of several slots, all run in
- * order, and nothing is atomic.
+ * atomic. If it has scripts, they are one job with these (scripting.ts). Its other commands, such as
+ * PUBLISH, run after that. With keys of several slots, all run in order, and nothing is atomic.
  */
 import { SunwiseError } from '../../../base/errors.ts'
 import { Limits } from '../../../config.ts'
@@ -16,6 +16,7 @@ import { isDataCall, runInSlot, settled } from '../data-calls.ts'
 import { findBucket } from '../databases.ts'
 import { crossSlot, refusalOf, StoreRefusal } from '../errors.ts'
 import { serve } from '../pipeline.ts'
+import { isScriptCall, runWithScripts } from './scripting.ts'
 
 const queued = status('QUEUED')
 /** Commands of a transaction that run before other clients get their turn. */
@@ -86,7 +87,7 @@ async function exec(client: Client): Promise<Reply> {
 }
 
 async function runQueued(client: Client, calls: readonly Call[], watched: readonly Watched[]): Promise<Reply[]> {
-  const data = calls.filter(isDataCall).filter(({ keys }) => keys.length > 0)
+  const data = calls.filter((call) => isScriptCall(call) || (isDataCall(call) && call.keys.length > 0))
   const keys = [...watched.map(({ key }) => key), ...calls.flatMap((call) => call.keys)]
   const hasOneDatabase =
     watched.every(({ database }) => database === client.database) &&
@@ -95,7 +96,9 @@ async function runQueued(client: Client, calls: readonly Call[], watched: readon
   if (watched.length > 0 && !isAtomic) throw crossSlot
   const replies = new Map<Call, Reply>()
   if (isAtomic && data.length + watched.length > 0) {
-    const result = await new Promise<readonly Reply[] | Refusal>((resolve) => runInSlot(client, data, watched, resolve))
+    const result = data.every(isDataCall)
+      ? await new Promise<readonly Reply[] | Refusal>((resolve) => runInSlot(client, data, watched, resolve))
+      : await runWithScripts(client, data, watched).catch(refusalOf)
     if (result instanceof Refusal) throw result
     for (const [index, call] of data.entries()) replies.set(call, result[index]!)
   }

@@ -1,5 +1,5 @@
 /** The module, arguments and environment of a new worker thread. */
-import { compileCacheDirectory } from '../os/compile-cache.ts'
+import { compileCacheDirectory } from './compile-cache.ts'
 
 /** Flags of Node that the store's threads need to load their code, to connect, or to be profiled. */
 const inheritedFlag =

@@ -4,8 +4,8 @@ import { readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { promisify } from 'node:util'
-import { workerOptions } from '../../../src/host/threads/worker-options.ts'
-import { temporaryDirectory } from '../../support/temporary-directory.ts'
+import { workerOptions } from '../../src/server/worker-options.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 test('workerOptions() drops preloads and inspectors, and keeps what loading and profiling need', () => {
   const execArgv = '-r a.cjs --inspect-brk --import=b.mjs --cpu-prof --cpu-prof-dir out --loader c -e 1'.split(' ')
@@ -26,7 +26,7 @@ test("The application's preloads run in no thread of a store (slow)", async (t) 
     writeFileSync(join(cwd, `${name}.cjs`), `require('node:fs').writeSync(1, '${name}')`)
   }
   const program = `
-    import { open } from ${JSON.stringify(import.meta.resolve('../../../src/index.ts'))}
+    import { open } from ${JSON.stringify(import.meta.resolve('../../src/index.ts'))}
     await using store = await open({ dir: 'data', shards: 1, memoryBytes: 96 * 2 ** 20, durability: 'os' })
     for (let key = 0; key < 70; key++) await store.put('key ' + key, new Uint8Array(1e6), { timeoutMs: 60_000 })`
   writeFileSync(join(cwd, 'program.mjs'), program)

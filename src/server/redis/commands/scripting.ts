@@ -1,0 +1,175 @@
+/** EVAL and SCRIPT. ../scripts/script-runner.ts explains how a script runs. */
+import { Limits } from '../../../config.ts'
+import { integerOf } from '../../../redis/arguments.ts'
+import type { Args } from '../../../redis/command.ts'
+import { isError, ok, Refusal, type Reply } from '../../../redis/reply.ts'
+import type { Bucket } from '../../../replication/requests.ts'
+import { commonSlotOf, slotOf } from '../calls.ts'
+import type { Call, Client, ServerCommand, Watched } from '../client.ts'
+import { isDataCall } from '../data-calls.ts'
+import { bucketNameOf, ensureBucket, findBucket } from '../databases.ts'
+import { crossSlot } from '../errors.ts'
+import { serve } from '../pipeline.ts'
+import { isCompileError, scriptOf } from '../scripts/script.ts'
+import type { Job, ScriptCall } from '../scripts/task.ts'
+
+const noScript = new Refusal('NOSCRIPT No matching script. Please use EVAL.')
+
+/** Returns what a command of the EVAL family runs. @throws Refusal */
+function scriptCallOf({ server, caller, database }: Client, [name, source, count, ...rest]: Args): ScriptCall {
+  const keyCount = integerOf(count!)
+  if (keyCount < 0) throw new Refusal("ERR Number of keys can't be negative")
+  if (keyCount > rest.length) throw new Refusal("ERR Number of keys can't be greater than number of args")
+  const keys = rest.slice(0, keyCount)
+  if (keyCount > 0 && commonSlotOf(keys) === undefined) throw crossSlot
+  const isBySha = /^evalsha/i.test(name!)
+  const script = isBySha ? server.scriptCache.find(source!.toLowerCase()) : scriptOf(source!)
+  if (script === undefined) throw noScript
+  // The next command of a pipeline may already name it.
+  if (!isBySha) server.scriptCache.add(script)
+  const isReadOnly = /_ro$/i.test(name!)
+  if (isReadOnly && script.writes) throw new Refusal('ERR Can not execute a script with write flag using *_ro command.')
+  const mayWrite = caller?.may('write', bucketNameOf(database))
+  const access = isReadOnly || script.writes === false ? 'read' : mayWrite ? 'write' : 'forbidden'
+  return { script, keys, args: rest.slice(keyCount), access }
+}
+
+/** Runs scripts and data commands on keys of one slot as of one moment. Returns a reply for each. */
+async function runJob(
+  client: Client,
+  calls: Job['calls'],
+  named: readonly string[],
+  mayWrite: boolean,
+  watched: readonly Watched[],
+): Promise<readonly Reply[]> {
+  const { server, database, version, signal } = client
+  const keys = [...new Set([...named, ...watched.map(({ key }) => key)])]
+  if (keys.length > Limits.transactionOperationsMax) {
+    throw new Refusal(`ERR a script may have at most ${Limits.transactionOperationsMax} keys`)
+  }
+  const hasKeys = keys.length > 0
+  const bucketOf = async (): Promise<Bucket | undefined> =>
+    findBucket(client, database) ?? (mayWrite ? ensureBucket(client) : undefined)
+  const queue = hasKeys ? `slot ${database} ${slotOf(keys[0]!)}` : `client ${client.id}`
+  const submission = { queue, bucketOf, job: { version, calls }, keys, mayWrite, watched, signal }
+  const { replies, messages } = await server.scriptRunner.run(submission)
+  if (typeof replies === 'string') throw new Refusal(replies)
+  for (const args of messages) serve(client, { command: server.commands.get(args[0]!)!, args, keys: [] }, () => {})
+  return replies.map((reply, index) => {
+    if (!isError(reply)) return reply
+    const refusal = new Refusal(reply.text)
+    const call = calls[index]!
+    if ('script' in call && isCompileError(refusal)) server.scriptCache.remove(call.script.sha)
+    return refusal
+  })
+}
+
+async function evaluate(client: Client, args: Args): Promise<Reply> {
+  const call = scriptCallOf(client, args)
+  return (await runJob(client, [call], call.keys, call.access === 'write', []))[0]!
+}
+
+export const isScriptCall = ({ command }: Call): boolean => 'serve' in command && command.serve === evaluate
+
+/** Runs the scripts and data commands of a transaction, which have keys of one slot. Returns their replies. */
+export async function runWithScripts(
+  client: Client,
+  calls: readonly Call[],
+  watched: readonly Watched[],
+): Promise<readonly Reply[]> {
+  const parts = calls.map((call) => {
+    try {
+      return isDataCall(call) ? [call.command.name, ...call.args.slice(1)] : scriptCallOf(client, call.args)
+    } catch (thrown) {
+      if (thrown instanceof Refusal) return thrown
+      throw thrown
+    }
+  })
+  const valid = parts.filter((part): part is ScriptCall | string[] => !(part instanceof Refusal))
+  const mayWrite =
+    calls.some(({ command }) => command.role === 'write') ||
+    valid.some((part) => 'script' in part && part.access === 'write')
+  const keys = calls.flatMap((call) => call.keys)
+  const replies = (await runJob(client, valid, keys, mayWrite, watched)).values()
+  return parts.map((part) => (part instanceof Refusal ? part : replies.next().value!))
+}
+
+async function load(client: Client, args: Args): Promise<Reply> {
+  const script = scriptOf(args[2]!)
+  const { scriptCache } = client.server
+  if (scriptCache.find(script.sha) !== undefined) return script.sha
+  const [reply] = await runJob(client, [{ script, keys: [], args: [], access: 'compile' }], [], false, [])
+  if (isError(reply!)) return reply
+  scriptCache.add(script)
+  return script.sha
+}
+
+const evaluating = {
+  group: 'scripting',
+  arity: -3,
+  role: 'read',
+  keys: { countAt: 2 },
+  keepsOrder: true,
+  serve: evaluate,
+} as const
+const keysAndArgs = 'numkeys [key ...] [arg ...]'
+
+export const scriptingCommands: readonly ServerCommand[] = [
+  {
+    ...evaluating,
+    name: 'eval',
+    syntax: `script ${keysAndArgs}`,
+    summary: 'Runs a Lua script atomically. It may use only its declared keys, which must have one slot.',
+  },
+  { ...evaluating, name: 'evalsha', syntax: `sha1 ${keysAndArgs}`, summary: 'Runs a script that this node knows.' },
+  { ...evaluating, name: 'eval_ro', syntax: `script ${keysAndArgs}`, summary: 'Runs a script that only reads.' },
+  {
+    ...evaluating,
+    name: 'evalsha_ro',
+    syntax: `sha1 ${keysAndArgs}`,
+    summary: 'Runs a script that this node knows, and that only reads.',
+  },
+  {
+    name: 'script|load',
+    group: 'scripting',
+    arity: 3,
+    role: 'read',
+    syntax: 'script',
+    summary: 'Keeps a script for EVALSHA. Only this node knows it, until it restarts or needs the space.',
+    serve: load,
+  },
+  {
+    name: 'script|exists',
+    group: 'scripting',
+    arity: -3,
+    role: 'read',
+    syntax: 'sha1 [sha1 ...]',
+    summary: 'Returns which scripts this node knows.',
+    serve: ({ server }, args) =>
+      args.slice(2).map((sha) => Number(server.scriptCache.find(sha.toLowerCase()) !== undefined)),
+  },
+  {
+    name: 'script|flush',
+    group: 'scripting',
+    arity: -2,
+    role: 'write',
+    syntax: '[ASYNC | SYNC]',
+    summary: 'Lets this node forget all scripts.',
+    serve: ({ server }, args) => {
+      if (args.length > 3 || !/^a?sync$/i.test(args[2] ?? 'sync')) {
+        throw new Refusal('ERR SCRIPT FLUSH only support SYNC|ASYNC option')
+      }
+      server.scriptCache.clear()
+      return ok
+    },
+  },
+  {
+    name: 'script|kill',
+    group: 'scripting',
+    arity: 2,
+    role: 'write',
+    syntax: '',
+    summary: 'Replies that no script is busy. A script that runs too long is stopped without it.',
+    serve: () => new Refusal('NOTBUSY No scripts in execution right now.'),
+  },
+]

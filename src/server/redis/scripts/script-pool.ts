@@ -1,0 +1,76 @@
+/**
+ * The threads in which the scripts of one serving thread run. They start with the first script.
+ *
+ * Nothing in Lua can interrupt a pattern that backtracks, so a script that runs too long ends with its
+ * thread. Its time is counted in ticks: a pause of the process is not the script's fault.
+ */
+import type { Piscina } from 'piscina'
+import { SunwiseError } from '../../../base/errors.ts'
+import { Limits } from '../../../config.ts'
+import { moduleUrl, workerOptions } from '../../worker-options.ts'
+import type { Task, TaskResult } from './task.ts'
+
+/** The index of the job that ran too long. The results of all jobs of its task are lost. */
+export type Stopped = { readonly stopped: number }
+
+const tickMs = 50
+/** All threads but one end after this time without a script. */
+const idleMs = 10_000
+const emptyTask: Task = { jobs: [], contents: new Map(), nowMs: 0, valueBytesMax: 0 }
+
+export class ScriptPool {
+  #threads: Promise<Piscina> | undefined
+  #started: Promise<unknown> | undefined
+
+  /** Resolves when a thread has its engine, so that no slot is held while it loads. */
+  start(): Promise<unknown> {
+    this.#started ??= this.run(emptyTask).catch((error) => {
+      this.#started = undefined
+      throw error
+    })
+    return this.#started
+  }
+
+  /** Rejects with a SunwiseError if no thread takes the task in time, or its thread fails. */
+  async run(task: Task): Promise<TaskResult | Stopped> {
+    this.#threads ??= makePool()
+    const threads = await this.#threads
+    const running = new Int32Array(new SharedArrayBuffer(4))
+    const abort = new AbortController()
+    let job = 0
+    let jobMs = 0
+    const timer = setInterval(() => {
+      const current = Atomics.load(running, 0)
+      jobMs = (current === job ? jobMs : 0) + tickMs
+      job = current
+      if (jobMs <= (job === 0 ? Limits.timeoutMsDefault : Limits.scriptMsMax)) return
+      clearInterval(timer)
+      abort.abort()
+    }, tickMs)
+    try {
+      return await threads.run({ ...task, running }, { name: 'runTask', signal: abort.signal })
+    } catch (cause) {
+      if (abort.signal.aborted && job > 0) return { stopped: job - 1 }
+      if (abort.signal.aborted) throw new SunwiseError('OVERLOADED', 'No thread was free for the script; try again')
+      throw new SunwiseError('INTERNAL', 'The thread of the script has failed', { outcome: 'none', cause })
+    } finally {
+      clearInterval(timer)
+    }
+  }
+}
+
+async function makePool(): Promise<Piscina> {
+  const { Piscina } = await import('piscina')
+  const pool = new Piscina({
+    filename: moduleUrl('script-worker', import.meta.url).href,
+    name: 'runTask',
+    ...workerOptions(),
+    minThreads: 1,
+    maxThreads: Limits.scriptThreadsMax,
+    idleTimeout: idleMs,
+    resourceLimits: { maxYoungGenerationSizeMb: 4, maxOldGenerationSizeMb: 256 },
+  })
+  // A thread could not start. The next task starts another, and those that wait have a deadline.
+  pool.on('error', () => {})
+  return pool
+}

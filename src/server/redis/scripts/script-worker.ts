@@ -1,0 +1,70 @@
+/** The entry point of a thread that runs scripts (script-pool.ts). */
+import { ByteWriter } from '../../../base/bytes.ts'
+import { Limits } from '../../../config.ts'
+import type { Args } from '../../../redis/command.ts'
+import { dataCommands } from '../../../redis/data-commands.ts'
+import { Keyspace, replyTooLarge } from '../../../redis/keyspace.ts'
+import { isError, type Reply, type RespVersion, replyBytes, writeReply } from '../../../redis/reply.ts'
+import type { Content } from '../../../versions/mutation.ts'
+import { Engine } from './engine.ts'
+import { ScriptCommands } from './script-commands.ts'
+import type { Job, JobResult, TaskResult, WatchedTask } from './task.ts'
+
+/** A task begins no further job after this time or this much output, because others wait for its slot. */
+const taskMsMax = 50
+const outputBytesMax = 1024 * 1024
+const outOfMemory = 'ERR The script ran out of memory or stack, and changed nothing'
+
+// The engine prints why it aborts, which would break the format of the node's log.
+console.error = () => {}
+let engine = await Engine.load()
+
+export async function runTask({ jobs, contents, nowMs, valueBytesMax, running }: WatchedTask): Promise<TaskResult> {
+  const changes = new Map<string, Content | undefined>()
+  const contentOf = (key: string): Content | undefined => (changes.has(key) ? changes : contents).get(key)
+  const results: JobResult[] = []
+  const untilMs = performance.now() + taskMsMax
+  let bytes = 0
+  for (const job of jobs) {
+    const keyspace = new Keyspace({ nowMs, valueBytesMax, seed: Math.floor(Math.random() * 0x4000_0000), contentOf })
+    Atomics.store(running, 0, results.length + 1)
+    const result = runJob(job, keyspace)
+    Atomics.store(running, 0, 0)
+    results.push(result)
+    if (result.replies === outOfMemory) engine = await Engine.load()
+    else for (const [key, content] of keyspace.changes) changes.set(key, content)
+    bytes += replyBytes(result.replies) + replyBytes(result.messages)
+    if (bytes > outputBytesMax || performance.now() > untilMs) break
+  }
+  return { results, changes }
+}
+
+function runJob({ version, calls }: Job, keyspace: Keyspace): JobResult {
+  const messages: Args[] = []
+  const replies: Reply[] = []
+  let bytes = 0
+  for (const call of calls) {
+    let reply: Reply
+    if (bytes > Limits.redisReplyBytesMax) reply = replyTooLarge
+    else if ('script' in call) {
+      const commands = new ScriptCommands(keyspace, call, messages)
+      const mode = call.access === 'compile' ? 'compile' : version
+      try {
+        reply = engine.evaluate({ ...call, mode, call: (args) => commands.call(args) })
+      } catch {
+        return { replies: outOfMemory, messages: [] }
+      }
+    } else reply = encoded(keyspace.run(dataCommands.get(call[0]!)!, call), version)
+    bytes += replyBytes(reply)
+    replies.push(reply)
+  }
+  return { replies, messages }
+}
+
+/** A reply may have views of large buffers, which would be copied whole to the other thread. */
+function encoded(reply: Reply, version: RespVersion): Reply {
+  if (isError(reply)) return reply
+  const writer = new ByteWriter()
+  writeReply(writer, reply, version)
+  return { type: 'encoded', bytes: writer.written.slice() }
+}

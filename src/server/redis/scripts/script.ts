@@ -1,0 +1,42 @@
+/** A Lua script as a client has sent it, with its name and the flags of its first line. */
+import { hash } from 'node:crypto'
+import { Limits } from '../../../config.ts'
+import { Refusal } from '../../../redis/reply.ts'
+
+export type Script = {
+  /** The SHA-1 of its text. */
+  readonly sha: string
+  /** Binary text. A shebang is replaced by an empty line. */
+  readonly body: string
+  /** What its shebang declares. Undefined if it has none. */
+  readonly writes: boolean | undefined
+}
+
+/** Only `no-writes` has an effect. */
+const knownFlags = new Set(['no-writes', 'allow-oom', 'allow-stale', 'no-cluster', 'allow-cross-slot-keys', ''])
+
+/** The result keeps no input alive. @throws Refusal */
+export function scriptOf(source: string): Script {
+  if (source.length > Limits.scriptBytesMax) {
+    throw new Refusal(`ERR the script has ${source.length} bytes, and the limit is ${Limits.scriptBytesMax}`)
+  }
+  const bytes = Buffer.from(source, 'latin1')
+  const sha = hash('sha1', bytes)
+  if (!source.startsWith('#!')) return { sha, body: bytes.toString('latin1'), writes: undefined }
+  const end = source.indexOf('\n')
+  if (end < 0) throw new Refusal('ERR Invalid script shebang')
+  const [engine, ...options] = source.slice(0, end).trim().split(/\s+/)
+  if (engine !== '#!lua') throw new Refusal(`ERR Unexpected engine in script shebang: ${engine}`)
+  const flags = options.flatMap((option) => {
+    if (!option.startsWith('flags=')) throw new Refusal(`ERR Unknown lua shebang option: ${option}`)
+    return option.slice('flags='.length).split(',')
+  })
+  const unknown = flags.find((flag) => !knownFlags.has(flag))
+  if (unknown !== undefined) throw new Refusal(`ERR Unexpected flag in script shebang: ${unknown}`)
+  return { sha, body: bytes.toString('latin1', end), writes: !flags.includes('no-writes') }
+}
+
+const compileErrorStart = 'ERR Error compiling script (new function): '
+
+export const compileError = (problem: string): Refusal => new Refusal(compileErrorStart + problem)
+export const isCompileError = ({ text }: Refusal): boolean => text.startsWith(compileErrorStart)

@@ -1,0 +1,43 @@
+/** What a serving thread sends to a thread of its script pool, and what it gets back. All is plain data. */
+import type { Args } from '../../../redis/command.ts'
+import type { Reply, RespVersion } from '../../../redis/reply.ts'
+import type { Content } from '../../../versions/mutation.ts'
+import type { Script } from './script.ts'
+
+export type ScriptCall = {
+  readonly script: Script
+  readonly keys: Args
+  readonly args: Args
+  /** `compile` only checks the script. `forbidden` is `read` for a user who may not write. */
+  readonly access: 'write' | 'read' | 'forbidden' | 'compile'
+}
+
+/** One EVAL, or the scripts and data commands of one EXEC. If it is stopped, none of it applies. */
+export type Job = { readonly version: RespVersion; readonly calls: readonly (ScriptCall | Args)[] }
+
+/** Jobs that run one after another on one copy of their keys. */
+export type Task = {
+  readonly jobs: readonly Job[]
+  /** The keys that have a value. */
+  readonly contents: ReadonlyMap<string, Content>
+  /** Milliseconds since 1970. */
+  readonly nowMs: number
+  readonly valueBytesMax: number
+}
+
+/** `running[0]` is in shared memory. It is the index of the running job plus 1, or else 0. */
+export type WatchedTask = Task & { readonly running: Int32Array }
+
+export type JobResult = {
+  /** One for each call. A text is the error of a job that was stopped. */
+  readonly replies: readonly Reply[] | string
+  /** The PUBLISH commands to run after the commit. */
+  readonly messages: readonly Args[]
+}
+
+export type TaskResult = {
+  /** Of the first jobs, at least one. The others were not run. */
+  readonly results: readonly JobResult[]
+  /** The new value of each changed key. Undefined: it was deleted. */
+  readonly changes: ReadonlyMap<string, Content | undefined>
+}

@@ -1,0 +1,109 @@
+/**
+ * The Lua code around each script. The engine alone would round the numbers in commands to 14 digits,
+ * lose the text of `error{err=...}`, and overrun its stack on a reply with deeply nested tables.
+ *
+ * It takes its input from the end of ARGV. It returns the reply in RESP, or `{line, message}` after an
+ * error. The line is 0 if a tail call has hidden it, and -1 if the script does not compile.
+ */
+
+/** Runs the wrapper, which is the last argument, under a name that differs from that of the script. */
+export const bootstrap = "return loadstring(table.remove(ARGV), '=wrapper')()"
+
+export const wrapper = String.raw`
+local type, rawget, format, take = type, rawget, string.format, table.remove
+local mode, seed = take(ARGV), take(ARGV)
+local script, problem = loadstring('local redis = ...;' .. take(ARGV), '@user_script')
+if not script then return {-1, problem} end
+if mode == 'compile' then return '+OK\r\n' end
+math.randomseed(seed)
+
+local resp, raised = 2
+local function try(...)
+  local args, count = {...}, select('#', ...)
+  for i = 1, count do
+    local kind = type(args[i])
+    if kind == 'number' then args[i] = format('%.17g', args[i])
+    elseif kind ~= 'string' then
+      return {err = 'ERR Lua redis lib command arguments must be strings or integers'}
+    end
+  end
+  local reply = redis.pcall(unpack(args))
+  if resp == 2 then return reply end
+  if type(reply) == 'table' then for i = 1, #reply do reply[i] = reply[i] or nil end end
+  return reply or nil
+end
+
+local api = setmetatable({
+  pcall = try,
+  call = function(...)
+    local reply = try(...)
+    if type(reply) ~= 'table' or not reply.err then return reply end
+    raised = reply.err
+    error(raised, 0)
+  end,
+  setresp = function(version)
+    if version ~= 2 and version ~= 3 then error('RESP version must be 2 or 3.', 0) end
+    redis.setresp(version)
+    resp = version
+  end,
+  error_reply = function(text)
+    if type(text) ~= 'string' then text = 'ERR wrong number or type of arguments' end
+    text = text:gsub('^%-', '')
+    return {err = text:find(' ') and text or 'ERR ' .. text}
+  end,
+}, {__index = redis})
+
+local isResp3, out = mode == '3', {}
+local function line(mark, text) out[#out + 1] = mark .. text:gsub('[\r\n]', ' ') .. '\r\n' end
+local function bulk(mark, text) out[#out + 1] = mark .. #text .. '\r\n' .. text .. '\r\n' end
+local function scalar(mark, text) if isResp3 then line(mark, text) else bulk('$', text) end end
+local function write(value, depth)
+  local kind = type(value)
+  if kind == 'string' then return bulk('$', value) end
+  if kind == 'number' then
+    return line(':', format('%.0f', math.abs(value) < 2^63 and math.modf(value) + 0 or -2^63))
+  end
+  if kind == 'boolean' and resp == 3 and isResp3 then return line('#', value and 't' or 'f') end
+  if value == true or value == false and resp == 3 then return line(':', value and '1' or '0') end
+  if kind ~= 'table' then return line(isResp3 and '_' or '$-1', '') end
+  if depth > 100 then return line('-', 'ERR reached lua stack limit') end
+  local function field(name, wanted) return type(rawget(value, name)) == wanted and value[name] end
+  if field('err', 'string') then return line('-', value.err) end
+  if field('ok', 'string') then return line('+', value.ok) end
+  if field('double', 'number') then return scalar(',', format('%.17g', value.double)) end
+  if field('big_number', 'string') then return scalar('(', value.big_number) end
+  local verbatim, map, set = field('verbatim_string', 'table'), field('map', 'table'), field('set', 'table')
+  if verbatim then
+    if not isResp3 then return bulk('$', verbatim.string) end
+    return bulk('=', format('%-3.3s:', verbatim.format) .. verbatim.string)
+  end
+  local head, count = #out + 1, 0
+  out[head] = ''
+  if map or set then
+    for key, item in pairs(map or set) do
+      count = count + ((isResp3 or not map) and 1 or 2)
+      write(key, depth + 1)
+      if map then write(item, depth + 1) end
+    end
+  else
+    while rawget(value, count + 1) ~= nil do
+      count = count + 1
+      write(value[count], depth + 1)
+    end
+  end
+  out[head] = (isResp3 and (map and '%' or set and '~') or '*') .. count .. '\r\n'
+end
+
+local at = 0
+local succeeded, thrown = xpcall(function() write(script(api), 0) end, function(thrown)
+  for level = 3, 8 do
+    at = tonumber(select(2, pcall(error, '', level)):match('^user_script:(%d+)')) or 0
+    if at > 0 then break end
+  end
+  return thrown
+end)
+if succeeded then return table.concat(out) end
+if type(thrown) == 'table' then raised = rawget(thrown, 'err') thrown = raised end
+if type(thrown) ~= 'string' then return {at, 'ERR unknown error'} end
+return {at, thrown == raised and thrown or 'ERR ' .. thrown}
+`

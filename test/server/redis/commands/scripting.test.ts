@@ -1,0 +1,142 @@
+/** EVAL and SCRIPT on a single node. */
+import assert from 'node:assert/strict'
+import { hash } from 'node:crypto'
+import { after, before, test } from 'node:test'
+import { Limits } from '../../../../src/config.ts'
+import { type Resp, RespClient, startRedisServer } from '../../../support/redis.ts'
+
+let server: Awaited<ReturnType<typeof startRedisServer>>
+let client: RespClient
+const connect = (): Promise<RespClient> => RespClient.connect(server.port)
+const errorIn = (reply: Resp): string => (reply as { error?: string } | null)?.error ?? `no error: ${reply}`
+const increment = "local n = (redis.call('get', KEYS[1]) or 0) + 1 redis.call('set', KEYS[1], n) return n"
+
+before(async () => {
+  server = await startRedisServer({ shards: 2 })
+  client = await connect()
+})
+
+after(async () => {
+  client.close()
+  await server.close()
+})
+
+test('EVAL stores values, expiries and deletes', async () => {
+  await client.call('mset', '{a}old', 1, '{a}kept', 2)
+  const script = `redis.call('set', KEYS[1], ARGV[1], 'ex', 100) redis.call('del', KEYS[2])
+    redis.call('hset', KEYS[4], 'field', 1700000000000123) return {redis.call('get', KEYS[3]), #ARGV}`
+  assert.deepEqual(await client.call('eval', script, 4, '{a}new', '{a}old', '{a}kept', '{a}hash', '\xff\0'), ['2', 1])
+  assert.deepEqual(await client.call('mget', '{a}new', '{a}old', '{a}kept'), ['\xff\0', null, '2'])
+  assert.ok(Number(await client.call('ttl', '{a}new')) > 90)
+  assert.equal(await client.call('ttl', '{a}hash'), -1)
+  assert.equal(await client.call('hget', '{a}hash', 'field'), '1700000000000123')
+})
+
+test('Writes before an error stay', async () => {
+  const reply = await client.call('eval', "redis.call('set', KEYS[1], 'x')\nredis.call('incr', KEYS[1])", 1, 'partly')
+  assert.match(errorIn(reply), /^ERR value is not an integer .* on @user_script:2\.$/)
+  assert.equal(await client.call('get', 'partly'), 'x')
+})
+
+test('A script uses only its declared keys, of one slot, and writes only if it may', async () => {
+  assert.match(errorIn(await client.call('eval', "return redis.call('get', '{k}2')", 1, '{k}1')), /not declared/)
+  assert.match(errorIn(await client.call('eval', 'return 1', 2, 'a', 'b')), /^CROSSSLOT/)
+  assert.match(errorIn(await client.call('eval_ro', increment, 1, 'readOnly')), /read-only scripts/)
+  assert.match(errorIn(await client.call('eval', `#!lua flags=no-writes\n${increment}`, 1, 'readOnly')), /read-only/)
+  assert.equal(await client.call('exists', 'readOnly'), 0)
+})
+
+test('Every thread knows a loaded script until SCRIPT FLUSH, and none that does not compile', async () => {
+  const sha = await client.call('script', 'load', 'return ARGV[1]')
+  assert.equal(sha, hash('sha1', 'return ARGV[1]'))
+  const others = await Promise.all(Array.from({ length: 8 }, connect))
+  for (const other of others) assert.deepEqual(await other.call('script', 'exists', String(sha), 'f'), [1, 0])
+  assert.equal(await client.call('evalsha', String(sha).toUpperCase(), 0, 'x'), 'x')
+  assert.equal(await client.call('script', 'flush'), 'OK')
+  for (const other of others) assert.match(errorIn(await other.call('evalsha', String(sha), 0)), /^NOSCRIPT/)
+  for (const other of others) other.close()
+  assert.match(errorIn(await client.call('eval', 'return (', 0)), /^ERR Error compiling/)
+  assert.match(errorIn(await client.call('script', 'load', 'return (')), /^ERR Error compiling/)
+  assert.deepEqual(await client.call('script', 'exists', hash('sha1', 'return (')), [0])
+})
+
+test('A pipeline of scripts and commands applies in order', async () => {
+  const sha = hash('sha1', increment)
+  const replies = Array.from({ length: 200 }, (_, at) =>
+    at % 50 === 49
+      ? client.call('incr', 'ordered')
+      : client.call(...(at === 0 ? ['eval', increment] : ['evalsha', sha]), 1, 'ordered'),
+  )
+  assert.deepEqual(
+    await Promise.all(replies),
+    replies.map((_, at) => at + 1),
+  )
+})
+
+test('A script with an invalid key fails alone', async () => {
+  const keys = ['{v}', `{v}${'x'.repeat(Limits.keyBytesMax)}`, '{v}']
+  const [first, invalid, last] = await Promise.all(keys.map((key) => client.call('eval', increment, 1, key)))
+  assert.deepEqual([first, last], [1, 2])
+  assert.match(errorIn(invalid!), /BAD_KEY/)
+})
+
+test('Scripts and INCR on many connections lose no count', async () => {
+  const counts = await Promise.all(
+    Array.from({ length: 8 }, async (_, index) => {
+      using own = await connect()
+      const seen: Resp[] = []
+      for (let round = 0; round < 10; round++)
+        seen.push(await (index % 2 === 0 ? own.call('incr', 'hot') : own.call('eval', increment, 1, 'hot')))
+      return seen
+    }),
+  )
+  assert.equal(new Set(counts.flat()).size, 80)
+  assert.equal(await client.call('get', 'hot'), '80')
+})
+
+test('Scripts in MULTI run in order with its commands, and not after a watched key has changed', async () => {
+  const transaction = async (): Promise<Resp> => {
+    void client.call('multi')
+    void client.call('set', '{m}n', 10)
+    void client.call('eval', increment, 1, '{m}n')
+    void client.call('evalsha', 'unknown', 0)
+    void client.call('incr', '{m}n')
+    return client.call('exec')
+  }
+  await client.call('watch', '{m}guard')
+  assert.deepEqual(await transaction(), ['OK', 11, { error: 'NOSCRIPT No matching script. Please use EVAL.' }, 12])
+  await client.call('watch', '{m}guard')
+  await client.call('mset', '{m}guard', 1, '{m}n', 0)
+  assert.equal(await transaction(), null)
+  assert.equal(await client.call('get', '{m}n'), '0')
+})
+
+const runaways = {
+  loops: 'while true do pcall(function() while true do end end) end',
+  backtracks: "string.find(string.rep('a', 200), string.rep('a*', 30) .. 'b')",
+  allocates: "local all = {} while true do all[#all + 1] = string.rep('x', 1000) .. #all end",
+  'recurses in C': "string.find(string.rep('a', 3e5), string.rep('a?', 3e5))",
+}
+
+for (const [what, code] of Object.entries(runaways)) {
+  test(`A script that ${what} without end is stopped, changes nothing, and harms no other (slow)`, async () => {
+    assert.equal(await client.call('eval', increment, 1, `{r}${what}`), 1)
+    const beganMs = performance.now()
+    const before = client.call('eval', increment, 1, `{r}${what}`)
+    const runaway = client.call('eval', `redis.call('set', KEYS[1], 1000) ${code}`, 1, `{r}${what}`)
+    const behind = client.call('eval', increment, 1, `{r}${what}`)
+    assert.match(errorIn(await runaway), /^ERR The script (was stopped|ran out of memory).* changed nothing$/)
+    assert.deepEqual([await before, await behind], [2, 3])
+    // The replies also wait for a new thread, on a machine that may be busy.
+    assert.ok(performance.now() - beganMs < Limits.timeoutMsDefault)
+    assert.equal(await client.call('get', `{r}${what}`), '3')
+  })
+}
+
+test('A transaction whose script is stopped changes nothing (slow)', async () => {
+  void client.call('multi')
+  void client.call('set', 'undone', 1)
+  void client.call('eval', runaways.loops, 1, 'undone')
+  assert.match(errorIn(await client.call('exec')), /was stopped/)
+  assert.equal(await client.call('exists', 'undone'), 0)
+})
