@@ -364,6 +364,10 @@ export const Limits = {
   redisRequestBytesMax: 17 * MiB,
   /** Size of the values that one Redis command reads, and of its reply. Beyond it, the command fails. */
   redisReplyBytesMax: 17 * MiB,
+  /** Name of a Redis connection, or of its library. A longer one is refused. */
+  redisNameBytesMax: 256,
+  /** Positions of SCAN that one thread keeps. Beyond it, it forgets the oldest, whose scans repeat some keys. */
+  redisCursorsBytesMax: 1 * MiB,
   /** Size of the pattern of a Redis scan. A longer one is refused. */
   redisPatternBytesMax: 4096,
   /**

@@ -65,6 +65,7 @@ import { Replicas } from './replication/replica/replicas.ts'
 import type { SharedRouting } from './replication/replica/shared-routing.ts'
 import { TopologyRouting } from './replication/replica/topology-routing.ts'
 import type { Bucket } from './replication/requests.ts'
+import { candidatesOf, leaderOf } from './replication/strong/candidates.ts'
 import { Forwards } from './replication/strong/forwards.ts'
 import { Leader } from './replication/strong/leader.ts'
 import type { ActorId } from './storage/log/log-control.ts'
@@ -146,6 +147,7 @@ export type NodeOptions = {
 const noDescription: NodeDescription = {
   version: '',
   url: undefined,
+  redis: undefined,
   figures: {},
   isStarting: false,
   findings: [],
@@ -568,6 +570,13 @@ export class Node {
     const self = this.#options.nodeId
     const others = members.has(self) ? [...members.keys()].filter((nodeId) => nodeId !== self) : []
     return others.map((nodeId) => ({ address: this.#peers.addressOf(nodeId)!, isAlive: this.isAlive(nodeId) }))
+  }
+
+  /** Returns the replicas that may lead a partition. The leader of the highest known term is first. */
+  leadersOf(partition: number, n: number): readonly string[] {
+    const candidates = candidatesOf(this.#routing!, partition, n)
+    const leader = leaderOf(this.#routing!, partition, this.promises.of(partition, n))
+    return candidates.toSorted((a, b) => Number(b === leader) - Number(a === leader))
   }
 
   /** Whether this node can reach a node now. */

@@ -189,6 +189,7 @@ const report: NodeReport = {
   epoch: 7,
   version: '1.2.3',
   url: 'https://db1:7070',
+  redis: { host: 'db1', port: 6379 },
   figures: { diskBytes: 2 ** 40, keys: 3 },
   isStarting: false,
   findings: [{ kind: 'clock', detail: '9.0 s behind', sinceMs: 2 }],

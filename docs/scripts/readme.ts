@@ -29,7 +29,10 @@ import { CONFIG_VARIABLE, type SettingName, SettingTable } from '../../src/cli/s
 import type { Terminal } from '../../src/cli/terminal.ts'
 import { Limits } from '../../src/config.ts'
 import { metricTable } from '../../src/host/metrics/metric-table.ts'
+import type { CommandGroup } from '../../src/redis/command.ts'
 import { routes } from '../../src/server/http/routes.ts'
+import { commands as redisCommands } from '../../src/server/redis/command-table.ts'
+import { unsupportedCommands } from '../../src/server/redis/commands/unsupported.ts'
 import { evidenceTable, readEvidence } from './evidence.ts'
 import { readRepair, readScale, repairTable, scaleTables } from './scale.ts'
 
@@ -129,6 +132,42 @@ function eventTable(): string {
     summary,
   ])
   return table(['Event', 'Level', 'Meaning'], rows)
+}
+
+// Redis commands.
+
+const groupTitles: Readonly<Record<CommandGroup, string>> = {
+  string: 'Strings',
+  generic: 'Keys',
+  hash: 'Hashes',
+  set: 'Sets',
+  transactions: 'Transactions',
+  scripting: 'Scripts',
+  pubsub: 'Pub/sub',
+  connection: 'Connection',
+  server: 'Server',
+  cluster: 'Cluster',
+}
+
+const typedName = (name: string): string => name.replace('|', ' ').toUpperCase()
+
+function redisCommandTables(): string {
+  const sorted = [...redisCommands.values()].sort((a, b) => (a.name < b.name ? -1 : 1))
+  const sections = Object.entries(groupTitles).map(([group, title]) => {
+    const rows = sorted
+      .filter((command) => command.group === group)
+      .map(({ name, syntax, role, summary }) => [`\`${`${typedName(name)} ${syntax}`.trim()}\``, role, summary])
+    return `## ${title}\n\n${table(['Command', 'Role', 'Meaning'], rows)}`
+  })
+  return sections.join('\n\n')
+}
+
+function unsupportedTable(): string {
+  const rows = Object.entries(unsupportedCommands).map(([feature, names]) => [
+    feature,
+    names.map((name) => `\`${typedName(name)}\``).join(', '),
+  ])
+  return table(['Feature', 'Commands'], rows)
 }
 
 // Limits.
@@ -286,6 +325,8 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   acceptedHeaderMs: undefined,
   jsonDepthMax: 'Nesting of JSON. Above it: `BAD_REQUEST`',
   propertiesBytesMax: 'Size of the properties of a bucket. Above it: `REQUEST_TOO_LARGE`',
+  redisNameBytesMax: undefined,
+  redisCursorsBytesMax: 'Positions of `SCAN` that one thread keeps. Above it, the oldest scans repeat some keys',
   redisRequestBytesMax: 'Size of a Redis command, or of a transaction. Above it: an error',
   redisReplyBytesMax: 'Size of what a Redis command reads or returns. Above it: an error',
   lingerMs: undefined,
@@ -720,6 +761,8 @@ export async function generatedSections(): Promise<Readonly<Record<string, strin
     settings: settingTable(),
     commands: await commandTable(),
     routes: routeTable(),
+    'redis-commands': redisCommandTables(),
+    'redis-unsupported': unsupportedTable(),
     metrics: metricTables(),
     alerts: alertTable(),
     evidence: evidenceTable(readEvidence(root)),

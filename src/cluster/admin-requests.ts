@@ -52,9 +52,24 @@ export type ClusterChangeName = MemberIntent['type'] | 'init' | 'recover' | 'com
 export type ClusterQuery =
   | { readonly about: 'cluster' | 'ring' | 'plan' }
   | { readonly about: 'key'; readonly bucketId: number; readonly key: Uint8Array }
+  | { readonly about: 'leaders'; readonly n: number }
+
+/** Where clients of the Redis protocol reach a node. */
+export type RedisAddress = { readonly host: string; readonly port: number }
+
+/** Where Redis clients should send their commands for a strong bucket with `n` replicas. */
+export type ClusterLeaders = {
+  readonly epoch: number
+  /** The members that are alive and serve the protocol, and the queried node. */
+  readonly nodes: readonly (RedisAddress & { readonly nodeId: string })[]
+  /** One of `nodes` for each partition: its leader, or else another replica, or else the queried node. */
+  readonly leaders: readonly string[]
+  /** The lowest number of replicas of any partition. */
+  readonly replicas: number
+}
 
 /** The subjects of queries about the whole cluster. */
-export type ClusterSubject = Exclude<ClusterQuery['about'], 'key'>
+export type ClusterSubject = Exclude<ClusterQuery['about'], 'key' | 'leaders'>
 
 export type ClusterRequest =
   | { readonly op: 'query'; readonly query: ClusterQuery }

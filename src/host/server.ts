@@ -149,6 +149,7 @@ export async function startListeningNode(
   })
   if (certificate !== undefined) node.metrics.clientCertificateExpiryMs = certificate.expiryMs
   node.status.http = { scheme: certificate === undefined ? 'http' : 'https', host, port }
+  node.status.redis = listeners.find(({ protocol }) => protocol === 'redis')
   let member: ClusterMember | undefined
   let stopWatching: (() => void) | undefined
   const isLocked = (): boolean => !allowsOpenStore(options) && !node.metadata.hasUsers

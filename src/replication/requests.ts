@@ -263,6 +263,8 @@ export type ListOptions = {
   readonly reverse?: boolean | undefined
   /** From an earlier page. BAD_CURSOR unless the options above, except `r`, and `values` are the same. */
   readonly cursor?: Uint8Array | undefined
+  /** Where a list without a cursor begins: after a key of a partition, or at its start. Not for whole transactions. */
+  readonly start?: { readonly partition: number; readonly after: Uint8Array | undefined } | undefined
   readonly limit: number
   /**
    * Returns a partition with at most `Limits.listWholeKeysMax` keys in one page, which may then

@@ -86,12 +86,15 @@ function blockOf({ buffer, protocols }: CounterMemory, protocol: string, thread:
 export class ClientCounters {
   readonly #values: Float64Array
   #untimedCalls = 0
+  /** Returns the counts of the protocol in all threads. */
+  readonly totals: () => ClientTotals
 
   /** Continues the counts of a crashed thread with the same number. */
   constructor(memory: CounterMemory, protocol: string, thread = 0) {
     this.#values = blockOf(memory, protocol, thread)
     this.#values[Counter.threads] = 1
     this.#values[Counter.connections] = 0
+    this.totals = () => new ClientTotals(memory, protocol)
   }
 
   /** Changes a `Counter`. */

@@ -20,6 +20,17 @@ export type HealthSource = {
   readonly readyWarnings?: () => readonly string[]
 }
 
+/** Returns why clients of a listener should use another node for now. */
+export function reasonsNotReady({
+  listener,
+  health,
+}: {
+  listener: Pick<Listener, 'isDraining'>
+  health: HealthSource
+}): string[] {
+  return [...(listener.isDraining ? ['The node is stopping'] : []), ...health.readyProblems()]
+}
+
 /** Limits of one listener. */
 export type ServerLimits = ListenerLimits & {
   /** Maximum size of a value. Larger ones get VALUE_TOO_LARGE. A bucket may have a lower limit. */

@@ -4,5 +4,5 @@ import type { NodeReport } from '../../src/replication/repair/reports.ts'
 export function reportWith(fields: Partial<NodeReport> = {}): NodeReport {
   const history = { samples: undefined, events: undefined }
   const facts = { version: '1.2.3', url: undefined, figures: {} }
-  return { epoch: 1, isStarting: false, findings: [], backlogs: [], ...facts, ...history, ...fields }
+  return { epoch: 1, redis: undefined, isStarting: false, findings: [], backlogs: [], ...facts, ...history, ...fields }
 }

@@ -4,7 +4,7 @@
  */
 
 import { SunwiseError } from '../../base/errors.ts'
-import type { ClusterChange, ClusterQuery } from '../../cluster/admin-requests.ts'
+import type { ClusterChange, ClusterLeaders, ClusterQuery, RedisAddress } from '../../cluster/admin-requests.ts'
 import { barredError } from '../../cluster/topology/barred-voters.ts'
 import { commitStaged, stage, unstage } from '../../cluster/topology/change-plan.ts'
 import { isAliveOrJoining } from '../../cluster/topology/moves.ts'
@@ -33,6 +33,7 @@ export type ClusterAdminOptions = {
    * connected.
    */
   readonly protocolWith: (address: string) => number | undefined
+  readonly redisAddressOf: (nodeId: string) => RedisAddress | undefined
   /** Returns the member entry with which this node would join. */
   readonly self: () => NewMember
 }
@@ -69,7 +70,23 @@ export class ClusterAdmin {
       }
       case 'plan':
         return this.#plan(node, undefined, done)
+      case 'leaders':
+        return done(undefined, this.#leaders(node, query.n))
     }
+  }
+
+  #leaders(node: Node, n: number): ClusterLeaders {
+    const { epoch, members, partitions } = node.topology!
+    const { nodeId: self, redisAddressOf } = this.#options
+    const alive = new Set([self, ...members.map(({ nodeId }) => nodeId).filter((nodeId) => node.isAlive(nodeId))])
+    const nodes = [...alive].flatMap((nodeId) => {
+      const address = redisAddressOf(nodeId)
+      return address === undefined ? [] : { nodeId, ...address }
+    })
+    const serving = new Set(nodes.map(({ nodeId }) => nodeId))
+    const candidates = partitions.map((_, partition) => node.leadersOf(partition, n))
+    const leaders = candidates.map((nodeIds) => nodeIds.find((nodeId) => serving.has(nodeId)) ?? self)
+    return { epoch, nodes, leaders, replicas: Math.min(...candidates.map(({ length }) => length)) }
   }
 
   /** Responds with the effects of the given changes. Default: those that are planned. */

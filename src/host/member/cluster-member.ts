@@ -253,6 +253,7 @@ export class ClusterMember {
       logger: host.logger,
       check: (users, requester) => host.metadata.check(users, requester),
       protocolWith: (address) => this.#peers?.protocolWith(address),
+      redisAddressOf: (other) => (other === nodeId ? host.status.redisAddress : observer.redisAddressOf(other)),
       self: () => this.#self(),
     })
     this.#loop = new ThreadLoop(links, bell, () => (links.drain(() => true, iterationMsMax) > 0 ? 'worked' : 'idle'))
@@ -285,7 +286,7 @@ export class ClusterMember {
       fail: (error) => this.#fail(error),
       logger: host.logger,
     })
-    host.status.member = new MemberObserver({
+    const observer = new MemberObserver({
       wanted: options,
       nodeId,
       clock,
@@ -295,6 +296,7 @@ export class ClusterMember {
       waitsFor: () => this.waitsFor,
       isForked: () => this.#forkedEpoch === this.topology?.epoch,
     })
+    host.status.member = observer
     this.#appliedUsersVersion = host.metadata.usersVersion
     host.metrics.member = () => ({ node: this.#node, peers: this.#peers?.traffic() })
     host.metadata.decide = (change) => this.#decideMetadata(change)

@@ -1,5 +1,6 @@
 /** Finds the problems of a member and of its cluster, and collects the reports for the status. */
 import { SunwiseError } from '../../base/errors.ts'
+import type { RedisAddress } from '../../cluster/admin-requests.ts'
 import { quorumsMissing } from '../../cluster/topology/replica-sets.ts'
 import type { Topology, TopologyMember } from '../../cluster/topology/topology.ts'
 import type { Clock } from '../../env.ts'
@@ -35,6 +36,8 @@ export class MemberObserver implements MemberView {
   readonly clock: Clock
   /** The latest report of each member, oldest first. */
   readonly #lastReports = new Map<string, NodeReport>()
+  /** The members that were down since their latest report. They may have restarted with other addresses. */
+  readonly #outdated = new Set<string>()
   #nextRefreshMs = 0
   #shown: { readonly atMs: number; readonly findings: readonly DatedFinding[] } = { atMs: 0, findings: [] }
 
@@ -87,7 +90,9 @@ export class MemberObserver implements MemberView {
     if (node === undefined) return
     const members = new Set(node.topology!.members.map(({ nodeId }) => nodeId))
     for (const nodeId of this.#lastReports.keys()) if (!members.has(nodeId)) this.#lastReports.delete(nodeId)
-    const unknown = [...members].filter((nodeId) => !this.#lastReports.has(nodeId) && node.isAlive(nodeId))
+    for (const nodeId of this.#outdated) if (!members.has(nodeId)) this.#outdated.delete(nodeId)
+    for (const nodeId of members) if (!node.isAlive(nodeId)) this.#outdated.add(nodeId)
+    const unknown = [...members].filter((nodeId) => this.#currentReportOf(nodeId) === undefined && node.isAlive(nodeId))
     if (unknown.length === 0 && this.clock.monotonicMs() < this.#nextRefreshMs) return
     this.#nextRefreshMs = this.clock.monotonicMs() + refresh.intervalMs
     const oldest = [...unknown, ...this.#lastReports.keys()].filter((nodeId) => node.isAlive(nodeId))
@@ -130,8 +135,18 @@ export class MemberObserver implements MemberView {
     }
   }
 
+  /** Returns where Redis clients reach another member, if that is known. */
+  redisAddressOf(nodeId: string): RedisAddress | undefined {
+    return this.#currentReportOf(nodeId)?.redis
+  }
+
+  #currentReportOf(nodeId: string): NodeReport | undefined {
+    return this.#outdated.has(nodeId) ? undefined : this.#lastReports.get(nodeId)
+  }
+
   #remember(reports: GatheredReports): void {
     for (const [nodeId, report] of reports) {
+      this.#outdated.delete(nodeId)
       this.#lastReports.delete(nodeId)
       this.#lastReports.set(nodeId, { ...report, samples: undefined, events: undefined })
     }

@@ -5,6 +5,7 @@
 import { hostname } from 'node:os'
 import { isForAdmins } from '../../base/events.ts'
 import { SharedText } from '../../base/shared-text.ts'
+import type { RedisAddress } from '../../cluster/admin-requests.ts'
 import type { ClusterStatus, NodeFigures, Problem } from '../../cluster/status.ts'
 import type { Requester } from '../../cluster/topology/requester.ts'
 import { Limits } from '../../config.ts'
@@ -15,6 +16,7 @@ import type { EventLog } from '../event-log.ts'
 import { sumOverShards } from '../metrics/metric-table.ts'
 import type { NodeMetrics } from '../metrics/node-metrics.ts'
 import { HostClock } from '../os/clock.ts'
+import { formatPeerAddress, parsePeerAddress } from '../peer/peer-address.ts'
 import { version } from '../version.ts'
 import {
   type DatedFinding,
@@ -81,6 +83,8 @@ export class StatusMonitor {
   lacksUsers = (): boolean => false
   /** Set if the node serves HTTP. */
   http: { readonly scheme: string; readonly host: string; readonly port: number } | undefined
+  /** Set if the node serves the Redis protocol. */
+  redis: RedisAddress | undefined
 
   constructor(options: StatusMonitorOptions) {
     this.#options = options
@@ -117,6 +121,7 @@ export class StatusMonitor {
     return {
       version,
       url: this.#url(),
+      redis: this.redisAddress,
       figures,
       isStarting: this.member?.isStarting ?? false,
       findings: own.map(({ kind, detail = '', sinceMs }) => ({ kind, detail, sinceMs })),
@@ -206,12 +211,21 @@ export class StatusMonitor {
     if (warnings !== this.#sharedWarnings.read()) this.#sharedWarnings.write(warnings)
   }
 
-  /** A listener on all interfaces is reached where other nodes reach this one. */
+  /** Where clients reach the listener of `redis`. */
+  get redisAddress(): RedisAddress | undefined {
+    return this.redis && { host: this.#reachableHost(this.redis.host), port: this.redis.port }
+  }
+
   #url(): string | undefined {
     if (this.http === undefined) return undefined
     const { scheme, host, port } = this.http
-    if (host !== '0.0.0.0' && host !== '::') return `${scheme}://${host.includes(':') ? `[${host}]` : host}:${port}`
-    return `${scheme}://${this.member?.address?.replace(/:\d+$/, '') ?? this.#hostName}:${port}`
+    return `${scheme}://${formatPeerAddress({ host: this.#reachableHost(host), port })}`
+  }
+
+  /** A listener on all interfaces is reached where other nodes reach this one. */
+  #reachableHost(host: string): string {
+    if (host !== '0.0.0.0' && host !== '::') return host
+    return parsePeerAddress(this.member?.address ?? '')?.host ?? this.#hostName
   }
 }
 

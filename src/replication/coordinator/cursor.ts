@@ -37,6 +37,12 @@ export type CursorPosition = {
   readonly after: Uint8Array | undefined
 }
 
+/** Returns the position in the cursor of a page, without checking it. Not for whole transactions. */
+export function positionIn(cursor: Uint8Array): CursorPosition {
+  const after = cursor[1] === 1 ? copyOf(cursor, headBytes, cursor.length - macBytes) : undefined
+  return { partition: cursor[2]! | (cursor[3]! << 8), after }
+}
+
 export class CursorCodec {
   readonly #mac: SipHash
 
@@ -67,9 +73,7 @@ export class CursorCodec {
     this.#sign(scope, bytes, end)
     if (view.getUint32(end, true) !== this.#mac.low || view.getUint32(end + 4, true) !== this.#mac.high)
       return undefined
-    if (view.getUint8(0) !== version) return undefined
-    const partition = view.getUint16(2, true)
-    return { partition, after: view.getUint8(1) === 1 ? copyOf(bytes, headBytes, end) : undefined }
+    return view.getUint8(0) === version ? positionIn(bytes) : undefined
   }
 
   #sign({ bucketId, prefix, bounds, values, wholeTransactions }: CursorScope, bytes: Uint8Array, end: number): void {

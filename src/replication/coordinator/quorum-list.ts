@@ -71,9 +71,6 @@ export type FoundPage = Omit<ListPage, 'keys'> & {
   readonly end: CursorPosition
 }
 
-/** Replaces the cursor of a page, and ends it before a partition. */
-export type ListSpan = CursorPosition & { readonly endPartition: number }
-
 /** A partition of a round. */
 type PartitionRead = {
   readonly partition: number
@@ -183,15 +180,16 @@ export class QuorumList {
     return this.#lists.size
   }
 
-  list(bucket: Bucket, options: ListOptions, done: Callback<FoundPage>, span?: ListSpan): void {
+  /** With `end`, the list ends before that partition. */
+  list(bucket: Bucket, options: ListOptions, done: Callback<FoundPage>, end?: number): void {
     const { limit, timeoutMs = Limits.timeoutMsDefault } = options
     const prefix = copyOf(options.prefix ?? noBytes)
     const level = options.r ?? bucket.r
     const problem = this.#overloadError()
     if (problem !== undefined) return done(problem, undefined)
     const scope = { bucketId: bucket.id, prefix, bounds: boundsOf(prefix, options), values: options.values }
-    let partition = span?.partition ?? 0
-    let after = span?.after
+    let partition = options.start?.partition ?? 0
+    let after = options.start?.after && copyOf(options.start.after)
     if (options.cursor !== undefined) {
       const position = this.#cursors.decode(scope, options.cursor)
       if (position === undefined) return done(badCursor(), undefined)
@@ -200,11 +198,12 @@ export class QuorumList {
     }
     // All keys with the same hash tag are in one partition.
     const tagSlot = slotOfTag(prefix, 0, prefix.length)
-    const endPartition = span?.endPartition ?? (tagSlot >= 0 ? partitionOfSlot(tagSlot) + 1 : Limits.partitions)
+    const endPartition = end ?? (tagSlot >= 0 ? partitionOfSlot(tagSlot) + 1 : Limits.partitions)
     if (tagSlot >= 0 && partition < endPartition - 1) {
       partition = endPartition - 1
       after = undefined
     }
+    const isFirstPage = options.cursor === undefined && (options.start?.partition ?? 0) === 0
     const nowMs = this.#options.clock.monotonicMs()
     const list: List = {
       bucket,
@@ -220,7 +219,7 @@ export class QuorumList {
       endPartition,
       partition,
       after,
-      window: prefix.length > 0 && options.cursor === undefined ? Limits.partitions : firstWindow,
+      window: prefix.length > 0 && isFirstPage ? Limits.partitions : firstWindow,
       round: [],
       hedgeAtMs: 0,
       againAtMs: Number.POSITIVE_INFINITY,

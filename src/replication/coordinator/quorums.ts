@@ -47,7 +47,7 @@ import type { Majorities, TermKey } from '../strong/leader.ts'
 import { DigestChecks } from './digest-checks.ts'
 import { type InspectedReplica, KeyInspector } from './key-inspector.ts'
 import { Postponed } from './postponed.ts'
-import { type FoundPage, type ListSpan, QuorumList } from './quorum-list.ts'
+import { type FoundPage, QuorumList } from './quorum-list.ts'
 import { type Found, QuorumReads } from './quorum-read.ts'
 import { type QuorumWrite, QuorumWrites, type WriteResult } from './quorum-write.ts'
 import type { Defer } from './read-groups.ts'
@@ -188,8 +188,8 @@ export class Quorums implements Majorities {
     return new OpenSession({ siphash: this.#mac, actors: this.actors, routing, bytesMax: sessionBytesMax }, session)
   }
 
-  list(bucket: Bucket, options: ListOptions, done: Callback<FoundPage>, span?: ListSpan): void {
-    this.#lists.list(bucket, options, done, span)
+  list(bucket: Bucket, options: ListOptions, done: Callback<FoundPage>, endPartition?: number): void {
+    this.#lists.list(bucket, options, done, endPartition)
   }
 
   /**

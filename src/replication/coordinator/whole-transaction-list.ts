@@ -115,7 +115,7 @@ export class WholeTransactionList {
       }))
       this.#ask(reads, (results) => this.#respond(page, reads, results))
     }
-    quorums.list(this.#bucket, options, listed, { partition: first, after, endPartition })
+    quorums.list(this.#bucket, { ...options, start: { partition: first, after } }, listed, endPartition)
   }
 
   #respond(

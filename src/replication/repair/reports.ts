@@ -33,6 +33,7 @@ const text = v.string()
 const descriptionShape = v.object({
   version: text,
   url: maybe(text),
+  redis: maybe(v.object({ host: text, port: u32 })),
   figures,
   /** The topology still lacks the node's name or its vote. */
   isStarting: flag,
@@ -54,7 +55,7 @@ const requestShape = v.object({
 export type ReportRequest = Infer<typeof requestShape>
 
 export const reportCodec = new Codec(
-  5,
+  6,
   v.variant('type', [
     v.object({ type: v.literal('request'), requestId: u32, request: requestShape }),
     v.object({ type: v.literal('response'), requestId: u32, report: reportShape }),

@@ -1,7 +1,8 @@
 /** Serves the web console. Its files hold no data, so they need no login. */
+
+import { reasonsNotReady } from '../services.ts'
 import { type ConsoleFileName, consoleFile, consoleFiles } from './console-files.ts'
 import type { NodeRequest } from './node-request.ts'
-import { reasonsNotReady } from './node-routes.ts'
 import type { Route, RouteResponse } from './route.ts'
 import { text } from './schemas.ts'
 
@@ -67,7 +68,8 @@ export const consoleRoutes: readonly Route[] = [
       304: unchanged,
       503: fileResponse('The same page, from a node that is not ready', 'index.html'),
     },
-    handle: (request) => respondWithFile(request, 'index.html', reasonsNotReady(request).length === 0 ? 200 : 503),
+    handle: (request) =>
+      respondWithFile(request, 'index.html', reasonsNotReady(request.front).length === 0 ? 200 : 503),
   },
   assetRoute('getConsoleScript', 'main.js', 'script'),
   assetRoute('getConsoleStyles', 'main.css', 'style sheet'),

@@ -1,5 +1,7 @@
 /** Information about the node itself: its health, metrics, version and limits. */
+
 import { Limits } from '../../config.ts'
+import { reasonsNotReady } from '../services.ts'
 import { documents } from './cluster-schemas.ts'
 import type { NodeRequest } from './node-request.ts'
 import { pipelineDepthMax } from './pipeline.ts'
@@ -32,10 +34,6 @@ function respondWithHealth(
   )
 }
 
-export function reasonsNotReady({ front: { listener, health } }: NodeRequest): string[] {
-  return [...(listener.isDraining ? ['The node is stopping'] : []), ...health.readyProblems()]
-}
-
 export const nodeRoutes: readonly Route[] = [
   {
     ...healthCheck,
@@ -52,7 +50,7 @@ export const nodeRoutes: readonly Route[] = [
     handle(request) {
       // Tells clients to pipeline. Proxies, which serve requests one by one, remove such headers.
       const headers = ['Keep-Alive', `pipeline=${pipelineDepthMax}`]
-      respondWithHealth(request, reasonsNotReady(request), request.front.health.readyWarnings?.(), headers)
+      respondWithHealth(request, reasonsNotReady(request.front), request.front.health.readyWarnings?.(), headers)
     },
   },
   {

@@ -4,9 +4,11 @@ import { Limits } from '../../config.ts'
 import { type Args, hasArity, keysOf } from '../../redis/command.ts'
 import { Refusal } from '../../redis/reply.ts'
 import type { Call, Client, Command } from './client.ts'
-import { bucketNameOf } from './databases.ts'
+import { unsupportedRefusalOf } from './commands/unsupported.ts'
+import { bucketNameOf, noDatabase } from './databases.ts'
 
 const noLogin = new Refusal('NOAUTH Authentication required.')
+const notSelected = new Refusal('ERR no database is selected, because SELECT has failed; select one from 0 to 15')
 /** Errors quote at most this much of a command. */
 const quotedBytesMax = 128
 const nameBytesMax = 32
@@ -23,7 +25,9 @@ export function callOf(client: Client, args: Args): Call | Refusal {
 export function permissionRefusal({ caller, database }: Client, { name, role }: Command): Refusal | undefined {
   if (role === 'anyone') return undefined
   if (caller === undefined) return noLogin
-  if (role === 'monitor' || caller.may(role, bucketNameOf(database))) return undefined
+  if (role === 'monitor') return undefined
+  if (database === noDatabase) return notSelected
+  if (caller.may(role, bucketNameOf(database))) return undefined
   const needs = `it needs the role ${role} in the bucket "${bucketNameOf(database)}"`
   return new Refusal(`NOPERM User ${caller.name} has no permissions to run the '${name}' command: ${needs}`)
 }
@@ -36,6 +40,8 @@ function commandOf({ server: { commands } }: Client, args: Args): Command | Refu
   const subcommand = second === undefined ? undefined : commands.get(`${name}|${second.toLowerCase()}`)
   if (subcommand !== undefined) return subcommand
   if (command !== undefined) return command
+  const unsupported = unsupportedRefusalOf(name, second?.toLowerCase())
+  if (unsupported !== undefined) return unsupported
   if (!commands.keys().some((other) => other.startsWith(`${name}|`))) return unknownCommand(args)
   if (second === undefined) return wrongArity(name)
   return new Refusal(`ERR unknown subcommand '${second}'. Try ${name.toUpperCase()} HELP.`)

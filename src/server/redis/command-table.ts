@@ -1,8 +1,15 @@
 /** The table of all Redis commands. It also gives `COMMAND` and the reference page. */
 import { dataCommands } from '../../redis/data-commands.ts'
 import type { Command } from './client.ts'
+import { clientCommands } from './commands/clients.ts'
+import { clusterCommands } from './commands/cluster.ts'
+import { commandCommands } from './commands/command.ts'
+import { connectionCommands } from './commands/connection.ts'
+import { infoCommand } from './commands/info.ts'
 import { pubsubCommands } from './commands/pubsub.ts'
+import { scanCommands } from './commands/scan.ts'
 import { scriptingCommands } from './commands/scripting.ts'
+import { serverCommands } from './commands/server.ts'
 import { transactionCommands } from './commands/transactions.ts'
 
 const declared: readonly Command[] = [
@@ -10,6 +17,13 @@ const declared: readonly Command[] = [
   ...transactionCommands,
   ...scriptingCommands,
   ...pubsubCommands,
+  ...connectionCommands,
+  ...clientCommands,
+  infoCommand,
+  ...serverCommands,
+  ...commandCommands,
+  ...scanCommands,
+  ...clusterCommands,
 ]
 
 export const commands: ReadonlyMap<string, Command> = new Map(declared.map((command) => [command.name, command]))

@@ -4,6 +4,8 @@ import type { Bucket } from '../../replication/requests.ts'
 import type { Client } from './client.ts'
 
 export const databaseCount = 16
+/** The database of a client whose SELECT has failed. */
+export const noDatabase = -1
 
 export function bucketNameOf(database: number): string {
   return database === 0 ? strongBucketName : `db${database}`

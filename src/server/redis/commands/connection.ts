@@ -1,0 +1,169 @@
+/** The commands with which a client opens its connection, checks it and closes it. */
+
+import { SunwiseError } from '../../../base/errors.ts'
+import { integerOf, syntaxError, wrongArity } from '../../../redis/arguments.ts'
+import type { Args } from '../../../redis/command.ts'
+import { mapOf, ok, Refusal, type Reply, status } from '../../../redis/reply.ts'
+import type { Secret } from '../../auth/authenticator.ts'
+import { tokenIdOf } from '../../auth/tokens.ts'
+import { reasonsNotReady } from '../../services.ts'
+import type { Client, ServerCommand } from '../client.ts'
+import { databaseCount, noDatabase } from '../databases.ts'
+import { nameOf } from './clients.ts'
+import { redisVersion } from './info.ts'
+
+/** The user that Redis assumes if a client names none. */
+const defaultUser = 'default'
+const pong = status('PONG')
+
+function secretOf(name: string, password: string): Secret {
+  const decoded = (text: string): string => Buffer.from(text, 'latin1').toString()
+  if (name === defaultUser && tokenIdOf(password) !== undefined) return { type: 'token', token: decoded(password) }
+  return { type: 'password', name: decoded(name), password: decoded(password) }
+}
+
+async function logIn(client: Client, name: string, password: string): Promise<void> {
+  try {
+    await client.logIn(secretOf(name, password))
+  } catch (thrown) {
+    if (!(thrown instanceof SunwiseError) || thrown.code !== 'UNAUTHENTICATED') throw thrown
+    throw new Refusal('WRONGPASS invalid username-password pair or user is disabled.')
+  }
+}
+
+async function auth(client: Client, args: Args): Promise<Reply> {
+  if (args.length > 3) throw syntaxError
+  await logIn(client, args.length === 3 ? args[1]! : defaultUser, args.at(-1)!)
+  return ok
+}
+
+async function hello(client: Client, args: Args): Promise<Reply> {
+  const notAVersion = new Refusal('ERR Protocol version is not an integer or out of range')
+  const version = args.length === 1 ? client.version : integerOf(args[1]!, notAVersion)
+  if (version !== 2 && version !== 3) throw new Refusal('NOPROTO unsupported protocol version')
+  let credentials: readonly [string, string] | undefined
+  let { name } = client
+  for (let at = 2; at < args.length; at++) {
+    const option = args[at]!.toLowerCase()
+    if (option === 'auth' && at + 2 < args.length) credentials = [args[++at]!, args[++at]!]
+    else if (option === 'setname' && at + 1 < args.length) name = nameOf(args[++at]!)
+    else throw new Refusal(`ERR Syntax error in HELLO option '${args[at]!.slice(0, 128)}'`)
+  }
+  if (credentials !== undefined) await logIn(client, ...credentials)
+  if (client.caller === undefined) {
+    throw new Refusal(
+      'NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time',
+    )
+  }
+  client.name = name
+  client.version = version
+  const fields = { server: 'redis', version: redisVersion, proto: version, id: client.id }
+  return mapOf(Object.entries({ ...fields, mode: 'standalone', role: 'master', modules: [] }).flat())
+}
+
+function select(client: Client, args: Args): Reply {
+  // Some clients only log a failure, and would go on writing to the previous database.
+  client.database = noDatabase
+  const database = integerOf(args[1]!)
+  if (database < 0 || database >= databaseCount) throw new Refusal('ERR DB index is out of range')
+  client.database = database
+  return ok
+}
+
+function ping(client: Client, args: Args): Reply {
+  if (args.length > 2) throw wrongArity('ping')
+  const { services, listener } = client.server
+  const reasons = reasonsNotReady({ listener, health: services.health })
+  if (reasons.length > 0) throw new Refusal(`LOADING Sunwise is not ready: ${reasons.join('; ')}`)
+  return client.subscriptions > 0 && client.version === 2 ? ['pong', args[1] ?? ''] : (args[1] ?? pong)
+}
+
+function reset(client: Client): Reply {
+  for (const each of [...client.resets]) each()
+  client.logOut()
+  client.version = 2
+  client.database = 0
+  client.name = ''
+  return status('RESET')
+}
+
+function quit(client: Client): Reply {
+  client.quit()
+  return ok
+}
+
+const group = 'connection'
+
+export const connectionCommands: readonly ServerCommand[] = [
+  {
+    name: 'hello',
+    group,
+    arity: -1,
+    role: 'anyone',
+    syntax: '[protover [AUTH username password] [SETNAME name]]',
+    summary: 'Chooses RESP2 or RESP3, and can log in.',
+    inTransaction: 'refused',
+    serve: hello,
+  },
+  {
+    name: 'auth',
+    group,
+    arity: -2,
+    role: 'anyone',
+    syntax: '[username] password',
+    summary: 'Logs in. A token is a password without a user name, or with the name `default`.',
+    inTransaction: 'refused',
+    serve: auth,
+  },
+  {
+    name: 'select',
+    group,
+    arity: 2,
+    role: 'monitor',
+    syntax: 'index',
+    summary: 'Selects a database. If it fails, no database is selected until it succeeds.',
+    inTransaction: 'refused',
+    serve: select,
+  },
+  {
+    name: 'ping',
+    group,
+    arity: -1,
+    role: 'anyone',
+    syntax: '[message]',
+    summary: 'Returns PONG, or the error LOADING while the node is not ready. It needs no login.',
+    isForSubscribers: true,
+    serve: ping,
+  },
+  {
+    name: 'echo',
+    group,
+    arity: 2,
+    role: 'monitor',
+    syntax: 'message',
+    summary: 'Returns the message.',
+    serve: (_client, args) => args[1]!,
+  },
+  {
+    name: 'quit',
+    group,
+    arity: -1,
+    role: 'anyone',
+    syntax: '',
+    summary: 'Closes the connection.',
+    inTransaction: 'runs',
+    isForSubscribers: true,
+    serve: quit,
+  },
+  {
+    name: 'reset',
+    group,
+    arity: 1,
+    role: 'anyone',
+    syntax: '',
+    summary: 'Returns the connection to its first state, and logs out.',
+    inTransaction: 'runs',
+    isForSubscribers: true,
+    serve: reset,
+  },
+]

@@ -1,0 +1,91 @@
+/** `INFO`. It has only the fields that clients and tools read, and that have a true value here. */
+import type { Args } from '../../../redis/command.ts'
+import type { Reply } from '../../../redis/reply.ts'
+import { Counter, operationNames, results } from '../../client-counters.ts'
+import { reasonsNotReady } from '../../services.ts'
+import type { Client, ServerCommand } from '../client.ts'
+import { bucketNameOf, databaseCount } from '../databases.ts'
+import { countKeys } from './scan.ts'
+
+/** The version of Redis whose commands are served. Clients choose their commands by it. */
+export const redisVersion = '7.2.4'
+
+type Fields = Readonly<Record<string, string | number>>
+
+function sectionsOf({ server: { services, listener }, socket }: Client): Record<string, Fields> {
+  const totals = services.counters.totals()
+  const uptimeSeconds = Math.floor(process.uptime())
+  const memoryBytes = process.memoryUsage.rss()
+  const requests = operationNames.flatMap((operation) => results.map((result) => totals.requests(operation, result)))
+  return {
+    Server: {
+      redis_version: redisVersion,
+      server_name: 'sunwise',
+      sunwise_version: services.version,
+      // With "cluster", some clients would bypass the proxy that they were given.
+      redis_mode: 'standalone',
+      process_id: process.pid,
+      tcp_port: socket.localPort ?? 0,
+      uptime_in_seconds: uptimeSeconds,
+      uptime_in_days: Math.floor(uptimeSeconds / 86_400),
+    },
+    Clients: { connected_clients: totals.of(Counter.connections), blocked_clients: 0 },
+    Memory: {
+      used_memory: memoryBytes,
+      used_memory_human: `${(memoryBytes / 2 ** 20).toFixed(2)}M`,
+      used_memory_rss: memoryBytes,
+      maxmemory: 0,
+      maxmemory_policy: 'noeviction',
+    },
+    Persistence: { loading: reasonsNotReady({ listener, health: services.health }).length > 0 ? 1 : 0, aof_enabled: 1 },
+    Stats: {
+      total_connections_received: totals.of(Counter.connectionsAccepted),
+      total_commands_processed: requests.reduce((sum, count) => sum + count),
+      total_net_input_bytes: totals.of(Counter.requestBytes),
+      total_net_output_bytes: totals.of(Counter.responseBytes),
+      rejected_connections: totals.of(Counter.connectionsDropped),
+      evicted_keys: 0,
+    },
+    Replication: { role: 'master', connected_slaves: 0 },
+    Cluster: { cluster_enabled: 1 },
+    Keyspace: {},
+  }
+}
+
+/** Counts the keys of the databases that the caller may read. */
+async function keyspaceOf(client: Client): Promise<Fields> {
+  const fields: Record<string, string> = {}
+  for (let database = 0; database < databaseCount; database++) {
+    const keys = client.caller?.may('read', bucketNameOf(database)) ? await countKeys(client, database) : 0
+    if (keys > 0) fields[`db${database}`] = `keys=${keys}`
+  }
+  return fields
+}
+
+async function info(client: Client, args: Args): Promise<Reply> {
+  const wanted = new Set(args.slice(1).map((name) => name.toLowerCase()))
+  const wantsAll = wanted.size === 0 || ['default', 'all', 'everything'].some((name) => wanted.has(name))
+  const sections = sectionsOf(client)
+  // Clients send a plain INFO with each new connection, so that must not list all keys.
+  if (wanted.has('keyspace')) sections['Keyspace'] = await keyspaceOf(client)
+  const texts = Object.entries(sections)
+    .filter(([title]) => wantsAll || wanted.has(title.toLowerCase()))
+    .map(([title, fields]) => `# ${title}\r\n${linesOf(fields)}`)
+  return { type: 'verbatim', text: texts.join('\r\n') }
+}
+
+export function linesOf(fields: Fields): string {
+  return Object.entries(fields)
+    .map(([name, value]) => `${name}:${value}\r\n`)
+    .join('')
+}
+
+export const infoCommand: ServerCommand = {
+  name: 'info',
+  group: 'server',
+  arity: -1,
+  role: 'monitor',
+  syntax: '[section ...]',
+  summary: 'Describes the node. Only `INFO keyspace` counts keys, and it lists them all to do so.',
+  serve: info,
+}

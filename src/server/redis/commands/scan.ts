@@ -1,0 +1,167 @@
+/**
+ * The commands that list keys. Each covers the whole cluster, from any node.
+ *
+ * Behind a proxy, each call of SCAN may reach a thread that does not know its cursor (scan-cursors.ts).
+ * That call starts the partition again and finishes it, so the scan advances all the same. To make
+ * this rare, a call ends between two partitions if it can.
+ */
+import { randomInt } from 'node:crypto'
+import { setImmediate } from 'node:timers/promises'
+import { SunwiseError } from '../../../base/errors.ts'
+import type { Role } from '../../../cluster/names.ts'
+import { partitionOfKey } from '../../../cluster/slots.ts'
+import { Limits } from '../../../config.ts'
+import { cursorOf, patternOf, type ScanOptions, scanOptionsOf } from '../../../redis/arguments.ts'
+import { bytesOf, textOf } from '../../../redis/binary-text.ts'
+import type { Args } from '../../../redis/command.ts'
+import { matchesGlob } from '../../../redis/glob.ts'
+import { replyTooLarge } from '../../../redis/keyspace.ts'
+import { Refusal, type Reply, replyBytes } from '../../../redis/reply.ts'
+import { typeOf } from '../../../redis/values.ts'
+import { type CursorPosition, positionIn } from '../../../replication/coordinator/cursor.ts'
+import type { Bucket, ListedKey, ListOptions, ListPage } from '../../../replication/requests.ts'
+import type { Client, ServerCommand } from '../client.ts'
+import { settled } from '../data-calls.ts'
+import { findBucket } from '../databases.ts'
+
+const pageKeys = 1000
+/** After this many steps of a slow pattern, other connections get their turn. */
+const patternStepsMax = 1_000_000
+
+/** `next` is undefined at the end of the database. */
+type Page = { readonly bucket: Bucket; readonly keys: readonly ListedKey[]; readonly next: CursorPosition | undefined }
+
+/** Lists a database, as long as the client is connected and has the role. */
+export async function* pagesOf(client: Client, database: number, role: Role, first: ListOptions): AsyncGenerator<Page> {
+  const bucket = findBucket(client, database)
+  if (bucket === undefined) return
+  for (let options = first; ; ) {
+    if (client.signal.aborted) throw new Refusal('ERR the connection is closed')
+    if (client.caller?.may(role, bucket.name) !== true) throw new Refusal('NOPERM this user has lost its permissions')
+    const page = await settled<ListPage>((done) => client.server.services.coordinator.list(bucket, options, done))
+    const next = page.cursor && positionIn(page.cursor)
+    yield { bucket, keys: page.keys, next }
+    if (next === undefined) return
+    options = { ...first, limit: Math.max(first.limit, pageKeys), start: next }
+  }
+}
+
+export async function countKeys(client: Client, database: number): Promise<number> {
+  let count = 0
+  for await (const { keys } of pagesOf(client, database, 'read', { limit: pageKeys, values: false }))
+    count += keys.length
+  return count
+}
+
+/** Returns bytes with which all matches of a pattern begin. */
+function prefixOf(pattern = ''): Uint8Array {
+  return bytesOf(pattern.slice(0, Limits.keyBytesMax).split(/[*?[\\]/, 1)[0]!)
+}
+
+async function matching(keys: readonly ListedKey[], { pattern, type }: Search): Promise<string[]> {
+  const found: string[] = []
+  let steps = 0
+  const count = (more: number): void => {
+    steps += more
+  }
+  for (const { key, response } of keys) {
+    if (type !== undefined && typeOf(response!.values[0]!) !== type) continue
+    const text = textOf(key)
+    if (pattern === undefined || matchesGlob(pattern, text, count)) found.push(text)
+    if (steps > patternStepsMax) steps = await setImmediate(0)
+  }
+  return found
+}
+
+type Search = Pick<ScanOptions, 'pattern' | 'type' | 'count'> & { readonly start?: CursorPosition }
+
+/** Collects matches, page by page, until `isEnough` or until they would not fit in a reply. */
+async function search(
+  client: Client,
+  wanted: Search,
+  isEnough: (next: CursorPosition) => boolean,
+): Promise<{ readonly keys: string[]; readonly next: CursorPosition | undefined }> {
+  const { pattern, type, count, start } = wanted
+  const budget = client.server.listener.responseBudget
+  const limit = Math.min(count, Limits.listLimitMax)
+  const options = { prefix: prefixOf(pattern), start, limit, values: type !== undefined }
+  const keys: string[] = []
+  let heldBytes = 0
+  let next: CursorPosition | undefined
+  try {
+    for await (const page of pagesOf(client, client.database, 'read', options)) {
+      const found = await matching(page.keys, wanted)
+      const bytes = replyBytes(found)
+      if (heldBytes + bytes > Limits.redisReplyBytesMax) break
+      if (budget.bytes > heldBytes && !budget.fits(bytes))
+        throw new SunwiseError('OVERLOADED', 'Cannot list keys now: other replies use the memory; try again')
+      budget.reserve(bytes)
+      heldBytes += bytes
+      keys.push(...found)
+      next = page.next
+      if (next === undefined || isEnough(next)) break
+    }
+  } finally {
+    budget.release(heldBytes)
+  }
+  return { keys, next }
+}
+
+async function scan(client: Client, args: Args): Promise<Reply> {
+  const { database, server } = client
+  const cursor = cursorOf(args[1]!)
+  const options = scanOptionsOf(args, 2, 'type')
+  const { start, isLost } = server.scanCursors.take(database, cursor)
+  const hasAdvanced = ({ partition }: CursorPosition): boolean => partition > start.partition
+  const { keys, next } = await search(client, { ...options, start }, (next) => !isLost || hasAdvanced(next))
+  if (next === undefined) return ['0', keys]
+  if (!hasAdvanced(next)) return [String(server.scanCursors.add(database, next)), keys]
+  return [String(next.partition), keys.filter((key) => partitionOfKey(bytesOf(key)) < next.partition)]
+}
+
+async function allKeys(client: Client, args: Args): Promise<Reply> {
+  const { keys, next } = await search(
+    client,
+    { pattern: patternOf(args[1]!), type: undefined, count: pageKeys },
+    () => false,
+  )
+  return next === undefined ? keys : replyTooLarge
+}
+
+async function randomKey(client: Client): Promise<Reply> {
+  for (const partition of [randomInt(Limits.partitions), 0]) {
+    const options = { start: { partition, after: undefined }, limit: 100, values: false }
+    for await (const { keys } of pagesOf(client, client.database, 'read', options))
+      if (keys.length > 0) return textOf(keys[randomInt(keys.length)]!.key)
+  }
+  return null
+}
+
+const common = { group: 'generic', role: 'read' } as const
+
+export const scanCommands: readonly ServerCommand[] = [
+  {
+    ...common,
+    name: 'scan',
+    arity: -2,
+    syntax: 'cursor [MATCH pattern] [COUNT count] [TYPE type]',
+    summary: 'Returns the next keys of the database. It covers the whole cluster, and any node can continue it.',
+    serve: scan,
+  },
+  {
+    ...common,
+    name: 'keys',
+    arity: 2,
+    syntax: 'pattern',
+    summary: 'Returns all keys that match, from the whole cluster. It does not see them at one moment.',
+    serve: allKeys,
+  },
+  {
+    ...common,
+    name: 'randomkey',
+    arity: 1,
+    syntax: '',
+    summary: 'Returns a key. It chooses among the first keys from a random partition on.',
+    serve: randomKey,
+  },
+]

@@ -1,0 +1,159 @@
+/** Commands about the server and its databases as a whole. */
+import { SunwiseError, withOutcome } from '../../../base/errors.ts'
+import { Limits } from '../../../config.ts'
+import { integerOf, patternOf, syntaxError } from '../../../redis/arguments.ts'
+import { bytesOf } from '../../../redis/binary-text.ts'
+import type { Args } from '../../../redis/command.ts'
+import { matchesGlob } from '../../../redis/glob.ts'
+import { mapOf, ok, Refusal, type Reply } from '../../../redis/reply.ts'
+import type { BatchResult, ReadResponse } from '../../../replication/requests.ts'
+import type { Client, ServerCommand } from '../client.ts'
+import { settled } from '../data-calls.ts'
+import { databaseCount, findBucket } from '../databases.ts'
+import { checkStoreAdmin } from './clients.ts'
+import { leadersOf } from './cluster.ts'
+import { countKeys, pagesOf } from './scan.ts'
+
+/** The settings that clients and tools ask for, with the values that describe a strong bucket. */
+const settings = {
+  appendfsync: 'always',
+  appendonly: 'yes',
+  databases: String(databaseCount),
+  maxmemory: '0',
+  'maxmemory-policy': 'noeviction',
+  'notify-keyspace-events': '',
+  save: '',
+  timeout: '0',
+}
+
+function getSettings(_client: Client, args: Args): Reply {
+  const patterns = args.slice(2).map((pattern) => patternOf(pattern.toLowerCase()) ?? '*')
+  const found = Object.entries(settings).filter(([name]) => patterns.some((pattern) => matchesGlob(pattern, name)))
+  return mapOf(found.flat())
+}
+
+/** Deletes the keys of databases, page by page. */
+async function flush(client: Client, args: Args, databases: readonly number[]): Promise<Reply> {
+  if (args.length > 2 || !/^a?sync$/i.test(args[1] ?? 'sync')) throw syntaxError
+  const { coordinator } = client.server.services
+  const options = { limit: Limits.batchOperationsMax, values: false }
+  let hasDeleted = false
+  try {
+    for (const database of databases) {
+      for await (const { bucket, keys } of pagesOf(client, database, 'admin', options)) {
+        if (keys.length === 0) continue
+        const deletes = keys.map(({ key }) => ({ op: 'delete', key }) as const)
+        const results = await settled<readonly BatchResult[]>((done) =>
+          coordinator.batch(bucket, deletes, { signal: client.signal }, done),
+        )
+        const errors = results.flatMap((result) => ('error' in result ? result.error : []))
+        hasDeleted ||= errors.length < results.length
+        if (errors.length > 0) throw errors.find(({ outcome }) => outcome !== 'none') ?? errors[0]
+      }
+    }
+  } catch (thrown) {
+    throw hasDeleted && thrown instanceof SunwiseError ? withOutcome(thrown, 'partial') : thrown
+  }
+  return ok
+}
+
+function flushAll(client: Client, args: Args): Promise<Reply> {
+  checkStoreAdmin(client, 'flushall')
+  return flush(client, args, [...Array(databaseCount).keys()])
+}
+
+function time({ server }: Client): Reply {
+  const nowMs = server.services.clock.epochMs()
+  return [String(Math.floor(nowMs / 1000)), String(Math.floor((nowMs % 1000) * 1000))]
+}
+
+async function memoryUsage(client: Client, args: Args): Promise<Reply> {
+  if (args.length > 3 && (args.length !== 5 || args[3]!.toLowerCase() !== 'samples' || integerOf(args[4]!) < 0))
+    throw syntaxError
+  const bucket = findBucket(client)
+  if (bucket === undefined) return null
+  const key = bytesOf(args[2]!)
+  const { values } = await settled<ReadResponse>((done) =>
+    client.server.services.coordinator.get(bucket, key, {}, done),
+  )
+  return values[0] === undefined ? null : args[2]!.length + values[0].value.length
+}
+
+/**
+ * Returns how many nodes have every acknowledged write of the database on disk. A write is only
+ * acknowledged then, so there is nothing to wait for. An available bucket promises none.
+ */
+async function durableCopiesOf(client: Client, args: Args): Promise<number> {
+  for (const count of args.slice(1, -1)) integerOf(count)
+  const timeoutMs = integerOf(args.at(-1)!, new Refusal('ERR timeout is not an integer or out of range'))
+  if (timeoutMs < 0) throw new Refusal('ERR timeout is negative')
+  if (findBucket(client)?.consistency === 'available') return 0
+  return Math.floor((await leadersOf(client)).replicas / 2) + 1
+}
+
+async function waitForDisks(client: Client, args: Args): Promise<Reply> {
+  const copies = await durableCopiesOf(client, args)
+  return [Math.min(1, copies), Math.max(0, copies - 1)]
+}
+
+const common = { group: 'server', role: 'monitor', arity: 1, syntax: '' } as const
+const flushing = { group: 'server', role: 'admin', arity: -1, syntax: '[ASYNC | SYNC]' } as const
+
+export const serverCommands: readonly ServerCommand[] = [
+  {
+    ...common,
+    name: 'config|get',
+    arity: -3,
+    syntax: 'pattern [pattern ...]',
+    summary: 'Returns the few settings of Redis that clients ask for.',
+    serve: getSettings,
+  },
+  {
+    ...common,
+    name: 'dbsize',
+    role: 'read',
+    summary: 'Counts the keys of the database in the whole cluster. It lists them all to do so.',
+    serve: (client) => countKeys(client, client.database),
+  },
+  {
+    ...flushing,
+    name: 'flushdb',
+    summary: 'Deletes all keys of the database. It is not atomic, and always replies at its end.',
+    serve: (client, args) => flush(client, args, [client.database]),
+  },
+  {
+    ...flushing,
+    name: 'flushall',
+    summary: 'Runs FLUSHDB for each database. Other buckets keep their keys.',
+    serve: flushAll,
+  },
+  { ...common, name: 'time', summary: 'Returns the time of the node.', serve: time },
+  { ...common, name: 'role', summary: 'Returns `master` on every node.', serve: () => ['master', 0, []] },
+  { ...common, name: 'module|list', arity: 2, summary: 'Returns an empty list.', serve: () => [] },
+  {
+    ...common,
+    name: 'memory|usage',
+    arity: -3,
+    role: 'read',
+    keys: { range: { first: 2, last: 2, step: 1 } },
+    syntax: 'key [SAMPLES count]',
+    summary: 'Returns the size of a key and its value, without any overhead.',
+    serve: memoryUsage,
+  },
+  {
+    ...common,
+    name: 'wait',
+    arity: 3,
+    syntax: 'numreplicas timeout',
+    summary: 'Returns the number of further replicas that every acknowledged write has. It never waits for more.',
+    serve: async (client, args) => Math.max(0, (await durableCopiesOf(client, args)) - 1),
+  },
+  {
+    ...common,
+    name: 'waitaof',
+    arity: 4,
+    syntax: 'numlocal numreplicas timeout',
+    summary: 'Returns 1 and the reply of WAIT, because an acknowledged write is on disk.',
+    serve: waitForDisks,
+  },
+]

@@ -1,0 +1,56 @@
+/** What the tests of server commands share. */
+import assert from 'node:assert/strict'
+import { after, before, type TestContext } from 'node:test'
+import type { ServerOptions } from '../../../../src/host/server.ts'
+import { type Resp, RespClient, startRedisServer } from '../../../support/redis.ts'
+
+/** Starts one node for the tests of a file. Returns a function that connects to it until the test ends. */
+export function useServer(options: Partial<ServerOptions> = {}): (t: TestContext) => Promise<RespClient> {
+  let server: Awaited<ReturnType<typeof startRedisServer>>
+  before(async () => {
+    server = await startRedisServer(options)
+  })
+  after(() => server.close())
+  return async (t) => {
+    const client = await RespClient.connect(server.port)
+    t.after(() => client.close())
+    return client
+  }
+}
+
+export function errorOf(reply: Resp): string {
+  assert.ok(typeof reply === 'object' && reply !== null && 'error' in reply, `Expected an error, got ${reply}`)
+  return reply.error
+}
+
+/** Parses the text of INFO. */
+export function fieldsOf(reply: Resp): Record<string, string> {
+  return Object.fromEntries([...String(reply).matchAll(/^(\w+):(.*)\r$/gm)].map(([, name, value]) => [name, value]))
+}
+
+export function numbered(prefix: string, count: number): string[] {
+  return Array.from({ length: count }, (_, index) => `${prefix}${index}`)
+}
+
+export async function setAll(client: RespClient, keys: readonly string[]): Promise<void> {
+  for (let at = 0; at < keys.length; at += 200)
+    assert.equal(await client.call('MSET', ...keys.slice(at, at + 200).flatMap((key) => [key, 'v'])), 'OK')
+}
+
+/** Scans to the end, with the next client for each call. `between` runs after each call. */
+export async function scanAll(
+  clients: readonly RespClient[],
+  options: readonly (string | number)[],
+  between?: (keys: readonly string[]) => Promise<unknown>,
+): Promise<string[]> {
+  const found: string[] = []
+  for (let calls = 0, cursor = '0'; calls === 0 || cursor !== '0'; calls++) {
+    assert.ok(calls < 2000, 'The scan must end')
+    const [next, keys] = (await clients[calls % clients.length]!.call('SCAN', cursor, ...options)) as [string, string[]]
+    assert.ok(Number.isSafeInteger(Number(next)), `The cursor ${next} must fit in a number`)
+    cursor = next
+    found.push(...keys)
+    await between?.(keys)
+  }
+  return found
+}
