@@ -12,7 +12,7 @@ import { refusalOf } from '../errors.ts'
 import { Kind, Operation } from '../subscriptions.ts'
 
 /** @throws Refusal unless the client may use these channels or patterns. */
-export function checkChannels(client: Client, action: 'read' | 'write', names: readonly string[]): void {
+function checkChannels(client: Client, action: 'read' | 'write', names: readonly string[]): void {
   if (client.caller?.may(action) !== true)
     throw new Refusal('NOPERM this user has no permissions to access channels, because it is limited to buckets')
   if (names.some((name) => name.length > Limits.redisChannelBytesMax))
