@@ -1,0 +1,53 @@
+import assert from 'node:assert/strict'
+import { isUtf8 } from 'node:buffer'
+import { test } from 'node:test'
+import { decodeItems, encodeHash, encodeSet } from '../../src/redis/collection-json.ts'
+import { fc } from '../support/property.ts'
+
+const binaryOf = (text: string | Uint8Array): string => Buffer.from(text).toString('latin1')
+const unicodeText = fc.string({ unit: 'binary' })
+const piece = fc.oneof(fc.uint8Array({ maxLength: 4 }), unicodeText, fc.constantFrom('\\', '"', '\\udc80', 'u00e9'))
+const binaryText = fc.array(piece.map(binaryOf), { maxLength: 4 }).map((pieces) => pieces.join(''))
+
+test('Any bytes are stored as valid JSON, and come back the same', () => {
+  fc.assert(
+    fc.property(fc.array(fc.tuple(binaryText, binaryText)), (pairs) => {
+      const hash = new Map(pairs)
+      const members = new Set(pairs.flat())
+      assert.deepEqual(decodeItems(encodeHash(hash), 'hash'), [...hash].flat())
+      assert.deepEqual(decodeItems(encodeSet(members), 'set'), [...members])
+      assert.ok(isUtf8(encodeHash(hash)))
+      assert.equal(Object.keys(JSON.parse(Buffer.from(encodeHash(hash)).toString())).length, hash.size)
+    }),
+  )
+})
+
+test('JSON from other programs is read as UTF-8, with any spaces and escapes', () => {
+  const escaped = (unit: string): string => `\\u${unit.charCodeAt(0).toString(16).toUpperCase().padStart(4, '0')}`
+  fc.assert(
+    fc.property(fc.array(unicodeText), (texts) => {
+      const json = ` ${JSON.stringify(texts, undefined, '\t')}\r\n`
+      for (const form of [json, json.replace(/[\x7f-\uffff]/g, escaped)]) {
+        assert.deepEqual(decodeItems(Buffer.from(form), 'set'), texts.map(binaryOf))
+      }
+    }),
+  )
+})
+
+test('A value of another form is not decoded', () => {
+  const hashes = ['', '[]', '{', '{"a"}', '{"a":}', '{"a":1}', '{"a","b"}', '{"a":"b",}', '{"a":"b"}x', '{"a":"b']
+  for (const json of hashes) assert.equal(decodeItems(Buffer.from(json), 'hash'), undefined, json)
+  const sets = [
+    '{}',
+    '[,]',
+    '[["a"]]',
+    '["a""b"]',
+    '["a":"b"]',
+    '["\\x"]',
+    '["\\ud800"]',
+    '["\\U00e9"]',
+    '["\\',
+    '["a"',
+  ]
+  for (const json of sets) assert.equal(decodeItems(Buffer.from(json), 'set'), undefined, json)
+})

@@ -1,0 +1,61 @@
+/** Runs data commands on values in memory. */
+import assert from 'node:assert/strict'
+import { textOf } from '../../src/redis/binary-text.ts'
+import { hasArity } from '../../src/redis/command.ts'
+import { dataCommands } from '../../src/redis/data-commands.ts'
+import { Keyspace } from '../../src/redis/keyspace.ts'
+import type { Reply } from '../../src/redis/reply.ts'
+import type { Content } from '../../src/versions/mutation.ts'
+
+/** Bytes and a status are text. An error is its text after a minus sign. */
+function plain(reply: Reply): unknown {
+  if (reply instanceof Uint8Array) return textOf(reply)
+  if (reply === null || typeof reply !== 'object') return reply
+  if (!('type' in reply)) return reply.map(plain)
+  if ('items' in reply) return reply.items.map(plain)
+  return 'text' in reply ? `${reply.type === 'error' ? '-' : ''}${reply.text}` : reply
+}
+
+export class Database {
+  readonly contents = new Map<string, Content>()
+  nowMs = 1_800_000_000_000
+  valueBytesMax = 1024 * 1024
+  #seed = 0
+
+  keyspace(contentOf = (key: string) => this.contents.get(key)): Keyspace {
+    return new Keyspace({ nowMs: this.nowMs, valueBytesMax: this.valueBytesMax, seed: this.#seed++, contentOf })
+  }
+
+  /** Takes the arguments, or a line that has them between spaces. */
+  run(line: string | readonly string[], keyspace = this.keyspace()): unknown {
+    const args = typeof line === 'string' ? line.split(' ') : line
+    const command = dataCommands.get(args[0]!.toLowerCase())!
+    assert.ok(hasArity(command, args), `The arity of ${args[0]}`)
+    const reply = keyspace.run(command, args)
+    for (const [key, content] of keyspace.changes) {
+      if (content === undefined) this.contents.delete(key)
+      else this.contents.set(key, content)
+    }
+    return plain(reply)
+  }
+
+  /** Runs each command, and checks its reply. */
+  check(...steps: readonly (readonly [line: string | readonly string[], reply: unknown])[]): void {
+    for (const [line, expected] of steps) {
+      const reply = this.run(line)
+      if (expected instanceof RegExp) assert.match(String(reply), expected)
+      else assert.deepEqual({ line, reply }, { line, reply: expected })
+    }
+  }
+
+  /** Stores a value as HTTP does. */
+  put(key: string, contentType: string, value: string | Uint8Array): void {
+    this.contents.set(key, { contentType, value: new Uint8Array(Buffer.from(value)), expiresAtMs: 0 })
+  }
+
+  /** Returns the content type and the value, as HTTP shows them. */
+  shown(key: string): [string, string] {
+    const { contentType, value } = this.contents.get(key)!
+    return [contentType, Buffer.from(value).toString()]
+  }
+}
