@@ -24,6 +24,8 @@ const nameOf = (args: Args): string => args[0]!.toLowerCase()
 
 function draw(random: SeededRandom): Args {
   const args = randomArgs(random, random.pick(random.chance(1, 5) ? fillers : commands))
+  // Redis must return all members at once, too.
+  if (nameOf(args) === 'sscan') args.push('count', '1000')
   // Redis has this option since 7.4.
   return args.filter((arg) => arg.toLowerCase() !== 'novalues')
 }
@@ -110,7 +112,7 @@ describe('Sunwise replies like redis-server (slow)', { skip }, () => {
         for (const [index, args] of queued.entries()) check(args, ours[index]!, theirs[index]!)
       }
 
-      await both(['hello', `${version}`])
+      for (const reply of await both(['hello', `${version}`])) assert.equal(reply instanceof Map, version === 3)
       for (let round = 0; round < 10_000 * scale; round++) {
         if (random.chance(1, 10)) await transact()
         const args = draw(random)
