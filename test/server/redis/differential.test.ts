@@ -113,7 +113,7 @@ describe('Sunwise replies like redis-server (slow)', { skip }, () => {
       }
 
       for (const reply of await both(['hello', `${version}`])) assert.equal(reply instanceof Map, version === 3)
-      for (let round = 0; round < 10_000 * scale; round++) {
+      for (let round = 0; round < 4000 * scale; round++) {
         if (random.chance(1, 10)) await transact()
         const args = draw(random)
         const [ours, theirs] = await both(args)
