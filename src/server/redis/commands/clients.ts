@@ -30,6 +30,9 @@ function addressOf(host = '', port = 0): string {
   return `${host.includes(':') ? `[${host}]` : host}:${port}`
 }
 
+/** redis-py fails without these fields. `sub` counts patterns too, and memory is not counted by connection. */
+const uncounted = { psub: 0, qbuf: 0, 'qbuf-free': 0, 'argv-mem': 0, obl: 0, oll: 0, omem: 0, 'tot-mem': 0 }
+
 function fieldsOf(client: Client) {
   const { socket, subscriptions } = client
   const nowMs = client.server.services.clock.monotonicMs()
@@ -45,6 +48,7 @@ function fieldsOf(client: Client) {
     db: client.database,
     sub: subscriptions,
     multi: queued?.length ?? -1,
+    ...uncounted,
     user: userOf(client),
     resp: client.version,
     'lib-name': client.libraryName,
@@ -148,7 +152,12 @@ export const clientCommands: readonly ServerCommand[] = [
     summary: 'Names the client library.',
     serve: setInfo,
   },
-  { ...common, name: 'client|info', summary: 'Describes the connection.', serve: (client) => describe([client]) },
+  {
+    ...common,
+    name: 'client|info',
+    summary: 'Describes the connection. `sub` includes patterns, and the sizes of buffers are always 0.',
+    serve: (client) => describe([client]),
+  },
   {
     ...common,
     name: 'client|list',

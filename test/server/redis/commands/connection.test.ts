@@ -63,6 +63,16 @@ test('PING and ECHO reply, and nothing runs after QUIT', async (t) => {
   assert.equal(await (await connect(t)).call('GET', 'late'), null)
 })
 
+test('PING of a subscriber has the form of a message in RESP2 only', async (t) => {
+  const [old, modern] = [await connect(t), await connect(t)]
+  await modern.call('HELLO', 3)
+  for (const client of [old, modern]) await client.call('SUBSCRIBE', 'news')
+  assert.deepEqual([await old.call('PING'), await modern.call('PING')], [['pong', ''], 'PONG'])
+  assert.equal(await old.call('RESET'), 'RESET')
+  assert.equal(await old.call('PING'), 'PONG')
+  assert.deepEqual(await old.call('PUBSUB', 'NUMSUB', 'news'), ['news', 1])
+})
+
 test('CLIENT names, lists and closes connections', async (t) => {
   const [client, other] = [await connect(t), await connect(t)]
   assert.match(errorOf(await other.call('CLIENT', 'SETNAME', 'a b')), /cannot contain spaces/)
