@@ -337,7 +337,8 @@ test('Every documented error code and header exists, and no prose mentions reser
   ])
   const known = [...fields, 'Sunwise-Request-Id']
   for (const [field] of text.matchAll(/\bSunwise-[A-Z][A-Za-z-]+/g)) assert.ok(known.includes(field), field)
-  const prose = text.replace(sectionOf(pageWith('errors'), 'errors'), '')
+  // Some Redis commands look like codes.
+  const prose = text.replace(sectionOf(pageWith('errors'), 'errors'), '').replace(pageOf('docs/redis-commands.md'), '')
   const reserved: readonly string[] = reservedErrorCodes()
   for (const [, code] of prose.matchAll(/`([A-Z]+_[A-Z_]+)`/g)) {
     if (code!.startsWith('SUNWISE_') || code!.startsWith('NODE_')) continue

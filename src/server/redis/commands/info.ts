@@ -5,7 +5,7 @@ import { Counter, operationNames, results } from '../../client-counters.ts'
 import { reasonsNotReady } from '../../services.ts'
 import type { Client, ServerCommand } from '../client.ts'
 import { bucketNameOf, databaseCount } from '../databases.ts'
-import { countKeys } from './scan.ts'
+import { pageKeys, pagesOf } from './scan.ts'
 
 /** The version of Redis whose commands are served. Clients choose their commands by it. */
 export const redisVersion = '7.2.4'
@@ -56,8 +56,17 @@ function sectionsOf({ server: { services, listener }, socket }: Client): Record<
 async function keyspaceOf(client: Client): Promise<Fields> {
   const fields: Record<string, string> = {}
   for (let database = 0; database < databaseCount; database++) {
-    const keys = client.caller?.may('read', bucketNameOf(database)) ? await countKeys(client, database) : 0
-    if (keys > 0) fields[`db${database}`] = `keys=${keys}`
+    if (client.caller?.may('read', bucketNameOf(database)) !== true) continue
+    let [keys, expires, ttlSumMs] = [0, 0, 0]
+    for await (const page of pagesOf(client, database, 'read', { limit: pageKeys, values: true })) {
+      const nowMs = client.server.services.clock.epochMs()
+      const expiries = page.keys.flatMap(({ response }) => response!.values[0]!.expiresAtMs ?? [])
+      keys += page.keys.length
+      expires += expiries.length
+      for (const expiresAtMs of expiries) ttlSumMs += Math.max(0, expiresAtMs - nowMs)
+    }
+    if (keys > 0)
+      fields[`db${database}`] = `keys=${keys},expires=${expires},avg_ttl=${Math.floor(ttlSumMs / (expires || 1))}`
   }
   return fields
 }
@@ -86,6 +95,6 @@ export const infoCommand: ServerCommand = {
   arity: -1,
   role: 'monitor',
   syntax: '[section ...]',
-  summary: 'Describes the node. Only `INFO keyspace` counts keys, and it lists them all to do so.',
+  summary: 'Describes the node. Only `INFO keyspace` counts keys, and it reads them all to do so.',
   serve: info,
 }

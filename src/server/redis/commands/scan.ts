@@ -24,7 +24,7 @@ import type { Client, ServerCommand } from '../client.ts'
 import { settled } from '../data-calls.ts'
 import { findBucket } from '../databases.ts'
 
-const pageKeys = 1000
+export const pageKeys = 1000
 /** After this many steps of a slow pattern, other connections get their turn. */
 const patternStepsMax = 1_000_000
 
@@ -46,9 +46,9 @@ export async function* pagesOf(client: Client, database: number, role: Role, fir
   }
 }
 
-export async function countKeys(client: Client, database: number): Promise<number> {
+export async function countKeys(client: Client): Promise<number> {
   let count = 0
-  for await (const { keys } of pagesOf(client, database, 'read', { limit: pageKeys, values: false }))
+  for await (const { keys } of pagesOf(client, client.database, 'read', { limit: pageKeys, values: false }))
     count += keys.length
   return count
 }

@@ -113,7 +113,7 @@ export const serverCommands: readonly ServerCommand[] = [
     name: 'dbsize',
     role: 'read',
     summary: 'Counts the keys of the database in the whole cluster. It lists them all to do so.',
-    serve: (client) => countKeys(client, client.database),
+    serve: countKeys,
   },
   {
     ...flushing,

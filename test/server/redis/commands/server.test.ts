@@ -32,11 +32,15 @@ test('DBSIZE and FLUSHDB cover all pages of one database, and FLUSHALL all datab
   assert.deepEqual([await client.call('DBSIZE'), await client.call('FLUSHDB')], [0, 'OK'])
   await setAll(client, numbered('{tag}', 1100))
   assert.equal(await client.call('DBSIZE'), 1100)
-  assert.deepEqual(fieldsOf(await client.call('INFO', 'keyspace')), { db0: 'keys=2', db1: 'keys=1100' })
+  assert.deepEqual(fieldsOf(await client.call('INFO', 'keyspace')), {
+    db0: 'keys=2,expires=0,avg_ttl=0',
+    db1: 'keys=1100,expires=0,avg_ttl=0',
+  })
   assert.equal(errorOf(await client.call('FLUSHDB', 'LATER')), 'ERR syntax error')
   assert.equal(await client.call('FLUSHDB', 'ASYNC'), 'OK')
-  assert.deepEqual(fieldsOf(await client.call('INFO', 'keyspace')), { db0: 'keys=2' })
-  await setAll(client, ['c'])
+  assert.deepEqual(fieldsOf(await client.call('INFO', 'keyspace')), { db0: 'keys=2,expires=0,avg_ttl=0' })
+  await client.call('SET', 'c', 'v', 'EX', 1000)
+  assert.match(fieldsOf(await client.call('INFO', 'keyspace'))['db1']!, /^keys=1,expires=1,avg_ttl=(9\d{5}|1000000)$/)
   assert.equal(await client.call('FLUSHALL'), 'OK')
   assert.deepEqual(fieldsOf(await client.call('INFO', 'keyspace')), {})
 })
