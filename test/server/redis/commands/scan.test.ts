@@ -32,7 +32,7 @@ test('SCAN returns each key once on one connection, and honours MATCH and TYPE',
   assert.deepEqual(await client.call('KEYS', '\xff?'), ['\xff\x00'])
 })
 
-test('An unknown cursor starts its partition again, and finishes it (slow)', async (t) => {
+test('An unknown cursor starts its partition again, and finishes it', async (t) => {
   const client = await connect(t)
   await client.call('SELECT', 1)
   const keys = numbered('{t}', 1200)
