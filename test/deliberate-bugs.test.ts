@@ -56,6 +56,7 @@ const sampleNames = [
   'keeps hints only in memory',
   'joins dot sets although a key failed',
   'ignores If-Match',
+  'commits a script without a condition',
   'reuses dots after a power cut',
   'does not read a key at its first use in a term',
   'loses a key when a leaf splits',

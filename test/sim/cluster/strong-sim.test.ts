@@ -2,9 +2,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
+import { Limits } from '../../../src/config.ts'
 import { decodePeerMessage, type PeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
-import type { ReadResponse } from '../../../src/replication/requests.ts'
+import type { ReadResponse, TransactionOperation, TransactionResponse } from '../../../src/replication/requests.ts'
 import { seed as firstSeed, scale } from '../../tier.ts'
 import { ClusterSim, type ClusterSimOptions } from './cluster-sim.ts'
 import { Channel, type Passing, tap } from './message-tap.ts'
@@ -275,4 +276,34 @@ test('Strong buckets: a batch that its client repeated elsewhere does not go on 
   assert.deepEqual(client.values(third, '{key}count'), ['2'])
   sim.pass(75_000)
   assert.deepEqual(client.values(third, '{key}count'), ['2'])
+})
+
+test('Strong buckets: a write waits for a hold until its commit, or for a second if its node dies', () => {
+  const { sim, client, leader, second, third } = simCluster('hold')
+  const transact = (operation: TransactionOperation, id: number, ends: boolean): TransactionResponse => {
+    let result: TransactionResponse | undefined
+    second.act(({ coordinator }) =>
+      coordinator.transact(sim.bucket, [operation], { hold: { id, ends } }, (error, response) => {
+        assert.ifError(error)
+        result = response
+      }),
+    )
+    assert.ok(sim.passUntil(() => result !== undefined, 200))
+    return result!
+  }
+  const get = { op: 'get', key: Buffer.from(key) } as const
+  const { etag } = (transact(get, 1, false).results[0] as { response: ReadResponse }).response
+  client.begin(third, key, 'waiting')
+  sim.pass(500)
+  transact({ ...get, op: 'put', value: Buffer.from('commit'), options: { ifMatch: [etag!] } }, 1, true)
+  sim.pass(100)
+  assert.deepEqual(client.values(leader, key), ['waiting'])
+
+  const term = leader.node.promises.of(partitionOfKey(get.key), 3)
+  transact(get, 2, false)
+  second.kill()
+  const beganMs = sim.events.nowMs
+  client.put(third, key, 'later')
+  assert.ok(Math.abs(sim.events.nowMs - beganMs - Limits.holdMs) < 200, `${sim.events.nowMs - beganMs} ms`)
+  assert.equal(leader.node.promises.of(partitionOfKey(get.key), 3), term)
 })

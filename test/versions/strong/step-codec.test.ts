@@ -42,6 +42,10 @@ test('encodeRequest() is part of the peer protocol: its bytes never change', () 
     const writer = writerOf({ id: 2 ** 32 + 1, sequence: 3, openFrom: 2, timeMs: 4, ...parts })
     assertBytes(encodeRequest, decodeRequest, { writer, operations: [get] }, `${flags} ${numbers} ${getHex}`)
   }
+  for (const ends of [false, true]) {
+    const request = { writer: undefined, hold: { id: 5, ends }, operations: [get] }
+    assertBytes(encodeRequest, decodeRequest, request, `${ends ? '18' : '08'} 0500000000000000 ${getHex}`)
+  }
 })
 
 test('encodeResponse() is stored and sent to peers: its bytes never change', () => {
@@ -83,5 +87,5 @@ test('decodeRequest() refuses requests beyond the limits', () => {
   assert.deepEqual([0, keyBytesMax, keyBytesMax + 1].map(withKey), [false, true, false])
   assert.deepEqual([timeMsMax, timeMsMax + 1].map(withTime), [true, false])
   const bytes = encodeRequest({ writer: writerOf(), operations: [get] })
-  for (const flags of [2, 4, 9]) assert.equal(decodeRequest(bytes.with(0, flags)), undefined)
+  for (const flags of [2, 4, 17, 33]) assert.equal(decodeRequest(bytes.with(0, flags)), undefined)
 })

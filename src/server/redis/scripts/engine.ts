@@ -25,8 +25,8 @@ export type Evaluation = {
 
 /** Scripts use these to tell versions of Redis apart, or to choose a kind of replication. */
 const redisProps = {
-  REDIS_VERSION: { value: '7.2.0' },
-  REDIS_VERSION_NUM: { value: 0x070200 },
+  REDIS_VERSION: { value: '7.2.4' },
+  REDIS_VERSION_NUM: { value: 0x070204 },
   REPL_NONE: { value: 0 },
   REPL_AOF: { value: 1 },
   REPL_REPLICA: { value: 2 },

@@ -111,6 +111,22 @@ test('Scripts in MULTI run in order with its commands, and not after a watched k
   assert.equal(await client.call('get', '{m}n'), '0')
 })
 
+test('A script publishes once, after its writes', async () => {
+  using subscriber = await connect()
+  await subscriber.call('subscribe', 'news')
+  await client.call('eval', "redis.call('publish', 'news', 'script') redis.call('set', KEYS[1], 1)", 1, 'announced')
+  await client.call('publish', 'news', 'command')
+  assert.deepEqual(await subscriber.next(), ['message', 'news', 'script'])
+  assert.deepEqual(await subscriber.next(), ['message', 'news', 'command'])
+})
+
+test('The first scripts in a database create it, and keep their order', async () => {
+  using own = await connect()
+  await own.call('select', 3)
+  assert.equal(await own.call('eval_ro', "return redis.call('get', KEYS[1])", 1, 'ordered'), null)
+  assert.deepEqual(await Promise.all([1, 2, 3].map(() => own.call('eval', increment, 1, 'ordered'))), [1, 2, 3])
+})
+
 const runaways = {
   loops: 'while true do pcall(function() while true do end end) end',
   backtracks: "string.find(string.rep('a', 200), string.rep('a*', 30) .. 'b')",

@@ -1,0 +1,13 @@
+/** Deliberate bugs in Lua scripts. */
+import type { Bug } from './bug.ts'
+
+export const bugs: readonly Bug[] = [
+  {
+    name: 'commits a script without a condition',
+    hasSwitch: true,
+    test: {
+      file: 'test/server/redis/scripts/script-runner.test.ts',
+      name: 'ScriptRunner: a script runs again if a key has changed since it was read',
+    },
+  },
+]

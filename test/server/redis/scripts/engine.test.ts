@@ -1,0 +1,52 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { textOf } from '../../../../src/redis/binary-text.ts'
+import { isError } from '../../../../src/redis/reply.ts'
+import { Engine } from '../../../../src/server/redis/scripts/engine.ts'
+import { scriptOf } from '../../../../src/server/redis/scripts/script.ts'
+import { parseReply, type Resp } from '../../../support/redis.ts'
+
+const engine = await Engine.load()
+
+/** Each command replies with its own arguments. An error is its text. */
+function run(source: string): Resp {
+  const reply = engine.evaluate({ script: scriptOf(source), keys: [], args: [], mode: 2, call: (args) => args })
+  return isError(reply) ? reply.text : parseReply(textOf((reply as { bytes: Uint8Array }).bytes))!.reply
+}
+
+test('Engine: a script has no way to the host', () => {
+  const globals = run(
+    'local names = {} for name in pairs(_G) do names[#names + 1] = name end table.sort(names) return names',
+  )
+  const expected = `ARGV KEYS _G _VERSION assert bit cjson cmsgpack collectgarbage coroutine error gcinfo getmetatable
+    ipairs load loadstring math next pairs pcall rawequal rawget rawset redis select setmetatable string struct table
+    tonumber tostring type unpack xpcall`
+  assert.deepEqual(globals, expected.split(/\s+/))
+  assert.equal(run('return loadstring(string.dump(function() end)) == nil'), 1, 'Bytecode is refused')
+})
+
+test('Engine: a script leaves nothing for the next', () => {
+  const observe =
+    "return {cjson.encode(1/3), type(redis.call('a')), type(rawget(_G, 'x')), collectgarbage('setpause', 9)}"
+  const before = run(observe)
+  assert.deepEqual(before, ['0.33333333333333', 'table', 'nil', 200])
+  for (const source of [
+    'cjson.encode_number_precision(2)',
+    'redis.call = function() end',
+    "rawset(_G, 'x', 1)",
+    'cjson.encode_number_precision(2) error()',
+  ]) {
+    run(source)
+    assert.deepEqual(run(observe), before, source)
+  }
+  assert.notEqual(run('return math.random(2^30)'), run('return math.random(2^30)'))
+})
+
+test('Engine: a reply that contains itself ends with an error', () => {
+  assert.match(JSON.stringify(run('local t = {} t[1] = t return t')), /reached lua stack limit/)
+  assert.equal(run('return 1'), 1)
+})
+
+test('Engine: numbers in commands keep all their digits', () => {
+  assert.deepEqual(run('return redis.call(2^53, 1700000000000123)'), ['9007199254740992', '1700000000000123'])
+})

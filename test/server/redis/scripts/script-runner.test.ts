@@ -1,0 +1,83 @@
+/** The runner on a simulated shard, with a real pool. A test can step in before each commit. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { SunwiseError } from '../../../../src/base/errors.ts'
+import { Limits } from '../../../../src/config.ts'
+import type { DataRequests } from '../../../../src/replication/requests.ts'
+import { scriptOf } from '../../../../src/server/redis/scripts/script.ts'
+import { ScriptRunner } from '../../../../src/server/redis/scripts/script-runner.ts'
+import type { Services } from '../../../../src/server/services.ts'
+import { SimClock } from '../../../sim/sim-clock.ts'
+import { SimDisk } from '../../../sim/sim-disk.ts'
+import { bytesOf, textOf } from '../../../support/bytes.ts'
+import { ShardFixture, strongBucket } from '../../../support/shard-fixture.ts'
+
+const clock = new SimClock()
+const fixture = new ShardFixture({ disk: new SimDisk(), clock, actor: { low: 1, high: 1 } }).open()
+/** Each runs before one commit. If it returns an error, the commit applies and fails with that. */
+let beforeCommits: (() => SunwiseError | undefined)[] = []
+let commits = 0
+
+const transact: DataRequests['transact'] = (bucket, operations, options, done) => {
+  const isCommit = operations.some(({ op }) => op === 'put')
+  const failure = isCommit ? beforeCommits.shift()?.() : undefined
+  if (isCommit) commits++
+  fixture.coordinator.transact(bucket, operations, options, (error, response) =>
+    failure === undefined ? done(error, response) : done(failure, undefined),
+  )
+  fixture.settle()
+}
+const runner = new ScriptRunner({ coordinator: { transact }, clock } as unknown as Services)
+const read = (key: string): string | undefined => {
+  const [stored] = fixture.get(bytesOf(key), strongBucket).values
+  return stored && textOf(stored.value)
+}
+const write = (key: string, text: string): undefined =>
+  void assert.ifError(fixture.put(bytesOf(key), bytesOf(text), {}, strongBucket).error)
+
+function run(source: string, keys: readonly string[], signal = { aborted: false }): Promise<unknown> {
+  const job = { version: 2, calls: [{ script: scriptOf(source), keys, args: [], access: 'write' }] } as const
+  const bucketOf = async () => strongBucket
+  return runner.run({ queue: 'slot', bucketOf, job, keys, mayWrite: true, watched: [], signal })
+}
+
+test('ScriptRunner: a script runs again if a key has changed since it was read', async () => {
+  // Each write waits until the hold has expired: one to a key that had no value, and one to a key that was only read.
+  write('{c}step', '1')
+  beforeCommits = [() => write('{c}sum', '10'), () => write('{c}step', '5')]
+  await run("redis.call('incrby', KEYS[1], redis.call('get', KEYS[2]))", ['{c}sum', '{c}step'])
+  assert.equal(read('{c}sum'), '15')
+})
+
+test('ScriptRunner: a script whose keys keep changing fails at its deadline, without effect', async () => {
+  beforeCommits = Array.from({ length: (2 * Limits.timeoutMsDefault) / Limits.holdMs }, () => () => write('busy', '0'))
+  await assert.rejects(run("redis.call('incr', KEYS[1])", ['busy']), { code: 'TIMEOUT', outcome: 'none' })
+  assert.equal(read('busy'), '0')
+})
+
+test('ScriptRunner: a script whose commit has an unknown outcome does not run again', async () => {
+  for (const code of ['TIMEOUT', 'PRECONDITION_FAILED'] as const) {
+    beforeCommits = [() => new SunwiseError(code, 'Lost', { outcome: 'unknown' })]
+    await assert.rejects(run("redis.call('incr', KEYS[1])", [code]), { outcome: 'unknown' })
+    assert.equal(read(code), '1')
+  }
+})
+
+test('ScriptRunner: waiting scripts share a commit, except those whose clients have gone', async () => {
+  beforeCommits = []
+  commits = 0
+  const signals = Array.from({ length: 40 }, () => ({ aborted: false }))
+  const runs = signals.map((signal) => run("redis.call('incr', KEYS[1])", ['shared'], signal))
+  signals[5]!.aborted = true
+  await Promise.allSettled(runs)
+  assert.equal(read('shared'), '39')
+  // A busy machine may end a batch early.
+  assert.ok(commits < 10, `${commits} commits`)
+})
+
+test('ScriptRunner: a script that writes nothing ends its hold', async () => {
+  await run('return 1', ['idle'])
+  const beganMs = clock.monotonicMs()
+  write('idle', 'x')
+  assert.equal(clock.monotonicMs(), beganMs)
+})

@@ -1,0 +1,54 @@
+/** Holds on a single node, through its coordinator. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { Limits } from '../../src/config.ts'
+import type { TransactionOperation, TransactionResponse } from '../../src/replication/requests.ts'
+import type { Hold } from '../../src/versions/strong/holds.ts'
+import { SimClock } from '../sim/sim-clock.ts'
+import { SimDisk } from '../sim/sim-disk.ts'
+import { bytesOf, textOf } from '../support/bytes.ts'
+import { ShardFixture, send, strongBucket } from '../support/shard-fixture.ts'
+
+const key = bytesOf('key')
+const put = (text: string): TransactionOperation => ({ op: 'put', key, value: bytesOf(text) })
+
+function heldFixture() {
+  const clock = new SimClock()
+  const fixture = new ShardFixture({
+    disk: new SimDisk(),
+    clock,
+    segmentBytes: 65536,
+    actor: { low: 1, high: 1 },
+  }).open()
+  const begin = (operation: TransactionOperation, hold?: Hold) => {
+    const result = send<TransactionResponse>((done) =>
+      fixture.coordinator.transact(strongBucket, [operation], { hold }, done),
+    )
+    for (let round = 0; round < 3; round++) fixture.iterate()
+    return result
+  }
+  assert.equal(begin({ op: 'get', key }, { id: 1, ends: false }).calls, 1)
+  return { clock, fixture, begin, value: () => textOf(fixture.get(key, strongBucket).values[0]!.value) }
+}
+
+test('Shard: a write waits for a hold, and follows its commit', () => {
+  const { begin, value } = heldFixture()
+  const waiting = begin(put('waiting'))
+  assert.equal(waiting.calls, 0)
+  const commit = begin({ op: 'put', key, options: { ifNoneMatch: '*' } }, { id: 1, ends: true })
+  assert.deepEqual([commit.calls, commit.error, waiting.calls, value()], [1, undefined, 1, 'waiting'])
+})
+
+test('Shard: writes that wait for a hold are limited, and run when it expires', () => {
+  const { clock, fixture, begin, value } = heldFixture()
+  const filler = 'x'.repeat(4096)
+  let accepted = 0
+  let refused = begin(put(`0${filler}`))
+  while (refused.calls === 0 && accepted * filler.length <= Limits.shardHeldBytesMax)
+    refused = begin(put(`${++accepted}${filler}`))
+  assert.deepEqual([refused.error?.code, refused.error?.outcome], ['OVERLOADED', 'none'])
+  clock.advance(Limits.holdMs)
+  fixture.tick()
+  fixture.settle()
+  assert.equal(Number.parseInt(value(), 10), accepted - 1)
+})
