@@ -31,6 +31,7 @@ const root = join(import.meta.dirname, '..')
 const sampleNames = [
   'accepts a token by its id alone',
   'runs pipelined requests of one key in any order',
+  'runs pipelined Redis commands of one slot in any order',
   'responds to a vote before it is durable',
   'counts only acks of the old replicas during a move',
   'waits forever for a new member that died',

@@ -297,9 +297,16 @@ export function u64At(bytes: Uint8Array, at: number): number {
   return u32At(bytes, at + 4) * 0x1_0000_0000 + u32At(bytes, at)
 }
 
-/** Converts a key to a string for use in a Map, one character per byte. */
+/** Arguments of one call. Many more would overflow the stack. */
+const textPieceBytes = 8192
+
+/** Converts a key or any other bytes to a string, one character per byte. It can be the key of a Map. */
 export function keyText(key: Uint8Array): string {
+  // A longer text would be a chain of pieces, which a Map must join before it can hash it.
+  if (key.length > 12 && key.length <= textPieceBytes)
+    return String.fromCharCode.apply(null, key as unknown as number[])
   let text = ''
-  for (let index = 0; index < key.length; index++) text += String.fromCharCode(key[index]!)
+  if (key.length <= 12) for (let index = 0; index < key.length; index++) text += String.fromCharCode(key[index]!)
+  else for (let at = 0; at < key.length; at += textPieceBytes) text += keyText(key.subarray(at, at + textPieceBytes))
   return text
 }

@@ -5,18 +5,7 @@
 import { pooledBytes } from '../base/byte-pool.ts'
 import { keyText } from '../base/bytes.ts'
 
-/** Up to this length a loop is faster than a call with a list. */
-const shortBytesMax = 12
-/** Arguments of one call. Many more would overflow the stack. */
-const pieceBytes = 8192
-
-export function textOf(bytes: Uint8Array): string {
-  if (bytes.length <= shortBytesMax) return keyText(bytes)
-  if (bytes.length <= pieceBytes) return String.fromCharCode.apply(null, bytes as unknown as number[])
-  let text = ''
-  for (let at = 0; at < bytes.length; at += pieceBytes) text += textOf(bytes.subarray(at, at + pieceBytes))
-  return text
-}
+export const textOf: (bytes: Uint8Array) => string = keyText
 
 /** The result is pooled memory (base/byte-pool.ts). */
 export function bytesOf(text: string): Uint8Array {

@@ -1,7 +1,6 @@
 /** How a Redis command is declared. server/redis/command-table.ts has all of them. */
 import type { Role } from '../cluster/names.ts'
-import type { Keyspace } from './keyspace.ts'
-import type { Reply } from './reply.ts'
+import type { Handler } from './keyspace.ts'
 
 /** A command as the client sent it, in binary text. The first item is its name. */
 export type Args = readonly string[]
@@ -57,8 +56,7 @@ export type DataCommand = Declaration & {
    * once for each slot with the arguments of its keys, and replies with the `sum`, or with `ok`.
    */
   readonly acrossSlots?: 'read' | 'sum' | 'ok'
-  /** The arity is already checked. @throws Refusal, and then nothing changes. */
-  readonly run: (keyspace: Keyspace, args: Args) => Reply
+  readonly run: Handler
 }
 
 export function hasArity({ arity }: Declaration, args: Args): boolean {

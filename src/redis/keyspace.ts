@@ -2,8 +2,10 @@
 import { SeededRandom } from '../base/seeded-random.ts'
 import { Limits } from '../config.ts'
 import type { Content } from '../versions/mutation.ts'
-import type { Args, DataCommand } from './command.ts'
 import { Refusal, type Reply, replyBytes } from './reply.ts'
+
+/** Runs a command whose arity is right. @throws Refusal, and then nothing changes. */
+export type Handler = (keyspace: Keyspace, args: readonly string[]) => Reply
 
 export type KeyspaceOptions = {
   /** Milliseconds since 1970. It is the same for all commands. */
@@ -49,7 +51,11 @@ export class Keyspace {
   }
 
   /** Runs a command whose arity is right. It changes nothing if its reply is an error. */
-  run(command: DataCommand, args: Args, replyBytesMax: number = Limits.redisReplyBytesMax): Reply {
+  run(
+    command: { readonly run: Handler },
+    args: readonly string[],
+    replyBytesMax: number = Limits.redisReplyBytesMax,
+  ): Reply {
     this.#pending = undefined
     this.#readBytes = 0
     try {

@@ -1,0 +1,58 @@
+/** Deliberate bugs in the Redis protocol. */
+import { Keyspace } from '../../src/redis/keyspace.ts'
+import { PauseDetector } from '../../src/server/pause-detector.ts'
+import { checksOf } from '../../src/server/redis/data-calls.ts'
+import { Pipeline } from '../../src/server/redis/pipeline.ts'
+import type { Bug } from './bug.ts'
+import { wrap, wrapFunction } from './inject.ts'
+
+const connection = 'test/server/redis/connection.test.ts'
+
+export const bugs: readonly Bug[] = [
+  {
+    name: 'runs pipelined Redis commands of one slot in any order',
+    test: {
+      file: connection,
+      name: 'Redis connection: slots run concurrently, one slot in order, and replies stay in order',
+    },
+    plant: () => {
+      let lanes = 0
+      wrap(Pipeline, 'addToLane', (original, call, bytes) => original(call, bytes, lanes++))
+    },
+  },
+  {
+    name: 'starts the Redis writes of a client that left during a pause',
+    test: {
+      file: connection,
+      name: 'Redis connection: after a pause, only writes of clients that are still connected are applied',
+    },
+    plant: () => wrap(PauseDetector, 'poll', () => {}),
+  },
+  {
+    name: 'commits a transaction although a watched key has changed',
+    test: {
+      file: 'test/server/redis/commands/transactions.test.ts',
+      name: 'MULTI: concurrent transfers lose nothing, and no reader sees half of one',
+    },
+    plant: () =>
+      wrapFunction(checksOf, (original, watched) => original(watched).map((check) => ({ ...check, options: {} }))),
+  },
+  {
+    name: 'keeps what a failed Redis command has written',
+    test: {
+      file: 'test/redis/program.test.ts',
+      name: 'Program: writes its keys together, and a failed command changes nothing',
+    },
+    plant: () =>
+      wrap(Keyspace, 'run', (original, command, args, bytesMax) => {
+        const run: typeof command.run = (keyspace, own) => {
+          try {
+            return command.run(keyspace, own)
+          } catch (thrown) {
+            return thrown as never
+          }
+        }
+        return original({ run }, args, bytesMax)
+      }),
+  },
+]
