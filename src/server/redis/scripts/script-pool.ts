@@ -24,10 +24,7 @@ export class ScriptPool {
 
   /** Resolves when a thread has its engine, so that no slot is held while it loads. */
   start(): Promise<unknown> {
-    this.#started ??= this.run(emptyTask).catch((error) => {
-      this.#started = undefined
-      throw error
-    })
+    this.#started ??= this.run(emptyTask)
     return this.#started
   }
 
@@ -50,6 +47,8 @@ export class ScriptPool {
     try {
       return await threads.run({ ...task, running }, { name: 'runTask', signal: abort.signal })
     } catch (cause) {
+      // That may have been the only thread.
+      this.#started = undefined
       if (abort.signal.aborted && job > 0) return { stopped: job - 1 }
       if (abort.signal.aborted) throw new SunwiseError('OVERLOADED', 'No thread was free for the script; try again')
       throw new SunwiseError('INTERNAL', 'The thread of the script has failed', { outcome: 'none', cause })
