@@ -15,10 +15,13 @@ const examples = join(import.meta.dirname, '..', '..', 'examples')
 const read = (...path: string[]): string => readFileSync(join(examples, ...path), 'utf8')
 
 test('Examples: each is tested, with the versions of the packages that it names', () => {
-  assert.deepEqual(readdirSync(examples), ['cart', 'fastify', 'transfers'])
-  const { sunwise: _, ...named } = JSON.parse(read('fastify', 'package.json')).dependencies
+  // redis-app.test.ts runs redis-app.
+  assert.deepEqual(readdirSync(examples), ['cart', 'fastify', 'redis-app', 'transfers'])
   const tested = JSON.parse(readFileSync(join(import.meta.dirname, 'package.json'), 'utf8')).devDependencies
-  assert.deepEqual({ ...tested, ...named }, tested)
+  for (const name of ['fastify', 'redis-app']) {
+    const { sunwise: _, ...named } = JSON.parse(read(name, 'package.json')).dependencies
+    assert.deepEqual({ ...tested, ...named }, tested)
+  }
 })
 
 test('Examples: they work on three nodes, also when one is killed (slow)', async (t) => {

@@ -1,25 +1,14 @@
 import assert from 'node:assert/strict'
-import { readFileSync } from 'node:fs'
-import { join } from 'node:path'
 import { test } from 'node:test'
 import type { KeyvStoreAdapter } from 'keyv'
 import { keyvAdapter } from '../../src/adapters/keyv.ts'
 import { runChecks } from '../adapters/stores.ts'
 import { range } from '../support/concurrency.ts'
 import { compatSkip as skip } from '../support/sources.ts'
-import { temporaryDirectory } from '../support/temporary-directory.ts'
-import { runProcess } from '../support/test-process.ts'
+import { runVitest } from './vitest.ts'
 
 test('Keyv: the official suite passes, embedded and through the client (slow)', { skip }, async (t) => {
-  const report = join(temporaryDirectory(t), 'report.json')
-  const vitest = [process.execPath, 'node_modules/vitest/vitest.mjs', 'run', 'keyv.spec.ts']
-  const flags = ['--experimental.viteModuleRunner=false', '--experimental.nodeLoader=false', '--no-cache']
-  const output = ['--testTimeout=60000', '--reporter=default', '--reporter=json', `--outputFile=${report}`]
-  const { code, stdout, stderr } = await runProcess([...vitest, ...flags, ...output], { cwd: import.meta.dirname })
-  assert.equal(code, 0, stdout + stderr)
-  const { numPassedTests, numTotalTests } = JSON.parse(readFileSync(report, 'utf8'))
-  t.diagnostic(`${numPassedTests} tests`)
-  assert.ok(numPassedTests === numTotalTests && numTotalTests > 80)
+  assert.ok((await runVitest(t, 'keyv.spec.ts')) > 80)
 })
 
 test('Keyv: versions 5 and 6 (slow)', { skip }, async (t) => {

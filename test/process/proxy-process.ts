@@ -31,7 +31,7 @@ function nginxFile(http: string): string {
     http { access_log off; ${temporary.join(' ')}\n${http}\n}\n`
 }
 
-/** Starts a proxy whose `configuration` listens on port 8080. It gets a free port instead. */
+/** Starts a proxy on a free port, instead of the one in `configuration`. */
 export async function startProxy(
   name: 'nginx' | 'haproxy',
   root: string,
@@ -39,7 +39,7 @@ export async function startProxy(
 ): Promise<ProxyProcess> {
   const directory = mkdtempSync(join(root, name))
   const port = await unusedPort()
-  const text = configuration.replace(/(listen|bind) :?8080/, `$1 127.0.0.1:${port}`)
+  const text = configuration.replace(/(listen|bind) [\d.]*:?\d+/, `$1 127.0.0.1:${port}`)
   const file = join(directory, 'proxy.conf')
   writeFileSync(file, name === 'nginx' ? nginxFile(text) : `global\n maxconn 256\n${text}\n`)
   const words = name === 'nginx' ? ['-p', directory, '-c', file] : ['-db', '-f', file]

@@ -1,0 +1,61 @@
+/** Three nodes with Redis ports, and the haproxy of examples/redis-app in front of them. */
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { foundCluster } from '../process/found-cluster.ts'
+import { programPath, startProxy } from '../process/proxy-process.ts'
+import { ServerProcess } from '../process/server-process.ts'
+import { compatSkip } from '../support/sources.ts'
+import { unusedPort } from '../support/unused-port.ts'
+
+export const proxyConfiguration = readFileSync(
+  join(import.meta.dirname, '..', '..', 'examples', 'redis-app', 'haproxy.cfg'),
+  'utf8',
+)
+
+/** The option `skip` of a test that needs the cluster. */
+export const clusterSkip = compatSkip || (programPath('haproxy') === undefined && 'haproxy is not installed')
+
+export type RedisCluster = {
+  /** The Redis ports of the nodes. */
+  readonly ports: readonly number[]
+  readonly proxyPort: number
+  kill(index: number): Promise<unknown>
+  /** Starts a killed node on its old ports, and waits until it serves. */
+  restart(index: number): Promise<void>
+}
+
+/** Returns the flags of a small node with a Redis port. */
+export function redisFlags(port: number): string[] {
+  return ['--shards', '1', '--memory', '256mb', '--redis', `127.0.0.1:${port}`]
+}
+
+/** Only the ports of `configuration` are replaced. `held` ends the processes. */
+export async function startRedisCluster(
+  held: AsyncDisposableStack,
+  root: string,
+  configuration = proxyConfiguration,
+): Promise<RedisCluster> {
+  const ports = [await unusedPort(), await unusedPort(), await unusedPort()]
+  const founders = await Promise.all(
+    ports.map(async (port, index) => ({
+      directory: join(root, `node${index}`),
+      flags: [...redisFlags(port), '--http', `127.0.0.1:${await unusedPort()}`],
+    })),
+  )
+  const nodes = [...(await foundCluster(held, founders))]
+  const local = configuration.replaceAll(/(server node(\d) \S+:)\d+ port \d+/g, (_, start, number) => {
+    return `${start}${ports[number - 1]} port ${nodes[number - 1]!.ready.port}`
+  })
+  const proxy = held.use(await startProxy('haproxy', root, local))
+  return {
+    ports,
+    proxyPort: proxy.port,
+    kill: (index) => nodes[index]!.kill(),
+    async restart(index) {
+      const { port, peer } = nodes[index]!.ready
+      const flags = [...redisFlags(ports[index]!), '--http', `127.0.0.1:${port}`, '--peer', peer!]
+      nodes[index] = held.use(await ServerProcess.start(founders[index]!.directory, { flags }))
+      await nodes[index].untilServing()
+    },
+  }
+}

@@ -1,0 +1,97 @@
+/** Runs unmodified Redis packages and programs against one node, and against three of which one is killed. */
+import assert from 'node:assert/strict'
+import { spawnSync } from 'node:child_process'
+import { join } from 'node:path'
+import { type TestContext, test } from 'node:test'
+import { programPath } from '../process/proxy-process.ts'
+import { ServerProcess } from '../process/server-process.ts'
+import { compatSkip } from '../support/sources.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
+import { runProcess } from '../support/test-process.ts'
+import { unusedPort } from '../support/unused-port.ts'
+import { within } from '../support/wait.ts'
+import { clusterSkip, proxyConfiguration, redisFlags, startRedisCluster } from './redis-cluster.ts'
+import { packageChecks } from './redis-packages.ts'
+import { runVitest } from './vitest.ts'
+
+/** Debian's packages install their modules for this Python only. */
+const python = '/usr/bin/python3'
+
+/** Runs all checks at once. Calls `fail` when each has reached its `failure()`, or has ended. */
+async function runPackages(t: TestContext, port: number, ports: readonly number[], fail: () => Promise<unknown>) {
+  const failed = Promise.withResolvers<void>()
+  const runs = Object.entries(packageChecks).map(([name, check]) => {
+    const reached = Promise.withResolvers<void>()
+    const failure = (): Promise<void> => {
+      reached.resolve()
+      return failed.promise
+    }
+    const ended = t.test(name, (t) => within(name, check({ t, port, ports, failure })))
+    return { ended, waits: Promise.race([reached.promise, ended]) }
+  })
+  await Promise.all(runs.map(({ waits }) => waits))
+  await fail()
+  failed.resolve()
+  await Promise.all(runs.map(({ ended }) => ended))
+}
+
+async function outputOf(...command: string[]): Promise<string> {
+  const { code, stdout, stderr } = await runProcess(command)
+  assert.deepEqual({ code, stderr }, { code: 0, stderr: '' }, stdout + stderr)
+  return stdout
+}
+
+async function runPrograms(t: TestContext, port: number): Promise<void> {
+  const address = ['-h', '127.0.0.1', '-p', String(port)]
+  const needs = (name: string) => ({ skip: programPath(name) === undefined && `${name} is not installed` })
+
+  await t.test('the suite of keyv, with @keyv/redis', async (t) => {
+    assert.ok((await runVitest(t, 'keyv-redis.spec.ts', { REDIS_URL: `redis://127.0.0.1:${port}/1` })) > 40)
+  })
+
+  await t.test('redis-cli', needs('redis-cli'), async () => {
+    const cli = (...words: string[]) => outputOf('redis-cli', ...address, ...words)
+    assert.equal(await cli('set', 'cli:text', 'hello', 'ex', '600'), 'OK\n')
+    assert.equal(await cli('-c', 'get', 'cli:text'), 'hello\n')
+    assert.equal(await cli('-n', '3', 'hset', 'cli:hash', 'name', 'Ada'), '1\n')
+    assert.equal(await cli('-n', '3', '-3', '--no-raw', 'hgetall', 'cli:hash'), '1# "name" => "Ada"\n')
+    assert.equal(await cli('--scan', '--pattern', 'cli:*'), 'cli:text\n')
+    assert.match(await cli('-n', '3', '--bigkeys'), /Biggest +hash found .*cli:hash.* has 1 fields/)
+    const piped = `printf 'INCR cli:count\\r\\n%.0s' $(seq 100) | redis-cli ${address.join(' ')} --pipe`
+    assert.match(await outputOf('sh', '-c', piped), /errors: 0, replies: 100/)
+    assert.equal(await cli('get', 'cli:count'), '100\n')
+  })
+
+  await t.test('redis-benchmark', needs('redis-benchmark'), async () => {
+    const work = ['-t', 'ping,set,get,incr,mset,hset,sadd,spop', '-n', '400', '-c', '8', '-P', '4', '-r', '100']
+    const rows = (await outputOf('redis-benchmark', ...address, ...work, '--csv')).trim().split('\n')
+    assert.deepEqual(
+      rows.slice(1).map((row) => /\w+/.exec(row)![0]),
+      ['PING_INLINE', 'PING_MBULK', 'SET', 'GET', 'INCR', 'SADD', 'HSET', 'SPOP', 'MSET'],
+    )
+  })
+
+  const skip = spawnSync(python, ['-c', 'import redis']).status !== 0 && 'python3-redis is not installed'
+  await t.test('python3-redis', { skip }, async () => {
+    assert.equal(await outputOf(python, join(import.meta.dirname, 'redis-client.py'), String(port)), 'done\n')
+  })
+}
+
+test('Redis clients work on one node (slow)', { skip: compatSkip, concurrency: true }, async (t) => {
+  const port = await unusedPort()
+  await using _server = await ServerProcess.start(temporaryDirectory(t), { flags: redisFlags(port) })
+  await runPackages(t, port, [port], async () => {})
+  await runPrograms(t, port)
+})
+
+test('Redis clients go on when their node is killed (slow)', { skip: clusterSkip, concurrency: true }, async (t) => {
+  await using held = new AsyncDisposableStack()
+  // The proxy sends every client to the first node, as long as that one lives.
+  const cluster = await startRedisCluster(held, temporaryDirectory(t), `${proxyConfiguration}    balance first\n`)
+  await runPackages(t, cluster.proxyPort, cluster.ports, async () => {
+    await cluster.kill(0)
+    // node-redis fails the commands that it sends before it has noticed the loss.
+    await new Promise((resolve) => setTimeout(resolve, 200))
+  })
+  await runPrograms(t, cluster.proxyPort)
+})
