@@ -43,9 +43,7 @@ export async function startRedisCluster(
     })),
   )
   const nodes = [...(await foundCluster(held, founders))]
-  const local = configuration.replaceAll(/(server node(\d) \S+:)\d+ port \d+/g, (_, start, number) => {
-    return `${start}${ports[number - 1]} port ${nodes[number - 1]!.ready.port}`
-  })
+  const local = configuration.replaceAll(/(server node(\d) \S+:)\d+/g, (_, start, number) => start + ports[number - 1])
   const proxy = held.use(await startProxy('haproxy', root, local))
   return {
     ports,
