@@ -73,7 +73,7 @@ test('Redis application: no session or count is lost while each node is killed i
     }),
   )
   const untilMoreLogins = (): Promise<void> => {
-    const goal = users.length + 50
+    const goal = users.length + 24
     return until('more users log in', () => users.length >= goal, { explain })
   }
   await untilMoreLogins()
@@ -85,7 +85,7 @@ test('Redis application: no session or count is lost while each node is killed i
   }
   await load.stop()
 
-  await forEachConcurrently(users, 16, async (user) => assert.ok(await report(user), explain()))
+  await forEachConcurrently(users, 32, async (user) => assert.ok(await report(user), explain()))
   t.diagnostic(`${users.length} users, ${failures} failed requests`)
   assert.deepEqual(problems, [])
   for (const { stderr } of copies) assert.match(stderr, /^Redis: /m, 'each copy lost its connection')

@@ -134,15 +134,14 @@ export const packageChecks: Readonly<Record<string, Check>> = {
 
   'node-redis in cluster mode': async ({ t, ports, failure }) => {
     const { createCluster } = await import('redis')
-    const connect = async () => {
-      const client = createCluster({ rootNodes: ports.map((port) => ({ url: urlOf(port) })) }).on('error', ignore)
-      t.after(() => client.destroy())
-      return await client.connect()
-    }
-    const client = await connect()
+    const client = createCluster({ rootNodes: ports.map((port) => ({ url: urlOf(port) })) }).on('error', ignore)
+    t.after(() => client.destroy())
+    await client.connect()
     assert.equal(client.masters.length, ports.length)
     await count(client, 'node-cluster', 1)
     await failure()
+    // The client asks for the slots again only after 5 seconds. Until then, it waits for the dead node.
+    await until('the client knows the live nodes', () => client.masters.every((master) => master.client?.isReady))
     await count(client, 'node-cluster', 2)
   },
 
