@@ -185,6 +185,7 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   memberNameBytesMax: undefined,
   clockOffsetMsMax: 'Clock difference between nodes. Above it, a node warns and uses the time of the others',
   redisPatternBytesMax: 'Pattern of a Redis scan. A longer one is refused',
+  redisJoinedWorkBytesMax: undefined,
   redisWorkBytesMax:
     'Values that one Redis command, transaction or script reads and writes, counted at each use. Beyond it: an error',
   movingPartitionsMin: undefined,

@@ -50,6 +50,11 @@ export class Keyspace {
     return this.#changes ?? noChanges
   }
 
+  /** What the commands so far count against `Limits.redisWorkBytesMax`. */
+  get workBytes(): number {
+    return this.#workBytes
+  }
+
   /** Runs a command whose arity is right. It changes nothing if its reply is an error. */
   run(
     command: { readonly run: Handler },

@@ -3,9 +3,9 @@
  * within a step (versions/strong/step.ts), so it is atomic, and a repeat of it counts once. The layers
  * between know no Redis commands. It has the version of the peer message. Little-endian:
  *
- *   program   u8 RESP version | u32 seed | u32 valueBytesMax
+ *   program   u8 RESP version | u8 1: may stop | u32 seed | u32 valueBytesMax
  *             | commands, each { u32 count, count x { u32 length, argument } }
- *   output    for each command { u32 length, its reply in RESP }
+ *   output    for each command that has run { u32 length, its reply in RESP }
  */
 import { pooledBytes, pooledCopyOf } from '../base/byte-pool.ts'
 import { ByteReader, ByteWriter, putU32 } from '../base/bytes.ts'
@@ -22,22 +22,25 @@ export type Program = {
   readonly version: RespVersion
   readonly seed: number
   readonly valueBytesMax: number
+  /** The commands are neighbours in a pipeline, and no transaction. See `mustStop`. */
+  readonly mayStop: boolean
   readonly calls: readonly { readonly command: DataCommand; readonly args: Args }[]
 }
 
-const headBytes = 9
+const headBytes = 10
 const writerBytesKept = 64 * 1024
 /** A reply of this size fits, however large the earlier ones of its program are. */
 const smallReplyBytes = 1024
 const writer = new ByteWriter()
 
-export function encodeProgram({ version, seed, valueBytesMax, calls }: Program): Uint8Array {
+export function encodeProgram({ version, seed, valueBytesMax, mayStop, calls }: Program): Uint8Array {
   let size = headBytes
   for (const { args } of calls) for (const arg of args) size += 4 + arg.length
   const bytes = pooledBytes(size + 4 * calls.length)
   bytes[0] = version
-  putU32(bytes, 1, seed)
-  putU32(bytes, 5, valueBytesMax)
+  bytes[1] = Number(mayStop)
+  putU32(bytes, 2, seed)
+  putU32(bytes, 6, valueBytesMax)
   let at = headBytes
   for (const { command, args } of calls) {
     putU32(bytes, at, args.length)
@@ -56,6 +59,7 @@ export function encodeProgram({ version, seed, valueBytesMax, calls }: Program):
 export function decodeProgram(bytes: Uint8Array): Program | undefined {
   const reader = new ByteReader(bytes)
   const version = reader.u8()
+  const flags = reader.u8()
   const seed = reader.u32()
   const valueBytesMax = reader.u32()
   const text = textOf(bytes)
@@ -71,8 +75,17 @@ export function decodeProgram(bytes: Uint8Array): Program | undefined {
     if (command === undefined || !hasArity(command, args)) return undefined
     calls.push({ command, args })
   }
-  const isValid = !reader.failed && (version === 2 || version === 3) && valueBytesMax <= Limits.valueBytesMax
-  return isValid ? { version, seed, valueBytesMax, calls } : undefined
+  const isValid =
+    !reader.failed && (version === 2 || version === 3) && flags <= 1 && valueBytesMax <= Limits.valueBytesMax
+  return isValid ? { version, seed, valueBytesMax, mayStop: flags === 1, calls } : undefined
+}
+
+/**
+ * Whether the further commands of a pipeline must wait for another run. Together they would keep other
+ * clients waiting, or fail at limits that none of them reaches alone.
+ */
+export function mustStop({ workBytes }: Keyspace, outputBytes: number): boolean {
+  return workBytes + outputBytes > Limits.redisJoinedWorkBytesMax
 }
 
 /** Runs an encoded program. Returns undefined if it is malformed. */
@@ -83,10 +96,11 @@ export function runProgram(
 ): ProgramOutput | undefined {
   const program = decodeProgram(operand)
   if (program === undefined) return undefined
-  const { version, seed, valueBytesMax, calls } = program
+  const { version, seed, valueBytesMax, mayStop, calls } = program
   const keyspace = new Keyspace({ nowMs, valueBytesMax, seed, contentOf })
   writer.clear(writerBytesKept)
   for (const { command, args } of calls) {
+    if (mayStop && mustStop(keyspace, writer.length)) break
     const reply = keyspace.run(command, args, Math.max(smallReplyBytes, Limits.redisReplyBytesMax - writer.length))
     const at = writer.length
     writer.u32(0)

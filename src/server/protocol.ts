@@ -5,7 +5,7 @@ import type { Socket } from 'node:net'
 export type ProtocolConnection = {
   /** Called every `tickMs`, to enforce timeouts. */
   tick(nowMs: number): void
-  /** Closes the connection if no request is in progress. Called repeatedly during a stop. */
+  /** Closes the connection once no request is in progress. Called repeatedly during a stop. */
   closeIfIdle(): void
 }
 

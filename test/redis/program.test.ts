@@ -14,7 +14,7 @@ import { nowMs, writerOf } from '../versions/strong/requests.ts'
 
 function programOf(...lines: string[]): Uint8Array {
   const calls = lines.map((line) => line.split(' ')).map((args) => ({ command: dataCommands.get(args[0]!)!, args }))
-  return encodeProgram({ version: 2, seed: 5, valueBytesMax: 16, calls })
+  return encodeProgram({ version: 2, seed: 5, valueBytesMax: 16, mayStop: false, calls })
 }
 
 /** Returns a request that declares these keys of one character each. */
@@ -44,7 +44,7 @@ test('Program: has a fixed format', () => {
   const program = programOf('set k v')
   assert.equal(
     Buffer.from(program).toString('hex'),
-    '020500000010000000' + '03000000' + '03000000736574010000006b0100000076',
+    '02000500000010000000' + '03000000' + '03000000736574010000006b0100000076',
   )
   assert.equal(textOf(runProgram(program, nowMs, () => undefined)!.output), '\x05\0\0\0+OK\r\n')
 })

@@ -39,7 +39,7 @@ function decrementBy(keyspace: Keyspace, args: Args): bigint {
 function incrementByFloat(keyspace: Keyspace, args: Args): string {
   const held = getTyped(keyspace, args[1]!, 'string')
   const before = held === undefined ? zero : decimalOf(textOf(held.value.subarray(0, decimalBytesMax + 1)))
-  const total = sumText(before, decimalOf(args[2]!))
+  const total = sumText(keyspace, before, decimalOf(args[2]!))
   keyspace.set(args[1]!, numberContent(total, held))
   return total
 }

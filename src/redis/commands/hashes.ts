@@ -59,7 +59,11 @@ function incrementByFloat(keyspace: Keyspace, args: Args): string {
   const amount = decimalOf(args[3]!)
   if (amount === 'infinite') throw new Refusal('ERR value is NaN or Infinity')
   const hash = hashAt(keyspace, args[1]!)
-  const total = sumText(decimalOf(hash.get(args[2]!) ?? '0', new Refusal('ERR hash value is not a float')), amount)
+  const total = sumText(
+    keyspace,
+    decimalOf(hash.get(args[2]!) ?? '0', new Refusal('ERR hash value is not a float')),
+    amount,
+  )
   putHash(keyspace, args[1]!, hash.set(args[2]!, total))
   return total
 }

@@ -22,7 +22,7 @@ export function callOf(client: Client, args: Args): Call | Refusal {
 }
 
 /** Returns why the client's user may not run a command now, if so. */
-export function permissionRefusal({ caller, database }: Client, { name, role }: Command): Refusal | undefined {
+function permissionRefusal({ caller, database }: Client, { name, role }: Command): Refusal | undefined {
   if (role === 'anyone') return undefined
   if (caller === undefined) return noLogin
   if (role === 'monitor') return undefined

@@ -23,7 +23,7 @@ import type { Call, Client, RedisServer, Transaction } from './client.ts'
 import { endTransaction, queueInTransaction } from './commands/transactions.ts'
 import { refusalOf } from './errors.ts'
 import { Login } from './login.ts'
-import { Pipeline } from './pipeline.ts'
+import { mayWrite, Pipeline, turnMs } from './pipeline.ts'
 
 /** Input and replies of a connection up to this size need no space in the listener's budgets. */
 const smallBytesMax = 128 * 1024
@@ -31,8 +31,6 @@ const smallBytesMax = 128 * 1024
 const catchUpBytesMax = 512 * 1024
 const commandBytesMaxWithoutLogin = 16 * 1024
 const outputBytesKept = 16 * 1024
-/** Commands of one connection that start before other connections get their turn. */
-const commandsPerTurn = 1024
 /** A client is closed if it takes this long to log in, to send more of a large command, or to read. */
 export const stalledMs = 30_000
 
@@ -162,6 +160,7 @@ export class Connection implements Client, ProtocolConnection, ScheduledConnecti
   }
 
   #abandon(): void {
+    if (this.signal.aborted) return
     this.signal.aborted = true
     this.server.services.counters.add(Counter.abandoned)
     this.socket.destroy()
@@ -182,11 +181,18 @@ export class Connection implements Client, ProtocolConnection, ScheduledConnecti
   startRequests(): void {
     if (this.#isAdvancing || this.signal.aborted) return
     this.#isAdvancing = true
-    let count = 0
-    while (count < commandsPerTurn && this.#startNext()) count++
-    this.#pipeline.startLanes()
+    const isTurnOver = !this.#needsInput && this.#startCommands()
+    if (!isTurnOver) this.#pipeline.startLanes()
     this.#isAdvancing = false
-    if (count === commandsPerTurn) this.#scheduler.add(this)
+    if (isTurnOver) this.#scheduler.add(this)
+  }
+
+  /** Returns true if the turn has ended first. A single read of a large hash can take all of it. */
+  #startCommands(): boolean {
+    const { clock } = this.server.services
+    const untilMs = clock.monotonicMs() + turnMs
+    while (this.#startNext()) if (this.#parser.pendingBytes > 0 && clock.monotonicMs() > untilMs) return true
+    return false
   }
 
   /** Does all that can be done now: starts commands, sends replies, or closes the connection. */
@@ -237,8 +243,10 @@ export class Connection implements Client, ProtocolConnection, ScheduledConnecti
   #checked(call: Call | Refusal): Call | Refusal {
     if (call instanceof Refusal) return call
     const { command } = call
-    if (this.#isLate && (command.role === 'write' || command.role === 'admin' || command.keys?.countAt !== undefined)) {
-      return refusalOf(paused)
+    if (this.#isLate && mayWrite(command)) {
+      if (command.name !== 'exec') return refusalOf(paused)
+      // EXEC must run to end its transaction.
+      if (this.transaction?.queued !== undefined) this.transaction.isSpoiled = true
     }
     if (this.subscriptions === 0 || this.version === 3 || 'isForSubscribers' in command) return call
     const allowed = '(P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET'
@@ -296,7 +304,7 @@ export class Connection implements Client, ProtocolConnection, ScheduledConnecti
 
   get #hasOutputSpace(): boolean {
     const bytes = this.#output.length + this.socket.writableLength
-    return bytes <= smallBytesMax || this.server.listener.responseBudget.fits(bytes)
+    return bytes <= smallBytesMax || (this.caller !== undefined && this.server.listener.responseBudget.fits(bytes))
   }
 
   /** Encodes the replies that are next in order. Returns whether there were any. */
@@ -352,10 +360,12 @@ export class Connection implements Client, ProtocolConnection, ScheduledConnecti
     socket.end(() => setTimeout(() => socket.destroy(), Limits.lingerMs).unref())
   }
 
+  /** A busy client is never idle. So no further command starts, and it may send again all that have no reply. */
   closeIfIdle(): void {
-    this.#isClosing ||= this.#needsInput && this.#pipeline.isEmpty
-    if (this.#isClosing) this.advance()
-    if (this.socket.writableFinished) this.socket.destroy()
+    this.#isClosing = true
+    this.advance()
+    const isSilent = this.server.services.clock.monotonicMs() - this.activeAtMs > Limits.lingerMs
+    if (this.socket.writableFinished && isSilent) this.socket.destroy()
   }
 
   tick(nowMs: number): void {

@@ -11,7 +11,7 @@ import { Limits } from '../../config.ts'
 import { bytesOf, textOf } from '../../redis/binary-text.ts'
 import type { DataCommand } from '../../redis/command.ts'
 import { Keyspace, replyTooLarge } from '../../redis/keyspace.ts'
-import { encodeProgram, repliesIn } from '../../redis/program.ts'
+import { encodeProgram, mustStop, repliesIn } from '../../redis/program.ts'
 import { isError, ok, Refusal, type Reply, replyBytes } from '../../redis/reply.ts'
 import type { Bucket, Callback, Check, ReadResponse, TransactionResponse } from '../../replication/requests.ts'
 import type { Content } from '../../versions/mutation.ts'
@@ -22,7 +22,15 @@ import { crossSlot, refusalOf, StoreRefusal } from './errors.ts'
 
 export type DataCall = Call<DataCommand>
 
-/** Gets one reply for each command, or why none has run. A watched key that has changed is PRECONDITION_FAILED. */
+/** Commands on keys of one slot. */
+export type Run = {
+  readonly calls: readonly DataCall[]
+  readonly watched: readonly Watched[]
+  /** They are no transaction, so only the first ones run if they are much work (redis/program.ts: mustStop). */
+  readonly mayStop: boolean
+}
+
+/** Gets one reply for each command that has run, or why none has. A watched key that has changed is PRECONDITION_FAILED. */
 export type Replied = (replies: readonly Reply[] | Refusal) => void
 
 const noOptions = {}
@@ -33,13 +41,8 @@ const partsMax = 64
 export const isDataCall = (call: Call): call is DataCall => 'run' in call.command
 
 /** Runs commands on keys of one slot, in order and as of one moment. Calls `done` once, possibly at once. */
-export function runInSlot(
-  client: Client,
-  calls: readonly DataCall[],
-  watched: readonly Watched[],
-  done: Replied,
-): void {
-  const isWrite = calls.some(isWriteCall)
+export function runInSlot(client: Client, run: Run, done: Replied): void {
+  const isWrite = run.calls.some(isWriteCall)
   let bucket: Bucket | undefined
   try {
     bucket = findBucket(client)
@@ -48,14 +51,15 @@ export function runInSlot(
   }
   if (bucket === undefined && isWrite) {
     ensureBucket(client).then(
-      (created) => write(client, created, calls, watched, done),
+      (created) => write(client, created, run, done),
       (thrown) => done(refusalOf(thrown instanceof SunwiseError ? notWritten(thrown) : thrown)),
     )
-  } else if (bucket === undefined) done(runReads(client, calls, () => undefined))
-  else if (isWrite) write(client, bucket, calls, watched, done)
-  else read(client, bucket, calls, watched, done)
+  } else if (bucket === undefined) done(runReads(client, run, () => undefined))
+  else if (isWrite) write(client, bucket, run, done)
+  else read(client, bucket, run, done)
 }
 
+const runOf = (call: DataCall): Run => ({ calls: [call], watched: nothingWatched, mayStop: false })
 const isWriteCall = ({ command }: DataCall): boolean => command.role === 'write'
 const notWritten = ({ code, message }: SunwiseError): SunwiseError =>
   new SunwiseError(code, message, { outcome: 'none' })
@@ -81,30 +85,21 @@ function contentIn({ values: [stored] }: ReadResponse): Content | undefined {
 
 // Reads.
 
-function read(
-  client: Client,
-  bucket: Bucket,
-  calls: readonly DataCall[],
-  watched: readonly Watched[],
-  done: Replied,
-): void {
+function read(client: Client, bucket: Bucket, run: Run, done: Replied): void {
+  const { calls, watched } = run
   const keys = distinctKeysOf(calls)
   if (keys.length === 1 && watched.length === 0) {
     return client.server.services.coordinator.get(bucket, bytesOf(keys[0]!), noOptions, (error, response) =>
-      done(response === undefined ? refusalOf(error) : runReads(client, calls, () => contentIn(response))),
+      done(response === undefined ? refusalOf(error) : runReads(client, run, () => contentIn(response))),
     )
   }
   fetch(client, bucket, keys, watched).then(
-    (contents) => done(runReads(client, calls, (key) => contents.get(key))),
+    (contents) => done(runReads(client, run, (key) => contents.get(key))),
     (thrown) => done(refusalOf(thrown)),
   )
 }
 
-function runReads(
-  client: Client,
-  calls: readonly DataCall[],
-  contentOf: (key: string) => Content | undefined,
-): Reply[] {
+function runReads(client: Client, { calls, mayStop }: Run, contentOf: (key: string) => Content | undefined): Reply[] {
   const { clock, limits } = client.server.services
   const keyspace = new Keyspace({
     nowMs: clock.epochMs(),
@@ -113,12 +108,15 @@ function runReads(
     contentOf,
   })
   if (calls.length === 1) return [keyspace.run(calls[0]!.command, calls[0]!.args)]
-  let bytesLeft: number = Limits.redisReplyBytesMax
-  return calls.map(({ command, args }) => {
-    const reply = keyspace.run(command, args, bytesLeft)
-    bytesLeft -= replyBytes(reply)
-    return reply
-  })
+  const replies: Reply[] = []
+  let bytes = 0
+  for (const { command, args } of calls) {
+    if (mayStop && mustStop(keyspace, bytes)) break
+    const reply = keyspace.run(command, args, Limits.redisReplyBytesMax - bytes)
+    bytes += replyBytes(reply)
+    replies.push(reply)
+  }
+  return replies
 }
 
 /** Reads keys: as of one moment if they have one slot, and there are not too many for that. */
@@ -156,13 +154,7 @@ async function fetch(
 
 // Writes.
 
-function write(
-  client: Client,
-  bucket: Bucket,
-  calls: readonly DataCall[],
-  watched: readonly Watched[],
-  done: Replied,
-): void {
+function write(client: Client, bucket: Bucket, { calls, watched, mayStop }: Run, done: Replied): void {
   if (bucket.consistency !== 'strong') {
     return void writeAvailable(client, bucket, calls, watched).then(done, (thrown) => done(refusalOf(thrown)))
   }
@@ -172,7 +164,13 @@ function write(
     const key = keys[index]!
     if (!watched.some((each) => each.key === key)) checks.push({ op: 'check', key: bytesOf(key), options: noOptions })
   }
-  const value = encodeProgram({ version: client.version, seed: newSeed(), valueBytesMax: bucket.valueBytesMax, calls })
+  const value = encodeProgram({
+    version: client.version,
+    seed: newSeed(),
+    valueBytesMax: bucket.valueBytesMax,
+    mayStop,
+    calls,
+  })
   const request = { key: bytesOf(keys[0]!), checks, value, options: { signal: client.signal } }
   client.server.services.coordinator.runProgram(bucket, request, (error, output) =>
     done(output === undefined ? refusalOf(error) : repliesIn(output)),
@@ -218,7 +216,9 @@ async function writeAvailable(
     keyspace.isDelete = call.command.acrossSlots === 'sum'
     const contentOf = (key: string): Content | undefined =>
       (keyspace.changes.has(key) ? keyspace.changes : contents).get(key)
-    replies.push(isWriteCall(call) ? keyspace.run(call.command, call.args) : runReads(client, [call], contentOf)[0]!)
+    replies.push(
+      isWriteCall(call) ? keyspace.run(call.command, call.args) : runReads(client, runOf(call), contentOf)[0]!,
+    )
   }
   await writeInParts(client, [...keyspace.changes], ([key, content]) => {
     const expiry = content?.expiresAtMs ? { expiresAtMs: content.expiresAtMs } : { ttlMs: Number.POSITIVE_INFINITY }
@@ -236,18 +236,18 @@ async function writeAvailable(
 /** Runs one command, whichever slots its keys have. Rejects with a Refusal or a SunwiseError. */
 export async function runAnywhere(client: Client, call: DataCall): Promise<Reply> {
   const { command, args, keys } = call
-  if (keys.length === 0) return runReads(client, [call], () => undefined)[0]!
+  if (keys.length === 0) return runReads(client, runOf(call), () => undefined)[0]!
   const isInOneSlot = commonSlotOf(keys) !== undefined
   if (command.acrossSlots === undefined && !isInOneSlot) return crossSlot
   const { step } = command.keys.range ?? { step: 1 }
   const fitsOneRun = isInOneSlot && keys.length <= Limits.transactionOperationsMax
   if (command.acrossSlots === undefined || command.acrossSlots === 'read' || fitsOneRun) return runOne(client, call)
-  if ((args.length - 1) % step !== 0) return runReads(client, [call], () => undefined)[0]!
+  if ((args.length - 1) % step !== 0) return runReads(client, runOf(call), () => undefined)[0]!
   let sum = 0
   await writeInParts(client, splitBySlot(call, step), async (parts) => {
     for (const part of parts) {
       const reply = await runOne(client, part)
-      if (isError(reply)) throw reply
+      if (isError(reply)) throw part === parts[0] ? reply : partlyWritten(reply)
       sum += command.acrossSlots === 'sum' ? integerIn(reply) : 0
     }
   })
@@ -256,7 +256,7 @@ export async function runAnywhere(client: Client, call: DataCall): Promise<Reply
 
 function runOne(client: Client, call: DataCall): Promise<Reply> {
   return new Promise((resolve) =>
-    runInSlot(client, [call], nothingWatched, (replies) => resolve(replies instanceof Refusal ? replies : replies[0]!)),
+    runInSlot(client, runOf(call), (replies) => resolve(replies instanceof Refusal ? replies : replies[0]!)),
   )
 }
 
@@ -288,11 +288,15 @@ async function writeInParts<Item>(
   try {
     await inParts(client, items, run)
   } catch (thrown) {
-    if (items.length === 1) throw thrown
-    const refusal = refusalOf(thrown)
-    if (refusal instanceof StoreRefusal) throw withOutcome(refusal.error, 'unknown')
-    throw new Refusal(`UNKNOWN Some keys may be written, but not all: ${refusal.text}`)
+    throw items.length === 1 ? thrown : partlyWritten(thrown)
   }
+}
+
+function partlyWritten(thrown: unknown): Refusal {
+  const refusal = refusalOf(thrown)
+  if (refusal.text.startsWith('UNKNOWN')) return refusal
+  if (refusal instanceof StoreRefusal) return refusalOf(withOutcome(refusal.error, 'unknown'))
+  return new Refusal(`UNKNOWN Some keys may be written, but not all: ${refusal.text}`)
 }
 
 /** Runs some items at a time, and lets other clients go between them. Rejects when all that began have ended. */

@@ -13,17 +13,24 @@ import type { Call, Client, Command } from './client.ts'
 import { type DataCall, isDataCall, nothingWatched, type Replied, runAnywhere, runInSlot } from './data-calls.ts'
 import { refusalOf, StoreRefusal } from './errors.ts'
 
+/** After this time a connection lets the others have their turn. */
+export const turnMs = 5
 /** Beyond these limits no further command starts, and TCP slows the client down. */
 const depthMax = 256
 const commandBytesMax = 512 * 1024
 const expectedBytesMax = 8 * 1024 * 1024
 /** Size of the commands that run as one request. */
 const joinedBytesMax = 64 * 1024
-/** A larger reply to a read must fit into the listener's budget. */
+/** A larger reply must fit into the listener's budget. */
 const smallReplyBytesMax = 64 * 1024
 
 const clientError = new SunwiseError('BAD_REQUEST', 'The command was refused')
 const overloaded = new SunwiseError('OVERLOADED', 'Too many large replies wait for slow clients; try again')
+const dropped = new SunwiseError(
+  'OVERLOADED',
+  'The command has run, but its reply was dropped, because too many large replies wait for slow clients',
+  { outcome: 'unknown' },
+)
 
 type Entry = {
   readonly call: Call | undefined
@@ -120,8 +127,10 @@ export class Pipeline {
   #advance(slot: number): void {
     const lane = this.#lanes.get(slot)!
     // Nothing may start after the client has given up: it may have written the key elsewhere since.
-    while (lane.length > 0 && !this.#client.signal.aborted) {
+    if (lane.length > 0 && !this.#client.signal.aborted) {
       if (!this.#run(lane.splice(0, joinedCount(lane)), slot)) return
+      // They have run on this thread, which other connections need too.
+      if (lane.length > 0) return void setImmediate(() => this.#advance(slot))
     }
     this.#lanes.delete(slot)
   }
@@ -132,13 +141,14 @@ export class Pipeline {
     let hasReturned = false
     const replied = (replies: readonly Reply[] | Refusal): void => {
       hasEnded = true
-      for (let at = 0; at < entries.length; at++)
-        this.#finish(entries[at]!, replies instanceof Refusal ? replies : replies[at]!)
+      const count = replies instanceof Refusal ? entries.length : replies.length
+      if (count < entries.length) this.#lanes.get(slot)!.unshift(...entries.slice(count))
+      for (let at = 0; at < count; at++) this.#finish(entries[at]!, replies instanceof Refusal ? replies : replies[at]!)
       if (hasReturned) this.#advance(slot)
     }
     const first = entries[0]!.call!
     if (keyOf(first) === undefined) serveAll(this.#client, entries, replied)
-    else runInSlot(this.#client, entries.map(dataCallOf), nothingWatched, replied)
+    else runInSlot(this.#client, { calls: entries.map(dataCallOf), watched: nothingWatched, mayStop: true }, replied)
     hasReturned = true
     return hasEnded
   }
@@ -152,11 +162,11 @@ export class Pipeline {
   }
 
   #finish(entry: Entry, given: Reply): void {
-    const { services, listener } = this.#client.server
+    const { services } = this.#client.server
     const command = entry.call?.command
     const bytes = replyBytes(given)
-    const isRefused = bytes > smallReplyBytesMax && command?.role === 'read' && !listener.responseBudget.admits(bytes)
-    const reply = isRefused ? refusalOf(overloaded) : given
+    const isRefused = bytes > smallReplyBytesMax && !this.#hasSpace(command, bytes)
+    const reply = isRefused ? refusalOf(mayWrite(command) ? dropped : overloaded) : given
     this.#unfinished--
     this.#commandBytes -= entry.bytes
     this.#expectedBytes = Math.max(bytes, this.#expectedBytes - (this.#expectedBytes >> 3))
@@ -172,6 +182,12 @@ export class Pipeline {
     }
     services.counters.call(operationOf(command), error, entry.startedAtMs)
     this.#onReply()
+  }
+
+  /** A write cannot be sent again, so its reply may exceed the budget by as much again. */
+  #hasSpace(command: Command | undefined, bytes: number): boolean {
+    const budget = this.#client.server.listener.responseBudget
+    return budget.admits(mayWrite(command) ? bytes - budget.bytesMax : bytes)
   }
 }
 
@@ -196,6 +212,13 @@ function serveAll(client: Client, entries: readonly Entry[], done: Replied): voi
       if (--left === 0) done(replies)
     })
   }
+}
+
+/** Scripts and EXEC have a lower role than the commands within them. */
+export function mayWrite(command: Command | undefined): boolean {
+  if (command === undefined) return false
+  const { name, role } = command
+  return role === 'write' || role === 'admin' || name === 'exec' || name === 'eval' || name === 'evalsha'
 }
 
 const keepsOrder = ({ call }: Entry): boolean => 'keepsOrder' in call!.command

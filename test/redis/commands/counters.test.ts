@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { Limits } from '../../../src/config.ts'
 import { Database } from '../database.ts'
 
 test('A counter is a signed 64-bit integer in JSON, and keeps its expiry', () => {
@@ -29,4 +30,12 @@ test('INCRBYFLOAT adds in decimal, and rounds to 17 places', () => {
     ['incrbyfloat big 9e4931', /^90{4931}$/],
     ['incrbyfloat big 9e4931', '-ERR increment would produce NaN or Infinity'],
   )
+})
+
+test('INCRBYFLOAT: the digits of a large exponent count as work', () => {
+  const database = new Database()
+  const keyspace = database.keyspace()
+  keyspace.spend(Limits.redisWorkBytesMax / 8 - 1000)
+  assert.equal(database.run('incrbyfloat f 1.5', keyspace), '1.5')
+  assert.match(String(database.run('incrbyfloat f 1e-4900', keyspace)), /busy for too long/)
 })

@@ -1,8 +1,12 @@
 /** Order, pauses and memory of a Redis connection. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { setTimeout as delay } from 'node:timers/promises'
+import { setFlagsFromString } from 'node:v8'
+import { runInNewContext } from 'node:vm'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { Limits } from '../../../src/config.ts'
+import { textOf } from '../../../src/redis/binary-text.ts'
 import { pauseMsMin } from '../../../src/server/pause-detector.ts'
 import { stalledMs } from '../../../src/server/redis/connection.ts'
 import { commandText, type Resp, type RespClient } from '../../support/redis.ts'
@@ -13,6 +17,12 @@ import { budgetBytes, RedisHarness } from './redis-harness.ts'
 function pipeline(client: RespClient, ...lines: string[]): Promise<Resp[]> {
   client.write(lines.map((line) => commandText(line.split(' '))).join(''))
   return Promise.all(lines.map(() => client.next()))
+}
+
+function heapBytes(): number {
+  setFlagsFromString('--expose-gc')
+  runInNewContext('gc')()
+  return process.memoryUsage().heapUsed
 }
 
 const errorIn = (reply: Resp | undefined): string => (reply as { error: string }).error
@@ -142,4 +152,118 @@ test('Redis connection: large commands that never end stay within the budget', a
   assert.ok(bodyBudget.bytes <= budgetBytes)
   first.close()
   await until('the memory is free', () => bodyBudget.bytes === 0)
+})
+
+test('Redis connection: pipelined commands on one key do not share the limits of one command', async () => {
+  await using harness = await RedisHarness.start()
+  using client = await harness.connect()
+  await client.call('SETRANGE', 'k', 999_999, 'x')
+  // Small replies let the pipeline grow.
+  await pipeline(client, ...Array(100).fill('STRLEN none'))
+  const lines = ['APPEND k y', ...Array(80).fill('STRLEN k'), 'DEL k', 'STRLEN k']
+  assert.deepEqual(await pipeline(client, ...lines), [...Array(81).fill(1_000_001), 1, 0])
+  await client.call('SETRANGE', '{a}k', 999_999, 'x')
+  const reads = await pipeline(client, 'SET {a}other 1', ...Array(80).fill('STRLEN {a}k'))
+  assert.deepEqual(reads, ['OK', ...Array(80).fill(1_000_000)])
+})
+
+test('Redis connection: MSET says that it is incomplete if a later part of one slot is refused', async () => {
+  await using harness = await RedisHarness.start()
+  using client = await harness.connect()
+  harness.held = []
+  const reply = client.call('MSET', ...Array.from({ length: 300 }, (_, at) => [`{a}${at}`, 'v']).flat())
+  for (const error of [undefined, new SunwiseError('OVERLOADED', 'No')]) {
+    await until('a part starts', () => harness.held!.length > 0)
+    harness.held.shift()!(error)
+  }
+  assert.match(errorIn(await reply), /^UNKNOWN /)
+})
+
+for (const [where, head, tail] of [
+  ['a pipeline', [], []],
+  ['a lane', ['SET {a} 1'], []],
+  ['a transaction', ['MULTI', 'GET b'], ['EXEC']],
+] as const) {
+  test(`Redis connection: slow reads in ${where} let the thread do other work`, async () => {
+    await using harness = await RedisHarness.start()
+    using client = await harness.connect()
+    harness.readMs = 10
+    let longestMs = 0
+    let seenMs = 0
+    const observe = (): void => {
+      longestMs = Math.max(longestMs, harness.offsetMs - seenMs)
+      seenMs = harness.offsetMs
+      next = setImmediate(observe)
+    }
+    let next = setImmediate(observe)
+    await pipeline(client, ...head, ...Array.from({ length: 15 }, (_, at) => `GET {a}${at}`), ...tail)
+    await new Promise(setImmediate)
+    clearImmediate(next)
+    assert.ok(seenMs >= 150 && longestMs <= 40, `${longestMs} ms at a time`)
+  })
+}
+
+test('Redis connection: EXEC that arrives in a long pause applies nothing, and ends its transaction', async () => {
+  await using harness = await RedisHarness.start()
+  using client = await harness.connect()
+  await pipeline(client, 'MULTI', 'SET late 1')
+  const late = pipeline(client, 'EXEC', 'GET late')
+  harness.offsetMs += Limits.timeoutMsDefault
+  assert.match(errorIn((await late)[0]), /^EXECABORT /)
+  assert.equal((await late)[1], null)
+})
+
+test('Redis connection: the replies to writes are limited too', async () => {
+  await using harness = await RedisHarness.start()
+  const { responseBudget } = harness.listener
+  using client = await harness.connect()
+  await client.call('SETRANGE', 'k', 999_999, 'x')
+  await pipeline(client, ...Array(100).fill('STRLEN none'))
+  responseBudget.reserve(budgetBytes)
+  assert.equal(((await client.call('GETEX', 'k')) as string).length, 1_000_000)
+  responseBudget.reserve(budgetBytes)
+  assert.match(errorIn(await client.call('GETEX', 'k')), /^UNKNOWN The command has run/)
+  assert.match(errorIn((await pipeline(client, 'MULTI', 'GET k', 'EXEC'))[2]), /^UNKNOWN The command has run/)
+  assert.equal(await client.call('DEL', 'k'), 1)
+})
+
+test('Redis connection: a client without a login cannot use up the budget for replies', async () => {
+  await using harness = await RedisHarness.start()
+  harness.authenticator.anonymous = undefined
+  using client = await harness.connect()
+  client.socket.pause().write(`PING ${'x'.repeat(10_000)}\r\n`.repeat(3000))
+  await until('the replies pile up', () => harness.listener.responseBudget.bytes > 0)
+  await untilSteady('the server stops reading', () => harness.listener.arrivals)
+  assert.ok(harness.listener.responseBudget.bytes < 400_000, `${harness.listener.responseBudget.bytes}`)
+})
+
+test('Redis connection: a stop ends a busy connection, and every applied write has its reply', async () => {
+  await using harness = await RedisHarness.start()
+  using client = await harness.connect()
+  let acknowledged = 0
+  const count = async (): Promise<void> => {
+    for (;;) acknowledged = (await client.call('INCR', 'n')) as number
+  }
+  // One write is always in progress.
+  harness.held = []
+  const timer = setInterval(() => harness.held!.shift()?.(), 20)
+  const counting = Promise.allSettled([count(), delay(30).then(count), delay(50).then(count)])
+  const startMs = performance.now()
+  await harness.listener.drain(15_000)
+  clearInterval(timer)
+  await counting
+  assert.ok(performance.now() - startMs < 15_000, 'The connection ends before it is cut')
+  assert.deepEqual([harness.held, textOf(harness.contents.get('n')!.value)], [[], String(acknowledged)])
+})
+
+test('Redis connection: queued commands do not keep the input alive that arrived with them', async () => {
+  await using harness = await RedisHarness.start()
+  using client = await harness.connect()
+  await client.call('MULTI')
+  const before = heapBytes()
+  for (let count = 0; count < 200; count++) {
+    client.write(`ECHO ${'x'.repeat(20)}\n${' '.repeat(60_000)}\n`)
+    assert.equal(await client.next(), 'QUEUED')
+  }
+  assert.ok(heapBytes() - before < 6_000_000)
 })

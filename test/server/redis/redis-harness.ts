@@ -24,6 +24,13 @@ export class RedisHarness implements AsyncDisposable {
   held: ((error?: SunwiseError) => void)[] | undefined
   /** Added to the monotonic clock. To the listener, a jump looks like a pause. */
   offsetMs = 0
+  /** Each read adds this to `offsetMs`. */
+  readMs = 0
+  /** Without a caller, clients count as not logged in. */
+  readonly authenticator: { version: number; anonymous: Caller | undefined } = {
+    version: 0,
+    anonymous: Caller.anonymous,
+  }
   port = 0
 
   static async start(): Promise<RedisHarness> {
@@ -36,6 +43,7 @@ export class RedisHarness implements AsyncDisposable {
     const coordinator: Pick<DataRequests, 'get' | 'runProgram'> = {
       get: (_bucket, key, _options, done) => {
         const content = this.contents.get(textOf(key))
+        this.offsetMs += this.readMs
         done(undefined, { values: content === undefined ? [] : [content] } as unknown as ReadResponse)
       },
       runProgram: (_bucket, { value }, done) => {
@@ -48,7 +56,7 @@ export class RedisHarness implements AsyncDisposable {
     const services = {
       coordinator,
       buckets: { find: () => ({ ...strongBucket, valueBytesMax: 1 << 20 }) },
-      authenticator: { version: 0, anonymous: Caller.anonymous },
+      authenticator: this.authenticator,
       health: { readyProblems: () => [] },
       clock: {
         monotonicMs: () => (performance.now() + this.offsetMs) as MonotonicMs,

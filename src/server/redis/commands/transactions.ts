@@ -1,26 +1,30 @@
 /**
  * MULTI, EXEC and WATCH. The data commands of a transaction on one slot are one program, and so
  * atomic. If it has scripts, they are one job with these (scripting.ts). Its other commands, such as
- * PUBLISH, run after that. With keys of several slots, all run in order, and nothing is atomic.
+ * PUBLISH, run after that. With keys of several slots, or if a command like FLUSHDB must come before
+ * a data command, all run in order, and nothing is atomic.
  */
 import { SunwiseError } from '../../../base/errors.ts'
 import { Limits } from '../../../config.ts'
 import { bytesOf, keptTextOf } from '../../../redis/binary-text.ts'
-import { allKeys } from '../../../redis/command.ts'
+import { allKeys, keysOf } from '../../../redis/command.ts'
 import { replyTooLarge } from '../../../redis/keyspace.ts'
 import { nullArray, ok, Refusal, type Reply, replyBytes, status } from '../../../redis/reply.ts'
 import type { ReadResponse } from '../../../replication/requests.ts'
-import { commonSlotOf, permissionRefusal } from '../calls.ts'
+import { commonSlotOf } from '../calls.ts'
 import type { Call, Client, ServerCommand, Transaction, Watched } from '../client.ts'
 import { isDataCall, runInSlot, settled } from '../data-calls.ts'
 import { findBucket } from '../databases.ts'
 import { crossSlot, refusalOf, StoreRefusal } from '../errors.ts'
-import { serve } from '../pipeline.ts'
+import { serve, turnMs } from '../pipeline.ts'
 import { isScriptCall, runWithScripts } from './scripting.ts'
 
 const queued = status('QUEUED')
-/** Commands of a transaction that run before other clients get their turn. */
-const commandsPerTurn = 256
+/** Memory of a queued command besides its arguments. */
+const callBytes = 128
+const notAtomic = new Refusal(
+  'ERR a transaction with WATCH must be atomic, so commands like FLUSHDB, KEYS and SCRIPT must come last in it',
+)
 
 function transactionOf(client: Client): Transaction {
   if (client.transaction === undefined) {
@@ -66,10 +70,24 @@ export function queueInTransaction(client: Client, call: Call | Refusal, bytes: 
       ? call
       : mode === 'refused'
         ? new Refusal('ERR Command not allowed inside a transaction')
-        : reserve(client, transaction, bytes)
-  if (refusal === undefined) transaction.queued.push(call as Call)
+        : reserve(client, transaction, callBytes + bytes)
+  if (refusal === undefined) transaction.queued.push(keptCallOf(call as Call))
   else transaction.isSpoiled = true
   return refusal ?? queued
+}
+
+/** Returns a copy. The arguments themselves keep all input alive that arrived with them. */
+function keptCallOf({ command, args: given }: Call): Call {
+  const args = given.map(keptTextOf)
+  return { command, args, keys: keysOf(command, args) }
+}
+
+const isInProgram = (call: Call): boolean => isScriptCall(call) || (isDataCall(call) && call.keys.length > 0)
+
+/** Whether it matters to a program that another command runs before it, or the other way round. */
+function isOrdered(call: Call): boolean {
+  const { role, group } = call.command
+  return !isInProgram(call) && role !== 'anyone' && role !== 'monitor' && group !== 'pubsub'
 }
 
 async function exec(client: Client): Promise<Reply> {
@@ -87,17 +105,17 @@ async function exec(client: Client): Promise<Reply> {
 }
 
 async function runQueued(client: Client, calls: readonly Call[], watched: readonly Watched[]): Promise<Reply[]> {
-  const data = calls.filter((call) => isScriptCall(call) || (isDataCall(call) && call.keys.length > 0))
+  const data = calls.filter(isInProgram)
   const keys = [...watched.map(({ key }) => key), ...calls.flatMap((call) => call.keys)]
-  const hasOneDatabase =
-    watched.every(({ database }) => database === client.database) &&
-    !calls.some(({ command }) => command.name === 'select')
-  const isAtomic = hasOneDatabase && commonSlotOf(keys) !== undefined
-  if (watched.length > 0 && !isAtomic) throw crossSlot
+  const hasOneSlot = watched.every(({ database }) => database === client.database) && commonSlotOf(keys) !== undefined
+  const isAtomic = hasOneSlot && !calls.slice(0, calls.findLastIndex(isInProgram) + 1).some(isOrdered)
+  if (watched.length > 0 && !isAtomic) throw hasOneSlot ? notAtomic : crossSlot
   const replies = new Map<Call, Reply>()
   if (isAtomic && data.length + watched.length > 0) {
     const result = data.every(isDataCall)
-      ? await new Promise<readonly Reply[] | Refusal>((resolve) => runInSlot(client, data, watched, resolve))
+      ? await new Promise<readonly Reply[] | Refusal>((resolve) =>
+          runInSlot(client, { calls: data, watched, mayStop: false }, resolve),
+        )
       : await runWithScripts(client, data, watched).catch(refusalOf)
     if (result instanceof Refusal) throw result
     for (const [index, call] of data.entries()) replies.set(call, result[index]!)
@@ -108,12 +126,16 @@ async function runQueued(client: Client, calls: readonly Call[], watched: readon
 /** Runs the commands that have no reply yet, one after another. Returns the replies of all. */
 async function runInOrder(client: Client, calls: readonly Call[], known: ReadonlyMap<Call, Reply>): Promise<Reply[]> {
   const replies: Reply[] = []
+  const { clock } = client.server.services
   let bytes = 0
+  let turnAtMs = clock.monotonicMs()
   for (const call of calls) {
-    if (replies.length % commandsPerTurn === commandsPerTurn - 1) await new Promise(setImmediate)
+    if (clock.monotonicMs() - turnAtMs > turnMs) {
+      await new Promise(setImmediate)
+      turnAtMs = clock.monotonicMs()
+    }
     if (client.signal.aborted) break
-    // SELECT may have chosen another bucket.
-    const refusal = bytes > Limits.redisReplyBytesMax ? replyTooLarge : permissionRefusal(client, call.command)
+    const refusal = bytes > Limits.redisReplyBytesMax ? replyTooLarge : undefined
     const reply = known.has(call)
       ? known.get(call)!
       : (refusal ?? (await new Promise<Reply>((resolve) => serve(client, call, resolve))))

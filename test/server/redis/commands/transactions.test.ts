@@ -93,3 +93,11 @@ test('Databases: the first write creates a strong bucket, and an available one t
   const replies = await run(client, 'SELECT 2, SET d 1 EX 99, GET d, INCR d, SET d 2 NX, DEL d e, GET d')
   assert.deepEqual(replies, ['OK', 'OK', '1', 'ERR', 'ERR', 1, null])
 })
+
+test('MULTI: FLUSHDB and KEYS keep their place among the writes', async () => {
+  using client = await RespClient.connect(server.port)
+  const replies = await lastOf(client, 'SELECT 3, MULTI, SET f 1, FLUSHDB, KEYS *, SET f 2, EXEC')
+  assert.deepEqual([replies, await client.call('GET', 'f')], [['OK', 'OK', [], 'OK'], '2'])
+  assert.equal(await lastOf(client, 'WATCH f, MULTI, FLUSHDB, SET f 3, EXEC'), 'ERR')
+  assert.deepEqual(await lastOf(client, 'WATCH f, MULTI, INCR f, DBSIZE, EXEC'), [3, 1])
+})
