@@ -9,7 +9,6 @@ import { loadRecords, type RedisProgram, startRedis } from '../systems/redis.ts'
 import { type BenchmarkLoad, underRedisBenchmark } from '../systems/redis-benchmark.ts'
 import { type Servers, underLoad } from '../systems/server-under-load.ts'
 import { Cluster, SunwiseNode } from '../systems/sunwise-servers.ts'
-import { timingOf } from './cluster-get-put.ts'
 
 type StartServers = (directory: string, data: Dataset) => Promise<Servers>
 
@@ -81,7 +80,8 @@ function replicatedSets(start: StartServers, waitsForReplica: boolean): Start {
   return async (settings) => {
     const [data, depth] = [dataOf(settings), 16]
     const load = { ...setPipelines(data, depth, waitsForReplica), inFlight: connections, operations: depth }
-    return underLoad(await start(settings.directory, data), { ...timingOf(settings), ...load })
+    const timing = { roundMs: 4 * settings.roundMs, warmUpMs: 30 * settings.roundMs }
+    return underLoad(await start(settings.directory, data), { ...timing, ...load })
   }
 }
 

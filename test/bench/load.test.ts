@@ -11,11 +11,23 @@ import { Dataset } from '../../native-free-bench/load/dataset.ts'
 import { grpcMessage } from '../../native-free-bench/load/grpc-connection.ts'
 import { Histogram } from '../../native-free-bench/load/histogram.ts'
 import { httpRequest, httpSwap } from '../../native-free-bench/load/http-requests.ts'
+import { LineCounter } from '../../native-free-bench/load/redis-pipelines.ts'
 import { ResponseCounter } from '../../native-free-bench/load/response-counter.ts'
 import { sendLoad } from '../../native-free-bench/load/socket-load.ts'
 import { etcdSwap } from '../../native-free-bench/systems/etcd.ts'
 import { listen } from '../support/listen.ts'
 import { fc } from '../support/property.ts'
+
+test('LineCounter counts whole pipelines, however the bytes are split, and throws at an error', () => {
+  const pipeline = '+OK\r\n+OK\r\n*2\r\n:1\r\n:-1\r\n'
+  const bytes = Buffer.from(pipeline.repeat(3).slice(0, -1))
+  for (let at = 0; at <= bytes.length; at++) {
+    const counter = new LineCounter(5)
+    assert.equal(counter.push(bytes.subarray(0, at)) + counter.push(bytes.subarray(at)), 2)
+    assert.equal(counter.push(Buffer.from('\n')), 1)
+    assert.throws(() => counter.push(Buffer.from('+OK\r\n-TRYAGAIN later\r\n')), /replied -TRYAGAIN later$/)
+  }
+})
 
 test('ResponseCounter counts every response and failure, however the bytes are split', () => {
   const anyResponse = fc.record({ status: fc.constantFrom(200, 204, 404), length: fc.nat(50) })
