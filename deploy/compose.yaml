@@ -37,6 +37,8 @@ x-node: &node
 
 x-environment: &environment
   SUNWISE_JOIN: sunwise-a:7071,sunwise-b:7071,sunwise-c:7071
+  # For Redis clients, enable this line, and publish a port such as 127.0.0.1:6379:6379.
+  # SUNWISE_REDIS: 0.0.0.0:6379
   SUNWISE_TLS_CERT: /etc/sunwise/sunwise/cert.pem
   SUNWISE_TLS_KEY: /etc/sunwise/sunwise/key.pem
   SUNWISE_PEER_CERT: /etc/sunwise/sunwise/cert.pem

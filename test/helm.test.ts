@@ -33,6 +33,7 @@ const otherValues = [
   ...['serviceMonitor.enabled=true', 'serviceMonitor.secretName=d', 'serviceMonitor.labels.release=prometheus'],
   ...['image.pullSecrets={e}', 'nodeSelector.disk=ssd', 'tolerations[0].key=kv', 'priorityClassName=high'],
   ...['podAnnotations.a=b', 'service.annotations.a=b', 'env.SUNWISE_COMPRESSION=zstd', 'shards=4'],
+  'redis.enabled=true',
   'networkPolicy.clients[0].podSelector.matchLabels.app=web',
 ]
 
@@ -146,6 +147,23 @@ describe('Helm chart (slow)', needsHelm, () => {
       scraped.map((service) => at(service, 'spec', 'ports', 0, 'name')),
       [at(monitor, 'spec', 'endpoints', 0, 'port')],
     )
+  })
+
+  test('redis.enabled opens one port in the node, the service and the network policy', () => {
+    assert.equal(settingsIn(render()).redis, undefined)
+    const release = render('redis.enabled=true')
+    const { host, port } = settingsIn(release).redis!
+    assert.equal(host, '0.0.0.0')
+    assert.deepEqual(at(release.podOf('StatefulSet'), 'containers', 0, 'ports', 2), {
+      name: 'redis',
+      containerPort: `${port}`,
+    })
+    assert.deepEqual(at(release.all('Service')[0]!, 'spec', 'ports', 1), {
+      name: 'redis',
+      port: `${port}`,
+      targetPort: 'redis',
+    })
+    assert.deepEqual(at(release.one('NetworkPolicy'), 'spec', 'ingress', 1, 'ports', 1), { port: `${port}` })
   })
 
   test('more replicas restart no node, and get a new setup job', () => {

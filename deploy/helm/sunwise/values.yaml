@@ -51,6 +51,10 @@ zones:
 # required: at most one pod per machine. preferred: pods may share a machine, to try the chart.
 antiAffinity: required
 
+redis:
+  # Serves Redis clients on port 6379, with the same certificate and users as HTTP.
+  enabled: false
+
 service:
   type: ClusterIP
   annotations: {}
@@ -58,7 +62,8 @@ service:
 networkPolicy:
   # Lets only the nodes reach the peer port.
   enabled: true
-  # Who may reach the HTTP port, as entries of `from`. Include Prometheus. Default: everybody.
+  # Who may reach the HTTP and Redis ports, as entries of `from`. Include Prometheus.
+  # Default: everybody.
   clients: []
 
 # Needs the Prometheus Operator.

@@ -17,6 +17,9 @@ spec:
             matchLabels: {{- include "sunwise.nodes" . | nindent 14 }}
     - ports:
         - port: 7070
+        {{- if .Values.redis.enabled }}
+        - port: 6379
+        {{- end }}
       {{- with .Values.networkPolicy.clients }}
       from:
         - podSelector:

@@ -13,6 +13,9 @@ spec:
   selector: {{- include "sunwise.nodes" . | nindent 4 }}
   ports:
     - { name: https, port: 7070, targetPort: https }
+    {{- if .Values.redis.enabled }}
+    - { name: redis, port: 6379, targetPort: redis }
+    {{- end }}
 ---
 # DNS names of the pods. It includes pods that are not ready, because a node becomes ready by
 # talking to the others.

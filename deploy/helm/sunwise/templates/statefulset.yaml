@@ -92,6 +92,10 @@ spec:
               value: {{ quote .Values.shards }}
             - name: SUNWISE_DRAIN_TIMEOUT
               value: 20s
+            {{- if .Values.redis.enabled }}
+            - name: SUNWISE_REDIS
+              value: 0.0.0.0:6379
+            {{- end }}
             {{- range $variable, $value := .Values.env }}
             - name: {{ quote $variable }}
               value: {{ quote $value }}
@@ -101,6 +105,10 @@ spec:
               containerPort: 7070
             - name: peer
               containerPort: 7071
+            {{- if .Values.redis.enabled }}
+            - name: redis
+              containerPort: 6379
+            {{- end }}
           # The node serves HTTP only after it has read its logs. This probe allows 15 minutes.
           startupProbe:
             httpGet: { scheme: HTTPS, port: https, path: /healthz }
