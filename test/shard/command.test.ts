@@ -61,6 +61,7 @@ test('Command: frame kinds, flags and header sizes have fixed values', () => {
     drop: 11,
     step: 12,
     cancel: 30,
+    broadcast: 31,
   }
   assert.deepEqual(FrameKind, {
     ...commands,
