@@ -12,7 +12,7 @@ import { coldGetConcurrent, coldGetSerial } from './cold-get.ts'
 import { httpGet, httpPipelined, httpPut } from './http-get-put.ts'
 import { memoryGet, memoryGetInto } from './memory-get.ts'
 import { mixCpu, mixLatency, mixNodeThreads } from './mix.ts'
-import { redisCases } from './redis.ts'
+import { redisCases, redisGet, redisSet } from './redis.ts'
 import { strongGet, strongIncrement, strongPut, strongSwap } from './strong.ts'
 import { syncedPut } from './synced-put.ts'
 import { tableFill, tableFill1kb } from './table-fill.ts'
@@ -33,4 +33,7 @@ export const allCases: readonly Case[] = [
 ]
 
 /** The cases of the README and of the chart. `npm run bench` runs these by default. */
-export const readmeCases: readonly Case[] = [memoryGet, tableGet, syncedPut, clientGet, clientPut, clusterPut, mixCpu]
+export const readmeCases: readonly Case[] = [
+  ...[memoryGet, tableGet, syncedPut, clientGet, clientPut],
+  ...[redisGet, redisSet, clusterPut, mixCpu],
+]
