@@ -88,11 +88,14 @@ export function checkProgram(
     checks.length === 0
       ? checkRead(bucket, key, options)
       : checkTransaction(bucket, [{ op: 'get', key }, ...checks], options)
-  return problem ?? checkTransactionBytes(bucket, value.length)
+  return problem ?? checkTransactionBytes(bucket, value.length, programSpareBytes)
 }
 
-function checkTransactionBytes(bucket: Bucket, bytes: number): SunwiseError | undefined {
-  const bytesMax = Math.min(versionSetBytesMax(bucket.valueBytesMax), Limits.valueBytesMax)
+/** A program also has its key and its options, and must fit with the largest value. */
+const programSpareBytes = 2 * Limits.keyBytesMax
+
+function checkTransactionBytes(bucket: Bucket, bytes: number, spareBytes = 0): SunwiseError | undefined {
+  const bytesMax = Math.min(versionSetBytesMax(bucket.valueBytesMax), Limits.valueBytesMax + spareBytes)
   if (bytes <= bytesMax) return undefined
   return new SunwiseError(
     'REQUEST_TOO_LARGE',

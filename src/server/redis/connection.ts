@@ -103,8 +103,11 @@ export class Connection implements Client, ProtocolConnection, ScheduledConnecti
     return this.#login.caller
   }
 
-  logIn(secret: Secret): Promise<void> {
-    return this.#login.logIn(secret)
+  async logIn(secret: Secret): Promise<void> {
+    const before = this.caller?.name
+    await this.#login.logIn(secret)
+    // Its subscriptions would outlive the rights of the user who made them.
+    if (this.subscriptions > 0 && this.caller?.name !== before) this.quit()
   }
 
   logOut(): void {

@@ -144,6 +144,13 @@ test('Passwords, tokens and roles apply on the Redis port (slow)', async (t) => 
   assert.deepEqual(await client.call('KEYS', '*'), ['k'])
   await assertRefused('NOPERM', 'SET k w')
 
+  using subscriber = await RespClient.connect(server.port)
+  await subscriber.call('HELLO', 3, 'AUTH', 'reader', sent)
+  await subscriber.call('SUBSCRIBE', 'news')
+  assert.equal(await subscriber.call('AUTH', 'reader', sent), 'OK')
+  assert.equal(await subscriber.call('AUTH', 'tenant', sent), 'OK')
+  await assert.rejects(subscriber.call('PING'), /closed/)
+
   assert.equal(await client.call('AUTH', 'tenant', sent), 'OK')
   await assertRefused('NOPERM', 'GET k', 'SCAN 0', 'DBSIZE', 'RANDOMKEY', 'MEMORY USAGE k', 'FLUSHDB')
   assert.equal(await client.call('SELECT', 3), 'OK')

@@ -1,6 +1,7 @@
 /** MULTI and WATCH, and commands with keys of several slots, on a real node. */
 import assert from 'node:assert/strict'
 import { after, test } from 'node:test'
+import { Limits } from '../../../../src/config.ts'
 import { type Resp, RespClient, startRedisServer } from '../../../support/redis.ts'
 
 const server = await startRedisServer({ shards: 2 })
@@ -100,4 +101,14 @@ test('MULTI: FLUSHDB and KEYS keep their place among the writes', async () => {
   assert.deepEqual([replies, await client.call('GET', 'f')], [['OK', 'OK', [], 'OK'], '2'])
   assert.equal(await lastOf(client, 'WATCH f, MULTI, FLUSHDB, SET f 3, EXEC'), 'ERR')
   assert.deepEqual(await lastOf(client, 'WATCH f, MULTI, INCR f, DBSIZE, EXEC'), [3, 1])
+})
+
+test('SET takes the largest value that --value-max allows (slow)', async (t) => {
+  const { valueBytesMax, keyBytesMax } = Limits
+  const large = await startRedisServer({ valueBytesMax, memoryBytes: 1024 * 1024 * 1024 })
+  t.after(() => large.close())
+  using client = await RespClient.connect(large.port)
+  const key = 'k'.repeat(keyBytesMax)
+  assert.equal(await client.call('SET', key, 'x'.repeat(valueBytesMax), 'EX', 1000), 'OK')
+  assert.equal(await client.call('STRLEN', key), valueBytesMax)
 })
