@@ -375,7 +375,7 @@ export const Limits = {
    * each use. Searches count too (redis/keyspace.ts: spend). Beyond it, its further commands fail.
    */
   redisWorkBytesMax: 64 * MiB,
-  /** The same with their replies, for pipelined commands that run as one request. The rest go in the next. */
+  /** The same for pipelined commands that run as one request, and for the requests of a step. The rest go in the next. */
   redisJoinedWorkBytesMax: 768 * KiB,
   /**
    * Comparisons of bytes to match the channels in one PUBSUB. Beyond it, the command fails. So does

@@ -107,7 +107,7 @@ export function runProgram(
     writeReply(writer, reply, version)
     putU32(writer.written, at, writer.length - at - 4)
   }
-  return { changes: keyspace.changes, output: pooledCopyOf(writer.written) }
+  return { changes: keyspace.changes, output: pooledCopyOf(writer.written), workBytes: keyspace.workBytes }
 }
 
 /** Returns the replies in a program's output. They are views of it. */

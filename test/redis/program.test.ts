@@ -1,6 +1,7 @@
 /** The format of programs, and what they do within a step. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { Limits } from '../../src/config.ts'
 import { bytesOf, textOf } from '../../src/redis/binary-text.ts'
 import { dataCommands } from '../../src/redis/data-commands.ts'
 import { encodeProgram, runProgram } from '../../src/redis/program.ts'
@@ -89,4 +90,13 @@ test('Program: a repeat gets the first output, and counts once', () => {
   }
   assert.deepEqual([step(request, set).said, step(request, set).writes], [':1', []])
   assert.equal(step({ ...request, writer: writerOf({ sequence: 2 }) }, set).said, ':2')
+})
+
+test('Program: after much work, a step leaves the other requests to the next', () => {
+  const content = { value: new Uint8Array(Limits.redisJoinedWorkBytesMax / 2 + 1), contentType: '', expiresAtMs: 0 }
+  const cutoff = { timeUs: 1, id: 1 }
+  const set = { ...emptyVersionSet, versions: [versionOf(content, { actor: 0, counter: 1 }, cutoff, true)], cutoff }
+  const input = { term: 1, nowMs, bytesMax: 1 << 30, closedMs: 0, nextETag: () => cutoff, setOf: () => set }
+  const requests = Array(5).fill(requestOf('a', 'getrange a 0 0'))
+  assert.equal(runStep({ ...input, program: runProgram }, requests).responses.length, 2)
 })

@@ -43,6 +43,8 @@ export type ProgramOutput = {
   /** The next values of keys. Undefined deletes one. */
   readonly changes: ReadonlyMap<string, Content | undefined>
   readonly output: Uint8Array
+  /** Size of the values that it has read and written. */
+  readonly workBytes: number
 }
 
 export type StepOutput = {
@@ -75,8 +77,9 @@ export function runStep(input: StepInput, requests: readonly StepRequest[]): Ste
   const responses: Uint8Array[] = []
   let responseBytes = 0
   for (const request of requests) {
-    const response =
-      responseBytes > Limits.transactionResponseBytesMax ? undefined : step.run(request, responses.length === 0)
+    // The shard serves nobody else during a step, and a leader whose step takes long gives up.
+    if (responseBytes > Limits.transactionResponseBytesMax || step.workBytes > Limits.redisJoinedWorkBytesMax) break
+    const response = step.run(request, responses.length === 0)
     if (response === undefined) break
     responses.push(response)
     responseBytes += response.length
@@ -110,6 +113,8 @@ export function needsMoreSpace(set: VersionSet, next: Content | undefined): bool
 
 class Step {
   isAtomic = false
+  /** Of its programs. */
+  workBytes = 0
   readonly #input: StepInput
   readonly #entries = new Map<string, Entry>()
   /** The entries to write, with the sizes of their records. */
@@ -247,6 +252,7 @@ class Step {
       return (applied.get(entry) ?? entry.state).content
     })
     if (result !== undefined) for (const [key, content] of result.changes) this.#set(entryOf(key), content, applied)
+    this.workBytes += result?.workBytes ?? 0
     return hasOtherKeys ? undefined : result?.output
   }
 

@@ -31,7 +31,7 @@ function scriptCallOf({ server, caller, database }: Client, [name, source, count
   if (isReadOnly && script.writes) throw new Refusal('ERR Can not execute a script with write flag using *_ro command.')
   const mayWrite = caller?.may('write', bucketNameOf(database))
   const access = isReadOnly || script.writes === false ? 'read' : mayWrite ? 'write' : 'forbidden'
-  return { script, keys, args: rest.slice(keyCount), access }
+  return { script, keys, args: rest.slice(keyCount), access, lacksChannels: caller?.may('write') !== true }
 }
 
 /** Runs scripts and data commands on keys of one slot as of one moment. Returns a reply for each. */

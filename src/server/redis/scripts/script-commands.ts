@@ -12,6 +12,7 @@ const wrongArity = new Refusal('ERR Wrong number of args calling Redis command f
 const undeclaredKey = new Refusal('ERR Script attempted to access a key that it has not declared; pass it in KEYS')
 const readOnly = new Refusal('ERR Write commands are not allowed from read-only scripts.')
 const forbidden = new Refusal("NOPERM The user executing the script can't run this command: it needs the role write")
+const noChannels = new Refusal("NOPERM The user executing the script can't publish: it is limited to buckets")
 const tooManyMessages = new Refusal(`ERR a script may publish at most ${Limits.scriptMessagesBytesMax} bytes`)
 const messageOverheadBytes = 64
 
@@ -19,14 +20,16 @@ export class ScriptCommands {
   readonly #keyspace: Keyspace
   readonly #keys: ReadonlySet<string>
   readonly #writeRefusal: Refusal | undefined
+  readonly #publishRefusal: Refusal | undefined
   readonly #messages: Args[]
   #messageBytes = 0
 
   /** PUBLISH adds itself to `messages`. */
-  constructor(keyspace: Keyspace, { keys, access }: ScriptCall, messages: Args[]) {
+  constructor(keyspace: Keyspace, { keys, access, lacksChannels }: ScriptCall, messages: Args[]) {
     this.#keyspace = keyspace
     this.#keys = new Set(keys)
     this.#writeRefusal = access === 'write' ? undefined : access === 'forbidden' ? forbidden : readOnly
+    this.#publishRefusal = this.#writeRefusal ?? (lacksChannels ? noChannels : undefined)
     this.#messages = messages
   }
 
@@ -51,7 +54,7 @@ export class ScriptCommands {
         return args.length === 1 ? [String(Math.floor(nowMs / 1000)), String((nowMs % 1000) * 1000)] : wrongArity
       case 'publish':
       case 'spublish':
-        return args.length === 3 ? (this.#writeRefusal ?? this.#publish([name, args[1]!, args[2]!])) : wrongArity
+        return args.length === 3 ? (this.#publishRefusal ?? this.#publish([name, args[1]!, args[2]!])) : wrongArity
       default:
         return unknownCommand
     }

@@ -10,6 +10,8 @@ export type ScriptCall = {
   readonly args: Args
   /** `compile` only checks the script. `forbidden` is `read` for a user who may not write. */
   readonly access: 'write' | 'read' | 'forbidden' | 'compile'
+  /** The user is limited to buckets, and so has no channels. */
+  readonly lacksChannels?: boolean
 }
 
 /** One EVAL, or the scripts and data commands of one EXEC. If it is stopped, none of it applies. */
