@@ -667,7 +667,7 @@ test('dev has a default data directory and prints how to use the store', async (
     terminal.errorText,
     /curl -X PUT --data-binary 'hello' http:\/\/127\.0\.0\.1:4321\/v1\/kv\/default\/greeting/,
   )
-  assert.match(terminal.errorText, /redis +redis-cli -u redis:\/\/127\.0\.0\.1:4322 set greeting hello\n/)
+  assert.match(terminal.errorText, /redis +redis-cli -u redis:\/\/127\.0\.0\.1:4322 incr visits\n/)
   assert.match(terminal.output, /:4321 redis=redis:\/\/127\.0\.0\.1:4322 data=/)
   assert.equal(terminal.output.split('\n').length, 2, 'stdout holds the ready line only')
   terminal.signal('SIGINT')
@@ -687,7 +687,7 @@ test('dev with TLS prints examples that trust the authority beside the certifica
     `curl --cacert ${ca} -X PUT`,
     `curl --cacert ${ca} -i https://`,
     `:4321 --ca ${ca} &&`,
-    `redis-cli -u rediss://127.0.0.1:4322 --cacert ${ca} set`,
+    `redis-cli -u rediss://127.0.0.1:4322 --cacert ${ca} incr`,
   ])
     assert.ok(terminal.errorText.includes(hint), terminal.errorText)
   terminal.signal('SIGINT')

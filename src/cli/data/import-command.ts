@@ -27,6 +27,9 @@ async function openSource(context: CommandContext, name: string, client: HttpCli
   return openRedisSource(context, name, client)
 }
 
+/** Users know that some types are not copied. A script must not go on without any other key. */
+const isUnexpected = (reason: string): boolean => !reason.startsWith('type ')
+
 /** Runs an import. Prints the summary on stderr as text, or on stdout as JSON. */
 export async function importCommand(context: CommandContext, sourceName: string): Promise<ExitCode> {
   const { terminal, output } = context
@@ -72,9 +75,10 @@ export async function importCommand(context: CommandContext, sourceName: string)
       seen.invalid++
       showProblem(item.problem)
     } else if (item.kind === 'skipped') {
-      // The first key of each reason is an example.
-      if (skipped[item.reason] === undefined)
-        progress.note(`skipped ${source.nameOf(ordinal, item.key)}: ${item.reason}`)
+      const text = `skipped ${source.nameOf(ordinal, item.key)}: ${item.reason}`
+      if (isUnexpected(item.reason)) showProblem(text)
+      // The first key of each type is an example.
+      else if (skipped[item.reason] === undefined) progress.note(text)
       skipped[item.reason] = (skipped[item.reason] ?? 0) + 1
     }
     return importer.skip(ordinal)
@@ -122,5 +126,5 @@ export async function importCommand(context: CommandContext, sourceName: string)
     reportFailure(terminal, failure, output)
     return exitCodeOf(failure)
   }
-  return unknown > 0 ? 6 : failures > 0 || isCutShort ? 1 : 0
+  return unknown > 0 ? 6 : failures > 0 || isCutShort || Object.keys(skipped).some(isUnexpected) ? 1 : 0
 }

@@ -238,7 +238,7 @@ export function printExamples(context: CommandContext, writtenAt: string, readAt
   note(terminal, `  ${bold('read')}     ${curl} -i ${readAt}/v1/kv/default/greeting`)
   note(terminal, `  ${bold('or')}       ${program} put greeting hello${write} && ${program} get greeting${read}`)
   const trust = authority === undefined ? '' : ` --cacert ${authority}`
-  note(terminal, `  ${bold('redis')}    redis-cli -u ${redisUrl}${trust} set greeting hello`)
+  note(terminal, `  ${bold('redis')}    redis-cli -u ${redisUrl}${trust} incr visits`)
   note(terminal, `  ${bold('stop')}     Ctrl-C; the data stays in ${context.settings.dataDir}`)
   note(terminal, '')
 }

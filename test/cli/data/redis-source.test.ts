@@ -1,0 +1,161 @@
+/** Imports from a real redis-server, and reads the result through the Redis port of Sunwise. */
+import assert from 'node:assert/strict'
+import { spawnSync } from 'node:child_process'
+import { type TestContext, test } from 'node:test'
+import { Redis } from 'ioredis'
+import { runCommandLine } from '../../../src/cli/program.ts'
+import { Limits } from '../../../src/config.ts'
+import { redisFlags, ServerProcess } from '../../process/server-process.ts'
+import { createCertificate } from '../../support/certificates.ts'
+import { temporaryDirectory } from '../../support/temporary-directory.ts'
+import { program, TestProcess } from '../../support/test-process.ts'
+import { unusedPort } from '../../support/unused-port.ts'
+import { until } from '../../support/wait.ts'
+import { FakeTerminal } from '../fake-terminal.ts'
+
+const needsRedis = {
+  skip: spawnSync('redis-server', ['--version']).error !== undefined && 'There is no redis-server here',
+}
+const password = 'p@ss/word:1'
+
+function clientOf(t: TestContext, port: number, options: { password?: string } = {}): Redis {
+  const redis = new Redis({ host: '127.0.0.1', port, ...options })
+  t.after(() => redis.disconnect())
+  return redis.on('error', () => {})
+}
+
+async function startRedis(t: TestContext, ...flags: string[]): Promise<{ redis: Redis; port: number; url: string }> {
+  const port = await unusedPort()
+  const words = ['--bind', '127.0.0.1', '--port', `${port}`, '--save', '', '--requirepass', password, ...flags]
+  const server = new TestProcess(['redis-server', ...words], { cwd: temporaryDirectory(t) })
+  t.after(() => server.kill())
+  await until('Redis is ready', () => server.stdout.includes('Ready to accept'), { explain: () => server.stdout })
+  const url = `redis://:${encodeURIComponent(password)}@127.0.0.1:${port}`
+  return { redis: clientOf(t, port, { password }), port, url }
+}
+
+function startSunwise(t: TestContext): Promise<ServerProcess> {
+  return ServerProcess.start(temporaryDirectory(t), { flags: [...redisFlags, '--shards', '1', '--value-max', '64kb'] })
+}
+
+async function runImport(...words: string[]) {
+  const terminal = new FakeTerminal()
+  const code = await runCommandLine(['import', ...words], terminal, { startServer: () => assert.fail('No server') })
+  const printed = terminal.output + terminal.errorText
+  for (const secret of [password, encodeURIComponent(password), 'wrong-secret'])
+    assert.ok(!printed.includes(secret), printed)
+  return { code, output: terminal.output, errors: terminal.errorText }
+}
+
+test('import copies strings, hashes and sets with their expiry, and counts the rest (slow)', needsRedis, async (t) => {
+  const { redis, url } = await startRedis(t)
+  await using server = await startSunwise(t)
+  const binary = Buffer.from([0, 255, 13, 10, 0xc3])
+  const many = Array.from({ length: 1500 }, (_, index) => `m${index}`)
+  await redis.mset(many.flatMap((key) => [key, `value of ${key}`]))
+  await redis.mset(binary, binary, 'empty', '', 'largest', 'x'.repeat(65_536))
+  await redis.hset('hash', 'name', 'Zoë', binary, binary, '__proto__', '')
+  await redis.hset('long hash', ...many.flatMap((field) => [field, field]))
+  await redis.sadd('set', ...many, binary)
+  const expiresAtMs = Date.now() + 3_600_000
+  for (const key of ['m0', 'hash', 'set']) await redis.pexpireat(key, expiresAtMs)
+  await Promise.all([redis.rpush('list', 'a'), redis.rpush('other list', 'a'), redis.zadd('scores', 1, 'a')])
+  await redis.mset('large', 'x'.repeat(65_537), 'k'.repeat(Limits.keyBytesMax + 1), 'v', '', 'v')
+  await redis.sadd('large set', ...many.map((member) => member.repeat(20)))
+  // Its bytes are within the limit, but not when they are encoded.
+  await redis.hset('large when stored', 'field', 'x'.repeat(65_530))
+  await redis.set('eternal', 'v', 'PX', 2 * Limits.ttlMsMax)
+
+  const { code, output, errors } = await runImport(url, '--endpoint', server.ready.http, '-o', 'json')
+  assert.equal(code, 1, errors)
+  const { stored, failed, skipped } = JSON.parse(output)
+  assert.deepEqual([stored, failed], [1506, 0])
+  const types = { 'type list': 2, 'type zset': 1 }
+  assert.deepEqual(skipped, { ...types, 'value too large': 3, 'key too long': 1, 'empty key': 1, 'expiry too late': 1 })
+  assert.match(errors, /skipped key "scores": type zset\n/)
+
+  const sunwise = clientOf(t, server.redisPort)
+  const contents = async (store: Redis) => ({
+    strings: await store.mgetBuffer(...many, binary, 'empty', 'largest'),
+    fields: await store.hmgetBuffer('hash', 'name', binary, '__proto__'),
+    long: await store.hgetall('long hash'),
+    members: (await store.smembersBuffer('set')).sort(Buffer.compare),
+    ttl: await store.pttl('m1'),
+  })
+  assert.deepEqual(await contents(sunwise), await contents(redis))
+  for (const key of ['m0', 'hash', 'set'])
+    assert.ok(Math.abs((await sunwise.pexpiretime(key)) - expiresAtMs) < 5000, key)
+  const again = await runImport(url, '--endpoint', server.ready.http)
+  assert.match(again.errors, /1,506 records stored, .*2 skipped \(type list\), .*3 skipped \(value too large\);/)
+})
+
+test('import writes into the bucket of the database, and reports failures of Redis (slow)', needsRedis, async (t) => {
+  const { redis, port, url } = await startRedis(t, '--databases', '20')
+  await using server = await startSunwise(t)
+  const run = (source: string, ...words: string[]) => runImport(source, '--endpoint', server.ready.http, ...words)
+  for (const database of [0, 3, 17]) await redis.multi().select(database).set('key', `of ${database}`).exec()
+  assert.equal((await run(`${url}/3`)).code, 0)
+  assert.equal((await run(`${url}/17`, '--bucket', 'default')).code, 0)
+  const read = async (bucket: string) => (await server.request('GET', `/v1/kv/${bucket}/key`)).body.toString()
+  assert.deepEqual([await read('db3'), await read('default')], ['of 3', 'of 17'])
+  assert.match((await server.request('GET', '/v1/buckets/db3')).body.toString(), /"consistency":"strong"/)
+  for (const [source, code, expected] of [
+    [`${url}/17`, 2, /choose a bucket with --bucket/],
+    [`${url}/25`, 1, /DB index is out of range/],
+    [`redis://:wrong-secret@127.0.0.1:${port}`, 1, /Cannot read from Redis at 127\.0\.0\.1:\d+: WRONGPASS/],
+    [`redis://127.0.0.1:${port}`, 1, /NOAUTH/],
+    [`redis://:wrong-secret@127.0.0.1:${await unusedPort()}`, 1, /ECONNREFUSED.*\(SOURCE_FAILED\)/],
+  ] as const) {
+    const result = await run(source)
+    assert.match(result.errors, expected)
+    assert.equal(result.code, code, source)
+  }
+  assert.equal((await server.request('GET', '/v1/kv/strong/key')).status, 404)
+})
+
+test('import reads all primaries of a Redis Cluster (slow)', needsRedis, async (t) => {
+  const busPorts = [await unusedPort(), await unusedPort()]
+  const nodes = await Promise.all(
+    busPorts.map((bus) => startRedis(t, '--cluster-enabled', 'yes', '--cluster-port', `${bus}`)),
+  )
+  for (const [index, { redis }] of nodes.entries())
+    await redis.call('CLUSTER', 'ADDSLOTSRANGE', 8192 * index, 8192 * index + 8191)
+  await nodes[0]!.redis.call('CLUSTER', 'MEET', '127.0.0.1', nodes[1]!.port, busPorts[1]!)
+  await using server = await startSunwise(t)
+  for (const { redis } of nodes)
+    await until('Redis has a cluster', async () => (await redis.cluster('INFO')).includes('state:ok'))
+  await Promise.all([nodes[0]!.redis.set('b', 'first'), nodes[1]!.redis.set('a', 'second')])
+  assert.match((await runImport(nodes[0]!.url, '--endpoint', server.ready.http)).errors, /^2 records stored;/)
+  assert.deepEqual(await clientOf(t, server.redisPort).mget('b', 'a'), ['first', 'second'])
+})
+
+test('import checks the certificate of rediss://, and takes REDISCLI_AUTH (slow)', needsRedis, async (t) => {
+  const { certificate, key, authority } = await createCertificate(temporaryDirectory(t), 'localhost')
+  const port = await unusedPort()
+  const tls = [
+    '--tls-port',
+    `${port}`,
+    '--tls-cert-file',
+    certificate,
+    '--tls-key-file',
+    key,
+    '--tls-auth-clients',
+    'no',
+  ]
+  await (await startRedis(t, ...tls)).redis.set('key', 'value')
+  await using server = await startSunwise(t)
+  const words = [`rediss://localhost:${port}`, '--endpoint', server.ready.http]
+  assert.match((await runImport(...words)).errors, /Cannot read from Redis .*certificate/)
+  const env = { NODE_EXTRA_CA_CERTS: authority, REDISCLI_AUTH: password }
+  await using trusting = new TestProcess([process.execPath, program, 'import', ...words], { env })
+  assert.match((await trusting.end()).stderr, /^1 records stored;/)
+})
+
+test('import refuses an invalid URL without showing it', async () => {
+  for (const url of ['redis://:wrong-secret@host:port', 'redis://:wrong-secret#@host', 'reds://:wrong-secret@host']) {
+    const { code, errors } = await runImport(url)
+    assert.equal(code, 2)
+    assert.match(errors, /write it as redis:\/\/\[USER:PASSWORD@\]HOST/)
+  }
+  assert.match((await runImport('redis://host', '--skip', '1')).errors, /--skip and --key-field are for files/)
+})
