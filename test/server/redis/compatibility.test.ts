@@ -1,6 +1,6 @@
 /**
  * Runs the cases of https://github.com/tair-opensource/compatibility-test-suite-for-redis. The
- * variable SUNWISE_REDIS_SUITE has the path of its list of cases.
+ * variable SUNWISE_TEST_REDIS_SUITE has the path of its list of cases.
  */
 import assert from 'node:assert/strict'
 import { existsSync, readFileSync } from 'node:fs'
@@ -26,8 +26,8 @@ type Case = {
 /** The cases of supported commands that fail, each with its reason. */
 const exceptions: Readonly<Record<string, string>> = {}
 
-const path = process.env['SUNWISE_REDIS_SUITE'] ?? ''
-const skip = !existsSync(path) && 'the cases are not available: SUNWISE_REDIS_SUITE names no file'
+const path = process.env['SUNWISE_TEST_REDIS_SUITE'] ?? ''
+const skip = !existsSync(path) && 'the cases are not available: SUNWISE_TEST_REDIS_SUITE names no file'
 
 /** Only cases of unsupported commands have arguments with escapes. */
 const argsOf = (line: string): string[] => line.match(/"[^"]*"|\S+/g)!.map((word) => word.replace(/^"(.*)"$/, '$1'))
