@@ -10,7 +10,7 @@ import { continuationBit, entryHeaderBytes, MessageReader } from './message-read
 export type SendQueueLimits = {
   readonly frameBytesMax: number
   readonly messageBytesMax: number
-  /** Maximum bytes of all queued messages. One oversized message may exceed this limit. */
+  /** Maximum bytes of all queued messages. One oversized message does not count toward it. */
   readonly queueBytesMax: number
 }
 
@@ -30,6 +30,9 @@ export class SendQueue {
   #openMessages = 0
   #underWay: Frame | undefined
   #spare: Uint8Array | undefined
+  /** Size of the last oversized message, and the bytes still to be written up to its end. */
+  #oversizedBytes = 0
+  #oversizedEnd = 0
   /** Bytes that are queued or being written. */
   bytes = 0
   /** Messages that are queued or being written. */
@@ -58,9 +61,16 @@ export class SendQueue {
     const pieces = Math.max(1, Math.ceil(message.length / pieceBytesMax))
     const bytes = message.length + pieces * entryHeaderBytes
     // An oversized message never fits, so accept it unless the queue is already over its limit.
-    if (this.bytes + (bytes > queueBytesMax ? 0 : bytes) > queueBytesMax) return false
+    // It must not lock out the messages behind it: a lost response costs its request a timeout.
+    const isOversized = bytes > queueBytesMax
+    const uncountedBytes = Math.min(this.#oversizedBytes, this.#oversizedEnd)
+    if ((isOversized ? this.bytes : this.bytes - uncountedBytes + bytes) > queueBytesMax) return false
     if (!this.#budget.tryReserve(bytes, this.bytes)) return false
     this.bytes += bytes
+    if (isOversized) {
+      this.#oversizedBytes = bytes
+      this.#oversizedEnd = this.bytes
+    }
     this.messages++
     let at = 0
     // Every piece but the last gets its own frame. The last one may share a frame with other
@@ -136,9 +146,11 @@ export class SendQueue {
   }
 
   #release({ end, messages }: Frame): void {
+    const bytes = end - frameHeaderBytes
     this.messages -= messages
-    this.bytes -= end - frameHeaderBytes
-    this.#budget.release(end - frameHeaderBytes)
+    this.bytes -= bytes
+    this.#oversizedEnd = Math.max(0, this.#oversizedEnd - bytes)
+    this.#budget.release(bytes)
   }
 
   #append(message: Uint8Array, start: number, end: number, continues: boolean): void {
