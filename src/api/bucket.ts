@@ -8,7 +8,7 @@ import { checkIdempotencyKey } from '../base/idempotency-key.ts'
 import { quote } from '../base/suggestion.ts'
 import { ownBytesOfKey } from '../base/to-bytes.ts'
 import { Limits } from '../config.ts'
-import { writeKinds } from '../server/write-kinds.ts'
+import { incrementOperand, writeKinds } from '../server/write-kinds.ts'
 import { safeSuffix } from '../versions/counter.ts'
 import { type BatchSource, LongBatch } from './batches.ts'
 import type { OperationLimit } from './operation-limit.ts'
@@ -22,12 +22,12 @@ import {
   optionsOfClear,
   optionsOfDelete,
   optionsOfGet,
+  optionsOfIncrement,
   optionsOfList,
   optionsOfPut,
   optionsOfTouch,
   optionsOfTransaction,
   optionsOfUpdate,
-  optionsWithOperand,
 } from './option-checks.ts'
 import {
   entryOf,
@@ -179,9 +179,12 @@ export class StoreBucket implements Bucket {
 
   increment(key: Key, by = 1, options: IncrementOptions = noOptions): Promise<Incremented> {
     try {
-      if (options !== noOptions) optionsWithOperand.get('increment')!.check(options)
+      if (options !== noOptions) optionsOfIncrement.check(options)
       this.#store.limit?.check(1)
-      return this.#tracked(1, this.#write('increment', key, operandOf(by), writeRequestOf(options), incrementedOf))
+      return this.#tracked(
+        1,
+        this.#write('increment', key, operandOf(by, options), writeRequestOf(options), incrementedOf),
+      )
     } catch (error) {
       return Promise.reject(error)
     }
@@ -425,7 +428,7 @@ function operationOf(operation: BatchOperation, isDelayed: boolean): Operation {
   const key = ownKeyOf(operation.key)
   if (operation.op === 'get') return new Operation('get', key, undefined, noOptions)
   if (operation.op !== 'put') {
-    const operand = operation.op === 'increment' ? operandOf(operation.by) : undefined
+    const operand = operation.op === 'increment' ? operandOf(operation.by, operation) : undefined
     return new Operation(operation.op, key, operand, writeRequestOf(operation))
   }
   const value = encodeValue(operation.value)
@@ -434,10 +437,17 @@ function operationOf(operation: BatchOperation, isDelayed: boolean): Operation {
 }
 
 /** Returns the operand of an increment whose total is a number. @throws BAD_REQUEST */
-function operandOf(by = 1): Uint8Array {
-  if (Number.isSafeInteger(by)) return Buffer.from(`${by}${safeSuffix}`, 'latin1')
-  const given = typeof by === 'number' ? by : `of type ${typeof by}`
-  throw new SunwiseError('BAD_REQUEST', `The amount of an increment is ${given}; expected a safe integer, such as 1`)
+function operandOf(by: number | undefined, { min, max }: IncrementOptions): Uint8Array {
+  checkInteger('amount', by)
+  checkInteger('min', min)
+  checkInteger('max', max)
+  return incrementOperand({ by: `${by ?? 1}${safeSuffix}`, min, max })
+}
+
+function checkInteger(name: string, value: number | undefined): void {
+  if (value === undefined || Number.isSafeInteger(value)) return
+  const given = typeof value === 'number' ? value : `of type ${typeof value}`
+  throw new SunwiseError('BAD_REQUEST', `The ${name} of an increment is ${given}; expected a safe integer, such as 1`)
 }
 
 const totalOf = ({ value }: WriteResponse): number => Number(String.fromCharCode(...value!))

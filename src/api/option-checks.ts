@@ -7,7 +7,7 @@ import { OptionValidator } from '../base/option-validator.ts'
 import { roundMs } from '../base/round-ms.ts'
 import { quote } from '../base/suggestion.ts'
 import { Limits } from '../config.ts'
-import { operands, writeKinds } from '../server/write-kinds.ts'
+import { writeKinds } from '../server/write-kinds.ts'
 import type {
   BatchOperation,
   BatchOptions,
@@ -16,6 +16,7 @@ import type {
   ClearOptions,
   DeleteOptions,
   GetOptions,
+  IncrementOptions,
   ListOptions,
   PutOptions,
   TouchOptions,
@@ -39,6 +40,10 @@ export const optionsOfUpdate = new OptionValidator<UpdateOptions>({ ...write, ..
 export const optionsOfBatch = new OptionValidator<BatchOptions>({ ...write, r: true }, elsewhere)
 export const optionsOfTouch = new OptionValidator<TouchOptions>(
   { ...call, ifMatch: true, idempotencyKey: true },
+  elsewhere,
+)
+export const optionsOfIncrement = new OptionValidator<IncrementOptions>(
+  { ...call, ifMatch: true, idempotencyKey: true, ttlMs: true, expiresAtMs: true, min: true, max: true },
   elsewhere,
 )
 export const optionsOfTransaction = new OptionValidator<TransactionOptions>(
@@ -73,13 +78,6 @@ export const propertiesOfBucket = new OptionValidator<BucketInfo>(
 const validatorOf = (fields: readonly string[]) =>
   new OptionValidator<object>(Object.fromEntries(fields.map((name) => [name, true])), elsewhere)
 const fieldsOfCheck = ['key', 'ifMatch', 'ifNoneMatch']
-/** The options of the calls that take an operand as an argument. */
-export const optionsWithOperand: ReadonlyMap<string, OptionValidator<object>> = new Map(
-  [...operands].map(([op, { field }]) => {
-    const others = writeKinds[op].fields.filter((name) => name !== field)
-    return [op, validatorOf([...Object.keys(call), 'ifMatch', 'idempotencyKey', ...others])]
-  }),
-)
 const checkValidator = validatorOf(fieldsOfCheck)
 const operationValidators: ReadonlyMap<string, OptionValidator<object>> = new Map([
   ['get', validatorOf(['op', 'key'])],

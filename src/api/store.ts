@@ -120,7 +120,13 @@ export type PutOptions = DeleteOptions &
 export type TouchOptions = CallOptions & Pick<Preconditions, 'ifMatch' | 'idempotencyKey'>
 
 /** The expiry applies only if the increment creates the key. Later increments keep it. */
-export type IncrementOptions = TouchOptions & Omit<ValueOptions, 'contentType'>
+export type IncrementOptions = TouchOptions &
+  Omit<ValueOptions, 'contentType'> & {
+    /** A safe integer. An increment that would lower the total below it fails with OUT_OF_BOUNDS. */
+    readonly min?: number
+    /** A safe integer. An increment that would raise the total above it fails with OUT_OF_BOUNDS. */
+    readonly max?: number
+  }
 
 export type UpdateOptions = GetOptions & WriteOptions & ValueOptions
 
@@ -343,7 +349,9 @@ export interface Bucket {
    * bucket.
    *
    * Any other value fails with NOT_AN_INTEGER, and a total beyond `Number.MAX_SAFE_INTEGER` in
-   * either direction with INTEGER_OVERFLOW. Neither changes the key.
+   * either direction with INTEGER_OVERFLOW. With `min` or `max`, an increment that would pass that
+   * bound fails with OUT_OF_BOUNDS. A total that is already outside the bounds may move towards
+   * them. A failed increment changes nothing, and does not create the key.
    */
   increment(key: Key, by?: number, options?: IncrementOptions): Promise<Incremented>
 

@@ -59,6 +59,7 @@ export const ErrorTable = {
   CONFLICT: row(409, 'The request conflicts with the current state', 'none', false, 4),
   NOT_AN_INTEGER: row(409, 'The value is not an integer; put one, or delete the key', 'none', false, 4),
   INTEGER_OVERFLOW: row(409, 'The total would not fit into 64 bits, or into a JavaScript number', 'none', false, 4),
+  OUT_OF_BOUNDS: row(409, 'The increment would take the total below its min or above its max', 'none', false, 4),
   PRECONDITION_FAILED: row(412, 'The precondition does not hold', 'none', false, 4),
   VALUE_TOO_LARGE: row(413, 'The value is larger than the limit', 'none', false, 2),
   REQUEST_TOO_LARGE: row(413, 'The request body is larger than the limit', 'none', false, 2),

@@ -274,6 +274,8 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     ),
   )
     .alias('increment')
+    .option('--min <integer>', 'fail instead of lowering the total below this')
+    .option('--max <integer>', 'fail instead of raising the total above this')
     .option('--ttl <duration>', 'time until the key expires, if this command creates it')
     .option('--if-match <etag>', 'change the key only if it has this etag')
     .option('--idempotency-key <text>', 'commands for this key with the same text count once')

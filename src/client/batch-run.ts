@@ -2,11 +2,11 @@
  * The operations of one batch and their results, over all attempts. If a node responds but fails
  * some operations for lack of replicas, only those are sent again.
  */
-import type { Committed, Operation, OperationResult, TransactionStep, WriteKind } from '../api/transport.ts'
+import type { Committed, Operation, OperationResult, TransactionStep } from '../api/transport.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { roundMs } from '../base/round-ms.ts'
 import { bytesOfKey } from '../base/to-bytes.ts'
-import { operands } from '../server/write-kinds.ts'
+import { decodeIncrement } from '../versions/counter.ts'
 import { type Call, type Remainder, unsure } from './call.ts'
 import { entryIn, errorOfProblem, errorOfStatus, isObject, parseJson } from './http-response.ts'
 import { keyMember, valueMember } from './key-bytes.ts'
@@ -125,8 +125,6 @@ export function ttlOf(ttlMs: number | undefined): string | undefined {
   return ttlMs === Number.POSITIVE_INFINITY ? 'none' : `${roundMs(ttlMs)}ms`
 }
 
-export const textOfOperand = (operand: Uint8Array): string => String.fromCharCode(...operand)
-
 function numberedRowOf({ operation, number }: Part): object {
   const row = rowOf(operation)
   if (number === undefined) return row
@@ -136,11 +134,10 @@ function numberedRowOf({ operation, number }: Part): object {
 
 /** Returns the JSON form of an operation. */
 export function rowOf({ op, key, value, write }: TransactionStep): object {
-  const field = operands.get(op as WriteKind)?.field
   return {
     op,
     ...keyMember(typeof key === 'string' && key.isWellFormed() ? key : bytesOfKey(key)),
-    ...(value === undefined ? {} : field === undefined ? valueMember(value) : { [field]: textOfOperand(value) }),
+    ...(value === undefined ? {} : op === 'increment' ? decodeIncrement(value) : valueMember(value)),
     ttl: ttlOf(write.ttlMs),
     expiresAtMs: write.expiresAtMs,
     contentType: write.contentType,

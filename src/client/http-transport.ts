@@ -19,7 +19,8 @@ import {
 import { SunwiseError } from '../base/errors.ts'
 import { plainETag } from '../base/etag.ts'
 import { writeKinds } from '../server/write-kinds.ts'
-import { BatchRun, committedIn, rowOf, textOfOperand, ttlOf } from './batch-run.ts'
+import { decodeIncrement } from '../versions/counter.ts'
+import { BatchRun, committedIn, rowOf, ttlOf } from './batch-run.ts'
 import type { CallHeaders } from './call.ts'
 import { bytesIn, entryIn, isObject, parseJson, stringIn } from './http-response.ts'
 import type { HttpSender } from './http-sender.ts'
@@ -93,13 +94,10 @@ export class HttpTransport implements Transport {
   ): Promise<Result> {
     const bytes = bytesOfKey(key)
     const { contentType } = request
-    const { method, needsValue, operand } = writeKinds[op]
-    const body = operand === undefined ? value : undefined
+    const { method, needsValue } = writeKinds[op]
+    const body = op === 'put' ? value : undefined
     const bodyHeaders = contentType === undefined ? bytesHeaders : { 'content-type': contentType }
-    const path = this.#pathOf(
-      key,
-      operand === undefined ? queryOf(request) : `${queryOf(request)}&${op}=${textOfOperand(value!)}`,
-    )
+    const path = this.#pathOf(key, op === 'increment' ? queryOf(request) + queryOfIncrement(value!) : queryOf(request))
     const headers = headersOf(request, body === undefined ? noHeaders : bodyHeaders)
     const { writeNumbers } = this.#sender
     const number = writeNumbers.open(bytes)
@@ -231,6 +229,11 @@ function queryOf(request: ReadRequest & WriteRequest, start = 'receipt=1'): stri
     parameter('ttl', ttlOf(request.ttlMs)) +
     parameter('expiresAtMs', request.expiresAtMs)
   )
+}
+
+function queryOfIncrement(operand: Uint8Array): string {
+  const { by, min, max } = decodeIncrement(operand)
+  return `&increment=${by}${parameter('min', min)}${parameter('max', max)}`
 }
 
 const base64Of = (key: Uint8Array | undefined): string | undefined => key && Buffer.from(key).toString('base64url')

@@ -2,16 +2,29 @@
  * The arithmetic of `increment`. A counter is the decimal text of a signed 64-bit integer, without a
  * plus sign, leading zeros or spaces, as in Redis. That is also its JSON.
  *
- * The operand is the amount in the same form. With the suffix `,safe` the total must also be exact
- * as a JavaScript number. A caller that returns numbers could not report a larger one.
+ * The operand of an increment is ASCII text, whose numbers have the same form:
+ *
+ *     AMOUNT[,safe]           such as "5" or "5,safe"
+ *     AMOUNT[,safe]:MIN:MAX   such as "-1:0:". An empty bound sets no limit
+ *
+ * With `,safe` the total must also be exact as a JavaScript number. A caller that returns numbers
+ * could not report a larger one.
  */
 import type { ErrorCode } from '../base/errors.ts'
 
 export const safeSuffix = ',safe'
 
+/** The parts of an operand, as text. */
+export type IncrementFields = {
+  /** The amount, with or without `safeSuffix`. */
+  readonly by: string
+  readonly min: string | undefined
+  readonly max: string | undefined
+}
+
 const integerText = /^(?:0|-?[1-9]\d{0,18})$/
 /** Size of the longest operand. */
-const bytesMax = 20 + safeSuffix.length
+const bytesMax = 3 * 20 + safeSuffix.length + 2
 const safeMax = BigInt(Number.MAX_SAFE_INTEGER)
 
 export const isInRange = (integer: bigint): boolean => BigInt.asIntN(64, integer) === integer
@@ -22,9 +35,26 @@ export function parseCounter(text: string): bigint | undefined {
   return integer !== undefined && isInRange(integer) ? integer : undefined
 }
 
-/** Returns the amount of an operand, or undefined if it is malformed. */
-export function amountOf(operand: string): bigint | undefined {
-  return parseCounter(operand.endsWith(safeSuffix) ? operand.slice(0, -safeSuffix.length) : operand)
+/** Returns the number in the field `by`, or undefined if it is malformed. */
+export function amountOf(by: string): bigint | undefined {
+  return parseCounter(by.endsWith(safeSuffix) ? by.slice(0, -safeSuffix.length) : by)
+}
+
+/** Returns the operand of an increment. It does not check the fields. */
+export function encodeIncrement({ by, min, max }: IncrementFields): Uint8Array {
+  return bytesOf(min === undefined && max === undefined ? by : `${by}:${min ?? ''}:${max ?? ''}`)
+}
+
+/** Splits the operand of an increment. It does not check the fields. */
+export function decodeIncrement(operand: Uint8Array): IncrementFields {
+  const [by = '', min, max] = textOf(operand).split(':')
+  return { by, min: min || undefined, max: max || undefined }
+}
+
+function bytesOf(text: string): Uint8Array {
+  const bytes = new Uint8Array(text.length)
+  for (let index = 0; index < text.length; index++) bytes[index] = text.charCodeAt(index)
+  return bytes
 }
 
 function textOf(bytes: Uint8Array): string {
@@ -38,18 +68,23 @@ export function counterOf(value: Uint8Array | undefined): bigint | undefined {
   return value === undefined ? 0n : parseCounter(textOf(value))
 }
 
-/** Returns the value of a counter after an increment. */
+/**
+ * Returns the value of a counter after an increment. `min` limits only a negative amount, and `max`
+ * only a positive one. So a counter that is already outside its bounds can move back towards them.
+ */
 export function incremented(value: Uint8Array | undefined, operand: Uint8Array): Uint8Array | ErrorCode {
-  const operandText = textOf(operand)
-  const amount = amountOf(operandText)
+  const { by, min, max } = decodeIncrement(operand)
+  const amount = amountOf(by)
   if (amount === undefined) return 'BAD_REQUEST'
   const before = counterOf(value)
   if (before === undefined) return 'NOT_AN_INTEGER'
   const total = before + amount
-  const fits = operandText.endsWith(safeSuffix) ? total >= -safeMax && total <= safeMax : isInRange(total)
-  if (!fits) return 'INTEGER_OVERFLOW'
-  const text = String(total)
-  const bytes = new Uint8Array(text.length)
-  for (let index = 0; index < text.length; index++) bytes[index] = text.charCodeAt(index)
-  return bytes
+  const boundText = amount < 0n ? min : amount > 0n ? max : undefined
+  if (boundText !== undefined) {
+    const bound = parseCounter(boundText)
+    if (bound === undefined) return 'BAD_REQUEST'
+    if (amount < 0n ? total < bound : total > bound) return 'OUT_OF_BOUNDS'
+  }
+  const fits = by.endsWith(safeSuffix) ? total >= -safeMax && total <= safeMax : isInRange(total)
+  return fits ? bytesOf(String(total)) : 'INTEGER_OVERFLOW'
 }

@@ -31,7 +31,7 @@ import {
 
 export type Mutation = {
   readonly kind: MutationKind
-  /** The value of a put, or the amount of an increment. Empty if the kind has none. */
+  /** The value of a put, or the operand of an increment (counter.ts). Empty if the kind has none. */
   readonly operand: Uint8Array
   /** Empty: application/octet-stream. */
   readonly contentType: string

@@ -73,6 +73,18 @@ test('HTTP touches and increments a strong key with POST, on both paths', async 
     for (const query of ['', 'increment=', 'increment=1.5', 'increment=9223372036854775808', 'ttl=1h&w=one']) {
       assert.equal(problemOf(await post(query)).code, 'BAD_REQUEST', query)
     }
+    for (const query of [
+      'min=0',
+      'ttl=1h&max=0',
+      'increment=1&min=',
+      'increment=1&max=1,safe',
+      'increment=1&min=2&max=1',
+    ]) {
+      assert.equal(problemOf(await post(query)).code, 'BAD_REQUEST', query)
+    }
+    for (const query of ['increment=1&max=9223372036854775806', 'min=9223372036854775806&increment=-1']) {
+      assert.equal(problemOf(await post(query)).code, 'OUT_OF_BOUNDS', query)
+    }
     assert.match(problemOf(await post('ttl=1h', 'value')).detail, /use PUT/)
     assert.equal(String((await post('increment=1')).body), '9223372036854775807')
     const touched = await post('ttl=none')
@@ -112,11 +124,15 @@ test('The commands incr, touch and transaction work in a strong bucket', async (
   const outputOf = async (line: string, input = '') => (await succeed(line, input, environment)).output
   assert.equal((await sunwise('touch {cli}n --ttl 1h', '', environment)).code, 3)
   assert.deepEqual([await outputOf('incr {cli}n'), await outputOf('incr {cli}n -3')], ['1\n', '-2\n'])
+  for (const line of ['incr {cli}n -2 --min -3', 'incr {cli}n 3 --max 0']) {
+    const refused = await sunwise(line, '', environment)
+    assert.deepEqual([refused.code, /below its min or above its max/.test(refused.errors)], [4, true])
+  }
   const { etag, expiresAtMs } = JSON.parse(await outputOf('touch {cli}n --ttl 1h -o json'))
   assert.ok(expiresAtMs > Date.now())
   const input = JSON.stringify([
     { op: 'check', key: '{cli}n', ifMatch: etag },
-    { op: 'increment', key: '{cli}n', by: 7 },
+    { op: 'increment', key: '{cli}n', by: 7, max: 5 },
     { op: 'put', key: '{cli}text', value: 'text', ttl: '1h' },
     { op: 'get', key: '{cli}text' },
   ])

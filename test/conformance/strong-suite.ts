@@ -148,6 +148,54 @@ export function strongSuite(name: string, open: () => Promise<Store>): void {
     assert.equal((await strong.increment('no counter', -2)).total, Number.MAX_SAFE_INTEGER)
   })
 
+  strongTest('increment() never passes min or max, and changes nothing when it would', async (strong) => {
+    const bounds = { min: 0, max: 10 }
+    await rejectsWith(strong.increment('bounded', -1, bounds), 'OUT_OF_BOUNDS', 'none', /below its min/)
+    assert.equal(await strong.has('bounded'), false)
+    const full = await strong.increment('bounded', 10, bounds)
+    await rejectsWith(strong.increment('bounded', 1, bounds), 'OUT_OF_BOUNDS', 'none')
+    await rejectsWith(strong.increment('bounded', -11, bounds), 'OUT_OF_BOUNDS', 'none')
+    await rejectsWith(strong.increment('bounded', Number.MAX_SAFE_INTEGER, bounds), 'OUT_OF_BOUNDS', 'none')
+    for (const bad of [
+      { min: 0.5 },
+      { max: Number.NaN },
+      { min: untyped('0') },
+      { min: untyped(null) },
+      { min: 1, max: 0 },
+    ]) {
+      await rejectsWith(strong.increment('bounded', -1, bad), 'BAD_REQUEST', 'none', /The m(in|ax) of an increment/)
+    }
+    assert.equal((await strong.get('bounded'))!.etag, full.etag)
+    const sales = await Promise.allSettled(Array.from({ length: 30 }, () => strong.increment('bounded', -1, bounds)))
+    const failures = sales.flatMap((sale) => (sale.status === 'rejected' ? [sale.reason.code] : []))
+    assert.deepEqual(failures, Array(20).fill('OUT_OF_BOUNDS'))
+    assert.equal((await strong.get('bounded'))!.json(), 0)
+  })
+
+  strongTest('increment() lets a total that is outside its bounds move only towards them', async (strong) => {
+    const bounds = { min: 0, max: 10 }
+    for (const sign of [1, -1]) {
+      await strong.put('outside', 20 * sign)
+      await rejectsWith(strong.increment('outside', sign, bounds), 'OUT_OF_BOUNDS')
+      await rejectsWith(strong.increment('outside', -40 * sign, bounds), 'OUT_OF_BOUNDS')
+      assert.equal((await strong.increment('outside', 0, bounds)).total, 20 * sign)
+      assert.equal((await strong.increment('outside', -sign, bounds)).total, 19 * sign)
+    }
+  })
+
+  strongTest('the bounds of an increment hold in batches and transactions', async (strong) => {
+    const take = { op: 'increment', key: '{b}stock', by: -2, min: 0 } as const
+    const results = await strong.batch([{ ...take, by: 5, max: 5 }, { ...take, by: 1, max: 5 }, take])
+    assert.deepEqual(
+      results.map(({ total, error }) => total ?? error!.code),
+      [5, 'OUT_OF_BOUNDS', 3],
+    )
+    const order = (id: number) => strong.transaction([], [{ op: 'put', key: `{b}order:${id}`, value: 2 }, take])
+    assert.equal((await order(1))[1]!.total, 1)
+    await rejectsWith(order(2), 'OUT_OF_BOUNDS', 'none', /operation 1, on the key .\{b\}stock/)
+    assert.deepEqual([await strong.has('{b}order:2'), (await strong.get('{b}stock'))!.json()], [false, 1])
+  })
+
   strongTest('concurrent increments and updates all count', async (strong) => {
     const results = await Promise.all([
       ...Array.from({ length: 100 }, async () => (await strong.increment('busy')).total),

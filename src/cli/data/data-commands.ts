@@ -12,7 +12,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import { checkIdempotencyKey } from '../../base/idempotency-key.ts'
 import { keyMember, textOfBytes, valueMember } from '../../client/key-bytes.ts'
 import { Limits } from '../../config.ts'
-import { operandOf } from '../../server/write-kinds.ts'
+import { incrementOperand } from '../../server/write-kinds.ts'
 import {
   type CommandContext,
   clientOf,
@@ -215,7 +215,7 @@ export async function touchCommand(context: CommandContext, argument: string): P
 export async function incrementCommand(context: CommandContext, argument: string, by?: string): Promise<void> {
   const key = keyOf(context, argument)
   const request = { ...writeRequestOf(context), ttlMs: durationOption(context, 'ttl', '--ttl') }
-  const operand = operandOf('increment', by)
+  const operand = incrementOperand({ by, min: textOption(context, 'min'), max: textOption(context, 'max') })
   await using client = clientOf(context)
   const written = await client.transport().write('increment', key, operand, request, unchanged)
   if (context.output === 'text') await print(context.terminal.stdout, `${textOfBytes(written.value!)}\n`)

@@ -16,7 +16,7 @@ import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import { checkIdempotencyKey } from '../../base/idempotency-key.ts'
 import { quote, suggest } from '../../base/suggestion.ts'
 import type { BatchOperation, TransactionOperation, WriteOptions } from '../../replication/requests.ts'
-import { operandOf, operands, writeKindNames, writeKinds } from '../write-kinds.ts'
+import { incrementOperand, writeKindNames, writeKinds } from '../write-kinds.ts'
 import { decodeBase64, decodeBase64Url } from './base64.ts'
 import { checkNumbering, isWriteId, parseTtlMs, writeIdRule } from './query.ts'
 import { checkContentType, parseContext } from './request-fields.ts'
@@ -173,8 +173,5 @@ function operationOf(
     refuse('A check needs exactly one of ifMatch and ifNoneMatch')
   }
   if (op === 'check') return { op, key, options }
-  const operand = operands.get(op)
-  return operand === undefined
-    ? { op, key, options }
-    : { op, key, value: operandOf(op, object[operand.field]), options }
+  return op === 'increment' ? { op, key, value: incrementOperand(object), options } : { op, key, options }
 }

@@ -13,7 +13,7 @@ import { checkQuorum } from '../../replication/quorum.ts'
 import type { BatchOperation, BatchResult, TransactionOperation } from '../../replication/requests.ts'
 import type { Caller } from '../auth/caller.ts'
 import { Operation } from '../client-counters.ts'
-import { operands, writeKinds } from '../write-kinds.ts'
+import { incrementDescriptions, writeKinds } from '../write-kinds.ts'
 import { authorize, forbidden, withCaller } from './access.ts'
 import { batchOperationOf, operationNames } from './batch-operation.ts'
 import type { Front } from './front.ts'
@@ -152,7 +152,10 @@ export const operationFields = {
   ifMatch: { oneOf: [text, { type: 'array', items: text }] },
   ifNoneMatch: { const: '*' },
   ...Object.fromEntries(
-    [...operands.values()].map(({ field, rule }) => [field, { oneOf: [{ type: 'integer' }, text], description: rule }]),
+    Object.entries(incrementDescriptions).map(([field, description]) => [
+      field,
+      { oneOf: [{ type: 'integer' }, text], description },
+    ]),
   ),
 }
 const operationSchema = named(

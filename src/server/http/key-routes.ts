@@ -11,7 +11,7 @@ import { checkQuorum } from '../../replication/quorum.ts'
 import type { Bucket, ReadOptions, ReadResponse, WriteOptions, WriteResponse } from '../../replication/requests.ts'
 import type { WriteKind } from '../../versions/mutation.ts'
 import { Operation } from '../client-counters.ts'
-import { operands, writeKinds } from '../write-kinds.ts'
+import { incrementOperand, writeKinds } from '../write-kinds.ts'
 import { forbidden, refuse } from './access.ts'
 import { freeBuffer } from './byte-accumulator.ts'
 import type { Front } from './front.ts'
@@ -112,6 +112,8 @@ export type KeyOperation = {
   readonly key: Uint8Array
   readonly query: Readonly<Query>
   readonly options: ReadOptions & WriteOptions
+  /** Only for an increment. */
+  readonly operand: Uint8Array | undefined
   /** Maximum size of the value. */
   readonly valueBytesMax: number
 }
@@ -134,6 +136,7 @@ export function parseKeyOperation(request: HttpRequest): KeyOperation {
   const query = parseQuery(target, questionMark, keyParameters[route])
   const op = route === 'post' ? kindOfPost(request, query) : route
   request.operation = Operation[op]
+  const operand = op === 'increment' ? incrementOperand(query) : undefined
   const bucket = findBucket(front, target.slice(keyPathStart.length, slash))
   if (safe) checkQuorum('r', query.r, bucket)
   else checkQuorum('w', query.w, bucket)
@@ -142,7 +145,7 @@ export function parseKeyOperation(request: HttpRequest): KeyOperation {
   const key = query.key64 ? keyDecoder.decode64(target, slash + 1, end) : keyDecoder.decode(target, slash + 1, end)
   const valueBytesMax = Math.min(front.limits.valueBytesMax, bucket.valueBytesMax)
   // The coordinator may keep the key of a put.
-  return { op, bucket, key: isPut ? Buffer.from(key) : key, query, options, valueBytesMax }
+  return { op, bucket, key: isPut ? Buffer.from(key) : key, query, options, operand, valueBytesMax }
 }
 
 /** Returns the write that the query of a POST asks for. */
@@ -150,10 +153,15 @@ function kindOfPost({ fields }: HttpRequest, query: Readonly<Query>): WriteKind 
   if ((fields.contentLength ?? '0') !== '0' || fields.transferEncoding !== undefined) {
     throw new SunwiseError('BAD_REQUEST', 'A POST to a key takes no body; use PUT to write a value')
   }
-  if (query.op !== undefined) return query.op
+  if (query.by !== undefined) return 'increment'
+  if ((query.min ?? query.max) !== undefined) {
+    throw new SunwiseError('BAD_REQUEST', 'The parameters min and max limit an increment; add the parameter increment')
+  }
   if ((query.ttlMs ?? query.expiresAtMs) !== undefined) return 'touch'
-  const names = ['ttl', ...operands.keys()].join(' or ')
-  throw new SunwiseError('BAD_REQUEST', `A POST to a key needs the parameter ${names}; use PUT to write a value`)
+  throw new SunwiseError(
+    'BAD_REQUEST',
+    'A POST to a key needs the parameter ttl or increment; use PUT to write a value',
+  )
 }
 
 /** Checks the fields that describe the body of a put, and returns its content type. */
@@ -182,7 +190,7 @@ export function runKeyOperation(request: HttpRequest, operation: KeyOperation, v
   }
   try {
     if (op === 'get') coordinator.get(bucket, key, options, done)
-    else coordinator.mutate(bucket, { op, key, value: value ?? operation.query.operand, options }, done)
+    else coordinator.mutate(bucket, { op, key, value: value ?? operation.operand, options }, done)
   } catch (thrown) {
     request.crash(thrown)
   }

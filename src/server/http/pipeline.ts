@@ -11,7 +11,6 @@
  */
 import { Limits } from '../../config.ts'
 import type { ScheduledConnection } from '../scheduler.ts'
-import { writeKinds } from '../write-kinds.ts'
 import type { Front } from './front.ts'
 import { HttpRequest, type RequestConnection, smallResponseBytesMax, waitMsMin } from './http-request.ts'
 import { type KeyOperation, runIfStillAllowed, runKeyOperation } from './key-routes.ts'
@@ -106,9 +105,11 @@ function keyHashOf({ bucket, key }: KeyOperation): number {
 const responseBytesOf = ({ responseHead, responseBody }: FastRequest): number =>
   responseHead.length + (responseBody?.length ?? 0)
 
-function sharedKindOf({ op, options }: KeyOperation): KeyOperation['op'] | undefined {
+/** Returns the kind of an operation if several of that kind may run on one key in any order. */
+function sharedKindOf({ op, options, query }: KeyOperation): KeyOperation['op'] | undefined {
   if (op === 'get') return op
-  return writeKinds[op].isCommutative && (options.ifMatch ?? options.ifNoneMatch) === undefined ? op : undefined
+  const condition = options.ifMatch ?? options.ifNoneMatch ?? query.min ?? query.max
+  return op === 'increment' && condition === undefined ? op : undefined
 }
 
 const conflict = (a: FastRequest, b: FastRequest): boolean =>

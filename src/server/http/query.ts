@@ -12,8 +12,8 @@ import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import { quote, suggest } from '../../base/suggestion.ts'
 import { type Durability, Limits } from '../../config.ts'
 import type { QuorumLevel } from '../../replication/requests.ts'
-import type { WriteKind } from '../../versions/mutation.ts'
-import { operandOf, operands } from '../write-kinds.ts'
+import type { IncrementFields } from '../../versions/counter.ts'
+import { incrementDescriptions } from '../write-kinds.ts'
 import { decodeBase64Url } from './base64.ts'
 import { base64url, duration, quorum, type Schema, ttl, writeId } from './schemas.ts'
 import { decodePercent } from './target.ts'
@@ -21,12 +21,11 @@ import { decodePercent } from './target.ts'
 /** The parameters whose values are keys, or parts of keys. */
 type KeyName = 'prefix' | 'gt' | 'gte' | 'lt' | 'lte'
 
-/** The kinds of writes that a parameter of their name selects. */
-type OperandName = Exclude<WriteKind, 'put' | 'delete' | 'touch'>
-
 /** Every query parameter of the API. */
 export type QueryName =
-  | OperandName
+  | 'increment'
+  | 'min'
+  | 'max'
   | 'r'
   | 'w'
   | 'ttl'
@@ -80,9 +79,10 @@ export type Query = {
   openFrom: number | undefined
   issuedAtMs: number | undefined
   isRepeat: boolean
-  /** The write that a parameter selected, and its operand. */
-  op: WriteKind | undefined
-  operand: Uint8Array | undefined
+  /** The parameters `increment`, `min` and `max`, not yet checked. */
+  by: string | undefined
+  min: string | undefined
+  max: string | undefined
 }
 
 function emptyQuery(): Query {
@@ -113,8 +113,9 @@ function emptyQuery(): Query {
     openFrom: undefined,
     issuedAtMs: undefined,
     isRepeat: false,
-    op: undefined,
-    operand: undefined,
+    by: undefined,
+    min: undefined,
+    max: undefined,
   }
 }
 
@@ -244,22 +245,21 @@ function parametersOfKey<Name extends KeyName>(
 
 const boundRule = 'this percent-encoded key. It needs a prefix with a whole {tag}'
 
-const operandParameters = Object.fromEntries(
-  [...operands].map(([op, { rule }]): [string, Parameter] => [
-    op,
-    {
-      schema: { type: 'string', description: `Selects the operation ${op}. The operand is ${rule}` },
-      assign(query, text) {
-        query.op = op
-        query.operand = operandOf(op, text)
-      },
+/** Declares a part of an increment. key-routes.ts checks the parts together. */
+function parameterOfIncrement(field: keyof IncrementFields): Parameter {
+  return {
+    schema: { type: 'string', description: incrementDescriptions[field] },
+    assign(query, text) {
+      query[field] = text
     },
-  ]),
-) as Record<OperandName, Parameter>
+  }
+}
 
 /** The declaration of every parameter, for both paths. */
 export const queryParameters: Readonly<Record<QueryName, Parameter>> = {
-  ...operandParameters,
+  increment: parameterOfIncrement('by'),
+  min: parameterOfIncrement('min'),
+  max: parameterOfIncrement('max'),
   r: {
     schema: { ...quorum, description: 'Replicas that must respond to a read' },
     assign(query, text, name) {
@@ -457,7 +457,7 @@ export const keyParameters = {
   get: ['r', 'timeout', 'siblings', 'values', 'key64', 'receipt'],
   put: [...ofEveryWrite, 'w', 'sloppy', 'durability', 'ttl', 'expiresAtMs'],
   delete: [...ofEveryWrite, 'w', 'sloppy', 'durability'],
-  post: [...ofEveryWrite, 'ttl', 'expiresAtMs', ...([...operands.keys()] as OperandName[])],
+  post: [...ofEveryWrite, 'ttl', 'expiresAtMs', 'increment', 'min', 'max'],
 } as const satisfies Readonly<Record<string, readonly QueryName[]>>
 
 /** The parameters that select the keys of a list. */
