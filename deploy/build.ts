@@ -58,7 +58,8 @@ const builds = [...programGroups, ...(isProgramOnly ? [] : libraryGroups)].map((
     splitting: true,
     format: 'esm',
     platform: 'node',
-    target: 'node22',
+    // An unsupported Node must be able to parse the entry points, to reach src/host/node-version.ts.
+    target: 'node18',
     packages: 'external',
     // The switches of deliberate bugs (src/base/planted-bug.ts).
     dropLabels: ['BUG'],

@@ -5,6 +5,7 @@
  *
  *   node --test --test-update-snapshots test/declared-formats.test.ts
  */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { noId } from '../src/base/hex-id.ts'
@@ -24,6 +25,7 @@ import { runsCodec } from '../src/replication/repair/run-history.ts'
 import { transfersCodec } from '../src/replication/repair/transfers.ts'
 import { created, goldenTopology } from './cluster/topology/topology-fixture.ts'
 import { fuzz } from './fuzz/fuzzing.ts'
+import { toHex } from './support/bytes.ts'
 
 type Format<Value> = { encode(value: Value): Uint8Array; decode(bytes: Uint8Array): unknown }
 
@@ -36,7 +38,7 @@ function format<Value>(
 ): void {
   const inputs = valid.map((value) => codec.encode(value))
   test(`Format of ${name}: the encoding is fixed, and malformed bytes are refused`, (t) => {
-    t.assert.snapshot(inputs.map((bytes) => bytes.toHex()))
+    t.assert.snapshot(inputs.map((bytes) => toHex(bytes)))
     for (const [index, bytes] of inputs.entries()) {
       assert.deepEqual(codec.decode(bytes), valid[index])
       for (let end = 0; end < bytes.length; end++) assert.equal(codec.decode(bytes.subarray(0, end)), undefined)
@@ -62,8 +64,8 @@ const clusterId = 'c1c2c3c4c5c6c7c8'
 test('Format of topologies: the encodings of a topology and a delta, and the digest, are fixed', (t) => {
   const [before, after] = [created(2), goldenTopology()]
   t.assert.snapshot({
-    whole: encodeTopology(after).toHex(),
-    delta: encodeDelta(before, digestOf(before), after, digestOf(after)).toHex(),
+    whole: toHex(encodeTopology(after)),
+    delta: toHex(encodeDelta(before, digestOf(before), after, digestOf(after))),
     digest: digestOf(after),
   })
 })

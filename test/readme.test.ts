@@ -284,7 +284,6 @@ test('Every command, script, flag, variable and metric that the pages name exist
     '--now',
     '--wait',
     '--experimental-vm-modules',
-    '--experimental-strip-types',
     '--require',
     '--import',
     '--loader',

@@ -1,16 +1,29 @@
-/** Checks the version of Node. This file must load in an old Node too. */
+/** The versions of Node that Sunwise runs on. This file must load in an old Node too. */
 
-/** Must match `engines` in package.json. */
-export const nodeVersionMin = '22.15'
+/**
+ * `engines.node` of package.json. 24.14.1 and 25.8.2 are the security releases of 24 March 2026.
+ * Before them, a client can stall a thread with strings whose hashes collide (CVE-2026-21717).
+ * Source: https://nodejs.org/en/blog/vulnerability/march-2026-security-releases
+ */
+export const nodeRange = '^24.14.1 || >=25.8.2'
 
-/** `version` is a text such as `v22.15.0`, with or without the `v`. */
-export function isNodeTooOld(version: string): boolean {
-  const [major, minor] = version.replace(/^v/, '').split('.').map(Number) as [number, number]
-  const [majorMin, minorMin] = nodeVersionMin.split('.').map(Number) as [number, number]
-  return major < majorMin || (major === majorMin && minor < minorMin)
+/** Returns whether a version such as `24.14.1` is in `nodeRange`. */
+export function isSupportedNode(version: string): boolean {
+  const numbersOf = (text: string): number[] => text.match(/\d+/g)!.slice(0, 3).map(Number)
+  return nodeRange.split(' || ').some((part) => {
+    const oldest = numbersOf(part)
+    const [major, minor, patch] = numbersOf(version).map((number, index) => number - oldest[index]!)
+    return major === 0 ? (minor || patch)! >= 0 : major! > 0 && part.startsWith('>=')
+  })
 }
 
-/** The message for the user. Undefined if Node is new enough. */
-export const nodeProblem: string | undefined = isNodeTooOld(process.versions.node)
-  ? `Sunwise needs Node ${nodeVersionMin} or later; this is ${process.versions.node}`
-  : undefined
+const { node, bun, deno } = process.versions
+
+/**
+ * The error message if this Node is not supported. Bun and Deno report a version of Node too, but
+ * it says nothing about their own security fixes.
+ */
+export const nodeProblem: string | undefined =
+  bun || deno || isSupportedNode(node)
+    ? undefined
+    : `Sunwise does not run on Node ${node}. Install a version in the range ${nodeRange}`

@@ -1,7 +1,8 @@
 /**
- * Throws if Node is too old. Entry points of the library import this file first, before any code
- * that needs a newer Node.
+ * Throws BAD_CONFIG if this Node is not supported. Entry points of the library import this file
+ * first, before any code that needs a newer Node.
  */
+import { SunwiseError } from '../base/errors.ts'
 import { nodeProblem } from './node-version.ts'
 
-if (nodeProblem !== undefined) throw new Error(nodeProblem)
+if (nodeProblem !== undefined) throw new SunwiseError('BAD_CONFIG', nodeProblem)

@@ -2,8 +2,7 @@
 import { compileCacheDirectory } from './compile-cache.ts'
 
 /** Flags of Node that the store's threads need to load their code, to connect, or to be profiled. */
-const inheritedFlag =
-  /^--(experimental-strip-types|preserve-symlinks|no-warnings|disable-warning|dns-result-order|(cpu|heap)-prof.*)$/
+const inheritedFlag = /^--(preserve-symlinks|no-warnings|disable-warning|dns-result-order|(cpu|heap)-prof.*)$/
 const preloadFlag = /^(-r|--require|--import|--loader|--experimental-loader)$/
 /** With Yarn's Plug'n'Play, these preloads are the only way to find a dependency. */
 const yarnPreload = /\.pnp\.(cjs|loader\.mjs)$/

@@ -1,10 +1,12 @@
 /** Tests that the codec has one encoding for each value, and refuses all else without harm. */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Decoder, ExtData, encode } from '@msgpack/msgpack'
 import * as v from 'valibot'
 import { Codec, depthMax, fieldsMax, messageBytesMax, valuesMax } from '../../src/base/codec.ts'
 import { bytes, flag, hexId, integer, list, maybe, problemOf, text, uint } from '../../src/base/shape.ts'
+import { fromHex, toHex } from '../support/bytes.ts'
 
 const fields = { count: integer(1, 300), name: text(1, 4), ids: list(hexId, 2), data: maybe(bytes(0, 3)), isOn: flag }
 const codec = new Codec(7, v.object(fields))
@@ -24,7 +26,7 @@ test('Codec: the encoding is a version and a MessagePack map with sorted keys', 
     `a4 ${hex('isOn')} c3`,
     `a4 ${hex('name')} a3 6ec3a9`,
   ]
-  assert.equal(codec.encode(value).toHex(), expected.join('').replaceAll(' ', ''))
+  assert.equal(toHex(codec.encode(value)), expected.join('').replaceAll(' ', ''))
   assert.deepEqual(codec.decode(packed(value)), value)
 })
 
@@ -92,7 +94,7 @@ test('Codec: values of another shape are refused', () => {
 
 test('Codec: other encodings of a valid value are refused', () => {
   const pair = new Codec(7, v.object({ a: uint, b: uint }))
-  const decode = (hex: string): unknown => pair.decode(Uint8Array.fromHex(hex.replaceAll(' ', '')))
+  const decode = (hex: string): unknown => pair.decode(fromHex(hex.replaceAll(' ', '')))
   assert.deepEqual(decode('07 82 a161 01 a162 02'), { a: 1, b: 2 })
   const wrong = {
     'another version': '08 82 a161 01 a162 02',
@@ -111,7 +113,7 @@ test('Codec: other encodings of a valid value are refused', () => {
 
 test('Codec: huge lengths and deep nesting are refused before the library allocates for them', (t) => {
   const any = new Codec(7, v.unknown())
-  const repeated = (hex: string, count: number): Uint8Array => Uint8Array.fromHex(hex.repeat(count))
+  const repeated = (hex: string, count: number): Uint8Array => fromHex(hex.repeat(count))
   const nested = (depth: number): Uint8Array => framed([...repeated('91', depth), 0])
   const zeros = (count: number): Uint8Array => packed(Array(count).fill(0))
   const decodes = t.mock.method(Decoder.prototype, 'decode')

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SipHash } from '../../src/base/siphash.ts'
+import { toHex } from '../support/bytes.ts'
 import { fc } from '../support/property.ts'
 
 const key = Uint8Array.from({ length: 16 }, (_, index) => index)
@@ -33,7 +34,7 @@ function littleEndianHex(hash: SipHash): string {
   const bytes = new Uint8Array(8)
   new DataView(bytes.buffer).setUint32(0, hash.low, true)
   new DataView(bytes.buffer).setUint32(4, hash.high, true)
-  return bytes.toHex()
+  return toHex(bytes)
 }
 
 function codeOf(hash: SipHash, bytes: Uint8Array): string {

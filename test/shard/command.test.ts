@@ -25,15 +25,15 @@ import { digestOfDot } from '../../src/versions/version-set.ts'
 import { CoordinatorFixture, type SentFrame } from '../replication/coordinator/coordinator-fixture.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
-import { bytesOf } from '../support/bytes.ts'
+import { bytesOf, fromHex, toHex } from '../support/bytes.ts'
 import { bucketOf } from '../support/shard-fixture.ts'
 import { recoverStore, storeOptions } from '../support/sim-store.ts'
 
 const bucket = bucketOf({ id: 0x8000_0007 as BucketId, valueBytesMax: 0x20_0000 })
 const key = bytesOf('key-1')
 const ignored = (): void => {}
-const u16 = (value: number): string => Uint8Array.of(value, value >>> 8).toHex()
-const u32 = (value: number): string => Uint8Array.of(value, value >>> 8, value >>> 16, value >>> 24).toHex()
+const u16 = (value: number): string => toHex(Uint8Array.of(value, value >>> 8))
+const u32 = (value: number): string => toHex(Uint8Array.of(value, value >>> 8, value >>> 16, value >>> 24))
 const u64 = (value: number): string => u32(value) + u32(Math.floor(value / 2 ** 32))
 const slot = slotOfKey(key, 0, key.length)
 
@@ -44,7 +44,7 @@ function hashOf(bytes: Uint8Array): number {
 }
 
 function assertFrame(frame: SentFrame, parts: readonly string[]): void {
-  assert.equal(frame.u8.toHex(), parts.join('').replaceAll(' ', ''))
+  assert.equal(toHex(frame.u8), parts.join('').replaceAll(' ', ''))
 }
 
 test('Command: frame kinds, flags and header sizes have fixed values', () => {
@@ -133,7 +133,7 @@ test('Command: a put with all options has a fixed encoding', () => {
 
 /** Returns the padding of a frame, which keeps the previous contents of the ring buffer. */
 function padding(frame: SentFrame, at: number, bytes: number): string {
-  const hex = frame.u8.slice(at, at + bytes).toHex()
+  const hex = toHex(frame.u8.slice(at, at + bytes))
   assert.equal(hex, 'a5'.repeat(bytes), 'The padding is not written')
   return hex
 }
@@ -235,7 +235,7 @@ function openShard(): { readonly shard: Shard; readonly responses: SentResponse[
       },
       commitResponse: (thread) => {
         assert.equal(reserved?.thread, thread)
-        responses.push({ thread, hex: reserved!.u8.toHex() })
+        responses.push({ thread, hex: toHex(reserved!.u8) })
       },
     },
     { unsyncedWanted: ignored, actorIsStale: ignored, resumed: ignored, failed: ignored },
@@ -325,14 +325,14 @@ test('Command: a list response contains version sets and the cursor to continue'
     [
       u16(text.length),
       u32(54 + value.length),
-      bytesOf(text).toHex(),
+      toHex(bytesOf(text)),
       `0300 0100 01000000 11111111 22222292 ${u32(counter)} 00000000`, // head and vector of the set
       `0000 ${u32(counter)} 04000000 ${u32(value.length)}`, // its version
       u64(1000 * clock.epochMs()) + u64(noId),
-      bytesOf(value).toHex(),
+      toHex(bytesOf(value)),
     ].join('')
-  const bare = (text: string): string => `${u16(text.length)} ${u32(0)} ${bytesOf(text).toHex()}`
-  const end = (text: string): string => `${u32(text.length)} ${bytesOf(text).toHex()} a5a5a5`
+  const bare = (text: string): string => `${u16(text.length)} ${u32(0)} ${toHex(bytesOf(text))}`
+  const end = (text: string): string => `${u32(text.length)} ${toHex(bytesOf(text))} a5a5a5`
   const id = (index: number): string => u32(fixture.sent[index]!.i32[1]!)
   const head = (index: number, bytes: number, next: number): string =>
     `82 00 0000 ${id(index)} ${u32(bytes)} ${u32(next)}`
@@ -358,7 +358,7 @@ test('Command: commands on hints have a fixed encoding', () => {
   const about = { target: 'n2', bucketId: bucket.id, key }
   const hash = new KeyHash({ low: 5, high: 6 })
   const hintKey = '026e32' + '80000007' + '6b65792d31' // target, bucket, key
-  hash.update(0xffff_fffe, Uint8Array.fromHex(hintKey), 0, 12)
+  hash.update(0xffff_fffe, fromHex(hintKey), 0, 12)
   const head = (kind: string, frame: SentFrame): string[] => [
     `${kind} ${u16(slot)}`, // of the key that it is about
     u32(frame.i32[1]!), // request id
@@ -374,7 +374,7 @@ test('Command: commands on hints have a fixed encoding', () => {
     u32(set.length),
     '00100000 00020000', // when it was left
     hintKey,
-    set.toHex(),
+    toHex(set),
   ])
   hints.drop(about, 1000, ignored)
   assertFrame(fixture.sent[1]!, [

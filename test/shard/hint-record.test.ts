@@ -14,7 +14,7 @@ import { SimCatalog } from '../sim/sim-catalog.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { SimJobs } from '../sim/sim-jobs.ts'
-import { bytesOf, textOf } from '../support/bytes.ts'
+import { bytesOf, textOf, toHex } from '../support/bytes.ts'
 import { bucketOf, directoryOf, ShardFixture, type ShardFixtureOptions, send } from '../support/shard-fixture.ts'
 import { seal, tableJobs } from '../support/sim-store.ts'
 
@@ -96,7 +96,7 @@ test('Hint keys: the longest key round-trips, and invalid bytes are rejected', (
   const bytes = encodeHintKey(longest)
   assert.equal(bytes.length, Limits.storedKeyBytesMax)
   assert.deepEqual(decodeHintKey(bytes), longest)
-  assert.equal(encodeHintKey(about).toHex(), `026e3100000007${Buffer.from(key).toString('hex')}`)
+  assert.equal(toHex(encodeHintKey(about)), `026e3100000007${Buffer.from(key).toString('hex')}`)
   for (const wrong of [[], [0, 1, 2, 3, 4, 5], [2, 0x6e, 0x31, 0, 0, 0, 7]]) {
     assert.equal(decodeHintKey(Uint8Array.from(wrong)), undefined)
   }
@@ -190,7 +190,7 @@ test('Shard: storing a hint does not change the counter or the dot set of its pa
     const dotSet = store
       .dotSetOf(partition)!
       .encode({ lowOf: (index) => store.actors.lowOf(index), highOf: (index) => store.actors.highOf(index) })
-    return [store.nextCounter(partition), dotSet.toHex(), fixture.get(key)]
+    return [store.nextCounter(partition), toHex(dotSet), fixture.get(key)]
   }
   const before = statsOf()
   keep(fixture)

@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import { partitionOfKey } from '../../src/cluster/slots.ts'
 import { Limits } from '../../src/config.ts'
 import { intentKeyOf, isReservedKey } from '../../src/shard/intent-key.ts'
+import { fromHex } from '../support/bytes.ts'
 
 test('intentKeyOf() returns the first reserved key of each partition, whichever is asked for first', () => {
   // Intents are stored under these keys, so they must never change.
@@ -18,7 +19,7 @@ test('intentKeyOf() returns the first reserved key of each partition, whichever 
 test('isReservedKey() is true only for keys that begin with FF FF 00', () => {
   const keys = ['ffff00', 'ffff0061', 'ffff', 'ffff01', 'fffe00', '61ffff00']
   assert.deepEqual(
-    keys.filter((hex) => isReservedKey(Uint8Array.fromHex(hex))),
+    keys.filter((hex) => isReservedKey(fromHex(hex))),
     keys.slice(0, 2),
   )
 })

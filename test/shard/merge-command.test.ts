@@ -17,6 +17,7 @@ import { ClusterSim } from '../sim/cluster/cluster-sim.ts'
 import type { SimNode } from '../sim/cluster/sim-node.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
+import { toHex } from '../support/bytes.ts'
 import { ShardFixture } from '../support/shard-fixture.ts'
 import { writeCommand } from './write-commands.ts'
 
@@ -171,7 +172,7 @@ function lanesOf(sim: ClusterSim, node: SimNode): string {
     }),
   )
   assert.ok(sim.passUntil(() => lanes !== undefined, 2000))
-  return lanes!.toHex()
+  return toHex(lanes!)
 }
 
 test('Shard: the hash tree follows each merge, and a restart rebuilds it identically', () => {

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { UndoLogs, type UndoScope } from '../../src/shard/undo-logs.ts'
 import { emptyNote } from '../../src/versions/strong/note.ts'
 import { encodeUndoPage, encodeUndoRequest, UndoKind } from '../../src/versions/strong/undo-codec.ts'
-import { bytesOf } from '../support/bytes.ts'
+import { bytesOf, toHex } from '../support/bytes.ts'
 
 const scope = { bucketId: 2, partition: 5, term: 7 }
 const open = (logs: UndoLogs, at = scope): Uint8Array =>
@@ -42,8 +42,8 @@ test('Undo logs stay within their limit by dropping the largest', () => {
 
 test('Format of undo logs: requests and responses are fixed', () => {
   const token = Uint8Array.of(0xaa)
-  assert.equal(encodeUndoRequest({ kind: UndoKind.open, token }).toHex(), '0101000000aa')
+  assert.equal(toHex(encodeUndoRequest({ kind: UndoKind.open, token })), '0101000000aa')
   const read = encodeUndoRequest({ kind: UndoKind.read, token, after: Uint8Array.of(0xbb) })
-  assert.equal(read.toHex(), '0201000000aa0000000001000000bb00000000')
-  assert.equal(encodeUndoPage({ states: [], isCut: false }).toHex(), '00')
+  assert.equal(toHex(read), '0201000000aa0000000001000000bb00000000')
+  assert.equal(toHex(encodeUndoPage({ states: [], isCut: false })), '00')
 })

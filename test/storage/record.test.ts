@@ -23,7 +23,7 @@ import {
 } from '../../src/storage/record.ts'
 import { ContentTypes, contentTypeCodeOf } from '../../src/versions/content-types.ts'
 import { counterMax, type Version, type VersionSet } from '../../src/versions/version-set.ts'
-import { hex } from '../support/bytes.ts'
+import { hex, toHex } from '../support/bytes.ts'
 import { fc } from '../support/property.ts'
 import { scale } from '../tier.ts'
 
@@ -70,7 +70,7 @@ test('Record: a stamp without an id takes four bytes, unless its time is out of 
   const setAt = (timeMs: number): VersionSet =>
     simpleSet({ stamp: { timeUs: 1000 * timeMs, id: 0 }, expiresAtMs: 9, contentType: 'a/b', value: ascii('v') })
   assert.equal(
-    encoded(setAt(0x1a2_1122_3344), ascii('k')).toHex(),
+    toHex(encoded(setAt(0x1a2_1122_3344), ascii('k'))),
     hex(
       '30000000 0000 0100 01000000', // bytes, slot, bytes of the key, bucket
       '35 01 0000 01000000 0000', // flags, content type, actor, counter
@@ -91,7 +91,7 @@ test('Record: a stamp without an id takes four bytes, unless its time is out of 
 test('Record: a plain value has exactly these bytes', () => {
   const bytes = encoded(simpleSet({ actor: 0x0102, counter: 7, value: ascii('hello') }), ascii('user:'), 0x1234, 9)
   assert.equal(
-    bytes.toHex(),
+    toHex(bytes),
     hex(
       '28000000', // bytes
       '3412 0500', // slot, bytes of the key
@@ -115,7 +115,7 @@ test('Record: a value with all optional fields has exactly these bytes', () => {
     value: ascii('wxyz'),
   })
   assert.equal(
-    encoded(set, ascii('k'), 16383, 0xffff_fffe).toHex(),
+    toHex(encoded(set, ascii('k'), 16383, 0xffff_fffe)),
     hex(
       '40000000', // bytes
       'ff3f 0100', // slot, bytes of the key
@@ -133,7 +133,7 @@ test('Record: a value with all optional fields has exactly these bytes', () => {
 
 test('Record: a tombstone has exactly these bytes', () => {
   assert.equal(
-    encoded(simpleSet({ actor: 1, counter: 2, tombstone: true }), ascii('gone'), 5, 1).toHex(),
+    toHex(encoded(simpleSet({ actor: 1, counter: 2, tombstone: true }), ascii('gone'), 5, 1)),
     hex('1c000000', '0500 0400', '01000000', '03 00 0100', '02000000 0000 0000', '676f6e65'),
   )
 })
@@ -161,7 +161,7 @@ test('Record: siblings have exactly these bytes', () => {
     keptIds: [],
   }
   assert.equal(
-    encoded(set, ascii('ke'), 1, 1).toHex(),
+    toHex(encoded(set, ascii('ke'), 1, 1)),
     hex(
       '8c000000', // bytes
       '0100 0200', // slot, bytes of the key
@@ -189,7 +189,7 @@ test('Record: a cutoff and kept ids have exactly these bytes', () => {
     ],
   }
   assert.equal(
-    encoded(set, ascii('k'), 1, 1).toHex(),
+    toHex(encoded(set, ascii('k'), 1, 1)),
     hex(
       '68000000 0100 0100 01000000', // bytes, slot, bytes of the key, bucket
       '00 01 0100', // no flags; has its own cutoff; versions
@@ -207,7 +207,7 @@ test('Record: a cutoff and kept ids have exactly these bytes', () => {
 test('Record: a note has exactly these bytes', () => {
   const set: VersionSet = { ...simpleSet({ counter: 3, value: ascii('v') }), note: ascii('notes') }
   assert.equal(
-    encoded(set, ascii('k'), 1, 1).toHex(),
+    toHex(encoded(set, ascii('k'), 1, 1)),
     hex(
       '40000000 0100 0100 01000000',
       '00 00 0100 0100 0000 05000000', // not simple; versions, entries, kept ids, bytes of the note
@@ -224,7 +224,7 @@ test('Record: a cutoff that is the stamp of a blind version is stored once', () 
   const set = { ...blind, vector: [...blind.vector, { actor: 1, counter: 2 }] }
   const bytes = encoded(set, ascii('k'), 1, 1)
   assert.equal(
-    bytes.toHex(),
+    toHex(bytes),
     hex(
       '4c000000 0100 0100 01000000 00 00 0100 0200 0000 00000000 6b 000000',
       '0000 0000 01000000 0100 0000 02000000',
@@ -434,7 +434,7 @@ test('Record: encodeSimple() gives the same bytes as encodeRecord(), at any sour
         drawn.value.length,
       )
       assert.equal(bytes, wanted)
-      assert.equal(u8.toHex(), encoded(simpleSet(drawn), key, 77, 3).toHex())
+      assert.equal(toHex(u8), toHex(encoded(simpleSet(drawn), key, 77, 3)))
     }),
     { numRuns: 300 * scale },
   )

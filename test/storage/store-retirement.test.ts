@@ -15,7 +15,7 @@ import {
 import { type RecoveredLog, recoverLog } from '../../src/storage/log/log-recovery.ts'
 import { Arena, createArenaMemory, slabWordMask, wordsPerSlabBits } from '../../src/storage/memory/arena.ts'
 import { SimDisk, sectorBytes } from '../sim/sim-disk.ts'
-import { bytesOf } from '../support/bytes.ts'
+import { bytesOf, toHex } from '../support/bytes.ts'
 import { logDirectory, seal } from '../support/sim-store.ts'
 import { readLog, StoreFixture } from '../support/store-fixture.ts'
 
@@ -198,7 +198,8 @@ test('Store: a log opens after a power cut tears the first groups in a reused se
   const disk = new SimDisk({ random: new SeededRandom(5) })
   disk.makeDirectoryNow(logDirectory)
   let fixture = new StoreFixture(disk, options).open()
-  const hasMarker = (image: Uint8Array | undefined): boolean => image?.subarray(0, 4).toHex() === '53575231'
+  const hasMarker = (image: Uint8Array | undefined): boolean =>
+    image !== undefined && toHex(image.subarray(0, 4)) === '53575231'
   const synced = new Map<string, number>()
   const syncEvery = 9
   let version = 0

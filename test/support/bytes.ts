@@ -13,3 +13,12 @@ export function textOf(bytes: Uint8Array | undefined): string | undefined {
 
 /** Joins the fields of a golden vector, which are hexadecimal digits and spaces. */
 export const hex = (...fields: string[]): string => fields.join('').replaceAll(' ', '')
+
+export const toHex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
+
+/** Throws unless `text` is pairs of hexadecimal digits. */
+export function fromHex(text: string): Uint8Array {
+  const bytes = Buffer.from(text, 'hex')
+  if (2 * bytes.length !== text.length) throw new SyntaxError(`"${text}" is not hexadecimal`)
+  return new Uint8Array(bytes)
+}

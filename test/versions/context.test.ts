@@ -23,6 +23,7 @@ import {
   type Vector,
   type VectorEntry,
 } from '../../src/versions/version-set.ts'
+import { fromHex, toHex } from '../support/bytes.ts'
 import { fc } from '../support/property.ts'
 import { dotsOf, update, versionOf } from './sets.ts'
 
@@ -86,16 +87,16 @@ test('encodeContext() writes a stable format, sorted by actor id', () => {
     '44332211 00000080 01000000 0000',
     '1b34463077f70939',
   ]
-  assert.equal(encoded(vector).toHex(), expected.join('').replaceAll(' ', ''))
-  assert.equal(encoded([]).toHex(), '01ff030000a8d09aa9a8903fde')
+  assert.equal(toHex(encoded(vector)), expected.join('').replaceAll(' ', ''))
+  assert.equal(toHex(encoded([])), '01ff030000a8d09aa9a8903fde')
 })
 
 test('encodeContext() writes a dot before the vector', () => {
   const dot = { actor: 0, counter: 2 ** 40 + 9 }
   const expected = ['05 ff03 0100', '44332211 00000080 09000000 0001', '02000000 01000000 ffffffff ffff']
   const token = encoded(vector.slice(2), dot)
-  assert.equal(token.subarray(0, -8).toHex(), expected.join('').replaceAll(' ', ''))
-  assert.equal(token.subarray(-8).toHex(), 'ee0e30178c08c037')
+  assert.equal(toHex(token.subarray(0, -8)), expected.join('').replaceAll(' ', ''))
+  assert.equal(toHex(token.subarray(-8)), 'ee0e30178c08c037')
   const shownDot = { high: 0x80000000, low: 0x11223344, counter: 2 ** 40 + 9 }
   assert.deepEqual(decodedAs(token), contextOf(entries.slice(0, 1), shownDot))
   assert.deepEqual(decodedAs(encoded([], dot)), contextOf([], shownDot))
@@ -221,7 +222,7 @@ test('decodeContext() rejects oversized tokens and random bytes', () => {
 test('decodeContext() rejects correctly signed tokens that are not in canonical form', () => {
   const sign = (body: string): Uint8Array => {
     const token = new Uint8Array(body.length / 2 + 8)
-    token.setFromHex(body)
+    token.set(fromHex(body))
     siphash.start()
     siphash.updateU32(0x32585443)
     siphash.update(token, 0, token.length - 8)
@@ -257,7 +258,7 @@ test('encodeContext() writes the cutoff before the dot', () => {
     '9fa31eb6c8d645ba',
   ]
   const token = encoded(vector.slice(2), { actor: 0, counter: 9 }, cutoff)
-  assert.equal(token.toHex(), expected.join('').replaceAll(' ', ''))
+  assert.equal(toHex(token), expected.join('').replaceAll(' ', ''))
   assert.deepEqual(decodedAs(token), contextOf(entries.slice(0, 1), { ...entries[2]!, counter: 9 }, cutoff))
   assert.deepEqual(decodedAs(encoded(vector, undefined, cutoff)), contextOf(entries, undefined, cutoff))
 })

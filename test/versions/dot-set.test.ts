@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { type DotRange, DotSet, dotsAheadMax } from '../../src/versions/dot-set.ts'
 import { type ActorTable, counterMax } from '../../src/versions/version-set.ts'
+import { fromHex, toHex } from '../support/bytes.ts'
 import { fc } from '../support/property.ts'
 import { scale } from '../tier.ts'
 
@@ -179,8 +180,8 @@ test('DotSet.encode() writes a stable format', () => {
     // actor 0: base 2, dots 4 and 40 at bits 1 and 37
     '00000000 000000a0 02000000 0000 0200 02000000 20000000',
   ]
-  assert.equal(dotSet.encode(actors).toHex(), expected.join('').replaceAll(' ', ''))
-  assert.equal(new DotSet().encode(actors).toHex(), '01000000')
+  assert.equal(toHex(dotSet.encode(actors)), expected.join('').replaceAll(' ', ''))
+  assert.equal(toHex(new DotSet().encode(actors)), '01000000')
 })
 
 test('DotSet.decode() restores an encoded dot set, and equal dot sets have equal bytes', () => {
@@ -232,21 +233,21 @@ test('DotSet.decode() returns the reason why bytes are invalid', () => {
     [`${header}${actor0}${base1}0108${'00000000'.repeat(2048)}01000000`, 'form'],
   ]
   for (const [hex, fault] of faults) {
-    const bytes = Uint8Array.fromHex(hex)
+    const bytes = fromHex(hex)
     assert.equal(
       DotSet.decode(bytes, 0, bytes.length, () => assert.fail('an actor was noted')),
       fault,
       hex.slice(0, 80),
     )
   }
-  const unknown = Uint8Array.fromHex(`${header}${actor0}${base1}0000`)
+  const unknown = fromHex(`${header}${actor0}${base1}0000`)
   assert.equal(
     DotSet.decode(unknown, 0, unknown.length, () => -1),
     'actor',
   )
   decoded(unknown)
-  decoded(Uint8Array.fromHex(`${header}${actor0}fdffffffffff010002000000`))
-  decoded(Uint8Array.fromHex(`${header}${actor0}${base1}0008${'00000000'.repeat(2047)}01000000`))
+  decoded(fromHex(`${header}${actor0}fdffffffffff010002000000`))
+  decoded(fromHex(`${header}${actor0}${base1}0008${'00000000'.repeat(2047)}01000000`))
 })
 
 test('DotSet.decode() refuses every truncation, and never throws on damaged or random bytes', () => {

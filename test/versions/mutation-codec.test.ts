@@ -5,6 +5,7 @@ import type { ContextEntry } from '../../src/versions/context.ts'
 import type { Mutation } from '../../src/versions/mutation.ts'
 import { decodeMutation, encodeMutation, mutationBytes, writeMutation } from '../../src/versions/mutation-codec.ts'
 import { counterMax } from '../../src/versions/version-set.ts'
+import { toHex } from '../support/bytes.ts'
 import { mutationOf } from './sets.ts'
 
 const stamp = { timeUs: 2 ** 40 + 1, id: 2 ** 53 - 1 }
@@ -56,7 +57,7 @@ const golden: readonly (readonly [mutation: Mutation, hex: string])[] = [
 test('encodeMutation() is part of the peer protocol: its bytes never change', () => {
   for (const [mutation, hex] of golden) {
     const bytes = encodeMutation(mutation)
-    assert.equal(bytes.toHex(), hex.replaceAll(/\s/g, ''))
+    assert.equal(toHex(bytes), hex.replaceAll(/\s/g, ''))
     assert.deepEqual(decodeMutation(bytes), mutation)
   }
 })

@@ -17,6 +17,7 @@ import {
   sessionTokenBytesMax,
 } from '../../src/versions/session-token.ts'
 import { counterMax, emptyVersionSet, sync, type VersionSet } from '../../src/versions/version-set.ts'
+import { toHex } from '../support/bytes.ts'
 import { fc } from '../support/property.ts'
 import { scale } from '../tier.ts'
 import { update, versionOf } from './sets.ts'
@@ -55,9 +56,9 @@ test('encodeSession() writes a stable format', () => {
     '1a54d0fc 5656da9f 21 00 09000000 0001',
     'a7253e8b6e288ab6',
   ]
-  const token = encodeSession(siphash, { epoch: 9, latestUs: 2 ** 40 + 3, dropped: 'onFew', keys }).toHex()
+  const token = toHex(encodeSession(siphash, { epoch: 9, latestUs: 2 ** 40 + 3, dropped: 'onFew', keys }))
   assert.equal(token, expected.join('').replaceAll(' ', ''))
-  assert.equal(encodeSession(siphash, newSession(1)).toHex(), '020000000100000000000000000000004bc3fa8bd0bcf7fa')
+  assert.equal(toHex(encodeSession(siphash, newSession(1))), '020000000100000000000000000000004bc3fa8bd0bcf7fa')
 })
 
 const arbitraryDots = fc

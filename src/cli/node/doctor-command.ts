@@ -20,7 +20,6 @@ import { accessError, checkAccess } from '../../host/directory/directory-access.
 import { holderOf } from '../../host/directory/directory-lock.ts'
 import { NodeRecord } from '../../host/directory/node-record.ts'
 import { segmentBytesOf } from '../../host/memory-plan.ts'
-import { isNodeTooOld, nodeVersionMin } from '../../host/node-version.ts'
 import { HostClock } from '../../host/os/clock.ts'
 import { machineMemoryBytes } from '../../host/os/machine-memory.ts'
 import { existingParent } from '../../host/os/make-directory.ts'
@@ -52,12 +51,6 @@ const PROBE_MS = 2000
 const OPEN_FILES_MIN = 1024
 /** Space for a few log segments and compactions. */
 const FREE_BYTES_MIN = 1024 ** 3
-
-function checkNode(version: string): Verdict {
-  return isNodeTooOld(version)
-    ? { check: 'node', state: 'bad', detail: version, advice: `install Node ${nodeVersionMin} or later` }
-    : { check: 'node', state: 'ok', detail: version }
-}
 
 function checkDirectory(directory: string): Verdict {
   const check = 'data directory'
@@ -333,7 +326,6 @@ export async function examine(settings: Examined, deepCheck: DeepCheck | undefin
   const lock = await verdictOf('lock', () => checkLock(dataDir))
   const isFree = lock.detail === lockIsFree
   const verdicts = [
-    await verdictOf('node', () => checkNode(process.version)),
     await verdictOf('data directory', () => checkDirectory(dataDir)),
     lock,
     await verdictOf('content', () => checkContent(dataDir)),

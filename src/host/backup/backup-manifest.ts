@@ -14,12 +14,12 @@
 
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { crc32 } from 'node:zlib'
 import * as v from 'valibot'
 import { SunwiseError } from '../../base/errors.ts'
 import { otherFormat } from '../../base/other-format.ts'
 import { hex64, type Infer, problemOf, textWhere, u32, uint } from '../../base/shape.ts'
 import { directoryFormatVersion } from '../directory/node-record.ts'
+import { crc32 } from '../os/native-codecs.ts'
 
 /** Marker file in a data directory while a backup is restored to it. */
 export const restoringName = 'RESTORING'

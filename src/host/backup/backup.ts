@@ -10,7 +10,6 @@
  */
 import { copyFile, open, readdir, rename, rm, stat, unlink } from 'node:fs/promises'
 import { dirname, join, resolve, sep } from 'node:path'
-import { crc32 } from 'node:zlib'
 import { SunwiseError } from '../../base/errors.ts'
 import { decodeTopology } from '../../cluster/topology/topology-codec.ts'
 import { forcedEpochStep } from '../../cluster/topology/topology-log.ts'
@@ -28,6 +27,7 @@ import { HostCatalog } from '../os/catalog.ts'
 import { diskError, HostDisk } from '../os/disk.ts'
 import { inheritOwner } from '../os/file-owner.ts'
 import { makeDirectories } from '../os/make-directory.ts'
+import { crc32 } from '../os/native-codecs.ts'
 import { realPathOf } from '../os/pinned-directory.ts'
 import { JobPool } from '../threads/job-pool.ts'
 import {

@@ -31,7 +31,6 @@
 import { closeSync, existsSync, fstatSync, fsyncSync, mkdirSync, openSync, renameSync, rmSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { dirname, join } from 'node:path'
-import { crc32 } from 'node:zlib'
 import type { RootDatabase } from 'lmdb'
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
@@ -42,6 +41,7 @@ import type { Catalog, CatalogEdit, Done } from '../../env.ts'
 import { catalogFileName, checkCatalogFile, readUsedPages } from './catalog-file.ts'
 import { diskError, zeroFill } from './disk.ts'
 import { inheritOwner } from './file-owner.ts'
+import { crc32 } from './native-codecs.ts'
 
 const require = createRequire(import.meta.url)
 

@@ -18,9 +18,10 @@
  * above the limit. The decoder accepts any bytes, in any pieces, and never throws. It stops at the
  * first error, because it cannot find the next frame.
  */
-import { crc32 } from 'node:zlib'
+
 import { assert } from '../../base/assert.ts'
 import type { ByteBudget } from '../../base/byte-budget.ts'
+import { crc32 } from '../os/native-codecs.ts'
 
 export const frameHeaderBytes = 16
 /**

@@ -221,7 +221,8 @@ export class WholeTransactionList {
         undefined,
       )
     const bytes = this.#cursorOf({ partition, after: undefined, window: 1 })
-    const cursor = bytes.toBase64({ alphabet: 'base64url', omitPadding: true })
+    // As base64url, the form in which a client sends it back.
+    const cursor = btoa(keyText(bytes)).replaceAll('+', '-').replaceAll('/', '_').replaceAll('=', '')
     const message =
       `Cannot list whole transactions in partition ${partition}: its leader changed, the list paused, or ` +
       `transactions replaced more than ${Limits.undoBytesMax / 2 ** 20} MiB meanwhile. List the partition again`

@@ -7,6 +7,7 @@ import { type Client, connect } from '../../../src/client/connect.ts'
 import { HttpClient } from '../../../src/client/http-client.ts'
 import { open } from '../../../src/index.ts'
 import { ServerProcess } from '../../process/server-process.ts'
+import { toHex } from '../../support/bytes.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
 import { until } from '../../support/wait.ts'
 import { succeed, sunwise } from '../run-command.ts'
@@ -34,8 +35,8 @@ async function contentOf(store: Client) {
   for (const { name } of buckets)
     for await (const { keyBytes, values } of store.bucket(name).list())
       keys.set(
-        `${name} ${keyBytes.toHex()}`,
-        values.map(({ value, modifiedAtMs: _, ...others }) => ({ ...others, value: value.toBase64() })),
+        `${name} ${toHex(keyBytes)}`,
+        values.map(({ value, modifiedAtMs: _, ...others }) => ({ ...others, value: toHex(value) })),
       )
   return { buckets, keys }
 }

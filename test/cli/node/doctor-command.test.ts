@@ -175,7 +175,7 @@ test('doctor prints a table or JSON, and exits with 1 if it finds a problem', as
   }
   const well = await run(await makeDirectory('printed'))
   assert.deepEqual([well.code, well.errors], [0, ''])
-  assert.match(well.output, /^ok {7}node {12}v\d+/)
+  assert.match(well.output, /^ok {7}data directory /)
   const file = join(folder, 'printed-file')
   writeFileSync(file, '')
   const ill = await run(file, '-o', 'json')

@@ -8,6 +8,7 @@ import {
   memberStates,
   updateBytes,
 } from '../../../src/cluster/membership/messages.ts'
+import { toHex } from '../../support/bytes.ts'
 import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
 
@@ -68,7 +69,7 @@ test('Membership messages: the encoding of a ping is fixed', () => {
     '04030201 1032547698badcfe 0100', // sequence, target, one update
     '01 aa00000000000000 07000000 efcdab8967452301 03 613a31', // suspect, member, incarnation, reporter, address
   ]
-  assert.equal(encodeMessage(message).toHex(), hex.join('').replaceAll(' ', ''))
+  assert.equal(toHex(encodeMessage(message)), hex.join('').replaceAll(' ', ''))
 })
 
 test('Membership messages: decoding never throws, and truncated messages are refused', () => {

@@ -1,4 +1,5 @@
 /** Golden bytes of the peer protocol. Other releases must be able to read them. */
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ByteBudget } from '../../../src/base/byte-budget.ts'
@@ -13,6 +14,7 @@ import {
   refusals,
 } from '../../../src/host/peer/handshake.ts'
 import { SendQueue } from '../../../src/host/peer/send-queue.ts'
+import { fromHex, toHex } from '../../support/bytes.ts'
 
 const clusterId = 'c1c2c3c4c5c6c7c8'
 const nodeId = 'a1a2a3a4a5a6a7a8'
@@ -30,14 +32,14 @@ test('Handshake: wire format of each part (golden)', () => {
     [hello, `01 03 01 00 ${clusterHex} ${nodeHex} ${addressHex}`],
     [newcomer, `01 03 00 00 0000000000000000 ${nodeHex} ${addressHex}`],
   ] as const) {
-    assert.equal(encodeHello(said).toHex(), hexOf(hex))
+    assert.equal(toHex(encodeHello(said)), hexOf(hex))
     assert.deepEqual(decodeHello(encodeHello(said)), said)
   }
   const welcome = { version: 2, clusterId, nodeId }
-  assert.equal(encodeWelcome(welcome).toHex(), hexOf(`02 ${clusterHex} ${nodeHex}`))
+  assert.equal(toHex(encodeWelcome(welcome)), hexOf(`02 ${clusterHex} ${nodeHex}`))
   assert.deepEqual(decodeWelcome(encodeWelcome(welcome)), welcome)
   const refused = { reason: 'cluster', versions: { lowest: 1, highest: 3 } } as const
-  assert.equal(encodeRefused(refused).toHex(), '020103')
+  assert.equal(toHex(encodeRefused(refused)), '020103')
   assert.deepEqual(decodeRefused(encodeRefused(refused)), refused)
   assert.deepEqual(refusals, ['', 'version', 'cluster', 'sameNode', 'certificate', 'full', 'closing'])
 })
@@ -50,12 +52,12 @@ test('Frames: wire format of each type (golden)', () => {
     [1, FrameType.response, 'aabb', '53576e31 edf1ba2d 01 07 0000 02000000 aabb'],
   ] as const
   for (const [version, type, payload, hex] of frames) {
-    const frame = encodeFrame(version, type, Uint8Array.fromHex(payload))
-    assert.equal(frame.toHex(), hexOf(hex))
+    const frame = encodeFrame(version, type, fromHex(payload))
+    assert.equal(toHex(frame), hexOf(hex))
     const decoder = new FrameDecoder(100, new ByteBudget(1000))
     decoder.version = version
     const taken: string[] = []
-    decoder.push(frame, (its, bytes, start, end) => void taken.push(`${its} ${bytes.subarray(start, end).toHex()}`))
+    decoder.push(frame, (its, bytes, start, end) => void taken.push(`${its} ${toHex(bytes.subarray(start, end))}`))
     assert.deepEqual(taken, [`${type} ${payload}`])
   }
 })
@@ -67,7 +69,7 @@ test('Frames: short messages share a frame and long ones are split (golden)', ()
     for (const length of [2, 0, 4101]) assert.ok(queue.push(new Uint8Array(length).fill(0xee)))
     const frames: string[] = []
     for (let frame = queue.take(version); frame !== undefined; frame = queue.take(version)) {
-      frames.push(frame.toHex().replace(/(ee){4000,}/, '..'))
+      frames.push(toHex(frame).replace(/(ee){4000,}/, '..'))
       queue.written()
     }
     return frames

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { SipHash } from '../../../src/base/siphash.ts'
 import { Limits } from '../../../src/config.ts'
 import { CursorCodec } from '../../../src/replication/coordinator/cursor.ts'
-import { bytesOf } from '../../support/bytes.ts'
+import { bytesOf, toHex } from '../../support/bytes.ts'
 import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
 
@@ -13,11 +13,11 @@ const scopeOf = (bucketId: number) => ({ bucketId, prefix: bytesOf('k'), values:
 
 test('CursorCodec: cursors have a fixed encoding', () => {
   assert.equal(
-    codec.encode(scopeOf(0x8000_0001), { partition: 0x3ff, after: bytesOf('key') }).toHex(),
+    toHex(codec.encode(scopeOf(0x8000_0001), { partition: 0x3ff, after: bytesOf('key') })),
     ['03', '01', 'ff03', '6b6579', '68c5f716f20442de'].join(''),
   )
   assert.equal(
-    codec.encode(scopeOf(1), { partition: 2, after: undefined }).toHex(),
+    toHex(codec.encode(scopeOf(1), { partition: 2, after: undefined })),
     ['03', '00', '0200', 'fead5bc4453d759d'].join(''),
   )
 })

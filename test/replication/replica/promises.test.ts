@@ -6,6 +6,7 @@ import type { Done } from '../../../src/env.ts'
 import { Promises } from '../../../src/replication/replica/promises.ts'
 import { firstTerm, nextTerm } from '../../../src/replication/replica/term.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
+import { toHex } from '../../support/bytes.ts'
 
 const floor = firstTerm(1, 3)
 const first = nextTerm(floor, 0)
@@ -90,7 +91,7 @@ test('Promises: a row has exactly these bytes, and a damaged one stops the node'
   fixture.promise(1, second)
   fixture.catalog.drain()
   const row = fixture.catalog.get('promises/3')!
-  assert.equal(row.toHex(), `01${'00'.repeat(8)}3101004000000000${'00'.repeat(8 * (Limits.partitions - 2))}`)
+  assert.equal(toHex(row), `01${'00'.repeat(8)}3101004000000000${'00'.repeat(8 * (Limits.partitions - 2))}`)
   for (const value of [row.with(0, 2), row.slice(0, -1), Uint8Array.of(...row, 0), row.with(8, 0xff)]) {
     fixture.catalog.commit([{ op: 'put', key: 'promises/3', value }], assert.ifError)
     fixture.catalog.drain()

@@ -18,7 +18,7 @@ import {
   isControl,
 } from '../../../src/storage/log/log-control.ts'
 import { encodeRecord, recordBytesAt } from '../../../src/storage/record.ts'
-import { hex } from '../../support/bytes.ts'
+import { hex, toHex } from '../../support/bytes.ts'
 import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
 
@@ -47,7 +47,7 @@ test('LogControl: control record kinds do not change, because they are stored on
 
 test('LogControl: a segment head has exactly these bytes', () => {
   assert.equal(
-    encodeSegmentHead(head).toHex(),
+    toHex(encodeSegmentHead(head)),
     hex(
       '34000000 0000 0100 00000000 40 000000 00000000 00000000',
       '05000000', // format version
@@ -63,10 +63,12 @@ test('LogControl: a segment head has exactly these bytes', () => {
 
 test('LogControl: actors and counters have exactly these bytes', () => {
   assert.equal(
-    encodeActors(3, [
-      { low: 1, high: 0x8000_0000 },
-      { low: 0xffff_ffff, high: 2 },
-    ]).toHex(),
+    toHex(
+      encodeActors(3, [
+        { low: 1, high: 0x8000_0000 },
+        { low: 0xffff_ffff, high: 2 },
+      ]),
+    ),
     hex(
       '30000000 0000 0200 00000000 40 000000 00000000 00000000',
       '03000000 02000000',
@@ -75,7 +77,7 @@ test('LogControl: actors and counters have exactly these bytes', () => {
     ),
   )
   assert.equal(
-    encodeCounters([{ partition: 1023, actor: 0x0102, counter: 0x8765_4321_0fed }]).toHex(),
+    toHex(encodeCounters([{ partition: 1023, actor: 0x0102, counter: 0x8765_4321_0fed }])),
     hex('28000000 0000 0300 00000000 40 000000 00000000 00000000', '01000000', 'ff03 0201 ed0f2143 65870000'),
   )
 })
@@ -84,7 +86,7 @@ test('LogControl: logged times have exactly these bytes, and decode', () => {
   const times = { keptIdsUntilMs: 0x12_3456_789a_bcde, horizonMs: 0x1_0000_0002, etagsUntilMs: 0x3_0000_0004 }
   const bytes = encodeTimes(times)
   const head = '30000000 0000 0500 00000000 40 000000 00000000 00000000'
-  assert.equal(bytes.toHex(), hex(head, 'debc9a78 56341200', '02000000 01000000', '04000000 03000000'))
+  assert.equal(toHex(bytes), hex(head, 'debc9a78 56341200', '02000000 01000000', '04000000 03000000'))
   assert.deepEqual(decodeTimes(bytes, words(bytes), 0), times)
   bytes[31] = 1
   assert.equal(decodeTimes(bytes, words(bytes), 0), undefined, 'A time beyond the safe integers is refused')
@@ -94,7 +96,7 @@ test('LogControl: replacedDotSets records have their own kind and the format of 
   const dotSet = Uint8Array.of(1, 2, 3)
   const bytes = encodeTrackedDotSets([{ partition: 5, dotSet }], true)
   assert.equal(
-    bytes.toHex(),
+    toHex(bytes),
     hex('28000000 0000 0600 00000000 40 000000 00000000 00000000', '01000000 0500 0100 03000000 010203 00'),
   )
   assert.deepEqual(decodeTrackedDotSets(bytes, words(bytes), 0), [{ partition: 5, dotSet }])
@@ -103,7 +105,7 @@ test('LogControl: replacedDotSets records have their own kind and the format of 
 test('LogControl: dropped partitions are encoded as a bitmap and decode again', () => {
   const bytes = encodeDropped([1023, 0, 9])
   const head = '98000000 0000 0700 00000000 40 000000 00000000 00000000'
-  assert.equal(bytes.toHex(), hex(head, '0102', '00'.repeat(125), '80'))
+  assert.equal(toHex(bytes), hex(head, '0102', '00'.repeat(125), '80'))
   assert.deepEqual(decodeDropped(bytes, words(bytes), 0), [0, 9, 1023])
   words(bytes)[0] = 148
   assert.equal(decodeDropped(bytes, words(bytes), 0), undefined)

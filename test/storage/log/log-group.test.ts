@@ -18,6 +18,7 @@ import {
   retirementMarkerBytes,
   sealGroup,
 } from '../../../src/storage/log/log-group.ts'
+import { toHex } from '../../support/bytes.ts'
 import { seal } from '../../support/sim-store.ts'
 
 const synced = { sequence: 0xffff_fffd, bytes: 0x4000_0000 }
@@ -38,7 +39,7 @@ test('LogGroup: the format version changes whenever the golden byte vectors chan
 test('LogGroup: a group has exactly these bytes', () => {
   const { u8, end } = sealed()
   assert.equal(
-    u8.slice(start, end).toHex(),
+    toHex(u8.slice(start, end)),
     [
       '53574731', // "SWG1"
       '69709e57', // checksum
@@ -56,7 +57,7 @@ test('LogGroup: a group has exactly these bytes', () => {
 })
 
 test('LogGroup: a retirement marker has exactly these bytes', () => {
-  assert.equal(retirementMarker(0x89ab_cdef, synced, seal).toHex(), '53575231ca4c1cf3efcdab8953575231fdffffff00000040')
+  assert.equal(toHex(retirementMarker(0x89ab_cdef, synced, seal)), '53575231ca4c1cf3efcdab8953575231fdffffff00000040')
 })
 
 test('LogGroup: header fields of a sealed group are read as unsigned numbers', () => {

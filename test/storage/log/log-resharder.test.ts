@@ -14,7 +14,7 @@ import type { LogDamage } from '../../../src/storage/log/log-recovery.ts'
 import { reshardLogs } from '../../../src/storage/log/log-resharder.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimCrash, SimDisk } from '../../sim/sim-disk.ts'
-import { bytesOf, textOf } from '../../support/bytes.ts'
+import { bytesOf, textOf, toHex } from '../../support/bytes.ts'
 import { fc } from '../../support/property.ts'
 import { bucketOf, directoryOf, ShardFixture } from '../../support/shard-fixture.ts'
 import { seal } from '../../support/sim-store.ts'
@@ -75,7 +75,7 @@ function stateOf(fixture: ShardFixture): Map<string, unknown> {
     for (const key of keys) {
       const { values, etag, context }: ReadResponse = fixture.get(bytesOf(key), bucket)
       const seen = values.map(({ value, contentType, expiresAtMs }) => [textOf(value), contentType, expiresAtMs])
-      state.set(`${bucket.id} ${key}`, { seen, etag, context: context?.toHex() })
+      state.set(`${bucket.id} ${key}`, { seen, etag, context: context && toHex(context) })
     }
   }
   return state

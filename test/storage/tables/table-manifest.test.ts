@@ -20,7 +20,7 @@ import {
   type TableRow,
   type TableStats,
 } from '../../../src/storage/tables/table-manifest.ts'
-import { hex } from '../../support/bytes.ts'
+import { hex, toHex } from '../../support/bytes.ts'
 import { hasCode } from '../../support/errors.ts'
 import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
@@ -272,7 +272,7 @@ test('TableManifest: the key and bytes of a catalog row do not change', () => {
   const row = { ...rowOf(0xabc, 0x0102_0304_0506, 7, 0x4000, 5) }
   assert.equal(rowKeyPrefix(63), 'row/63/')
   assert.equal(rowKey(63, row), 'row/63/0000000000000abc/00007')
-  assert.equal(encodeRow(row).toHex(), hex('01 05 0040', '060504030201'))
+  assert.equal(toHex(encodeRow(row)), hex('01 05 0040', '060504030201'))
   assert.deepEqual(decodeRow('row/63/0000000000000abc/00007', encodeRow(row)), { shard: 63, row })
 })
 
@@ -298,7 +298,7 @@ test('TableManifest: the key and bytes of table stats do not change', () => {
   assert.equal(statsKey(stats.tableId), 'table/0123456789abcdef')
   const bytes = encodeStats(stats)
   assert.equal(
-    bytes.toHex(),
+    toHex(bytes),
     hex(
       '03 00 0100 0400 0300',
       '010000000a00', // file bytes

@@ -12,6 +12,7 @@ import {
   type Note,
   noteBytes,
 } from '../../../src/versions/strong/note.ts'
+import { toHex } from '../../support/bytes.ts'
 import { fc } from '../../support/property.ts'
 
 const note: Note = {
@@ -33,7 +34,7 @@ test('encodeNote() is stored and sent to peers: its bytes never change', () => {
     '0800000000000000 01 0000000000000000 2000000000000000 0000',
   ]
   const bytes = encodeNote(note)
-  assert.equal(bytes.toHex(), expected.join('').replaceAll(' ', ''))
+  assert.equal(toHex(bytes), expected.join('').replaceAll(' ', ''))
   assert.deepEqual(decodeNote(bytes), note)
   assert.deepEqual([noteBytes(note), noteBytes(emptyNote)], [bytes.length, encodeNote(emptyNote).length])
 })

@@ -11,7 +11,7 @@ import {
   encodeResponse,
   type StepRequest,
 } from '../../../src/versions/strong/step-codec.ts'
-import { bytesOf } from '../../support/bytes.ts'
+import { bytesOf, toHex } from '../../support/bytes.ts'
 import { operationOf, requestOf, writerOf } from './requests.ts'
 
 const etag = { timeUs: 1, id: 2 }
@@ -26,7 +26,7 @@ function assertBytes<Value>(
   hex: string,
 ): void {
   const bytes = encode(value)
-  assert.equal(bytes.toHex(), hex.replaceAll(/\s/g, ''))
+  assert.equal(toHex(bytes), hex.replaceAll(/\s/g, ''))
   assert.deepEqual(decode(bytes), value)
   assert.equal(decode(bytes.subarray(0, -1)), undefined, 'The last byte is needed')
 }
