@@ -1,0 +1,18 @@
+/** No client can stop a node or starve the others. Each attack is a row: see attack-rig.ts. */
+import { test } from 'node:test'
+import { type Attack, withstand } from './attack-rig.ts'
+
+const attacks: readonly Attack[] = [
+  {
+    name: 'connections that never log in',
+    run: (attacker) => Promise.all([attacker.flood('redis', 500, ''), attacker.flood('http', 500, '')]),
+  },
+]
+
+const skip = process.platform !== 'linux' && 'The peak of resident memory comes from /proc'
+
+for (const attack of attacks) {
+  test(`A node withstands ${attack.name} (slow)`, { skip, timeout: 60_000 }, async (context) => {
+    context.diagnostic(await withstand(attack))
+  })
+}
