@@ -364,6 +364,8 @@ export const Limits = {
   redisRequestBytesMax: 17 * MiB,
   /** Size of the values that one Redis command reads, and of its reply. Beyond it, the command fails. */
   redisReplyBytesMax: 17 * MiB,
+  /** An EXEC that is not atomic starts no further command after this time. The rest fail with TRYAGAIN. */
+  redisExecMsMax: 10_000,
   /** Name of a Redis connection, or of its library. A longer one is refused. */
   redisNameBytesMax: 256,
   /** Positions of SCAN that one thread keeps. Beyond it, it forgets the oldest, whose scans repeat some keys. */

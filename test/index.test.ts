@@ -734,7 +734,7 @@ test('Buckets are isolated, and deleting a bucket deletes its keys', async () =>
   assert.equal(textOf(bucket.getSync('same key')), 'of apart')
   assert.equal(textOf((await bucket.get('same key'))!.value), 'of apart')
   await rejectsWith(bucket.put('same key', 'eleven byte'), 'VALUE_TOO_LARGE')
-  await store.putBucket('apart', { valueBytesMax: 11 })
+  assert.equal((await store.putBucket('apart', { valueBytesMax: 11, nonAtomicMulti: true })).nonAtomicMulti, true)
   await bucket.put('same key', 'eleven byte')
   await rejectsWith(store.putBucket('apart', { conflict: 'siblings' }), 'CONFLICT')
   await rejectsWith(store.putBucket('no good name'), 'BAD_BUCKET')

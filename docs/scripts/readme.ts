@@ -326,6 +326,7 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   acceptedHeaderMs: undefined,
   jsonDepthMax: 'Nesting of JSON. Above it: `BAD_REQUEST`',
   propertiesBytesMax: 'Size of the properties of a bucket. Above it: `REQUEST_TOO_LARGE`',
+  redisExecMsMax: 'Time in which an `EXEC` that is not atomic starts commands. The rest fail with `TRYAGAIN`',
   redisNameBytesMax: undefined,
   redisCursorsBytesMax: 'Positions of `SCAN` that one thread keeps. Above it, the oldest scans repeat some keys',
   redisRequestBytesMax: 'Size of a Redis command, or of a transaction. Above it: an error',

@@ -71,6 +71,7 @@ export const propertiesOfBucket = new OptionValidator<BucketInfo>(
     durability: true,
     ttlMs: true,
     valueBytesMax: true,
+    nonAtomicMulti: true,
   },
   elsewhere,
 )

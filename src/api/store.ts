@@ -305,6 +305,11 @@ export type BucketProperties = {
   /** Default time to live of values in milliseconds, or null for none. */
   readonly ttlMs?: number | null
   readonly valueBytesMax?: number
+  /**
+   * Lets a Redis `MULTI` that cannot be atomic, such as one across slots, run command by command.
+   * By default it is refused.
+   */
+  readonly nonAtomicMulti?: boolean
 }
 
 export type BucketInfo = Required<BucketProperties> & { readonly name: string }

@@ -391,6 +391,8 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     .option('--durability <level>', 'when a write is acknowledged: sync, interval or os')
     .option('--ttl <duration>', 'default time to live of values, or none')
     .option('--value-max <size>', 'maximum size of a value')
+    .option('--non-atomic-multi', 'a Redis MULTI that cannot be atomic, such as one across slots, runs as a batch')
+    .option('--no-non-atomic-multi', 'such a MULTI is refused (default)')
   add(
     'delete <name>',
     'delete a bucket with all its keys',

@@ -30,9 +30,11 @@ browserTest(
 
     await node.json('PUT', '/v1/buckets/views', { r: 'all' })
     await dialog.getByLabel('Time to live').fill('7d')
+    await dialog.getByLabel('Redis MULTI across slots').selectOption({ label: 'Run as a batch' })
     await button(page, 'Save changes').click()
     await dialog.waitFor({ state: 'detached' })
     await page.getByRole('region', { name: 'views' }).getByText('Values expire after 7d').waitFor()
+    await page.getByRole('region', { name: 'views' }).getByText('non-atomic MULTI').waitFor()
     assert.deepEqual(await stored(), { r: 'all', ttl: '7d', conflict: 'lww' })
 
     await button(page, 'Delete views').click()

@@ -16,6 +16,7 @@ export const proxyConfiguration = readFileSync(
 export const clusterSkip = compatSkip || (programPath('haproxy') === undefined && 'haproxy is not installed')
 
 export type RedisCluster = {
+  readonly nodes: readonly ServerProcess[]
   /** The Redis ports of the nodes. */
   readonly ports: readonly number[]
   readonly proxyPort: number
@@ -46,6 +47,7 @@ export async function startRedisCluster(
   const local = configuration.replaceAll(/(server node(\d) \S+:)\d+/g, (_, start, number) => start + ports[number - 1])
   const proxy = held.use(await startProxy('haproxy', root, local))
   return {
+    nodes,
     ports,
     proxyPort: proxy.port,
     kill: (index) => nodes[index]!.kill(),

@@ -178,9 +178,10 @@ export const packageChecks: Readonly<Record<string, Check>> = {
     const { default: KeyvRedis } = await import('@keyv/redis')
     const { Keyv } = await import('keyv')
     const [keyv, other] = ['keyv', 'other'].map((namespace) => {
-      const each = new Keyv({ store: new KeyvRedis(urlOf(port)), namespace }).on('error', ignore) as InstanceType<
-        typeof Keyv
-      >
+      const each = new Keyv({ store: new KeyvRedis(`${urlOf(port)}/1`), namespace }).on(
+        'error',
+        ignore,
+      ) as InstanceType<typeof Keyv>
       t.after(() => each.disconnect())
       return each
     })

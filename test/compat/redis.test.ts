@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
+import { connect } from '../../src/client/connect.ts'
 import { programPath } from '../process/proxy-process.ts'
 import { ServerProcess } from '../process/server-process.ts'
 import { compatSkip } from '../support/sources.ts'
@@ -16,6 +17,12 @@ import { runVitest } from './vitest.ts'
 
 /** Debian's packages install their modules for this Python only. */
 const python = '/usr/bin/python3'
+
+/** Only these databases allow a MULTI across slots: that of @keyv/redis, and that of redis-py. */
+async function allowBatches(server: ServerProcess): Promise<void> {
+  await using client = connect(server.ready.http)
+  for (const name of ['db1', 'db2']) await client.putBucket(name, { consistency: 'strong', nonAtomicMulti: true })
+}
 
 /** Runs all checks at once. Calls `fail` when each has reached its `failure()`, or has ended. */
 async function runPackages(t: TestContext, port: number, ports: readonly number[], fail: () => Promise<unknown>) {
@@ -79,7 +86,8 @@ async function runPrograms(t: TestContext, port: number): Promise<void> {
 
 test('Redis clients work on one node (slow)', { skip: compatSkip, concurrency: true }, async (t) => {
   const port = await unusedPort()
-  await using _server = await ServerProcess.start(temporaryDirectory(t), { flags: redisFlags(port) })
+  await using server = await ServerProcess.start(temporaryDirectory(t), { flags: redisFlags(port) })
+  await allowBatches(server)
   await runPackages(t, port, [port], async () => {})
   await runPrograms(t, port)
 })
@@ -88,6 +96,7 @@ test('Redis clients go on when their node is killed (slow)', { skip: clusterSkip
   await using held = new AsyncDisposableStack()
   // The proxy sends every client to the first node, as long as that one lives.
   const cluster = await startRedisCluster(held, temporaryDirectory(t), `${proxyConfiguration}    balance first\n`)
+  await allowBatches(cluster.nodes[0]!)
   await runPackages(t, cluster.proxyPort, cluster.ports, async () => {
     await cluster.kill(0)
     // node-redis fails the commands that it sends before it has noticed the loss.

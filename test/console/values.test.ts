@@ -165,7 +165,7 @@ describe('siblings in the console', () => {
 describe('buckets in the console', () => {
   const plain: Bucket = {
     ...{ name: 'b', consistency: 'available', n: 3, r: 'quorum', w: 'quorum', sloppy: false },
-    ...{ conflict: 'siblings', durability: null, ttl: null, valueBytesMax: 1 },
+    ...{ conflict: 'siblings', durability: null, ttl: null, valueBytesMax: 1, nonAtomicMulti: false },
   }
   const risks = (changed: Partial<Bucket>, nodes = 3) =>
     guaranteesOf({ ...plain, ...changed }, nodes).flatMap(({ topic, isRisk }) => (isRisk ? [topic] : []))

@@ -26,7 +26,7 @@ import { bucketNameRule, isBucketName, isUserName, roles, userNameRule } from '.
 import { existingParent, makeDirectories } from '../../host/os/make-directory.ts'
 import { openFileSink, syncDirectory } from '../data/exporter.ts'
 
-const formatVersion = 2
+const formatVersion = 3
 const manifestName = 'manifest.json'
 const backupPattern = /^backup-(\d{6,9})$/
 const partPattern = /^[0-9a-f]{16}\.part$/
@@ -49,6 +49,7 @@ const bucketShape = v.object({
     durability: v.nullable(v.string()),
     ttl: v.nullable(v.string()),
     valueBytesMax: uint,
+    nonAtomicMulti: flag,
   }),
   /** How many replicas of each key were read, at least. */
   read: oneOf(['all', 'quorum']),

@@ -23,7 +23,19 @@ export async function bucketListCommand(context: CommandContext): Promise<void> 
   await using client = clientOf(context)
   const document = (await client.buckets()) as Row
   await show(context, document, () => {
-    const columns = ['name', 'consistency', 'n', 'r', 'w', 'sloppy', 'conflict', 'durability', 'ttl', 'valueBytesMax']
+    const columns = [
+      'name',
+      'consistency',
+      'n',
+      'r',
+      'w',
+      'sloppy',
+      'conflict',
+      'durability',
+      'ttl',
+      'valueBytesMax',
+      'nonAtomicMulti',
+    ]
     const rows = rowsOf(document, 'buckets').map((bucket) => columns.map((column) => text(bucket[column])))
     return textTable(columns, rows)
   })
@@ -44,6 +56,7 @@ export async function bucketCreateCommand(context: CommandContext, name: string)
     durability: durabilityOption(context),
     ttl: ttlMs === undefined ? ttl : formatDurationMs(ttlMs),
     valueBytesMax: parsedOption(context, 'valueMax', '--value-max', parseBytes, 'a size such as 64kb'),
+    nonAtomicMulti: typeof options['nonAtomicMulti'] === 'boolean' ? options['nonAtomicMulti'] : undefined,
   }
   await using client = clientOf(context)
   const { isNew } = await client.putBucket(name, properties)

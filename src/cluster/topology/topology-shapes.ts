@@ -73,6 +73,8 @@ export const bucketPropertiesShape = v.object({
   ttlMs: maybe(integer(1, Limits.ttlMsMax)),
   /** Undefined: the server's default. */
   valueBytesMax: maybe(integer(1, Limits.valueBytesMax)),
+  /** A Redis `MULTI` that cannot be atomic runs command by command. Otherwise it is refused. */
+  nonAtomicMulti: v.optional(flag, false),
 })
 
 const bucketName = textWhere(isBucketName, `use ${bucketNameRule}`)

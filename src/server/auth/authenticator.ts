@@ -94,13 +94,24 @@ export class Authenticator {
   known(secret: Secret, remoteAddress: string | undefined): Caller | undefined {
     if (secret.type === 'token') {
       const token = this.#users.findToken(tokenIdOf(secret.token) ?? '')
-      if (token === undefined || !matchesTokenHash(secret.token, token.hash)) return undefined
-      const owner = this.#users.find(token.user)
-      return owner && new Caller({ name: owner.name, role: owner.role, buckets: owner.buckets, tokenId: token.id })
+      return token !== undefined && matchesTokenHash(secret.token, token.hash) ? this.#ownerOf(token.id) : undefined
     }
     const user = this.#users.find(secret.name)
     const proof = this.#fingerprintOf(secret, user?.passwordHash ?? decoyHash, sourceOf(remoteAddress))
     return this.#verified.has(proof) && user !== undefined ? new Caller(user) : undefined
+  }
+
+  /** Returns the present rights of an earlier caller. Undefined if its token or password is no longer valid. */
+  renew({ requester: { name, tokenId, passwordHash } }: Caller): Caller | undefined {
+    if (tokenId !== undefined) return this.#ownerOf(tokenId)
+    const user = this.#users.find(name)
+    return user !== undefined && user.passwordHash === passwordHash ? new Caller(user) : undefined
+  }
+
+  #ownerOf(tokenId: string): Caller | undefined {
+    const token = this.#users.findToken(tokenId)
+    const owner = token && this.#users.find(token.user)
+    return owner && new Caller({ name: owner.name, role: owner.role, buckets: owner.buckets, tokenId })
   }
 
   /**

@@ -29,6 +29,7 @@ const properties = {
     'x-error': 'BAD_TTL',
   },
   valueBytesMax: positiveInteger,
+  nonAtomicMulti: flag,
 }
 const bucketSchema = named('Bucket', object({ name: text, ...properties }, ['name', ...Object.keys(properties)]))
 
@@ -45,6 +46,7 @@ function bucketJson(bucket: Bucket): Record<string, unknown> {
     durability: bucket.durability ?? null,
     ttl: bucket.ttlMs === undefined ? null : formatDurationMs(bucket.ttlMs),
     valueBytesMax: bucket.valueBytesMax,
+    nonAtomicMulti: bucket.nonAtomicMulti,
   }
 }
 

@@ -1,4 +1,6 @@
 /** Looks up a command, and checks that its client may send it. */
+import { SunwiseError } from '../../base/errors.ts'
+import type { Role } from '../../cluster/names.ts'
 import { slotOfKey } from '../../cluster/slots.ts'
 import { Limits } from '../../config.ts'
 import { type Args, hasArity, keysOf } from '../../redis/command.ts'
@@ -21,8 +23,14 @@ export function callOf(client: Client, args: Args): Call | Refusal {
   return permissionRefusal(client, command) ?? { command, args, keys: keysOf(command, args) }
 }
 
-/** Returns why the client's user may not run a command now, if so. */
-function permissionRefusal({ caller, database }: Client, { name, role }: Command): Refusal | undefined {
+/**
+ * Returns why the client's user may not run a command now, if so. Call it again after each wait: the
+ * user may have lost its rights meanwhile.
+ */
+export function permissionRefusal(
+  { caller, database }: Client,
+  { name, role }: Pick<Command, 'name' | 'role'>,
+): Refusal | undefined {
   if (role === 'anyone') return undefined
   if (caller === undefined) return noLogin
   if (role === 'monitor') return undefined
@@ -30,6 +38,18 @@ function permissionRefusal({ caller, database }: Client, { name, role }: Command
   if (caller.may(role, bucketNameOf(database))) return undefined
   const needs = `it needs the role ${role} in the bucket "${bucketNameOf(database)}"`
   return new Refusal(`NOPERM User ${caller.name} has no permissions to run the '${name}' command: ${needs}`)
+}
+
+/** Ends a long command before its next part. @throws unless the client is still connected, and has the role. */
+export function checkStillAllowed(
+  { signal, caller, database: selected }: Client,
+  role: Role,
+  database = selected,
+): void {
+  if (signal.aborted) throw new SunwiseError('ABORTED', 'The client has closed its connection', { outcome: 'none' })
+  const bucket = bucketNameOf(database)
+  if (caller?.may(role, bucket) === true) return
+  throw new SunwiseError('FORBIDDEN', `The user has lost the role ${role} in the bucket "${bucket}"`)
 }
 
 function commandOf({ server: { commands } }: Client, args: Args): Command | Refusal {

@@ -42,7 +42,7 @@ export type Client = {
   name: string
   libraryName: string
   libraryVersion: string
-  /** Undefined until the client has logged in, if the store has users. It follows changes of the users. */
+  /** Undefined until the client has logged in, if the store has users. It has the user's rights of this moment. */
   readonly caller: Caller | undefined
   /** Channels and patterns. While it is above 0, RESP2 allows only the commands with `isForSubscribers`. */
   subscriptions: number
@@ -51,7 +51,7 @@ export type Client = {
   /** Checks a secret, and then uses it for all further commands. Rejects with a SunwiseError. */
   logIn(secret: Secret): Promise<void>
   logOut(): void
-  /** Sends a message after the replies to all finished commands. Closes a client that reads too slowly. */
+  /** Sends a message after the finished replies, if the user may read channels. Closes a client that reads too slowly. */
   push(message: Reply): void
   /** Closes the connection after the reply to the running command. */
   quit(): void

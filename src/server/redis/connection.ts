@@ -65,9 +65,8 @@ export class Connection implements Client, ProtocolConnection, ScheduledConnecti
   /** Whether the parser has no whole command. */
   #needsInput = true
   #isAdvancing = false
-  /** It waits for the end of a pause, or for its login to be checked again. */
+  /** It waits for the end of a pause. */
   #isCatchingUp = false
-  #isRefreshing = false
   /** The input so far may be older than its client's patience. */
   #isLate = false
   #hasEnded = false
@@ -86,7 +85,10 @@ export class Connection implements Client, ProtocolConnection, ScheduledConnecti
     this.socket = socket
     this.connectedAtMs = this.activeAtMs = this.#writtenAtMs = clock.monotonicMs()
     this.#scheduler = scheduler
-    this.#login = new Login(authenticator, socket.remoteAddress)
+    this.#login = new Login(authenticator, socket.remoteAddress, () => {
+      // What it has subscribed to or queued may no longer be allowed.
+      if (this.subscriptions > 0 || this.transaction !== undefined) socket.destroy()
+    })
     this.#pipeline = new Pipeline(this, this.#onReply)
     server.clients.add(this)
     // Redis connections may be idle for ever, so only TCP can notice that a client has vanished.
@@ -119,7 +121,7 @@ export class Connection implements Client, ProtocolConnection, ScheduledConnecti
   }
 
   push(message: Reply): void {
-    if (!this.socket.writable) return
+    if (this.caller?.may('read') !== true || !this.socket.writable) return
     this.#takeReplies()
     if (!this.#hasOutputSpace) return void this.socket.destroy()
     writeReply(this.#output, message, this.version)
@@ -212,10 +214,9 @@ export class Connection implements Client, ProtocolConnection, ScheduledConnecti
   /** Returns false if the connection has to wait. */
   #startNext(): boolean {
     const pipeline = this.#pipeline
-    if (this.#needsInput || this.#isClosing || this.#isCatchingUp || this.#isRefreshing) return false
+    if (this.#needsInput || this.#isClosing || this.#isCatchingUp) return false
     this.#takeReplies()
     if (!pipeline.hasCapacity || !this.#hasOutputSpace) return false
-    if (this.#login.isStale) return this.#refreshLogin()
     const bytesMax = this.caller === undefined ? commandBytesMaxWithoutLogin : Limits.redisRequestBytesMax
     const args = this.#waiting ?? this.#parser.next(bytesMax)
     this.#waiting = undefined
@@ -254,17 +255,6 @@ export class Connection implements Client, ProtocolConnection, ScheduledConnecti
     if (this.subscriptions === 0 || this.version === 3 || 'isForSubscribers' in command) return call
     const allowed = '(P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET'
     return new Refusal(`ERR Can't execute '${command.name}': only ${allowed} are allowed in this context`)
-  }
-
-  #refreshLogin(): false {
-    this.#isRefreshing = true
-    void this.#login.refresh().then((hasChanged) => {
-      this.#isRefreshing = false
-      // What it has subscribed to or queued may no longer be allowed.
-      if (hasChanged && (this.subscriptions > 0 || this.transaction !== undefined)) this.socket.destroy()
-      else this.advance()
-    })
-    return false
   }
 
   #awaitInput(): void {
@@ -377,6 +367,5 @@ export class Connection implements Client, ProtocolConnection, ScheduledConnecti
       (this.#inputBytes > 0 && this.#needsInput && nowMs - this.activeAtMs > stalledMs) ||
       (this.caller === undefined && !this.#pipeline.isRunning && nowMs - this.activeAtMs > stalledMs)
     if (isStalled) this.socket.destroy()
-    else if (this.#login.isStale && !this.#isRefreshing && !this.#pipeline.isRunning) this.#refreshLogin()
   }
 }

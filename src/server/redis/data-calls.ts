@@ -15,7 +15,7 @@ import { encodeProgram, mustStop, repliesIn } from '../../redis/program.ts'
 import { isError, ok, Refusal, type Reply, replyBytes } from '../../redis/reply.ts'
 import type { Bucket, Callback, Check, ReadResponse, TransactionResponse } from '../../replication/requests.ts'
 import type { Content } from '../../versions/mutation.ts'
-import { commonSlotOf, slotOf } from './calls.ts'
+import { checkStillAllowed, commonSlotOf, permissionRefusal, slotOf } from './calls.ts'
 import type { Call, Client, Watched } from './client.ts'
 import { ensureBucket, findBucket } from './databases.ts'
 import { crossSlot, refusalOf, StoreRefusal } from './errors.ts'
@@ -34,6 +34,7 @@ export type Run = {
 export type Replied = (replies: readonly Reply[] | Refusal) => void
 
 const noOptions = {}
+const watchCommand = { name: 'watch', role: 'read' } as const
 export const nothingWatched: readonly Watched[] = []
 /** Slots of one command that run at a time. */
 const partsMax = 64
@@ -42,7 +43,10 @@ export const isDataCall = (call: Call): call is DataCall => 'run' in call.comman
 
 /** Runs commands on keys of one slot, in order and as of one moment. Calls `done` once, possibly at once. */
 export function runInSlot(client: Client, run: Run, done: Replied): void {
-  const isWrite = run.calls.some(isWriteCall)
+  const writeCall = run.calls.find(isWriteCall)
+  const isWrite = writeCall !== undefined
+  const refusal = permissionRefusal(client, (writeCall ?? run.calls[0])?.command ?? watchCommand)
+  if (refusal !== undefined) return done(refusal)
   let bucket: Bucket | undefined
   try {
     bucket = findBucket(client)
@@ -143,7 +147,7 @@ async function fetch(
     return contents
   }
   let bytes = 0
-  await inParts(client, keys, async (key) => {
+  await inParts(client, 'read', keys, async (key) => {
     const response = await settled<ReadResponse>((done) => coordinator.get(bucket, bytesOf(key), noOptions, done))
     contents.set(key, contentIn(response))
     bytes += response.values[0]?.value.length ?? 0
@@ -286,7 +290,7 @@ async function writeInParts<Item>(
   run: (item: Item) => Promise<unknown>,
 ): Promise<void> {
   try {
-    await inParts(client, items, run)
+    await inParts(client, 'write', items, run)
   } catch (thrown) {
     throw items.length === 1 ? thrown : partlyWritten(thrown)
   }
@@ -302,12 +306,13 @@ function partlyWritten(thrown: unknown): Refusal {
 /** Runs some items at a time, and lets other clients go between them. Rejects when all that began have ended. */
 async function inParts<Item>(
   client: Client,
+  role: 'read' | 'write',
   items: readonly Item[],
   run: (item: Item) => Promise<unknown>,
 ): Promise<void> {
   for (let at = 0; at < items.length; at += partsMax) {
     if (at > 0) await new Promise(setImmediate)
-    if (client.signal.aborted) throw new SunwiseError('ABORTED', 'The client has closed its connection')
+    checkStillAllowed(client, role)
     const results = await Promise.allSettled(items.slice(at, at + partsMax).map(run))
     for (const result of results) if (result.status === 'rejected') throw result.reason
   }

@@ -9,6 +9,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import { stackOf } from '../../base/events.ts'
 import { isError, Refusal, type Reply, replyBytes } from '../../redis/reply.ts'
 import { Operation } from '../client-counters.ts'
+import { permissionRefusal } from './calls.ts'
 import type { Call, Client, Command } from './client.ts'
 import { type DataCall, isDataCall, nothingWatched, type Replied, runAnywhere, runInSlot } from './data-calls.ts'
 import { refusalOf, StoreRefusal } from './errors.ts'
@@ -195,7 +196,9 @@ export class Pipeline {
 export function serve(client: Client, call: Call, done: (reply: Reply) => void): void {
   let reply: Reply | Promise<Reply>
   try {
-    reply = 'serve' in call.command ? call.command.serve(client, call.args) : runAnywhere(client, call as DataCall)
+    reply =
+      permissionRefusal(client, call.command) ??
+      ('serve' in call.command ? call.command.serve(client, call.args) : runAnywhere(client, call as DataCall))
   } catch (thrown) {
     reply = refusalOf(thrown)
   }

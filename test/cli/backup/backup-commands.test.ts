@@ -30,6 +30,7 @@ const settings = {
   durability: null,
   ttl: null,
   valueBytesMax: 1024,
+  nonAtomicMulti: false,
 }
 
 /** Starts a member of a cluster of three. `onData` may respond to a request for keys instead of the server. */

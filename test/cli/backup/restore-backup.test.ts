@@ -63,7 +63,7 @@ test('A restore brings back settings, siblings, expiry and users, and can be rep
   for (const [index, value] of ['pear', 'plum', 'plum'].entries())
     await carts.put('cart', value, { context, ttlMs: index === 0 ? Number.POSITIVE_INFINITY : index * 3_600_000 })
   await store.putBucket('carts', { valueBytesMax: 100 })
-  await store.putBucket('Carts', { conflict: 'lww' })
+  await store.putBucket('Carts', { conflict: 'lww', nonAtomicMulti: true })
   await old.http.users('PUT', 'users/shop', { role: 'write', buckets: ['carts'], password: 'the shop password' })
   await old.http.users('PUT', 'users/guest', { role: 'read', password: 'the guest password' })
   const tokenOf = async (user: string) => String((await old.http.users('POST', 'tokens', { user })).document['token'])

@@ -19,6 +19,7 @@ const bucket: Bucket = {
   w: 'one',
   sloppy: false,
   conflict: 'siblings',
+  nonAtomicMulti: false,
   durability: undefined,
   ttlMs: undefined,
   valueBytesMax: Limits.valueBytesMax,

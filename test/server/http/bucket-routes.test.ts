@@ -17,6 +17,7 @@ test('Buckets are created, read, changed, listed and deleted', async () => {
     durability: 'os',
     ttl: '1h',
     valueBytesMax: 10,
+    nonAtomicMulti: true,
   })
   assert.equal(created.status, 201)
   assert.equal(created.headers.location, './carts')
@@ -31,6 +32,7 @@ test('Buckets are created, read, changed, listed and deleted', async () => {
     durability: 'os',
     ttl: '1h',
     valueBytesMax: 10,
+    nonAtomicMulti: true,
   }
   assert.deepEqual(JSON.parse(created.body.toString()), bucket)
   const changed = await put({ ttl: null, durability: null })

@@ -187,6 +187,7 @@ for (const [where, head, tail] of [
   test(`Redis connection: slow reads in ${where} let the thread do other work`, async () => {
     await using harness = await RedisHarness.start()
     using client = await harness.connect()
+    harness.bucket.nonAtomicMulti = true
     harness.readMs = 10
     let longestMs = 0
     let seenMs = 0

@@ -3,7 +3,7 @@ import type { SunwiseError } from '../../../src/base/errors.ts'
 import type { EpochMs, MonotonicMs } from '../../../src/base/ids.ts'
 import { textOf } from '../../../src/redis/binary-text.ts'
 import { runProgram } from '../../../src/redis/program.ts'
-import type { DataRequests, ReadResponse } from '../../../src/replication/requests.ts'
+import type { Bucket, DataRequests, ReadResponse } from '../../../src/replication/requests.ts'
 import { Caller } from '../../../src/server/auth/caller.ts'
 import { ClientCounters, createCounterMemory } from '../../../src/server/client-counters.ts'
 import type { Listener } from '../../../src/server/listener.ts'
@@ -31,6 +31,10 @@ export class RedisHarness implements AsyncDisposable {
     version: 0,
     anonymous: Caller.anonymous,
   }
+  readonly bucket: Omit<Bucket, 'nonAtomicMulti'> & { nonAtomicMulti: boolean } = {
+    ...strongBucket,
+    valueBytesMax: 1 << 20,
+  }
   port = 0
 
   static async start(): Promise<RedisHarness> {
@@ -55,7 +59,7 @@ export class RedisHarness implements AsyncDisposable {
     }
     const services = {
       coordinator,
-      buckets: { find: () => ({ ...strongBucket, valueBytesMax: 1 << 20 }) },
+      buckets: { find: () => this.bucket },
       authenticator: this.authenticator,
       health: { readyProblems: () => [] },
       clock: {

@@ -294,6 +294,7 @@ export class ClusterSim {
       w: options.w ?? 'quorum',
       sloppy: options.sloppy ?? false,
       conflict: options.conflict ?? 'siblings',
+      nonAtomicMulti: false,
       durability: isStrong ? 'sync' : undefined,
       ttlMs: undefined,
       valueBytesMax: Limits.valueBytesDefault,

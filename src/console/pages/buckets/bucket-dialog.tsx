@@ -19,6 +19,7 @@ const defaults: Bucket = {
   durability: null,
   ttl: null,
   valueBytesMax: 0,
+  nonAtomicMulti: false,
 }
 
 /** A strong bucket allows no other values of these properties, except `r: 'one'`. */
@@ -117,6 +118,9 @@ export function BucketDialog({ before, onDone, onClose }: Props) {
             value={bucket.valueBytesMax || ''}
             onInput={({ currentTarget }) => setBucket({ ...chosen, valueBytesMax: Number(currentTarget.value) })}
           />
+        </Field>
+        <Field label="Redis MULTI across slots">
+          {choice('nonAtomicMulti', [false, true], ['Refuse', 'Run as a batch'])}
         </Field>
       </div>
       <section class="outcome stack" aria-live="polite">

@@ -14,6 +14,7 @@ export type Bucket = {
   readonly durability: 'sync' | 'interval' | 'os' | null
   readonly ttl: string | null
   readonly valueBytesMax: number
+  readonly nonAtomicMulti: boolean
 }
 
 export type Guarantee = {

@@ -16,10 +16,11 @@ import { bytesOf, textOf } from '../../../redis/binary-text.ts'
 import type { Args } from '../../../redis/command.ts'
 import { matchesGlob } from '../../../redis/glob.ts'
 import { replyTooLarge } from '../../../redis/keyspace.ts'
-import { Refusal, type Reply, replyBytes } from '../../../redis/reply.ts'
+import { type Reply, replyBytes } from '../../../redis/reply.ts'
 import { typeOf } from '../../../redis/values.ts'
 import { type CursorPosition, positionIn } from '../../../replication/coordinator/cursor.ts'
 import type { Bucket, ListedKey, ListOptions, ListPage } from '../../../replication/requests.ts'
+import { checkStillAllowed } from '../calls.ts'
 import type { Client, ServerCommand } from '../client.ts'
 import { settled } from '../data-calls.ts'
 import { findBucket } from '../databases.ts'
@@ -36,9 +37,8 @@ export async function* pagesOf(client: Client, database: number, role: Role, fir
   const bucket = findBucket(client, database)
   if (bucket === undefined) return
   for (let options = first; ; ) {
-    if (client.signal.aborted) throw new Refusal('ERR the connection is closed')
-    if (client.caller?.may(role, bucket.name) !== true) throw new Refusal('NOPERM this user has lost its permissions')
     const page = await settled<ListPage>((done) => client.server.services.coordinator.list(bucket, options, done))
+    checkStillAllowed(client, role, database)
     const next = page.cursor && positionIn(page.cursor)
     yield { bucket, keys: page.keys, next }
     if (next === undefined) return

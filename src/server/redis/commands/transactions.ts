@@ -1,8 +1,10 @@
 /**
- * MULTI, EXEC and WATCH. The data commands of a transaction on one slot are one program, and so
- * atomic. If it has scripts, they are one job with these (scripting.ts). Its other commands, such as
- * PUBLISH, run after that. With keys of several slots, or if a command like FLUSHDB must come before
- * a data command, all run in order, and nothing is atomic.
+ * MULTI, EXEC and WATCH. The data commands of a transaction are one program, and so atomic. If it has
+ * scripts, they are one job with these (scripting.ts). Its other commands, such as PUBLISH, run after
+ * that.
+ *
+ * A transaction that cannot be atomic is refused. If its bucket has `nonAtomicMulti` and it watches no
+ * key, its commands run one after another instead.
  */
 import { SunwiseError } from '../../../base/errors.ts'
 import { Limits } from '../../../config.ts'
@@ -14,7 +16,7 @@ import type { ReadResponse } from '../../../replication/requests.ts'
 import { commonSlotOf } from '../calls.ts'
 import type { Call, Client, ServerCommand, Transaction, Watched } from '../client.ts'
 import { isDataCall, runInSlot, settled } from '../data-calls.ts'
-import { findBucket } from '../databases.ts'
+import { bucketNameOf, findBucket } from '../databases.ts'
 import { crossSlot, refusalOf, StoreRefusal } from '../errors.ts'
 import { serve, turnMs } from '../pipeline.ts'
 import { isScriptCall, runWithScripts } from './scripting.ts'
@@ -22,8 +24,10 @@ import { isScriptCall, runWithScripts } from './scripting.ts'
 const queued = status('QUEUED')
 /** Memory of a queued command besides its arguments. */
 const callBytes = 128
-const notAtomic = new Refusal(
-  'ERR a transaction with WATCH must be atomic, so commands like FLUSHDB, KEYS and SCRIPT must come last in it',
+const tooLate = refusalOf(
+  new SunwiseError('TIMEOUT', `EXEC did not start this command within ${Limits.redisExecMsMax} ms; split the MULTI`, {
+    outcome: 'none',
+  }),
 )
 
 function transactionOf(client: Client): Transaction {
@@ -84,10 +88,44 @@ function keptCallOf({ command, args: given }: Call): Call {
 
 const isInProgram = (call: Call): boolean => isScriptCall(call) || (isDataCall(call) && call.keys.length > 0)
 
-/** Whether it matters to a program that another command runs before it, or the other way round. */
-function isOrdered(call: Call): boolean {
+/** Whether a command depends on the data or the scripts, but cannot be part of a program. */
+function isOutsideProgram(call: Call, hasScripts: boolean): boolean {
   const { role, group } = call.command
-  return !isInProgram(call) && role !== 'anyone' && role !== 'monitor' && group !== 'pubsub'
+  if (isDataCall(call) || isScriptCall(call) || role === 'monitor') return false
+  return group === 'generic' || group === 'server' || (group === 'scripting' && hasScripts)
+}
+
+/** Returns the start of an error that says why a transaction cannot be atomic, if so. */
+function whyNotAtomic(client: Client, calls: readonly Call[], watched: readonly Watched[]): string | undefined {
+  const keys = [...new Set([...watched.map(({ key }) => key), ...calls.flatMap((call) => call.keys)])]
+  const hasSeveralSlots = keys.length > 0 && commonSlotOf(keys) === undefined
+  if (hasSeveralSlots || watched.some(({ database }) => database !== client.database)) {
+    return `${crossSlot.text}, so the transaction cannot be atomic. Give its keys one {tag}`
+  }
+  const start = 'ERR The transaction cannot be atomic, because'
+  if (keys.length > Limits.transactionOperationsMax) {
+    return `${start} it has more than ${Limits.transactionOperationsMax} keys. Split it`
+  }
+  const hasScripts = calls.some(isScriptCall)
+  const outside = calls.filter((call) => isOutsideProgram(call, hasScripts))
+  const parts = outside.length + calls.filter(isInProgram).length + watched.length
+  if (outside.length > 0 && parts > 1) {
+    return `${start} it has the command '${outside[0]!.command.name}'. Send that by itself`
+  }
+  if (findBucket(client)?.consistency === 'available' && (parts > 1 || keys.length > 1)) {
+    return `${start} its bucket is available. Use a strong bucket`
+  }
+  return undefined
+}
+
+/** @throws Refusal with this problem, unless the transaction may run without being atomic. */
+function checkNonAtomic(client: Client, problem: string, watched: readonly Watched[]): void {
+  if (watched.length > 0) throw new Refusal(problem)
+  const bucket = findBucket(client)
+  if (bucket?.nonAtomicMulti) return
+  const creating = bucket === undefined ? ' --consistency strong' : ''
+  const command = `sunwise bucket put ${bucketNameOf(client.database)}${creating} --non-atomic-multi`
+  throw new Refusal(`${problem}. If MULTI is only a batch for you, set nonAtomicMulti on the bucket: ${command}`)
 }
 
 async function exec(client: Client): Promise<Reply> {
@@ -106,12 +144,10 @@ async function exec(client: Client): Promise<Reply> {
 
 async function runQueued(client: Client, calls: readonly Call[], watched: readonly Watched[]): Promise<Reply[]> {
   const data = calls.filter(isInProgram)
-  const keys = [...watched.map(({ key }) => key), ...calls.flatMap((call) => call.keys)]
-  const hasOneSlot = watched.every(({ database }) => database === client.database) && commonSlotOf(keys) !== undefined
-  const isAtomic = hasOneSlot && !calls.slice(0, calls.findLastIndex(isInProgram) + 1).some(isOrdered)
-  if (watched.length > 0 && !isAtomic) throw hasOneSlot ? notAtomic : crossSlot
+  const problem = whyNotAtomic(client, calls, watched)
   const replies = new Map<Call, Reply>()
-  if (isAtomic && data.length + watched.length > 0) {
+  if (problem !== undefined) checkNonAtomic(client, problem, watched)
+  else if (data.length + watched.length > 0) {
     const result = data.every(isDataCall)
       ? await new Promise<readonly Reply[] | Refusal>((resolve) =>
           runInSlot(client, { calls: data, watched, mayStop: false }, resolve),
@@ -129,13 +165,15 @@ async function runInOrder(client: Client, calls: readonly Call[], known: Readonl
   const { clock } = client.server.services
   let bytes = 0
   let turnAtMs = clock.monotonicMs()
+  const deadlineMs = turnAtMs + Limits.redisExecMsMax
   for (const call of calls) {
     if (clock.monotonicMs() - turnAtMs > turnMs) {
       await new Promise(setImmediate)
       turnAtMs = clock.monotonicMs()
     }
     if (client.signal.aborted) break
-    const refusal = bytes > Limits.redisReplyBytesMax ? replyTooLarge : undefined
+    const isLate = clock.monotonicMs() > deadlineMs
+    const refusal = isLate ? tooLate : bytes > Limits.redisReplyBytesMax ? replyTooLarge : undefined
     const reply = known.has(call)
       ? known.get(call)!
       : (refusal ?? (await new Promise<Reply>((resolve) => serve(client, call, resolve))))
@@ -178,7 +216,7 @@ export const transactionCommands: readonly ServerCommand[] = [
   {
     ...declared,
     name: 'multi',
-    summary: 'Begins a transaction. It is atomic only if all its keys have one slot.',
+    summary: 'Begins a transaction. Its keys must have one slot, unless the bucket has `nonAtomicMulti`.',
     serve: (client) => {
       if (client.transaction?.queued !== undefined) throw new Refusal('ERR MULTI calls can not be nested')
       transactionOf(client).queued = []

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { after, test } from 'node:test'
 import { Limits } from '../../../../src/config.ts'
 import { type Resp, RespClient, startRedisServer } from '../../../support/redis.ts'
+import { errorOf, numbered } from './fixture.ts'
 
 const server = await startRedisServer({ shards: 2 })
 after(() => server.close())
@@ -30,8 +31,41 @@ test('MULTI: a command that fails when it runs leaves the others, and one that i
   assert.deepEqual(await lastOf(client, 'MULTI, EXEC'), [])
 })
 
-test('MULTI: keys of several slots run in order, but not with WATCH', async () => {
+async function putBucket(name: string, properties: object): Promise<void> {
+  const request = { method: 'PUT', headers: { 'content-type': 'application/json' }, body: JSON.stringify(properties) }
+  assert.ok((await fetch(`http://127.0.0.1:${server.address.port}/v1/buckets/${name}`, request)).ok)
+}
+
+const manyKeys = numbered('{many}', Limits.transactionOperationsMax + 1).join(' ')
+
+test('MULTI: a transaction that cannot be atomic is refused, and changes nothing', async () => {
   using client = await RespClient.connect(server.port)
+  await putBucket('db5', { consistency: 'available' })
+  for (const [database, commands, word] of [
+    [0, 'SET r1 1, SET r2 2', 'CROSSSLOT'],
+    [0, 'GET r1, GET r2', 'CROSSSLOT'],
+    [0, 'MSET r1 1 r2 2', 'CROSSSLOT'],
+    [0, 'SET r1 1, EVAL return 1 r2', 'CROSSSLOT'],
+    [0, `MGET ${manyKeys}`, 'ERR'],
+    [0, 'FLUSHDB, SET r1 1', 'ERR'],
+    [0, 'SET r1 1, DBSIZE', 'ERR'],
+    [5, 'GET r1, SET r1 1', 'ERR'],
+    [5, 'MSET r1 1 {r1}2 2', 'ERR'],
+  ] as const) {
+    const replies = await run(client, `SELECT ${database}, MULTI, ${commands}, EXEC, GET r1`)
+    assert.deepEqual(replies.slice(-2), [word, null], commands)
+  }
+  await run(client, 'SELECT 6, MULTI, SET r1 1, SET r2 2')
+  assert.match(
+    errorOf(await client.call('EXEC')),
+    /^CROSSSLOT .*nonAtomicMulti.*: sunwise bucket put db6 --consistency strong --non-atomic-multi$/,
+  )
+})
+
+test('MULTI: with nonAtomicMulti, keys of several slots run in order, but not with WATCH', async () => {
+  using client = await RespClient.connect(server.port)
+  await putBucket('db4', { consistency: 'strong', nonAtomicMulti: true })
+  await client.call('SELECT', 4)
   assert.deepEqual(await lastOf(client, 'MULTI, SET s1 1, SET s2 2, MGET s1 s2, EXEC'), ['OK', 'OK', ['1', '2']])
   assert.equal(await lastOf(client, 'WATCH s1, MULTI, SET s2 3, EXEC'), 'CROSSSLOT')
   assert.deepEqual(await run(client, 'WATCH s1 s2, MULTI, SET s2 3, EXEC, GET s2'), [
@@ -90,17 +124,18 @@ test('Databases: the first write creates a strong bucket, and an available one t
   assert.equal((await fetch(`${buckets}/db1`)).status, 404)
   assert.deepEqual(await run(client, 'INCR d, SELECT 0, GET d'), [1, 'OK', null])
   assert.match(await (await fetch(`${buckets}/db1`)).text(), /"consistency": ?"strong"/)
-  await fetch(`${buckets}/db2`, { method: 'PUT', headers: { 'content-type': 'application/json' }, body: '{}' })
+  await putBucket('db2', {})
   const replies = await run(client, 'SELECT 2, SET d 1 EX 99, GET d, INCR d, SET d 2 NX, DEL d e, GET d')
   assert.deepEqual(replies, ['OK', 'OK', '1', 'ERR', 'ERR', 1, null])
 })
 
-test('MULTI: FLUSHDB and KEYS keep their place among the writes', async () => {
+test('MULTI: with nonAtomicMulti, FLUSHDB and KEYS keep their place among the writes', async () => {
+  await putBucket('db3', { consistency: 'strong', nonAtomicMulti: true })
   using client = await RespClient.connect(server.port)
   const replies = await lastOf(client, 'SELECT 3, MULTI, SET f 1, FLUSHDB, KEYS *, SET f 2, EXEC')
   assert.deepEqual([replies, await client.call('GET', 'f')], [['OK', 'OK', [], 'OK'], '2'])
   assert.equal(await lastOf(client, 'WATCH f, MULTI, FLUSHDB, SET f 3, EXEC'), 'ERR')
-  assert.deepEqual(await lastOf(client, 'WATCH f, MULTI, INCR f, DBSIZE, EXEC'), [3, 1])
+  assert.equal(await lastOf(client, 'WATCH f, MULTI, INCR f, DBSIZE, EXEC'), 'ERR')
 })
 
 test('SET takes the largest value that --value-max allows (slow)', async (t) => {
