@@ -85,22 +85,22 @@ export const Limits = {
   contentTypeBytesMax: 255,
   /** A longer If-Match list is 400 BAD_REQUEST. Frames hold its length in one byte. */
   ifMatchETagsMax: 255,
-  /** Writes to one key with the same idempotency key count once for at least this long. */
+  /** The time for which a strong bucket remembers an idempotency key, and the response to its request. */
   idempotencyMs: 600_000,
-  /** Unexpired idempotency keys of one key. One more is 429 TOO_MANY_IDEMPOTENCY_KEYS. */
-  idempotencyKeysMax: 100,
   /** A client may repeat a numbered write for this long after its first attempt. */
   repeatMsMax: 30_000,
   /** Operations of a transaction. More are 413 REQUEST_TOO_LARGE. */
   transactionOperationsMax: 256,
+  /** The latest writers of a strong key. They may have many numbered writes open, and get more space. */
+  recentWritersMax: 16,
+  /** Size of the responses that a key stores for them. A writer that exceeds it alone gets 503 OVERLOADED. */
+  recentResponsesBytesMax: 256 * KiB,
   /**
-   * Clients and nodes whose responses one strong key stores. Beyond that it forgets those that wrote
-   * longest ago, and their repeats fail with an unknown outcome.
+   * Size of the responses that a key stores for all other writers. Beyond either size it forgets those
+   * that wrote longest ago, and their repeats fail with an unknown outcome.
    */
-  noteWritersMax: 512,
-  /** Size of the responses that one strong key stores. Further writes get 503 OVERLOADED. */
-  noteBytesMax: 256 * KiB,
-  /** A larger response is not stored, so a repeat of its transaction gets 413 RESPONSE_LIMIT. */
+  olderResponsesBytesMax: 4 * KiB,
+  /** A larger response to a numbered write is not stored, so a repeat gets 413 RESPONSE_LIMIT. */
   storedResponseBytesMax: 4 * KiB,
   /** Size of the values that a transaction reads. Beyond it, it fails with 413 RESPONSE_LIMIT. */
   transactionResponseBytesMax: 8 * MiB,

@@ -100,8 +100,10 @@ export type Preconditions = {
    */
   readonly ifMatch?: string | readonly string[]
   /**
-   * Writes to this key with the same text count once, for at least 10 minutes. It has 1 to 255
-   * visible ASCII characters. Use it if your own code repeats a write.
+   * Makes a write count once if your own code repeats it. For 10 minutes, an equal call with this text
+   * gets the first result, and any other throws `IDEMPOTENCY_KEY_REUSED`. The text belongs to the user,
+   * the bucket and the key's `{tag}`, or the key if it has none. It has 1 to 255 visible ASCII
+   * characters. Needs a strong bucket.
    */
   readonly idempotencyKey?: string
 }

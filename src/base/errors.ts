@@ -67,6 +67,7 @@ export const ErrorTable = {
   URI_TOO_LONG: row(414, 'The request target is longer than the limit', 'none', false, 2),
   UNSUPPORTED_MEDIA_TYPE: row(415, 'The route does not support this content type', 'none', false, 2),
   UNPROCESSABLE: row(422, 'A field of the request has an invalid value', 'none', false, 2),
+  IDEMPOTENCY_KEY_REUSED: row(422, 'A different request has used the idempotency key', 'none', false, 4),
   TOO_MANY_SIBLINGS: row(409, 'The key has too many siblings; read it and write with its context', 'none', false, 4),
   VERSION_SET_TOO_LARGE: row(
     413,
@@ -76,13 +77,6 @@ export const ErrorTable = {
     4,
   ),
   TOO_MANY_BUCKETS: row(409, 'The cluster has the maximum number of buckets', 'none', false, 4),
-  TOO_MANY_IDEMPOTENCY_KEYS: row(
-    429,
-    'The key has too many recent idempotency keys; wait some minutes, or write without one',
-    'none',
-    true,
-    5,
-  ),
   TOO_MANY_LOGINS: row(429, 'Too many passwords wait for a check', 'none', true, 5),
   OVERLOADED: row(503, 'A queue of this node is full', 'none', true, 5),
   SHARD_UNAVAILABLE: row(503, 'The shard that owns the key is restarting, or its node is down', 'none', true, 5),

@@ -86,6 +86,12 @@ export class SipHash {
     }
   }
 
+  /** Appends the length of a text and its UTF-16 code units, each as four bytes. */
+  updateText(text: string): void {
+    this.updateU32(text.length)
+    for (let index = 0; index < text.length; index++) this.updateU32(text.charCodeAt(index))
+  }
+
   /** Ends the message and sets `low` and `high`. Call `start()` before the next update. */
   finish(): void {
     this.#mix(2, this.#tailLow, this.#tailHigh | (this.#lengthByte << 24))

@@ -250,20 +250,20 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     .option('--context <context>', 'context of an earlier read. Only the values of that read are replaced')
     .option('--if-match <etag>', 'write only if the key has this etag. Needs a strong bucket')
     .option('--if-none-match', 'write only if the key has no value. Needs a strong bucket')
-    .option('--idempotency-key <text>', 'commands for this key with the same text count once')
+    .option('--idempotency-key <text>', 'in a strong bucket, a repeat with the same text counts once')
   addLevels(addKey64(add('delete <key>', 'delete a key', clientSettings, {}, ofData('deleteCommand'))))
     .alias('del')
     .option('--prefix', 'delete all keys that begin with <key>, and print their number')
     .option('--all', 'with --prefix, allow the empty prefix')
     .option('--context <context>', 'context of an earlier read. Only the values of that read are deleted')
     .option('--if-match <etag>', 'delete only if the key has this etag. Needs a strong bucket')
-    .option('--idempotency-key <text>', 'commands for this key with the same text count once')
+    .option('--idempotency-key <text>', 'in a strong bucket, a repeat with the same text counts once')
   addKey64(
     add('touch <key>', 'give a key of a strong bucket a new time to live', clientSettings, {}, ofData('touchCommand')),
   )
     .requiredOption('--ttl <duration>', 'time until the value expires, such as 30s or 7d, or none')
     .option('--if-match <etag>', 'change the key only if it has this etag')
-    .option('--idempotency-key <text>', 'commands for this key with the same text count once')
+    .option('--idempotency-key <text>', 'in a strong bucket, a repeat with the same text counts once')
   addKey64(
     add(
       'incr <key> [by]',
@@ -278,7 +278,7 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     .option('--max <integer>', 'fail instead of raising the total above this')
     .option('--ttl <duration>', 'time until the key expires, if this command creates it')
     .option('--if-match <etag>', 'change the key only if it has this etag')
-    .option('--idempotency-key <text>', 'commands for this key with the same text count once')
+    .option('--idempotency-key <text>', 'in a strong bucket, a repeat with the same text counts once')
   add(
     'transaction [file]',
     'apply a JSON array of operations to a strong bucket, all or none. Default: standard input',
@@ -287,7 +287,7 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     commandsOf(() => import('./data/transaction-command.ts'))('transactionCommand'),
   )
     .alias('txn')
-    .option('--idempotency-key <text>', 'transactions on these keys with the same text count once')
+    .option('--idempotency-key <text>', 'a repeat with the same text counts once')
   addKey64(add('list [prefix]', 'list keys', clientSettings, {}, ofData('listCommand')))
     .aliases(['ls', 'keys'])
     .option('--limit <count>', 'maximum number of keys')

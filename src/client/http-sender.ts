@@ -433,8 +433,8 @@ export class HttpSender {
     // A certificate that is refused concerns only one server.
     const isOfServer = error.code === 'BAD_CONFIG' && response === undefined && isElsewhere
     const mayRepeat = call.isRead || call.isRepeatable === true || error.outcome === 'none'
-    // These pass only with a smaller request, or after minutes.
-    const isLasting = error.code === 'RESPONSE_LIMIT' || error.code === 'TOO_MANY_IDEMPOTENCY_KEYS'
+    // Only a smaller request would pass.
+    const isLasting = error.code === 'RESPONSE_LIMIT'
     const isOver = !mayRepeat || !(error.retryable || isOfServer) || isLasting
     let pauseMs = Math.random() * Math.min(RETRY_PAUSE_MS.max, RETRY_PAUSE_MS.first * 2 ** request.attempts)
     if (isElsewhere && (isAway(error) || isOfServer)) pauseMs = 0

@@ -33,6 +33,13 @@ export function slotOfTag(prefix: Uint8Array, start: number, end: number): numbe
   return close < end && close > open + 1 ? crc16(prefix, open + 1, close) & (Limits.slots - 1) : -1
 }
 
+/** Returns the part of a key that chooses its slot: a view of its tag, or the whole key if it has none. */
+export function tagOrKeyOf(key: Uint8Array): Uint8Array {
+  const open = key.indexOf(openBrace)
+  const close = open < 0 ? -1 : key.indexOf(closeBrace, open)
+  return close > open + 1 ? key.subarray(open + 1, close) : key
+}
+
 /** A partition has 2^4 slots: 16384 / 1024. */
 const partitionShift = Math.log2(Limits.slots / Limits.partitions)
 

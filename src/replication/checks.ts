@@ -1,12 +1,12 @@
 /** Validates requests before any work is done. No I/O. */
 
-import { equalBytes } from '../base/bytes.ts'
+import { equalBytes, isSameBytes } from '../base/bytes.ts'
 import { isExpiryMs } from '../base/duration.ts'
 import { type ErrorCode, ErrorTable, SunwiseError } from '../base/errors.ts'
 import { plainETag } from '../base/etag.ts'
-import { slotOfKey, slotOfTag } from '../cluster/slots.ts'
+import { slotOfKey, slotOfTag, tagOrKeyOf } from '../cluster/slots.ts'
 import { Limits, versionSetBytesMax } from '../config.ts'
-import { isReservedKey } from '../shard/intent-key.ts'
+import { isReservedKey } from '../shard/reserved-keys.ts'
 import { type MutationKind, MutationKinds } from '../versions/mutation.ts'
 import type { Stamp } from '../versions/stamp.ts'
 import { etagOfText } from '../versions/strong/note.ts'
@@ -57,7 +57,7 @@ export function checkWrite(
 export function checkTransaction(
   bucket: Bucket,
   operations: readonly TransactionOperation[],
-  { timeoutMs }: TransactionOptions,
+  { timeoutMs, idempotencyKey }: TransactionOptions,
 ): SunwiseError | undefined {
   if (bucket.consistency !== 'strong') return needsStrongBucket(bucket, 'a transaction')
   if (operations.length === 0) return new SunwiseError('BAD_REQUEST', 'Cannot run a transaction without operations')
@@ -65,13 +65,16 @@ export function checkTransaction(
     const message = `Cannot run a transaction of ${operations.length} operations: the limit is ${Limits.transactionOperationsMax}`
     return new SunwiseError('REQUEST_TOO_LARGE', message)
   }
-  const slotOf = ({ key }: TransactionOperation): number => slotOfKey(key, 0, key.length)
+  const first = operations[0]!.key
+  // Different tags can share a slot by chance, but an idempotency key belongs to one tag.
+  const isTogether = (key: Uint8Array): boolean =>
+    idempotencyKey === undefined
+      ? slotOfKey(key, 0, key.length) === slotOfKey(first, 0, first.length)
+      : isSameBytes(tagOrKeyOf(key), tagOrKeyOf(first))
   let bytes = 0
   for (const [index, operation] of operations.entries()) {
     const { op, key, value = noBytes, options = {} } = operation as WriteOperation
-    const problem =
-      checkWrite(bucket, op, key, value, options) ??
-      (slotOf(operation) === slotOf(operations[0]!) ? undefined : crossSlot())
+    const problem = checkWrite(bucket, op, key, value, options) ?? (isTogether(key) ? undefined : crossSlot())
     if (problem !== undefined)
       return new SunwiseError(problem.code, problem.message, { extra: { ...problem.extra, operation: index } })
     bytes += value.length
@@ -112,9 +115,10 @@ function crossSlot(): SunwiseError {
 function checkAvailable(
   bucket: Bucket,
   op: MutationKind,
-  { ifMatch, ifNoneMatch }: WriteOptions,
+  { ifMatch, ifNoneMatch, idempotencyKey }: WriteOptions,
 ): SunwiseError | undefined {
   if (MutationKinds[op].isAvailable !== true) return needsStrongBucket(bucket, op)
+  if (idempotencyKey !== undefined) return needsStrongBucket(bucket, 'an idempotency key')
   return ifMatch === undefined && ifNoneMatch === undefined ? undefined : needsStrongBucket(bucket, 'a condition')
 }
 

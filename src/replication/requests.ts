@@ -57,6 +57,7 @@ export type BatchOptions = {
   readonly timeoutMs?: number | undefined
   readonly session?: SessionTokens | undefined
   readonly signal?: ClientSignal | undefined
+  readonly user?: string | undefined
 }
 
 export type WriteOptions = {
@@ -110,10 +111,13 @@ export type WriteOptions = {
   /** An earlier attempt, at most `Limits.repeatMsMax` ago, may have been applied. */
   readonly isRepeat?: boolean | undefined
   /**
-   * Writes to one key with the same text count once, for at least `Limits.idempotencyMs`. It has 1
-   * to 255 visible ASCII characters, and takes precedence over `id`.
+   * For `Limits.idempotencyMs`, an equal request with this text gets the first response, and any other
+   * gets IDEMPOTENCY_KEY_REUSED. Its scope is `user`, the bucket and the tag, or the key if that has no
+   * tag. It has 1 to 255 visible ASCII characters, needs a strong bucket, and takes precedence over `id`.
    */
   readonly idempotencyKey?: string | undefined
+  /** The name of the user who chose `id` or `idempotencyKey`. Undefined or empty: no user has logged in. */
+  readonly user?: string | undefined
   /** Ignored for an operation of a batch, which uses the batch's signal. */
   readonly signal?: ClientSignal | undefined
   /** Set by a batch: when it began, by the monotonic clock of the thread that runs it. */
@@ -122,7 +126,16 @@ export type WriteOptions = {
 
 export type TransactionOptions = Pick<
   WriteOptions,
-  'timeoutMs' | 'session' | 'signal' | 'id' | 'sequence' | 'openFrom' | 'issuedAtMs' | 'isRepeat' | 'idempotencyKey'
+  | 'timeoutMs'
+  | 'session'
+  | 'signal'
+  | 'id'
+  | 'sequence'
+  | 'openFrom'
+  | 'issuedAtMs'
+  | 'isRepeat'
+  | 'idempotencyKey'
+  | 'user'
 > & {
   /** Makes other requests for the slot wait from this transaction on, or ends that. */
   readonly hold?: Hold | undefined

@@ -344,7 +344,7 @@ export class Shard {
     const isOverwrite = (isDelete || kind === MutationKinds.put.code) && u16At(u8, at + MutationAt.flags) === 0
     let old = this.store.find(partition, hash, bucketId, u8, keyStart, keyBytes)
     // Only the overwrite of a sole replica can do without the key's record in the tables.
-    if (old === 0 && (flags !== 0 || !isOverwrite || this.#mayKeepIds)) {
+    if (old === 0 && (flags !== 0 || !isOverwrite)) {
       old = this.#fetch(thread, requestId, u8, i32, start, partition, hash, bucketId, keyStart, keyBytes, isDelete)
       if (old < 0) return
     }
@@ -477,12 +477,6 @@ export class Shard {
     else this.#refuse(thread, requestId, obstacle)
   }
 
-  /** Whether a record in the tables may keep the id of a write. */
-  get #mayKeepIds(): boolean {
-    const { keptIdsUntilMs } = this.store.times.current
-    return keptIdsUntilMs > 0 && keptIdsUntilMs > this.#clock.epochMs()
-  }
-
   /** Applies any mutation, using the version set. */
   #writeGeneral(
     thread: number,
@@ -520,12 +514,7 @@ export class Shard {
     const writer = hasApplied(set, mutation) ? actorOfWrite(set, mutation) : dot.actor
     // Other replicas may have a value, so a replicated delete always leaves a tombstone. Expired
     // versions count as values: they would reappear if the clock were set back.
-    const staysDeleted =
-      !isReplicated &&
-      next.keptIds === set.keptIds &&
-      isDeleted(set) &&
-      isDeleted(next) &&
-      (old === 0 || !mutation.context)
+    const staysDeleted = !isReplicated && isDeleted(set) && isDeleted(next) && (old === 0 || !mutation.context)
     if ((next === set || staysDeleted) && this.#mayStayAsItIs(old, u8[start + CommandAt.durability]!)) {
       const isDurable = old === 0 || this.store.isDurableOncePublished
       return this.#responses.whenPublished(thread, requestId, noOrdinal, old, 0, isDurable, form, writer)
@@ -543,7 +532,6 @@ export class Shard {
       const limit = this.#limitExceeded(set, next, bytes, bytesMax)
       if (limit !== undefined) return this.#refuseWithETag(thread, requestId, old, limit)
     }
-    this.#noteKeptIds(next)
     const purpose = (isDelete && old !== 0) || bytes <= oldBytes ? 'delete' : 'grow'
     const address = this.store.allocate(bytes, bytes - oldBytes, purpose)
     if (address === 0) return this.#parkOrRefuse(thread, requestId, u8, start)
@@ -571,17 +559,7 @@ export class Shard {
       return 'VERSION_SET_TOO_LARGE'
     }
     // The receiver may have a higher --value-max than this node.
-    if (bytes > this.store.recordBytesMax) return 'VALUE_TOO_LARGE'
-    if (next.keptIds.length <= Math.max(Limits.idempotencyKeysMax, set.keptIds.length)) return undefined
-    // Other ids are kept only until their write's own time, and never make a write fail.
-    const soonUs = 1000 * (this.#clock.epochMs() + Limits.clockOffsetMsMax)
-    const keysIn = ({ keptIds }: VersionSet): number => keptIds.filter(({ timeUs }) => timeUs > soonUs).length
-    return keysIn(next) > Math.max(Limits.idempotencyKeysMax, keysIn(set)) ? 'TOO_MANY_IDEMPOTENCY_KEYS' : undefined
-  }
-
-  /** Call this before the record of `set` is allocated, so that the log has the time first. */
-  #noteKeptIds({ keptIds }: VersionSet): void {
-    for (const { timeUs } of keptIds) this.store.times.noteKeptId(timeUs / 1000)
+    return bytes > this.store.recordBytesMax ? 'VALUE_TOO_LARGE' : undefined
   }
 
   /** Removes the kept ids that no late write or retry needs any longer. */
@@ -686,7 +664,6 @@ export class Shard {
       const message = `Cannot merge versions of ${bytes} bytes: a segment holds at most ${this.store.recordBytesMax}`
       return this.#refuse(thread, requestId, new SunwiseError('VERSION_SET_TOO_LARGE', message))
     }
-    this.#noteKeptIds(next)
     // Reads and deletes of a strong bucket wait for such records, so a full disk must take them.
     const isNeeded =
       next.note !== undefined &&

@@ -26,11 +26,12 @@ import {
   decodeRequest,
   encodeIntent,
   type KeyState,
+  keysOfRequest,
   type StepRequest,
 } from '../versions/strong/step-codec.ts'
 import { covers, joinVectors, noKeptIds, sync, syncWithDotSet, type VersionSet } from '../versions/version-set.ts'
 import { CommandAt, CommandWord, writeCommandBytes } from './command.ts'
-import { intentKeyOf } from './intent-key.ts'
+import { intentKeyOf, isReservedKey } from './reserved-keys.ts'
 import { noOrdinal, type ShardClock, type ShardResponses } from './shard-responses.ts'
 import { decodeStepCommand, encodeStepResult, type StepCommand, StepKind } from './step-command.ts'
 import { UndoLogs } from './undo-logs.ts'
@@ -178,7 +179,9 @@ export class Steps {
       undo: (operand: Uint8Array) => this.#undoLogs.respond(step, operand, this.#clock.monotonicMs()),
     }
     const output = runStep(input, requests)
-    if (output.isAtomic) this.#undoLogs.note(step, () => output.writes.map(({ key }) => stateOf(key, input.setOf(key))))
+    const before = (): KeyState[] =>
+      output.writes.flatMap(({ key }) => (isReservedKey(key) ? [] : stateOf(key, input.setOf(key))))
+    if (output.isAtomic) this.#undoLogs.note(step, before)
     if (!output.isAtomic || step.term === 0) return output
     const intent = { expiresAtMs: 0, contentType: ContentTypes[0]!, value: encodeIntent(output.writes) }
     return { responses: output.responses, writes: [intentState(step, intent)], isAtomic: false }
@@ -252,8 +255,9 @@ export class Steps {
 /** Returns the keys that a step may read or write. */
 function keysOf(step: Step, requests: readonly StepRequest[], installed: readonly KeyState[]): readonly Uint8Array[] {
   const keys = installed.map(({ key }) => key)
-  for (const { operations } of requests) for (const { key } of operations) keys.push(key)
-  const usesIntent = step.kind !== StepKind.run || requests.some(({ operations }) => operations.length > 1)
+  for (const request of requests) keys.push(...keysOfRequest(request))
+  // Only a request with several keys needs an intent.
+  const usesIntent = step.kind !== StepKind.run || keys.length > requests.length
   if (step.term > 0 && usesIntent) keys.push(intentKeyOf(step.partition))
   return keys
 }

@@ -34,7 +34,7 @@ import {
   type VersionSet,
 } from './version-set.ts'
 
-export const setFormatVersion = 3
+export const setFormatVersion = 4
 
 const entryBytes = 14
 const versionBytes = 16

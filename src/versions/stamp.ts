@@ -20,9 +20,9 @@ export const stampBytes = 16
 /** In the stamp of a version that is not blind, this id identifies no write. */
 export const noId = 0
 
-/** Whether the id of a write with a context comes from an idempotency key. Such ids are odd. */
-export function isKeyedId(id: number): boolean {
-  return id % 2 === 1
+/** Returns 53 of 64 random bits as an id. */
+export function idOfHash({ low, high }: { readonly low: number; readonly high: number }): number {
+  return (high >>> 11) * 0x1_0000_0000 + low
 }
 
 /** Negative if `a` is earlier than `b`. A missing stamp is earlier than all others. */

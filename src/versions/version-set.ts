@@ -40,7 +40,7 @@
  * dot-set.ts.
  */
 import { assert } from '../base/assert.ts'
-import { compareStamps, isKeyedId, laterStamp, noId, type Stamp, stampBefore } from './stamp.ts'
+import { compareStamps, laterStamp, noId, type Stamp, stampBefore } from './stamp.ts'
 
 /** Index of an actor in this node's actor table, a u16. An actor is one incarnation of one node. */
 export type ActorIndex = number
@@ -185,14 +185,6 @@ function compareDots(a: VectorEntry, b: VectorEntry): number {
   return a.actor !== b.actor ? a.actor - b.actor : a.counter - b.counter
 }
 
-/**
- * A client may use an idempotency key again once it is forgotten, which is at least a minute after
- * its ten. That is a new write with an old id, and only its time tells it from a late copy.
- * Other ids are never used again, so their copies match whatever the clocks say.
- */
-const lateUsMax = 30_000_000
-const copiesApartUsMax = 600_000_000 + lateUsMax
-
 /** Whether two versions come from the same write. Nodes with any clocks may have stamped them. */
 export function areCopies(a: Version, b: Version): boolean {
   if (a.stamp === undefined || b.stamp === undefined) return a === b
@@ -200,12 +192,6 @@ export function areCopies(a: Version, b: Version): boolean {
   // A blind write may be stamped again. The later stamp then replaces the earlier one.
   if (a.isBlind) return a.stamp.timeUs === b.stamp.timeUs
   return a.stamp.id !== noId || a === b
-}
-
-/** Whether a version must go with one that was replaced. A new write with an old id must not. */
-function isLateCopy(version: Version, replaced: Version): boolean {
-  const apartUs = Math.abs((version.stamp?.timeUs ?? 0) - (replaced.stamp?.timeUs ?? 0))
-  return areCopies(version, replaced) && (apartUs <= copiesApartUsMax || !isKeyedId(version.stamp?.id ?? noId))
 }
 
 /** Whether the set keeps the id of a write. */
@@ -217,9 +203,7 @@ export function keepsId({ keptIds }: VersionSet, id: number): boolean {
 function hasReplaced(set: VersionSet, version: Version): boolean {
   const { stamp } = version
   if (stamp === undefined) return false
-  const isKnown = version.isBlind
-    ? compareStamps(set.cutoff, stamp) >= 0
-    : set.keptIds.some(({ id, timeUs }) => id === stamp.id && (!isKeyedId(id) || stamp.timeUs <= timeUs + lateUsMax))
+  const isKnown = version.isBlind ? compareStamps(set.cutoff, stamp) >= 0 : keepsId(set, stamp.id)
   return isKnown && !set.versions.some((held) => areCopies(held, version))
 }
 
@@ -388,7 +372,7 @@ function merge(a: VersionSet, b: VersionSet, dotSet: DotCover | undefined, their
   }
   const versions = unseen.filter(
     (version) =>
-      !hasReplaced(a, version) && !hasReplaced(b, version) && !replaced.some((other) => isLateCopy(version, other)),
+      !hasReplaced(a, version) && !hasReplaced(b, version) && !replaced.some((other) => areCopies(version, other)),
   )
   const vector = joinVectors(a.vector, b.vector)
   const cutoff = laterStamp(a.cutoff, b.cutoff)

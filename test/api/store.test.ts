@@ -6,6 +6,7 @@ import type { Store } from '../../src/api/store.ts'
 import { connect } from '../../src/client/connect.ts'
 import { open } from '../../src/index.ts'
 import { succeed, sunwise } from '../cli/run-command.ts'
+import { idempotencySuite } from '../conformance/idempotency-suite.ts'
 import { manyKeysSuite } from '../conformance/many-keys-suite.ts'
 import { closedStoreSuite, storeSuite } from '../conformance/store-suite.ts'
 import { strongSuite } from '../conformance/strong-suite.ts'
@@ -37,6 +38,8 @@ storeSuite('open()', async () => embedded)
 storeSuite('connect()', async () => client)
 strongSuite('open()', async () => embedded)
 strongSuite('connect()', async () => client)
+idempotencySuite('open()', async () => embedded)
+idempotencySuite('connect()', async () => client)
 manyKeysSuite('open()', () => embedded)
 manyKeysSuite('connect()', () => client)
 

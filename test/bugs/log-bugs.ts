@@ -279,12 +279,4 @@ export const bugs: readonly Bug[] = [
       name: 'Shard: the horizon stays closed after a restart with the clock set back',
     },
   },
-  {
-    name: 'forgets in a restart that tables keep ids',
-    plant: () => wrap(LoggedTimes, 'replay', (original, times) => original({ ...times, keptIdsUntilMs: 0 })),
-    test: {
-      file: 'test/shard/idempotency-keys.test.ts',
-      name: 'Shard: an idempotency key counts once after a flush, a restart and a plain overwrite',
-    },
-  },
 ]

@@ -227,12 +227,12 @@ export const bugs: readonly Bug[] = [
     },
   },
   {
-    name: 'purges the tombstone of a sole replica with its kept ids',
+    name: 'purges the tombstone of a sole replica with its stored responses',
     plant: () =>
       wrapFunction(isPurgeableAlone, (original, u8, i32, at) => original(u8, i32, at, Number.POSITIVE_INFINITY)),
     test: {
-      file: 'test/shard/idempotency-keys.test.ts',
-      name: 'Shard: an idempotency key counts once after its tombstone was recycled',
+      file: 'test/shard/steps.test.ts',
+      name: 'Steps: an idempotency record lasts its time, wherever it is, and whatever happens to its key',
     },
   },
   {

@@ -42,7 +42,7 @@ export const bugs: readonly Bug[] = [
       ),
     test: {
       file: 'test/storage/tables/compaction-scheduler.test.ts',
-      name: 'CompactionScheduler: does not rewrite a table again if the last rewrite removed no tombstones',
+      name: 'CompactionScheduler: stops rewriting tombstones that outlast the horizon and any idempotency record',
     },
   },
   {

@@ -3,7 +3,6 @@
  * must find those with a seed. The others need rare coincidences, so a directed test catches them.
  */
 
-import { QuorumReads } from '../../src/replication/coordinator/quorum-read.ts'
 import { type QuorumWrite, QuorumWrites } from '../../src/replication/coordinator/quorum-write.ts'
 import { ResponseBuilder } from '../../src/replication/coordinator/response-builder.ts'
 import { OpenSession } from '../../src/replication/coordinator/sessions.ts'
@@ -32,7 +31,7 @@ import {
 } from '../../src/versions/version-set.ts'
 import type { Bug } from './bug.ts'
 import { randomSweep } from './catchers.ts'
-import { withOptions, wrap, wrapFunction, wrapGetter } from './inject.ts'
+import { wrap, wrapFunction, wrapGetter } from './inject.ts'
 
 /** Changes each write before its node coordinates it. */
 function changeWrites(change: (write: QuorumWrite) => Partial<QuorumWrite>): void {
@@ -208,13 +207,7 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
   },
   {
     name: 'keeps no id of a write that two replicas may have named',
-    plant: () =>
-      wrapFunction(keepId, (original, set, kept) =>
-        // Idempotency keys are kept beyond the time of their write.
-        set.versions.some(({ stamp }) => stamp?.id === kept.id && kept.timeUs - stamp.timeUs < 1e6)
-          ? set
-          : original(set, kept),
-      ),
+    plant: () => wrapFunction(keepId, (_, set) => set),
     test: copies('a replica does not name a hedged write that reaches it after it was replaced'),
   },
   {
@@ -225,16 +218,6 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
         return original(keptIds.length === set.keptIds.length ? set : { ...set, keptIds }, ...rest)
       }),
     foundBySeed: 5,
-  },
-  {
-    name: 'keeps no idempotency key of a delete',
-    plant: () => changeMutations(({ kind }) => (kind === 'delete' ? { keepsIdUntilUs: 0 } : {})),
-    foundBySeed: 101,
-  },
-  {
-    name: 'looks for an idempotency key in the set of one replica',
-    plant: () => withOptions(QuorumReads, () => ({ fetchesAllSets: false })),
-    test: copies('a put or delete with an idempotency key is not applied again, whichever replica missed it'),
   },
 
   // Purges.

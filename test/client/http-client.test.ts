@@ -175,20 +175,6 @@ test('HttpClient.list() requests smaller pages when a response was too large', a
   assert.equal(count, 20)
 })
 
-test('HttpClient does not wait for a key that has too many idempotency keys', async () => {
-  await using server = await FakeServer.start()
-  await using client = new HttpClient({ endpoint: server.origin, timeoutMs: 10_000 })
-  let puts = 0
-  server.intercept = (request, response) => {
-    if (request.method !== 'PUT' || ++puts > 1) return false
-    FakeServer.problem(response, 'TOO_MANY_IDEMPOTENCY_KEYS')
-    return true
-  }
-  const put = client.bucket().put('k', Buffer.from('v'), { idempotencyKey: 'once' })
-  await assert.rejects(put, { code: 'TOO_MANY_IDEMPOTENCY_KEYS', outcome: 'none', retryable: true })
-  assert.equal(puts, 1)
-})
-
 test('HttpClient retries only requests that are safe to repeat', async () => {
   await using server = await FakeServer.start()
   await using client = new HttpClient({ endpoint: server.origin, timeoutMs: 10_000 })

@@ -57,7 +57,7 @@ export function manyKeysSuite(name: string, storeOf: () => Store): void {
     await bucket.put('existed', 'v', { expiresAtMs: Date.now() - 1000 })
     assert.equal(await existed(), false)
     const { context } = await bucket.put('existed', 'v')
-    assert.equal(await existed({ context, idempotencyKey: 'once' }), true)
+    assert.equal(await existed({ context }), true)
     const put = { op: 'put', key: 'existed', value: 'v' } as const
     const remove = { op: 'delete', key: 'existed' } as const
     const results = await store.session().bucket(bucket.name).batch([put, remove, remove])
@@ -77,7 +77,7 @@ export function manyKeysSuite(name: string, storeOf: () => Store): void {
       return modifiedAtMs
     }
     await timeOf(() => bucket.put('modified', 'plain'))
-    await timeOf(() => bucket.put('modified', 'v', { ttlMs: 60_000, contentType: 'x/y', idempotencyKey: 'modified' }))
+    await timeOf(() => bucket.put('modified', 'v', { ttlMs: 60_000, contentType: 'x/y' }))
     let updated: Entry | undefined
     const modifiedAtMs = await timeOf(async () => {
       updated = await bucket.update('modified', () => 'w')

@@ -130,23 +130,6 @@ export function storeSuite(name: string, open: () => Promise<Store>): void {
     assert.deepEqual(textsOf(await store.get('cart')), ['merged'])
   })
 
-  storeTest('a write with an idempotency key counts once, also after it was replaced', async (store) => {
-    const [put, remove] = [{ idempotencyKey: 'put-1' }, { idempotencyKey: 'delete-1' }]
-    await store.put('once', 'first', put)
-    await store.delete('once', remove)
-    await store.put('once', 'second')
-    await store.put('once', 'first', put)
-    await store.delete('once', remove)
-    const [repeated] = await store.batch([{ op: 'put', key: 'once', value: 'first', ...put }])
-    assert.equal(repeated!.error, undefined)
-    assert.deepEqual(textsOf(await store.get('once')), ['second'])
-    await store.put('once too', 'other key', put)
-    assert.deepEqual(textsOf(await store.get('once too')), ['other key'])
-    for (const idempotencyKey of ['', 'a b', 'x'.repeat(256), untyped(7)]) {
-      await rejectsWith(store.put('once', 'third', { idempotencyKey }), 'BAD_REQUEST', 'none')
-    }
-  })
-
   storeTest('update() merges siblings, creates, deletes and leaves alone', async (store) => {
     const { context } = await store.put('team', ['Ada'])
     await store.put('team', ['Ada', 'Grace'], { context })

@@ -19,25 +19,31 @@ export function strongSuite(name: string, open: () => Promise<Store>): void {
     })
   }
 
-  strongTest('an available bucket refuses conditions, touch, increment and transactions', async (_, store) => {
-    const { etag } = await store.put('available', 1)
-    const calls = [
-      store.put('available', 2, { ifMatch: etag! }),
-      store.put('available', 2, { ifNoneMatch: '*' }),
-      store.delete('available', { ifMatch: '*' }),
-      store.touch('available', hourMs),
-      store.increment('available'),
-      store.transaction([], [{ op: 'get', key: 'available' }]),
-    ]
-    await Promise.all(calls.map((call) => rejectsWith(call, 'NEEDS_STRONG_BUCKET', 'none', /bucket "strong"/)))
-    const results = await store.batch([
-      { op: 'delete', key: 'available', ifMatch: '*' },
-      { op: 'touch', key: 'available', ttlMs: hourMs },
-      { op: 'increment', key: 'available' },
-    ])
-    assert.deepEqual(new Set(results.map(({ error }) => error?.code)), new Set(['NEEDS_STRONG_BUCKET']))
-    assert.equal((await store.get('available'))!.etag, etag)
-  })
+  strongTest(
+    'an available bucket refuses conditions, touch, increment, transactions and idempotency keys',
+    async (_, store) => {
+      const { etag } = await store.put('available', 1)
+      const calls = [
+        store.put('available', 2, { ifMatch: etag! }),
+        store.put('available', 2, { ifNoneMatch: '*' }),
+        store.delete('available', { ifMatch: '*' }),
+        store.put('available', 2, { idempotencyKey: 'once' }),
+        store.delete('available', { idempotencyKey: 'once' }),
+        store.touch('available', hourMs),
+        store.increment('available'),
+        store.transaction([], [{ op: 'get', key: 'available' }]),
+      ]
+      await Promise.all(calls.map((call) => rejectsWith(call, 'NEEDS_STRONG_BUCKET', 'none', /bucket "strong"/)))
+      const results = await store.batch([
+        { op: 'delete', key: 'available', ifMatch: '*' },
+        { op: 'touch', key: 'available', ttlMs: hourMs },
+        { op: 'increment', key: 'available' },
+        { op: 'put', key: 'available', value: 2, idempotencyKey: 'once' },
+      ])
+      assert.deepEqual(new Set(results.map(({ error }) => error?.code)), new Set(['NEEDS_STRONG_BUCKET']))
+      assert.equal((await store.get('available'))!.etag, etag)
+    },
+  )
 
   strongTest('preconditions hold, or nothing is written', async (strong) => {
     const { etag } = await strong.put('guarded', 'one', { ifNoneMatch: '*' })
@@ -120,14 +126,6 @@ export function strongSuite(name: string, open: () => Promise<Store>): void {
     )
     const once = () => strong.increment('hits', 8, { idempotencyKey: 'order-1' })
     assert.deepEqual([(await once()).total, (await strong.increment('hits')).total, (await once()).total], [50, 51, 50])
-  })
-
-  strongTest('increment() refuses the idempotency key of a put, which has no total', async (strong) => {
-    const once = { idempotencyKey: 'message-1' }
-    await strong.put('reused', 5, once)
-    await rejectsWith(strong.increment('reused', 1, once), 'CONFLICT', 'none', /use a new one/)
-    await rejectsWith(strong.transaction([], [{ op: 'increment', key: 'reused' }], once), 'CONFLICT', 'none')
-    assert.equal((await strong.get('reused'))!.json(), 5)
   })
 
   strongTest('increment() refuses other values and overflows, and changes nothing', async (strong) => {

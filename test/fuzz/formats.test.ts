@@ -217,7 +217,7 @@ fuzz('control records of any bytes are decoded within their bounds, or not', () 
       encodeSegmentHead(head),
       encodeActors(0, ids),
       encodeCounters(counters),
-      encodeTimes({ keptIdsUntilMs: 1.7e12, horizonMs: 1.6e12, etagsUntilMs: 1.8e12 }),
+      encodeTimes({ horizonMs: 1.6e12, etagsUntilMs: 1.8e12 }),
     ],
     check: (input) => {
       if (input.length < recordHeaderBytes) return false

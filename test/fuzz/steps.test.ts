@@ -27,7 +27,10 @@ const note: Note = {
 }
 const requests: readonly StepRequest[] = [
   { writer: writerOf(), operations: [putOf('a', '1', { condition: { ifMatch: [etag], ifNoneMatch: false } })] },
-  { writer: writerOf({ id: 2, isKeyed: true }), operations: [operationOf('delete', 'a'), operationOf('touch', 'b')] },
+  {
+    writer: writerOf({ id: 2, recordKey: Uint8Array.of(1) }),
+    operations: [operationOf('delete', 'a'), operationOf('touch', 'b')],
+  },
   requestOf(operationOf('get', 'a'), operationOf('check', 'b')),
 ]
 

@@ -159,11 +159,7 @@ class Run {
     const value = bytesOf(`${++this.writes} ${'v'.repeat(this.random.below(1500))}`)
     if (kind < 2) return { op: 'get', key }
     if (kind === 2) return { op: 'put', key, value, options: {} }
-    // An idempotency key makes a write to an available bucket read its key first.
-    if (!isStrong(name))
-      return kind === 5
-        ? { op: 'delete', key }
-        : { op: 'put', key, value, options: { idempotencyKey: `${this.writes}` } }
+    if (!isStrong(name)) return kind === 5 ? { op: 'delete', key } : { op: 'put', key, value, options: {} }
     if (kind === 3) return { op: 'put', key, value, options: { ifNoneMatch: '*' } }
     if (kind === 4) return { op: 'put', key, value, options: { ifMatch: '*' } }
     return { op: 'delete', key, options: this.random.chance(1, 2) ? {} : { ifMatch: '*' } }

@@ -193,7 +193,7 @@ test('Shard: a merge stores a kept id even if all versions of the key were purge
   replica.joinStable(nowMs - Limits.expiryGraceMs)
   replica.recycle()
   assert.deepEqual(replica.held, emptyVersionSet)
-  const keptIds = [stampAt(nowMs + Limits.idempotencyMs, 7)]
+  const keptIds = [stampAt(nowMs + 600_000, 7)]
   replica.merge({ ...deleted, keptIds })
   replica.restart()
   replica.write({ operand: bytesOf('newer') })
@@ -207,14 +207,14 @@ test('Shard: a merge stores a kept id even if all versions of the key were purge
 test('Shard: the ids of repeated writes are bounded, never refuse a write, and go with the horizon', () => {
   const replica = new Replica()
   const nowMs = replica.clock.epochMs()
-  const keyed = stampAt(nowMs + Limits.idempotencyMs, 0)
+  const ahead = stampAt(nowMs + 600_000, 0)
   const repeats = Array.from({ length: Limits.keptIdsMax + 10 }, (_, index) => stampAt(nowMs - index, 1000 + index))
-  replica.merge({ ...setOf(0, 'value'), keptIds: [keyed, ...repeats] })
-  assert.deepEqual(replica.held.keptIds, [keyed, ...repeats.slice(0, Limits.keptIdsMax - 1)], 'The latest ids stay')
+  replica.merge({ ...setOf(0, 'value'), keptIds: [ahead, ...repeats] })
+  assert.deepEqual(replica.held.keptIds, [ahead, ...repeats.slice(0, Limits.keptIdsMax - 1)], 'The latest ids stay')
   for (const id of [1, 2, 3]) replica.write({ stamp: stampAt(nowMs, id), keepsIdUntilUs: 1000 * nowMs })
   assert.equal(replica.held.keptIds.length, Limits.keptIdsMax + 1)
   replica.clock.advance(2 * Limits.expiryGraceMs)
   replica.joinStable(nowMs + 1)
   replica.write({})
-  assert.deepEqual(replica.held.keptIds, [keyed])
+  assert.deepEqual(replica.held.keptIds, [ahead])
 })

@@ -2,8 +2,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
+import { SipHash } from '../../src/base/siphash.ts'
 import { partitionOfKey, partitionOfSlot, shardOfPartition } from '../../src/cluster/slots.ts'
 import { Limits } from '../../src/config.ts'
+import { recordKeyOf } from '../../src/replication/coordinator/idempotency.ts'
 import type { Merged } from '../../src/replication/replica/local-shards.ts'
 import type {
   TransactionOperation,
@@ -11,7 +13,7 @@ import type {
   TransactionResponse,
   WriteOptions,
 } from '../../src/replication/requests.ts'
-import { intentKeyOf } from '../../src/shard/intent-key.ts'
+import { intentKeyOf } from '../../src/shard/reserved-keys.ts'
 import { type KeyedSet, type StepCommand, StepKind, type StepResult } from '../../src/shard/step-command.ts'
 import { reshardLogs } from '../../src/storage/log/log-resharder.ts'
 import { ControlWord } from '../../src/storage/shard-memory.ts'
@@ -24,7 +26,7 @@ import type { VersionSet } from '../../src/versions/version-set.ts'
 import { SimClock } from '../sim/sim-clock.ts'
 import { SimCrash, SimDisk } from '../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
-import { directoryOf, type Result, ShardFixture, strongBucket } from '../support/shard-fixture.ts'
+import { clusterKey, directoryOf, type Result, ShardFixture, strongBucket } from '../support/shard-fixture.ts'
 import { seal } from '../support/sim-store.ts'
 import { operationOf, putOf, requestOf, writerOf } from '../versions/strong/requests.ts'
 
@@ -32,6 +34,8 @@ const [a, b, c] = ['{tag}a', '{tag}b', '{tag}c'] as const
 const partition = partitionOfKey(bytesOf(a))
 const segmentBytes = 16384
 const filler = new Uint8Array(3000)
+
+type Key = string | Uint8Array
 
 class Run {
   readonly disk = new SimDisk()
@@ -73,19 +77,24 @@ class Run {
     return this.fixture.wait((done) => this.fixture.coordinator.transact(strongBucket, operations, options, done))
   }
 
-  isInMemory(name: string): boolean {
+  /** Returns the key of the record for an idempotency key with the tag of the test's keys. */
+  recordKeyOf(idempotencyKey: string): Uint8Array {
+    return recordKeyOf(new SipHash(clusterKey), '', idempotencyKey, bytesOf(a))
+  }
+
+  isInMemory(name: Key): boolean {
     const { store, replica } = this.fixture
-    const key = bytesOf(name)
+    const key = typeof name === 'string' ? bytesOf(name) : name
     return store.find(partition, replica.hashOf(strongBucket.id, key), strongBucket.id, key, 0, key.length) !== 0
   }
 
-  isInTables(name: string): boolean {
-    const key = bytesOf(name)
+  isInTables(name: Key): boolean {
+    const key = typeof name === 'string' ? bytesOf(name) : name
     return this.fixture.store.tables.finder.seek(partition, strongBucket.id, key, 0, key.length, []) !== Seek.absent
   }
 
   /** Writes other keys until these have left memory. */
-  flush(...keys: string[]): void {
+  flush(...keys: Key[]): void {
     for (let writes = 0; keys.some((key) => this.isInMemory(key)); writes++) {
       assert.ok(writes < 2000, 'A flush happens')
       assert.ifError(this.fixture.put(bytesOf(`other ${++this.#numbers}`), filler).error)
@@ -235,33 +244,40 @@ test('Steps: a single node takes the writes of clients after its clock was set b
   assert.equal(run.values(a), '3')
 })
 
-test('Steps: a stored response outlasts its value, wherever the record is, and then the record is purged', () => {
+test('Steps: an idempotency record lasts its time, wherever it is, and whatever happens to its key', () => {
   const once = { idempotencyKey: 'once', ttlMs: 1000 }
   for (const end of ['delete', 'expiry in memory', 'expiry in a table', 'reshard'] as const) {
     const run = new Run()
     const etag = run.write(a, '1', once)
     if (end === 'delete') run.write(a, undefined)
-    if (end === 'expiry in a table') run.flush(a)
+    if (end === 'expiry in a table') run.flush(a, run.recordKeyOf('once'))
     run.idle(Limits.expiryGraceMs + 20_000)
     run.recycle()
     if (end === 'reshard') run.reshard()
-    else run.flush(a)
+    else run.flush(a, run.recordKeyOf('once'))
     run.cutPower()
     run.clock.advance(Limits.idempotencyMs - Limits.expiryGraceMs - 60_000)
     run.idle(20_000)
-    assert.deepEqual([run.write(a, '1', once), run.values(a)], [etag, '-'], end)
+    assert.deepEqual([run.write(a, '1', once), run.write(b, '1', once)], [etag, 'IDEMPOTENCY_KEY_REUSED'], end)
+    assert.equal(run.values(a, b), '- -')
+    run.clock.advance(60_000)
+    run.write(b, '2', once)
+    assert.equal(run.values(b), '2')
   }
 })
 
-test('Steps: tombstones leave the tables once their responses are not needed', () => {
+test('Steps: idempotency records count as no keys, and leave the tables after their time', () => {
   const run = new Run()
-  const keys = Array.from({ length: 600 }, (_, index) => `{tag}${index}`)
-  for (const key of keys) run.write(key, undefined, { idempotencyKey: 'once' })
-  run.flush(...keys)
+  const texts = Array.from({ length: 600 }, (_, index) => `order-${index}`)
+  for (const idempotencyKey of texts) run.write(a, '1', { idempotencyKey })
+  const { index, live, tables } = run.fixture.store
+  assert.equal(index.entries - live.tombstones + tables.liveRecords, 1)
+  const records = texts.map((text) => run.recordKeyOf(text))
+  run.flush(...records)
   run.idle(Limits.idempotencyMs - 20_000)
-  assert.ok(keys.every((key) => run.isInTables(key)))
-  run.idle(2 * Limits.idempotencyMs)
-  assert.ok(!keys.some((key) => run.isInTables(key)))
+  assert.ok(records.every((key) => run.isInTables(key)))
+  run.idle(Limits.idempotencyMs)
+  assert.ok(!records.some((key) => run.isInTables(key)))
 })
 
 /** A replica in a cluster. */

@@ -45,6 +45,8 @@ import {
 /** A bucket with one replica. */
 export const bucketOf = (parts: Partial<Bucket> = {}): Bucket => anyBucketOf({ n: 1, ...parts })
 
+export const clusterKey = new Uint8Array(16).fill(3)
+
 /** The second bucket that the tables of a fixture know. */
 export const strongBucket = bucketOf({ id: bucketIdOf(7), name: 'strong', consistency: 'strong' })
 
@@ -209,7 +211,7 @@ export class ShardFixture {
       shards: this.#door(count, 0),
       readerOf: (shard) => readers[shard]!,
       hashSeed,
-      clusterKey: new Uint8Array(16).fill(3),
+      clusterKey,
       durability: options.durability ?? 'sync',
     })
     this.coordinator = this.front.coordinator

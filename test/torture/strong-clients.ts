@@ -32,7 +32,7 @@ const finalReaders = 8
 const finalTriesMax = 50
 /** Errors that are expected while nodes are killed, disconnected and paused. */
 const expectedCodes =
-  /^(OVERLOADED|SHARD_UNAVAILABLE|QUORUM_NOT_MET|NOT_READY|WRONG_EPOCH|RESYNCING|CLOCK_UNSURE|TIMEOUT|DISK_FULL|TOO_MANY_IDEMPOTENCY_KEYS|ABORTED)$/
+  /^(OVERLOADED|SHARD_UNAVAILABLE|QUORUM_NOT_MET|NOT_READY|WRONG_EPOCH|RESYNCING|CLOCK_UNSURE|TIMEOUT|DISK_FULL|ABORTED)$/
 
 /** Totals of all rounds: calls by their outcome, and completed transfers and holds of locks. */
 export type StrongStats = Record<Call['outcome']['kind'] | 'transfers' | 'holds', number>

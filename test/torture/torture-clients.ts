@@ -39,7 +39,7 @@ export const shortTtlMsMax = 2_000
 const ttlsMs = [300, shortTtlMsMax, 36_000_000]
 /** Errors that are expected while nodes are killed, disconnected and paused. */
 const expectedCodes =
-  /^(OVERLOADED|SHARD_UNAVAILABLE|QUORUM_NOT_MET|NOT_READY|WRONG_EPOCH|RESYNCING|CLOCK_UNSURE|TIMEOUT|DISK_FULL|TOO_MANY_SIBLINGS|TOO_MANY_IDEMPOTENCY_KEYS|SESSION_NOT_MET)$/
+  /^(OVERLOADED|SHARD_UNAVAILABLE|QUORUM_NOT_MET|NOT_READY|WRONG_EPOCH|RESYNCING|CLOCK_UNSURE|TIMEOUT|DISK_FULL|TOO_MANY_SIBLINGS|SESSION_NOT_MET)$/
 
 /** The default bucket, with three replicas per key. */
 export const defaultSpace: Space = { prefix: '', copies: 3, lastWriteWins: false, deletionMs: Infinity }
@@ -63,7 +63,7 @@ type WriteRequest = {
   readonly headers: Readonly<Record<string, string>>
   readonly body: string | undefined
   /** How a repeat is recognized. Undefined: the client does not repeat the write. */
-  readonly identity: 'id' | 'key' | undefined
+  readonly hasId: boolean
 }
 
 /** Totals of all rounds. */
@@ -151,16 +151,13 @@ export class TortureClients {
         ttlMs,
         beganMs,
       })
-      const identity = random.pick(['id', 'key', undefined] as const)
+      const hasId = random.chance(2, 3)
       await this.#write(at, random, session, {
         write,
         level,
-        identity,
-        query: `&w=${level}${ttlMs === undefined ? '' : `&ttl=${ttlMs}ms`}${identity === 'id' ? `&writeId=${write.id}` : ''}`,
-        headers: {
-          ...(context === undefined ? {} : { 'sunwise-context': context }),
-          ...(identity === 'key' ? { 'idempotency-key': `write-${write.id}` } : {}),
-        },
+        hasId,
+        query: `&w=${level}${ttlMs === undefined ? '' : `&ttl=${ttlMs}ms`}${hasId ? `&writeId=${write.id}` : ''}`,
+        headers: context === undefined ? {} : { 'sunwise-context': context },
         body: kind === 'put' ? textOf(write.id, `client ${client} through ${at.name}`) : undefined,
       })
     }
@@ -218,7 +215,7 @@ export class TortureClients {
     }
   }
 
-  /** Sends a write. If it has an identity, repeats it at any node while its outcome is unknown. */
+  /** Sends a write. If it has an id, repeats it at any node while its outcome is unknown. */
   async #write(
     first: TorturedNode,
     random: SeededRandom,
@@ -226,15 +223,15 @@ export class TortureClients {
     request: WriteRequest,
   ): Promise<void> {
     const { cluster, history, stats } = this.#options
-    const { write, query, body, identity } = request
+    const { write, query, body, hasId } = request
     const method = write.kind === 'put' ? 'PUT' : 'DELETE'
     stats.writes++
     for (let repeats = 0, at = first; ; repeats++) {
-      const path = `${pathOf(write.key)}${query}&receipt=1${repeats > 0 && identity === 'id' ? '&repeat=1' : ''}`
+      const path = `${pathOf(write.key)}${query}&receipt=1${repeats > 0 ? '&repeat=1' : ''}`
       const headers = { ...headersOf(session), ...request.headers }
       const waitMs = random.chance(1, impatientOneIn) ? random.between(1, impatienceMsMax) : patienceMs
       this.#record(request, await this.#sendRequest(at, method, path, body, headers, waitMs), session)
-      const mayRepeat = identity !== undefined && repeats < repeatsMax && session?.token !== ''
+      const mayRepeat = hasId && repeats < repeatsMax && session?.token !== ''
       if (write.outcome !== 'maybe' || !mayRepeat || cluster.up.length === 0) break
       at = random.pick(cluster.up)
       history.repeat(write)
@@ -243,7 +240,7 @@ export class TortureClients {
   }
 
   #record(
-    { write, level, identity }: WriteRequest,
+    { write, level, hasId }: WriteRequest,
     response: HttpResponse | 'unsent' | undefined,
     session: Session | undefined,
   ): void {
@@ -268,7 +265,7 @@ export class TortureClients {
     if (acks < majority) return
     write.acks = acks
     // A write that reads first has only the replicas of that read as witnesses.
-    const witnesses = Math.min(acksAt(level, defaultSpace), identity === undefined ? acks : majority)
+    const witnesses = Math.min(acksAt(level, defaultSpace), hasId ? majority : acks)
     write.witnesses = witnesses < majority ? 0 : witnesses
   }
 

@@ -1,7 +1,6 @@
 /** What mutations do to version sets, and how the resulting sets merge. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Limits } from '../../src/config.ts'
 import { apply, hasApplied, type Mutation } from '../../src/versions/mutation.ts'
 import {
   agreesWith,
@@ -134,7 +133,7 @@ test('A copy that arrives after its write was replaced is recognized by the cuto
   assert.deepEqual(withLateCopy(create(7)), ['0.2', '1.1'])
 })
 
-test('A copy without an idempotency key goes with its write, however far apart the clocks are', () => {
+test('A copy goes with its write, however far apart the clocks are', () => {
   const copy = first('1.1', mutationOf({ stamp: { timeUs: 5 * 3_600_000_000, id: 6 } }))
   const replacedWith = (keepsIdUntilUs: number): VersionSet[] => {
     const set = first('0.1', mutationOf({ stamp: { timeUs: 1, id: 6 }, keepsIdUntilUs }))
@@ -143,21 +142,6 @@ test('A copy without an idempotency key goes with its write, however far apart t
   const [original, replaced] = replacedWith(0)
   assert.deepEqual(mergedDots(replaced!, sync(original!, copy)), ['0.2'])
   assert.deepEqual(mergedDots(replacedWith(50)[1]!, copy), ['0.2'])
-})
-
-test('A write that uses a forgotten idempotency key again survives a merge with a stale replica', () => {
-  const createAt = (timeUs: number): Mutation =>
-    mutationOf({
-      stamp: { timeUs, id: 7 },
-      keepsIdUntilUs: timeUs + 1000 * Limits.idempotencyMs,
-    })
-  const created = first('0.1', createAt(1))
-  const deleted = named(created, '0.2', after(created, 8, { kind: 'delete' }))
-  // The horizon, which makes a key forget, is a grace period behind the clock.
-  const horizonUs = 2 + 1000 * Limits.idempotencyMs
-  const again = named(forgetIds(deleted, horizonUs, 100), '0.3', createAt(horizonUs + 1000 * Limits.expiryGraceMs))
-  assert.deepEqual(mergedDots(again, sync(deleted, first('1.1', create(9)))), ['0.3', '1.1'])
-  assert.deepEqual([mergedDots(again, created), mergedDots(again, deleted)], [['0.3'], ['0.3']])
 })
 
 test('A blind write is no copy of a write with the same id that was not blind', () => {

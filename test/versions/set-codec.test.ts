@@ -111,7 +111,7 @@ test('decodeSet() returns an error if the actor table is full', () => {
 })
 
 test('encodeSet() is part of the peer protocol: its bytes never change', () => {
-  assert.equal(hex(encodeSet(emptyVersionSet, here)), '0300000000000000')
+  assert.equal(hex(encodeSet(emptyVersionSet, here)), '0400000000000000')
   const set: VersionSet = {
     versions: [
       {
@@ -148,7 +148,7 @@ test('encodeSet() is part of the peer protocol: its bytes never change', () => {
   assert.equal(
     hex(encodeSet(set, here)),
     [
-      '0301020002000200',
+      '0401020002000200',
       '0e000000feffff9f090000000100',
       '07000000ffffff9f040000000000',
       '00000100090000000100000000000000',
@@ -171,7 +171,7 @@ test('encodeSet() stores the cutoff only once if a version is blind', () => {
   const version = blindAt(3, 7)
   const set = { ...setOf([version], [{ actor: 0, counter: 3 }]), cutoff: version.stamp }
   const expected = [
-    '0300010001000000',
+    '0400010001000000',
     '00000000000000a0030000000000',
     '00000000030000000c00000002000000',
     '07000000000000000800000000000000',

@@ -6,7 +6,7 @@
 import { Limits } from '../../config.ts'
 import type { LocalShards } from '../../replication/replica/local-shards.ts'
 import type { Bucket } from '../../replication/requests.ts'
-import { intentKeyOf } from '../../shard/intent-key.ts'
+import { intentKeyOf } from '../../shard/reserved-keys.ts'
 import { StepKind } from '../../shard/step-command.ts'
 
 const step = { kind: StepKind.finishIntent, term: 0, firstSequence: 0, known: [], items: [] }

@@ -152,8 +152,8 @@ class Batch {
 
   /** Returns the write's own options, with those of the batch as defaults. */
   #writeOptions(own: WriteOptions, timeoutMs: number | undefined): WriteOptions {
-    const { w, sloppy, durability, signal } = this.#options
-    if ((w ?? sloppy ?? durability ?? timeoutMs ?? signal) === undefined) return own
+    const { w, sloppy, durability, signal, user } = this.#options
+    if ((w ?? sloppy ?? durability ?? timeoutMs ?? signal ?? user) === undefined) return own
     return {
       ...own,
       w: own.w ?? w,
@@ -161,6 +161,7 @@ class Batch {
       durability: own.durability ?? durability,
       timeoutMs,
       signal,
+      user,
       beganMs: this.#beganMs,
     }
   }

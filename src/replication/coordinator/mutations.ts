@@ -2,15 +2,15 @@
 import { SunwiseError } from '../../base/errors.ts'
 import type { SipHash } from '../../base/siphash.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
-import { Limits } from '../../config.ts'
 import type { Clock, Random } from '../../env.ts'
 import { type Context, decodeContext } from '../../versions/context.ts'
 import type { Condition, Mutation } from '../../versions/mutation.ts'
-import type { Stamp } from '../../versions/stamp.ts'
+import { idOfHash, type Stamp } from '../../versions/stamp.ts'
 import { timeMsMax } from '../../versions/strong/note.ts'
-import type { Writer } from '../../versions/strong/step-codec.ts'
+import { isWrite, type Operation, type Writer } from '../../versions/strong/step-codec.ts'
 import { parseETags } from '../checks.ts'
 import type { Bucket, TransactionOperation, WriteOperation, WriteOptions } from '../requests.ts'
+import { fingerprintOf, recordKeyOf } from './idempotency.ts'
 
 export type MutationsOptions = {
   readonly clock: Clock
@@ -65,19 +65,29 @@ export class Mutations {
     }
   }
 
-  /** Returns the name that the client gave a request to a strong bucket, if any. */
-  writerOf(options: WriteOptions): Writer | undefined {
-    const { id, sequence = 0, openFrom = 0, isRepeat = false, idempotencyKey } = options
-    if (id === undefined && idempotencyKey === undefined) return undefined
-    const nowMs = Math.floor(this.#options.clock.epochMs())
+  /**
+   * Returns the identity that the client gave a request to a strong bucket, if any. `operations` are
+   * made from `requested`. A request that changes nothing needs no identity.
+   */
+  writerOf(
+    options: WriteOptions,
+    operations: readonly Operation[],
+    requested: readonly TransactionOperation[],
+  ): Writer | undefined {
+    const { id, sequence = 0, openFrom = 0, isRepeat = false, idempotencyKey, user = '' } = options
+    if ((id ?? idempotencyKey) === undefined || !operations.some(isWrite)) return undefined
+    const { clock, mac } = this.#options
+    const nowMs = Math.floor(clock.epochMs())
     if (idempotencyKey !== undefined) {
-      return { id: this.#idOf(options, undefined), isKeyed: true, sequence: 0, openFrom: 0, timeMs: nowMs, isRepeat }
+      const recordKey = recordKeyOf(mac(), user, idempotencyKey, operations[0]!.key)
+      const fingerprint = fingerprintOf(mac(), operations, requested)
+      return { id: fingerprint, recordKey, sequence: 0, openFrom: 0, timeMs: nowMs, isRepeat }
     }
     // No repeat has a later time than the first attempt, whichever clocks the nodes have. So a key
     // that has forgotten that attempt refuses the repeat.
     const issuedAtMs = Math.min(options.issuedAtMs ?? nowMs, timeMsMax / 2)
     const timeMs = isRepeat ? issuedAtMs : Math.max(nowMs, issuedAtMs)
-    return { id: id!, isKeyed: false, sequence, openFrom, timeMs, isRepeat }
+    return { id: this.#scopedId(id!, user), recordKey: undefined, sequence, openFrom, timeMs, isRepeat }
   }
 
   #mutationOf(bucket: Bucket, write: WriteOperation, isReplicated: boolean, afterUs: number): Mutation | SunwiseError {
@@ -85,8 +95,7 @@ export class Mutations {
     const given = options.context && this.#contextIn(bucket, key, options.context)
     if (given instanceof SunwiseError) return given
     const context = bucket.conflict === 'lww' ? undefined : given
-    const isKeyed = options.idempotencyKey !== undefined
-    const needsStamp = isReplicated || isKeyed || (context !== undefined && options.id !== undefined)
+    const needsStamp = isReplicated || (context !== undefined && options.id !== undefined)
     const stamp = needsStamp ? this.#stampOf(options, context && options.context, afterUs) : undefined
     // The first attempt of a repeated write may still arrive. If it is blind, its stamp makes it lose.
     const mayHaveCopies = isReplicated && options.isRepeat === true && context !== undefined
@@ -99,13 +108,13 @@ export class Mutations {
       isBlind: isReplicated && context === undefined,
       context,
       condition: undefined,
-      keepsIdUntilUs: isKeyed || mayHaveCopies ? this.#keptUntilUs(stamp!, isKeyed) : 0,
+      keepsIdUntilUs: mayHaveCopies ? this.#keptUntilUs(stamp!) : 0,
     }
   }
 
   /** A session can move a stamp far ahead of the clock. An id that ends before it would match no copy. */
-  #keptUntilUs({ timeUs }: Stamp, isKeyed: boolean): number {
-    return Math.max(1000 * (this.#lastMs + (isKeyed ? Limits.idempotencyMs : 0)), 1000 * Math.floor(timeUs / 1000))
+  #keptUntilUs({ timeUs }: Stamp): number {
+    return 1000 * Math.max(this.#lastMs, Math.floor(timeUs / 1000))
   }
 
   #stampOf(options: WriteOptions, context: Uint8Array | undefined, afterUs: number): Stamp {
@@ -118,24 +127,28 @@ export class Mutations {
     return { timeUs, id: this.#idOf(options, context) }
   }
 
+  #idOf({ id, sequence = 0, user = '' }: WriteOptions, context: Uint8Array | undefined): number {
+    const { random } = this.#options
+    if (id === undefined) return idOfHash({ low: random.u32(), high: random.u32() })
+    return this.#scopedId(id > sequence ? id - sequence : id + sequence, user, context)
+  }
+
   /**
-   * Writes with the same id are treated as one. So the id depends on the context: a client that uses
-   * an id twice must not make a write disappear together with what it replaced.
+   * Returns the id under which a key knows a client's id. Writes with the same id are treated as one.
+   * So the id depends on the user, whose writes no other user may suppress. It also depends on the
+   * context: a client that uses an id twice must not make a write disappear with what it replaced.
    */
-  #idOf({ id: client, sequence = 0, idempotencyKey }: WriteOptions, context: Uint8Array | undefined): number {
-    const id = client === undefined ? undefined : client > sequence ? client - sequence : client + sequence
-    const { random, mac } = this.#options
-    if (idempotencyKey === undefined && id === undefined) return idOfHalves(random.u32(), random.u32(), false)
-    if (idempotencyKey === undefined && context === undefined) return id!
-    const text = idempotencyKey ?? `\n${id}`
-    const hash = mac()
+  #scopedId(id: number, user: string, context?: Uint8Array): number {
+    if (user === '' && context === undefined) return id
+    const hash = this.#options.mac()
     hash.start()
     hash.updateU32(idDomain)
-    hash.updateU32(text.length)
-    for (let index = 0; index < text.length; index++) hash.updateU32(text.charCodeAt(index))
+    hash.updateU32(id >>> 0)
+    hash.updateU32(Math.floor(id / 0x1_0000_0000))
+    hash.updateText(user)
     if (context !== undefined) hash.update(context, 0, context.length)
     hash.finish()
-    return idOfHalves(hash.low, hash.high, idempotencyKey !== undefined)
+    return idOfHash(hash)
   }
 
   /** Returns when a value that is written now expires, in ms since 1970. 0: never. */
@@ -166,9 +179,4 @@ export class Mutations {
 function conditionOf({ ifMatch, ifNoneMatch }: WriteOptions): Condition | undefined {
   if (ifMatch === undefined && ifNoneMatch === undefined) return undefined
   return { ifMatch: parseETags(ifMatch), ifNoneMatch: ifNoneMatch === '*' }
-}
-
-/** Returns 52 of 64 random bits, and the bit that `isKeyedId` reads. */
-function idOfHalves(low: number, high: number, isKeyed: boolean): number {
-  return (high >>> 11) * 0x1_0000_0000 + 2 * (low >>> 1) + Number(isKeyed)
 }

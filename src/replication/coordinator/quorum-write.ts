@@ -13,8 +13,8 @@
  * **A late write** keeps its stamp, so it loses to the writes that followed it. That is why a write
  * takes a new stamp only while its client still waits.
  *
- * **A retry**, or a write with an idempotency key, first reads a quorum. If it finds its id, it only
- * makes sure that W replicas have that set. Otherwise it writes above all that it read, in one pass.
+ * **A retry** first reads a quorum. If it finds its id, it only makes sure that W replicas have that
+ * set. Otherwise it writes above all that it read, in one pass.
  *
  * The outcome of a failure is exact: `none` only if no replica can have the write, `partial` if at
  * least one has it.
@@ -148,7 +148,7 @@ export class QuorumWrites {
       return
     }
     // A single replica recognizes an earlier attempt by itself.
-    const mayBeApplied = (isRepeat || mutation.keepsIdUntilUs > 0) && nodesOf(groups).length > 1
+    const mayBeApplied = isRepeat && nodesOf(groups).length > 1
     if (mayBeApplied) this.#findEarlierAttempt(write)
     else this.#name(write)
   }

@@ -11,7 +11,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import { Limits, versionSetBytesMax } from '../../config.ts'
 import type { Clock } from '../../env.ts'
-import { intentKeyOf } from '../../shard/intent-key.ts'
+import { intentKeyOf } from '../../shard/reserved-keys.ts'
 import { StepKind } from '../../shard/step-command.ts'
 import { bareMutation, MutationKinds } from '../../versions/mutation.ts'
 import { etagText } from '../../versions/strong/note.ts'
@@ -92,10 +92,8 @@ export class StrongRequests {
   mutate(bucket: Bucket, write: WriteOperation, done: Callback<WriteResponse>): void {
     const { mutations } = this.#options
     const { key, options = noOptions } = write
-    const request = {
-      writer: mutations.writerOf(options),
-      operations: [{ key, mutation: mutations.strong(bucket, write) }],
-    }
+    const operations = [{ key, mutation: mutations.strong(bucket, write) }]
+    const request = { writer: mutations.writerOf(options, operations, [write]), operations }
     this.#run(bucket, request, this.#deadline(options.timeoutMs), options, (error, results, receipt) =>
       done(error && withoutOperation(error), results && this.#writtenOf(results[0]!, receipt!)),
     )
@@ -103,20 +101,14 @@ export class StrongRequests {
 
   transact(
     bucket: Bucket,
-    operations: readonly TransactionOperation[],
+    requested: readonly TransactionOperation[],
     options: TransactionOptions,
     done: Callback<TransactionResponse>,
   ): void {
     const { mutations } = this.#options
-    const kinds = operations.map(({ op }) => op)
-    const request = {
-      writer: mutations.writerOf(options),
-      hold: options.hold,
-      operations: operations.map((operation) => ({
-        key: operation.key,
-        mutation: mutations.strong(bucket, operation),
-      })),
-    }
+    const kinds = requested.map(({ op }) => op)
+    const operations = requested.map((each) => ({ key: each.key, mutation: mutations.strong(bucket, each) }))
+    const request = { writer: mutations.writerOf(options, operations, requested), hold: options.hold, operations }
     this.#run(bucket, request, this.#deadline(options.timeoutMs), options, (error, results, receipt) => {
       if (results === undefined) return done(error, undefined)
       const resultOf = (op: TransactionOperation['op'], index: number): TransactionResult => {
@@ -132,7 +124,7 @@ export class StrongRequests {
     const { mutations } = this.#options
     const operations = checks.map((check) => ({ key: check.key, mutation: mutations.strong(bucket, check) }))
     operations.push({ key, mutation: bareMutation('program', value) })
-    const request = { writer: mutations.writerOf(options), operations }
+    const request = { writer: mutations.writerOf(options, operations, checks), operations }
     this.#run(bucket, request, this.#deadline(options.timeoutMs), options, (error, results) =>
       done(error, results && pooledCopyOf(results.at(-1)!.shown!.value)),
     )
@@ -233,11 +225,15 @@ function withoutOperation(error: SunwiseError): SunwiseError {
 }
 
 const refusalTexts: Readonly<Partial<Record<Failure['code'], string>>> = {
-  REQUEST_TOO_LARGE: 'The values that the transaction writes are too large together; split it',
+  REQUEST_TOO_LARGE:
+    'The values that the transaction writes, and reads if it has an idempotency key, are too large together; split it',
+  IDEMPOTENCY_KEY_REUSED:
+    'A different request has used this idempotency key with the same tag or key in the last ten minutes. ' +
+    'Repeat that request unchanged, or use a new idempotency key',
   OVERLOADED: 'Too many writes to the key wait for their responses; try again',
 }
 
-/** A stored response can be that of another request with the same idempotency key. */
+/** A stored response can be that of another request with the same id and sequence. */
 function fitsRequest(results: readonly OperationResult[], { operations }: StepRequest): boolean {
   if (results.length !== operations.length) return false
   for (let index = 0; index < results.length; index++) {
@@ -248,8 +244,5 @@ function fitsRequest(results: readonly OperationResult[], { operations }: StepRe
 }
 
 function reusedId(): SunwiseError {
-  return new SunwiseError(
-    'CONFLICT',
-    'Another request has used the same idempotency key or id on this key; use a new one',
-  )
+  return new SunwiseError('CONFLICT', 'Another request has used the same write id on this key; use a new one')
 }

@@ -16,12 +16,12 @@ import { SunwiseError } from '../../base/errors.ts'
 import type { Reachability } from '../../cluster/membership/reachability.ts'
 import { Limits } from '../../config.ts'
 import type { Clock, Random } from '../../env.ts'
-import { MutationKinds } from '../../versions/mutation.ts'
 import { timeMsMax } from '../../versions/strong/note.ts'
 import {
   decodeRequest,
   decodeResponse,
   encodeRequest,
+  isWrite,
   type StepRequest,
   type StepResponse,
   type Writer,
@@ -130,14 +130,14 @@ export class Forwards {
     done: Callback<ForwardResult>,
   ): void {
     const { clock, majorities } = this.#options
-    const isWrite = operations.some(({ mutation }) => MutationKinds[mutation.kind].isRead !== true)
-    const own = isWrite && writer === undefined ? this.#nextWriter(partition) : undefined
+    const hasWrites = operations.some(isWrite)
+    const own = hasWrites && writer === undefined ? this.#nextWriter(partition) : undefined
     const request = encodeRequest({ writer: writer ?? own, hold, operations })
     const forward: Forward = {
       bucket,
       partition,
       request,
-      isWrite,
+      isWrite: hasWrites,
       mayGrow: operations.some(({ mutation }) => mutation.kind === 'put' || mutation.kind === 'increment'),
       sequence: own?.sequence ?? 0,
       beganMs: clock.monotonicMs(),
@@ -202,7 +202,7 @@ export class Forwards {
     this.#open.set(partition, open.add(sequence))
     const openFrom = open.values().next().value!
     const timeMs = Math.floor(this.#options.clock.epochMs())
-    return { id: this.#writerId, isKeyed: false, sequence, openFrom, timeMs, isRepeat: false }
+    return { id: this.#writerId, recordKey: undefined, sequence, openFrom, timeMs, isRepeat: false }
   }
 
   #attempt(forward: Forward): void {
@@ -298,9 +298,10 @@ export class Forwards {
     }
     const mayHaveApplied = forward.isWrite && forward.unknown > 0
     if ('code' in response && response.closedMs > 0 && !mayHaveApplied) {
-      // This node's clock is behind. No leader has the request, so it may take a later time.
+      // This node's clock is behind, or the key has many writers. No leader has the request, so it may
+      // take a later time.
       const { writer, hold, operations } = decodeRequest(forward.request)!
-      if (writer !== undefined && (!writer.isRepeat || writer.isKeyed) && writer.timeMs <= response.closedMs) {
+      if (writer !== undefined && (!writer.isRepeat || writer.recordKey) && writer.timeMs <= response.closedMs) {
         forward.request = encodeRequest({ writer: { ...writer, timeMs: response.closedMs + 1 }, hold, operations })
         forward.askedMs = forward.beganMs
         return this.#attempt(forward)

@@ -28,7 +28,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import { partitionOfKey, slotOfKey } from '../../cluster/slots.ts'
 import { Limits, versionSetBytesMax } from '../../config.ts'
 import type { Clock } from '../../env.ts'
-import { intentKeyOf } from '../../shard/intent-key.ts'
+import { intentKeyOf } from '../../shard/reserved-keys.ts'
 import { type KeyedSet, StepKind, type StepResult } from '../../shard/step-command.ts'
 import { withoutValues } from '../../storage/record.ts'
 import type { ActorRegistry } from '../../versions/actor-registry.ts'
@@ -36,7 +36,7 @@ import { encodeSet } from '../../versions/set-codec.ts'
 import { compareStamps, type Stamp } from '../../versions/stamp.ts'
 import { Holds, holdKeyOf } from '../../versions/strong/holds.ts'
 import { contentOf } from '../../versions/strong/step.ts'
-import { decodeRequest } from '../../versions/strong/step-codec.ts'
+import { decodeRequest, keysOfRequest } from '../../versions/strong/step-codec.ts'
 import type { VersionSet } from '../../versions/version-set.ts'
 import { decodedSet, tooLate, unreachable, withOutcome, wrongEpoch } from '../quorum.ts'
 import { emptySet, type LocalShards, needsBlock } from '../replica/local-shards.ts'
@@ -89,7 +89,6 @@ type Term = {
 
 type Waiting = {
   readonly request: Uint8Array
-  /** The key of each operation. */
   readonly keys: readonly Uint8Array[]
   readonly deadlineMs: number
   readonly done: Callback<Led>
@@ -165,7 +164,7 @@ export class Leader {
   ): void {
     const { clock, majorities, promises } = this.#options
     const decoded = decodeRequest(request)
-    const keys = decoded?.operations.map(({ key }) => key)
+    const keys = decoded && keysOfRequest(decoded)
     if (
       keys === undefined ||
       bucket.consistency !== 'strong' ||

@@ -254,7 +254,16 @@ function handleBatch(request: NodeRequest, caller: Caller, { params, query }: Ro
       return
     }
     const { timeoutMs, r, w, sloppy, durability } = query
-    const options = { timeoutMs, r, w, sloppy, durability, session, signal: request.connection.signal }
+    const options = {
+      timeoutMs,
+      r,
+      w,
+      sloppy,
+      durability,
+      session,
+      user: caller.name || undefined,
+      signal: request.connection.signal,
+    }
     request.whenMemoryIsFree(bytesExpected(front, plan.operations), timeoutMs, (ended) =>
       front.coordinator.batch(bucket, plan.operations, options, (failure, results) => {
         try {

@@ -344,6 +344,7 @@ export class Connection implements ProtocolConnection, HandoverConnection {
 function fastOperationOf(request: FastRequest): KeyOperation | undefined {
   const caller = request.front.credentials.known(request.fields.authorization, request.remoteAddress)
   if (caller === undefined) return undefined
+  request.requester = caller.requester
   try {
     checkRequest(request)
     const operation = parseKeyOperation(request)

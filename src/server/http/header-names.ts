@@ -11,7 +11,7 @@ export const requestHeaders = {
   'If-None-Match':
     'A read returns 304 if the key has one of these etags. A write supports only *, which requires that the key has no value, and needs a strong bucket',
   'Idempotency-Key':
-    'Writes to one key with the same text count once, for at least 10 minutes. 1 to 255 visible ASCII characters',
+    'For 10 minutes, an equal request with this text gets the first response, and any other to the same tag or key gets 422. 1 to 255 visible ASCII characters. Needs a strong bucket',
   'Content-Type': 'Content type of the value; it is stored, and returned by reads',
   Prefer: 'return=representation makes a write return the value',
   Accept: 'application/x-ndjson returns one JSON object per line',

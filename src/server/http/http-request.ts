@@ -8,6 +8,7 @@ import { assert } from '../../base/assert.ts'
 import { parseTimeoutMs } from '../../base/duration.ts'
 import { type ErrorCode, ErrorTable, type Outcome, type SunwiseError } from '../../base/errors.ts'
 import { stackOf } from '../../base/events.ts'
+import { anonymous, type Requester } from '../../cluster/topology/requester.ts'
 import { Limits } from '../../config.ts'
 import type { ClientSignal } from '../../replication/requests.ts'
 import { Counter, Operation } from '../client-counters.ts'
@@ -54,6 +55,8 @@ export abstract class HttpRequest {
   readonly startedAtMs: number
   /** How long the request waited in the input, behind earlier ones, before it was parsed. */
   queuedMs = 0
+  /** The user that passed the latest check of access. */
+  requester: Requester = anonymous
   /** Bytes of the body received so far. */
   bytesIn = 0
   /** The `Operation` as which the request is counted. */

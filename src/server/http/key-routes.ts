@@ -94,6 +94,7 @@ function writeOptionsOf(
     issuedAtMs: query.issuedAtMs,
     isRepeat: query.isRepeat || undefined,
     idempotencyKey: checkIdempotencyKey(fields.idempotencyKey),
+    user: (query.writeId ?? fields.idempotencyKey) === undefined ? undefined : request.requester.name || undefined,
     signal: request.connection.signal,
   }
 }
@@ -239,8 +240,8 @@ function respondToWrite(
     pushContentType(headers, 'application/json')
     return request.respond(200, headers, response.value)
   }
-  // A repeat may have changed nothing, so the key may have another value than the body.
-  const isStored = response.siblings === 1 && options.idempotencyKey === undefined && !options.isRepeat
+  // The repeat of a numbered write may have changed nothing, so the key may have another value than the body.
+  const isStored = response.siblings === 1 && !options.isRepeat
   const returnsValue = value !== undefined && isStored && prefersRepresentation(request.fields.prefer)
   if (!returnsValue || !request.reserveResponse(value.length)) return request.respond(204, headers, undefined)
   headers.push('Preference-Applied', 'return=representation')

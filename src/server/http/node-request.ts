@@ -3,7 +3,6 @@
  * (request-body.ts), and its response may be one (response-stream.ts).
  */
 import type { IncomingMessage, ServerResponse } from 'node:http'
-import { anonymous, type Requester } from '../../cluster/topology/requester.ts'
 import { Limits } from '../../config.ts'
 import { bufferOf } from './base64.ts'
 import type { Front } from './front.ts'
@@ -24,8 +23,6 @@ export class NodeRequest extends HttpRequest {
   readonly hasBody: boolean
   /** Whether the whole body was passed on. The request may be applied from then on. */
   bodyTaken = false
-  /** The user that passed the latest check of access (access.ts). */
-  requester: Requester = anonymous
   #continueSent = false
   #onDisconnect: (() => void) | undefined
 

@@ -104,7 +104,7 @@ export const writeErrors: readonly ErrorCode[] = [
   'NEEDS_STRONG_BUCKET',
   ...refusalCodes,
   'TOO_MANY_SIBLINGS',
-  'TOO_MANY_IDEMPOTENCY_KEYS',
+  'IDEMPOTENCY_KEY_REUSED',
   'VERSION_SET_TOO_LARGE',
   'STORE_FULL',
   'DISK_FULL',

@@ -83,9 +83,8 @@ function handleTransaction(request: NodeRequest, { params, query }: RouteInput<u
     request.fail(
       new SunwiseError(code, message, { outcome: 'none', extra: { ...extra, operation: operations.length } }),
     )
-  const run = (isWrite: boolean): void => {
-    // An identity makes the keys store the response, which a reader must not cause.
-    const options = { ...(isWrite ? identity : {}), timeoutMs, session, signal: request.connection.signal }
+  const run = (): void => {
+    const options = { ...identity, user: request.requester.name, timeoutMs, session, signal: request.connection.signal }
     request.whenMemoryIsFree(bytesExpected(front, operations), timeoutMs, (ended) =>
       front.coordinator.transact(bucket, operations, options, (failure, response) => {
         try {
@@ -105,7 +104,7 @@ function handleTransaction(request: NodeRequest, { params, query }: RouteInput<u
       const error = elements.end()
       if (error !== undefined) return refuse(error)
       const isWrite = operations.some(({ op }) => op !== 'get' && op !== 'check')
-      authorize(request, isWrite ? 'write' : 'read', bucket.name, () => run(isWrite))
+      authorize(request, isWrite ? 'write' : 'read', bucket.name, run)
     },
   })
 }

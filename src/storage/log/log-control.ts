@@ -15,7 +15,7 @@
  *   kind 4, tracked dot sets: u32 count, count x { u16 first, u16 partitions, u32 bytes, dotSet }
  *       For each partition with replicas on other nodes: the dots that had reached this node, or
  *       fewer (dot-set.ts). Adjacent partitions with the same dot set share an entry.
- *   kind 5, times: u64 keptIdsUntilMs, u64 horizonMs, u64 etagsUntilMs
+ *   kind 5, times: u64 horizonMs, u64 etagsUntilMs
  *       See logged-times.ts. The latest of each counts.
  *   kind 6, replaced dot sets: like kind 4, but replaces the earlier dot sets of these partitions.
  *       Written after damage, which destroyed data that the earlier dot sets cover.
@@ -158,9 +158,8 @@ export function encodeTrackedDotSets(dotSets: readonly TrackedDotSet[], areRepla
   return controlRecord(areReplacements ? ControlKind.replacedDotSets : ControlKind.trackedDotSets, writer.toBytes())
 }
 
-export function encodeTimes({ keptIdsUntilMs, horizonMs, etagsUntilMs }: Times): Uint8Array {
-  const writer = new ByteWriter(24)
-  writer.u64(keptIdsUntilMs)
+export function encodeTimes({ horizonMs, etagsUntilMs }: Times): Uint8Array {
+  const writer = new ByteWriter(16)
   writer.u64(horizonMs)
   writer.u64(etagsUntilMs)
   return controlRecord(ControlKind.times, writer.toBytes())
@@ -253,7 +252,7 @@ export function decodeTrackedDotSets(
 /** Returns undefined if the record is malformed. */
 export function decodeTimes(u8: Uint8Array, i32: Int32Array, at: number): Times | undefined {
   const reader = payloadReader(u8, i32, at)
-  const times = { keptIdsUntilMs: reader.u64(), horizonMs: reader.u64(), etagsUntilMs: reader.u64() }
+  const times = { horizonMs: reader.u64(), etagsUntilMs: reader.u64() }
   return reader.failed ? undefined : times
 }
 

@@ -6,12 +6,6 @@
 /** Milliseconds since 1970. */
 export type Times = {
   /**
-   * Until then some record may keep the id of a write (versions/version-set.ts). A sole replica
-   * usually overwrites a key without looking for it in the tables. Before this time it must look,
-   * or it would forget such ids.
-   */
-  readonly keptIdsUntilMs: number
-  /**
    * The latest horizon of any partition (versions/stability.ts). Tombstones before it may be gone,
    * so writes need later stamps, even if the clock is set back.
    */
@@ -23,14 +17,13 @@ export type Times = {
   readonly etagsUntilMs: number
 }
 
-export const noTimes: Times = { keptIdsUntilMs: 0, horizonMs: 0, etagsUntilMs: 0 }
+export const noTimes: Times = { horizonMs: 0, etagsUntilMs: 0 }
 const stepMs = 60_000
 
 /** Returns the later of each time, or `a` itself if `b` adds nothing. */
 export function joinTimes(a: Times, b: Times): Times {
-  if (a.keptIdsUntilMs >= b.keptIdsUntilMs && a.horizonMs >= b.horizonMs && a.etagsUntilMs >= b.etagsUntilMs) return a
+  if (a.horizonMs >= b.horizonMs && a.etagsUntilMs >= b.etagsUntilMs) return a
   return {
-    keptIdsUntilMs: Math.max(a.keptIdsUntilMs, b.keptIdsUntilMs),
     horizonMs: Math.max(a.horizonMs, b.horizonMs),
     etagsUntilMs: Math.max(a.etagsUntilMs, b.etagsUntilMs),
   }
@@ -49,11 +42,6 @@ export class LoggedTimes {
   /** Whether the log has the current times, at least in its open group. */
   get areLogged(): boolean {
     return this.#logged === this.#current
-  }
-
-  /** Notes that the next record keeps an id until `untilMs`. */
-  noteKeptId(untilMs: number): void {
-    this.#current = joinTimes(this.#current, { ...noTimes, keptIdsUntilMs: Math.ceil(untilMs / stepMs) * stepMs })
   }
 
   noteHorizon(horizonMs: number): void {

@@ -5,7 +5,6 @@
  *   receiving    collects chunks in shared memory
  *   waiting      for its turn, for a flush, and for compactions that are behind
  *   writing      a job writes the keys that are new to the shard as a table (tables/ingest.ts)
- *   noting       syncs the log, if the table keeps ids of writes (log/logged-times.ts)
  *   committing   one catalog commit adds the table as the newest of its partitions
  *   settling     syncs the log, so that its position shows the change (repair/rollback-check.ts)
  *   merging      hands out the other keys, which the caller merges one by one
@@ -62,7 +61,7 @@ export type IngestingStore = {
   announcePosition(): void
 }
 
-type Step = 'receiving' | 'waiting' | 'writing' | 'noting' | 'committing' | 'settling' | 'merging'
+type Step = 'receiving' | 'waiting' | 'writing' | 'committing' | 'settling' | 'merging'
 
 type Ingest = {
   readonly id: number
@@ -222,14 +221,13 @@ export class Ingests {
     if (this.#isAdvancing || (this.#active === undefined && this.#ingests.size === 0)) return
     this.#isAdvancing = true
     const active = this.#active
-    if (active?.step === 'noting' && this.#hasSynced(active)) this.#commit(active)
     if (active?.step === 'settling') this.#settle(active)
     if (this.#active === undefined) this.#writeNext()
     this.#isAdvancing = false
   }
 
   #writeNext(): void {
-    const { tables, budget, actors, actor, recordBytesMax, partitions, log, times } = this.#store
+    const { tables, budget, actors, actor, recordBytesMax, partitions, log } = this.#store
     const ingest = this.#ingests.values().find(({ step }) => step === 'waiting')
     if (ingest === undefined) return
     const refusal = log.failure ?? (this.#isCurrent(ingest) ? budget.refusalOfTable() : interrupted())
@@ -246,21 +244,17 @@ export class Ingests {
         if (error!.code !== 'CLOSED') this.#store.options.tables.report(error!)
         return this.#fail(ingest, error!)
       }
-      const { tableId, table, unmerged, keptIdsUntilMs } = written
+      const { tableId, table, unmerged } = written
       ingest.unmerged = unmerged
       if (table === undefined) return this.#succeed(ingest)
       ingest.prepared = { tableId, table, deadShare: 0 }
-      if (keptIdsUntilMs === 0) return this.#commit(ingest)
-      times.noteKeptId(keptIdsUntilMs)
-      ingest.step = 'noting'
-      this.advance()
+      this.#commit(ingest)
     })
   }
 
   #commit(ingest: Ingest): void {
     const { tables } = this.#store
     ingest.step = 'committing'
-    ingest.syncTarget = undefined
     tables.commitFlush(ingest.prepared!, tables.flushedThrough, this.#nowMs, (error) => {
       if (error !== undefined) return this.#fail(ingest, error)
       ingest.step = 'settling'

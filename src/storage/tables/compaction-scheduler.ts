@@ -58,8 +58,6 @@ export type CompactionSchedulerOptions = {
    * partition has no other replicas.
    */
   readonly stableMsOf: (partition: number) => number | undefined
-  /** Returns the time until which some record of the shard may keep the id of a write. */
-  readonly keptIdsUntilMs: () => number
 }
 
 /** What can be compacted. */
@@ -134,11 +132,13 @@ export class CompactionScheduler {
   readonly #coolingDown = new Map<string, number>()
   /**
    * For each table that this process compacted, the wall-clock time until which its tombstones may
-   * be needed. Infinite if a rewrite after that time did not help.
+   * be needed. Infinite if waiting has not helped.
    */
   readonly #retainedUntilMs = new Map<string, number>()
   /** The same time for all other tables. */
   #othersRetainedUntilMs = Number.POSITIVE_INFINITY
+  /** Tables whose time already allows for idempotency records. */
+  readonly #awaitingRecords = new Set<string>()
   /** Tables for which that time had passed at the last pick. */
   #released: ReadonlySet<string> = new Set()
   /** Number of times that a needed compaction did not fit on the disk. */
@@ -190,6 +190,7 @@ export class CompactionScheduler {
   forget(tableId: string): void {
     this.#coolingDown.delete(tableId)
     this.#retainedUntilMs.delete(tableId)
+    this.#awaitingRecords.delete(tableId)
   }
 
   /** Retries compactions that lacked disk space at the next `look`. */
@@ -255,7 +256,7 @@ export class CompactionScheduler {
     const { rows, stats, damagedRanges, debt } = candidates
     const [isDiskFull, isLowOnSpace] = [this.#isDiskFull, this.#isLowOnSpace]
     const parameters = this.#parameters(freeBytes)
-    this.#othersRetainedUntilMs = Math.min(this.#othersRetainedUntilMs, this.#neededUntilMs(epochMs))
+    this.#othersRetainedUntilMs = Math.min(this.#othersRetainedUntilMs, epochMs)
     this.#released = this.#releasedAt(removalMs, rows, stats)
     const state = { ...this.#state(monotonicMs, removalMs), released: this.#released }
     this.#overLimit = this.#overLimit.filter(
@@ -285,12 +286,6 @@ export class CompactionScheduler {
     }
     this.#mayHaveWork = this.#tooLarge.length < tooLargeMax
     return undefined
-  }
-
-  /** Returns the time until which the tombstones that exist at `epochMs` may be needed. */
-  #neededUntilMs(epochMs: number): number {
-    const latestIdMs = epochMs + Limits.idempotencyMs + Limits.clockOffsetMsMax
-    return Math.max(epochMs, Math.min(this.#options.keptIdsUntilMs(), latestIdMs))
   }
 
   /** Returns the tables whose tombstones are not needed any more. */
@@ -358,12 +353,15 @@ export class CompactionScheduler {
   ): void {
     const bytes = tables.reduce((sum, { fileBytes }) => sum + fileBytes, 0)
     const gainedLittle = compaction.reason === 'rewrite' && bytes > compaction.inputBytes * cooldownShare
-    // A first rewrite may come before the horizon. Only one that comes after it shows that waiting
-    // does not help.
+    // A first rewrite may come before the horizon. If one after it does not help, the tombstones may be
+    // idempotency records. Only a rewrite after their time shows that waiting does not help.
     const wasFutile = gainedLittle && compaction.inputs.every(({ tableId }) => this.#released.has(tableId))
+    const hasWaited = compaction.inputs.every(({ tableId }) => this.#awaitingRecords.has(tableId))
+    const waitMs = !wasFutile ? 0 : hasWaited ? Number.POSITIVE_INFINITY : Limits.idempotencyMs
     for (const { tableId } of tables) {
       if (gainedLittle) this.#coolingDown.set(tableId, monotonicMs + cooldownMs)
-      this.#retainedUntilMs.set(tableId, wasFutile ? Number.POSITIVE_INFINITY : this.#neededUntilMs(beganEpochMs))
+      if (wasFutile) this.#awaitingRecords.add(tableId)
+      this.#retainedUntilMs.set(tableId, beganEpochMs + waitMs)
     }
     this.#inFlight.delete(compaction)
     this.#show()

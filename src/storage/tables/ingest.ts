@@ -71,8 +71,6 @@ export type IngestOutput = {
   readonly table: WrittenTable | undefined
   /** Where the entries start that the table does not have, in the order of the chunks. */
   readonly unmerged: Uint32Array
-  /** The table keeps ids of writes until this time, in milliseconds since 1970. 0: it keeps none. */
-  readonly keptIdsUntilMs: number
 }
 
 /** Returns the slot of a key, or -1 if the key does not belong to the partition. */
@@ -119,7 +117,6 @@ class IngestJob {
   readonly #actors: ActorId[]
   readonly #registry = new ActorRegistry()
   readonly #unmerged: number[] = []
-  #keptIdsUntilUs = 0
   #u8 = new Uint8Array(4096)
   #i32 = new Int32Array(this.#u8.buffer)
   /** The previous chunk, and the last key of its partition and bucket. */
@@ -187,7 +184,6 @@ class IngestJob {
       }
       encodeRecord(this.#u8, this.#i32, 0, slot, bucketId, bytes, keyStart, keyBytes, set)
       this.#writer.add(partition, this.#u8, this.#i32, 0)
-      for (const { timeUs } of set.keptIds) this.#keptIdsUntilUs = Math.max(this.#keptIdsUntilUs, timeUs)
     }
     if (reader.failed) throw damaged(chunk, 'a length is wrong')
   }
@@ -196,7 +192,6 @@ class IngestJob {
     return {
       table: this.#writer.records === 0 ? undefined : this.#writer.finish(),
       unmerged: Uint32Array.from(this.#unmerged),
-      keptIdsUntilMs: this.#keptIdsUntilUs / 1000,
     }
   }
 

@@ -200,7 +200,6 @@ export class Tables {
       buckets,
       deletions,
       stableMsOf: (partition) => partitions.stableMsOf(partition),
-      keptIdsUntilMs: () => store.times.current.keptIdsUntilMs,
     })
     this.#view = new TableView({
       disk,

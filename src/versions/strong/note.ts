@@ -6,7 +6,7 @@
  *     0 u64 keptUntilMs   8 stamp etag   24 u64 modifiedAtMs   32 u64 forgottenMs
  *    40 u8 1: in a transaction
  *    41 writers, each { u64 id, u8 1: keyed, u64 openFrom, u64 timeMs, u16 count,
- *                       count x { u64 sequence, u16 responseBytes, response (step-codec.ts) } }
+ *                       count x { u64 sequence, u32 responseBytes, response (step-codec.ts) } }
  *
  * The writers make a repeated request count once: it finds its first response here. A tombstone
  * stays until `keptUntilMs` for them, and for `forgottenMs`, which a fast clock may have set.
@@ -30,7 +30,7 @@ export type NoteHead = {
 /** The responses that a client or node may still ask for. */
 export type WriterResponses = {
   readonly id: number
-  /** The id is the hash of an idempotency key. */
+  /** The note is that of an idempotency record, and the id is the fingerprint of its request. */
   readonly isKeyed: boolean
   /** The writer has ended all its requests with lower sequences. */
   readonly openFrom: number
@@ -61,10 +61,14 @@ export function neededUntilMs({ isKeyed, timeMs }: WriterResponses): number {
 /** Returns the size of an encoded note. */
 export function noteBytes({ writers }: Note): number {
   let bytes = noteHeadBytes
-  for (const { responses } of writers) {
-    bytes += 27
-    for (const { response } of responses) bytes += 10 + response.length
-  }
+  for (const each of writers) bytes += writerBytes(each)
+  return bytes
+}
+
+/** Returns the size of a writer in an encoded note. */
+export function writerBytes({ responses }: WriterResponses): number {
+  let bytes = 27
+  for (const { response } of responses) bytes += 12 + response.length
   return bytes
 }
 
@@ -83,8 +87,7 @@ export function encodeNote({ etag, modifiedAtMs, forgottenMs, isInTransaction, w
     writer.u16(responses.length)
     for (const { sequence, response } of responses) {
       writer.u64(sequence)
-      writer.u16(response.length)
-      writer.raw(response)
+      writer.bytes(response)
     }
   }
   return pooledCopyOf(writer.written)
@@ -112,7 +115,7 @@ export function decodeNote(note: Uint8Array): Note {
     const timeMs = Math.min(reader.u64(), timeMsMax)
     const responses: WriterResponses['responses'][number][] = []
     for (let left = reader.u16(); left > 0 && !reader.failed; left--) {
-      responses.push({ sequence: reader.u64(), response: reader.view(reader.u16()) })
+      responses.push({ sequence: reader.u64(), response: reader.view() })
     }
     writers.push({ id, isKeyed, openFrom, timeMs, responses })
   }

@@ -1,13 +1,19 @@
 /**
- * Finds and stores the responses in a key's note, so that a repeated request counts once (Lee et
- * al., "Implementing Linearizability at Large Scale and Low Latency", SOSP 2015).
+ * Finds and stores responses in the note of a record, so that a repeated request counts once (Lee et
+ * al., "Implementing Linearizability at Large Scale and Low Latency", SOSP 2015). There are two places:
  *
- * A clock decides when a response is forgotten, but not whether that is safe. The note says up to
- * which time it has forgotten, and a request that is no later is refused.
+ * - A request that a client or a node has numbered stores its response in the first key that it may
+ *   change. That costs no further record, but the key has only a few KiB for all writers.
+ * - A request with an idempotency key stores its response in an **idempotency record**, which commits
+ *   with the request's keys. That record is a tombstone with a note. So no list or count includes it,
+ *   and it is purged when its response is no longer needed.
+ *
+ * A clock or a limit decides when a response is forgotten, but not whether that is safe. The note says
+ * up to which time it has forgotten, and a request that is no later is refused.
  */
 import type { ErrorCode } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
-import { type Note, neededUntilMs, noteBytes, type WriterResponses } from './note.ts'
+import { type Note, neededUntilMs, type WriterResponses, writerBytes } from './note.ts'
 import { encodeResponse, type Writer } from './step-codec.ts'
 
 /** Returns the response to a request that was not run. Another attempt of it may have been. */
@@ -23,15 +29,20 @@ const notStored = refusal('RESPONSE_LIMIT').slice()
  * node, where nobody but a client repeats a request.
  */
 export function earlierResponse(note: Note, writer: Writer, closedMs: number | undefined): Uint8Array | undefined {
+  const isKeyed = writer.recordKey !== undefined
   const known = note.writers.find(({ id }) => id === writer.id)
   const stored = known?.responses.find(({ sequence }) => sequence === writer.sequence)
   if (stored !== undefined) return stored.response
+  if (isKeyed && note.writers.length > 0) return refusal('IDEMPOTENCY_KEY_REUSED')
   if (known !== undefined && writer.sequence < known.openFrom) return refusal('ABORTED')
-  const isRepeat = writer.isRepeat && !writer.isKeyed
+  const isRepeat = writer.isRepeat && !isKeyed
   if (closedMs === undefined && !isRepeat) return undefined
   const forgottenMs = Math.max(note.forgottenMs, closedMs ?? 0)
   const firstMs = writer.timeMs - (isRepeat ? Limits.repeatMsMax : 0)
-  return firstMs <= forgottenMs ? refusal('NOT_READY', forgottenMs) : undefined
+  if (firstMs > forgottenMs) return undefined
+  // A first attempt comes again with a later time. A busy key forgets more writers meanwhile, so that
+  // time must be later than those of all its writers.
+  return refusal('NOT_READY', latestMsOf(note.writers, forgottenMs))
 }
 
 /** Returns the note without the responses that nobody needs at `nowMs`. */
@@ -39,27 +50,51 @@ export function withoutOldResponses(note: Note, nowMs: number): Note {
   return without(note, (each) => neededUntilMs(each) < nowMs)
 }
 
-function without(note: Note, isForgotten: (each: WriterResponses) => boolean): Note {
-  if (!note.writers.some(isForgotten)) return note
-  const forgottenMs = Math.max(note.forgottenMs, ...note.writers.filter(isForgotten).map(({ timeMs }) => timeMs))
-  return { ...note, forgottenMs, writers: note.writers.filter((each) => !isForgotten(each)) }
+/**
+ * Returns the note without the writers that exceed its size, those that wrote longest ago. It keeps
+ * the writers in `active`, whose responses have not been sent yet, and that of an idempotency record.
+ *
+ * Every write of a key stores the whole note again, so clients that have left must not make it large.
+ * The latest few writers may be busy clients with many open requests, and get more space.
+ */
+export function withoutExcessResponses(note: Note, active: ReadonlySet<number>): Note {
+  const { writers } = note
+  let recentBytes = 0
+  let olderBytes = 0
+  for (let index = writers.length - 1; index >= 0; index--) {
+    const bytes = writerBytes(writers[index]!)
+    if (writers.length - index <= Limits.recentWritersMax) recentBytes += bytes
+    else olderBytes += bytes
+    if (recentBytes > Limits.recentResponsesBytesMax || olderBytes > Limits.olderResponsesBytesMax) {
+      return without(note, ({ id, isKeyed }, at) => at <= index && !isKeyed && !active.has(id))
+    }
+  }
+  return note
 }
 
-/** Returns the note that also has the response to a request, or why it has no space for it. */
-export function withResponse(note: Note, writer: Writer, response: Uint8Array): Note | ErrorCode {
-  const { id, isKeyed, sequence } = writer
+function without(note: Note, isForgotten: (each: WriterResponses, index: number) => boolean): Note {
+  if (!note.writers.some(isForgotten)) return note
+  const forgottenMs = latestMsOf(note.writers.filter(isForgotten), note.forgottenMs)
+  return { ...note, forgottenMs, writers: note.writers.filter((each, index) => !isForgotten(each, index)) }
+}
+
+function latestMsOf(writers: readonly WriterResponses[], leastMs: number): number {
+  return writers.reduce((latestMs, { timeMs }) => Math.max(latestMs, timeMs), leastMs)
+}
+
+/** Returns the note that also has the response to a request, or OVERLOADED if its writer has too many open. */
+export function withResponse(note: Note, writer: Writer, response: Uint8Array): Note | 'OVERLOADED' {
+  const { id, sequence } = writer
+  const isKeyed = writer.recordKey !== undefined
   const known = note.writers.find((each) => each.id === id)
-  const others = note.writers.filter((each) => each !== known)
-  if (isKeyed && others.filter((each) => each.isKeyed).length >= Limits.idempotencyKeysMax) {
-    return 'TOO_MANY_IDEMPOTENCY_KEYS'
-  }
   const openFrom = Math.max(Math.min(writer.openFrom, sequence), known?.openFrom ?? 0)
   const responses = known?.responses.filter((each) => each.sequence >= openFrom) ?? []
-  responses.push({ sequence, response: response.length > Limits.storedResponseBytesMax ? notStored : response })
-  const timeMs = Math.max(writer.timeMs, known?.timeMs ?? 0)
+  const fits = isKeyed || response.length <= Limits.storedResponseBytesMax
+  responses.push({ sequence, response: fits ? response : notStored })
+  const own = { id, isKeyed, openFrom, timeMs: Math.max(writer.timeMs, known?.timeMs ?? 0), responses }
+  if (!isKeyed && writerBytes(own) > Limits.recentResponsesBytesMax) return 'OVERLOADED'
   // The writers stay in the order of their last requests.
-  const oldest = others.length < Limits.noteWritersMax ? undefined : others.find((each) => !each.isKeyed)
-  others.push({ id, isKeyed, openFrom, timeMs, responses })
-  const next = without({ ...note, writers: others }, (each) => each === oldest)
-  return noteBytes(next) > Limits.noteBytesMax ? 'OVERLOADED' : next
+  const writers = note.writers.filter((each) => each !== known)
+  writers.push(own)
+  return { ...note, writers }
 }

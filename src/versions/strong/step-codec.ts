@@ -3,8 +3,8 @@
  * responses travel in peer messages and shard commands. Responses and intents are also stored, with
  * the version of the set (../set-codec.ts). Little-endian; "bytes" is a u32 length and the bytes.
  *
- *   request    u8 flags: 1 writer, 2 keyed, 4 repeat, 8 hold, 16 ends it | (8) u64 id of the hold
- *              | (1) u64 id, u64 sequence, u64 openFrom, u64 timeMs
+ *   request    u8 flags: 1 writer, 2 record key, 4 repeat, 8 hold, 16 ends it | (8) u64 id of the hold
+ *              | (1) u64 id, u64 sequence, u64 openFrom, u64 timeMs | (2) bytes record key
  *              | operations, each { bytes key, bytes mutation (../mutation-codec.ts) }
  *   response   u8 0 | results, each { u8 flags: 1 existed, 2 ETag, 4 live, 8 expiry, 16 value,
  *                (2) stamp, (4) u64 modifiedAtMs, (8) u64 expiresAtMs, (16) bytes type, bytes value }
@@ -20,7 +20,7 @@ import { pooledCopyOf } from '../../base/byte-pool.ts'
 import { ByteReader, ByteWriter, u64At } from '../../base/bytes.ts'
 import { type ErrorCode, ErrorTable } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
-import type { Content, Mutation } from '../mutation.ts'
+import { type Content, type Mutation, MutationKinds } from '../mutation.ts'
 import { decodeMutation, encodeMutation } from '../mutation-codec.ts'
 import { readStamp, type Stamp, writeStamp } from '../stamp.ts'
 import { noteHeadBytes } from '../version-set.ts'
@@ -29,9 +29,10 @@ import { decodeNote, encodeNote, type Note, timeMsMax } from './note.ts'
 
 /** Names a request, so that its repeats count once. */
 export type Writer = {
-  /** Of a client, a node or an idempotency key. */
+  /** The id of a client or a node. With `recordKey`, it is the fingerprint of the request. */
   readonly id: number
-  readonly isKeyed: boolean
+  /** The key of the request's idempotency record, if it has an idempotency key. */
+  readonly recordKey: Uint8Array | undefined
   readonly sequence: number
   /** The writer has ended all its requests to the key with lower sequences. */
   readonly openFrom: number
@@ -90,8 +91,20 @@ function finish(): Uint8Array {
   return bytes
 }
 
+/** Whether an operation may change its key. */
+export function isWrite({ mutation }: Operation): boolean {
+  return MutationKinds[mutation.kind].isRead !== true
+}
+
+/** Returns the keys that a request may read or write: one for each operation, and then its idempotency record. */
+export function keysOfRequest({ writer: by, operations }: StepRequest): Uint8Array[] {
+  const keys = operations.map(({ key }) => key)
+  if (by?.recordKey !== undefined) keys.push(by.recordKey)
+  return keys
+}
+
 export function encodeRequest({ writer: by, hold, operations }: StepRequest): Uint8Array {
-  const writerFlags = by === undefined ? 0 : 1 | (by.isKeyed ? 2 : 0) | (by.isRepeat ? 4 : 0)
+  const writerFlags = by === undefined ? 0 : 1 | (by.recordKey ? 2 : 0) | (by.isRepeat ? 4 : 0)
   writer.u8(writerFlags | (hold === undefined ? 0 : hold.ends ? 8 | 16 : 8))
   if (hold !== undefined) writer.u64(hold.id)
   if (by !== undefined) {
@@ -99,6 +112,7 @@ export function encodeRequest({ writer: by, hold, operations }: StepRequest): Ui
     writer.u64(by.sequence)
     writer.u64(by.openFrom)
     writer.u64(by.timeMs)
+    if (by.recordKey !== undefined) writer.bytes(by.recordKey)
   }
   for (const { key, mutation } of operations) {
     writer.bytes(key)
@@ -116,11 +130,11 @@ export function decodeRequest(bytes: Uint8Array): StepRequest | undefined {
   while (reader.remaining > 0 && operations.length < Limits.transactionOperationsMax) {
     const key = reader.view()
     const mutation = decodeMutation(reader.view())
-    if (mutation === undefined || key.length === 0 || key.length > Limits.keyBytesMax) return undefined
+    if (mutation === undefined || !isKey(key)) return undefined
     operations.push({ key, mutation })
   }
   const allowedFlags = (by === undefined ? 0 : 1 | 2 | 4) | (hold === undefined ? 0 : 8 | 16)
-  const isValid = (flags & ~allowedFlags) === 0 && (by === undefined || by.timeMs <= timeMsMax)
+  const isValid = (flags & ~allowedFlags) === 0 && (by === undefined || isValidWriter(by))
   const isWhole = !reader.failed && reader.remaining === 0 && operations.length > 0
   if (!isWhole || !isValid) return undefined
   return hold === undefined ? { writer: by, operations } : { writer: by, hold, operations }
@@ -134,12 +148,20 @@ export function holdAt(u8: Uint8Array, at: number): Hold | undefined {
 function readWriter(reader: ByteReader, flags: number): Writer {
   return {
     id: reader.u64(),
-    isKeyed: (flags & 2) !== 0,
     sequence: reader.u64(),
     openFrom: reader.u64(),
     timeMs: reader.u64(),
+    recordKey: flags & 2 ? reader.view() : undefined,
     isRepeat: (flags & 4) !== 0,
   }
+}
+
+function isValidWriter({ timeMs, recordKey }: Writer): boolean {
+  return timeMs <= timeMsMax && (recordKey === undefined || isKey(recordKey))
+}
+
+function isKey(key: Uint8Array): boolean {
+  return key.length > 0 && key.length <= Limits.keyBytesMax
 }
 
 export function encodeResponse(response: StepResponse): Uint8Array {
@@ -228,8 +250,7 @@ export function decodeIntent(bytes: Uint8Array): readonly KeyState[] | undefined
     const content = isLive
       ? { expiresAtMs: reader.u64(), contentType: readType(reader), value: reader.view() }
       : undefined
-    if (reader.failed || key.length === 0 || key.length > Limits.keyBytesMax || note.length < noteHeadBytes)
-      return undefined
+    if (reader.failed || !isKey(key) || note.length < noteHeadBytes) return undefined
     states.push({ key, content, note: decodeNote(note) })
   }
   return states

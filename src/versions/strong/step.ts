@@ -4,7 +4,8 @@
  *
  * In a cluster, a record of an earlier term may have reached only a minority, and could still lose
  * to another. So a step writes every such record that it reads again, in its own term. A request
- * with several keys waits for a later step until that is done.
+ * with several keys waits for a later step until that is done. An idempotency record counts as one
+ * of its keys.
  */
 import { keyText } from '../../base/bytes.ts'
 import type { ErrorCode } from '../../base/errors.ts'
@@ -13,8 +14,16 @@ import { type Condition, type Content, MutationKinds } from '../mutation.ts'
 import { compareStamps, type Stamp } from '../stamp.ts'
 import type { VersionSet } from '../version-set.ts'
 import { decodeNote, decodeNoteHead, emptyNote, type Note, noteBytes } from './note.ts'
-import { earlierResponse, refusal, withoutOldResponses, withResponse } from './responses.ts'
-import { encodeResponse, type Failure, type KeyState, type OperationResult, type StepRequest } from './step-codec.ts'
+import { earlierResponse, refusal, withoutExcessResponses, withoutOldResponses, withResponse } from './responses.ts'
+import {
+  encodeResponse,
+  type Failure,
+  isWrite,
+  type KeyState,
+  keysOfRequest,
+  type OperationResult,
+  type StepRequest,
+} from './step-codec.ts'
 
 export type StepInput = {
   /** The leader's term. Undefined on a single node, which needs none. */
@@ -119,6 +128,8 @@ class Step {
   readonly #entries = new Map<string, Entry>()
   /** The entries to write, with the sizes of their records. */
   readonly #written = new Map<Entry, number>()
+  /** The ids of the writers whose requests this step has run. */
+  readonly #writers = new Set<number>()
   #bytes = 0
 
   constructor(input: StepInput) {
@@ -126,7 +137,10 @@ class Step {
   }
 
   get writes(): readonly KeyState[] {
-    return [...this.#written.keys()].map(({ state }) => state)
+    return [...this.#written.keys()].map(({ state }) => {
+      const note = withoutExcessResponses(state.note, this.#writers)
+      return note === state.note ? state : { ...state, note }
+    })
   }
 
   /** Returns the response to a request, or undefined if it must wait for the next step. */
@@ -134,11 +148,11 @@ class Step {
     const { writer, operations } = request
     const { kind, operand } = operations[0]!.mutation
     if (kind === 'undo') return encodeResponse([resultWith(this.#input.undo?.(operand))])
-    const entries = operations.map(({ key }) => this.#entryOf(key))
+    const entries = keysOfRequest(request).map((key) => this.#entryOf(key))
     const hasSeveralKeys = entries.some((entry) => entry !== entries[0])
     if (hasSeveralKeys && this.#writesStale(entries)) return undefined
-    // The first key that a request may change stores its response.
-    const home = entries[operations.findIndex(({ mutation }) => MutationKinds[mutation.kind].isRead !== true)]
+    // The idempotency record stores the response, or else the first key that the request may change.
+    const home = entries[operations.length] ?? entries[operations.findIndex(isWrite)]
     if (hasSeveralKeys && home === undefined && this.#wouldOrderWrites(entries)) return undefined
     const changes: Changes = new Map()
     for (const entry of entries) if (entry.mustWrite) changes.set(entry, entry.state)
@@ -150,6 +164,7 @@ class Step {
     const response = earlier ?? this.#apply(request, entries, home, changes)
     if (!this.#commit(changes)) return isFirst ? refusal('REQUEST_TOO_LARGE') : undefined
     if (hasSeveralKeys && home !== undefined && changes.size > 0) this.isAtomic = true
+    if (writer !== undefined) this.#writers.add(writer.id)
     return response
   }
 

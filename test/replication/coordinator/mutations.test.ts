@@ -3,19 +3,19 @@ import { test } from 'node:test'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
-import { Limits } from '../../../src/config.ts'
 import { Mutations } from '../../../src/replication/coordinator/mutations.ts'
 import { ResponseBuilder } from '../../../src/replication/coordinator/response-builder.ts'
 import type { WriteOptions } from '../../../src/replication/requests.ts'
 import type { Mutation } from '../../../src/versions/mutation.ts'
-import { isKeyedId } from '../../../src/versions/stamp.ts'
 import { emptyNote, type Note } from '../../../src/versions/strong/note.ts'
 import { earlierResponse, withoutOldResponses, withResponse } from '../../../src/versions/strong/responses.ts'
 import { emptyVersionSet } from '../../../src/versions/version-set.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { bucketOf } from '../../support/bucket.ts'
+import { operationOf, putOf } from '../../versions/strong/requests.ts'
 
 const key = Buffer.from('key')
+const puts = [putOf('key', 'v')]
 
 function accepted(mutation: Mutation | SunwiseError): Mutation {
   assert.ok(!(mutation instanceof SunwiseError))
@@ -78,11 +78,10 @@ test('Mutations: all nodes give a repeated write the same id, and other writes d
       { id: 5, context: first },
       { id: 5, context: second },
       { id: 6, context: first },
-      { idempotencyKey: '5' },
-      { idempotencyKey: '5', context: first },
-      { idempotencyKey: '6' },
+      { id: 5, user: 'ada' },
+      { id: 5, user: 'ada', context: first },
+      { id: 5, user: 'bob' },
     ]
-    assert.equal(replicated({ idempotencyKey: '5', id: 9 }).stamp!.id, replicated({ idempotencyKey: '5' }).stamp!.id)
     return [{}, {}, ...repeatable].map((options) => replicated(options).stamp!.id)
   }
   const [here, there] = [idsAt('a'), idsAt('b')]
@@ -91,43 +90,33 @@ test('Mutations: all nodes give a repeated write the same id, and other writes d
   assert.ok(here.every(Number.isSafeInteger))
 })
 
-test('Mutations: the id of a write with a context tells whether it has an idempotency key', () => {
-  const { replicated, contextOf } = fixture()
-  for (let id = 1; id <= 20; id++) {
-    const isKeyed = (options: WriteOptions) => isKeyedId(replicated({ ...options, context: contextOf(1) }).stamp!.id)
-    assert.deepEqual([{}, { id }, { idempotencyKey: `${id}` }].map(isKeyed), [false, false, true])
-  }
-})
-
-test('Mutations keeps the id of an idempotency key and of a repeat with a context, and no other', () => {
+test('Mutations keeps the id of a repeat with a context, and no other', () => {
   const { clock, replicated, contextOf } = fixture()
   const [context, nowUs] = [contextOf(1), 1000 * clock.epochMs()]
   const options: WriteOptions[] = [
     { id: 5, context },
     { id: 5, isRepeat: true },
     { id: 5, context, isRepeat: true },
-    { idempotencyKey: 'once' },
   ]
   assert.deepEqual(
     options.map((each) => replicated(each).keepsIdUntilUs),
-    [0, 0, nowUs, nowUs + 1000 * Limits.idempotencyMs],
+    [0, 0, nowUs],
   )
 })
 
 test('Mutations: a repeat keeps its id until its stamp, also if a session has moved that ahead', () => {
   const { clock, replicated, contextOf } = fixture()
   const aheadUs = 1000 * (clock.epochMs() + 3_600_000)
-  for (const options of [{ id: 5, isRepeat: true }, { idempotencyKey: 'once' }])
-    assert.equal(replicated({ ...options, context: contextOf(1) }, aheadUs).keepsIdUntilUs, aheadUs)
+  assert.equal(replicated({ id: 5, isRepeat: true, context: contextOf(1) }, aheadUs).keepsIdUntilUs, aheadUs)
 })
 
 test('Mutations: a sole replica gets a stamp only if a retry must find the write', () => {
   const { alone, contextOf } = fixture()
   const context = contextOf(1)
-  const made = [{}, { id: 5 }, { context }, { id: 5, context }, { idempotencyKey: 'once' }].map((each) => alone(each))
+  const made = [{}, { id: 5 }, { context }, { id: 5, context }].map((each) => alone(each))
   assert.deepEqual(
     made.map(({ stamp }) => stamp !== undefined),
-    [false, false, false, true, true],
+    [false, false, false, true],
   )
   assert.ok(made.every(({ isBlind }) => !isBlind))
 })
@@ -159,9 +148,21 @@ test('Mutations: no clock makes the repeat of a numbered write run again in a st
     offsetsMs.flatMap((b) => offsetsMs.flatMap((c) => offsetsMs.map((d) => [a, b, c, d] as const))),
   )) {
     const options = { id: 7, sequence: 1, openFrom: 1, issuedAtMs: nowMs + client }
-    const stored = withResponse(emptyNote, nodeAt(first).writerOf(options)!, Uint8Array.of(0)) as Note
-    const repeat = nodeAt(second).writerOf({ ...options, isRepeat: true })!
+    const stored = withResponse(emptyNote, nodeAt(first).writerOf(options, puts, [])!, Uint8Array.of(0)) as Note
+    const repeat = nodeAt(second).writerOf({ ...options, isRepeat: true }, puts, [])!
     const response = earlierResponse(withoutOldResponses(stored, nowMs + leader), repeat, 0)
     assert.ok(response !== undefined, `offsets ${[client, first, leader, second]}`)
   }
+})
+
+test('Mutations: a request that changes nothing has no writer, so a reader leaves no stored response', () => {
+  const { mutations } = fixture()
+  const reads = [operationOf('get', 'key'), operationOf('check', 'key')]
+  assert.equal(mutations.writerOf({ id: 7, idempotencyKey: 'once' }, reads, []), undefined)
+})
+
+test('Mutations: two users who send the same id are two writers of a strong key', () => {
+  const { mutations } = fixture()
+  const ids = [undefined, 'ada', 'bob', 'ada'].map((user) => mutations.writerOf({ id: 7, user }, puts, [])!.id)
+  assert.deepEqual([new Set(ids).size, ids[1]], [3, ids[3]])
 })

@@ -83,8 +83,8 @@ test('WriteNaming asks the next replica at once after a failure that concerns on
 
 test('WriteNaming stops at a refusal that every replica would give', () => {
   const { fixture, writes, results } = start('a')
-  writes.respond('a', failure('TOO_MANY_IDEMPOTENCY_KEYS'))
-  assert.deepEqual([results, writes.nodes], [[['TOO_MANY_IDEMPOTENCY_KEYS', false]], []])
+  writes.respond('a', failure('TOO_MANY_SIBLINGS'))
+  assert.deepEqual([results, writes.nodes], [[['TOO_MANY_SIBLINGS', false]], []])
   fixture.assertReleased()
 })
 

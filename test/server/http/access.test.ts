@@ -197,7 +197,7 @@ test('A reader may batch gets, and its puts and deletes fail one by one', async 
   assert.equal(harness.coordinator.writes, 0)
 })
 
-test('A reader may run only transactions that write nothing, and leaves no stored response', async () => {
+test('A reader may run only transactions that write nothing', async () => {
   await using harness = await start()
   const headers = { ...json, 'Idempotency-Key': 'a', ...bearer(harness.users.add('ada', 'read', ['mine'])) }
   const statusOf = async (last: string): Promise<number> => {
@@ -207,7 +207,6 @@ test('A reader may run only transactions that write nothing, and leaves no store
   assert.equal(await statusOf('{"op":"delete","key":"a"}'), 403)
   assert.equal(await statusOf('{"op":"touch","key":"a","ttl":"1s"}'), 403)
   assert.equal(await statusOf('{"op":"get","key":"a"}'), 200)
-  assert.deepEqual(Object.keys(harness.coordinator.lastOptions!), ['timeoutMs', 'session', 'signal'])
 })
 
 test('A request whose body arrives after its token was revoked changes nothing', async () => {

@@ -248,7 +248,7 @@ const pollMs = 5
 /** The messages that ask a replica to name a write. */
 const namingTypes: readonly number[] = [PeerMessageType.write, PeerMessageType.forward]
 /** Errors that clients cause, whatever the nodes do. */
-const limitCodes = new Set(['TOO_MANY_SIBLINGS', 'VERSION_SET_TOO_LARGE', 'TOO_MANY_IDEMPOTENCY_KEYS'])
+const limitCodes = new Set(['TOO_MANY_SIBLINGS', 'VERSION_SET_TOO_LARGE'])
 
 export class ClusterSim {
   readonly options: ClusterSimOptions

@@ -236,7 +236,7 @@ export class StrongWorkload {
           if (response.outcome === 'none') request.unsettled--
           request.label += `:${response.code}`
           // A client that has given up lets its later writes close the earlier ones.
-          if (isWaiting && response.code !== 'TOO_MANY_IDEMPOTENCY_KEYS') fail(`${response.code} (${response.message})`)
+          if (isWaiting) fail(`${response.code} (${response.message})`)
           return end(false)
         }
         if (events.nowMs - beganMs > latencyMsMax && !isHealed) fail(`took ${Math.round(events.nowMs - beganMs)} ms`)

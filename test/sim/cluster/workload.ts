@@ -18,7 +18,6 @@
  *   blindWrites     most writes have no context, and go to a few hot keys
  *   impatience      clients give up early, with or without their node noticing it
  *   retries         some responses are lost, and clients repeat writes at other nodes, with an id
- *                   or an idempotency key
  */
 
 import { SunwiseError } from '../../../src/base/errors.ts'
@@ -36,7 +35,7 @@ import { deleteBucket, putBucket } from '../../cluster/topology/bucket-changes.t
 import { bytesOf } from '../../support/bytes.ts'
 import { acksAt, acksOf } from './acks.ts'
 import type { ClusterSim } from './cluster-sim.ts'
-import { type Context, lastStampOf, type Space, type WriteRecord } from './history.ts'
+import type { Context, Space, WriteRecord } from './history.ts'
 import type { SimNode } from './sim-node.ts'
 import { taskKinds } from './strong-tasks.ts'
 
@@ -91,8 +90,6 @@ type DrawnWrite = {
   readonly isRepeated: boolean
   /** The latest attempt. Results of earlier ones no longer change the history. */
   attempt?: Attempt
-  /** Once a majority has the write's idempotency key, no later attempt may stamp the write. */
-  countedMs?: number
 }
 
 /** One request to a node: an operation or a batch. */
@@ -279,31 +276,10 @@ export class Workload {
     const { write } = drawn
     drawn.attempt = attempt
     if (attempt.repeats > 0) {
-      if (drawn.countedMs === undefined && this.#canCountOnce(drawn, attempt.bucket) && this.#wasRead(write))
-        drawn.countedMs = lastStampOf(write)
       if (write.outcome === 'acked') return
       this.#sim.history.repeat(write)
     }
-    write.stampedMs = drawn.countedMs ?? attempt.beganMs + timeoutMs
-  }
-
-  /** Whether a repeat surely finds an earlier attempt that a majority has. */
-  #canCountOnce({ options, write }: DrawnWrite, { w, sloppy }: TopologyBucket): boolean {
-    const needsQuorum =
-      acksAt(options.w ?? w, write.space) >= acksAt('quorum', write.space) && !(options.sloppy ?? sloppy)
-    // With clocks that are hours apart, idempotency keys may expire at once.
-    const isSound = this.#sim.isStrict && !this.#sim.options.faults.includes('skew')
-    return options.idempotencyKey !== undefined && needsQuorum && isSound
-  }
-
-  /** Whether a read has repaired a majority with a value. */
-  #wasRead({ id, space, beganMs }: WriteRecord): boolean {
-    const { observations } = this.#sim.history
-    for (let index = observations.length - 1; index >= 0 && observations[index]!.endedMs >= beganMs; index--) {
-      const { isRead, acks, shown } = observations[index]!
-      if (isRead && acks >= acksAt('quorum', space) && shown !== 'present' && shown.includes(id)) return true
-    }
-    return false
+    write.stampedMs = attempt.beganMs + timeoutMs
   }
 
   /** Closes the client's connection. A paused node sees that only after the work that waited. */
@@ -478,7 +454,7 @@ export class Workload {
       w: this.#drawLevel(space),
       context: known?.context,
       ttlMs,
-      ...(hasId ? (random.chance(1, 2) ? { idempotencyKey: `write-${write.id}` } : { id: write.id }) : {}),
+      ...(hasId ? { id: write.id, user: random.chance(1, 2) ? 'ada' : undefined } : {}),
       ...(this.#features.has('levels') && random.chance(1, 8) ? { sloppy: true } : {}),
     }
     return { key, write, options, isRepeated: hasId && random.chance(3, 4) }
@@ -520,18 +496,15 @@ export class Workload {
     const level = options.w ?? attempt.bucket.w
     const majority = acksAt('quorum', space)
     const acks = acksOf(receipt, level, space)
-    if (!attempt.isWaiting && drawn.isRepeated) {
-      // The client repeats the write, which may apply it again.
-      if (!this.#canCountOnce(drawn, attempt.bucket)) return
-      drawn.countedMs = events.nowMs
-    }
+    // The client repeats the write, which may apply it again.
+    if (!attempt.isWaiting && drawn.isRepeated) return
     const lasting = (count: number): number => (this.#staysWith(count, space) ? count : 0)
     write.outcome = 'acked'
     write.endedMs = events.nowMs
     write.acks = lasting(acks)
     // Each fallback hands the write over to its replica, unless it loses the write.
     write.acksAfterHints = lasting(victimId === undefined ? Math.max(acks, acksAt(level, space)) : acks)
-    const readsFirst = attempt.repeats > 0 || options.idempotencyKey !== undefined
+    const readsFirst = attempt.repeats > 0
     const isSloppy = options.sloppy ?? attempt.bucket.sloppy
     write.witnesses = isSloppy ? 0 : lasting(Math.min(acksAt(level, space), readsFirst ? majority : acks))
     const isQuick = events.nowMs - write.beganMs < hedgeMsLeast && shardStops === attempt.shardStops

@@ -80,38 +80,3 @@ test('Copies: a replica does not name a hedged write that reaches it after it wa
   assertShown(client, ['next'], 'After the late request')
   sim.dispose()
 })
-
-test('Copies: a put or delete with an idempotency key is not applied again, whichever replica missed it', () => {
-  for (const value of ['keyed', undefined]) {
-    const { sim, client, replicas } = simCluster('keyed')
-    const [first, second, third] = replicas
-    const options = { idempotencyKey: 'order-1' }
-    sim.network.cut(first.name, third.name)
-    client.put(first, 'key', value, options)
-    assert.deepEqual(client.values(first, 'key'), value === undefined ? [] : [value])
-    assert.equal(client.held(third, 'key'), 'base')
-    client.put(third, 'key', 'newer')
-    sim.network.mend()
-    for (const at of [third, ...sim.nodes]) client.put(at, 'key', value, options)
-    assertShown(client, ['newer'], 'After the repeats')
-    client.put(second, 'key', value, { idempotencyKey: 'order-2' })
-    assertShown(client, value === undefined ? [] : [value], 'Another key is another write')
-    sim.dispose()
-  }
-})
-
-test('Copies: a repeated delete removes no newer value, although other tombstones were purged since', () => {
-  const { sim, client, replicas, other } = simCluster('repeated delete', 100)
-  client.delete(other, 'key', { idempotencyKey: 'delete-1', w: 'all' })
-  client.put(other, '{key}plain', 'base')
-  client.delete(other, '{key}plain', { w: 'all' })
-  client.passHorizon()
-  assert.ok(client.recycleUntil(() => replicas.every((node) => client.held(node, '{key}plain') === undefined)))
-  for (const node of replicas) node.kill()
-  for (const node of replicas) node.start()
-  sim.passUntilNoticed()
-  client.put(replicas[0], 'key', 'newer')
-  client.delete(other, 'key', { idempotencyKey: 'delete-1' })
-  assertShown(client, ['newer'], 'After the repeat')
-  sim.dispose()
-})

@@ -50,7 +50,7 @@ test('LogControl: a segment head has exactly these bytes', () => {
     toHex(encodeSegmentHead(head)),
     hex(
       '34000000 0000 0100 00000000 40 000000 00000000 00000000',
-      '05000000', // format version
+      '06000000', // format version
       '00000100', // segment bytes
       '0100ffff', // previous sequence
       '00800000', // previous bytes
@@ -83,10 +83,10 @@ test('LogControl: actors and counters have exactly these bytes', () => {
 })
 
 test('LogControl: logged times have exactly these bytes, and decode', () => {
-  const times = { keptIdsUntilMs: 0x12_3456_789a_bcde, horizonMs: 0x1_0000_0002, etagsUntilMs: 0x3_0000_0004 }
+  const times = { horizonMs: 0x12_3456_789a_bcde, etagsUntilMs: 0x3_0000_0004 }
   const bytes = encodeTimes(times)
-  const head = '30000000 0000 0500 00000000 40 000000 00000000 00000000'
-  assert.equal(toHex(bytes), hex(head, 'debc9a78 56341200', '02000000 01000000', '04000000 03000000'))
+  const head = '28000000 0000 0500 00000000 40 000000 00000000 00000000'
+  assert.equal(toHex(bytes), hex(head, 'debc9a78 56341200', '04000000 03000000'))
   assert.deepEqual(decodeTimes(bytes, words(bytes), 0), times)
   bytes[31] = 1
   assert.equal(decodeTimes(bytes, words(bytes), 0), undefined, 'A time beyond the safe integers is refused')
@@ -132,7 +132,7 @@ test('LogControl: encoded records decode to the same values', () => {
     { numRuns: 200 * scale },
   )
   const bytes = encodeSegmentHead(head)
-  assert.deepEqual(decodeSegmentHead(bytes, words(bytes), 0), { ...head, formatVersion: 5 })
+  assert.deepEqual(decodeSegmentHead(bytes, words(bytes), 0), { ...head, formatVersion: 6 })
 })
 
 test('LogControl: truncated records and records with a wrong entry count do not decode', () => {
@@ -143,7 +143,7 @@ test('LogControl: truncated records and records with a wrong entry count do not 
     [encodeSegmentHead(head), decodeSegmentHead],
     [encodeActors(0, [{ low: 1, high: 2 }]), decodeActors],
     [encodeCounters([{ partition: 1, actor: 1, counter: 1 }]), decodeCounters],
-    [encodeTimes({ keptIdsUntilMs: 1, horizonMs: 2, etagsUntilMs: 3 }), decodeTimes],
+    [encodeTimes({ horizonMs: 2, etagsUntilMs: 3 }), decodeTimes],
   ]
   for (const [bytes, decode] of records) {
     assert.notEqual(decode(bytes, words(bytes), 0), undefined)

@@ -377,22 +377,11 @@ test('reshardLogs() gives every new shard the latest logged times, and keeps the
   const from = { shards: 2, segmentBytes: 8192 }
   const to = { shards: 3, segmentBytes: 16384 }
   const fixture = openFixture(disk, from, 1)
-  const key = bytesOf('key')
-  fixture.put(key, bytesOf('once'), { idempotencyKey: 'id' })
-  fixture.put(key, bytesOf('later'))
-  const keptIdsUntilMs = Math.max(...fixture.shards.map(({ store }) => store.times.current.keptIdsUntilMs))
-  assert.ok(keptIdsUntilMs >= fixture.options.clock.epochMs() + Limits.idempotencyMs)
   for (const [index, { store }] of fixture.shards.entries()) store.times.noteHorizon(120_000 - 60_000 * index)
   fixture.tick()
   disk.kill(new SeededRandom(1))
   assert.equal(deal(disk, from, to).error, undefined)
   adopt(disk)
   const next = openFixture(disk, to, 2)
-  for (const { store } of next.shards)
-    assert.deepEqual(store.times.current, { keptIdsUntilMs, horizonMs: 120_000, etagsUntilMs: 0 })
-  assert.equal(next.put(key, bytesOf('once'), { idempotencyKey: 'id' }).error, undefined)
-  assert.deepEqual(
-    next.get(key).values.map(({ value }) => textOf(value)),
-    ['later'],
-  )
+  for (const { store } of next.shards) assert.deepEqual(store.times.current, { horizonMs: 120_000, etagsUntilMs: 0 })
 })

@@ -289,14 +289,11 @@ test('Ingests: a damaged, misplaced or missing chunk stores nothing', () => {
   assert.deepEqual(fixture.disk.listNow('tables'), [])
 })
 
-test('Ingests: the log shows that a table arrived, and which ids it keeps', () => {
+test('Ingests: the log shows that a table arrived', () => {
   const fixture = new Fixture()
   const before = fixture.node.replica.syncedPosition
-  const untilMs = fixture.node.options.clock.epochMs() + 600_000
-  fixture.ingest({ key: { ...setOf([2, 1, 'sent']), keptIds: [{ id: 5, timeUs: 1000 * untilMs }] } })
+  fixture.ingest({ key: setOf([2, 1, 'sent']) })
   assert.ok(fixture.node.replica.syncedPosition > before, 'Other nodes notice if the disk loses the table')
-  fixture.disk.crash(fixture.random)
-  assert.ok(new Fixture(fixture).node.store.times.current.keptIdsUntilMs >= untilMs)
 })
 
 test('Ingests: the keys that are left to a merge come bucket by bucket', () => {

@@ -26,7 +26,6 @@ class Scene {
   readonly stableMs: (number | undefined)[] = [0, 0, 0, 0]
   readonly schedule: CompactionScheduler
   nowMs = 1_000_000
-  keptIdsUntilMs = 0
   #tables = 1
 
   constructor() {
@@ -37,7 +36,6 @@ class Scene {
       buckets: () => ({ live: new Set(), below: 0 }),
       deletions: { restart: () => {}, step: () => false, of: () => 0 } as unknown as MemoryDeletions,
       stableMsOf: (partition) => this.stableMs[partition],
-      keptIdsUntilMs: () => this.keptIdsUntilMs,
     })
     this.write('0000000000000001', 50)
   }
@@ -98,20 +96,8 @@ test('CompactionScheduler: drops retained tombstones once the replicas of all pa
   assert.equal(scene.pick()?.reason, 'rewrite')
 })
 
-test('CompactionScheduler: does not rewrite a table again if the last rewrite removed no tombstones', () => {
-  const scene = new Scene()
-  assert.equal(scene.pick(), undefined)
-  scene.stableMs.fill(scene.nowMs + 1)
-  const compaction = scene.pick()!
-  const epochMs = scene.nowMs
-  scene.schedule.begin(compaction)
-  const tableId = '0000000000000002'
-  scene.write(tableId, 50)
-  scene.schedule.ended(compaction, [{ tableId, fileBytes: compaction.inputBytes }], scene.nowMs, epochMs)
-  for (let round = 0; round < 1000; round++) {
-    scene.stableMs.fill(scene.nowMs)
-    assert.equal(scene.pick(), undefined)
-  }
+test('CompactionScheduler: stops rewriting tombstones that outlast the horizon and any idempotency record', () => {
+  assert.equal(new Scene().rewrites(Number.POSITIVE_INFINITY, (nowMs) => nowMs - 120_000).length, 2)
 })
 
 test('CompactionScheduler: tombstones that were flushed before the horizon cost one more rewrite', () => {
@@ -122,16 +108,12 @@ test('CompactionScheduler: tombstones that were flushed before the horizon cost 
   assert.equal([...scene.stats.values()][0]!.tombstones, 0)
 })
 
-test('CompactionScheduler: tombstones that keep ids are rewritten once, after the time of the ids', () => {
+test('CompactionScheduler: idempotency records cost one early rewrite, and go soon after their time', () => {
   for (const horizonAt of [(nowMs: number) => nowMs - 120_000, () => undefined]) {
-    // Later writes with ids must not postpone the rewrite for ever.
-    for (const laterMs of [0, 86_400_000]) {
-      const scene = new Scene()
-      const neededUntilMs = scene.nowMs + Limits.idempotencyMs
-      scene.keptIdsUntilMs = neededUntilMs + laterMs
-      const times = scene.rewrites(neededUntilMs, horizonAt)
-      assert.equal(times.length, 1)
-      assert.ok(times[0]! > Limits.idempotencyMs && times[0]! < Limits.idempotencyMs + 180_000, `${times}`)
-    }
+    const scene = new Scene()
+    const times = scene.rewrites(scene.nowMs + Limits.idempotencyMs, horizonAt)
+    assert.equal(times.length, 2)
+    assert.ok(times[1]! > Limits.idempotencyMs && times[1]! < Limits.idempotencyMs + 300_000, `${times}`)
+    assert.equal([...scene.stats.values()][0]!.tombstones, 0)
   }
 })

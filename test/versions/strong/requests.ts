@@ -6,7 +6,7 @@ import { bytesOf } from '../../support/bytes.ts'
 export const nowMs = 1_700_000_000_000
 
 export function writerOf(parts: Partial<Writer> = {}): Writer {
-  return { id: 1, isKeyed: false, sequence: 1, openFrom: 1, timeMs: nowMs, isRepeat: false, ...parts }
+  return { id: 1, recordKey: undefined, sequence: 1, openFrom: 1, timeMs: nowMs, isRepeat: false, ...parts }
 }
 
 export function operationOf(kind: MutationKind, key: string, parts: Partial<Mutation> = {}): Operation {

@@ -2,12 +2,18 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Limits } from '../../../src/config.ts'
 import { emptyNote, type Note, noteBytes } from '../../../src/versions/strong/note.ts'
-import { earlierResponse, withoutOldResponses, withResponse } from '../../../src/versions/strong/responses.ts'
+import {
+  earlierResponse,
+  withoutExcessResponses,
+  withoutOldResponses,
+  withResponse,
+} from '../../../src/versions/strong/responses.ts'
 import { decodeResponse, type Writer } from '../../../src/versions/strong/step-codec.ts'
 import { nowMs, writerOf } from './requests.ts'
 
 /** The response of an operation on an absent key. */
 const response = Uint8Array.of(0, 0)
+const keyed = { id: 2, recordKey: Uint8Array.of(1) }
 
 function storing(writers: readonly Partial<Writer>[], bytes: Uint8Array = response): Note {
   return writers.reduce((note: Note, writer) => {
@@ -41,7 +47,7 @@ test('A note does not grow with the writes of a client that receives its respons
 })
 
 test('A note forgets a client after twice the time for repeats, and an idempotency key after its time', () => {
-  const note = storing([{}, { id: 2, isKeyed: true }])
+  const note = storing([{}, keyed])
   const idsAfter = (ms: number): number[] => withoutOldResponses(note, nowMs + ms).writers.map(({ id }) => id)
   const [clientMs, keyMs] = [2 * Limits.repeatMsMax, Limits.idempotencyMs]
   assert.deepEqual([clientMs, clientMs + 1, keyMs, keyMs + 1].map(idsAfter), [[1, 2], [2], [2], []])
@@ -63,26 +69,40 @@ test('A request is refused if its response may be forgotten or purged, whatever 
 test('A single node whose clock was set back refuses only what a client repeats', () => {
   const note = { ...emptyNote, forgottenMs: nowMs + 3_600_000 }
   assert.deepEqual(
-    [{}, { isKeyed: true }, { isRepeat: true }].map((writer) => fateOf(note, writer, 'alone')),
+    [{}, keyed, { isRepeat: true }].map((writer) => fateOf(note, writer, 'alone')),
     ['runs', 'runs', 'NOT_READY'],
   )
 })
 
-test('A note with too many writers forgets the client that wrote longest ago, and refuses its repeat', () => {
-  const clients = Array.from({ length: Limits.noteWritersMax - 1 }, (_, id) => ({ id, timeMs: nowMs + id }))
-  const keyed = { id: 9000, isKeyed: true }
-  const note = storing([keyed, ...clients, { id: 0, sequence: 2, timeMs: nowMs + 999 }, { id: 9001 }])
-  assert.equal(note.writers.length, Limits.noteWritersMax)
+test('A note forgets the clients that wrote longest ago, and refuses their repeats', () => {
+  const clients = Array.from({ length: 1500 }, (_, id) => ({ id, timeMs: nowMs + id }))
+  const note = withoutExcessResponses(storing([...clients, { id: 0, sequence: 2, timeMs: nowMs + 1500 }]), new Set([2]))
+  assert.ok(noteBytes(note) < 1.25 * Limits.olderResponsesBytesMax, `${noteBytes(note)} bytes`)
   assert.deepEqual(
-    [keyed, ...clients.slice(0, 3)].map((writer) => fateOf(note, writer)),
-    ['stored', 'stored', 'NOT_READY', 'stored'],
+    [...clients.slice(0, 3), clients.at(-100)!].map((writer) => fateOf(note, writer)),
+    ['stored', 'NOT_READY', 'stored', 'stored'],
   )
 })
 
-test('A note refuses an idempotency key beyond the limit, and still takes other writes', () => {
-  const note = storing(Array.from({ length: Limits.idempotencyKeysMax }, (_, id) => ({ id, isKeyed: true })))
-  assert.equal(withResponse(note, writerOf({ id: 9000, isKeyed: true }), response), 'TOO_MANY_IDEMPOTENCY_KEYS')
-  assert.equal(typeof withResponse(note, writerOf({ id: 9000 }), response), 'object')
+test('A note keeps all open responses of its latest writers, up to their common limit', () => {
+  const large = new Uint8Array(Limits.storedResponseBytesMax)
+  const busy = (writers: number, open: number): Partial<Writer>[] =>
+    Array.from({ length: writers * open }, (_, at) => ({ id: Math.floor(at / open), sequence: 1 + (at % open) }))
+  const keptOf = (note: Note): number => withoutExcessResponses(note, new Set()).writers.length
+  assert.equal(keptOf(storing(busy(Limits.recentWritersMax + 1, 300))), Limits.recentWritersMax)
+  assert.equal(keptOf(storing(busy(8, 20), large)), 3)
+})
+
+test('A late first attempt is told a time that is later than those of all writers', () => {
+  const note = { ...storing([{ id: 2, timeMs: nowMs + 9 }]), forgottenMs: nowMs }
+  assert.partialDeepStrictEqual(decodeResponse(earlierResponse(note, writerOf(), 0)!), { closedMs: nowMs + 9 })
+})
+
+test('An idempotency record stores a response of any size, and refuses other requests', () => {
+  const large = new Uint8Array(2 * Limits.recentResponsesBytesMax)
+  const note = withoutExcessResponses(storing([keyed], large), new Set())
+  assert.equal(earlierResponse(note, writerOf(keyed), 0), large)
+  assert.equal(fateOf(note, { ...keyed, id: 3 }), 'IDEMPOTENCY_KEY_REUSED')
 })
 
 test('A response that is too large is not stored, but its request still counts once', () => {
@@ -91,9 +111,9 @@ test('A response that is too large is not stored, but its request still counts o
   assert.equal(earlierResponse(storing([{}], largest), writerOf(), 0), largest)
 })
 
-test('A full note refuses writes until responses are received', () => {
+test('A note refuses a writer with too many open responses, until it has received some', () => {
   const large = new Uint8Array(Limits.storedResponseBytesMax)
-  const count = Limits.noteBytesMax / large.length - 1
+  const count = Limits.recentResponsesBytesMax / large.length - 1
   const note = storing(
     Array.from({ length: count }, (_, index) => ({ sequence: index + 1 })),
     large,

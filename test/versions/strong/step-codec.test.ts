@@ -34,13 +34,18 @@ function assertBytes<Value>(
 test('encodeRequest() is part of the peer protocol: its bytes never change', () => {
   assertBytes(encodeRequest, decodeRequest, requestOf(get, get), `00 ${getHex} ${getHex}`)
   const numbers = '0100000001000000 0300000000000000 0200000000000000 0400000000000000'
-  for (const [flags, parts] of [
-    ['01', {}],
-    ['03', { isKeyed: true }],
-    ['05', { isRepeat: true }],
+  for (const [flags, parts, recordKey] of [
+    ['01', {}, ''],
+    ['03', { recordKey: bytesOf('r') }, '01000000 72'],
+    ['05', { isRepeat: true }, ''],
   ] as const) {
     const writer = writerOf({ id: 2 ** 32 + 1, sequence: 3, openFrom: 2, timeMs: 4, ...parts })
-    assertBytes(encodeRequest, decodeRequest, { writer, operations: [get] }, `${flags} ${numbers} ${getHex}`)
+    assertBytes(
+      encodeRequest,
+      decodeRequest,
+      { writer, operations: [get] },
+      `${flags} ${numbers} ${recordKey} ${getHex}`,
+    )
   }
   for (const ends of [false, true]) {
     const request = { writer: undefined, hold: { id: 5, ends }, operations: [get] }

@@ -14,8 +14,8 @@ import {
   type StepRequest,
   type StepResponse,
 } from '../../../src/versions/strong/step-codec.ts'
-import { emptyVersionSet, type VersionSet } from '../../../src/versions/version-set.ts'
-import { textOf } from '../../support/bytes.ts'
+import { emptyVersionSet, noteHeadBytes, type VersionSet } from '../../../src/versions/version-set.ts'
+import { bytesOf, textOf } from '../../support/bytes.ts'
 import { scale, seed } from '../../tier.ts'
 import { nowMs, operationOf, putOf, requestOf, writerOf } from './requests.ts'
 
@@ -232,16 +232,52 @@ test('runStep() is atomic if a write depends on another key, and its keys are un
 
 test('runStep() changes nothing if the note has no space for the response', () => {
   const keys = new Keys()
-  const keyed = (id: number): StepRequest => ({
-    writer: writerOf({ id, isKeyed: true }),
-    operations: [putOf('a', `${id}`)],
+  const numbered = (sequence: number): StepRequest => ({
+    writer: writerOf({ sequence }),
+    operations: [putOf('a', `${sequence}`), getOf('a'), operationOf('get', 'b')],
   })
-  keys.step(...Array.from({ length: Limits.idempotencyKeysMax }, (_, index) => keyed(index + 1)))
-  const { responses, written } = keys.step(keyed(0), requestOf(getOf('a')))
-  assert.deepEqual(
-    [...responses.map(summaryOf), written],
-    ['TOO_MANY_IDEMPOTENCY_KEYS', `${Limits.idempotencyKeysMax}`, ''],
-  )
+  keys.resultOf(putOf('b', 'x'.repeat(Limits.storedResponseBytesMax - 200)))
+  const { responses } = keys.step(...Array.from({ length: 100 }, (_, index) => numbered(index + 1)))
+  const accepted = responses.findIndex((response) => 'code' in response)
+  assert.ok(accepted > 60 && responses.slice(accepted).every((response) => summaryOf(response) === 'OVERLOADED'))
+  assert.equal(textOf(keys.resultOf(getOf('a')).shown!.value), `${accepted}`)
+})
+
+test('runStep() keeps the responses of its own requests, and a key stays small after its clients have left', () => {
+  const keys = new Keys()
+  const incrementBy = (id: number): StepRequest => ({
+    writer: writerOf({ id, timeMs: nowMs + id }),
+    operations: [operationOf('increment', 'a', { operand: bytesOf('1') })],
+  })
+  const burst = Array.from({ length: 1000 }, (_, id) => incrementBy(id))
+  const totals = keys.step(...burst).responses.map(summaryOf)
+  assert.deepEqual(keys.step(...burst).responses.map(summaryOf), totals)
+  for (let id = 1000; id < 1500; id++) {
+    assert.deepEqual(keys.step(incrementBy(id)).responses.map(summaryOf), [`${id + 1}`])
+    assert.ok(keys.sets.get('a')!.note!.length < 1.5 * Limits.olderResponsesBytesMax)
+  }
+  assert.deepEqual(keys.step(burst[0]!).responses.map(summaryOf), ['NOT_READY'])
+})
+
+test('runStep() writes an idempotency record atomically with its keys, and leaves their notes empty', () => {
+  const keys = new Keys()
+  const keyed = (record: string, id: number): StepRequest => ({
+    writer: writerOf({ id, recordKey: bytesOf(record) }),
+    operations: [operationOf('increment', 'a', { operand: bytesOf('1') })],
+  })
+  const run = (...requests: StepRequest[]): unknown[] => {
+    const { responses, written, isAtomic } = keys.step(...requests)
+    return [...responses.map(summaryOf), written, isAtomic]
+  }
+  assert.deepEqual(run(keyed('R', 1), keyed('S', 1), keyed('R', 1)), ['1', '2', '1', 'aRS', true])
+  assert.deepEqual(run(keyed('S', 1), keyed('S', 2)), ['2', 'IDEMPOTENCY_KEY_REUSED', '', false])
+  assert.equal(keys.sets.get('a')!.note!.length, noteHeadBytes)
+  keys.term = 2
+  assert.deepEqual(run(keyed('R', 1)), ['aR', false], 'A new leader first writes both again')
+  assert.deepEqual(run(keyed('R', 1)), ['1', '', false])
+  keys.nowMs += Limits.idempotencyMs + 1
+  const again = keyed('R', 2)
+  assert.deepEqual(run({ ...again, writer: { ...again.writer!, timeMs: keys.nowMs } }), ['3', 'aR', true])
 })
 
 test('runStep() leaves what does not fit for the next step, and refuses a transaction that fits none', () => {
