@@ -286,8 +286,7 @@ test('Writes with the same context become siblings, and a write that saw both re
   assert.equal(second.siblings, 2)
   const both = (await store.get('cart'))!
   assert.deepEqual(textsOf(both), ['left', 'right'])
-  assert.equal(textOf(both.value), both.values[0]!.text())
-  assert.deepEqual(store.getSync('cart'), both.value)
+  assert.deepEqual(store.getSync('cart'), both.values[0]!.value)
   const merged = await store.put('cart', 'merged', { context: both.context })
   assert.equal(merged.siblings, 1)
   assert.deepEqual(textsOf(await store.get('cart')), ['merged'])

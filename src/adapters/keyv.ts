@@ -6,7 +6,7 @@
  * ```
  */
 import { EventEmitter } from 'node:events'
-import type { Bucket, Store, StoredValue, Value } from '../api/store.ts'
+import type { Bucket, ListedEntry, Store, Value } from '../api/store.ts'
 import { type AdapterOptions, clampTtl, type KeySpace, keySpaceOf, runBatch } from './key-space.ts'
 
 // biome-ignore lint/suspicious/noExplicitAny: the two versions of keyv declare different results
@@ -96,6 +96,8 @@ export type { KeyvAdapter }
 
 const expiryOf = (ttl: number | undefined) => (typeof ttl === 'number' ? { ttlMs: clampTtl(ttl) } : {})
 
-/** Keyv passes text, or an object if its serialization is turned off. */
-const dataOf = (stored: StoredValue | undefined): unknown =>
-  stored?.contentType === 'application/json' ? stored.json() : stored?.text()
+/** Returns the winner, which is enough for a cache. Keyv passes text, or an object without serialization. */
+function dataOf(entry: ListedEntry | undefined): unknown {
+  const stored = entry?.values[0]
+  return stored?.contentType === 'application/json' ? stored.json() : stored?.text()
+}

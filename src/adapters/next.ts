@@ -61,7 +61,7 @@ class TaggedCache {
     return this.#orWarn('read', async () => {
       const entry = await this.#bucket.get(this.#keyOf('entry', key))
       if (entry === undefined) return undefined
-      const stored = deserialize(entry.value) as Stored<Content>
+      const stored = deserialize(entry.values[0]!.value) as Stored<Content>
       const keys = [...new Set([...stored.tags, ...moreTags])].map((tag) => this.#keyOf('tag', tag))
       const tags = (await this.#bucket.getMany(keys)).flatMap((tag) => (tag ? merge(revalidationsOf(tag.values)) : []))
       if (tags.some(({ expiredAtMs }) => stored.createdAtMs <= expiredAtMs)) return undefined
@@ -79,8 +79,8 @@ class TaggedCache {
     const staleAtMs = nowMs()
     const deadlineMs = staleAtMs + Math.min((durations.expire ?? Number.POSITIVE_INFINITY) * 1000, tagMs)
     const added = { staleAtMs, deadlineMs, expiredAtMs: 0 }
-    const add = (values: readonly StoredValue[]) => merge([...revalidationsOf(values), added])
-    await Promise.all(tags.map((tag) => this.#bucket.update(this.#keyOf('tag', tag), add, { ttlMs: tagMs })))
+    const add = (earlier: readonly Revalidation[]) => merge([...earlier, added])
+    await Promise.all(tags.map((tag) => this.#bucket.merge(this.#keyOf('tag', tag), add, { ttlMs: tagMs })))
   }
 
   /** The keys of Next.js contain the arguments of a function, so they have any length. */

@@ -29,11 +29,12 @@ type SessionData = {
 type SessionRecord = { readonly session: SessionData | null; readonly logins: number; readonly changes: number }
 
 /** Returns the record that counts, or undefined if the session is absent or destroyed. */
-function liveRecordOf(values: readonly StoredValue[] = []): (SessionRecord & { session: SessionData }) | undefined {
-  const records = values.map((value) => value.json<SessionRecord>())
+function liveRecordOf(records: readonly SessionRecord[]): (SessionRecord & { session: SessionData }) | undefined {
   if (records.some(({ session }) => session === null)) return undefined
-  return records.sort((a, b) => b.logins - a.logins || b.changes - a.changes)[0] as ReturnType<typeof liveRecordOf>
+  return records.toSorted((a, b) => b.logins - a.logins || b.changes - a.changes)[0] as ReturnType<typeof liveRecordOf>
 }
+
+const recordsOf = (values: readonly StoredValue[] = []) => values.map((value) => value.json<SessionRecord>())
 
 /** Copies a session as other stores do. The request may change it while it is written. */
 const snapshotOf = (session: object): SessionData => JSON.parse(JSON.stringify(session))
@@ -54,7 +55,7 @@ class Sessions {
   }
 
   async get(id: string): Promise<SessionData | null> {
-    return liveRecordOf((await this.#bucket.get(this.#prefix + id))?.values)?.session ?? null
+    return liveRecordOf(recordsOf((await this.#bucket.get(this.#prefix + id))?.values))?.session ?? null
   }
 
   async create(id: string, data: object): Promise<void> {
@@ -77,12 +78,12 @@ class Sessions {
     const session = snapshotOf(data)
     const newLogins = generationOf(id, session) === generation ? 0 : 1
     let isReplaced = false
-    const merge = (values: readonly StoredValue[]): SessionRecord | undefined => {
-      const old = liveRecordOf(values)
+    const merge = (records: readonly SessionRecord[]): SessionRecord | undefined => {
+      const old = liveRecordOf(records)
       isReplaced = old !== undefined && generationOf(id, old.session) === generation
       return isReplaced ? { session, logins: old!.logins + newLogins, changes: old!.changes + 1 } : undefined
     }
-    await this.#bucket.update(this.#prefix + id, merge, { ttlMs: this.#ttlOf(session) })
+    await this.#bucket.merge(this.#prefix + id, merge, { ttlMs: this.#ttlOf(session) })
     return isReplaced
   }
 
@@ -90,7 +91,7 @@ class Sessions {
     const ttlMs = this.#ttlOf(session)
     await this.#byConsistency(
       () => this.#bucket.touch(this.#prefix + id, ttlMs),
-      () => this.#bucket.update(this.#prefix + id, liveRecordOf, { ttlMs }),
+      () => this.#bucket.merge(this.#prefix + id, liveRecordOf, { ttlMs }),
     )
   }
 
@@ -103,7 +104,7 @@ class Sessions {
         const session = (await this.get(id)) ?? {}
         // The record must outlive a sibling that another site extends for up to a day.
         const ttlMs = clampTtl(Math.max(this.#ttlOf(session), session.cookie?.originalMaxAge ?? 0) + dayMs)
-        await this.#bucket.update(key, (): SessionRecord => ({ session: null, logins: 0, changes: 0 }), { ttlMs })
+        await this.#bucket.merge(key, (): SessionRecord => ({ session: null, logins: 0, changes: 0 }), { ttlMs })
       },
     )
   }
@@ -111,7 +112,7 @@ class Sessions {
   async all(): Promise<Record<string, SessionData>> {
     const all: Record<string, SessionData> = Object.create(null)
     for await (const { key, values } of this.#bucket.list({ prefix: this.#prefix })) {
-      const record = liveRecordOf(values)
+      const record = liveRecordOf(recordsOf(values))
       if (record !== undefined) all[key.slice(this.#prefix.length)] = record.session
     }
     return all

@@ -5,7 +5,7 @@
  * const storage = createStorage({ driver: unstorageDriver(store) })
  * ```
  */
-import type { Store, Value } from '../api/store.ts'
+import type { Entry, Store, Value } from '../api/store.ts'
 import { type AdapterOptions, clampTtl, keySpaceOf, runBatch } from './key-space.ts'
 
 /** `ttl` is in seconds. */
@@ -27,17 +27,17 @@ export function unstorageDriver(store: Store, options: AdapterOptions = {}) {
     setItemRaw: setItem,
 
     async getItem(key: string) {
-      return (await bucket.get(prefix + key))?.text() ?? null
+      return winnerOf(await bucket.get(prefix + key))?.text() ?? null
     },
 
     async getItemRaw(key: string) {
-      const value = (await bucket.get(prefix + key))?.value
+      const value = winnerOf(await bucket.get(prefix + key))?.value
       return value === undefined ? null : Buffer.from(value.buffer, value.byteOffset, value.byteLength)
     },
 
     async getItems(items: readonly { key: string }[]) {
       const entries = await bucket.getMany(items.map(({ key }) => prefix + key))
-      return items.map(({ key }, index) => ({ key, value: entries[index]?.text() ?? null }))
+      return items.map(({ key }, index) => ({ key, value: winnerOf(entries[index])?.text() ?? null }))
     },
 
     async setItems(items: readonly { key: string; value: string; options?: ItemOptions }[]) {
@@ -52,9 +52,9 @@ export function unstorageDriver(store: Store, options: AdapterOptions = {}) {
     },
 
     async getMeta(key: string) {
-      const entry = await bucket.get(prefix + key)
-      if (entry === undefined) return null
-      const { modifiedAtMs, expiresAtMs, value } = entry
+      const stored = winnerOf(await bucket.get(prefix + key))
+      if (stored === undefined) return null
+      const { modifiedAtMs, expiresAtMs, value } = stored
       const expiry = expiresAtMs === undefined ? {} : { ttl: Math.max(0, Math.ceil((expiresAtMs - Date.now()) / 1000)) }
       return { mtime: new Date(modifiedAtMs), size: value.length, ...expiry }
     },
@@ -69,5 +69,8 @@ export function unstorageDriver(store: Store, options: AdapterOptions = {}) {
     },
   }
 }
+
+/** Unstorage has one value for each key, also if another writer has left siblings. */
+const winnerOf = (entry: Entry | undefined) => entry?.values[0]
 
 const expiryOf = (options: ItemOptions | undefined) => (options?.ttl ? { ttlMs: clampTtl(options.ttl * 1000) } : {})

@@ -5,7 +5,6 @@
 import { copyOf } from '../base/bytes.ts'
 import { SunwiseError, withOutcome } from '../base/errors.ts'
 import { checkIdempotencyKey } from '../base/idempotency-key.ts'
-import { quote } from '../base/suggestion.ts'
 import { ownBytesOfKey } from '../base/to-bytes.ts'
 import { Limits } from '../config.ts'
 import { incrementOperand, writeKinds } from '../server/write-kinds.ts'
@@ -13,6 +12,7 @@ import { safeSuffix } from '../versions/counter.ts'
 import { type BatchSource, LongBatch } from './batches.ts'
 import type { OperationLimit } from './operation-limit.ts'
 import {
+  checkFunction,
   checkOperation,
   checkTimeout,
   checkTouchTtl,
@@ -24,6 +24,7 @@ import {
   optionsOfGet,
   optionsOfIncrement,
   optionsOfList,
+  optionsOfMerge,
   optionsOfPut,
   optionsOfTouch,
   optionsOfTransaction,
@@ -34,6 +35,7 @@ import {
   type Found,
   KeyResult,
   ListedResult,
+  quotedKey,
   textOfContext,
   type WriteResponse,
   writtenOf,
@@ -57,12 +59,14 @@ import type {
   ListedKey,
   ListOptions,
   Merge,
+  MergeOptions,
   PutOptions,
   Session,
   TouchOptions,
   TransactionOperation,
   TransactionOptions,
   TransactionResult,
+  Update,
   UpdateOptions,
   Value,
   Written,
@@ -80,7 +84,7 @@ import {
   type WriteKind,
   type WriteRequest,
 } from './transport.ts'
-import type { UpdatedBucket, UpdatePutOptions, Updates } from './updates.ts'
+import type { Change, UpdatedBucket, Updates } from './updates.ts'
 import { contentTypeOf, encodeValue } from './value-encoding.ts'
 
 /** Keys in the first page of a list with values, whose sizes are not known yet. */
@@ -190,17 +194,20 @@ export class StoreBucket implements Bucket {
     }
   }
 
-  async update(key: Key, merge: Merge, options: UpdateOptions = noOptions): Promise<Entry | undefined> {
+  async update<Content>(
+    key: Key,
+    next: Update<Content>,
+    options: UpdateOptions = noOptions,
+  ): Promise<Entry | undefined> {
     optionsOfUpdate.check(options)
-    const { limit, updates, timeoutMs } = this.#store
-    limit?.check(1)
-    const bucket: UpdatedBucket = {
-      name: this.name,
-      find: (own, read) => this.#get(own, read, unchanged),
-      put: (own, value, write) => this.#write('put', own, value, writeRequestOf(write), writtenOf),
-      delete: (own, write) => this.#write('delete', own, undefined, writeRequestOf(write), writtenOf),
-    }
-    return await this.#tracked(1, updates.run(bucket, key, merge, options, timeoutMs))
+    checkFunction('update', next)
+    return await this.#change(key, ([value]) => next(value as Content | undefined), true, options)
+  }
+
+  async merge<Content>(key: Key, next: Merge<Content>, options: MergeOptions = noOptions): Promise<Entry | undefined> {
+    optionsOfMerge.check(options)
+    checkFunction('merge', next)
+    return await this.#change(key, (values) => next(values as Content[]), false, options)
   }
 
   async batch(operations: readonly BatchOperation[], options: BatchOptions = {}): Promise<readonly BatchResult[]> {
@@ -300,6 +307,19 @@ export class StoreBucket implements Bucket {
       if (bytes < PAGE_BYTES.least) pageKeys = Math.min(Limits.listLimitDefault, pageKeys * 2)
       else if (bytes > PAGE_BYTES.most) pageKeys = Math.max(1, pageKeys >> 1)
     }
+  }
+
+  #change(key: Key, next: Change['next'], needsStrongBucket: boolean, given: MergeOptions): Promise<Entry | undefined> {
+    const { limit, updates, timeoutMs } = this.#store
+    limit?.check(1)
+    const bucket: UpdatedBucket = {
+      name: this.name,
+      find: (own, read) => this.#get(own, read, unchanged),
+      put: (own, value, write) => this.#write('put', own, value, writeRequestOf(write), writtenOf),
+      delete: (own, write) => this.#write('delete', own, undefined, writeRequestOf(write), writtenOf),
+    }
+    const options = { ...given, timeoutMs: given.timeoutMs ?? timeoutMs }
+    return this.#tracked(1, updates.run(bucket, { key, next, needsStrongBucket, options }))
   }
 
   #runBatch<Result>(
@@ -403,7 +423,7 @@ function sessionOfBatch(results: readonly OperationResult[]): string | undefined
 }
 
 /** `contentType` applies if `options` has none. */
-function writeRequestOf(options: UpdatePutOptions & { readonly key?: Key }, contentType?: string): WriteRequest {
+function writeRequestOf(options: PutOptions & { readonly key?: Key }, contentType?: string): WriteRequest {
   if (options === noOptions && contentType === undefined) return noOptions
   const { ifMatch } = options
   return {
@@ -471,8 +491,7 @@ function errorOfTransaction(error: SunwiseError, steps: readonly TransactionStep
   if (typeof index !== 'number' || steps[index] === undefined) return error
   const { key } = steps[index]
   const [kind, own] = index < checks ? ['check', index] : ['operation', index - checks]
-  const text = quote(typeof key === 'string' ? key : Buffer.from(key).toString())
-  const message = `The transaction failed at ${kind} ${own}, on the key ${text}. ${error.message}`
+  const message = `The transaction failed at ${kind} ${own}, on the key ${quotedKey(key)}. ${error.message}`
   return new SunwiseError(error.code, message, { outcome: error.outcome, extra: { ...others, key, [kind]: own } })
 }
 

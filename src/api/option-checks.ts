@@ -18,6 +18,7 @@ import type {
   GetOptions,
   IncrementOptions,
   ListOptions,
+  MergeOptions,
   PutOptions,
   TouchOptions,
   TransactionOptions,
@@ -36,7 +37,8 @@ const remove = { ...write, ...preconditions } as const
 export const optionsOfGet = new OptionValidator<GetOptions>({ ...call, r: true }, elsewhere)
 export const optionsOfPut = new OptionValidator<PutOptions>({ ...remove, ...value, ifNoneMatch: true }, elsewhere)
 export const optionsOfDelete = new OptionValidator<DeleteOptions>(remove, elsewhere)
-export const optionsOfUpdate = new OptionValidator<UpdateOptions>({ ...write, ...value, r: true }, elsewhere)
+export const optionsOfUpdate = new OptionValidator<UpdateOptions>({ ...call, ...value }, elsewhere)
+export const optionsOfMerge = new OptionValidator<MergeOptions>({ ...write, ...value, r: true }, elsewhere)
 export const optionsOfBatch = new OptionValidator<BatchOptions>({ ...write, r: true }, elsewhere)
 export const optionsOfTouch = new OptionValidator<TouchOptions>(
   { ...call, ifMatch: true, idempotencyKey: true },
@@ -98,6 +100,13 @@ export function checkOperation(input: BatchOperation): void {
   }
   validator.check(input)
   if (input.op === 'touch' && !('expiresAtMs' in input)) checkTouchTtl(input.ttlMs)
+}
+
+/** @throws BAD_REQUEST */
+export function checkFunction(call: 'update' | 'merge', next: unknown): void {
+  if (typeof next === 'function') return
+  const message = `The second argument of ${call} is of type ${typeof next}; expected a function that returns the next value`
+  throw new SunwiseError('BAD_REQUEST', message)
 }
 
 /** @throws BAD_TTL */

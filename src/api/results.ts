@@ -2,6 +2,7 @@
  * The results of a store, as objects that compute keys, contexts and texts only when they are read.
  */
 import { SunwiseError } from '../base/errors.ts'
+import { quote } from '../base/suggestion.ts'
 import { bytesOfKey } from '../base/to-bytes.ts'
 import { textOfBytes } from '../client/key-bytes.ts'
 import type { Receipt } from '../replication/requests.ts'
@@ -90,6 +91,18 @@ export class KeyResult implements ListedKey {
   }
 }
 
+/** Returns a key for an error message. */
+export const quotedKey = (key: Key): string => quote(typeof key === 'string' ? key : decoder.decode(bytesOfKey(key)))
+
+function throwSiblings(key: Key, count: number): never {
+  throw new SunwiseError(
+    'HAS_SIBLINGS',
+    `The key ${quotedKey(key)} has ${count} values (siblings), because it was written concurrently. ` +
+      'Read them all from entry.values, or replace them with merge(key, (values) => next)',
+  )
+}
+
+/** With siblings, `value` throws, and so do `text` and `json`. */
 export class ListedResult extends ValueResult implements ListedEntry {
   readonly #key: Key
   readonly #found: Omit<Found, 'receipt'>
@@ -99,6 +112,12 @@ export class ListedResult extends ValueResult implements ListedEntry {
     super(found.values[0]!)
     this.#key = key
     this.#found = found
+    if (found.values.length === 1) return
+    // Code that walks the properties of an entry, such as JSON.stringify, gets `values` instead.
+    Object.defineProperties(this, {
+      value: { enumerable: false, get: () => throwSiblings(key, found.values.length) },
+      values: { enumerable: true, value: this.values },
+    })
   }
 
   get key(): string {

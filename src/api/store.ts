@@ -28,7 +28,7 @@ export type Key = string | BytesLike
 
 /**
  * A value to store:
- * - a string: its UTF-8 bytes, without quotes
+ * - a string: its UTF-8 bytes, without quotes, with the content type `text/plain; charset=utf-8`
  * - an ArrayBuffer or a view of one (Buffer, any typed array, DataView): the bytes that it covers
  * - an entry, or one of its values: the same bytes and content type
  * - anything else that has a JSON form (objects, arrays, numbers, booleans, null): its JSON, with
@@ -80,7 +80,8 @@ export type ValueOptions = {
    */
   readonly expiresAtMs?: number
   /**
-   * Stored with the value. Default: `application/json` for JSON, else `application/octet-stream`.
+   * Stored with the value. Default: `application/json` for JSON, `text/plain; charset=utf-8` for a
+   * string, and `application/octet-stream` for bytes.
    */
   readonly contentType?: string
 }
@@ -130,7 +131,9 @@ export type IncrementOptions = TouchOptions &
     readonly max?: number
   }
 
-export type UpdateOptions = GetOptions & WriteOptions & ValueOptions
+export type UpdateOptions = CallOptions & ValueOptions
+
+export type MergeOptions = GetOptions & WriteOptions & ValueOptions
 
 export type TransactionOptions = CallOptions & Pick<Preconditions, 'idempotencyKey'>
 
@@ -185,14 +188,14 @@ export type ListedKey = {
 }
 
 /**
- * A key with its values. `value` and its properties belong to the winner, which is the same on
- * every node.
+ * A key with its values. If it has several (siblings), `value`, `text()` and `json()` throw
+ * HAS_SIBLINGS. The other properties of a value then belong to the winner, `values[0]`.
  */
 export type ListedEntry = ListedKey &
   StoredValue & {
     /**
-     * All values, the winner first. There are several after concurrent writes. `update` merges
-     * them.
+     * All values, the winner first, in the same order on every node. There are several only if a
+     * `merge`, or a write with a context, was concurrent with another write. `merge` replaces them.
      */
     readonly values: readonly StoredValue[]
     /**
@@ -282,8 +285,18 @@ export type BatchResult = {
 /** The result of one operation of a transaction, as in a batch. */
 export type TransactionResult = Omit<BatchResult, 'error'>
 
-/** Returns the new value of a key. Null deletes the key, and undefined leaves it unchanged. */
-export type Merge = (values: readonly StoredValue[]) => Value | undefined | Promise<Value | undefined>
+/** The new value of a key. Null deletes the key, and undefined leaves it unchanged. */
+export type NextValue = Value | undefined | Promise<Value | undefined>
+
+/**
+ * The function of `update`. It gets the value as `put` was given it, or undefined if there is none.
+ * The content type decides: JSON is parsed, `text/*` is a string, and all else is a Uint8Array. A
+ * counter is a number.
+ */
+export type Update<Content = unknown> = (value: Content | undefined) => NextValue
+
+/** The function of `merge`. It gets none, one or several values, each decoded as for `Update`. */
+export type Merge<Content = unknown> = (values: Content[]) => NextValue
 
 /**
  * Properties of a bucket. Omitted ones stay unchanged. `consistency`, `n` and `conflict` cannot be
@@ -363,19 +376,39 @@ export interface Bucket {
   increment(key: Key, by?: number, options?: IncrementOptions): Promise<Incremented>
 
   /**
-   * Only in a strong bucket is an update exact. In an available one, the updates of one store on
-   * one key run one after another, but those of different processes leave siblings, and one that
-   * overlaps a delete keeps its value. With `conflict: 'lww'` they overwrite each other instead.
+   * Changes a value exactly: reads it, calls `next`, and writes the result unless the key has changed
+   * meanwhile. If it has, the update starts again. It needs a strong bucket, also on one node.
    *
-   * Reads a key, calls `merge` with its values (none, one, or siblings), and writes the result. In a
-   * strong bucket it starts again if the key has changed in the meantime, until its time limit.
-   * Returns the resulting entry, or undefined if the key has no value. The key keeps its expiry and
-   * its content type, unless `options` has others.
+   * Returns the resulting entry, or undefined if the key has no value. The key keeps its expiry, and
+   * its content type if that fits the new value, unless `options` has others.
    *
-   * `merge` can run several times, and should not depend on the order of the values. It must not
-   * wait for another update of its key, which would wait for this one.
+   * `next` can run several times, and only the result of its last run is written. If it throws, the
+   * update rejects with that error and changes nothing. The updates and merges of one store on one
+   * key run one after another, so `next` must not wait for another of them. If other writers come
+   * first until the time limit, the update fails with PRECONDITION_FAILED and changes nothing.
+   *
+   * ```ts
+   * await strong.update<number>('stock', (left = 0) => {
+   *   if (left === 0) throw new Error('Sold out')
+   *   return left - 1
+   * })
+   * ```
    */
-  update(key: Key, merge: Merge, options?: UpdateOptions): Promise<Entry | undefined>
+  update<Content = unknown>(key: Key, next: Update<Content>, options?: UpdateOptions): Promise<Entry | undefined>
+
+  /**
+   * Reads all values of a key, calls `next`, and replaces those values with its result. In a strong
+   * bucket there is at most one value, and it works like `update`.
+   *
+   * In an available bucket it is not exact. Merges of different processes leave siblings, which the
+   * next merge gets, and one that overlaps a delete keeps its value. With `conflict: 'lww'` they
+   * overwrite each other instead. `next` should not depend on the order of the values.
+   *
+   * ```ts
+   * await store.merge<string[]>('cart', (carts) => [...new Set([...carts.flat(), 'pear'])])
+   * ```
+   */
+  merge<Content = unknown>(key: Key, next: Merge<Content>, options?: MergeOptions): Promise<Entry | undefined>
 
   /**
    * Runs any number of operations. The batch is not atomic. Operations on the same key apply in

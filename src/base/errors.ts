@@ -68,6 +68,7 @@ export const ErrorTable = {
   UNSUPPORTED_MEDIA_TYPE: row(415, 'The route does not support this content type', 'none', false, 2),
   UNPROCESSABLE: row(422, 'A field of the request has an invalid value', 'none', false, 2),
   IDEMPOTENCY_KEY_REUSED: row(422, 'A different request has used the idempotency key', 'none', false, 4),
+  HAS_SIBLINGS: row(409, 'The key has several values; use values or merge', 'none', false, 4),
   TOO_MANY_SIBLINGS: row(409, 'The key has too many siblings; read it and write with its context', 'none', false, 4),
   VERSION_SET_TOO_LARGE: row(
     413,

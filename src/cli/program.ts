@@ -246,7 +246,7 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     .option('-f, --file <file>', 'read the value from a file')
     .option('--ttl <duration>', 'time until the value expires, such as 30s or 7d')
     .option('--expires-at <time>', 'when the value expires, such as 2030-01-31T12:00:00Z')
-    .option('--content-type <type>', 'content type of the value')
+    .option('--content-type <type>', 'content type of the value. Default: text for an argument, else bytes')
     .option('--context <context>', 'context of an earlier read. Only the values of that read are replaced')
     .option('--if-match <etag>', 'write only if the key has this etag. Needs a strong bucket')
     .option('--if-none-match', 'write only if the key has no value. Needs a strong bucket')

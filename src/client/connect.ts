@@ -12,7 +12,7 @@
  * http-sender.ts). Failures are SunwiseErrors with the codes of the servers. Their `outcome` is
  * reliable: `none` means that nothing was written.
  *
- * The client does not cache, merges siblings only in `update`, and contacts only its endpoints.
+ * The client does not cache, merges siblings only in `merge`, and contacts only its endpoints.
  */
 import '../host/require-node.ts'
 import { StoreBucket, StoreSession, type StoreState } from '../api/bucket.ts'

@@ -28,6 +28,13 @@ export const ContentTypes: readonly string[] = [
   'application/vnd.sunwise.hash+json',
   'application/vnd.sunwise.set+json',
 ]
+/** The types of values that were given as bytes, as a string, and as any other JSON value. */
+export const DefaultType = {
+  bytes: 'application/octet-stream',
+  text: 'text/plain; charset=utf-8',
+  json: 'application/json',
+} as const
+
 export const contentTypeSpelledOut = 1
 const codeOfType: ReadonlyMap<string, number> = new Map(
   ContentTypes.map((type, code) => [type, code] as const).filter(([, code]) => code !== contentTypeSpelledOut),

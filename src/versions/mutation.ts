@@ -13,7 +13,7 @@
  *   no       no       all that the replica holds. Only for a sole replica
  */
 import type { ErrorCode } from '../base/errors.ts'
-import { ContentTypes } from './content-types.ts'
+import { ContentTypes, DefaultType } from './content-types.ts'
 import type { Context, ContextEntry } from './context.ts'
 import { incremented } from './counter.ts'
 import type { ActorIndexer } from './dot-set.ts'
@@ -99,7 +99,7 @@ const kinds = {
       if (typeof value === 'string') return value
       return {
         expiresAtMs: held?.expiresAtMs ?? expiresAtMs,
-        contentType: held?.contentType ?? 'application/json',
+        contentType: DefaultType.json,
         value,
       }
     },

@@ -2,7 +2,8 @@
  * The stamp of a write: when its node received it, and an id. Stamps order the writes that have no
  * context (version-set.ts). The id also tells that two versions come from the same write.
  *
- * A sole replica orders writes itself. It gives a value a stamp with `noId`, only to tell its time.
+ * A sole replica orders writes itself. It gives a value that was written without a context a stamp
+ * with `noId`, only to tell its time.
  *
  * Formats store a stamp as u64 timeUs, u64 id. A simple record has a shorter form for `noId`.
  */

@@ -460,6 +460,28 @@ export function winnerFirst(versions: readonly Version[], actors: ActorTable): V
   return [...versions].sort((a, b) => compareForWin(a, b, actors))
 }
 
+/**
+ * Returns the live versions that a read shows, winner first. Of those that were written without a
+ * context it shows one, so their writers never cause siblings. With `ignoresContexts` that goes for
+ * all versions.
+ *
+ * The cutoff already leaves one blind version. But a value that a sole replica wrote without a
+ * context is not blind, and stays beside a blind version until the second pass of that write.
+ */
+export function shownVersions(
+  set: VersionSet,
+  nowMs: number,
+  actors: ActorTable,
+  ignoresContexts: boolean,
+): readonly Version[] {
+  const live = liveVersions(set, nowMs)
+  if (live.length <= 1) return live
+  const hadContext = ({ isBlind, stamp }: Version): boolean => !ignoresContexts && !isBlind && stamp?.id !== noId
+  const ordered = winnerFirst(live, actors)
+  const latest = ordered.find((version) => !hadContext(version))
+  return ordered.filter((version) => version === latest || hadContext(version))
+}
+
 // Digests.
 
 /** A digest under construction. Start with 0, 0. Reusing the object avoids allocations. */

@@ -10,6 +10,7 @@ import { idempotencySuite } from '../conformance/idempotency-suite.ts'
 import { manyKeysSuite } from '../conformance/many-keys-suite.ts'
 import { closedStoreSuite, storeSuite } from '../conformance/store-suite.ts'
 import { strongSuite } from '../conformance/strong-suite.ts'
+import { updateSuite } from '../conformance/update-suite.ts'
 import { problemOf, ServerProcess } from '../process/server-process.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 
@@ -40,6 +41,8 @@ strongSuite('open()', async () => embedded)
 strongSuite('connect()', async () => client)
 idempotencySuite('open()', async () => embedded)
 idempotencySuite('connect()', async () => client)
+updateSuite('open()', async () => embedded)
+updateSuite('connect()', async () => client)
 manyKeysSuite('open()', () => embedded)
 manyKeysSuite('connect()', () => client)
 

@@ -155,6 +155,9 @@ test('get prints the winner and warns about siblings; --all prints all of them',
   const winner = await run(server, ['get', 'k'])
   assert.deepEqual([winner.output, winner.code], ['one', 0])
   assert.match(winner.errors, /2 siblings/)
+  const listed = await run(server, ['list', '--values'])
+  assert.deepEqual([listed.output, listed.code], ['k\tone\n', 0])
+  assert.match(listed.errors, /k has 2 siblings/)
   const all = JSON.parse((await run(server, ['get', 'k', '--all'])).output)
   assert.deepEqual(
     all.values.map(({ value }: { value: string }) => value),

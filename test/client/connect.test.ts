@@ -130,7 +130,7 @@ test('Client calls settle by their deadline with the correct outcome', async () 
     rejectsWith(client.list().next(), 'TIMEOUT', 'none'),
     rejectsWith(client.batch([{ op: 'get', key: 'k' }]), 'TIMEOUT', 'none'),
     rejectsWith(
-      client.update('k', () => 'v'),
+      client.merge('k', () => 'v'),
       'TIMEOUT',
       'none',
     ),
@@ -143,7 +143,7 @@ test('Client calls settle by their deadline with the correct outcome', async () 
   assert.ok(error instanceof SunwiseError && error.code === 'TIMEOUT')
   fixture.intercept(undefined)
   await rejectsWith(
-    client.update('k', () => new Promise(() => {})),
+    client.merge('k', () => new Promise(() => {})),
     'TIMEOUT',
     'none',
   )
@@ -162,7 +162,7 @@ test('An aborted client call rejects at once', async () => {
   fixture.intercept(undefined)
   await rejectsWith(fixture.client.put('k', 'v', { signal }), 'ABORTED', 'none')
   await rejectsWith(
-    fixture.client.update('k', () => new Promise(() => {}), { signal }),
+    fixture.client.merge('k', () => new Promise(() => {}), { signal }),
     'ABORTED',
     'none',
   )
@@ -411,7 +411,7 @@ test('Operations of batches, waiting updates and sessions count towards the limi
   fixture.servers[0]!.pipelines = true
   const { client } = fixture
   const reads = ['a', 'b', 'c'].map((key) => ({ op: 'get', key }) as const)
-  const accepted = [client.batch(reads), client.update('k', () => 'v'), client.session().get('s')]
+  const accepted = [client.batch(reads), client.merge('k', () => 'v'), client.session().get('s')]
   await rejectsWith(client.bucket('default').get('k'), 'OVERLOADED', 'none')
   await Promise.all(accepted)
   fixture.failNext(5, 'STORE_FULL')
@@ -456,26 +456,26 @@ test('Client sends a key to its replica, and reloads the ring when the epoch cha
   assert.equal(await requested(1), keys.length)
 })
 
-test('Client.update() merges siblings and writes with their context', async () => {
+test('Client.merge() merges siblings and writes with their context', async () => {
   await using fixture = await Fixture.start(2)
   const { client } = fixture
-  const union = (values: readonly { readonly value: Uint8Array }[], added: string): string =>
-    [...new Set([...values.flatMap(({ value }) => textOf(value)!.split(' ')), added])].sort().join(' ')
+  const union = (values: readonly string[], added: string): string =>
+    [...new Set([...values.flatMap((value) => value.split(' ')), added])].sort().join(' ')
   const foreignPromise = (value: string) => runInNewContext('Promise.resolve(value)', { value }) as Promise<string>
-  const made = await client.update('new', (values) => foreignPromise(union(values, 'x')))
+  const made = await client.merge<string>('new', (values) => foreignPromise(union(values, 'x')))
   assert.equal(textOf(made?.value), 'x')
   fixture.set('cart', 'a b', 'b c')
-  const entry = await client.update('cart', (values) => union(values, 'd'))
+  const entry = await client.merge<string>('cart', (values) => union(values, 'd'))
   assert.equal(textOf(entry?.value), 'a b c d')
   const sent = fixture.servers
     .flatMap(({ requests }) => requests)
     .find(({ path, method }) => path.endsWith('/cart') && method === 'PUT')!
   assert.deepEqual([sent.headers['if-match'], sent.headers['sunwise-context']], [undefined, 'ctx-a b,b c'])
-  assert.equal(textOf((await client.update('cart', () => undefined))?.value), 'a b c d')
-  assert.equal(await client.update('cart', async () => null), undefined)
+  assert.equal(textOf((await client.merge('cart', () => undefined))?.value), 'a b c d')
+  assert.equal(await client.merge('cart', async () => null), undefined)
   assert.equal(await client.get('cart'), undefined)
   await assert.rejects(
-    client.update('cart', () => {
+    client.merge('cart', () => {
       throw new RangeError('of the caller')
     }),
     RangeError,
@@ -486,9 +486,7 @@ test('Client.update() retries after conflicting writes until its deadline', asyn
   await using fixture = await Fixture.startStrong(2)
   const { client } = fixture
   await client.put('counter', '0')
-  const increments = Array.from({ length: 8 }, () =>
-    client.update('counter', ([held]) => String(Number(textOf(held?.value)) + 1)),
-  )
+  const increments = Array.from({ length: 8 }, () => client.update('counter', (held) => String(Number(held) + 1)))
   await Promise.all(increments)
   assert.equal(textOf((await client.get('counter'))?.value), '8', 'nothing was lost')
   let merges = 0
@@ -517,9 +515,9 @@ test('Hundreds of concurrent updates of one key all succeed with few retries', a
   const count = 300
   let merges = 0
   const updates = Array.from({ length: count }, () =>
-    client.update('counter', ([held]) => {
+    client.merge<number>('counter', ([held = 0]) => {
       merges++
-      return String(Number(textOf(held?.value) ?? 0) + 1)
+      return held + 1
     }),
   )
   await Promise.all(updates)
@@ -540,7 +538,7 @@ test('Concurrent updates of one key by many clients all succeed on a saturated s
   const options = { endpoints: [fixture.servers[0]!.origin], timeoutMs: 60_000, hedges: false }
   const increment = async (): Promise<void> => {
     await using client = connect(options)
-    const each = () => client.update('counter', ([held]) => String(Number(textOf(held?.value) ?? 0) + 1))
+    const each = () => client.update<number>('counter', (held = 0) => held + 1)
     await Promise.all(Array.from({ length: updates }, each))
   }
   await Promise.all(Array.from({ length: clients }, increment))
@@ -553,15 +551,15 @@ test('An update that gives up waiting does not let the next one overtake a runni
   await using fixture = await Fixture.start(1)
   const { client } = fixture
   const impatient = Promise.withResolvers<unknown>()
-  const slow = client.update('k', () => impatient.promise.then(() => client.get('other')).then(() => 'slow'))
+  const slow = client.merge('k', () => impatient.promise.then(() => client.get('other')).then(() => 'slow'))
   impatient.resolve(
     rejectsWith(
-      client.update('k', () => 'never', { timeoutMs: 20 }),
+      client.merge('k', () => 'never', { timeoutMs: 20 }),
       'TIMEOUT',
       'none',
     ),
   )
-  const next = client.update('k', ([held]) => `${held?.text()}, next`)
+  const next = client.merge('k', ([held]) => `${held}, next`)
   await slow
   assert.equal((await next)!.text(), 'slow, next')
 })
@@ -570,7 +568,7 @@ test('In a strong bucket, an update merges only what a majority has', async () =
   await using fixture = await Fixture.startStrong(1)
   const { requests } = fixture.servers[0]!
   const merge = (): string => `after ${requests.map(({ query }) => query.get('r'))}`
-  assert.equal((await fixture.client.update('k', merge, { r: 'one' }))!.text(), 'after one,quorum')
+  assert.equal((await fixture.client.merge('k', merge, { r: 'one' }))!.text(), 'after one,quorum')
   assert.equal(requests.at(-1)!.headers['if-none-match'], '*')
 })
 
@@ -578,15 +576,15 @@ test('An update whose merge never ends times out and does not block later update
   await using fixture = await Fixture.start(1)
   const { client } = fixture
   const signal = AbortSignal.timeout(50)
-  const blocked = client.update('k', () => new Promise<string>(() => {}), { timeoutMs: 300 })
-  const waiting = client.update('k', () => 'never', { signal })
-  const next = client.update('k', () => 'next')
+  const blocked = client.merge('k', () => new Promise<string>(() => {}), { timeoutMs: 300 })
+  const waiting = client.merge('k', () => 'never', { signal })
+  const next = client.merge('k', () => 'next')
   await Promise.all([rejectsWith(blocked, 'TIMEOUT', 'none'), rejectsWith(waiting, 'ABORTED', 'none'), next])
   assert.equal(textOf((await client.get('k'))?.value), 'next')
 })
 
 test('Client.update() does not retry a write whose outcome is unknown', async () => {
-  await using fixture = await Fixture.start(2)
+  await using fixture = await Fixture.startStrong(2)
   fixture.set('counter', '1')
   let merges = 0
   fixture.intercept((request, response) => {
@@ -682,7 +680,7 @@ test('Client sends typed arrays, views and buffers as the bytes that they cover'
     await Promise.all([client.put('two', form), client.put(form, 'by its bytes')])
     await client.put('three', form, { w: 'all' })
     await client.batch([{ op: 'put', key: 'four', value: form }])
-    await client.update('five', () => form)
+    await client.merge('five', () => form)
     for (const key of ['one', 'two', 'three', 'four', 'five']) {
       assert.deepEqual(Buffer.from((await client.get(key))!.value), wanted, `${form.constructor.name} ${key}`)
     }
@@ -707,7 +705,7 @@ test('The caller may reuse the buffer of a key as soon as a client call has retu
     key[4] = 0x30 + index
     return client.put(key, `value ${index}`)
   })
-  const update = client.update(key, async ([held]) => `${textOf(held?.value)}, updated`)
+  const update = client.merge(key, async ([held]) => `${held}, updated`)
   key.fill(0)
   await Promise.all(puts)
   await update
@@ -742,7 +740,7 @@ test('Client accepts fractional timeouts and TTLs', async () => {
     await client.put('k', 'v', { ...options, ttlMs: 3_600_000 / 7, w: 'all' })
     await client.get('k', { ...options, r: 'one' })
     await client.batch([{ op: 'put', key: 'k', value: 'v', ttlMs: 3_600_000 / 7 }], options)
-    await client.update('k', () => 'w', options)
+    await client.merge('k', () => 'w', options)
     await client.delete('k', options)
   }
   for (const { path } of fixture.servers.flatMap(({ requests }) => requests)) assert.doesNotMatch(path, /=\d*\.\d/)
@@ -750,7 +748,7 @@ test('Client accepts fractional timeouts and TTLs', async () => {
     const options = { timeoutMs: wrong as number }
     await rejectsWith(client.get('k', { ...options, r: 'one' }), 'BAD_TIMEOUT', 'none')
     await rejectsWith(
-      client.update('k', () => 'w', options),
+      client.merge('k', () => 'w', options),
       'BAD_TIMEOUT',
       'none',
     )

@@ -91,6 +91,8 @@ export function storeSuite(name: string, open: () => Promise<Store>): void {
       assert.deepEqual(entry.value, new Uint8Array(floats.buffer))
       assert.equal(entry.contentType, 'application/octet-stream')
     }
+    await store.put('text', '42')
+    assert.equal((await store.get('text'))!.contentType, 'text/plain; charset=utf-8')
     await store.put('copy', (await store.get('json'))!)
     const copy = (await store.get('copy'))!
     assert.deepEqual([copy.json(), copy.contentType], [user, 'application/ld+json'])
@@ -125,57 +127,8 @@ export function storeSuite(name: string, open: () => Promise<Store>): void {
     assert.equal((await store.put('cart', 'right', { context })).siblings, 2)
     const both = (await store.get('cart'))!
     assert.deepEqual(textsOf(both), ['left', 'right'])
-    assert.equal(both.text(), both.values[0]!.text())
     assert.equal((await store.put('cart', 'merged', { context: both.context })).siblings, 1)
     assert.deepEqual(textsOf(await store.get('cart')), ['merged'])
-  })
-
-  storeTest('update() merges siblings, creates, deletes and leaves alone', async (store) => {
-    const { context } = await store.put('team', ['Ada'])
-    await store.put('team', ['Ada', 'Grace'], { context })
-    await store.put('team', ['Ada', 'Edith'], { context })
-    const union = await store.update('team', (values) => [
-      ...new Set(values.flatMap((value) => value.json<string[]>()).sort()),
-    ])
-    assert.deepEqual(union!.json(), ['Ada', 'Edith', 'Grace'])
-    const entry = (await store.get('team'))!
-    assert.deepEqual([entry.json(), entry.values.length], [['Ada', 'Edith', 'Grace'], 1])
-    assert.deepEqual([union!.etag, union!.contentType, union!.key], [entry.etag, 'application/json', 'team'])
-    assert.equal((await store.update('team', () => undefined))!.etag, entry.etag)
-    assert.equal(await store.update('team', () => null), undefined)
-    assert.equal(await store.get('team'), undefined)
-    assert.equal(await store.update('team', () => null), undefined)
-    assert.equal(await store.update('team', () => undefined), undefined)
-    const again = await store.update('team', async ([value]) => value ?? 'again', { ttlMs: 60_000 })
-    assert.equal(again!.text(), 'again')
-    assert.equal(again!.expiresAtMs, (await store.get('team'))!.expiresAtMs)
-  })
-
-  storeTest('update() keeps the expiry and the content type unless they are given', async (store) => {
-    const keys = store.bucket((await store.putBucket('kept', { ttlMs: 60_000 })).name)
-    const after = async (options = {}): Promise<unknown[]> => {
-      await keys.update('key', () => ({ n: 2 }), options)
-      const { expiresAtMs, contentType } = (await keys.get('key'))!
-      return [expiresAtMs, contentType]
-    }
-    const { expiresAtMs } = await keys.put('key', '{}', { ttlMs: 3_600_000, contentType: 'application/ld+json' })
-    assert.deepEqual(await after(), [expiresAtMs, 'application/ld+json'])
-    assert.deepEqual(await after({ contentType: 'text/plain' }), [expiresAtMs, 'text/plain'])
-    assert.deepEqual(await after({ ttlMs: Number.POSITIVE_INFINITY }), [undefined, 'text/plain'])
-    assert.deepEqual(await after(), [undefined, 'text/plain'])
-    // Of siblings, the latest expiry counts. A value without a content type gets that of JSON.
-    const { context } = await keys.put('key', 'first')
-    const latest = await keys.put('key', 'long', { context, ttlMs: 7_200_000 })
-    await keys.put('key', 'short', { context })
-    assert.deepEqual(await after(), [latest.expiresAtMs, 'application/json'])
-    await store.deleteBucket('kept')
-  })
-
-  storeTest('concurrent updates lose nothing', async (store) => {
-    const count = 20
-    const add = (): Promise<unknown> => store.update('count', ([value]) => (value?.json<number>() ?? 0) + 1)
-    await Promise.all(Array.from({ length: count }, add))
-    assert.equal((await store.get('count'))!.json(), count)
   })
 
   storeTest('batch() gives one result for each operation, in order', async (store) => {
@@ -272,7 +225,7 @@ export function storeSuite(name: string, open: () => Promise<Store>): void {
       (await again.batch([{ op: 'get', key: 'session/a' }])).map(({ entry }) => entry!.text()),
       ['one'],
     )
-    assert.equal((await again.update('session/a', ([value]) => `${value!.text()}!`))!.text(), 'one!')
+    assert.equal((await again.merge('session/a', ([value]) => `${value}!`))!.text(), 'one!')
     await again.delete('session/a')
     assert.equal(await again.get('session/a'), undefined)
     await rejectsWith(store.session('no token').get('session/a'), 'BAD_SESSION', 'none')
@@ -286,7 +239,7 @@ export function storeSuite(name: string, open: () => Promise<Store>): void {
       await rejectsWith(store.put(key, 'v'), 'BAD_KEY', 'none')
       await rejectsWith(store.delete(key), 'BAD_KEY', 'none')
       await rejectsWith(
-        store.update(key, () => 'v'),
+        store.merge(key, () => 'v'),
         'BAD_KEY',
         'none',
       )
@@ -302,7 +255,7 @@ export function storeSuite(name: string, open: () => Promise<Store>): void {
       await rejectsWith(store.session().put('mistakes', 'v', { timeoutMs }), 'BAD_TIMEOUT', 'none')
       await rejectsWith(store.batch([{ op: 'get', key: 'mistakes' }], { timeoutMs }), 'BAD_TIMEOUT', 'none')
       await rejectsWith(
-        store.update('mistakes', () => 'v', { timeoutMs }),
+        store.merge('mistakes', () => 'v', { timeoutMs }),
         'BAD_TIMEOUT',
         'none',
       )
@@ -330,7 +283,7 @@ export function storeSuite(name: string, open: () => Promise<Store>): void {
     await refused(store.delete('options', untyped({ ifmatch: '*' })), /did you mean 'ifMatch'/)
     await refused(store.delete('options', untyped({ ttl: 5 })), /'ttl'; valid names are/)
     await refused(
-      store.update('options', () => 'v', untyped({ ttl: 5 })),
+      store.merge('options', () => 'v', untyped({ ttl: 5 })),
       /'ttlMs'/,
     )
     await refused(store.batch([], untyped({ timeout: 5 })), /'timeoutMs'/)
@@ -356,7 +309,8 @@ export function closedStoreSuite(name: string, open: () => Promise<Store>): void
       store.touch('key', 1),
       store.increment('key'),
       store.transaction([], [{ op: 'get', key: 'key' }]),
-      store.update('key', () => 'value'),
+      store.bucket('strong').update('key', () => 'value'),
+      store.merge('key', () => 'value'),
       store.batch([{ op: 'get', key: 'key' }]),
       store.list().next(),
       store.buckets(),

@@ -198,30 +198,12 @@ export function strongSuite(name: string, open: () => Promise<Store>): void {
     const results = await Promise.all([
       ...Array.from({ length: 100 }, async () => (await strong.increment('busy')).total),
       ...Array.from({ length: 5 }, async () => {
-        const entry = await strong.update('busy', ([value]) => (value?.json<number>() ?? 0) + 1, { timeoutMs: 60_000 })
+        const entry = await strong.update<number>('busy', (total = 0) => total + 1, { timeoutMs: 60_000 })
         return entry!.json<number>()
       }),
     ])
     assert.deepEqual([new Set(results).size, Math.max(...results)], [105, 105])
   })
-
-  strongTest(
-    'update() starts again in a strong bucket, and leaves a sibling in an available one',
-    async (strong, store) => {
-      const textsAfter = async (bucket: Bucket, disturb: () => Promise<unknown>): Promise<string[]> => {
-        await bucket.put('raced', 'old')
-        await bucket.update('raced', async ([value]) => {
-          if (value?.text() === 'old') await disturb()
-          return `${value?.text()}!`
-        })
-        return (await bucket.get('raced'))!.values.map((value) => value.text()).sort()
-      }
-      assert.deepEqual(await textsAfter(strong, () => strong.put('raced', 'other')), ['other!'])
-      assert.deepEqual(await textsAfter(strong, () => strong.delete('raced')), ['undefined!'])
-      assert.deepEqual(await textsAfter(store, () => store.put('raced', 'other')), ['old!', 'other'])
-      assert.deepEqual(await textsAfter(store, () => store.delete('raced')), ['old!'])
-    },
-  )
 
   strongTest('transaction() applies its operations in order, with one result each', async (strong, store) => {
     const { etag } = await strong.put('{t}old', 'old')

@@ -70,7 +70,8 @@ async function verify(
     requestMs.push(performance.now() - started)
     batch.forEach((row, index) => {
       const { entry, error } = results[index]!
-      if (error !== undefined || !isRight(row, entry?.value, entry?.values.length ?? 0)) wrong.push(row.key.toString())
+      if (error !== undefined || !isRight(row, entry?.values[0]?.value, entry?.values.length ?? 0))
+        wrong.push(row.key.toString())
     })
   })
   return { wrong, requestMs }

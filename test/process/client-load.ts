@@ -1,16 +1,15 @@
 /**
- * Runs puts, gets and updates of a client during faults of its cluster, and checks the failures.
+ * Runs puts, gets and merges of a client during faults of its cluster, and checks the failures.
  */
 import assert from 'node:assert/strict'
 import { type Client, SunwiseError } from '../../src/client/connect.ts'
-import { textOf } from '../support/bytes.ts'
 import { Load } from '../support/load.ts'
 
 /** Returns a merge function that joins the words of all siblings and `word`, without duplicates. */
 export const union =
   (word: string) =>
-  (values: readonly { readonly value: Uint8Array }[]): string =>
-    [...new Set([...values.flatMap(({ value }) => textOf(value)!.split(' ')), word])].sort().join(' ')
+  (values: readonly string[]): string =>
+    [...new Set([...values.flatMap((value) => value.split(' ')), word])].sort().join(' ')
 
 type Failure = { readonly what: string; readonly error: SunwiseError; readonly afterMs: number }
 
@@ -45,7 +44,7 @@ export class ClientLoad implements AsyncDisposable {
       this.#acknowledged.set(key, value)
     })
     await this.#attempt(`get ${key}`, () => this.#client.get(key))
-    await this.#attempt(`update ${lane}`, () => this.#client.update(`set ${lane}`, union(`${index % 10}`)))
+    await this.#attempt(`merge ${lane}`, () => this.#client.merge(`set ${lane}`, union(`${index % 10}`)))
   }
 
   async #attempt(what: string, work: () => Promise<unknown>): Promise<void> {

@@ -126,7 +126,7 @@ test('The recipes work with concurrent calls on three nodes (slow)', async (t) =
       held.use(connect({ endpoints: [ready.http], timeoutMs: 60_000 })).bucket('strong'),
     )
     const { expiresAtMs } = await stores[0]!.put('count', 0, { ttlMs: 600_000 })
-    await Promise.all(stores.map((store) => store.update('count', ([value]) => value!.json<number>() + 1)))
+    await Promise.all(stores.map((store) => store.update<number>('count', (count) => count! + 1)))
     const entry = (await stores[0]!.get('count'))!
     assert.deepEqual([entry.json(), entry.expiresAtMs], [3, expiresAtMs])
   })

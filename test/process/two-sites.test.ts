@@ -76,7 +76,7 @@ for (const zones of [
         'The default levels do not survive',
       )
       for (const user of users) {
-        const entry = await store.update(user, ([value]) => String(Number(value!.text()) + 1), levels)
+        const entry = await store.merge(user, ([value]) => String(Number(value) + 1), levels)
         assert.equal(entry!.text(), String(round + 1))
         await store.delete(`absent ${user}`, writeLevels)
       }

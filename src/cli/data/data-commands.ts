@@ -13,6 +13,7 @@ import { checkIdempotencyKey } from '../../base/idempotency-key.ts'
 import { keyMember, textOfBytes, valueMember } from '../../client/key-bytes.ts'
 import { Limits } from '../../config.ts'
 import { incrementOperand } from '../../server/write-kinds.ts'
+import { DefaultType } from '../../versions/content-types.ts'
 import {
   type CommandContext,
   clientOf,
@@ -161,7 +162,8 @@ export async function putCommand(context: CommandContext, argument: string, valu
   const key = keyOf(context, argument)
   const ttlMs = durationOption(context, 'ttl', '--ttl')
   const expiresAtMs = parsedOption(context, 'expiresAt', '--expires-at', timeOf, 'a time such as 2030-01-31T12:00:00Z')
-  const contentType = textOption(context, 'contentType')
+  const isText = value !== undefined && value !== '-'
+  const contentType = textOption(context, 'contentType') ?? (isText ? DefaultType.text : undefined)
   const bytes = await valueArgument(context, value)
   await using client = clientOf(context)
   const request = { ...writeRequestOf(context), ttlMs, expiresAtMs, contentType }
@@ -255,5 +257,8 @@ export async function listCommand(context: CommandContext, prefix?: string): Pro
       line = jsonText({ ...keyMember(key), ...(winner && valueMembers(winner)), etag, siblings: stored?.length })
     } else if (winner !== undefined) line += `\t${lineText(winner.value)}`
     await print(context.terminal.stdout, `${line}\n`)
+    if (context.output === 'text' && stored !== undefined && stored.length > 1) {
+      note(context.terminal, `${lineText(key)} has ${stored.length} siblings; this is the winner, get --all shows all`)
+    }
   }
 }

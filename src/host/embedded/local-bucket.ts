@@ -26,8 +26,8 @@ export class LocalBucket extends StoreBucket {
   }
 
   /**
-   * Returns a copy of a key's value, or undefined if it has none. If the key is not in memory, the
-   * call blocks the thread while it reads the disk.
+   * Returns a copy of a key's value, or undefined if it has none. Of siblings it returns the winner.
+   * If the key is not in memory, the call blocks the thread while it reads the disk.
    *
    * @throws SHARD_UNAVAILABLE while the key's shard recovers, and NOT_RESIDENT if only other nodes
    *   of the cluster hold the key
@@ -75,7 +75,7 @@ export class LocalBucket extends StoreBucket {
       if (!(error instanceof SunwiseError) || error.code !== 'NOT_RESIDENT') throw error
       return this.get(key).then((entry) => {
         if (entry === undefined) return -1
-        const { value } = entry
+        const { value } = entry.values[0]!
         if (value.length > target.length) return -2 - value.length
         target.set(value)
         return value.length

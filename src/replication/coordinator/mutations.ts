@@ -43,7 +43,8 @@ export class Mutations {
 
   /**
    * Returns the mutation for a sole replica, which needs no stamp to order writes. It gets one only
-   * if a retry must find it.
+   * if it has a context. A retry finds the write by it, and a read knows that the value had a context
+   * (versions/version-set.ts: shownVersions).
    */
   alone(bucket: Bucket, write: WriteOperation): Mutation | SunwiseError {
     return this.#mutationOf(bucket, write, false, 0)
@@ -95,7 +96,7 @@ export class Mutations {
     const given = options.context && this.#contextIn(bucket, key, options.context)
     if (given instanceof SunwiseError) return given
     const context = bucket.conflict === 'lww' ? undefined : given
-    const needsStamp = isReplicated || (context !== undefined && options.id !== undefined)
+    const needsStamp = isReplicated || (context !== undefined && (op === 'put' || options.id !== undefined))
     const stamp = needsStamp ? this.#stampOf(options, context && options.context, afterUs) : undefined
     // The first attempt of a repeated write may still arrive. If it is blind, its stamp makes it lose.
     const mayHaveCopies = isReplicated && options.isRepeat === true && context !== undefined

@@ -18,9 +18,9 @@ import {
   modifiedAtMsOf,
   type ShownSet,
   shownToWriter,
+  shownVersions,
   type Version,
   type VersionSet,
-  winnerFirst,
 } from '../../versions/version-set.ts'
 import { epochInRoute, replicasInRoute, type SharedRouting } from '../replica/shared-routing.ts'
 import type { Bucket, ListedKey, ListPage, ReadResponse, Receipt, StoredValue, WriteResponse } from '../requests.ts'
@@ -156,13 +156,10 @@ export class ResponseBuilder {
     }))
   }
 
-  /** Returns the live versions, winner first. Reads the clock only if a version can expire. */
+  /** Returns the versions to show, winner first. Reads the clock only if a version can expire. */
   #shownVersions({ conflict }: Bucket, set: VersionSet, actors: ActorTable): readonly Version[] {
     const canExpire = set.versions.some(({ expiresAtMs }) => expiresAtMs !== 0)
-    const live = liveVersions(set, canExpire ? this.#options.clock.epochMs() : 0)
-    if (live.length <= 1) return live
-    // An lww bucket can have siblings beside a write without a stamp.
-    return winnerFirst(live, actors).slice(0, conflict === 'lww' ? 1 : undefined)
+    return shownVersions(set, canExpire ? this.#options.clock.epochMs() : 0, actors, conflict === 'lww')
   }
 
   /** Returns the receipt for a response of this node alone, in a bucket with `n` replicas. */

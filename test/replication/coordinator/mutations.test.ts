@@ -110,13 +110,13 @@ test('Mutations: a repeat keeps its id until its stamp, also if a session has mo
   assert.equal(replicated({ id: 5, isRepeat: true, context: contextOf(1) }, aheadUs).keepsIdUntilUs, aheadUs)
 })
 
-test('Mutations: a sole replica gets a stamp only if a retry must find the write', () => {
+test('Mutations: a sole replica gets a stamp only if the write has a context', () => {
   const { alone, contextOf } = fixture()
   const context = contextOf(1)
   const made = [{}, { id: 5 }, { context }, { id: 5, context }].map((each) => alone(each))
   assert.deepEqual(
     made.map(({ stamp }) => stamp !== undefined),
-    [false, false, false, true],
+    [false, false, true, true],
   )
   assert.ok(made.every(({ isBlind }) => !isBlind))
 })

@@ -27,7 +27,7 @@ import { Channel, dataBodyStart } from '../../../src/replication/replica/peer-ne
 import type { Bucket, ReadResponse } from '../../../src/replication/requests.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { decodeSet } from '../../../src/versions/set-codec.ts'
-import { liveVersions, sync, type Version, type VersionSet, winnerFirst } from '../../../src/versions/version-set.ts'
+import { shownVersions, sync, type Version, type VersionSet } from '../../../src/versions/version-set.ts'
 import { isAtRest } from '../../cluster/topology/step-invariants.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { acksAt } from './acks.ts'
@@ -165,6 +165,8 @@ export type ClusterSimOptions = {
   readonly readsOneIn?: number
   /** Clients read a key before they write it, and always send the context. */
   readonly hasOnlyContexts?: boolean
+  /** Clients never send a context. */
+  readonly hasNoContexts?: boolean
   /** Share of deletes among the writes. Default: 25. */
   readonly deletePercent?: number
   /** Maximum offset of a clock with the fault `offset`. Default: 240. */
@@ -1401,8 +1403,7 @@ function versionsText(versions: readonly Version[], actors: ActorRegistry): stri
 
 /** Returns the ids of the writes that a read of a set shows. */
 function shownOf(set: VersionSet, { lastWriteWins }: Space, nowMs: number, actors: ActorRegistry): readonly number[] {
-  const live = winnerFirst(liveVersions(set, nowMs), actors)
-  return live.slice(0, lastWriteWins ? 1 : undefined).map(({ value }) => numberOf(value))
+  return shownVersions(set, nowMs, actors, lastWriteWins).map(({ value }) => numberOf(value))
 }
 
 const decoder = new TextDecoder()

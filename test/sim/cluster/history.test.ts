@@ -175,7 +175,7 @@ test('History: blind writes leave no siblings, and no value is shown twice', () 
   story.put(5, 15)
   assert.equal(story.ends([1, 2]), 'siblings')
   assert.equal(story.ends([1, 1]), 'twice')
-  assert.equal(story.read(6, 7, [1, 2]).ends([1]), undefined, 'They may be siblings while they run')
+  assert.equal(story.read(6, 7, [1, 2]).ends([1]), 'siblings', 'Not even while they run')
 })
 
 test('History: no clock removes a write with a context, and two creators keep both values', () => {

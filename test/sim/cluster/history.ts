@@ -21,7 +21,7 @@
  *   invented       a value that was never written to this key of this bucket, or whose write was
  *                  reported to have done nothing, or began only after the observation
  *   expired        a value is there although it has expired on all clocks
- *   siblings       values of two blind writes that have ended, or two values with `lww`
+ *   siblings       values of two blind writes, or two values with `lww`
  *   twice          one value is shown twice
  *
  * The number of replicas of a write or read comes from its receipt, so receipts are checked, too.
@@ -245,8 +245,7 @@ class KeyChecker {
     const values = shown.map((id) => this.#originOf(id, observation, fail))
     if (new Set(shown).size < shown.length) fail('twice', 'one write has two values')
     if (space.lastWriteWins && shown.length > 1) fail('siblings', 'the last write wins')
-    if (values.filter((write) => isBlind(write) && lastStampOf(write) < beganMs).length > 1)
-      fail('siblings', 'two of them are from blind writes that have ended')
+    if (values.filter(isBlind).length > 1) fail('siblings', 'two of them are from blind writes')
     if (!isStrict) return
     // A replica that only hints have repaired may lack what reads showed.
     const followsReads = phase !== 'early'

@@ -395,8 +395,8 @@ export class Workload {
     const key = usual.includes(client.key) && random.chance(1, 2) ? client.key : random.pick(keys)
     client.key = key
     const known = client.seen.get(space.prefix + key)
-    const { hasOnlyContexts = false, readsOneIn = 1 } = this.#sim.options
-    const isBlind = !hasOnlyContexts && random.chance(isMostlyBlind ? 6 : 2, 10)
+    const { hasOnlyContexts = false, hasNoContexts = false, readsOneIn = 1 } = this.#sim.options
+    const isBlind = hasNoContexts || (!hasOnlyContexts && random.chance(isMostlyBlind ? 6 : 2, 10))
     const mustRead = hasOnlyContexts && known === undefined
     if (mustRead || random.chance(known === undefined && !isBlind ? 8 : 4, 10 * readsOneIn))
       return { key, r: client.session === undefined ? this.#drawLevel(space) : 'one' }

@@ -1,0 +1,68 @@
+/** Writers without a context never cause siblings. A read of siblings would throw in the library. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { partitionOfKey } from '../../../src/cluster/slots.ts'
+import { seed as firstSeed, scale } from '../../tier.ts'
+import { ClusterSim, type ClusterSimOptions, faultKinds, moveKinds, timeKinds } from './cluster-sim.ts'
+import { SimClient } from './sim-client.ts'
+import type { SimNode } from './sim-node.ts'
+
+/** Runs clients that never send a context, and checks that no read or list shows two values. */
+function checkRun(options: Partial<ClusterSimOptions> & { readonly seed: string }): void {
+  const sim = new ClusterSim({
+    nodes: 3,
+    operations: 300,
+    faults: [...faultKinds, ...timeKinds],
+    keys: ['a', 'b'],
+    clients: 8,
+    valueBytes: 100,
+    hasNoContexts: true,
+    ...options,
+  })
+  assert.deepEqual(sim.run().violations, [], `seed ${options.seed}`)
+  const counts = sim.history.observations.flatMap(({ shown }) => (shown === 'present' ? [] : shown.length))
+  assert.equal(Math.max(...counts), 1, `seed ${options.seed}`)
+  sim.dispose()
+}
+
+test('Blind writes: overlapping writes show one value, through faults and wrong clocks', () => {
+  checkRun({ seed: `blind ${firstSeed}` })
+})
+
+test('Blind writes: no read shows siblings, at any level and while partitions move (slow)', () => {
+  for (let index = 0; index < 4 * scale; index++) {
+    const seed = `blind ${firstSeed} ${index}`
+    checkRun({ seed, w: 'one', sloppy: true })
+    checkRun({ seed, nodes: 5, faults: [...faultKinds, ...timeKinds, ...moveKinds] })
+  }
+})
+
+/**
+ * Lets a single node store a value, and a joining node begin a blind write before it has that value.
+ * The joining node dies before its second pass. Returns what the first node then shows.
+ */
+function shownAfterFailedSecondPass(hasContext: boolean): string[] {
+  const sim = new ClusterSim({ seed: 'grown', nodes: 2, members: 1, operations: 0, faults: [], keys: ['key'] })
+  const client = new SimClient(sim).start()
+  const [first, second] = sim.nodes as [SimNode, SimNode]
+  client.put(first, 'key', 'alone', { context: hasContext ? client.get(first, 'key').context : undefined })
+  sim.join(second.name)
+  const partition = partitionOfKey(Buffer.from('key'))
+  const isWriter = (): boolean => second.node.topology?.partitions[partition]?.stage === 'writeBothReadOld'
+  assert.ok(sim.passUntil(isWriter, 3_600_000))
+  sim.network.lag(first.name, second.name, 200)
+  client.begin(second, 'key', 'later')
+  assert.ok(sim.passUntil(() => client.held(first, 'key') === 'alone later', 1000))
+  second.kill()
+  const shown = client.values(first, 'key', 'one')
+  sim.dispose()
+  return shown
+}
+
+test('Blind writes: a failed write is no sibling of a value from the time as a single node', () => {
+  assert.deepEqual(shownAfterFailedSecondPass(false), ['later'])
+})
+
+test('Blind writes: a failed write does not hide a value that was written with a context', () => {
+  assert.deepEqual(shownAfterFailedSecondPass(true), ['alone', 'later'])
+})
