@@ -14,12 +14,20 @@ import { plantedBug } from '../base/planted-bug.ts'
 import { type Arena, slabWordMask, wordsPerSlabBits } from '../storage/memory/arena.ts'
 import type { HashIndex } from '../storage/memory/hash-index.ts'
 import { compareRecords, compareTo, type SortedKeys } from '../storage/memory/sorted-keys.ts'
-import { isLiveRecord, recordBucket, recordBytesAt, recordHeaderBytes, recordKeyBytes } from '../storage/record.ts'
+import {
+  isLiveRecord,
+  recordBucket,
+  recordBytesAt,
+  recordHasNote,
+  recordHeaderBytes,
+  recordKeyBytes,
+} from '../storage/record.ts'
 import { type MergeInput, MergingIterator, type MergingIteratorOptions } from '../storage/tables/merging-iterator.ts'
 import type { PageReads } from '../storage/tables/page-reads.ts'
 import { compareRecordKey } from '../storage/tables/sstable.ts'
 import type { Tables } from '../storage/tables/tables.ts'
 import { type BucketRange, isInRange, startOf } from './key-range.ts'
+import { endOfIdempotencyRecords, isIdempotencyRecordKey } from './reserved-keys.ts'
 import { passEntriesMax } from './sorted-keys-cache.ts'
 
 /** Selects the keys of a page. */
@@ -116,7 +124,7 @@ export class KeyLister {
     const isCut = resident?.through !== undefined && resident.records.length < limit
     if (resident === undefined || (isCut && this.#index.entriesOf(partition) <= passEntriesMax))
       resident = this.#inPartition(partition, range, limit, withDead)
-    return mergePage(resident, tables, range, reads, this.#copies)
+    return mergePage(partition, resident, tables, range, reads, this.#copies)
   }
 
   /** Searches with a pass over the whole partition. */
@@ -236,6 +244,7 @@ function isWithin(u8: Uint8Array, i32: Int32Array, at: number, range: BucketRang
  * undefined if `reads` ended before the first record.
  */
 function mergePage(
+  partition: number,
   resident: Resident,
   tables: MergingIterator | undefined,
   range: KeySearch,
@@ -267,6 +276,10 @@ function mergePage(
       else if (through !== undefined && sign * compareBytes(u8, keyStart, keyEnd, through, 0, through.length) > 0) break
     } else if (own === undefined) break
     const first = order <= 0 ? own! : tables!
+    // A partition may have many idempotency records, which would fill the pages of a merged list.
+    if (range.withDead && !range.isReverse && isIdempotencyRecord(first)) {
+      return { records, visits, stoppedAt: endOfIdempotencyRecords(partition) }
+    }
     if (range.withDead || isLiveRecord(first.u8, first.i32, first.at, range.nowMs)) {
       if (order > 0) copiedBytes += recordBytesAt(tables!.i32, tables!.at)
       last = order <= 0 ? own! : copies.copyOf(tables!)
@@ -279,6 +292,12 @@ function mergePage(
     if (order >= 0) hasTable = nextWithin(tables!, range)
   }
   return { records, visits, stoppedAt: records.length < range.limit ? through : undefined }
+}
+
+/** Only the records of strong buckets have a note. An available bucket may have any key. */
+function isIdempotencyRecord({ u8, at }: Pick<ListedRecord, 'u8' | 'at'>): boolean {
+  const keyStart = at + recordHeaderBytes
+  return isIdempotencyRecordKey(u8, keyStart, keyStart + recordKeyBytes(u8, at)) && recordHasNote(u8, at)
 }
 
 /** Returns a copy of the record's key. */

@@ -8,6 +8,7 @@
 import { partitionOfKey } from '../cluster/slots.ts'
 
 const reserved = [0xff, 0xff, 0x00]
+const digestBytes = 16
 const intentKeys: Uint8Array[] = []
 let nextNumber = 0
 
@@ -29,7 +30,17 @@ export function idempotencyRecordKeyOf(partition: number, digest: Uint8Array): U
   return key
 }
 
+/** Returns a key that is above all idempotency records of a partition, and below the keys of clients after them. */
+export function endOfIdempotencyRecords(partition: number): Uint8Array {
+  return idempotencyRecordKeyOf(partition, new Uint8Array(digestBytes + 1).fill(0xff))
+}
+
+/** Whether the key in `u8[start, end)` of a strong bucket is that of an idempotency record. */
+export function isIdempotencyRecordKey(u8: Uint8Array, start: number, end: number): boolean {
+  return end - start > digestBytes && isReservedKey(u8, start)
+}
+
 /** Whether a key of a strong bucket belongs to the store itself. */
-export function isReservedKey(key: Uint8Array): boolean {
-  return key[0] === reserved[0] && key[1] === reserved[1] && key[2] === reserved[2]
+export function isReservedKey(key: Uint8Array, start = 0): boolean {
+  return key[start] === reserved[0] && key[start + 1] === reserved[1] && key[start + 2] === reserved[2]
 }

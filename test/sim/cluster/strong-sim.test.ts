@@ -1,6 +1,7 @@
 /** Strong buckets in the simulated cluster: seeds of the sweep, and single cases step by step. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { keyText } from '../../../src/base/bytes.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { Limits } from '../../../src/config.ts'
 import { decodePeerMessage, type PeerMessage } from '../../../src/replication/replica/peer-message.ts'
@@ -306,4 +307,34 @@ test('Strong buckets: a write waits for a hold until its commit, or for a second
   client.put(third, key, 'later')
   assert.ok(Math.abs(sim.events.nowMs - beganMs - Limits.holdMs) < 200, `${sim.events.nowMs - beganMs} ms`)
   assert.equal(leader.node.promises.of(partitionOfKey(get.key), 3), term)
+})
+
+test('Strong buckets: replicas send no idempotency records for a list', () => {
+  const { sim, client, leader, second } = simCluster('listed records')
+  // This key of the same partition follows the reserved keys.
+  const last = Uint8Array.of(0xff, 0xff, 1, ...Buffer.from(`{${key}}`))
+  leader.act(({ coordinator }) => coordinator.mutate(client.bucketAt(leader), { op: 'put', key: last }, assert.ifError))
+  const listedBytes = (): number => {
+    sim.pass(1000)
+    let bytes = 0
+    const stop = tapData(sim, ({ type }, { body }) => {
+      if (type === 'listResponse') bytes += body.length
+      return true
+    })
+    let keys: string[] | undefined
+    second.act(({ coordinator }) =>
+      coordinator.list(client.bucketAt(second), { limit: 100, values: false }, (error, page) => {
+        assert.ifError(error)
+        keys = page!.keys.map((each) => keyText(each.key))
+      }),
+    )
+    sim.passUntil(() => keys !== undefined, 5000)
+    stop()
+    assert.deepEqual(keys, [key, keyText(last)])
+    return bytes
+  }
+  const before = listedBytes()
+  for (let order = 0; order < 50; order++) client.put(leader, key, 'sold', { idempotencyKey: `order-${order}` })
+  assert.ok(before > 0 && listedBytes() < before + 500)
+  sim.dispose()
 })
