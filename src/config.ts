@@ -373,16 +373,16 @@ export const Limits = {
   /** Size of the pattern of a Redis scan. A longer one is refused. */
   redisPatternBytesMax: 4096,
   /**
-   * Size of the values that one Redis command, transaction or script reads and writes, counted at
-   * each use. Searches count too (redis/keyspace.ts: spend). Beyond it, its further commands fail.
+   * Work of one Redis command, transaction or script, in steps (redis/work.ts). Beyond it, the whole
+   * fails and changes nothing. It is enough to edit any hash or set of the default size.
    */
-  redisWorkBytesMax: 64 * MiB,
-  /** The same for pipelined commands that run as one request, and for the requests of a step. The rest go in the next. */
-  redisJoinedWorkBytesMax: 768 * KiB,
+  redisStepsMax: 64_000_000,
   /**
-   * Comparisons of bytes to match the channels in one PUBSUB. Beyond it, the command fails. So does
-   * PSUBSCRIBE, if the patterns of a thread could need more for one message.
+   * Work that runs at once: about a hundredth of `redisStepsMax`. Heavier commands of one user take turns
+   * (server/redis/heavy-work.ts). Pipelined commands and the requests of a step run together up to this much.
    */
+  redisLightStepsMax: 750_000,
+  /** PSUBSCRIBE fails if the patterns of a thread could need more comparisons of bytes for one message. */
   redisChannelComparisonsMax: 8_000_000,
   /** Size of the name of a Redis channel, or of a pattern for channels. A longer one is refused. */
   redisChannelBytesMax: 1024,

@@ -3,6 +3,7 @@ import { Limits } from '../config.ts'
 import { parseCounter } from '../versions/counter.ts'
 import type { Args } from './command.ts'
 import { Refusal } from './reply.ts'
+import { WorkMeter } from './work.ts'
 
 export const syntaxError = new Refusal('ERR syntax error')
 export const notAnInteger = new Refusal('ERR value is not an integer or out of range')
@@ -56,6 +57,13 @@ export function scanOptionsOf(args: Args, first: number, ownOption?: 'type' | 'n
     if (options.count < 1) throw syntaxError
   }
   return options
+}
+
+/** Returns names of commands or sections in lower case. Refuses more than any client needs. */
+export function distinctNamesOf(args: Args): Set<string> {
+  const work = new WorkMeter(Limits.redisLightStepsMax)
+  for (const name of args) work.spendOnLookup(name)
+  return new Set(args.map((name) => name.toLowerCase()))
 }
 
 /** Checks the size of a pattern. Returns undefined if it matches everything. */

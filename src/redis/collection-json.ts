@@ -7,6 +7,7 @@
  */
 import { bytesOf, textOf } from './binary-text.ts'
 import { isUtf8, utf8LengthAt } from './values.ts'
+import { Steps, type WorkMeter } from './work.ts'
 
 export type CollectionType = 'hash' | 'set'
 
@@ -24,9 +25,31 @@ export function encodeHash(hash: ReadonlyMap<string, string>): Uint8Array {
   return jsonBytesOf(`{${fields.join(',')}}`)
 }
 
-export function encodeSet(members: ReadonlySet<string>): Uint8Array {
+export function encodeSet(members: Iterable<string>): Uint8Array {
   return jsonBytesOf(JSON.stringify([...members]))
 }
+
+/** Returns the size of an item in the stored form, with its quotes. */
+export function encodedBytesOf(item: string): number {
+  let bytes = item.length + 2
+  let raw: Uint8Array | undefined
+  for (let at = 0; at < item.length; at++) {
+    const code = item.charCodeAt(at)
+    if (code < 0x80) bytes += addedByEscape[code]!
+    else {
+      raw ??= bytesOf(item)
+      const length = utf8LengthAt(raw, at)
+      if (length === 0) bytes += byteEscapes[0]!.length - 1
+      else at += length - 1
+    }
+  }
+  return bytes
+}
+
+const addedByEscape = Uint8Array.from(
+  { length: 0x80 },
+  (_, code) => JSON.stringify(textOf(Uint8Array.of(code))).length - 3,
+)
 
 /** `json` is binary text. */
 function jsonBytesOf(json: string): Uint8Array {
@@ -47,7 +70,8 @@ function jsonBytesOf(json: string): Uint8Array {
 const byteEscapes = Array.from({ length: 0x80 }, (_, low) => encoder.encode(`\\udc${(0x80 + low).toString(16)}`))
 
 /** Returns the strings of a value in order, as binary text. Returns undefined if it has another form. */
-export function decodeItems(bytes: Uint8Array, type: CollectionType): string[] | undefined {
+export function decodeItems(bytes: Uint8Array, type: CollectionType, work: WorkMeter): string[] | undefined {
+  work.spend(2 * Steps.byte * bytes.length)
   const json = textOf(bytes)
   const items: string[] = []
   let at = skipSpace(bytes, 0)
@@ -65,6 +89,7 @@ export function decodeItems(bytes: Uint8Array, type: CollectionType): string[] |
       hasEscape = true
       at++
     }
+    work.spend(Steps.member + (hasEscape ? Steps.member + Steps.escapedByte * (at - start) : 0))
     const item = hasEscape ? unescaped(json.slice(start, at)) : json.slice(start, at)
     if (item === undefined) return undefined
     items.push(item)

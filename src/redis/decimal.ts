@@ -2,8 +2,8 @@
  * The arithmetic of INCRBYFLOAT. Redis adds in the `long double` of its machine and prints 17 decimal
  * places. Here the sum is exact before it is rounded to 17 places, so 0.1 + 0.2 is 0.3, as there.
  */
-import type { Keyspace } from './keyspace.ts'
 import { Refusal } from './reply.ts'
+import { Steps, type WorkMeter } from './work.ts'
 
 /** `digits` times ten to the power of `exponent`. */
 type Finite = { readonly digits: bigint; readonly exponent: number }
@@ -34,10 +34,10 @@ export function decimalOf(text: string, refusal: Refusal = notAFloat): Decimal {
 const overflow = new Refusal('ERR increment would produce NaN or Infinity')
 
 /** Returns the sum without an exponent and without trailing zeros. A short text can have thousands of digits. */
-export function sumText(keyspace: Keyspace, a: Decimal, b: Decimal): string {
+export function sumText(work: WorkMeter, a: Decimal, b: Decimal): string {
   if (a === 'infinite' || b === 'infinite') throw overflow
   const exponent = Math.min(a.exponent, b.exponent, -places)
-  keyspace.spend(Math.max(a.exponent, b.exponent, 0) - exponent)
+  work.spend(Steps.digit * (Math.max(a.exponent, b.exponent, 0) - exponent))
   const sum = a.digits * tenTo(a.exponent - exponent) + b.digits * tenTo(b.exponent - exponent)
   const unit = tenTo(-places - exponent)
   const rounded = ((sum < 0n ? -sum : sum) + unit / 2n) / unit

@@ -1,10 +1,11 @@
 /** Redis's patterns: `*`, `?`, `[abc]`, `[^a-c]`, and `\` before a byte that stands for itself. */
+import { Steps, type WorkMeter } from './work.ts'
 
 /**
  * Whether a pattern matches all of a binary text. It takes at most the product of their lengths in
- * steps. `onRetry` receives the steps of each failed attempt, and may throw to end the search.
+ * comparisons. @throws Refusal if `work` is exhausted.
  */
-export function matchesGlob(pattern: string, text: string, onRetry?: (steps: number) => void): boolean {
+export function matchesGlob(pattern: string, text: string, work: Pick<WorkMeter, 'spend'>): boolean {
   let patternAt = 0
   let textAt = 0
   // Only the latest star is retried: it can take whatever an earlier one could.
@@ -13,7 +14,7 @@ export function matchesGlob(pattern: string, text: string, onRetry?: (steps: num
   while (textAt < text.length) {
     if (pattern[patternAt] === '*') {
       afterStar = ++patternAt
-      if (afterStar === pattern.length) return true
+      if (afterStar === pattern.length) break
       starEnd = textAt
       continue
     }
@@ -23,13 +24,13 @@ export function matchesGlob(pattern: string, text: string, onRetry?: (steps: num
       textAt++
       continue
     }
-    onRetry?.(-end - afterStar)
+    work.spend(Steps.comparison * (1 - end - afterStar))
     if (afterStar < 0) return false
     patternAt = afterStar
     textAt = ++starEnd
   }
   while (pattern[patternAt] === '*') patternAt++
-  onRetry?.(patternAt)
+  work.spend(Steps.comparison * patternAt)
   return patternAt === pattern.length
 }
 

@@ -2,7 +2,11 @@
 import { SeededRandom } from '../base/seeded-random.ts'
 import { Limits } from '../config.ts'
 import type { Content } from '../versions/mutation.ts'
+import { Collection, type Edit } from './collection.ts'
+import type { CollectionType } from './collection-json.ts'
 import { Refusal, type Reply, replyBytes } from './reply.ts'
+import { hashContentType, setContentType, typeOf, wrongType } from './values.ts'
+import { WorkMeter } from './work.ts'
 
 /** Runs a command whose arity is right. @throws Refusal, and then nothing changes. */
 export type Handler = (keyspace: Keyspace, args: readonly string[]) => Reply
@@ -15,54 +19,59 @@ export type KeyspaceOptions = {
   readonly seed: number
   /** Returns the live value that a key has before the first command. @throws Refusal */
   readonly contentOf: (key: string) => Content | undefined
+  /** Limit on the work of all commands together. The default is `Limits.redisStepsMax`. */
+  readonly stepsMax?: number
 }
+
+/** What a key holds besides its value. */
+export type Head = Pick<Content, 'contentType' | 'expiresAtMs'>
 
 export const replyTooLarge = new Refusal(
   `ERR the command would read or return more than ${Limits.redisReplyBytesMax} bytes; ask for less at a time`,
 )
 
-/** A step of `spend` counts like this many bytes of a value. */
-const stepBytes = 8
-
-const tooMuchWork = new Refusal(
-  'ERR the command, transaction or script would keep the server busy for too long; use smaller values or fewer commands',
-)
+/** Stands for the value of an edited collection until its bytes are needed. */
+const notEncoded = new Uint8Array(0)
 
 export class Keyspace {
   readonly nowMs: number
   readonly valueBytesMax: number
+  /** All commands share it, because nothing else runs on the thread between them. */
+  readonly work: WorkMeter
   readonly #options: KeyspaceOptions
   /** What finished commands have changed, and what the running one has. Created on demand. */
   #changes: Map<string, Content | undefined> | undefined
   #pending: Map<string, Content | undefined> | undefined
-  #readBytes = 0
-  #workBytes = 0
+  /** Apply the running command's edits of collections. */
+  #pendingEdits: (() => void)[] | undefined
+  /** The decoded form of the keys that have one. */
+  #collections: Map<string, Collection> | undefined
   #random: SeededRandom | undefined
 
   constructor(options: KeyspaceOptions) {
     this.#options = options
     this.nowMs = options.nowMs
     this.valueBytesMax = options.valueBytesMax
+    this.work = new WorkMeter(options.stepsMax)
   }
 
   /** The new value of each changed key. Undefined: it was deleted. */
   get changes(): ReadonlyMap<string, Content | undefined> {
+    for (const key of this.#collections?.keys() ?? noKeys) this.#encode(key)
     return this.#changes ?? noChanges
   }
 
-  /** What the commands so far count against `Limits.redisWorkBytesMax`. */
-  get workBytes(): number {
-    return this.#workBytes
-  }
-
-  /** Runs a command whose arity is right. It changes nothing if its reply is an error. */
+  /**
+   * Runs a command whose arity is right. It changes nothing if its reply is an error. If `work` is
+   * exhausted afterwards, the caller must drop the changes of a transaction or script.
+   */
   run(
     command: { readonly run: Handler },
     args: readonly string[],
     replyBytesMax: number = Limits.redisReplyBytesMax,
   ): Reply {
     this.#pending = undefined
-    this.#readBytes = 0
+    this.#pendingEdits = undefined
     try {
       const reply = command.run(this, args)
       if (replyBytes(reply) > replyBytesMax) return replyTooLarge
@@ -75,37 +84,100 @@ export class Keyspace {
   }
 
   #commit(): void {
+    if (this.#pending === undefined) return
+    if (this.#pendingEdits !== undefined) for (const apply of this.#pendingEdits) apply()
+    if (this.#collections !== undefined) for (const [key, content] of this.#pending) this.#forgetReplaced(key, content)
     if (this.#changes === undefined) this.#changes = this.#pending
-    else for (const [key, content] of this.#pending ?? noChanges) this.#changes.set(key, content)
+    else for (const [key, content] of this.#pending) this.#changes.set(key, content)
   }
 
-  // For the handlers of commands.
-
-  get(key: string): Content | undefined {
-    const content = this.#find(key)
-    // One key may be named any number of times.
-    this.#readBytes += content?.value.length ?? 0
-    if (this.#readBytes > Limits.redisReplyBytesMax) throw replyTooLarge
-    this.#work(content?.value.length ?? 0)
-    return content
+  /** Drops the decoded form of a key, unless its next content is an edit of it, or has only another expiry. */
+  #forgetReplaced(key: string, next: Content | undefined): void {
+    if (!this.#collections!.has(key) || next?.value === notEncoded) return
+    if (next?.value !== this.#committed(key)?.value) this.#collections!.delete(key)
   }
 
-  /** Returns 0 if the key never expires, or does not exist. */
-  expiryOf(key: string): number {
-    return this.#find(key)?.expiresAtMs ?? 0
+  #committed(key: string): Content | undefined {
+    return this.#changes?.has(key) ? this.#changes.get(key) : this.#options.contentOf(key)
+  }
+
+  #encode(key: string): void {
+    const content = this.#changes?.get(key)
+    if (content?.value !== notEncoded) return
+    this.#changes!.set(key, { ...content, value: this.#collections!.get(key)!.encode() })
+  }
+
+  // For the handlers of commands. A handler pays for the bytes of a value that it looks at.
+
+  /** Returns the type and the expiry of a key. Unlike `get`, it never encodes a collection. */
+  headOf(key: string): Head | undefined {
+    return this.find(key)
   }
 
   has(key: string): boolean {
-    return this.#find(key) !== undefined
+    return this.find(key) !== undefined
+  }
+
+  get(key: string): Content | undefined {
+    this.#encode(key)
+    return this.find(key)
+  }
+
+  /** @throws Refusal if the key has another type. */
+  getString(key: string): Content | undefined {
+    const content = this.find(key)
+    if (content !== undefined && typeOf(content) !== 'string') throw wrongType
+    return content
   }
 
   /** Undefined deletes the key. So does a value that has expired. */
   set(key: string, content: Content | undefined): void {
     if (content !== undefined) this.checkSize(content.value.length)
-    this.#work(content?.value.length ?? 0)
     const isExpired = content !== undefined && content.expiresAtMs !== 0 && content.expiresAtMs <= this.nowMs
     this.#pending ??= new Map()
     this.#pending.set(key, isExpired ? undefined : content)
+  }
+
+  /** Changes the expiry of a key that exists. 0 means never. */
+  setExpiry(key: string, expiresAtMs: number): void {
+    const { contentType, value } = this.find(key)!
+    this.set(key, { expiresAtMs, contentType, value })
+  }
+
+  /** Returns a hash or a set, which is empty if the key has no value. @throws Refusal if it has another type. */
+  getCollection(key: string, type: CollectionType): Collection {
+    const content = this.find(key)
+    if (content !== undefined && typeOf(content) !== type) throw wrongType
+    const known = this.#collections?.get(key)
+    if (known?.type === type) return known
+    const collection = new Collection(type, content?.value, this.work)
+    this.#collections ??= new Map()
+    this.#collections.set(key, collection)
+    return collection
+  }
+
+  /** Edits a collection when the running command has succeeded. Without fields, the key is deleted. */
+  edit(key: string, type: CollectionType, edit: Edit): void {
+    const collection = this.getCollection(key, type)
+    const { size, bytes, apply } = collection.plan(edit)
+    if (size === 0) return this.set(key, undefined)
+    this.checkSize(bytes)
+    const held = this.find(key)
+    if (held?.value !== notEncoded) collection.payForEncoding(size, bytes)
+    this.set(key, { expiresAtMs: held?.expiresAtMs ?? 0, contentType: contentTypeOf(type), value: notEncoded })
+    this.#pendingEdits ??= []
+    this.#pendingEdits.push(apply)
+  }
+
+  /** Replaces whatever a key holds by a new collection without an expiry. */
+  replace(key: string, type: CollectionType, fields: Edit): void {
+    const collection = new Collection(type, undefined, this.work)
+    const { size, bytes, apply } = collection.plan(fields)
+    if (size === 0) return this.set(key, undefined)
+    this.checkSize(bytes)
+    collection.payForEncoding(size, bytes)
+    apply()
+    this.set(key, { expiresAtMs: 0, contentType: contentTypeOf(type), value: collection.encode() })
   }
 
   /** Refuses a value of this size. Call it before building one that may be huge. */
@@ -114,27 +186,17 @@ export class Keyspace {
     throw new Refusal(`ERR the value would have ${bytes} bytes, and the limit is ${this.valueBytesMax} (--value-max)`)
   }
 
-  /** Counts the steps of a loop that the size of the values does not bound. Call it before or within the loop. */
-  spend(steps: number): void {
-    this.#work(stepBytes * steps)
-  }
-
-  /** All commands share the limit, because nothing else runs on the thread between them. */
-  #work(bytes: number): void {
-    if (bytes === 0) return
-    this.#workBytes += bytes
-    if (this.#workBytes > Limits.redisWorkBytesMax) throw tooMuchWork
-  }
-
   get random(): SeededRandom {
     this.#random ??= new SeededRandom(this.#options.seed)
     return this.#random
   }
 
-  #find(key: string): Content | undefined {
-    if (this.#pending?.has(key)) return this.#pending.get(key)
-    return this.#changes?.has(key) ? this.#changes.get(key) : this.#options.contentOf(key)
+  /** Every read of a key passes here. The value may be `notEncoded`. */
+  protected find(key: string): Content | undefined {
+    return this.#pending?.has(key) ? this.#pending.get(key) : this.#committed(key)
   }
 }
 
+const contentTypeOf = (type: CollectionType): string => (type === 'hash' ? hashContentType : setContentType)
 const noChanges: ReadonlyMap<string, Content | undefined> = new Map()
+const noKeys: readonly string[] = []

@@ -3,9 +3,11 @@
  * within a step (versions/strong/step.ts), so it is atomic, and a repeat of it counts once. The layers
  * between know no Redis commands. It has the version of the peer message. Little-endian:
  *
- *   program   u8 RESP version | u8 1: may stop | u32 seed | u32 valueBytesMax
+ *   program   u8 RESP version | u8 flags | u32 seed | u32 valueBytesMax
  *             | commands, each { u32 count, count x { u32 length, argument } }
- *   output    for each command that has run { u32 length, its reply in RESP }
+ *   flags     1: may stop, 2: is heavy
+ *   output    for each command that has run { u32 length, its reply in RESP }.
+ *             Empty if the program exceeds its limit on work. It has then changed nothing.
  */
 import { pooledBytes, pooledCopyOf } from '../base/byte-pool.ts'
 import { ByteReader, ByteWriter, putU32 } from '../base/bytes.ts'
@@ -16,29 +18,32 @@ import { textOf } from './binary-text.ts'
 import { type Args, type DataCommand, hasArity } from './command.ts'
 import { dataCommands } from './data-commands.ts'
 import { Keyspace } from './keyspace.ts'
-import { Refusal, type Reply, type RespVersion, writeReply } from './reply.ts'
+import { Refusal, type Reply, type RespVersion, replyBytes, writeReply } from './reply.ts'
 
 export type Program = {
   readonly version: RespVersion
   readonly seed: number
   readonly valueBytesMax: number
-  /** The commands are neighbours in a pipeline, and no transaction. See `mustStop`. */
+  /** The commands are neighbours in a pipeline, and no transaction. See `runCommands`. */
   readonly mayStop: boolean
+  /** It has waited for its turn among heavy work. See `stepsMaxOf`. */
+  readonly isHeavy: boolean
   readonly calls: readonly { readonly command: DataCommand; readonly args: Args }[]
 }
 
+const Flag = { mayStop: 1, isHeavy: 2 } as const
 const headBytes = 10
 const writerBytesKept = 64 * 1024
 /** A reply of this size fits, however large the earlier ones of its program are. */
 const smallReplyBytes = 1024
 const writer = new ByteWriter()
 
-export function encodeProgram({ version, seed, valueBytesMax, mayStop, calls }: Program): Uint8Array {
+export function encodeProgram({ version, seed, valueBytesMax, mayStop, isHeavy, calls }: Program): Uint8Array {
   let size = headBytes
   for (const { args } of calls) for (const arg of args) size += 4 + arg.length
   const bytes = pooledBytes(size + 4 * calls.length)
   bytes[0] = version
-  bytes[1] = Number(mayStop)
+  bytes[1] = (mayStop ? Flag.mayStop : 0) | (isHeavy ? Flag.isHeavy : 0)
   putU32(bytes, 2, seed)
   putU32(bytes, 6, valueBytesMax)
   let at = headBytes
@@ -76,16 +81,36 @@ export function decodeProgram(bytes: Uint8Array): Program | undefined {
     calls.push({ command, args })
   }
   const isValid =
-    !reader.failed && (version === 2 || version === 3) && flags <= 1 && valueBytesMax <= Limits.valueBytesMax
-  return isValid ? { version, seed, valueBytesMax, mayStop: flags === 1, calls } : undefined
+    !reader.failed && (version === 2 || version === 3) && flags <= 3 && valueBytesMax <= Limits.valueBytesMax
+  const mayStop = (flags & Flag.mayStop) !== 0
+  return isValid ? { version, seed, valueBytesMax, mayStop, isHeavy: (flags & Flag.isHeavy) !== 0, calls } : undefined
 }
 
+/** Commands first run with a small limit. Those that exceed it are heavy (server/redis/heavy-work.ts). */
+export const stepsMaxOf = (isHeavy: boolean): number => (isHeavy ? Limits.redisStepsMax : Limits.redisLightStepsMax)
+
 /**
- * Whether the further commands of a pipeline must wait for another run. Together they would keep other
- * clients waiting, or fail at limits that none of them reaches alone.
+ * Runs commands in order, and returns their replies. Returns none if the commands exceed the limit on
+ * work. The caller must then drop the changes of the keyspace.
+ *
+ * With `mayStop`, only the first command must run. The others wait for another run if they would keep
+ * other clients waiting, or would fail at a limit that none of them reaches alone.
  */
-export function mustStop({ workBytes }: Keyspace, outputBytes: number): boolean {
-  return workBytes + outputBytes > Limits.redisJoinedWorkBytesMax
+export function runCommands(keyspace: Keyspace, { calls, mayStop }: Pick<Program, 'calls' | 'mayStop'>): Reply[] {
+  const { work } = keyspace
+  const replies: Reply[] = []
+  let bytes = 0
+  let stepsOfFirst = 0
+  for (const { command, args } of calls) {
+    const reply = keyspace.run(command, args, Math.max(smallReplyBytes, Limits.redisReplyBytesMax - bytes))
+    if (work.isExhausted) return mayStop ? replies : []
+    if (replies.push(reply) === calls.length) break
+    // The first command has decoded the value, so the next ones are often cheap.
+    if (replies.length === 1) stepsOfFirst = work.steps
+    bytes += replyBytes(reply)
+    if (mayStop && work.steps - stepsOfFirst + bytes > Limits.redisLightStepsMax) break
+  }
+  return replies
 }
 
 /** Runs an encoded program. Returns undefined if it is malformed. */
@@ -96,18 +121,18 @@ export function runProgram(
 ): ProgramOutput | undefined {
   const program = decodeProgram(operand)
   if (program === undefined) return undefined
-  const { version, seed, valueBytesMax, mayStop, calls } = program
-  const keyspace = new Keyspace({ nowMs, valueBytesMax, seed, contentOf })
+  const { version, seed, valueBytesMax, isHeavy } = program
+  const keyspace = new Keyspace({ nowMs, valueBytesMax, seed, contentOf, stepsMax: stepsMaxOf(isHeavy) })
+  const replies = runCommands(keyspace, program)
   writer.clear(writerBytesKept)
-  for (const { command, args } of calls) {
-    if (mayStop && mustStop(keyspace, writer.length)) break
-    const reply = keyspace.run(command, args, Math.max(smallReplyBytes, Limits.redisReplyBytesMax - writer.length))
+  for (const reply of replies) {
     const at = writer.length
     writer.u32(0)
     writeReply(writer, reply, version)
     putU32(writer.written, at, writer.length - at - 4)
   }
-  return { changes: keyspace.changes, output: pooledCopyOf(writer.written), workBytes: keyspace.workBytes }
+  const changes = replies.length === 0 ? new Map() : keyspace.changes
+  return { changes, output: pooledCopyOf(writer.written), workSteps: keyspace.work.steps }
 }
 
 /** Returns the replies in a program's output. They are views of it. */

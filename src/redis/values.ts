@@ -3,7 +3,6 @@
  * (collection-json.ts). Any other value is a string, wherever it was written.
  */
 import type { Content } from '../versions/mutation.ts'
-import type { Keyspace } from './keyspace.ts'
 import { Refusal } from './reply.ts'
 
 export type ValueType = 'string' | 'hash' | 'set'
@@ -16,13 +15,6 @@ export const wrongType = new Refusal('WRONGTYPE Operation against a key holding 
 export function typeOf({ contentType }: Pick<Content, 'contentType'>): ValueType {
   if (contentType === hashContentType) return 'hash'
   return contentType === setContentType ? 'set' : 'string'
-}
-
-/** Returns the content of a key. @throws Refusal if it has another type. */
-export function getTyped(keyspace: Keyspace, key: string, type: ValueType): Content | undefined {
-  const content = keyspace.get(key)
-  if (content !== undefined && typeOf(content) !== type) throw wrongType
-  return content
 }
 
 /** Returns a string with a content type under which HTTP clients show it well. */

@@ -1,9 +1,17 @@
 import assert from 'node:assert/strict'
 import { isUtf8 } from 'node:buffer'
 import { test } from 'node:test'
-import { decodeItems, encodeHash, encodeSet } from '../../src/redis/collection-json.ts'
+import {
+  type CollectionType,
+  decodeItems,
+  encodedBytesOf,
+  encodeHash,
+  encodeSet,
+} from '../../src/redis/collection-json.ts'
+import { WorkMeter } from '../../src/redis/work.ts'
 import { fc } from '../support/property.ts'
 
+const decoded = (bytes: Uint8Array, type: CollectionType) => decodeItems(bytes, type, new WorkMeter())
 const binaryOf = (text: string | Uint8Array): string => Buffer.from(text).toString('latin1')
 const unicodeText = fc.string({ unit: 'binary' })
 const piece = fc.oneof(fc.uint8Array({ maxLength: 4 }), unicodeText, fc.constantFrom('\\', '"', '\\udc80', 'u00e9'))
@@ -14,8 +22,9 @@ test('Any bytes are stored as valid JSON, and come back the same', () => {
     fc.property(fc.array(fc.tuple(binaryText, binaryText)), (pairs) => {
       const hash = new Map(pairs)
       const members = new Set(pairs.flat())
-      assert.deepEqual(decodeItems(encodeHash(hash), 'hash'), [...hash].flat())
-      assert.deepEqual(decodeItems(encodeSet(members), 'set'), [...members])
+      assert.deepEqual(decoded(encodeHash(hash), 'hash'), [...hash].flat())
+      assert.deepEqual(decoded(encodeSet(members), 'set'), [...members])
+      for (const member of members) assert.equal(encodedBytesOf(member), encodeSet([member]).length - 2)
       assert.ok(isUtf8(encodeHash(hash)))
       assert.equal(Object.keys(JSON.parse(Buffer.from(encodeHash(hash)).toString())).length, hash.size)
     }),
@@ -28,7 +37,7 @@ test('JSON from other programs is read as UTF-8, with any spaces and escapes', (
     fc.property(fc.array(unicodeText), (texts) => {
       const json = ` ${JSON.stringify(texts, undefined, '\t')}\r\n`
       for (const form of [json, json.replace(/[\x7f-\uffff]/g, escaped)]) {
-        assert.deepEqual(decodeItems(Buffer.from(form), 'set'), texts.map(binaryOf))
+        assert.deepEqual(decoded(Buffer.from(form), 'set'), texts.map(binaryOf))
       }
     }),
   )
@@ -36,7 +45,7 @@ test('JSON from other programs is read as UTF-8, with any spaces and escapes', (
 
 test('A value of another form is not decoded', () => {
   const hashes = ['', '[]', '{', '{"a"}', '{"a":}', '{"a":1}', '{"a","b"}', '{"a":"b",}', '{"a":"b"}x', '{"a":"b']
-  for (const json of hashes) assert.equal(decodeItems(Buffer.from(json), 'hash'), undefined, json)
+  for (const json of hashes) assert.equal(decoded(Buffer.from(json), 'hash'), undefined, json)
   const sets = [
     '{}',
     '[,]',
@@ -49,5 +58,5 @@ test('A value of another form is not decoded', () => {
     '["\\',
     '["a"',
   ]
-  for (const json of sets) assert.equal(decodeItems(Buffer.from(json), 'set'), undefined, json)
+  for (const json of sets) assert.equal(decoded(Buffer.from(json), 'set'), undefined, json)
 })

@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
-import { Limits } from '../../src/config.ts'
 import { hasArity, keysOf } from '../../src/redis/command.ts'
 import { dataCommands } from '../../src/redis/data-commands.ts'
 import { hashContentType, setContentType } from '../../src/redis/values.ts'
@@ -65,15 +64,4 @@ test('No arguments and no stored bytes make a command throw, or use a key that i
       assert.ok(Number.isSafeInteger(content?.expiresAtMs ?? 0), line)
     }
   }
-})
-
-test('The commands of one transaction share the limit on work', () => {
-  const database = new Database()
-  const size = database.valueBytesMax
-  database.put('k', 'image/png', new Uint8Array(size))
-  const keyspace = database.keyspace()
-  for (let left = Limits.redisWorkBytesMax / size; left > 0; left--)
-    assert.equal(database.run('strlen k', keyspace), size)
-  assert.match(String(database.run('append k a', keyspace)), /busy for too long/)
-  assert.equal(database.run('strlen k'), size)
 })

@@ -32,11 +32,15 @@ export class Database {
     const command = dataCommands.get(args[0]!.toLowerCase())!
     assert.ok(hasArity(command, args), `The arity of ${args[0]}`)
     const reply = keyspace.run(command, args)
-    for (const [key, content] of keyspace.changes) {
+    this.store(keyspace)
+    return plain(reply)
+  }
+
+  store({ changes }: Keyspace): void {
+    for (const [key, content] of changes) {
       if (content === undefined) this.contents.delete(key)
       else this.contents.set(key, content)
     }
-    return plain(reply)
   }
 
   /** Runs each command, and checks its reply. */

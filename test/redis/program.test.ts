@@ -3,8 +3,10 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Limits } from '../../src/config.ts'
 import { bytesOf, textOf } from '../../src/redis/binary-text.ts'
+import { encodeSet } from '../../src/redis/collection-json.ts'
 import { dataCommands } from '../../src/redis/data-commands.ts'
 import { encodeProgram, runProgram } from '../../src/redis/program.ts'
+import { setContentType } from '../../src/redis/values.ts'
 import { bareMutation, versionOf } from '../../src/versions/mutation.ts'
 import { encodeNote } from '../../src/versions/strong/note.ts'
 import { runStep, type StepOutput } from '../../src/versions/strong/step.ts'
@@ -15,7 +17,7 @@ import { nowMs, writerOf } from '../versions/strong/requests.ts'
 
 function programOf(...lines: string[]): Uint8Array {
   const calls = lines.map((line) => line.split(' ')).map((args) => ({ command: dataCommands.get(args[0]!)!, args }))
-  return encodeProgram({ version: 2, seed: 5, valueBytesMax: 16, mayStop: false, calls })
+  return encodeProgram({ version: 2, seed: 5, valueBytesMax: 16, mayStop: false, isHeavy: false, calls })
 }
 
 /** Returns a request that declares these keys of one character each. */
@@ -93,10 +95,14 @@ test('Program: a repeat gets the first output, and counts once', () => {
 })
 
 test('Program: after much work, a step leaves the other requests to the next', () => {
-  const content = { value: new Uint8Array(Limits.redisJoinedWorkBytesMax / 2 + 1), contentType: '', expiresAtMs: 0 }
+  const content = {
+    value: encodeSet(['m'.repeat(Limits.redisLightStepsMax / 4)]),
+    contentType: setContentType,
+    expiresAtMs: 0,
+  }
   const cutoff = { timeUs: 1, id: 1 }
   const set = { ...emptyVersionSet, versions: [versionOf(content, { actor: 0, counter: 1 }, cutoff, true)], cutoff }
   const input = { term: 1, nowMs, bytesMax: 1 << 30, closedMs: 0, nextETag: () => cutoff, setOf: () => set }
-  const requests = Array(5).fill(requestOf('a', 'getrange a 0 0'))
+  const requests = Array(5).fill(requestOf('a', 'scard a'))
   assert.equal(runStep({ ...input, program: runProgram }, requests).responses.length, 2)
 })

@@ -1,35 +1,41 @@
-/** What the commands on hashes and sets share. Each reads its whole value, and writes it as a whole. */
+/** What the commands on hashes and sets share. */
 import { Limits } from '../../config.ts'
 import { bigIntegerOf, cursorOf, scanOptionsOf } from '../arguments.ts'
-import { type CollectionType, decodeItems } from '../collection-json.ts'
+import type { Edit } from '../collection.ts'
+import type { CollectionType } from '../collection-json.ts'
 import type { Args } from '../command.ts'
 import { matchesGlob } from '../glob.ts'
 import { type Keyspace, replyTooLarge } from '../keyspace.ts'
 import { Refusal, type Reply, replyBytes } from '../reply.ts'
-import { getTyped, hashContentType, setContentType } from '../values.ts'
+import { Steps } from '../work.ts'
 
-const forms = { hash: 'object', set: 'array' } as const
-
-/** Returns the members of a set, or the fields of a hash, each followed by its value. */
-export function itemsAt(keyspace: Keyspace, key: string, type: CollectionType): string[] {
-  const held = getTyped(keyspace, key, type)
-  const items = held === undefined ? [] : decodeItems(held.value, type)
-  if (items !== undefined) return items
-  throw new Refusal(
-    `ERR the key has the content type of a ${type}, but is no JSON ${forms[type]} of strings; replace or delete it`,
-  )
+/** Returns an edit that gives each field the value that `valueAt` returns for its index. */
+export function editOf(
+  { work }: Keyspace,
+  fields: readonly string[],
+  valueAt: (index: number) => string | undefined,
+): Edit {
+  const edit = new Map<string, string | undefined>()
+  for (const [index, field] of fields.entries()) {
+    work.spendOnLookup(field)
+    edit.set(field, valueAt(index))
+  }
+  return edit
 }
 
-/** Without a value, the key is deleted. */
-export function putCollection(
-  keyspace: Keyspace,
-  key: string,
-  type: CollectionType,
-  value: Uint8Array | undefined,
-  expiresAtMs: number,
-): void {
-  const contentType = type === 'hash' ? hashContentType : setContentType
-  keyspace.set(key, value && { expiresAtMs, contentType, value })
+/** Removes fields or members, and returns how many of them existed. */
+export function remove(keyspace: Keyspace, key: string, type: CollectionType, fields: readonly string[]): number {
+  const collection = keyspace.getCollection(key, type)
+  const existing = fields.filter((field) => collection.has(field))
+  const edit = editOf(keyspace, existing, () => undefined)
+  if (edit.size > 0) keyspace.edit(key, type, edit)
+  return edit.size
+}
+
+/** Pays for putting stored items into a reply, and returns them. */
+export function replied({ work }: Keyspace, items: readonly string[]): readonly string[] {
+  for (const { length } of items) work.spend(Steps.member + Steps.byte * length)
+  return items
 }
 
 /** Parses the count of HRANDFIELD or SRANDMEMBER. */
@@ -46,9 +52,10 @@ export function sampleOf<Item>(keyspace: Keyspace, items: Item[], count: number)
   const { random } = keyspace
   if (count < 0) {
     if (-count * replyBytes('') > Limits.redisReplyBytesMax) throw replyTooLarge
-    keyspace.spend(-count)
+    keyspace.work.spend(Steps.member * -count)
     return Array.from({ length: -count }, () => random.pick(items))
   }
+  keyspace.work.spend(Steps.member * count)
   return Array.from({ length: count }, () => {
     const index = random.below(items.length)
     const item = items[index]!
@@ -61,16 +68,15 @@ export function sampleOf<Item>(keyspace: Keyspace, items: Item[], count: number)
 /** Returns all matches at once, as Redis does for small values. A page would cost as much as the whole. */
 export function scan(keyspace: Keyspace, args: Args, type: CollectionType): Reply {
   cursorOf(args[2]!)
-  const items = itemsAt(keyspace, args[1]!, type)
-  if (items.length === 0) return ['0', []]
+  const collection = keyspace.getCollection(args[1]!, type)
+  if (collection.size === 0) return ['0', []]
   const isHash = type === 'hash'
   const { pattern, hasValues } = scanOptionsOf(args, 3, isHash ? 'novalues' : undefined)
-  const spend = (steps: number): void => keyspace.spend(steps)
   const found: string[] = []
-  for (let at = 0; at < items.length; at += isHash ? 2 : 1) {
-    if (pattern !== undefined && !matchesGlob(pattern, items[at]!, spend)) continue
-    found.push(items[at]!)
-    if (isHash && hasValues) found.push(items[at + 1]!)
+  for (const field of collection.fields()) {
+    if (pattern !== undefined && !matchesGlob(pattern, field, keyspace.work)) continue
+    found.push(field)
+    if (isHash && hasValues) found.push(collection.get(field)!)
   }
-  return ['0', found]
+  return ['0', replied(keyspace, found)]
 }

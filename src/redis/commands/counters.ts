@@ -7,7 +7,7 @@ import type { Args } from '../command.ts'
 import { decimalBytesMax, decimalOf, sumText, zero } from '../decimal.ts'
 import type { Keyspace } from '../keyspace.ts'
 import { Refusal } from '../reply.ts'
-import { getTyped } from '../values.ts'
+import { Steps } from '../work.ts'
 import { commandsOf } from './group.ts'
 
 /** Adds two signed 64-bit integers. */
@@ -22,7 +22,7 @@ function numberContent(text: string, held: Content | undefined): Content {
 }
 
 function increment(keyspace: Keyspace, key: string, amount: bigint): bigint {
-  const held = getTyped(keyspace, key, 'string')
+  const held = keyspace.getString(key)
   const before = counterOf(held?.value)
   if (before === undefined) throw notAnInteger
   const total = checkedSum(before, amount)
@@ -37,9 +37,10 @@ function decrementBy(keyspace: Keyspace, args: Args): bigint {
 }
 
 function incrementByFloat(keyspace: Keyspace, args: Args): string {
-  const held = getTyped(keyspace, args[1]!, 'string')
+  const held = keyspace.getString(args[1]!)
+  keyspace.work.spend(Steps.digit * Math.min(held?.value.length ?? 0, decimalBytesMax))
   const before = held === undefined ? zero : decimalOf(textOf(held.value.subarray(0, decimalBytesMax + 1)))
-  const total = sumText(keyspace, before, decimalOf(args[2]!))
+  const total = sumText(keyspace.work, before, decimalOf(args[2]!))
   keyspace.set(args[1]!, numberContent(total, held))
   return total
 }

@@ -1,6 +1,5 @@
 /** Commands that set and read the expiry of a key. */
 import { isExpiryMs } from '../../base/duration.ts'
-import type { Content } from '../../versions/mutation.ts'
 import { integerOf } from '../arguments.ts'
 import type { Args } from '../command.ts'
 import type { Keyspace } from '../keyspace.ts'
@@ -57,27 +56,23 @@ function conditionsOf(args: Args): ReadonlySet<string> {
 function expire(keyspace: Keyspace, args: Args, form: TimeForm): number {
   const conditions = conditionsOf(args)
   const expiresAtMs = expiryOf(keyspace, args, form, integerOf(args[2]!))
-  const held = keyspace.get(args[1]!)
+  const held = keyspace.headOf(args[1]!)
   if (held === undefined || conditions.has(held.expiresAtMs === 0 ? 'xx' : 'nx')) return 0
   const heldMs = held.expiresAtMs || Infinity
   if ((conditions.has('gt') && expiresAtMs <= heldMs) || (conditions.has('lt') && expiresAtMs >= heldMs)) return 0
-  keyspace.set(args[1]!, withExpiry(held, expiresAtMs))
+  keyspace.setExpiry(args[1]!, expiresAtMs)
   return 1
 }
 
-export function withExpiry({ contentType, value }: Content, expiresAtMs: number): Content {
-  return { expiresAtMs, contentType, value }
-}
-
 function persist(keyspace: Keyspace, args: Args): number {
-  const held = keyspace.get(args[1]!)
+  const held = keyspace.headOf(args[1]!)
   if (held === undefined || held.expiresAtMs === 0) return 0
-  keyspace.set(args[1]!, withExpiry(held, 0))
+  keyspace.setExpiry(args[1]!, 0)
   return 1
 }
 
 function timeOf(keyspace: Keyspace, key: string, form: TimeForm): number {
-  const held = keyspace.get(key)
+  const held = keyspace.headOf(key)
   if (held === undefined) return -2
   if (held.expiresAtMs === 0) return -1
   const { unitMs, isRelative } = timeForms[form]

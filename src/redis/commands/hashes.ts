@@ -1,49 +1,43 @@
 /** Commands on hashes. Fields keep the order in which they were added. */
 import { bigIntegerOf, syntaxError, wrongArity } from '../arguments.ts'
-import { encodeHash } from '../collection-json.ts'
+import type { Collection } from '../collection.ts'
 import type { Args } from '../command.ts'
 import { decimalOf, sumText } from '../decimal.ts'
 import type { Keyspace } from '../keyspace.ts'
 import { mapOf, ok, Refusal, type Reply } from '../reply.ts'
-import { itemsAt, putCollection, sampleCountOf, sampleOf, scan } from './collections.ts'
+import { editOf, remove, replied, sampleCountOf, sampleOf, scan } from './collections.ts'
 import { checkedSum } from './counters.ts'
 import { commandsOf, type Entry } from './group.ts'
 
-type Hash = Map<string, string>
+const hashAt = (keyspace: Keyspace, key: string): Collection => keyspace.getCollection(key, 'hash')
 
-function hashAt(keyspace: Keyspace, key: string): Hash {
-  const items = itemsAt(keyspace, key, 'hash')
-  const hash: Hash = new Map()
-  for (let at = 0; at < items.length; at += 2) hash.set(items[at]!, items[at + 1]!)
-  return hash
-}
-
-function putHash(keyspace: Keyspace, key: string, hash: Hash): void {
-  putCollection(keyspace, key, 'hash', hash.size === 0 ? undefined : encodeHash(hash), keyspace.expiryOf(key))
+/** Sets the field that is the second argument of a command. */
+function setField(keyspace: Keyspace, args: Args, value: string): void {
+  keyspace.edit(args[1]!, 'hash', new Map([[args[2]!, value]]))
 }
 
 /** Returns the number of new fields. */
 function setFields(keyspace: Keyspace, args: Args): number {
   if (args.length % 2 === 1) throw wrongArity(args[0]!.toLowerCase())
   const hash = hashAt(keyspace, args[1]!)
-  const before = hash.size
-  for (let at = 2; at < args.length; at += 2) hash.set(args[at]!, args[at + 1]!)
-  putHash(keyspace, args[1]!, hash)
-  return hash.size - before
+  const fields = args.filter((_, at) => at >= 2 && at % 2 === 0)
+  const edit = editOf(keyspace, fields, (index) => args[3 + 2 * index])
+  keyspace.edit(args[1]!, 'hash', edit)
+  return [...edit.keys()].filter((field) => !hash.has(field)).length
 }
 
 function setNewField(keyspace: Keyspace, args: Args): number {
-  const hash = hashAt(keyspace, args[1]!)
-  if (hash.has(args[2]!)) return 0
-  putHash(keyspace, args[1]!, hash.set(args[2]!, args[3]!))
+  if (hashAt(keyspace, args[1]!).has(args[2]!)) return 0
+  setField(keyspace, args, args[3]!)
   return 1
 }
 
-function deleteFields(keyspace: Keyspace, args: Args): number {
-  const hash = hashAt(keyspace, args[1]!)
-  const count = args.slice(2).filter((field) => hash.delete(field)).length
-  if (count > 0) putHash(keyspace, args[1]!, hash)
-  return count
+/** Returns each field, followed by its value. */
+function pairsOf(hash: Collection): string[] {
+  const values = hash.values()
+  const items: string[] = []
+  for (const [index, field] of hash.fields().entries()) items.push(field, values[index]!)
+  return items
 }
 
 function increment(keyspace: Keyspace, args: Args): bigint {
@@ -51,7 +45,7 @@ function increment(keyspace: Keyspace, args: Args): bigint {
   const hash = hashAt(keyspace, args[1]!)
   const before = bigIntegerOf(hash.get(args[2]!) ?? '0', new Refusal('ERR hash value is not an integer'))
   const total = checkedSum(before, amount)
-  putHash(keyspace, args[1]!, hash.set(args[2]!, String(total)))
+  setField(keyspace, args, String(total))
   return total
 }
 
@@ -60,11 +54,11 @@ function incrementByFloat(keyspace: Keyspace, args: Args): string {
   if (amount === 'infinite') throw new Refusal('ERR value is NaN or Infinity')
   const hash = hashAt(keyspace, args[1]!)
   const total = sumText(
-    keyspace,
+    keyspace.work,
     decimalOf(hash.get(args[2]!) ?? '0', new Refusal('ERR hash value is not a float')),
     amount,
   )
-  putHash(keyspace, args[1]!, hash.set(args[2]!, total))
+  setField(keyspace, args, total)
   return total
 }
 
@@ -74,9 +68,12 @@ function randomFields(keyspace: Keyspace, args: Args): Reply {
   if (args.length > 4 || (hasValues && args[3]!.toLowerCase() !== 'withvalues')) throw syntaxError
   if (hasValues && Math.abs(count) > 2 ** 62) throw new Refusal('ERR value is out of range')
   const hash = hashAt(keyspace, args[1]!)
-  const fields = sampleOf(keyspace, [...hash.keys()], count)
+  const fields = sampleOf(keyspace, hash.fields(), count)
   if (args.length === 2) return fields[0] ?? null
-  return hasValues ? { type: 'pairs', items: fields.flatMap((field) => [field, hash.get(field)!]) } : fields
+  if (!hasValues) return replied(keyspace, fields)
+  const items: string[] = []
+  for (const field of fields) items.push(field, hash.get(field)!)
+  return { type: 'pairs', items: replied(keyspace, items) }
 }
 
 function reader(
@@ -84,9 +81,16 @@ function reader(
   arity: number,
   syntax: string,
   summary: string,
-  read: (hash: Hash, args: Args) => Reply,
+  read: (hash: Collection, args: Args, keyspace: Keyspace) => Reply,
 ): Entry {
-  return { name, arity, role: 'read', syntax, summary, run: (keyspace, args) => read(hashAt(keyspace, args[1]!), args) }
+  return {
+    name,
+    arity,
+    role: 'read',
+    syntax,
+    summary,
+    run: (keyspace, args) => read(hashAt(keyspace, args[1]!), args, keyspace),
+  }
 }
 
 const onPairs = { arity: -4, role: 'write', syntax: 'key field value [field value ...]' } as const
@@ -117,7 +121,7 @@ export const hashCommands = commandsOf('hash', [
     role: 'write',
     syntax: 'key field [field ...]',
     summary: 'Deletes fields, and the key with the last one.',
-    run: deleteFields,
+    run: (keyspace, args) => remove(keyspace, args[1]!, 'hash', args.slice(2)),
   },
   { ...onNumber, name: 'hincrby', summary: 'Adds to the integer in a field.', run: increment },
   {
@@ -139,9 +143,13 @@ export const hashCommands = commandsOf('hash', [
     (hash, args) => hash.get(args[2]!)?.length ?? 0,
   ),
   reader('hlen', 2, 'key', 'Returns the number of fields.', (hash) => hash.size),
-  reader('hkeys', 2, 'key', 'Returns all fields.', (hash) => [...hash.keys()]),
-  reader('hvals', 2, 'key', 'Returns the values of all fields.', (hash) => [...hash.values()]),
-  reader('hgetall', 2, 'key', 'Returns all fields with their values.', (hash) => mapOf([...hash].flat())),
+  reader('hkeys', 2, 'key', 'Returns all fields.', (hash, _, keyspace) => replied(keyspace, hash.fields())),
+  reader('hvals', 2, 'key', 'Returns the values of all fields.', (hash, _, keyspace) =>
+    replied(keyspace, hash.values()),
+  ),
+  reader('hgetall', 2, 'key', 'Returns all fields with their values.', (hash, _, keyspace) =>
+    mapOf(replied(keyspace, pairsOf(hash))),
+  ),
   {
     name: 'hrandfield',
     arity: -2,

@@ -65,7 +65,7 @@ export const keyCommands = commandsOf('generic', [
     syntax: 'key',
     summary: 'Returns the type of a key.',
     run: (keyspace, args) => {
-      const held = keyspace.get(args[1]!)
+      const held = keyspace.headOf(args[1]!)
       return status(held === undefined ? 'none' : typeOf(held))
     },
   },

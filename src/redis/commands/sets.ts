@@ -1,42 +1,31 @@
 /** Commands on sets. Members keep the order in which they were added. */
 import { integerOf, syntaxError } from '../arguments.ts'
-import { encodeSet } from '../collection-json.ts'
+import type { Collection } from '../collection.ts'
 import { type Args, allKeys, twoKeys } from '../command.ts'
 import type { Keyspace } from '../keyspace.ts'
 import { Refusal, type Reply, setOf } from '../reply.ts'
-import { itemsAt, putCollection, sampleCountOf, sampleOf, scan } from './collections.ts'
+import { editOf, remove, replied, sampleCountOf, sampleOf, scan } from './collections.ts'
 import { commandsOf, type Entry } from './group.ts'
 
-type Members = Set<string>
-
-const setAt = (keyspace: Keyspace, key: string): Members => new Set(itemsAt(keyspace, key, 'set'))
-
-function putSet(keyspace: Keyspace, key: string, members: Members, expiresAtMs = keyspace.expiryOf(key)): void {
-  putCollection(keyspace, key, 'set', members.size === 0 ? undefined : encodeSet(members), expiresAtMs)
-}
+const setAt = (keyspace: Keyspace, key: string): Collection => keyspace.getCollection(key, 'set')
+const asMember = (): string => ''
 
 function add(keyspace: Keyspace, key: string, added: readonly string[]): number {
   const members = setAt(keyspace, key)
-  const before = members.size
-  for (const member of added) members.add(member)
-  if (members.size > before) putSet(keyspace, key, members)
-  return members.size - before
-}
-
-function remove(keyspace: Keyspace, key: string, removed: readonly string[], members = setAt(keyspace, key)): number {
-  const count = removed.filter((member) => members.delete(member)).length
-  if (count > 0) putSet(keyspace, key, members)
-  return count
+  const missing = added.filter((member) => !members.has(member))
+  const edit = editOf(keyspace, missing, asMember)
+  if (edit.size > 0) keyspace.edit(key, 'set', edit)
+  return edit.size
 }
 
 function move(keyspace: Keyspace, args: Args): number {
   const [, from, to, member] = args as [string, string, string, string]
   if (!keyspace.has(from)) return 0
-  const source = setAt(keyspace, from)
-  if (from === to) return Number(source.has(member))
-  const destination = setAt(keyspace, to)
-  if (remove(keyspace, from, [member], source) === 0) return 0
-  putSet(keyspace, to, destination.add(member))
+  if (from === to) return Number(setAt(keyspace, from).has(member))
+  // A destination of another type is an error, even if the source lacks the member.
+  setAt(keyspace, to)
+  if (remove(keyspace, from, 'set', [member]) === 0) return 0
+  add(keyspace, to, [member])
   return 1
 }
 
@@ -51,38 +40,55 @@ function integerFrom(min: number, text: string, problem: string): number {
 function pop(keyspace: Keyspace, args: Args): Reply {
   if (args.length > 3) throw syntaxError
   const count = integerFrom(0, args[2] ?? '1', 'value is out of range, must be positive')
-  const members = setAt(keyspace, args[1]!)
-  const popped = sampleOf(keyspace, [...members], count)
-  remove(keyspace, args[1]!, popped, members)
+  const popped = sampleOf(keyspace, setAt(keyspace, args[1]!).fields(), count)
+  remove(keyspace, args[1]!, 'set', popped)
   return args.length === 2 ? (popped[0] ?? null) : setOf(popped)
 }
 
 function randomMembers(keyspace: Keyspace, args: Args): Reply {
   if (args.length > 3) throw syntaxError
   const count = sampleCountOf(args[2] ?? '1')
-  const chosen = sampleOf(keyspace, [...setAt(keyspace, args[1]!)], count)
+  const chosen = replied(keyspace, sampleOf(keyspace, setAt(keyspace, args[1]!).fields(), count))
   return args.length === 2 ? (chosen[0] ?? null) : chosen
 }
 
-/** Combines the result so far, which it may change, with the next set. Its work depends only on that set. */
-type Operation = (result: Members, next: readonly string[]) => Members
+/** Returns the members of a result. A key may be named many times, but is in `others` only once. */
+type Operation = (keyspace: Keyspace, first: Collection, others: readonly Collection[]) => string[]
 
-const intersect: Operation = (result, next) => new Set(next.filter((member) => result.has(member)))
-
-const unite: Operation = (result, next) => {
-  for (const member of next) result.add(member)
-  return result
+const intersect: Operation = (_, first, others) => {
+  const sets = new Set([first, ...others])
+  const [smallest, ...larger] = [...sets].sort((a, b) => a.size - b.size)
+  return smallest!.fields().filter((member) => larger.every((set) => set.has(member)))
 }
 
-const subtract: Operation = (result, next) => {
-  for (const member of next) result.delete(member)
-  return result
+const unite: Operation = ({ work }, first, others) => {
+  const members = new Set<string>()
+  for (const set of new Set([first, ...others])) {
+    for (const member of set.fields()) {
+      work.spendOnLookup(member)
+      members.add(member)
+    }
+  }
+  return [...members]
 }
 
-function combine(keyspace: Keyspace, keys: readonly string[], operation: Operation): Members {
-  return keys
-    .slice(1)
-    .reduce((result, key) => operation(result, itemsAt(keyspace, key, 'set')), setAt(keyspace, keys[0]!))
+/** Its work follows the sum of the sizes. To look up each member in each set would take their product. */
+const subtract: Operation = ({ work }, first, others) => {
+  const all = first.fields()
+  for (const member of all) work.spendOnLookup(member)
+  const members = new Set(all)
+  for (const set of others) {
+    for (const member of set.fields()) {
+      work.spendOnLookup(member)
+      members.delete(member)
+    }
+  }
+  return [...members]
+}
+
+function combine(keyspace: Keyspace, keys: readonly string[], operation: Operation): string[] {
+  const [first, ...others] = keys.map((key) => setAt(keyspace, key))
+  return operation(keyspace, first!, [...new Set(others)])
 }
 
 function countIntersection(keyspace: Keyspace, args: Args): number {
@@ -93,7 +99,7 @@ function countIntersection(keyspace: Keyspace, args: Args): number {
     if (args[at]!.toLowerCase() !== 'limit' || at + 1 === args.length) throw syntaxError
     limit = integerFrom(0, args[at + 1]!, "LIMIT can't be negative")
   }
-  return Math.min(combine(keyspace, args.slice(2, end), intersect).size, limit || Infinity)
+  return Math.min(combine(keyspace, args.slice(2, end), intersect).length, limit || Infinity)
 }
 
 /** Returns the command that replies with the result of an operation, and the one that stores it. */
@@ -107,7 +113,7 @@ function combiners(name: string, result: string, operation: Operation): Entry[] 
       acrossSlots: 'read',
       syntax: 'key [key ...]',
       summary: `Returns ${result}.`,
-      run: (keyspace, args) => setOf([...combine(keyspace, args.slice(1), operation)]),
+      run: (keyspace, args) => setOf(replied(keyspace, combine(keyspace, args.slice(1), operation))),
     },
     {
       name: `${name}store`,
@@ -118,8 +124,8 @@ function combiners(name: string, result: string, operation: Operation): Entry[] 
       summary: `Stores ${result}.`,
       run: (keyspace, args) => {
         const members = combine(keyspace, args.slice(2), operation)
-        putSet(keyspace, args[1]!, members, 0)
-        return members.size
+        keyspace.replace(args[1]!, 'set', editOf(keyspace, members, asMember))
+        return members.length
       },
     },
   ]
@@ -130,9 +136,16 @@ function reader(
   arity: number,
   syntax: string,
   summary: string,
-  read: (members: Members, args: Args) => Reply,
+  read: (members: Collection, args: Args, keyspace: Keyspace) => Reply,
 ): Entry {
-  return { name, arity, role: 'read', syntax, summary, run: (keyspace, args) => read(setAt(keyspace, args[1]!), args) }
+  return {
+    name,
+    arity,
+    role: 'read',
+    syntax,
+    summary,
+    run: (keyspace, args) => read(setAt(keyspace, args[1]!), args, keyspace),
+  }
 }
 
 const membersSyntax = 'key member [member ...]'
@@ -152,7 +165,7 @@ export const setCommands = commandsOf('set', [
     role: 'write',
     syntax: membersSyntax,
     summary: 'Removes members, and the key with the last one.',
-    run: (keyspace, args) => remove(keyspace, args[1]!, args.slice(2)),
+    run: (keyspace, args) => remove(keyspace, args[1]!, 'set', args.slice(2)),
   },
   {
     name: 'smove',
@@ -180,7 +193,9 @@ export const setCommands = commandsOf('set', [
     run: randomMembers,
   },
   reader('scard', 2, 'key', 'Returns the number of members.', (members) => members.size),
-  reader('smembers', 2, 'key', 'Returns all members.', (members) => setOf([...members])),
+  reader('smembers', 2, 'key', 'Returns all members.', (members, _, keyspace) =>
+    setOf(replied(keyspace, members.fields())),
+  ),
   reader('sismember', 3, 'key member', 'Returns whether a set has a member.', (members, args) =>
     Number(members.has(args[2]!)),
   ),

@@ -6,12 +6,11 @@ import { bytesOf } from '../binary-text.ts'
 import { type Args, allKeys, type KeyPositions, twoKeys } from '../command.ts'
 import type { Keyspace } from '../keyspace.ts'
 import { ok, Refusal, type Reply } from '../reply.ts'
-import { getTyped, stringContent, typeOf } from '../values.ts'
-import { isTimeForm, positiveExpiryOf, type TimeForm, withExpiry } from './expiry.ts'
+import { stringContent, typeOf } from '../values.ts'
+import { Steps } from '../work.ts'
+import { isTimeForm, positiveExpiryOf, type TimeForm } from './expiry.ts'
 import { commandsOf } from './group.ts'
 import { lcs } from './lcs.ts'
-
-const getString = (keyspace: Keyspace, key: string): Content | undefined => getTyped(keyspace, key, 'string')
 
 function put(keyspace: Keyspace, key: string, text: string, expiresAtMs = 0): Reply {
   keyspace.set(key, stringContent(bytesOf(text), expiresAtMs))
@@ -53,8 +52,8 @@ function set(keyspace: Keyspace, args: Args): Reply {
   if (args.length === 3) return put(keyspace, key, args[2]!)
   const options = optionsOf(args, 'set')
   const { condition, returnsOld, expiry } = options
-  const expiresAtMs = expiry === 'keepttl' ? keyspace.get(key)?.expiresAtMs : expiryOf(keyspace, args, options)
-  const old = returnsOld ? (getString(keyspace, key)?.value ?? null) : null
+  const expiresAtMs = expiry === 'keepttl' ? keyspace.headOf(key)?.expiresAtMs : expiryOf(keyspace, args, options)
+  const old = returnsOld ? (keyspace.getString(key)?.value ?? null) : null
   if (condition !== undefined && keyspace.has(key) !== (condition === 'xx')) return old
   put(keyspace, key, args[2]!, expiresAtMs)
   return returnsOld ? old : ok
@@ -62,10 +61,10 @@ function set(keyspace: Keyspace, args: Args): Reply {
 
 function getAndExpire(keyspace: Keyspace, args: Args): Reply {
   const options = optionsOf(args, 'getex')
-  const held = getString(keyspace, args[1]!)
+  const held = keyspace.getString(args[1]!)
   if (held === undefined) return null
   const expiresAtMs = options.expiry === undefined ? held.expiresAtMs : expiryOf(keyspace, args, options)
-  if (expiresAtMs !== held.expiresAtMs) keyspace.set(args[1]!, withExpiry(held, expiresAtMs))
+  if (expiresAtMs !== held.expiresAtMs) keyspace.setExpiry(args[1]!, expiresAtMs)
   return held.value
 }
 
@@ -86,6 +85,7 @@ function putNewPairs(keyspace: Keyspace, args: Args): number {
 function overwrite(keyspace: Keyspace, key: string, held: Content | undefined, offset: number, text: string): number {
   const size = Math.max(held?.value.length ?? 0, offset + text.length)
   keyspace.checkSize(size)
+  keyspace.work.spend(Steps.byte * size)
   const value = pooledBytes(size)
   if (held !== undefined) value.set(held.value)
   value.set(bytesOf(text), offset)
@@ -96,14 +96,14 @@ function overwrite(keyspace: Keyspace, key: string, held: Content | undefined, o
 function setRange(keyspace: Keyspace, args: Args): number {
   const offset = integerOf(args[2]!)
   if (offset < 0) throw new Refusal('ERR offset is out of range')
-  const held = getString(keyspace, args[1]!)
+  const held = keyspace.getString(args[1]!)
   return args[3] === '' ? (held?.value.length ?? 0) : overwrite(keyspace, args[1]!, held, offset, args[3]!)
 }
 
 function getRange(keyspace: Keyspace, args: Args): Reply {
   const first = integerOf(args[2]!)
   const last = integerOf(args[3]!)
-  const value = getString(keyspace, args[1]!)?.value
+  const value = keyspace.getString(args[1]!)?.value
   if (value === undefined || (first < 0 && first > last)) return ''
   const indexOf = (index: number): number => (index < 0 ? Math.max(0, value.length + index) : index)
   return value.subarray(indexOf(first), indexOf(last) + 1)
@@ -121,7 +121,7 @@ export const stringCommands = commandsOf('string', [
     role: 'read',
     syntax: 'key',
     summary: 'Returns the value of a key.',
-    run: (keyspace, args) => getString(keyspace, args[1]!)?.value ?? null,
+    run: (keyspace, args) => keyspace.getString(args[1]!)?.value ?? null,
   },
   {
     name: 'set',
@@ -170,7 +170,7 @@ export const stringCommands = commandsOf('string', [
     syntax: 'key',
     summary: 'Deletes a key, and returns its value.',
     run: (keyspace, args) => {
-      const held = getString(keyspace, args[1]!)
+      const held = keyspace.getString(args[1]!)
       if (held !== undefined) keyspace.set(args[1]!, undefined)
       return held?.value ?? null
     },
@@ -193,8 +193,8 @@ export const stringCommands = commandsOf('string', [
     summary: 'Returns the values of several keys.',
     run: (keyspace, args) =>
       args.slice(1).map((key) => {
-        const held = keyspace.get(key)
-        return held !== undefined && typeOf(held) === 'string' ? held.value : null
+        const held = keyspace.headOf(key)
+        return held !== undefined && typeOf(held) === 'string' ? keyspace.get(key)!.value : null
       }),
   },
   { ...onPairs, name: 'mset', acrossSlots: 'ok', summary: 'Sets several keys.', run: putPairs },
@@ -206,7 +206,7 @@ export const stringCommands = commandsOf('string', [
     syntax: 'key value',
     summary: 'Appends to a string.',
     run: (keyspace, args) => {
-      const held = getString(keyspace, args[1]!)
+      const held = keyspace.getString(args[1]!)
       return overwrite(keyspace, args[1]!, held, held?.value.length ?? 0, args[2]!)
     },
   },
@@ -216,7 +216,7 @@ export const stringCommands = commandsOf('string', [
     role: 'read',
     syntax: 'key',
     summary: 'Returns the size of a string in bytes.',
-    run: (keyspace, args) => getString(keyspace, args[1]!)?.value.length ?? 0,
+    run: (keyspace, args) => keyspace.getString(args[1]!)?.value.length ?? 0,
   },
   { ...onRange, name: 'getrange', summary: 'Returns a part of a string.' },
   { ...onRange, name: 'substr', summary: 'Is the old name of GETRANGE.' },

@@ -3,11 +3,14 @@ import { SunwiseError } from '../../base/errors.ts'
 import type { Role } from '../../cluster/names.ts'
 import { slotOfKey } from '../../cluster/slots.ts'
 import { Limits } from '../../config.ts'
+import { bytesOf } from '../../redis/binary-text.ts'
 import { type Args, hasArity, keysOf } from '../../redis/command.ts'
 import { Refusal } from '../../redis/reply.ts'
+import { checkKey } from '../../replication/checks.ts'
 import type { Call, Client, Command } from './client.ts'
 import { unsupportedRefusalOf } from './commands/unsupported.ts'
 import { bucketNameOf, noDatabase } from './databases.ts'
+import { refusalOf } from './errors.ts'
 
 const noLogin = new Refusal('NOAUTH Authentication required.')
 const notSelected = new Refusal('ERR no database is selected, because SELECT has failed; select one from 0 to 15')
@@ -20,7 +23,14 @@ export function callOf(client: Client, args: Args): Call | Refusal {
   const command = commandOf(client, args)
   if (command instanceof Refusal) return client.caller === undefined ? noLogin : command
   if (!hasArity(command, args)) return wrongArity(command.name)
-  return permissionRefusal(client, command) ?? { command, args, keys: keysOf(command, args) }
+  const keys = keysOf(command, args)
+  return permissionRefusal(client, command) ?? longKeyRefusal(keys) ?? { command, args, keys }
+}
+
+/** The store would refuse such a key too, but a table of very long keys is slow (redis/work.ts). */
+function longKeyRefusal(keys: readonly string[]): Refusal | undefined {
+  for (const key of keys) if (key.length > Limits.keyBytesMax) return refusalOf(checkKey(bytesOf(key)))
+  return undefined
 }
 
 /**

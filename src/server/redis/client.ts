@@ -6,6 +6,7 @@ import type { Secret } from '../auth/authenticator.ts'
 import type { Caller } from '../auth/caller.ts'
 import type { Listener } from '../listener.ts'
 import type { Services } from '../services.ts'
+import type { HeavyWork } from './heavy-work.ts'
 import type { ScanCursors } from './scan-cursors.ts'
 import type { ScriptCache } from './scripts/script-cache.ts'
 import type { ScriptRunner } from './scripts/script-runner.ts'
@@ -22,6 +23,7 @@ export type RedisServer = {
   readonly scriptCache: ScriptCache
   readonly scriptRunner: ScriptRunner
   readonly scanCursors: ScanCursors
+  readonly heavyWork: HeavyWork
 }
 
 /** One connection. Text that is kept here must be a copy (redis/binary-text.ts: keptTextOf). */

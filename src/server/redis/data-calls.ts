@@ -5,14 +5,16 @@
  *   with a write          travel to the leader of their slot as one program (redis/program.ts)
  *   in several slots      are split, if the command allows that
  *   in available buckets  become puts and deletes, if they do not depend on a value
+ *   heavy ones            change nothing at first, and run again when it is their turn (heavy-work.ts)
  */
 import { SunwiseError, withOutcome } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { bytesOf, textOf } from '../../redis/binary-text.ts'
 import type { DataCommand } from '../../redis/command.ts'
-import { Keyspace, replyTooLarge } from '../../redis/keyspace.ts'
-import { encodeProgram, mustStop, repliesIn } from '../../redis/program.ts'
-import { isError, ok, Refusal, type Reply, replyBytes } from '../../redis/reply.ts'
+import { Keyspace, type KeyspaceOptions, replyTooLarge } from '../../redis/keyspace.ts'
+import { encodeProgram, repliesIn, runCommands, stepsMaxOf } from '../../redis/program.ts'
+import { isError, ok, Refusal, type Reply } from '../../redis/reply.ts'
+import { tooMuchWork } from '../../redis/work.ts'
 import type { Bucket, Callback, Check, ReadResponse, TransactionResponse } from '../../replication/requests.ts'
 import type { Content } from '../../versions/mutation.ts'
 import { checkStillAllowed, commonSlotOf, permissionRefusal, slotOf } from './calls.ts'
@@ -26,7 +28,7 @@ export type DataCall = Call<DataCommand>
 export type Run = {
   readonly calls: readonly DataCall[]
   readonly watched: readonly Watched[]
-  /** They are no transaction, so only the first ones run if they are much work (redis/program.ts: mustStop). */
+  /** They are no transaction, so only the first ones run if they are much work (redis/program.ts: runCommands). */
   readonly mayStop: boolean
 }
 
@@ -43,6 +45,20 @@ export const isDataCall = (call: Call): call is DataCall => 'run' in call.comman
 
 /** Runs commands on keys of one slot, in order and as of one moment. Calls `done` once, possibly at once. */
 export function runInSlot(client: Client, run: Run, done: Replied): void {
+  attempt(client, run, false, (replies) => {
+    if (!isTooMuchWork(run, replies)) return done(replies)
+    client.server.heavyWork
+      .run(client, () => new Promise<readonly Reply[] | Refusal>((resolve) => attempt(client, run, true, resolve)))
+      .catch(refusalOf)
+      .then((result) => done(!isTooMuchWork(run, result) ? result : run.mayStop ? [tooMuchWork] : tooMuchWork))
+  })
+}
+
+const isTooMuchWork = ({ calls }: Run, replies: readonly Reply[] | Refusal): boolean =>
+  !(replies instanceof Refusal) && replies.length === 0 && calls.length > 0
+
+/** Like `runInSlot`, but `done` gets no replies if the commands exceed the limit on work. */
+function attempt(client: Client, run: Run, isHeavy: boolean, done: Replied): void {
   const writeCall = run.calls.find(isWriteCall)
   const isWrite = writeCall !== undefined
   const refusal = permissionRefusal(client, (writeCall ?? run.calls[0])?.command ?? watchCommand)
@@ -55,12 +71,12 @@ export function runInSlot(client: Client, run: Run, done: Replied): void {
   }
   if (bucket === undefined && isWrite) {
     ensureBucket(client).then(
-      (created) => write(client, created, run, done),
+      (created) => write(client, created, run, isHeavy, done),
       (thrown) => done(refusalOf(thrown instanceof SunwiseError ? notWritten(thrown) : thrown)),
     )
-  } else if (bucket === undefined) done(runReads(client, run, () => undefined))
-  else if (isWrite) write(client, bucket, run, done)
-  else read(client, bucket, run, done)
+  } else if (bucket === undefined) done(runReads(client, run, isHeavy, () => undefined))
+  else if (isWrite) write(client, bucket, run, isHeavy, done)
+  else read(client, bucket, run, isHeavy, done)
 }
 
 const runOf = (call: DataCall): Run => ({ calls: [call], watched: nothingWatched, mayStop: false })
@@ -89,38 +105,38 @@ function contentIn({ values: [stored] }: ReadResponse): Content | undefined {
 
 // Reads.
 
-function read(client: Client, bucket: Bucket, run: Run, done: Replied): void {
+function read(client: Client, bucket: Bucket, run: Run, isHeavy: boolean, done: Replied): void {
   const { calls, watched } = run
   const keys = distinctKeysOf(calls)
   if (keys.length === 1 && watched.length === 0) {
     return client.server.services.coordinator.get(bucket, bytesOf(keys[0]!), noOptions, (error, response) =>
-      done(response === undefined ? refusalOf(error) : runReads(client, run, () => contentIn(response))),
+      done(response === undefined ? refusalOf(error) : runReads(client, run, isHeavy, () => contentIn(response))),
     )
   }
   fetch(client, bucket, keys, watched).then(
-    (contents) => done(runReads(client, run, (key) => contents.get(key))),
+    (contents) => done(runReads(client, run, isHeavy, (key) => contents.get(key))),
     (thrown) => done(refusalOf(thrown)),
   )
 }
 
-function runReads(client: Client, { calls, mayStop }: Run, contentOf: (key: string) => Content | undefined): Reply[] {
+function optionsOf(client: Client, isHeavy: boolean, contentOf: KeyspaceOptions['contentOf']): KeyspaceOptions {
   const { clock, limits } = client.server.services
-  const keyspace = new Keyspace({
-    nowMs: clock.epochMs(),
-    valueBytesMax: limits.valueBytesMax,
-    seed: newSeed(),
-    contentOf,
-  })
-  if (calls.length === 1) return [keyspace.run(calls[0]!.command, calls[0]!.args)]
-  const replies: Reply[] = []
-  let bytes = 0
-  for (const { command, args } of calls) {
-    if (mayStop && mustStop(keyspace, bytes)) break
-    const reply = keyspace.run(command, args, Limits.redisReplyBytesMax - bytes)
-    bytes += replyBytes(reply)
-    replies.push(reply)
+  const { valueBytesMax } = limits
+  return { nowMs: clock.epochMs(), valueBytesMax, seed: newSeed(), contentOf, stepsMax: stepsMaxOf(isHeavy) }
+}
+
+/** Never throws, because it runs within callbacks of the coordinator. */
+function runReads(
+  client: Client,
+  run: Run,
+  isHeavy: boolean,
+  contentOf: KeyspaceOptions['contentOf'],
+): Reply[] | Refusal {
+  try {
+    return runCommands(new Keyspace(optionsOf(client, isHeavy, contentOf)), run)
+  } catch (thrown) {
+    return refusalOf(thrown)
   }
-  return replies
 }
 
 /** Reads keys: as of one moment if they have one slot, and there are not too many for that. */
@@ -158,9 +174,10 @@ async function fetch(
 
 // Writes.
 
-function write(client: Client, bucket: Bucket, { calls, watched, mayStop }: Run, done: Replied): void {
+function write(client: Client, bucket: Bucket, run: Run, isHeavy: boolean, done: Replied): void {
+  const { calls, watched, mayStop } = run
   if (bucket.consistency !== 'strong') {
-    return void writeAvailable(client, bucket, calls, watched).then(done, (thrown) => done(refusalOf(thrown)))
+    return void writeAvailable(client, bucket, run, isHeavy).then(done, (thrown) => done(refusalOf(thrown)))
   }
   const keys = distinctKeysOf(calls)
   const checks = checksOf(watched)
@@ -173,6 +190,7 @@ function write(client: Client, bucket: Bucket, { calls, watched, mayStop }: Run,
     seed: newSeed(),
     valueBytesMax: bucket.valueBytesMax,
     mayStop,
+    isHeavy,
     calls,
   })
   const request = { key: bytesOf(keys[0]!), checks, value, options: { signal: client.signal } }
@@ -181,17 +199,18 @@ function write(client: Client, bucket: Bucket, { calls, watched, mayStop }: Run,
   )
 }
 
-/** The keyspace of an available bucket. A command may see whether a key exists only to count deletes. */
+/** The keyspace of an available bucket. A write may look at its keys only to count deletes. */
 class BlindKeyspace extends Keyspace {
-  isDelete = false
+  #isBlind = false
 
-  override get(): never {
-    throw needsStrongBucket
+  override run(command: DataCommand, args: readonly string[], replyBytesMax?: number): Reply {
+    this.#isBlind = command.role === 'write' && command.acrossSlots !== 'sum'
+    return super.run(command, args, replyBytesMax)
   }
 
-  override has(key: string): boolean {
-    if (!this.isDelete) throw needsStrongBucket
-    return super.has(key)
+  protected override find(key: string): Content | undefined {
+    if (this.#isBlind) throw needsStrongBucket
+    return super.find(key)
   }
 }
 
@@ -199,31 +218,14 @@ const needsStrongBucket = new Refusal(
   'ERR the bucket of this database is available, not strong. It allows only reads, DEL, and SET without conditions',
 )
 
-async function writeAvailable(
-  client: Client,
-  bucket: Bucket,
-  calls: readonly DataCall[],
-  watched: readonly Watched[],
-): Promise<readonly Reply[]> {
-  if (watched.length > 0) throw needsStrongBucket
-  const { coordinator, clock } = client.server.services
-  const contents = await fetch(client, bucket, distinctKeysOf(calls), nothingWatched)
-  const { valueBytesMax } = bucket
-  const keyspace = new BlindKeyspace({
-    nowMs: clock.epochMs(),
-    valueBytesMax,
-    seed: 0,
-    contentOf: (key) => contents.get(key),
-  })
-  const replies: Reply[] = []
-  for (const call of calls) {
-    keyspace.isDelete = call.command.acrossSlots === 'sum'
-    const contentOf = (key: string): Content | undefined =>
-      (keyspace.changes.has(key) ? keyspace.changes : contents).get(key)
-    replies.push(
-      isWriteCall(call) ? keyspace.run(call.command, call.args) : runReads(client, runOf(call), contentOf)[0]!,
-    )
-  }
+async function writeAvailable(client: Client, bucket: Bucket, run: Run, isHeavy: boolean): Promise<readonly Reply[]> {
+  if (run.watched.length > 0) throw needsStrongBucket
+  const { coordinator } = client.server.services
+  const contents = await fetch(client, bucket, distinctKeysOf(run.calls), nothingWatched)
+  const options = optionsOf(client, isHeavy, (key) => contents.get(key))
+  const keyspace = new BlindKeyspace({ ...options, valueBytesMax: bucket.valueBytesMax })
+  const replies = runCommands(keyspace, run)
+  if (replies.length === 0) return replies
   await writeInParts(client, [...keyspace.changes], ([key, content]) => {
     const expiry = content?.expiresAtMs ? { expiresAtMs: content.expiresAtMs } : { ttlMs: Number.POSITIVE_INFINITY }
     const options = { signal: client.signal, ...(content && { contentType: content.contentType, ...expiry }) }
@@ -240,13 +242,13 @@ async function writeAvailable(
 /** Runs one command, whichever slots its keys have. Rejects with a Refusal or a SunwiseError. */
 export async function runAnywhere(client: Client, call: DataCall): Promise<Reply> {
   const { command, args, keys } = call
-  if (keys.length === 0) return runReads(client, runOf(call), () => undefined)[0]!
+  if (keys.length === 0) return refusalOfArguments(client, call)
   const isInOneSlot = commonSlotOf(keys) !== undefined
   if (command.acrossSlots === undefined && !isInOneSlot) return crossSlot
   const { step } = command.keys.range ?? { step: 1 }
   const fitsOneRun = isInOneSlot && keys.length <= Limits.transactionOperationsMax
   if (command.acrossSlots === undefined || command.acrossSlots === 'read' || fitsOneRun) return runOne(client, call)
-  if ((args.length - 1) % step !== 0) return runReads(client, runOf(call), () => undefined)[0]!
+  if ((args.length - 1) % step !== 0) return refusalOfArguments(client, call)
   let sum = 0
   await writeInParts(client, splitBySlot(call, step), async (parts) => {
     for (const part of parts) {
@@ -256,6 +258,11 @@ export async function runAnywhere(client: Client, call: DataCall): Promise<Reply
     }
   })
   return command.acrossSlots === 'sum' ? sum : ok
+}
+
+/** Returns the error of a command whose keys are not where they should be. */
+function refusalOfArguments(client: Client, { command, args }: DataCall): Reply {
+  return new Keyspace(optionsOf(client, false, () => undefined)).run(command, args)
 }
 
 function runOne(client: Client, call: DataCall): Promise<Reply> {

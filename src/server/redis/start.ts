@@ -5,6 +5,7 @@ import type { ProtocolServer, Services } from '../services.ts'
 import type { RedisServer } from './client.ts'
 import { commands } from './command-table.ts'
 import { Connection } from './connection.ts'
+import { HeavyWork } from './heavy-work.ts'
 import { ScanCursors } from './scan-cursors.ts'
 import { ScriptCache } from './scripts/script-cache.ts'
 import { ScriptRunner } from './scripts/script-runner.ts'
@@ -36,6 +37,7 @@ export function createServer(services: Services): ProtocolServer {
     scriptRunner: new ScriptRunner(services),
     subscriptions: new Subscriptions(services.broadcasts),
     scanCursors: new ScanCursors(),
+    heavyWork: new HeavyWork(),
     commands,
   }
   return listener

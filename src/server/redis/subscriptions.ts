@@ -34,6 +34,8 @@ type Held = { readonly names: readonly Set<string>[]; bytes: number; readonly re
 
 /** Memory of a subscription besides its name. */
 const overheadBytes = 256
+/** A message is never refused: `checkCapacity` has limited what its patterns can cost. */
+const paidBySubscription = { spend: () => {} }
 
 export class Subscriptions {
   readonly #broadcasts: Pick<Broadcasts, 'listen'>
@@ -136,7 +138,8 @@ export class Subscriptions {
     let count = subscribers ? push(subscribers, [kind === Kind.channel ? 'message' : 'smessage', channel, payload]) : 0
     if (kind !== Kind.channel) return count
     for (const [pattern, clients] of this.#subscribers[Kind.pattern]!)
-      if (matchesGlob(pattern, channel)) count += push(clients, ['pmessage', pattern, channel, payload])
+      if (matchesGlob(pattern, channel, paidBySubscription))
+        count += push(clients, ['pmessage', pattern, channel, payload])
     return count
   }
 }

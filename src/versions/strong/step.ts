@@ -52,8 +52,8 @@ export type ProgramOutput = {
   /** The next values of keys. Undefined deletes one. */
   readonly changes: ReadonlyMap<string, Content | undefined>
   readonly output: Uint8Array
-  /** Size of the values that it has read and written. */
-  readonly workBytes: number
+  /** Its work (redis/work.ts). */
+  readonly workSteps: number
 }
 
 export type StepOutput = {
@@ -87,7 +87,7 @@ export function runStep(input: StepInput, requests: readonly StepRequest[]): Ste
   let responseBytes = 0
   for (const request of requests) {
     // The shard serves nobody else during a step, and a leader whose step takes long gives up.
-    if (responseBytes > Limits.transactionResponseBytesMax || step.workBytes > Limits.redisJoinedWorkBytesMax) break
+    if (responseBytes > Limits.transactionResponseBytesMax || step.workSteps > Limits.redisLightStepsMax) break
     const response = step.run(request, responses.length === 0)
     if (response === undefined) break
     responses.push(response)
@@ -123,7 +123,7 @@ export function needsMoreSpace(set: VersionSet, next: Content | undefined): bool
 class Step {
   isAtomic = false
   /** Of its programs. */
-  workBytes = 0
+  workSteps = 0
   readonly #input: StepInput
   readonly #entries = new Map<string, Entry>()
   /** The entries to write, with the sizes of their records. */
@@ -267,7 +267,7 @@ class Step {
       return (applied.get(entry) ?? entry.state).content
     })
     if (result !== undefined) for (const [key, content] of result.changes) this.#set(entryOf(key), content, applied)
-    this.workBytes += result?.workBytes ?? 0
+    this.workSteps += result?.workSteps ?? 0
     return hasOtherKeys ? undefined : result?.output
   }
 

@@ -1,8 +1,10 @@
 /** `COMMAND` and `ACL CAT`, which describe the command table. */
-import { patternOf, syntaxError } from '../../../redis/arguments.ts'
+import { Limits } from '../../../config.ts'
+import { distinctNamesOf, patternOf, syntaxError } from '../../../redis/arguments.ts'
 import { type Args, hasArity, keysOf } from '../../../redis/command.ts'
 import { matchesGlob } from '../../../redis/glob.ts'
 import { mapOf, Refusal, type Reply, setOf, status } from '../../../redis/reply.ts'
+import { WorkMeter } from '../../../redis/work.ts'
 import type { Client, Command, ServerCommand } from '../client.ts'
 
 /** A row of `COMMAND`. A container, such as `client`, has only subcommands and no `command`. */
@@ -28,7 +30,7 @@ function entryOf(command: Command): Entry {
 function namedEntriesOf(client: Client, args: Args): (Entry | undefined)[] {
   const entries = entriesOf(client)
   if (args.length <= 2) return [...entries.values()]
-  return [...new Set(args.slice(2).map((name) => name.toLowerCase()))].map((name) => {
+  return [...distinctNamesOf(args.slice(2))].map((name) => {
     const command = client.server.commands.get(name)
     return entries.get(name) ?? (command && entryOf(command))
   })
@@ -117,7 +119,8 @@ function list(client: Client, args: Args): Reply {
   if (filter === 'aclcat') return namesIn(client, value)
   if (filter !== 'pattern') throw syntaxError
   const pattern = patternOf(value) ?? '*'
-  return names.filter((name) => matchesGlob(pattern, name))
+  const work = new WorkMeter(Limits.redisLightStepsMax)
+  return names.filter((name) => matchesGlob(pattern, name, work))
 }
 
 function getKeys({ server }: Client, args: Args): Reply {

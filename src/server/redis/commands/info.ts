@@ -1,4 +1,5 @@
 /** `INFO`. It has only the fields that clients and tools read, and that have a true value here. */
+import { distinctNamesOf } from '../../../redis/arguments.ts'
 import type { Args } from '../../../redis/command.ts'
 import type { Reply } from '../../../redis/reply.ts'
 import { Counter, operationNames, results } from '../../client-counters.ts'
@@ -72,7 +73,7 @@ async function keyspaceOf(client: Client): Promise<Fields> {
 }
 
 async function info(client: Client, args: Args): Promise<Reply> {
-  const wanted = new Set(args.slice(1).map((name) => name.toLowerCase()))
+  const wanted = distinctNamesOf(args.slice(1))
   const wantsAll = wanted.size === 0 || ['default', 'all', 'everything'].some((name) => wanted.has(name))
   const sections = sectionsOf(client)
   // Clients send a plain INFO with each new connection, so that must not list all keys.

@@ -7,6 +7,7 @@ import { bytesOf, textOf } from '../../../redis/binary-text.ts'
 import type { Args } from '../../../redis/command.ts'
 import { matchesGlob } from '../../../redis/glob.ts'
 import { Refusal, type Reply } from '../../../redis/reply.ts'
+import { WorkMeter } from '../../../redis/work.ts'
 import type { Client, ServerCommand } from '../client.ts'
 import { refusalOf } from '../errors.ts'
 import { Kind, Operation } from '../subscriptions.ts'
@@ -114,20 +115,23 @@ function listChannels(client: Client, kind: Kind, args: Args): Reply | Promise<R
   if (args.length > 3)
     throw new Refusal(`ERR unknown subcommand or wrong number of arguments for '${subcommand}'. Try PUBSUB HELP.`)
   checkChannels(client, 'read', [pattern])
-  let comparisons = 0
-  const count = (steps: number): void => {
-    comparisons += steps
-    if (comparisons > Limits.redisChannelComparisonsMax)
-      throw new Refusal('ERR the pattern takes too long to match; simplify it')
-  }
-  return broadcast(client, Operation.list, kind, pattern.split(/[*?[\\]/, 1), (names) =>
-    [...new Set(names)].filter((name) => matchesGlob(pattern, name, count)),
-  )
+  const prefix = pattern.split(/[*?[\\]/, 1)[0]!
+  return withNames(client, kind, prefix, (names) => {
+    const work = new WorkMeter()
+    return [...names].filter((name) => matchesGlob(pattern, name, work))
+  })
 }
 
-function countPatterns(client: Client): Reply | Promise<Reply> {
+function countPatterns(client: Client): Promise<Reply> {
   checkChannels(client, 'read', [])
-  return broadcast(client, Operation.list, Kind.pattern, [''], (patterns) => new Set(patterns).size)
+  return withNames(client, Kind.pattern, '', (patterns) => patterns.size)
+}
+
+/** Collects the subscribed names with a prefix. That is heavy work, because each thread looks at all its names. */
+function withNames(client: Client, kind: Kind, prefix: string, reply: (names: Set<string>) => Reply): Promise<Reply> {
+  return client.server.heavyWork.run(client, () =>
+    broadcast(client, Operation.list, kind, [prefix], (names) => reply(new Set(names))),
+  )
 }
 
 const question = { group: 'pubsub', role: 'read', arity: -2 } as const

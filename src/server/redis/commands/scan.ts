@@ -6,7 +6,6 @@
  * this rare, a call ends between two partitions if it can.
  */
 import { randomInt } from 'node:crypto'
-import { setImmediate } from 'node:timers/promises'
 import { SunwiseError } from '../../../base/errors.ts'
 import type { Role } from '../../../cluster/names.ts'
 import { partitionOfKey } from '../../../cluster/slots.ts'
@@ -18,6 +17,7 @@ import { matchesGlob } from '../../../redis/glob.ts'
 import { replyTooLarge } from '../../../redis/keyspace.ts'
 import { type Reply, replyBytes } from '../../../redis/reply.ts'
 import { typeOf } from '../../../redis/values.ts'
+import type { WorkMeter } from '../../../redis/work.ts'
 import { type CursorPosition, positionIn } from '../../../replication/coordinator/cursor.ts'
 import type { Bucket, ListedKey, ListOptions, ListPage } from '../../../replication/requests.ts'
 import { checkStillAllowed } from '../calls.ts'
@@ -26,8 +26,6 @@ import { settled } from '../data-calls.ts'
 import { findBucket } from '../databases.ts'
 
 export const pageKeys = 1000
-/** After this many steps of a slow pattern, other connections get their turn. */
-const patternStepsMax = 1_000_000
 
 /** `next` is undefined at the end of the database. */
 type Page = { readonly bucket: Bucket; readonly keys: readonly ListedKey[]; readonly next: CursorPosition | undefined }
@@ -58,17 +56,12 @@ function prefixOf(pattern = ''): Uint8Array {
   return bytesOf(pattern.slice(0, Limits.keyBytesMax).split(/[*?[\\]/, 1)[0]!)
 }
 
-async function matching(keys: readonly ListedKey[], { pattern, type }: Search): Promise<string[]> {
+function matching(keys: readonly ListedKey[], { pattern, type }: Search, work: WorkMeter): string[] {
   const found: string[] = []
-  let steps = 0
-  const count = (more: number): void => {
-    steps += more
-  }
   for (const { key, response } of keys) {
     if (type !== undefined && typeOf(response!.values[0]!) !== type) continue
     const text = textOf(key)
-    if (pattern === undefined || matchesGlob(pattern, text, count)) found.push(text)
-    if (steps > patternStepsMax) steps = await setImmediate(0)
+    if (pattern === undefined || matchesGlob(pattern, text, work)) found.push(text)
   }
   return found
 }
@@ -90,7 +83,7 @@ async function search(
   let next: CursorPosition | undefined
   try {
     for await (const page of pagesOf(client, client.database, 'read', options)) {
-      const found = await matching(page.keys, wanted)
+      const found = await client.server.heavyWork.compute(client, (work) => matching(page.keys, wanted, work))
       const bytes = replyBytes(found)
       if (heldBytes + bytes > Limits.redisReplyBytesMax) break
       if (budget.bytes > heldBytes && !budget.fits(bytes))

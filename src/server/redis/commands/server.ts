@@ -6,6 +6,7 @@ import { bytesOf } from '../../../redis/binary-text.ts'
 import type { Args } from '../../../redis/command.ts'
 import { matchesGlob } from '../../../redis/glob.ts'
 import { mapOf, ok, Refusal, type Reply } from '../../../redis/reply.ts'
+import { Steps, WorkMeter } from '../../../redis/work.ts'
 import type { BatchResult, ReadResponse } from '../../../replication/requests.ts'
 import type { Client, ServerCommand } from '../client.ts'
 import { settled } from '../data-calls.ts'
@@ -27,9 +28,17 @@ const settings = {
 }
 
 function getSettings(_client: Client, args: Args): Reply {
-  const patterns = args.slice(2).map((pattern) => patternOf(pattern.toLowerCase()) ?? '*')
-  const found = Object.entries(settings).filter(([name]) => patterns.some((pattern) => matchesGlob(pattern, name)))
-  return mapOf(found.flat())
+  const work = new WorkMeter(Limits.redisLightStepsMax)
+  const patterns = args.slice(2).map((pattern) => {
+    work.spend(Steps.member + Steps.byte * pattern.length)
+    return patternOf(pattern.toLowerCase()) ?? '*'
+  })
+  const isWanted = (name: string): boolean => patterns.some((pattern) => matchesGlob(pattern, name, work))
+  return mapOf(
+    Object.entries(settings)
+      .filter(([name]) => isWanted(name))
+      .flat(),
+  )
 }
 
 /** Deletes the keys of databases, page by page. */

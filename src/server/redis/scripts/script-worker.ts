@@ -5,6 +5,7 @@ import type { Args } from '../../../redis/command.ts'
 import { dataCommands } from '../../../redis/data-commands.ts'
 import { Keyspace, replyTooLarge } from '../../../redis/keyspace.ts'
 import { isError, type Reply, type RespVersion, replyBytes, writeReply } from '../../../redis/reply.ts'
+import { tooMuchWork } from '../../../redis/work.ts'
 import type { Content } from '../../../versions/mutation.ts'
 import { Engine } from './engine.ts'
 import { ScriptCommands } from './script-commands.ts'
@@ -32,7 +33,8 @@ export async function runTask({ jobs, contents, nowMs, valueBytesMax, running }:
     Atomics.store(running, 0, 0)
     results.push(result)
     if (result.replies === outOfMemory) engine = await Engine.load()
-    else for (const [key, content] of keyspace.changes) changes.set(key, content)
+    else if (typeof result.replies !== 'string')
+      for (const [key, content] of keyspace.changes) changes.set(key, content)
     bytes += replyBytes(result.replies) + replyBytes(result.messages)
     if (bytes > outputBytesMax || performance.now() > untilMs) break
   }
@@ -55,6 +57,7 @@ function runJob({ version, calls }: Job, keyspace: Keyspace): JobResult {
         return { replies: outOfMemory, messages: [] }
       }
     } else reply = encoded(keyspace.run(dataCommands.get(call[0]!)!, call), version)
+    if (keyspace.work.isExhausted) return { replies: tooMuchWork.text, messages: [] }
     bytes += replyBytes(reply)
     replies.push(reply)
   }

@@ -1,0 +1,60 @@
+/**
+ * Counts the work of Redis commands in **steps**. A step takes about as long as looking at one byte.
+ *
+ * Code pays before it works, so a command that is too large is refused early. It pays for whatever
+ * the size of its request does not bound: stored values, members, repeats and searches.
+ */
+import { Limits } from '../config.ts'
+import { Refusal } from './reply.ts'
+
+/** The price of each kind of work, in steps. */
+export const Steps = {
+  /** A byte of a value that is checked, decoded or encoded. */
+  byte: 1,
+  /** A byte of a JSON string with escapes. */
+  escapedByte: 16,
+  /** A member or field that is decoded, looked up, or put into a table or a reply. */
+  member: 48,
+  /** A member that is only copied to an array. */
+  listedMember: 2,
+  /** A comparison of a search, or a cell of LCS. */
+  comparison: 4,
+  /** A digit of a decimal sum. */
+  digit: 16,
+} as const
+
+export const tooMuchWork = new Refusal(
+  'ERR the command, transaction or script would keep the server busy for too long, and changed nothing; ' +
+    'use smaller values, simpler patterns or fewer commands',
+)
+
+/** V8 hashes a longer string by its length alone (String::kMaxHashCalcLength in its string.h). */
+const hashedLengthMax = 16_383
+/** Strings are compared many bytes at a time. */
+const comparedBytesPerStep = 32
+
+export class WorkMeter {
+  /** The steps that were paid for. */
+  steps = 0
+  /** Whether `spend` has refused some work. */
+  isExhausted = false
+  readonly #stepsMax: number
+  #unhashed = 0
+
+  constructor(stepsMax: number = Limits.redisStepsMax) {
+    this.#stepsMax = stepsMax
+  }
+
+  /** @throws Refusal `tooMuchWork` if the steps exceed the limit, and on every call after that. */
+  spend(steps: number): void {
+    this.isExhausted ||= this.steps + steps > this.#stepsMax
+    if (this.isExhausted) throw tooMuchWork
+    this.steps += steps
+  }
+
+  /** Pays for a lookup in a `Map` or a `Set`. A very long name may be compared with all others of its kind. */
+  spendOnLookup({ length }: string): void {
+    const comparisons = length > hashedLengthMax ? this.#unhashed++ : 0
+    this.spend(Steps.member + Math.floor(((1 + comparisons) * length) / comparedBytesPerStep))
+  }
+}
