@@ -5,11 +5,11 @@ import type { Login } from './console-cluster.ts'
 
 export const chromiumPath = programPath('chromium') ?? programPath('chromium-browser')
 
-export async function launchBrowser(): Promise<Browser> {
+export async function launchBrowser(...flags: readonly string[]): Promise<Browser> {
   if (chromiumPath === undefined) throw new Error('Found no chromium on the PATH. Install it with your package manager')
   // Loading takes most of a second, and `npm test` loads these files without running their tests.
   const { chromium } = await import('playwright-core')
-  return chromium.launch({ executablePath: chromiumPath, args: ['--disable-gpu', '--disable-quic'] })
+  return chromium.launch({ executablePath: chromiumPath, args: ['--disable-gpu', '--disable-quic', ...flags] })
 }
 
 /** Fills in the login form that the page shows. Does not wait for the result. */

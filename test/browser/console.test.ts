@@ -6,6 +6,7 @@
 import './login.ts'
 import './pages.ts'
 import './hostile-values.ts'
+import './foreign-pages.ts'
 import './keys.ts'
 import './administration.ts'
 import './polling.ts'

@@ -59,8 +59,8 @@ browserTest('Console: the browser refuses markup, inline scripts and other hosts
   await assert.rejects(page.evaluate(`document.createElement('script').src = '/v1/kv/default/x'`), /TrustedScriptURL/)
   await page.evaluate(`document.body.appendChild(document.createElement('script')).append('attacked=1')`)
   assert.equal(await page.evaluate('globalThis.attacked'), undefined)
-  // Without the policy, a request of this mode would succeed.
   await assert.rejects(page.evaluate(`fetch('${cluster.nodes[1]!.origin}/healthz', { mode: 'no-cors' })`))
   await page.close()
-  assert.ok(faults.splice(0).length > 0, 'Other tests would notice such a violation')
+  const isReported = faults.splice(0).some((fault) => /healthz.*Content Security Policy/s.test(fault))
+  assert.ok(isReported, 'The policy stops the request, and other tests would notice such a violation')
 })

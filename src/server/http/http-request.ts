@@ -257,6 +257,9 @@ export abstract class HttpRequest {
     this.#begun = true
     // Without Cache-Control, a cache may keep a 200, 300 or 404 for a time of its own choice.
     headers.push('Sunwise-Request-Id', this.requestId, 'Cache-Control', 'no-cache')
+    // Browsers send no Sec-Fetch-Site over plain HTTP to other machines, so `checkRequest` cannot
+    // refuse a page that embeds a value. Errors have these fields too, or it could tell them apart.
+    if (this.safe) headers.push('Cross-Origin-Resource-Policy', 'same-origin', 'X-Frame-Options', 'DENY')
     return true
   }
 

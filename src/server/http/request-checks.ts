@@ -4,6 +4,18 @@ import { Limits } from '../../config.ts'
 import { checkUnknownFields } from './field-checks.ts'
 import { badHost } from './host-list.ts'
 import type { HttpRequest } from './http-request.ts'
+import type { RequestFields } from './request-fields.ts'
+
+/**
+ * Returns whether a browser says that a page of another origin caused the request. That includes
+ * `same-site`, such as another port of localhost. It also includes links: the page that opens a
+ * window can tell a download from an error page, and so learn whether a key exists.
+ * Source: https://www.w3.org/TR/fetch-metadata/
+ */
+function isFromOtherOrigin({ fetchSite, origin, host }: RequestFields): boolean {
+  if (fetchSite !== undefined && fetchSite !== 'same-origin' && fetchSite !== 'none') return true
+  return origin !== undefined && (host === undefined || (origin !== `http://${host}` && origin !== `https://${host}`))
+}
 
 /**
  * Checks that a request is acceptable for any route.
@@ -23,12 +35,9 @@ export function checkRequest(request: HttpRequest): void {
   // The field is optional in HTTP/1.0. Browsers always send it, so this allows no DNS rebinding.
   const needsHost = fields.host !== undefined || request.needsHost
   if (needsHost && !request.front.hosts.allows(fields.host)) throw badHost(fields.host)
-  const { method } = request
-  if (fields.origin !== undefined && method !== 'GET' && method !== 'HEAD') {
-    const { origin, host } = fields
-    if (host === undefined || (origin !== `http://${host}` && origin !== `https://${host}`)) {
-      throw new SunwiseError('ORIGIN_REFUSED', 'Cross-origin requests may not change data')
-    }
+  if (isFromOtherOrigin(fields)) {
+    const advice = 'If you followed a link, enter its address in the address bar'
+    throw new SunwiseError('ORIGIN_REFUSED', `Web pages of other origins may not use this server. ${advice}`)
   }
   // Node's parser would remove only the chunks, and leave the other codings in the value.
   if (fields.transferEncoding !== undefined && fields.transferEncoding.toLowerCase() !== 'chunked') {

@@ -17,6 +17,7 @@ const conditionName = /^if(?:-|$)/i
 export class RequestFields {
   host: string | undefined = undefined
   origin: string | undefined = undefined
+  fetchSite: string | undefined = undefined
   authorization: string | undefined = undefined
   accept: string | undefined = undefined
   prefer: string | undefined = undefined
@@ -71,6 +72,10 @@ export class RequestFields {
       case 'origin':
         if (this.origin !== undefined) this.repeated = name
         this.origin = value
+        break
+      case 'sec-fetch-site':
+        if (this.fetchSite !== undefined) this.repeated = name
+        this.fetchSite = value
         break
       case 'authorization':
         if (this.authorization !== undefined) this.repeated = name

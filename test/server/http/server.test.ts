@@ -99,7 +99,7 @@ test('Writes from another web origin are refused, writes from the same origin ac
   }
   assert.equal((await harness.call('PUT', '/v1/kv/default/k', { headers: { Origin: 'null' }, body: 'v' })).status, 403)
   assert.equal(harness.coordinator.writes, 0)
-  const read = await harness.call('GET', '/version', { headers })
+  const read = await harness.call('GET', '/healthz', { headers })
   assert.equal(read.status, 200)
   assert.equal(read.headers['access-control-allow-origin'], undefined)
   const own = { Origin: 'http://localhost:7070', Host: 'localhost:7070' }
