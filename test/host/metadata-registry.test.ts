@@ -2,12 +2,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setImmediate as nextIteration } from 'node:timers/promises'
-import { hintBucketId } from '../../src/config.ts'
+import { hintBucketId, Limits } from '../../src/config.ts'
 import { NodeRecord } from '../../src/host/directory/node-record.ts'
 import { MetadataRegistry } from '../../src/host/metadata-registry.ts'
 import type { ThreadMetadata } from '../../src/host/threads/messages.ts'
 import { isRetired } from '../../src/storage/known-buckets.ts'
+import { idOf } from '../cluster/topology/topology-fixture.ts'
 import { SimCatalog } from '../sim/sim-catalog.ts'
+import { range } from '../support/concurrency.ts'
 import { hasCode } from '../support/errors.ts'
 import { testLog } from '../support/event-log.ts'
 
@@ -68,4 +70,26 @@ test('MetadataRegistry never assigns or retires the reserved bucket id of hints'
   const known = { live: new Set<number>(), below: registry.stored.nextBucketId }
   assert.equal(isRetired(known, bucket.id), true)
   assert.equal(isRetired(known, hintBucketId), false)
+})
+
+test('MetadataRegistry keeps the limits on tokens, users and buckets under concurrent changes', async () => {
+  const registry = new MetadataRegistry(new NodeRecord(new SimCatalog()), MiB, async () => {}, testLog())
+  await registry.putFirstAdmin('root', 'hash')
+  const exceed = (limit: number, change: (index: number) => Promise<unknown>) =>
+    Promise.allSettled(range(limit + 10).map(change))
+  const createToken = (number: number, isSelfService: boolean) => {
+    const token = { id: idOf(number), user: 'root', description: undefined, createdAtMs: 1, hash: 'hash' }
+    return registry.changeUsers({ type: 'createToken', token, isSelfService })
+  }
+
+  await exceed(Limits.bucketsMax, (index) => registry.putBucket(`b${index}`, {}))
+  assert.equal(registry.stored.buckets.length, Limits.bucketsMax)
+  await exceed(Limits.usersMax, (index) =>
+    registry.changeUsers({ type: 'putUser', name: `u${index}`, role: 'read', passwordHash: 'hash' }),
+  )
+  assert.equal(registry.stored.users.length, Limits.usersMax)
+  await exceed(Limits.ownTokensMax, (index) => createToken(1 + index, true))
+  assert.equal(registry.stored.tokens.length, Limits.ownTokensMax)
+  await exceed(Limits.tokensMax, (index) => createToken(100 + index, false))
+  assert.equal(registry.stored.tokens.length, Limits.tokensMax)
 })

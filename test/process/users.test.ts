@@ -3,10 +3,13 @@ import assert from 'node:assert/strict'
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { Limits } from '../../src/config.ts'
 import { type Outcome, succeed, sunwise } from '../cli/run-command.ts'
+import { range } from '../support/concurrency.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { unusedPort } from '../support/unused-port.ts'
 import { until } from '../support/wait.ts'
+import { foundCluster } from './found-cluster.ts'
 import { pathOf, ServerProcess } from './server-process.ts'
 
 const basic = (login: string): string => `Basic ${btoa(login)}`
@@ -111,6 +114,29 @@ test('Users: a revoked token fails on all nodes when the command returns (slow)'
 
   await servers[2]!.kill()
   assert.match((await admin('user remove app')).errors, /apply it when they return: db2\n$/)
+})
+
+test('Users: concurrent requests through several nodes stay within the limit on own tokens (slow)', async () => {
+  await using held = new AsyncDisposableStack()
+  const root = temporaryDirectory()
+  const founders = ['1', '2'].map((shards) => ({ directory: join(root, shards), flags: ['--shards', shards] }))
+  const servers = await foundCluster(held, founders)
+  const warnings = (): number[] => servers.map(({ stderr }) => stderr.match(/peer\.unprotected/g)?.length ?? 0)
+  assert.deepEqual(warnings(), [0, 0])
+  const local = `--data-dir ${founders[0]!.directory} --timeout 30s`
+  await succeed(`user add root --role admin ${local}`, 'open sesame')
+  await succeed(`user add app --role read ${local}`, 'app sesame')
+  const authorization = basic('app:app sesame')
+  for (const server of servers) assert.equal(await statusAt(server, authorization), 404)
+
+  const create = (index: number) => servers[index % 2]!.request('POST', '/v1/tokens', undefined, { authorization })
+  const statuses = (await Promise.all(range(120).map(create))).map(({ status }) => status)
+  const { tokens } = JSON.parse((await succeed(`token list -o json ${local}`)).output)
+  assert.equal(tokens.length, Limits.ownTokensMax, String(statuses))
+  await succeed(`token create app ${local}`)
+
+  await until('each node warns of its peer port', () => !warnings().includes(0))
+  assert.deepEqual(warnings(), [1, 1])
 })
 
 test('Users: the commands do not repeat a secret that was passed as an argument', async () => {

@@ -34,7 +34,8 @@ export type UserChange =
   | { readonly type: 'deleteUser'; readonly name: string }
   /** The user's tokens stay valid. */
   | { readonly type: 'setPassword'; readonly name: string; readonly passwordHash: string }
-  | { readonly type: 'createToken'; readonly token: Token }
+  /** `isSelfService`: a user who is no full admin creates it, so `ownTokensMax` applies. */
+  | { readonly type: 'createToken'; readonly token: Token; readonly isSelfService?: boolean }
   | { readonly type: 'revokeToken'; readonly id: string }
 
 export type UserChangeResult = {
@@ -94,7 +95,7 @@ export function usersAfter(before: UserSet, change: UserChange): UserSet | Refus
       return withUser(before, { ...user, passwordHash: change.passwordHash })
     }
     case 'createToken':
-      return withToken(before, change.token)
+      return withToken(before, change.token, change.isSelfService === true)
     case 'revokeToken':
       return withoutToken(before, change.id)
   }
@@ -148,7 +149,7 @@ function withoutUser({ users, tokens }: UserSet, name: string): UserSet | Refusa
   return { users: after, tokens: tokens.filter(({ user }) => user !== name) }
 }
 
-function withToken({ users, tokens }: UserSet, requested: Token): UserSet | Refusal {
+function withToken({ users, tokens }: UserSet, requested: Token, isSelfService: boolean): UserSet | Refusal {
   const { id, user, description, createdAtMs, hash } = requested
   const token = { id, user, description, createdAtMs, hash }
   const problem = problemOf(tokenShape, token)
@@ -157,6 +158,9 @@ function withToken({ users, tokens }: UserSet, requested: Token): UserSet | Refu
   const present = tokens.find((other) => other.id === id)
   if (present !== undefined)
     return refusal(isEqual(tokenShape, present, token) ? 'NO_CHANGE' : 'BAD_USER', `Token ${id} already exists`)
+  const owned = tokens.filter((other) => other.user === user).length
+  if (isSelfService && owned >= Limits.ownTokensMax)
+    return refusal('TOO_MANY_TOKENS', `Cannot create a token: you have ${owned}. Revoke one, or ask an admin`)
   if (tokens.length >= Limits.tokensMax)
     return refusal('TOO_MANY_TOKENS', `Cannot create a token: the limit of ${Limits.tokensMax} is reached. Revoke one`)
   return { users, tokens: [...tokens, token] }

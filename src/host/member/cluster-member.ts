@@ -152,6 +152,7 @@ export class ClusterMember {
   readonly #seedsWithoutCluster = new Set<string>()
   /** Last logged warning about uneven load. */
   #unevenness: string | undefined
+  #hasCheckedPeerPort = false
   /** Latest epoch for which another node had a different topology. */
   #forkedEpoch: number | undefined
   readonly #sharedStatus: SharedStatus
@@ -610,6 +611,15 @@ export class ClusterMember {
     return this.#hasAppliedUsers || this.topology?.users.length === 0
   }
 
+  /** Warns once if the peer port lets processes bypass the users. The first user can come at any time. */
+  #checkPeerPort(): void {
+    const { metadata, logger } = this.#options.host
+    if (this.#hasCheckedPeerPort || this.#peers === undefined || !metadata.hasUsers) return
+    this.#hasCheckedPeerPort = true
+    const isProtected = this.#peers.traffic().certificateExpiryMs !== undefined
+    if (!isProtected) logger.emit('peer.unprotected', { address: this.#peers.address })
+  }
+
   /** Proposes this node's users, such as the admin from its file, if the cluster has none. */
   #proposeOwnUsers(nowMs: number): void {
     const { host } = this.#options
@@ -667,6 +677,7 @@ export class ClusterMember {
     // buffers. Handle them before checking deadlines.
     this.#runtime.links.drain(() => true, iterationMsMax)
     this.#runtime.tick()
+    this.#checkPeerPort()
     this.#admission?.tick(nowMs)
     this.#node?.tick()
     this.#gateOf()?.tick(nowMs)

@@ -194,16 +194,13 @@ const postToken: Route<{ readonly user?: string; readonly description?: string }
   errors: [...errors, 'USER_NOT_FOUND'],
   handle: (request, { body }) =>
     withCaller(request, (caller) => {
-      const { users, clock } = request.front
+      const { clock } = request.front
       const { user = caller.name, description } = body
       checkMayIssue(request, caller, user)
-      if (!caller.may('admin') && users.tokens().filter((token) => token.user === user).length >= Limits.ownTokensMax) {
-        const detail = `Cannot create a token: you have ${Limits.ownTokensMax}. Revoke one, or ask an admin`
-        throw new SunwiseError('CONFLICT', detail)
-      }
       const { id, hash, secret } = createToken()
       const token = { id, user, description, createdAtMs: Math.floor(clock.epochMs()), hash }
-      change(request, { type: 'createToken', token }, { ...describeToken(token), token: secret })
+      const isSelfService = !caller.may('admin')
+      change(request, { type: 'createToken', token, isSelfService }, { ...describeToken(token), token: secret })
     }),
 }
 
