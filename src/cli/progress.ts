@@ -2,6 +2,7 @@
  * Shows the progress of long-running work on stderr: a live bar on a terminal, or a line every ten
  * seconds elsewhere, which keeps logs short.
  */
+import { escapeLine } from '../base/control-characters.ts'
 import { formatBytes, formatCount, formatDuration } from './quantity.ts'
 import type { Terminal } from './terminal.ts'
 
@@ -79,8 +80,9 @@ export class ProgressBar {
     this.#timer.unref()
   }
 
-  /** Prints a line above the bar. */
-  note(line: string): void {
+  /** Prints a line above the bar. Escapes control characters, because lines quote foreign data. */
+  note(text: string): void {
+    const line = escapeLine(text)
     const { stderr } = this.#terminal
     if (stderr.writable) stderr.write(this.#isTerminal ? `\r\x1b[K${line}\n` : `${line}\n`)
   }

@@ -95,8 +95,8 @@ export async function restoreBackup(context: CommandContext, backup: Backup): Pr
 }
 
 const loginsAreBack =
-  'warning: the users and tokens of the backup can log in, even those that were removed since. ' +
-  'Check "sunwise user list" and "sunwise token list"'
+  'warning: the users and tokens above can log in now, even those that were removed after the backup. ' +
+  'Remove any that you do not expect'
 const incomplete = 'the restore is incomplete; run it again with --overwrite'
 
 /** @throws CONFLICT, or VALUE_TOO_LARGE, if the store cannot take the backup */
@@ -203,13 +203,18 @@ class Restore {
     }
   }
 
-  /** A user that exists stays as it is. So the admin who restores cannot be locked out. */
+  /**
+   * A user that exists stays as it is. So the admin who restores cannot be locked out. Names each
+   * user and token that it adds, because anybody who can write to a backup can put them there.
+   */
   async restoreUsers({ users, tokens }: Manifest, present: readonly Row[]): Promise<void> {
+    const presentTokens = rowsOf((await this.#client.users('GET', 'tokens')).document, 'tokens')
     for (const { name, ...user } of users) {
       const existing = present.find((other) => other['name'] === name)
       if (existing === undefined) {
         await this.#client.users('PUT', `backup/users/${name}`, user)
         this.counts.users++
+        this.note(`added user ${name}: role ${user.role}, ${user.buckets ? `buckets ${user.buckets}` : 'all buckets'}`)
       } else if (existing['role'] === user.role && String(existing['buckets']) === String(user.buckets)) {
         this.note(`user ${name} exists, and keeps its password`)
       } else {
@@ -219,7 +224,9 @@ class Restore {
       }
       for (const { id, ...token } of tokens.filter((token) => token.user === name)) {
         await this.#client.users('PUT', `backup/tokens/${id}`, token)
+        if (presentTokens.some((other) => other['id'] === id)) continue
         this.counts.tokens++
+        this.note(`added token ${id} of user ${name}${token.description ? `: ${jsonText(token.description)}` : ''}`)
       }
     }
     if (this.counts.users + this.counts.tokens > 0) this.note(loginsAreBack)

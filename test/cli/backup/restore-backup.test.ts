@@ -92,7 +92,13 @@ test('A restore brings back settings, siblings, expiry and users, and can be rep
 
   await fresh.http.users('PUT', 'users/guest', { role: 'admin', password: 'another password' })
   const { errors } = await succeed(restore, '', fresh.env)
-  assert.match(errors, /user admin exists, and keeps.*guest exists with other.*even those that were removed since/s)
+  assert.match(errors, /user admin exists, and keeps.*guest exists with other.*even those that were removed/s)
+  const idOf = (token: string): string => token.slice('sunwise_'.length).slice(0, 16)
+  assert.deepEqual(errors.match(/^added .*/gm), [
+    `added token ${idOf(tokens.admin)} of user admin`,
+    'added user shop: role write, buckets carts',
+    `added token ${idOf(tokens.shop)} of user shop`,
+  ])
   assert.deepEqual(await contentOf(fresh.store), expected)
   const login = async (env: object) =>
     (await sunwise('get cart --bucket carts', '', { SUNWISE_ENDPOINT: fresh.endpoint, SUNWISE_TIMEOUT: '30s', ...env }))
@@ -108,7 +114,8 @@ test('A restore brings back settings, siblings, expiry and users, and can be rep
   await fresh.store.put('empty', 'changed')
   assert.match((await sunwise(restore, '', fresh.env)).errors, /is not empty.*--overwrite/)
   assert.equal((await fresh.store.get('empty'))?.text(), 'changed')
-  await succeed(`${restore} --number 1 --overwrite --data-dir ${join(root, 'new')} --timeout 30s`)
+  const repeated = await succeed(`${restore} --number 1 --overwrite --data-dir ${join(root, 'new')} --timeout 30s`)
+  assert.doesNotMatch(repeated.errors, /^added /m)
   assert.deepEqual(await contentOf(fresh.store), expected)
 
   const costly = { role: 'read', passwordHash: `$scrypt$ln=30,r=8,p=1$${'A'.repeat(22)}$${'A'.repeat(43)}` }
