@@ -306,6 +306,7 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
   )
     .option('--key-field <name>', 'field that contains the key. The whole record is stored as the value')
     .option('--skip <count>', 'records to skip at the beginning')
+    .option('--cluster-hosts <hosts>', 'other hosts of a Redis Cluster that may be read, comma-separated')
     .option('--concurrency <count>', 'batches in progress at a time (default: 8)')
   add(
     'export <file>',

@@ -6,8 +6,6 @@
  * missed if it is new. The values of `windowBytes` are in memory at a time. Hashes and sets are read
  * in pages, so a huge one neither blocks Redis nor fills the memory.
  */
-import { isIP } from 'node:net'
-import { Redis, type RedisOptions } from 'ioredis'
 import { SunwiseError } from '../../base/errors.ts'
 import type { HttpClient } from '../../client/http-client.ts'
 import { Limits } from '../../config.ts'
@@ -18,18 +16,16 @@ import type { Content } from '../../versions/mutation.ts'
 import { type CommandContext, textOption } from '../command-context.ts'
 import { formatAddress } from '../quantity.ts'
 import { redisPortDefault } from '../settings.ts'
-import { jsonText } from '../terminal.ts'
+import { jsonText, note } from '../terminal.ts'
 import type { ImportSource, SkipReason, SourceItem } from './import-source.ts'
+import { isWrongType, RedisConnection, type RedisServer } from './redis-connection.ts'
 
 /** Keys or members that one scan asks for. */
 const pageCount = 256
 const windowBytes = 256 * 1024 ** 2
-const timeoutMs = 30_000
-
-type Server = Pick<RedisOptions, 'username' | 'password' | 'tls'> & { readonly host: string; readonly port: number }
 
 /** The errors do not show the URL, because it may have a password. */
-function parseUrl(text: string, passwordDefault: string | undefined): { server: Server; database: number } {
+function parseUrl(text: string, passwordDefault: string | undefined): { server: RedisServer; database: number } {
   try {
     const url = new URL(text)
     if (
@@ -46,8 +42,7 @@ function parseUrl(text: string, passwordDefault: string | undefined): { server: 
       port: Number(url.port || redisPortDefault),
       username: decodeURIComponent(url.username),
       password: decodeURIComponent(url.password) || passwordDefault || '',
-      // Hosted servers need the name to choose their certificate.
-      ...(url.protocol === 'rediss:' && { tls: isIP(host) === 0 ? { servername: host } : {} }),
+      tlsName: url.protocol === 'rediss:' ? host : undefined,
     }
     return { server, database: Number(url.pathname.slice(1)) }
   } catch {
@@ -56,96 +51,54 @@ function parseUrl(text: string, passwordDefault: string | undefined): { server: 
   }
 }
 
-/** The error has no cause, because those of ioredis hold the arguments of AUTH. */
-function failureOf(server: Server, error: unknown): SunwiseError {
-  const { message } = error as Error
-  const reason = server.password ? message.replaceAll(server.password, '***') : message
-  return new SunwiseError('SOURCE_FAILED', `Cannot read from Redis at ${formatAddress(server)}: ${reason}`)
-}
-
-/** A connection to one primary. */
-class Primary implements Disposable {
-  readonly #server: Server
-  readonly #redis: Redis
-  /** Why the connection ended. Commands only learn that it did. */
-  #error: unknown
-
-  private constructor(server: Server) {
-    this.#server = server
-    this.#redis = new Redis({
-      ...server,
-      protocol: 2,
-      enableAutoPipelining: true,
-      connectTimeout: timeoutMs,
-      commandTimeout: timeoutMs,
-      retryStrategy: () => null,
-    })
-    this.#redis.on('error', (error) => {
-      this.#error ??= error
-    })
+/**
+ * Returns the server itself, or the primaries of its cluster, which it names on stderr. They get the
+ * login of the URL. So they must be on the host of the URL, or on one that the user has allowed.
+ * @throws SunwiseError `BAD_CONFIG` or `SOURCE_FAILED`
+ */
+async function primariesOf(context: CommandContext, server: RedisServer): Promise<RedisServer[]> {
+  using redis = await RedisConnection.open(server, 0)
+  const info = await redis.call('INFO', 'cluster')
+  if (!info.includes('cluster_enabled:1')) return [server]
+  const slots = await redis.call('CLUSTER', 'SLOTS')
+  const all = slots.map(([, , [host, port]]) => ({ ...server, host: host || server.host, port }))
+  const hosts = new Set(all.map(({ host }) => host).filter((host) => host !== server.host))
+  const allowed = textOption(context, 'clusterHosts')?.split(',') ?? []
+  if ([...hosts].some((host) => !allowed.includes(host))) {
+    const what = `Redis at ${formatAddress(server)} says that its cluster has primaries on other hosts`
+    const advice = `To read from them with the same login, add --cluster-hosts ${[...hosts].join(',')}`
+    throw new SunwiseError('BAD_CONFIG', `${what}. ${advice}`)
   }
-
-  /** Sends SELECT itself, because ioredis goes on in database 0 if its own SELECT fails. */
-  static async connect(server: Server, database: number): Promise<Primary> {
-    const primary = new Primary(server)
-    try {
-      if (database !== 0) await primary.use((redis) => redis.select(database))
-      return primary
-    } catch (error) {
-      primary[Symbol.dispose]()
-      throw error
-    }
-  }
-
-  /** @throws SunwiseError `SOURCE_FAILED` */
-  async use<Result>(run: (redis: Redis) => Promise<Result>): Promise<Result> {
-    try {
-      return await run(this.#redis)
-    } catch (error) {
-      throw failureOf(this.#server, this.#error ?? error)
-    }
-  }
-
-  [Symbol.dispose](): void {
-    this.#redis.disconnect()
-  }
-}
-
-/** Returns the server itself, or the primaries of its cluster. */
-async function primariesOf(server: Server): Promise<Server[]> {
-  using first = await Primary.connect(server, 0)
-  const slots = await first.use(async (redis) =>
-    (await redis.info('cluster')).includes('cluster_enabled:1') ? redis.cluster('SLOTS') : undefined,
-  )
-  if (slots === undefined) return [server]
-  const all = slots.map(([, , primary]) => ({ ...server, host: primary![0] || server.host, port: primary![1] }))
-  return [...new Map(all.map((each) => [formatAddress(each), each])).values()]
+  const primaries = new Map(all.map((each) => [formatAddress(each), each]))
+  note(context.terminal, `reading the primaries of a Redis Cluster: ${[...primaries.keys()].join(', ')}`)
+  return [...primaries.values()]
 }
 
 /** Returns the items of a hash or a set, or undefined if they have more than `bytesMax`. */
-async function scanItems(redis: Redis, key: Buffer, type: 'hash' | 'set', bytesMax: number) {
+async function scanItems(redis: RedisConnection, key: Buffer, type: 'hash' | 'set', bytesMax: number) {
   const step = type === 'hash' ? 2 : 1
   // A scan may return a member twice.
   const members = new Map<string, Buffer[]>()
   let bytes = 0
   let cursor = '0'
   do {
-    const [next, page] = await redis[type === 'hash' ? 'hscanBuffer' : 'sscanBuffer'](key, cursor, 'COUNT', pageCount)
+    const [next, page] = await redis.call(type === 'hash' ? 'HSCAN' : 'SSCAN', key, cursor, 'COUNT', pageCount)
     for (let at = 0; at < page.length; at += step) {
       const [name, member] = [page[at]!.toString('latin1'), page.slice(at, at + step)]
       if (!members.has(name)) for (const { length } of member) bytes += length
       members.set(name, member)
     }
     if (bytes > bytesMax) return undefined
-    cursor = next.toString()
+    cursor = next
   } while (cursor !== '0')
   return [...members.values()].flat()
 }
 
-async function readString(redis: Redis, key: Buffer, bytesMax: number): Promise<Buffer[] | undefined> {
-  if ((await redis.strlen(key)) > bytesMax) return undefined
-  const value = await redis.getBuffer(key)
-  return value === null ? [] : [value]
+async function readString(redis: RedisConnection, key: Buffer, bytesMax: number): Promise<Buffer[] | undefined> {
+  if ((await redis.call('STRLEN', key)) > bytesMax) return undefined
+  const value = await redis.call('GET', key)
+  // The value may have grown meanwhile.
+  return value === null ? [] : value.length > bytesMax ? undefined : [value]
 }
 
 const writeCommands = { string: 'set', hash: 'hset', set: 'sadd' } as const
@@ -159,9 +112,9 @@ function contentOf(type: CopiedType, items: readonly Buffer[], valueBytesMax: nu
   return keyspace.changes.get('key')
 }
 
-async function readKey(redis: Redis, key: Buffer, valueBytesMax: number): Promise<SourceItem> {
+async function readKey(redis: RedisConnection, key: Buffer, valueBytesMax: number): Promise<SourceItem> {
   const skipped = (reason: SkipReason): SourceItem => ({ kind: 'skipped', reason, key })
-  const found = await redis.type(key)
+  const found = await redis.call('TYPE', key)
   if (found === 'none') return { kind: 'expired' }
   if (!Object.hasOwn(writeCommands, found)) return skipped(`type ${found}`)
   if (key.length === 0) return skipped('empty key')
@@ -172,7 +125,7 @@ async function readKey(redis: Redis, key: Buffer, valueBytesMax: number): Promis
     : scanItems(redis, key, type, valueBytesMax))
   if (items === undefined) return skipped('value too large')
   // The time to live is relative, so the clock of Redis may differ from this one.
-  const ttlMs = await redis.pttl(key)
+  const ttlMs = await redis.call('PTTL', key)
   if (ttlMs === -2 || items.length === 0) return { kind: 'expired' }
   if (ttlMs > Limits.ttlMsMax) return skipped('expiry too late')
   const content = contentOf(type, items, valueBytesMax)
@@ -183,9 +136,9 @@ async function readKey(redis: Redis, key: Buffer, valueBytesMax: number): Promis
 }
 
 /** Reads a key again if a client has replaced it with another type meanwhile. */
-function readChangingKey(redis: Redis, key: Buffer, valueBytesMax: number): Promise<SourceItem> {
+function readChangingKey(redis: RedisConnection, key: Buffer, valueBytesMax: number): Promise<SourceItem> {
   return readKey(redis, key, valueBytesMax).catch((error: Error) =>
-    error.message.startsWith('WRONGTYPE') ? readKey(redis, key, valueBytesMax) : Promise.reject(error),
+    isWrongType(error) ? readKey(redis, key, valueBytesMax) : Promise.reject(error),
   )
 }
 
@@ -208,11 +161,11 @@ export async function openRedisSource(context: CommandContext, url: string, clie
   if (context.options['skip'] !== undefined || context.options['keyField'] !== undefined)
     throw new SunwiseError('BAD_CONFIG', '--skip and --key-field are for files: leave them out for Redis')
   const { server, database } = parseUrl(url, context.terminal.environment['REDISCLI_AUTH'])
-  const servers = await primariesOf(server)
+  const servers = await primariesOf(context, server)
   let countTotal = 0
   for (const each of servers) {
-    using primary = await Primary.connect(each, database)
-    countTotal += await primary.use((redis) => redis.dbsize())
+    using redis = await RedisConnection.open(each, database)
+    countTotal += await redis.call('DBSIZE')
   }
   // Only the flag counts: SUNWISE_BUCKET is the default for commands that know no better bucket.
   const bucket = textOption(context, 'bucket') ?? (await ensureBucketOf(client, database))
@@ -224,18 +177,16 @@ export async function openRedisSource(context: CommandContext, url: string, clie
     async read(take, signal) {
       for (const each of servers) {
         if (signal.aborted) return
-        using primary = await Primary.connect(each, database)
+        using redis = await RedisConnection.open(each, database)
         let cursor = '0'
         do {
-          const [next, keys] = await primary.use((redis) => redis.scanBuffer(cursor, 'COUNT', pageCount))
+          const [next, keys] = await redis.call('SCAN', cursor, 'COUNT', pageCount)
           for (let at = 0; at < keys.length && !signal.aborted; at += windowKeys) {
             const window = keys.slice(at, at + windowKeys)
-            const items = await primary.use((redis) =>
-              Promise.all(window.map((key) => readChangingKey(redis, key, valueBytesMax))),
-            )
+            const items = await Promise.all(window.map((key) => readChangingKey(redis, key, valueBytesMax)))
             for (const item of items) await take(++count, item)
           }
-          cursor = next.toString()
+          cursor = next
         } while (cursor !== '0' && !signal.aborted)
       }
     },

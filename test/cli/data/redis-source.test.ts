@@ -125,7 +125,10 @@ test('import reads all primaries of a Redis Cluster (slow)', needsRedis, async (
   for (const { redis } of nodes)
     await until('Redis has a cluster', async () => (await redis.cluster('INFO')).includes('state:ok'))
   await Promise.all([nodes[0]!.redis.set('b', 'first'), nodes[1]!.redis.set('a', 'second')])
-  assert.match((await runImport(nodes[0]!.url, '--endpoint', server.ready.http)).errors, /^2 records stored;/)
+  assert.match(
+    (await runImport(nodes[0]!.url, '--endpoint', server.ready.http)).errors,
+    /^reading the primaries of a Redis Cluster: [\d.:]+, [\d.:]+\n2 records stored;/,
+  )
   assert.deepEqual(await clientOf(t, server.redisPort).mget('b', 'a'), ['first', 'second'])
 })
 

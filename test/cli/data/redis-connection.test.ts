@@ -1,0 +1,92 @@
+/** Imports from a server that only pretends to be Redis. */
+import assert from 'node:assert/strict'
+import { createServer } from 'node:net'
+import { after, type TestContext, test } from 'node:test'
+import { listen } from '../../support/listen.ts'
+import { commandText, parseReply, startRedisServer } from '../../support/redis.ts'
+import { sunwise } from '../run-command.ts'
+
+const store = await startRedisServer()
+after(() => store.close())
+
+const attack = '\x1b]0;title\x07\x1b[2J'
+const bulk = (text: string): string => `$${text.length}\r\n${text}\r\n`
+const page = (...items: string[]): string => `*2\r\n${bulk('0')}${commandText(items)}`
+const cluster = (host: string, port: number) => ({
+  info: bulk('cluster_enabled:1'),
+  cluster: `*1\r\n*3\r\n:0\r\n:16383\r\n*2\r\n${bulk(host)}:${port}\r\n`,
+})
+const honest: Readonly<Record<string, string>> = {
+  info: bulk(''),
+  dbsize: ':1\r\n',
+  scan: page('key'),
+  type: '+string\r\n',
+  strlen: ':5\r\n',
+  get: bulk('value'),
+  pttl: ':-1\r\n',
+}
+
+/** Starts a server with one key. `replies` replaces its replies, by command. */
+async function startFake(t: TestContext, replies: Readonly<Record<string, string>> = {}) {
+  const received: string[] = []
+  const server = createServer((socket) => {
+    let text = ''
+    socket.on('error', () => {})
+    socket.setEncoding('latin1').on('data', (data: string) => {
+      text += data
+      for (let parsed = parseReply(text); parsed !== undefined; parsed = parseReply(text)) {
+        const words = parsed.reply as string[]
+        const name = words[0]!.toLowerCase()
+        text = text.slice(parsed.end)
+        received.push([name, ...words.slice(1)].join(' '))
+        socket.write(replies[name] ?? honest[name] ?? '+OK\r\n', 'latin1')
+      }
+    })
+  })
+  t.after(() => void server.close())
+  return { port: await listen(server), received }
+}
+
+const importFrom = (host: string, port: number, flags = '') =>
+  sunwise(`import redis://:sesame@${host}:${port} --endpoint http://127.0.0.1:${store.address.port}${flags}`)
+
+test('import prints no control character and no stack trace, whatever Redis replies', async (t) => {
+  const hostile = [
+    `-ERR ${attack}\r\n`,
+    `+${attack}\r\n`,
+    `!${attack.length + 7}\r\n${attack}\n  at x\r\n`,
+    '*1\r\n:1\r\n',
+    '*2\r\n$-1\r\n:1\r\n',
+    `${attack}\r\n`,
+    `>3\r\n${bulk('subscribe')}${bulk('a')}:1\r\n*1\r\n$-1\r\n`,
+    '*1\r\n'.repeat(20_000),
+    '+'.repeat(200_000),
+    '$9999999999\r\n',
+    '*9999999999\r\n',
+  ]
+  const cases = hostile.flatMap((reply) => [
+    ...['dbsize', 'scan', 'type', 'strlen', 'pttl'].map((name) => ({ [name]: reply })),
+    { ...cluster('', 1), cluster: reply },
+    { type: '+hash\r\n', hscan: reply },
+  ])
+  for (const replies of [...cases, cluster(attack, 1), { auth: hostile[0]! }, { info: `-NOPERM ${attack}\r\n` }]) {
+    const { code, output, errors } = await importFrom('127.0.0.1', (await startFake(t, replies)).port)
+    const explanation = `${JSON.stringify(replies).slice(0, 200)} gave ${JSON.stringify(errors)}`
+    assert.equal(code, 1, explanation)
+    assert.match(errors, /^error: Cannot read from Redis at .*\(SOURCE_FAILED\)\n$/m, explanation)
+    assert.doesNotMatch((output + errors).replaceAll('\n', ' '), /\p{Cc}/u, explanation)
+  }
+})
+
+test('import reads from another host of a Redis Cluster only if that is allowed, and says so', async (t) => {
+  const other = await startFake(t)
+  const { port } = await startFake(t, cluster('127.0.0.1', other.port))
+  for (const flags of ['', ' --cluster-hosts 10.0.0.1']) {
+    const refused = await importFrom('localhost', port, flags)
+    assert.match(refused.errors, /add --cluster-hosts 127\.0\.0\.1 /)
+    assert.deepEqual([refused.code, other.received], [2, []])
+  }
+  const { errors } = await importFrom('localhost', port, ' --cluster-hosts 10.0.0.1,127.0.0.1')
+  assert.match(errors, RegExp(`^reading the primaries of a Redis Cluster: 127.0.0.1:${other.port}\n1 records stored`))
+  assert.equal(other.received[0], 'auth sesame')
+})
