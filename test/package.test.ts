@@ -1,18 +1,32 @@
 /**
  * Tests the npm package: packs it, installs it without install scripts into an empty folder, and
- * runs it on each supported Node version. Needs the registry or npm's cache for the dependencies.
+ * runs it on the oldest supported Node and on the project's own. Needs the registry or npm's cache,
+ * for the dependencies and for other versions of Node.
  */
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
-import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
+import {
+  cpSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 import { test } from 'node:test'
 import { promisify } from 'node:util'
 import { residentBytesMax } from '../src/config.ts'
+import { foundCluster } from './process/found-cluster.ts'
+import { problemOf, redisFlags, ServerProcess } from './process/server-process.ts'
 import { forEachConcurrently, range } from './support/concurrency.ts'
+import { RespClient } from './support/redis.ts'
 import { temporaryDirectory } from './support/temporary-directory.ts'
 import { TestProcess } from './support/test-process.ts'
-import { within } from './support/wait.ts'
+import { until, within } from './support/wait.ts'
 
 // The installed program runs the first `node` in PATH, which must be this one.
 process.env['PATH'] = `${dirname(process.execPath)}:${process.env['PATH']}`
@@ -28,6 +42,18 @@ const manifest = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as
   devDependencies: Record<string, string>
 }
 const installFlags = ['--ignore-scripts', '--prefer-offline', '--no-audit', '--no-fund', '--silent']
+
+const oldest = /\d+\.\d+\.\d+/.exec(manifest.engines.node)![0]
+
+/** Installs another Node version from npm, once. Returns the path of its program. */
+async function nodeOf(version: string): Promise<string> {
+  const prefix = join(folder, `node-${version}`)
+  const name = `node-${process.platform}-${process.arch}`
+  const path = join(prefix, 'node_modules', name, 'bin', 'node')
+  if (!existsSync(path))
+    await run('npm', ['install', ...installFlags, '--prefix', prefix, `${name}@${version}`], { timeout: 240_000 })
+  return path
+}
 
 const MiB = 1024 * 1024
 const memoryBytes = 128 * MiB
@@ -50,7 +76,7 @@ function peakBytesOf(processId: number): number | undefined {
   return Number(/^VmHWM:\s+(\d+) kB$/m.exec(readFileSync(path, 'utf8'))![1]) * 1024
 }
 
-test('Package: it can be packed and installed (slow)', { timeout: 480_000 }, async () => {
+test('Package: it can be packed, and installed with the oldest Node (slow)', { timeout: 480_000 }, async () => {
   // Packing builds `dist/`, which must not change the working directory.
   const source = join(folder, 'source')
   const left = ['node_modules', 'data', 'dist', '.git', join('test', 'compat')]
@@ -61,7 +87,9 @@ test('Package: it can be packed and installed (slow)', { timeout: 480_000 }, asy
   assert.ok(tarball !== undefined, 'npm pack made no tarball')
   mkdirSync(app)
   writeFileSync(join(app, 'package.json'), '{"private":true,"type":"module"}')
-  await run('npm', ['install', ...installFlags, join(folder, tarball)], { cwd: app, timeout: 240_000 })
+  const env = { ...process.env, PATH: `${dirname(await nodeOf(oldest))}:${process.env['PATH']}` }
+  const words = ['install', ...installFlags, '--engine-strict', join(folder, tarball)]
+  await run('npm', words, { cwd: app, env, timeout: 240_000 })
 })
 
 test('Package: the installed program prints its version (slow)', async () => {
@@ -173,54 +201,128 @@ test('Package: the installed server serves requests within its memory limit and 
   })
 })
 
-/** Installs another Node version from npm, and returns the path of its program. */
-async function nodeOf(version: string): Promise<string> {
-  const prefix = join(folder, `node-${version}`)
-  const name = `node-${process.platform}-${process.arch}`
-  await run('npm', ['install', ...installFlags, '--prefix', prefix, `${name}@${version}`], { timeout: 240_000 })
-  return join(prefix, 'node_modules', name, 'bin', 'node')
-}
+test('Package: require, the adapters, certificates and the console work on the oldest Node (slow)', async () => {
+  const node = await nodeOf(oldest)
+  const script = join(app, 'required.cjs')
+  writeFileSync(
+    script,
+    `const { open } = require('sunwise')
+    const { connect } = require('sunwise/client')
+    import('sunwise').then((imported) => console.log(imported.open === open, typeof connect))`,
+  )
+  const { stdout, stderr } = await run(node, [script], { cwd: app })
+  assert.deepEqual({ stdout, stderr }, { stdout: 'true function\n', stderr: '' })
+  await runAdapters(node, join(folder, 'adapters'))
+  await run(node, [program, 'cert', 'db1', '--dir', join(folder, 'certs')])
+  await withServer(node, ['--data-dir', join(folder, 'oldest'), '--shards', '1'], (http) => putAndGet(node, http))
+})
 
-const oldest = manifest.engines.node.replace('>=', '')
-for (const version of [oldest, '24']) {
-  test(`Package: library, program and server work on Node ${version} (slow)`, async () => {
-    const node = await nodeOf(version)
-    // The exit code also depends on the machine.
-    const doctor = await run(node, [program, 'doctor'], { cwd: app }).catch((error) => error)
-    assert.match(doctor.stdout, /^ok +node/m)
-    const script = join(app, 'any-node.cjs')
-    writeFileSync(
-      script,
-      `const { open } = require('sunwise')
-      const { connect } = require('sunwise/client')
-      async function main() {
-        if ((await import('sunwise')).open !== open) throw new Error('import gives another module')
-        const store = await open({ dir: process.argv[2], shards: 1 })
-        await store.put('greeting', 'hello')
-        process.stdout.write((await store.get('greeting')).text() + typeof connect)
-        await store.close()
-      }
-      main()`,
-    )
-    const { stdout, stderr } = await run(node, [script, join(folder, `library-${version}`)], { cwd: app })
-    assert.deepEqual({ stdout, stderr }, { stdout: 'hellofunction', stderr: '' })
-    assert.equal((await run(node, [program, '--version'])).stdout, `${manifest.version}\n`)
-    await runAdapters(node, join(folder, `adapters-${version}`))
-    await run(node, [program, 'cert', 'db1', '--dir', join(folder, `certs-${version}`)])
-    const flags = ['--data-dir', join(folder, `data-${version}`), '--shards', '1']
-    await withServer(node, flags, (http) => putAndGet(node, http))
+test('Package: library and client pass the conformance suites on the oldest Node (slow)', async () => {
+  const node = await nodeOf(oldest)
+  const flags = ['--data-dir', join(folder, 'conformance'), '--shards', '1', '--memory', '96mb', '--durability', 'os']
+  await withServer(node, flags, async (http) => {
+    const command = [node, '--test-reporter=tap', join(root, 'test', 'package', 'conformance.ts'), app, http]
+    // With this variable, the tests would report to the runner of this file.
+    await using suites = new TestProcess(command, { env: { NODE_TEST_CONTEXT: undefined, NODE_OPTIONS: undefined } })
+    const { code, stdout, stderr } = await suites.end(240_000)
+    assert.equal(code, 0, stdout + stderr)
+    assert.match(stdout, /^# pass [1-9]\d+\n# fail 0$/m)
   })
-}
+})
 
-test('Package: an unsupported Node version fails with one sentence that names the required one (slow)', async () => {
-  const node = await nodeOf('18.20.8')
-  const sentence = `Sunwise needs Node ${oldest.replace(/\.0$/, '')} or later; this is 18.20.8`
-  await assert.rejects(run(node, [program, '--version']), { code: 1, stderr: `${sentence}\n` })
-  for (const entry of ['sunwise', 'sunwise/client']) {
-    const code = `import('${entry}').catch((error) => process.stdout.write(error.message))`
-    assert.equal((await run(node, ['-e', code], { cwd: app })).stdout, sentence)
+test('Package: a store goes from the oldest Node to the newest, and back (slow)', async () => {
+  const script = join(app, 'count.js')
+  writeFileSync(
+    script,
+    `import { open } from 'sunwise'
+    await using store = await open({ dir: process.argv[2], shards: 1 })
+    const { total } = await store.bucket('strong').increment('runs')
+    await store.put('run ' + total, process.versions.node)
+    await store.put('empty', '')
+    for await (const entry of store.list({ prefix: 'run' })) console.log(entry.key, entry.text())`,
+  )
+  const versions = [oldest, oldest, process.versions.node, oldest, process.versions.node]
+  for (const [index, version] of versions.entries()) {
+    const node = version === oldest ? await nodeOf(oldest) : process.execPath
+    const { stdout } = await run(node, [script, join(folder, 'travelling')], { cwd: app })
+    const expected = versions.slice(0, index + 1).map((writer, at) => `run ${at + 1} ${writer}`)
+    assert.deepEqual(stdout.trim().split('\n').sort(), expected)
   }
 })
+
+test('Package: a cluster on the oldest Node restarts, exports, and is backed up and restored (slow)', async () => {
+  await using held = new AsyncDisposableStack()
+  const node = await nodeOf(oldest)
+  const options = { node, program, flags: ['--shards', '1'] }
+  const founders = ['a', 'b', 'c'].map((name) => ({ ...options, directory: join(folder, `member-${name}`) }))
+  const members = [...(await foundCluster(held, founders))]
+  const keys = ['strong/%7Bt%7D1', 'strong/%7Bt%7D2', 'strong/%7Bt%7D3', 'default/plain']
+  const succeeds = (method: string, path: string, body?: string) => async () =>
+    (await members[0]!.request(method, `/v1/kv/${path}`, body)).status < 300
+  for (const key of keys) await until(`${key} is written`, succeeds('PUT', key, key))
+  const list = '/v1/kv/strong?prefix=%7Bt%7D&wholeTransactions=1&limit=1&timeout=20s'
+  const { cursor } = JSON.parse(String((await members[0]!.request('GET', list)).body))
+
+  // All of them restart, because only the leader of the partition knows the cursor.
+  for (const member of members) await member.kill()
+  for (const [index, { ready }] of members.entries()) {
+    const flags = [...options.flags, '--peer', ready.peer!]
+    members[index] = held.use(new ServerProcess(founders[index]!.directory, { ...options, flags }))
+  }
+  for (const member of members) assert.ok(await member.isReady(), member.stderr)
+  await until('the partition has a leader', succeeds('PUT', keys[0]!, keys[0]))
+  const interrupted = await members[0]!.request('GET', `${list}&cursor=${cursor}`)
+  assert.equal(problemOf(interrupted).code, 'LIST_INTERRUPTED')
+  const again = await members[0]!.request('GET', `${list}&cursor=${JSON.parse(String(interrupted.body)).cursor}`)
+  assert.equal(again.status, 200, String(again.body))
+
+  const single = held.use(await ServerProcess.start(join(folder, 'restored'), options))
+  const sunwise = async ({ ready }: ServerProcess, ...words: string[]) =>
+    (await run(node, [program, ...words, '--endpoint', ready.http, '--timeout', '30s'])).stdout
+  await sunwise(members[1]!, 'backup', 'create', join(folder, 'backups'))
+  await sunwise(single, 'backup', 'restore', join(folder, 'backups'))
+  for (const server of [members[2]!, single]) {
+    const exported = await Promise.all(
+      ['strong', 'default'].map((name) => sunwise(server, 'export', '-', '--bucket', name)),
+    )
+    const records = exported.join('').trim().split('\n')
+    assert.deepEqual(
+      records.map((line) => JSON.parse(line).value),
+      keys,
+    )
+  }
+})
+
+test('Package: on the oldest Node, members of a set whose hashes could collide do not stall a node (slow)', async () => {
+  const options = { node: await nodeOf(oldest), program, flags: [...redisFlags, '--shards', '1'] }
+  await using server = await ServerProcess.start(join(folder, 'flooded'), options)
+  using redis = await RespClient.connect(server.redisPort)
+  const members = [...range(60_000 * 65_536, 65_536)]
+  assert.equal(await redis.call('SADD', 'set', ...members), members.length)
+  assert.equal(await redis.call('SCARD', 'set'), members.length)
+  assert.doesNotMatch(server.stderr, /WARN|ERROR/)
+})
+
+// The first cannot parse `using`, and lacks parts of `node:zlib`. The second is only one patch too old.
+for (const version of ['20.20.2', '24.14.0']) {
+  test(`Package: Node ${version} is refused before any file is touched (slow)`, async () => {
+    const node = await nodeOf(version)
+    const cwd = temporaryDirectory()
+    const cache = join(app, 'node_modules', 'sunwise', 'node_modules', '.cache')
+    rmSync(cache, { recursive: true, force: true })
+    const message = `Sunwise does not run on Node ${version}. Install a version in the range ${manifest.engines.node}`
+    for (const words of [['--version'], ['start', '--data-dir', 'data'], ['backup', 'create', 'backups']])
+      await assert.rejects(run(node, [program, ...words], { cwd }), { code: 1, stderr: `${message}\n` })
+    for (const entry of ['sunwise', 'sunwise/client']) {
+      const code = `import('${entry}')
+        .then(({ open }) => open({ dir: process.argv[1] }))
+        .catch((error) => console.log(error.code, error.message))`
+      const { stdout } = await run(node, ['-e', code, join(cwd, 'data')], { cwd: app })
+      assert.equal(stdout, `BAD_CONFIG ${message}\n`)
+    }
+    assert.deepEqual([readdirSync(cwd), existsSync(cache)], [[], false])
+  })
+}
 
 test('Package: the types work with node10, node16 and bundler module resolution (slow)', async () => {
   const { typescript, node } = { typescript: '5.9.3', node: manifest.devDependencies['@types/node'] }

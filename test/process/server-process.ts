@@ -33,6 +33,8 @@ export type StartOptions = {
   readonly env?: Readonly<Record<string, string>>
   /** Program to run. Default: the sources. */
   readonly program?: string
+  /** Executable of Node. Default: the one that runs the test. */
+  readonly node?: string
   /**
    * Starts the process in its own session. Otherwise, the system ends a paused process when the
    * shell that started the tests exits.
@@ -54,12 +56,19 @@ export class ServerProcess extends TestProcess {
   /** Does not wait, for tests that expect the server to end or kill it before it is ready. */
   constructor(
     directory: string,
-    { flags = [], env = {}, program = sourceProgram, hasOwnSession = false, descriptorsMax }: StartOptions = {},
+    {
+      flags = [],
+      env = {},
+      program = sourceProgram,
+      node = process.execPath,
+      hasOwnSession = false,
+      descriptorsMax,
+    }: StartOptions = {},
   ) {
     const words = ['start', '--data-dir', directory, '-o', 'json', ...flags]
     if (!flags.includes('--http')) words.push('--http', '127.0.0.1:0')
     if (!flags.includes('--memory')) words.push('--memory', '288mb')
-    const command = [process.execPath, program, ...words]
+    const command = [node, program, ...words]
     if (descriptorsMax !== undefined) command.unshift('/bin/sh', '-c', `ulimit -n ${descriptorsMax}; exec "$@"`, 'sh')
     super(command, { env, detached: hasOwnSession })
     this.exited.then(() => this.#agent.destroy())
