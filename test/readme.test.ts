@@ -347,8 +347,8 @@ test('Every documented error code and header exists, and no prose mentions reser
 })
 
 test('The README states the required Node version and the default HTTP address', () => {
-  const [major, minor] = manifest.engines.node.replace('>=', '').split('.')
-  assert.ok(pageOf('README.md').includes(`Node ${major}.${minor}`))
+  const [oldest] = /[\d.]+/.exec(manifest.engines.node)!
+  assert.ok(pageOf('README.md').includes(`Node ${oldest}`))
   assert.ok(pageOf('README.md').includes(`http://${SettingTable.http.fallback}`))
 })
 

@@ -563,7 +563,8 @@ export function sessionSteps(page: string): Step[] {
 }
 
 /** Headers that every response has. The recording omits them, and the page says so. */
-const commonFields = /^(Date|Connection|Keep-Alive|Cache-Control|Sunwise-Request-Id): .*\n/gm
+const commonFields =
+  /^(Date|Connection|Keep-Alive|Cache-Control|Cross-Origin-Resource-Policy|X-Frame-Options|Sunwise-Request-Id): .*\n/gm
 
 const started = /^sunwise \S+ ready nodes=\d+ http=(\S+) .*\bpid=(\d+)$/m
 

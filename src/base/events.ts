@@ -344,7 +344,7 @@ export const EventTable = {
   'peer.unprotected': warn(
     'the store has users, but the port for other nodes has no certificates',
     (f: { address: string }) =>
-      `The peer port ${f.address} has no certificates, so any process that reaches it can read and change ` +
+      `The peer port ${f.address} has no certificates, so any program that reaches it can read and change ` +
       'everything without a login. Give --peer-cert, --peer-key and --peer-ca from "sunwise cert"',
   ),
   'peer.unresolved': warn(

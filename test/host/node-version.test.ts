@@ -6,7 +6,7 @@ import { isSupportedNode, nodeRange } from '../../src/host/node-version.ts'
 
 const textOf = (path: string): string => readFileSync(new URL(`../../${path}`, import.meta.url), 'utf8')
 const manifest = JSON.parse(textOf('package.json'))
-const [oldest, major, minor] = /(\d+)\.(\d+)\.\d+/.exec(nodeRange)!
+const [, major, minor] = /(\d+)\.(\d+)\.\d+/.exec(nodeRange)!
 
 /** `npm run check` fails if the compiler's `lib` has one of these. The oldest Node lacks them. */
 export type MissingInOldestNode = [
@@ -24,9 +24,8 @@ test('Only versions of Node with the security fixes of March 2026 are supported'
   assert.deepEqual([...supported, ...others].filter(isSupportedNode), supported)
 })
 
-test('The manifest and the README name the range of the check', () => {
+test('`engines` has the range of the check', () => {
   assert.equal(manifest.engines.node, nodeRange)
-  assert.ok(textOf('README.md').includes(oldest))
 })
 
 test('The types of Node are not newer than the oldest Node', () => {

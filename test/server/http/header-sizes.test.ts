@@ -31,7 +31,8 @@ test('The headers of a response fit into 4 KiB when each has its largest size', 
   }
   const get: typeof harness.coordinator.get = (_bucket, _key, _options, done) => done(undefined, response)
   context.mock.method(harness.coordinator, 'get', get)
-  const request = 'HEAD /v1/kv/default/k?siblings=winner&receipt=1 HTTP/1.1\r\nHost: localhost\r\n\r\n'
+  const request =
+    'HEAD /v1/kv/default/k?siblings=winner&receipt=1 HTTP/1.1\r\nHost: localhost\r\nSunwise-Session: new\r\n\r\n'
   const head = await harness.raw([request], { enough: (text) => text.includes('\r\n\r\n') })
   assert.deepEqual(statusesOf(head), [200])
   assert.ok(head.length > 3500 && head.length <= 4096, `${head.length} bytes`)
