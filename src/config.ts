@@ -558,9 +558,12 @@ export const Limits = {
   eventsKeptMax: 200,
   /** A worker whose last heartbeat is older than this is considered hung and is restarted. */
   workerHangMs: 5_000,
-  /** This many worker crashes within `workerCrashWindowMs` end the process. */
-  workerCrashesMax: 3,
-  workerCrashWindowMs: 60_000,
+  /**
+   * This many failures of the shards' storage within `storageFailureWindowMs` end the process. Other
+   * crashes of a shard never do.
+   */
+  storageFailuresMax: 3,
+  storageFailureWindowMs: 60_000,
 } as const
 
 /**

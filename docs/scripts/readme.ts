@@ -362,9 +362,10 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   eventMessagesMax: undefined,
   eventCharactersMax: undefined,
   eventsKeptMax: undefined,
-  workerHangMs: 'Time after which a shard that does not respond is restarted',
-  workerCrashesMax: 'Restarts of shards within `workerCrashWindowMs` that end the process with `WORKERS_FAILED`',
-  workerCrashWindowMs: 'See `workerCrashesMax`',
+  workerHangMs: 'Time after which a shard that makes no progress is restarted',
+  storageFailuresMax:
+    'Disk errors of shards within `storageFailureWindowMs` that end the process with `WORKERS_FAILED`',
+  storageFailureWindowMs: 'See `storageFailuresMax`',
 }
 
 function durationText(ms: number): string {

@@ -106,7 +106,7 @@ export const ErrorTable = {
   BAD_CONFIG: row(500, 'The configuration is invalid', 'none', false, 2),
   NOT_RESIDENT: row(500, 'The read needs other nodes; use the asynchronous read', 'none', true, 1),
   CLOSED: row(500, 'The store is closed', 'none', false, 1),
-  WORKERS_FAILED: row(500, 'Shard workers crashed too often; the node has stopped', 'unknown', false, 1),
+  WORKERS_FAILED: row(500, 'The storage of the shards failed too often; the node has stopped', 'unknown', false, 1),
   INTERNAL: row(500, 'A bug in Sunwise', 'unknown', false, 1),
   ORIGIN_REFUSED: row(403, 'Web pages of other origins may not use the server', 'none', false, 2),
   REQUEST_TIMEOUT: row(408, 'The request did not arrive in time', 'none', true, 5),

@@ -30,9 +30,12 @@ export type RingConsumerOptions = {
 /**
  * Handles one message: `bytes` bytes from `start`, a multiple of 8, in both views. The memory
  * belongs to the ring buffer again when the handler returns. Do not keep the views either: they
- * differ between small and large messages.
+ * differ between small and large messages. It may return `stopDrain`.
  */
-export type RingHandler = (u8: Uint8Array, i32: Int32Array, start: number, bytes: number) => void
+export type RingHandler = (u8: Uint8Array, i32: Int32Array, start: number, bytes: number) => unknown
+
+/** The result of a handler that leaves the further messages to the next `drain`. */
+export const stopDrain: unique symbol = Symbol('stopDrain')
 
 /** The reading side of a ring buffer. Allocates only for messages larger than a frame. */
 export class RingConsumer {
@@ -46,6 +49,7 @@ export class RingConsumer {
   #read = 0
   #released = 0
   #isDraining = false
+  #isStopped = false
   /** Buffer for large messages. It is reused unless it is larger than the ring buffer. */
   #messageU8: Uint8Array | undefined = undefined
   #messageI32: Int32Array | undefined = undefined
@@ -92,8 +96,9 @@ export class RingConsumer {
     const releaseBytes = this.#capacityBytes >> 3
     let messages = 0
     this.#isDraining = true
+    this.#isStopped = false
     try {
-      for (let frames = 0; frames < framesMax && this.#read !== write; frames++) {
+      for (let frames = 0; frames < framesMax && this.#read !== write && !this.#isStopped; frames++) {
         if (this.#take(handler, write)) messages++
         if (((this.#read - this.#released) | 0) >= releaseBytes) this.#release()
       }
@@ -164,7 +169,7 @@ export class RingConsumer {
       assert(this.#messageReceived < 0, 'A ring buffer is corrupt: a message lies between the pieces of another')
       // Advance first: if the handler throws, its message counts as consumed.
       this.#read = (read + frameBytes) | 0
-      handler(this.#u8, this.#i32, at + frameHeaderBytes, bytes)
+      this.#isStopped = handler(this.#u8, this.#i32, at + frameHeaderBytes, bytes) === stopDrain
       return true
     }
     if (kind === FrameKind.padding) {
@@ -214,6 +219,6 @@ export class RingConsumer {
       this.#messageU8 = undefined
       this.#messageI32 = undefined
     }
-    handler(u8, i32, 0, this.#messageBytes)
+    this.#isStopped = handler(u8, i32, 0, this.#messageBytes) === stopDrain
   }
 }

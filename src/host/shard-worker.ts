@@ -8,6 +8,7 @@ import { once } from 'node:events'
 import { parentPort, workerData } from 'node:worker_threads'
 import { assert } from '../base/assert.ts'
 import { SunwiseError } from '../base/errors.ts'
+import { stackOf } from '../base/events.ts'
 import { partitionOfSlot } from '../cluster/slots.ts'
 import type { Logger } from '../env.ts'
 import { firstTerm } from '../replication/replica/term.ts'
@@ -141,6 +142,7 @@ const shard = new Shard(
     },
     resumed: () => loop.schedule(),
     failed: (error) => post({ type: 'failed', error: describe(error) }),
+    programFailed: (thrown) => logger.emit('node.error', { what: 'A Redis command failed', error: stackOf(thrown) }),
   },
 )
 shard.unsyncedNoted = init.unsyncedNoted
@@ -168,7 +170,10 @@ const loop = new ThreadLoop(runtime.links, runtime.bell, () => {
 })
 runtime.links.handle(
   (thread, u8, i32, start, bytes) => shard.receive(thread, u8, i32, start, bytes),
-  runtime.receiveResponse,
+  (u8, i32, start) => {
+    control[ControlWord.heartbeat]!++
+    runtime.receiveResponse(u8, i32, start)
+  },
   loop.schedule,
 )
 runtime.connect(init)

@@ -84,11 +84,15 @@ export type ShardEvents = {
   readonly resumed: () => void
   /** The log failed permanently. The shard must be rebuilt from its files. */
   readonly failed: (error: SunwiseError) => void
+  /** A Redis program threw, which is a bug. Its request fails and changes nothing. */
+  readonly programFailed: (thrown: unknown) => void
 }
 
 /** Counter of records that are not versions of their partition. */
 const noCounter = 0
 const emptyBytes = new Uint8Array(0)
+/** Time that one iteration spends on steps that waited for a hold. */
+const resumeMsMax = 2
 
 export class Shard {
   /** Reused, so that a write allocates nothing. */
@@ -122,7 +126,7 @@ export class Shard {
       failed: (from, error) => this.#responses.failed(from, error),
     })
     this.#responses = new ShardResponses(this.store, clock, responses)
-    this.#steps = new Steps(this.store, clock, this.#responses)
+    this.#steps = new Steps(this.store, clock, this.#responses, events.programFailed)
     this.#held = new HeldSteps(clock)
     this.#lists = new Lists({
       store: this.store,
@@ -210,9 +214,12 @@ export class Shard {
     }
   }
 
-  /** Applies the steps whose holds have ended, as far as the shard accepts frames. */
+  /** Applies the steps whose holds have ended, as far as the shard accepts frames and has time. */
   #resumeHeld(): void {
+    if (this.#held.isEmpty) return
+    const untilMs = this.#clock.monotonicMs() + resumeMsMax
     while (!this.#held.isEmpty && this.canAccept) {
+      if (this.#clock.monotonicMs() > untilMs) return this.#events.resumed()
       const command = this.#held.next()
       if (command === undefined) return
       this.#apply(command.thread, command.u8, command.i32, 0, command.u8.length)
@@ -220,6 +227,8 @@ export class Shard {
   }
 
   #apply(thread: number, u8: Uint8Array, i32: Int32Array, start: number, bytes: number): void {
+    // Each command is progress, however long the iteration takes (host/threads/hang-detector.ts).
+    this.#control[ControlWord.heartbeat]!++
     this.#waiting.frameBytes = bytes
     if (!this.#waiting.isEmpty && this.#waiting.takes(thread, u8, i32, start)) return
     const kind = u8[start]!

@@ -61,12 +61,14 @@ export class Steps {
   readonly #store: Store
   readonly #clock: ShardClock
   readonly #responses: ShardResponses
+  readonly #programFailed: (thrown: unknown) => void
   readonly #hash: KeyHash
   readonly #undoLogs = new UndoLogs()
   /** The last sequence of a single node. Undefined until the first step of this run. */
   #sequence: number | undefined
 
-  constructor(store: Store, clock: ShardClock, responses: ShardResponses) {
+  constructor(store: Store, clock: ShardClock, responses: ShardResponses, programFailed: (thrown: unknown) => void) {
+    this.#programFailed = programFailed
     this.#store = store
     this.#clock = clock
     this.#responses = responses
@@ -175,7 +177,7 @@ export class Steps {
       closedMs: step.term === 0 ? undefined : horizonMs,
       bytesMax,
       setOf: (key: Uint8Array) => step.keys.get(keyText(key))!.set,
-      program: runProgram,
+      program: this.#runProgram,
       undo: (operand: Uint8Array) => this.#undoLogs.respond(step, operand, this.#clock.monotonicMs()),
     }
     const output = runStep(input, requests)
@@ -185,6 +187,16 @@ export class Steps {
     if (!output.isAtomic || step.term === 0) return output
     const intent = { expiresAtMs: 0, contentType: ContentTypes[0]!, value: encodeIntent(output.writes) }
     return { responses: output.responses, writes: [intentState(step, intent)], isAtomic: false }
+  }
+
+  /** A program works on a copy of its keys. So the shard can go on after a bug in it. */
+  readonly #runProgram: typeof runProgram = (operand, nowMs, contentOf) => {
+    try {
+      return runProgram(operand, nowMs, contentOf)
+    } catch (thrown) {
+      this.#programFailed(thrown)
+      return undefined
+    }
   }
 
   /** Stages the records of a step, all with `stamp`, and responds when they are on stable storage. */

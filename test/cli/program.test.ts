@@ -626,7 +626,7 @@ test('start exits with 1 and prints the error when the server fails', async () =
     [ready.event, ready.http, ready.port, ready.pid],
     ['ready', 'http://127.0.0.1:4321', 4321, process.pid],
   )
-  fake.options.onFatal(new SunwiseError('WORKERS_FAILED', 'Shard 1 crashed 3 times'))
+  fake.options.onFatal(new SunwiseError('WORKERS_FAILED', 'The storage of the shards failed 3 times'))
   assert.equal(await running, 1)
   assert.equal(JSON.parse(terminal.errorText.trim().split('\n').at(-1)!).code, 'WORKERS_FAILED')
   assert.deepEqual(fake.calls, ['start'])

@@ -23,7 +23,7 @@ type Line = {
   readonly readCode?: string
 }
 
-test('An embedded store survives two shard crashes and fails with WORKERS_FAILED on the third (slow)', {
+test('An embedded store survives two disk errors and fails with WORKERS_FAILED on the third (slow)', {
   timeout: 240_000,
 }, async (t) => {
   const root = temporaryDirectory(t)
@@ -48,11 +48,11 @@ test('An embedded store survives two shard crashes and fails with WORKERS_FAILED
     // The 50 keys are in both shards, so 100 acknowledged writes in a row prove that both serve.
     const before = witness.acknowledgedWrites
     await until('writes go on', () => witness.acknowledgedWrites > before + 100, writer.waiting())
-    await giveOrder(orders, crash % 2, 'throw')
+    await giveOrder(orders, crash % 2, 'fail fdatasync EIO')
   }
   assert.equal((await writer.end()).code, 0, 'A failed store must not keep the process alive')
-  assert.equal(logs.filter((line) => /^Shard \d crashed: .*Thrown by order/.test(line)).length, 3)
-  for (const code of codes.keys()) assert.match(code, /^(SHARD_UNAVAILABLE|WORKERS_FAILED)$/)
+  assert.equal(logs.filter((line) => /^Shard \d crashed: .*EIO/.test(line)).length, 3)
+  for (const code of codes.keys()) assert.match(code, /^(DISK_FAILED|SHARD_UNAVAILABLE|WORKERS_FAILED)$/)
   assert.equal(codes.get('WORKERS_FAILED'), 1)
   assert.equal(readCode, 'WORKERS_FAILED')
   const again = await open({ dir: data, shards: 2, memoryBytes: 160 * 1024 * 1024 })

@@ -314,23 +314,28 @@ test('Requests for a shard that is down get 503 SHARD_UNAVAILABLE with outcome n
   assert.ok(refusals.some((response) => problemOf(response).outcome === 'none'))
 })
 
-test('The third crash within a minute ends the process with code 1 and says why (slow)', {
+test('Crashes never end the process, but the third disk error within a minute does, and says why (slow)', {
   timeout: 240_000,
 }, async () => {
   const paths = newPaths()
   await using server = await start(paths)
   assert.equal((await server.request('PUT', pathOf('key'), 'acknowledged')).status, 204)
-  for (let crash = 1; crash <= 2; crash++) {
-    await giveOrder(paths.orders, crash % 2, 'throw')
-    await until('the crash is reported', () => (server.stderr.match(/Shard \d crashed/g) ?? []).length === crash)
-    await until('the shard is back', isReady(server))
+  const diskError = 'fail fdatasync EIO'
+  const cause = async (order: string, shard: number): Promise<void> => {
+    await giveOrder(paths.orders, shard, order)
+    if (order === diskError) await requestOnNewConnection(server, 'PUT', pathOf(keysOf(shard, 1)[0]!), 'value')
   }
-  await giveOrder(paths.orders, 1, 'throw')
+  for (const [index, order] of ['throw', 'exit', 'throw', diskError, diskError].entries()) {
+    await cause(order, index % 2)
+    await until('the shard is back', () => (server.stderr.match(/Shard \d serves again/g) ?? []).length > index)
+    await until('the node is ready', isReady(server))
+  }
+  await cause(diskError, 1)
   const ending = await server.end()
   assert.equal(ending.signal, null)
   assert.equal(ending.code, 1)
   assert.match(ending.stderr, /WORKERS_FAILED/)
-  assert.match(ending.stderr, /crashed 3 times within 60 s/)
+  assert.match(ending.stderr, /failed 3 times within 60 s/)
   await using again = await start(paths)
   assert.equal((await again.request('GET', pathOf('key'))).body.toString(), 'acknowledged')
 })

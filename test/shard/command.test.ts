@@ -238,7 +238,13 @@ function openShard(): { readonly shard: Shard; readonly responses: SentResponse[
         responses.push({ thread, hex: toHex(reserved!.u8) })
       },
     },
-    { unsyncedWanted: ignored, actorIsStale: ignored, resumed: ignored, failed: ignored },
+    {
+      unsyncedWanted: ignored,
+      actorIsStale: ignored,
+      resumed: ignored,
+      failed: ignored,
+      programFailed: assert.ifError,
+    },
   )
   recoverStore(shard.store)
   return { shard, responses, clock }

@@ -183,6 +183,9 @@ export class ShardFixture {
             unsyncedWanted: () => {
               for (const each of this.shards) each.unsyncedNoted = true
             },
+            programFailed: (thrown) => {
+              throw thrown
+            },
             actorIsStale: () => {
               this.actorIsStale++
             },

@@ -20,6 +20,7 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
+import { stackOf } from '../../base/events.ts'
 import { Admission, type ClusterIdentity } from '../../cluster/membership/admission.ts'
 import { unevennessWarning } from '../../cluster/topology/fair-shares.ts'
 import {
@@ -53,7 +54,7 @@ import { HostRandom } from '../os/random.ts'
 import type { PeerTraffic } from '../peer/peer-counters.ts'
 import type { ThreadListeners, ThreadListenersOptions } from '../thread-listeners.ts'
 import type { FromThread, ServingInit, ToThread } from '../threads/messages.ts'
-import { endingOnBugs, type NodeCall, requestServer } from '../threads/request-link.ts'
+import { containingBugs, type NodeCall, requestServer } from '../threads/request-link.ts'
 import { errorMessageOf } from '../threads/thread-errors.ts'
 import { applicationThread } from '../threads/thread-links.ts'
 import { iterationMsMax, ThreadLoop } from '../threads/thread-loop.ts'
@@ -240,12 +241,10 @@ export class ClusterMember {
     })
     this.joined.catch(() => {})
     const { init } = host.attachFrontEnd({ post: (message) => this.#receiveHost(message) })
-    this.#runtime = new ThreadRuntime(
-      init,
-      (message) => this.#handleAdmin(message),
-      Buffer.allocUnsafe,
-      endingOnBugs(this.#run),
+    const run = containingBugs(this.#run, (thrown) =>
+      host.logger.emit('node.error', { what: 'A request failed', error: stackOf(thrown) }),
     )
+    this.#runtime = new ThreadRuntime(init, (message) => this.#handleAdmin(message), Buffer.allocUnsafe, run)
     const { links, bell, clock } = this.#runtime
     clock.follow(() => this.#sharedStatus.clockCorrectionMs)
     const { nodeId } = host.identity
@@ -259,7 +258,7 @@ export class ClusterMember {
     })
     this.#loop = new ThreadLoop(links, bell, () => (links.drain(() => true, iterationMsMax) > 0 ? 'worked' : 'idle'))
     links.handle(
-      requestServer(links, clock, this.#run),
+      requestServer(links, clock, run),
       (u8, i32, start) => this.#node?.receiveResponse(u8, i32, start),
       this.#loop.schedule,
     )

@@ -1,6 +1,7 @@
 /**
- * Detects a worker that hangs. Time spent waiting for a CPU does not count. Otherwise load from
- * other processes would look like crashes, and several crashes in a row end the node.
+ * Detects a worker that hangs. A worker counts its **heartbeat** up with each tick, iteration, command
+ * and response, and the work between two of them has a limit. So a worker that makes progress never
+ * looks hung, however busy it is. Time spent waiting for a CPU does not count either.
  */
 export class HangDetector {
   #heartbeat: number | undefined

@@ -11,6 +11,7 @@
  * The sender polls the signals of its requests at each tick, and sends a cancel frame for each that
  * has aborted. The node thread gives the coordinator a signal that reflects these frames.
  */
+import { AssertionError } from '../../base/assert.ts'
 import { pad4 } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import type { ClusterRequest } from '../../cluster/admin-requests.ts'
@@ -174,23 +175,43 @@ export function signalOf(request: NodeRequest): ClientSignal | undefined {
 }
 
 /**
- * Wraps `run` so that a bug ends the process, even if a caller on the node thread catches the
- * exception. Any exception but a SunwiseError is a bug, and may leave the node inconsistent. The
- * caller can still respond to its client first.
+ * Wraps `run` so that an exception fails only its request, with INTERNAL. `log` receives each such bug.
+ *
+ * A failed assertion still ends the process, even if a caller on the node thread catches it. It says
+ * that the state of the member is wrong, and no input can cause that (base/assert.ts).
  */
-export function endingOnBugs(run: NodeCall): NodeCall {
+export function containingBugs(run: NodeCall, log: (thrown: unknown) => void): NodeCall {
   return (request, done) => {
-    try {
-      run(request, done)
-    } catch (thrown) {
-      if (thrown instanceof SunwiseError) throw thrown
-      queueMicrotask(() => {
+    let hasResponded = false
+    const respond: Callback<unknown> = (error, response) => {
+      hasResponded = true
+      if (error?.code === 'INTERNAL' && error.cause !== undefined) log(error.cause)
+      try {
+        done(error, response)
+      } catch (thrown) {
+        fail(thrown)
+      }
+    }
+    const fail = (thrown: unknown): void => {
+      if (thrown instanceof AssertionError) {
+        queueMicrotask(() => {
+          throw thrown
+        })
         throw thrown
-      })
-      throw thrown
+      }
+      if (hasResponded) log(thrown)
+      else respond(thrown instanceof SunwiseError ? thrown : requestFailed(thrown), undefined)
+    }
+    try {
+      run(request, respond)
+    } catch (thrown) {
+      fail(thrown)
     }
   }
 }
+
+const requestFailed = (cause: unknown): SunwiseError =>
+  new SunwiseError('INTERNAL', 'The request failed unexpectedly; the log of the node says why', { cause })
 
 function tooLarge(bytes: number): SunwiseError {
   const message = `Cannot run a request of ${bytes} bytes: the limit is ${Limits.ringMessageBytesMax}. Split the batch`

@@ -1,6 +1,8 @@
 /**
  * The shard workers of a node: one thread each, with ring buffers between every two threads.
- * Restarts workers that crash or hang. Too many crashes within a short time stop the node.
+ * Restarts workers that crash or hang, however often: a client may have found a bug, and must not be
+ * able to end the process with it. The node stops only if a shard cannot recover from its log, or if its
+ * storage fails too often within a short time.
  *
  * To restart a shard:
  * 1. Mark it down. Readers and coordinators return 503 from then on.
@@ -83,7 +85,7 @@ export class ShardWorkers {
   #frontEnd: Mailbox | undefined
   #application: Mailbox | undefined
   #listen: ListenMode | undefined
-  readonly #crashTimesMs: number[] = []
+  readonly #failureTimesMs: number[] = []
   readonly #restarting = new Set<ShardWorker>()
   #lastCheckMs = 0
   #isStopping = false
@@ -379,18 +381,24 @@ export class ShardWorkers {
     this.#options.logger.emit('shard.crashed', { shard: shard.shard, error: cause.message, isRestarted: true })
     this.#restarting.add(shard)
     this.broadcast({ type: 'shardDown', shard: shard.shard })
-    const nowMs = performance.now()
-    this.#crashTimesMs.push(nowMs)
-    while (this.#crashTimesMs[0]! < nowMs - Limits.workerCrashWindowMs) this.#crashTimesMs.shift()
-    if (this.#crashTimesMs.length >= Limits.workerCrashesMax) {
+    if (isStorageFailure(cause) && this.#countFailure() >= Limits.storageFailuresMax) {
       const message =
-        `Shard workers crashed ${this.#crashTimesMs.length} times within ${Limits.workerCrashWindowMs / 1000} s, ` +
-        `last: ${cause.message}; check the log, then restart the node`
+        `The storage of the shards failed ${Limits.storageFailuresMax} times within ` +
+        `${Limits.storageFailureWindowMs / 1000} s, last: ${cause.message}; check the disk, then restart the node`
       void worker.terminate()
       this.#options.onFatal(new SunwiseError('WORKERS_FAILED', message, { cause }))
       return
     }
     void this.#restart(shard, worker, cause).catch(this.#options.onFatal)
+  }
+
+  /** Notes a failure of storage, and returns the number of recent ones. */
+  #countFailure(): number {
+    const nowMs = performance.now()
+    const timesMs = this.#failureTimesMs
+    timesMs.push(nowMs)
+    while (timesMs[0]! < nowMs - Limits.storageFailureWindowMs) timesMs.shift()
+    return timesMs.length
   }
 
   #crashedWhileStopping(shard: ShardWorker, worker: Worker, cause: Error): void {
@@ -458,6 +466,11 @@ export class ShardWorkers {
   #unpin(thread: number): void {
     for (const { memory } of this.#shards) Atomics.store(new Int32Array(memory.tables.pins), thread * pinWords, 0)
   }
+}
+
+/** A worker reports a failure of its storage with a code. Anything else is a bug, a hang or a full heap. */
+function isStorageFailure(cause: Error): boolean {
+  return cause instanceof SunwiseError && cause.code !== 'INTERNAL'
 }
 
 /**

@@ -23,7 +23,7 @@ import type { MessagePort } from 'node:worker_threads'
 import type { ThreadId } from '../../base/ids.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
 import type { RingRegion } from '../../base/ring-buffer.ts'
-import { RingConsumer } from '../../base/ring-consumer.ts'
+import { RingConsumer, type RingHandler, stopDrain } from '../../base/ring-consumer.ts'
 import { RingProducer } from '../../base/ring-producer.ts'
 import { Limits } from '../../config.ts'
 import type { FrameTarget, Shards } from '../../env.ts'
@@ -78,7 +78,7 @@ type Peer = {
   readonly caller: number
   readonly producer: RingProducer
   readonly consumer: RingConsumer
-  readonly handle: (u8: Uint8Array, i32: Int32Array, start: number, bytes: number) => void
+  readonly handle: RingHandler
   /** Whether `publish` has to publish to this peer. */
   isDirty: boolean
   /** Frames committed since they were last published. */
@@ -95,6 +95,8 @@ export class ThreadLinks implements Shards, Responses {
   readonly #runs: number[] = []
   /** The ring buffer with which the next drain begins. */
   #first = 0
+  /** When the running drain has to end. */
+  #endMs = 0
   #onCommand: CommandHandler = () => {}
   #onResponse: ResponseHandler = () => {}
   #onSend: () => void = () => {}
@@ -135,9 +137,13 @@ export class ThreadLinks implements Shards, Responses {
       }),
       consumer: new RingConsumer(link.incoming, { messageBytesMax: Limits.ringMessageBytesMax }),
       handle: (u8, i32, start, bytes) => {
-        if (u8[start]! >= FrameKind.writeResponse) this.#onResponse(u8, i32, start)
-        else if (u8[start] === FrameKind.broadcast) this.onBroadcast(caller, u8, start, bytes)
+        const kind = u8[start]!
+        if (kind >= FrameKind.writeResponse) this.#onResponse(u8, i32, start)
+        else if (kind === FrameKind.broadcast) this.onBroadcast(caller, u8, start, bytes)
         else this.#onCommand(caller, u8, i32, start, bytes)
+        // Reading the clock would be a noticeable part of a plain write.
+        const isQuick = kind === FrameKind.write || kind === FrameKind.writeResponse
+        return !isQuick && performance.now() >= this.#endMs ? stopDrain : undefined
       },
       isDirty: false,
       unpublished: 0,
@@ -209,11 +215,13 @@ export class ThreadLinks implements Shards, Responses {
   /**
    * Passes received frames to the handlers and returns their number. Calls `mayContinue` before
    * each batch of frames. After `durationMs` the rest waits for the next iteration, so that sockets
-   * and timers can run. Each iteration begins with a different ring buffer.
+   * and timers can run. That is checked after each frame, or after each batch of plain writes. Each
+   * iteration begins with a different ring buffer.
    */
   drain(mayContinue: () => boolean, durationMs = Number.POSITIVE_INFINITY): number {
     const list = this.#list
     const endMs = performance.now() + durationMs
+    this.#endMs = endMs
     let messages = 0
     this.#first++
     for (let index = 0; index < list.length; index++) {

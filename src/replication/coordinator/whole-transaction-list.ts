@@ -13,6 +13,7 @@
  *
  *   key of the cursor (cursor.ts)   u8 window | within a partition: bytes token, bytes key
  */
+import { AssertionError } from '../../base/assert.ts'
 import { ByteReader, ByteWriter, copyOf, keyText } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { partitionOfKey, partitionOfSlot, slotOfTag } from '../../cluster/slots.ts'
@@ -115,7 +116,12 @@ export class WholeTransactionList {
       }))
       this.#ask(reads, (results) => this.#respond(page, reads, results))
     }
-    quorums.list(this.#bucket, { ...options, start: { partition: first, after } }, listed, endPartition)
+    quorums.list(
+      this.#bucket,
+      { ...options, start: { partition: first, after } },
+      (error, found) => this.#continue(() => listed(error, found)),
+      endPartition,
+    )
   }
 
   #respond(
@@ -183,7 +189,7 @@ export class WholeTransactionList {
     const results: (Undone | SunwiseError | undefined)[] = requests.map(() => undefined)
     let left = 1
     const settle = (): void => {
-      if (--left === 0) done(results)
+      if (--left === 0) this.#continue(() => done(results))
     }
     for (const [at, request] of requests.entries()) {
       if (request === undefined) continue
@@ -200,6 +206,16 @@ export class WholeTransactionList {
       )
     }
     settle()
+  }
+
+  /** Runs the next part of the page. All its state belongs to this request, so a bug in it fails no other. */
+  #continue(part: () => void): void {
+    try {
+      part()
+    } catch (cause) {
+      if (cause instanceof AssertionError) throw cause
+      this.#done(new SunwiseError('INTERNAL', 'The list failed unexpectedly', { outcome: 'none', cause }), undefined)
+    }
   }
 
   /** Closes the logs from an index on. One that stays open is dropped when it is idle. */

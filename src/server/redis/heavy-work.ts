@@ -24,6 +24,7 @@ type Sender = Pick<Client, 'signal'> & { readonly caller: { readonly name: strin
 export class HeavyWork {
   /** By user: resolves when its latest command has ended. The connections limit how many wait. */
   readonly #latest = new Map<string, Promise<void>>()
+  #latestStart: Promise<void> = Promise.resolve()
 
   /** Calls `work` after the earlier heavy work of the client's user. Rejects with ABORTED if the client has gone. */
   async run<Result>(client: Sender, work: () => Result | Promise<Result>): Promise<Result> {
@@ -32,7 +33,9 @@ export class HeavyWork {
     const ended = Promise.withResolvers<void>()
     this.#latest.set(user, ended.promise)
     await earlier
-    await setImmediate()
+    // Each start has an iteration of the event loop to itself, however many users there are.
+    this.#latestStart = this.#latestStart.then(() => setImmediate())
+    await this.#latestStart
     const startMs = performance.now()
     try {
       if (!client.signal.aborted) return await work()

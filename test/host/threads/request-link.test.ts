@@ -8,6 +8,7 @@ import { Limits } from '../../../src/config.ts'
 import type { FrameTarget } from '../../../src/env.ts'
 import {
   cancelWaitMs,
+  containingBugs,
   type NodeRequest,
   RequestLink,
   requestServer,
@@ -184,18 +185,30 @@ test('RequestLink: a write that waited out a pause starts only if its client is 
   assert.deepEqual(fixture.takeErrors(), ['ABORTED none'])
 })
 
-test('endingOnBugs: an error without a code ends the process after the caller has caught it', () => {
-  const source = (path: string): string => JSON.stringify(import.meta.resolve(`../../../src/${path}`))
-  const throwing = (thrown: string) => {
-    const script = `
-      import { endingOnBugs } from ${source('host/threads/request-link.ts')}
-      import { SunwiseError } from ${source('base/errors.ts')}
-      try { endingOnBugs(() => { throw ${thrown} })() } catch (error) { console.log(error.message) }`
-    return spawnSync(process.execPath, ['--input-type=module', '-e', script], { encoding: 'utf8' })
+test('containingBugs: an exception fails its request once, and is logged', () => {
+  const bug = new TypeError('a bug')
+  const throwBug = (): never => {
+    throw bug
   }
-  const broken = throwing(`new TypeError('a bug')`)
+  const logged: unknown[] = []
+  const codes: unknown[] = []
+  const request = { op: 'query' } as NodeRequest
+  const log = (thrown: unknown): number => logged.push(thrown)
+  containingBugs(throwBug, log)(request, (error) => codes.push(error?.code))
+  const later: Callback<unknown>[] = []
+  containingBugs((_, done) => later.push(done), log)(request, (error) => codes.push(error?.code) && throwBug())
+  later[0]!(undefined, 'response')
+  assert.deepEqual(codes, ['INTERNAL', undefined])
+  assert.deepEqual(logged, [bug, bug])
+})
+
+test('containingBugs: a failed assertion ends the process after the caller has caught it', () => {
+  const source = (path: string): string => JSON.stringify(import.meta.resolve(`../../../src/${path}`))
+  const script = `
+    import { containingBugs } from ${source('host/threads/request-link.ts')}
+    import { assert } from ${source('base/assert.ts')}
+    try { containingBugs(() => assert(false, 'a bug'))() } catch (error) { console.log(error.message) }`
+  const broken = spawnSync(process.execPath, ['--input-type=module', '-e', script], { encoding: 'utf8' })
   assert.deepEqual([broken.status, broken.stdout], [1, 'a bug\n'])
-  assert.match(broken.stderr, /TypeError: a bug/)
-  const coded = throwing(`new SunwiseError('OVERLOADED', 'full')`)
-  assert.deepEqual([coded.status, coded.stdout, coded.stderr], [0, 'full\n', ''])
+  assert.match(broken.stderr, /AssertionError: a bug/)
 })

@@ -61,10 +61,10 @@ function connect(front: End, worker: End): void {
   worker.links.connect({ peer: 0, outgoing: toFront, incoming: toWorker, port: portOfWorker })
 }
 
-function send(end: End, payload: number, bytes = 16): boolean {
+function send(end: End, payload: number, bytes = 16, kind: number = FrameKind.write): boolean {
   const target = end.links.begin(0, bytes)
   if (target === undefined) return false
-  target.i32[target.start >>> 2] = FrameKind.write
+  target.i32[target.start >>> 2] = kind
   target.i32[(target.start >>> 2) + 1] = payload
   end.links.commit(0)
   return true
@@ -310,4 +310,12 @@ test('ThreadLinks.drain() stops at its time limit, and the next call starts with
       Array.from({ length: 150 }, (_, payload) => payload),
     )
   }
+})
+
+test('ThreadLinks.drain() checks its time limit after each step', () => {
+  using pair = connectedPair()
+  const { front, worker } = pair
+  for (let payload = 0; payload < 3; payload++) assert.ok(send(front, payload, 16, FrameKind.step))
+  front.links.publish()
+  assert.deepEqual([worker.links.drain(always, 0), worker.links.drain(always)], [1, 2])
 })

@@ -397,6 +397,9 @@ export class SimNode {
           this.#mayMissWrites = true
           shard.unsyncedNoted = true
         },
+        programFailed: (thrown) => {
+          throw thrown
+        },
         actorIsStale: () => {
           this.#actor = this.#newActor()
           this.#needsNewActor = false

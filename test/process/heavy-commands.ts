@@ -1,0 +1,75 @@
+/** Attacks with requests that are much more work than their size suggests. Rows of hostile-clients.test.ts. */
+import assert from 'node:assert/strict'
+import type { Resp, RespClient } from '../support/redis.ts'
+import type { Attack, Attacker } from './attack-rig.ts'
+
+const times = <Item>(count: number, itemAt: (index: number) => Item): Item[] =>
+  Array.from({ length: count }, (_, index) => itemAt(index))
+
+const members = 110_000
+
+/** Stores the set `s`, which has almost 1 MB. */
+async function withLargeSet(attacker: Attacker): Promise<RespClient> {
+  const client = await attacker.redis()
+  assert.equal(await client.call('SADD', 's', ...times(members / 2, String)), members / 2)
+  assert.equal(await client.call('SADD', 's', ...times(members / 2, (index) => members / 2 + index)), members / 2)
+  return client
+}
+
+/** Runs `send` on `count` connections at once. */
+async function onConnections(attacker: Attacker, count: number, send: (client: RespClient) => Promise<void>) {
+  const clients = await Promise.all(times(count, () => attacker.redis()))
+  await Promise.all(clients.map(send))
+}
+
+async function transaction(client: RespClient, commands: readonly (readonly (string | number)[])[]): Promise<Resp> {
+  const replies = await Promise.all([['MULTI'], ...commands, ['EXEC']].map((args) => client.call(...args)))
+  return replies.at(-1)!
+}
+
+function assertTooMuchWork(reply: Resp): void {
+  assert.match(JSON.stringify(reply).slice(0, 200), /^{"error":"ERR .* busy for too long, and changed nothing/)
+}
+
+export const heavyCommands: readonly Attack[] = [
+  {
+    name: 'patterns that take long to match',
+    run: async (attacker) => {
+      const client = await attacker.redis()
+      const patterns = times(2000, () => `*[${'q'.repeat(4000)}]`)
+      for (let round = 0; round < 3; round++) assertTooMuchWork(await client.call('CONFIG', 'GET', ...patterns))
+      await client.call('MSET', ...times(100, (index) => [`${index}${'a'.repeat(2000)}`, 1]).flat())
+      await onConnections(attacker, 8, async (each) =>
+        assertTooMuchWork(await each.call('KEYS', `*${'a'.repeat(1000)}b`)),
+      )
+    },
+  },
+  {
+    name: 'honest commands on a large set, which all succeed',
+    run: async (attacker) => {
+      const client = await withLargeSet(attacker)
+      await onConnections(attacker, 16, async (each) =>
+        assert.equal(await each.call('SINTERCARD', 16, ...times(16, () => 's')), members),
+      )
+      for (let round = 0; round < 3; round++) {
+        const removals = times(90, (index) => ['SREM', 's', 90 * round + index])
+        assert.deepEqual(await transaction(client, removals), Array(90).fill(1))
+      }
+    },
+  },
+  {
+    name: 'transactions and scripts beyond the limit on work, which change nothing',
+    run: async (attacker) => {
+      const client = await withLargeSet(attacker)
+      const copies = times(100, (index) => [
+        ['SREM', 's', index],
+        ['COPY', 's', '{s}copy', 'REPLACE'],
+      ]).flat()
+      await onConnections(attacker, 12, async (each) => assertTooMuchWork(await transaction(each, copies)))
+      const script =
+        "redis.call('del', KEYS[1]) redis.call('setrange', KEYS[1], 9000, 'a') redis.pcall('lcs', KEYS[1], KEYS[1])"
+      assertTooMuchWork(await client.call('EVAL', script, 1, 's'))
+      assert.equal(await client.call('SCARD', 's'), members)
+    },
+  },
+]
