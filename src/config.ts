@@ -89,6 +89,10 @@ export const Limits = {
   idempotencyMs: 600_000,
   /** A client may repeat a numbered write for this long after its first attempt. */
   repeatMsMax: 30_000,
+  /** Calls of `update` that share one write. The response to it must fit into `storedResponseBytesMax`. */
+  sharedUpdatesMax: 64,
+  /** Once the values of such a write have this size, further calls wait for the next one. */
+  sharedUpdatesBytesMax: 256 * KiB,
   /** Operations of a transaction. More are 413 REQUEST_TOO_LARGE. */
   transactionOperationsMax: 256,
   /** The latest writers of a strong key. They may have many numbered writes open, and get more space. */

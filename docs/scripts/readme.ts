@@ -215,6 +215,8 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   siblingsWarn: 'Siblings of a key at which each write counts in `sunwise_shard_sibling_warnings_total`',
   idempotencyMs: 'Time for which a strong bucket remembers an idempotency key and its response',
   repeatMsMax: 'Time after its first attempt in which a client may repeat a numbered write',
+  sharedUpdatesMax: undefined,
+  sharedUpdatesBytesMax: undefined,
   transactionOperationsMax: 'Checks and operations of a transaction. Above it: `REQUEST_TOO_LARGE`',
   transactionResponseBytesMax: 'Values that one transaction reads. Above it: `RESPONSE_LIMIT`',
   undoBytesMax:

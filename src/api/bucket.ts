@@ -46,6 +46,7 @@ import type {
   BatchOptions,
   BatchResult,
   Bucket,
+  CallOptions,
   Check,
   ClearOptions,
   Deleted,
@@ -73,18 +74,22 @@ import type {
 } from './store.ts'
 import {
   type BatchRequest,
+  type Committed,
   noOptions,
   Operation,
   type OperationResult,
   type Page,
   type ReadRequest,
+  type TransactionRequest,
   type TransactionStep,
   type Transport,
   unchanged,
   type WriteKind,
   type WriteRequest,
 } from './transport.ts'
-import type { Change, UpdatedBucket, Updates } from './updates.ts'
+import type { UpdatedBucket, UpdateRequest } from './updates/pending-update.ts'
+import type { Replacement } from './updates/replacement.ts'
+import type { Updates } from './updates/updates.ts'
 import { contentTypeOf, encodeValue } from './value-encoding.ts'
 
 /** Keys in the first page of a list with values, whose sizes are not known yet. */
@@ -231,9 +236,7 @@ export class StoreBucket implements Bucket {
     ]
     this.#store.limit?.check(steps.length)
     const request = { timeoutMs, signal, idempotencyKey: checkIdempotencyKey(options.idempotencyKey) }
-    const send = (own: typeof request) => this.#transport.transaction(steps, own)
-    const sent = this.#session === undefined ? send(request) : this.#inSession(request, send, sessionOf)
-    const { results } = await this.#tracked(steps.length, sent).catch((error: unknown) => {
+    const { results } = await this.#tracked(steps.length, this.#transact(steps, request)).catch((error: unknown) => {
       throw error instanceof SunwiseError ? errorOfTransaction(error, steps, checks.length) : error
     })
     return results.flatMap((result, index) =>
@@ -309,17 +312,42 @@ export class StoreBucket implements Bucket {
     }
   }
 
-  #change(key: Key, next: Change['next'], needsStrongBucket: boolean, given: MergeOptions): Promise<Entry | undefined> {
-    const { limit, updates, timeoutMs } = this.#store
+  #change(
+    key: Key,
+    next: UpdateRequest['next'],
+    needsStrongBucket: boolean,
+    options: MergeOptions,
+  ): Promise<Entry | undefined> {
+    const { limit, updates } = this.#store
     limit?.check(1)
     const bucket: UpdatedBucket = {
       name: this.name,
+      session: this.#session,
       find: (own, read) => this.#get(own, read, unchanged),
-      put: (own, value, write) => this.#write('put', own, value, writeRequestOf(write), writtenOf),
-      delete: (own, write) => this.#write('delete', own, undefined, writeRequestOf(write), writtenOf),
+      write: (own, writes, limits) => this.#replace(own, writes, limits),
     }
-    const options = { ...given, timeoutMs: given.timeoutMs ?? timeoutMs }
-    return this.#tracked(1, updates.run(bucket, { key, next, needsStrongBucket, options }))
+    const { timeoutMs = this.#store.timeoutMs } = options
+    const request = { bucket, key: ownKeyOf(key), next, needsStrongBucket, options: { ...options }, timeoutMs }
+    return this.#tracked(1, updates.run(request))
+  }
+
+  /** Sends one write by itself, and several as a transaction. */
+  async #replace(key: Operation['key'], writes: readonly Replacement[], limits: CallOptions): Promise<Written[]> {
+    const steps = writes.map(
+      ({ value, options }) =>
+        new Operation(value === undefined ? 'delete' : 'put', key, value, writeRequestOf(options)),
+    )
+    if (steps.length === 1) {
+      const { op, value, write } = steps[0]!
+      return [await this.#write(op, key, value, { ...write, ...limits }, writtenOf)]
+    }
+    const { results } = await this.#transact(steps, limits)
+    return results.map((result) => writtenOf((result as { readonly response: WriteResponse }).response))
+  }
+
+  #transact(steps: readonly TransactionStep[], request: TransactionRequest): Promise<Committed> {
+    const send = (own: TransactionRequest) => this.#transport.transaction(steps, own)
+    return this.#session === undefined ? send(request) : this.#inSession(request, send, sessionOf)
   }
 
   #runBatch<Result>(

@@ -1,7 +1,7 @@
 /** Deliberate bugs in threads, the data directory, the peer transport and the client. */
 
 import { crc32 } from 'node:zlib'
-import { Updates } from '../../src/api/updates.ts'
+import { stateOf } from '../../src/api/updates/replacement.ts'
 import { HttpConnection } from '../../src/client/http-connection.ts'
 import { WriteNumbers } from '../../src/client/write-numbers.ts'
 import { loadActor } from '../../src/host/directory/data-directory.ts'
@@ -107,13 +107,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'updates a key without a precondition',
-    plant: () =>
-      wrap(Updates, 'run', (original, bucket, ...rest) =>
-        original(
-          overriding(bucket, { put: (key, value, { ifMatch: _, ...options } = {}) => bucket.put(key, value, options) }),
-          ...rest,
-        ),
-      ),
+    plant: () => wrapFunction(stateOf, (original, found) => ({ ...original(found), guard: {} })),
     test: clientTest('Client.update() retries after conflicting writes until its deadline'),
   },
   {

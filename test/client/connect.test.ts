@@ -509,7 +509,7 @@ test('Client.update() retries after conflicting writes until its deadline', asyn
   })
 })
 
-test('Hundreds of concurrent updates of one key all succeed with few retries', async () => {
+test('Hundreds of concurrent merges of one key all succeed with few retries', async () => {
   await using fixture = await Fixture.start(2)
   const { client } = fixture
   const count = 300
@@ -523,6 +523,38 @@ test('Hundreds of concurrent updates of one key all succeed with few retries', a
   await Promise.all(updates)
   assert.equal(textOf((await client.get('counter'))?.value), String(count))
   assert.ok(merges < 2 * count, `${merges} merges`)
+})
+
+test('Waiting updates of one key share their requests, and all start again after a conflict', async () => {
+  await using fixture = await Fixture.startStrong(1, { timeoutMs: 60_000 })
+  let hasConflicted = false
+  fixture.intercept(async ({ path }) => {
+    // A slow read gives the functions time, also on a busy machine.
+    await delay(20)
+    if (path.startsWith('/v1/transaction/') && !hasConflicted) {
+      hasConflicted = true
+      fixture.set('counter', '1000')
+    }
+    return false
+  })
+  const add = () => fixture.client.update('counter', (count = 0) => Number(count) + 1)
+  const entries = await Promise.all(Array.from({ length: 300 }, add))
+  assert.deepEqual([entries[0]!.json(), entries[1]!.json(), entries.at(-1)!.json()], [1, 1001, 1299])
+  assert.ok(fixture.requests < 60, `${fixture.requests} requests`)
+})
+
+test('Updates that share a write whose outcome is unknown all fail, and none is repeated', async () => {
+  await using fixture = await Fixture.startStrong(2)
+  fixture.intercept(async ({ path }, response) => {
+    await delay(20)
+    if (!path.startsWith('/v1/transaction/')) return false
+    response.socket!.destroy()
+    return true
+  })
+  let calls = 0
+  const add = () => fixture.client.update('counter', () => ++calls)
+  await Promise.all([add(), ...[add(), add()].map((update) => rejectsWith(update, 'NOT_READY', 'unknown'))])
+  assert.equal(calls, 3)
 })
 
 test('Concurrent updates of one key by many clients all succeed on a saturated server (slow)', async () => {

@@ -212,6 +212,16 @@ export class FakeServer {
 
   #handleBatch(request: FakeRequest, response: ServerResponse, bucket: Map<string, FakeValue[]>): ServerResponse {
     const operations = JSON.parse(request.body.toString()) as Row[]
+    // Of all conditions, only those of the first operation of a transaction are checked.
+    const {
+      key: firstKey,
+      ifMatch,
+      ifNoneMatch,
+    } = request.path.startsWith('/v1/transaction/') ? operations[0]! : ({} as Row)
+    const etag = bucket.get(String(firstKey))?.[0]?.etag
+    if ((ifMatch !== undefined && String(ifMatch) !== etag) || (ifNoneMatch === '*' && etag !== undefined)) {
+      return FakeServer.problem(response, 'PRECONDITION_FAILED', { etag })
+    }
     const reported = { receipt }
     const results = operations.map((row): Row => {
       const key =

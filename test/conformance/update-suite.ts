@@ -1,8 +1,9 @@
 /** Tests of `update`, `merge` and entries with siblings. The library and the client must both pass. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { setTimeout as delay } from 'node:timers/promises'
 import { inspect } from 'node:util'
-import type { Bucket, ListedEntry, Store, Value } from '../../src/api/store.ts'
+import type { Bucket, ListedEntry, Store, Update, UpdateOptions, Value } from '../../src/api/store.ts'
 import { rejectsWith } from '../support/errors.ts'
 
 const hourMs = 3_600_000
@@ -129,6 +130,69 @@ export function updateSuite(name: string, open: () => Promise<Store>): void {
     }
     assert.deepEqual(await textsAfter(store, 'merge', () => store.put('raced', 'other')), ['old!', 'other'])
     assert.deepEqual(await textsAfter(store, 'merge', () => store.delete('raced')), ['old!'])
+  })
+
+  updateTest('concurrent updates apply in order, and each gets its own entry', async (strong) => {
+    const add = (count = 0): number => count + 1
+    const updates = Array.from({ length: 200 }, (_, index) =>
+      strong.update<number>('queue', index % 2 === 0 ? add : async (count) => add(count)),
+    )
+    const entries = await Promise.all(updates)
+    assert.deepEqual(
+      entries.map((entry) => entry!.json()),
+      updates.map((_, index) => index + 1),
+    )
+    const etags = entries.map((entry) => entry!.etag)
+    assert.deepEqual(etags, [...new Set(etags)].sort())
+    assert.equal(etags.at(-1), (await strong.get('queue'))!.etag)
+  })
+
+  updateTest('concurrent updates have the results that they would have one by one', async (strong) => {
+    const outcomes = async (key: string, isConcurrent: boolean): Promise<unknown[]> => {
+      const calls: (readonly [Update, UpdateOptions?])[] = [
+        [() => 'first'],
+        [(text) => `${text} and`, { ttlMs: hourMs, contentType: 'text/html' }],
+        [() => undefined],
+        [(text) => assert.fail(`after ${text}`)],
+        [() => new Map()],
+        [(text) => `${text} more`],
+        [() => null],
+        [(text) => [text === undefined]],
+        [(list) => delay(30, list as Value)],
+        [(list) => [list]],
+        [() => 'bad expiry', { ttlMs: -1 }],
+        [(list) => [list]],
+        [() => 'expired', { expiresAtMs: Date.now() - hourMs }],
+        [(value) => String(value)],
+      ]
+      const all: Promise<unknown>[] = []
+      for (const [next, options] of calls) {
+        const outcome = strong.update(key, next, options).then(
+          (entry) => entry && [entry.text(), entry.contentType, entry.expiresAtMs !== undefined],
+          (error) => error.message,
+        )
+        all.push(outcome)
+        if (!isConcurrent) await outcome
+      }
+      return await Promise.all(all)
+    }
+    const expected = await outcomes('one by one', false)
+    assert.deepEqual(expected[5], ['first and more', 'text/html', true])
+    assert.deepEqual(await outcomes('at once', true), expected)
+  })
+
+  updateTest('an update that is aborted before its write leaves no trace in those behind it', async (strong) => {
+    const controller = new AbortController()
+    const append = (letter: string, options: UpdateOptions = {}) => {
+      const next = (text = ''): string => {
+        if (options.signal !== undefined) controller.abort()
+        return text + letter
+      }
+      return strong.update('aborted', next, options)
+    }
+    const { signal } = controller
+    await Promise.all([append('a'), append('b'), rejectsWith(append('c', { signal }), 'ABORTED', 'none'), append('d')])
+    assert.equal((await strong.get('aborted'))!.text(), 'abd')
   })
 
   updateTest('merge() joins siblings, creates, deletes and leaves alone', async (_, store) => {

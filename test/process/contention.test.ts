@@ -32,9 +32,7 @@ test('Clients of three nodes compete for the same keys (slow)', { timeout: 240_0
   }
 
   await t.test('300 buyers with update() take a stock of 100 exactly once', async () => {
-    let attempts = 0
     const take = (left = 0): number => {
-      attempts++
       if (left === 0) throw soldOut
       return left - 1
     }
@@ -42,8 +40,6 @@ test('Clients of three nodes compete for the same keys (slow)', { timeout: 240_0
       async (bucket) => (await bucket.update('stock', take))!.json(),
       (error) => error === soldOut,
     )
-    // Each sale can make one attempt of each other client fail.
-    assert.ok(attempts <= 300 + 2 * 100, `${attempts} attempts`)
   })
 
   await t.test('300 buyers with increment() and min take a stock of 100 exactly once', () =>

@@ -1,0 +1,95 @@
+/** One call of `update` or `merge`. It ends at its own time limit or signal, whatever it waits for. */
+import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
+import { type Found, quotedKey } from '../results.ts'
+import type { CallOptions, Entry, GetOptions, MergeOptions, NextValue, Written } from '../store.ts'
+import type { Replacement } from './replacement.ts'
+
+/** The bucket operations that an update needs. */
+export type UpdatedBucket = {
+  readonly name: string
+  /** Identifies the client session of the bucket, if it has one. */
+  readonly session: object | undefined
+  /** Reads a key. Also returns the context of a deleted key. */
+  find(key: UpdateRequest['key'], options: GetOptions): Promise<Found>
+  /** Applies writes to one key in order. Several need a strong bucket, and apply together or not at all. */
+  write(key: UpdateRequest['key'], writes: readonly Replacement[], options: CallOptions): Promise<readonly Written[]>
+}
+
+export type UpdateRequest = {
+  readonly bucket: UpdatedBucket
+  /** Must not change. */
+  readonly key: string | Uint8Array
+  /** Gets the decoded values of the key. */
+  readonly next: (values: readonly unknown[]) => NextValue
+  readonly needsStrongBucket: boolean
+  readonly options: MergeOptions
+  readonly timeoutMs: number
+}
+
+export class PendingUpdate {
+  readonly request: UpdateRequest
+  /** By `performance.now()`. */
+  readonly deadlineMs: number
+  /** The result for the caller. */
+  readonly result: Promise<Entry | undefined>
+  isSettled = false
+  /** Its write has been sent and has no response yet. */
+  isWriting = false
+  /** Whether its write may be sent together with those of other calls. */
+  mayShareWrite: boolean
+  /** Number of its attempts in which another writer came first. */
+  conflicts = 0
+  readonly #resolvers = Promise.withResolvers<Entry | undefined>()
+  readonly #timer: ReturnType<typeof setTimeout>
+  readonly #onSettled: () => void
+
+  constructor(request: UpdateRequest, onSettled: () => void) {
+    const { signal, r, w, sloppy, durability, expiresAtMs } = request.options
+    this.request = request
+    this.deadlineMs = performance.now() + request.timeoutMs
+    this.result = this.#resolvers.promise
+    // A transaction has no levels. An expiry in the past would hide the value from the next call.
+    this.mayShareWrite = (r ?? w ?? sloppy ?? durability ?? expiresAtMs) === undefined
+    this.#onSettled = onSettled
+    this.#timer = setTimeout(() => this.timeOut(), request.timeoutMs)
+    signal?.addEventListener('abort', this.#abort)
+  }
+
+  /** Returns the time limit and the signal for a request of this call. */
+  get limits(): CallOptions & { readonly timeoutMs: number } {
+    const { signal } = this.request.options
+    const timeoutMs = Math.max(1, Math.floor(this.deadlineMs - performance.now()))
+    return signal === undefined ? { timeoutMs } : { timeoutMs, signal }
+  }
+
+  /** Has no effect on a call that has settled. The same goes for `reject`. */
+  resolve(entry: Entry | undefined): void {
+    this.#settle()
+    this.#resolvers.resolve(entry)
+  }
+
+  reject(error: unknown): void {
+    this.#settle()
+    this.#resolvers.reject(error)
+  }
+
+  timeOut(): void {
+    if (this.isWriting) this.#fail('TIMEOUT', 'its write got no response in time. Read the key before you repeat it')
+    else if (this.conflicts === 0) this.#fail('TIMEOUT', 'the time ran out before its write. Try again')
+    else this.#fail('PRECONDITION_FAILED', 'other writers came first until the time ran out. Try again')
+  }
+
+  readonly #abort = (): void => this.#fail('ABORTED', 'the caller aborted it', this.request.options.signal!.reason)
+
+  #fail(code: ErrorCode, reason: string, cause?: unknown): void {
+    const message = `The change of the key ${quotedKey(this.request.key)} failed: ${reason}`
+    this.reject(new SunwiseError(code, message, { outcome: this.isWriting ? 'unknown' : 'none', cause }))
+  }
+
+  #settle(): void {
+    this.isSettled = true
+    clearTimeout(this.#timer)
+    this.request.options.signal?.removeEventListener('abort', this.#abort)
+    this.#onSettled()
+  }
+}
