@@ -30,6 +30,7 @@ import {
   optionsOfTransaction,
   optionsOfUpdate,
 } from './option-checks.ts'
+import type { UpdatedBucket, UpdateRequest } from './pending-update.ts'
 import {
   entryOf,
   type Found,
@@ -87,9 +88,8 @@ import {
   type WriteKind,
   type WriteRequest,
 } from './transport.ts'
-import type { UpdatedBucket, UpdateRequest } from './updates/pending-update.ts'
-import type { Replacement } from './updates/replacement.ts'
-import type { Updates } from './updates/updates.ts'
+import type { Replacement } from './update-write.ts'
+import type { Updates } from './updates.ts'
 import { contentTypeOf, encodeValue } from './value-encoding.ts'
 
 /** Keys in the first page of a list with values, whose sizes are not known yet. */

@@ -11,7 +11,7 @@
  */
 import { StoreBucket, type StoreState } from '../api/bucket.ts'
 import type { Bucket } from '../api/store.ts'
-import { Updates } from '../api/updates/updates.ts'
+import { Updates } from '../api/updates.ts'
 import type { ClusterChangeName, ClusterSubject } from '../cluster/admin-requests.ts'
 import { Limits } from '../config.ts'
 import type { Credentials, Environment } from './credentials.ts'

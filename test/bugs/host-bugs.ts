@@ -1,7 +1,7 @@
 /** Deliberate bugs in threads, the data directory, the peer transport and the client. */
 
 import { crc32 } from 'node:zlib'
-import { stateOf } from '../../src/api/updates/replacement.ts'
+import { stateOf } from '../../src/api/update-write.ts'
 import { HttpConnection } from '../../src/client/http-connection.ts'
 import { WriteNumbers } from '../../src/client/write-numbers.ts'
 import { loadActor } from '../../src/host/directory/data-directory.ts'

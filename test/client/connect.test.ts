@@ -526,7 +526,7 @@ test('Hundreds of concurrent merges of one key all succeed with few retries', as
 })
 
 test('Waiting updates of one key share their requests, and all start again after a conflict', async () => {
-  await using fixture = await Fixture.startStrong(1, { timeoutMs: 60_000 })
+  await using fixture = await Fixture.startStrong(1)
   let hasConflicted = false
   fixture.intercept(async ({ path }) => {
     // A slow read gives the functions time, also on a busy machine.

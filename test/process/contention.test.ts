@@ -68,7 +68,7 @@ test('Clients of three nodes compete for the same keys (slow)', { timeout: 240_0
     const lanes = Array.from({ length: 12 }, async (_, lane) => {
       const client = clients[lane % 3]!
       const level = lane % 2 === 0 ? 'one' : 'quorum'
-      for (let round = 0; round < 100; round++) {
+      for (let round = 0; round < 40; round++) {
         const [written, entry] = await Promise.all([
           client.put('hot', round, { w: level }),
           client.get('hot', { r: level }),

@@ -64,7 +64,7 @@ export class FastRequest extends HttpRequest {
   /** Equal for requests of the same key. A collision only costs concurrency. */
   keyHash = 0
   /** Requests of one key with the same kind here may run together. Undefined: it runs alone. */
-  sharedKind: KeyOperation['op'] | undefined = undefined
+  sharedKind: SharedKind | undefined = undefined
   /** Number of earlier requests that must finish before this one starts. */
   blockers = 0
   /** Whether a later request waits for this one. */
@@ -105,11 +105,15 @@ function keyHashOf({ bucket, key }: KeyOperation): number {
 const responseBytesOf = ({ responseHead, responseBody }: FastRequest): number =>
   responseHead.length + (responseBody?.length ?? 0)
 
-/** Returns the kind of an operation if several of that kind may run on one key in any order. */
-function sharedKindOf({ op, options, query }: KeyOperation): KeyOperation['op'] | undefined {
+/** Requests of one such kind may run on one key in any order. */
+type SharedKind = 'get' | 'increment' | 'boundedUp' | 'boundedDown'
+
+function sharedKindOf({ op, options, query }: KeyOperation): SharedKind | undefined {
   if (op === 'get') return op
-  const condition = options.ifMatch ?? options.ifNoneMatch ?? query.min ?? query.max
-  return op === 'increment' && condition === undefined ? op : undefined
+  if (op !== 'increment' || (options.ifMatch ?? options.ifNoneMatch) !== undefined) return undefined
+  if ((query.min ?? query.max) === undefined) return op
+  // The buyers of a stock may pass each other, but not the increment that fills it.
+  return query.by!.startsWith('-') ? 'boundedDown' : 'boundedUp'
 }
 
 const conflict = (a: FastRequest, b: FastRequest): boolean =>

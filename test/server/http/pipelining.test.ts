@@ -97,7 +97,7 @@ test('Pipelined requests of one key keep their order, in every spelling and acro
   assert.ok(harness.handedOver > requests / 10 && harness.handedOver < requests / 2, 'Both paths served requests')
 })
 
-test('Increments of one key run together, but not with its other requests or with a condition or a bound', async () => {
+test('Increments of one key run together, but not with its other requests or with a condition or an opposite bound', async () => {
   await using harness = await Harness.start()
   const { coordinator } = harness
   const path = '/v1/kv/default/k'
@@ -108,7 +108,8 @@ test('Increments of one key run together, but not with its other requests or wit
     [increment, increment],
     [head(`POST ${path}?increment=1`, 'If-None-Match: *')],
     [increment],
-    [head(`POST ${path}?increment=-1&min=0`)],
+    [head(`POST ${path}?increment=-1&min=0`), head(`POST ${path}?increment=-2&min=0`)],
+    [head(`POST ${path}?increment=1&max=9`), head(`POST ${path}?increment=2&min=0`)],
     [increment],
     [head(`GET ${path}`)],
   ]

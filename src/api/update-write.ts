@@ -1,7 +1,7 @@
 /** Turns the result of the function of an `update` or a `merge` into a write. */
-import { type Found, type PlainValue, textOfContext, ValueResult } from '../results.ts'
-import type { MergeOptions, PutOptions, Value } from '../store.ts'
-import { encodeReplacement, encodeValue } from '../value-encoding.ts'
+import { type Found, type PlainValue, textOfContext, ValueResult } from './results.ts'
+import type { MergeOptions, PutOptions, Value } from './store.ts'
+import { encodeReplacement, encodeValue } from './value-encoding.ts'
 
 /** A put, or a delete if `value` is undefined. */
 export type Replacement = { readonly value: Uint8Array | undefined; readonly options: PutOptions }

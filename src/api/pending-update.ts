@@ -1,8 +1,8 @@
 /** One call of `update` or `merge`. It ends at its own time limit or signal, whatever it waits for. */
-import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
-import { type Found, quotedKey } from '../results.ts'
-import type { CallOptions, Entry, GetOptions, MergeOptions, NextValue, Written } from '../store.ts'
-import type { Replacement } from './replacement.ts'
+import { type ErrorCode, SunwiseError } from '../base/errors.ts'
+import { type Found, quotedKey } from './results.ts'
+import type { CallOptions, Entry, GetOptions, MergeOptions, NextValue, Written } from './store.ts'
+import type { Replacement } from './update-write.ts'
 
 /** The bucket operations that an update needs. */
 export type UpdatedBucket = {

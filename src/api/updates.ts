@@ -10,14 +10,14 @@
  *
  * A call is never attempted again after a write that may have applied.
  */
-import { SunwiseError } from '../../base/errors.ts'
-import { Limits } from '../../config.ts'
-import { checkTimeout } from '../option-checks.ts'
-import { entryOf, type Found, quotedKey, ValueResult } from '../results.ts'
-import type { Entry, Written } from '../store.ts'
-import { decodeValue } from '../value-encoding.ts'
+import { SunwiseError } from '../base/errors.ts'
+import { Limits } from '../config.ts'
+import { checkTimeout } from './option-checks.ts'
 import { PendingUpdate, type UpdateRequest } from './pending-update.ts'
-import { type Replacement, replace, stateOf } from './replacement.ts'
+import { entryOf, type Found, quotedKey, ValueResult } from './results.ts'
+import type { Entry, Written } from './store.ts'
+import { type Replacement, replace, stateOf } from './update-write.ts'
+import { decodeValue } from './value-encoding.ts'
 
 /** The pause after a conflict is at most `2 ** pauseDoublingsMax` times the attempt's duration. */
 const pauseDoublingsMax = 5
