@@ -74,10 +74,10 @@ test('A backup has a fixed format, and only its owner can read it', async (t) =>
     files.map((name) => readFileSync(join(backup, name), 'utf8')),
     [
       '{"key":"k0","value":"v","contentType":"a/b"}\n',
-      `{"format":2,"createdMs":1790000000000,"storeId":"c1","buckets":[{"settings":${JSON.stringify(settings)},` +
+      `{"format":3,"createdMs":1790000000000,"storeId":"c1","buckets":[{"settings":${JSON.stringify(settings)},` +
         '"read":"all","records":1,"largestValueBytes":1,"bytes":45,' +
         '"sha256":"35ed4bcaac608a421d212dbbb245b5d6d34a484083a2e70e85962693967c01b8"}],"users":[],"tokens":[]}\n' +
-        'bdb17166a5b15c8a695e2723689140ca7a7ed0d0be234a0b66a108f8ed5c1e45\n',
+        '8dfd54ce4429b9788670f3d331f60bab5b43e36eb1c7ba49839011b285e3d055\n',
     ],
   )
   const paths = [directory, backup, ...files.map((name) => join(backup, name))]
