@@ -398,12 +398,12 @@ export const Limits = {
   scriptMsMax: 700,
   /** Size of a script's text. A larger one is refused. */
   scriptBytesMax: 1 * MiB,
-  /** Scripts that a thread keeps for EVALSHA. Beyond it, the least recently used is forgotten. */
+  /** Scripts that a thread keeps for EVALSHA. Beyond it, the user with the most loses its least recently used. */
   scriptCacheBytesMax: 8 * MiB,
   /** Size of the messages that one script publishes. Beyond it, PUBLISH fails. */
   scriptMessagesBytesMax: 1 * MiB,
-  /** Threads that run the scripts of one serving thread. Further scripts wait. */
-  scriptThreadsMax: 2,
+  /** Threads that run the scripts of one serving thread. One user gets two. Further scripts wait. */
+  scriptThreadsMax: 3,
   /** Slots whose scripts one serving thread runs at a time, each on a copy of its keys. Further ones wait. */
   scriptSlotsMax: 64,
   /** Connections of one thread and protocol. Further ones are closed at once. */

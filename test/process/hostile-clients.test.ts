@@ -9,6 +9,13 @@ const attacks: readonly Attack[] = [
     run: (attacker) => Promise.all([attacker.flood('redis', 500, ''), attacker.flood('http', 500, '')]),
   },
   ...heavyCommands,
+  {
+    name: 'endless scripts on 48 connections',
+    async run(attacker) {
+      const clients = await Promise.all(Array.from({ length: 48 }, () => attacker.redis()))
+      await Promise.all(clients.map((client, index) => client.call('EVAL', 'while true do end', 1, `key ${index}`)))
+    },
+  },
 ]
 
 const skip = process.platform !== 'linux' && 'The peak of resident memory comes from /proc'

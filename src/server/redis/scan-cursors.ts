@@ -10,39 +10,34 @@ import { randomInt } from 'node:crypto'
 import { Limits } from '../../config.ts'
 import { bytesOf, textOf } from '../../redis/binary-text.ts'
 import type { CursorPosition } from '../../replication/coordinator/cursor.ts'
+import { UserCache } from './user-cache.ts'
 
 /** What an entry needs besides its key. */
 const entryBytes = 128
 
-export class ScanCursors {
-  /** Oldest first. The keys are binary text. */
-  readonly #entries = new Map<number, { readonly database: number; readonly after: string }>()
-  #bytes = 0
+/** `after` is binary text. */
+type Entry = { readonly database: number; readonly after: string }
 
-  /** Returns the cursor of a position. At the limit, it forgets the oldest ones. */
-  add(database: number, { partition, after }: CursorPosition): number {
+export class ScanCursors {
+  readonly #entries = new UserCache<number, Entry>(
+    Limits.redisCursorsBytesMax,
+    ({ after }) => entryBytes + after.length,
+  )
+
+  /** Returns the cursor of a position. At the limit, it forgets old ones. */
+  add(user: string, database: number, { partition, after }: CursorPosition): number {
     if (after === undefined) return partition
     const cursor = randomInt(1, 2 ** 53 / Limits.partitions) * Limits.partitions + partition
-    this.#entries.set(cursor, { database, after: textOf(after) })
-    this.#bytes += entryBytes + after.length
-    for (const oldest of this.#entries.keys()) {
-      if (this.#bytes <= Limits.redisCursorsBytesMax) break
-      this.#delete(oldest)
-    }
+    this.#entries.set(user, cursor, { database, after: textOf(after) })
     return cursor
   }
 
   /** Returns the position of a cursor, and forgets it. If it `isLost`, that is the start of its partition. */
-  take(database: number, cursor: number): { readonly start: CursorPosition; readonly isLost: boolean } {
+  take(user: string, database: number, cursor: number): { readonly start: CursorPosition; readonly isLost: boolean } {
     const partition = cursor % Limits.partitions
-    const entry = this.#entries.get(cursor)
+    const entry = this.#entries.get(user, cursor)
     if (entry?.database !== database) return { start: { partition, after: undefined }, isLost: cursor !== partition }
-    this.#delete(cursor)
+    this.#entries.delete(user, cursor)
     return { start: { partition, after: bytesOf(entry.after) }, isLost: false }
-  }
-
-  #delete(cursor: number): void {
-    this.#bytes -= entryBytes + this.#entries.get(cursor)!.after.length
-    this.#entries.delete(cursor)
   }
 }

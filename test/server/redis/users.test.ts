@@ -4,6 +4,7 @@ import { writeFileSync } from 'node:fs'
 import { after, before, describe, type TestContext, test } from 'node:test'
 import { RespClient, startRedisServer } from '../../support/redis.ts'
 import { temporaryPath } from '../../support/temporary-directory.ts'
+import { errorOf } from './commands/fixture.ts'
 
 const password = 'correct horse battery'
 
@@ -46,6 +47,25 @@ describe('Users of the Redis port are separate (slow)', () => {
     await publisher.call('PUBLISH', 'news', 'secret')
     await subscriber.closed
     assert.doesNotMatch(received.join(''), /secret/)
+  })
+
+  test('The scripts of a user are its own', async (t) => {
+    const [ada, eve] = [await connectAs(t, 'ada', 1), await connectAs(t, 'eve', 2)]
+    const sha = String(await ada.call('SCRIPT', 'LOAD', "return 'of ada'"))
+    assert.deepEqual(await eve.call('SCRIPT', 'EXISTS', sha), [0])
+    assert.match(errorOf(await eve.call('EVALSHA', sha, 0)), /^NOSCRIPT/)
+    assert.equal(await eve.call('SCRIPT', 'FLUSH'), 'OK')
+    assert.equal(await ada.call('EVALSHA', sha, 0), 'of ada')
+  })
+
+  test('Scripts that wait in a pipeline fail once their user is demoted', async (t) => {
+    const client = await connectAs(t, 'demoted', 3)
+    const endless = Array.from({ length: 4 }, () => client.call('EVAL', 'while true do end', 1, 'key'))
+    const write = client.call('EVAL', "return redis.call('set', KEYS[1], 1)", 1, 'key')
+    await putUser('demoted', { role: 'read', buckets: ['db3'] })
+    await Promise.all(endless)
+    assert.match(errorOf(await write), /^NOPERM/)
+    assert.equal(await client.call('GET', 'key'), null)
   })
 
   test('A connection is logged out when its password changes', async (t) => {

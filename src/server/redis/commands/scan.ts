@@ -102,13 +102,14 @@ async function search(
 
 async function scan(client: Client, args: Args): Promise<Reply> {
   const { database, server } = client
+  const user = client.caller!.name
   const cursor = cursorOf(args[1]!)
   const options = scanOptionsOf(args, 2, 'type')
-  const { start, isLost } = server.scanCursors.take(database, cursor)
+  const { start, isLost } = server.scanCursors.take(user, database, cursor)
   const hasAdvanced = ({ partition }: CursorPosition): boolean => partition > start.partition
   const { keys, next } = await search(client, { ...options, start }, (next) => !isLost || hasAdvanced(next))
   if (next === undefined) return ['0', keys]
-  if (!hasAdvanced(next)) return [String(server.scanCursors.add(database, next)), keys]
+  if (!hasAdvanced(next)) return [String(server.scanCursors.add(user, database, next)), keys]
   return [String(next.partition), keys.filter((key) => partitionOfKey(bytesOf(key)) < next.partition)]
 }
 

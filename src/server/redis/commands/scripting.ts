@@ -4,29 +4,38 @@ import { integerOf } from '../../../redis/arguments.ts'
 import type { Args } from '../../../redis/command.ts'
 import { isError, ok, Refusal, type Reply } from '../../../redis/reply.ts'
 import type { Bucket } from '../../../replication/requests.ts'
-import { commonSlotOf, slotOf } from '../calls.ts'
+import { checkStillAllowed, slotOf } from '../calls.ts'
 import type { Call, Client, ServerCommand, Watched } from '../client.ts'
 import { isDataCall } from '../data-calls.ts'
 import { bucketNameOf, ensureBucket, findBucket } from '../databases.ts'
 import { crossSlot } from '../errors.ts'
 import { serve } from '../pipeline.ts'
-import { isCompileError, scriptOf } from '../scripts/script.ts'
+import { isCompileError, quoted, scriptOf } from '../scripts/script.ts'
 import type { Job, ScriptCall } from '../scripts/task.ts'
 
 const noScript = new Refusal('NOSCRIPT No matching script. Please use EVAL.')
 
+/** @throws FORBIDDEN if the user was removed since its command was queued. */
+function userOf(client: Client): string {
+  checkStillAllowed(client, 'read')
+  return client.caller!.name
+}
+
 /** Returns what a command of the EVAL family runs. @throws Refusal */
-function scriptCallOf({ server, caller, database }: Client, [name, source, count, ...rest]: Args): ScriptCall {
+function scriptCallOf(client: Client, [name, source, count, ...rest]: Args): ScriptCall {
+  const { server, caller, database } = client
+  const user = userOf(client)
   const keyCount = integerOf(count!)
   if (keyCount < 0) throw new Refusal("ERR Number of keys can't be negative")
   if (keyCount > rest.length) throw new Refusal("ERR Number of keys can't be greater than number of args")
   const keys = rest.slice(0, keyCount)
-  if (keyCount > 0 && commonSlotOf(keys) === undefined) throw crossSlot
+  const stray = keys.find((key) => slotOf(key) !== slotOf(keys[0]!))
+  if (stray !== undefined) throw new Refusal(`${crossSlot.text}: ${quoted(keys[0]!)} and ${quoted(stray)}`)
   const isBySha = /^evalsha/i.test(name!)
-  const script = isBySha ? server.scriptCache.find(source!.toLowerCase()) : scriptOf(source!)
+  const script = isBySha ? server.scriptCache.find(user, source!.toLowerCase()) : scriptOf(source!)
   if (script === undefined) throw noScript
   // The next command of a pipeline may already name it.
-  if (!isBySha) server.scriptCache.add(script)
+  if (!isBySha) server.scriptCache.add(user, script)
   const isReadOnly = /_ro$/i.test(name!)
   if (isReadOnly && script.writes) throw new Refusal('ERR Can not execute a script with write flag using *_ro command.')
   const mayWrite = caller?.may('write', bucketNameOf(database))
@@ -42,7 +51,8 @@ async function runJob(
   mayWrite: boolean,
   watched: readonly Watched[],
 ): Promise<readonly Reply[]> {
-  const { server, database, version, signal } = client
+  const { server, database, version } = client
+  const user = userOf(client)
   const keys = [...new Set([...named, ...watched.map(({ key }) => key)])]
   if (keys.length > Limits.transactionOperationsMax) {
     throw new Refusal(`ERR a script may have at most ${Limits.transactionOperationsMax} keys`)
@@ -50,8 +60,9 @@ async function runJob(
   const hasKeys = keys.length > 0
   const bucketOf = async (): Promise<Bucket | undefined> =>
     findBucket(client, database) ?? (mayWrite ? ensureBucket(client) : undefined)
-  const queue = hasKeys ? `slot ${database} ${slotOf(keys[0]!)}` : `client ${client.id}`
-  const submission = { queue, bucketOf, job: { version, calls }, keys, mayWrite, watched, signal }
+  const queue = hasKeys ? `slot ${slotOf(keys[0]!)}` : `client ${client.id}`
+  const check = (): void => checkStillAllowed(client, mayWrite ? 'write' : 'read')
+  const submission = { user, database, queue, bucketOf, job: { version, calls }, keys, mayWrite, watched, check }
   const { replies, messages } = await server.scriptRunner.run(submission)
   if (typeof replies === 'string') throw new Refusal(replies)
   for (const args of messages) serve(client, { command: server.commands.get(args[0]!)!, args, keys: [] }, () => {})
@@ -59,7 +70,7 @@ async function runJob(
     if (!isError(reply)) return reply
     const refusal = new Refusal(reply.text)
     const call = calls[index]!
-    if ('script' in call && isCompileError(refusal)) server.scriptCache.remove(call.script.sha)
+    if ('script' in call && isCompileError(refusal)) server.scriptCache.remove(user, call.script.sha)
     return refusal
   })
 }
@@ -97,10 +108,11 @@ export async function runWithScripts(
 async function load(client: Client, args: Args): Promise<Reply> {
   const script = scriptOf(args[2]!)
   const { scriptCache } = client.server
-  if (scriptCache.find(script.sha) !== undefined) return script.sha
+  const user = userOf(client)
+  if (scriptCache.find(user, script.sha) !== undefined) return script.sha
   const [reply] = await runJob(client, [{ script, keys: [], args: [], access: 'compile' }], [], false, [])
   if (isError(reply!)) return reply
-  scriptCache.add(script)
+  scriptCache.add(user, script)
   return script.sha
 }
 
@@ -119,15 +131,20 @@ export const scriptingCommands: readonly ServerCommand[] = [
     ...evaluating,
     name: 'eval',
     syntax: `script ${keysAndArgs}`,
-    summary: 'Runs a Lua script atomically. It may use only its declared keys, which must have one slot.',
+    summary: 'Runs a Lua script atomically. All its keys must have one slot, also those that it does not declare.',
   },
-  { ...evaluating, name: 'evalsha', syntax: `sha1 ${keysAndArgs}`, summary: 'Runs a script that this node knows.' },
+  {
+    ...evaluating,
+    name: 'evalsha',
+    syntax: `sha1 ${keysAndArgs}`,
+    summary: 'Runs a script that the user has sent to this node.',
+  },
   { ...evaluating, name: 'eval_ro', syntax: `script ${keysAndArgs}`, summary: 'Runs a script that only reads.' },
   {
     ...evaluating,
     name: 'evalsha_ro',
     syntax: `sha1 ${keysAndArgs}`,
-    summary: 'Runs a script that this node knows, and that only reads.',
+    summary: 'Runs a script that the user has sent to this node, and that only reads.',
   },
   {
     name: 'script|load',
@@ -135,7 +152,7 @@ export const scriptingCommands: readonly ServerCommand[] = [
     arity: 3,
     role: 'read',
     syntax: 'script',
-    summary: 'Keeps a script for EVALSHA. Only this node knows it, until it restarts or needs the space.',
+    summary: 'Keeps a script for EVALSHA. Only this user on this node has it, until it restarts or needs the space.',
     serve: load,
   },
   {
@@ -144,9 +161,11 @@ export const scriptingCommands: readonly ServerCommand[] = [
     arity: -3,
     role: 'read',
     syntax: 'sha1 [sha1 ...]',
-    summary: 'Returns which scripts this node knows.',
-    serve: ({ server }, args) =>
-      args.slice(2).map((sha) => Number(server.scriptCache.find(sha.toLowerCase()) !== undefined)),
+    summary: 'Returns which scripts the user has on this node.',
+    serve: (client, args) =>
+      args
+        .slice(2)
+        .map((sha) => Number(client.server.scriptCache.find(userOf(client), sha.toLowerCase()) !== undefined)),
   },
   {
     name: 'script|flush',
@@ -154,12 +173,12 @@ export const scriptingCommands: readonly ServerCommand[] = [
     arity: -2,
     role: 'write',
     syntax: '[ASYNC | SYNC]',
-    summary: 'Lets this node forget all scripts.',
-    serve: ({ server }, args) => {
+    summary: 'Lets this node forget the scripts of the user.',
+    serve: (client, args) => {
       if (args.length > 3 || !/^a?sync$/i.test(args[2] ?? 'sync')) {
         throw new Refusal('ERR SCRIPT FLUSH only support SYNC|ASYNC option')
       }
-      server.scriptCache.clear()
+      client.server.scriptCache.clear(userOf(client))
       return ok
     },
   },

@@ -1,16 +1,14 @@
 /**
- * Runs one script after another in Lua 5.1, which `lua-redis-wasm` has compiled to WebAssembly. Lua has
- * a fixed amount of memory there, and no way out but the commands that its caller serves.
- *
- * After each script, that memory is set back to its state before the first. So nothing remains for the
- * next: no setting of `cjson`, no garbage, and no damage from a bug in the C code.
+ * Runs one script after another in a sandbox (sandbox.ts), and converts between Lua's values and
+ * replies. Nothing that comes from the sandbox is trusted: a reply is checked before a client gets it.
  */
-import { type LuaEngine, load, type ReplyValue } from 'lua-redis-wasm'
+import type { ReplyValue } from 'lua-redis-wasm'
 import { Limits } from '../../../config.ts'
 import type { Args } from '../../../redis/command.ts'
 import { replyTooLarge } from '../../../redis/keyspace.ts'
-import { Refusal, type Reply, type RespVersion, type TypedReply } from '../../../redis/reply.ts'
-import { compileError, type Script } from './script.ts'
+import { isError, Refusal, type Reply, type RespVersion, type TypedReply } from '../../../redis/reply.ts'
+import { latin1Of, Sandbox } from './sandbox.ts'
+import { compileError, quoted, type Script } from './script.ts'
 import { bootstrap, wrapper } from './wrapper.ts'
 
 export type Evaluation = {
@@ -19,84 +17,69 @@ export type Evaluation = {
   readonly args: Args
   /** The version of the reply. `compile` only checks the script, and replies with OK. */
   readonly mode: RespVersion | 'compile'
+  /** For `math.random`. */
+  readonly seed: number
   /** Serves `redis.call` and `redis.pcall`. */
   readonly call: (args: Args) => Reply
 }
 
-/** Scripts use these to tell versions of Redis apart, or to choose a kind of replication. */
-const redisProps = {
-  REDIS_VERSION: { value: '7.2.4' },
-  REDIS_VERSION_NUM: { value: 0x070204 },
-  REPL_NONE: { value: 0 },
-  REPL_AOF: { value: 1 },
-  REPL_REPLICA: { value: 2 },
-  REPL_SLAVE: { value: 2 },
-  REPL_ALL: { value: 3 },
-  replicate_commands: { returns: true },
-  set_repl: { returns: null },
-}
-/** Time limits scripts (script-pool.ts). A script could catch the error of a limit on instructions. */
-const limits = { maxFuel: 0x7fff_ffff }
-const pageBytes = 65536
 const bufferOf = (text: string): Buffer => Buffer.from(text, 'latin1')
 const wrapperBytes = bufferOf(wrapper)
+const malformed = new Refusal('ERR The script has run, but its reply is malformed')
 
+/** It may keep traces of its scripts, so it must serve only one user in one bucket. */
 export class Engine {
-  readonly #lua: LuaEngine
-  readonly #memory: Uint8Array
-  readonly #initial: Uint8Array
-  #call: Evaluation['call'] | undefined
-  /** The version in which the running script gets replies. */
-  #version: RespVersion = 2
+  readonly #sandbox = new Sandbox()
 
-  static async load(): Promise<Engine> {
-    return new Engine(await load({ profile: 'redis-7.2', redisProps, limits }))
-  }
-
-  private constructor(module: Awaited<ReturnType<typeof load>>) {
-    const serve = (args: Buffer[]): ReplyValue =>
-      luaValueOf(this.#call!(args.map((arg) => arg.toString('latin1'))), this.#version)
-    this.#lua = module.create({
-      redisCall: serve,
-      redisPcall: serve,
-      // The log of a node never has keys or values.
-      log: () => {},
-      onSetResp: (version) => {
-        this.#version = version
+  /** @throws what `call` throws, or an error if Lua has run out of memory or stack */
+  evaluate({ script, keys, args, mode, seed, call }: Evaluation): Reply {
+    let version: RespVersion = 2
+    let failed: { readonly args: Args; readonly text: string } | undefined
+    const argv = [...[...args, script.body, String(seed), String(mode)].map(bufferOf), wrapperBytes]
+    const bytes = this.#sandbox.run(bootstrap, keys.map(bufferOf), argv, {
+      call(args) {
+        const reply = call(args)
+        if (isError(reply)) failed = { args, text: reply.text }
+        return luaValueOf(reply, version)
+      },
+      onSetResp(wanted) {
+        version = wanted === 3 ? 3 : 2
       },
     })
-    // The package does not publish its memory, so package.json names its exact version.
-    this.#memory = (module as unknown as { readonly exports: { readonly HEAPU8: Uint8Array } }).exports.HEAPU8
-    this.#initial = this.#memory.slice(0, usedBytesOf(this.#memory))
-  }
-
-  /** @throws if Lua has run out of memory or stack. The engine is then useless. */
-  evaluate({ script, keys, args, mode, call }: Evaluation): Reply {
-    this.#call = call
-    this.#version = 2
-    const seed = Math.floor(Math.random() * 0x7fff_ffff)
-    const argv = [...[...args, script.body, String(seed), String(mode)].map(bufferOf), wrapperBytes]
-    const result = this.#lua.evalWithArgs(bootstrap, keys.map(bufferOf), argv)
-    this.#memory.set(this.#initial)
-    this.#call = undefined
-    if (Array.isArray(result)) return errorOf(script, result[0] as number, (result[1] as Buffer).toString('latin1'))
-    if (!Buffer.isBuffer(result)) throw new Error('The wrapper of the script has failed')
-    if (result.length > Limits.redisReplyBytesMax) return replyTooLarge
-    if (result[0] === 0x2d) return new Refusal(result.toString('latin1', 1, result.length - 2))
-    // A small buffer is a view of a pool, which would be copied whole to the other thread.
-    return { type: 'encoded', bytes: new Uint8Array(result) }
+    if (bytes.length > Limits.redisReplyBytesMax) return replyTooLarge
+    const text = latin1Of(bytes)
+    const [, line, message = ''] = /^!(-?\d+) (.*)$/s.exec(text) ?? []
+    if (line !== undefined) return errorOf(script, Number(line), message, message === failed?.text ? failed.args : [])
+    if (!isOneReply(text, mode)) return malformed
+    return text[0] === '-' ? new Refusal(text.slice(1, -2)) : { type: 'encoded', bytes }
   }
 }
 
-/** Returns the end of the last page that is not all zeros. The allocator assumes nothing about later ones. */
-function usedBytesOf(memory: Uint8Array): number {
-  const zeros = Buffer.alloc(pageBytes)
-  let end = memory.length
-  while (zeros.equals(memory.subarray(end - pageBytes, end))) end -= pageBytes
-  return end
+/** The first line of a value in RESP, or of a list of values. */
+const lineIn = {
+  2: /(?:[-+][^\r\n]*|:-?\d+|\$-1|([$*])(\d+))\r\n/y,
+  3: /(?:[-+,(][^\r\n]*|:-?\d+|_|#[tf]|([$=*%~])(\d+))\r\n/y,
 }
 
-function errorOf({ sha, body }: Script, line: number, message: string): Refusal {
+/** Anything else would let a script forge the replies to later commands, which a proxy may give to others. */
+function isOneReply(text: string, mode: Evaluation['mode']): boolean {
+  const line = lineIn[mode === 3 ? 3 : 2]
+  let at = 0
+  for (let left = 1; left > 0; left--) {
+    line.lastIndex = at
+    const [whole, mark, count] = line.exec(text) ?? []
+    if (whole === undefined) return false
+    at += whole.length
+    if (mark === '$' || mark === '=') {
+      at += Number(count) + 2
+      if (at > text.length || !text.endsWith('\r\n', at)) return false
+    } else if (mark !== undefined) left += Number(count) * (mark === '%' ? 2 : 1)
+  }
+  return at === text.length
+}
+
+/** `command` is the one whose error has ended the script, if any. */
+function errorOf({ sha, body }: Script, line: number, message: string, [name, key]: Args): Refusal {
   if (line < 0) return compileError(message)
   // A tail call is usually the last statement.
   const where = `user_script:${line || body.trimEnd().split('\n').length}`
@@ -104,7 +87,8 @@ function errorOf({ sha, body }: Script, line: number, message: string): Refusal 
     /^ERR .*__RLUA_E__:global-read:(.*)$/s,
     (_, name) => `ERR ${where}: Script attempted to access nonexistent global variable '${name}'`,
   )
-  return new Refusal(`${text} script: ${sha}, on @${where}.`)
+  const command = name === undefined ? '' : ` The command was ${quoted(key === undefined ? name : `${name} ${key}`)}.`
+  return new Refusal(`${text} script: ${sha}, on @${where}.${command}`)
 }
 
 function luaValueOf(reply: Reply, version: RespVersion): ReplyValue {

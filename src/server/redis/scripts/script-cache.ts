@@ -1,21 +1,24 @@
 /**
- * The scripts that EVALSHA finds. Each serving thread has a copy, and sends its changes to the other
- * threads of its node. Other nodes do not learn of them: there a client gets NOSCRIPT, and sends the
- * script again.
+ * The scripts that EVALSHA finds. Each user has its own. Each serving thread has a copy, and sends its
+ * changes to the other threads of its node. Other nodes do not learn of them: there a client gets
+ * NOSCRIPT, and sends the script again.
  */
 import { BroadcastChannel, type MessagePort, receiveMessageOnPort } from 'node:worker_threads'
 import { Limits } from '../../../config.ts'
+import { UserCache } from '../user-cache.ts'
 import type { Script } from './script.ts'
 
-type Change = { readonly add: Script } | { readonly remove: string } | 'clear'
+/** Without `add` or `remove`, it removes all scripts of the user. */
+type Change = { readonly user: string; readonly add?: Script; readonly remove?: string }
 
 const overheadBytes = 256
 
 export class ScriptCache {
   readonly #channel: BroadcastChannel
-  /** The least recently used is first. */
-  readonly #scripts = new Map<string, Script>()
-  #bytes = 0
+  readonly #scripts = new UserCache<string, Script>(
+    Limits.scriptCacheBytesMax,
+    ({ body }) => overheadBytes + body.length,
+  )
 
   constructor(nodeId: string) {
     this.#channel = new BroadcastChannel(`scripts of ${nodeId}`)
@@ -23,23 +26,23 @@ export class ScriptCache {
     this.#channel.unref()
   }
 
-  find(sha: string): Script | undefined {
+  find(user: string, sha: string): Script | undefined {
     this.#catchUp()
-    const script = this.#scripts.get(sha)
-    if (script !== undefined) this.#apply({ add: script })
+    const script = this.#scripts.get(user, sha)
+    if (script !== undefined) this.#scripts.set(user, sha, script)
     return script
   }
 
-  add(script: Script): void {
-    if (this.find(script.sha) === undefined) this.#change({ add: script })
+  add(user: string, script: Script): void {
+    if (this.find(user, script.sha) === undefined) this.#change({ user, add: script })
   }
 
-  remove(sha: string): void {
-    this.#change({ remove: sha })
+  remove(user: string, sha: string): void {
+    this.#change({ user, remove: sha })
   }
 
-  clear(): void {
-    this.#change('clear')
+  clear(user: string): void {
+    this.#change({ user })
   }
 
   /** A client may already have the reply to a change whose message the event loop has not delivered. */
@@ -57,22 +60,9 @@ export class ScriptCache {
     this.#channel.postMessage(change)
   }
 
-  #apply(change: Change): void {
-    if (change === 'clear') {
-      this.#scripts.clear()
-      this.#bytes = 0
-    } else if ('remove' in change) this.#forget(change.remove)
-    else {
-      this.#forget(change.add.sha)
-      this.#scripts.set(change.add.sha, change.add)
-      this.#bytes += overheadBytes + change.add.body.length
-      while (this.#bytes > Limits.scriptCacheBytesMax) this.#forget(this.#scripts.keys().next().value!)
-    }
-  }
-
-  #forget(sha: string): void {
-    const script = this.#scripts.get(sha)
-    if (script !== undefined) this.#bytes -= overheadBytes + script.body.length
-    this.#scripts.delete(sha)
+  #apply({ user, add, remove }: Change): void {
+    if (add !== undefined) this.#scripts.set(user, add.sha, add)
+    else if (remove !== undefined) this.#scripts.delete(user, remove)
+    else this.#scripts.clear(user)
   }
 }

@@ -1,8 +1,9 @@
 /**
- * Runs scripts atomically. The jobs that wait for one slot on this thread form a **batch**:
+ * Runs scripts atomically. The jobs of one user that wait for one slot on this thread form a **batch**:
  *
  * 1. One transaction reads their keys with the ETags, and holds the slot (versions/strong/holds.ts).
  * 2. The pool runs the jobs on that copy.
+ *    If the first job needs a key that it has not declared, steps 1 and 2 are repeated with that key.
  * 3. One transaction writes their changes if no key has another ETag by then, and ends the hold.
  *
  * Only that condition makes a script atomic. If it fails, the batch runs again. A batch whose commit
@@ -15,7 +16,6 @@ import { bytesOf } from '../../../redis/binary-text.ts'
 import { Refusal } from '../../../redis/reply.ts'
 import type {
   Bucket,
-  ClientSignal,
   ETag,
   TransactionOperation,
   TransactionOptions,
@@ -23,21 +23,27 @@ import type {
 } from '../../../replication/requests.ts'
 import type { Content } from '../../../versions/mutation.ts'
 import type { Services } from '../../services.ts'
+import { commonSlotOf } from '../calls.ts'
+import { quoted } from './script.ts'
 import { ScriptPool } from './script-pool.ts'
-import type { Job, JobResult, TaskResult } from './task.ts'
+import type { Job, JobResult, Missing, Task, TaskResult } from './task.ts'
+import { Turns } from './turns.ts'
 
 export type Submission = {
-  /** Submissions with the same queue run in order. They have the same bucket, and keys of the same slot. */
+  readonly user: string
+  readonly database: number
+  /** Submissions with the same user, database and queue run in order. They have keys of the same slot. */
   readonly queue: string
   /** Creates the bucket if the job may write. Otherwise there may be none. */
   readonly bucketOf: () => Promise<Bucket | undefined>
   readonly job: Job
-  /** With the watched keys. Each is named once. */
+  /** The declared and the watched keys. Each is named once. */
   readonly keys: readonly string[]
   readonly mayWrite: boolean
   /** If one of these has another ETag, the job fails with PRECONDITION_FAILED. */
   readonly watched: readonly { readonly key: string; readonly etag: ETag | undefined }[]
-  readonly signal: ClientSignal
+  /** Throws if the client has gone, or its user has lost the rights for the job. */
+  readonly check: () => void
 }
 
 type Waiting = Submission & {
@@ -49,22 +55,28 @@ type Waiting = Submission & {
   readonly reject: (error: unknown) => void
 }
 
-/** Keys as of one moment. Those without a value have no entry. */
-type Copy = { readonly contents: Map<string, Content>; readonly etags: Map<string, ETag> }
+/** Keys as of one moment. Those without a value have no ETag. */
+type Copy = { readonly contents: Map<string, Content | undefined>; readonly etags: Map<string, ETag> }
 
 const batchJobsMax = 256
 const tooLong = new Refusal(`ERR The script was stopped after ${Limits.scriptMsMax} ms, and changed nothing`)
+const tooLate = new SunwiseError(
+  'TIMEOUT',
+  'The script could not run before its deadline, because its keys or the threads for scripts are busy; try again',
+  { outcome: 'none' },
+)
+
+type RunnerServices = Pick<Services, 'coordinator' | 'clock' | 'limits' | 'authenticator'>
 
 export class ScriptRunner {
-  readonly #services: Pick<Services, 'coordinator' | 'clock' | 'limits'>
+  readonly #services: RunnerServices
   readonly #pool = new ScriptPool()
   /** The connections limit what waits here. */
   readonly #queues = new Map<string, Waiting[]>()
-  /** The queues that have no running batch, in the order of their turns. */
-  readonly #ready = new Set<string>()
-  #running = 0
+  readonly #batches = new Turns(Limits.scriptSlotsMax)
+  readonly #threads = new Turns(Limits.scriptThreadsMax)
 
-  constructor(services: Pick<Services, 'coordinator' | 'clock' | 'limits'>) {
+  constructor(services: RunnerServices) {
     this.#services = services
   }
 
@@ -73,91 +85,93 @@ export class ScriptRunner {
     const { promise, resolve, reject } = Promise.withResolvers<JobResult>()
     const deadlineMs = this.#services.clock.monotonicMs() + Limits.timeoutMsDefault
     const waiting = { ...submission, deadlineMs, runsAlone: false, hasEnded: false, resolve, reject }
-    const queue = this.#queues.get(submission.queue)
+    const { user, database } = submission
+    const name = `${user} ${database} ${submission.queue}`
+    const queue = this.#queues.get(name)
     if (queue !== undefined) queue.push(waiting)
     else {
-      this.#queues.set(submission.queue, [waiting])
-      this.#ready.add(submission.queue)
-      this.#startBatches()
+      this.#queues.set(name, [waiting])
+      void this.#drain(user, name)
     }
     return promise
   }
 
-  #startBatches(): void {
-    for (const name of this.#ready) {
-      if (this.#running === Limits.scriptSlotsMax) return
-      this.#ready.delete(name)
-      this.#running++
-      void this.#takeTurn(name)
+  /** Runs the batches of a queue. The jobs that have not ended after their batch stay at its front. */
+  async #drain(user: string, name: string): Promise<void> {
+    for (let queue = this.#queues.get(name)!; queue.length > 0; this.#queues.set(name, queue)) {
+      await this.#batches.take(user, () => this.#runNext(queue))
+      queue = queue.filter(({ hasEnded }) => !hasEnded)
     }
+    this.#queues.delete(name)
   }
 
-  /** Runs one batch of a queue. The jobs that have not ended then stay at its front. */
-  async #takeTurn(name: string): Promise<void> {
-    const queue = this.#queues.get(name)!
-    let batch: readonly Waiting[] = queue
+  async #runNext(queue: readonly Waiting[]): Promise<void> {
+    let batch = queue
     try {
       await this.#pool.start()
-      for (const waiting of queue) this.#endIfUnwanted(waiting)
-      batch = batchOf(queue.filter(({ hasEnded }) => !hasEnded))
+      batch = batchOf(this.#stillWanted(queue), [])
       if (batch.length > 0) await this.#runBatch(batch)
     } catch (thrown) {
       failBatch(batch, thrown)
     }
-    const rest = queue.filter(({ hasEnded }) => !hasEnded)
-    if (rest.length === 0) this.#queues.delete(name)
-    else {
-      this.#queues.set(name, rest)
-      this.#ready.add(name)
-    }
-    this.#running--
-    this.#startBatches()
   }
 
-  #endIfUnwanted(waiting: Waiting): void {
-    if (waiting.signal.aborted) {
-      fail(waiting, new SunwiseError('ABORTED', 'The client has closed its connection', { outcome: 'none' }))
-    } else if (waiting.deadlineMs <= this.#services.clock.monotonicMs()) {
-      const message = 'The script could not run before its deadline, because its keys are busy; try again'
-      fail(waiting, new SunwiseError('TIMEOUT', message, { outcome: 'none' }))
-    }
-  }
-
-  async #runBatch(batch: readonly Waiting[]): Promise<void> {
-    const writer = batch.find(({ mayWrite }) => mayWrite)
-    const bucket = batch[0]!.keys.length === 0 ? undefined : await (writer ?? batch[0]!).bucketOf()
-    const keys = bucket === undefined ? [] : [...new Set(batch.flatMap((each) => each.keys))]
-    const needsHold = keys.length > 0 && writer !== undefined
-    let holdId = needsHold ? Math.floor(Math.random() * Number.MAX_SAFE_INTEGER) : undefined
-    try {
-      const copy = await this.#read(bucket, keys, holdId === undefined ? {} : { hold: { id: holdId, ends: false } })
-      const outcome = await this.#compute(batch, bucket, copy)
-      if (outcome === undefined) return
-      const ran = batch.slice(0, outcome.results.length)
-      // A client that has given up may have written the keys elsewhere since.
-      if (ran.some(({ signal }) => signal.aborted)) return
-      if (outcome.changes.size > 0) {
-        const operations = keys.map((key) => commitOf(key, copy.etags.get(key), outcome.changes))
-        const error = await this.#transact(bucket!, operations, { hold: { id: holdId!, ends: true } })
-        if (error instanceof SunwiseError) return failCommit(ran, error)
-        holdId = undefined
+  /** Fails the jobs that may no longer run, and returns the others. */
+  #stillWanted(jobs: readonly Waiting[], nowMs: number = this.#services.clock.monotonicMs()): readonly Waiting[] {
+    for (const waiting of jobs) {
+      try {
+        waiting.check()
+        if (waiting.deadlineMs <= nowMs) fail(waiting, tooLate)
+      } catch (thrown) {
+        fail(waiting, thrown)
       }
-      for (const [index, waiting] of ran.entries()) {
-        waiting.hasEnded = true
-        waiting.resolve(outcome.results[index]!)
+    }
+    return jobs.filter(({ hasEnded }) => !hasEnded)
+  }
+
+  async #runBatch(jobs: readonly Waiting[]): Promise<void> {
+    const writer = jobs.find(({ mayWrite }) => mayWrite)
+    const hold = writer && { id: Math.floor(Math.random() * Number.MAX_SAFE_INTEGER), ends: false }
+    // Each round has the same time and random numbers, because a key may depend on them.
+    const fixed = { nowMs: Math.floor(this.#services.clock.epochMs()), seed: Math.floor(Math.random() * 0x4000_0000) }
+    let bucket: Bucket | undefined
+    let heldKey: string | undefined
+    try {
+      for (let undeclared: readonly string[] | undefined = []; undeclared !== undefined; ) {
+        const batch = batchOf(jobs, undeclared)
+        const keys = [...new Set([...batch.flatMap((each) => each.keys), ...undeclared])]
+        if (keys.length > 0) bucket ??= await (writer ?? jobs[0]!).bucketOf()
+        if (bucket !== undefined && hold !== undefined) heldKey ??= keys[0]
+        const copy = await this.#read(bucket, keys, hold === undefined ? {} : { hold })
+        const outcome = await this.#threads.take(jobs[0]!.user, () => this.#compute(batch, bucket, copy, fixed))
+        if (outcome === undefined) return
+        if ('missing' in outcome) {
+          undeclared = withMissingKeys(jobs[0]!, undeclared, outcome)
+          continue
+        }
+        const ran = batch.slice(0, outcome.results.length)
+        // A client that has given up may have written the keys elsewhere since. A late job may still commit.
+        if (this.#stillWanted(ran, Number.NEGATIVE_INFINITY).length < ran.length) return
+        if (outcome.changes.size > 0) {
+          const operations = keys.map((key) => commitOf(key, copy.etags.get(key), outcome.changes))
+          const error = await this.#transact(bucket!, operations, { hold: { id: hold!.id, ends: true } })
+          if (error instanceof SunwiseError) return failCommit(ran, error)
+          heldKey = undefined
+        }
+        return finish(ran, outcome.results)
       }
     } finally {
       // If this is lost, the hold ends by itself.
-      const check = (): TransactionOperation[] => [{ op: 'check', key: bytesOf(keys[0]!), options: {} }]
-      if (holdId !== undefined) void this.#transact(bucket!, check(), { hold: { id: holdId, ends: true } })
+      const check = (key: string): TransactionOperation[] => [{ op: 'check', key: bytesOf(key), options: {} }]
+      if (heldKey !== undefined) void this.#transact(bucket!, check(heldKey), { hold: { id: hold!.id, ends: true } })
     }
   }
 
   async #read(bucket: Bucket | undefined, keys: readonly string[], options: TransactionOptions): Promise<Copy> {
-    const copy: Copy = { contents: new Map(), etags: new Map() }
-    if (keys.length === 0) return copy
+    const copy: Copy = { contents: new Map(keys.map((key) => [key, undefined])), etags: new Map() }
+    if (bucket === undefined) return copy
     const gets = keys.map((key) => ({ op: 'get', key: bytesOf(key) }) as const)
-    const response = await this.#transact(bucket!, gets, options)
+    const response = await this.#transact(bucket, gets, options)
     if (response instanceof SunwiseError) throw notApplied(response)
     for (const [index, result] of response.results.entries()) {
       if (result.op !== 'get' || result.response.values.length === 0) continue
@@ -174,17 +188,21 @@ export class ScriptRunner {
     batch: readonly Waiting[],
     bucket: Bucket | undefined,
     { contents, etags }: Copy,
-  ): Promise<TaskResult | undefined> {
-    const { clock, limits } = this.#services
+    { nowMs, seed }: Pick<Task, 'nowMs' | 'seed'>,
+  ): Promise<TaskResult | Missing | undefined> {
+    const { authenticator, limits } = this.#services
     const first = batch[0]!
+    if (this.#stillWanted(batch).length < batch.length) return undefined
     if (first.watched.some(({ key, etag }) => etags.get(key) !== etag)) {
       return fail(first, new SunwiseError('PRECONDITION_FAILED', 'A watched key has changed', { outcome: 'none' }))
     }
     // Only the leader decides that a value has expired, whatever the clock of this node says.
-    let nowMs = Math.floor(clock.epochMs())
-    for (const { expiresAtMs } of contents.values()) if (expiresAtMs > 0) nowMs = Math.min(nowMs, expiresAtMs - 1)
+    for (const content of contents.values()) if (content?.expiresAtMs) nowMs = Math.min(nowMs, content.expiresAtMs - 1)
     const valueBytesMax = bucket?.valueBytesMax ?? limits.valueBytesMax
-    const outcome = await this.#pool.run({ jobs: batch.map(({ job }) => job), contents, nowMs, valueBytesMax })
+    // After a change of the users, the name may be that of another person.
+    const owner = `${first.user} ${first.database} ${authenticator.version}`
+    const jobs = batch.map(({ job }) => job)
+    const outcome = await this.#pool.run({ owner, jobs, contents, seed, nowMs, valueBytesMax })
     return 'stopped' in outcome ? fail(batch[outcome.stopped]!, tooLong) : outcome
   }
 
@@ -201,10 +219,10 @@ export class ScriptRunner {
   }
 }
 
-/** Returns the first jobs of a queue, as many as one transaction takes. */
-function batchOf(queue: readonly Waiting[]): readonly Waiting[] {
+/** Returns the first jobs of a queue, as many as one transaction takes beside these other keys. */
+function batchOf(queue: readonly Waiting[], otherKeys: readonly string[]): readonly Waiting[] {
   const first = queue[0]
-  const keys = new Set<string>()
+  const keys = new Set(otherKeys)
   let count = 0
   for (const { keys: own, watched, runsAlone } of queue) {
     for (const key of own) keys.add(key)
@@ -214,6 +232,32 @@ function batchOf(queue: readonly Waiting[]): readonly Waiting[] {
     count++
   }
   return queue.slice(0, count)
+}
+
+/** Returns all undeclared keys that a job needs. Fails the job if one transaction cannot have them. */
+function withMissingKeys(job: Waiting, undeclared: readonly string[], { missing }: Missing): string[] | undefined {
+  const keys = new Set([...job.keys, ...undeclared])
+  for (const key of missing) {
+    const [first = key] = keys
+    const start = `The script changed nothing, because it uses the key ${quoted(key)}`
+    if (commonSlotOf([first, key]) === undefined) {
+      return fail(
+        job,
+        new Refusal(`CROSSSLOT ${start}, which is not in the slot of ${quoted(first)}. Give both one {tag}`),
+      )
+    }
+    if (keys.add(key).size > Limits.transactionOperationsMax) {
+      return fail(job, new Refusal(`ERR ${start}, and may use at most ${Limits.transactionOperationsMax} keys`))
+    }
+  }
+  return [...keys].slice(job.keys.length)
+}
+
+function finish(batch: readonly Waiting[], results: readonly JobResult[]): void {
+  for (const [index, waiting] of batch.entries()) {
+    waiting.hasEnded = true
+    waiting.resolve(results[index]!)
+  }
 }
 
 /** Returns the operation that stores the change of a key, if any, on condition that the key is as it was read. */

@@ -1,5 +1,6 @@
 /** The entry point of a thread that runs scripts (script-pool.ts). */
 import { ByteWriter } from '../../../base/bytes.ts'
+import { SeededRandom } from '../../../base/seeded-random.ts'
 import { Limits } from '../../../config.ts'
 import type { Args } from '../../../redis/command.ts'
 import { dataCommands } from '../../../redis/data-commands.ts'
@@ -8,31 +9,36 @@ import { isError, type Reply, type RespVersion, replyBytes, writeReply } from '.
 import { tooMuchWork } from '../../../redis/work.ts'
 import type { Content } from '../../../versions/mutation.ts'
 import { Engine } from './engine.ts'
-import { ScriptCommands } from './script-commands.ts'
-import type { Job, JobResult, TaskResult, WatchedTask } from './task.ts'
+import { MissingKeys, ScriptCommands } from './script-commands.ts'
+import type { Job, JobResult, Missing, TaskResult, WatchedTask } from './task.ts'
 
 /** A task begins no further job after this time or this much output, because others wait for its slot. */
 const taskMsMax = 50
 const outputBytesMax = 1024 * 1024
+const seedsMax = 0x4000_0000
 const outOfMemory = 'ERR The script ran out of memory or stack, and changed nothing'
 
-// The engine prints why it aborts, which would break the format of the node's log.
-console.error = () => {}
-let engine = await Engine.load()
+/** The engine of the latest owner. Another owner gets a new one, with new memory. */
+let latest: { readonly owner: string; readonly engine: Engine } | undefined
 
-export async function runTask({ jobs, contents, nowMs, valueBytesMax, running }: WatchedTask): Promise<TaskResult> {
+export function runTask(task: WatchedTask): TaskResult | Missing {
+  const { owner, jobs, contents, nowMs, valueBytesMax, running } = task
   const changes = new Map<string, Content | undefined>()
   const contentOf = (key: string): Content | undefined => (changes.has(key) ? changes : contents).get(key)
   const results: JobResult[] = []
   const untilMs = performance.now() + taskMsMax
+  const random = new SeededRandom(task.seed)
   let bytes = 0
   for (const job of jobs) {
-    const keyspace = new Keyspace({ nowMs, valueBytesMax, seed: Math.floor(Math.random() * 0x4000_0000), contentOf })
+    if (latest?.owner !== owner) latest = { owner, engine: new Engine() }
+    const keyspace = new Keyspace({ nowMs, valueBytesMax, seed: random.below(seedsMax), contentOf })
     Atomics.store(running, 0, results.length + 1)
-    const result = runJob(job, keyspace)
+    const result = runJob(job, latest.engine, keyspace, contents)
     Atomics.store(running, 0, 0)
+    // A later job asks again when it is the first.
+    if (result instanceof MissingKeys) return results.length > 0 ? { results, changes } : { missing: result.keys }
     results.push(result)
-    if (result.replies === outOfMemory) engine = await Engine.load()
+    if (result.replies === outOfMemory) latest = undefined
     else if (typeof result.replies !== 'string')
       for (const [key, content] of keyspace.changes) changes.set(key, content)
     bytes += replyBytes(result.replies) + replyBytes(result.messages)
@@ -41,7 +47,12 @@ export async function runTask({ jobs, contents, nowMs, valueBytesMax, running }:
   return { results, changes }
 }
 
-function runJob({ version, calls }: Job, keyspace: Keyspace): JobResult {
+function runJob(
+  { version, calls }: Job,
+  engine: Engine,
+  keyspace: Keyspace,
+  copy: WatchedTask['contents'],
+): JobResult | MissingKeys {
   const messages: Args[] = []
   const replies: Reply[] = []
   let bytes = 0
@@ -49,12 +60,13 @@ function runJob({ version, calls }: Job, keyspace: Keyspace): JobResult {
     let reply: Reply
     if (bytes > Limits.redisReplyBytesMax) reply = replyTooLarge
     else if ('script' in call) {
-      const commands = new ScriptCommands(keyspace, call, messages)
+      const commands = new ScriptCommands(keyspace, copy, call, messages)
       const mode = call.access === 'compile' ? 'compile' : version
+      const seed = keyspace.random.below(seedsMax)
       try {
-        reply = engine.evaluate({ ...call, mode, call: (args) => commands.call(args) })
-      } catch {
-        return { replies: outOfMemory, messages: [] }
+        reply = engine.evaluate({ ...call, mode, seed, call: (args) => commands.call(args) })
+      } catch (thrown) {
+        return thrown instanceof MissingKeys ? thrown : { replies: outOfMemory, messages: [] }
       }
     } else reply = encoded(keyspace.run(dataCommands.get(call[0]!)!, call), version)
     if (keyspace.work.isExhausted) return { replies: tooMuchWork.text, messages: [] }

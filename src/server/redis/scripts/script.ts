@@ -36,6 +36,9 @@ export function scriptOf(source: string): Script {
   return { sha, body: bytes.toString('latin1', end), writes: !flags.includes('no-writes') }
 }
 
+/** Returns the start of a command or key, for an error. */
+export const quoted = (text: string): string => `'${text.slice(0, 128)}'`
+
 const compileErrorStart = 'ERR Error compiling script (new function): '
 
 export const compileError = (problem: string): Refusal => new Refusal(compileErrorStart + problem)

@@ -19,9 +19,13 @@ export type Job = { readonly version: RespVersion; readonly calls: readonly (Scr
 
 /** Jobs that run one after another on one copy of their keys. */
 export type Task = {
+  /** Names the user and the bucket of the jobs. Tasks of different owners never share an engine. */
+  readonly owner: string
   readonly jobs: readonly Job[]
-  /** The keys that have a value. */
-  readonly contents: ReadonlyMap<string, Content>
+  /** The keys that were read. Undefined: the key has no value. */
+  readonly contents: ReadonlyMap<string, Content | undefined>
+  /** With the same seed, time and contents, the jobs do the same again. */
+  readonly seed: number
   /** Milliseconds since 1970. */
   readonly nowMs: number
   readonly valueBytesMax: number
@@ -36,6 +40,9 @@ export type JobResult = {
   /** The PUBLISH commands to run after the commit. */
   readonly messages: readonly Args[]
 }
+
+/** The first job needs these keys too. Nothing was run. */
+export type Missing = { readonly missing: readonly string[] }
 
 export type TaskResult = {
   /** Of the first jobs, at least one. The others were not run. */

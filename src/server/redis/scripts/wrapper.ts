@@ -2,7 +2,7 @@
  * The Lua code around each script. The engine alone would round the numbers in commands to 14 digits,
  * lose the text of `error{err=...}`, and overrun its stack on a reply with deeply nested tables.
  *
- * It takes its input from the end of ARGV. It returns the reply in RESP, or `{line, message}` after an
+ * It takes its input from the end of ARGV. It returns the reply in RESP, or `!LINE MESSAGE` after an
  * error. The line is 0 if a tail call has hidden it, and -1 if the script does not compile.
  */
 
@@ -13,7 +13,7 @@ export const wrapper = String.raw`
 local type, rawget, format, take = type, rawget, string.format, table.remove
 local mode, seed = take(ARGV), take(ARGV)
 local script, problem = loadstring('local redis = ...;' .. take(ARGV), '@user_script')
-if not script then return {-1, problem} end
+if not script then return '!-1 ' .. problem end
 if mode == 'compile' then return '+OK\r\n' end
 math.randomseed(seed)
 
@@ -34,6 +34,10 @@ local function try(...)
 end
 
 local api = setmetatable({
+  REDIS_VERSION = '7.2.4', REDIS_VERSION_NUM = 0x070204,
+  REPL_NONE = 0, REPL_AOF = 1, REPL_REPLICA = 2, REPL_SLAVE = 2, REPL_ALL = 3,
+  replicate_commands = function() return true end,
+  set_repl = function() end,
   pcall = try,
   call = function(...)
     local reply = try(...)
@@ -104,6 +108,6 @@ local succeeded, thrown = xpcall(function() write(script(api), 0) end, function(
 end)
 if succeeded then return table.concat(out) end
 if type(thrown) == 'table' then raised = rawget(thrown, 'err') thrown = raised end
-if type(thrown) ~= 'string' then return {at, 'ERR unknown error'} end
-return {at, thrown == raised and thrown or 'ERR ' .. thrown}
+if type(thrown) ~= 'string' then return '!' .. at .. ' ERR unknown error' end
+return '!' .. at .. (thrown == raised and ' ' or ' ERR ') .. thrown
 `

@@ -34,13 +34,57 @@ test('EVAL stores values, expiries and deletes', async () => {
 
 test('Writes before an error stay', async () => {
   const reply = await client.call('eval', "redis.call('set', KEYS[1], 'x')\nredis.call('incr', KEYS[1])", 1, 'partly')
-  assert.match(errorIn(reply), /^ERR value is not an integer .* on @user_script:2\.$/)
+  assert.match(errorIn(reply), /^ERR value is not an integer .* on @user_script:2\. The command was 'incr partly'\.$/)
   assert.equal(await client.call('get', 'partly'), 'x')
 })
 
-test('A script uses only its declared keys, of one slot, and writes only if it may', async () => {
-  assert.match(errorIn(await client.call('eval', "return redis.call('get', '{k}2')", 1, '{k}1')), /not declared/)
-  assert.match(errorIn(await client.call('eval', 'return 1', 2, 'a', 'b')), /^CROSSSLOT/)
+test('A script may use keys of its slot that it has not declared', async () => {
+  await client.call('sadd', 'tag', 'a', 'b')
+  const invalidate = `local moved = '{' .. KEYS[1] .. '}' .. KEYS[1]
+    redis.call('rename', KEYS[1], moved) return redis.call('scard', moved)`
+  assert.equal(await client.call('eval', invalidate, 1, 'tag'), 2)
+  assert.deepEqual([await client.call('exists', 'tag'), await client.call('scard', '{tag}tag')], [0, 2])
+  assert.equal(await client.call('eval_ro', "return redis.call('scard', '{tag}tag')", 0), 2)
+  const unpredictable = `local key = '{r}' .. math.random(2^30) .. table.concat(redis.call('time'))
+    redis.call('set', key, 'x') return key`
+  assert.equal(await client.call('get', String(await client.call('eval', unpredictable, 0))), 'x')
+})
+
+test('Concurrent scripts that make keys from a counter each get their own', async () => {
+  const create = "local id = redis.call('incr', '{o}next') return redis.call('setnx', '{o}' .. id, 1) * id"
+  const ids = await Promise.all(
+    Array.from({ length: 8 }, async (_, index) => {
+      using own = await connect()
+      const declared = index % 2 === 0 ? [0] : [1, '{o}next']
+      return await Promise.all([1, 2, 3].map(() => own.call('eval', create, ...declared)))
+    }),
+  )
+  assert.deepEqual(new Set(ids.flat()), new Set(ids.flat().map((_, at) => at + 1)))
+})
+
+test('A script that uses another slot, or too many keys, changes nothing, and its error names the key', async () => {
+  const run = async (rest: string, ...keys: string[]): Promise<string> =>
+    errorIn(await client.call('eval', `redis.call('set', '{x}first', 1) ${rest}`, keys.length, ...keys))
+  assert.match(await run("redis.pcall('get', 'other')"), /^CROSSSLOT .* key 'other', .* slot of '{x}first'/)
+  assert.match(await run('', 'declared'), /^CROSSSLOT .* key '{x}first', .* slot of 'declared'/)
+  assert.match(await run('', 'a', 'b'), /^CROSSSLOT .*'a' and 'b'/)
+  const many = "local all = {} for i = 1, 300 do all[i] = '{x}' .. i end redis.call('del', unpack(all))"
+  assert.match(await run(many), /^ERR .* key '{x}256', and may use at most 256 keys/)
+  assert.match(await run("redis.call('get', '{x}' .. string.rep('k', 3000))"), /BAD_KEY/)
+  assert.equal(await client.call('exists', '{x}first'), 0)
+})
+
+test('The error of a command that a script cannot call names it', async () => {
+  for (const [call, expected] of [
+    ["'ZADD', 'k', 1, 'a'", /^ERR Unknown .*: 'ZADD'/],
+    ["'get'", /^ERR Wrong number .*: 'get'/],
+    ["'del', 'k'", /^ERR Write commands .*: 'del'/],
+  ] as const) {
+    assert.match(errorIn(await client.call('eval_ro', `return redis.pcall(${call})`, 0)), expected)
+  }
+})
+
+test('A script writes only if it may', async () => {
   assert.match(errorIn(await client.call('eval_ro', increment, 1, 'readOnly')), /read-only scripts/)
   assert.match(errorIn(await client.call('eval', `#!lua flags=no-writes\n${increment}`, 1, 'readOnly')), /read-only/)
   assert.equal(await client.call('exists', 'readOnly'), 0)

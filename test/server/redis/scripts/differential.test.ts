@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { programPath } from '../../../process/proxy-process.ts'
-import { RespClient, startRedisServer } from '../../../support/redis.ts'
+import { type Resp, RespClient, startRedisServer } from '../../../support/redis.ts'
 import { temporaryDirectory } from '../../../support/temporary-directory.ts'
 import { TestProcess } from '../../../support/test-process.ts'
 import { unusedPort } from '../../../support/unused-port.ts'
@@ -84,6 +84,12 @@ const commands = [
   ['script', 'kill'],
 ]
 
+/** The errors of Sunwise also name their command, and then lack the full stop that some have in Redis. */
+function withoutNames(reply: Resp): Resp {
+  if (typeof reply !== 'object' || reply === null || !('error' in reply)) return reply
+  return { error: reply.error.replace(/ The command was '.*'\.$/, '').replace(/(?<=scripts?)(: '\w+'|\.)/, '') }
+}
+
 const skip = programPath('redis-server') === undefined && 'redis-server is not installed'
 
 test('Scripts reply as in redis-server (slow)', { skip }, async (t) => {
@@ -101,7 +107,7 @@ test('Scripts reply as in redis-server (slow)', { skip }, async (t) => {
       await client.call('hello', version)
       for (const args of commands) {
         await client.call('del', '{k}a', '{k}b')
-        replies.push({ version, command: args.join(' '), reply: await client.call(...args) })
+        replies.push({ version, command: args.join(' '), reply: withoutNames(await client.call(...args)) })
       }
     }
     return replies

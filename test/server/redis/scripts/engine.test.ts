@@ -6,11 +6,19 @@ import { Engine } from '../../../../src/server/redis/scripts/engine.ts'
 import { scriptOf } from '../../../../src/server/redis/scripts/script.ts'
 import { parseReply, type Resp } from '../../../support/redis.ts'
 
-const engine = await Engine.load()
+const engine = new Engine()
+let runs = 0
 
 /** Each command replies with its own arguments. An error is its text. */
 function run(source: string): Resp {
-  const reply = engine.evaluate({ script: scriptOf(source), keys: [], args: [], mode: 2, call: (args) => args })
+  const reply = engine.evaluate({
+    script: scriptOf(source),
+    keys: [],
+    args: [],
+    mode: 2,
+    seed: ++runs,
+    call: (args) => args,
+  })
   return isError(reply) ? reply.text : parseReply(textOf((reply as { bytes: Uint8Array }).bytes))!.reply
 }
 
@@ -49,4 +57,14 @@ test('Engine: a reply that contains itself ends with an error', () => {
 
 test('Engine: numbers in commands keep all their digits', () => {
   assert.deepEqual(run('return redis.call(2^53, 1700000000000123)'), ['9007199254740992', '1700000000000123'])
+})
+
+test('Engine: the deepest nesting of C functions damages nothing', () => {
+  const nested = (depth: number, innermost: string): Resp =>
+    run(`local function f(n) if n == 0 then return ${innermost} end
+      return (string.gsub('a', 'a', function() return f(n - 1) end)) end return f(${depth})`)
+  assert.equal(nested(60, "'inner'"), 'inner')
+  assert.match(String(nested(1000, "'inner'")), /^ERR C stack overflow/)
+  const deepJson = "cjson.decode_max_depth(1e9) and select(2, pcall(cjson.decode, string.rep('[', 1e5)))"
+  assert.match(String(nested(180, deepJson)), /^Found too many nested data structures/)
 })

@@ -17,17 +17,24 @@ const fixture = new ShardFixture({ disk: new SimDisk(), clock, actor: { low: 1, 
 /** Each runs before one commit. If it returns an error, the commit applies and fails with that. */
 let beforeCommits: (() => SunwiseError | undefined)[] = []
 let commits = 0
+let reads = 0
 
 const transact: DataRequests['transact'] = (bucket, operations, options, done) => {
   const isCommit = operations.some(({ op }) => op === 'put')
   const failure = isCommit ? beforeCommits.shift()?.() : undefined
   if (isCommit) commits++
+  if (operations.some(({ op }) => op === 'get')) reads++
   fixture.coordinator.transact(bucket, operations, options, (error, response) =>
     failure === undefined ? done(error, response) : done(failure, undefined),
   )
   fixture.settle()
 }
-const runner = new ScriptRunner({ coordinator: { transact }, clock } as unknown as Services)
+const runner = new ScriptRunner({
+  coordinator: { transact },
+  clock,
+  limits: Limits,
+  authenticator: { version: 0 },
+} as unknown as Services)
 const read = (key: string): string | undefined => {
   const [stored] = fixture.get(bytesOf(key), strongBucket).values
   return stored && textOf(stored.value)
@@ -35,10 +42,20 @@ const read = (key: string): string | undefined => {
 const write = (key: string, text: string): undefined =>
   void assert.ifError(fixture.put(bytesOf(key), bytesOf(text), {}, strongBucket).error)
 
-function run(source: string, keys: readonly string[], signal = { aborted: false }): Promise<unknown> {
+function run(source: string, keys: readonly string[], check = (): void => {}): Promise<unknown> {
   const job = { version: 2, calls: [{ script: scriptOf(source), keys, args: [], access: 'write' }] } as const
   const bucketOf = async () => strongBucket
-  return runner.run({ queue: 'slot', bucketOf, job, keys, mayWrite: true, watched: [], signal })
+  return runner.run({
+    user: 'ada',
+    database: 0,
+    queue: 'slot',
+    bucketOf,
+    job,
+    keys,
+    mayWrite: true,
+    watched: [],
+    check,
+  })
 }
 
 test('ScriptRunner: a script runs again if a key has changed since it was read', async () => {
@@ -66,9 +83,11 @@ test('ScriptRunner: a script whose commit has an unknown outcome does not run ag
 test('ScriptRunner: waiting scripts share a commit, except those whose clients have gone', async () => {
   beforeCommits = []
   commits = 0
-  const signals = Array.from({ length: 40 }, () => ({ aborted: false }))
-  const runs = signals.map((signal) => run("redis.call('incr', KEYS[1])", ['shared'], signal))
-  signals[5]!.aborted = true
+  const clients = Array.from({ length: 40 }, () => new AbortController())
+  const runs = clients.map(({ signal }) =>
+    run("redis.call('incr', KEYS[1])", ['shared'], () => signal.throwIfAborted()),
+  )
+  clients[5]!.abort()
   await Promise.allSettled(runs)
   assert.equal(read('shared'), '39')
   // A busy machine may end a batch early.
@@ -80,4 +99,22 @@ test('ScriptRunner: a script that writes nothing ends its hold', async () => {
   const beganMs = clock.monotonicMs()
   write('idle', 'x')
   assert.equal(clock.monotonicMs(), beganMs)
+})
+
+test('ScriptRunner: a script runs again if a key that it has not declared has changed', async () => {
+  write('{u}step', '1')
+  beforeCommits = [() => write('{u}step', '5'), () => write('{u}sum', '10')]
+  await run("redis.call('incrby', '{u}sum', redis.call('get', '{u}step'))", [])
+  assert.equal(read('{u}sum'), '15')
+})
+
+test('ScriptRunner: a script whose user loses its rights while it runs changes nothing', async () => {
+  reads = 0
+  let checksAfterRead = 0
+  // The first check after the read comes before the script, and the second before its commit.
+  const check = (): void => {
+    if (reads > 0 && ++checksAfterRead > 1) throw new SunwiseError('FORBIDDEN', 'Demoted')
+  }
+  await assert.rejects(run("redis.call('incr', KEYS[1])", ['demoted'], check), { code: 'FORBIDDEN' })
+  assert.equal(read('demoted'), undefined)
 })

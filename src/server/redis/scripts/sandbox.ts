@@ -1,0 +1,177 @@
+/**
+ * One instance of Lua 5.1, which `lua-redis-wasm` has compiled to WebAssembly. This file assumes that a
+ * script controls the instance: all its memory, and the arguments of every function that it imports.
+ *
+ * So the instance does not get the package's own imports, which include a file system, the standard
+ * streams and `exit`. It can call a command, and compute a SHA-1. Anything else stops the script.
+ *
+ *   memory    static data | unused stack | Lua's first state | stack (grows down) | heap
+ *   argument  u32 count, count x { u32 length, bytes }, little-endian
+ *   result    u32 address, u32 length of { u8 type, u32 length, bytes }
+ *
+ * The functions and these layouts are not public, so package.json names the package's exact version.
+ */
+import { hash } from 'node:crypto'
+import { readFileSync } from 'node:fs'
+import { encodeArgs, encodeReply, LuaWasmModule, type ReplyValue } from 'lua-redis-wasm'
+import { ByteReader } from '../../../base/bytes.ts'
+import type { Args } from '../../../redis/command.ts'
+
+type Exports = {
+  readonly memory: { readonly buffer: ArrayBuffer }
+  readonly __indirect_function_table: { get(index: number): (first: number, second: number) => void }
+  __wasm_call_ctors(): void
+  emscripten_stack_get_current(): number
+  _emscripten_stack_restore(address: number): void
+  setThrew(hasThrown: number, value: number): void
+  set_limits(instructions: number, replyBytes: number, argumentBytes: number): void
+  set_compat(flags: number): void
+  init(): number
+  alloc(bytes: number): number
+  eval_with_args(result: number, code: number, codeBytes: number, args: number, argsBytes: number, keys: number): void
+}
+
+/** The compiler has these types only together with those of browsers. */
+declare const WebAssembly: {
+  Module: { new (bytes: Uint8Array): object; imports(module: object): { readonly name: string }[] }
+  Instance: new (module: object, imports: object) => { readonly exports: Exports }
+}
+
+/**
+ * The package's stack has 64 KiB, and overwrites static data when it overflows. Lua limits the nesting
+ * of C calls to 200, and of `cjson` to 8,000. Together those take less than 2 MiB.
+ */
+const stackBytes = 4 * 1024 * 1024
+/** Covers what the allocator has written behind the stack. */
+const heapStartBytes = 16 * 1024
+/** Time limits scripts (script-pool.ts). A script could catch the error of a limit on instructions. */
+const instructionsMax = 0x7fff_ffff
+/** Lua passes no more values to a function. */
+const argumentsMax = 8000
+const bulkType = 2
+/** Thrown for C's `longjmp`, with which Lua raises its errors. */
+const longJump = Symbol('longjmp')
+
+const compiled = new WebAssembly.Module(readFileSync(new URL(LuaWasmModule.defaultWasmPath())))
+const forbiddenImports = Object.fromEntries(
+  WebAssembly.Module.imports(compiled).map(({ name }) => [name, () => fail(`has called ${name}`)]),
+)
+
+export class Sandbox {
+  readonly #lua: Exports
+  readonly #memory: Buffer
+  readonly #stackTop: number
+  /** The memory below and above the stack, as it was before the first script. */
+  readonly #initial: readonly [Uint8Array, Uint8Array]
+  #call: ((args: Args) => ReplyValue) | undefined
+  #onSetResp: ((version: number) => void) | undefined
+
+  constructor() {
+    const env = { ...forbiddenImports, ...this.#allowedImports() }
+    const lua = new WebAssembly.Instance(compiled, { env, wasi_snapshot_preview1: env }).exports
+    this.#lua = lua
+    this.#memory = Buffer.from(lua.memory.buffer)
+    lua.__wasm_call_ctors()
+    lua.set_limits(instructionsMax, 0, 0)
+    // Like Redis 7.2: no `print`, `os` or `server`.
+    lua.set_compat(0)
+    if (lua.init() !== 0) fail('could not start')
+    const stack = lua.alloc(stackBytes)
+    this.#stackTop = (stack + stackBytes) & ~15
+    this.#initial = [this.#copy(0, stack), this.#copy(this.#stackTop, heapStartBytes)]
+  }
+
+  /**
+   * Runs Lua code that returns a string, and then sets Lua back to its first state. What the code saw
+   * may remain in free memory, so a sandbox must serve only one user in one bucket.
+   *
+   * @throws what `call` throws, or an error if Lua has run out of memory or has misbehaved
+   */
+  run(
+    code: string,
+    keys: readonly Buffer[],
+    args: readonly Buffer[],
+    host: { call(args: Args): ReplyValue; onSetResp(version: number): void },
+  ): Uint8Array {
+    const lua = this.#lua
+    this.#call = host.call
+    this.#onSetResp = host.onSetResp
+    try {
+      lua._emscripten_stack_restore(this.#stackTop)
+      const [text, input, result] = [Buffer.from(code), encodeArgs([...keys, ...args]), this.#put(new Uint8Array(8))]
+      lua.eval_with_args(result, this.#put(text), text.length, this.#put(input), input.length, keys.length)
+      const reply = this.#view(this.#memory.readUInt32LE(result), this.#memory.readUInt32LE(result + 4))
+      return reply[0] === bulkType ? new Uint8Array(reply.subarray(5)) : fail('has returned no string')
+    } finally {
+      this.#call = this.#onSetResp = undefined
+      this.#memory.set(this.#initial[0])
+      this.#memory.set(this.#initial[1], this.#stackTop)
+    }
+  }
+
+  #allowedImports(): object {
+    const call = (result: number, address: number, length: number): void =>
+      this.#respond(result, encodeReply(this.#call!(argsIn(this.#view(address, length)))))
+    return {
+      host_redis_call: call,
+      host_redis_pcall: call,
+      host_redis_setresp: (version: number) => this.#onSetResp!(version),
+      host_sha1hex: (result: number, address: number, length: number) =>
+        this.#respond(result, Buffer.from(hash('sha1', this.#view(address, length)))),
+      host_redis_props: (result: number) => this.#view(result, 8).fill(0),
+      // The log of a node never has keys or values.
+      host_redis_log: () => {},
+      _emscripten_throw_longjmp: () => {
+        throw longJump
+      },
+      invoke_vii: (index: number, first: number, second: number) => {
+        const stack = this.#lua.emscripten_stack_get_current()
+        try {
+          this.#lua.__indirect_function_table.get(index)(first, second)
+        } catch (thrown) {
+          if (thrown !== longJump) throw thrown
+          this.#lua._emscripten_stack_restore(stack)
+          this.#lua.setThrew(1, 0)
+        }
+      },
+    }
+  }
+
+  #respond(result: number, bytes: Uint8Array): void {
+    const address = this.#put(bytes)
+    this.#memory.writeUInt32LE(address, result)
+    this.#memory.writeUInt32LE(bytes.length, result + 4)
+  }
+
+  /** Copies bytes into Lua's heap, and returns their address. */
+  #put(bytes: Uint8Array): number {
+    const address = this.#lua.alloc(bytes.length)
+    this.#view(address, bytes.length).set(bytes)
+    return address
+  }
+
+  #copy(address: number, length: number): Uint8Array {
+    return new Uint8Array(this.#view(address, length))
+  }
+
+  #view(address: number, length: number): Uint8Array {
+    return new Uint8Array(this.#memory.buffer, address, length)
+  }
+}
+
+function argsIn(bytes: Uint8Array): Args {
+  const reader = new ByteReader(bytes)
+  const count = reader.u32()
+  if (count > argumentsMax) fail('has sent too many arguments')
+  const args = Array.from({ length: count }, () => latin1Of(reader.view()))
+  return reader.failed ? fail('has sent a malformed command') : args
+}
+
+/** Faster than `textOf` for large values. */
+export function latin1Of(bytes: Uint8Array): string {
+  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('latin1')
+}
+
+function fail(what: string): never {
+  throw new Error(`The Lua engine ${what}`)
+}

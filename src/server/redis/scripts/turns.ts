@@ -1,0 +1,60 @@
+/**
+ * Limits how many tasks run at a time, and shares these places among users. One user never has all of
+ * them. A free place goes to the user with the fewest, and among equals to the one that has waited longest.
+ */
+
+const userShare = 3 / 4
+
+export class Turns {
+  readonly #userPlacesMax: number
+  #free: number
+  /** The number of places of each user that has any. */
+  readonly #running = new Map<string, number>()
+  /** The caller limits what waits here. */
+  readonly #waiting = new Map<string, (() => void)[]>()
+
+  /** `places` must be at least 2. */
+  constructor(places: number) {
+    this.#free = places
+    this.#userPlacesMax = Math.floor(places * userShare)
+  }
+
+  /** Runs a task when its user gets a place. The tasks of one user start in order. */
+  async take<Result>(user: string, task: () => Promise<Result>): Promise<Result> {
+    const { promise, resolve } = Promise.withResolvers<void>()
+    const waiting = this.#waiting.get(user)
+    if (waiting === undefined) this.#waiting.set(user, [resolve])
+    else waiting.push(resolve)
+    this.#startNext()
+    await promise
+    try {
+      return await task()
+    } finally {
+      this.#count(user, -1)
+      this.#startNext()
+    }
+  }
+
+  #startNext(): void {
+    if (this.#free === 0) return
+    let next: string | undefined
+    let fewest = this.#userPlacesMax
+    for (const user of this.#waiting.keys()) {
+      const places = this.#running.get(user) ?? 0
+      if (places < fewest) [next, fewest] = [user, places]
+    }
+    if (next === undefined) return
+    const waiting = this.#waiting.get(next)!
+    this.#count(next, 1)
+    waiting.shift()!()
+    this.#waiting.delete(next)
+    if (waiting.length > 0) this.#waiting.set(next, waiting)
+  }
+
+  #count(user: string, change: 1 | -1): void {
+    const places = (this.#running.get(user) ?? 0) + change
+    if (places === 0) this.#running.delete(user)
+    else this.#running.set(user, places)
+    this.#free -= change
+  }
+}

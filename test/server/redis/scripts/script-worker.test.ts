@@ -1,0 +1,118 @@
+/** These tests act as a script that controls its engine: they read its memory, and call its imports. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { encodeArgs } from 'lua-redis-wasm'
+import { textOf } from '../../../../src/redis/binary-text.ts'
+import { isError } from '../../../../src/redis/reply.ts'
+import { scriptOf } from '../../../../src/server/redis/scripts/script.ts'
+import { runTask } from '../../../../src/server/redis/scripts/script-worker.ts'
+import type { ScriptCall, TaskResult } from '../../../../src/server/redis/scripts/task.ts'
+
+type Imports = Record<string, (...args: number[]) => unknown>
+type Engine = { readonly memory: Buffer; readonly imports: Imports }
+
+/** The engine that has last called a command. */
+let caller: Engine
+/** Replaces the run of a script. `result` is the address of its result. */
+let hijack: ((engine: Engine, result: number) => void) | undefined
+
+const wasm = Reflect.get(globalThis, 'WebAssembly')
+const { Instance } = wasm
+wasm.Instance = class {
+  readonly exports: object
+
+  constructor(module: object, { env }: { env: Imports }) {
+    const spy = (...args: number[]): unknown => {
+      caller = engine
+      return env['host_redis_pcall']!(...args)
+    }
+    const imports = { ...env, host_redis_pcall: spy }
+    const { exports } = new Instance(module, { env: imports, wasi_snapshot_preview1: imports })
+    const engine = { memory: Buffer.from(exports.memory.buffer), imports }
+    const evaluate = (...args: number[]): unknown =>
+      hijack ? hijack(engine, args[0]!) : exports.eval_with_args(...args)
+    this.exports = { ...exports, eval_with_args: evaluate }
+  }
+}
+
+function run(owner: string, source: string, value = '', access: ScriptCall['access'] = 'write') {
+  const content = { value: Buffer.from(value), contentType: 'text/plain', expiresAtMs: 0 }
+  const jobs = [{ version: 2, calls: [{ script: scriptOf(source), keys: ['key'], args: [], access }] }] as const
+  const running = new Int32Array(1)
+  return runTask({ owner, jobs, contents: new Map([['key', content]]), seed: 1, nowMs: 0, valueBytesMax: 99, running })
+}
+
+const scratch = 32 * 1024 * 1024
+
+/** Lets the engine do something instead of its script, and then return `reply`. */
+function runHijacked(reply: string, act: (engine: Engine) => unknown = () => {}): ReturnType<typeof runTask> {
+  hijack = (engine, result) => {
+    act(engine)
+    engine.memory.write(`\x02size${reply}`, scratch, 'latin1')
+    engine.memory.writeUInt32LE(scratch, result)
+    engine.memory.writeUInt32LE(5 + reply.length, result + 4)
+  }
+  try {
+    return run('eve', 'return 1', '', 'forbidden')
+  } finally {
+    hijack = undefined
+  }
+}
+
+function replyOf(result: ReturnType<typeof runTask>): string {
+  const { replies } = (result as TaskResult).results[0]!
+  if (typeof replies === 'string') return replies
+  return isError(replies[0]!) ? replies[0].text : textOf((replies[0] as { bytes: Uint8Array }).bytes)
+}
+
+test('The engine of one owner has nothing of another, whatever that one has written', () => {
+  const secret = 'the secret of ada'
+  assert.equal(replyOf(run('ada', "return #redis.call('get', KEYS[1])", secret.repeat(5000))), ':85000\r\n')
+  assert.ok(caller.memory.includes(secret), 'The search finds a trace where there is one')
+  run('eve', "return redis.call('ping')")
+  assert.ok(!caller.memory.includes(secret))
+  caller.memory.write('planted by eve', scratch)
+  run('ada', "return redis.call('ping')")
+  assert.ok(!caller.memory.includes('planted by eve'))
+})
+
+test('An engine that calls a function of the system is stopped', () => {
+  run('eve', "return redis.call('ping')")
+  const ofLua = /^(host_|invoke_vii$|_emscripten_throw_longjmp$)/
+  const names = Object.keys(caller.imports).filter((name) => !ofLua.test(name))
+  assert.ok(names.includes('fd_write') && names.includes('exit'))
+  for (const name of names) {
+    assert.match(replyOf(runHijacked('+OK\r\n', ({ imports }) => imports[name]!(1, 0, 0, 0))), /changed nothing/, name)
+  }
+})
+
+test('The commands of an engine have the rights of its user, and only the keys that were read', () => {
+  const send = (bytes: Buffer) =>
+    runHijacked('+OK\r\n', ({ memory, imports }) => {
+      memory.set(bytes, scratch)
+      imports['host_redis_call']!(scratch - 8, scratch, bytes.length)
+    })
+  for (const command of ['set key x', 'publish channel x', 'select 1', 'flushall']) {
+    const { changes, results } = send(encodeArgs(command.split(' '))) as TaskResult
+    assert.deepEqual([changes.size, results[0]!.messages], [0, []], command)
+  }
+  assert.deepEqual(send(encodeArgs(['get', 'other'])), { missing: ['other'] })
+  for (const hex of ['ffffffff', '01000000ffffff7f'])
+    assert.match(replyOf(send(Buffer.from(hex, 'hex'))), /changed nothing/)
+})
+
+test('An engine can send exactly one reply', () => {
+  const valid = '*2\r\n$4\r\na\r\nb\r\n:-1\r\n'
+  assert.equal(replyOf(runHijacked(valid)), valid)
+  const forged = [
+    '',
+    '+OK\r\n+OK\r\n',
+    '*2\r\n:1\r\n',
+    '$9\r\nshort\r\n',
+    '$1\r\nabc',
+    '>1\r\n:1\r\n',
+    '_\r\n',
+    '+a\nb\r\n',
+  ]
+  for (const reply of forged) assert.match(replyOf(runHijacked(reply)), /malformed/, JSON.stringify(reply))
+})
