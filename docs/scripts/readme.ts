@@ -279,7 +279,8 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   shardHeldBytesMax: undefined,
   scriptMsMax: 'Time of a Lua script. A slower one is stopped, and changes nothing',
   scriptBytesMax: 'Size of a Lua script. A larger one is refused',
-  scriptCacheBytesMax: 'Lua scripts that a node keeps for `EVALSHA`. Above it, the user with the most loses its least recently used',
+  scriptCacheBytesMax:
+    'Lua scripts that a node keeps for `EVALSHA`. Above it, the user with the most loses its least recently used',
   scriptMessagesBytesMax: 'Messages that one Lua script publishes. Above it: an error',
   scriptThreadsMax: undefined,
   scriptSlotsMax: undefined,
@@ -331,7 +332,8 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   propertiesBytesMax: 'Size of the properties of a bucket. Above it: `REQUEST_TOO_LARGE`',
   redisExecMsMax: 'Time in which an `EXEC` that is not atomic starts commands. The rest fail with `TRYAGAIN`',
   redisNameBytesMax: undefined,
-  redisCursorsBytesMax: 'Positions of `SCAN` that one thread keeps. Above it, old scans of the user with the most repeat some keys',
+  redisCursorsBytesMax:
+    'Positions of `SCAN` that one thread keeps. Above it, old scans of the user with the most repeat some keys',
   redisRequestBytesMax: 'Size of a Redis command, or of a transaction. Above it: an error',
   redisReplyBytesMax: 'Size of what a Redis command reads or returns. Above it: an error',
   lingerMs: undefined,
