@@ -16,6 +16,14 @@ const attacks: readonly Attack[] = [
       await Promise.all(clients.map((client, index) => client.call('EVAL', 'while true do end', 1, `key ${index}`)))
     },
   },
+  {
+    name: 'scripts that use up their memory',
+    async run(attacker) {
+      const greedy = "local all = {} while true do all[#all + 1] = string.rep('x', 1e5) .. #all end"
+      const clients = await Promise.all(Array.from({ length: 16 }, () => attacker.redis()))
+      await Promise.all(clients.map((client, index) => client.call('EVAL', greedy, 1, `key ${index}`)))
+    },
+  },
 ]
 
 const skip = process.platform !== 'linux' && 'The peak of resident memory comes from /proc'

@@ -26,7 +26,7 @@ import type { Services } from '../../services.ts'
 import { commonSlotOf } from '../calls.ts'
 import { quoted } from './script.ts'
 import { ScriptPool } from './script-pool.ts'
-import type { Job, JobResult, Missing, Task, TaskResult } from './task.ts'
+import type { Job, JobResult, Missing, TaskResult } from './task.ts'
 import { Turns } from './turns.ts'
 
 export type Submission = {
@@ -58,6 +58,9 @@ type Waiting = Submission & {
 /** Keys as of one moment. Those without a value have no ETag. */
 type Copy = { readonly contents: Map<string, Content | undefined>; readonly etags: Map<string, ETag> }
 
+/** Each round of a batch has the same time and random numbers, because a key may depend on them. */
+type Fixed = { readonly seed: number; nowMs?: number }
+
 const batchJobsMax = 256
 const tooLong = new Refusal(`ERR The script was stopped after ${Limits.scriptMsMax} ms, and changed nothing`)
 const tooLate = new SunwiseError(
@@ -75,6 +78,8 @@ export class ScriptRunner {
   readonly #queues = new Map<string, Waiting[]>()
   readonly #batches = new Turns(Limits.scriptSlotsMax)
   readonly #threads = new Turns(Limits.scriptThreadsMax)
+  /** Jobs without declared keys have no common queue. One user must not line up many holds for a slot. */
+  readonly #foundSlots = new Turns(Limits.scriptSlotsMax, 1)
 
   constructor(services: RunnerServices) {
     this.#services = services
@@ -110,7 +115,7 @@ export class ScriptRunner {
     try {
       await this.#pool.start()
       batch = batchOf(this.#stillWanted(queue), [])
-      if (batch.length > 0) await this.#runBatch(batch)
+      if (batch.length > 0) await this.#runBatch(batch, [], { seed: Math.floor(Math.random() * 0x4000_0000) })
     } catch (thrown) {
       failBatch(batch, thrown)
     }
@@ -129,15 +134,13 @@ export class ScriptRunner {
     return jobs.filter(({ hasEnded }) => !hasEnded)
   }
 
-  async #runBatch(jobs: readonly Waiting[]): Promise<void> {
+  async #runBatch(jobs: readonly Waiting[], found: readonly string[], fixed: Fixed): Promise<void> {
     const writer = jobs.find(({ mayWrite }) => mayWrite)
     const hold = writer && { id: Math.floor(Math.random() * Number.MAX_SAFE_INTEGER), ends: false }
-    // Each round has the same time and random numbers, because a key may depend on them.
-    const fixed = { nowMs: Math.floor(this.#services.clock.epochMs()), seed: Math.floor(Math.random() * 0x4000_0000) }
     let bucket: Bucket | undefined
     let heldKey: string | undefined
     try {
-      for (let undeclared: readonly string[] | undefined = []; undeclared !== undefined; ) {
+      for (let undeclared: readonly string[] | undefined = found; undeclared !== undefined; ) {
         const batch = batchOf(jobs, undeclared)
         const keys = [...new Set([...batch.flatMap((each) => each.keys), ...undeclared])]
         if (keys.length > 0) bucket ??= await (writer ?? jobs[0]!).bucketOf()
@@ -147,7 +150,10 @@ export class ScriptRunner {
         if (outcome === undefined) return
         if ('missing' in outcome) {
           undeclared = withMissingKeys(jobs[0]!, undeclared, outcome)
-          continue
+          if (keys.length > 0 || undeclared === undefined) continue
+          const [{ user, database }, first] = [jobs[0]!, undeclared]
+          const slot = `${user} ${database} ${commonSlotOf(first)}`
+          return await this.#foundSlots.take(slot, () => this.#runBatch(jobs, first, fixed))
         }
         const ran = batch.slice(0, outcome.results.length)
         // A client that has given up may have written the keys elsewhere since. A late job may still commit.
@@ -188,21 +194,23 @@ export class ScriptRunner {
     batch: readonly Waiting[],
     bucket: Bucket | undefined,
     { contents, etags }: Copy,
-    { nowMs, seed }: Pick<Task, 'nowMs' | 'seed'>,
+    fixed: Fixed,
   ): Promise<TaskResult | Missing | undefined> {
-    const { authenticator, limits } = this.#services
+    const { authenticator, clock, limits } = this.#services
     const first = batch[0]!
     if (this.#stillWanted(batch).length < batch.length) return undefined
     if (first.watched.some(({ key, etag }) => etags.get(key) !== etag)) {
       return fail(first, new SunwiseError('PRECONDITION_FAILED', 'A watched key has changed', { outcome: 'none' }))
     }
+    fixed.nowMs ??= Math.floor(clock.epochMs())
+    let { nowMs } = fixed
     // Only the leader decides that a value has expired, whatever the clock of this node says.
     for (const content of contents.values()) if (content?.expiresAtMs) nowMs = Math.min(nowMs, content.expiresAtMs - 1)
     const valueBytesMax = bucket?.valueBytesMax ?? limits.valueBytesMax
     // After a change of the users, the name may be that of another person.
     const owner = `${first.user} ${first.database} ${authenticator.version}`
     const jobs = batch.map(({ job }) => job)
-    const outcome = await this.#pool.run({ owner, jobs, contents, seed, nowMs, valueBytesMax })
+    const outcome = await this.#pool.run({ owner, jobs, contents, seed: fixed.seed, nowMs, valueBytesMax })
     return 'stopped' in outcome ? fail(batch[outcome.stopped]!, tooLong) : outcome
   }
 

@@ -13,10 +13,10 @@ export class Turns {
   /** The caller limits what waits here. */
   readonly #waiting = new Map<string, (() => void)[]>()
 
-  /** `places` must be at least 2. */
-  constructor(places: number) {
+  /** `userPlacesMax` must be at least 1. */
+  constructor(places: number, userPlacesMax: number = Math.floor(places * userShare)) {
     this.#free = places
-    this.#userPlacesMax = Math.floor(places * userShare)
+    this.#userPlacesMax = userPlacesMax
   }
 
   /** Runs a task when its user gets a place. The tasks of one user start in order. */

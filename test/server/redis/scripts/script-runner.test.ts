@@ -18,12 +18,17 @@ const fixture = new ShardFixture({ disk: new SimDisk(), clock, actor: { low: 1, 
 let beforeCommits: (() => SunwiseError | undefined)[] = []
 let commits = 0
 let reads = 0
+/** The holds that were requested and not ended, and the most of them at a time. */
+const holds = new Set<number>()
+let holdsMost = 0
 
 const transact: DataRequests['transact'] = (bucket, operations, options, done) => {
   const isCommit = operations.some(({ op }) => op === 'put')
   const failure = isCommit ? beforeCommits.shift()?.() : undefined
   if (isCommit) commits++
   if (operations.some(({ op }) => op === 'get')) reads++
+  if (options.hold?.ends) holds.delete(options.hold.id)
+  else if (options.hold) holdsMost = Math.max(holdsMost, holds.add(options.hold.id).size)
   fixture.coordinator.transact(bucket, operations, options, (error, response) =>
     failure === undefined ? done(error, response) : done(failure, undefined),
   )
@@ -42,13 +47,13 @@ const read = (key: string): string | undefined => {
 const write = (key: string, text: string): undefined =>
   void assert.ifError(fixture.put(bytesOf(key), bytesOf(text), {}, strongBucket).error)
 
-function run(source: string, keys: readonly string[], check = (): void => {}): Promise<unknown> {
+function run(source: string, keys: readonly string[], check = (): void => {}, queue = 'slot'): Promise<unknown> {
   const job = { version: 2, calls: [{ script: scriptOf(source), keys, args: [], access: 'write' }] } as const
   const bucketOf = async () => strongBucket
   return runner.run({
     user: 'ada',
     database: 0,
-    queue: 'slot',
+    queue,
     bucketOf,
     job,
     keys,
@@ -117,4 +122,10 @@ test('ScriptRunner: a script whose user loses its rights while it runs changes n
   }
   await assert.rejects(run("redis.call('incr', KEYS[1])", ['demoted'], check), { code: 'FORBIDDEN' })
   assert.equal(read('demoted'), undefined)
+})
+
+test('ScriptRunner: the scripts of one user without declared keys ask for one hold of a slot at a time', async () => {
+  holdsMost = 0
+  await Promise.all(['a', 'b', 'c', 'd'].map((client) => run("redis.call('incr', 'found')", [], undefined, client)))
+  assert.deepEqual([read('found'), holdsMost], ['4', 1])
 })
