@@ -6,7 +6,7 @@ import { Collection, type Edit } from './collection.ts'
 import type { CollectionType } from './collection-json.ts'
 import { Refusal, type Reply, replyBytes } from './reply.ts'
 import { hashContentType, setContentType, typeOf, wrongType } from './values.ts'
-import { WorkMeter } from './work.ts'
+import { Steps, WorkMeter } from './work.ts'
 
 /** Runs a command whose arity is right. @throws Refusal, and then nothing changes. */
 export type Handler = (keyspace: Keyspace, args: readonly string[]) => Reply
@@ -138,10 +138,16 @@ export class Keyspace {
     this.#pending.set(key, isExpired ? undefined : content)
   }
 
+  /** Like `set`, for a value that comes from the store instead of the request. It pays for writing it once. */
+  rewrite(key: string, content: Content): void {
+    if (this.#changes?.get(key)?.value !== content.value) this.work.spend(Steps.byte * content.value.length)
+    this.set(key, content)
+  }
+
   /** Changes the expiry of a key that exists. 0 means never. */
   setExpiry(key: string, expiresAtMs: number): void {
     const { contentType, value } = this.find(key)!
-    this.set(key, { expiresAtMs, contentType, value })
+    this.rewrite(key, { expiresAtMs, contentType, value })
   }
 
   /** Returns a hash or a set, which is empty if the key has no value. @throws Refusal if it has another type. */

@@ -12,7 +12,7 @@ import { KeyHash } from '../base/key-hash.ts'
 import { slotOfKey } from '../cluster/slots.ts'
 import { runProgram } from '../redis/program.ts'
 import { slabWordMask, wordsPerSlabBits } from '../storage/memory/arena.ts'
-import { encodeRecord, recordBytesOf } from '../storage/record.ts'
+import { asViews, encodeRecord, recordBytesOf } from '../storage/record.ts'
 import type { Store } from '../storage/store.ts'
 import type { LoadedBlock } from '../storage/tables/loaded-blocks.ts'
 import { ContentTypes } from '../versions/content-types.ts'
@@ -139,7 +139,9 @@ export class Steps {
         return error
       }
       if (address < 0) return address === -1 ? 'space' : 'block'
-      step.keys.set(text, { key, hash, bytes: address === 0 ? 0 : store.bytesAt(address), set: store.setAt(address) })
+      // A small request may name hundreds of large values. Their memory is not reused during a step.
+      const set = store.setAt(address, asViews)
+      step.keys.set(text, { key, hash, bytes: address === 0 ? 0 : store.bytesAt(address), set })
     }
     const dotSet = store.dotSetOf(partition)
     for (const { key, set } of step.known) {

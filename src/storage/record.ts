@@ -432,6 +432,9 @@ const noBytes = new Uint8Array(0)
 /** Makes `decodeRecord` leave out the values. */
 export const withoutValues: Allocate = () => noBytes
 
+/** Makes `decodeRecord` return views of the record instead of copies. They are valid as long as its memory. */
+export const asViews: Allocate = () => noBytes
+
 /**
  * Decodes the version set of the record at `at`. The record must be intact: checksummed, or a
  * validated copy. Values are copied into memory from `allocate`. An array per value would cost five
@@ -509,6 +512,7 @@ export function simpleContentType(u8: Uint8Array, at: number): string {
 }
 
 function copyOf(u8: Uint8Array, start: number, bytes: number, allocate: Allocate): Uint8Array {
+  if (allocate === asViews) return u8.subarray(start, start + bytes)
   const into = allocate(bytes)
   // `withoutValues` returns an empty array: nothing is copied then.
   if (into.length === bytes) copyBytes(u8, start, into, 0, bytes)

@@ -16,6 +16,8 @@
  * - `fail CALL CODE`: the next call with this name fails
  * - `delay CALL MS`: the next call with this name and a callback starts MS later
  * - `full MS`: the disk is full for MS
+ * - `break COMMAND`: this Redis data command throws a TypeError from now on
+ * - `drag COMMAND MS`: this Redis data command blocks its thread for MS from now on
  * - `slow MS EACH`: for MS, each sync takes at least EACH milliseconds
  *
  * Every injected fault is reported on stderr, and so is the number of counted calls at exit.
@@ -129,11 +131,23 @@ function install(faults: Faults): void {
     if (what === 'throw') throw new Error('Thrown by order')
     if (what === 'hang') for (;;);
     if (what === 'stall') Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1000)
+    if (what === 'break' || what === 'drag')
+      void impairCommand(call!, what === 'drag' ? Number(code) : undefined).then(() => report(`${call} is impaired`))
     if (what === 'fail') wanted.push({ call: call!, code: code! })
     if (what === 'delay') delays.push({ call: call!, ms: Number(code) })
     if (what === 'full') fullUntilMs = performance.now() + Number(call)
     if (what === 'slow') slow = { untilMs: performance.now() + Number(call), ms: Number(code) }
   }, 10).unref()
+}
+
+/** Replaces the handler of a Redis command in this thread. Without `blockMs`, it throws. */
+async function impairCommand(name: string, blockMs: number | undefined): Promise<void> {
+  const { dataCommands } = await import('../../src/redis/data-commands.ts')
+  const run = (): string => {
+    if (blockMs === undefined) throw new TypeError('Broken by order')
+    return Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, blockMs)
+  }
+  Object.assign(dataCommands.get(name)!, { run })
 }
 
 function failure(call: string, code: string): Error {

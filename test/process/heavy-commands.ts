@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import type { Resp, RespClient } from '../support/redis.ts'
 import type { Attack, Attacker } from './attack-rig.ts'
+import { requestAt } from './server-process.ts'
 
 const times = <Item>(count: number, itemAt: (index: number) => Item): Item[] =>
   Array.from({ length: count }, (_, index) => itemAt(index))
@@ -70,6 +71,18 @@ export const heavyCommands: readonly Attack[] = [
         "redis.call('del', KEYS[1]) redis.call('setrange', KEYS[1], 9000, 'a') redis.pcall('lcs', KEYS[1], KEYS[1])"
       assertTooMuchWork(await client.call('EVAL', script, 1, 's'))
       assert.equal(await client.call('SCARD', 's'), members)
+    },
+  },
+  {
+    name: 'small transactions that name many large values',
+    run: async (attacker) => {
+      const client = await attacker.redis()
+      const keys = times(32, (index) => `{tag}${index}`)
+      for (const key of keys) assert.equal(await client.call('SETRANGE', key, 999_999, 'a'), 1_000_000)
+      const checks = JSON.stringify(keys.map((key) => ({ op: 'check', key, ifMatch: '*' })))
+      const headers = { authorization: `Bearer ${attacker.token}`, 'content-type': 'application/json' }
+      const send = () => requestAt(attacker.server.ready.port, false, 'POST', '/v1/transaction/strong', checks, headers)
+      for (const { status } of await Promise.all(times(300, send))) assert.equal(status, 200)
     },
   },
 ]

@@ -11,13 +11,14 @@ import { test } from 'node:test'
 import { partitionOfSlot, shardOfPartition, slotOfKey } from '../../src/cluster/slots.ts'
 import { createBackup } from '../../src/host/backup/backup-source.ts'
 import { Load } from '../support/load.ts'
+import { RespClient } from '../support/redis.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { until } from '../support/wait.ts'
 import { Witness } from '../support/witness.ts'
 import { faultEnvironment, giveOrder } from './faults.ts'
 import { foundCluster } from './found-cluster.ts'
 import { noteResponse, readBack } from './load.ts'
-import { type HttpResponse, pathOf, problemOf, requestAt, ServerProcess } from './server-process.ts'
+import { type HttpResponse, pathOf, problemOf, redisFlags, requestAt, ServerProcess } from './server-process.ts'
 
 const root = temporaryDirectory()
 let directories = 0
@@ -261,6 +262,40 @@ test('A worker that stalls for a second is not treated as hung (slow)', { timeou
   await until('the shard responds again', async () => {
     return (await requestOnNewConnection(server, 'PUT', pathOf(key!), 'value'))?.status === 204
   })
+  assert.doesNotMatch(server.stderr, /crashed/)
+})
+
+/** Starts a node with one shard whose Redis commands misbehave, as these orders of the fault hook say. */
+async function startImpaired(...orders: readonly string[]): Promise<ServerProcess> {
+  const paths = newPaths()
+  const flags = ['--shards', '1', ...redisFlags]
+  const server = await ServerProcess.start(paths.data, { flags, env: faultEnvironment(paths) })
+  for (const order of orders) await giveOrder(paths.orders, 0, order)
+  await until('the orders apply', () => server.stderr.match(/is impaired/g)?.length === orders.length)
+  return server
+}
+
+test('A worker that is busy for longer than the limit on hangs, but makes progress, is not restarted (slow)', {
+  timeout: 240_000,
+}, async () => {
+  await using server = await startImpaired('drag append 2400')
+  using client = await RespClient.connect(server.redisPort)
+  await Promise.all(['a', 'b', 'c'].map((key) => client.call('APPEND', key, 'x')))
+  assert.equal(await client.call('PING'), 'PONG')
+  assert.doesNotMatch(server.stderr, /crashed/)
+})
+
+test('A bug in a Redis command fails that request, changes nothing, and restarts nothing (slow)', {
+  timeout: 240_000,
+}, async () => {
+  await using server = await startImpaired('break append', 'break strlen')
+  using client = await RespClient.connect(server.redisPort)
+  const transaction = [['MULTI'], ['SET', 'key', 'lost'], ['APPEND', 'key', 'x'], ['EXEC']]
+  const replies = await Promise.all(transaction.map((args) => client.call(...args)))
+  assert.match(JSON.stringify(replies.at(-1)), /^{"error"/)
+  assert.match(JSON.stringify(await client.call('STRLEN', 'key')), /INTERNAL/)
+  assert.equal(await client.call('GET', 'key'), null)
+  await until('the bug is logged', () => server.stderr.includes('TypeError: Broken by order'))
   assert.doesNotMatch(server.stderr, /crashed/)
 })
 

@@ -34,7 +34,7 @@ test('Work: many commands on a large collection cost about as much as one', () =
   const cases = [
     { one: ['srem s 0'], many: times(90, (index) => `srem s ${index}`) },
     { one: ['sintercard 1 s'], many: [`sintercard 100${' s'.repeat(100)}`] },
-    { one: ['hset h a 1'], many: times(90, () => ['expire h 60', 'hincrby h a 1', 'type h', 'hlen h']).flat() },
+    { one: ['hset h a 1'], many: times(90, () => ['hincrby h a 1', 'expire h 60', 'type h', 'hlen h']).flat() },
   ]
   for (const { one, many } of cases) {
     for (const mayStop of one[0]!.startsWith('srem') ? [false, true] : [false]) {
@@ -50,6 +50,7 @@ test('Work: a transaction beyond the limit has no replies, and changes nothing',
   const transactions = [
     times(100, () => 'append text a'),
     times(100, () => 'hkeys h'),
+    times(100, (index) => `copy text other${index}`),
     times(100, () => ['hincrby h a 1', 'copy h other replace']).flat(),
     times(9000, () => 'incrbyfloat number 1e-4900'),
     [`sscan long 0 match *${'a'.repeat(2000)}b`],

@@ -28,7 +28,7 @@ function rename(keyspace: Keyspace, from: string, to: string, mayReplace: boolea
   if (held === undefined) throw new Refusal('ERR no such key')
   if (from === to || (!mayReplace && keyspace.has(to))) return 0
   keyspace.set(from, undefined)
-  keyspace.set(to, held)
+  keyspace.rewrite(to, held)
   return 1
 }
 
@@ -44,7 +44,7 @@ function copy(keyspace: Keyspace, args: Args): number {
   const held = keyspace.get(args[1]!)
   const mayReplace = args.length > 3
   if (held === undefined || (!mayReplace && keyspace.has(args[2]!))) return 0
-  keyspace.set(args[2]!, held)
+  keyspace.rewrite(args[2]!, held)
   return 1
 }
 
