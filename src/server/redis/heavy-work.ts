@@ -10,7 +10,7 @@ import { setImmediate } from 'node:timers/promises'
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { WorkMeter } from '../../redis/work.ts'
-import type { Client } from './client.ts'
+import type { ClientSignal } from '../../replication/requests.ts'
 
 /**
  * The pause after a heavy command, as a share of its duration. Another client's request needs several
@@ -19,7 +19,8 @@ import type { Client } from './client.ts'
 const pauseShare = 1 / 4
 const pauseMsMax = 100
 
-type Sender = Pick<Client, 'signal'> & { readonly caller: { readonly name: string } | undefined }
+/** A part of `Client` (client.ts). */
+type Sender = { readonly signal: ClientSignal; readonly caller: { readonly name: string } | undefined }
 
 export class HeavyWork {
   /** By user: resolves when its latest command has ended. The connections limit how many wait. */

@@ -116,3 +116,14 @@ test('An export lists a partition again after its undo log was lost, and gives u
   assert.deepEqual(await exported(1), [...'100000001'])
   await assert.rejects(exported(100), { code: 'LIST_INTERRUPTED', message: /Run the command again$/ })
 })
+
+test('A bug in a later part of a list of whole transactions fails only that list', (context) => {
+  const bank = new Bank()
+  bank.change(['{a}1', 'v'])
+  const broken = context.mock.method(Map, 'groupBy', () => {
+    throw new TypeError('a bug')
+  })
+  assert.throws(() => bank.page({ prefix: bytesOf('{a}') }), { code: 'INTERNAL', outcome: 'none' })
+  broken.mock.restore()
+  assert.equal(bank.page({ prefix: bytesOf('{a}') }).keys.length, 1)
+})

@@ -123,15 +123,15 @@ function listChannels(client: Client, kind: Kind, args: Args): Reply | Promise<R
 }
 
 function countPatterns(client: Client): Promise<Reply> {
-  checkChannels(client, 'read', [])
   return withNames(client, Kind.pattern, '', (patterns) => patterns.size)
 }
 
 /** Collects the subscribed names with a prefix. That is heavy work, because each thread looks at all its names. */
 function withNames(client: Client, kind: Kind, prefix: string, reply: (names: Set<string>) => Reply): Promise<Reply> {
-  return client.server.heavyWork.run(client, () =>
-    broadcast(client, Operation.list, kind, [prefix], (names) => reply(new Set(names))),
-  )
+  return client.server.heavyWork.run(client, () => {
+    checkChannels(client, 'read', [])
+    return broadcast(client, Operation.list, kind, [prefix], (names) => reply(new Set(names)))
+  })
 }
 
 const question = { group: 'pubsub', role: 'read', arity: -2 } as const
