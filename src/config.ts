@@ -406,8 +406,26 @@ export const Limits = {
   scriptThreadsMax: 3,
   /** Slots whose scripts one serving thread runs at a time, each on a copy of its keys. Further ones wait. */
   scriptSlotsMax: 64,
-  /** Connections of one thread and protocol. Further ones are closed at once. */
+  /** Time for which the connections of a thread start work, before its shard and its timers run. */
+  turnMs: 5,
+  /** The part of a shared budget that one user can get (server/shared-budget.ts). */
+  userShare: 3 / 4,
+  /** Connections of one thread. A further one replaces the oldest without a login, or is closed at once. */
   connectionsMax: 10_000,
+  /** Time from the start of a connection to its login. Then it is closed. */
+  loginMs: 10_000,
+  /** Requests of a connection without a login. One more closes it. */
+  strangerRequestsMax: 16,
+  /** Memory for all connections of a thread without a login. Beyond it, the oldest is closed. */
+  strangerBytesMax: 24 * MiB,
+  /** Empty lines before a request. One more closes the connection. */
+  emptyLinesMax: 16,
+  /**
+   * Share of the memory budget for input that waits to be parsed, and for small responses that wait
+   * to be sent. Beyond its user's part, a connection is closed. See `httpBytesMax`.
+   */
+  connectionBuffersShare: 1 / 4,
+  connectionBuffersBytesMin: 48 * MiB,
   /**
    * Share of the memory budget for request bodies. All threads divide it, and a body that does not
    * fit in its thread's part gets 503 OVERLOADED. See `httpBytesMax`.
@@ -446,12 +464,12 @@ export const Limits = {
    * an attempt gets 429 TOO_MANY_LOGINS.
    */
   loginsWaitingMax: 256,
-  loginWaitMsMax: 10_000,
+  loginWaitMsMax: 7_000,
   /**
    * Requests of one thread that share these checks. Further ones get 429 TOO_MANY_LOGINS. As many
    * refusals can wait for their delay, and further ones are sent at once.
    */
-  loginRequestsMax: 4096,
+  loginRequestsMax: 1024,
   /** Delay of the response to wrong credentials. It doubles with each failure of the address. */
   loginDelayMsMin: 50,
   loginDelayMsMax: 2000,

@@ -2,10 +2,13 @@
 
 import { SharedText } from '../base/shared-text.ts'
 import type { Logger } from '../env.ts'
+import { Admission } from '../server/admission.ts'
 import { Authenticator } from '../server/auth/authenticator.ts'
 import { Caller } from '../server/auth/caller.ts'
 import { ClientCounters, Counter } from '../server/client-counters.ts'
+import { ListQueue } from '../server/list-queue.ts'
 import { protocols } from '../server/protocols.ts'
+import { Scheduler } from '../server/scheduler.ts'
 import type { ProtocolServer, Services } from '../server/services.ts'
 import { listenAtName, socketNames } from './directory/socket-file.ts'
 import { lacksUsers, waitsForCluster } from './member/bootstrap-messages.ts'
@@ -114,6 +117,8 @@ function servicesOf(
   }
   const sharedWarnings = new SharedText(serving.warnings, 0)
   const warnings = (): string[] => (sharedWarnings.read() ?? '').split('\n').filter(Boolean)
+  const descriptors = new DescriptorGuard('client')
+  const descriptorsMax = Math.floor(descriptors.numbersMax / runtime.readers.length)
   // A restarted node checks whether it can keep its actor. A write meanwhile forces a new one.
   return {
     authenticator: new Authenticator({
@@ -125,6 +130,7 @@ function servicesOf(
       onFailure: () => authCounters.add(Counter.authFailures),
     }),
     coordinator: runtime.coordinator,
+    lists: new ListQueue(runtime.coordinator, runtime.readers.length),
     cluster: runtime.cluster,
     buckets: runtime.buckets,
     users: runtime.users,
@@ -138,7 +144,9 @@ function servicesOf(
     version,
     nodeId: serving.nodeId,
     allowedHosts: serving.allowedHosts,
-    descriptors: new DescriptorGuard('client'),
+    descriptors,
+    admission: new Admission({ clock: runtime.clock, limits: serving.limits, descriptorsMax }),
+    scheduler: new Scheduler(runtime.clock),
     thread,
     warmUpMs: serving.warmUpMs,
   }

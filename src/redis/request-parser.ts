@@ -7,6 +7,7 @@
  * Memory follows what has arrived, never an announced length. No byte is parsed twice, except in a
  * line that is not complete.
  */
+import { Limits } from '../config.ts'
 import type { Args } from './command.ts'
 import { Refusal } from './reply.ts'
 
@@ -29,6 +30,8 @@ export class RequestParser {
   #left = 0
   /** Parsing is in vain until this many bytes are unread. */
   #neededBytes = 1
+  /** Empty lines and empty arrays since the latest command. */
+  #emptyCommands = 0
 
   /** Bytes that have arrived, and that `next` has not returned yet. */
   get pendingBytes(): number {
@@ -40,6 +43,13 @@ export class RequestParser {
     this.#at = 0
   }
 
+  /** Drops all input. */
+  clear(): void {
+    this.#input = ''
+    this.#at = 0
+    this.#args = undefined
+  }
+
   /**
    * Returns the next command, or undefined if it is not complete. After a Refusal the connection must
    * close. A command of more than `bytesMax` is one.
@@ -49,7 +59,12 @@ export class RequestParser {
       this.#neededBytes = 1
       const isArray = this.#args !== undefined || this.#input.charCodeAt(this.#at) === 0x2a
       const args = isArray ? this.#array(bytesMax) : this.#inline(Math.min(bytesMax, inlineBytesMax))
-      if (args === undefined || args instanceof Refusal || args.length > 0) return args
+      if (args === undefined || args instanceof Refusal) return args
+      if (args.length > 0) {
+        this.#emptyCommands = 0
+        return args
+      }
+      if (++this.#emptyCommands > Limits.emptyLinesMax) return protocolError('too many empty lines')
     }
     if (this.#at === this.#input.length) {
       this.#input = ''

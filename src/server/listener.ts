@@ -1,24 +1,26 @@
 /**
- * One thread's socket for clients, whatever protocol they speak. It binds the address, limits the
- * connections and their memory, notices pauses of the thread, and drains at a stop. A protocol only
- * turns the bytes of a connection into requests.
+ * One thread's socket for clients, whatever protocol they speak. It binds the address, admits
+ * connections (admission.ts), limits their memory, notices pauses of the thread, and drains at a stop.
+ * A protocol only turns the bytes of a connection into requests.
  */
 import { createServer, type Server, type Socket } from 'node:net'
-import { ByteBudget } from '../base/byte-budget.ts'
 import type { Clock, Logger } from '../env.ts'
 import { bindErrorOf } from './address.ts'
+import type { Admission, Permit } from './admission.ts'
 import { type ClientCounters, Counter } from './client-counters.ts'
 import { PauseDetector } from './pause-detector.ts'
 import type { Protocol, ProtocolConnection } from './protocol.ts'
+import type { Scheduler } from './scheduler.ts'
+import { SharedBudget } from './shared-budget.ts'
 import { type ServerCertificate, TlsAcceptor, type TlsProfile } from './tls-acceptor.ts'
 
 /** When the listener stops, it waits at most this long for clients to close their connections. */
 const leaveMs = 500
 const leaveCheckMs = 10
+/** A paused socket stops reading once it holds this much. */
+const socketBufferBytes = 4096
 
 export type ListenerLimits = {
-  /** Maximum number of open connections. Further ones are closed at once. */
-  readonly connectionsMax: number
   /** Maximum bytes of all request bodies in memory. A body that does not fit gets OVERLOADED. */
   readonly pendingBodyBytesMax: number
   /**
@@ -32,6 +34,9 @@ export type ListenerLimits = {
 export type ListenerOptions = {
   readonly clock: Clock
   readonly limits: ListenerLimits
+  /** All listeners of a thread share these two. */
+  readonly admission: Admission
+  readonly scheduler: Scheduler
   readonly counters: Pick<ClientCounters, 'add'>
   readonly logger?: Logger | undefined
   /** Reports whether a new connection would use a file descriptor that the store needs. */
@@ -65,9 +70,9 @@ export type ListenAddress = {
 export class Listener {
   readonly pauses: PauseDetector
   /** Request bodies in memory. */
-  readonly bodyBudget: ByteBudget
+  readonly bodyBudget: SharedBudget
   /** Finished responses that clients have not received yet. */
-  readonly responseBudget: ByteBudget
+  readonly responseBudget: SharedBudget
   /** Whether the listener is stopping. Connections then close after their last response. */
   isDraining = false
   /** Grows with each connection and each read. A stop waits until it stands still. */
@@ -78,9 +83,8 @@ export class Listener {
   readonly #tlsProfile: TlsProfile
   #tls: TlsAcceptor | undefined
   readonly #server: Server
-  readonly #connections = new Map<Socket, ProtocolConnection>()
+  readonly #connections = new Map<Socket, { readonly connection: ProtocolConnection; readonly permit: Permit }>()
   #ticker: NodeJS.Timeout | undefined
-  /** Earliest time of the next log line about refused connections. */
 
   constructor(options: ListenerOptions, protocol: Protocol, tickMs: number, tlsProfile: TlsProfile) {
     this.#options = options
@@ -88,11 +92,10 @@ export class Listener {
     this.#tickMs = tickMs
     this.#tlsProfile = tlsProfile
     this.pauses = new PauseDetector(() => options.clock.monotonicMs())
-    this.bodyBudget = new ByteBudget(options.limits.pendingBodyBytesMax)
-    this.responseBudget = new ByteBudget(options.limits.pendingResponseBytesMax)
-    this.#server = createServer({ allowHalfOpen: true, noDelay: true }, (socket) => this.#accept(socket))
-    this.#server.maxConnections = options.limits.connectionsMax
-    this.#server.on('drop', () => options.counters.add(Counter.connectionsDropped))
+    this.bodyBudget = new SharedBudget(options.limits.pendingBodyBytesMax)
+    this.responseBudget = new SharedBudget(options.limits.pendingResponseBytesMax)
+    const socketOptions = { allowHalfOpen: true, noDelay: true, highWaterMark: socketBufferBytes }
+    this.#server = createServer(socketOptions, (socket) => this.#accept(socket))
   }
 
   get connectionCount(): number {
@@ -106,7 +109,7 @@ export class Listener {
   /** Starts to listen. Rejects with an error of `bindErrorOf`. */
   async listen(where: ListenOptions): Promise<ListenAddress> {
     if (where.certificate !== undefined)
-      this.#tls = new TlsAcceptor(where.certificate, this.#protocol, this.#tlsProfile, this.#options.clock)
+      this.#tls = new TlsAcceptor(where.certificate, this.#protocol, this.#tlsProfile)
     try {
       return await this.#bind(where)
     } catch (error) {
@@ -136,7 +139,7 @@ export class Listener {
       await this.#letLeave(Math.min(graceMs, leaveMs))
       const closed = new Promise((resolve) => this.#server.close(resolve))
       const closeSome = (): void => {
-        for (const connection of this.#connections.values()) connection.closeIfIdle()
+        for (const { connection } of this.#connections.values()) connection.closeIfIdle()
         if (performance.now() >= cutAtMs) for (const socket of this.#connections.keys()) socket.destroy()
       }
       const timer = setInterval(closeSome, leaveCheckMs)
@@ -186,14 +189,21 @@ export class Listener {
     this.pauses.poll()
     if (this.pauses.isCatchingUp) return
     const nowMs = this.#options.clock.monotonicMs()
-    for (const connection of this.#connections.values()) connection.tick(nowMs)
+    for (const { connection, permit } of this.#connections.values()) {
+      connection.tick(nowMs)
+      permit.tick(nowMs)
+    }
   }
 
   #accept(socket: Socket): void {
-    const { descriptors, counters } = this.#options
-    if (descriptors.isTooMany(socket)) {
+    const { admission, scheduler, descriptors, counters, logger } = this.#options
+    scheduler.accepted()
+    const lacksDescriptor = descriptors.isTooMany(socket)
+    if (lacksDescriptor) logger?.emit('listener.full', {})
+    const permit = admission.admit(socket, lacksDescriptor, this.#countDropped)
+    if (permit === undefined) {
       socket.destroy()
-      return this.#onTooMany()
+      return this.#countDropped()
     }
     this.arrivals++
     this.pauses.accepted()
@@ -202,14 +212,12 @@ export class Listener {
     socket.on('error', () => {})
     socket.on('close', () => {
       this.#connections.delete(socket)
+      permit.release()
       counters.add(Counter.connections, -1)
     })
-    this.#connections.set(socket, this.#tls?.accept(socket) ?? this.#protocol(socket))
+    const connection = this.#tls?.accept(socket, permit) ?? this.#protocol(socket, permit)
+    this.#connections.set(socket, { connection, permit })
   }
 
-  #onTooMany(): void {
-    const { counters, logger } = this.#options
-    counters.add(Counter.connectionsDropped)
-    logger?.emit('listener.full', {})
-  }
+  readonly #countDropped = (): void => this.#options.counters.add(Counter.connectionsDropped)
 }

@@ -1,5 +1,6 @@
 /** What a listener needs from the protocol that its clients speak. */
 import type { Socket } from 'node:net'
+import type { Permit } from './admission.ts'
 
 /** A protocol's state of one connection. */
 export type ProtocolConnection = {
@@ -10,4 +11,4 @@ export type ProtocolConnection = {
 }
 
 /** Takes over an accepted socket. The socket stays writable when the client has half-closed it. */
-export type Protocol = (socket: Socket) => ProtocolConnection
+export type Protocol = (socket: Socket, permit: Permit) => ProtocolConnection

@@ -1,54 +1,201 @@
 /**
- * Serves the connections that became ready in one iteration of the event loop together. First all
- * start their requests, then all write their responses.
+ * Shares the time of a thread among its connections, whatever their protocol.
  *
+ * Connections work in **turns**, one in each iteration of the event loop. A turn ends after
+ * `Limits.turnMs`, however many connections have input. So the thread's shard, its timers and its
+ * heartbeat always get to run. A connection asks `mayWork` before each step, such as one command.
+ * The step in progress is never interrupted, so each step needs a limit of its own.
+ *
+ * Connections wait in queues, which get equal parts of a turn. Each user has two: one for its heavy
+ * connections and one for the others. All connections without a login count as one user. So many
+ * connections give a user no more time, and short requests do not wait behind long ones.
+ *
+ * Within a queue, a batch of connections start their requests, and then all write their responses.
  * A system call evicts much of the processor's caches and branch history. A request that is served
  * between its own read and write therefore takes longer than one that follows another request.
  * Under low load, batching only adds latency, so connections are served immediately.
  */
+import { Limits } from '../config.ts'
 
-/** Number of `serve` calls that skip batching after a batch with only one connection. */
+/** Number of `serve` calls that skip batching after a turn with only one connection. */
 const servedAtOnceMax = 16
+const batchMax = 64
+/** Length of a turn while connections arrive. */
+const acceptingTurnMs = 0.5
+/** A connection is heavy if it needed more than this the last time. */
+const lightMsMax = 1
 
 export type ScheduledConnection = {
-  /** Set and cleared by the scheduler. */
-  isScheduled: boolean
-  /** Starts the requests of the fast path that have arrived. */
+  /** Undefined until the connection has logged in. */
+  readonly user: string | undefined
+  /** Only the scheduler uses it. */
+  readonly schedule: Schedule
+  /** Starts the requests that have arrived, while `mayWork` allows it. */
   startRequests(): void
-  /** Writes the responses that are ready, and proceeds with any other request. */
+  /** Writes the responses that are ready. It may also start requests. */
   advance(): void
 }
 
+/** The scheduler's state of one connection. */
+export class Schedule {
+  isQueued = false
+  isHeavy = false
+  next: ScheduledConnection | undefined = undefined
+  readonly tasks: (() => void)[] = []
+}
+
+/** A linked list, which has each connection at most once. */
+class Queue {
+  first: ScheduledConnection | undefined = undefined
+  last: ScheduledConnection | undefined = undefined
+  length = 0
+  /** Whether the queue is in the round, or is being served. */
+  isActive = false
+
+  push(connection: ScheduledConnection): void {
+    if (this.last === undefined) this.first = connection
+    else this.last.schedule.next = connection
+    this.last = connection
+    this.length++
+  }
+
+  shift(): ScheduledConnection {
+    const connection = this.first!
+    this.first = connection.schedule.next
+    connection.schedule.next = undefined
+    if (--this.length === 0) this.last = undefined
+    return connection
+  }
+}
+
 export class Scheduler {
-  /** Contains each connection at most once. */
-  #ready: ScheduledConnection[] = []
+  readonly #clock: { monotonicMs(): number }
+  readonly #queues = new Map<string | undefined, { readonly light: Queue; readonly heavy: Queue }>()
+  /** The queues that have connections, in the order in which they are served. */
+  readonly #round: Queue[] = []
+  /** No step begins after this time. */
+  #untilMs = 0
+  /** This connection gets one step even if the time is over, so that each turn makes progress. */
+  #entitled: ScheduledConnection | undefined
+  #turnMs: number = Limits.turnMs
+  #isTurnPending = false
   #servedAtOnceLeft = 0
+
+  constructor(clock: { monotonicMs(): number }) {
+    this.#clock = clock
+  }
+
+  /** Returns whether a connection may take one more step now. If not, it is served in a later turn. */
+  mayWork(connection: ScheduledConnection): boolean {
+    if (this.#entitled === connection) {
+      this.#entitled = undefined
+      return true
+    }
+    const nowMs = this.#clock.monotonicMs()
+    if (nowMs < this.#untilMs) return true
+    if (this.#isTurnPending) {
+      this.add(connection)
+      return false
+    }
+    // No connection waits, so a turn begins here. The pending one marks the end of this iteration.
+    this.#untilMs = nowMs + Limits.turnMs
+    this.#requestTurn()
+    return true
+  }
 
   /** Serves a connection now if it is likely to be the only one, or else like `add`. */
   serve(connection: ScheduledConnection): void {
-    if (this.#servedAtOnceLeft === 0 || this.#ready.length > 0) return this.add(connection)
+    if (this.#servedAtOnceLeft === 0 || this.#round.length > 0) return this.add(connection)
     this.#servedAtOnceLeft--
     connection.advance()
   }
 
-  /** Serves a connection at the end of this iteration. */
+  /** Serves a connection at the end of this iteration, or later if others are before it. */
   add(connection: ScheduledConnection): void {
-    if (connection.isScheduled) return
-    connection.isScheduled = true
-    if (this.#ready.push(connection) === 1) setImmediate(this.#startAll)
-    // In a callback of its own, so that Node's streams finish their work before the next connection.
-    setImmediate(advance, connection)
+    const { schedule } = connection
+    if (schedule.isQueued) return
+    schedule.isQueued = true
+    const queues = this.#queues.get(connection.user) ?? this.#addUser(connection.user)
+    const queue = schedule.isHeavy ? queues.heavy : queues.light
+    queue.push(connection)
+    if (!queue.isActive) this.#round.push(queue)
+    queue.isActive = true
+    this.#requestTurn()
   }
 
-  readonly #startAll = (): void => {
-    const ready = this.#ready
-    this.#ready = []
-    this.#servedAtOnceLeft = ready.length === 1 ? servedAtOnceMax : 0
-    for (const connection of ready) connection.startRequests()
+  /** Call this for each new connection. The event loop accepts only one in an iteration, and more may wait. */
+  accepted(): void {
+    this.#turnMs = acceptingTurnMs
   }
-}
 
-function advance(connection: ScheduledConnection): void {
-  connection.isScheduled = false
-  connection.advance()
+  /** Runs a task later, as one step of a connection. It also runs if the connection closes first. */
+  defer(connection: ScheduledConnection, task: () => void): void {
+    connection.schedule.tasks.push(task)
+    this.add(connection)
+  }
+
+  #addUser(user: string | undefined): { readonly light: Queue; readonly heavy: Queue } {
+    // Forgets removed users. Queues in the round are still served.
+    if (this.#queues.size > 2 * Limits.usersMax) this.#queues.clear()
+    const queues = { light: new Queue(), heavy: new Queue() }
+    this.#queues.set(user, queues)
+    return queues
+  }
+
+  #requestTurn(): void {
+    if (this.#isTurnPending) return
+    this.#isTurnPending = true
+    setImmediate(this.#turn)
+  }
+
+  readonly #turn = (): void => {
+    const round = this.#round
+    let nowMs = this.#clock.monotonicMs()
+    const endMs = nowMs + this.#turnMs
+    this.#turnMs = Limits.turnMs
+    if (round.length > 0) this.#servedAtOnceLeft = round.length === 1 && round[0]!.length === 1 ? servedAtOnceMax : 0
+    for (let left = round.length; left > 0 && nowMs < endMs; left--) {
+      const queue = round.shift()!
+      this.#untilMs = nowMs + (endMs - nowMs) / left
+      nowMs = this.#serveQueue(queue, nowMs)
+      if (queue.length > 0) round.push(queue)
+      else queue.isActive = false
+    }
+    this.#untilMs = endMs
+    this.#isTurnPending = false
+    if (round.length > 0) this.#requestTurn()
+  }
+
+  /** Serves each connection of a queue at most once, until the time is over. Returns the time. */
+  #serveQueue(queue: Queue, startMs: number): number {
+    let nowMs = startMs
+    let left = queue.length
+    do {
+      const batch: ScheduledConnection[] = []
+      do {
+        const connection = queue.shift()
+        batch.push(connection)
+        nowMs = this.#start(connection, nowMs)
+      } while (--left > 0 && batch.length < batchMax && nowMs < this.#untilMs)
+      for (const connection of batch) connection.advance()
+      nowMs = this.#clock.monotonicMs()
+    } while (left > 0 && nowMs < this.#untilMs)
+    return nowMs
+  }
+
+  /** Runs the tasks of a connection, and starts its requests. Returns the time. */
+  #start(connection: ScheduledConnection, startMs: number): number {
+    const { schedule } = connection
+    const { tasks } = schedule
+    this.#entitled = connection
+    while (tasks.length > 0 && this.mayWork(connection)) tasks.shift()!()
+    connection.startRequests()
+    this.#entitled = undefined
+    const nowMs = this.#clock.monotonicMs()
+    schedule.isHeavy = nowMs - startMs > lightMsMax
+    // Only now can it join a queue again. If it has more requests, `advance` finds the time over.
+    schedule.isQueued = false
+    if (tasks.length > 0) this.add(connection)
+    return nowMs
+  }
 }

@@ -5,9 +5,11 @@ import type { Requester } from '../cluster/topology/requester.ts'
 import type { UserAdmin } from '../cluster/topology/users.ts'
 import { type Config, httpBytesMax, Limits } from '../config.ts'
 import type { BucketAdmin, Callback, DataRequests } from '../replication/requests.ts'
+import type { AdmissionLimits } from './admission.ts'
 import type { Authenticator } from './auth/authenticator.ts'
 import type { Broadcasts } from './broadcasts.ts'
 import type { ClientCounters } from './client-counters.ts'
+import type { ListQueue } from './list-queue.ts'
 import type { Listener, ListenerLimits, ListenerOptions } from './listener.ts'
 
 /** Health of the node. Empty lists mean that it is healthy. */
@@ -31,25 +33,30 @@ export function reasonsNotReady({
   return [...(listener.isDraining ? ['The node is stopping'] : []), ...health.readyProblems()]
 }
 
-/** Limits of one listener. */
-export type ServerLimits = ListenerLimits & {
-  /** Maximum size of a value. Larger ones get VALUE_TOO_LARGE. A bucket may have a lower limit. */
-  readonly valueBytesMax: number
-}
+/** Limits of one thread, and of each of its listeners. */
+export type ServerLimits = AdmissionLimits &
+  ListenerLimits & {
+    /** Maximum size of a value. Larger ones get VALUE_TOO_LARGE. A bucket may have a lower limit. */
+    readonly valueBytesMax: number
+  }
 
 /** Returns the limits of a listener in each shard worker. */
 export function serverLimitsOf(config: Pick<Config, 'memoryBytes' | 'shards' | 'valueBytesMax'>): ServerLimits {
   return {
     valueBytesMax: config.valueBytesMax,
     connectionsMax: Limits.connectionsMax,
+    loginMs: Limits.loginMs,
+    bufferBytesMax: Math.max(Limits.connectionBuffersBytesMin, httpBytesMax(Limits.connectionBuffersShare, config)),
     pendingBodyBytesMax: httpBytesMax(Limits.requestBodiesShare, config),
     pendingResponseBytesMax: httpBytesMax(Limits.responsesWaitingShare, config),
   }
 }
 
 /** What requests use. All listeners of a thread share it. */
-export type RequestServices = Pick<ListenerOptions, 'clock' | 'logger'> & {
+export type RequestServices = Pick<ListenerOptions, 'clock' | 'logger' | 'admission' | 'scheduler'> & {
   readonly coordinator: DataRequests
+  /** Lists reach the coordinator through it. */
+  readonly lists: ListQueue
   readonly buckets: BucketAdmin
   readonly users: UserAdmin
   /** Only on a cluster member. */

@@ -4,7 +4,7 @@
  */
 import type { Socket } from 'node:net'
 import type { SecureContextOptions, Server } from 'node:tls'
-import type { Clock } from '../env.ts'
+import type { Permit } from './admission.ts'
 import type { Protocol, ProtocolConnection } from './protocol.ts'
 
 /** A certificate with its key, as PEM. It can be sent to another thread. */
@@ -19,17 +19,19 @@ export type ServerCertificate = {
 export type TlsProfile = {
   /** Name of the protocol in ALPN, if it has one. */
   readonly alpn: string | undefined
-  /** Time from the start of a connection to the end of its handshake. */
-  readonly handshakeMs: number
   /** Returns the response for a client that does not use TLS. */
   readonly refusePlain: () => string
 }
 
 /** An accepted socket. It has a `connection` once its handshake is complete. */
-type Accepted = { readonly socket: Socket; connection: ProtocolConnection | undefined }
+type Accepted = { readonly socket: Socket; readonly permit: Permit; connection: ProtocolConnection | undefined }
 
 /** The first byte of every TLS connection: the record type `handshake`. */
 const handshakeRecord = 0x16
+/** A client needs about 2 KB for its handshake. */
+const handshakeBytesMax = 16 * 1024
+/** Approximate memory of OpenSSL for one connection. */
+const sessionBytes = 24 * 1024
 
 /** A TLS socket has no public link to the socket that it wraps, but it has the same addresses. */
 const addressesOf = ({ localAddress, remoteAddress, remotePort }: Socket): string =>
@@ -43,15 +45,13 @@ function contextOptionsOf({ cert, key }: ServerCertificate): SecureContextOption
 
 export class TlsAcceptor {
   readonly #profile: TlsProfile
-  readonly #clock: Clock
   /** Never listens. */
   readonly #server: Server
   /** Sockets in their handshake, by their addresses. */
   readonly #handshakes = new Map<string, Accepted>()
 
-  constructor(certificate: ServerCertificate, protocol: Protocol, profile: TlsProfile, clock: Clock) {
+  constructor(certificate: ServerCertificate, protocol: Protocol, profile: TlsProfile) {
     this.#profile = profile
-    this.#clock = clock
     const protocols = profile.alpn === undefined ? {} : { ALPNProtocols: [profile.alpn] }
     // Loaded here, so that a server without TLS starts sooner.
     const { createServer } = process.getBuiltinModule('node:tls')
@@ -64,21 +64,19 @@ export class TlsAcceptor {
       // Node reports a damaged record, but leaves the connection open.
       socket.on('error', () => socket.destroy())
       socket.allowHalfOpen = true
-      accepted.connection = protocol(socket)
+      accepted.connection = protocol(socket, accepted.permit)
     })
     this.#server.on('tlsClientError', (_, socket) => socket.destroy())
   }
 
-  /** Starts the handshake. Closes the socket if that fails, takes too long, or meets a stop. */
-  accept(socket: Socket): ProtocolConnection {
-    const accepted: Accepted = { socket, connection: undefined }
-    // Node's `handshakeTimeout` would not cover the wait for the first byte.
-    const deadlineMs = this.#clock.monotonicMs() + this.#profile.handshakeMs
+  /** Starts the handshake. Closes the socket if that fails or meets a stop. The permit limits its time. */
+  accept(socket: Socket, permit: Permit): ProtocolConnection {
+    const accepted: Accepted = { socket, permit, connection: undefined }
     socket.once('readable', () => this.#begin(accepted))
     return {
       tick: (nowMs) => {
         if (accepted.connection !== undefined) accepted.connection.tick(nowMs)
-        else if (nowMs >= deadlineMs) socket.destroy()
+        else if (socket.bytesRead > handshakeBytesMax) permit.close()
       },
       closeIfIdle: () => {
         if (accepted.connection !== undefined) accepted.connection.closeIfIdle()
@@ -98,6 +96,8 @@ export class TlsAcceptor {
     if (first === null || socket.remotePort === undefined) return void socket.destroy()
     // Reads on, because closing with unread bytes would reset the connection and lose the response.
     if (first[0] !== handshakeRecord) return void socket.end(this.#profile.refusePlain()).resume()
+    accepted.permit.addTls(sessionBytes)
+    if (socket.destroyed) return
     const addresses = addressesOf(socket)
     this.#handshakes.set(addresses, accepted)
     socket.once('close', () => {

@@ -1,13 +1,11 @@
 /** No client can stop a node or starve the others. Each attack is a row: see attack-rig.ts. */
 import { test } from 'node:test'
 import { type Attack, withstand } from './attack-rig.ts'
+import { connectionAttacks } from './connection-attacks.ts'
 import { heavyCommands } from './heavy-commands.ts'
 
 const attacks: readonly Attack[] = [
-  {
-    name: 'connections that never log in',
-    run: (attacker) => Promise.all([attacker.flood('redis', 500, ''), attacker.flood('http', 500, '')]),
-  },
+  ...connectionAttacks,
   ...heavyCommands,
   {
     name: 'endless scripts on 48 connections',

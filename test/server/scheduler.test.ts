@@ -1,19 +1,44 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setImmediate as nextIteration } from 'node:timers/promises'
-import { type ScheduledConnection, Scheduler } from '../../src/server/scheduler.ts'
+import { Limits } from '../../src/config.ts'
+import { Schedule, type ScheduledConnection, Scheduler } from '../../src/server/scheduler.ts'
 
-function connectionOf(name: string, calls: string[]): ScheduledConnection {
-  return {
-    isScheduled: false,
+function setUp() {
+  const clock = { nowMs: 0, monotonicMs: () => clock.nowMs }
+  const scheduler = new Scheduler(clock)
+  const calls: string[] = []
+  const logging = (name: string): ScheduledConnection => ({
+    user: 'ann',
+    schedule: new Schedule(),
     startRequests: () => void calls.push(`start ${name}`),
     advance: () => void calls.push(`write ${name}`),
+  })
+  /** Queues a connection with `left` requests, which each take `stepMs`. */
+  const working = (user: string | undefined, left: number, stepMs: number) => {
+    const work = (): void => {
+      for (; connection.left > 0 && scheduler.mayWork(connection); connection.left--) clock.nowMs += stepMs
+    }
+    const connection = { user, left, schedule: new Schedule(), startRequests: work, advance: work }
+    scheduler.add(connection)
+    return connection
   }
+  /** Runs the event loop until all are done. Returns the longest iteration. */
+  const finish = async (connections: readonly { left: number }[]): Promise<number> => {
+    let longestMs = 0
+    while (connections.some(({ left }) => left > 0)) {
+      const startMs = clock.nowMs
+      await nextIteration()
+      longestMs = Math.max(longestMs, clock.nowMs - startMs)
+    }
+    return longestMs
+  }
+  return { clock, scheduler, calls, logging, working, finish }
 }
 
 test('Scheduler starts the requests of all ready connections before it writes, each once', async () => {
-  const calls: string[] = []
-  const [scheduler, a, b] = [new Scheduler(), connectionOf('a', calls), connectionOf('b', calls)]
+  const { scheduler, calls, logging } = setUp()
+  const [a, b] = [logging('a'), logging('b')]
   for (let round = 0; round < 2; round++) {
     for (const connection of [a, b, a]) scheduler.serve(connection)
     await nextIteration()
@@ -22,15 +47,56 @@ test('Scheduler starts the requests of all ready connections before it writes, e
 })
 
 test('Scheduler serves a lone connection immediately, and batches again under load', async () => {
-  const calls: string[] = []
-  const scheduler = new Scheduler()
-  const lone = connectionOf('lone', calls)
+  const { scheduler, calls, logging } = setUp()
+  const lone = logging('lone')
   scheduler.serve(lone)
   await nextIteration()
   calls.length = 0
   scheduler.serve(lone)
   assert.deepEqual(calls, ['write lone'])
-  const many = Array.from({ length: 64 }, (_, index) => connectionOf(`${index}`, calls))
+  const many = Array.from({ length: 64 }, (_, index) => logging(`${index}`))
   for (const connection of many) scheduler.serve(connection)
-  assert.ok(many.at(-1)!.isScheduled)
+  assert.ok(many.at(-1)!.schedule.isQueued)
+})
+
+test('Scheduler ends a turn after its time and one step, however many connections have work', async () => {
+  for (const stepMs of [0.125, 3, 40]) {
+    const { working, finish } = setUp()
+    const all = Array.from({ length: 300 }, (_, at) => working(`user ${at % 7}`, 5, stepMs))
+    assert.ok((await finish(all)) <= Limits.turnMs + stepMs, `with steps of ${stepMs} ms`)
+  }
+})
+
+test('Scheduler gives a user no more time for more connections', async () => {
+  const { clock, working, finish } = setUp()
+  const flood = [undefined, 'mallory'].flatMap((user) => Array.from({ length: 500 }, () => working(user, 2, 1)))
+  await finish([working('alice', 100, 1)])
+  assert.ok(clock.nowMs <= 600, `100 ms of work took ${clock.nowMs} ms`)
+  await finish(flood)
+})
+
+test('Scheduler lets short requests pass the long ones of the same user', async () => {
+  const { clock, working, finish } = setUp()
+  const heavy = Array.from({ length: 100 }, () => working('', 3, 10))
+  while (heavy.some(({ left }) => left === 3)) await nextIteration()
+  const startMs = clock.nowMs
+  await finish([working('', 1, 0.125)])
+  assert.ok(clock.nowMs - startMs < 30, `${clock.nowMs - startMs} ms`)
+  await finish(heavy)
+})
+
+test('Scheduler runs deferred tasks in order, within the time of a turn', async () => {
+  const { clock, scheduler, logging } = setUp()
+  const connection = logging('a')
+  const done: number[] = []
+  for (const task of [1, 2, 3]) {
+    scheduler.defer(connection, () => {
+      done.push(task)
+      clock.nowMs += Limits.turnMs
+    })
+  }
+  for (const expected of [[1], [1, 2], [1, 2, 3]]) {
+    await nextIteration()
+    assert.deepEqual(done, expected)
+  }
 })

@@ -108,7 +108,7 @@ test('Plain HTTP on a TLS port gets a hint, and is not executed', async (t) => {
 })
 
 test('A handshake that stalls is closed after its time limit', async (t) => {
-  await using harness = await start({ timeouts: { headersMs: 100, checkMs: 20 } })
+  await using harness = await start({ limits: { ...limitsFor(1024), loginMs: 100 }, timeouts: { checkMs: 20 } })
   const sockets = [stalled(t, harness, []), stalled(t, harness, startOfHello)]
   await until('both are closed', () => sockets.every(({ closed }) => closed))
   await until('both are released', () => harness.server.connections === 0)
@@ -140,12 +140,13 @@ test('A failed handshake, a damaged record and a renegotiation end only their ow
 
 test('Handshakes count against the connection limit, and a drain ends them', async (t) => {
   await using harness = await start({
-    limits: { ...limitsFor(1024), connectionsMax: 2 },
-    timeouts: { headersMs: 600_000 },
+    limits: { ...limitsFor(1024), connectionsMax: 2, loginMs: 600_000 },
   })
   const sockets = [stalled(t, harness, []), stalled(t, harness, startOfHello)]
   await until('both are accepted', () => harness.server.connections === 2)
-  await assert.rejects(secured(t, harness), { code: 'ECONNRESET' })
+  await secured(t, harness)
+  await until('the oldest has made way', () => sockets[0]!.closed)
+  assert.ok(!sockets[1]!.closed)
   await within('the drain ends before its time limit', harness.server.drain(600_000))
   await until('both are closed', () => sockets.every(({ closed }) => closed))
 })

@@ -111,7 +111,7 @@ export const metricTable = {
     listener('sunwise_connections_accepted_total', 'Connections accepted', (totals) =>
       totals.of(Counter.connectionsAccepted),
     ),
-    listener('sunwise_connections_dropped_total', 'Connections refused at a limit', (totals) =>
+    listener('sunwise_connections_dropped_total', 'Connections refused or closed at a limit', (totals) =>
       totals.of(Counter.connectionsDropped),
     ),
     host('sunwise_auth_failures_total', 'Requests with a wrong password or token', ({ clients }) =>

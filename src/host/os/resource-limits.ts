@@ -38,12 +38,13 @@ function descriptorsMax(): number {
 
 /** Decides whether a listener can keep a new connection, by the descriptors that are left. */
 export class DescriptorGuard {
-  readonly #numbersMax: number
+  /** Number of descriptors that the process may use before it refuses connections. */
+  readonly numbersMax: number
 
   /** `from` says who connects. Other nodes may use more descriptors than clients. */
   constructor(from: 'client' | 'node') {
     const kept = Limits.descriptorsKeptShare
-    this.#numbersMax = Math.floor(descriptorsMax() * (1 - (from === 'client' ? kept : kept / 2)))
+    this.numbersMax = Math.floor(descriptorsMax() * (1 - (from === 'client' ? kept : kept / 2)))
   }
 
   /**
@@ -53,6 +54,6 @@ export class DescriptorGuard {
   isTooMany(socket: Socket): boolean {
     // Node has no public API for the number. On Windows there is none.
     const { _handle: handle } = socket as Socket & { readonly _handle?: { readonly fd?: number } | null }
-    return (handle?.fd ?? -1) >= this.#numbersMax
+    return (handle?.fd ?? -1) >= this.numbersMax
   }
 }

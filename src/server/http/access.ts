@@ -1,5 +1,6 @@
 /** Checks the credentials and the role of a request. */
 import { SunwiseError } from '../../base/errors.ts'
+import { tooManyConnections } from '../admission.ts'
 import type { Action, Caller } from '../auth/caller.ts'
 import { challenge } from './credentials.ts'
 import type { HttpRequest } from './http-request.ts'
@@ -37,19 +38,26 @@ export function authorize(
   const { connection, remoteAddress } = request
   const { credentials } = request.front
   const { authorization = '' } = request.fields
+  const isKnown = credentials.known(request.fields.authorization, remoteAddress) !== undefined
+  if (!isKnown) connection.permit.logOut()
   // Refusals are delayed, and come one by one. A client with a full pipeline would wait too long.
   const refused = connection.refusedToken
-  if (refused?.authorization === authorization && credentials.known(authorization, remoteAddress) === undefined)
-    return fail(refused.error)
+  if (refused?.authorization === authorization && !isKnown) return fail(refused.error)
   credentials.verify(request.fields.authorization, remoteAddress, (error, caller) => {
     if (error !== undefined && /^bearer /i.test(authorization)) connection.refusedToken = { authorization, error }
     // The check may have taken long.
     if (request.over || request.gone) return request.abandon()
     try {
       if (caller === undefined) throw error
+      const wasStranger = connection.user === undefined
+      if (!request.logIn(caller.requester)) {
+        connection.dismiss()
+        throw tooManyConnections
+      }
+      // The body was held back until now.
+      if (wasStranger) request.front.scheduler.add(connection)
       const bucket = segment === undefined ? undefined : bucketNameOf(segment)
       if (!caller.may(action, bucket)) throw forbidden(caller, action, bucket)
-      request.requester = caller.requester
       proceed(caller)
     } catch (thrown) {
       fail(thrown)

@@ -75,6 +75,8 @@ function onRequest(routed: FastifyRequest, reply: FastifyReply, proceed: () => v
   } catch (thrown) {
     return fail(thrown)
   }
+  // Without a login it would soon be closed, perhaps just when the next health check arrives.
+  if (route?.access === 'public' && request.connection.user === undefined) request.connection.dismiss()
   ifAllowed(routed, route?.access ?? 'monitor', proceed, fail)
 }
 

@@ -264,7 +264,7 @@ function handleBatch(request: NodeRequest, caller: Caller, { params, query }: Ro
       user: caller.name || undefined,
       signal: request.connection.signal,
     }
-    request.whenMemoryIsFree(bytesExpected(front, plan.operations), timeoutMs, (ended) =>
+    request.whenCapacityIsFree(bytesExpected(front, plan.operations), plan.operations.length, timeoutMs, (ended) =>
       front.coordinator.batch(bucket, plan.operations, options, (failure, results) => {
         try {
           if (results === undefined) request.crash(failure)

@@ -4,9 +4,9 @@
  * would need less copying. But a client that sends one byte per chunk could make such a list a
  * hundred times larger than its data.
  *
- * Memory of copied chunks is freed at once if nothing else uses it. V8 lets 64 MB of such memory
- * accumulate in each thread before it collects any, and large bodies reach that quickly.
+ * Memory of copied chunks is freed at once if nothing else uses it.
  */
+import { freeBuffer } from '../free-buffer.ts'
 
 /**
  * Returns how much memory to reserve after `bytes` of `announcedBytes` have arrived. It grows with
@@ -15,9 +15,6 @@
 export function capacityFor(bytes: number, announcedBytes: number): number {
   return Math.min(announcedBytes, 8 * bytes)
 }
-
-/** Freeing smaller buffers is not worth the call. */
-const releasedBytesMin = 16 * 1024
 
 export class ByteAccumulator {
   /** Expected number of bytes, or 0 if unknown. */
@@ -66,12 +63,4 @@ export class ByteAccumulator {
     this.#owned = false
     return bytes
   }
-}
-
-/**
- * Frees the memory of a Buffer that is no longer used. Does nothing if the Buffer shares its memory
- * with others.
- */
-export function freeBuffer({ buffer, length }: Buffer): void {
-  if (buffer instanceof ArrayBuffer && buffer.byteLength === length && length >= releasedBytesMin) buffer.transfer(0)
 }

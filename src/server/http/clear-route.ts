@@ -5,7 +5,7 @@
 import { SunwiseError, withOutcome } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { checkQuorum } from '../../replication/quorum.ts'
-import type { Bucket, ListPage } from '../../replication/requests.ts'
+import type { BatchOperation, Bucket, ListPage } from '../../replication/requests.ts'
 import { Operation } from '../client-counters.ts'
 import { authorize, refuse } from './access.ts'
 import { encodeBase64Url } from './base64.ts'
@@ -63,8 +63,13 @@ function clear(request: NodeRequest, bucket: Bucket, query: Readonly<Query>): vo
 
   const deleteKeys = ({ keys, cursor }: ListPage): void => {
     const operations = keys.map(({ key }) => ({ op: 'delete', key }) as const)
+    request.whenCapacityIsFree(0, operations.length, leftMs(), (ended) => runBatch(operations, cursor, ended), fail)
+  }
+
+  const runBatch = (operations: readonly BatchOperation[], cursor: Uint8Array | undefined, ended: () => void): void => {
     const options = { w, sloppy, durability, timeoutMs: leftMs(), signal: request.connection.signal }
     coordinator.batch(bucket, operations, options, (failure, results) => {
+      ended()
       if (results === undefined) return fail(failure)
       counters.batch(results)
       const errors = results.flatMap((result) => ('error' in result ? result.error : []))

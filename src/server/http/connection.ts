@@ -8,7 +8,8 @@
  * its response. So it is in order with all keys. Then the connection returns to the fast path.
  * The fast path refuses nothing itself, so that each refusal is written once.
  *
- * Under load, input is parsed together with that of other connections (scheduler.ts).
+ * The scheduler decides when input is parsed (scheduler.ts). The permit limits a connection without
+ * a login, and the memory of any connection (admission.ts).
  *
  * The timeouts of both paths are enforced here, because Node's defaults are unsafe on an open
  * network.
@@ -17,7 +18,11 @@ import type { Server } from 'node:http'
 import type { Socket } from 'node:net'
 import { type ErrorCode, ErrorTable } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
+import type { Permit } from '../admission.ts'
+import { freeBuffer, freeUnread } from '../free-buffer.ts'
+import { pauseMsMin } from '../pause-detector.ts'
 import type { ProtocolConnection } from '../protocol.ts'
+import { Schedule } from '../scheduler.ts'
 import type { Front } from './front.ts'
 import { Handover, type HandoverConnection } from './handover.ts'
 import { InputQueue } from './input-queue.ts'
@@ -86,11 +91,12 @@ export function refusalOf(front: Front, code: ErrorCode, detail: string, request
 
 export class Connection implements ProtocolConnection, HandoverConnection {
   readonly socket: Socket
+  readonly permit: Permit
+  readonly schedule = new Schedule()
   readonly keepAliveEnd: string
   readonly remoteAddress: string | undefined
   readonly signal = { aborted: false }
   hasEnded = false
-  isScheduled = false
   isAdvancing = false
   pausedMs = 0
   refusedToken: HandoverConnection['refusedToken']
@@ -107,6 +113,10 @@ export class Connection implements ProtocolConnection, HandoverConnection {
   #awaitedSinceMs: number | undefined
   /** Only one empty line per request is skipped, so that such lines cannot keep a connection open. */
   #maySkipLine = false
+  /** Whether the fast path waits for the rest of a request. */
+  #needsInput = false
+  /** Set while the end of the input waits behind requests: the time from which they count as given up. */
+  #endsAtMs: number | undefined
   #isCatchingUp = false
   #isDismissed = false
   /** Bytes that were discarded since the last response. -1 before it. */
@@ -115,8 +125,9 @@ export class Connection implements ProtocolConnection, HandoverConnection {
   #traffic = 0
   #trafficAtMs: number
 
-  constructor(front: Front, timeouts: HttpTimeouts, nodeServer: Server, socket: Socket) {
+  constructor(front: Front, timeouts: HttpTimeouts, nodeServer: Server, socket: Socket, permit: Permit) {
     this.socket = socket
+    this.permit = permit
     this.remoteAddress = socket.remoteAddress
     this.keepAliveEnd = `Keep-Alive: timeout=${Math.floor(timeouts.keepAliveMs / 1000)}\r\n\r\n`
     this.#front = front
@@ -124,6 +135,8 @@ export class Connection implements ProtocolConnection, HandoverConnection {
     this.#nodeServer = nodeServer
     this.#pipeline = new Pipeline(front, this)
     this.#trafficAtMs = front.clock.monotonicMs()
+    const anonymous = front.credentials.known(undefined, undefined)
+    if (anonymous !== undefined) permit.logIn(anonymous.name)
     socket.on('data', (chunk: Buffer) => this.#receive(chunk))
     socket.on('end', () => this.#onEnd())
     // A reset is reported as an error one iteration before the socket closes.
@@ -135,17 +148,21 @@ export class Connection implements ProtocolConnection, HandoverConnection {
       this.dismiss()
       this.#pipeline.close()
       this.#handover?.destroy()
+      this.#input.clear()
+      freeUnread(socket)
     })
   }
 
+  get user(): string | undefined {
+    return this.permit.user
+  }
+
   #receive(chunk: Buffer): void {
-    if (this.#lingerBytes >= 0) {
-      this.#lingerBytes += chunk.length
-      if (this.#lingerBytes > Limits.lingerBytesMax && this.socket.writableFinished) this.socket.destroy()
-      return
-    }
+    if (this.socket.destroyed) return
+    if (this.#lingerBytes >= 0) return this.#discard(chunk)
     const { listener } = this.#front
     listener.arrivals++
+    this.#needsInput = false
     this.#input.push(chunk, this.#front.clock.monotonicMs())
     listener.pauses.poll()
     // The end of the connection may be waiting behind this input, and is read in a later iteration.
@@ -159,16 +176,43 @@ export class Connection implements ProtocolConnection, HandoverConnection {
     }
     if (this.#handover?.isActive === true) this.advance()
     else this.#front.scheduler.serve(this)
-    if (this.#input.backlogBytes > (this.#isCatchingUp ? catchUpBytesMax : backlogBytesMax)) this.socket.pause()
+    if (this.#hasBacklog) this.socket.pause()
+    this.#countBuffers()
+  }
+
+  #discard(chunk: Buffer): void {
+    this.#lingerBytes += chunk.length
+    freeBuffer(chunk)
+    if (this.#lingerBytes > Limits.lingerBytesMax && this.socket.writableFinished) this.socket.destroy()
+    else if (!this.#front.scheduler.mayWork(this)) this.socket.pause()
+  }
+
+  /** Whether so much input waits that the connection should stop reading. */
+  get #hasBacklog(): boolean {
+    if (this.#input.isEmpty) return false
+    const wantedBytes = this.#isCatchingUp ? catchUpBytesMax : backlogBytesMax
+    const bytesMax = this.permit.bufferBytesMax(wantedBytes)
+    if (bytesMax === wantedBytes || this.#needsInput) return this.#input.backlogBytes > bytesMax
+    return this.#input.bytes > bytesMax
+  }
+
+  #countBuffers(): void {
+    const bytes = this.#input.bytes + (this.#handover?.headBytes ?? 0) + this.#pipeline.smallResponseBytes
+    this.permit.setBuffered(bytes, this.socket.isPaused())
   }
 
   /** The client has gone, or has only closed its side and still waits for the responses. */
   #onEnd(): void {
-    // Under TLS the end can come with the requests. They did not wait, so nobody gave them up.
-    if (this.isScheduled) this.advance()
+    // The end can come right behind requests that wait for their turn. Nobody gives up that soon.
+    if (this.schedule.isQueued && !this.#isCatchingUp) this.#endsAtMs = this.#input.arrivedAtMs + pauseMsMin
+    else this.#end()
+    this.advance()
+  }
+
+  #end(): void {
+    this.#endsAtMs = undefined
     this.hasEnded = true
     this.signal.aborted = true
-    this.advance()
     const { socket } = this
     if (!socket.writable) return
     setTimeout(() => socket.writableLength === 0 && socket.destroy(), Limits.lingerMs).unref()
@@ -179,34 +223,41 @@ export class Connection implements ProtocolConnection, HandoverConnection {
   }
 
   startRequests(): void {
-    if (!this.#canAdvance || this.#handover?.isActive === true) return
+    if (!this.#canAdvance) return
     this.isAdvancing = true
-    while (this.#step(false));
+    while (this.#step());
     if (this.#pipeline.hasLargeResponses) this.#pipeline.flush()
     this.isAdvancing = false
   }
 
   /** Does all that can be done now: starts requests, sends responses, or closes the connection. */
   advance(): void {
+    if (this.#lingerBytes >= 0) this.socket.resume()
     if (!this.#canAdvance) return
     this.isAdvancing = true
-    while (this.#step(true));
+    while (this.#step());
+    if (this.#endsAtMs !== undefined && (this.#input.isEmpty || this.#front.scheduler.mayWork(this))) {
+      this.#end()
+      while (this.#step());
+    }
     this.#pipeline.flush()
     this.isAdvancing = false
     const isQuiet = this.#pipeline.isEmpty && this.#handover?.isActive !== true
     if (this.#input.isEmpty && this.#handover?.isActive !== true) this.pausedMs = 0
     if (isQuiet && (this.#isDismissed || (this.hasEnded && this.#input.isEmpty))) this.#close()
-    else if (this.#input.backlogBytes === 0 && this.socket.isPaused()) this.socket.resume()
+    else if (this.socket.isPaused() && this.#input.backlogBytes === 0 && !this.#hasBacklog) this.socket.resume()
+    this.#countBuffers()
   }
 
   /** Proceeds with the next request. Returns false if the connection has to wait. */
-  #step(mayHandOver: boolean): boolean {
+  #step(): boolean {
     const input = this.#input
     const pipeline = this.#pipeline
+    if (this.#endsAtMs !== undefined && this.#front.clock.monotonicMs() >= this.#endsAtMs) this.#end()
     if (this.#handover?.isActive === true) return this.#feed(this.#handover)
     if (input.isEmpty || this.#isDismissed || this.socket.destroyed) return false
     if (!pipeline.hasCapacity) pipeline.flush()
-    if (!pipeline.hasCapacity) return false
+    if (!pipeline.hasCapacity || !this.#front.scheduler.mayWork(this)) return false
     // Some clients end a body with an empty line (RFC 9112 section 2.2). It begins no request.
     if (this.#maySkipLine && input.chunk[input.start] === 0x0d && input.chunk[input.start + 1] === 0x0a) {
       this.#maySkipLine = false
@@ -214,17 +265,24 @@ export class Connection implements ProtocolConnection, HandoverConnection {
       return true
     }
     const head = this.#parser.parse(input.chunk, input.start)
-    if (head === 'other') return mayHandOver && this.#handOver()
+    if (head === 'other') return this.#handOver()
     if (head !== 'incomplete' && input.start + head.headBytes + head.bodyBytes <= input.chunk.length)
-      return this.#startFast(head) || (mayHandOver && this.#handOver())
-    if (!mayHandOver) return false
-    if (this.#pieces >= piecesMax) return this.#handOver()
+      return this.#startFast(head) || this.#handOver()
+    // Before a login, only the other path can check the credentials ahead of the body.
+    if (this.#pieces >= piecesMax || (head !== 'incomplete' && !this.#logsIn(head))) return this.#handOver()
     if (input.join()) {
       this.#pieces++
       return true
     }
     this.#awaitedSinceMs ??= this.#front.clock.monotonicMs()
+    this.#needsInput = true
     return this.hasEnded && this.#handOver()
+  }
+
+  /** Logs the connection in, if the credentials of a request need no slow check. */
+  #logsIn({ fields }: RequestHead): boolean {
+    const caller = this.#front.credentials.known(fields.authorization, this.remoteAddress)
+    return caller !== undefined && this.permit.logIn(caller.name)
   }
 
   /** Starts a request on the fast path. Returns false, and changes nothing, if it would be refused. */
@@ -251,6 +309,9 @@ export class Connection implements ProtocolConnection, HandoverConnection {
   #handOver(): boolean {
     this.#pipeline.flush()
     if (!this.#pipeline.isEmpty || this.#isDismissed) return false
+    this.permit.countRequest()
+    if (!this.permit.hasRequestsLeft) this.dismiss()
+    this.#needsInput = false
     this.#handover ??= new Handover(this.#front, this, this.#nodeServer)
     // A request in many pieces waited for its client, not for earlier requests.
     this.#handover.begin(this.#pieces < piecesMax ? this.#front.clock.monotonicMs() - this.#input.arrivedAtMs : 0)
@@ -343,8 +404,7 @@ export class Connection implements ProtocolConnection, HandoverConnection {
 /** Returns what a request asks for, or undefined if it may have to be refused. */
 function fastOperationOf(request: FastRequest): KeyOperation | undefined {
   const caller = request.front.credentials.known(request.fields.authorization, request.remoteAddress)
-  if (caller === undefined) return undefined
-  request.requester = caller.requester
+  if (caller === undefined || !request.logIn(caller.requester)) return undefined
   try {
     checkRequest(request)
     const operation = parseKeyOperation(request)

@@ -3,15 +3,16 @@
  * few counters such as the next request id and the bytes of request bodies.
  */
 
-import { ByteBudget } from '../../base/byte-budget.ts'
 import type { ClusterRequests } from '../../cluster/admin-requests.ts'
 import type { UserAdmin } from '../../cluster/topology/users.ts'
 import type { Clock, Logger } from '../../env.ts'
 import type { BucketAdmin, DataRequests } from '../../replication/requests.ts'
 import type { ClientCounters } from '../client-counters.ts'
+import type { ListQueue } from '../list-queue.ts'
 import type { Listener } from '../listener.ts'
-import { Scheduler } from '../scheduler.ts'
+import type { Scheduler } from '../scheduler.ts'
 import type { HealthSource, RequestServices, ServerLimits } from '../services.ts'
+import type { SharedBudget } from '../shared-budget.ts'
 import { BudgetQueue } from './budget-queue.ts'
 import { HttpCredentials } from './credentials.ts'
 import { HostList } from './host-list.ts'
@@ -49,6 +50,7 @@ export class Front {
   readonly hosts: HostList
   readonly credentials: HttpCredentials
   readonly coordinator: DataRequests
+  readonly lists: ListQueue
   readonly buckets: BucketAdmin
   readonly users: UserAdmin
   readonly cluster: ClusterRequests | undefined
@@ -59,13 +61,13 @@ export class Front {
   readonly logger: Logger | undefined
   /** Lists and batches that run, or wait for memory. */
   readonly budgetQueue: BudgetQueue
-  readonly scheduler = new Scheduler()
+  readonly scheduler: Scheduler
   /** Moving average of the bytes returned per read in a batch. */
   batchReadBytes = 0
   readonly #requestIdPrefix: string
   #requests = 0
-  /** Requests on the fast path whose responses have not left, over all connections. */
-  pipelinedRequests = 0
+  /** The thread's requests in progress. One on the fast path counts until its response has left. */
+  readonly runningRequests: SharedBudget
   /** Whether a client has requested a key. */
   hasServedKeys = false
   /** Bodies that can be refused to free memory. */
@@ -81,6 +83,7 @@ export class Front {
     this.hosts = new HostList(options.allowedHosts)
     this.credentials = new HttpCredentials(options.authenticator)
     this.coordinator = options.coordinator
+    this.lists = options.lists
     this.buckets = options.buckets
     this.users = options.users
     this.cluster = options.cluster
@@ -88,7 +91,9 @@ export class Front {
     this.limits = options.limits
     this.counters = options.counters
     this.logger = options.logger
-    this.budgetQueue = new BudgetQueue(new ByteBudget(options.limits.pendingResponseBytesMax))
+    this.budgetQueue = new BudgetQueue(options.limits.pendingResponseBytesMax, options.admission.requests)
+    this.scheduler = options.scheduler
+    this.runningRequests = options.admission.requests
     this.#requestIdPrefix = options.requestIdPrefix
   }
 
@@ -101,12 +106,14 @@ export class Front {
   }
 
   /**
-   * Returns whether `bytes` more body bytes fit now. If necessary, refuses bodies that arrive too
-   * slowly.
+   * Returns whether a user may reserve `bytes` more for a body that has `ownBytes`. If necessary,
+   * refuses bodies that arrive too slowly.
    */
-  hasBodyCapacity(bytes: number): boolean {
-    if (!this.listener.bodyBudget.fits(bytes)) this.#dismissSlowBodies()
-    return this.listener.bodyBudget.fits(bytes)
+  hasBodyCapacity(user: string, bytes: number, ownBytes: number): boolean {
+    const { bodyBudget } = this.listener
+    if (bodyBudget.fits(user, bytes)) return true
+    this.#dismissSlowBodies()
+    return ownBytes + bytes <= bodyBudget.max && bodyBudget.admits(user, bytes, ownBytes)
   }
 
   #dismissSlowBodies(): void {

@@ -12,7 +12,7 @@ import { Duplex } from 'node:stream'
 import type { ErrorCode } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { Counter } from '../client-counters.ts'
-import { freeBuffer } from './byte-accumulator.ts'
+import { freeBuffer } from '../free-buffer.ts'
 import type { Front } from './front.ts'
 import type { InputQueue } from './input-queue.ts'
 import { NodeRequest } from './node-request.ts'
@@ -24,6 +24,7 @@ const { createServer, METHODS } = process.getBuiltinModule('node:http')
 
 const emptyLine = Buffer.from('\r\n\r\n')
 const lineFeed = 0x0a
+const carriageReturn = 0x0d
 
 export type HandoverConnection = PipelineConnection & {
   /** Sends a last response that has no request, and closes the connection. */
@@ -91,7 +92,11 @@ export class Handover extends Duplex {
   request: NodeRequest | undefined
   /** Bytes of the request before its first line break. */
   firstLineBytes = 0
+  /** Bytes of the request's head that Node has received. */
+  headBytes = 0
   #isInFirstLine = true
+  /** Bytes of the empty lines before the request. -1 once it has begun. */
+  #emptyLineBytes = 0
   #queuedMs = 0
   #bodyBytesLeft = 0
   #hasResponded = false
@@ -115,15 +120,21 @@ export class Handover extends Duplex {
     this.isActive = true
     this.firstLineBytes = 0
     this.#isInFirstLine = true
+    this.#emptyLineBytes = 0
     this.#bodyBytesLeft = 0
     this.#hasResponded = false
   }
 
   /** Passes input on, as far as it belongs to the request. Returns true when the request is over. */
   feed(input: InputQueue): boolean {
-    while (this.needsInput && !input.isEmpty && !this.isPaused() && this.writable) {
+    while (!input.isEmpty && this.#takesInput && this.#front.scheduler.mayWork(this.#connection)) {
       const piece = input.chunk.subarray(input.start, this.#endOfPiece(input))
+      if (this.#hasTooManyEmptyLines(piece)) {
+        this.fail('BAD_REQUEST', 'The request begins with too many empty lines')
+        return false
+      }
       input.skip(piece.length)
+      if (this.request === undefined) this.headBytes += piece.length
       if (this.#bodyBytesLeft > 0) this.#bodyBytesLeft -= piece.length
       if (this.#isInFirstLine) {
         const lineEnd = piece.indexOf(lineFeed)
@@ -140,7 +151,23 @@ export class Handover extends Duplex {
     if (this.#bodyBytesLeft !== 0) this.#connection.dismiss()
     this.isActive = false
     this.request = undefined
+    this.headBytes = 0
     return true
+  }
+
+  /** A body waits in the socket until its sender has logged in, or was refused. */
+  get #takesInput(): boolean {
+    const awaitsLogin = this.#connection.user === undefined && this.request?.begun === false
+    return this.needsInput && !awaitsLogin && !this.isPaused() && this.writable
+  }
+
+  /** Node's parser would skip any number of them. */
+  #hasTooManyEmptyLines(piece: Buffer): boolean {
+    for (let at = 0; at < piece.length && this.#emptyLineBytes >= 0; at++) {
+      if (piece[at] !== lineFeed && piece[at] !== carriageReturn) this.#emptyLineBytes = -1
+      else if (++this.#emptyLineBytes > 2 * Limits.emptyLinesMax) return true
+    }
+    return false
   }
 
   #endOfPiece({ chunk, start }: InputQueue): number {
@@ -167,7 +194,7 @@ export class Handover extends Duplex {
     this.#bodyBytesLeft = transferEncoding === undefined ? Number(contentLength) : 0
     response.once('finish', () => {
       request.releaseResponse()
-      // One request per iteration, or a pipeline of them would keep all other connections waiting.
+      // Node must finish this response before it gets the next request.
       setImmediate(() => {
         this.#hasResponded = true
         if (!this.writableEnded) this.#connection.advance()

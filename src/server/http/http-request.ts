@@ -11,7 +11,9 @@ import { stackOf } from '../../base/events.ts'
 import { anonymous, type Requester } from '../../cluster/topology/requester.ts'
 import { Limits } from '../../config.ts'
 import type { ClientSignal } from '../../replication/requests.ts'
+import type { Permit } from '../admission.ts'
 import { Counter, Operation } from '../client-counters.ts'
+import type { ScheduledConnection } from '../scheduler.ts'
 import type { Front } from './front.ts'
 import { errorOf, type ProblemFields, problemOf, problemType, retryAfterSeconds } from './problem.ts'
 import type { RequestFields } from './request-fields.ts'
@@ -26,8 +28,9 @@ export const waitMsMin = 20
 export const slowClientsDetail = 'Too many responses are waiting for slow clients; try again'
 
 /** What a request needs from its connection. */
-export type RequestConnection = {
+export type RequestConnection = ScheduledConnection & {
   readonly socket: Socket
+  readonly permit: Permit
   readonly remoteAddress: string | undefined
   /** Whether the client has closed its side. It may have given up its requests. */
   readonly hasEnded: boolean
@@ -62,6 +65,7 @@ export abstract class HttpRequest {
   /** The `Operation` as which the request is counted. */
   operation: number = Operation.other
   readonly connection: RequestConnection
+  #user: string | undefined
   #bodyBytes = 0
   #responseBytes = 0
   #begun = false
@@ -103,6 +107,18 @@ export abstract class HttpRequest {
     return this.#settled
   }
 
+  /** The user whose shares of the budgets the request uses. Unlike `requester`, it is set only once. */
+  get user(): string {
+    return this.#user ?? anonymous.name
+  }
+
+  /** Logs the connection in as the request's user. Returns false if that has too many connections. */
+  logIn(requester: Requester): boolean {
+    this.requester = requester
+    this.#user ??= requester.name
+    return this.connection.permit.logIn(requester.name)
+  }
+
   get remoteAddress(): string | undefined {
     return this.connection.remoteAddress
   }
@@ -115,8 +131,8 @@ export abstract class HttpRequest {
     const more = bytes - this.#bodyBytes
     if (more <= 0) return true
     // `hasBodyCapacity` may refuse this very body for arriving too slowly.
-    if (!this.front.hasBodyCapacity(more) || this.#settled) return false
-    this.front.listener.bodyBudget.reserve(more)
+    if (!this.front.hasBodyCapacity(this.user, more, this.#bodyBytes) || this.#settled) return false
+    this.front.listener.bodyBudget.reserve(this.user, more)
     this.#bodyBytes = bytes
     return true
   }
@@ -129,8 +145,8 @@ export abstract class HttpRequest {
   reserveResponse(bytes: number): boolean {
     if (bytes <= smallResponseBytesMax || this.method === 'HEAD' || this.gone || this.#settled) return true
     const { responseBudget } = this.front.listener
-    if (!responseBudget.admits(bytes)) return false
-    responseBudget.reserve(bytes)
+    if (!responseBudget.admits(this.user, bytes)) return false
+    responseBudget.reserve(this.user, bytes)
     this.#responseBytes += bytes
     return true
   }
@@ -138,7 +154,7 @@ export abstract class HttpRequest {
   /** Releases what `reserveResponse` reserved. */
   releaseResponse(): void {
     if (this.#responseBytes === 0) return
-    this.front.listener.responseBudget.release(this.#responseBytes)
+    this.front.listener.responseBudget.release(this.user, this.#responseBytes)
     this.#responseBytes = 0
   }
 
@@ -275,7 +291,7 @@ export abstract class HttpRequest {
 
   #end(): void {
     this.#settled = true
-    if (this.#bodyBytes > 0) this.front.listener.bodyBudget.release(this.#bodyBytes)
+    if (this.#bodyBytes > 0) this.front.listener.bodyBudget.release(this.user, this.#bodyBytes)
     this.#bodyBytes = 0
   }
 }

@@ -22,6 +22,11 @@ export class InputQueue {
     return this.#laterBytes
   }
 
+  /** Approximate memory of all chunks. */
+  get bytes(): number {
+    return this.chunk.length + this.#laterBytes
+  }
+
   push(chunk: Buffer, atMs: number): void {
     if (this.isEmpty) {
       this.chunk = chunk

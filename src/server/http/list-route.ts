@@ -69,8 +69,8 @@ export function requestPage(
   options: ListOptions,
   done: Callback<ListPage>,
 ): void {
-  request.whenMemoryIsFree(pageBytesMax(options), options.timeoutMs, (ended) =>
-    request.front.coordinator.list(bucket, options, (error, page) => {
+  request.whenCapacityIsFree(pageBytesMax(options), 1, options.timeoutMs, (ended) =>
+    request.front.lists.list(request.user, bucket, options, (error, page) => {
       done(error, page)
       ended()
     }),

@@ -50,18 +50,25 @@ export class NodeRequest extends HttpRequest {
   }
 
   /**
-   * Calls `act` when `bytes` of memory are free for the data it reads. `act` must call `ended` to
-   * release the memory. Responds with an error if `act` throws, or if no memory becomes free within
-   * half of the request's timeout.
+   * Calls `act` when the thread has capacity for its `operations`, and `bytes` of memory for the data
+   * it reads. `act` must call `ended` to release them. If `act` throws, or if no capacity becomes free
+   * within half of the request's timeout, the error goes to `fail`, which by default responds with it.
    */
-  whenMemoryIsFree(bytes: number, timeoutMs: number | undefined, act: (ended: () => void) => void): void {
+  whenCapacityIsFree(
+    bytes: number,
+    operations: number,
+    timeoutMs: number | undefined,
+    act: (ended: () => void) => void,
+    fail: (thrown: unknown) => void = (thrown) => this.crash(thrown),
+  ): void {
     const { budgetQueue } = this.front
+    const need = { user: this.user, bytes, operations }
     let isReserved = true
     // Runs twice if `act` throws after it has ended.
     const ended = (): void => {
       if (!isReserved) return
       isReserved = false
-      budgetQueue.end(bytes)
+      budgetQueue.end(need)
     }
     const begin = (): void => {
       if (this.gone) {
@@ -72,11 +79,11 @@ export class NodeRequest extends HttpRequest {
         act(ended)
       } catch (thrown) {
         ended()
-        this.crash(thrown)
+        fail(thrown)
       }
     }
     const waitMs = (timeoutMs ?? Limits.timeoutMsDefault) / 2
-    budgetQueue.take(bytes, waitMs, begin, (error) => this.crash(error))
+    budgetQueue.take(need, waitMs, begin, fail)
   }
 
   respond(status: number, headers: string[], body: Uint8Array | undefined): void {

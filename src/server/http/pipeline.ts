@@ -10,7 +10,7 @@
  * the connection stops reading, and TCP slows the client down.
  */
 import { Limits } from '../../config.ts'
-import type { ScheduledConnection } from '../scheduler.ts'
+import { mayPipeline, tooManyRequests } from '../admission.ts'
 import type { Front } from './front.ts'
 import { HttpRequest, type RequestConnection, smallResponseBytesMax, waitMsMin } from './http-request.ts'
 import { type KeyOperation, runIfStillAllowed, runKeyOperation } from './key-routes.ts'
@@ -32,13 +32,12 @@ const copiedBytesMax = 16 * 1024
 
 const closingEnd = 'Connection: close\r\n\r\n'
 
-export type PipelineConnection = RequestConnection &
-  ScheduledConnection & {
-    /** Ends the headers of a response after which the connection stays open. */
-    readonly keepAliveEnd: string
-    /** Whether the connection starts requests now. It writes the responses afterwards. */
-    readonly isAdvancing: boolean
-  }
+export type PipelineConnection = RequestConnection & {
+  /** Ends the headers of a response after which the connection stays open. */
+  readonly keepAliveEnd: string
+  /** Whether the connection starts requests now. It writes the responses afterwards. */
+  readonly isAdvancing: boolean
+}
 
 /** The memory of an earlier write, if the kernel took that at once. The next write uses it again. */
 let spareOutput: Buffer | undefined
@@ -155,20 +154,30 @@ export class Pipeline {
     return this.#responseBytes > smallResponseBytesMax
   }
 
+  /** Approximate size of the unsent responses that are too small to reserve memory. */
+  get smallResponseBytes(): number {
+    return Math.min(this.#responseBytes, unsentBytesMax)
+  }
+
   /** Whether another request may start. One always may, if nothing is pending. */
   get hasCapacity(): boolean {
     const count = this.#queue.length + this.#written.length
     if (count === 0) return true
-    if (count >= pipelineDepthMax || this.#front.pipelinedRequests >= Limits.pendingRequestsMax) return false
+    if (count >= pipelineDepthMax || !mayPipeline(this.#front.runningRequests, this.#connection.user)) return false
     if ((this.#unfinished - this.#unfinishedWrites) * this.#readBytes >= expectedBytesMax) return false
-    return this.#requestBytes < requestBytesMax && this.#responseBytes < unsentBytesMax
+    return (
+      this.#requestBytes < requestBytesMax &&
+      this.#responseBytes < this.#connection.permit.bufferBytesMax(unsentBytesMax)
+    )
   }
 
   /** Starts a request, now or when earlier ones of its key have finished. */
   add(request: FastRequest, operation: KeyOperation, value: Buffer | undefined): void {
     request.keyHash = keyHashOf(operation)
     request.sharedKind = sharedKindOf(operation)
-    if (request.safe ? this.#unfinishedWrites > 0 : this.#unfinished > 0) {
+    const { runningRequests } = this.#front
+    const isAdmitted = runningRequests.fits(request.user, 1)
+    if (isAdmitted && (request.safe ? this.#unfinishedWrites > 0 : this.#unfinished > 0)) {
       for (const earlier of this.#queue) {
         if (!conflict(earlier, request) || earlier.over) continue
         earlier.isBlocking = true
@@ -176,10 +185,11 @@ export class Pipeline {
       }
     }
     this.#queue.push(request)
-    this.#front.pipelinedRequests++
+    runningRequests.reserve(request.user, 1)
     this.#requestBytes += request.bytes
     this.#unfinished++
     if (!request.safe) this.#unfinishedWrites++
+    if (!isAdmitted) return request.fail(tooManyRequests)
     const isOnTime = request.safe || (request.isFresh && request.queuedMs < waitMsMin)
     if (request.blockers === 0 && isOnTime) return runKeyOperation(request, operation, value)
     // The key of a read is in memory that the next request uses again.
@@ -219,7 +229,7 @@ export class Pipeline {
     const isNested = unblocked.length > 0
     for (let at = queue.indexOf(finished) + 1; at < queue.length; at++) {
       const later = queue[at]!
-      if (conflict(finished, later) && --later.blockers === 0) unblocked.push(later)
+      if (!later.over && conflict(finished, later) && --later.blockers === 0) unblocked.push(later)
     }
     // A request that finishes at once calls this method again. The outer call starts what it found.
     if (isNested) return
@@ -281,8 +291,8 @@ export class Pipeline {
       this.#requestBytes -= request.bytes
       this.#responseBytes -= responseBytesOf(request)
       request.releaseResponse()
+      this.#front.runningRequests.release(request.user, 1)
     }
-    this.#front.pipelinedRequests -= this.#written.length
     this.#written.length = 0
   }
 

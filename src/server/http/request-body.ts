@@ -64,7 +64,7 @@ export function readBody(request: NodeRequest, bytesMax: number, tooLarge: Error
     sink.fault(refuseSize())
     return
   }
-  if (announced > 0 && !front.hasBodyCapacity(announced)) {
+  if (announced > 0 && !front.hasBodyCapacity(request.user, announced, 0)) {
     sink.fault(refuseLoad())
     return
   }

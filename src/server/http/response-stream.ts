@@ -1,6 +1,6 @@
 /**
  * A text response of unknown length. Text is collected into parts of 64 KiB. Each part waits until
- * the one before was sent (backpressure), and the event loop runs between parts, so that no
+ * the one before was sent (backpressure), and each is a step for the scheduler, so that no
  * response occupies the thread. A response that fits into one part is sent with its length, like
  * any other.
  *
@@ -65,7 +65,7 @@ export class ResponseStream {
 
   /** Calls `resume` when the connection can take more data. Never calls it after a disconnect. */
   whenReady(resume: () => void): void {
-    const { response } = this.#request
+    const { response, front, connection } = this.#request
     const guarded = (): void => {
       if (this.over) return
       try {
@@ -74,8 +74,9 @@ export class ResponseStream {
         this.#request.crash(thrown)
       }
     }
-    if (this.#started && response.writableNeedDrain) response.once('drain', () => setImmediate(guarded))
-    else setImmediate(guarded)
+    const defer = (): void => front.scheduler.defer(connection, guarded)
+    if (this.#started && response.writableNeedDrain) response.once('drain', defer)
+    else defer()
   }
 
   /** Ends a complete response. */

@@ -31,11 +31,10 @@ export class HttpServer {
     const nodeServer = createNodeServer(timeouts.keepAliveMs, (request) => this.#serve(request))
     this.#listener = new Listener(
       options,
-      (socket) => new Connection(this.#front, timeouts, nodeServer, socket),
+      (socket, permit) => new Connection(this.#front, timeouts, nodeServer, socket, permit),
       timeouts.checkMs,
       {
         alpn: 'http/1.1',
-        handshakeMs: timeouts.headersMs,
         refusePlain: () =>
           refusalOf(this.#front, 'BAD_REQUEST', 'This port accepts only TLS. Use https://, not http://'),
       },

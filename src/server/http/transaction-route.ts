@@ -85,7 +85,7 @@ function handleTransaction(request: NodeRequest, { params, query }: RouteInput<u
     )
   const run = (): void => {
     const options = { ...identity, user: request.requester.name, timeoutMs, session, signal: request.connection.signal }
-    request.whenMemoryIsFree(bytesExpected(front, operations), timeoutMs, (ended) =>
+    request.whenCapacityIsFree(bytesExpected(front, operations), 1, timeoutMs, (ended) =>
       front.coordinator.transact(bucket, operations, options, (failure, response) => {
         try {
           if (response === undefined) request.crash(failure)

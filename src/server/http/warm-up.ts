@@ -8,6 +8,7 @@
  */
 import { randomUUID } from 'node:crypto'
 import { connect } from 'node:net'
+import { Admission } from '../admission.ts'
 import { ClientCounters, createCounterMemory } from '../client-counters.ts'
 import { createHttpServer, type HttpServerOptions } from './server.ts'
 
@@ -16,10 +17,11 @@ const value = 'x'.repeat(100)
 
 /** Sends requests until `isOver` returns true. `options` are those of the node's real server. */
 export async function warmUp(options: HttpServerOptions, isOver: () => boolean): Promise<void> {
-  const limits = { ...options.limits, connectionsMax: connections }
+  const limits = { ...options.limits, connectionsMax: 2 * connections }
+  const admission = new Admission({ ...options.admission.options, limits })
   const { authenticator, token } = options.authenticator.withSoleToken('default')
   const counters = new ClientCounters(createCounterMemory(['http'], 1), 'http')
-  const server = createHttpServer({ ...options, authenticator, limits, counters })
+  const server = createHttpServer({ ...options, authenticator, admission, counters })
   const { host, port } = await server.listen({ host: '127.0.0.1', port: 0 })
   await Promise.all(Array.from({ length: connections }, () => sendRequests(host, port, token, isOver)))
   await server.drain(0)

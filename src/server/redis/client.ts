@@ -5,7 +5,9 @@ import type { ClientSignal } from '../../replication/requests.ts'
 import type { Secret } from '../auth/authenticator.ts'
 import type { Caller } from '../auth/caller.ts'
 import type { Listener } from '../listener.ts'
+import type { ScheduledConnection } from '../scheduler.ts'
 import type { Services } from '../services.ts'
+import type { Reservation } from '../shared-budget.ts'
 import type { HeavyWork } from './heavy-work.ts'
 import type { ScanCursors } from './scan-cursors.ts'
 import type { ScriptCache } from './scripts/script-cache.ts'
@@ -27,7 +29,7 @@ export type RedisServer = {
 }
 
 /** One connection. Text that is kept here must be a copy (redis/binary-text.ts: keptTextOf). */
-export type Client = {
+export type Client = ScheduledConnection & {
   readonly server: RedisServer
   /** Unique in this process. */
   readonly id: number
@@ -67,8 +69,8 @@ export type Transaction = {
   /** A command was refused, so EXEC must fail. */
   isSpoiled: boolean
   readonly watched: Watched[]
-  /** Reserved in the listener's `bodyBudget`. */
-  bytes: number
+  /** Its bytes in the listener's `bodyBudget`. */
+  readonly memory: Reservation
   /** Its entry in the client's `resets`. */
   readonly reset: () => void
 }

@@ -5,25 +5,32 @@
  *
  * Many clients send a whole pipeline before they read. So replies may pile up while the listener's
  * budget has space. Beyond that the connection stops reading, and a subscriber is closed.
+ *
+ * The scheduler decides when commands start (scheduler.ts). The permit limits a connection without a
+ * login, and the memory that no budget of the listener counts (admission.ts).
  */
 import type { Socket } from 'node:net'
 import { ByteWriter } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
+import { keptTextOf } from '../../redis/binary-text.ts'
 import type { Args } from '../../redis/command.ts'
 import { Refusal, type Reply, type RespVersion, writeReply } from '../../redis/reply.ts'
 import { RequestParser } from '../../redis/request-parser.ts'
+import { type Permit, smallBufferBytes, tooManyConnections } from '../admission.ts'
 import type { Secret } from '../auth/authenticator.ts'
 import type { Caller } from '../auth/caller.ts'
 import { Counter } from '../client-counters.ts'
+import { freeBuffer, freeUnread } from '../free-buffer.ts'
 import type { ProtocolConnection } from '../protocol.ts'
-import type { ScheduledConnection, Scheduler } from '../scheduler.ts'
+import { Schedule, type Scheduler } from '../scheduler.ts'
+import { Reservation } from '../shared-budget.ts'
 import { callOf, commonSlotOf } from './calls.ts'
 import type { Call, Client, RedisServer, Transaction } from './client.ts'
 import { endTransaction, queueInTransaction } from './commands/transactions.ts'
 import { refusalOf } from './errors.ts'
 import { Login } from './login.ts'
-import { mayWrite, Pipeline, turnMs } from './pipeline.ts'
+import { mayWrite, Pipeline } from './pipeline.ts'
 
 /** Input and replies of a connection up to this size need no space in the listener's budgets. */
 const smallBytesMax = 128 * 1024
@@ -31,15 +38,16 @@ const smallBytesMax = 128 * 1024
 const catchUpBytesMax = 512 * 1024
 const commandBytesMaxWithoutLogin = 16 * 1024
 const outputBytesKept = 16 * 1024
-/** A client is closed if it takes this long to log in, to send more of a large command, or to read. */
+/** A client is closed if it takes this long to send more of a large command, or to read. */
 export const stalledMs = 30_000
 
 const overloaded = new SunwiseError('OVERLOADED', 'Too many large commands are arriving at once; try again')
+const tooManyCommands = new Refusal('NOAUTH Too many commands without a login. Send AUTH first')
 const paused = new SunwiseError('TIMEOUT', 'The node was paused and did not start the command; send it again', {
   outcome: 'none',
 })
 
-export class Connection implements Client, ProtocolConnection, ScheduledConnection {
+export class Connection implements Client, ProtocolConnection {
   readonly server: RedisServer
   readonly id: number
   readonly socket: Socket
@@ -54,7 +62,8 @@ export class Connection implements Client, ProtocolConnection, ScheduledConnecti
   libraryVersion = ''
   subscriptions = 0
   transaction: Transaction | undefined = undefined
-  isScheduled = false
+  readonly schedule = new Schedule()
+  readonly #permit: Permit
   readonly #scheduler: Scheduler
   readonly #login: Login
   readonly #parser = new RequestParser()
@@ -65,6 +74,8 @@ export class Connection implements Client, ProtocolConnection, ScheduledConnecti
   /** Whether the parser has no whole command. */
   #needsInput = true
   #isAdvancing = false
+  /** Whether the turn ended before the next command could start. */
+  #wasInterrupted = false
   /** It waits for the end of a pause. */
   #isCatchingUp = false
   /** The input so far may be older than its client's patience. */
@@ -73,23 +84,29 @@ export class Connection implements Client, ProtocolConnection, ScheduledConnecti
   /** No further command starts, and the connection closes after the last reply. */
   #isClosing = false
   /** What is reserved in the listener's budgets. */
-  #inputBytes = 0
-  #replyBytes = 0
+  readonly #inputMemory: Reservation
+  readonly #replyMemory: Reservation
+  /** Whether so much of the latest flush waits in the socket that it counts towards a limit. */
+  #awaitsSocket = false
   /** When the socket last took a write completely, or had none to take. */
   #writtenAtMs: number
 
-  constructor(server: RedisServer, scheduler: Scheduler, id: number, socket: Socket) {
-    const { authenticator, clock } = server.services
+  constructor(server: RedisServer, id: number, socket: Socket, permit: Permit) {
+    const { authenticator, clock, scheduler } = server.services
     this.server = server
     this.id = id
     this.socket = socket
     this.connectedAtMs = this.activeAtMs = this.#writtenAtMs = clock.monotonicMs()
     this.#scheduler = scheduler
+    this.#permit = permit
+    this.#inputMemory = new Reservation(server.listener.bodyBudget)
+    this.#replyMemory = new Reservation(server.listener.responseBudget)
     this.#login = new Login(authenticator, socket.remoteAddress, () => {
       // What it has subscribed to or queued may no longer be allowed.
       if (this.subscriptions > 0 || this.transaction !== undefined) socket.destroy()
     })
     this.#pipeline = new Pipeline(this, this.#onReply)
+    this.#followLogin()
     server.clients.add(this)
     // Redis connections may be idle for ever, so only TCP can notice that a client has vanished.
     socket.setKeepAlive(true, stalledMs)
@@ -105,15 +122,32 @@ export class Connection implements Client, ProtocolConnection, ScheduledConnecti
     return this.#login.caller
   }
 
+  get user(): string | undefined {
+    return this.#permit.user
+  }
+
   async logIn(secret: Secret): Promise<void> {
     const before = this.caller?.name
     await this.#login.logIn(secret)
+    if (!this.#followLogin()) {
+      this.quit()
+      throw tooManyConnections
+    }
     // Its subscriptions would outlive the rights of the user who made them.
     if (this.subscriptions > 0 && this.caller?.name !== before) this.quit()
   }
 
   logOut(): void {
     this.#login.logOut()
+  }
+
+  /** Tells the permit who the user is now. Returns false, and logs out, if that has too many connections. */
+  #followLogin(): boolean {
+    const { caller } = this
+    if (caller !== undefined && this.#permit.logIn(caller.name)) return true
+    this.logOut()
+    this.#permit.logOut()
+    return caller === undefined
   }
 
   quit(): void {
@@ -132,18 +166,25 @@ export class Connection implements Client, ProtocolConnection, ScheduledConnecti
   // Input.
 
   #receive(chunk: Buffer): void {
-    if (this.#isClosing) return
+    if (this.#isClosing || this.socket.destroyed) return this.#discard(chunk)
     const { listener, services } = this.server
     listener.arrivals++
     services.counters.add(Counter.requestBytes, chunk.length)
     this.activeAtMs = services.clock.monotonicMs()
     this.#parser.push(chunk.toString('latin1'))
+    freeBuffer(chunk)
     this.#needsInput = false
     listener.pauses.poll()
     if (listener.pauses.isCatchingUp && !this.#isCatchingUp) this.#catchUp()
     this.#scheduler.serve(this)
-    const bytesMax = this.#isCatchingUp ? catchUpBytesMax : smallBytesMax
+    const bytesMax = this.#permit.bufferBytesMax(this.#isCatchingUp ? catchUpBytesMax : smallBytesMax)
     if (!this.#needsInput && this.#parser.pendingBytes > bytesMax) this.socket.pause()
+    this.#countBuffers()
+  }
+
+  #discard(chunk: Buffer): void {
+    freeBuffer(chunk)
+    if (!this.socket.destroyed && !this.#scheduler.mayWork(this)) this.socket.pause()
   }
 
   /** During a pause the client may have given up, and written the same keys elsewhere (pause-detector.ts). */
@@ -177,8 +218,11 @@ export class Connection implements Client, ProtocolConnection, ScheduledConnecti
     this.server.clients.delete(this)
     endTransaction(this)
     for (const reset of [...this.resets]) reset()
-    this.#reserveInput(0)
-    this.#reserveReplies(0)
+    this.#inputMemory.release()
+    this.#replyMemory.release()
+    // A pending login still refers to this connection.
+    this.#parser.clear()
+    freeUnread(this.socket)
   }
 
   // Commands.
@@ -186,18 +230,10 @@ export class Connection implements Client, ProtocolConnection, ScheduledConnecti
   startRequests(): void {
     if (this.#isAdvancing || this.signal.aborted) return
     this.#isAdvancing = true
-    const isTurnOver = !this.#needsInput && this.#startCommands()
-    if (!isTurnOver) this.#pipeline.startLanes()
+    while (this.#startNext());
+    // Otherwise more commands may join the lanes in the next turn.
+    if (!this.#wasInterrupted) this.#pipeline.startLanes()
     this.#isAdvancing = false
-    if (isTurnOver) this.#scheduler.add(this)
-  }
-
-  /** Returns true if the turn has ended first. A single read of a large hash can take all of it. */
-  #startCommands(): boolean {
-    const { clock } = this.server.services
-    const untilMs = clock.monotonicMs() + turnMs
-    while (this.#startNext()) if (this.#parser.pendingBytes > 0 && clock.monotonicMs() > untilMs) return true
-    return false
   }
 
   /** Does all that can be done now: starts commands, sends replies, or closes the connection. */
@@ -207,17 +243,24 @@ export class Connection implements Client, ProtocolConnection, ScheduledConnecti
     const wasBlocked = !this.#needsInput && !this.#isClosing
     if ((this.#takeReplies() || this.#output.length > 0) && wasBlocked) this.#scheduler.add(this)
     this.#flush()
-    if (this.#needsInput && !this.#isClosing) this.#awaitInput()
+    if (this.#isClosing) this.socket.resume()
+    else if (this.#needsInput) this.#awaitInput()
+    this.#countBuffers()
     if (this.#pipeline.isEmpty && (this.#isClosing || (this.#hasEnded && this.#needsInput))) this.#close()
   }
 
   /** Returns false if the connection has to wait. */
   #startNext(): boolean {
     const pipeline = this.#pipeline
+    this.#wasInterrupted = false
     if (this.#needsInput || this.#isClosing || this.#isCatchingUp) return false
     this.#takeReplies()
     if (!pipeline.hasCapacity || !this.#hasOutputSpace) return false
-    const bytesMax = this.caller === undefined ? commandBytesMaxWithoutLogin : Limits.redisRequestBytesMax
+    this.#wasInterrupted = this.#parser.pendingBytes > 0 && !this.#scheduler.mayWork(this)
+    if (this.#wasInterrupted) return false
+    this.#followLogin()
+    const isStranger = this.user === undefined
+    const bytesMax = isStranger ? commandBytesMaxWithoutLogin : Limits.redisRequestBytesMax
     const args = this.#waiting ?? this.#parser.next(bytesMax)
     this.#waiting = undefined
     if (args instanceof Refusal) {
@@ -229,8 +272,11 @@ export class Connection implements Client, ProtocolConnection, ScheduledConnecti
       this.#isLate = false
       return false
     }
+    if (!this.#permit.hasRequestsLeft) return this.#dismiss(tooManyCommands)
+    this.#permit.countRequest()
     const bytes = this.#parser.commandBytes
-    const call = this.#checked(callOf(this, args))
+    // A pending login must not keep the input alive that it arrived with.
+    const call = this.#checked(callOf(this, isStranger ? args.map(keptTextOf) : args))
     const reply = queueInTransaction(this, call, bytes) ?? call
     if (reply !== call || call instanceof Refusal) {
       pipeline.addReply(reply as Reply)
@@ -259,35 +305,35 @@ export class Connection implements Client, ProtocolConnection, ScheduledConnecti
 
   #awaitInput(): void {
     const bytes = this.#parser.pendingBytes
-    const { bodyBudget } = this.server.listener
-    const held = this.#inputBytes
-    if (bytes > smallBytesMax && bytes > held && bodyBudget.bytes > held && !bodyBudget.fits(bytes)) {
+    if (bytes <= smallBytesMax) this.#inputMemory.release()
+    else if (this.user === undefined || !this.#inputMemory.resize(this.user, bytes)) {
       this.#dismiss(refusalOf(overloaded))
       return this.#scheduler.add(this)
     }
-    this.#reserveInput(bytes > smallBytesMax ? bytes : 0)
     if (this.socket.isPaused()) this.socket.resume()
   }
 
   /** Ends the connection with an error, after the replies to the earlier commands. */
   #dismiss(refusal: Refusal): false {
     this.#isClosing = true
+    this.#parser.clear()
+    this.#inputMemory.release()
     this.#pipeline.addReply(refusal)
     return false
   }
 
-  #reserveInput(bytes: number): void {
-    const { bodyBudget } = this.server.listener
-    bodyBudget.release(this.#inputBytes)
-    bodyBudget.reserve(bytes)
-    this.#inputBytes = bytes
+  /** Reports the memory that is not reserved in the listener's budgets. */
+  #countBuffers(): void {
+    const input = Math.max(0, this.#parser.pendingBytes - this.#inputMemory.amount)
+    const output = Math.max(0, this.#unsentBytes - this.#replyMemory.amount)
+    this.#permit.setBuffered(input + output, this.socket.isPaused())
   }
 
   // Replies.
 
   readonly #onReply = (): void => {
     if (this.signal.aborted) return
-    if (this.#pipeline.replyBytes > smallBytesMax) this.#reserveReplies(this.#unsentBytes)
+    if (this.#pipeline.replyBytes > smallBytesMax) this.#reserveReplies()
     if (!this.#isAdvancing) this.#scheduler.add(this)
   }
 
@@ -297,7 +343,8 @@ export class Connection implements Client, ProtocolConnection, ScheduledConnecti
 
   get #hasOutputSpace(): boolean {
     const bytes = this.#output.length + this.socket.writableLength
-    return bytes <= smallBytesMax || (this.caller !== undefined && this.server.listener.responseBudget.fits(bytes))
+    if (bytes <= smallBytesMax) return bytes === 0 || bytes <= this.#permit.bufferBytesMax(smallBytesMax)
+    return this.user !== undefined && this.server.listener.responseBudget.fits(this.user, bytes)
   }
 
   /** Encodes the replies that are next in order. Returns whether there were any. */
@@ -321,25 +368,30 @@ export class Connection implements Client, ProtocolConnection, ScheduledConnecti
       const isFirst = socket.writableLength === 0
       // Pieces show that a slow client makes progress.
       for (let at = 0; at < output.length; at += smallBytesMax) {
-        socket.write(Buffer.from(output.written.subarray(at, at + smallBytesMax)), this.#onWritten)
+        const piece = Buffer.from(output.written.subarray(at, at + smallBytesMax))
+        socket.write(piece, this.#onWritten)
+        if (socket.writableLength === 0) freeBuffer(piece)
       }
       if (isFirst && socket.writableLength > 0) this.#writtenAtMs = this.server.services.clock.monotonicMs()
     }
+    const grown = output.length > smallBytesMax ? Buffer.from(output.written.buffer) : undefined
     output.clear(outputBytesKept)
-    if (!this.signal.aborted) this.#reserveReplies(this.#unsentBytes)
+    if (grown !== undefined) freeBuffer(grown)
+    this.#awaitsSocket = socket.writableLength > smallBufferBytes
+    if (!this.signal.aborted) this.#reserveReplies()
   }
 
   readonly #onWritten = (): void => {
-    if (this.#replyBytes === 0 && this.socket.writableLength === 0) return
+    if (!this.#awaitsSocket && this.socket.writableLength === 0) return
     this.#writtenAtMs = this.server.services.clock.monotonicMs()
     this.#scheduler.add(this)
   }
 
-  #reserveReplies(unsentBytes: number): void {
-    const { responseBudget } = this.server.listener
-    responseBudget.release(this.#replyBytes)
-    this.#replyBytes = unsentBytes > smallBytesMax ? unsentBytes : 0
-    responseBudget.reserve(this.#replyBytes)
+  /** What does not fit in the listener's budget counts as a buffer. */
+  #reserveReplies(): void {
+    const bytes = this.#unsentBytes
+    if (bytes <= smallBytesMax || this.user === undefined) this.#replyMemory.release()
+    else if (!this.#replyMemory.resize(this.user, bytes)) this.#countBuffers()
   }
 
   // The end.
@@ -362,10 +414,10 @@ export class Connection implements Client, ProtocolConnection, ScheduledConnecti
   }
 
   tick(nowMs: number): void {
+    this.#followLogin()
     const isStalled =
       (this.socket.writableLength > 0 && nowMs - this.#writtenAtMs > stalledMs) ||
-      (this.#inputBytes > 0 && this.#needsInput && nowMs - this.activeAtMs > stalledMs) ||
-      (this.caller === undefined && !this.#pipeline.isRunning && nowMs - this.activeAtMs > stalledMs)
+      (this.#inputMemory.amount > 0 && this.#needsInput && nowMs - this.activeAtMs > stalledMs)
     if (isStalled) this.socket.destroy()
   }
 }

@@ -39,7 +39,7 @@ const noOptions = {}
 const watchCommand = { name: 'watch', role: 'read' } as const
 export const nothingWatched: readonly Watched[] = []
 /** Slots of one command that run at a time. */
-const partsMax = 64
+export const partsMax = 64
 
 export const isDataCall = (call: Call): call is DataCall => 'run' in call.command
 
@@ -318,11 +318,19 @@ async function inParts<Item>(
   run: (item: Item) => Promise<unknown>,
 ): Promise<void> {
   for (let at = 0; at < items.length; at += partsMax) {
-    if (at > 0) await new Promise(setImmediate)
-    checkStillAllowed(client, role)
-    const results = await Promise.allSettled(items.slice(at, at + partsMax).map(run))
+    const results = await inTurn(client, () => {
+      checkStillAllowed(client, role)
+      return Promise.allSettled(items.slice(at, at + partsMax).map(run))
+    })
     for (const result of results) if (result.status === 'rejected') throw result.reason
   }
+}
+
+/** Runs one step of a command: at once if the thread's turn has time left, and else in a later turn. */
+export async function inTurn<Result>(client: Client, step: () => Result | Promise<Result>): Promise<Result> {
+  const { scheduler } = client.server.services
+  if (scheduler.mayWork(client)) return step()
+  return new Promise((resolve) => scheduler.defer(client, () => resolve((async () => step())())))
 }
 
 /** Returns a promise of what a request gives its callback. */

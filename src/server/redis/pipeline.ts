@@ -7,15 +7,23 @@
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { stackOf } from '../../base/events.ts'
+import { anonymous } from '../../cluster/topology/requester.ts'
 import { isError, Refusal, type Reply, replyBytes } from '../../redis/reply.ts'
+import { mayPipeline, tooManyRequests } from '../admission.ts'
 import { Operation } from '../client-counters.ts'
 import { permissionRefusal } from './calls.ts'
 import type { Call, Client, Command } from './client.ts'
-import { type DataCall, isDataCall, nothingWatched, type Replied, runAnywhere, runInSlot } from './data-calls.ts'
+import {
+  type DataCall,
+  isDataCall,
+  nothingWatched,
+  partsMax,
+  type Replied,
+  runAnywhere,
+  runInSlot,
+} from './data-calls.ts'
 import { refusalOf, StoreRefusal } from './errors.ts'
 
-/** After this time a connection lets the others have their turn. */
-export const turnMs = 5
 /** Beyond these limits no further command starts, and TCP slows the client down. */
 const depthMax = 256
 const commandBytesMax = 512 * 1024
@@ -27,6 +35,7 @@ const smallReplyBytesMax = 64 * 1024
 
 const clientError = new SunwiseError('BAD_REQUEST', 'The command was refused')
 const overloaded = new SunwiseError('OVERLOADED', 'Too many large replies wait for slow clients; try again')
+const abandoned = new Refusal('ERR the connection is closed')
 const dropped = new SunwiseError(
   'OVERLOADED',
   'The command has run, but its reply was dropped, because too many large replies wait for slow clients',
@@ -38,6 +47,9 @@ type Entry = {
   /** Size of the command, and then of its reply. */
   bytes: number
   readonly startedAtMs: number
+  /** Its user, and what it has reserved in `Admission.requests`. */
+  readonly user: string
+  readonly requests: number
   reply: Reply | undefined
 }
 
@@ -46,8 +58,8 @@ export class Pipeline {
   replyBytes = 0
   readonly #client: Client
   readonly #onReply: () => void
-  #entries: Entry[] = []
-  /** The entries before this index were taken. */
+  #entries: (Entry | undefined)[] = []
+  /** The entries before this index were taken, and are undefined so that their memory is free. */
   #first = 0
   /** The commands that wait, for each slot that has a running one or will have. */
   readonly #lanes = new Map<number, Entry[]>()
@@ -75,6 +87,7 @@ export class Pipeline {
 
   get hasCapacity(): boolean {
     if (this.#isAlone || this.#entries.length - this.#first >= depthMax) return false
+    if (this.isRunning && !mayPipeline(this.#client.server.services.admission.requests, this.#client.user)) return false
     return this.#commandBytes < commandBytesMax && this.#unfinished * this.#expectedBytes < expectedBytesMax
   }
 
@@ -83,6 +96,7 @@ export class Pipeline {
     const entry = this.#entries[this.#first]
     if (entry?.reply === undefined) return undefined
     this.replyBytes -= entry.bytes
+    this.#entries[this.#first] = undefined
     if (++this.#first === this.#entries.length || this.#first === depthMax) {
       this.#entries = this.isEmpty ? [] : this.#entries.slice(this.#first)
       this.#first = 0
@@ -92,13 +106,14 @@ export class Pipeline {
 
   /** Adds a command that needs no work. */
   addReply(reply: Reply): void {
-    this.#finish(this.#add(undefined, 0), reply)
+    this.#finish(this.#add(undefined, 0, 0), reply)
   }
 
   /** Starts a command while no other is in the pipeline. */
   addAlone(call: Call, bytes: number): void {
+    const entry = this.#admit(call, bytes, Math.min(call.keys.length, partsMax))
+    if (entry === undefined) return
     this.#isAlone = true
-    const entry = this.#add(call, bytes)
     serve(this.#client, call, (reply) => {
       this.#isAlone = false
       this.#finish(entry, reply)
@@ -107,7 +122,8 @@ export class Pipeline {
 
   /** Adds a command whose keys have one slot. Call `startLanes` when no further one follows now. */
   addToLane(call: Call, bytes: number, slot: number): void {
-    const entry = this.#add(call, bytes)
+    const entry = this.#admit(call, bytes, 1)
+    if (entry === undefined) return
     const lane = this.#lanes.get(slot)
     if (lane !== undefined) return void lane.push(entry)
     if (call.command.role === 'write' || keepsOrder(entry)) {
@@ -131,9 +147,14 @@ export class Pipeline {
     if (lane.length > 0 && !this.#client.signal.aborted) {
       if (!this.#run(lane.splice(0, joinedCount(lane)), slot)) return
       // They have run on this thread, which other connections need too.
-      if (lane.length > 0) return void setImmediate(() => this.#advance(slot))
+      if (lane.length > 0) return this.#advanceLater(slot)
     }
     this.#lanes.delete(slot)
+    for (const entry of lane) this.#finish(entry, abandoned)
+  }
+
+  #advanceLater(slot: number): void {
+    this.#client.server.services.scheduler.defer(this.#client, () => this.#advance(slot))
   }
 
   /** Runs the first commands of a lane. Returns true if they have ended, and else advances the lane later. */
@@ -145,7 +166,10 @@ export class Pipeline {
       const count = replies instanceof Refusal ? entries.length : replies.length
       if (count < entries.length) this.#lanes.get(slot)!.unshift(...entries.slice(count))
       for (let at = 0; at < count; at++) this.#finish(entries[at]!, replies instanceof Refusal ? replies : replies[at]!)
-      if (hasReturned) this.#advance(slot)
+      if (!hasReturned) return
+      const isDue = this.#lanes.get(slot)!.length === 0 || this.#client.server.services.scheduler.mayWork(this.#client)
+      if (isDue) this.#advance(slot)
+      else this.#advanceLater(slot)
     }
     const first = entries[0]!.call!
     if (keyOf(first) === undefined) serveAll(this.#client, entries, replied)
@@ -154,8 +178,20 @@ export class Pipeline {
     return hasEnded
   }
 
-  #add(call: Call | undefined, bytes: number): Entry {
-    const entry = { call, bytes, startedAtMs: this.#client.server.services.counters.beginCall(), reply: undefined }
+  /** Adds a command that makes this many requests at a time. Refuses it if its user has too many. */
+  #admit(call: Call, bytes: number, requests: number): Entry | undefined {
+    const { user = anonymous.name, server } = this.#client
+    if (requests === 0 || server.services.admission.requests.fits(user, requests))
+      return this.#add(call, bytes, requests)
+    this.addReply(refusalOf(tooManyRequests))
+    return undefined
+  }
+
+  #add(call: Call | undefined, bytes: number, requests: number): Entry {
+    const { user = anonymous.name, server } = this.#client
+    const { counters, admission } = server.services
+    const entry = { call, bytes, startedAtMs: counters.beginCall(), user, requests, reply: undefined }
+    admission.requests.reserve(user, requests)
     this.#entries.push(entry)
     this.#unfinished++
     this.#commandBytes += bytes
@@ -166,9 +202,10 @@ export class Pipeline {
     const { services } = this.#client.server
     const command = entry.call?.command
     const bytes = replyBytes(given)
-    const isRefused = bytes > smallReplyBytesMax && !this.#hasSpace(command, bytes)
+    const isRefused = bytes > smallReplyBytesMax && !this.#hasSpace(entry, bytes)
     const reply = isRefused ? refusalOf(mayWrite(command) ? dropped : overloaded) : given
     this.#unfinished--
+    services.admission.requests.release(entry.user, entry.requests)
     this.#commandBytes -= entry.bytes
     this.#expectedBytes = Math.max(bytes, this.#expectedBytes - (this.#expectedBytes >> 3))
     entry.reply = reply
@@ -185,10 +222,12 @@ export class Pipeline {
     this.#onReply()
   }
 
-  /** A write cannot be sent again, so its reply may exceed the budget by as much again. */
-  #hasSpace(command: Command | undefined, bytes: number): boolean {
-    const budget = this.#client.server.listener.responseBudget
-    return budget.admits(mayWrite(command) ? bytes - budget.bytesMax : bytes)
+  /** A write cannot be sent again, so its reply may also use half of the memory for buffers. */
+  #hasSpace({ user, call }: Entry, bytes: number): boolean {
+    const { listener, services } = this.#client.server
+    if (listener.responseBudget.admits(user, bytes)) return true
+    const { buffers } = services.admission
+    return mayWrite(call?.command) && buffers.fits(user, bytes + buffers.max / 2)
   }
 }
 

@@ -1,6 +1,5 @@
 /** The Redis protocol as a row of protocols.ts: a `Listener` whose connections speak RESP (connection.ts). */
 import { Listener } from '../listener.ts'
-import { Scheduler } from '../scheduler.ts'
 import type { ProtocolServer, Services } from '../services.ts'
 import type { RedisServer } from './client.ts'
 import { commands } from './command-table.ts'
@@ -14,18 +13,16 @@ import { Subscriptions } from './subscriptions.ts'
 const tickMs = 1000
 const tlsProfile = {
   alpn: undefined,
-  handshakeMs: 10_000,
   refusePlain: () => '-ERR This port accepts only TLS. Use rediss://, or redis-cli --tls\r\n',
 }
 /** The ids of clients leave space for this many threads. */
 const threadsMax = 128
 
 export function createServer(services: Services): ProtocolServer {
-  const scheduler = new Scheduler()
   let connections = 0
   const listener: Listener = new Listener(
     services,
-    (socket) => new Connection(server, scheduler, ++connections * threadsMax + services.thread, socket),
+    (socket, permit) => new Connection(server, ++connections * threadsMax + services.thread, socket, permit),
     tickMs,
     tlsProfile,
   )

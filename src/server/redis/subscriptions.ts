@@ -9,13 +9,14 @@
  *
  * Numbers are decimal text, one part each.
  */
-import { ByteBudget } from '../../base/byte-budget.ts'
 import { ByteWriter } from '../../base/bytes.ts'
+import { anonymous } from '../../cluster/topology/requester.ts'
 import { Limits } from '../../config.ts'
 import { bytesOf, keptTextOf, textOf } from '../../redis/binary-text.ts'
 import { matchesGlob } from '../../redis/glob.ts'
 import { Refusal, type Reply, type RespVersion, replyBytes, writeReply } from '../../redis/reply.ts'
 import type { Broadcasts, Parts } from '../broadcasts.ts'
+import { SharedBudget } from '../shared-budget.ts'
 
 export const Kind = { channel: 0, pattern: 1, shardChannel: 2 } as const
 export type Kind = (typeof Kind)[keyof typeof Kind]
@@ -23,6 +24,7 @@ export const Operation = { publish: 0, count: 1, list: 2 } as const
 
 /** A part of `Client` (client.ts). */
 export type Subscriber = {
+  readonly user: string | undefined
   readonly version: RespVersion
   subscriptions: number
   readonly resets: Set<() => void>
@@ -30,7 +32,7 @@ export type Subscriber = {
 }
 
 /** The names of one client, by kind. */
-type Held = { readonly names: readonly Set<string>[]; bytes: number; readonly reset: () => void }
+type Held = { readonly user: string; readonly names: readonly Set<string>[]; bytes: number; readonly reset: () => void }
 
 /** Memory of a subscription besides its name. */
 const overheadBytes = 256
@@ -42,9 +44,11 @@ export class Subscriptions {
   /** By kind, then by name. */
   readonly #subscribers = Object.values(Kind).map(() => new Map<string, Set<Subscriber>>())
   readonly #held = new Map<Subscriber, Held>()
-  readonly #memory = new ByteBudget(Limits.redisSubscriptionBytesAllMax)
+  readonly #memory = new SharedBudget(Limits.redisSubscriptionBytesAllMax)
   /** What one message can cost at most, if it is matched against all patterns. */
-  readonly #comparisons = new ByteBudget(Limits.redisChannelComparisonsMax)
+  readonly #comparisons = new SharedBudget(Limits.redisChannelComparisonsMax)
+  /** How many clients of each user have a pattern. A user pays for it once. */
+  readonly #patternUses = new Map<string, number>()
 
   constructor(broadcasts: Pick<Broadcasts, 'listen'>) {
     this.#broadcasts = broadcasts
@@ -63,16 +67,17 @@ export class Subscriptions {
   /** @throws Refusal unless the client can `add` all of these names. */
   checkCapacity(client: Subscriber, kind: Kind, names: readonly string[]): void {
     const held = this.#held.get(client)
+    const user = held?.user ?? client.user ?? anonymous.name
     let bytes = 0
     let comparisons = 0
     for (const name of new Set(names)) {
       if (!held?.names[kind]?.has(name)) bytes += memoryOf(name)
-      if (!this.#subscribers[kind]!.has(name)) comparisons += comparisonsOf(kind, name)
+      if (kind === Kind.pattern && !this.#patternUses.has(`${user} ${name}`)) comparisons += comparisonsOf(name)
     }
     if ((held?.bytes ?? 0) + bytes > Limits.redisSubscriptionBytesMax)
       throw new Refusal('ERR this connection has too many subscriptions; unsubscribe from some')
-    if (!this.#memory.fits(bytes)) throw new Refusal('ERR this node has too many subscriptions; try another node')
-    if (!this.#comparisons.fits(comparisons))
+    if (!this.#memory.fits(user, bytes)) throw new Refusal('ERR this node has too many subscriptions; try another node')
+    if (comparisons > 0 && !this.#comparisons.fits(user, comparisons))
       throw new Refusal('ERR the patterns of this node would take too long to match; use fewer, or end them with *')
   }
 
@@ -81,14 +86,12 @@ export class Subscriptions {
     if (held.names[kind]!.has(argument)) return
     const name = keptTextOf(argument)
     const byName = this.#subscribers[kind]!
-    if (!byName.has(name)) {
-      byName.set(name, new Set())
-      this.#comparisons.reserve(comparisonsOf(kind, name))
-    }
+    if (!byName.has(name)) byName.set(name, new Set())
+    if (kind === Kind.pattern) this.#countPattern(held.user, name, 1)
     byName.get(name)!.add(client)
     held.names[kind]!.add(name)
     held.bytes += memoryOf(name)
-    this.#memory.reserve(memoryOf(name))
+    this.#memory.reserve(held.user, memoryOf(name))
     client.subscriptions++
   }
 
@@ -98,16 +101,23 @@ export class Subscriptions {
     const byName = this.#subscribers[kind]!
     const subscribers = byName.get(name)!
     subscribers.delete(client)
-    if (subscribers.size === 0) {
-      byName.delete(name)
-      this.#comparisons.release(comparisonsOf(kind, name))
-    }
+    if (subscribers.size === 0) byName.delete(name)
+    if (kind === Kind.pattern) this.#countPattern(held.user, name, -1)
     held.bytes -= memoryOf(name)
-    this.#memory.release(memoryOf(name))
+    this.#memory.release(held.user, memoryOf(name))
     if (--client.subscriptions > 0) return
     client.resets.delete(held.reset)
     this.#held.delete(client)
     if (this.#held.size === 0) this.#broadcasts.listen(undefined)
+  }
+
+  #countPattern(user: string, pattern: string, change: 1 | -1): void {
+    const key = `${user} ${pattern}`
+    const before = this.#patternUses.get(key) ?? 0
+    if (before === 0) this.#comparisons.reserve(user, comparisonsOf(pattern))
+    if (before + change > 0) return void this.#patternUses.set(key, before + change)
+    this.#patternUses.delete(key)
+    this.#comparisons.release(user, comparisonsOf(pattern))
   }
 
   #enter(client: Subscriber): Held {
@@ -115,7 +125,8 @@ export class Subscriptions {
       for (const kind of Object.values(Kind))
         for (const name of this.namesOf(client, kind)) this.remove(client, kind, name)
     }
-    const held = { names: Object.values(Kind).map(() => new Set<string>()), bytes: 0, reset }
+    const user = client.user ?? anonymous.name
+    const held = { user, names: Object.values(Kind).map(() => new Set<string>()), bytes: 0, reset }
     this.#held.set(client, held)
     client.resets.add(reset)
     this.#broadcasts.listen(this.#receive)
@@ -166,8 +177,7 @@ function memoryOf(name: string): number {
 }
 
 /** Returns the most that matching a channel can cost. The part after a star is tried at each of its bytes. */
-function comparisonsOf(kind: Kind, name: string): number {
-  if (kind !== Kind.pattern) return 0
+function comparisonsOf(name: string): number {
   const afterStar = name.includes('*') ? name.length - name.indexOf('*') - 1 : 0
   return memoryOf(name) + afterStar * Limits.redisChannelBytesMax
 }

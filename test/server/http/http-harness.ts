@@ -10,6 +10,7 @@ import { request as requestTls } from 'node:https'
 import { connect, type Socket } from 'node:net'
 import { connect as connectTls } from 'node:tls'
 import type { EpochMs, MonotonicMs } from '../../../src/base/ids.ts'
+import { Admission } from '../../../src/server/admission.ts'
 import {
   ClientCounters,
   ClientTotals,
@@ -20,6 +21,8 @@ import {
   results,
 } from '../../../src/server/client-counters.ts'
 import { createHttpServer, type HttpServer, type HttpServerOptions } from '../../../src/server/http/server.ts'
+import { ListQueue } from '../../../src/server/list-queue.ts'
+import { Scheduler } from '../../../src/server/scheduler.ts'
 import { type ServerLimits, serverLimitsOf } from '../../../src/server/services.ts'
 import { plainLogger } from '../../support/event-log.ts'
 import { within } from '../../support/wait.ts'
@@ -70,17 +73,19 @@ export class Harness {
   #callsEnded = 0
 
   constructor(options: Partial<HttpServerOptions> = {}) {
+    const realClock = { monotonicMs: () => performance.now() as MonotonicMs, epochMs: () => Date.now() as EpochMs }
+    const { clock = realClock, limits = limitsFor(1024 * 1024) } = options
     this.options = {
+      admission: new Admission({ clock, limits, descriptorsMax: Number.POSITIVE_INFINITY }),
+      lists: new ListQueue(options.coordinator ?? this.coordinator, 1),
+      scheduler: new Scheduler(clock),
       descriptors: { isTooMany: () => false },
       authenticator: authenticatorOf(this.users),
       users: this.users,
       coordinator: this.coordinator,
       buckets: this.buckets,
-      clock: {
-        monotonicMs: () => performance.now() as MonotonicMs,
-        epochMs: () => Date.now() as EpochMs,
-      },
-      limits: limitsFor(1024 * 1024),
+      clock,
+      limits,
       counters: new ClientCounters(this.#counterMemory, 'http'),
       logger: plainLogger((message) => this.logged.push(message)),
       requestIdPrefix: 'test-',

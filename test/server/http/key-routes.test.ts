@@ -5,7 +5,7 @@ import { fc } from '../../support/property.ts'
 import { until } from '../../support/wait.ts'
 import { scale } from '../../tier.ts'
 import { testEveryPath } from './every-path.ts'
-import type { Harness } from './http-harness.ts'
+import { type Harness, limitsFor } from './http-harness.ts'
 
 function encodeKey(key: Uint8Array): string {
   return [...key].map((byte) => `%${byte.toString(16).padStart(2, '0')}`).join('')
@@ -334,6 +334,7 @@ testEveryPath(
   async (start) => {
     await using harness = await start({
       limits: {
+        ...limitsFor(0),
         valueBytesMax: 200_000,
         connectionsMax: 100,
         pendingBodyBytesMax: 10_000_000,
@@ -373,6 +374,7 @@ testEveryPath('A bucket may have a smaller limit than the server', async (start)
 testEveryPath('Bodies that exceed the memory for pending bodies get OVERLOADED with Retry-After', async (start) => {
   await using harness = await start({
     limits: {
+      ...limitsFor(0),
       valueBytesMax: 100_000,
       connectionsMax: 100,
       pendingBodyBytesMax: 50_000,

@@ -4,6 +4,7 @@ import { connect, Socket } from 'node:net'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import type { WriteOperation } from '../../../src/replication/requests.ts'
+import { Scheduler } from '../../../src/server/scheduler.ts'
 import { until, untilSteady } from '../../support/wait.ts'
 import { scale, seed } from '../../tier.ts'
 import type { FakeCoordinator } from './fake-coordinator.ts'
@@ -124,7 +125,8 @@ test('Increments of one key run together, but not with its other requests or wit
 })
 
 test('The responses of one loop iteration leave in one write', async (context) => {
-  await using harness = await Harness.start()
+  // On a slow machine, a turn would end before all requests have started.
+  await using harness = await Harness.start({ scheduler: new Scheduler({ monotonicMs: () => 0 }) })
   const { coordinator } = harness
   const spies = [
     context.mock.method(Socket.prototype, '_write'),

@@ -8,6 +8,7 @@ import { probeBind } from '../../../src/server/address.ts'
 import { pipelineDepthMax } from '../../../src/server/http/pipeline.ts'
 import { hasCode } from '../../support/errors.ts'
 import { until, within } from '../../support/wait.ts'
+import { authenticatorOf, FakeUsers } from '../auth/fake-users.ts'
 import { Harness, limitsFor, problemCodeOf, statusesOf } from './http-harness.ts'
 
 test('Health, readiness, version, limits and metrics are served', async () => {
@@ -381,11 +382,13 @@ test('A client that sends single bytes but never reads is disconnected', async (
   assert.ok(isCut)
 })
 
-test('A pipeline with a wrong token is delayed once, not once for each request', async () => {
-  await using harness = await Harness.start()
-  harness.users.add('root', 'admin')
+test('A pipeline with a wrong token is delayed once, and closed after a few requests', async () => {
+  let checks = 0
+  const users = new FakeUsers()
+  users.add('root', 'admin')
+  await using harness = await Harness.start({ authenticator: authenticatorOf(users, { onFailure: () => checks++ }) })
   const request = 'GET /v1/kv/default/k HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer wrong\r\n\r\n'
-  // With 50 ms each, these would outlast the time limit of `raw`.
-  const text = await harness.raw([request.repeat(300)], { enough: (received) => statusesOf(received).length === 300 })
-  assert.deepEqual(statusesOf(text), Array(300).fill(401))
+  const text = await harness.raw([request.repeat(300)])
+  assert.deepEqual([statusesOf(text), checks], [Array(Limits.strangerRequestsMax).fill(401), 1])
+  assert.match(text.slice(text.lastIndexOf('HTTP/1.1 401')), /^Connection: close\r$/m)
 })

@@ -7,6 +7,7 @@ import { runInNewContext } from 'node:vm'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { Limits } from '../../../src/config.ts'
 import { textOf } from '../../../src/redis/binary-text.ts'
+import { Caller } from '../../../src/server/auth/caller.ts'
 import { pauseMsMin } from '../../../src/server/pause-detector.ts'
 import { stalledMs } from '../../../src/server/redis/connection.ts'
 import { commandText, type Resp, type RespClient } from '../../support/redis.ts'
@@ -118,15 +119,16 @@ test('Redis connection: clients that never read stay within the budget, and are 
   await other.call('SET', 'k', 'x'.repeat(500_000))
   const slow = await Promise.all([1, 2, 3, 4].map(() => harness.connect()))
   for (const client of slow) client.socket.pause().write('GET k\r\n'.repeat(20_000))
-  await untilSteady('the replies pile up', () => responseBudget.bytes + 1)
+  await until('the replies pile up', () => responseBudget.used > budgetBytes / 2)
+  await untilSteady('the server stops', () => responseBudget.used)
   assert.ok(
-    responseBudget.bytes > budgetBytes / 2 && responseBudget.bytes <= budgetBytes + 1_000_000,
-    `${responseBudget.bytes}`,
+    responseBudget.used > budgetBytes / 2 && responseBudget.used <= budgetBytes + 1_000_000,
+    `${responseBudget.used}`,
   )
   assert.equal(await other.call('STRLEN', 'k'), 500_000)
   harness.offsetMs += 2 * stalledMs
   await until('they are closed', () => harness.listener.connectionCount === 1)
-  assert.equal(responseBudget.bytes, 0)
+  assert.equal(responseBudget.used, 0)
   for (const client of slow) client.close()
 })
 
@@ -146,12 +148,12 @@ test('Redis connection: large commands that never end stay within the budget', a
   using second = await harness.connect()
   const begun = `*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$16000000\r\n${'x'.repeat(6_000_000)}`
   first.write(begun)
-  await until('the first has arrived', () => bodyBudget.bytes > 6_000_000)
+  await until('the first has arrived', () => bodyBudget.used > 6_000_000)
   second.write(begun)
   assert.match(errorIn(await second.next()), /^TRYAGAIN Too many large commands/)
-  assert.ok(bodyBudget.bytes <= budgetBytes)
+  assert.ok(bodyBudget.used <= budgetBytes)
   first.close()
-  await until('the memory is free', () => bodyBudget.bytes === 0)
+  await until('the memory is free', () => bodyBudget.used === 0)
 })
 
 test('Redis connection: pipelined commands on one key do not share the limits of one command', async () => {
@@ -179,6 +181,22 @@ test('Redis connection: MSET says that it is incomplete if a later part of one s
   assert.match(errorIn(await reply), /^UNKNOWN /)
 })
 
+/** Returns the most time that reads take in one iteration of the event loop, until `work` has ended. */
+async function longestIterationMs(harness: RedisHarness, work: Promise<unknown>): Promise<number> {
+  let longestMs = 0
+  let seenMs = 0
+  const observe = (): void => {
+    longestMs = Math.max(longestMs, harness.offsetMs - seenMs)
+    seenMs = harness.offsetMs
+    next = setImmediate(observe)
+  }
+  let next = setImmediate(observe)
+  await work
+  await new Promise(setImmediate)
+  clearImmediate(next)
+  return longestMs
+}
+
 for (const [where, head, tail] of [
   ['a pipeline', [], []],
   ['a lane', ['SET {a} 1'], []],
@@ -189,20 +207,22 @@ for (const [where, head, tail] of [
     using client = await harness.connect()
     harness.bucket.nonAtomicMulti = true
     harness.readMs = 10
-    let longestMs = 0
-    let seenMs = 0
-    const observe = (): void => {
-      longestMs = Math.max(longestMs, harness.offsetMs - seenMs)
-      seenMs = harness.offsetMs
-      next = setImmediate(observe)
-    }
-    let next = setImmediate(observe)
-    await pipeline(client, ...head, ...Array.from({ length: 15 }, (_, at) => `GET {a}${at}`), ...tail)
-    await new Promise(setImmediate)
-    clearImmediate(next)
-    assert.ok(seenMs >= 150 && longestMs <= 40, `${longestMs} ms at a time`)
+    const replies = pipeline(client, ...head, ...Array.from({ length: 15 }, (_, at) => `GET {a}${at}`), ...tail)
+    const longestMs = await longestIterationMs(harness, replies)
+    assert.ok(harness.offsetMs >= 150 && longestMs <= 40, `${longestMs} ms at a time`)
   })
 }
+
+test('Redis connection: slow reads on many connections let the thread do other work', async () => {
+  await using harness = await RedisHarness.start()
+  await using held = new AsyncDisposableStack()
+  const clients = await Promise.all(Array.from({ length: 20 }, async () => held.use(await harness.connect())))
+  harness.readMs = 10
+  // A command that names its key twice ends in a promise.
+  const lines = ['GET a', ...Array(5).fill('SINTERCARD 2 b b')]
+  const longestMs = await longestIterationMs(harness, Promise.all(clients.map((each) => pipeline(each, ...lines))))
+  assert.ok(longestMs <= 40, `${longestMs} ms at a time`)
+})
 
 test('Redis connection: EXEC that arrives in a long pause applies nothing, and ends its transaction', async () => {
   await using harness = await RedisHarness.start()
@@ -220,22 +240,22 @@ test('Redis connection: the replies to writes are limited too', async () => {
   using client = await harness.connect()
   await client.call('SETRANGE', 'k', 999_999, 'x')
   await pipeline(client, ...Array(100).fill('STRLEN none'))
-  responseBudget.reserve(budgetBytes)
+  responseBudget.reserve('', budgetBytes)
   assert.equal(((await client.call('GETEX', 'k')) as string).length, 1_000_000)
-  responseBudget.reserve(budgetBytes)
+  harness.admission.buffers.reserve('', harness.admission.buffers.max - 1000)
   assert.match(errorIn(await client.call('GETEX', 'k')), /^UNKNOWN The command has run/)
   assert.match(errorIn((await pipeline(client, 'MULTI', 'GET k', 'EXEC'))[2]), /^UNKNOWN The command has run/)
   assert.equal(await client.call('DEL', 'k'), 1)
 })
 
-test('Redis connection: a client without a login cannot use up the budget for replies', async () => {
+test('Redis connection: a client without a login is closed after a few commands', async () => {
   await using harness = await RedisHarness.start()
   harness.authenticator.anonymous = undefined
   using client = await harness.connect()
-  client.socket.pause().write(`PING ${'x'.repeat(10_000)}\r\n`.repeat(3000))
-  await until('the replies pile up', () => harness.listener.responseBudget.bytes > 0)
-  await untilSteady('the server stops reading', () => harness.listener.arrivals)
-  assert.ok(harness.listener.responseBudget.bytes < 400_000, `${harness.listener.responseBudget.bytes}`)
+  client.write(`PING ${'x'.repeat(10_000)}\r\n`.repeat(3000))
+  for (let count = 0; count < Limits.strangerRequestsMax; count++) await client.next()
+  assert.match(errorIn(await client.next()), /^NOAUTH Too many commands/)
+  await within('the connection closes', client.closed)
 })
 
 test('Redis connection: a stop ends a busy connection, and every applied write has its reply', async () => {
@@ -267,4 +287,39 @@ test('Redis connection: queued commands do not keep the input alive that arrived
     assert.equal(await client.next(), 'QUEUED')
   }
   assert.ok(heapBytes() - before < 6_000_000)
+})
+
+test('Redis connection: a few empty lines are skipped, and more close the connection', async () => {
+  await using harness = await RedisHarness.start()
+  for (const empty of ['\n', ' \r\n', '*0\r\n']) {
+    using client = await harness.connect()
+    client.write(`${empty.repeat(Limits.emptyLinesMax)}PING\r\n`.repeat(2) + empty.repeat(Limits.emptyLinesMax + 1))
+    assert.deepEqual([await client.next(), await client.next()], ['PONG', 'PONG'])
+    assert.match(errorIn(await client.next()), /too many empty lines/)
+    await within('the connection closes', client.closed)
+  }
+})
+
+test('Redis connection: commands do not extend the time for a login', async () => {
+  await using harness = await RedisHarness.start()
+  harness.authenticator.anonymous = undefined
+  using client = await harness.connect()
+  for (let half = 0; half < 2; half++) {
+    assert.match(errorIn(await client.call('GET', 'k')), /^NOAUTH/)
+    harness.offsetMs += Limits.loginMs / 2
+  }
+  await within('the connection closes', client.closed, { limitMs: stalledMs / 2 })
+})
+
+test('Redis connection: idle transactions of one user leave memory for those of another', async () => {
+  await using harness = await RedisHarness.start()
+  await using held = new AsyncDisposableStack()
+  const queue = async (name: string): Promise<Resp> => {
+    harness.authenticator.anonymous = new Caller({ name, role: 'write', buckets: undefined })
+    const client = held.use(await harness.connect())
+    return (await pipeline(client, 'MULTI', `SET k ${'x'.repeat(100_000)}`))[1]!
+  }
+  while ((await queue('mallory')) === 'QUEUED');
+  assert.ok(harness.listener.bodyBudget.used > 0.7 * budgetBytes)
+  for (let count = 0; count < 10; count++) assert.equal(await queue('alice'), 'QUEUED')
 })

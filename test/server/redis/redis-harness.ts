@@ -4,11 +4,13 @@ import type { EpochMs, MonotonicMs } from '../../../src/base/ids.ts'
 import { textOf } from '../../../src/redis/binary-text.ts'
 import { runProgram } from '../../../src/redis/program.ts'
 import type { Bucket, DataRequests, ReadResponse } from '../../../src/replication/requests.ts'
+import { Admission } from '../../../src/server/admission.ts'
 import { Caller } from '../../../src/server/auth/caller.ts'
 import { ClientCounters, createCounterMemory } from '../../../src/server/client-counters.ts'
 import type { Listener } from '../../../src/server/listener.ts'
 import { createServer } from '../../../src/server/redis/start.ts'
-import type { Services } from '../../../src/server/services.ts'
+import { Scheduler } from '../../../src/server/scheduler.ts'
+import { type Services, serverLimitsOf } from '../../../src/server/services.ts'
 import type { Content } from '../../../src/versions/mutation.ts'
 import { RespClient } from '../../support/redis.ts'
 import { strongBucket } from '../../support/shard-fixture.ts'
@@ -18,6 +20,7 @@ export const budgetBytes = 8 * 1024 * 1024
 export class RedisHarness implements AsyncDisposable {
   readonly contents = new Map<string, Content>()
   readonly listener: Listener
+  readonly admission: Admission
   /** Programs that have arrived. */
   programs = 0
   /** While it is set, each program waits here until the test runs it. */
@@ -57,22 +60,27 @@ export class RedisHarness implements AsyncDisposable {
         else this.held.push(run)
       },
     }
+    const clock = {
+      monotonicMs: () => (performance.now() + this.offsetMs) as MonotonicMs,
+      epochMs: () => Date.now() as EpochMs,
+    }
+    const limits = {
+      ...serverLimitsOf({ memoryBytes: 2 ** 28, shards: 1, valueBytesMax: 1 << 20 }),
+      connectionsMax: 1000,
+      pendingBodyBytesMax: budgetBytes,
+      pendingResponseBytesMax: budgetBytes,
+    }
+    this.admission = new Admission({ clock, limits, descriptorsMax: Number.POSITIVE_INFINITY })
     const services = {
+      admission: this.admission,
+      scheduler: new Scheduler(clock),
       coordinator,
       buckets: { find: () => this.bucket },
       authenticator: this.authenticator,
       health: { readyProblems: () => [] },
-      clock: {
-        monotonicMs: () => (performance.now() + this.offsetMs) as MonotonicMs,
-        epochMs: () => Date.now() as EpochMs,
-      },
+      clock,
       counters: new ClientCounters(createCounterMemory(['redis'], 1), 'redis'),
-      limits: {
-        valueBytesMax: 1 << 20,
-        connectionsMax: 1000,
-        pendingBodyBytesMax: budgetBytes,
-        pendingResponseBytesMax: budgetBytes,
-      },
+      limits,
       descriptors: { isTooMany: () => false },
       thread: 0,
     }

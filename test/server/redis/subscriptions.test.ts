@@ -29,7 +29,8 @@ function setUp() {
   return { table, publish, fill }
 }
 
-const subscriber = () => ({
+const subscriber = (user = '') => ({
+  user,
   version: 2 as const,
   subscriptions: 0,
   resets: new Set<() => void>(),
@@ -52,9 +53,8 @@ test('a thread listens only while it has subscribers', () => {
 test('the memory of subscriptions is limited for a client and for the thread', () => {
   const { table, fill } = setUp()
   const longName = (index: number): string => String(index).padEnd(64 * 1024)
-  const clients = Array.from(
-    { length: Limits.redisSubscriptionBytesAllMax / Limits.redisSubscriptionBytesMax },
-    subscriber,
+  const clients = Array.from({ length: Limits.redisSubscriptionBytesAllMax / Limits.redisSubscriptionBytesMax }, () =>
+    subscriber(),
   )
   for (const client of clients) assert.match(fill(client, Kind.channel, longName), /this connection has too many/)
   table.checkCapacity(clients[0]!, Kind.channel, [longName(0)])
@@ -77,4 +77,17 @@ test('patterns are limited by the work that one message can cause', () => {
     /too long to match/,
   )
   assert.ok(client.subscriptions > 20_000)
+})
+
+test('one user cannot take all the memory or all the work of subscriptions', () => {
+  const { table, fill } = setUp()
+  const longName = (index: number): string => String(index).padEnd(64 * 1024)
+  while (!/this node/.test(fill(subscriber('mallory'), Kind.channel, longName)));
+  assert.doesNotThrow(() => table.checkCapacity(subscriber('alice'), Kind.channel, [longName(0), longName(1)]))
+  const other = setUp()
+  assert.match(
+    other.fill(subscriber('mallory'), Kind.pattern, (index) => `*:${index}`),
+    /too long to match/,
+  )
+  assert.doesNotThrow(() => other.table.checkCapacity(subscriber('alice'), Kind.pattern, ['*:news:today']))
 })

@@ -20,6 +20,7 @@ import { typeOf } from '../../../redis/values.ts'
 import type { WorkMeter } from '../../../redis/work.ts'
 import { type CursorPosition, positionIn } from '../../../replication/coordinator/cursor.ts'
 import type { Bucket, ListedKey, ListOptions, ListPage } from '../../../replication/requests.ts'
+import { Reservation } from '../../shared-budget.ts'
 import { checkStillAllowed } from '../calls.ts'
 import type { Client, ServerCommand } from '../client.ts'
 import { settled } from '../data-calls.ts'
@@ -35,7 +36,9 @@ export async function* pagesOf(client: Client, database: number, role: Role, fir
   const bucket = findBucket(client, database)
   if (bucket === undefined) return
   for (let options = first; ; ) {
-    const page = await settled<ListPage>((done) => client.server.services.coordinator.list(bucket, options, done))
+    const page = await settled<ListPage>((done) =>
+      client.server.services.lists.list(client.user ?? '', bucket, options, done),
+    )
     checkStillAllowed(client, role, database)
     const next = page.cursor && positionIn(page.cursor)
     yield { bucket, keys: page.keys, next }
@@ -75,27 +78,24 @@ async function search(
   isEnough: (next: CursorPosition) => boolean,
 ): Promise<{ readonly keys: string[]; readonly next: CursorPosition | undefined }> {
   const { pattern, type, count, start } = wanted
-  const budget = client.server.listener.responseBudget
+  const memory = new Reservation(client.server.listener.responseBudget)
   const limit = Math.min(count, Limits.listLimitMax)
   const options = { prefix: prefixOf(pattern), start, limit, values: type !== undefined }
   const keys: string[] = []
-  let heldBytes = 0
   let next: CursorPosition | undefined
   try {
     for await (const page of pagesOf(client, client.database, 'read', options)) {
       const found = await client.server.heavyWork.compute(client, (work) => matching(page.keys, wanted, work))
-      const bytes = replyBytes(found)
-      if (heldBytes + bytes > Limits.redisReplyBytesMax) break
-      if (budget.bytes > heldBytes && !budget.fits(bytes))
+      const bytes = memory.amount + replyBytes(found)
+      if (bytes > Limits.redisReplyBytesMax) break
+      if (client.user === undefined || !memory.resize(client.user, bytes))
         throw new SunwiseError('OVERLOADED', 'Cannot list keys now: other replies use the memory; try again')
-      budget.reserve(bytes)
-      heldBytes += bytes
       keys.push(...found)
       next = page.next
       if (next === undefined || isEnough(next)) break
     }
   } finally {
-    budget.release(heldBytes)
+    memory.release()
   }
   return { keys, next }
 }

@@ -13,12 +13,13 @@ import { allKeys, keysOf } from '../../../redis/command.ts'
 import { replyTooLarge } from '../../../redis/keyspace.ts'
 import { nullArray, ok, Refusal, type Reply, replyBytes, status } from '../../../redis/reply.ts'
 import type { ReadResponse } from '../../../replication/requests.ts'
+import { Reservation } from '../../shared-budget.ts'
 import { commonSlotOf } from '../calls.ts'
 import type { Call, Client, ServerCommand, Transaction, Watched } from '../client.ts'
-import { isDataCall, runInSlot, settled } from '../data-calls.ts'
+import { inTurn, isDataCall, runInSlot, settled } from '../data-calls.ts'
 import { bucketNameOf, findBucket } from '../databases.ts'
 import { crossSlot, refusalOf, StoreRefusal } from '../errors.ts'
-import { serve, turnMs } from '../pipeline.ts'
+import { serve } from '../pipeline.ts'
 import { isScriptCall, runWithScripts } from './scripting.ts'
 
 const queued = status('QUEUED')
@@ -36,7 +37,8 @@ function transactionOf(client: Client): Transaction {
       client.resets.delete(reset)
       endTransaction(client)
     }
-    client.transaction = { queued: undefined, isSpoiled: false, watched: [], bytes: 0, reset }
+    const memory = new Reservation(client.server.listener.bodyBudget)
+    client.transaction = { queued: undefined, isSpoiled: false, watched: [], memory, reset }
     client.resets.add(reset)
   }
   return client.transaction
@@ -44,22 +46,21 @@ function transactionOf(client: Client): Transaction {
 
 /** Forgets the queued commands and the watched keys. */
 export function endTransaction(client: Client): void {
-  const { transaction, server } = client
+  const { transaction } = client
   if (transaction === undefined) return
-  server.listener.bodyBudget.release(transaction.bytes)
+  transaction.memory.release()
   client.resets.delete(transaction.reset)
   client.transaction = undefined
 }
 
 /** Returns why a transaction cannot keep this many bytes more, or else reserves them. */
-function reserve({ server }: Client, transaction: Transaction, bytes: number): Refusal | undefined {
-  if (transaction.bytes + bytes > Limits.redisRequestBytesMax) {
+function reserve({ user }: Client, { memory }: Transaction, bytes: number): Refusal | undefined {
+  if (memory.amount + bytes > Limits.redisRequestBytesMax) {
     return new Refusal(`ERR a transaction may have at most ${Limits.redisRequestBytesMax} bytes; split it`)
   }
-  if (!server.listener.bodyBudget.tryReserve(bytes, transaction.bytes)) {
+  if (user === undefined || !memory.resize(user, memory.amount + bytes)) {
     return refusalOf(new SunwiseError('OVERLOADED', 'Too many large commands are waiting; try again'))
   }
-  transaction.bytes += bytes
   return undefined
 }
 
@@ -164,19 +165,14 @@ async function runInOrder(client: Client, calls: readonly Call[], known: Readonl
   const replies: Reply[] = []
   const { clock } = client.server.services
   let bytes = 0
-  let turnAtMs = clock.monotonicMs()
-  const deadlineMs = turnAtMs + Limits.redisExecMsMax
+  const deadlineMs = clock.monotonicMs() + Limits.redisExecMsMax
   for (const call of calls) {
-    if (clock.monotonicMs() - turnAtMs > turnMs) {
-      await new Promise(setImmediate)
-      turnAtMs = clock.monotonicMs()
-    }
     if (client.signal.aborted) break
     const isLate = clock.monotonicMs() > deadlineMs
     const refusal = isLate ? tooLate : bytes > Limits.redisReplyBytesMax ? replyTooLarge : undefined
     const reply = known.has(call)
       ? known.get(call)!
-      : (refusal ?? (await new Promise<Reply>((resolve) => serve(client, call, resolve))))
+      : (refusal ?? (await inTurn(client, () => new Promise<Reply>((resolve) => serve(client, call, resolve)))))
     bytes += replyBytes(reply)
     replies.push(reply)
   }

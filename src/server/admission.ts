@@ -1,0 +1,228 @@
+/**
+ * Limits the connections of a thread and what they hold, whatever their protocol. Each connection
+ * has a `Permit`.
+ *
+ * **Before its login**, a connection has `loginMs`, a few requests, and a few KB of input. All such
+ * connections share one budget. At its limit the oldest is closed, never the newest, so a flood
+ * cannot keep a user out. Connections with more input are closed first: a read from a socket can
+ * return 64 KiB, and its sender may be a user that does not wait for its login.
+ *
+ * **After its login**, a connection counts towards its user's share of the thread's connections,
+ * buffers and running requests (shared-budget.ts).
+ */
+import type { Socket } from 'node:net'
+import { SunwiseError } from '../base/errors.ts'
+import { anonymous } from '../cluster/topology/requester.ts'
+import { Limits } from '../config.ts'
+import { Reservation, SharedBudget } from './shared-budget.ts'
+
+/** Buffers up to this size count as part of the connection. */
+export const smallBufferBytes = 4 * 1024
+/** Memory of a connection with such buffers. */
+const connectionBytes = 12 * 1024
+/** A paused socket still reads once, up to this much. */
+const socketReadBytes = 64 * 1024
+
+export const tooManyConnections = new SunwiseError(
+  'OVERLOADED',
+  'This user has too many connections to the node; close some, or use another node',
+  { outcome: 'none' },
+)
+export const tooManyRequests = new SunwiseError('OVERLOADED', 'Too many requests are in progress; try again', {
+  outcome: 'none',
+})
+
+/**
+ * Returns whether a connection may start `count` requests beside its running ones. Otherwise it waits for
+ * them, which leaves a part of `Admission.requests` to connections that have none.
+ */
+export function mayPipeline(requests: SharedBudget, user: string | undefined, count = 1): boolean {
+  return requests.fits(user ?? anonymous.name, count + requests.max / 4)
+}
+
+export type AdmissionLimits = {
+  /** Maximum number of open connections. */
+  readonly connectionsMax: number
+  /** Maximum bytes of unparsed input and unsent output of all connections that have logged in. */
+  readonly bufferBytesMax: number
+  /** Time from the start of a connection to its login, including the TLS handshake. */
+  readonly loginMs: number
+}
+
+export type AdmissionOptions = {
+  readonly clock: { monotonicMs(): number }
+  readonly limits: AdmissionLimits
+  /** Number of connections for which this thread can expect file descriptors. */
+  readonly descriptorsMax: number
+}
+
+export class Admission {
+  readonly options: AdmissionOptions
+  readonly connections: SharedBudget
+  readonly buffers: SharedBudget
+  /** Requests that have started and have no response yet. */
+  readonly requests = new SharedBudget(Limits.pendingRequestsMax)
+  readonly strangers = new Strangers()
+
+  constructor(options: AdmissionOptions) {
+    this.options = options
+    this.connections = new SharedBudget(Math.min(options.limits.connectionsMax, options.descriptorsMax))
+    this.buffers = new SharedBudget(options.limits.bufferBytesMax)
+  }
+
+  /**
+   * Returns the permit of a new connection. If the thread is full, or `lacksDescriptor`, it takes the
+   * place of the oldest one without a login. Returns undefined if there is none. `onClosed` is called if
+   * a limit closes the connection.
+   */
+  admit(socket: Socket, lacksDescriptor: boolean, onClosed: () => void): Permit | undefined {
+    const isFull = this.connections.used + this.strangers.count >= this.options.limits.connectionsMax
+    if ((isFull || lacksDescriptor) && !this.strangers.closeOldest()) return undefined
+    return new Permit(this, socket, onClosed)
+  }
+}
+
+/** The connections without a login, and their memory. */
+class Strangers {
+  /** Oldest first. */
+  readonly #bytesOf = new Map<Permit, number>()
+  /** Those that hold more than a paused socket may. Oldest first. */
+  readonly #large = new Set<Permit>()
+  bytes = 0
+
+  get count(): number {
+    return this.#bytesOf.size
+  }
+
+  /** Adds a connection or changes its memory. Closes connections until all fit, possibly this one. */
+  set(permit: Permit, bytes: number): void {
+    this.bytes += bytes - (this.#bytesOf.get(permit) ?? 0)
+    this.#bytesOf.set(permit, bytes)
+    if (bytes > socketReadBytes) this.#large.add(permit)
+    else this.#large.delete(permit)
+    while (this.bytes > Limits.strangerBytesMax) {
+      // A flood of small connections must not keep out a user whose first request is large.
+      if (this.#large.size * socketReadBytes < Limits.strangerBytesMax / 4) this.closeOldest()
+      else this.#large.values().next().value!.close()
+    }
+  }
+
+  delete(permit: Permit): void {
+    this.bytes -= this.#bytesOf.get(permit) ?? 0
+    this.#bytesOf.delete(permit)
+    this.#large.delete(permit)
+  }
+
+  /** Returns false if there is none. */
+  closeOldest(): boolean {
+    const oldest = this.#bytesOf.keys().next().value
+    oldest?.close()
+    return oldest !== undefined
+  }
+}
+
+/** What one connection may use. */
+export class Permit {
+  /** Undefined until the connection has logged in. */
+  user: string | undefined = undefined
+  readonly #admission: Admission
+  readonly #socket: Socket
+  readonly #onClosed: () => void
+  readonly #buffers: Reservation
+  #isReleased = false
+  #loginByMs = 0
+  #requestsLeft = 0
+  #tlsBytes = 0
+
+  constructor(admission: Admission, socket: Socket, onClosed: () => void) {
+    this.#admission = admission
+    this.#socket = socket
+    this.#onClosed = onClosed
+    this.#buffers = new Reservation(admission.buffers)
+    this.#awaitLogin()
+  }
+
+  /** Returns false, and changes nothing, if the user has its share of the connections already. */
+  logIn(user: string): boolean {
+    if (user === this.user || this.#isReleased) return true
+    const { connections } = this.#admission
+    // Clients without users have nobody to leave a share to.
+    if (user !== anonymous.name && !connections.admits(user, 1)) return false
+    this.#leave()
+    connections.reserve(user, 1)
+    this.user = user
+    return true
+  }
+
+  /** Applies the limits before a login again. Does nothing if they apply already. */
+  logOut(): void {
+    if (this.user === undefined || this.#isReleased) return
+    this.#leave()
+    this.user = undefined
+    this.#awaitLogin()
+  }
+
+  /** False once the connection has sent as many requests as it may without a login. */
+  get hasRequestsLeft(): boolean {
+    return this.user !== undefined || this.#requestsLeft > 0
+  }
+
+  countRequest(): void {
+    if (this.user === undefined) this.#requestsLeft--
+  }
+
+  /** Counts the memory of a TLS session until the login. */
+  addTls(bytes: number): void {
+    this.#tlsBytes = bytes
+    this.setBuffered(0, false)
+  }
+
+  /**
+   * Returns how many bytes the connection may buffer before it stops reading or starting requests.
+   * That is `wantedBytes` after a login, while the user's connections have ample memory.
+   */
+  bufferBytesMax(wantedBytes: number): number {
+    const { buffers } = this.#admission
+    return this.user !== undefined && buffers.fits(this.user, buffers.max / 2) ? wantedBytes : smallBufferBytes
+  }
+
+  /** Sets the size of the input and output that no other budget counts. May close the connection. */
+  setBuffered(bytes: number, isPaused: boolean): void {
+    if (this.#isReleased) return
+    const counted = (bytes > smallBufferBytes ? bytes : 0) + (isPaused ? socketReadBytes : 0)
+    if (this.user === undefined) this.#admission.strangers.set(this, connectionBytes + this.#tlsBytes + counted)
+    else if (!this.#buffers.resize(this.user, counted)) this.close()
+  }
+
+  /** Closes the connection if its time for a login is over. */
+  tick(nowMs: number): void {
+    if (this.user === undefined && nowMs >= this.#loginByMs) this.close()
+  }
+
+  /** Closes the connection at once, because it has exceeded a limit. */
+  close(): void {
+    if (this.#isReleased) return
+    this.release()
+    this.#socket.destroy()
+    this.#onClosed()
+  }
+
+  /** Call this when the connection has closed. */
+  release(): void {
+    if (!this.#isReleased) this.#leave()
+    this.#isReleased = true
+  }
+
+  #awaitLogin(): void {
+    const { clock, limits } = this.#admission.options
+    this.#loginByMs = clock.monotonicMs() + limits.loginMs
+    this.#requestsLeft = Limits.strangerRequestsMax
+    this.setBuffered(0, false)
+  }
+
+  #leave(): void {
+    this.#buffers.release()
+    if (this.user === undefined) this.#admission.strangers.delete(this)
+    else this.#admission.connections.release(this.user, 1)
+  }
+}

@@ -1,0 +1,55 @@
+/**
+ * Limits the pages of lists that one user has in progress. A member of a cluster prepares only
+ * `Limits.listsPendingMax` at a time, for all its threads. Further pages of a user wait here. A
+ * connection asks for one page at a time, so the connections limit how many wait.
+ */
+import { anonymous } from '../cluster/topology/requester.ts'
+import { Limits } from '../config.ts'
+import type { Bucket, Callback, DataRequests, ListOptions, ListPage } from '../replication/requests.ts'
+import { tooManyRequests } from './admission.ts'
+
+type Waiting = { readonly sinceMs: number; readonly start: (waitedMs: number) => void }
+
+export class ListQueue {
+  readonly #coordinator: Pick<DataRequests, 'list'>
+  readonly #runningMax: number
+  /** Has only users with a running page. */
+  readonly #byUser = new Map<string, { running: number; isStarting: boolean; readonly waiting: Waiting[] }>()
+
+  /** `threads` is the number of the node's threads that serve clients. */
+  constructor(coordinator: Pick<DataRequests, 'list'>, threads: number) {
+    this.#coordinator = coordinator
+    this.#runningMax = Math.max(1, Math.floor((Limits.userShare * Limits.listsPendingMax) / threads))
+  }
+
+  /** Like `DataRequests.list`. Fails with OVERLOADED if the page has waited for all of its timeout. */
+  list(user: string, bucket: Bucket, options: ListOptions, done: Callback<ListPage>): void {
+    if (user === anonymous.name) return this.#coordinator.list(bucket, options, done)
+    const own = this.#byUser.get(user) ?? { running: 0, isStarting: false, waiting: [] }
+    this.#byUser.set(user, own)
+    const start = (waitedMs: number): void => {
+      if (waitedMs >= (options.timeoutMs ?? Limits.timeoutMsDefault)) return done(tooManyRequests, undefined)
+      own.running++
+      this.#coordinator.list(bucket, options, (error, page) => {
+        own.running--
+        done(error, page)
+        this.#startWaiting(user)
+      })
+    }
+    own.waiting.push({ sinceMs: performance.now(), start })
+    this.#startWaiting(user)
+  }
+
+  #startWaiting(user: string): void {
+    const own = this.#byUser.get(user)
+    // A page that ends at once calls this method again.
+    if (own === undefined || own.isStarting) return
+    own.isStarting = true
+    while (own.running < this.#runningMax && own.waiting.length > 0) {
+      const { sinceMs, start } = own.waiting.shift()!
+      start(performance.now() - sinceMs)
+    }
+    own.isStarting = false
+    if (own.running === 0) this.#byUser.delete(user)
+  }
+}

@@ -1,0 +1,98 @@
+/**
+ * A limit that the users of a thread share, in bytes or any other unit.
+ *
+ * A user may hold at most three times as much as stays free. So one user gets up to 3/4 of the
+ * budget, a second one 3/4 of the rest, and so on. No list of users is needed, and a user that
+ * takes all it can leaves some for the next. These are the dynamic thresholds of network switches
+ * (Choudhury and Hahne, IEEE/ACM Transactions on Networking 6(2), 1998).
+ *
+ * In a store without users, all clients are one user, which may use the whole budget.
+ */
+import { assert } from '../base/assert.ts'
+import { anonymous } from '../cluster/topology/requester.ts'
+import { Limits } from '../config.ts'
+
+/** How many times the free part a user may hold. */
+const heldPerFree = Limits.userShare / (1 - Limits.userShare)
+
+export class SharedBudget {
+  readonly max: number
+  #used = 0
+  /** Keeps entries of 0 for a while, so that a request does not add and remove one. */
+  readonly #held = new Map<string, number>()
+
+  constructor(max: number) {
+    this.max = max
+  }
+
+  /** The amount that all users hold together. */
+  get used(): number {
+    return this.#used
+  }
+
+  heldBy(user: string): number {
+    return this.#held.get(user) ?? 0
+  }
+
+  /** Returns whether a user may reserve `amount` more. */
+  fits(user: string, amount: number): boolean {
+    const free = this.max - this.#used - amount
+    return user === anonymous.name ? free >= 0 : this.heldBy(user) + amount <= heldPerFree * free
+  }
+
+  /**
+   * Like `fits`, but admits any amount for a user that holds nothing else, unless the budget is used
+   * up. So no request is too large for good. `own` is what the same request holds already.
+   */
+  admits(user: string, amount: number, own = 0): boolean {
+    return this.fits(user, amount) || (this.heldBy(user) === own && this.#used - own < this.max)
+  }
+
+  /** Reserves an amount, even beyond the limit. */
+  reserve(user: string, amount: number): void {
+    assert(Number.isInteger(amount), 'A budget counts whole units, since sums of fractions do not return to zero')
+    if (this.#held.size > 2 * Limits.usersMax)
+      for (const [name, held] of this.#held) held === 0 && this.#held.delete(name)
+    this.#held.set(user, this.heldBy(user) + amount)
+    this.#used += amount
+  }
+
+  release(user: string, amount: number): void {
+    const held = this.heldBy(user)
+    assert(amount <= held, 'A user must not release more than it has reserved')
+    this.#held.set(user, held - amount)
+    this.#used -= amount
+  }
+}
+
+/** The part of a budget that one connection or transaction holds. It follows a change of the user. */
+export class Reservation {
+  readonly #budget: SharedBudget
+  #user = anonymous.name
+  #amount = 0
+
+  constructor(budget: SharedBudget) {
+    this.#budget = budget
+  }
+
+  get amount(): number {
+    return this.#amount
+  }
+
+  /** Changes the amount. Returns false, and changes nothing, if it would grow beyond the user's share. */
+  resize(user: string, amount: number): boolean {
+    const own = user === this.#user ? this.#amount : 0
+    if (amount === own && user === this.#user) return true
+    if (amount > own && !this.#budget.admits(user, amount - own, own)) return false
+    this.release()
+    this.#budget.reserve(user, amount)
+    this.#user = user
+    this.#amount = amount
+    return true
+  }
+
+  release(): void {
+    if (this.#amount > 0) this.#budget.release(this.#user, this.#amount)
+    this.#amount = 0
+  }
+}
