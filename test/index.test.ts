@@ -866,7 +866,7 @@ test('Changing the shard count keeps values, siblings, deletes, expiry, buckets 
     const now = (await reopened.get('cart'))!
     assert.deepEqual(textsOf(now), textsOf(cart))
     assert.equal(now.etag, cart.etag)
-    assert.equal(textOf(now.value), textOf(cart.value))
+    assert.equal(now.values[0]!.text(), cart.values[0]!.text())
     assert.equal(reopened.getSync('gone'), undefined)
     // A context of an earlier run still covers what its writer saw, and nothing else.
     const written = await reopened.put('cart', `of ${shards} shards`, { context: stale.context })
@@ -1048,7 +1048,7 @@ class Modelled {
     const model = this.#keys[index]!
     const entry = await bucket.get(key)
     assert.deepEqual(textsOf(entry), model.versions.map(({ value }) => value).sort())
-    assert.equal(textOf(bucket.getSync(key)), textOf(entry?.value))
+    assert.equal(textOf(bucket.getSync(key)), entry?.values[0]?.text())
     if (entry?.context !== undefined) model.contexts.push({ upTo: this.#writes, except: [], token: entry.context })
   }
 

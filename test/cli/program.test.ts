@@ -53,6 +53,18 @@ test('bucket delete asks for confirmation on a terminal', async () => {
   assert.ok(!server.buckets.has('old'))
 })
 
+test('put stores an argument as text, and standard input as bytes', async () => {
+  await using server = await FakeServer.start()
+  await run(server, ['put', 'argument', 'hello'])
+  await run(server, ['put', 'input', '-'], (terminal) => {
+    terminal.stdin = Readable.from([Buffer.from('hello')])
+  })
+  assert.deepEqual(
+    ['argument', 'input'].map((key) => server.values.get(key)![0]!.contentType),
+    ['text/plain; charset=utf-8', 'application/octet-stream'],
+  )
+})
+
 test('put, get and delete handle any bytes and print no extra output', async () => {
   await using server = await FakeServer.start()
   const value = Buffer.from([0, 255, 10, 13])

@@ -249,7 +249,7 @@ describe('A cluster behind a proxy (slow)', skipWithout('nginx', 'haproxy'), () 
     await sunwise(proxy.origin, 'export', file, '--bucket', 'source')
     await sunwise(proxy.origin, 'import', file, '--bucket', 'copy')
     assert.ok(zeros.equals((await client.bucket('copy').get('zeros'))!.value))
-    assert.ok(quotes.equals((await client.bucket('copy').get('quotes'))!.value))
+    assert.ok(quotes.equals((await client.bucket('copy').get('quotes'))!.values[0]!.value))
   })
 
   test('Reads through both documented proxies go on when a node dies', async () => {
