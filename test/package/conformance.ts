@@ -21,6 +21,7 @@ registerHooks({
 const { closedStoreSuite, storeSuite } = await import('../conformance/store-suite.ts')
 const { strongSuite } = await import('../conformance/strong-suite.ts')
 const { manyKeysSuite } = await import('../conformance/many-keys-suite.ts')
+const { updateSuite } = await import('../conformance/update-suite.ts')
 
 const openAt = (name: string) =>
   open({ dir: join(application, name), shards: 1, memoryBytes: 96 * 2 ** 20, durability: 'os' })
@@ -31,6 +32,7 @@ after(() => Promise.all(Object.values(stores).map((store) => store.close())))
 for (const [name, store] of Object.entries(stores)) {
   storeSuite(name, async () => store)
   strongSuite(name, async () => store)
+  updateSuite(name, async () => store)
   manyKeysSuite(name, () => store)
 }
 closedStoreSuite('open()', () => openAt('closed'))
