@@ -20,7 +20,7 @@ const python = '/usr/bin/python3'
 
 /** Only these databases allow a MULTI across slots: that of @keyv/redis, and that of redis-py. */
 async function allowBatches(server: ServerProcess): Promise<void> {
-  await using client = connect(server.ready.http)
+  await using client = connect({ endpoints: [server.ready.http] })
   for (const name of ['db1', 'db2']) await client.putBucket(name, { consistency: 'strong', nonAtomicMulti: true })
 }
 
