@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { after, before, describe, test } from 'node:test'
 import { inspect } from 'node:util'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { connect } from '../../../src/client/connect.ts'
 import { dataCommands } from '../../../src/redis/data-commands.ts'
 import { programPath } from '../../process/proxy-process.ts'
 import { randomArgs } from '../../redis/random-commands.ts'
@@ -84,6 +85,9 @@ describe('Sunwise replies like redis-server (slow)', { skip }, () => {
     const redis = held.use(new TestProcess([programPath('redis-server')!, ...flags], { cwd: temporaryDirectory() }))
     await until('redis-server is ready', () => redis.stdout.includes('Ready to accept'), redis.waiting())
     ports = [server.port, port]
+    // The random transactions have keys of one slot, or of several.
+    await using client = connect({ endpoints: [`http://127.0.0.1:${server.address.port}`] })
+    await client.putBucket('strong', { nonAtomicMulti: true })
   })
   after(() => held.disposeAsync())
 

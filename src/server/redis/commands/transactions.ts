@@ -125,7 +125,7 @@ function checkNonAtomic(client: Client, problem: string, watched: readonly Watch
   const bucket = findBucket(client)
   if (bucket?.nonAtomicMulti) return
   const creating = bucket === undefined ? ' --consistency strong' : ''
-  const command = `sunwise bucket put ${bucketNameOf(client.database)}${creating} --non-atomic-multi`
+  const command = `sunwise bucket create ${bucketNameOf(client.database)}${creating} --non-atomic-multi`
   throw new Refusal(`${problem}. If MULTI is only a batch for you, set nonAtomicMulti on the bucket: ${command}`)
 }
 

@@ -31,6 +31,11 @@ const malformed = new Refusal('ERR The script has run, but its reply is malforme
 export class Engine {
   readonly #sandbox = new Sandbox()
 
+  /** The most heap that a script has used. It stays resident. */
+  get heapBytes(): number {
+    return this.#sandbox.heapBytes
+  }
+
   /** @throws what `call` throws, or an error if Lua has run out of memory or stack */
   evaluate({ script, keys, args, mode, seed, call }: Evaluation): Reply {
     let version: RespVersion = 2

@@ -58,9 +58,13 @@ const forbiddenImports = Object.fromEntries(
 )
 
 export class Sandbox {
+  /** The most heap that a script has used. The engine reports it, so it serves only to save memory. */
+  heapBytes = 0
   readonly #lua: Exports
   readonly #memory: Buffer
   readonly #stackTop: number
+  /** Address of the variable in which the allocator keeps the end of the heap. */
+  readonly #heapEndAt: number
   /** The memory below and above the stack, as it was before the first script. */
   readonly #initial: readonly [Uint8Array, Uint8Array]
   #call: ((args: Args) => ReplyValue) | undefined
@@ -76,7 +80,11 @@ export class Sandbox {
     // Like Redis 7.2: no `print`, `os` or `server`.
     lua.set_compat(0)
     if (lua.init() !== 0) fail('could not start')
+    const staticData = new Uint32Array(lua.memory.buffer, 0, lua.emscripten_stack_get_current() / 4)
+    const before = staticData.slice()
     const stack = lua.alloc(stackBytes)
+    const changed = staticData.filter((word, index) => word !== before[index] && word < stack + 2 * stackBytes)
+    this.#heapEndAt = 4 * staticData.indexOf(Math.max(...changed))
     this.#stackTop = (stack + stackBytes) & ~15
     this.#initial = [this.#copy(0, stack), this.#copy(this.#stackTop, heapStartBytes)]
   }
@@ -104,6 +112,7 @@ export class Sandbox {
       return reply[0] === bulkType ? new Uint8Array(reply.subarray(5)) : fail('has returned no string')
     } finally {
       this.#call = this.#onSetResp = undefined
+      this.heapBytes = Math.max(this.heapBytes, this.#memory.readUInt32LE(this.#heapEndAt) - this.#stackTop)
       this.#memory.set(this.#initial[0])
       this.#memory.set(this.#initial[1], this.#stackTop)
     }

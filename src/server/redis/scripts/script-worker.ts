@@ -18,8 +18,12 @@ const outputBytesMax = 1024 * 1024
 const seedsMax = 0x4000_0000
 const outOfMemory = 'ERR The script ran out of memory or stack, and changed nothing'
 
-/** The engine of the latest owner. Another owner gets a new one, with new memory. */
-let latest: { readonly owner: string; readonly engine: Engine } | undefined
+/** A new engine costs as much as 30 scripts, so a thread keeps a few small ones. */
+const enginesMax = 8
+const engineBytesMax = 2 * 1024 * 1024
+
+/** By owner. The least recently used is first. */
+const engines = new Map<string, Engine>()
 
 export function runTask(task: WatchedTask): TaskResult | Missing {
   const { owner, jobs, contents, nowMs, valueBytesMax, running } = task
@@ -30,21 +34,26 @@ export function runTask(task: WatchedTask): TaskResult | Missing {
   const random = new SeededRandom(task.seed)
   let bytes = 0
   for (const job of jobs) {
-    if (latest?.owner !== owner) latest = { owner, engine: new Engine() }
+    const engine = engines.get(owner) ?? new Engine()
     const keyspace = new Keyspace({ nowMs, valueBytesMax, seed: random.below(seedsMax), contentOf })
     Atomics.store(running, 0, results.length + 1)
-    const result = runJob(job, latest.engine, keyspace, contents)
+    const result = runJob(job, engine, keyspace, contents)
     Atomics.store(running, 0, 0)
+    keepIfSmall(owner, engine)
     // A later job asks again when it is the first.
     if (result instanceof MissingKeys) return results.length > 0 ? { results, changes } : { missing: result.keys }
     results.push(result)
-    if (result.replies === outOfMemory) latest = undefined
-    else if (typeof result.replies !== 'string')
-      for (const [key, content] of keyspace.changes) changes.set(key, content)
+    if (typeof result.replies !== 'string') for (const [key, content] of keyspace.changes) changes.set(key, content)
     bytes += replyBytes(result.replies) + replyBytes(result.messages)
     if (bytes > outputBytesMax || performance.now() > untilMs) break
   }
   return { results, changes }
+}
+
+function keepIfSmall(owner: string, engine: Engine): void {
+  engines.delete(owner)
+  if (engine.heapBytes <= engineBytesMax) engines.set(owner, engine)
+  if (engines.size > enginesMax) engines.delete(engines.keys().next().value!)
 }
 
 function runJob(

@@ -58,7 +58,7 @@ test('MULTI: a transaction that cannot be atomic is refused, and changes nothing
   await run(client, 'SELECT 6, MULTI, SET r1 1, SET r2 2')
   assert.match(
     errorOf(await client.call('EXEC')),
-    /^CROSSSLOT .*nonAtomicMulti.*: sunwise bucket put db6 --consistency strong --non-atomic-multi$/,
+    /^CROSSSLOT .*nonAtomicMulti.*: sunwise bucket create db6 --consistency strong --non-atomic-multi$/,
   )
 })
 

@@ -76,6 +76,20 @@ test('The engine of one owner has nothing of another, whatever that one has writ
   assert.ok(!caller.memory.includes('planted by eve'))
 })
 
+test('An owner keeps its engine, until that has grown or many other owners have run', () => {
+  const engineOf = (owner: string, source = ''): Engine => {
+    run(owner, `${source} return redis.call('ping')`)
+    return caller
+  }
+  const first = engineOf('ada')
+  engineOf('eve')
+  assert.ok(engineOf('ada', "string.rep('x', 4e6) collectgarbage()") === first)
+  const second = engineOf('ada')
+  assert.ok(second !== first)
+  for (let count = 0; count < 8; count++) engineOf(`user ${count}`)
+  assert.ok(engineOf('ada') !== second)
+})
+
 test('An engine that calls a function of the system is stopped', () => {
   run('eve', "return redis.call('ping')")
   const ofLua = /^(host_|invoke_vii$|_emscripten_throw_longjmp$)/
