@@ -1,7 +1,6 @@
 /** Looks up a command, and checks that its client may send it. */
 import { SunwiseError } from '../../base/errors.ts'
 import type { Role } from '../../cluster/names.ts'
-import { slotOfKey } from '../../cluster/slots.ts'
 import { Limits } from '../../config.ts'
 import { bytesOf } from '../../redis/binary-text.ts'
 import { type Args, hasArity, keysOf } from '../../redis/command.ts'
@@ -86,21 +85,4 @@ function unknownCommand([name, ...args]: Args): Refusal {
 
 function wrongArity(name: string): Refusal {
   return new Refusal(`ERR wrong number of arguments for '${name}' command`)
-}
-
-const scratch = new Uint8Array(Limits.keyBytesMax)
-
-/** A longer key than the store allows has the slot of its beginning. */
-export function slotOf(key: string): number {
-  const length = Math.min(key.length, scratch.length)
-  for (let index = 0; index < length; index++) scratch[index] = key.charCodeAt(index)
-  return slotOfKey(scratch, 0, length)
-}
-
-/** Returns the slot of all these keys. Undefined if there are none, or they have several. */
-export function commonSlotOf(keys: readonly string[]): number | undefined {
-  if (keys.length === 0) return undefined
-  const slot = slotOf(keys[0]!)
-  for (let index = 1; index < keys.length; index++) if (slotOf(keys[index]!) !== slot) return undefined
-  return slot
 }

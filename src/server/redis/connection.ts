@@ -25,12 +25,13 @@ import { freeBuffer, freeUnread } from '../free-buffer.ts'
 import type { ProtocolConnection } from '../protocol.ts'
 import { Schedule, type Scheduler } from '../scheduler.ts'
 import { Reservation } from '../shared-budget.ts'
-import { callOf, commonSlotOf } from './calls.ts'
+import { callOf } from './calls.ts'
 import type { Call, Client, RedisServer, Transaction } from './client.ts'
 import { endTransaction, queueInTransaction } from './commands/transactions.ts'
 import { refusalOf } from './errors.ts'
 import { Login } from './login.ts'
 import { mayWrite, Pipeline } from './pipeline.ts'
+import { commonSlotOf } from './slots.ts'
 
 /** Input and replies of a connection up to this size need no space in the listener's budgets. */
 const smallBytesMax = 128 * 1024

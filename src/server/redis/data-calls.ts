@@ -17,10 +17,11 @@ import { isError, ok, Refusal, type Reply } from '../../redis/reply.ts'
 import { tooMuchWork } from '../../redis/work.ts'
 import type { Bucket, Callback, Check, ReadResponse, TransactionResponse } from '../../replication/requests.ts'
 import type { Content } from '../../versions/mutation.ts'
-import { checkStillAllowed, commonSlotOf, permissionRefusal, slotOf } from './calls.ts'
+import { checkStillAllowed, permissionRefusal } from './calls.ts'
 import type { Call, Client, Watched } from './client.ts'
 import { ensureBucket, findBucket } from './databases.ts'
 import { crossSlot, refusalOf, StoreRefusal } from './errors.ts'
+import { commonSlotOf, slotOf } from './slots.ts'
 
 export type DataCall = Call<DataCommand>
 

@@ -7,9 +7,9 @@ import { existsSync, readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { isDeepStrictEqual } from 'node:util'
 import { keysOf } from '../../../src/redis/command.ts'
-import { commonSlotOf } from '../../../src/server/redis/calls.ts'
 import { commands } from '../../../src/server/redis/command-table.ts'
 import { unsupportedRefusalOf } from '../../../src/server/redis/commands/unsupported.ts'
+import { commonSlotOf } from '../../../src/server/redis/slots.ts'
 import { type Resp, RespClient, startRedisServer } from '../../support/redis.ts'
 
 type Case = {

@@ -4,7 +4,7 @@ import { integerOf } from '../../../redis/arguments.ts'
 import type { Args } from '../../../redis/command.ts'
 import { isError, ok, Refusal, type Reply } from '../../../redis/reply.ts'
 import type { Bucket } from '../../../replication/requests.ts'
-import { checkStillAllowed, slotOf } from '../calls.ts'
+import { checkStillAllowed } from '../calls.ts'
 import type { Call, Client, ServerCommand, Watched } from '../client.ts'
 import { isDataCall } from '../data-calls.ts'
 import { bucketNameOf, ensureBucket, findBucket } from '../databases.ts'
@@ -12,6 +12,7 @@ import { crossSlot } from '../errors.ts'
 import { serve } from '../pipeline.ts'
 import { isCompileError, quoted, scriptOf } from '../scripts/script.ts'
 import type { Job, ScriptCall } from '../scripts/task.ts'
+import { slotOf } from '../slots.ts'
 
 const noScript = new Refusal('NOSCRIPT No matching script. Please use EVAL.')
 

@@ -14,12 +14,12 @@ import { replyTooLarge } from '../../../redis/keyspace.ts'
 import { nullArray, ok, Refusal, type Reply, replyBytes, status } from '../../../redis/reply.ts'
 import type { ReadResponse } from '../../../replication/requests.ts'
 import { Reservation } from '../../shared-budget.ts'
-import { commonSlotOf } from '../calls.ts'
 import type { Call, Client, ServerCommand, Transaction, Watched } from '../client.ts'
 import { inTurn, isDataCall, runInSlot, settled } from '../data-calls.ts'
 import { bucketNameOf, findBucket } from '../databases.ts'
 import { crossSlot, refusalOf, StoreRefusal } from '../errors.ts'
 import { serve } from '../pipeline.ts'
+import { commonSlotOf } from '../slots.ts'
 import { isScriptCall, runWithScripts } from './scripting.ts'
 
 const queued = status('QUEUED')

@@ -23,7 +23,7 @@ import type {
 } from '../../../replication/requests.ts'
 import type { Content } from '../../../versions/mutation.ts'
 import type { Services } from '../../services.ts'
-import { commonSlotOf } from '../calls.ts'
+import { commonSlotOf } from '../slots.ts'
 import { quoted } from './script.ts'
 import { ScriptPool } from './script-pool.ts'
 import type { Job, JobResult, Missing, TaskResult } from './task.ts'

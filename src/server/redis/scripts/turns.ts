@@ -2,8 +2,7 @@
  * Limits how many tasks run at a time, and shares these places among users. One user never has all of
  * them. A free place goes to the user with the fewest, and among equals to the one that has waited longest.
  */
-
-const userShare = 3 / 4
+import { Limits } from '../../../config.ts'
 
 export class Turns {
   readonly #userPlacesMax: number
@@ -14,7 +13,7 @@ export class Turns {
   readonly #waiting = new Map<string, (() => void)[]>()
 
   /** `userPlacesMax` must be at least 1. */
-  constructor(places: number, userPlacesMax: number = Math.floor(places * userShare)) {
+  constructor(places: number, userPlacesMax: number = Math.floor(places * Limits.userShare)) {
     this.#free = places
     this.#userPlacesMax = userPlacesMax
   }

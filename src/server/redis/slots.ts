@@ -1,0 +1,20 @@
+/** The slots of keys that are binary text. */
+import { slotOfKey } from '../../cluster/slots.ts'
+import { Limits } from '../../config.ts'
+
+const scratch = new Uint8Array(Limits.keyBytesMax)
+
+/** A longer key than the store allows has the slot of its beginning. */
+export function slotOf(key: string): number {
+  const length = Math.min(key.length, scratch.length)
+  for (let index = 0; index < length; index++) scratch[index] = key.charCodeAt(index)
+  return slotOfKey(scratch, 0, length)
+}
+
+/** Returns the slot of all these keys. Undefined if there are none, or they have several. */
+export function commonSlotOf(keys: readonly string[]): number | undefined {
+  if (keys.length === 0) return undefined
+  const slot = slotOf(keys[0]!)
+  for (let index = 1; index < keys.length; index++) if (slotOf(keys[index]!) !== slot) return undefined
+  return slot
+}
