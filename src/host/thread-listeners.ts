@@ -146,7 +146,7 @@ function servicesOf(
     allowedHosts: serving.allowedHosts,
     descriptors,
     admission: new Admission({ clock: runtime.clock, limits: serving.limits, descriptorsMax }),
-    scheduler: new Scheduler(runtime.clock),
+    scheduler: new Scheduler(runtime.clock, logger),
     thread,
     warmUpMs: serving.warmUpMs,
   }

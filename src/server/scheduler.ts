@@ -14,8 +14,12 @@
  * A system call evicts much of the processor's caches and branch history. A request that is served
  * between its own read and write therefore takes longer than one that follows another request.
  * Under low load, batching only adds latency, so connections are served immediately.
+ *
+ * If a step of a connection throws, that connection is closed, and the thread goes on.
  */
+import { stackOf } from '../base/events.ts'
 import { Limits } from '../config.ts'
+import type { Logger } from '../env.ts'
 
 /** Number of `serve` calls that skip batching after a turn with only one connection. */
 const servedAtOnceMax = 16
@@ -30,6 +34,7 @@ export type ScheduledConnection = {
   readonly user: string | undefined
   /** Only the scheduler uses it. */
   readonly schedule: Schedule
+  readonly socket: { destroy(): void }
   /** Starts the requests that have arrived, while `mayWork` allows it. */
   startRequests(): void
   /** Writes the responses that are ready. It may also start requests. */
@@ -70,6 +75,7 @@ class Queue {
 
 export class Scheduler {
   readonly #clock: { monotonicMs(): number }
+  readonly #logger: Logger | undefined
   readonly #queues = new Map<string | undefined, { readonly light: Queue; readonly heavy: Queue }>()
   /** The queues that have connections, in the order in which they are served. */
   readonly #round: Queue[] = []
@@ -81,8 +87,9 @@ export class Scheduler {
   #isTurnPending = false
   #servedAtOnceLeft = 0
 
-  constructor(clock: { monotonicMs(): number }) {
+  constructor(clock: { monotonicMs(): number }, logger?: Logger) {
     this.#clock = clock
+    this.#logger = logger
   }
 
   /** Returns whether a connection may take one more step now. If not, it is served in a later turn. */
@@ -107,7 +114,12 @@ export class Scheduler {
   serve(connection: ScheduledConnection): void {
     if (this.#servedAtOnceLeft === 0 || this.#round.length > 0) return this.add(connection)
     this.#servedAtOnceLeft--
-    connection.advance()
+    this.advance(connection)
+  }
+
+  /** Lets a connection do at once what it can. */
+  advance(connection: ScheduledConnection): void {
+    this.#guard(connection, advance)
   }
 
   /** Serves a connection at the end of this iteration, or later if others are before it. */
@@ -177,7 +189,7 @@ export class Scheduler {
         batch.push(connection)
         nowMs = this.#start(connection, nowMs)
       } while (--left > 0 && batch.length < batchMax && nowMs < this.#untilMs)
-      for (const connection of batch) connection.advance()
+      for (const connection of batch) this.advance(connection)
       nowMs = this.#clock.monotonicMs()
     } while (left > 0 && nowMs < this.#untilMs)
     return nowMs
@@ -188,8 +200,8 @@ export class Scheduler {
     const { schedule } = connection
     const { tasks } = schedule
     this.#entitled = connection
-    while (tasks.length > 0 && this.mayWork(connection)) tasks.shift()!()
-    connection.startRequests()
+    while (tasks.length > 0 && this.mayWork(connection)) this.#guard(connection, tasks.shift()!)
+    this.#guard(connection, startRequests)
     this.#entitled = undefined
     const nowMs = this.#clock.monotonicMs()
     schedule.isHeavy = nowMs - startMs > lightMsMax
@@ -198,4 +210,16 @@ export class Scheduler {
     if (tasks.length > 0) this.add(connection)
     return nowMs
   }
+
+  #guard(connection: ScheduledConnection, step: (connection: ScheduledConnection) => void): void {
+    try {
+      step(connection)
+    } catch (thrown) {
+      connection.socket.destroy()
+      this.#logger?.emit('node.error', { what: 'A connection was closed because of a bug', error: stackOf(thrown) })
+    }
+  }
 }
+
+const advance = (connection: ScheduledConnection): void => connection.advance()
+const startRequests = (connection: ScheduledConnection): void => connection.startRequests()

@@ -37,12 +37,21 @@ export const heavyCommands: readonly Attack[] = [
     name: 'patterns that take long to match',
     run: async (attacker) => {
       const client = await attacker.redis()
-      const patterns = times(2000, () => `*[${'q'.repeat(4000)}]`)
+      const patterns = times(4000, () => `*[${'q'.repeat(4000)}]`)
       for (let round = 0; round < 3; round++) assertTooMuchWork(await client.call('CONFIG', 'GET', ...patterns))
       await client.call('MSET', ...times(100, (index) => [`${index}${'a'.repeat(2000)}`, 1]).flat())
       await onConnections(attacker, 8, async (each) =>
         assertTooMuchWork(await each.call('KEYS', `*${'a'.repeat(1000)}b`)),
       )
+    },
+  },
+  {
+    name: 'messages whose channels take long to match',
+    run: async (attacker) => {
+      const subscriber = await attacker.redis()
+      for (let index = 0; index < 7; index++) await subscriber.call('PSUBSCRIBE', `*${'?'.repeat(500)}[${index}]`)
+      const script = "for i = 1, 60 do redis.call('publish', string.rep('a', 1024), '') end"
+      await onConnections(attacker, 6, async (each) => assert.equal(await each.call('EVAL', script, 0), null))
     },
   },
   {

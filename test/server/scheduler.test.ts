@@ -11,6 +11,7 @@ function setUp() {
   const logging = (name: string): ScheduledConnection => ({
     user: 'ann',
     schedule: new Schedule(),
+    socket: { destroy: () => calls.push(`close ${name}`) },
     startRequests: () => void calls.push(`start ${name}`),
     advance: () => void calls.push(`write ${name}`),
   })
@@ -19,7 +20,7 @@ function setUp() {
     const work = (): void => {
       for (; connection.left > 0 && scheduler.mayWork(connection); connection.left--) clock.nowMs += stepMs
     }
-    const connection = { user, left, schedule: new Schedule(), startRequests: work, advance: work }
+    const connection = { ...logging('working'), user, left, startRequests: work, advance: work }
     scheduler.add(connection)
     return connection
   }
@@ -99,4 +100,21 @@ test('Scheduler runs deferred tasks in order, within the time of a turn', async 
     await nextIteration()
     assert.deepEqual(done, expected)
   }
+})
+
+test('Scheduler closes a connection that throws, and serves the others', async () => {
+  const { scheduler, calls, logging } = setUp()
+  const fail = (): never => {
+    throw new TypeError('a bug')
+  }
+  scheduler.add({ ...logging('a'), startRequests: fail })
+  scheduler.add({ ...logging('b'), advance: fail })
+  scheduler.defer(logging('c'), fail)
+  scheduler.add(logging('d'))
+  await nextIteration()
+  assert.deepEqual(calls.filter((call) => call.startsWith('close')).sort(), ['close a', 'close b', 'close c'])
+  assert.deepEqual(
+    calls.filter((call) => call.endsWith(' d')),
+    ['start d', 'write d'],
+  )
 })

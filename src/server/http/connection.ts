@@ -171,10 +171,10 @@ export class Connection implements ProtocolConnection, HandoverConnection {
       listener.pauses.whenCaughtUp((pausedMs) => {
         this.#isCatchingUp = false
         this.pausedMs = pausedMs
-        this.advance()
+        this.#front.scheduler.advance(this)
       })
     }
-    if (this.#handover?.isActive === true) this.advance()
+    if (this.#handover?.isActive === true) this.#front.scheduler.advance(this)
     else this.#front.scheduler.serve(this)
     if (this.#hasBacklog) this.socket.pause()
     this.#countBuffers()
@@ -206,7 +206,7 @@ export class Connection implements ProtocolConnection, HandoverConnection {
     // The end can come right behind requests that wait for their turn. Nobody gives up that soon.
     if (this.schedule.isQueued && !this.#isCatchingUp) this.#endsAtMs = this.#input.arrivedAtMs + pauseMsMin
     else this.#end()
-    this.advance()
+    this.#front.scheduler.advance(this)
   }
 
   #end(): void {
@@ -396,7 +396,7 @@ export class Connection implements ProtocolConnection, HandoverConnection {
     } else if (nowMs - this.#awaitedSinceMs >= this.#timeouts.checkMs) {
       // The other path accounts for the memory of a slow request.
       this.#pieces = piecesMax
-      this.advance()
+      this.#front.scheduler.advance(this)
     }
   }
 }

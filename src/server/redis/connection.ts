@@ -195,14 +195,14 @@ export class Connection implements Client, ProtocolConnection {
       this.#isCatchingUp = false
       this.#isLate ||= pausedMs >= Limits.timeoutMsDefault
       if (this.#hasEnded) this.#abandon()
-      else this.advance()
+      else this.#scheduler.advance(this)
     })
   }
 
   /** A client may close its side and then read. One that has gone must not have its commands applied much later. */
   #onEnd(): void {
     this.#hasEnded = true
-    this.advance()
+    this.#scheduler.advance(this)
     setTimeout(() => (this.#pipeline.isRunning || !this.#needsInput) && this.#abandon(), Limits.lingerMs).unref()
   }
 
@@ -409,7 +409,7 @@ export class Connection implements Client, ProtocolConnection {
   /** A busy client is never idle. So no further command starts, and it may send again all that have no reply. */
   closeIfIdle(): void {
     this.#isClosing = true
-    this.advance()
+    this.#scheduler.advance(this)
     const isSilent = this.server.services.clock.monotonicMs() - this.activeAtMs > Limits.lingerMs
     if (this.socket.writableFinished && isSilent) this.socket.destroy()
   }

@@ -90,13 +90,20 @@ function unsubscribe(name: string, kind: Kind, noun: string, summary: string): S
   return { ...forSubscribers, name, arity: -1, syntax: `[${noun} ...]`, summary, serve }
 }
 
+/** The work of matching patterns grows with the length of a channel. Beyond this, it may be heavy. */
+const lightChannelBytesMax = Limits.redisChannelBytesMax / 8
+
 function publish(name: string, kind: Kind, summary: string): ServerCommand {
-  const serve: ServerCommand['serve'] = (client, args) => {
+  const send: ServerCommand['serve'] = (client, args) => {
     checkChannels(client, 'write', [args[1]!])
     return broadcast(client, Operation.publish, kind, args.slice(1), (counts) =>
       counts.reduce((sum, count) => sum + Number(count), 0),
     )
   }
+  const serve: ServerCommand['serve'] = (client, args) =>
+    kind === Kind.channel && args[1]!.length > lightChannelBytesMax
+      ? client.server.heavyWork.run(client, () => send(client, args))
+      : send(client, args)
   return { name, group: 'pubsub', arity: 3, role: 'write', syntax: 'channel message', summary, serve }
 }
 

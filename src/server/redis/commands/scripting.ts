@@ -6,7 +6,7 @@ import { isError, ok, Refusal, type Reply } from '../../../redis/reply.ts'
 import type { Bucket } from '../../../replication/requests.ts'
 import { checkStillAllowed } from '../calls.ts'
 import type { Call, Client, ServerCommand, Watched } from '../client.ts'
-import { isDataCall } from '../data-calls.ts'
+import { inTurn, isDataCall } from '../data-calls.ts'
 import { bucketNameOf, ensureBucket, findBucket } from '../databases.ts'
 import { crossSlot } from '../errors.ts'
 import { serve } from '../pipeline.ts'
@@ -66,7 +66,7 @@ async function runJob(
   const submission = { user, database, queue, bucketOf, job: { version, calls }, keys, mayWrite, watched, check }
   const { replies, messages } = await server.scriptRunner.run(submission)
   if (typeof replies === 'string') throw new Refusal(replies)
-  for (const args of messages) serve(client, { command: server.commands.get(args[0]!)!, args, keys: [] }, () => {})
+  if (messages.length > 0) await publishInOrder(client, messages)
   return replies.map((reply, index) => {
     if (!isError(reply)) return reply
     const refusal = new Refusal(reply.text)
@@ -74,6 +74,23 @@ async function runJob(
     if ('script' in call && isCompileError(refusal)) server.scriptCache.remove(user, call.script.sha)
     return refusal
   })
+}
+
+/** By connection: resolves when the messages of its scripts so far are published. */
+const published = new WeakMap<Client, Promise<void>>()
+
+/** Publishes one message at a time, as a client would. A script may have thousands, and each can be much work. */
+function publishInOrder(client: Client, messages: readonly Args[]): Promise<void> {
+  const earlier = published.get(client)
+  const publish = async (): Promise<void> => {
+    await earlier
+    for (const args of messages) {
+      const call = { command: client.server.commands.get(args[0]!)!, args, keys: [] }
+      await inTurn(client, () => new Promise((resolve) => serve(client, call, resolve)))
+    }
+  }
+  published.set(client, publish())
+  return published.get(client)!
 }
 
 async function evaluate(client: Client, args: Args): Promise<Reply> {
