@@ -19,7 +19,10 @@ export class SharedBudget {
   readonly max: number
   #used = 0
   /** Keeps entries of 0 for a while, so that a request does not add and remove one. */
-  readonly #held = new Map<string, number>()
+  readonly #held = new Map<string, { amount: number }>()
+  /** The entry of the latest user, which most calls ask for. */
+  #latestUser: string | undefined
+  #latest = { amount: 0 }
 
   constructor(max: number) {
     this.max = max
@@ -31,7 +34,7 @@ export class SharedBudget {
   }
 
   heldBy(user: string): number {
-    return this.#held.get(user) ?? 0
+    return this.#entryOf(user).amount
   }
 
   /** Returns whether a user may reserve `amount` more. */
@@ -51,17 +54,26 @@ export class SharedBudget {
   /** Reserves an amount, even beyond the limit. */
   reserve(user: string, amount: number): void {
     assert(Number.isInteger(amount), 'A budget counts whole units, since sums of fractions do not return to zero')
-    if (this.#held.size > 2 * Limits.usersMax)
-      for (const [name, held] of this.#held) held === 0 && this.#held.delete(name)
-    this.#held.set(user, this.heldBy(user) + amount)
+    this.#entryOf(user).amount += amount
     this.#used += amount
   }
 
   release(user: string, amount: number): void {
-    const held = this.heldBy(user)
-    assert(amount <= held, 'A user must not release more than it has reserved')
-    this.#held.set(user, held - amount)
+    const held = this.#entryOf(user)
+    assert(amount <= held.amount, 'A user must not release more than it has reserved')
+    held.amount -= amount
     this.#used -= amount
+  }
+
+  #entryOf(user: string): { amount: number } {
+    if (user === this.#latestUser) return this.#latest
+    const held = this.#held
+    // Forgets removed users.
+    if (held.size > 2 * Limits.usersMax) for (const [name, { amount }] of held) if (amount === 0) held.delete(name)
+    this.#latestUser = user
+    this.#latest = held.get(user) ?? { amount: 0 }
+    held.set(user, this.#latest)
+    return this.#latest
   }
 }
 

@@ -76,6 +76,15 @@ export const connectionAttacks: readonly Attack[] = [
     },
   },
   {
+    name: 'large messages for many subscribers that never read',
+    run: async (attacker) => {
+      const patterns = numbers(5000).map((at) => `[a${at}]*`)
+      await attacker.flood('redis', 1000, `${attacker.auth}SUBSCRIBE a\r\n`)
+      await attacker.flood('redis', 4, attacker.auth + commandText(['PSUBSCRIBE', ...patterns]))
+      await prepare(attacker, Array(3).fill(['PUBLISH', 'a', megabyte]))
+    },
+  },
+  {
     name: 'costly reads, writes and batches on many connections',
     run: async (attacker) => {
       const { auth, token } = attacker

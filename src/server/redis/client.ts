@@ -57,6 +57,8 @@ export type Client = ScheduledConnection & {
   logOut(): void
   /** Sends a message after the finished replies, if the user may read channels. Closes a client that reads too slowly. */
   push(message: Reply): void
+  /** Like `push`, but in the connection's turn. Until then the message keeps `bytes` of memory. */
+  pushLater(message: Reply, bytes: number): void
   /** Closes the connection after the reply to the running command. */
   quit(): void
   /** Called when the connection closes, and by RESET. */

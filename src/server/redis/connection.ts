@@ -15,7 +15,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { keptTextOf } from '../../redis/binary-text.ts'
 import type { Args } from '../../redis/command.ts'
-import { Refusal, type Reply, type RespVersion, writeReply } from '../../redis/reply.ts'
+import { Refusal, type Reply, type RespVersion, replyBytes, writeReply } from '../../redis/reply.ts'
 import { RequestParser } from '../../redis/request-parser.ts'
 import { type Permit, smallBufferBytes, tooManyConnections } from '../admission.ts'
 import type { Secret } from '../auth/authenticator.ts'
@@ -39,6 +39,7 @@ const smallBytesMax = 128 * 1024
 const catchUpBytesMax = 512 * 1024
 const commandBytesMaxWithoutLogin = 16 * 1024
 const outputBytesKept = 16 * 1024
+const deferredOverheadBytes = 256
 /** A client is closed if it takes this long to send more of a large command, or to read. */
 export const stalledMs = 30_000
 
@@ -89,6 +90,8 @@ export class Connection implements Client, ProtocolConnection {
   readonly #replyMemory: Reservation
   /** Whether so much of the latest flush waits in the socket that it counts towards a limit. */
   #awaitsSocket = false
+  /** Memory of the messages that wait for the connection's turn. Commands and replies wait behind them. */
+  #deferredBytes = 0
   /** When the socket last took a write completely, or had none to take. */
   #writtenAtMs: number
 
@@ -156,12 +159,39 @@ export class Connection implements Client, ProtocolConnection {
   }
 
   push(message: Reply): void {
-    if (this.caller?.may('read') !== true || !this.socket.writable) return
+    if (this.#deferredBytes > 0) return this.pushLater(message, replyBytes(message))
+    if (!this.#mayReceive) return
     this.#takeReplies()
+    this.#write(message)
+    this.#scheduler.add(this)
+  }
+
+  pushLater(message: Reply, bytes: number): void {
+    if (!this.#mayReceive) return
+    // The confirmation of a subscription must go before its first message.
+    for (let reply = this.#pipeline.takeReply(); reply !== undefined; reply = this.#pipeline.takeReply())
+      this.#writeLater(reply, replyBytes(reply))
+    this.#writeLater(message, bytes)
+    this.#countBuffers()
+  }
+
+  get #mayReceive(): boolean {
+    return this.caller?.may('read') === true && this.socket.writable
+  }
+
+  #write(message: Reply): void {
     if (!this.#hasOutputSpace) return void this.socket.destroy()
     writeReply(this.#output, message, this.version)
     if (this.#output.length > smallBytesMax) this.#flush()
-    this.#scheduler.add(this)
+  }
+
+  #writeLater(message: Reply, bytes: number): void {
+    this.#deferredBytes += deferredOverheadBytes + bytes
+    this.#scheduler.defer(this, () => {
+      this.#deferredBytes -= deferredOverheadBytes + bytes
+      if (this.#mayReceive) this.#write(message)
+      else this.socket.destroy()
+    })
   }
 
   // Input.
@@ -247,14 +277,15 @@ export class Connection implements Client, ProtocolConnection {
     if (this.#isClosing) this.socket.resume()
     else if (this.#needsInput) this.#awaitInput()
     this.#countBuffers()
-    if (this.#pipeline.isEmpty && (this.#isClosing || (this.#hasEnded && this.#needsInput))) this.#close()
+    const isDone = this.#pipeline.isEmpty && this.#deferredBytes === 0
+    if (isDone && (this.#isClosing || (this.#hasEnded && this.#needsInput))) this.#close()
   }
 
   /** Returns false if the connection has to wait. */
   #startNext(): boolean {
     const pipeline = this.#pipeline
     this.#wasInterrupted = false
-    if (this.#needsInput || this.#isClosing || this.#isCatchingUp) return false
+    if (this.#needsInput || this.#isClosing || this.#isCatchingUp || this.#deferredBytes > 0) return false
     this.#takeReplies()
     if (!pipeline.hasCapacity || !this.#hasOutputSpace) return false
     this.#wasInterrupted = this.#parser.pendingBytes > 0 && !this.#scheduler.mayWork(this)
@@ -327,7 +358,7 @@ export class Connection implements Client, ProtocolConnection {
   #countBuffers(): void {
     const input = Math.max(0, this.#parser.pendingBytes - this.#inputMemory.amount)
     const output = Math.max(0, this.#unsentBytes - this.#replyMemory.amount)
-    this.#permit.setBuffered(input + output, this.socket.isPaused())
+    this.#permit.setBuffered(input + output + this.#deferredBytes, this.socket.isPaused())
   }
 
   // Replies.
@@ -344,14 +375,14 @@ export class Connection implements Client, ProtocolConnection {
 
   get #hasOutputSpace(): boolean {
     const bytes = this.#output.length + this.socket.writableLength
-    if (bytes <= smallBytesMax) return bytes === 0 || bytes <= this.#permit.bufferBytesMax(smallBytesMax)
+    if (bytes <= smallBufferBytes || bytes <= this.#permit.bufferBytesMax(smallBytesMax)) return true
     return this.user !== undefined && this.server.listener.responseBudget.fits(this.user, bytes)
   }
 
   /** Encodes the replies that are next in order. Returns whether there were any. */
   #takeReplies(): boolean {
     let hasTaken = false
-    while (!this.#pipeline.isEmpty && this.#hasOutputSpace) {
+    while (!this.#pipeline.isEmpty && this.#deferredBytes === 0 && this.#hasOutputSpace) {
       const reply = this.#pipeline.takeReply()
       if (reply === undefined) break
       writeReply(this.#output, reply, this.version)

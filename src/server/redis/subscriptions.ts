@@ -9,7 +9,7 @@
  *
  * Numbers are decimal text, one part each.
  */
-import { ByteWriter } from '../../base/bytes.ts'
+import { ByteWriter, copyOf } from '../../base/bytes.ts'
 import { anonymous } from '../../cluster/topology/requester.ts'
 import { Limits } from '../../config.ts'
 import { bytesOf, keptTextOf, textOf } from '../../redis/binary-text.ts'
@@ -29,6 +29,7 @@ export type Subscriber = {
   subscriptions: number
   readonly resets: Set<() => void>
   push(message: Reply): void
+  pushLater(message: Reply, bytes: number): void
 }
 
 /** The names of one client, by kind. */
@@ -36,6 +37,8 @@ type Held = { readonly user: string; readonly names: readonly Set<string>[]; byt
 
 /** Memory of a subscription besides its name. */
 const overheadBytes = 256
+/** Bytes of one message that are copied to subscribers without a break. */
+const sentAtOnceBytesMax = 4 * 1024 * 1024
 /** A message is never refused: `checkCapacity` has limited what its patterns can cost. */
 const paidBySubscription = { spend: () => {} }
 
@@ -145,25 +148,43 @@ export class Subscriptions {
   }
 
   #publish(kind: Kind, channel: string, payload: Uint8Array): number {
+    const delivery = new Delivery(payload)
     const subscribers = this.#subscribers[kind]!.get(channel)
-    let count = subscribers ? push(subscribers, [kind === Kind.channel ? 'message' : 'smessage', channel, payload]) : 0
-    if (kind !== Kind.channel) return count
+    if (subscribers !== undefined) delivery.send(subscribers, [kind === Kind.channel ? 'message' : 'smessage', channel])
+    if (kind !== Kind.channel) return delivery.count
     for (const [pattern, clients] of this.#subscribers[Kind.pattern]!)
-      if (matchesGlob(pattern, channel, paidBySubscription))
-        count += push(clients, ['pmessage', pattern, channel, payload])
-    return count
+      if (matchesGlob(pattern, channel, paidBySubscription)) delivery.send(clients, ['pmessage', pattern, channel])
+    return delivery.count
   }
 }
 
-/** Encodes a message once for all its subscribers, and returns how many got it. */
-function push(clients: ReadonlySet<Subscriber>, items: readonly Reply[]): number {
-  const encoded: Partial<Record<RespVersion, Reply>> = {}
-  const count = clients.size
-  for (const client of clients) {
-    encoded[client.version] ??= encode({ type: 'push', items }, client.version)
-    client.push(encoded[client.version]!)
+/** Sends one message to its subscribers. Beyond `sentAtOnceBytesMax`, they get it in their own turns. */
+class Delivery {
+  count = 0
+  readonly #payload: Uint8Array
+  /** Outlives the broadcast. */
+  #copy: Uint8Array | undefined
+
+  constructor(payload: Uint8Array) {
+    this.#payload = payload
   }
-  return count
+
+  /** `head` is the message without its payload. */
+  send(clients: ReadonlySet<Subscriber>, head: readonly Reply[]): void {
+    const payload = this.#payload
+    const encoded: Partial<Record<RespVersion, Reply>> = {}
+    for (const client of clients) {
+      if (this.count++ * payload.length < sentAtOnceBytesMax) {
+        encoded[client.version] ??= encode({ type: 'push', items: [...head, payload] }, client.version)
+        client.push(encoded[client.version]!)
+      } else {
+        // All share the copy, so its memory counts once.
+        const bytes = this.#copy === undefined ? payload.length : 0
+        this.#copy ??= copyOf(payload)
+        client.pushLater({ type: 'push', items: [...head, this.#copy] }, bytes)
+      }
+    }
+  }
 }
 
 function encode(reply: Reply, version: RespVersion): Reply {

@@ -13,8 +13,8 @@ function setUp() {
       listener = given
     },
   })
-  const publish = (channel: string) =>
-    listener?.([Uint8Array.of(Operation.publish, Kind.channel), bytesOf(channel), bytesOf('x')]).map(textOf)
+  const publish = (channel: string, payload = 'x') =>
+    listener?.([Uint8Array.of(Operation.publish, Kind.channel), bytesOf(channel), bytesOf(payload)]).map(textOf)
   /** Subscribes to further names until the table refuses. */
   const fill = (client: Subscriber, kind: Kind, nameOf: (index: number) => string): string => {
     try {
@@ -35,6 +35,7 @@ const subscriber = (user = '') => ({
   subscriptions: 0,
   resets: new Set<() => void>(),
   push: () => {},
+  pushLater: () => {},
 })
 
 function reset(client: Subscriber): void {
@@ -90,4 +91,17 @@ test('one user cannot take all the memory or all the work of subscriptions', () 
     /too long to match/,
   )
   assert.doesNotThrow(() => other.table.checkCapacity(subscriber('alice'), Kind.pattern, ['*:news:today']))
+})
+
+test('a large message is copied to only a few subscribers at once', () => {
+  const { table, publish } = setUp()
+  const sent = { atOnce: 0, later: 0, keptBytes: 0 }
+  const pushLater = (_message: unknown, bytes: number): void => {
+    sent.later++
+    sent.keptBytes += bytes
+  }
+  const client = { ...subscriber(), push: () => void sent.atOnce++, pushLater }
+  for (let stars = 1; stars <= 100; stars++) table.add(client, Kind.pattern, '*'.repeat(stars))
+  assert.deepEqual(publish('a', 'x'.repeat(2 ** 20)), ['100'])
+  assert.deepEqual(sent, { atOnce: 4, later: 96, keptBytes: 2 ** 20 })
 })

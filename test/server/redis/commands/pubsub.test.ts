@@ -133,3 +133,15 @@ test('a subscriber that does not read is closed, and another one misses nothing 
   slow.socket.resume()
   await slow.closed
 })
+
+test('subscribers that get a large message in a later turn still get all messages in order', async () => {
+  using held = new DisposableStack()
+  const publisher = held.use(await logIn())
+  const subscribers = await Promise.all(upTo(24).map(async () => held.use(await logIn())))
+  for (const client of subscribers) await client.call('SUBSCRIBE', 'large')
+  const payloads = ['a'.repeat(600_000), 'b', 'c'.repeat(600_000), 'd']
+  const counts = await Promise.all(payloads.map((payload) => publisher.call('PUBLISH', 'large', payload)))
+  assert.deepEqual(counts, [24, 24, 24, 24])
+  for (const client of subscribers)
+    for (const payload of payloads) assert.ok(((await client.next()) as string[])[2] === payload)
+})
