@@ -8,7 +8,7 @@
  * return 64 KiB, and its sender may be a user that does not wait for its login.
  *
  * **After its login**, a connection counts towards its user's share of the thread's connections,
- * buffers and running requests (shared-budget.ts).
+ * memory and running requests (shared-budget.ts).
  */
 import type { Socket } from 'node:net'
 import { SunwiseError } from '../base/errors.ts'
@@ -45,6 +45,14 @@ export type AdmissionLimits = {
   readonly connectionsMax: number
   /** Maximum bytes of unparsed input and unsent output of all connections that have logged in. */
   readonly bufferBytesMax: number
+  /** Maximum bytes of all request bodies in memory. A body that does not fit gets OVERLOADED. */
+  readonly pendingBodyBytesMax: number
+  /**
+   * Maximum bytes of responses that clients have not received yet, summed over all connections.
+   * Small responses do not count. A read that does not fit gets OVERLOADED. One response is always
+   * allowed, whatever its size.
+   */
+  readonly pendingResponseBytesMax: number
   /** Time from the start of a connection to its login, including the TLS handshake. */
   readonly loginMs: number
 }
@@ -60,6 +68,10 @@ export class Admission {
   readonly options: AdmissionOptions
   readonly connections: SharedBudget
   readonly buffers: SharedBudget
+  /** Request bodies, large commands and transactions in memory. */
+  readonly bodies: SharedBudget
+  /** Finished responses that clients have not received yet. */
+  readonly responses: SharedBudget
   /** Requests that have started and have no response yet. */
   readonly requests = new SharedBudget(Limits.pendingRequestsMax)
   readonly strangers = new Strangers()
@@ -67,6 +79,8 @@ export class Admission {
   constructor(options: AdmissionOptions) {
     this.options = options
     this.connections = new SharedBudget(Math.min(options.limits.connectionsMax, options.descriptorsMax))
+    this.bodies = new SharedBudget(options.limits.pendingBodyBytesMax)
+    this.responses = new SharedBudget(options.limits.pendingResponseBytesMax)
     this.buffers = new SharedBudget(options.limits.bufferBytesMax)
   }
 

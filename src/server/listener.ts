@@ -1,7 +1,7 @@
 /**
  * One thread's socket for clients, whatever protocol they speak. It binds the address, admits
- * connections (admission.ts), limits their memory, notices pauses of the thread, and drains at a stop.
- * A protocol only turns the bytes of a connection into requests.
+ * connections (admission.ts), notices pauses of the thread, and drains at a stop. A protocol only
+ * turns the bytes of a connection into requests.
  */
 import { createServer, type Server, type Socket } from 'node:net'
 import type { Clock, Logger } from '../env.ts'
@@ -11,7 +11,6 @@ import { type ClientCounters, Counter } from './client-counters.ts'
 import { PauseDetector } from './pause-detector.ts'
 import type { Protocol, ProtocolConnection } from './protocol.ts'
 import type { Scheduler } from './scheduler.ts'
-import { SharedBudget } from './shared-budget.ts'
 import { type ServerCertificate, TlsAcceptor, type TlsProfile } from './tls-acceptor.ts'
 
 /** When the listener stops, it waits at most this long for clients to close their connections. */
@@ -20,20 +19,8 @@ const leaveCheckMs = 10
 /** A paused socket stops reading once it holds this much. */
 const socketBufferBytes = 4096
 
-export type ListenerLimits = {
-  /** Maximum bytes of all request bodies in memory. A body that does not fit gets OVERLOADED. */
-  readonly pendingBodyBytesMax: number
-  /**
-   * Maximum bytes of responses that clients have not received yet, summed over all connections.
-   * Small responses do not count. A read that does not fit gets OVERLOADED. One response is always
-   * allowed, whatever its size.
-   */
-  readonly pendingResponseBytesMax: number
-}
-
 export type ListenerOptions = {
   readonly clock: Clock
-  readonly limits: ListenerLimits
   /** All listeners of a thread share these two. */
   readonly admission: Admission
   readonly scheduler: Scheduler
@@ -69,10 +56,6 @@ export type ListenAddress = {
 
 export class Listener {
   readonly pauses: PauseDetector
-  /** Request bodies in memory. */
-  readonly bodyBudget: SharedBudget
-  /** Finished responses that clients have not received yet. */
-  readonly responseBudget: SharedBudget
   /** Whether the listener is stopping. Connections then close after their last response. */
   isDraining = false
   /** Grows with each connection and each read. A stop waits until it stands still. */
@@ -92,8 +75,6 @@ export class Listener {
     this.#tickMs = tickMs
     this.#tlsProfile = tlsProfile
     this.pauses = new PauseDetector(() => options.clock.monotonicMs())
-    this.bodyBudget = new SharedBudget(options.limits.pendingBodyBytesMax)
-    this.responseBudget = new SharedBudget(options.limits.pendingResponseBytesMax)
     const socketOptions = { allowHalfOpen: true, noDelay: true, highWaterMark: socketBufferBytes }
     this.#server = createServer(socketOptions, (socket) => this.#accept(socket))
   }

@@ -10,7 +10,7 @@ import type { Authenticator } from './auth/authenticator.ts'
 import type { Broadcasts } from './broadcasts.ts'
 import type { ClientCounters } from './client-counters.ts'
 import type { ListQueue } from './list-queue.ts'
-import type { Listener, ListenerLimits, ListenerOptions } from './listener.ts'
+import type { Listener, ListenerOptions } from './listener.ts'
 
 /** Health of the node. Empty lists mean that it is healthy. */
 export type HealthSource = {
@@ -33,14 +33,13 @@ export function reasonsNotReady({
   return [...(listener.isDraining ? ['The node is stopping'] : []), ...health.readyProblems()]
 }
 
-/** Limits of one thread, and of each of its listeners. */
-export type ServerLimits = AdmissionLimits &
-  ListenerLimits & {
-    /** Maximum size of a value. Larger ones get VALUE_TOO_LARGE. A bucket may have a lower limit. */
-    readonly valueBytesMax: number
-  }
+/** Limits of one thread. */
+export type ServerLimits = AdmissionLimits & {
+  /** Maximum size of a value. Larger ones get VALUE_TOO_LARGE. A bucket may have a lower limit. */
+  readonly valueBytesMax: number
+}
 
-/** Returns the limits of a listener in each shard worker. */
+/** Returns the limits of each thread that serves clients. */
 export function serverLimitsOf(config: Pick<Config, 'memoryBytes' | 'shards' | 'valueBytesMax'>): ServerLimits {
   return {
     valueBytesMax: config.valueBytesMax,

@@ -81,7 +81,7 @@ export const connectionAttacks: readonly Attack[] = [
       const patterns = numbers(5000).map((at) => `[a${at}]*`)
       await attacker.flood('redis', 1000, `${attacker.auth}SUBSCRIBE a\r\n`)
       await attacker.flood('redis', 4, attacker.auth + commandText(['PSUBSCRIBE', ...patterns]))
-      await prepare(attacker, Array(3).fill(['PUBLISH', 'a', megabyte]))
+      await attacker.flood('redis', 3, attacker.auth + commandText(['PUBLISH', 'a', megabyte]))
     },
   },
   {

@@ -3,8 +3,10 @@ import { Socket } from 'node:net'
 import { test } from 'node:test'
 import { Limits } from '../../src/config.ts'
 import { Admission } from '../../src/server/admission.ts'
+import { serverLimitsOf } from '../../src/server/services.ts'
 
-const limits = { connectionsMax: 10_000, bufferBytesMax: 1_000_000, loginMs: 1000 }
+const defaults = serverLimitsOf({ memoryBytes: 2 ** 30, shards: 1, valueBytesMax: 1000 })
+const limits = { ...defaults, bufferBytesMax: 1_000_000, loginMs: 1000 }
 
 function setUp(connectionsMax = limits.connectionsMax, descriptorsMax = Number.POSITIVE_INFINITY) {
   const clock = { nowMs: 0, monotonicMs: () => clock.nowMs }

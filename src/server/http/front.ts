@@ -7,12 +7,12 @@ import type { ClusterRequests } from '../../cluster/admin-requests.ts'
 import type { UserAdmin } from '../../cluster/topology/users.ts'
 import type { Clock, Logger } from '../../env.ts'
 import type { BucketAdmin, DataRequests } from '../../replication/requests.ts'
+import type { Admission } from '../admission.ts'
 import type { ClientCounters } from '../client-counters.ts'
 import type { ListQueue } from '../list-queue.ts'
 import type { Listener } from '../listener.ts'
 import type { Scheduler } from '../scheduler.ts'
 import type { HealthSource, RequestServices, ServerLimits } from '../services.ts'
-import type { SharedBudget } from '../shared-budget.ts'
 import { BudgetQueue } from './budget-queue.ts'
 import { HttpCredentials } from './credentials.ts'
 import { HostList } from './host-list.ts'
@@ -62,12 +62,11 @@ export class Front {
   /** Lists and batches that run, or wait for memory. */
   readonly budgetQueue: BudgetQueue
   readonly scheduler: Scheduler
+  readonly admission: Admission
   /** Moving average of the bytes returned per read in a batch. */
   batchReadBytes = 0
   readonly #requestIdPrefix: string
   #requests = 0
-  /** The thread's requests in progress. One on the fast path counts until its response has left. */
-  readonly runningRequests: SharedBudget
   /** Whether a client has requested a key. */
   hasServedKeys = false
   /** Bodies that can be refused to free memory. */
@@ -93,7 +92,7 @@ export class Front {
     this.logger = options.logger
     this.budgetQueue = new BudgetQueue(options.limits.pendingResponseBytesMax, options.admission.requests)
     this.scheduler = options.scheduler
-    this.runningRequests = options.admission.requests
+    this.admission = options.admission
     this.#requestIdPrefix = options.requestIdPrefix
   }
 
@@ -110,10 +109,10 @@ export class Front {
    * refuses bodies that arrive too slowly.
    */
   hasBodyCapacity(user: string, bytes: number, ownBytes: number): boolean {
-    const { bodyBudget } = this.listener
-    if (bodyBudget.fits(user, bytes)) return true
+    const { bodies } = this.admission
+    if (bodies.fits(user, bytes)) return true
     this.#dismissSlowBodies()
-    return ownBytes + bytes <= bodyBudget.max && bodyBudget.admits(user, bytes, ownBytes)
+    return ownBytes + bytes <= bodies.max && bodies.admits(user, bytes, ownBytes)
   }
 
   #dismissSlowBodies(): void {

@@ -132,7 +132,7 @@ export abstract class HttpRequest {
     if (more <= 0) return true
     // `hasBodyCapacity` may refuse this very body for arriving too slowly.
     if (!this.front.hasBodyCapacity(this.user, more, this.#bodyBytes) || this.#settled) return false
-    this.front.listener.bodyBudget.reserve(this.user, more)
+    this.front.admission.bodies.reserve(this.user, more)
     this.#bodyBytes = bytes
     return true
   }
@@ -144,9 +144,9 @@ export abstract class HttpRequest {
    */
   reserveResponse(bytes: number): boolean {
     if (bytes <= smallResponseBytesMax || this.method === 'HEAD' || this.gone || this.#settled) return true
-    const { responseBudget } = this.front.listener
-    if (!responseBudget.admits(this.user, bytes)) return false
-    responseBudget.reserve(this.user, bytes)
+    const { responses } = this.front.admission
+    if (!responses.admits(this.user, bytes)) return false
+    responses.reserve(this.user, bytes)
     this.#responseBytes += bytes
     return true
   }
@@ -154,7 +154,7 @@ export abstract class HttpRequest {
   /** Releases what `reserveResponse` reserved. */
   releaseResponse(): void {
     if (this.#responseBytes === 0) return
-    this.front.listener.responseBudget.release(this.user, this.#responseBytes)
+    this.front.admission.responses.release(this.user, this.#responseBytes)
     this.#responseBytes = 0
   }
 
@@ -291,7 +291,7 @@ export abstract class HttpRequest {
 
   #end(): void {
     this.#settled = true
-    if (this.#bodyBytes > 0) this.front.listener.bodyBudget.release(this.user, this.#bodyBytes)
+    if (this.#bodyBytes > 0) this.front.admission.bodies.release(this.user, this.#bodyBytes)
     this.#bodyBytes = 0
   }
 }

@@ -163,7 +163,7 @@ export class Pipeline {
   get hasCapacity(): boolean {
     const count = this.#queue.length + this.#written.length
     if (count === 0) return true
-    if (count >= pipelineDepthMax || !mayPipeline(this.#front.runningRequests, this.#connection.user)) return false
+    if (count >= pipelineDepthMax || !mayPipeline(this.#front.admission.requests, this.#connection.user)) return false
     if ((this.#unfinished - this.#unfinishedWrites) * this.#readBytes >= expectedBytesMax) return false
     return (
       this.#requestBytes < requestBytesMax &&
@@ -175,8 +175,8 @@ export class Pipeline {
   add(request: FastRequest, operation: KeyOperation, value: Buffer | undefined): void {
     request.keyHash = keyHashOf(operation)
     request.sharedKind = sharedKindOf(operation)
-    const { runningRequests } = this.#front
-    const isAdmitted = runningRequests.fits(request.user, 1)
+    const { requests } = this.#front.admission
+    const isAdmitted = requests.fits(request.user, 1)
     if (isAdmitted && (request.safe ? this.#unfinishedWrites > 0 : this.#unfinished > 0)) {
       for (const earlier of this.#queue) {
         if (!conflict(earlier, request) || earlier.over) continue
@@ -185,7 +185,7 @@ export class Pipeline {
       }
     }
     this.#queue.push(request)
-    runningRequests.reserve(request.user, 1)
+    requests.reserve(request.user, 1)
     this.#requestBytes += request.bytes
     this.#unfinished++
     if (!request.safe) this.#unfinishedWrites++
@@ -291,7 +291,7 @@ export class Pipeline {
       this.#requestBytes -= request.bytes
       this.#responseBytes -= responseBytesOf(request)
       request.releaseResponse()
-      this.#front.runningRequests.release(request.user, 1)
+      this.#front.admission.requests.release(request.user, 1)
     }
     this.#written.length = 0
   }

@@ -71,7 +71,7 @@ export type Transaction = {
   /** A command was refused, so EXEC must fail. */
   isSpoiled: boolean
   readonly watched: Watched[]
-  /** Its bytes in the listener's `bodyBudget`. */
+  /** Its bytes in `Admission.bodies`. */
   readonly memory: Reservation
   /** Its entry in the client's `resets`. */
   readonly reset: () => void

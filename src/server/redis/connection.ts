@@ -3,11 +3,11 @@
  *
  *     socket -> redis/request-parser.ts -> calls.ts -> pipeline.ts -> redis/reply.ts -> socket
  *
- * Many clients send a whole pipeline before they read. So replies may pile up while the listener's
+ * Many clients send a whole pipeline before they read. So replies may pile up while the thread's
  * budget has space. Beyond that the connection stops reading, and a subscriber is closed.
  *
  * The scheduler decides when commands start (scheduler.ts). The permit limits a connection without a
- * login, and the memory that no budget of the listener counts (admission.ts).
+ * login, and the memory that no other budget counts (admission.ts).
  */
 import type { Socket } from 'node:net'
 import { ByteWriter } from '../../base/bytes.ts'
@@ -33,7 +33,7 @@ import { Login } from './login.ts'
 import { mayWrite, Pipeline } from './pipeline.ts'
 import { commonSlotOf } from './slots.ts'
 
-/** Input and replies of a connection up to this size need no space in the listener's budgets. */
+/** Input and replies of a connection up to this size need no space in the thread's budgets. */
 const smallBytesMax = 128 * 1024
 /** After a pause, the end of the connection may wait behind this much input. */
 const catchUpBytesMax = 512 * 1024
@@ -85,7 +85,7 @@ export class Connection implements Client, ProtocolConnection {
   #hasEnded = false
   /** No further command starts, and the connection closes after the last reply. */
   #isClosing = false
-  /** What is reserved in the listener's budgets. */
+  /** What is reserved in the thread's budgets. */
   readonly #inputMemory: Reservation
   readonly #replyMemory: Reservation
   /** Whether so much of the latest flush waits in the socket that it counts towards a limit. */
@@ -103,8 +103,8 @@ export class Connection implements Client, ProtocolConnection {
     this.connectedAtMs = this.activeAtMs = this.#writtenAtMs = clock.monotonicMs()
     this.#scheduler = scheduler
     this.#permit = permit
-    this.#inputMemory = new Reservation(server.listener.bodyBudget)
-    this.#replyMemory = new Reservation(server.listener.responseBudget)
+    this.#inputMemory = new Reservation(server.services.admission.bodies)
+    this.#replyMemory = new Reservation(server.services.admission.responses)
     this.#login = new Login(authenticator, socket.remoteAddress, () => {
       // What it has subscribed to or queued may no longer be allowed.
       if (this.subscriptions > 0 || this.transaction !== undefined) socket.destroy()
@@ -354,7 +354,7 @@ export class Connection implements Client, ProtocolConnection {
     return false
   }
 
-  /** Reports the memory that is not reserved in the listener's budgets. */
+  /** Reports the memory that is not reserved in the thread's budgets. */
   #countBuffers(): void {
     const input = Math.max(0, this.#parser.pendingBytes - this.#inputMemory.amount)
     const output = Math.max(0, this.#unsentBytes - this.#replyMemory.amount)
@@ -376,7 +376,7 @@ export class Connection implements Client, ProtocolConnection {
   get #hasOutputSpace(): boolean {
     const bytes = this.#output.length + this.socket.writableLength
     if (bytes <= smallBufferBytes || bytes <= this.#permit.bufferBytesMax(smallBytesMax)) return true
-    return this.user !== undefined && this.server.listener.responseBudget.fits(this.user, bytes)
+    return this.user !== undefined && this.server.services.admission.responses.fits(this.user, bytes)
   }
 
   /** Encodes the replies that are next in order. Returns whether there were any. */
@@ -419,7 +419,7 @@ export class Connection implements Client, ProtocolConnection {
     this.#scheduler.add(this)
   }
 
-  /** What does not fit in the listener's budget counts as a buffer. */
+  /** What does not fit in the thread's budget counts as a buffer. */
   #reserveReplies(): void {
     const bytes = this.#unsentBytes
     if (bytes <= smallBytesMax || this.user === undefined) this.#replyMemory.release()

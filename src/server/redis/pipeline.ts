@@ -30,7 +30,7 @@ const commandBytesMax = 512 * 1024
 const expectedBytesMax = 8 * 1024 * 1024
 /** Size of the commands that run as one request. */
 const joinedBytesMax = 64 * 1024
-/** A larger reply must fit into the listener's budget. */
+/** A larger reply must fit into the thread's budget. */
 const smallReplyBytesMax = 64 * 1024
 
 const clientError = new SunwiseError('BAD_REQUEST', 'The command was refused')
@@ -224,9 +224,8 @@ export class Pipeline {
 
   /** A write cannot be sent again, so its reply may also use half of the memory for buffers. */
   #hasSpace({ user, call }: Entry, bytes: number): boolean {
-    const { listener, services } = this.#client.server
-    if (listener.responseBudget.admits(user, bytes)) return true
-    const { buffers } = services.admission
+    const { responses, buffers } = this.#client.server.services.admission
+    if (responses.admits(user, bytes)) return true
     return mayWrite(call?.command) && buffers.fits(user, bytes + buffers.max / 2)
   }
 }

@@ -114,21 +114,18 @@ test('Redis connection: a client may send a long pipeline before it reads', asyn
 
 test('Redis connection: clients that never read stay within the budget, and are closed in the end', async () => {
   await using harness = await RedisHarness.start()
-  const { responseBudget } = harness.listener
+  const { responses } = harness.admission
   using other = await harness.connect()
   await other.call('SET', 'k', 'x'.repeat(500_000))
   const slow = await Promise.all([1, 2, 3, 4].map(() => harness.connect()))
   for (const client of slow) client.socket.pause().write('GET k\r\n'.repeat(20_000))
-  await until('the replies pile up', () => responseBudget.used > budgetBytes / 2)
-  await untilSteady('the server stops', () => responseBudget.used)
-  assert.ok(
-    responseBudget.used > budgetBytes / 2 && responseBudget.used <= budgetBytes + 1_000_000,
-    `${responseBudget.used}`,
-  )
+  await until('the replies pile up', () => responses.used > budgetBytes / 2)
+  await untilSteady('the server stops', () => responses.used)
+  assert.ok(responses.used > budgetBytes / 2 && responses.used <= budgetBytes + 1_000_000, `${responses.used}`)
   assert.equal(await other.call('STRLEN', 'k'), 500_000)
   harness.offsetMs += 2 * stalledMs
   await until('they are closed', () => harness.listener.connectionCount === 1)
-  assert.equal(responseBudget.used, 0)
+  assert.equal(responses.used, 0)
   for (const client of slow) client.close()
 })
 
@@ -143,17 +140,17 @@ test('Redis connection: an endless pipeline behind slow writes stays in the sock
 
 test('Redis connection: large commands that never end stay within the budget', async () => {
   await using harness = await RedisHarness.start()
-  const { bodyBudget } = harness.listener
+  const { bodies } = harness.admission
   using first = await harness.connect()
   using second = await harness.connect()
   const begun = `*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$16000000\r\n${'x'.repeat(6_000_000)}`
   first.write(begun)
-  await until('the first has arrived', () => bodyBudget.used > 6_000_000)
+  await until('the first has arrived', () => bodies.used > 6_000_000)
   second.write(begun)
   assert.match(errorIn(await second.next()), /^TRYAGAIN Too many large commands/)
-  assert.ok(bodyBudget.used <= budgetBytes)
+  assert.ok(bodies.used <= budgetBytes)
   first.close()
-  await until('the memory is free', () => bodyBudget.used === 0)
+  await until('the memory is free', () => bodies.used === 0)
 })
 
 test('Redis connection: pipelined commands on one key do not share the limits of one command', async () => {
@@ -236,11 +233,11 @@ test('Redis connection: EXEC that arrives in a long pause applies nothing, and e
 
 test('Redis connection: the replies to writes are limited too', async () => {
   await using harness = await RedisHarness.start()
-  const { responseBudget } = harness.listener
+  const { responses } = harness.admission
   using client = await harness.connect()
   await client.call('SETRANGE', 'k', 999_999, 'x')
   await pipeline(client, ...Array(100).fill('STRLEN none'))
-  responseBudget.reserve('', budgetBytes)
+  responses.reserve('', budgetBytes)
   assert.equal(((await client.call('GETEX', 'k')) as string).length, 1_000_000)
   harness.admission.buffers.reserve('', harness.admission.buffers.max - 1000)
   assert.match(errorIn(await client.call('GETEX', 'k')), /^UNKNOWN The command has run/)
@@ -320,6 +317,6 @@ test('Redis connection: idle transactions of one user leave memory for those of 
     return (await pipeline(client, 'MULTI', `SET k ${'x'.repeat(100_000)}`))[1]!
   }
   while ((await queue('mallory')) === 'QUEUED');
-  assert.ok(harness.listener.bodyBudget.used > 0.7 * budgetBytes)
+  assert.ok(harness.admission.bodies.used > 0.7 * budgetBytes)
   for (let count = 0; count < 10; count++) assert.equal(await queue('alice'), 'QUEUED')
 })

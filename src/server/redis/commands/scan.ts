@@ -78,7 +78,7 @@ async function search(
   isEnough: (next: CursorPosition) => boolean,
 ): Promise<{ readonly keys: string[]; readonly next: CursorPosition | undefined }> {
   const { pattern, type, count, start } = wanted
-  const memory = new Reservation(client.server.listener.responseBudget)
+  const memory = new Reservation(client.server.services.admission.responses)
   const limit = Math.min(count, Limits.listLimitMax)
   const options = { prefix: prefixOf(pattern), start, limit, values: type !== undefined }
   const keys: string[] = []

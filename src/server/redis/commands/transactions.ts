@@ -37,7 +37,7 @@ function transactionOf(client: Client): Transaction {
       client.resets.delete(reset)
       endTransaction(client)
     }
-    const memory = new Reservation(client.server.listener.bodyBudget)
+    const memory = new Reservation(client.server.services.admission.bodies)
     client.transaction = { queued: undefined, isSpoiled: false, watched: [], memory, reset }
     client.resets.add(reset)
   }
