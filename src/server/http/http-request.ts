@@ -13,6 +13,7 @@ import { Limits } from '../../config.ts'
 import type { ClientSignal } from '../../replication/requests.ts'
 import type { Permit } from '../admission.ts'
 import { Counter, Operation } from '../client-counters.ts'
+import { countDropped } from '../free-buffer.ts'
 import type { ScheduledConnection } from '../scheduler.ts'
 import type { Front } from './front.ts'
 import { errorOf, type ProblemFields, problemOf, problemType, retryAfterSeconds } from './problem.ts'
@@ -145,7 +146,10 @@ export abstract class HttpRequest {
   reserveResponse(bytes: number): boolean {
     if (bytes <= smallResponseBytesMax || this.method === 'HEAD' || this.gone || this.#settled) return true
     const { responses } = this.front.admission
-    if (!responses.admits(this.user, bytes)) return false
+    if (!responses.admits(this.user, bytes)) {
+      countDropped(bytes)
+      return false
+    }
     responses.reserve(this.user, bytes)
     this.#responseBytes += bytes
     return true

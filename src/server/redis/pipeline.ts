@@ -11,6 +11,7 @@ import { anonymous } from '../../cluster/topology/requester.ts'
 import { isError, Refusal, type Reply, replyBytes } from '../../redis/reply.ts'
 import { mayPipeline, tooManyRequests } from '../admission.ts'
 import { Operation } from '../client-counters.ts'
+import { countDropped } from '../free-buffer.ts'
 import { permissionRefusal } from './calls.ts'
 import type { Call, Client, Command } from './client.ts'
 import {
@@ -204,6 +205,7 @@ export class Pipeline {
     const bytes = replyBytes(given)
     const isRefused = bytes > smallReplyBytesMax && !this.#hasSpace(entry, bytes)
     const reply = isRefused ? refusalOf(mayWrite(command) ? dropped : overloaded) : given
+    if (isRefused) countDropped(bytes)
     this.#unfinished--
     services.admission.requests.release(entry.user, entry.requests)
     this.#commandBytes -= entry.bytes

@@ -2,7 +2,7 @@
 const pressureBytesMin = 128 * 1024 * 1024
 
 /**
- * Tells the garbage collector that `bytes` of shared memory are no longer used. Only a collection
+ * Tells the garbage collector that `bytes` outside the heap are no longer used. Only a collection
  * frees a SharedArrayBuffer, but V8 does not count its size, so a quiet application may have none
  * for minutes. V8 does count an ArrayBuffer. This one is never touched, so it takes no memory.
  */
