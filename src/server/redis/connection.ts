@@ -306,6 +306,8 @@ export class Connection implements Client, ProtocolConnection {
     }
     if (!this.#permit.hasRequestsLeft) return this.#dismiss(tooManyCommands)
     this.#permit.countRequest()
+    // From here on the pipeline or the transaction counts the command.
+    this.#inputMemory.release()
     const bytes = this.#parser.commandBytes
     // A pending login must not keep the input alive that it arrived with.
     const call = this.#checked(callOf(this, isStranger ? args.map(keptTextOf) : args))
@@ -317,7 +319,10 @@ export class Connection implements Client, ProtocolConnection {
     const slot = commonSlotOf(call.keys)
     if (slot !== undefined && call.command.group !== 'transactions') pipeline.addToLane(call, bytes, slot)
     else if (pipeline.isEmpty) pipeline.addAlone(call, bytes)
-    else this.#waiting = args
+    else {
+      this.#waiting = args
+      if (bytes > smallBytesMax && this.user !== undefined) this.#inputMemory.resize(this.user, bytes)
+    }
     return this.#waiting === undefined
   }
 
@@ -354,9 +359,13 @@ export class Connection implements Client, ProtocolConnection {
     return false
   }
 
+  get #waitingBytes(): number {
+    return this.#waiting === undefined ? 0 : this.#parser.commandBytes
+  }
+
   /** Reports the memory that is not reserved in the thread's budgets. */
   #countBuffers(): void {
-    const input = Math.max(0, this.#parser.pendingBytes - this.#inputMemory.amount)
+    const input = Math.max(0, this.#parser.pendingBytes + this.#waitingBytes - this.#inputMemory.amount)
     const output = Math.max(0, this.#unsentBytes - this.#replyMemory.amount)
     this.#permit.setBuffered(input + output + this.#deferredBytes, this.socket.isPaused())
   }

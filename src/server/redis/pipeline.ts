@@ -33,6 +33,9 @@ const expectedBytesMax = 8 * 1024 * 1024
 const joinedBytesMax = 64 * 1024
 /** A larger reply must fit into the thread's budget. */
 const smallReplyBytesMax = 64 * 1024
+/** So must a larger command, while it runs. The number of running commands limits the smaller ones. */
+const smallCommandBytesMax = 1024
+const bodyBytesOf = (bytes: number): number => (bytes > smallCommandBytesMax ? bytes : 0)
 
 const clientError = new SunwiseError('BAD_REQUEST', 'The command was refused')
 const overloaded = new SunwiseError('OVERLOADED', 'Too many large replies wait for slow clients; try again')
@@ -88,7 +91,10 @@ export class Pipeline {
 
   get hasCapacity(): boolean {
     if (this.#isAlone || this.#entries.length - this.#first >= depthMax) return false
-    if (this.isRunning && !mayPipeline(this.#client.server.services.admission.requests, this.#client.user)) return false
+    const { user = anonymous.name, server } = this.#client
+    const { requests, bodies } = server.services.admission
+    if (this.isRunning && !mayPipeline(requests, user)) return false
+    if (this.#commandBytes > smallCommandBytesMax && !bodies.fits(user, bodies.max / 2)) return false
     return this.#commandBytes < commandBytesMax && this.#unfinished * this.#expectedBytes < expectedBytesMax
   }
 
@@ -179,10 +185,14 @@ export class Pipeline {
     return hasEnded
   }
 
-  /** Adds a command that makes this many requests at a time. Refuses it if its user has too many. */
+  /** Adds a command that makes this many requests at a time. Refuses it if that exceeds its user's share. */
   #admit(call: Call, bytes: number, requests: number): Entry | undefined {
     const { user = anonymous.name, server } = this.#client
-    if (requests === 0 || server.services.admission.requests.fits(user, requests))
+    const { admission } = server.services
+    // Before a login the permit counts the memory, and AUTH must not fail for lack of it.
+    if (this.#client.user === undefined) return this.#add(call, 0, 0)
+    const hasMemory = bodyBytesOf(bytes) === 0 || admission.bodies.admits(user, bytes)
+    if (hasMemory && (requests === 0 || admission.requests.fits(user, requests)))
       return this.#add(call, bytes, requests)
     this.addReply(refusalOf(tooManyRequests))
     return undefined
@@ -193,6 +203,7 @@ export class Pipeline {
     const { counters, admission } = server.services
     const entry = { call, bytes, startedAtMs: counters.beginCall(), user, requests, reply: undefined }
     admission.requests.reserve(user, requests)
+    admission.bodies.reserve(user, bodyBytesOf(bytes))
     this.#entries.push(entry)
     this.#unfinished++
     this.#commandBytes += bytes
@@ -208,6 +219,7 @@ export class Pipeline {
     if (isRefused) countDropped(bytes)
     this.#unfinished--
     services.admission.requests.release(entry.user, entry.requests)
+    services.admission.bodies.release(entry.user, bodyBytesOf(entry.bytes))
     this.#commandBytes -= entry.bytes
     this.#expectedBytes = Math.max(bytes, this.#expectedBytes - (this.#expectedBytes >> 3))
     entry.reply = reply

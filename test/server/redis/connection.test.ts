@@ -138,6 +138,22 @@ test('Redis connection: an endless pipeline behind slow writes stays in the sock
   assert.ok(harness.listener.arrivals < 20, `${harness.listener.arrivals} reads`)
 })
 
+test('Redis connection: slow writes on many connections stay within the budget, and all succeed', async () => {
+  await using harness = await RedisHarness.start()
+  await using open = new AsyncDisposableStack()
+  const clients = await Promise.all(Array.from({ length: 40 }, async () => open.use(await harness.connect())))
+  const held: (() => void)[] = []
+  harness.held = held
+  const lines = Array.from({ length: 10 }, (_, at) => `SET ${at} ${'x'.repeat(40_000)}`)
+  const replies = Promise.all(clients.map((client) => pipeline(client, ...lines)))
+  await until('writes start', () => held.length >= clients.length)
+  await untilSteady('no more writes start', () => held.length)
+  assert.ok(held.length * 40_000 <= budgetBytes, `${held.length} writes`)
+  harness.held = undefined
+  for (const run of held) run()
+  assert.deepEqual(new Set((await replies).flat()), new Set(['OK']))
+})
+
 test('Redis connection: large commands that never end stay within the budget', async () => {
   await using harness = await RedisHarness.start()
   const { bodies } = harness.admission
