@@ -100,7 +100,7 @@ export class Admission {
 class Strangers {
   /** Oldest first. */
   readonly #bytesOf = new Map<Permit, number>()
-  /** Those that hold more than a paused socket may. Oldest first. */
+  /** Those that hold much input, and have not logged in with their first request. Oldest first. */
   readonly #large = new Set<Permit>()
   bytes = 0
 
@@ -109,10 +109,10 @@ class Strangers {
   }
 
   /** Adds a connection or changes its memory. Closes connections until all fit, possibly this one. */
-  set(permit: Permit, bytes: number): void {
+  set(permit: Permit, bytes: number, hasTried: boolean): void {
     this.bytes += bytes - (this.#bytesOf.get(permit) ?? 0)
     this.#bytesOf.set(permit, bytes)
-    if (bytes > socketReadBytes) this.#large.add(permit)
+    if (hasTried && bytes > socketReadBytes) this.#large.add(permit)
     else this.#large.delete(permit)
     while (this.bytes > Limits.strangerBytesMax) {
       // A flood of small connections must not keep out a user whose first request is large.
@@ -204,7 +204,9 @@ export class Permit {
   setBuffered(bytes: number, isPaused: boolean): void {
     if (this.#isReleased) return
     const counted = (bytes > smallBufferBytes ? bytes : 0) + (isPaused ? socketReadBytes : 0)
-    if (this.user === undefined) this.#admission.strangers.set(this, connectionBytes + this.#tlsBytes + counted)
+    const hasTried = this.#requestsLeft < Limits.strangerRequestsMax
+    if (this.user === undefined)
+      this.#admission.strangers.set(this, connectionBytes + this.#tlsBytes + counted, hasTried)
     else if (!this.#buffers.resize(this.user, counted)) this.close()
   }
 

@@ -26,6 +26,11 @@ const servedAtOnceMax = 16
 const batchMax = 64
 /** Length of a turn while connections arrive. */
 const acceptingTurnMs = 0.5
+/**
+ * Connections without a login that a turn serves even if its time is over. Logins must be faster than
+ * new connections arrive, or they would be closed while they wait.
+ */
+const strangersPerTurnMin = 8
 /** A connection is heavy if it needed more than this the last time. */
 const lightMsMax = 1
 
@@ -182,13 +187,14 @@ export class Scheduler {
   #serveQueue(queue: Queue, startMs: number): number {
     let nowMs = startMs
     let left = queue.length
+    const leftMax = queue.first!.user === undefined ? left - strangersPerTurnMin : left
     do {
       const batch: ScheduledConnection[] = []
       do {
         const connection = queue.shift()
         batch.push(connection)
         nowMs = this.#start(connection, nowMs)
-      } while (--left > 0 && batch.length < batchMax && nowMs < this.#untilMs)
+      } while (--left > 0 && batch.length < batchMax && (left > leftMax || nowMs < this.#untilMs))
       for (const connection of batch) this.advance(connection)
       nowMs = this.#clock.monotonicMs()
     } while (left > 0 && nowMs < this.#untilMs)

@@ -38,6 +38,7 @@ test('A flood of large connections closes no small one, and a flood of small one
     const { admission, open } = setUp()
     const openWith = (bytes: number) => {
       const opened = open()
+      opened.permit.countRequest()
       opened.permit.setBuffered(bytes, bytes > 0)
       return opened
     }

@@ -70,7 +70,7 @@ test('Scheduler ends a turn after its time and one step, however many connection
 
 test('Scheduler gives a user no more time for more connections', async () => {
   const { clock, working, finish } = setUp()
-  const flood = [undefined, 'mallory'].flatMap((user) => Array.from({ length: 500 }, () => working(user, 2, 1)))
+  const flood = ['eve', 'mallory'].flatMap((user) => Array.from({ length: 500 }, () => working(user, 2, 1)))
   await finish([working('alice', 100, 1)])
   assert.ok(clock.nowMs <= 600, `100 ms of work took ${clock.nowMs} ms`)
   await finish(flood)
@@ -84,6 +84,19 @@ test('Scheduler lets short requests pass the long ones of the same user', async 
   await finish([working('', 1, 0.125)])
   assert.ok(clock.nowMs - startMs < 30, `${clock.nowMs - startMs} ms`)
   await finish(heavy)
+})
+
+test('Scheduler serves logins faster than connections arrive, also if each turn is used up', async () => {
+  const { scheduler, working, finish } = setUp()
+  const heavy = working('mallory', 100, 50)
+  const strangers: { left: number }[] = []
+  for (let iteration = 0; iteration < 50; iteration++) {
+    scheduler.accepted()
+    strangers.push(working(undefined, 1, 1), working(undefined, 1, 1))
+    await nextIteration()
+    assert.ok(strangers.filter(({ left }) => left > 0).length <= 4)
+  }
+  await finish([heavy, ...strangers])
 })
 
 test('Scheduler runs deferred tasks in order, within the time of a turn', async () => {

@@ -218,8 +218,13 @@ export class Connection implements ProtocolConnection, HandoverConnection {
     setTimeout(() => socket.writableLength === 0 && socket.destroy(), Limits.lingerMs).unref()
   }
 
+  /** A login must not wait: the connections that arrive meanwhile would displace it (admission.ts). */
+  get #awaitsCatchUp(): boolean {
+    return this.#isCatchingUp && this.user !== undefined
+  }
+
   get #canAdvance(): boolean {
-    return !this.isAdvancing && !this.#isCatchingUp && !this.socket.destroyed && this.#lingerBytes < 0
+    return !this.isAdvancing && !this.#awaitsCatchUp && !this.socket.destroyed && this.#lingerBytes < 0
   }
 
   startRequests(): void {
@@ -254,6 +259,7 @@ export class Connection implements ProtocolConnection, HandoverConnection {
     const input = this.#input
     const pipeline = this.#pipeline
     if (this.#endsAtMs !== undefined && this.#front.clock.monotonicMs() >= this.#endsAtMs) this.#end()
+    if (this.#awaitsCatchUp) return false
     if (this.#handover?.isActive === true) return this.#feed(this.#handover)
     if (input.isEmpty || this.#isDismissed || this.socket.destroyed) return false
     if (!pipeline.hasCapacity) pipeline.flush()

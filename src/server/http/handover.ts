@@ -190,6 +190,9 @@ export class Handover extends Duplex {
     request.queuedMs = this.#queuedMs
     this.request = request
     this.#front.counters.add(Counter.handedOver)
+    // The request may wait before its access is checked, and must not count as a stranger meanwhile.
+    const caller = this.#front.credentials.known(request.fields.authorization, request.remoteAddress)
+    if (caller !== undefined) this.#connection.permit.logIn(caller.name)
     const { contentLength = '0', transferEncoding } = request.fields
     this.#bodyBytesLeft = transferEncoding === undefined ? Number(contentLength) : 0
     response.once('finish', () => {

@@ -285,7 +285,9 @@ export class Connection implements Client, ProtocolConnection {
   #startNext(): boolean {
     const pipeline = this.#pipeline
     this.#wasInterrupted = false
-    if (this.#needsInput || this.#isClosing || this.#isCatchingUp || this.#deferredBytes > 0) return false
+    if (this.#needsInput || this.#isClosing || this.#deferredBytes > 0) return false
+    // A login must not wait: the connections that arrive meanwhile would displace it (admission.ts).
+    if (this.#isCatchingUp && this.user !== undefined) return false
     this.#takeReplies()
     if (!pipeline.hasCapacity || !this.#hasOutputSpace) return false
     this.#wasInterrupted = this.#parser.pendingBytes > 0 && !this.#scheduler.mayWork(this)

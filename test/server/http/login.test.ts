@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Limits } from '../../../src/config.ts'
+import { PauseDetector } from '../../../src/server/pause-detector.ts'
 import { until } from '../../support/wait.ts'
 import { Harness, limitsFor, problemCodeOf, statusesOf } from './http-harness.ts'
 
@@ -45,6 +46,21 @@ test('A connection without a login is closed in time, and a health check does no
   harness.users.add('root', 'admin')
   assert.match(await harness.raw([request('GET /healthz')]), /^HTTP\/1.1 200 .*Connection: close/s)
   assert.deepEqual(statusesOf(await harness.raw([request('GET /v1/status')])), [401])
+})
+
+test('Logins go on while the thread catches up after a pause, and writes wait', async (context) => {
+  await using harness = await Harness.start()
+  const authorization = `Authorization: Bearer ${harness.users.add('root', 'admin').secret}`
+  context.mock.method(PauseDetector.prototype, 'poll', function (this: PauseDetector) {
+    this.isCatchingUp = true
+  })
+  for (const bytes of [10, 100_000]) {
+    const socket = harness.connect().on('error', () => {})
+    context.after(() => socket.destroy())
+    socket.write(request('PUT /v1/kv/default/k', authorization, `Content-Length: ${bytes}`) + 'x'.repeat(bytes))
+  }
+  await until('both have logged in', () => harness.options.admission.connections.heldBy('root') === 2)
+  assert.equal(harness.requests(), 0)
 })
 
 test('A user with its share of the connections gets OVERLOADED on a further one', async (context) => {
