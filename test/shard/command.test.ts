@@ -116,18 +116,20 @@ test('Command: a put with all options has a fixed encoding', () => {
     u32(hashOf(key)),
     '00008000', // greatest version set
     '0500 01 00', // bytes of the key; durability
-    '2d000000', // bytes of the mutation
+    '3d000000', // bytes of the mutation
     u32(fixture.clock.monotonicMs() + 5000), // deadline
     '00000000',
     '6b65792d31', // key
     padding(fixture.sent[1]!, 41, 3),
-    '01 01 0800', // put; content type spelled out; context
+    '01 01 0900', // put; content type spelled out; stamp and context
     '05000000', // bytes of the value
     '00110000 00020000', // expiry
     '05 782f6f776e', // content type
     '76616c7565', // value
+    u64(1000 * fixture.clock.epochMs()), // time of the stamp
+    toHex(fixture.sent[1]!.u8.subarray(79, 87)), // its random id
     '0100 01000000 02000000 09000000 00000000', // context: actor (1, 2) up to 9
-    padding(fixture.sent[1]!, 89, 3),
+    padding(fixture.sent[1]!, 105, 3),
   ])
 })
 
@@ -332,7 +334,7 @@ test('Command: a list response contains version sets and the cursor to continue'
       u16(text.length),
       u32(54 + value.length),
       toHex(bytesOf(text)),
-      `0300 0100 01000000 11111111 22222292 ${u32(counter)} 00000000`, // head and vector of the set
+      `0400 0100 01000000 11111111 22222292 ${u32(counter)} 00000000`, // head and vector of the set
       `0000 ${u32(counter)} 04000000 ${u32(value.length)}`, // its version
       u64(1000 * clock.epochMs()) + u64(noId),
       toHex(bytesOf(value)),

@@ -208,7 +208,8 @@ class Restore {
    * user and token that it adds, because anybody who can write to a backup can put them there.
    */
   async restoreUsers({ users, tokens }: Manifest, present: readonly Row[]): Promise<void> {
-    const presentTokens = rowsOf((await this.#client.users('GET', 'tokens')).document, 'tokens')
+    const presentTokens =
+      tokens.length === 0 ? [] : rowsOf((await this.#client.users('GET', 'tokens')).document, 'tokens')
     for (const { name, ...user } of users) {
       const existing = present.find((other) => other['name'] === name)
       if (existing === undefined) {

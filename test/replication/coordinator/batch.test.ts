@@ -187,9 +187,9 @@ test('runBatch() applies the options of the batch unless an operation sets its o
     { op: 'delete', key: bytesOf('c') },
   ]
   const signal = { aborted: false }
-  const levels = { r: 'all', w: 2, sloppy: true, durability: 'os', timeoutMs: 50, signal } as const
+  const levels = { r: 'all', w: 2, sloppy: true, durability: 'os', timeoutMs: 50, signal, user: 'ada' } as const
   runBatch(coordinator, new SimClock(), operations, levels, (error) => assert.equal(error, undefined))
-  const common = { sloppy: true, durability: 'os', timeoutMs: 50, signal, beganMs: 0 }
+  const common = { sloppy: true, durability: 'os', timeoutMs: 50, signal, user: 'ada', beganMs: 0 }
   assert.deepEqual(seen, [
     { key: 'a', r: 'all', timeoutMs: 50 },
     { key: 'b', w: 'one', contentType: 'text/plain', ...common },

@@ -253,6 +253,7 @@ test('A batch that fails as a whole returns a single problem document', async ()
     timeoutMs: 2000,
     ...levels,
     session: undefined,
+    user: undefined,
     signal: { aborted: false },
   })
   assert.equal((await harness.json('POST', `${path}?w=4`, { body, headers: json }))['code'], 'BAD_QUORUM')
