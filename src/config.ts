@@ -296,6 +296,10 @@ export const Limits = {
    */
   shardColdCommandsMax: 4096,
   shardColdBytesMax: 16 * MiB,
+  /** Work that small commands may cause a shard before other users get their turn (shard/backlog.ts). */
+  shardTurnBytes: 2 * MiB,
+  /** Size of the commands that wait for their turn at a shard. Beyond a user's share, they get OVERLOADED. */
+  shardBacklogBytesMax: 64 * MiB,
   /**
    * Memory for the table blocks that one thread is reading for its own requests. At the limit,
    * further reads wait in their shards.

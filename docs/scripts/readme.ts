@@ -277,6 +277,8 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   holdMs: 'Time for which a Lua script makes other requests for its slot wait, even if its node dies',
   holdsMax: undefined,
   shardHeldBytesMax: undefined,
+  shardTurnBytes: undefined,
+  shardBacklogBytesMax: undefined,
   scriptMsMax: 'Time of a Lua script. A slower one is stopped, and changes nothing',
   scriptBytesMax: 'Size of a Lua script. A larger one is refused',
   scriptCacheBytesMax:

@@ -116,7 +116,10 @@ export type WriteOptions = {
    * tag. It has 1 to 255 visible ASCII characters, needs a strong bucket, and takes precedence over `id`.
    */
   readonly idempotencyKey?: string | undefined
-  /** The name of the user who chose `id` or `idempotencyKey`. Undefined or empty: no user has logged in. */
+  /**
+   * The name of the user. It is the scope of `id` and `idempotencyKey`, and users take turns at a busy
+   * shard. Undefined or empty: no user has logged in.
+   */
   readonly user?: string | undefined
   /** Ignored for an operation of a batch, which uses the batch's signal. */
   readonly signal?: ClientSignal | undefined

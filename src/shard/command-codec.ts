@@ -24,6 +24,16 @@ export type WriteCommand = {
   /** Maximum combined size of the key's versions, in bytes. */
   readonly versionSetBytesMax: number
   readonly durability: Durability
+  /** The user whose turn the write takes (backlog.ts). Default: that of its bucket. */
+  readonly user?: string | undefined
+}
+
+/** Returns the 32-bit FNV-1a hash of a user's name, or 0 without one. Users with equal hashes share their turns. */
+function hashOfUser(user: string | undefined): number {
+  if (user === undefined || user === '') return 0
+  let hash = 0x811c9dc5 | 0
+  for (let at = 0; at < user.length; at++) hash = Math.imul(hash ^ user.charCodeAt(at), 0x01000193)
+  return hash
 }
 
 /** Returns the size of a write command's mutation. */
@@ -59,7 +69,7 @@ export function encodeWriteCommand(
   i32[word + 5] = key.length | (DurabilityNumber[write.durability] << 16)
   i32[word + 6] = mutationBytesOf(write)
   i32[word + 7] = deadlineMs
-  i32[word + 8] = 0
+  i32[word + 8] = hashOfUser(write.user)
   copyBytes(key, 0, u8, start + writeCommandBytes, key.length)
   const at = start + writeCommandBytes + pad4(key.length)
   if (mutation instanceof Uint8Array) copyBytes(mutation, 0, u8, at, mutation.length)
@@ -76,6 +86,7 @@ export function encodeStepFrame(
   bytesMax: number,
   deadlineMs: number,
   payload: Uint8Array,
+  user: string | undefined,
 ): void {
   const word = start >>> 2
   i32[word] = FrameKind.step | (slot << 16)
@@ -86,7 +97,7 @@ export function encodeStepFrame(
   i32[word + 5] = 0
   i32[word + 6] = payload.length
   i32[word + 7] = deadlineMs
-  i32[word + 8] = 0
+  i32[word + 8] = hashOfUser(user)
   copyBytes(payload, 0, u8, start + writeCommandBytes, payload.length)
 }
 

@@ -8,7 +8,8 @@
  *      0 u8 kind   1 u8 CommandFlag   2 u16 slot   4 u32 requestId   8 u32 bucketId
  *     12 u32 hash   16 u32 versionSetBytesMax   20 u16 keyBytes   22 u8 durability   23 u8 0
  *     24 u32 mutationBytes
- *     28 i32 deadline: low bits of the monotonic time in ms, which all threads share   32 u32 0
+ *     28 i32 deadline: low bits of the monotonic time in ms, which all threads share
+ *     32 u32 user: a hash of the name, or 0 (backlog.ts)
  *     36 key padded | mutation (versions/mutation-codec.ts) padded
  *
  * Read command (kind get), for reads that only the shard thread can serve: the same fields up to
@@ -206,7 +207,7 @@ export const ResyncStep = { none: 0, end: 1, salvage: 2, discard: 3 } as const
 /** Offsets of the small fields in the header of a write, read, merge or hint command, in bytes. */
 export const CommandAt = { flags: 1, slot: 2, keyBytes: 20, durability: 22 } as const
 
-/** Positions of its other fields, in words. The kinds of commands use word 7 differently. */
+/** Positions of its other fields, in words. The kinds of commands use words 7 and 8 differently. */
 export const CommandWord = {
   requestId: 1,
   bucketId: 2,
@@ -216,6 +217,7 @@ export const CommandWord = {
   deadline: 7,
   dotSetBytes: 7,
   storedAtLow: 7,
+  user: 8,
   storedAtHigh: 8,
 } as const
 

@@ -1,5 +1,5 @@
 /**
- * A shard is the only writer of its partitions. It applies command frames to its store in order,
+ * A shard is the only writer of its partitions. It applies the command frames of each key in order,
  * and responds when the records are as durable as requested. It has no thread of its own: the host
  * calls `receive` for each frame, `flush` at the end of an iteration, and `tick`.
  *
@@ -51,6 +51,7 @@ import {
   syncWithDotSets,
   type VersionSet,
 } from '../versions/version-set.ts'
+import { Backlog } from './backlog.ts'
 import { CommandAt, CommandFlag, CommandWord, FrameKind, joinHalves, writeCommandBytes } from './command.ts'
 import { HeldSteps } from './held-steps.ts'
 import { isHintValue, mergeHintValues } from './hint-record.ts'
@@ -93,6 +94,8 @@ const noCounter = 0
 const emptyBytes = new Uint8Array(0)
 /** Time that one iteration spends on steps that waited for a hold. */
 const resumeMsMax = 2
+/** The work that a millisecond of a step counts as. A Redis command may compute much with few bytes. */
+const workBytesPerMs = 128 * 1024
 
 export class Shard {
   /** Reused, so that a write allocates nothing. */
@@ -105,6 +108,7 @@ export class Shard {
   readonly #lists: Lists
   readonly #partitions: PartitionCommands
   readonly #steps: Steps
+  readonly #backlog: Backlog
   readonly #held: HeldSteps
   readonly #waiting: WaitingCommands
   #unsyncedNoted = false
@@ -127,6 +131,11 @@ export class Shard {
     })
     this.#responses = new ShardResponses(this.store, clock, responses)
     this.#steps = new Steps(this.store, clock, this.#responses, events.programFailed)
+    this.#backlog = new Backlog(clock, {
+      canAccept: () => this.canAccept,
+      isCold: (hash) => this.#waiting.isCold(hash),
+      run: ({ thread, u8, i32 }) => this.#run(thread, u8, i32, 0, u8.length),
+    })
     this.#held = new HeldSteps(clock)
     this.#lists = new Lists({
       store: this.store,
@@ -146,7 +155,7 @@ export class Shard {
     this.#waiting = new WaitingCommands(this.store, {
       apply: ({ thread, u8, i32 }) => this.#apply(thread, u8, i32, 0, u8.length),
       resumed: () => {
-        this.flush()
+        this.#flush()
         events.resumed()
       },
     })
@@ -194,6 +203,7 @@ export class Shard {
   get isIdle(): boolean {
     return (
       this.#waiting.isEmpty &&
+      this.#backlog.isEmpty &&
       this.#held.isEmpty &&
       this.#lists.pendingCount === 0 &&
       this.#responses.isEmpty &&
@@ -206,6 +216,15 @@ export class Shard {
    * returns. If an earlier frame from the same batch found no space, this one waits behind it.
    */
   receive(thread: number, u8: Uint8Array, i32: Int32Array, start: number, bytes: number): void {
+    const turn = this.#backlog.admit(thread, u8, i32, start, bytes)
+    if (turn === 'runs') this.#run(thread, u8, i32, start, bytes)
+    else if (turn === 'full') {
+      const error = new SunwiseError('OVERLOADED', 'Too many requests wait for the shard; try again')
+      this.#refuse(thread, i32[(start >>> 2) + CommandWord.requestId]! >>> 0, error)
+    }
+  }
+
+  #run(thread: number, u8: Uint8Array, i32: Int32Array, start: number, bytes: number): void {
     const turn = u8[start] === FrameKind.step ? this.#held.admit(thread, u8, i32, start, bytes) : 'runs'
     if (turn === 'runs') this.#apply(thread, u8, i32, start, bytes)
     else if (turn === 'full') {
@@ -230,9 +249,13 @@ export class Shard {
     // Each command is progress, however long the iteration takes (host/threads/hang-detector.ts).
     this.#control[ControlWord.heartbeat]!++
     this.#waiting.frameBytes = bytes
-    if (!this.#waiting.isEmpty && this.#waiting.takes(thread, u8, i32, start)) return
-    const kind = u8[start]!
-    switch (kind) {
+    this.store.workBytes = 0
+    if (this.#waiting.isEmpty || !this.#waiting.takes(thread, u8, i32, start)) this.#dispatch(thread, u8, i32, start)
+    this.#backlog.charge(this.store.workBytes, bytes)
+  }
+
+  #dispatch(thread: number, u8: Uint8Array, i32: Int32Array, start: number): void {
+    switch (u8[start]) {
       case FrameKind.write:
         this.#write(thread, u8, i32, start)
         return
@@ -273,6 +296,12 @@ export class Shard {
    * durable.
    */
   flush(): void {
+    // Only here, right after the ring buffers were read. A tick would take all space that becomes free.
+    this.#backlog.runTurn()
+    this.#flush()
+  }
+
+  #flush(): void {
     this.#resumeHeld()
     this.store.flush()
     this.store.ingests.advance()
@@ -281,6 +310,7 @@ export class Shard {
     if (this.#waiting.retryParked()) this.store.flush()
     this.#lists.step()
     this.store.passes.advance(this.#events.resumed)
+    if (this.#backlog.mayContinue) this.#events.resumed()
     this.#noteFailure()
   }
 
@@ -296,7 +326,7 @@ export class Shard {
       this.store.partitions.wantsActor = false
       this.#events.actorIsStale()
     }
-    this.flush()
+    this.#flush()
     publishStatistics(this.#control, this.store)
   }
 
@@ -315,12 +345,16 @@ export class Shard {
       // The read must see earlier writes, so it waits until their staged records are visible.
       const staged = this.store.find(partition, hash, bucketId, u8, keyStart, keyBytes)
       if (staged !== 0) {
+        this.store.workBytes += this.store.bytesAt(staged)
         this.#responses.whenPublished(thread, requestId, readOrdinal, staged, 0, true)
         return
       }
     }
     const address = this.store.index.find(partition, hash, bucketId, u8, keyStart, keyBytes)
-    if (address !== 0) return this.#responses.record(thread, requestId, address)
+    if (address !== 0) {
+      this.store.workBytes += this.store.bytesAt(address)
+      return this.#responses.record(thread, requestId, address)
+    }
     try {
       const found = tables.finder.seek(partition, bucketId, u8, keyStart, keyBytes, this.#waiting.blocks)
       if (found === Seek.waits) return this.#waiting.waitForBlock(thread, u8, i32, start)
@@ -478,7 +512,9 @@ export class Shard {
   #step(thread: number, u8: Uint8Array, i32: Int32Array, start: number): void {
     const requestId = i32[(start >>> 2) + CommandWord.requestId]! >>> 0
     if (!this.#mayName(thread, i32, start, this.#options.partitionOfSlot(u16At(u8, start + CommandAt.slot)))) return
+    const beganMs = this.#clock.monotonicMs()
     const obstacle = this.#steps.receive(thread, u8, i32, start, this.#waiting.blocks)
+    this.store.workBytes += Math.floor(workBytesPerMs * (this.#clock.monotonicMs() - beganMs))
     if (obstacle === undefined) this.counts.writes++
     else if (obstacle === 'block') this.#waiting.waitForBlock(thread, u8, i32, start)
     else if (obstacle === 'space') this.#parkOrRefuse(thread, requestId, u8, start)

@@ -16,7 +16,13 @@ import { FrameKind } from './command.ts'
 
 export type WaitingCommand = { readonly thread: number; readonly u8: Uint8Array; readonly i32: Int32Array }
 
-type ColdKey = { readonly hash: number; readonly commands: WaitingCommand[]; readonly loaded: LoadedBlock[] }
+type ColdKey = {
+  readonly hash: number
+  /** Size of its first block, an estimate of the work of each command. */
+  readonly blockBytes: number
+  readonly commands: WaitingCommand[]
+  readonly loaded: LoadedBlock[]
+}
 
 /** How the shard continues with commands that have waited. */
 export type Continuation = {
@@ -68,6 +74,11 @@ export class WaitingCommands {
    */
   isFullWith(others: number): boolean {
     return this.#coldCommands + others >= Limits.shardColdCommandsMax || this.#coldBytes >= Limits.shardColdBytesMax
+  }
+
+  /** Whether commands with this key hash wait for a block. */
+  isCold(hash: number): boolean {
+    return this.#cold.has(hash)
   }
 
   /** The blocks that were read for the command that is being resumed. */
@@ -122,7 +133,7 @@ export class WaitingCommands {
       return
     }
     const hash = i32[(start >>> 2) + 3]!
-    const cold: ColdKey = { hash, commands: [], loaded: [] }
+    const cold: ColdKey = { hash, blockBytes: this.#store.tables.finder.wanted.bytes, commands: [], loaded: [] }
     this.#cold.set(hash, cold)
     this.#join(cold, this.#copyOf(thread, u8, start))
     this.#load(cold)
@@ -135,6 +146,7 @@ export class WaitingCommands {
 
   #join(cold: ColdKey, command: WaitingCommand): void {
     cold.commands.push(command)
+    this.#store.workBytes += cold.blockBytes
     this.#coldCommands++
     this.#coldBytes += command.u8.length
   }

@@ -168,6 +168,8 @@ export class Store {
   #wasFull = false
   /** Why the last `allocate` returned 0. */
   refusal: SunwiseError | undefined
+  /** Bytes of records that were read or written. The shard resets it for each command (shard/backlog.ts). */
+  workBytes = 0
 
   constructor(options: StoreOptions, events: StoreEvents) {
     const { memory, crc32, logSecret } = options
@@ -453,6 +455,7 @@ export class Store {
    */
   setAt(address: number, allocate: Allocate = pooledBytes): VersionSet {
     if (address === 0) return emptyVersionSet
+    this.workBytes += this.bytesAt(address)
     const slab = address >>> wordsPerSlabBits
     return decodeRecord(this.arena.u8[slab]!, this.arena.i32[slab]!, (address & slabWordMask) << 2, allocate)
   }
@@ -492,6 +495,7 @@ export class Store {
     const log = this.log
     this.refusal = log.failure ?? this.budget.refusal(bytes, growthBytes, purpose)
     if (this.refusal !== undefined) return 0
+    this.workBytes += bytes
     const groupsBefore = log.groups
     let address = 0
     try {

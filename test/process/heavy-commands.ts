@@ -1,8 +1,8 @@
 /** Attacks with requests that are much more work than their size suggests. Rows of hostile-clients.test.ts. */
 import assert from 'node:assert/strict'
-import type { Resp, RespClient } from '../support/redis.ts'
+import { commandText, type Resp, type RespClient } from '../support/redis.ts'
 import type { Attack, Attacker } from './attack-rig.ts'
-import { requestAt } from './server-process.ts'
+import { pathOf, requestAt } from './server-process.ts'
 
 const times = <Item>(count: number, itemAt: (index: number) => Item): Item[] =>
   Array.from({ length: count }, (_, index) => itemAt(index))
@@ -30,6 +30,28 @@ async function transaction(client: RespClient, commands: readonly (readonly (str
 
 function assertTooMuchWork(reply: Resp): void {
   assert.match(JSON.stringify(reply).slice(0, 200), /^{"error":"ERR .* busy for too long, and changed nothing/)
+}
+
+/** Sends a request as the attacker, on a new connection. */
+function request(attacker: Attacker, method: string, path: string, body?: string, headers = {}) {
+  const all = { authorization: `Bearer ${attacker.token}`, 'content-type': 'application/json', ...headers }
+  return requestAt(attacker.server.ready.port, false, method, path, body, all)
+}
+
+/** Stores 16 values of 1 MB, which lie in both shards, and returns their keys. */
+async function withLargeValues(attacker: Attacker, bucket: string): Promise<string[]> {
+  const keys = times(16, (index) => `large${index}`)
+  for (const key of keys)
+    assert.equal((await request(attacker, 'PUT', `/v1/kv/${bucket}/${key}`, '1'.repeat(1_000_000))).status, 204)
+  return keys
+}
+
+/** Sends 12 batches of 1,000 operations at once. Those that do not get their turn in time fail. */
+async function sendBatches(attacker: Attacker, bucket: string, operationAt: (index: number) => object): Promise<void> {
+  const body = JSON.stringify(times(1000, operationAt))
+  const responses = await Promise.all(times(12, () => request(attacker, 'POST', `/v1/batch/${bucket}`, body)))
+  const hasApplied = responses.some((response) => response.body.includes('"status":204'))
+  assert.ok(hasApplied, responses[0]!.body.toString().slice(0, 300))
 }
 
 export const heavyCommands: readonly Attack[] = [
@@ -89,9 +111,35 @@ export const heavyCommands: readonly Attack[] = [
       const keys = times(32, (index) => `{tag}${index}`)
       for (const key of keys) assert.equal(await client.call('SETRANGE', key, 999_999, 'a'), 1_000_000)
       const checks = JSON.stringify(keys.map((key) => ({ op: 'check', key, ifMatch: '*' })))
-      const headers = { authorization: `Bearer ${attacker.token}`, 'content-type': 'application/json' }
-      const send = () => requestAt(attacker.server.ready.port, false, 'POST', '/v1/transaction/strong', checks, headers)
+      const send = () => request(attacker, 'POST', '/v1/transaction/strong', checks)
       for (const { status } of await Promise.all(times(300, send))) assert.equal(status, 200)
+    },
+  },
+  {
+    name: 'batches that touch large values in the bucket of another user',
+    run: async (attacker) => {
+      const keys = await withLargeValues(attacker, 'db1')
+      await sendBatches(attacker, 'db1', (index) => ({ op: 'touch', key: keys[index % 16], ttl: `${1000 + index}s` }))
+    },
+  },
+  {
+    name: 'batches of deletes with an old context beside large siblings',
+    run: async (attacker) => {
+      const contexts: unknown[] = []
+      for (let index = 0; index < 16; index++)
+        contexts.push((await request(attacker, 'PUT', pathOf(`large${index}`), '1')).headers['sunwise-context'])
+      const keys = await withLargeValues(attacker, 'default')
+      await sendBatches(attacker, 'default', (index) => {
+        return { op: 'delete', key: keys[index % 16], context: contexts[index % 16], writeId: index + 1 }
+      })
+    },
+  },
+  {
+    name: 'pipelines of EXPIRE and APPEND on large values',
+    run: async (attacker) => {
+      const keys = await withLargeValues(attacker, 'strong')
+      const pipeline = keys.flatMap((key) => [commandText(['APPEND', key, 'a']), commandText(['EXPIRE', key, 1000])])
+      await attacker.flood('redis', 200, attacker.auth + pipeline.join('').repeat(2))
     },
   },
 ]

@@ -215,6 +215,7 @@ export class Coordinator implements DataRequests {
       mutation,
       versionSetBytesMax: versionSetBytesMax(bucket.valueBytesMax, member === undefined ? 1 : bucket.n),
       durability: options.durability ?? bucket.durability ?? durability,
+      user: options.user,
     }
     const ownKey = options.ownsKey === true ? key : this.#responses.copyOf(key)
     const pending = new SingleReplicaWrite(this.#responses, routeWord, bucket.id, ownKey, write.op === 'delete', done)

@@ -12,7 +12,7 @@ import { partitionOfKey } from '../../cluster/slots.ts'
 import { Limits, versionSetBytesMax } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import { intentKeyOf } from '../../shard/reserved-keys.ts'
-import { StepKind } from '../../shard/step-command.ts'
+import { StepKind, type StepResult } from '../../shard/step-command.ts'
 import { bareMutation, MutationKinds } from '../../versions/mutation.ts'
 import { etagText } from '../../versions/strong/note.ts'
 import { isSettled } from '../../versions/strong/step.ts'
@@ -156,12 +156,12 @@ export class StrongRequests {
     }
     const step = { kind: StepKind.run, term: 0, firstSequence: 0, known: [], items: [encodeRequest(request)] }
     const timeoutMs = Math.ceil(deadlineMs - clock.monotonicMs())
-    localShards.step(bucket.id, key, step, versionSetBytesMax(bucket.valueBytesMax), timeoutMs, (error, result) =>
+    const stepped: Callback<StepResult> = (error, result) =>
       responded(
         error,
         result && { response: decodeResponse(result.responses[0]!)!, receipt: receiptAlone, mayHaveApplied: false },
-      ),
-    )
+      )
+    localShards.step(bucket.id, key, step, versionSetBytesMax(bucket.valueBytesMax), timeoutMs, stepped, options.user)
   }
 
   #readOf({ etag, modifiedAtMs, expiresAtMs, shown }: OperationResult, receipt: Receipt): ReadResponse {

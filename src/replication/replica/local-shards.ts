@@ -287,6 +287,7 @@ export class LocalShards {
     bytesMax: number,
     timeoutMs: number,
     done: Done<StepResult>,
+    user?: string,
   ): void {
     const slot = slotOfKey(key, 0, key.length)
     this.touch(partitionOfSlot(slot))
@@ -296,7 +297,7 @@ export class LocalShards {
     if (target instanceof SunwiseError) return done(target, undefined)
     const deadlineMs = this.#options.clock.monotonicMs() + timeoutMs
     const requestId = this.#pending.add({ kind: 'write', decode: stepResultIn, done }, shard, deadlineMs)
-    encodeStepFrame(target, slot, requestId, bucketId, this.hashOf(bucketId, key), bytesMax, deadlineMs, payload)
+    encodeStepFrame(target, slot, requestId, bucketId, this.hashOf(bucketId, key), bytesMax, deadlineMs, payload, user)
     this.#options.shards.commit(shard)
   }
 

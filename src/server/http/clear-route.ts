@@ -67,7 +67,8 @@ function clear(request: NodeRequest, bucket: Bucket, query: Readonly<Query>): vo
   }
 
   const runBatch = (operations: readonly BatchOperation[], cursor: Uint8Array | undefined, ended: () => void): void => {
-    const options = { w, sloppy, durability, timeoutMs: leftMs(), signal: request.connection.signal }
+    const user = request.requester.name || undefined
+    const options = { w, sloppy, durability, user, timeoutMs: leftMs(), signal: request.connection.signal }
     coordinator.batch(bucket, operations, options, (failure, results) => {
       ended()
       if (results === undefined) return fail(failure)

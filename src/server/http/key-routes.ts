@@ -94,7 +94,7 @@ function writeOptionsOf(
     issuedAtMs: query.issuedAtMs,
     isRepeat: query.isRepeat || undefined,
     idempotencyKey: checkIdempotencyKey(fields.idempotencyKey),
-    user: (query.writeId ?? fields.idempotencyKey) === undefined ? undefined : request.requester.name || undefined,
+    user: request.requester.name || undefined,
     signal: request.connection.signal,
   }
 }

@@ -156,7 +156,7 @@ async function fetch(
   if (isAtomic || watched.length > 0) {
     const operations = [...keys.map((key) => ({ op: 'get', key: bytesOf(key) }) as const), ...checksOf(watched)]
     const { results } = await settled<TransactionResponse>((done) =>
-      coordinator.transact(bucket, operations, noOptions, done),
+      coordinator.transact(bucket, operations, { user: client.caller?.name }, done),
     )
     for (const [index, result] of results.entries()) {
       if (result.op === 'get') contents.set(keys[index]!, contentIn(result.response))
@@ -194,7 +194,12 @@ function write(client: Client, bucket: Bucket, run: Run, isHeavy: boolean, done:
     isHeavy,
     calls,
   })
-  const request = { key: bytesOf(keys[0]!), checks, value, options: { signal: client.signal } }
+  const request = {
+    key: bytesOf(keys[0]!),
+    checks,
+    value,
+    options: { signal: client.signal, user: client.caller?.name },
+  }
   client.server.services.coordinator.runProgram(bucket, request, (error, output) =>
     done(output === undefined ? refusalOf(error) : repliesIn(output)),
   )
@@ -229,7 +234,11 @@ async function writeAvailable(client: Client, bucket: Bucket, run: Run, isHeavy:
   if (replies.length === 0) return replies
   await writeInParts(client, [...keyspace.changes], ([key, content]) => {
     const expiry = content?.expiresAtMs ? { expiresAtMs: content.expiresAtMs } : { ttlMs: Number.POSITIVE_INFINITY }
-    const options = { signal: client.signal, ...(content && { contentType: content.contentType, ...expiry }) }
+    const options = {
+      signal: client.signal,
+      user: client.caller?.name,
+      ...(content && { contentType: content.contentType, ...expiry }),
+    }
     const op = content === undefined ? 'delete' : 'put'
     return settled((done) =>
       coordinator.mutate(bucket, { op, key: bytesOf(key), value: content?.value, options }, done),

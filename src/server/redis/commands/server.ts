@@ -53,7 +53,7 @@ async function flush(client: Client, args: Args, databases: readonly number[]): 
         if (keys.length === 0) continue
         const deletes = keys.map(({ key }) => ({ op: 'delete', key }) as const)
         const results = await settled<readonly BatchResult[]>((done) =>
-          coordinator.batch(bucket, deletes, { signal: client.signal }, done),
+          coordinator.batch(bucket, deletes, { signal: client.signal, user: client.caller?.name }, done),
         )
         const errors = results.flatMap((result) => ('error' in result ? result.error : []))
         hasDeleted ||= errors.length < results.length

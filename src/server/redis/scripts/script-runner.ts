@@ -137,6 +137,8 @@ export class ScriptRunner {
   async #runBatch(jobs: readonly Waiting[], found: readonly string[], fixed: Fixed): Promise<void> {
     const writer = jobs.find(({ mayWrite }) => mayWrite)
     const hold = writer && { id: Math.floor(Math.random() * Number.MAX_SAFE_INTEGER), ends: false }
+    const { user } = jobs[0]!
+    const ending = { user, hold: hold && { id: hold.id, ends: true } }
     let bucket: Bucket | undefined
     let heldKey: string | undefined
     try {
@@ -145,13 +147,13 @@ export class ScriptRunner {
         const keys = [...new Set([...batch.flatMap((each) => each.keys), ...undeclared])]
         if (keys.length > 0) bucket ??= await (writer ?? jobs[0]!).bucketOf()
         if (bucket !== undefined && hold !== undefined) heldKey ??= keys[0]
-        const copy = await this.#read(bucket, keys, hold === undefined ? {} : { hold })
-        const outcome = await this.#threads.take(jobs[0]!.user, () => this.#compute(batch, bucket, copy, fixed))
+        const copy = await this.#read(bucket, keys, { user, hold })
+        const outcome = await this.#threads.take(user, () => this.#compute(batch, bucket, copy, fixed))
         if (outcome === undefined) return
         if ('missing' in outcome) {
           undeclared = withMissingKeys(jobs[0]!, undeclared, outcome)
           if (keys.length > 0 || undeclared === undefined) continue
-          const [{ user, database }, first] = [jobs[0]!, undeclared]
+          const [{ database }, first] = [jobs[0]!, undeclared]
           const slot = `${user} ${database} ${commonSlotOf(first)}`
           return await this.#foundSlots.take(slot, () => this.#runBatch(jobs, first, fixed))
         }
@@ -160,7 +162,7 @@ export class ScriptRunner {
         if (this.#stillWanted(ran, Number.NEGATIVE_INFINITY).length < ran.length) return
         if (outcome.changes.size > 0) {
           const operations = keys.map((key) => commitOf(key, copy.etags.get(key), outcome.changes))
-          const error = await this.#transact(bucket!, operations, { hold: { id: hold!.id, ends: true } })
+          const error = await this.#transact(bucket!, operations, ending)
           if (error instanceof SunwiseError) return failCommit(ran, error)
           heldKey = undefined
         }
@@ -169,7 +171,7 @@ export class ScriptRunner {
     } finally {
       // If this is lost, the hold ends by itself.
       const check = (key: string): TransactionOperation[] => [{ op: 'check', key: bytesOf(key), options: {} }]
-      if (heldKey !== undefined) void this.#transact(bucket!, check(heldKey), { hold: { id: hold!.id, ends: true } })
+      if (heldKey !== undefined) void this.#transact(bucket!, check(heldKey), ending)
     }
   }
 

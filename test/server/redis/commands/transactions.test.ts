@@ -16,6 +16,14 @@ async function run(client: RespClient, lines: string): Promise<Resp[]> {
 }
 const lastOf = async (client: RespClient, lines: string): Promise<Resp> => (await run(client, lines)).at(-1)!
 
+test('MULTI: a key that is too long is refused when it arrives, and drops the transaction', async () => {
+  using client = await RespClient.connect(server.port)
+  const longest = '{long}'.padEnd(Limits.keyBytesMax, 'k')
+  const replies = await run(client, `MULTI, SET {long} x, SET ${longest}k x, EXEC, GET {long}`)
+  assert.deepEqual(replies, ['OK', 'QUEUED', 'ERR', 'EXECABORT', null])
+  assert.deepEqual(await lastOf(client, `MULTI, SET {long} x, SET ${longest} x, EXEC`), ['OK', 'OK'])
+})
+
 test('MULTI: a command that fails when it runs leaves the others, and one that is refused drops all', async () => {
   using client = await RespClient.connect(server.port)
   assert.deepEqual(await lastOf(client, 'MULTI, SET m x, INCR m, UNWATCH, APPEND m y, EXEC'), ['OK', 'ERR', 'OK', 2])

@@ -1,0 +1,120 @@
+/**
+ * Lets users take turns at a shard, once small commands cause much work there.
+ *
+ * A `touch` has 100 bytes, and may rewrite a megabyte. The limits on bytes in flight do not bound
+ * such work. So the shard charges each command for its **excess**: the work, in bytes, beyond what
+ * the size of its frame explains. Ordinary commands have none, and run straight from the ring buffers.
+ *
+ * When the excess reaches `Limits.shardTurnBytes`, new commands are copied into one queue per user.
+ * A command without a user counts for its bucket. The queues take turns until all are empty, and
+ * the shard reads its ring buffers after each full turn.
+ *
+ * Commands with the same key hash stay in order, also if their users differ (as in waiting-commands.ts).
+ */
+import { pad4 } from '../base/bytes.ts'
+import { Limits } from '../config.ts'
+import { CommandWord, FrameKind } from './command.ts'
+import type { ShardClock } from './shard-responses.ts'
+import type { WaitingCommand } from './waiting-commands.ts'
+
+/** The work that is no excess: this much for each command, and a multiple of its frame. */
+const freeBytes = 8 * 1024
+const freeBytesPerFrameByte = 4
+/** A turn also ends after this time. */
+const turnMsMax = 10
+
+type Queue = { readonly commands: WaitingCommand[]; bytes: number }
+
+export type BacklogShard = {
+  readonly canAccept: () => boolean
+  /** Whether commands on a key wait for the disk. */
+  readonly isCold: (hash: number) => boolean
+  /** Runs a command, and calls `charge` for it. */
+  readonly run: (command: WaitingCommand) => void
+}
+
+export class Backlog {
+  readonly #clock: ShardClock
+  readonly #shard: BacklogShard
+  /** By user or bucket, in the order of their turns. */
+  readonly #queues = new Map<number, Queue>()
+  /** By key hash: the queue that has its commands, and the last of them. */
+  readonly #keys = new Map<number, { readonly queue: Queue; readonly last: WaitingCommand }>()
+  #bytes = 0
+  #excessBytes = 0
+
+  constructor(clock: ShardClock, shard: BacklogShard) {
+    this.#clock = clock
+    this.#shard = shard
+  }
+
+  get isEmpty(): boolean {
+    return this.#bytes === 0
+  }
+
+  /** Whether `runTurn` would run a command now. */
+  get mayContinue(): boolean {
+    return !this.isEmpty && this.#shard.canAccept() && this.#queues.values().some((queue) => this.#isReady(queue))
+  }
+
+  /** Counts the work of a command. Light commands make up for earlier heavy ones. */
+  charge(workBytes: number, frameBytes: number): void {
+    this.#excessBytes = Math.max(0, this.#excessBytes + workBytes - freeBytes - freeBytesPerFrameByte * frameBytes)
+  }
+
+  /** Says whether a command may run now. It `waits` as a copy, unless its queue is `full`. */
+  admit(thread: number, u8: Uint8Array, i32: Int32Array, start: number, bytes: number): 'runs' | 'waits' | 'full' {
+    if ((this.#bytes === 0 && this.#excessBytes < Limits.shardTurnBytes) || !takesTurns(u8[start]!)) return 'runs'
+    const word = start >>> 2
+    const hash = i32[word + CommandWord.hash]!
+    const id = i32[word + CommandWord.user]! >>> 0 || -(i32[word + CommandWord.bucketId]! >>> 0)
+    const queue = this.#keys.get(hash)?.queue ?? this.#queues.get(id) ?? { commands: [], bytes: 0 }
+    // The rule of server/shared-budget.ts: a queue gets its share of what the others leave.
+    if (queue.bytes >= Limits.userShare * (Limits.shardBacklogBytesMax - this.#bytes + queue.bytes)) return 'full'
+    if (queue.bytes === 0) this.#queues.set(id, queue)
+    const copy = u8.slice(start, start + pad4(bytes))
+    const command = { thread, u8: copy, i32: new Int32Array(copy.buffer) }
+    queue.commands.push(command)
+    queue.bytes += copy.length
+    this.#bytes += copy.length
+    this.#keys.set(hash, { queue, last: command })
+    return 'waits'
+  }
+
+  /** Runs the queues until one has had a full turn. */
+  runTurn(): void {
+    if (this.isEmpty) return
+    const untilMs = this.#clock.monotonicMs() + turnMsMax
+    const isOver = (): boolean =>
+      !this.#shard.canAccept() || this.#excessBytes >= Limits.shardTurnBytes || this.#clock.monotonicMs() > untilMs
+    this.#excessBytes = 0
+    for (const [id, queue] of [...this.#queues]) {
+      if (isOver()) return
+      while (this.#isReady(queue)) {
+        this.#runFirst(queue)
+        if (isOver()) break
+      }
+      this.#queues.delete(id)
+      if (queue.bytes > 0) this.#queues.set(id, queue)
+    }
+  }
+
+  /** A queue stops at a cold key, because all commands that wait for a block run at once when it arrives. */
+  #isReady({ commands }: Queue): boolean {
+    return commands.length > 0 && !this.#shard.isCold(commands[0]!.i32[CommandWord.hash]!)
+  }
+
+  #runFirst(queue: Queue): void {
+    const command = queue.commands.shift()!
+    const hash = command.i32[CommandWord.hash]!
+    queue.bytes -= command.u8.length
+    this.#bytes -= command.u8.length
+    if (this.#keys.get(hash)!.last === command) this.#keys.delete(hash)
+    this.#shard.run(command)
+  }
+}
+
+/** Whether a command is about keys of a bucket. Lists limit their own work. */
+function takesTurns(kind: number): boolean {
+  return kind === FrameKind.write || kind === FrameKind.step || kind === FrameKind.merge || kind === FrameKind.get
+}
