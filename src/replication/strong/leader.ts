@@ -19,6 +19,9 @@
  * to the leader (versions/strong/step.ts: isSettled). A term begins by completing the intent that a
  * majority shows, or by writing a tombstone that defeats any which it does not show.
  *
+ * **Large records of small requests.** A `touch` may send a megabyte to each replica. Each bucket has a
+ * window for such records, so that they cannot fill the connections that all buckets share.
+ *
  * **A new term** is taken only for a request: if the last term was this node's, or if the sender says
  * that its leader is silent. Any other request is told the term. Safety never depends on this rule.
  */
@@ -116,6 +119,9 @@ type Run = {
   /** How long it has waited for this node's disk. Undefined while it waits for other nodes. */
   diskMs: number | undefined
   round: Round | undefined
+  /** Its part of the bucket's window, and the call that sends its records if they still wait for that. */
+  windowBytes: number
+  sendRecords: (() => void) | undefined
 }
 
 /** The calls to majorities that a run waits for. */
@@ -133,6 +139,10 @@ type KeyRead = { readonly key: Uint8Array; readonly group: readonly string[]; re
 const stepKeysMax = Limits.transactionOperationsMax
 const stepRequestsMax = 1024
 const stepBytesMax = 1024 * 1024
+/** A bucket sends further large records of small requests while less than this is in flight. */
+const windowBytesMax = 2 * 1024 * 1024
+/** Records that exceed their requests by at most this need no window. */
+const smallRecordsBytesMax = 16 * 1024
 /** A leader whose disk takes longer leaves its requests to the others, if they are a majority. */
 const diskMsMax = 2000
 /** A longer gap between two ticks is a pause of this node, which says nothing about its disk. */
@@ -286,6 +296,8 @@ export class Leader {
       mayHaveWritten: false,
       diskMs: undefined,
       round: undefined,
+      windowBytes: 0,
+      sendRecords: undefined,
     }
     queue.running = run
     this.#runs.add(run)
@@ -405,13 +417,42 @@ export class Leader {
       // This is also the check of this replica's own promise.
       if (!this.#continues(run, error)) return
       const records = result!.written.length > 0 ? result!.written : [{ key, set: emptySet }]
-      this.#callAll<KeyedSet, Receipt>(
-        run,
-        records,
-        (record, done) => majorities.accept(targetOf(run, record.key), record.set, done),
-        (receipts) => next(result!, receipts[0]!),
-      )
+      const send = (): void =>
+        this.#callAll<KeyedSet, Receipt>(
+          run,
+          records,
+          (record, done) => majorities.accept(targetOf(run, record.key), record.set, done),
+          (receipts) => {
+            this.#leaveWindow(run)
+            next(result!, receipts[0]!)
+          },
+        )
+      const recordBytes = records.reduce((sum, { set }) => sum + set.length, 0)
+      const requestBytes = items.reduce((sum, item) => sum + item.length, 0)
+      if (recordBytes <= 2 * requestBytes + smallRecordsBytesMax) return send()
+      run.windowBytes = recordBytes
+      run.sendRecords = send
+      this.#fillWindow(bucket.id)
     })
+  }
+
+  /** Sends the records that wait for the window of a bucket, as far as they fit. The oldest run is first. */
+  #fillWindow(bucketId: number): void {
+    for (;;) {
+      const runs = [...this.#runs].filter(({ queue, windowBytes }) => windowBytes > 0 && queue.bucket.id === bucketId)
+      const sentBytes = runs.reduce((sum, run) => sum + (run.sendRecords === undefined ? run.windowBytes : 0), 0)
+      const first = runs.find(({ sendRecords }) => sendRecords !== undefined)
+      if (first === undefined || sentBytes >= windowBytesMax) return
+      const send = first.sendRecords!
+      first.sendRecords = undefined
+      if (this.#continues(first)) send()
+    }
+  }
+
+  #leaveWindow(run: Run): void {
+    if (run.windowBytes === 0) return
+    run.windowBytes = 0
+    this.#fillWindow(run.queue.bucket.id)
   }
 
   /** Makes one call for each item, until all have succeeded or one fails the run. */
@@ -470,6 +511,7 @@ export class Leader {
   #end(run: Run): void {
     this.#runs.delete(run)
     run.queue.running = undefined
+    this.#leaveWindow(run)
     this.#runNext(run.queue)
   }
 
