@@ -50,6 +50,8 @@ type Waiting = Submission & {
   readonly deadlineMs: number
   /** It was in a batch that was refused, perhaps because of another job. */
   runsAlone: boolean
+  /** The undeclared keys that its latest run has found. */
+  undeclared: readonly string[]
   hasEnded: boolean
   readonly resolve: (result: JobResult) => void
   readonly reject: (error: unknown) => void
@@ -63,11 +65,6 @@ type Fixed = { readonly seed: number; nowMs?: number }
 
 const batchJobsMax = 256
 const tooLong = new Refusal(`ERR The script was stopped after ${Limits.scriptMsMax} ms, and changed nothing`)
-const tooLate = new SunwiseError(
-  'TIMEOUT',
-  'The script could not run before its deadline, because its keys or the threads for scripts are busy; try again',
-  { outcome: 'none' },
-)
 
 type RunnerServices = Pick<Services, 'coordinator' | 'clock' | 'limits' | 'authenticator'>
 
@@ -89,7 +86,7 @@ export class ScriptRunner {
   run(submission: Submission): Promise<JobResult> {
     const { promise, resolve, reject } = Promise.withResolvers<JobResult>()
     const deadlineMs = this.#services.clock.monotonicMs() + Limits.timeoutMsDefault
-    const waiting = { ...submission, deadlineMs, runsAlone: false, hasEnded: false, resolve, reject }
+    const waiting = { ...submission, deadlineMs, runsAlone: false, undeclared: [], hasEnded: false, resolve, reject }
     const { user, database } = submission
     const name = `${user} ${database} ${submission.queue}`
     const queue = this.#queues.get(name)
@@ -126,7 +123,7 @@ export class ScriptRunner {
     for (const waiting of jobs) {
       try {
         waiting.check()
-        if (waiting.deadlineMs <= nowMs) fail(waiting, tooLate)
+        if (waiting.deadlineMs <= nowMs) fail(waiting, tooLate(waiting))
       } catch (thrown) {
         fail(waiting, thrown)
       }
@@ -260,7 +257,18 @@ function withMissingKeys(job: Waiting, undeclared: readonly string[], { missing 
       return fail(job, new Refusal(`ERR ${start}, and may use at most ${Limits.transactionOperationsMax} keys`))
     }
   }
-  return [...keys].slice(job.keys.length)
+  const all = [...keys].slice(job.keys.length)
+  job.undeclared = all
+  return all
+}
+
+function tooLate({ undeclared }: Waiting): SunwiseError {
+  const message =
+    undeclared.length === 0
+      ? 'The script could not run before its deadline, because its keys or the threads for scripts are busy; try again'
+      : 'The script did not finish before its deadline. It restarts for each key that is not in KEYS: ' +
+        `${undeclared.length} so far, such as ${quoted(undeclared[0]!)}. Declare these keys, or try again`
+  return new SunwiseError('TIMEOUT', message, { outcome: 'none' })
 }
 
 function finish(batch: readonly Waiting[], results: readonly JobResult[]): void {

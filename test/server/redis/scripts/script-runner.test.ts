@@ -113,6 +113,19 @@ test('ScriptRunner: a script runs again if a key that it has not declared has ch
   assert.equal(read('{u}sum'), '15')
 })
 
+test('ScriptRunner: a script whose time runs out on undeclared keys says so, without effect', async () => {
+  reads = 0
+  const check = (): void => {
+    if (reads === 3) clock.advance(Limits.timeoutMsDefault)
+  }
+  await assert.rejects(run("for i = 1, 9 do redis.call('set', '{late}' .. i, i) end", ['{late}'], check), {
+    code: 'TIMEOUT',
+    outcome: 'none',
+    message: /not in KEYS: 3 so far, such as '\{late\}1'/,
+  })
+  assert.equal(read('{late}1'), undefined)
+})
+
 test('ScriptRunner: a script whose user loses its rights while it runs changes nothing', async () => {
   reads = 0
   let checksAfterRead = 0
