@@ -5,5 +5,6 @@ import { quote } from './suggestion.ts'
 export function checkIdempotencyKey(text: unknown): string | undefined {
   if (text === undefined || (typeof text === 'string' && /^[!-~]{1,255}$/.test(text))) return text
   const advice = 'use a string of 1 to 255 visible ASCII characters without spaces, such as a UUID'
-  throw new SunwiseError('BAD_REQUEST', `Cannot use the idempotency key ${quote(String(text))}: ${advice}`)
+  const given = typeof text === 'string' ? quote(text) : `of type ${typeof text}`
+  throw new SunwiseError('BAD_REQUEST', `Cannot use the idempotency key ${given}: ${advice}`)
 }
