@@ -223,8 +223,10 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
     'Values that transactions replace in a shard while a backup reads their partition. Above it: `LIST_INTERRUPTED`',
   storedResponseBytesMax:
     'Response that the repeat of a transaction without an idempotency key can get. Above it: `RESPONSE_LIMIT`',
-  recentWritersMax: 'Latest clients of a strong key, whose stored responses get more space',
-  recentResponsesBytesMax: 'Responses that a strong key stores for those. Above it, for one client: `OVERLOADED`',
+  recentWritersMax:
+    'Clients that count as recent writers of a strong key: see [retries](strong-buckets.md#retries-count-once)',
+  recentResponsesBytesMax:
+    'Responses that a strong key stores for its recent writers. Above it, for one client: `OVERLOADED`',
   olderResponsesBytesMax: 'Responses that a strong key stores for other clients. It forgets the oldest',
   siblingsMax: 'Siblings of a key. A write that would add one more: `TOO_MANY_SIBLINGS`',
   contextBytesMax: 'Length of a context. Above it: `BAD_CONTEXT`',
@@ -403,7 +405,7 @@ function shareText(value: number): string {
 function limitValue(name: string, value: number): string {
   if (name.endsWith('Share')) return shareText(value)
   if (name.includes('Bytes')) return formatBytes(value).replace(/\.0(?= )/, '')
-  return /Ms(Max|Default)?$/.test(name) ? durationText(value) : String(value)
+  return /Ms(Min|Max|Default)?$/.test(name) ? durationText(value) : String(value)
 }
 
 /** Returns one row per limit that a user can reach. */
