@@ -9,6 +9,9 @@
  * A command without a user counts for its bucket. The queues take turns until all are empty, and
  * the shard reads its ring buffers after each full turn.
  *
+ * A small read may have a response of megabytes. So a queue whose last command had an excess also
+ * waits until earlier responses have left. They would fill the memory, and delay those of others.
+ *
  * Commands with the same key hash stay in order, also if their users differ (as in waiting-commands.ts).
  */
 import { pad4 } from '../base/bytes.ts'
@@ -23,12 +26,14 @@ const freeBytesPerFrameByte = 4
 /** A turn also ends after this time. */
 const turnMsMax = 10
 
-type Queue = { readonly commands: WaitingCommand[]; bytes: number }
+type Queue = { readonly commands: WaitingCommand[]; bytes: number; hadExcess: boolean }
 
 export type BacklogShard = {
   readonly canAccept: () => boolean
   /** Whether commands on a key wait for the disk. */
   readonly isCold: (hash: number) => boolean
+  /** Returns the bytes that a new response to a thread would wait behind. */
+  readonly unsentBytesOf: (thread: number) => number
   /** Runs a command, and calls `charge` for it. */
   readonly run: (command: WaitingCommand) => void
 }
@@ -68,7 +73,7 @@ export class Backlog {
     const word = start >>> 2
     const hash = i32[word + CommandWord.hash]!
     const id = i32[word + CommandWord.user]! >>> 0 || -(i32[word + CommandWord.bucketId]! >>> 0)
-    const queue = this.#keys.get(hash)?.queue ?? this.#queues.get(id) ?? { commands: [], bytes: 0 }
+    const queue = this.#keys.get(hash)?.queue ?? this.#queues.get(id) ?? { commands: [], bytes: 0, hadExcess: false }
     // The rule of server/shared-budget.ts: a queue gets its share of what the others leave.
     if (queue.bytes >= Limits.userShare * (Limits.shardBacklogBytesMax - this.#bytes + queue.bytes)) return 'full'
     if (queue.bytes === 0) this.#queues.set(id, queue)
@@ -90,6 +95,8 @@ export class Backlog {
     this.#excessBytes = 0
     for (const [id, queue] of [...this.#queues]) {
       if (isOver()) return
+      // It keeps its place.
+      if (!this.#isReady(queue)) continue
       while (this.#isReady(queue)) {
         this.#runFirst(queue)
         if (isOver()) break
@@ -100,8 +107,9 @@ export class Backlog {
   }
 
   /** A queue stops at a cold key, because all commands that wait for a block run at once when it arrives. */
-  #isReady({ commands }: Queue): boolean {
-    return commands.length > 0 && !this.#shard.isCold(commands[0]!.i32[CommandWord.hash]!)
+  #isReady({ commands: [first], hadExcess }: Queue): boolean {
+    if (first === undefined || this.#shard.isCold(first.i32[CommandWord.hash]!)) return false
+    return !hadExcess || this.#shard.unsentBytesOf(first.thread) < Limits.shardTurnBytes
   }
 
   #runFirst(queue: Queue): void {
@@ -110,7 +118,9 @@ export class Backlog {
     queue.bytes -= command.u8.length
     this.#bytes -= command.u8.length
     if (this.#keys.get(hash)!.last === command) this.#keys.delete(hash)
+    const excessBytes = this.#excessBytes
     this.#shard.run(command)
+    queue.hadExcess = this.#excessBytes > excessBytes
   }
 }
 

@@ -38,6 +38,8 @@ export type Responses = {
    */
   beginResponse(thread: number, bytes: number): FrameTarget | undefined
   commitResponse(thread: number): void
+  /** Returns the bytes that wait in the queue to a thread. */
+  queueBytesOf(thread: number): number
 }
 
 /** The clocks of a shard. */
@@ -87,6 +89,8 @@ export class ShardResponses {
   readonly #form = new Uint8Array(pendingMax)
   /** The responses of the form `bytes`, by their position. */
   readonly #bytes = new Map<number, Uint8Array>()
+  /** Their size. */
+  #waitingBytes = 0
   #head = 0
   #tail = 0
 
@@ -104,6 +108,11 @@ export class ShardResponses {
   /** Whether the buffer for waiting responses is almost full. */
   get isNearlyFull(): boolean {
     return this.#tail - this.#head >= pendingMax - 1024
+  }
+
+  /** Returns the size of the encoded responses that wait for publication, and of the queue to a thread. */
+  unsentBytesOf(thread: number): number {
+    return this.#waitingBytes + this.#responses.queueBytesOf(thread)
   }
 
   /**
@@ -139,6 +148,7 @@ export class ShardResponses {
   bytesWhenPublished(thread: number, requestId: number, ordinal: number, bytes: Uint8Array): void {
     if (this.isEmpty && this.#store.isPublished) return this.bytes(thread, requestId, bytes, true)
     this.#bytes.set(this.#tail % pendingMax, bytes)
+    this.#waitingBytes += bytes.length
     this.whenPublished(thread, requestId, ordinal, 0, 0, true, ResponseForm.bytes)
   }
 
@@ -154,8 +164,7 @@ export class ShardResponses {
       const form = this.#form[at]!
       const actor = this.#actor[at]!
       if (form === ResponseForm.bytes) {
-        this.bytes(this.#thread[at]!, this.#request[at]!, this.#bytes.get(at)!, true)
-        this.#bytes.delete(at)
+        this.bytes(this.#thread[at]!, this.#request[at]!, this.#takeBytes(at)!, true)
         continue
       }
       const durable = this.#durable[at] === 1
@@ -169,7 +178,7 @@ export class ShardResponses {
     const number = errorNumberOf.get(error.code)!
     for (let pending = first; pending < this.#tail; pending++) {
       const at = pending % pendingMax
-      this.#bytes.delete(at)
+      this.#takeBytes(at)
       if (this.#ordinal[at] === readOrdinal) {
         this.failedRead(this.#thread[at]!, this.#request[at]!, number)
         continue
@@ -178,6 +187,13 @@ export class ShardResponses {
       this.toWrite(this.#thread[at]!, this.#request[at]!, number, outcome, 0, false)
     }
     this.#tail = first
+  }
+
+  #takeBytes(at: number): Uint8Array | undefined {
+    const bytes = this.#bytes.get(at)
+    this.#bytes.delete(at)
+    this.#waitingBytes -= bytes?.length ?? 0
+    return bytes
   }
 
   /**

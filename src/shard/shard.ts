@@ -134,6 +134,7 @@ export class Shard {
     this.#backlog = new Backlog(clock, {
       canAccept: () => this.canAccept,
       isCold: (hash) => this.#waiting.isCold(hash),
+      unsentBytesOf: (thread) => this.#responses.unsentBytesOf(thread),
       run: ({ thread, u8, i32 }) => this.#run(thread, u8, i32, 0, u8.length),
     })
     this.#held = new HeldSteps(clock)

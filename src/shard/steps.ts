@@ -206,6 +206,8 @@ export class Steps {
     const store = this.#store
     const { partition, bucketId, term } = step
     const { responses, writes, isAtomic } = output
+    // A request may ask for one value many times.
+    for (const response of responses) store.workBytes += response.length
     if (writes.length === 0) {
       if (store.failure !== undefined) return store.failure
       this.#responses.bytesWhenPublished(thread, requestId, noOrdinal, encodeStepResult({ responses, written: [] }))

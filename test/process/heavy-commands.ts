@@ -105,6 +105,15 @@ export const heavyCommands: readonly Attack[] = [
     },
   },
   {
+    name: 'small commands that read many large values',
+    run: async (attacker) => {
+      const client = await attacker.redis()
+      const keys = times(8, (index) => `{tag}${index}`)
+      for (const key of keys) assert.equal(await client.call('SETRANGE', key, 999_999, 'a'), 1_000_000)
+      await attacker.flood('redis', 300, attacker.auth + commandText(['EXISTS', ...keys]).repeat(8))
+    },
+  },
+  {
     name: 'small transactions that name many large values',
     run: async (attacker) => {
       const client = await attacker.redis()

@@ -63,3 +63,21 @@ test('Backlog: a user gets only its share of the waiting bytes', () => {
   assert.deepEqual(refusals, [['OVERLOADED', 'none']])
   assert.notEqual(other.response, undefined)
 })
+
+test('Backlog: large responses wait for the earlier ones to leave, and other users pass them', () => {
+  const { fixture, write } = busyFixture('mallory')
+  fixture.settle()
+  const gets = Array.from({ length: 8 }, () => ({ op: 'get', key: large }) as const)
+  const reads = Array.from({ length: 40 }, () =>
+    send((done) => fixture.coordinator.transact(strongBucket, [...gets], { user: 'mallory' }, done)),
+  )
+  for (let round = 0; round < 200; round++) fixture.iterateShards()
+  const light = write({ op: 'put', key: bytesOf('small'), value: bytesOf('x'), options: { user: 'alice' } })
+  for (let round = 0; round < 20; round++) fixture.iterateShards()
+  const responseBytes = gets.length * valueBytes
+  assert.ok(fixture.undeliveredBytes < 2 * Limits.shardTurnBytes + 2 * responseBytes, `${fixture.undeliveredBytes}`)
+  fixture.deliverResponses()
+  assert.notEqual(light.response, undefined)
+  fixture.settle()
+  assert.equal(countDone(reads), reads.length)
+})

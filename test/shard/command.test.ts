@@ -235,6 +235,7 @@ function openShard(): { readonly shard: Shard; readonly responses: SentResponse[
         reserved = { thread, u8 }
         return { u8, i32: new Int32Array(u8.buffer), start: 0 }
       },
+      queueBytesOf: () => 0,
       commitResponse: (thread) => {
         assert.equal(reserved?.thread, thread)
         responses.push({ thread, hex: toHex(reserved!.u8) })

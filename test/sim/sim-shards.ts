@@ -112,6 +112,7 @@ export class SimShards {
         return target
       },
       commitResponse: (thread) => this.#commit(this.#lane(shard + 1, thread, true)),
+      queueBytesOf: () => 0,
     }
   }
 

@@ -173,6 +173,7 @@ export class ShardFixture {
               this.#responseReserved = frame
               return { u8: frame.u8, i32: frame.i32, start: 0 }
             },
+            queueBytesOf: () => this.undeliveredBytes,
             commitResponse: (thread) => {
               assert.equal(this.#responseReserved?.thread, thread)
               this.#responses.push(this.#responseReserved!)
@@ -341,6 +342,11 @@ export class ShardFixture {
   iterate(): void {
     this.iterateShards()
     this.deliverResponses()
+  }
+
+  /** Size of the responses that `deliverResponses` has not taken yet. */
+  get undeliveredBytes(): number {
+    return this.#responses.reduce((sum, { u8 }) => sum + u8.length, 0)
   }
 
   tick(): void {
