@@ -22,6 +22,7 @@ import type {
   TransactionResponse,
 } from '../../../replication/requests.ts'
 import type { Content } from '../../../versions/mutation.ts'
+import { countDropped } from '../../free-buffer.ts'
 import type { Services } from '../../services.ts'
 import { commonSlotOf } from '../slots.ts'
 import { quoted } from './script.ts'
@@ -58,12 +59,14 @@ type Waiting = Submission & {
 }
 
 /** Keys as of one moment. Those without a value have no ETag. */
-type Copy = { readonly contents: Map<string, Content | undefined>; readonly etags: Map<string, ETag> }
+type Copy = { readonly contents: Map<string, Content | undefined>; readonly etags: Map<string, ETag>; bytes: number }
 
 /** Each round of a batch has the same time and random numbers, because a key may depend on them. */
 type Fixed = { readonly seed: number; nowMs?: number }
 
 const batchJobsMax = 256
+/** A batch that must wait for a thread drops a larger copy, and reads its keys again when it has one. */
+const waitingCopyBytesMax = 256 * 1024
 const tooLong = new Refusal(`ERR The script was stopped after ${Limits.scriptMsMax} ms, and changed nothing`)
 
 type RunnerServices = Pick<Services, 'coordinator' | 'clock' | 'limits' | 'authenticator'>
@@ -144,8 +147,17 @@ export class ScriptRunner {
         const keys = [...new Set([...batch.flatMap((each) => each.keys), ...undeclared])]
         if (keys.length > 0) bucket ??= await (writer ?? jobs[0]!).bucketOf()
         if (bucket !== undefined && hold !== undefined) heldKey ??= keys[0]
-        const copy = await this.#read(bucket, keys, { user, hold })
-        const outcome = await this.#threads.take(user, () => this.#compute(batch, bucket, copy, fixed))
+        const read = (): Promise<Copy> => this.#read(bucket, keys, { user, hold })
+        let copy: Copy | undefined = await read()
+        if (copy.bytes > waitingCopyBytesMax && !this.#threads.hasPlaceFor(user)) {
+          countDropped(copy.bytes)
+          copy = undefined
+        }
+        const outcome = await this.#threads.take(user, async () => {
+          if (copy === undefined && this.#stillWanted(batch).length < batch.length) return undefined
+          copy ??= await read()
+          return this.#compute(batch, bucket, copy, fixed)
+        })
         if (outcome === undefined) return
         if ('missing' in outcome) {
           undeclared = withMissingKeys(jobs[0]!, undeclared, outcome)
@@ -158,7 +170,7 @@ export class ScriptRunner {
         // A client that has given up may have written the keys elsewhere since. A late job may still commit.
         if (this.#stillWanted(ran, Number.NEGATIVE_INFINITY).length < ran.length) return
         if (outcome.changes.size > 0) {
-          const operations = keys.map((key) => commitOf(key, copy.etags.get(key), outcome.changes))
+          const operations = keys.map((key) => commitOf(key, copy!.etags.get(key), outcome.changes))
           const error = await this.#transact(bucket!, operations, ending)
           if (error instanceof SunwiseError) return failCommit(ran, error)
           heldKey = undefined
@@ -173,7 +185,7 @@ export class ScriptRunner {
   }
 
   async #read(bucket: Bucket | undefined, keys: readonly string[], options: TransactionOptions): Promise<Copy> {
-    const copy: Copy = { contents: new Map(keys.map((key) => [key, undefined])), etags: new Map() }
+    const copy: Copy = { contents: new Map(keys.map((key) => [key, undefined])), etags: new Map(), bytes: 0 }
     if (bucket === undefined) return copy
     const gets = keys.map((key) => ({ op: 'get', key: bytesOf(key) }) as const)
     const response = await this.#transact(bucket, gets, options)
@@ -183,6 +195,7 @@ export class ScriptRunner {
       const { value, contentType, expiresAtMs = 0 } = result.response.values[0]!
       // The value may be a view of a pool, which would be copied whole to the other thread.
       copy.contents.set(keys[index]!, { value: new Uint8Array(value), contentType, expiresAtMs })
+      copy.bytes += value.length
       copy.etags.set(keys[index]!, result.response.etag!)
     }
     return copy

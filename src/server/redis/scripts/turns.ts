@@ -18,6 +18,11 @@ export class Turns {
     this.#userPlacesMax = userPlacesMax
   }
 
+  /** Whether a task of this user would start at once. */
+  hasPlaceFor(user: string): boolean {
+    return this.#free > 0 && (this.#running.get(user) ?? 0) < this.#userPlacesMax
+  }
+
   /** Runs a task when its user gets a place. The tasks of one user start in order. */
   async take<Result>(user: string, task: () => Promise<Result>): Promise<Result> {
     const { promise, resolve } = Promise.withResolvers<void>()

@@ -13,7 +13,8 @@ import { bytesOf, textOf } from '../../../support/bytes.ts'
 import { ShardFixture, strongBucket } from '../../../support/shard-fixture.ts'
 
 const clock = new SimClock()
-const fixture = new ShardFixture({ disk: new SimDisk(), clock, actor: { low: 1, high: 1 } }).open()
+const log = { segmentBytes: 4 * 1024 * 1024, segments: 16 }
+const fixture = new ShardFixture({ disk: new SimDisk(), clock, actor: { low: 1, high: 1 }, ...log }).open()
 /** Each runs before one commit. If it returns an error, the commit applies and fails with that. */
 let beforeCommits: (() => SunwiseError | undefined)[] = []
 let commits = 0
@@ -141,4 +142,18 @@ test('ScriptRunner: the scripts of one user without declared keys ask for one ho
   holdsMost = 0
   await Promise.all(['a', 'b', 'c', 'd'].map((client) => run("redis.call('incr', 'found')", [], undefined, client)))
   assert.deepEqual([read('found'), holdsMost], ['4', 1])
+})
+
+test('ScriptRunner: batches that wait for a thread keep only small copies of their keys', async () => {
+  const slots = ['a', 'b', 'c', 'd', 'e', 'f']
+  for (const [bytes, readAgain] of [
+    [10, 0],
+    [150_000, slots.length - Math.floor(Limits.scriptThreadsMax * Limits.userShare)],
+  ] as const) {
+    const keysOf = (slot: string): string[] => Array.from({ length: 2 }, (_, index) => `{copy ${slot}}${index}`)
+    for (const key of slots.flatMap(keysOf)) write(key, 'x'.repeat(bytes))
+    reads = 0
+    await Promise.all(slots.map((slot) => run("redis.call('set', KEYS[1], 1)", keysOf(slot), undefined, slot)))
+    assert.deepEqual([reads, read('{copy f}0')], [slots.length + readAgain, '1'])
+  }
 })
