@@ -5,6 +5,9 @@ import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts
 import { standalone } from '../../../src/replication/coordinator/standalone.ts'
 import { LocalShards, type LocalShardsOptions } from '../../../src/replication/replica/local-shards.ts'
 
+/** A restarted node keeps its clock. It must not draw the ids of its earlier writes again. */
+const runsOfClock = new WeakMap<object, number>()
+
 export class SingleNode extends LocalShards {
   readonly coordinator: Coordinator
   readonly #standalone: ReturnType<typeof standalone>
@@ -12,9 +15,11 @@ export class SingleNode extends LocalShards {
   constructor(options: LocalShardsOptions & { readonly clusterKey: Uint8Array; readonly durability: Durability }) {
     super(options)
     this.#standalone = standalone({ ...options, localShards: this })
+    const run = (runsOfClock.get(options.clock) ?? 0) + 1
+    runsOfClock.set(options.clock, run)
     this.coordinator = new Coordinator({
       ...options,
-      random: new SeededRandom('single node'),
+      random: new SeededRandom(`single node ${run}`),
       localShards: this,
       ...this.#standalone,
     })
