@@ -271,7 +271,7 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   ringOutboxBytesMax: 'Bytes of one thread that wait for one shard. Above it: `OVERLOADED`',
   ringMessageBytesMax: undefined,
   broadcastBytesMax: 'Size of a message of pub/sub with its channel. Above it: `REQUEST_TOO_LARGE`',
-  broadcastQueueBytesMax: 'Data that waits for another thread or node. Above it, messages of pub/sub to it are dropped',
+  broadcastQueueBytesMax: 'Data that waits for another node. Above it, messages of pub/sub to it are dropped',
   broadcastsWaitingMax: undefined,
   broadcastHopMs: undefined,
   redisChannelBytesMax: 'Length of a Redis channel, or of a pattern for channels. A longer one is refused',

@@ -8,7 +8,8 @@
  *   10 { u32 bytes, part }
  *
  * The id 0 asks for no response. Broadcasts share their queues with data, so they are dropped and
- * counted long before a queue is full.
+ * counted long before a queue is full. Between threads, a packet that its sender waits for has more
+ * space: senders limit those themselves, and other users' data must not displace them.
  */
 import { randomInt } from 'node:crypto'
 import { pooledBytes } from '../../base/byte-pool.ts'
@@ -55,6 +56,7 @@ type Gathering = {
 
 const nodeThread = 0
 const headBytes = 10
+const awaitedQueueBytesMax = Limits.ringOutboxBytesMax / 2
 const idMax = 2 ** 32 - 1
 /** The shared memory has the number of dropped packets, then for each thread whether it listens. */
 const droppedWord = 0
@@ -108,7 +110,9 @@ export class ThreadBroadcasts implements Broadcasts {
     const { links } = this.#options
     this.#handle(new ByteReader(u8, start + 1, start + bytes), (response) => {
       const frameBytes = pad4(bytesOf(response.parts))
-      const target = this.#admits(links.queueBytesOf(caller)) ? links.beginResponse(caller, frameBytes) : undefined
+      const target = this.#admits(links.queueBytesOf(caller), true)
+        ? links.beginResponse(caller, frameBytes)
+        : undefined
       if (target === undefined) return
       write(target.u8, target.start, FrameKind.broadcast, response)
       links.commitResponse(caller)
@@ -149,7 +153,8 @@ export class ThreadBroadcasts implements Broadcasts {
 
   #toThread(thread: number, type: number, parts: Parts, gathering: Gathering | undefined): void {
     const { links } = this.#options
-    const target = this.#admits(links.queueBytesOf(thread)) ? links.beginTo(thread, pad4(bytesOf(parts))) : undefined
+    const hasSpace = this.#admits(links.queueBytesOf(thread), gathering !== undefined)
+    const target = hasSpace ? links.beginTo(thread, pad4(bytesOf(parts))) : undefined
     if (target === undefined) return
     write(target.u8, target.start, FrameKind.broadcast, { type, id: gathering?.id ?? 0, parts })
     links.commitTo(thread)
@@ -168,12 +173,13 @@ export class ThreadBroadcasts implements Broadcasts {
   }
 
   #toMember(address: string, message: Uint8Array): boolean {
-    return this.#admits(this.peers!.queueBytesOf(address)) && this.peers!.send(address, message)
+    return this.#admits(this.peers!.queueBytesOf(address), false) && this.peers!.send(address, message)
   }
 
-  #admits(queueBytes: number): boolean {
-    if (queueBytes > Limits.broadcastQueueBytesMax) this.#countDrop()
-    return queueBytes <= Limits.broadcastQueueBytesMax
+  #admits(queueBytes: number, isAwaitedByThread: boolean): boolean {
+    const hasSpace = queueBytes <= (isAwaitedByThread ? awaitedQueueBytesMax : Limits.broadcastQueueBytesMax)
+    if (!hasSpace) this.#countDrop()
+    return hasSpace
   }
 
   #countDrop(): void {

@@ -7,7 +7,7 @@ import type { Caller } from '../auth/caller.ts'
 import type { Listener } from '../listener.ts'
 import type { ScheduledConnection } from '../scheduler.ts'
 import type { Services } from '../services.ts'
-import type { Reservation } from '../shared-budget.ts'
+import type { Reservation, SharedBudget } from '../shared-budget.ts'
 import type { HeavyWork } from './heavy-work.ts'
 import type { ScanCursors } from './scan-cursors.ts'
 import type { ScriptCache } from './scripts/script-cache.ts'
@@ -26,6 +26,8 @@ export type RedisServer = {
   readonly scriptRunner: ScriptRunner
   readonly scanCursors: ScanCursors
   readonly heavyWork: HeavyWork
+  /** Bytes of the messages that other threads have not confirmed yet. */
+  readonly publishing: SharedBudget
 }
 
 /** One connection. Text that is kept here must be a copy (redis/binary-text.ts: keptTextOf). */

@@ -1,6 +1,8 @@
 /** The Redis protocol as a row of protocols.ts: a `Listener` whose connections speak RESP (connection.ts). */
+import { Limits } from '../../config.ts'
 import { Listener } from '../listener.ts'
 import type { ProtocolServer, Services } from '../services.ts'
+import { SharedBudget } from '../shared-budget.ts'
 import type { RedisServer } from './client.ts'
 import { commands } from './command-table.ts'
 import { Connection } from './connection.ts'
@@ -35,6 +37,7 @@ export function createServer(services: Services): ProtocolServer {
     subscriptions: new Subscriptions(services.broadcasts),
     scanCursors: new ScanCursors(),
     heavyWork: new HeavyWork(),
+    publishing: new SharedBudget(Limits.broadcastQueueBytesMax),
     commands,
   }
   return listener

@@ -18,6 +18,7 @@ class Cluster {
   readonly silent = new Set<string>()
   readonly down = new Set<string>()
   readonly behind = new Set<string>()
+  behindBytes = Limits.ringOutboxBytesMax / 2 + 1
   /** The threads that got a packet, and the messages that listeners got. */
   readonly reached = new Set<string>()
   readonly heard: string[] = []
@@ -28,7 +29,7 @@ class Cluster {
   }
 
   start(member: string, thread: number): void {
-    const queueBytesOf = (name: string): number => (this.behind.has(name) ? Limits.broadcastQueueBytesMax + 1 : 0)
+    const queueBytesOf = (name: string): number => (this.behind.has(name) ? this.behindBytes : 0)
     let u8 = new Uint8Array(0)
     const beginTo = (_: number, bytes: number) => {
       u8 = new Uint8Array(8 + bytes)
@@ -160,6 +161,16 @@ test('messages to a thread or member with a long queue are dropped and counted',
   assert.deepEqual(outcome.responses, ['c1'])
   assert.deepEqual(cluster.heard, ['c1 x'])
   assert.equal(droppedBroadcastsOf(cluster.memories.get('a')!), 2)
+})
+
+test('a message that its sender waits for reaches a thread behind much data', () => {
+  const cluster = new Cluster()
+  cluster.listen('a2', 'b1')
+  cluster.behindBytes = Limits.broadcastQueueBytesMax + 1
+  cluster.behind.add('a1').add('a2').add('b')
+  const outcome = cluster.send('a1', 'node', 'x')
+  cluster.run()
+  assert.deepEqual([outcome.responses, cluster.heard], [['a2'], ['a2 x']])
 })
 
 test('a message or responses beyond the limit fail', () => {

@@ -93,17 +93,27 @@ function unsubscribe(name: string, kind: Kind, noun: string, summary: string): S
 /** The work of matching patterns grows with the length of a channel. Beyond this, it may be heavy. */
 const lightChannelBytesMax = Limits.redisChannelBytesMax / 8
 
+const messageBytesOf = ([, channel, message]: Args): number => channel!.length + message!.length
+
+/** Messages beyond a user's share wait for their turn, because a full queue would drop those of others. */
+function mustWait(client: Client, kind: Kind, args: Args): boolean {
+  if (kind === Kind.channel && args[1]!.length > lightChannelBytesMax) return true
+  return !client.server.publishing.fits(client.user ?? '', messageBytesOf(args))
+}
+
 function publish(name: string, kind: Kind, summary: string): ServerCommand {
   const send: ServerCommand['serve'] = (client, args) => {
     checkChannels(client, 'write', [args[1]!])
-    return broadcast(client, Operation.publish, kind, args.slice(1), (counts) =>
+    const reply = broadcast(client, Operation.publish, kind, args.slice(1), (counts) =>
       counts.reduce((sum, count) => sum + Number(count), 0),
     )
+    if (!(reply instanceof Promise)) return reply
+    const { user = '', server } = client
+    server.publishing.reserve(user, messageBytesOf(args))
+    return reply.finally(() => server.publishing.release(user, messageBytesOf(args)))
   }
   const serve: ServerCommand['serve'] = (client, args) =>
-    kind === Kind.channel && args[1]!.length > lightChannelBytesMax
-      ? client.server.heavyWork.run(client, () => send(client, args))
-      : send(client, args)
+    mustWait(client, kind, args) ? client.server.heavyWork.run(client, () => send(client, args)) : send(client, args)
   return { name, group: 'pubsub', arity: 3, role: 'write', syntax: 'channel message', summary, serve }
 }
 

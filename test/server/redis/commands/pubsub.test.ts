@@ -3,6 +3,11 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { Limits } from '../../../../src/config.ts'
+import type { Callback } from '../../../../src/replication/requests.ts'
+import type { Client } from '../../../../src/server/redis/client.ts'
+import { pubsubCommands } from '../../../../src/server/redis/commands/pubsub.ts'
+import { HeavyWork } from '../../../../src/server/redis/heavy-work.ts'
+import { SharedBudget } from '../../../../src/server/shared-budget.ts'
 import { type Resp, RespClient, startRedisServer } from '../../../support/redis.ts'
 import { temporaryDirectory } from '../../../support/temporary-directory.ts'
 import { until } from '../../../support/wait.ts'
@@ -144,4 +149,25 @@ test('subscribers that get a large message in a later turn still get all message
   assert.deepEqual(counts, [24, 24, 24, 24])
   for (const client of subscribers)
     for (const payload of payloads) assert.ok(((await client.next()) as string[])[2] === payload)
+})
+
+test('the messages of one user beyond its share wait for their turn, and those of others pass', async () => {
+  const confirm: (() => void)[] = []
+  const broadcasts = { send: (_: unknown, __: unknown, done: Callback<[]>) => confirm.push(() => done(undefined, [])) }
+  const publishing = new SharedBudget(Limits.broadcastQueueBytesMax)
+  const shared = { services: { broadcasts }, publishing, heavyWork: new HeavyWork() }
+  const { serve } = pubsubCommands.find(({ name }) => name === 'publish')!
+  const publish = (user: string, message: string) => {
+    const client = { server: shared, user, caller: { name: user, may: () => true }, signal: { aborted: false } }
+    return serve(client as unknown as Client, ['publish', 'news', message])
+  }
+  const replies = upTo(6).map(() => publish('mallory', 'x'.repeat(1_000_000)))
+  assert.equal(confirm.length, 3)
+  replies.push(publish('alice', 'x'))
+  assert.equal(confirm.length, 4)
+  for (const index of replies.keys()) {
+    await until('the next message is sent', () => confirm.length > index)
+    confirm[index]!()
+  }
+  assert.deepEqual([await Promise.all(replies), publishing.used], [replies.map(() => 0), 0])
 })
