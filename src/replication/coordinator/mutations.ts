@@ -131,7 +131,8 @@ export class Mutations {
   #idOf({ id, sequence = 0, user = '' }: WriteOptions, context: Uint8Array | undefined): number {
     const { random } = this.#options
     if (id === undefined) return idOfHash({ low: random.u32(), high: random.u32() })
-    return this.#scopedId(id > sequence ? id - sequence : id + sequence, user, context)
+    // The difference wraps around, so that it is a safe integer above 0 for any numbers of a client.
+    return this.#scopedId(id - sequence + (id > sequence ? 0 : Number.MAX_SAFE_INTEGER), user, context)
   }
 
   /**

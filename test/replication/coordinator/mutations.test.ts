@@ -166,3 +166,12 @@ test('Mutations: two users who send the same id are two writers of a strong key'
   const ids = [undefined, 'ada', 'bob', 'ada'].map((user) => mutations.writerOf({ id: 7, user }, puts, [])!.id)
   assert.deepEqual([new Set(ids).size, ids[1]], [3, ids[3]])
 })
+
+test('Mutations: any numbers of a client give different ids, which a stamp can store', () => {
+  const { replicated } = fixture()
+  const numbers = [1, 2, 2 ** 52, Number.MAX_SAFE_INTEGER - 1, Number.MAX_SAFE_INTEGER]
+  for (const id of numbers) {
+    const ids = numbers.map((sequence) => replicated({ id, sequence }).stamp!.id)
+    assert.ok(new Set(ids).size === ids.length && ids.every((each) => Number.isSafeInteger(each) && each > 0), `${ids}`)
+  }
+})
