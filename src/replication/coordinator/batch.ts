@@ -161,7 +161,7 @@ class Batch {
       durability: own.durability ?? durability,
       timeoutMs,
       signal,
-      user,
+      user: own.user ?? user,
       beganMs: this.#beganMs,
     }
   }
