@@ -1,6 +1,9 @@
 /**
  * Runs the TLS handshake on the sockets that a listener has accepted, for any protocol. The listener
  * keeps the port, so its limits count a connection from before the handshake.
+ *
+ * The response to a client's hello needs a signature, which takes milliseconds with a large RSA key.
+ * So hellos wait until they are complete, and one is answered in each iteration of the event loop.
  */
 import type { Socket } from 'node:net'
 import type { SecureContextOptions, Server } from 'node:tls'
@@ -28,10 +31,13 @@ type Accepted = { readonly socket: Socket; readonly permit: Permit; connection: 
 
 /** The first byte of every TLS connection: the record type `handshake`. */
 const handshakeRecord = 0x16
+/** The header of a record: u8 type, u16 version, u16 length, big-endian (RFC 8446, section 5.1). */
+const recordHeaderBytes = 5
 /** A client needs about 2 KB for its handshake. */
 const handshakeBytesMax = 16 * 1024
 /** Approximate memory of OpenSSL for one connection. */
 const sessionBytes = 24 * 1024
+const noBytes = Buffer.alloc(0)
 
 /** A TLS socket has no public link to the socket that it wraps, but it has the same addresses. */
 const addressesOf = ({ localAddress, remoteAddress, remotePort }: Socket): string =>
@@ -49,6 +55,9 @@ export class TlsAcceptor {
   readonly #server: Server
   /** Sockets in their handshake, by their addresses. */
   readonly #handshakes = new Map<string, Accepted>()
+  /** Sockets whose hello waits for its turn, oldest first. Their permits limit their number. */
+  readonly #waiting = new Set<Accepted>()
+  #isTurnPending = false
 
   constructor(certificate: ServerCertificate, protocol: Protocol, profile: TlsProfile) {
     this.#profile = profile
@@ -72,7 +81,7 @@ export class TlsAcceptor {
   /** Starts the handshake. Closes the socket if that fails or meets a stop. The permit limits its time. */
   accept(socket: Socket, permit: Permit): ProtocolConnection {
     const accepted: Accepted = { socket, permit, connection: undefined }
-    socket.once('readable', () => this.#begin(accepted))
+    socket.once('readable', () => this.#readHello(accepted, noBytes))
     return {
       tick: (nowMs) => {
         if (accepted.connection !== undefined) accepted.connection.tick(nowMs)
@@ -90,14 +99,38 @@ export class TlsAcceptor {
     this.#server.setSecureContext(contextOptionsOf(certificate))
   }
 
+  /** Reads until the first record is complete, and then queues the socket. */
+  #readHello(accepted: Accepted, before: Buffer): void {
+    const { socket, permit } = accepted
+    const chunk: Buffer | null = socket.read()
+    if (chunk === null) return void socket.destroy()
+    const bytes = Buffer.concat([before, chunk])
+    // Reads on, because closing with unread bytes would reset the connection and lose the response.
+    if (bytes[0] !== handshakeRecord) return void socket.end(this.#profile.refusePlain()).resume()
+    if (bytes.length > handshakeBytesMax) return permit.close()
+    if (before.length === 0) permit.addTls(sessionBytes)
+    if (socket.destroyed) return
+    if (bytes.length < recordHeaderBytes || bytes.length < recordHeaderBytes + bytes.readUInt16BE(3)) {
+      return void socket.once('readable', () => this.#readHello(accepted, bytes))
+    }
+    socket.unshift(bytes)
+    socket.once('close', () => this.#waiting.delete(accepted))
+    this.#waiting.add(accepted)
+    if (!this.#isTurnPending) this.#turn()
+  }
+
+  readonly #turn = (): void => {
+    const next = this.#waiting.values().next().value
+    this.#isTurnPending = next !== undefined
+    if (next === undefined) return
+    this.#waiting.delete(next)
+    setImmediate(this.#turn)
+    this.#begin(next)
+  }
+
   #begin(accepted: Accepted): void {
     const { socket } = accepted
-    const first: Buffer | null = socket.read()
-    if (first === null || socket.remotePort === undefined) return void socket.destroy()
-    // Reads on, because closing with unread bytes would reset the connection and lose the response.
-    if (first[0] !== handshakeRecord) return void socket.end(this.#profile.refusePlain()).resume()
-    accepted.permit.addTls(sessionBytes)
-    if (socket.destroyed) return
+    if (socket.destroyed || socket.remotePort === undefined) return void socket.destroy()
     const addresses = addressesOf(socket)
     this.#handshakes.set(addresses, accepted)
     socket.once('close', () => {
@@ -105,7 +138,6 @@ export class TlsAcceptor {
     })
     // Until the handshake is complete, a client that closes its side has given up.
     socket.allowHalfOpen = false
-    socket.unshift(first)
     this.#server.emit('connection', socket)
   }
 }

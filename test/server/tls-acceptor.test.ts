@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import { connect, type Socket } from 'node:net'
 import { Duplex } from 'node:stream'
 import { type TestContext, test } from 'node:test'
-import { setTimeout as delay } from 'node:timers/promises'
+import { setTimeout as delay, setImmediate as nextIteration } from 'node:timers/promises'
 import { type ConnectionOptions, connect as connectSecurely, type TLSSocket } from 'node:tls'
 import { HttpTimeoutDefaults } from '../../src/server/http/connection.ts'
 import type { HttpServerOptions } from '../../src/server/http/server.ts'
@@ -162,4 +162,24 @@ test('A new certificate applies to new connections and to Host names, and open c
   assert.deepEqual([await statusFor('first'), await statusFor('second')], [400, 404])
   const after = await secured(t, harness, { ALPNProtocols: ['http/1.1'] })
   assert.deepEqual([after.getPeerCertificate().subject.CN, after.alpnProtocol], ['second', 'http/1.1'])
+})
+
+test('Hellos that arrive together are answered in turns, also if their last bytes come late', async (t) => {
+  await using harness = await start()
+  const written = Promise.withResolvers<Buffer>()
+  const recorder = new Duplex({ read() {}, write: (chunk: Buffer) => written.resolve(chunk) })
+  connectSecurely({ socket: recorder })
+  const hello = await written.promise
+  recorder.destroy()
+  const sockets = Array.from({ length: 40 }, () => stalled(t, harness, [...hello.subarray(0, -1)]))
+  await until('all are accepted', () => harness.server.connections === sockets.length)
+  let [answered, mostAtOnce] = [0, 0]
+  for (const socket of sockets) socket.once('data', () => answered++).write(hello.subarray(-1))
+  for (let iterations = 0; answered < sockets.length; iterations++) {
+    assert.ok(iterations < 1_000_000, 'All are answered')
+    const before = answered
+    await nextIteration()
+    mostAtOnce = Math.max(mostAtOnce, answered - before)
+  }
+  assert.ok(mostAtOnce < sockets.length / 4, `${mostAtOnce} in one iteration`)
 })
