@@ -56,6 +56,11 @@ const wordings = {
     advice: (node) =>
       `Check the process and the network. Only if a node is lost for good: sunwise cluster remove ${node}`,
   },
+  diskStalled: {
+    severity: 'warning',
+    message: ({ who }) => `the disk hangs or is very slow on ${who}`,
+    advice: 'Check the device, and the limits of its volume. The node recovers by itself once the disk is fast again',
+  },
   damage: {
     severity: 'warning',
     message: ({ who }) => `tables are damaged on ${who}`,
