@@ -15,7 +15,7 @@ import { isInstalled, runCase } from './harness/run-case.ts'
 import { isComplete, type PublishedResult, readPublished, withNewResults, writePublished } from './report/published.ts'
 import { terminalTable } from './report/tables.ts'
 
-type Options = { all?: boolean; rounds: number; smoke?: boolean; publish?: boolean }
+type Options = { all?: boolean; rounds: number; seconds?: number; smoke?: boolean; publish?: boolean }
 
 function caseList(): string {
   const rows = allCases.map((each) => [
@@ -35,13 +35,19 @@ function reportMissingPrograms(cases: readonly Case[]): void {
 }
 
 /** Runs the cases one after another. A failed case sets the exit code, and the others still run. */
-async function runCases(cases: readonly Case[], { rounds, smoke = false }: Options): Promise<PublishedResult[]> {
-  const environment = `${describeEnvironment()}; ${rounds} ${rounds === 1 ? 'round' : 'rounds'}.`
+async function runCases(cases: readonly Case[], options: Options): Promise<PublishedResult[]> {
+  const { smoke = false, seconds } = options
+  const durationMs = seconds && 1000 * seconds
+  const machine = describeEnvironment()
   const results: PublishedResult[] = []
   for (const [index, benchmark] of cases.entries()) {
+    const rounds = benchmark.runsOnce ? 1 : options.rounds
+    const environment = `${machine}; ${rounds} ${rounds === 1 ? 'round' : 'rounds'}.`
     const onStep = progressOf(cases, index, rounds, console.error)
     try {
-      const result = await withDataDirectory((path) => runCase(benchmark, settingsOf(path, smoke), rounds, onStep))
+      const result = await withDataDirectory((path) =>
+        runCase(benchmark, { ...settingsOf(path, smoke), durationMs }, rounds, onStep),
+      )
       results.push({ ...result, environment })
     } catch (error) {
       console.error(`${benchmark.name} failed:`, error)
@@ -83,8 +89,11 @@ await new Command('npm run bench --')
   .argument('[cases...]', 'names of cases, or of a group such as ycsb or cluster', addCases)
   .option('--all', 'run all cases')
   .option('--rounds <count>', 'measured rounds per case', positiveInteger, 5)
+  .option('--seconds <count>', 'another duration for the cases with sustained load', positiveInteger)
   .option('--smoke', 'use tiny sizes, only to check that the cases work')
-  .addOption(new Option('--publish', 'update the tables and the chart of the documentation').conflicts('smoke'))
+  .addOption(
+    new Option('--publish', 'update the tables and the chart of the documentation').conflicts(['smoke', 'seconds']),
+  )
   .addHelpText('after', caseList)
   .action(main)
   .parseAsync()

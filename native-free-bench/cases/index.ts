@@ -13,6 +13,8 @@ import { httpGet, httpPipelined, httpPut } from './http-get-put.ts'
 import { memoryGet, memoryGetInto } from './memory-get.ts'
 import { mixCpu, mixLatency, mixNodeThreads } from './mix.ts'
 import { redisCases, redisGet, redisSet } from './redis.ts'
+import { steadyChurn } from './steady-churn.ts'
+import { steadyOverwrite } from './steady-overwrite.ts'
 import { strongGet, strongIncrement, strongPut, strongSwap } from './strong.ts'
 import { syncedPut } from './synced-put.ts'
 import { tableFill, tableFill1kb } from './table-fill.ts'
@@ -30,6 +32,7 @@ export const allCases: readonly Case[] = [
   ...[strongGet, strongPut, strongSwap, strongIncrement],
   ...redisCases,
   ...[mixCpu, mixNodeThreads, mixLatency],
+  ...[steadyOverwrite, steadyChurn],
 ]
 
 /** The cases of the README and of the chart. `npm run bench` runs these by default. */

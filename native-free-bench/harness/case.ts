@@ -1,7 +1,16 @@
 /** The types that describe a case. README.md explains the terms. */
 
-/** Higher is better for rates and for the share of fast requests, lower for all other units. */
-export type Unit = 'op/s' | 'keys/s' | 'ns/op' | 'µs/op' | 'x normal p99' | '% of a core' | '% below 1 ms'
+/** Higher is better for rates, their ratio and the share of fast requests, else lower. */
+export type Unit =
+  | 'op/s'
+  | 'keys/s'
+  | 'ns/op'
+  | 'µs/op'
+  | 'x normal p99'
+  | '% of a core'
+  | '% below 1 ms'
+  | 'x the rate before'
+  | 'x the keys of two minutes'
 
 /** Secondary figures, by a name that includes the unit. */
 export type Metrics = Readonly<Record<string, number>>
@@ -28,6 +37,8 @@ export type Settings = {
   readonly roundMs: number
   /** A smoke run uses tiny sizes. It only shows that the case works. */
   readonly isSmoke: boolean
+  /** Replaces the usual duration of a case with sustained load. */
+  readonly durationMs?: number | undefined
 }
 
 export type Start = (settings: Settings) => Promise<System>
@@ -56,6 +67,8 @@ export type Case = {
   readonly estimatedSeconds: number
   /** Every round starts with an empty store, so there is no warm-up round. */
   readonly startsEmpty?: boolean
+  /** The case takes so long that it has only one round. */
+  readonly runsOnce?: boolean
   /** For a case without baselines: the worst value that the project is content with. */
   readonly limit?: number
   /** A program that generates the load. Without it on the PATH, the case is skipped. */

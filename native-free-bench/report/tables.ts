@@ -33,7 +33,9 @@ function limitText({ limit, unit, sunwise }: CaseResult): string {
   const [text, isMissed] =
     unit === '% below 1 ms'
       ? [`at least ${limit} %`, sunwise.value < limit]
-      : [`at most ${limit}x`, sunwise.value > limit]
+      : unit === 'x the rate before'
+        ? [`at least ${limit}x`, sunwise.value < limit]
+        : [`at most ${limit}x`, sunwise.value > limit]
   return isMissed ? `${text}, missed` : text
 }
 

@@ -39,6 +39,10 @@ export class SunwiseNode {
     return new SunwiseNode(own, port, () => processes.spawnNode(program, args))
   }
 
+  get pid(): number {
+    return this.#process.pid!
+  }
+
   ready(): Promise<void> {
     return waitUntilOk(`${this.origin}/readyz`)
   }

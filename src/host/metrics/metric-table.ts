@@ -204,6 +204,11 @@ export const metricTable = {
       ({ store }) => store.live.bytes,
     ),
     shard(
+      'sunwise_shard_records',
+      'Records in memory and in tables, including overwritten, expired and deleted ones that are not purged yet',
+      ({ store }) => store.index.entries + store.tables.storedRecords,
+    ),
+    shard(
       'sunwise_shard_index_entries',
       'Keys in the hash table, including deleted ones',
       ({ store }) => store.index.entries,

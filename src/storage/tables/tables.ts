@@ -260,6 +260,13 @@ export class Tables {
     return this.#open.size
   }
 
+  /** Records in all table files, also tombstones and those that wait for a compaction to drop them. */
+  get storedRecords(): number {
+    let count = 0
+    for (const id of new Set(this.#rows.rows.map(({ tableId }) => tableId))) count += this.#stats.get(id)!.records
+    return count
+  }
+
   get fileBytes(): number {
     let bytes = 0
     for (const tableId of this.#open.keys()) bytes += this.#stats.get(tableId)!.fileBytes
