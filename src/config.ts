@@ -317,6 +317,8 @@ export const Limits = {
    * OVERLOADED and are retried.
    */
   shardComparesPendingMax: 256,
+  /** Attestations that can wait in a shard for a sync. Further partitions wait for their next round. */
+  shardAttestsPendingMax: 1024,
   /**
    * Records that can be staged before they are visible. At the limit, the shard stops reading its
    * ring buffers.

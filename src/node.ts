@@ -45,6 +45,7 @@ import {
 } from './replication/repair/reports.ts'
 import { ResyncList } from './replication/repair/resync-list.ts'
 import { RollbackCheck } from './replication/repair/rollback-check.ts'
+import { StabilityRounds } from './replication/repair/stability-rounds.ts'
 import { Transfers } from './replication/repair/transfers.ts'
 import { HintCredit } from './replication/replica/hint-credit.ts'
 import { LocalShards } from './replication/replica/local-shards.ts'
@@ -163,6 +164,8 @@ const barredWaitMs = 10_000
 const majorityWaitMs = 1_000
 /** Ticks without work after which a node is idle. */
 const quietTicksMin = 40
+/** With the default pause, the rounds of a busy node cover all partitions in about four seconds. */
+const exchangesPerStabilityRound = 2
 
 export class Node {
   readonly localShards: LocalShards
@@ -171,6 +174,7 @@ export class Node {
   readonly quorums: Quorums
   readonly hints: HintStore
   readonly exchanges: AntiEntropy
+  readonly #stability: StabilityRounds
   readonly transfers: Transfers
   readonly repairs: RepairTracker
   readonly oversized: OversizedKeys
@@ -323,6 +327,16 @@ export class Node {
         const { since } = this.#routing!.topology.partitions[partition]!
         if (this.#resyncList.has(partition)) this.transfers.fill(partition, since)
       },
+    })
+    this.#stability = new StabilityRounds({
+      ...common,
+      localShards: this.localShards,
+      holdersOf: (partition) => this.replicaManager.holdersOf(partition),
+      isAlive: (other) => this.isAlive(other),
+      isIdle: () => this.isIdle,
+      pauseMs: exchangesPerStabilityRound * options.exchangePauseMs,
+      idleSlowdown: options.idleExchangeGroup ?? 1,
+      onGap: (partition, peer) => this.exchanges.closeGap(partition, peer),
     })
     const { localShards, hints, hintCredit: credit } = this
     const repairFirst = (partition: number): void => this.exchanges.repairFirst(partition)
@@ -633,7 +647,7 @@ export class Node {
       return
     }
     if (!isRequest(message)) this.reachability.responded(from.nodeId)
-    else if (message.type !== 'compare') this.wake()
+    else if (message.type !== 'compare' && message.type !== 'attest') this.wake()
     const progress = new ByteReader(bytes, 1, dataBodyStart)
     this.#rollback.peers.notePosition(from.nodeId, progress.u32(), progress.u64())
     const epoch = this.topologyLog.topology?.epoch
@@ -713,6 +727,7 @@ export class Node {
     if (!this.#isAllPublished) this.#publishRouting()
     this.transfers.tick(this.replicaManager.epoch === this.#routing.epoch)
     this.exchanges.tick()
+    this.#stability.tick(nowMs)
     this.#moves.tick(nowMs)
     this.clockSkew.tick(nowMs)
     this.backlogs.tick(nowMs)

@@ -294,6 +294,7 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   shardColdBytesMax: undefined,
   threadLoadBytesMax: undefined,
   purgeListBytesMax: undefined,
+  shardAttestsPendingMax: undefined,
   shardComparesPendingMax: undefined,
   shardResponsesPendingMax: undefined,
   stagedRecordsMax: undefined,

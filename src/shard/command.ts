@@ -60,7 +60,10 @@
  *     resync      empty, or u32 generation of the resync that is complete
  *                 -> u32 resync generation, or 0 (storage/partitions/shard-partitions.ts)
  *     joinStable  the writes known to be on every replica, or empty
- *                 -> this replica's dot set and its stable writes (versions/stability.ts)
+ *                 -> all writes known here to be on every replica (versions/stability.ts)
+ *     attest      -
+ *                 -> the writes that this replica has, once they are on stable storage. Empty if
+ *                    it cannot attest any now
  *     trace       u8 count
  *                 -> u8 Trace x count, for this partition and those after it
  *     isWhole     u8 ResyncStep to take first
@@ -177,6 +180,7 @@ export const CommandFlag = {
 
 /** Second byte of a compare command. */
 export const CompareVerb = {
+  attest: 0,
   dotSet: 1,
   children: 2,
   leafKeys: 3,

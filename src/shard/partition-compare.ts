@@ -27,6 +27,8 @@ export class PartitionCompare {
   readonly #leafQueries: LeafQueries
   /** Queries that wait for a pass. */
   #waiting = 0
+  /** Attestations that wait for the disk. */
+  #attesting = 0
 
   constructor(store: Store, actors: ActorTable, epochMs: () => number) {
     this.#store = store
@@ -54,6 +56,7 @@ export class PartitionCompare {
   #respond(verb: number, partition: number, payload: Uint8Array, done: Done): Uint8Array | undefined {
     if (verb === CompareVerb.trace)
       return Uint8Array.from({ length: payload[0] ?? 1 }, (_, index) => this.#trace(partition + index))
+    if (verb === CompareVerb.attest) return this.#attest(partition, done)
     if (verb === CompareVerb.isWhole) return this.#isWhole(partition, payload)
     if (verb === CompareVerb.counters) return this.#counters(partition, payload)
     if (verb >= CompareVerb.addChunk) return this.#ingest(verb, partition, payload, done)
@@ -76,7 +79,7 @@ export class PartitionCompare {
       case CompareVerb.resync:
         return this.#resync(partition, payload)
       case CompareVerb.joinStable:
-        return this.#joinStable(partition, dotSet, payload)
+        return this.#joinStable(partition, payload)
       default:
         throw new SunwiseError('UNPROCESSABLE', `Unknown partition query ${verb}`)
     }
@@ -182,19 +185,39 @@ export class PartitionCompare {
     return Uint8Array.of(this.#store.partitions.isWhole(partition) ? 1 : 0)
   }
 
-  #joinStable(partition: number, dotSet: DotSet, payload: Uint8Array): Uint8Array {
+  #joinStable(partition: number, payload: Uint8Array): Uint8Array {
     if (payload.length > 0) {
       const stable = decodeStable(payload, this.#indexOf)
       if (typeof stable === 'string') throw malformed(stable)
       this.#store.partitions.trees.joinStable(partition, stable)
       this.#store.times.noteHorizon(stable.horizonMs)
     }
-    // Attest only synced writes, because other replicas then discard the tombstones among them. A
-    // replica that lost data cannot attest anything.
-    const mayAttest = this.#store.isDurable && this.#store.partitions.resyncGeneration(partition) === 0
-    const attested = mayAttest ? dotSet.encode(this.#actors) : nothing
-    const stable = encodeStable(this.#store.partitions.trees.stableOf(partition), this.#actors)
-    return encodeAttested(attested, Math.max(0, Math.floor(this.#epochMs())), stable)
+    return encodeStable(this.#store.partitions.trees.stableOf(partition), this.#actors)
+  }
+
+  /** Attests only synced writes, because other replicas then discard the tombstones among them. */
+  #attest(partition: number, done: Done): Uint8Array | undefined {
+    const store = this.#store
+    const dotSet = store.dotSetOf(partition)
+    // A replica that lost data cannot attest anything. A drop or a loss replaces the dot set.
+    const isWhole = (): boolean =>
+      store.dotSetOf(partition) === dotSet &&
+      store.partitions.resyncGeneration(partition) === 0 &&
+      !store.ingests.isChanging(partition)
+    // New stable writes can restart the pass that builds a tree, so a long pass might never end.
+    const mustWait = store.partitions.trees.isBuilding(partition) || this.#attesting >= Limits.shardAttestsPendingMax
+    if (dotSet === undefined || !isWhole() || mustWait) return nothing
+    const nowMs = Math.max(0, Math.floor(this.#epochMs()))
+    this.#attesting++
+    // Staged records have their dots already, but enter the dot set only when they are published.
+    store.whenPublished(() => {
+      const attested = encodeAttested({ vector: dotSet.bases(), nowMs }, this.#actors)
+      store.whenSynced((error) => {
+        this.#attesting--
+        done(error, error === undefined && isWhole() ? attested : nothing)
+      })
+    })
+    return undefined
   }
 
   readonly #indexOf = (low: number, high: number): number => this.#store.actors.indexOf(low, high)

@@ -299,6 +299,7 @@ export class Shard {
   flush(): void {
     // Only here, right after the ring buffers were read. A tick would take all space that becomes free.
     this.#backlog.runTurn()
+    this.store.keepPace()
     this.#flush()
   }
 

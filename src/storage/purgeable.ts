@@ -7,11 +7,11 @@
  */
 import { hintBucketId } from '../config.ts'
 import type { Stable } from '../versions/stability.ts'
-import type { Stamp } from '../versions/stamp.ts'
-import { keptUntilMsOf } from '../versions/strong/note.ts'
+import { keptUntilMsOf, notePurgeTimeMs } from '../versions/strong/note.ts'
 import { counterOf, descends, joinVectors, type Vector, type VersionSet } from '../versions/version-set.ts'
 import {
   decodeRecord,
+  purgeTimeMs,
   RecordFlag,
   recordBucket,
   recordFlags,
@@ -20,7 +20,6 @@ import {
   simpleActor,
   simpleCounter,
   simpleExpiry,
-  simpleStamp,
   withoutValues,
 } from './record.ts'
 
@@ -31,16 +30,16 @@ export type PurgeCondition = {
   readonly expiresAtMs: number
 }
 
+/** Whether the horizon has passed a record's `purgeTimeMs`. The time 0 needs no horizon. */
+export function isDue(timeMs: number, horizonMs: number): boolean {
+  return timeMs === 0 || timeMs < horizonMs
+}
+
 /** Whether a record may be purged, given what is stable. */
 export function isPurgeable(u8: Uint8Array, i32: Int32Array, at: number, stable: Stable): boolean {
-  if (!isLeftOut(u8, i32, at, stable)) return false
-  const horizonUs = 1000 * stable.horizonMs
-  if (recordFlags(u8, at) & RecordFlag.simple) {
-    return (recordFlags(u8, at) & RecordFlag.blind) === 0 || simpleStamp(u8, i32, at)!.timeUs < horizonUs
-  }
-  const { vector, cutoff, keptIds } = decodeRecord(u8, i32, at, withoutValues)
-  const isOver = ({ timeUs }: Stamp): boolean => timeUs < horizonUs
-  return descends(stable.vector, vector) && (cutoff === undefined || isOver(cutoff)) && keptIds.every(isOver)
+  if (!isDue(purgeTimeMs(u8, i32, at), stable.horizonMs)) return false
+  if (recordFlags(u8, at) & RecordFlag.simple) return isLeftOut(u8, i32, at, stable)
+  return stable.vector.length > 0 && descends(stable.vector, decodeRecord(u8, i32, at, withoutValues).vector)
 }
 
 /** Whether a record of a partition without other replicas may be purged at `nowMs`. */
@@ -92,6 +91,6 @@ function purgeConditionOfSet({ versions, note }: VersionSet): PurgeCondition | u
   const values = versions.filter(({ tombstone }) => !tombstone)
   if (values.some(({ expiresAtMs }) => expiresAtMs === 0)) return undefined
   const vector = versions.reduce<Vector>((dots, { actor, counter }) => joinVectors(dots, [{ actor, counter }]), [])
-  const keptUntilMs = note === undefined ? 0 : keptUntilMsOf(note)
+  const keptUntilMs = note === undefined ? 0 : notePurgeTimeMs(note)
   return { vector, expiresAtMs: values.reduce((latest, { expiresAtMs }) => Math.max(latest, expiresAtMs), keptUntilMs) }
 }

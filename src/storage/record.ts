@@ -42,9 +42,10 @@
  */
 import { assert } from '../base/assert.ts'
 import { pooledBytes } from '../base/byte-pool.ts'
-import { copyBytes, pad4, u32At } from '../base/bytes.ts'
+import { copyBytes, pad4, u16At, u32At, u64At } from '../base/bytes.ts'
 import { ContentTypes, contentTypeCodeOf, contentTypeSpelledOut } from '../versions/content-types.ts'
 import { noId, type Stamp, stampBytes } from '../versions/stamp.ts'
+import { notePurgeTimeMs } from '../versions/strong/note.ts'
 import { hasValue, noKeptIds, type VectorEntry, type Version, type VersionSet } from '../versions/version-set.ts'
 
 /** Bits of the flags byte. They are stored on disk: never change these values. */
@@ -157,6 +158,10 @@ export function recordFlags(u8: Uint8Array, at: number): number {
 /** Returns how many ids of writes the record at `at` keeps. */
 export function recordKeptIdCount(u8: Uint8Array, at: number): number {
   return recordFlags(u8, at) & RecordFlag.simple ? 0 : u8[at + 18]! | (u8[at + 19]! << 8)
+}
+
+export function recordVersionCount(u8: Uint8Array, at: number): number {
+  return recordFlags(u8, at) & RecordFlag.simple ? 1 : u16At(u8, at + 14)
 }
 
 /** Whether the record at `at` has a note, so that it is of a strong bucket. */
@@ -496,6 +501,38 @@ export function decodeRecord(
   if (noteBytes === 0) return { versions, vector, cutoff, keptIds }
   const note = copyOf(u8, word << 2, noteBytes, allocate === withoutValues ? pooledBytes : allocate)
   return { versions, vector, cutoff, keptIds, note }
+}
+
+/**
+ * Returns the time that the horizon (versions/stability.ts) must pass before a record can be purged,
+ * in milliseconds since 1970: the latest of its expiries, its cutoff, its kept ids and its note. It is
+ * infinite if a value never expires. Unlike `decodeRecord`, this function allocates nothing.
+ */
+export function purgeTimeMs(u8: Uint8Array, i32: Int32Array, at: number): number {
+  const flags = u8[at + 12]!
+  if ((flags & (RecordFlag.tombstone | RecordFlag.expiry)) === 0) return Number.POSITIVE_INFINITY
+  let field = at + keyEndPadded(u8, at)
+  if (flags & RecordFlag.simple) return purgeTimeOfVersion(u8, field, flags)
+  let latestMs = 0
+  field += 8 * u16At(u8, at + 16)
+  for (let stamps = u8[at + 13]! + recordKeptIdCount(u8, at); stamps > 0; stamps--, field += stampBytes) {
+    latestMs = Math.max(latestMs, Math.floor(u64At(u8, field) / 1000))
+  }
+  for (let versions = recordVersionCount(u8, at); versions > 0; versions--) {
+    const kinds = i32[(field >>> 2) + 2]!
+    latestMs = Math.max(latestMs, purgeTimeOfVersion(u8, field + versionHeaderBytes, kinds))
+    const timesBytes = (kinds & RecordFlag.expiry ? 8 : 0) + (kinds & RecordFlag.stamp ? stampBytes : 0)
+    field += versionHeaderBytes + timesBytes + pad4(kinds >>> 16) + pad4(u32At(u8, field + 12))
+  }
+  return recordHasNote(u8, at) ? Math.max(latestMs, notePurgeTimeMs(u8, field)) : latestMs
+}
+
+/** The same for one version, whose expiry and stamp start at `field`. */
+function purgeTimeOfVersion(u8: Uint8Array, field: number, flags: number): number {
+  const expires = (flags & RecordFlag.expiry) !== 0
+  const cutoffMs = flags & RecordFlag.blind ? Math.floor(u64At(u8, field + (expires ? 8 : 0)) / 1000) : 0
+  if (flags & RecordFlag.tombstone) return cutoffMs
+  return expires ? Math.max(cutoffMs, u64At(u8, field)) : Number.POSITIVE_INFINITY
 }
 
 function keptIdsAt(i32: Int32Array, word: number, count: number): readonly Stamp[] {

@@ -34,7 +34,6 @@ import { type RecoveredLog, recoverLog } from './log/log-recovery.ts'
 import { LoggedTimes } from './log/logged-times.ts'
 import { replayControl, segmentHead } from './log-metadata.ts'
 import { Arena, slabWordMask, wordsPerSlabBits } from './memory/arena.ts'
-import { ExpirySweep } from './memory/expiry-sweep.ts'
 import { HashIndex } from './memory/hash-index.ts'
 import { LiveRecords } from './memory/live-records.ts'
 import { StagedRecords } from './memory/staged-records.ts'
@@ -54,6 +53,7 @@ import {
 import { ControlWord, type ShardMemory } from './shard-memory.ts'
 import { Flusher } from './space/flusher.ts'
 import { type AllocationKind, MemoryBudget } from './space/memory-budget.ts'
+import { Purger } from './space/purger.ts'
 import { Recycler } from './space/recycler.ts'
 import type { LoadedBlock } from './tables/loaded-blocks.ts'
 import { Seek } from './tables/table-finder.ts'
@@ -105,6 +105,8 @@ export type StoreEvents = {
  * Size of the open group, in bytes, at which the shard thread should flush before it accepts more.
  */
 const openBytesMax = Limits.openGroupBytesMax
+/** The flusher or the recycler takes a step whenever this share of a segment has been written. */
+const pacingShare = 1 / 128
 
 export class Store {
   readonly options: StoreOptions
@@ -153,7 +155,7 @@ export class Store {
 
   readonly recycler: Recycler
   readonly budget: MemoryBudget
-  readonly sweep: ExpirySweep
+  readonly purger: Purger
   readonly pin: FilePin
 
   /**
@@ -166,6 +168,8 @@ export class Store {
   /** The last value of `ControlWord.diskVersion` that was handled. */
   #diskVersion = 0
   #wasFull = false
+  /** The times of the last `step`, and the log's position when memory was last freed. */
+  readonly #paced = { monotonicMs: 0, removalMs: 0, position: Number.POSITIVE_INFINITY }
   /** Why the last `allocate` returned 0. */
   refusal: SunwiseError | undefined
   /** Bytes of records that were read or written. The shard resets it for each command (shard/backlog.ts). */
@@ -191,7 +195,7 @@ export class Store {
     this.ingests = new Ingests(this)
     this.recycler = new Recycler(this)
     this.budget = new MemoryBudget(this)
-    this.sweep = new ExpirySweep(this)
+    this.purger = new Purger(this)
     this.pin = new FilePin(this)
     this.tables = new Tables(options.tables, this)
   }
@@ -236,11 +240,6 @@ export class Store {
     return this.isPublished && !this.log.hasUnsynced
   }
 
-  /** Whether everything visible is on stable storage now. */
-  get isDurable(): boolean {
-    return !this.log.hasUnsynced
-  }
-
   /** Whether nothing is staged or in flight. */
   get isIdle(): boolean {
     const isBusyWithTables = this.passes.isReading || this.tables.isCommitting
@@ -249,8 +248,9 @@ export class Store {
 
   /** Whether no background work is in progress that advances by a fixed amount per `step`. */
   get isAtRest(): boolean {
-    const { sweep, partitions, tables, recycler, budget } = this
-    const isScanning = sweep.isActive || partitions.trees.isChecking || partitions.dropped.isActive || tables.isCounting
+    const { purger, partitions, tables, recycler, budget } = this
+    const isScanning =
+      purger.isActive || partitions.trees.isChecking || partitions.dropped.isActive || tables.isCounting
     const isFreeing = recycler.isBusy || !this.#flusher.isIdle || budget.isDiskFull
     return !isScanning && !isFreeing
   }
@@ -666,6 +666,12 @@ export class Store {
     this.#positions[ControlWord.syncedPosition / 2] = this.log.syncedPosition
   }
 
+  /** Calls `done` when all records staged so far are published or have failed. */
+  whenPublished(done: () => void, through = this.staged.end): void {
+    if (this.isPublished || this.staged.published >= through) done()
+    else this.#onStep.push(() => this.whenPublished(done, through))
+  }
+
   /**
    * Calls `done` when everything written so far is on stable storage, or when the log has failed.
    */
@@ -826,7 +832,7 @@ export class Store {
     log.prepare()
     // A compaction may use a new horizon before the next write.
     if (!this.times.areLogged && this.logControl(() => encodeTimes(this.times.current))) this.times.noteLogged()
-    this.sweep.step(removalMs)
+    this.purger.step(monotonicMs, removalMs)
     this.partitions.trees.tick(monotonicMs)
     this.partitions.dropped.step()
     this.ingests.tick(monotonicMs)
@@ -837,13 +843,30 @@ export class Store {
     })
     this.budget.growCaches(monotonicMs)
     this.#noteFull()
+    this.#paced.monotonicMs = monotonicMs
+    this.#paced.removalMs = removalMs
+    this.#freeMemory()
+  }
+
+  /** Frees memory as fast as clients fill it, however rare the calls of `step` are. Call `flush` afterwards. */
+  keepPace(): void {
+    const isDue = this.log.position - this.#paced.position >= pacingShare * this.arena.segmentBytes
+    if (isDue && this.log.failure === undefined) this.#freeMemory()
+  }
+
+  #freeMemory(): void {
+    const paced = this.#paced
+    const writtenBytes = this.log.position - paced.position
+    paced.position = this.log.position
     // Recycling and flushing exclude each other. A recycling pass that has begun ends first.
     if (!this.recycler.isBusy) {
-      this.#flusher.step(monotonicMs)
+      this.#flusher.step(paced.monotonicMs)
       if (!this.#flusher.isIdle || this.#flusher.isDue) return
     }
     BUG: if (plantedBug === 'deadlocks a flush with recycling' && this.#flusher.isDue) return
-    this.recycler.step(removalMs)
+    this.recycler.step(paced.removalMs, writtenBytes)
+    // The recycler's own copies do not count as writes.
+    paced.position = this.log.position
   }
 
   /** Retries everything that failed with DISK_FULL as soon as the disk may have space again. */
@@ -866,7 +889,7 @@ export class Store {
   /** Removes the records of deleted buckets from the index, a few chunks per step. */
   reclaimRetired(): void {
     this.partitions.trees.clear()
-    this.sweep.scanForRetired()
+    this.purger.scanForRetired()
   }
 
   /**

@@ -14,12 +14,12 @@
  * trees.
  *
  *   stable    u64 horizonMs  a dot set with bases only (dot-set.ts)
- *   attested  u64 nowMs  u32 dotSetBytes  dotSet  stable
- *             dotSetBytes is 0 while not everything is on stable storage
+ *   attested  u64 nowMs      a dot set with bases only
  *
  * Numbers are little-endian.
  */
 import { ByteReader, ByteWriter } from '../base/bytes.ts'
+import { Limits } from '../config.ts'
 import { type ActorIndexer, DotSet, type DotSetFault } from './dot-set.ts'
 import { type ActorTable, counterOf, descends, joinVectors, type Vector } from './version-set.ts'
 
@@ -32,19 +32,17 @@ export type Stable = {
 
 export const nothingStable: Stable = Object.freeze({ vector: Object.freeze([]), horizonMs: 0 })
 
-/** `horizonMs` moves in steps, so that it rarely changes. */
-const horizonStepMs = 60_000
-
 /** One replica's report of its own state. */
 export type Attested = {
-  /** The dots that it has on stable storage. */
-  readonly dotSet: DotSet
-  /** Its wall clock. */
+  /** The replica has all writes up to here on stable storage. */
+  readonly vector: Vector
+  /** The replica's clock. `vector` covers all dots that the replica assigned before this time. */
   readonly nowMs: number
 }
 
 /**
- * Computes the stable writes. `replicas` must include every replica of the partition.
+ * Computes the stable writes. `replicas` must include every replica of the partition. The horizon is
+ * rounded down to a multiple of `horizonStepMs`.
  *
  * A time becomes the horizon once all dots that the replicas had at that time are stable. Under
  * load some are always still on their way. The result's `pending` then has the time and these dots:
@@ -52,16 +50,16 @@ export type Attested = {
  */
 export function stableOf(
   replicas: readonly Attested[],
-  graceMs: number,
+  horizonStepMs: number,
   pending?: Stable,
 ): { readonly stable: Stable; readonly pending: Stable | undefined } {
   if (replicas.length === 0) return { stable: nothingStable, pending: undefined }
-  const bases = replicas.map(({ dotSet }) => dotSet.bases())
+  const bases = replicas.map(({ vector }) => vector)
   const anywhere = bases.reduce<Vector>(joinVectors, [])
   const vector = anywhere
     .map(({ actor }) => ({ actor, counter: Math.min(...bases.map((each) => counterOf(each, actor))) }))
     .filter(({ counter }) => counter > 0)
-  const earliestMs = Math.min(...replicas.map(({ nowMs }) => nowMs)) - graceMs
+  const earliestMs = Math.min(...replicas.map(({ nowMs }) => nowMs)) - Limits.expiryGraceMs
   const horizonMs = Math.max(0, Math.floor(earliestMs / horizonStepMs) * horizonStepMs)
   if (descends(vector, anywhere)) return { stable: { vector, horizonMs }, pending: undefined }
   // A dot that no replica has any longer was lost with a disk, and must not hold the horizon back.
@@ -99,29 +97,12 @@ export function decodeStable(bytes: Uint8Array, actorIndex: ActorIndexer): Stabl
   return typeof dotSet === 'string' ? dotSet : { vector: dotSet.bases(), horizonMs }
 }
 
-/** Encodes a replica's own state, and the writes that it knows to be stable. */
-export function encodeAttested(dotSet: Uint8Array, nowMs: number, stable: Uint8Array): Uint8Array {
-  const writer = new ByteWriter(64)
-  writer.u64(nowMs)
-  writer.bytes(dotSet)
-  writer.raw(stable)
-  return writer.toBytes()
+export function encodeAttested({ vector, nowMs }: Attested, actors: ActorTable): Uint8Array {
+  return encodeStable({ vector, horizonMs: nowMs }, actors)
 }
 
-/**
- * Returns the parts that `encodeAttested` wrote. `attested` is undefined if not everything was on
- * stable storage.
- */
-export function decodeAttested(
-  bytes: Uint8Array,
-  actorIndex: ActorIndexer,
-): { readonly attested: Attested | undefined; readonly stable: Uint8Array } | DotSetFault {
-  const reader = new ByteReader(bytes)
-  const nowMs = reader.u64()
-  const dotSetBytes = reader.bytes()
-  const stable = reader.raw(reader.remaining)
-  if (reader.failed) return 'length'
-  if (dotSetBytes.length === 0) return { attested: undefined, stable }
-  const dotSet = DotSet.decode(dotSetBytes, 0, dotSetBytes.length, actorIndex)
-  return typeof dotSet === 'string' ? dotSet : { attested: { dotSet, nowMs }, stable }
+/** Returns what `encodeAttested` wrote, or why there is none. Never throws. */
+export function decodeAttested(bytes: Uint8Array, actorIndex: ActorIndexer): Attested | DotSetFault {
+  const decoded = decodeStable(bytes, actorIndex)
+  return typeof decoded === 'string' ? decoded : { vector: decoded.vector, nowMs: decoded.horizonMs }
 }

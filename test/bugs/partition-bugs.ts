@@ -103,15 +103,13 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'attests unsynced writes',
-    plant() {
-      const querying = during(PartitionCompare, 'query')
-      wrapGetter(Store, 'isDurable', (isDurable) => isDurable || querying() !== undefined)
-    },
+    plant: () => wrap(Store, 'whenSynced', (_, done) => done(undefined)),
     test: mergeCommand('a replica attests only writes that are on stable storage'),
   },
   {
     name: 'keeps tombstones forever as the last replica',
-    plant: () => wrapGetter(ReplicaManager, 'alone', () => []),
+    plant: () =>
+      wrap(ReplicaManager, 'holdersOf', (holdersOf, each) => (holdersOf(each).length > 1 ? holdersOf(each) : [])),
     test: regression('the last remaining replica discards tombstones and expired values'),
   },
   {
@@ -128,7 +126,7 @@ export const bugs: readonly Bug[] = [
     name: 'attests a damaged partition',
     plant() {
       const querying = during(PartitionCompare, 'query')
-      stubIf(() => querying()?.[0] === CompareVerb.joinStable, ShardPartitions, 'resyncGeneration', 0)
+      stubIf(() => querying()?.[0] === CompareVerb.attest, ShardPartitions, 'resyncGeneration', 0)
     },
     test: damageAlone,
   },

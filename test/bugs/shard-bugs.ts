@@ -8,13 +8,13 @@ import { Shard } from '../../src/shard/shard.ts'
 import { SortedKeysCache } from '../../src/shard/sorted-keys-cache.ts'
 import { WaitingCommands } from '../../src/shard/waiting-commands.ts'
 import { PartitionDotSets } from '../../src/storage/log/partition-dot-sets.ts'
-import { ExpirySweep } from '../../src/storage/memory/expiry-sweep.ts'
 import { HashIndex } from '../../src/storage/memory/hash-index.ts'
 import { SortedKeys } from '../../src/storage/memory/sorted-keys.ts'
 import { StagedRecords } from '../../src/storage/memory/staged-records.ts'
 import { ShardPartitions } from '../../src/storage/partitions/shard-partitions.ts'
 import { isLeftOut, isPurgeable, isPurgeableAlone } from '../../src/storage/purgeable.ts'
 import { recordBucket, simpleActor } from '../../src/storage/record.ts'
+import { Purger } from '../../src/storage/space/purger.ts'
 import { Store } from '../../src/storage/store.ts'
 import { PageReads } from '../../src/storage/tables/page-reads.ts'
 import { Seek, TableFinder } from '../../src/storage/tables/table-finder.ts'
@@ -210,7 +210,11 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'turns expired values into tombstones although replicas compare them',
-    plant: () => stubIf(during(ExpirySweep, 'step'), ShardPartitions, 'isCompared', false),
+    plant: () => {
+      const purging = during(Purger, 'step')
+      stubIf(purging, ShardPartitions, 'isCompared', false)
+      stubIf(purging, ShardPartitions, 'stableMsOf', undefined)
+    },
     test: regression('expiry. Clock skew does not bring expired values back or trigger repairs'),
   },
   {

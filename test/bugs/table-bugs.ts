@@ -37,12 +37,10 @@ export const bugs: readonly Bug[] = [
   {
     name: 'rewrites a table of tombstones forever',
     plant: () =>
-      wrap(CompactionScheduler, 'ended', (original, compaction, ...rest) =>
-        original(Object.assign(compaction, { inputBytes: Number.POSITIVE_INFINITY }), ...rest),
-      ),
+      wrap(CompactionScheduler, 'purgeTimesAfter', (_, _compaction, outputs) => outputs.map((each) => each.purgeTimes)),
     test: {
       file: 'test/storage/tables/compaction-scheduler.test.ts',
-      name: 'CompactionScheduler: stops rewriting tombstones that outlast the horizon and any idempotency record',
+      name: 'CompactionScheduler: rewrites tombstones that never become stable ever more rarely',
     },
   },
   {
@@ -72,7 +70,7 @@ export const bugs: readonly Bug[] = [
     name: 'keeps rewriting expired data that other replicas still need',
     plant: () =>
       wrapFunction(pickCompaction, (original, rows, stats, state, ...rest) =>
-        original(rows, stats, { ...state, coolingDown: new Set() }, ...rest),
+        original(rows, stats, { ...state, horizonMsOf: () => Number.POSITIVE_INFINITY }, ...rest),
       ),
     test: {
       file: 'test/sim/cluster/expired-tables.test.ts',

@@ -94,7 +94,7 @@ export const bugs: readonly Bug[] = [
     plant: () =>
       wrapFunction(stableOf, (original, replicas, ...rest) => {
         const { stable, pending } = original(replicas, ...rest)
-        const vector = replicas.map(({ dotSet }) => dotSet.bases()).reduce(joinVectors, [])
+        const vector = replicas.map((each) => each.vector).reduce(joinVectors, [])
         return { stable: { ...stable, vector }, pending }
       }),
     test: regression('gc grace. Deletes hold although a replica was down for weeks'),

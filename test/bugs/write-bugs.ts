@@ -13,7 +13,6 @@ import { RemoteReplica } from '../../src/replication/replica/remote-replica.ts'
 import { StallWatch } from '../../src/replication/stall-watch.ts'
 import { ShardResponses } from '../../src/shard/shard-responses.ts'
 import { isLeftOut, isPurgeable } from '../../src/storage/purgeable.ts'
-import { DotSet } from '../../src/versions/dot-set.ts'
 import { apply, hasApplied, type Mutation } from '../../src/versions/mutation.ts'
 import { decodeMutation, encodeMutation } from '../../src/versions/mutation-codec.ts'
 import { stableOf } from '../../src/versions/stability.ts'
@@ -239,10 +238,10 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
   {
     name: 'advances the horizon before the dots named until then are stable',
     plant: () =>
-      wrapFunction(stableOf, (original, replicas, graceMs) => {
-        const idle = replicas.map(({ nowMs }) => ({ nowMs, dotSet: new DotSet() }))
-        const { vector } = original(replicas, graceMs).stable
-        return { stable: { vector, horizonMs: original(idle, graceMs).stable.horizonMs }, pending: undefined }
+      wrapFunction(stableOf, (original, replicas, stepMs) => {
+        const idle = replicas.map(({ nowMs }) => ({ nowMs, vector: [] }))
+        const { vector } = original(replicas, stepMs).stable
+        return { stable: { vector, horizonMs: original(idle, stepMs).stable.horizonMs }, pending: undefined }
       }),
     test: {
       file: 'test/versions/stability.test.ts',

@@ -10,7 +10,7 @@ import { CompareVerb } from '../../src/shard/command.ts'
 import { ActorRegistry } from '../../src/versions/actor-registry.ts'
 import type { ContextEntry } from '../../src/versions/context.ts'
 import { encodeSet } from '../../src/versions/set-codec.ts'
-import { type Attested, decodeAttested, decodeStable, encodeStable, type Stable } from '../../src/versions/stability.ts'
+import { decodeAttested, decodeStable, encodeStable, type Stable } from '../../src/versions/stability.ts'
 import { type ActorTable, emptyVersionSet, type Vector, type Version } from '../../src/versions/version-set.ts'
 import { deleteBucket, putBucket } from '../cluster/topology/bucket-changes.ts'
 import { ClusterSim } from '../sim/cluster/cluster-sim.ts'
@@ -221,15 +221,8 @@ test('LocalShards.compare(): invalid numbers of tree nodes are refused', () => {
   assert.ok(refusal instanceof SunwiseError && refusal.code === 'UNPROCESSABLE')
 })
 
-/**
- * Sends the shard a stable state, if given. Returns what it attests and what it now knows to be
- * stable.
- */
-function joinStable(
-  sim: ClusterSim,
-  node: SimNode,
-  stable: Stable | undefined,
-): { readonly attested: Attested | undefined; readonly stable: Stable } {
+/** Sends the shard a stable state, if given. Returns what it now knows to be stable. */
+function joinStable(sim: ClusterSim, node: SimNode, stable: Stable | undefined): Stable {
   const registry = new ActorRegistry()
   const payload = stable === undefined ? new Uint8Array(0) : encodeStable(stable, actors)
   let response: Uint8Array | undefined
@@ -240,23 +233,21 @@ function joinStable(
     }),
   )
   assert.ok(sim.passUntil(() => response !== undefined, 2000))
-  const decoded = decodeAttested(response!, registry.indexOf)
-  assert.ok(typeof decoded !== 'string')
-  const known = decodeStable(decoded.stable, registry.indexOf)
+  const known = decodeStable(response!, registry.indexOf)
   assert.ok(typeof known !== 'string')
-  return { attested: decoded.attested, stable: known }
+  return known
 }
 
 test('Shard: the stable vector and the stable expiry time never go backwards', () => {
   const { sim, node } = nodeAlone()
   const report = (counter: number, horizonMs: number): number[] => {
-    const { stable } = joinStable(sim, node, { vector: [{ actor: 0, counter }], horizonMs })
+    const stable = joinStable(sim, node, { vector: [{ actor: 0, counter }], horizonMs })
     return [stable.vector[0]!.counter, stable.horizonMs]
   }
   assert.deepEqual(report(5, 60_000), [5, 60_000])
   assert.deepEqual(report(3, 120_000), [5, 120_000])
   assert.deepEqual(report(6, 0), [6, 120_000])
-  assert.deepEqual(joinStable(sim, node, undefined).stable.vector[0]!.counter, 6)
+  assert.deepEqual(joinStable(sim, node, undefined).vector[0]!.counter, 6)
 })
 
 test('Shard: the hash tree omits stable deletes and values that expired on all clocks', () => {
@@ -300,10 +291,18 @@ test('Shard: a replica attests only writes that are on stable storage', () => {
   mergeUnsynced(1)
   sim.pass(1000)
   mergeUnsynced(2)
-  assert.equal(joinStable(sim, node, undefined).attested, undefined)
-  sim.pass(1000)
-  const { attested } = joinStable(sim, node, undefined)
-  assert.equal(attested?.dotSet.bases().at(-1)?.counter, 2)
+  const { log } = node.shard!.store
+  const { position } = log
+  assert.ok(!log.isSynced(position))
+  let attested: ReturnType<typeof decodeAttested> | undefined
+  node.act(({ localShards }) =>
+    localShards.compare(CompareVerb.attest, partition, new Uint8Array(0), 1000, (_error, bytes) => {
+      assert.ok(log.isSynced(position), 'The attestation must wait for a sync')
+      attested = decodeAttested(bytes!, new ActorRegistry().indexOf)
+    }),
+  )
+  assert.ok(sim.passUntil(() => attested !== undefined, 2000))
+  assert.equal(typeof attested === 'object' && attested.vector.at(-1)?.counter, 2)
 })
 
 test('Shard: a put that leaves siblings above the size limit is refused, a delete is accepted', () => {

@@ -265,12 +265,13 @@ test('Shard: a value expires on time for readers, and becomes a tombstone after 
   const { store } = fixture
   clock.advance(Limits.expiryGraceMs - 20)
   for (let tick = 0; tick < 200; tick++) fixture.tick()
-  assert.equal(store.sweep.expired, 0)
-  clock.advance(20)
+  assert.equal(store.purger.expired, 0)
+  // The next lap of the purger begins after a pause.
+  clock.advance(2000)
   for (let tick = 0; tick < 200; tick++) fixture.tick()
-  assert.equal(store.sweep.expired, 1)
+  assert.equal(store.purger.expired, 1)
   // The value stays gone when the clock is set back, and its dot is unchanged.
-  clock.jumpEpoch(-Limits.expiryGraceMs - 500)
+  clock.jumpEpoch(-Limits.expiryGraceMs - 2500)
   assert.deepEqual(fixture.get(key).values, [])
   assert.deepEqual(fixture.get(key).context, expired.context)
 })

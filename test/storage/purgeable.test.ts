@@ -1,12 +1,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { Limits } from '../../src/config.ts'
 import { RecordHasher } from '../../src/storage/partitions/record-hasher.ts'
 import { RecordTree } from '../../src/storage/partitions/record-tree.ts'
 import { isLeftOut, isPurgeable, isPurgeableAlone } from '../../src/storage/purgeable.ts'
-import { encodeRecord, recordBytesOf } from '../../src/storage/record.ts'
+import { encodeRecord, purgeTimeMs, recordBytesOf } from '../../src/storage/record.ts'
 import { ActorRegistry } from '../../src/versions/actor-registry.ts'
 import { emptyNote, encodeNote } from '../../src/versions/strong/note.ts'
 import type { Vector, Version, VersionSet } from '../../src/versions/version-set.ts'
+import { fc } from '../support/property.ts'
 
 const key = new TextEncoder().encode('key')
 const stable = { vector: [{ actor: 0, counter: 5 }], horizonMs: 0 }
@@ -89,4 +91,48 @@ test('A deleted or expired strong key stays in trees and tables until its note i
     [0, 89_999, 90_000].map((nowMs) => isPurgeableAlone(deleted.u8, deleted.i32, 0, nowMs)),
     [false, false, true],
   )
+})
+
+test('purgeTimeMs() is the latest time that any part of a record waits for', () => {
+  const timeMs = fc.integer({ min: 1, max: 2 ** 42 })
+  const stamp = timeMs.map((ms) => ({ timeUs: 1000 * ms, id: ms }))
+  const content = fc.record({
+    tombstone: fc.boolean(),
+    expiresAtMs: fc.option(timeMs, { nil: 0 }),
+    stamp: fc.option(stamp, { nil: undefined }),
+    contentType: fc.constantFrom('text/plain', 'x/odd'),
+    value: fc.uint8Array(),
+  })
+  const parts = fc.record({
+    contents: fc.array(content, { minLength: 1, maxLength: 3 }),
+    cutoff: fc.option(stamp, { nil: undefined, freq: 2 }),
+    isFirstBlind: fc.boolean(),
+    keptIds: fc.array(stamp, { maxLength: 2 }),
+    forgottenMs: fc.option(timeMs, { nil: 0, freq: 2 }),
+  })
+  fc.assert(
+    fc.property(parts, ({ contents, cutoff, isFirstBlind, keptIds, forgottenMs }) => {
+      const versions = contents.map((each, actor): Version => {
+        const isBlind = actor === 0 && isFirstBlind && cutoff !== undefined
+        const expiresAtMs = each.tombstone ? 0 : each.expiresAtMs
+        return { ...each, actor, counter: 1, isBlind, expiresAtMs, stamp: isBlind ? cutoff : each.stamp }
+      })
+      const note = forgottenMs === 0 ? {} : { note: encodeNote({ ...emptyNote, forgottenMs }) }
+      const { u8, i32 } = recordOf(versions, { versions, cutoff, keptIds, ...note })
+      const ends = versions.map(({ tombstone, expiresAtMs }) => (tombstone ? 0 : expiresAtMs || Infinity))
+      const stamps = [cutoff, ...keptIds].map((each) => (each?.timeUs ?? 0) / 1000)
+      assert.equal(purgeTimeMs(u8, i32, 0), Math.max(forgottenMs, ...ends, ...stamps))
+    }),
+  )
+})
+
+test('isPurgeable() keeps a response until the horizon refuses repeats, and all clocks have passed its time', () => {
+  const timeMs = 5_000_000
+  for (const isKeyed of [false, true]) {
+    const note = encodeNote({ ...emptyNote, writers: [{ id: 1, isKeyed, openFrom: 0, timeMs, responses: [] }] })
+    const { u8, i32 } = recordOf([{ actor: 0, counter: 3 }], { note })
+    const lastMs = isKeyed ? timeMs + Limits.idempotencyMs - Limits.expiryGraceMs : timeMs
+    assert.ok(!isPurgeable(u8, i32, 0, { ...stable, horizonMs: lastMs }))
+    assert.ok(isPurgeable(u8, i32, 0, { ...stable, horizonMs: lastMs + 1 }))
+  }
 })

@@ -2,7 +2,6 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Limits } from '../../src/config.ts'
 import { ActorRegistry } from '../../src/versions/actor-registry.ts'
-import { DotSet } from '../../src/versions/dot-set.ts'
 import {
   type Attested,
   decodeAttested,
@@ -14,15 +13,13 @@ import {
   type Stable,
   stableOf,
 } from '../../src/versions/stability.ts'
-import { descends } from '../../src/versions/version-set.ts'
+import { descends, type Vector } from '../../src/versions/version-set.ts'
 import { fc } from '../support/property.ts'
 
-const graceMs = 60_000
+const stepMs = 60_000
 
-function dotSetOf(bases: readonly (readonly [actor: number, counter: number])[]): DotSet {
-  const dotSet = new DotSet()
-  for (const [actor, counter] of bases) dotSet.raiseBase(actor, counter)
-  return dotSet
+function vectorOf(bases: readonly (readonly [actor: number, counter: number])[]): Vector {
+  return bases.map(([actor, counter]) => ({ actor, counter }))
 }
 
 const arbitraryStable = fc
@@ -37,47 +34,45 @@ const arbitraryStable = fc
 
 test('stableOf() returns the lowest base per actor and omits actors unknown to a replica', () => {
   const nowMs = 1_000_000
-  const first = { dotSet: dotSetOf([[0, 5], [1, 3], [2, 9]]), nowMs } // biome-ignore format: one line
-  const second = { dotSet: dotSetOf([[0, 7], [1, 2]]), nowMs: nowMs - 200_000 } // biome-ignore format: one line
-  // Dots above a gap do not count.
-  second.dotSet.add(2, 4)
-  assert.deepEqual(stableOf([first, second], graceMs).stable.vector, [
+  const first = { vector: vectorOf([[0, 5], [1, 3], [2, 9]]), nowMs } // biome-ignore format: one line
+  const second = { vector: vectorOf([[0, 7], [1, 2]]), nowMs: nowMs - 200_000 } // biome-ignore format: one line
+  assert.deepEqual(stableOf([first, second], stepMs).stable.vector, [
     { actor: 0, counter: 5 },
     { actor: 1, counter: 2 },
   ])
-  assert.deepEqual(stableOf([], graceMs).stable, nothingStable)
+  assert.deepEqual(stableOf([], stepMs).stable, nothingStable)
 })
 
 /** Returns replicas that have the dots of actor 0 up to `counters`. */
 function replicasAt(nowMs: number, ...counters: number[]): Attested[] {
-  return counters.map((counter) => ({ dotSet: dotSetOf(counter === 0 ? [] : [[0, counter]]), nowMs }))
+  return counters.map((counter) => ({ vector: vectorOf(counter === 0 ? [] : [[0, counter]]), nowMs }))
 }
 
 test('stableOf() takes the horizon from the slowest clock, minus the grace period', () => {
-  const { stable, pending } = stableOf([...replicasAt(1_000_000, 5), ...replicasAt(800_000, 5)], graceMs)
+  const { stable, pending } = stableOf([...replicasAt(1_000_000, 5), ...replicasAt(800_000, 5)], stepMs)
   assert.deepEqual([stable.horizonMs, pending], [720_000, undefined])
   assert.ok(Limits.expiryGraceMs >= Limits.stampAgeMsMax, 'The horizon must not pass a stamp that is still accepted')
 })
 
 test('stableOf() holds a time back until the dots of that time are stable', () => {
-  const first = stableOf(replicasAt(660_000, 9, 5), graceMs)
+  const first = stableOf(replicasAt(660_000, 9, 5), stepMs)
   assert.equal(first.stable.horizonMs, 0)
   assert.deepEqual(first.pending, { vector: [{ actor: 0, counter: 9 }], horizonMs: 600_000 })
-  const second = stableOf(replicasAt(1_260_000, 20, 8), graceMs, first.pending)
+  const second = stableOf(replicasAt(1_260_000, 20, 8), stepMs, first.pending)
   assert.deepEqual([second.stable.horizonMs, second.pending], [0, first.pending])
   // The replicas still differ, as they always do under load.
-  const third = stableOf(replicasAt(1_860_000, 30, 9), graceMs, second.pending)
+  const third = stableOf(replicasAt(1_860_000, 30, 9), stepMs, second.pending)
   assert.equal(third.stable.horizonMs, 600_000)
   assert.deepEqual(third.pending, { vector: [{ actor: 0, counter: 30 }], horizonMs: 1_800_000 })
-  const idle = stableOf(replicasAt(2_460_000, 30, 30), graceMs, third.pending)
+  const idle = stableOf(replicasAt(2_460_000, 30, 30), stepMs, third.pending)
   assert.deepEqual([idle.stable.horizonMs, idle.pending], [2_400_000, undefined])
 })
 
 test('stableOf() does not wait for a dot that was lost with a disk', () => {
-  const { pending } = stableOf(replicasAt(660_000, 9, 5), graceMs)
+  const { pending } = stableOf(replicasAt(660_000, 9, 5), stepMs)
   const later = replicasAt(1_260_000, 5, 5)
-  later[0]!.dotSet.add(1, 1)
-  assert.equal(stableOf(later, graceMs, pending).stable.horizonMs, 600_000)
+  later[0] = { ...later[0]!, vector: [...later[0]!.vector, { actor: 1, counter: 1 }] }
+  assert.equal(stableOf(later, stepMs, pending).stable.horizonMs, 600_000)
 })
 
 test('joinStable() is commutative and idempotent, and never goes back', () => {
@@ -102,15 +97,8 @@ test('decodeStable() and decodeAttested() restore encoded values and never throw
   assert.deepEqual(decodeStable(bytes, actors.indexOf), stable)
   for (let end = 0; end < bytes.length; end++)
     assert.equal(typeof decodeStable(bytes.slice(0, end), actors.indexOf), 'string')
-  const dotSet = dotSetOf([[ids[0]!, 9]])
-  const whole = encodeAttested(dotSet.encode(actors), 5, bytes)
-  const decoded = decodeAttested(whole, actors.indexOf)
-  assert.ok(typeof decoded !== 'string')
-  assert.deepEqual(decoded.attested?.dotSet.bases(), dotSet.bases())
-  assert.equal(decoded.attested?.nowMs, 5)
-  assert.deepEqual(decoded.stable, bytes)
-  const unsaid = decodeAttested(encodeAttested(new Uint8Array(0), 5, bytes), actors.indexOf)
-  assert.ok(typeof unsaid !== 'string' && unsaid.attested === undefined)
+  const attested = { vector: stable.vector, nowMs: 5 }
+  assert.deepEqual(decodeAttested(encodeAttested(attested, actors), actors.indexOf), attested)
   fc.assert(fc.property(fc.uint8Array({ maxLength: 60 }), (noise) => void decodeAttested(noise, actors.indexOf)))
 })
 
@@ -119,8 +107,5 @@ test('encodeStable() and encodeAttested() travel between nodes: their bytes neve
   const hexOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
   const stable = encodeStable({ vector: [{ actor: 0, counter: 6 }], horizonMs: 7 }, table)
   assert.equal(hexOf(stable), '0700000000000000 01000100 04030201 05000000 06000000 0000 0000'.replaceAll(' ', ''))
-  assert.equal(
-    hexOf(encodeAttested(Uint8Array.of(0xaa), 8, Uint8Array.of(0xbb))),
-    '0800000000000000 01000000 aa bb'.replaceAll(' ', ''),
-  )
+  assert.equal(hexOf(encodeAttested({ vector: [{ actor: 0, counter: 6 }], nowMs: 7 }, table)), hexOf(stable))
 })

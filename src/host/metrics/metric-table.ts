@@ -190,8 +190,8 @@ export const metricTable = {
     ),
     shard(
       'sunwise_shard_expired_total',
-      'Versions turned into tombstones by expiry',
-      ({ store }) => store.sweep.expired,
+      'Records in memory whose expired values were removed',
+      ({ store }) => store.purger.expired,
     ),
     shard('sunwise_shard_log_groups_total', 'Groups written to the commit log', ({ store }) => store.log.groups),
     shard('sunwise_shard_log_syncs_total', 'Syncs of the commit log', ({ store }) => store.log.syncs),

@@ -10,9 +10,6 @@
  *     for each differing key: merge the peer's versions here under that dot set, send the result
  *     at the end: join the peer's dot set, as it was before its tree was read
  *
- * Each side also attests what it has. Once all replicas of a partition have attested a delete, it
- * is forgotten. A sole remaining replica needs no agreement.
- *
  * Traffic grows with the difference, not with the data. An exchange that finds too much repairs a
  * part, and the next one continues. The last step lets a dot set cover dots that never arrive: they
  * were replaced before they were sent, or their messages were lost and their keys repaired. The
@@ -36,11 +33,10 @@
  */
 import { ByteWriter } from '../../base/bytes.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
-import { type Durability, Limits } from '../../config.ts'
+import type { Durability } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import { CompareVerb } from '../../shard/command.ts'
 import { ActorRegistry } from '../../versions/actor-registry.ts'
-import { type Attested, decodeAttested, encodeStable, stableOf } from '../../versions/stability.ts'
 import type { LocalShards } from '../replica/local-shards.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
@@ -82,8 +78,6 @@ export type ComparedPartitions = {
   readonly wanted: readonly WantedPartition[]
   /** Requests from before this epoch have ended here, so new exchanges see their effects. */
   readonly epoch: number
-  /** Partitions that only this node holds. All their data is stable. */
-  readonly alone: readonly number[]
   /** Whether the partition may have data here. */
   isTouched(partition: number): boolean
   /** Whether exchanges must wait for a transfer (transfers.ts), or for the removal of damage. */
@@ -102,8 +96,8 @@ const urgentPauseMs = 100
 const failedPauseMs = 1000
 /** A group counts for at least this share of its size, so that a node with little data sleeps too. */
 const groupShareMin = 0.25
-
-const nothing = new Uint8Array(0)
+/** Exchanges that close gaps, for each routine one. Purging waits for them, but no request does. */
+const gapsPerRoutine = 4
 
 export class AntiEntropy {
   readonly #options: AntiEntropyOptions
@@ -123,12 +117,8 @@ export class AntiEntropy {
   #begun = 0
   /** Position among the wanted partitions. */
   #wantedAt = 0
-  /** Position among the partitions held only here, and when the next of them is checked. */
-  #aloneAt = 0
-  #nextAloneMs: number
-  readonly #actors = new ActorRegistry()
-  /** The latest attestation, by partition and peer. */
-  readonly #attested = new Map<string, Attested>()
+  /** Pairs whose dot sets have a gap, the oldest first. At most one entry for each pair. */
+  readonly #gaps = new Map<string, Pair>()
   /** Exchanges that ended, that left something out, and that found differences. Keys repaired. */
   ended = 0
   partial = 0
@@ -139,17 +129,13 @@ export class AntiEntropy {
     this.#options = options
     this.#common = {
       ...options,
-      othersOf: (partition) => options.partitions.othersOf(partition),
-      actors: this.#actors,
-      attested: this.#attested,
-      pendingHorizons: new Map(),
+      actors: new ActorRegistry(),
       underWay: { keys: 0 },
       resyncing: (exchange) => this.#beginResync(exchange),
       ended: (exchange) => this.#ended(exchange),
     }
     // Wait at first: a starting node has more urgent work, as do peers that start with it.
     this.#nextMs = options.clock.monotonicMs() + options.pauseMs
-    this.#nextAloneMs = this.#nextMs
     this.#nextUrgentMs = options.clock.monotonicMs() + Math.min(options.pauseMs, failedPauseMs)
   }
 
@@ -164,32 +150,12 @@ export class AntiEntropy {
   }
 
   tick(): void {
-    const nowMs = this.#options.clock.monotonicMs()
-    this.#beginSome(nowMs)
-    if (nowMs >= this.#nextAloneMs) this.#noteAlone(nowMs)
+    this.#beginSome(this.#options.clock.monotonicMs())
   }
 
-  /**
-   * Finds out what is stable in partitions held only here. No exchange does this for them, so
-   * deleted and expired data would stay forever.
-   */
-  #noteAlone(nowMs: number): void {
-    const { alone } = this.#options.partitions
-    const count = Math.min(alone.length, this.#groupSize)
-    this.#nextAloneMs = nowMs + this.#pauseMsAfter(count)
-    for (let left = count; left > 0; left--) this.#noteStable(alone[this.#aloneAt++ % alone.length]!)
-  }
-
-  #noteStable(partition: number): void {
-    const { partitions, localShards } = this.#options
-    localShards.compare(CompareVerb.joinStable, partition, nothing, responseTimeoutMs, (_error, bytes) => {
-      const own = bytes === undefined ? 'length' : decodeAttested(bytes, this.#actors.indexOf)
-      if (typeof own === 'string' || own.attested === undefined) return
-      // Another node may have become a replica meanwhile and may not have all data yet.
-      if (partitions.othersOf(partition).length > 0) return
-      const stable = encodeStable(stableOf([own.attested], Limits.expiryGraceMs).stable, this.#actors)
-      localShards.compare(CompareVerb.joinStable, partition, stable, responseTimeoutMs, () => {})
-    })
+  /** Compares a pair before its turn, because this node's dot set has a gap that the peer's has not. */
+  closeGap(partition: number, peer: string): void {
+    this.#gaps.set(`${partition} ${peer}`, { partition, peer })
   }
 
   get #groupSize(): number {
@@ -248,7 +214,7 @@ export class AntiEntropy {
     return true
   }
 
-  /** Chooses the next pairs in turn, each at most once. */
+  /** Chooses the next pairs in turn, each at most once, and adds pairs that have a gap. */
   #chooseGroup(): void {
     const { waiting } = this.#group
     const size = this.#groupSize
@@ -258,6 +224,10 @@ export class AntiEntropy {
       waiting.push(next)
     }
     this.#group.pauseMs = this.#pauseMsAfter(waiting.length)
+    for (const [name, pair] of this.#gaps.entries().take(gapsPerRoutine * size)) {
+      this.#gaps.delete(name)
+      waiting.push(pair)
+    }
   }
 
   #nextPair(): Pair | undefined {
@@ -402,6 +372,7 @@ export class AntiEntropy {
     if (exchange.isDiffering) this.differing++
     if (!isPartial && !isPeerResyncing) {
       tracker.equal(begun)
+      this.#gaps.delete(`${partition} ${peer}`)
       // Do not wait for the next tick: moves and recoveries may need thousands of exchanges.
       return this.#beginSome(nowMs)
     }

@@ -7,12 +7,11 @@
  */
 import { ByteReader, ByteWriter, equalBytes } from '../../base/bytes.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
-import { type Durability, Limits } from '../../config.ts'
+import type { Durability } from '../../config.ts'
 import { CompareVerb } from '../../shard/command.ts'
 import type { ActorRegistry } from '../../versions/actor-registry.ts'
 import { isLeaf, leafOfNode, treeArity } from '../../versions/hash-tree.ts'
 import { decodeSet } from '../../versions/set-codec.ts'
-import { type Attested, decodeAttested, encodeStable, type Stable, stableOf } from '../../versions/stability.ts'
 import { covers } from '../../versions/version-set.ts'
 import { lacksCapacity } from '../quorum.ts'
 import { emptySet, type LocalShards } from '../replica/local-shards.ts'
@@ -37,13 +36,7 @@ export type ExchangeOptions = {
   /** Whether a bucket with this id existed and was deleted. */
   readonly isRetiredBucket: (id: number) => boolean
   readonly durability: Durability
-  /** The other nodes that hold a partition. Empty if this node does not hold it. */
-  readonly othersOf: (partition: number) => readonly string[]
   readonly actors: ActorRegistry
-  /** The latest attestation, by partition and peer. */
-  readonly attested: Map<string, Attested>
-  /** By partition: a time that becomes its horizon once some dots are stable. */
-  readonly pendingHorizons: Map<number, Stable | undefined>
   /** Number of keys that all exchanges of this node are repairing. */
   readonly underWay: { keys: number }
   /** Called when this node has lost data of the partition, before anything is compared. */
@@ -155,7 +148,19 @@ export class ReplicaExchange {
         if (this.generation > 0) this.#options.resyncing(this)
       },
     )
-    this.#noteStable()
+    // Both sides merge what they know to be stable, so that their trees cover the same data.
+    this.#options.localShards.compare(
+      CompareVerb.joinStable,
+      this.partition,
+      nothing,
+      responseTimeoutMs,
+      (_, stable) => {
+        if (this.#isEnded) return
+        if (stable === undefined) return this.cut()
+        this.#stable = stable
+        this.#descend(root)
+      },
+    )
   }
 
   /** Ends the exchange and discards its findings. */
@@ -169,35 +174,6 @@ export class ReplicaExchange {
     if (this.#isEnded) return
     this.#isEnded = true
     this.#options.ended(this)
-  }
-
-  /**
-   * First, both sides merge what they know to be stable, so that their trees cover the same data.
-   * Data is stable once all replicas have attested it, in this exchange or earlier, because none of
-   * them can lose it then.
-   */
-  #noteStable(): void {
-    const { othersOf, attested, pendingHorizons, actors } = this.#options
-    this.#joinStable(nothing, (own) => {
-      const others = othersOf(this.partition).map((other) => attested.get(`${this.partition} ${other}`))
-      const all = [own, ...others].filter((each) => each !== undefined)
-      // Skip this if the partition is no longer held here, or if an attestation is missing.
-      if (others.length === 0 || all.length <= others.length) return this.#descend(root)
-      const { stable, pending } = stableOf(all, Limits.expiryGraceMs, pendingHorizons.get(this.partition))
-      pendingHorizons.set(this.partition, pending)
-      this.#joinStable(encodeStable(stable, actors), () => this.#descend(root))
-    })
-  }
-
-  #joinStable(stable: Uint8Array, done: (own: Attested | undefined) => void): void {
-    const { localShards, actors } = this.#options
-    localShards.compare(CompareVerb.joinStable, this.partition, stable, responseTimeoutMs, (_error, bytes) => {
-      if (this.#isEnded) return
-      const own = bytes === undefined ? 'length' : decodeAttested(bytes, actors.indexOf)
-      if (typeof own === 'string') return this.cut()
-      this.#stable = own.stable
-      done(own.attested)
-    })
   }
 
   /** Compares the children of tree nodes and descends into those that differ. */
@@ -258,7 +234,7 @@ export class ReplicaExchange {
   /** Sends the same request to this node's replica and to the peer. */
   #both(of: 'children' | 'leafKeys', numbers: Uint8Array, done: (own: Uint8Array, theirs: Uint8Array) => void): void {
     const { partition, peer } = this
-    const { localShards, replicas, attested, actors } = this.#options
+    const { localShards, replicas } = this.#options
     let own: Uint8Array | undefined
     let theirs: Uint8Array | undefined
     const settle = (): void => {
@@ -273,7 +249,6 @@ export class ReplicaExchange {
         settle()
       })
     replicas.of(peer).compare(request, this.#call, (_error, response) => {
-      // A newer attestation of the peer may be known by now.
       if (this.#isEnded) return
       if (response === undefined) return this.cut()
       theirs = response.result
@@ -282,13 +257,8 @@ export class ReplicaExchange {
       this.#bootId = response.bootId
       this.isPeerResyncing = response.isResyncing
       this.#stable = nothing
-      const decoded = decodeAttested(response.attested, actors.indexOf)
-      if (typeof decoded === 'string') return this.cut()
-      if (decoded.attested !== undefined) attested.set(`${partition} ${peer}`, decoded.attested)
-      // The peer may have lost what it attested before.
-      else attested.delete(`${partition} ${peer}`)
       // The peer's tree leaves out what the peer knows to be stable. This tree must do the same.
-      localShards.compare(CompareVerb.joinStable, partition, decoded.stable, responseTimeoutMs, (error) => {
+      localShards.compare(CompareVerb.joinStable, partition, response.stable, responseTimeoutMs, (error) => {
         if (error !== undefined) this.cut()
       })
       compareOwn()

@@ -49,7 +49,6 @@ export class ReplicaManager implements ComparedPartitions {
   #untracked: readonly PartitionReplica[] = []
   #moving: readonly PartitionReplica[] = []
   #leftOver: readonly PartitionReplica[] = []
-  #alone: readonly PartitionReplica[] = []
   /** Requests to the shards from before the last `adopt` that have not ended. */
   #before: ReadonlySet<object> = new Set()
   /** Commands that the shards have not responded yet. */
@@ -94,7 +93,6 @@ export class ReplicaManager implements ComparedPartitions {
       if (each.initialDotSet === 'all' || (wasAlone && each.initialDotSet !== undefined)) localShards.touch(partition)
     }
     this.held = this.#replicas.filter(({ others }) => others.length > 0)
-    this.#alone = this.#replicas.filter(({ isAlone }) => isAlone)
     this.#select()
     this.#before = localShards.underWay()
     this.#track()
@@ -129,6 +127,12 @@ export class ReplicaManager implements ComparedPartitions {
     return this.replicaOf(partition).others
   }
 
+  /** Returns all nodes that hold a partition. Empty if this node is not among them. */
+  holdersOf(partition: number): readonly string[] {
+    const { isHeld, others } = this.replicaOf(partition)
+    return isHeld ? [this.#options.self, ...others] : []
+  }
+
   dropsOf(partition: number): number {
     return this.replicaOf(partition).drops
   }
@@ -139,15 +143,6 @@ export class ReplicaManager implements ComparedPartitions {
 
   isBusy(partition: number): boolean {
     return this.#options.isCopying(partition) || this.#options.localShards.isDamaged(partition)
-  }
-
-  /**
-   * Partitions with data that only this node holds. Some have no dot set, because no other node
-   * ever held them. Their shards do not respond to exchanges, and they forget deletes without
-   * agreement.
-   */
-  get alone(): readonly number[] {
-    return numbersOf(this.#alone.filter(({ partition }) => this.isTouched(partition)))
   }
 
   get wanted(): readonly WantedPartition[] {

@@ -151,7 +151,7 @@ export class OwnReplica implements Replica {
     const { partition } = request
     const isResyncing = this.isResyncing(partition)
     let dotSet: Uint8Array = nothing
-    let attested: Uint8Array = nothing
+    let stable: Uint8Array = nothing
     let isEnded = false
     const end: Callback<CompareResponse> = (error, response) => {
       if (isEnded) return
@@ -169,12 +169,22 @@ export class OwnReplica implements Replica {
       })
       // Both sides first learn what is stable, so that their trees leave out the same deletes.
       query(CompareVerb.joinStable, request.stable, (bytes) => {
-        attested = bytes
+        stable = bytes
       })
     }
-    query(CompareVerb[request.of], request.numbers, (result) =>
-      end(undefined, { result, dotSet, attested, isResyncing }),
-    )
+    query(CompareVerb[request.of], request.numbers, (result) => end(undefined, { result, dotSet, stable, isResyncing }))
+  }
+
+  attest(partitions: readonly number[], { timeoutMs }: Call, done: Callback<readonly Uint8Array[]>): void {
+    const attested: Uint8Array[] = partitions.map(() => nothing)
+    let left = partitions.length
+    for (const [index, partition] of partitions.entries()) {
+      this.#shards.compare(CompareVerb.attest, partition, nothing, timeoutMs, (_error, bytes) => {
+        // This thread may know of a loss before the shard does.
+        if (bytes !== undefined && !this.isResyncing(partition)) attested[index] = bytes
+        if (--left === 0) done(undefined, attested)
+      })
+    }
   }
 }
 

@@ -15,6 +15,7 @@ import { messageOf } from '../checks.ts'
 import { refusalsText } from '../quorum.ts'
 import type { Callback } from '../requests.ts'
 import {
+  type AttestResponseMessage,
   type CompareResponseMessage,
   type ConfirmResponseMessage,
   encodeNumbered,
@@ -38,6 +39,7 @@ type Responses = {
   readonly confirm: ConfirmResponseMessage
   readonly forward: ForwardResponseMessage
   readonly compare: CompareResponseMessage
+  readonly attest: AttestResponseMessage
   readonly list: ListResponseMessage
 }
 /** A request without its id and purpose. */
@@ -102,6 +104,7 @@ const responseTypes = {
   confirm: 'confirmResponse',
   forward: 'forwardResponse',
   compare: 'compareResponse',
+  attest: 'attestResponse',
   list: 'listResponse',
 } as const
 const idMask = 0x3fff_ffff
@@ -219,7 +222,7 @@ export class PeerCalls {
 /** Returns the approximate size of a response in bytes. */
 function sizeOf(response: ResponseMessage): number {
   if (response.type === 'compareResponse')
-    return 64 + response.dotSet.length + response.attested.length + response.result.length
+    return 64 + response.dotSet.length + response.stable.length + response.result.length
   if (response.type === 'listResponse') return 64 + response.entries.length
   return 64 + (response.type === 'readResponse' ? (response.set?.length ?? 0) : 0)
 }

@@ -1,7 +1,7 @@
 /**
  * Messages about keys between the coordinators and replicas of different nodes. One message is one
  * call. The transport packs many into a frame, and adds checksum, cluster and sender.
- * Little-endian, version 8:
+ * Little-endian, version 9:
  *
  *   0 u8 version   1 u8 type   2 u8 purpose: 0 client, 1 handoff, 2 repair   3 u8 0
  *   4 u32 requestId   8 u32 epoch   12 u32 minEpoch   16 u32 timeoutMs
@@ -41,7 +41,12 @@
  *   24 numbers of nodes or leaves, u16 each | what the sender knows to be stable
  * 8 compareResponse, in the shard's format (shard/command.ts)
  *   20 failure | u32 bootId | u8 1: the replica lost data and has not recovered it
- *      | u64 promised | dotSet | attested | response
+ *      | u64 promised | dotSet | stable | response
+ *
+ * 15 attest   say which writes of these partitions are on stable storage
+ *   20 u16 count, count x u16 partition, ascending
+ * 16 attestResponse
+ *   20 failure | u8 count, count x attested, which is empty if the replica cannot say
  *
  * 9 list      return the next keys of these partitions
  *   20 u8 flags: 1 with values, 2 after a key of the first partition, 4 bounds, 8 reverse
@@ -79,7 +84,7 @@ import { dotsPerKeyMax } from '../../versions/session-token.ts'
 import type { Digest } from '../../versions/version-set.ts'
 import type { ReplicaRefusal } from '../quorum.ts'
 
-export const peerMessageVersion = 8
+export const peerMessageVersion = 9
 
 /** Why a node sends a request: for a client, to hand over a hint, or to repair a replica. */
 export type Purpose = 'client' | 'handoff' | 'repair'
@@ -234,12 +239,16 @@ export type CompareResponseMessage = Head & {
   /** The highest term that the replica knows in the partition, or 0. */
   readonly promised: number
   readonly dotSet: Uint8Array
-  /**
-   * Sent with the dot set: what the replica attests and knows to be stable (versions/stability.ts).
-   * Otherwise empty.
-   */
-  readonly attested: Uint8Array
+  /** Sent with the dot set: what the replica knows to be stable. Otherwise empty. */
+  readonly stable: Uint8Array
   readonly result: Uint8Array
+}
+export type AttestMessage = Head & { readonly type: 'attest'; readonly partitions: readonly number[] }
+export type AttestResponseMessage = Head & {
+  readonly type: 'attestResponse'
+  readonly failure: PeerFailure | undefined
+  /** One for each partition of the request. */
+  readonly attested: readonly Uint8Array[]
 }
 export type ListMessage = Head & {
   readonly type: 'list'
@@ -272,6 +281,7 @@ export type RequestMessage =
   | ConfirmMessage
   | ForwardMessage
   | CompareMessage
+  | AttestMessage
   | ListMessage
 export type ResponseMessage =
   | WriteResponseMessage
@@ -280,6 +290,7 @@ export type ResponseMessage =
   | ConfirmResponseMessage
   | ForwardResponseMessage
   | CompareResponseMessage
+  | AttestResponseMessage
   | ListResponseMessage
 export type PeerMessage = RequestMessage | ResponseMessage
 
@@ -303,6 +314,8 @@ export const PeerMessageType = {
   writeResponse: 12,
   confirm: 13,
   confirmResponse: 14,
+  attest: 15,
+  attestResponse: 16,
 } as const
 const purposes = [undefined, 'handoff', 'repair'] as const
 const durabilityByNumber: (Durability | undefined)[] = []
@@ -312,6 +325,8 @@ for (const durability of Object.keys(DurabilityNumber) as Durability[]) {
 const nameBytesMax = 256
 /** Maximum number of tree nodes or leaves in one message. */
 export const comparedNodesMax = 64
+/** Maximum number of partitions in one attest message. */
+export const attestedPartitionsMax = 64
 /** Maximum number of version sets in one merge message. */
 export const mergeEntriesMax = 128
 const nothing = new Uint8Array(0)
@@ -356,9 +371,11 @@ export function failedResponse(
         isResyncing: false,
         promised: 0,
         dotSet: nothing,
-        attested: nothing,
+        stable: nothing,
         result: nothing,
       }
+    case 'attest':
+      return { ...head, type: 'attestResponse', attested: [] }
     case 'list':
       return { ...head, type: 'listResponse', covered: 0, end: undefined, entries: nothing }
   }
@@ -477,8 +494,16 @@ export function encodeNumbered(
       writer.u8(message.isResyncing ? 1 : 0)
       writer.u64(message.promised)
       writer.bytes(message.dotSet)
-      writer.bytes(message.attested)
+      writer.bytes(message.stable)
       writer.bytes(message.result)
+      break
+    case 'attest':
+      writePartitions(writer, message.partitions)
+      break
+    case 'attestResponse':
+      writeFailure(writer, message.failure)
+      writer.u8(message.attested.length)
+      for (const each of message.attested) writer.bytes(each)
       break
     case 'list':
       writer.u8((message.withValues ? 1 : 0) | (message.after === undefined ? 0 : 2) | flagsOfBounds(message.bounds))
@@ -486,8 +511,7 @@ export function encodeNumbered(
       writer.u32(message.bucketId)
       writer.u32(message.limit)
       writer.u32(message.bytesMax)
-      writer.u16(message.partitions.length)
-      for (const partition of message.partitions) writer.u16(partition)
+      writePartitions(writer, message.partitions)
       writer.bytes(message.prefix)
       if (message.after !== undefined) writer.bytes(message.after)
       if (message.bounds !== undefined) for (const key of [message.bounds.from, message.bounds.to]) writer.bytes(key)
@@ -656,7 +680,18 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
       const flags = reader.u8()
       if (flags > 1) return undefined
       const response = { failure, bootId, isResyncing: flags === 1, promised: reader.u64(), dotSet: reader.view() }
-      return { ...head, type: 'compareResponse', ...response, attested: reader.view(), result: reader.view() }
+      return { ...head, type: 'compareResponse', ...response, stable: reader.view(), result: reader.view() }
+    }
+    case PeerMessageType.attest: {
+      const partitions = readPartitions(reader)
+      if (partitions === undefined || partitions.length > attestedPartitionsMax) return undefined
+      return { ...head, type: 'attest', partitions }
+    }
+    case PeerMessageType.attestResponse: {
+      const failure = readFailure(reader)
+      if (failure === null) return undefined
+      const attested = Array.from({ length: reader.u8() }, () => reader.view())
+      return { ...head, type: 'attestResponse', failure, attested }
     }
     case PeerMessageType.list: {
       const flags = reader.u8()
@@ -888,4 +923,9 @@ function isKey(key: Uint8Array): boolean {
 /** Reserved buckets are private to each node. */
 function isBucket(bucketId: number): boolean {
   return bucketId < hintBucketId
+}
+
+function writePartitions(writer: ByteWriter, partitions: readonly number[]): void {
+  writer.u16(partitions.length)
+  for (const partition of partitions) writer.u16(partition)
 }

@@ -146,6 +146,14 @@ export class RemoteReplica implements Replica {
     })
   }
 
+  attest(partitions: readonly number[], call: Call, done: Callback<readonly Uint8Array[]>): void {
+    const { calls, routing } = this.#options
+    const head = { epoch: routing().epoch, minEpoch: minEpochOf(routing(), partitions), timeoutMs: call.timeoutMs }
+    calls.request(this.#node, { ...head, type: 'attest', partitions }, call, (error, response) =>
+      done(error, response?.attested),
+    )
+  }
+
   /** Asks the node to run a request as the leader of its partition. */
   lead({ partition, bucketId, request, term, silent, untilMs }: LeadRequest, call: Call, done: Callback<Led>): void {
     const { calls, routing } = this.#options

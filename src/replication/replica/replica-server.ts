@@ -18,6 +18,7 @@ import { decodeDigestList } from './digest-list.ts'
 import type { HintCredit } from './hint-credit.ts'
 import { type LocalShards, needsBlock, upTo } from './local-shards.ts'
 import {
+  type AttestMessage,
   type CompareMessage,
   type ConfirmMessage,
   encodePeerMessage,
@@ -73,6 +74,7 @@ const readTypes: Partial<Record<ResponseMessage['type'], RequestMessage['type']>
   confirmResponse: 'confirm',
   listResponse: 'list',
   compareResponse: 'compare',
+  attestResponse: 'attest',
 }
 const nothing = new Uint8Array(0)
 
@@ -92,6 +94,7 @@ export class ReplicaServer {
     else if (message.type === 'write') this.#write(from, message, call)
     else if (message.type === 'read') this.#read(from, message, call)
     else if (message.type === 'list') this.#page(from, message, call)
+    else if (message.type === 'attest') this.#attest(from, message, call)
     else this.#compare(from, message, call)
   }
 
@@ -100,7 +103,7 @@ export class ReplicaServer {
     const routing = this.#options.routing()
     const isHint = message.type === 'merge' && message.hintFor !== undefined
     if (!routing.accepts(message, partition) || !(isHint || routing.holds(partition))) return wrongEpoch()
-    if (message.type === 'compare' || !this.#options.isRetiredBucket(message.bucketId)) return undefined
+    if (!('bucketId' in message) || !this.#options.isRetiredBucket(message.bucketId)) return undefined
     return bucketNotHere(message.bucketId, true)
   }
 
@@ -282,6 +285,14 @@ export class ReplicaServer {
    * Fails if data was lost between reading the dot set and the tree, because the peer would treat
    * the missing keys as deleted. If data is lost later, the next response has another `bootId`.
    */
+  #attest(from: string, message: AttestMessage, call: Call): void {
+    this.#options.replicas.own.attest(message.partitions, call, (error, all) => {
+      if (all === undefined) return this.#fail(from, message, error!)
+      const attested = message.partitions.map((each, index) => (this.#refusal(message, each) ? nothing : all[index]!))
+      this.#respond(from, { ...this.#headOf(message), type: 'attestResponse', attested })
+    })
+  }
+
   #compare(from: string, message: CompareMessage, call: Call): void {
     const { partition, wantsDotSet, timeoutMs } = message
     const { own } = this.#options.replicas

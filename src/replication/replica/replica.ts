@@ -34,6 +34,11 @@ export type Replica = {
   page(request: ReplicaListRequest, call: Call, done: Callback<StoredPage>): void
   /** Returns a part of a partition's hash tree. */
   compare(request: CompareRequest, call: Call, done: Callback<CompareResponse>): void
+  /**
+   * Returns for each partition which writes are on stable storage (`encodeAttested`), or no bytes if
+   * the replica cannot say that now. There is at least one partition, and they are in ascending order.
+   */
+  attest(partitions: readonly number[], call: Call, done: Callback<readonly Uint8Array[]>): void
 }
 
 export type Call = {
@@ -186,8 +191,8 @@ export type CompareResponse = {
   readonly result: Uint8Array
   /** The partition's dot set from before the tree was read. Empty without `wantsDotSet`. */
   readonly dotSet: Uint8Array
-  /** What the replica attests and knows to be stable. Empty without `wantsDotSet`. */
-  readonly attested: Uint8Array
+  /** What the replica knows to be stable. Empty without `wantsDotSet`. */
+  readonly stable: Uint8Array
   /** The replica lost data, so it may lack keys that it acknowledged. */
   readonly isResyncing: boolean
   /** See `ReplicaReadResponse`. */

@@ -15,6 +15,8 @@ export class LiveRecords {
   /** Records with a version that expires. */
   expiring = 0
   tombstones = 0
+  /** Tombstones and expiring records that were added since the start. */
+  transientAdded = 0
 
   constructor(arena: Arena) {
     this.#arena = arena
@@ -56,6 +58,7 @@ export class LiveRecords {
     this.bytes += bytes
     this.#bytesOf[segment]! += bytes
     const flags = this.#arena.u8[slab]![at + 12]!
+    if (sign > 0 && flags & (RecordFlag.tombstone | RecordFlag.expiry)) this.transientAdded++
     if (flags & RecordFlag.tombstone) {
       this.tombstones += sign
       this.#tombstonesOf[segment]! += sign

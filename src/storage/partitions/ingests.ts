@@ -18,6 +18,8 @@
  * - The job leaves out versions that the dot set covers. Until the ingest has settled, its
  *   partitions take no part in exchanges. So no tombstone that arrives meanwhile becomes stable and
  *   is purged, and no exchange counts on a record that a staged write is about to hide.
+ * - A restart may bring purged records back from the log, where they would hide the table. So the
+ *   keys of a partition with such records are all merged.
  * - A drop waits for the commit, as for that of a flush. An ingest fails if a partition was dropped
  *   or lost data since its chunks arrived.
  *
@@ -52,6 +54,7 @@ export type IngestingStore = {
   readonly log: CommitLog
   readonly tables: Tables
   readonly partitions: ShardPartitions
+  readonly purger: { isInLog(partition: number): boolean }
   readonly budget: { refusalOfTable(): SunwiseError | undefined }
   /** Whether a flush is in progress or about to begin. */
   readonly wantsFlush: boolean
@@ -235,7 +238,11 @@ export class Ingests {
     if (this.#store.wantsFlush || tables.debt > debtMax) return
     const seen = new Map<number, SeenWrites>()
     for (const [partition, dotSet] of ingest.dotSets) {
-      seen.set(partition, { dotSet: dotSet!.encode(actors), nextCounter: partitions.dotSets.nextCounter(partition) })
+      seen.set(partition, {
+        dotSet: dotSet!.encode(actors),
+        nextCounter: partitions.dotSets.nextCounter(partition),
+        needsLog: this.#store.purger.isInLog(partition),
+      })
     }
     this.#active = ingest
     ingest.step = 'writing'

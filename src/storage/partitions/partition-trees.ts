@@ -54,6 +54,10 @@ export class PartitionTrees {
     return present?.pass.isDone === true ? present.tree.hashes : undefined
   }
 
+  isBuilding(partition: number): boolean {
+    return this.#trees.get(partition)?.pass.isDone === false
+  }
+
   /**
    * Passes the tree of a partition's published records to `done`: at once, or when it is built.
    * Errors: TABLE_CORRUPT, DISK_FAILED.

@@ -32,6 +32,7 @@ export type PartitionedStore = DroppedStore & {
   readonly actors: LogActors
   readonly recordHasher: RecordHasher
   readonly passes: PartitionPasses
+  readonly purger: { forget(partition: number): void }
   readonly log: CommitLog
   readonly tables: Tables
   logControl(encode: () => Uint8Array): boolean
@@ -116,6 +117,7 @@ export class ShardPartitions {
       this.dotSets.take(partition, dotSet)
       if (isBack) {
         this.dropped.takeBack(partition)
+        this.#store.purger.forget(partition)
         // A pass that was in progress during the drop still counts data that was removed since.
         this.trees.drop(partition)
       }

@@ -180,7 +180,7 @@ export class Flusher {
   }
 
   /**
-   * Advances the machine. Call every 20 to 100 ms, and in every iteration while memory is short.
+   * Advances the machine. Call it every 20 to 100 ms, and more often the more is written.
    */
   step(monotonicMs: number): void {
     const { log } = this.#store
@@ -339,7 +339,7 @@ export function flushBytesOf(budgetBytes: number, segmentBytes: number): number 
 }
 
 /** Returns how many of the allowed segments to keep free. One flush takes at most as many. */
-function freeSegments(allowed: number): number {
+export function freeSegments(allowed: number): number {
   return growthReserve + Math.max(freeSegmentsMin, Math.floor((allowed - growthReserve) * freeShare))
 }
 

@@ -1,9 +1,8 @@
 /**
  * Reclaims the memory of overwritten records first in, first out, as in a log-structured file
  * system (Rosenblum and Ousterhout, 1992). A pass copies the live records of the oldest segment to
- * the end of the log. The segment is retired once those copies are durable and visible. Each step
- * copies a few groups. Memory has nothing older than a tombstone in the oldest segment. So the
- * tombstone is dropped, unless tables or other replicas may have older versions.
+ * the end of the log, except those that can be purged (purger.ts). The segment is retired once the
+ * copies are durable and visible. The work of a step grows with the bytes that clients write.
  *
  *   idle       segments are not running low, or there is too little garbage
  *   copying    a pass copies the groups of the oldest segment
@@ -22,14 +21,13 @@ import type { CommitLog } from '../log/commit-log.ts'
 import { isControl } from '../log/log-control.ts'
 import { groupBytes, groupHeaderBytes, groupSequence, isGroup, type LogSeal } from '../log/log-group.ts'
 import { type Arena, slabWordMask, wordsPerSlabBits } from '../memory/arena.ts'
-import { isExpired } from '../memory/expiry-sweep.ts'
 import type { HashIndex } from '../memory/hash-index.ts'
 import type { LiveRecords } from '../memory/live-records.ts'
 import type { StagedRecords } from '../memory/staged-records.ts'
 import type { ShardPartitions } from '../partitions/shard-partitions.ts'
-import { isPurgeable, isPurgeableAlone } from '../purgeable.ts'
 import { recordBucket, recordBytesAt, recordHeaderBytes, recordKeyBytes, recordSlot } from '../record.ts'
-import { growthReserve } from './flusher.ts'
+import { freeSegments } from './flusher.ts'
+import type { Purger } from './purger.ts'
 
 /** The part of the store that the recycler uses. */
 export type RecycledStore = {
@@ -45,11 +43,13 @@ export type RecycledStore = {
   readonly live: LiveRecords
   readonly staged: StagedRecords
   readonly partitions: ShardPartitions
+  readonly purger: Purger
   readonly budget: { segmentsAllowed(): number }
   find(partition: number, hash: number, bucketId: number, key: Uint8Array, keyStart: number, keyBytes: number): number
   mayBeInTables(partition: number, bucketId: number, key: Uint8Array, keyStart: number, keyBytes: number): boolean
   allocate(bytes: number, growthBytes: number, purpose: 'recycle'): number
   stage(address: number, hash: number, sync: boolean, isCopy: boolean): number
+  remove(address: number, hash: number): void
   requireSync(): void
   sync(): void
   hasSuccessor(): boolean
@@ -58,7 +58,12 @@ export type RecycledStore = {
 
 /** With a smaller share of garbage than this, the recycler rests. */
 const garbageShareMin = 0.1
-const bytesPerStep = 256 * 1024
+/**
+ * Bytes that a step visits for each byte that clients wrote. Up to half of a recycled segment is live
+ * (flusher.ts), so a factor of two would only just keep up.
+ */
+const visitedPerWritten = 4
+const bytesPerStep = { least: 256 * 1024, most: 2 * 1024 * 1024 } as const
 
 export class Recycler {
   readonly #store: RecycledStore
@@ -108,9 +113,8 @@ export class Recycler {
   /** Whether recycling can still gain memory. With too little garbage it would only copy. */
   get willHelp(): boolean {
     if (this.isExhausted) return false
-    const { arena, live, log } = this.#store
-    const used = log.segmentsUsed * arena.segmentBytes
-    return used - live.bytes > used * garbageShareMin
+    const { arena, log } = this.#store
+    return this.#garbageBytes > log.segmentsUsed * arena.segmentBytes * garbageShareMin
   }
 
   /** Bytes that are neither live nor free in the active segment. */
@@ -119,13 +123,13 @@ export class Recycler {
     return log.segmentsUsed * arena.segmentBytes - live.bytes - log.freeBytes
   }
 
-  /** Continues the current pass, or starts one if it is needed. */
-  step(epochMs: number): void {
+  /** Continues the current pass, or starts one if it is needed. Clients wrote `writtenBytes` since the last step. */
+  step(epochMs: number, writtenBytes: number): void {
     const { log } = this.#store
     if (log.retiring) return
     if (this.#retireAfter >= 0) return this.retireIfDurable(log.hasUnsynced ? -1 : this.#store.staged.published)
     if (this.#segment < 0 && !this.#begin()) return
-    let budget = bytesPerStep
+    let budget = Math.min(bytesPerStep.most, Math.max(bytesPerStep.least, visitedPerWritten * writtenBytes))
     while (budget > 0) {
       const bytes = this.#copyGroup(epochMs)
       if (bytes === 0) return
@@ -143,9 +147,8 @@ export class Recycler {
   #begin(): boolean {
     const { log } = this.#store
     const allowed = this.#store.budget.segmentsAllowed()
-    const low = Math.max(growthReserve + 1, Math.ceil(allowed / 8))
     const oldest = log.oldest
-    const isLowOnSpace = log.isLowOnSpace || log.segmentsUsed + low > allowed
+    const isLowOnSpace = log.isLowOnSpace || log.segmentsUsed + freeSegments(allowed) > allowed
     if (oldest === undefined || !isLowOnSpace || !this.willHelp) return false
     this.#segment = oldest.segment
     this.#sequence = oldest.sequence
@@ -203,19 +206,14 @@ export class Recycler {
     if (store.find(partition, hash, bucketId, u8, keyStart, keyBytes) !== address) return true
     // The record itself is still staged. The pass retries once it is published.
     if (index.find(partition, hash, bucketId, u8, keyStart, keyBytes) !== address) return false
-    // Other replicas may still have the versions that a tombstone replaced.
-    const isDead = partitions.isCompared(partition)
-      ? isPurgeable(u8, i32, at, partitions.trees.stableOf(partition))
-      : isPurgeableAlone(u8, i32, at, epochMs) || isExpired(arena, address, epochMs)
-    const isGone =
-      store.options.isRetiredBucket(bucketId) ||
-      (partitions.dropped.mayRemove(partition) && bucketId !== hintBucketId) ||
-      (isDead && !store.mayBeInTables(partition, bucketId, u8, keyStart, keyBytes))
-    if (isGone) {
-      // This is the oldest segment, and no table has the key. Dropping the record cannot reveal an
-      // older one.
-      store.live.remove(address)
-      index.removeFound(partition, hash)
+    const isDropped = partitions.dropped.mayRemove(partition) && bucketId !== hintBucketId
+    if (isDropped || store.options.isRetiredBucket(bucketId)) {
+      store.remove(address, hash)
+      return true
+    }
+    const isDead = store.purger.isDead(partition, u8, i32, at, epochMs)
+    if (isDead && !store.mayBeInTables(partition, bucketId, u8, keyStart, keyBytes)) {
+      store.purger.purge(partition, address, hash)
       return true
     }
     if (store.staged.isNearlyFull) return false

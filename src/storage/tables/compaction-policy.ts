@@ -17,7 +17,7 @@
  *   urgent     more than `runsWanted + runsLate` runs: compaction is late. Compacts as few of the newest
  *              runs as the schedule allows.
  *   crowded    more than `runsWanted` runs: the compaction of the binomial schedule.
- *   dead       a large share of the stack is dead by estimate: overwritten, tombstones, expired, of
+ *   dead       a large share of the stack is dead by estimate: overwritten, ready to be purged, of
  *              deleted buckets, or deleted in memory if compactions read memory. Compacts the whole
  *              stack.
  *
@@ -25,8 +25,8 @@
  *
  *   settle     the newer runs together exceed `idleYoungShare` of the size of the run below them:
  *              compacts them with it. A smaller dead share compacts the whole stack.
- *   rewrite    rewrites one run: the oldest if it has many tombstones or expired records, any run
- *              with many records of deleted buckets, or a table whose file is mostly waste.
+ *   rewrite    rewrites one run that has many records of deleted buckets, or a table whose file is
+ *              mostly waste.
  *
  * The most urgent partition goes first, together with neighbours that need the same compaction, up
  * to `sliceBytesMax` of input. A large compaction is therefore many small atomic ones. An urgent
@@ -36,16 +36,15 @@
  *
  * An idle store eventually stops compacting. A compaction of several runs leaves one run in each of
  * its partitions, and only a flush adds runs, so the number of compactions is finite. A table that
- * was just rewritten does not trigger another rewrite: it has no waste, its tombstones count as
- * retained, and nothing in it has expired. This does not depend on accurate estimates. It depends
- * on compactions that report correct stats (`Compaction`), and on a caller that lists tables in
- * `coolingDown` after a rewrite that saved nothing.
+ * was just rewritten does not trigger another rewrite: it has no waste, and none of its purge times
+ * is due. This does not depend on accurate estimates. It depends on compactions that report correct
+ * stats (`Compaction`).
  *
  * Not here: compaction, throttling, and which partitions are served by other nodes.
  */
 import { assert } from '../../base/assert.ts'
-import { Limits } from '../../config.ts'
 import { isRetired, type KnownBuckets } from '../known-buckets.ts'
+import { purgeableShare } from './purge-times.ts'
 import {
   clip,
   levelMax,
@@ -144,18 +143,8 @@ export type CompactionState = {
    * No flush for a while: the shard has time for compactions that are only worthwhile when idle.
    */
   readonly isIdle: boolean
-  /** Wall clock. Versions are removed `Limits.expiryGraceMs` after their expiry. */
-  readonly nowMs: number
-  /**
-   * Tables whose retained tombstones may now be dropped. The caller lists each until it was
-   * rewritten once.
-   */
-  readonly released?: ReadonlySet<string>
-  /**
-   * Tables that a recent rewrite hardly shrank: other replicas still need their tombstones and
-   * expired records.
-   */
-  readonly coolingDown?: ReadonlySet<string>
+  /** Returns the time before which records of a partition can be purged (versions/stability.ts). */
+  readonly horizonMsOf: (partition: number) => number
   /** Known buckets: records of deleted ones may be dropped. Undefined if no bucket was deleted. */
   readonly buckets?: KnownBuckets | undefined
   /**
@@ -174,8 +163,8 @@ export type CompactionReason = 'urgent' | 'crowded' | 'dead' | 'settle' | 'rewri
  * [firstPartition, endPartition), cut between partitions. There may be no output. Each output gets
  * one row with `outputSequence` and `outputLevel`. The catalog edit removes exactly `inputs`.
  *
- * The outputs' stats must report what the compaction saw. With `isLast` they have no expired
- * versions, and `retainedTombstones` equals `tombstones`. `deadBytes` comes from `deadBytesAfter`.
+ * The outputs' stats must report what the compaction saw. With `isLast` none of their purge times
+ * may be due. `deadBytes` comes from `deadBytesAfter`.
  */
 export type Compaction = PartitionRange & {
   readonly reason: CompactionReason
@@ -209,12 +198,10 @@ type TableScore = {
   readonly stats: TableStats
   /** Average size of a record. */
   readonly recordBytes: number
-  /** Estimated dead bytes, in this table and older ones, per byte of records. */
+  /** Estimated dead bytes in older tables, per byte of records. */
   readonly deadPerByte: number
   /** Share of records that belong to deleted buckets. Every compaction drops them. */
   readonly retiredShare: number
-  /** Share of records that a rewrite would drop if this is the oldest run. */
-  readonly removableShare: number
   /** Too much of this shard's part of the file belongs to no row. */
   readonly isWasteful: boolean
 }
@@ -332,13 +319,14 @@ class CompactionPicker {
   }
 
   #isDead(stack: readonly TableRow[], partition: number, share: number): boolean {
+    const horizonMs = this.#state.horizonMsOf(partition)
     let all = 0
     let dead = this.#hiddenBytes(stack, partition)
     for (const [index, row] of stack.entries()) {
       const { stats, deadPerByte, retiredShare } = this.#scoreOf(row)
       const bytes = partitionBytes(stats, partition)
       all += bytes
-      dead += bytes * retiredShare
+      dead += bytes * (retiredShare + purgeableShare(stats.purgeTimes, horizonMs))
       if (index < stack.length - 1) dead += bytes * deadPerByte
     }
     return dead > 0 && dead >= all * share
@@ -377,10 +365,8 @@ class CompactionPicker {
   #rewriting(stack: readonly TableRow[], isJoining: boolean): Candidate | undefined {
     const { rewriteShare, joinShare } = this.#parameters
     for (const [index, row] of stack.entries()) {
-      const { isWasteful, removableShare, retiredShare } = this.#scoreOf(row)
-      const mayRemove = index === stack.length - 1 && this.#state.coolingDown?.has(row.tableId) !== true
-      const share = retiredShare + (mayRemove ? removableShare : 0)
-      const isStale = share > 0 && share >= rewriteShare * (isJoining ? joinShare : 1)
+      const { isWasteful, retiredShare } = this.#scoreOf(row)
+      const isStale = retiredShare > 0 && retiredShare >= rewriteShare * (isJoining ? joinShare : 1)
       if (!isWasteful && !isStale) continue
       return { reason: 'rewrite', weight: weights.rewrite, newest: index, oldest: index, level: row.level }
     }
@@ -525,17 +511,13 @@ class CompactionPicker {
 
   #computeScore(stats: TableStats): TableScore {
     const { firstPartition, endPartition } = this.#rows
-    const { released, nowMs } = this.#state
-    const expired = expiredRecords(stats, nowMs)
-    const retained = released?.has(stats.tableId) ? 0 : stats.retainedTombstones
     const ownBytes = rangeBytes(stats, firstPartition, endPartition)
     const wasteBytes = ownBytes - this.#rowBytes.get(stats.tableId)!
     return {
       stats,
       recordBytes: bytesOfBands(stats) / stats.records,
-      deadPerByte: deadPerByteOf(stats, expired),
+      deadPerByte: deadPerByteOf(stats),
       retiredShare: retiredRecords(stats, this.#state.buckets) / stats.records,
-      removableShare: (stats.tombstones - retained + expired) / stats.records,
       isWasteful:
         wasteBytes > ownBytes * this.#parameters.wasteShareMax && wasteBytes >= this.#parameters.wasteBytesMin,
     }
@@ -576,30 +558,14 @@ function bytesOf(stats: StatsById, row: TableRow): number {
   return rangeBytes(statsOf(stats, row), row.firstPartition, row.endPartition)
 }
 
-/**
- * Estimates the number of records with an expired version. Returns 0 until half of the records with
- * an expiry have expired. A rewrite then drops at least half of them, which limits how often a
- * table is rewritten for its expiries.
- */
-function expiredRecords(stats: TableStats, nowMs: number): number {
-  const sinceMs = nowMs - Limits.expiryGraceMs - stats.medianExpiryMs
-  if (stats.expiring === 0 || sinceMs < 0) return 0
-  const halfMs = stats.medianExpiryMs - stats.earliestExpiryMs
-  const share = halfMs === 0 ? 1 : Math.min(1, 0.5 + (0.5 * sinceMs) / halfMs)
-  return stats.expiring * share
-}
-
 function retiredRecords({ buckets }: TableStats, known: KnownBuckets | undefined): number {
   if (known === undefined) return 0
   return buckets.reduce((sum, { bucketId, records }) => sum + (isRetired(known, bucketId) ? records : 0), 0)
 }
 
-/**
- * Returns dead bytes per byte of records: tombstones, `expired` records, and what the table
- * replaces in older ones.
- */
-function deadPerByteOf(stats: TableStats, expired: number): number {
-  return Math.min(1, (stats.tombstones + expired) / stats.records) + stats.deadBytes / bytesOfBands(stats)
+/** Returns the bytes that a table replaces in older ones, per byte of its own records. */
+function deadPerByteOf(stats: TableStats): number {
+  return stats.deadBytes / bytesOfBands(stats)
 }
 
 function bytesOfBands({ bandBytes }: TableStats): number {
@@ -646,7 +612,7 @@ export function debt(
   const { runsWanted, runsLate, pendingBytesMax, deadBytesMax } = parameters
   const deadPerByte = new Map<string, number>()
   for (const row of rows.rows) {
-    if (!deadPerByte.has(row.tableId)) deadPerByte.set(row.tableId, deadPerByteOf(statsOf(stats, row), 0))
+    if (!deadPerByte.has(row.tableId)) deadPerByte.set(row.tableId, deadPerByteOf(statsOf(stats, row)))
   }
   let runs = 0
   let pendingBytes = 0

@@ -4,14 +4,13 @@
  * postponed compactions, and limits their size when disk space is low. It has no thread.
  *
  * After a failure, all compactions pause, and they wait until suspect tables are checked. Single
- * compactions are postponed for three reasons:
+ * compactions are postponed for two reasons:
  *
  *   too large    Even the smallest compaction of the range does not fit on the disk. It waits for space.
  *   over limit   The output would exceed the maximum table size. It waits a day, or for new inputs.
- *   cooling down A rewrite of the table removed almost nothing. The next one waits ten minutes.
  *
- * A compaction keeps tombstones that an absent replica, a late write or a retry may still need. The
- * table is rewritten without them once the horizon has passed that compaction and their kept ids.
+ * A compaction may have to keep records although their purge time is due, because a replica lacks
+ * them. They are due again once the horizon has passed that compaction: see `purgeTimesAfter`.
  */
 import type { SunwiseError } from '../../base/errors.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
@@ -27,7 +26,8 @@ import {
 } from './compaction-policy.ts'
 import { compactionSpaceBytes } from './compaction-space.ts'
 import type { MemoryDeletions } from './memory-deletions.ts'
-import { partitionsOf, type StatsById, type TableManifest, type TableRow } from './table-manifest.ts'
+import { type PurgeTimes, postponed, purgeableShare } from './purge-times.ts'
+import { partitionsOf, type StatsById, type TableManifest, type TableRow, type TableStats } from './table-manifest.ts'
 
 /** A shard's view of the disk. */
 export type DiskState = {
@@ -92,9 +92,15 @@ const tooLargeMax = 64
  * expire and buckets are deleted.
  */
 const overLimitRetryMs = 24 * 3_600_000
-/** If a rewrite leaves more than this share of a table, the next one waits `cooldownMs`. */
-const cooldownShare = 0.95
-const cooldownMs = 600_000
+/** A compaction that leaves more than this share of its input has purged almost nothing. */
+const futileShare = 0.99
+/**
+ * Delay of the next attempt to purge, by the number of futile ones in a row. A record that has replaced
+ * a lost write never becomes stable, and must not keep the disk busy.
+ */
+const purgeDelaysMs = [0, 0, 300_000, 3_600_000, 86_400_000] as const
+/** While all replicas are up, the horizon is less than this behind the clock. */
+const horizonLagMsMax = 300_000
 /** Minimum input of a compaction, in bytes. Smaller slices are not tried when space is short. */
 const sliceBytesFloor = 256 * 1024
 
@@ -104,6 +110,8 @@ export class CompactionScheduler {
    * Running compactions. No two overlap in both partitions and age, so they may end in any order.
    */
   readonly #inFlight = new Set<Compaction>()
+  /** The time and the horizons of its partitions when a compaction began. */
+  readonly #began = new WeakMap<Compaction, { readonly epochMs: number; readonly horizonsMs: number[] }>()
   #lastFlushMs = Number.NEGATIVE_INFINITY
   #nextPickMs = 0
   #retryAtMs = 0
@@ -128,19 +136,8 @@ export class CompactionScheduler {
    * only newer runs of their partitions are compacted. Each covers gigabytes, so there are few.
    */
   #overLimit: { readonly compaction: Compaction; readonly againAtMs: number }[] = []
-  /** Tables whose rewrite removed almost nothing, and when they may be rewritten again. */
-  readonly #coolingDown = new Map<string, number>()
-  /**
-   * For each table that this process compacted, the wall-clock time until which its tombstones may
-   * be needed. Infinite if waiting has not helped.
-   */
-  readonly #retainedUntilMs = new Map<string, number>()
-  /** The same time for all other tables. */
-  #othersRetainedUntilMs = Number.POSITIVE_INFINITY
-  /** Tables whose time already allows for idempotency records. */
-  readonly #awaitingRecords = new Set<string>()
-  /** Tables for which that time had passed at the last pick. */
-  #released: ReadonlySet<string> = new Set()
+  /** By partition: how many attempts to purge in a row were futile. */
+  readonly #futilePurges = new Uint8Array(Limits.partitions)
   /** Number of times that a needed compaction did not fit on the disk. */
   spaceShortages = 0
 
@@ -184,13 +181,6 @@ export class CompactionScheduler {
   /** A flush changes what is dead, and therefore which compactions fit. */
   flushEnded(): void {
     this.#tooLarge.length = 0
-  }
-
-  /** Forgets a removed table. */
-  forget(tableId: string): void {
-    this.#coolingDown.delete(tableId)
-    this.#retainedUntilMs.delete(tableId)
-    this.#awaitingRecords.delete(tableId)
   }
 
   /** Retries compactions that lacked disk space at the next `look`. */
@@ -246,9 +236,8 @@ export class CompactionScheduler {
   pick(
     candidates: CompactionCandidates,
     monotonicMs: number,
-    epochMs: number,
+    removalMs: number,
     { freeBytes }: DiskState,
-    removalMs: number = epochMs,
   ): Compaction | undefined {
     if (!this.#mayHaveWork && monotonicMs < this.#nextPickMs) return undefined
     this.#mayHaveWork = false
@@ -256,9 +245,7 @@ export class CompactionScheduler {
     const { rows, stats, damagedRanges, debt } = candidates
     const [isDiskFull, isLowOnSpace] = [this.#isDiskFull, this.#isLowOnSpace]
     const parameters = this.#parameters(freeBytes)
-    this.#othersRetainedUntilMs = Math.min(this.#othersRetainedUntilMs, epochMs)
-    this.#released = this.#releasedAt(removalMs, rows, stats)
-    const state = { ...this.#state(monotonicMs, removalMs), released: this.#released }
+    const state = this.#state(monotonicMs, removalMs)
     this.#overLimit = this.#overLimit.filter(
       ({ compaction, againAtMs }) => monotonicMs < againAtMs && compaction.inputs.every((row) => isPresent(row, rows)),
     )
@@ -288,20 +275,9 @@ export class CompactionScheduler {
     return undefined
   }
 
-  /** Returns the tables whose tombstones are not needed any more. */
-  #releasedAt(removalMs: number, rows: TableManifest, stats: StatsById): ReadonlySet<string> {
-    const { stableMsOf } = this.#options
-    const released = new Set<string>()
-    const wanted = new Set<string>()
-    for (const row of rows.rows) {
-      const { tableId } = row
-      if (stats.get(tableId)!.retainedTombstones === 0 || wanted.has(tableId)) continue
-      const untilMs = this.#retainedUntilMs.get(tableId) ?? this.#othersRetainedUntilMs
-      const areStable = partitionsOf(row).every((partition) => (stableMsOf(partition) ?? removalMs) > untilMs)
-      if (areStable) released.add(tableId)
-      else wanted.add(tableId)
-    }
-    return released.difference(wanted)
+  /** Returns the time before which records of a partition can be purged. */
+  #horizonMsOf(partition: number, removalMs: number): number {
+    return this.#options.stableMsOf(partition) ?? removalMs - Limits.expiryGraceMs
   }
 
   #parameters(freeBytes: number): typeof compactionDefaults {
@@ -320,19 +296,38 @@ export class CompactionScheduler {
     const { deletions, buckets } = this.#options
     const isIdle = this.#isDiskFull || this.#hasNoRecentFlush(monotonicMs)
     const hiddenRecords = this.#readsMemory ? (partition: number): number => deletions.of(partition) : undefined
-    for (const [tableId, endMs] of this.#coolingDown) if (monotonicMs >= endMs) this.#coolingDown.delete(tableId)
-    return {
-      isIdle,
-      nowMs: removalMs,
-      buckets: buckets(),
-      hiddenRecords,
-      coolingDown: new Set(this.#coolingDown.keys()),
-    }
+    const horizonMsOf = (partition: number): number => this.#horizonMsOf(partition, removalMs)
+    return { isIdle, horizonMsOf, buckets: buckets(), hiddenRecords }
   }
 
-  begin(compaction: Compaction): void {
+  begin(compaction: Compaction, epochMs: number, removalMs: number): void {
+    const horizonsMs = partitionsOf(compaction).map((partition) => this.#horizonMsOf(partition, removalMs))
     this.#inFlight.add(compaction)
+    this.#began.set(compaction, { epochMs, horizonsMs })
     this.#show()
+  }
+
+  /**
+   * Returns the purge times to store for the outputs of a compaction. Records that it could not purge,
+   * although they were due, get a later time. Otherwise the same compaction would start again at once.
+   */
+  purgeTimesAfter(
+    compaction: Compaction,
+    outputs: readonly Pick<TableStats, 'purgeTimes' | 'fileBytes'>[],
+  ): PurgeTimes[] {
+    if (!compaction.isLast) return outputs.map(({ purgeTimes }) => purgeTimes)
+    const { epochMs, horizonsMs } = this.#began.get(compaction)!
+    const horizonMs = Math.max(...horizonsMs)
+    const isFutile =
+      outputs.some(({ purgeTimes }) => purgeableShare(purgeTimes, horizonMs) > 0) &&
+      outputs.reduce((sum, { fileBytes }) => sum + fileBytes, 0) > futileShare * compaction.inputBytes &&
+      // Otherwise a replica is away, and the records must go soon after its return.
+      horizonsMs.every((each) => each > epochMs - horizonLagMsMax)
+    const counts = this.#futilePurges.subarray(compaction.firstPartition, compaction.endPartition)
+    const count = isFutile ? Math.min(Math.min(...counts) + 1, purgeDelaysMs.length - 1) : 0
+    counts.fill(count)
+    const againMs = Math.max(epochMs, horizonMs) + purgeDelaysMs[count]!
+    return outputs.map(({ purgeTimes }) => postponed(purgeTimes, horizonMs, againMs))
   }
 
   /**
@@ -344,25 +339,8 @@ export class CompactionScheduler {
     this.#sliceBytes = Math.min(compactionDefaults.sliceBytesMax, this.#sliceBytes * 2)
   }
 
-  /** Notes that a compaction is committed. `tables` have replaced its inputs. */
-  ended(
-    compaction: Compaction,
-    tables: readonly { tableId: string; fileBytes: number }[],
-    monotonicMs: number,
-    beganEpochMs: number,
-  ): void {
-    const bytes = tables.reduce((sum, { fileBytes }) => sum + fileBytes, 0)
-    const gainedLittle = compaction.reason === 'rewrite' && bytes > compaction.inputBytes * cooldownShare
-    // A first rewrite may come before the horizon. If one after it does not help, the tombstones may be
-    // idempotency records. Only a rewrite after their time shows that waiting does not help.
-    const wasFutile = gainedLittle && compaction.inputs.every(({ tableId }) => this.#released.has(tableId))
-    const hasWaited = compaction.inputs.every(({ tableId }) => this.#awaitingRecords.has(tableId))
-    const waitMs = !wasFutile ? 0 : hasWaited ? Number.POSITIVE_INFINITY : Limits.idempotencyMs
-    for (const { tableId } of tables) {
-      if (gainedLittle) this.#coolingDown.set(tableId, monotonicMs + cooldownMs)
-      if (wasFutile) this.#awaitingRecords.add(tableId)
-      this.#retainedUntilMs.set(tableId, beganEpochMs + waitMs)
-    }
+  /** Notes that a compaction is committed. */
+  ended(compaction: Compaction): void {
     this.#inFlight.delete(compaction)
     this.#show()
   }

@@ -42,6 +42,8 @@ export type SeenWrites = {
   readonly dotSet: Uint8Array
   /** The counter of the next write of this run's actor. */
   readonly nextCounter: number
+  /** No key of the partition may go into the table: see `Purger.isInLog`. */
+  readonly needsLog: boolean
 }
 
 /** What an ingest has received, and what the shard knows about its partitions. */
@@ -154,7 +156,7 @@ class IngestJob {
   add(chunk: Chunk): void {
     const { bytes, seen, actor, recordBytesMax } = this.#input
     const { partition, bucketId } = chunk
-    const { dotSet: encoded, nextCounter } = seen.get(partition)!
+    const { dotSet: encoded, nextCounter, needsLog } = seen.get(partition)!
     const dotSet = DotSet.decode(encoded, 0, encoded.length, this.#indexOf) as DotSet
     if (partition !== this.#previous?.partition || bucketId !== this.#previous.bucketId) this.#lastEnd = this.#lastStart
     this.#previous = chunk
@@ -169,9 +171,10 @@ class IngestJob {
       }
       this.#lastStart = keyStart
       this.#lastEnd = keyEnd
-      const set = this.#mayHold(chunk, keyStart, keyEnd)
-        ? undefined
-        : decodeSet(bytes, keyEnd, reader.end, this.#indexOf)
+      const set =
+        needsLog || this.#mayHold(chunk, keyStart, keyEnd)
+          ? undefined
+          : decodeSet(bytes, keyEnd, reader.end, this.#indexOf)
       if (typeof set === 'string') throw damaged(chunk, `versions are malformed (${set})`)
       const isNew =
         set !== undefined &&

@@ -24,6 +24,7 @@ import {
   recordSlot,
   simpleExpiry,
   translateActors,
+  withoutValues,
 } from '../record.ts'
 import { compareRecordKey } from './sstable.ts'
 
@@ -64,9 +65,8 @@ export type MergingIteratorOptions = {
   readonly dropsTombstones: boolean
   readonly isRetiredBucket: (bucketId: number) => boolean
   /**
-   * Partitions with other replicas. Their expired versions are kept, because replicas compare what
-   * they have. Their tombstones are dropped only once all replicas have them. Undefined: there are
-   * none.
+   * Partitions with other replicas. Their expired versions and tombstones stay as they are until all
+   * replicas may purge them, because replicas compare what they have. Undefined: there are none.
    */
   readonly replicated?: ReplicatedPartitions | undefined
   /**
@@ -198,9 +198,14 @@ export class MergingIterator {
       ;({ u8, i32, at } = this)
     }
     if (stable !== undefined) {
-      const isKept = !dropsTombstones || !isPurgeable(u8, i32, at, stable)
-      if (!isKept) this.counts.droppedTombstones++
-      return isKept
+      if (!isPurgeable(u8, i32, at, stable)) return true
+      if (dropsTombstones) this.counts.droppedTombstones++
+      else if ((u8[at + 12]! & RecordFlag.tombstone) === 0) {
+        // The record may still hide an older version, but its values can go.
+        this.counts.expired++
+        this.#show(expire(decodeRecord(u8, i32, at, withoutValues), Number.POSITIVE_INFINITY, 0))
+      }
+      return !dropsTombstones
     }
     if (u8[at + 12]! & RecordFlag.expiry && this.#mayBeExpired(u8, i32, at)) {
       const set = decodeRecord(u8, i32, at)

@@ -16,6 +16,7 @@ import type { Crc32, DiskFile } from '../../env.ts'
 import type { ActorId } from '../log/log-control.ts'
 import {
   decodeRecord,
+  purgeTimeMs,
   RecordFlag,
   recordBucket,
   recordBytesAt,
@@ -24,6 +25,7 @@ import {
   simpleExpiry,
 } from '../record.ts'
 import { addToFilter, filterLineBytes, filterLines, filterProbes, filterSeed } from './bloom-filter.ts'
+import { PurgeTimeSampler, type PurgeTimes } from './purge-times.ts'
 import {
   type BlockCodec,
   blockBytesWanted,
@@ -81,6 +83,7 @@ export type WrittenTable = {
   readonly earliestExpiryMs: number
   /** Estimated time at which half of those records have expired. 0: none expire. */
   readonly medianExpiryMs: number
+  readonly purgeTimes: PurgeTimes
   /** Records per bucket, for the first buckets in the table. */
   readonly buckets: readonly BucketCount[]
   /** Bytes of blocks in each of several equal bands of partitions. */
@@ -145,6 +148,7 @@ export class TableWriter {
   #bucketId = -1
   #bucketRecords = 0
   #tombstones = 0
+  readonly #purgeTimes = new PurgeTimeSampler()
   #expiring = 0
   #earliestExpiryMs = Number.POSITIVE_INFINITY
   #expiries: number[] = []
@@ -198,6 +202,7 @@ export class TableWriter {
     copyWords(i32, at >>> 2, this.#i32, to >>> 2, bytes >>> 2)
     this.#offsets[this.#records++] = this.#payload >>> 2
     this.#payload += bytes
+    this.#purgeTimes.add(bytes, purgeTimeMs(u8, i32, at))
     this.#last = to
     this.#hash.update(bucketId, u8, keyStart, keyStart + keyBytes)
     this.#addHash(this.#hash.low, this.#hash.high)
@@ -238,6 +243,7 @@ export class TableWriter {
       medianExpiryMs: this.#medianExpiryMs(),
       buckets: [...this.#buckets].map(([bucketId, records]) => ({ bucketId, records })),
       bandBytes,
+      purgeTimes: this.#purgeTimes.finish(),
     }
   }
 

@@ -25,13 +25,14 @@
  *      0 u8 formatVersion (1)    1 u8 level    2 u16 endPartition    4 u48 sequence
  *
  *   table/TABLEID                    the stats of one table
- *      0 u8  formatVersion (3)       1 u8 zero
+ *      0 u8  formatVersion (4)       1 u8 zero
  *      2 u16 firstPartition          4 u16 endPartition
  *      6 u16 bands                   8 u48 fileBytes         14 u48 deadBytes
  *     20 u48 earliestExpiryMs       26 u48 medianExpiryMs
  *     32 u32 records                36 u32 tombstones        40 u32 retainedTombstones 44 u32 expiring
  *     48 bands x u48 bandBytes
  *      then u8 buckets, and for each: u32 bucketId, u32 records
+ *      then the purge times: u16 share, u8 count, count x u48 timeMs
  *
  * This module reads and writes no files and no catalog. compaction-policy.ts decides what to
  * compact.
@@ -41,9 +42,10 @@ import { ByteReader, ByteWriter } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { CatalogEdit } from '../../env.ts'
+import { type PurgeTimes, purgeQuantilesMax, purgeShareUnit } from './purge-times.ts'
 
 export const rowFormatVersion = 1
-export const statsFormatVersion = 3
+export const statsFormatVersion = 4
 /** Maximum number of buckets whose records are counted in a table's stats. */
 export const bucketsCountedMax = 32
 /** Maximum number of bands. A table with fewer partitions has one band per partition. */
@@ -86,7 +88,7 @@ export type TableStats = PartitionRange & {
   readonly tombstones: number
   /**
    * Tombstones that a compaction kept although nothing older was below them, because some replica
-   * may still lack them. Compacting them again is useless until that changes.
+   * may still lack them.
    */
   readonly retainedTombstones: number
   /**
@@ -102,6 +104,7 @@ export type TableStats = PartitionRange & {
    * causes some extra compactions.
    */
   readonly deadBytes: number
+  readonly purgeTimes: PurgeTimes
   /**
    * Bytes of records in equal bands of partitions. Partition p is in band `floor((p - first) x
    * bands / partitions)`.
@@ -189,6 +192,11 @@ function statsProblem(stats: TableStats): string | undefined {
     return 'its expiries are invalid'
   if (!isCount(stats.medianExpiryMs, sequenceMax) || (expiring === 0) !== (stats.medianExpiryMs === 0)) {
     return 'its expiries are invalid'
+  }
+  const { share, timesMs } = stats.purgeTimes
+  const areInOrder = timesMs.every((timeMs, index) => isCount(timeMs, timesMs[index + 1] ?? sequenceMax))
+  if (!isCount(share, purgeShareUnit) || timesMs.length > purgeQuantilesMax || !areInOrder) {
+    return 'its purge times are invalid'
   }
   const ids = new Set(stats.buckets.map(({ bucketId }) => bucketId))
   const counted = stats.buckets.reduce((sum, bucket) => sum + bucket.records, 0)
@@ -545,6 +553,9 @@ export function encodeStats(stats: TableStats): Uint8Array {
     writer.u32(bucketId)
     writer.u32(records)
   }
+  writer.u16(stats.purgeTimes.share)
+  writer.u8(stats.purgeTimes.timesMs.length)
+  for (const timeMs of stats.purgeTimes.timesMs) writeU48(writer, timeMs)
   return writer.toBytes()
 }
 
@@ -584,6 +595,7 @@ export function decodeStats(key: string, bytes: Uint8Array): TableStats | undefi
     deadBytes,
     bandBytes,
     buckets,
+    purgeTimes: { share: reader.u16(), timesMs: Array.from({ length: reader.u8() }, () => readU48(reader)) },
   }
   return reader.failed || reader.remaining > 0 || statsProblem(stats) !== undefined ? undefined : stats
 }

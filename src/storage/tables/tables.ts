@@ -466,7 +466,7 @@ export class Tables {
     }
     const damagedRanges = this.#health.damagedRanges(this.#rows)
     const candidates = { rows: this.#rows, stats: this.#stats, damagedRanges, debt: this.#debt }
-    const picked = this.#schedule.pick(candidates, monotonicMs, epochMs, diskState, removalMs)
+    const picked = this.#schedule.pick(candidates, monotonicMs, removalMs, diskState)
     if (picked !== undefined) this.#compact(picked, monotonicMs, epochMs, removalMs)
   }
 
@@ -486,7 +486,7 @@ export class Tables {
   }
 
   #compact(compaction: Compaction, monotonicMs: number, epochMs: number, removalMs: number): void {
-    this.#schedule.begin(compaction)
+    this.#schedule.begin(compaction, epochMs, removalMs)
     const { directory, random, jobs, buckets } = this.#options
     const { actors, partitions, options } = this.#store
     const outputsMax = Math.ceil(compaction.inputBytes / tableBytesWanted) + 2
@@ -541,8 +541,17 @@ export class Tables {
         const { inputs } = compaction
         const sizes = tables.map(({ table }) => table.fileBytes)
         const deadBytes = deadBytesAfter(compaction, this.#stats, sizes)
+        const purgeTimes = this.#schedule.purgeTimesAfter(
+          compaction,
+          tables.map(({ table }) => table),
+        )
         const add = tables.map(({ output, table }, index) =>
-          this.#compacted(tableIdText(outputs[output]!.tableId), table, compaction, deadBytes[index]!),
+          this.#compacted(
+            tableIdText(outputs[output]!.tableId),
+            { ...table, purgeTimes: purgeTimes[index]! },
+            compaction,
+            deadBytes[index]!,
+          ),
         )
         const narrowed = isDrop || isSalvage ? this.#rewrites.leftBehind(compaction) : []
         const edits = narrowed.map(({ tableId, left }) => damageEdit(this.#shard, tableId, left))
@@ -559,8 +568,7 @@ export class Tables {
           this.compactions++
           for (const bytes of sizes) this.bytesCompacted += bytes
           if (readsMemory && compaction.isLast) this.#deletions.forget(compaction)
-          const written = add.map(({ stats }) => stats)
-          this.#schedule.ended(compaction, written, monotonicMs, epochMs)
+          this.#schedule.ended(compaction)
         })
       })
     jobs.run('compact', input, (error, output) => {
@@ -607,11 +615,9 @@ export class Tables {
     compaction: Compaction,
     deadBytes: number,
   ): { row: TableRow; stats: TableStats } {
-    const { outputSequence, outputLevel, reason, isLast } = compaction
+    const { outputSequence, outputLevel, isLast } = compaction
     const { firstPartition, endPartition, tombstones } = table
-    // Rewritten tables count their tombstones as retained, too. Otherwise a table whose tombstones
-    // older tables still need would be rewritten again and again.
-    const retainedTombstones = isLast || reason === 'rewrite' ? tombstones : 0
+    const retainedTombstones = isLast ? tombstones : 0
     const row = { tableId, sequence: outputSequence, level: outputLevel, firstPartition, endPartition }
     return { row, stats: { ...table, tableId, retainedTombstones, deadBytes } }
   }
@@ -670,7 +676,6 @@ export class Tables {
         this.#open.delete(tableId)
         this.#stats.delete(tableId)
         this.#health.forget(tableId)
-        this.#schedule.forget(tableId)
         this.#view.leave(table)
       }
       done(undefined)

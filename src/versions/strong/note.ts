@@ -97,6 +97,15 @@ export function keptUntilMsOf(note: Uint8Array): number {
   return u64At(note, 0)
 }
 
+/**
+ * Returns the time that the horizon must pass before the note at `at` can be purged. All clocks are
+ * then past `keptUntilMs`. The horizon itself is past the time of every request that the note knows,
+ * so leaders refuse their repeats (responses.ts).
+ */
+export function notePurgeTimeMs(bytes: Uint8Array, at = 0): number {
+  return Math.max(u64At(bytes, at) - Limits.expiryGraceMs, u64At(bytes, at + 32))
+}
+
 export function decodeNoteHead(note: Uint8Array): NoteHead {
   const reader = new ByteReader(note, 8)
   const etag = readStamp(reader)

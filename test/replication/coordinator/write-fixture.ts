@@ -82,6 +82,7 @@ export class WriteFixture {
         )
       },
       read: () => assert.fail('No read is expected'),
+      attest: () => assert.fail('No attestation is expected'),
       page: () => assert.fail('No list is expected'),
       compare: () => assert.fail('No comparison is expected'),
     }),

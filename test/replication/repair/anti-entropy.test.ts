@@ -15,19 +15,19 @@ import { CompareVerb } from '../../../src/shard/command.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { DotSet } from '../../../src/versions/dot-set.ts'
 import { treeArity } from '../../../src/versions/hash-tree.ts'
-import { encodeAttested, encodeStable, nothingStable } from '../../../src/versions/stability.ts'
+import { encodeStable, nothingStable } from '../../../src/versions/stability.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { replicasOf } from '../replicas-double.ts'
 import { ReplicaFixture } from './replica-fixture.ts'
 
 const actors = new ActorRegistry()
 const noDotSet = new DotSet().encode(actors)
-const attested = encodeAttested(noDotSet, 0, encodeStable(nothingStable, actors))
+const stable = encodeStable(nothingStable, actors)
 const lanes = new Uint8Array(treeArity * 8)
 const tickMs = 50
 
 function respondTo(verb: number): Uint8Array {
-  if (verb === CompareVerb.joinStable) return attested
+  if (verb === CompareVerb.joinStable) return stable
   return verb === CompareVerb.children ? lanes : noDotSet
 }
 
@@ -47,7 +47,6 @@ class Fixture {
     others: ['n1', 'n2'],
   }))
   wanted: WantedPartition[] = []
-  alone: number[] = []
   readonly filling = new Set<number>()
   /** Partitions that lost data on this node, with their generations. */
   readonly resyncs = new Map<number, number>()
@@ -139,7 +138,7 @@ class Fixture {
         promised: 0,
         failure,
         dotSet: noDotSet,
-        attested,
+        stable,
         result: lanes,
       })
     })
@@ -354,4 +353,10 @@ test('AntiEntropy: compares for a move with as many peers as needed, and skips f
   fixture.failing.add('7 n1')
   const compared = fixture.pass(10_000).filter((name) => !fixture.failing.has(name))
   assert.deepEqual(compared.sort(), ['7 n2', '7 n3'])
+})
+
+test('AntiEntropy: a pair with a gap is compared once before its turn', () => {
+  const fixture = new Fixture()
+  fixture.exchanges.closeGap(3, 'n2')
+  assert.deepEqual(fixture.pass(1200), ['1 n1', '3 n2', '1 n2'])
 })

@@ -14,12 +14,12 @@ import { CompareVerb } from '../../../src/shard/command.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { DotSet } from '../../../src/versions/dot-set.ts'
 import { HashTree } from '../../../src/versions/hash-tree.ts'
-import { encodeAttested, encodeStable, nothingStable } from '../../../src/versions/stability.ts'
+import { encodeStable, nothingStable } from '../../../src/versions/stability.ts'
 import { replicasOf } from '../replicas-double.ts'
 
 const actors = new ActorRegistry()
 const dotSet = new DotSet().encode(actors)
-const attested = encodeAttested(dotSet, 0, encodeStable(nothingStable, actors))
+const stable = encodeStable(nothingStable, actors)
 const keysEach = 40
 
 const ownTree = new HashTree()
@@ -49,7 +49,7 @@ const shards: Pick<LocalShards, 'isResyncing' | 'compare' | 'read' | 'merge'> = 
   isResyncing: () => false,
   compare: (verb, _partition, payload, _timeoutMs, done) => {
     if (verb === CompareVerb.resync) return done(undefined, new Uint8Array(4))
-    if (verb === CompareVerb.joinStable) return done(undefined, attested)
+    if (verb === CompareVerb.joinStable) return done(undefined, stable)
     if (verb === CompareVerb.leafKeys) return done(undefined, keysOf(0))
     done(undefined, verb === CompareVerb.children ? childrenOf(ownTree, payload) : dotSet)
   },
@@ -80,10 +80,7 @@ class Fixture {
       bucketOf: (id) => ({ id, conflict: 'siblings' }) as Bucket,
       isRetiredBucket: () => false,
       durability: 'sync',
-      othersOf: () => ['n1'],
       actors,
-      attested: new Map(),
-      pendingHorizons: new Map(),
       underWay: this.#underWay,
       resyncing: () => assert.fail('Nothing was lost'),
       ended: (each) => this.ended.push(each),
@@ -100,11 +97,12 @@ class Fixture {
     },
     compare: ({ of, numbers }, _call, done) => {
       const result = of === 'children' ? childrenOf(theirTree, numbers) : keysOf(this.keys)
-      done(undefined, { bootId: 1, isResyncing: false, dotSet, attested, result })
+      done(undefined, { bootId: 1, isResyncing: false, dotSet, stable, result })
     },
     write: () => assert.fail('An exchange names no writes'),
     merge: () => assert.fail('This node has nothing to send'),
     mergeGroup: () => assert.fail('This node has nothing to send'),
+    attest: () => assert.fail('No attestation is expected'),
     page: () => assert.fail('An exchange reads no pages'),
   }
 }

@@ -154,9 +154,11 @@ const arbitraryMessage = fc
       isResyncing: fc.boolean(),
       promised: term,
       dotSet: bytes,
-      attested: bytes,
+      stable: bytes,
       result: bytes,
     }),
+    fc.record({ ...head, type: fc.constant('attest'), partitions: fc.subarray([0, 7, 1023], { minLength: 1 }) }),
+    fc.record({ ...head, type: fc.constant('attestResponse'), failure, attested: fc.array(bytes) }),
     fc.record({
       ...head,
       type: fc.constant('list'),
@@ -302,7 +304,7 @@ test('decodePeerMessage() decodes unknown error codes as INTERNAL', () => {
 test('encodePeerMessage() is the protocol between nodes: its bytes never change', () => {
   const hexOf = (message: PeerMessage): string => Buffer.from(encodePeerMessage(message)).toString('hex')
   const common = { requestId: 0x0102_0304, epoch: 5, minEpoch: 4, timeoutMs: 6 }
-  const start = '08TT0000 04030201 05000000 04000000 06000000'
+  const start = '09TT0000 04030201 05000000 04000000 06000000'
   const expected = (type: string, rest: string): string => (start.replace('TT', type) + rest).replaceAll(' ', '')
   assert.equal(
     hexOf({
@@ -336,7 +338,7 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
     key: Uint8Array.of(0xaa),
     wantsSet: true,
   })
-  assert.equal(ofRepair.slice(0, 8), '08020200')
+  assert.equal(ofRepair.slice(0, 8), '09020200')
   const dots = [{ high: 2, low: 1, counter: 2 ** 32 + 3 }]
   assert.equal(
     hexOf({ ...common, type: 'read', bucketId: 7, key: Uint8Array.of(0xaa), wantsSet: false, dots }),
@@ -405,7 +407,7 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
     }),
     expected('07', '0900 03 00 02000000 0000 01000000 dd'),
   )
-  const bytes = { dotSet: Uint8Array.of(0xaa), attested: Uint8Array.of(0xbb), result: Uint8Array.of(0xcc) }
+  const bytes = { dotSet: Uint8Array.of(0xaa), stable: Uint8Array.of(0xbb), result: Uint8Array.of(0xcc) }
   assert.equal(
     hexOf({
       ...common,
@@ -417,6 +419,11 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
       ...bytes,
     }),
     expected('08', '00 03000000 01 0900000000000000 01000000 aa 01000000 bb 01000000 cc'),
+  )
+  assert.equal(hexOf({ ...common, type: 'attest', partitions: [9, 0x102] }), expected('0f', '0200 0900 0201'))
+  assert.equal(
+    hexOf({ ...common, type: 'attestResponse', failure: undefined, attested: [Uint8Array.of(0xaa), Uint8Array.of()] }),
+    expected('10', '00 02 01000000 aa 00000000'),
   )
   const position = { partitions: [9, 0x102], bucketId: 7, limit: 2, bytesMax: 0x100, prefix: Uint8Array.of(0xaa) }
   assert.equal(

@@ -93,8 +93,8 @@ function attestedBytes({ sim }: SimClient, at: SimNode, key: string): number {
   const partition = partitionOf(key)
   let dotSetBytes: number | undefined
   at.act(({ localShards }) =>
-    localShards.compare(CompareVerb.joinStable, partition, new Uint8Array(0), 1000, (_error, response) => {
-      dotSetBytes = Buffer.from(response!).readUInt32LE(8)
+    localShards.compare(CompareVerb.attest, partition, new Uint8Array(0), 1000, (_error, response) => {
+      dotSetBytes = response!.length
     }),
   )
   assert.ok(sim.passUntil(() => dotSetBytes !== undefined, 5000))

@@ -62,8 +62,7 @@ test('Write order: a write wins over a purged tombstone after a restart with the
   client.put(first, 'key', 'old', { w: 'all' })
   client.delete(first, 'key', { w: 'all' })
   client.passHorizon()
-  // Only this replica keeps the stamp of the delete.
-  assert.equal(client.held(third, 'key'), '†')
+  // Only the log of this replica keeps the stamp of the delete.
   third.kill()
   sim.passUntilNoticed()
   assert.ok(client.recycleUntil(() => [first, second].every((node) => client.held(node, 'key') === undefined)))
@@ -73,6 +72,7 @@ test('Write order: a write wins over a purged tombstone after a restart with the
   sim.passUntilNoticed()
   client.put(first, 'key', 'new')
   third.start()
+  assert.equal(client.held(third, 'key'), '†')
   sim.passUntilNoticed()
   assert.deepEqual(client.values(third, 'key', 'all'), ['new'])
   sim.dispose()

@@ -9,6 +9,7 @@ import { CompareVerb } from '../../../src/shard/command.ts'
 import { EntryReader } from '../../../src/storage/page-entries.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
 import { decodeSet, encodeSet } from '../../../src/versions/set-codec.ts'
+import { encodeStable } from '../../../src/versions/stability.ts'
 import { emptyVersionSet, type Version, type VersionSet } from '../../../src/versions/version-set.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
@@ -155,6 +156,22 @@ test('Ingests: new keys go into a table without the log, and survive a power cut
   assert.deepEqual([next.held('a'), next.held('b'), next.held('c')], [large, 'one two', '†'])
 })
 
+test('Ingests: a purged record that a restart brings back hides no newer version', () => {
+  const fixture = new Fixture()
+  fixture.merge('key', setOf([2, 1, '']))
+  fixture.request(
+    CompareVerb.joinStable,
+    [],
+    encodeStable({ vector: [{ actor: 2, counter: 1 }], horizonMs: 0 }, actors),
+  )
+  fixture.tick(30)
+  assert.equal(fixture.held('key'), '')
+  const newer = setOf([2, 2, 'newer'])
+  for (const name of fixture.ingest({ key: newer })) fixture.merge(name, newer)
+  fixture.disk.crash(fixture.random)
+  assert.equal(new Fixture(fixture).held('key'), 'newer')
+})
+
 test('Ingests: a power cut at any moment leaves all keys of a table or none', () => {
   const outcomes = new Set<string>()
   for (let nth = 1, hasCrashed = true; hasCrashed; nth++) {
@@ -240,6 +257,7 @@ test('Ingests: a partition attests nothing until its table is stored, and its tr
   assert.equal(root(), undefined)
   fixture.begin({ b: setOf([2, 1, 'sent']) })
   assert.equal(fixture.request(CompareVerb.joinStable, []).error?.code, 'NOT_READY')
+  assert.equal(fixture.request(CompareVerb.attest, []).response?.length, 0)
   assert.equal(root(), 'NOT_READY')
   fixture.work()
   assert.equal(root(), undefined)

@@ -6,7 +6,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { Limits } from '../../../src/config.ts'
 import {
   type Compaction,
   type CompactionParameters,
@@ -17,6 +16,7 @@ import {
   pickCompaction,
   runsMax,
 } from '../../../src/storage/tables/compaction-policy.ts'
+import { type PurgeTimes, purgeShareUnit } from '../../../src/storage/tables/purge-times.ts'
 import {
   bandCountOf,
   decodeRow,
@@ -179,7 +179,12 @@ class SimulatedShard {
           endPartition: compaction.endPartition,
           newestSequence: compaction.outputSequence,
         }))
-        const picked = pickCompaction(this.rows, this.stats, { busy, isIdle, nowMs }, this.#options.parameters)
+        const picked = pickCompaction(
+          this.rows,
+          this.stats,
+          { busy, isIdle, horizonMsOf: () => nowMs },
+          this.#options.parameters,
+        )
         if (picked === undefined) break
         this.#running.push(this.#begin(picked))
       }
@@ -277,6 +282,7 @@ class SimulatedShard {
       deadBytes,
       bandBytes,
       buckets: [],
+      purgeTimes: purgeable(isLast ? 0 : (tombstones * tombstoneBytes) / fileBytes),
     }
     return { cells, stats }
   }
@@ -436,7 +442,12 @@ test('CompactionPolicy: costs stay bounded if all data is in one partition and c
 })
 
 const idOf = (name: number): string => name.toString(16).padStart(16, '0')
-const idle: CompactionState = { busy: [], isIdle: true, nowMs: 0 }
+/** Returns the purge times of a table in which a share of the bytes is transient. */
+function purgeable(share: number, timesMs = [0]): PurgeTimes {
+  return { share: Math.round(share * purgeShareUnit), timesMs }
+}
+
+const idle: CompactionState = { busy: [], isIdle: true, horizonMsOf: () => 0 }
 const atWork: CompactionState = { ...idle, isIdle: false }
 /** The defaults, adjusted to tables of some hundred bytes. */
 const small: CompactionParameters = { ...compactionDefaults, sliceBytesMin: 0, sliceBytesMax: 640, wasteBytesMin: 1 }
@@ -575,8 +586,8 @@ test('CompactionPolicy: compacts the whole stack once a quarter of it is dead', 
   assert.equal(reason(atWork, dead(54)), 'dead')
   assert.equal(reason(atWork, dead(53)), undefined)
   // Tombstones themselves count as dead.
-  assert.equal(reason(atWork, stackOf([3, 2, 1, 0], { tombstones: 6 })), 'dead')
-  assert.equal(reason(atWork, stackOf([3, 2, 1, 0], { tombstones: 5 })), undefined)
+  assert.equal(reason(atWork, stackOf([3, 2, 1, 0], { purgeTimes: purgeable(0.34) })), 'dead')
+  assert.equal(reason(atWork, stackOf([3, 2, 1, 0], { purgeTimes: purgeable(0.33) })), undefined)
   // The records that the oldest run replaced no longer exist.
   const alone = shardOf([tableOf(rowOf(1, 3), 10, { deadBytes: 160 })])
   assert.equal(pickCompaction(alone.rows, alone.stats, idle), undefined)
@@ -597,42 +608,17 @@ test('CompactionPolicy: an idle shard compacts runs unless each is over four tim
   assert.deepEqual(picked(stack([1000, 100], { deadBytes: 1760 })), [2, 1])
 })
 
-test('CompactionPolicy: when idle, rewrites an oldest run with many tombstones or expired records', () => {
-  const pick = (changes: Partial<TableStats>, state: CompactionState): Compaction | undefined => {
-    const { rows, stats } = shardOf([tableOf(rowOf(1, 2), 10, changes), tableOf(rowOf(2), 1)])
-    return pickCompaction(rows, stats, state)
-  }
-  const rewritten = pick({ tombstones: 2 }, idle)
-  assert.deepEqual([inputsOf(rewritten), rewritten?.reason, rewritten?.isLast], [[1], 'rewrite', true])
-  assert.deepEqual([rewritten?.outputLevel, rewritten?.outputSequence], [2, 1])
-  assert.equal(pick({ tombstones: 2 }, atWork), undefined)
-  assert.equal(pick({ tombstones: 1 }, idle), undefined)
-  // Another replica may still need the tombstones.
-  assert.equal(pick({ tombstones: 2, retainedTombstones: 2 }, idle), undefined)
-  assert.equal(pick({ tombstones: 2, retainedTombstones: 2 }, { ...idle, released: new Set([idOf(2)]) }), undefined)
-  assert.deepEqual(
-    inputsOf(pick({ tombstones: 2, retainedTombstones: 2 }, { ...idle, released: new Set([idOf(1)]) })),
-    [1],
-  )
-
-  const expiring = { expiring: 3, earliestExpiryMs: 1000, medianExpiryMs: 5000 }
-  const at = (nowMs: number): CompactionState => ({ ...idle, nowMs: nowMs + Limits.expiryGraceMs })
-  assert.equal(pick(expiring, at(4999)), undefined)
-  assert.equal(pick(expiring, at(5000)), undefined, 'too few bytes have expired')
-  assert.deepEqual(inputsOf(pick(expiring, at(6000))), [1])
-  assert.deepEqual(inputsOf(pick({ ...expiring, expiring: 4 }, at(5000))), [1])
-  assert.equal(pick({ ...expiring, expiring: 1 }, at(1e9)), undefined)
-  assert.deepEqual(
-    inputsOf(pick({ ...expiring, earliestExpiryMs: 5000 }, at(5000))),
-    [1],
-    'all records expire at the same time',
-  )
-  // In a newer run, expired records count as dead, and the whole stack is compacted.
-  const { rows, stats } = stackOf([1, 0], { expiring: 16, earliestExpiryMs: 1000, medianExpiryMs: 5000 })
-  assert.deepEqual(
-    [4999, 9000].map((nowMs) => pickCompaction(rows, stats, { ...at(nowMs), isIdle: false })?.reason),
-    [undefined, 'dead'],
-  )
+test('CompactionPolicy: purges tombstones and expired records once the horizon has passed enough of them', () => {
+  const purgeTimes = purgeable(0.32, [1000, 2000, 3000, 4000])
+  const { rows, stats } = shardOf([tableOf(rowOf(1, 2), 10, { purgeTimes }), tableOf(rowOf(2), 1)])
+  const pick = (state: CompactionState, horizonMs: number): Compaction | undefined =>
+    pickCompaction(rows, stats, { ...state, horizonMsOf: () => horizonMs })
+  assert.equal(pick(idle, 0), undefined, 'another replica may still need them')
+  assert.equal(pick(idle, 2000), undefined, 'too few bytes are due')
+  const picked = pick(idle, 2001)
+  assert.deepEqual([inputsOf(picked), picked?.isLast, picked?.outputLevel], [[2, 1], true, 2])
+  assert.equal(pick(atWork, 4000), undefined)
+  assert.equal(pick(atWork, 4001)?.reason, 'dead', 'the oldest run counts under load, too')
 })
 
 test('CompactionPolicy: rewrites tables with many records of deleted buckets, sooner when idle', () => {
@@ -896,7 +882,7 @@ class ModelShard {
     const busy = this.#running.map(({ firstPartition, endPartition, outputSequence }) =>
       sharesBusy ? { firstPartition, endPartition, newestSequence: outputSequence } : { firstPartition, endPartition },
     )
-    const state = { busy, isIdle, nowMs: 0 }
+    const state = { busy, isIdle, horizonMsOf: () => 0 }
     const picked = pickCompaction(this.rows, this.stats, state, modelParameters)
     if (picked === undefined) return false
     assert.ok(picked.inputBytes <= modelParameters.sliceBytesMax || picked.endPartition === picked.firstPartition + 1)
@@ -991,7 +977,12 @@ class ModelShard {
     const tombstones = records.filter(({ value }) => value === undefined).length
     const row = { tableId, sequence: 0, level: 0, firstPartition, endPartition }
     const counts = { records: records.length, fileBytes: 10 * records.length, tombstones, retainedTombstones }
-    return tableOf(row, 1, { ...counts, bandBytes, deadBytes }).stats
+    return tableOf(row, 1, {
+      ...counts,
+      bandBytes,
+      deadBytes,
+      purgeTimes: purgeable((tombstones - retainedTombstones) / records.length),
+    }).stats
   }
 }
 

@@ -8,12 +8,14 @@ import { Limits } from '../../../src/config.ts'
 import { ControlWord } from '../../../src/storage/shard-memory.ts'
 import { CompactionScheduler } from '../../../src/storage/tables/compaction-scheduler.ts'
 import type { MemoryDeletions } from '../../../src/storage/tables/memory-deletions.ts'
+import { noPurgeTimes, type PurgeTimes, purgeShareUnit } from '../../../src/storage/tables/purge-times.ts'
 import { TableManifest, type TableStats } from '../../../src/storage/tables/table-manifest.ts'
 import { defaultStats } from './default-stats.ts'
 
 const partitions = { firstPartition: 0, endPartition: 4 }
 const diskState = { freeBytes: Number.POSITIVE_INFINITY, isLowOnSpace: false, isFull: false }
 const pickMs = 10_000
+const tombstonesUntil = (timeMs: number): PurgeTimes => ({ share: purgeShareUnit / 2, timesMs: [timeMs] })
 
 /**
  * An idle shard with one table. Half of its records are tombstones that were kept for other
@@ -37,10 +39,10 @@ class Scene {
       deletions: { restart: () => {}, step: () => false, of: () => 0 } as unknown as MemoryDeletions,
       stableMsOf: (partition) => this.stableMs[partition],
     })
-    this.write('0000000000000001', 50)
+    this.write('0000000000000001', tombstonesUntil(this.nowMs + 15_000))
   }
 
-  write(tableId: string, tombstones: number, retainedTombstones = tombstones): void {
+  write(tableId: string, purgeTimes: PurgeTimes): void {
     const row = { tableId, sequence: 1, level: 1, ...partitions }
     const sizes = { fileBytes: 4000, bandBytes: [1000, 1000, 1000, 1000], records: 100 }
     this.rows = TableManifest.from(partitions, [row])
@@ -50,8 +52,7 @@ class Scene {
       ...partitions,
       ...sizes,
       tableId,
-      tombstones,
-      retainedTombstones,
+      purgeTimes,
     })
   }
 
@@ -64,11 +65,12 @@ class Scene {
   }
 
   /**
-   * Runs for an hour in which `horizonAt` gives the horizon. Rewrites remove the tombstones only
-   * once it has passed `neededUntilMs`. Returns the time of each rewrite, from the start.
+   * Runs for an hour in which `horizonAt` gives the horizon. The tombstones have the purge time `timeMs`,
+   * but compactions remove them only after `neededUntilMs`. Returns the time of each, from the start.
    */
-  rewrites(neededUntilMs: number, horizonAt: (nowMs: number) => number | undefined): number[] {
+  rewrites(timeMs: number, neededUntilMs: number, horizonAt: (nowMs: number) => number | undefined): number[] {
     const times: number[] = []
+    this.write('0000000000000001', tombstonesUntil(timeMs))
     for (const startMs = this.nowMs; this.nowMs < startMs + 3_600_000; ) {
       const horizonMs = horizonAt(this.nowMs)
       this.stableMs.fill(horizonMs)
@@ -76,44 +78,51 @@ class Scene {
       if (compaction === undefined) continue
       times.push(this.nowMs - startMs)
       const areGone = (horizonMs ?? this.nowMs) > neededUntilMs
-      const tableId = String(++this.#tables).padStart(16, '0')
-      this.schedule.begin(compaction)
-      this.write(tableId, areGone ? 0 : 50)
       const fileBytes = compaction.inputBytes / (areGone ? 2 : 1)
-      this.schedule.ended(compaction, [{ tableId, fileBytes }], this.nowMs, this.nowMs)
+      const output = { fileBytes, purgeTimes: areGone ? noPurgeTimes : tombstonesUntil(timeMs) }
+      this.schedule.begin(compaction, this.nowMs, this.nowMs)
+      this.write(String(++this.#tables).padStart(16, '0'), this.schedule.purgeTimesAfter(compaction, [output])[0]!)
+      this.schedule.ended(compaction)
     }
     return times
   }
+
+  get hasTombstones(): boolean {
+    return [...this.stats.values()][0]!.purgeTimes.share > 0
+  }
 }
 
-test('CompactionScheduler: drops retained tombstones once the replicas of all partitions have caught up', () => {
+const keepingUp = (nowMs: number): number => nowMs - 120_000
+
+test('CompactionScheduler: purges the partitions whose replicas have caught up', () => {
   const scene = new Scene()
   assert.equal(scene.pick(), undefined)
-  scene.stableMs.fill(scene.nowMs + 1)
+  scene.stableMs.fill(scene.nowMs + pickMs)
   scene.stableMs[2] = 5
-  assert.equal(scene.pick(), undefined, 'One partition has a replica that is away')
-  scene.stableMs[2] = scene.nowMs + 1
-  assert.equal(scene.pick()?.reason, 'rewrite')
+  assert.equal(scene.pick()?.endPartition, 2, 'One partition has a replica that is away')
+  scene.stableMs[2] = scene.nowMs
+  assert.equal(scene.pick()?.endPartition, 4)
 })
 
-test('CompactionScheduler: stops rewriting tombstones that outlast the horizon and any idempotency record', () => {
-  assert.equal(new Scene().rewrites(Number.POSITIVE_INFINITY, (nowMs) => nowMs - 120_000).length, 2)
+test('CompactionScheduler: rewrites tombstones that never become stable ever more rarely', () => {
+  assert.equal(new Scene().rewrites(0, Number.POSITIVE_INFINITY, keepingUp).length, 3)
 })
 
-test('CompactionScheduler: tombstones that were flushed before the horizon cost one more rewrite', () => {
+test('CompactionScheduler: tombstones that wait for a replica cost one more rewrite, soon after its return', () => {
   const scene = new Scene()
-  scene.write('0000000000000001', 50, 0)
-  const times = scene.rewrites(scene.nowMs, (nowMs) => nowMs - 120_000)
-  assert.equal(times.length, 2)
-  assert.equal([...scene.stats.values()][0]!.tombstones, 0)
+  const startMs = scene.nowMs
+  const times = scene.rewrites(0, startMs, (nowMs) => keepingUp(nowMs < startMs + 1_800_000 ? startMs : nowMs))
+  assert.deepEqual(times, [pickMs, 1_800_000 + pickMs])
+  assert.ok(!scene.hasTombstones)
 })
 
-test('CompactionScheduler: idempotency records cost one early rewrite, and go soon after their time', () => {
-  for (const horizonAt of [(nowMs: number) => nowMs - 120_000, () => undefined]) {
+test('CompactionScheduler: idempotency records cost one rewrite, soon after their time', () => {
+  for (const horizonAt of [keepingUp, () => undefined]) {
     const scene = new Scene()
-    const times = scene.rewrites(scene.nowMs + Limits.idempotencyMs, horizonAt)
-    assert.equal(times.length, 2)
-    assert.ok(times[1]! > Limits.idempotencyMs && times[1]! < Limits.idempotencyMs + 300_000, `${times}`)
-    assert.equal([...scene.stats.values()][0]!.tombstones, 0)
+    const untilMs = scene.nowMs + Limits.idempotencyMs
+    const times = scene.rewrites(untilMs, untilMs, horizonAt)
+    assert.equal(times.length, 1)
+    assert.ok(times[0]! > Limits.idempotencyMs && times[0]! < Limits.idempotencyMs + 180_000, `${times}`)
+    assert.ok(!scene.hasTombstones)
   }
 })

@@ -10,5 +10,6 @@ export const defaultStats = {
   earliestExpiryMs: 0,
   medianExpiryMs: 0,
   deadBytes: 0,
+  purgeTimes: { share: 0, timesMs: [] },
   buckets: [],
 } satisfies Partial<TableStats>

@@ -48,6 +48,7 @@ function statsOf(row: TableRow, changes: Partial<TableStats> = {}): TableStats {
     expiring: 0,
     earliestExpiryMs: 0,
     medianExpiryMs: 0,
+    purgeTimes: { share: 0, timesMs: [] },
     deadBytes: 3,
     bandBytes: new Array<number>(bands).fill(10),
     buckets: [],
@@ -289,6 +290,7 @@ test('TableManifest: the key and bytes of table stats do not change', () => {
     earliestExpiryMs: 0x0190_0000_0000,
     medianExpiryMs: 0x0190_0000_0001,
     deadBytes: 0xff,
+    purgeTimes: { share: 0x102, timesMs: [0, 0x0190_0000_0002] },
     bandBytes: [1, 0x09_0000_0000, 3],
     buckets: [
       { bucketId: 7, records: 0x0fff },
@@ -300,7 +302,7 @@ test('TableManifest: the key and bytes of table stats do not change', () => {
   assert.equal(
     toHex(bytes),
     hex(
-      '03 00 0100 0400 0300',
+      '04 00 0100 0400 0300',
       '010000000a00', // file bytes
       'ff0000000000', // dead bytes
       '000000009001', // earliest expiry
@@ -308,10 +310,11 @@ test('TableManifest: the key and bytes of table stats do not change', () => {
       '00100000 20000000 10000000 03000000', // records, tombstones, held, expiring
       '010000000000 000000000900 030000000000', // bands
       '02 07000000 ff0f0000 04030201 01000000', // buckets
+      '0201 02 000000000000 020000009001', // purge times
     ),
   )
   assert.deepEqual(decodeStats(statsKey(stats.tableId), bytes), stats)
-  for (const version of [2, 4]) {
+  for (const version of [3, 5]) {
     assert.equal(decodeStats(statsKey(stats.tableId), Uint8Array.of(version, ...bytes.subarray(1))), undefined)
   }
   assert.equal(isTableId(stats.tableId), true)
@@ -345,10 +348,11 @@ test('TableManifest: decoding rejects malformed keys and bytes', () => {
   for (let end = 0; end < whole.length; end++) assert.equal(decodeStats(statsAt, whole.subarray(0, end)), undefined)
   assert.equal(decodeStats(statsAt, new Uint8Array([...whole, 0])), undefined)
   const changes: [string, number, number][] = [
-    ['version', 0, 4],
+    ['version', 0, 3],
     ['version', 0, 0],
-    ['buckets', whole.length - 9, 2],
-    ['records of a bucket', whole.length - 4, 11],
+    ['buckets', whole.length - 12, 2],
+    ['records of a bucket', whole.length - 7, 11],
+    ['share of transient records', whole.length - 2, 0xff],
     ['flags', 1, 2],
     ['range', 4, 7],
     ['bands', 6, 3],

@@ -1,0 +1,129 @@
+/**
+ * Finds out which writes have reached every replica (versions/stability.ts), so that the shards can
+ * purge deleted and expired keys. One round covers the next few partitions:
+ *
+ *   1. Every replica attests which writes it has on stable storage. That takes one message per peer.
+ *   2. For each partition that all its replicas have attested, the shard learns what is stable.
+ *
+ * A round reads no keys, so its cost does not grow with the data or the load. A partition with a
+ * replica that is down, or that lost data, makes no progress.
+ *
+ * A dot set has a gap if a write was replaced before it arrived, or if its message was lost. Nothing
+ * behind the gap becomes stable, so the round requests an exchange (anti-entropy.ts), which closes it.
+ *
+ * The class has no thread: `tick` drives it.
+ */
+import { Limits } from '../../config.ts'
+import type { Clock } from '../../env.ts'
+import { CompareVerb } from '../../shard/command.ts'
+import { ActorRegistry } from '../../versions/actor-registry.ts'
+import { type Attested, decodeAttested, encodeStable, type Stable, stableOf } from '../../versions/stability.ts'
+import { counterOf } from '../../versions/version-set.ts'
+import type { LocalShards } from '../replica/local-shards.ts'
+import { attestedPartitionsMax } from '../replica/peer-message.ts'
+import type { Replica } from '../replica/replica.ts'
+import { responseTimeoutMs } from './exchange.ts'
+
+export type StabilityRoundsOptions = {
+  readonly self: string
+  readonly clock: Clock
+  readonly localShards: Pick<LocalShards, 'compare' | 'isTouched'>
+  readonly replicas: { of(node: string): Pick<Replica, 'attest'> }
+  /** Returns all nodes that hold a partition. Empty if this node is not among them. */
+  readonly holdersOf: (partition: number) => readonly string[]
+  readonly isAlive: (node: string) => boolean
+  /** Whether this node has had no requests lately. */
+  readonly isIdle: () => boolean
+  /** Pause between two rounds of a node that is not idle, in milliseconds. */
+  readonly pauseMs: number
+  /** An idle node pauses this many times as long. */
+  readonly idleSlowdown: number
+  /** Called when a peer has dots that this node's dot set has lacked since the previous round. */
+  readonly onGap: (partition: number, peer: string) => void
+}
+
+/** The horizon moves in steps, because a shard writes each new one to its log. */
+const horizonStepMs = { busy: 2_000, idle: 60_000 } as const
+
+/** The attestations of one partition, by node. */
+type Attestations = Map<string, Attested>
+
+export class StabilityRounds {
+  readonly #options: StabilityRoundsOptions
+  readonly #actors = new ActorRegistry()
+  /** By partition: a time that becomes its horizon once some dots are stable. */
+  readonly #pending = new Map<number, Stable | undefined>()
+  #nextPartition = 0
+  /** When the last round ended. Infinite during a round, because `stableOf` needs them in order. */
+  #endedMs: number
+
+  constructor(options: StabilityRoundsOptions) {
+    this.#options = options
+    this.#endedMs = options.clock.monotonicMs()
+  }
+
+  tick(nowMs: number): void {
+    const { pauseMs, idleSlowdown, isIdle } = this.#options
+    if (nowMs < this.#endedMs + pauseMs * (isIdle() ? idleSlowdown : 1)) return
+    const partitions = this.#nextPartitions()
+    this.#endedMs = partitions.length === 0 ? nowMs : Number.POSITIVE_INFINITY
+    this.#run(partitions)
+  }
+
+  /** Returns the next partitions that have data and whose replicas are all alive, in ascending order. */
+  #nextPartitions(): number[] {
+    const { localShards, holdersOf, isAlive } = this.#options
+    const chosen: number[] = []
+    for (let left = Limits.partitions; left > 0 && chosen.length < attestedPartitionsMax; left--) {
+      const partition = this.#nextPartition
+      this.#nextPartition = (partition + 1) % Limits.partitions
+      if (!localShards.isTouched(partition)) continue
+      const holders = holdersOf(partition)
+      if (holders.length > 0 && holders.every(isAlive)) chosen.push(partition)
+    }
+    return chosen.sort((a, b) => a - b)
+  }
+
+  #run(partitions: readonly number[]): void {
+    const { replicas, holdersOf, clock } = this.#options
+    const collected = new Map(partitions.map((partition): [number, Attestations] => [partition, new Map()]))
+    const pairs = partitions.flatMap((partition) => holdersOf(partition).map((node) => ({ partition, node })))
+    const byNode = Map.groupBy(pairs, ({ node }) => node)
+    let left = byNode.size
+    for (const [node, own] of byNode) {
+      const asked = own.map(({ partition }) => partition)
+      replicas.of(node).attest(asked, { purpose: 'repair', timeoutMs: responseTimeoutMs }, (_error, responses) => {
+        for (const [index, partition] of asked.entries()) {
+          const attested = responses?.[index] && decodeAttested(responses[index], this.#actors.indexOf)
+          if (typeof attested === 'object') collected.get(partition)!.set(node, attested)
+        }
+        if (--left > 0) return
+        for (const [partition, attestations] of collected) this.#conclude(partition, attestations)
+        this.#endedMs = clock.monotonicMs()
+      })
+    }
+  }
+
+  #conclude(partition: number, attestations: Attestations): void {
+    const { holdersOf, localShards, isIdle } = this.#options
+    // Another node may have become a replica during the round.
+    const holders = holdersOf(partition)
+    if (holders.length === 0 || !holders.every((node) => attestations.has(node))) return
+    const before = this.#pending.get(partition)
+    const stepMs = isIdle() ? horizonStepMs.idle : horizonStepMs.busy
+    const { stable, pending } = stableOf([...attestations.values()], stepMs, before)
+    this.#pending.set(partition, pending)
+    const encoded = encodeStable(stable, this.#actors)
+    localShards.compare(CompareVerb.joinStable, partition, encoded, responseTimeoutMs, () => {})
+    if (pending !== undefined && pending === before) this.#reportGaps(partition, attestations, pending)
+  }
+
+  #reportGaps(partition: number, attestations: Attestations, pending: Stable): void {
+    const { self, onGap } = this.#options
+    const own = attestations.get(self)!.vector
+    const missing = pending.vector.filter(({ actor, counter }) => counterOf(own, actor) < counter)
+    for (const [node, { vector }] of attestations) {
+      if (missing.some(({ actor }) => counterOf(vector, actor) > counterOf(own, actor))) onGap(partition, node)
+    }
+  }
+}

@@ -1,0 +1,86 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { Limits } from '../../../src/config.ts'
+import { StabilityRounds } from '../../../src/replication/repair/stability-rounds.ts'
+import { ActorRegistry } from '../../../src/versions/actor-registry.ts'
+import { decodeStable, encodeAttested, type Stable } from '../../../src/versions/stability.ts'
+import { SimClock } from '../../sim/sim-clock.ts'
+
+/** Three nodes that hold all partitions. One actor has written to them. */
+class Fixture {
+  readonly #clock = new SimClock()
+  readonly #actors = new ActorRegistry()
+  /** How many writes each node attests. Undefined: it cannot say. */
+  counters: Record<string, number | undefined> = { self: 5, a: 5, b: 5 }
+  holders = ['self', 'a', 'b']
+  onRequest = (): void => {}
+  readonly stable = new Map<number, Stable>()
+  readonly gaps = new Set<string>()
+  readonly #rounds = new StabilityRounds({
+    self: 'self',
+    clock: this.#clock,
+    localShards: {
+      isTouched: () => true,
+      compare: (_verb, partition, bytes) =>
+        this.stable.set(partition, decodeStable(bytes, this.#actors.indexOf) as Stable),
+    },
+    replicas: {
+      of: (node) => ({
+        attest: (partitions, _call, done) => {
+          this.onRequest()
+          done(undefined, new Array(partitions.length).fill(this.#attestationOf(node)))
+        },
+      }),
+    },
+    holdersOf: () => this.holders,
+    isAlive: () => true,
+    isIdle: () => false,
+    pauseMs: 200,
+    idleSlowdown: 1,
+    onGap: (_partition, peer) => this.gaps.add(peer),
+  })
+
+  #attestationOf(node: string): Uint8Array {
+    const counter = this.counters[node]
+    if (counter === undefined) return new Uint8Array(0)
+    const vector = [{ actor: this.#actors.indexOf(1, 1), counter }]
+    return encodeAttested({ vector, nowMs: this.#clock.epochMs() }, this.#actors)
+  }
+
+  run(rounds: number): void {
+    for (let left = rounds; left > 0; left--) {
+      this.#clock.advance(200)
+      this.#rounds.tick(this.#clock.monotonicMs())
+    }
+  }
+}
+
+test('StabilityRounds: sixteen requests to each node cover all partitions', () => {
+  const fixture = new Fixture()
+  let requests = 0
+  fixture.onRequest = () => requests++
+  fixture.run(16)
+  assert.deepEqual([requests, fixture.stable.size], [3 * 16, Limits.partitions])
+  assert.ok(fixture.stable.values().every(({ vector, horizonMs }) => vector[0]!.counter === 5 && horizonMs > 0))
+})
+
+test('StabilityRounds: nothing becomes stable without every replica, including one that is new', () => {
+  const silent = new Fixture()
+  silent.counters = { self: 5, a: 5 }
+  silent.run(1)
+  const grown = new Fixture()
+  grown.onRequest = () => grown.holders.push('new')
+  grown.run(1)
+  assert.deepEqual([silent.stable.size, grown.stable.size], [0, 0])
+})
+
+test('StabilityRounds: requests an exchange for a lasting gap, but not for writes in flight', () => {
+  const fixture = new Fixture()
+  for (const counter of [5, 10, 15]) {
+    fixture.counters = { self: counter, a: counter + 1, b: counter }
+    fixture.run(16)
+  }
+  assert.deepEqual([...fixture.gaps], [])
+  fixture.run(16)
+  assert.deepEqual([...fixture.gaps], ['a'])
+})

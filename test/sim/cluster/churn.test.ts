@@ -1,0 +1,53 @@
+/** Keys that expire or are deleted all the time. The replicas purge them while the load runs. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
+import { Channel } from '../../../src/replication/replica/peer-network.ts'
+import { ClusterSim } from './cluster-sim.ts'
+import { tap } from './message-tap.ts'
+import { SimClient } from './sim-client.ts'
+import type { SimNode } from './sim-node.ts'
+
+/** Returns the number of records in memory and in tables, including tombstones. */
+function recordsAt({ shard: { store } }: SimNode): number {
+  return store.tables.snapshot.stats.reduce((sum, { records }) => sum + records, store.index.entries)
+}
+
+for (const consistency of ['available', 'strong'] as const) {
+  test(`Churn: ${consistency} buckets hold fewer keys than two minutes write, and none at rest (slow)`, () => {
+    const perSecond = 10
+    const keys = Array.from({ length: 300 * perSecond }, (_, index) => `{tag${index % 8}}${index}`)
+    const sim = new ClusterSim({ seed: 'churn', nodes: 3, operations: 0, faults: [], keys, consistency })
+    const client = new SimClient(sim).start()
+    let most = 0
+    const attempts = keys.map((key, index) => {
+      const at = sim.nodes[index % 3]!
+      sim.pass(1000 / perSecond)
+      most = Math.max(most, ...sim.nodes.map(recordsAt))
+      if (index % 10 === 9) client.begin(at, keys[index - 9]!, undefined)
+      return client.begin(at, key, 'x'.repeat(100), index % 10 === 0 ? {} : { ttlMs: 5000 })
+    })
+    assert.ok(attempts.every(({ error }) => error === undefined))
+    assert.ok(sim.nodes[0]!.shard.store.tables.flushes > 3, 'The keys must not fit into memory')
+    assert.ok(most <= 120 * perSecond, `A node held ${most} records`)
+    sim.pass(180_000)
+    assert.deepEqual(sim.nodes.map(recordsAt), [0, 0, 0])
+    sim.dispose()
+  })
+}
+
+test('Churn: purging waits for a replica that is down, but not for exchanges', () => {
+  const sim = new ClusterSim({ seed: 'purging', nodes: 3, operations: 0, faults: [], keys: ['key'] })
+  const client = new SimClient(sim).start()
+  const [first, , last] = sim.nodes as [SimNode, SimNode, SimNode]
+  tap(sim, ({ channel, body }) => channel !== Channel.data || decodePeerMessage(body)?.type !== 'compare')
+  client.put(first, 'key', 'value', { w: 'all' })
+  last.kill()
+  client.delete(first, 'key')
+  sim.pass(100_000)
+  assert.equal(client.held(first, 'key'), '†')
+  last.start()
+  sim.pass(30_000)
+  for (const node of sim.nodes) assert.equal(client.held(node, 'key'), undefined)
+  sim.dispose()
+})

@@ -1,0 +1,91 @@
+/** The purger and the recycler of one shard, whose jobs and ticks run only when the test says so. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { Limits } from '../../../src/config.ts'
+import { SimCatalog } from '../../sim/sim-catalog.ts'
+import { SimClock } from '../../sim/sim-clock.ts'
+import { SimDisk } from '../../sim/sim-disk.ts'
+import { SimJobs } from '../../sim/sim-jobs.ts'
+import { bytesOf } from '../../support/bytes.ts'
+import { ShardFixture } from '../../support/shard-fixture.ts'
+import { logDirectory, tableJobs } from '../../support/sim-store.ts'
+import { StoreFixture } from '../../support/store-fixture.ts'
+
+const value = new Uint8Array(1000)
+const key = bytesOf('key')
+
+function openShard(segmentBytes = 64 * 1024) {
+  const [disk, clock, random] = [new SimDisk(), new SimClock(), new SeededRandom('pacing')]
+  const jobs = new SimJobs(disk, tableJobs)
+  const tables = { catalog: new SimCatalog(), jobs, random }
+  const sizes = { segmentBytes, segments: 24, budgetBytes: 24 * segmentBytes }
+  const fixture = new ShardFixture({ disk, clock, tables, preallocate: false, ...sizes }).open()
+  const pass = (ms: number, runsJobs = true): void => {
+    for (let left = ms; left > 0; left -= 500) {
+      clock.advance(500)
+      fixture.tick()
+      while (runsJobs && jobs.runNext(random));
+    }
+  }
+  const beginFlush = (): void => {
+    for (let index = 0; !fixture.store.isFlushing; index++) {
+      fixture.put(bytesOf(`{filler}${index}`), value)
+      fixture.tick()
+    }
+  }
+  return { fixture, store: fixture.store, pass, beginFlush }
+}
+
+test('Recycler: keeps pace with overwrites between two ticks, so writers never wait', () => {
+  const { fixture, store } = openShard(256 * 1024)
+  fixture.tick()
+  for (let index = 0; index < 8000; index++) {
+    assert.equal(fixture.put(bytesOf(`{hot}${index % 500}`), value).error, undefined)
+    assert.ok(store.log.segmentsUsed < store.budget.segmentsAllowed() - 4, `Memory ran short at write ${index}`)
+  }
+  assert.ok(store.recycler.segments > 15)
+  assert.equal(store.tables.flushes, 0)
+})
+
+test('Purger: deleted and expired keys leave memory although it is not short', () => {
+  const { fixture, store, pass } = openShard()
+  for (const name of ['kept', 'deleted']) fixture.put(bytesOf(name), value)
+  fixture.put(bytesOf('expired'), value, { ttlMs: 1000 })
+  fixture.delete(bytesOf('deleted'))
+  pass(Limits.expiryGraceMs + 30_000)
+  assert.deepEqual([store.index.entries, store.recycler.segments, store.isAtRest], [1, 0, true])
+})
+
+test('Purger: keeps a tombstone while a flush or a table may have the value', () => {
+  const { fixture, store, pass, beginFlush } = openShard()
+  fixture.put(key, value)
+  beginFlush()
+  pass(2000)
+  fixture.delete(key)
+  pass(30_000, false)
+  assert.deepEqual([store.live.tombstones, fixture.get(key).values], [1, []])
+
+  const during = openShard()
+  during.fixture.put(key, value)
+  during.beginFlush()
+  during.fixture.delete(key)
+  during.pass(30_000, false)
+  assert.equal(during.store.live.tombstones, 1)
+})
+
+test('Purger: keeps a tombstone until it is on stable storage', () => {
+  const disk = new SimDisk()
+  disk.makeDirectoryNow(logDirectory)
+  const fixture = new StoreFixture(disk).open()
+  const { store } = fixture
+  fixture.put('key', value, { sync: true })
+  store.flush()
+  fixture.put('key', new Uint8Array(0), { tombstone: true })
+  store.flush()
+  store.purger.step(100_000, 100_000)
+  assert.equal(store.live.tombstones, 1)
+  store.sync()
+  store.purger.step(200_000, 200_000)
+  assert.equal(store.live.tombstones, 0)
+})
