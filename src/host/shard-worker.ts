@@ -19,6 +19,7 @@ import { isRetired, type KnownBuckets, retiresMore } from '../storage/known-buck
 import type { ActorId } from '../storage/log/log-control.ts'
 import { ControlWord, ShardState, shardMetricsOf } from '../storage/shard-memory.ts'
 import { TableManifest } from '../storage/tables/table-manifest.ts'
+import { UsageEstimator } from '../storage/usage-estimator.ts'
 import { finishIntents } from './backup/finish-intents.ts'
 import { ShardDisk } from './directory/log-files.ts'
 import { partitionsOf, tablesDirectory } from './directory/reshard.ts'
@@ -178,6 +179,7 @@ runtime.links.handle(
 )
 runtime.connect(init)
 
+const usage = new UsageEstimator(shard.store)
 const metrics = shardMetricsOf(memory.control)
 /** At most the sync interval, so that the first write after an idle period is synced in time too. */
 const idleMs = Math.max(tickMs, Math.min(idleTickMs, own.syncIntervalMs))
@@ -195,6 +197,7 @@ const ticker = new Ticker(() => {
   const messages = runtime.links.drain(() => shard.canAccept, isLate ? Number.POSITIVE_INFINITY : iterationMsMax)
   shard.tick()
   publishShardMetrics(shard, metrics)
+  usage.step(nowMs, runtime.clock.epochMs())
   runtime.tick()
   Atomics.add(control, ControlWord.heartbeat, 1)
   const isIdle = messages === 0 && !runtime.isWaiting && shard.isIdle && shard.store.isDurableOncePublished

@@ -150,6 +150,23 @@ export function isLiveRecord(u8: Uint8Array, i32: Int32Array, at: number, nowMs:
   return hasValue(decodeRecord(u8, i32, at, withoutValues), nowMs)
 }
 
+/** Returns when the last value of the record at `at` expires. 0: never. */
+export function recordExpiry(u8: Uint8Array, i32: Int32Array, at: number): number {
+  const flags = recordFlags(u8, at)
+  if ((flags & RecordFlag.expiry) === 0) return 0
+  if (flags & RecordFlag.simple) return simpleExpiry(u8, i32, at)
+  const values = decodeRecord(u8, i32, at, asViews).versions.filter(({ tombstone }) => !tombstone)
+  const expiries = values.map(({ expiresAtMs }) => expiresAtMs)
+  return expiries.includes(0) ? 0 : Math.max(0, ...expiries)
+}
+
+/** Whether the record at `at` is neither a tombstone nor has a key of shard/reserved-keys.ts. */
+export function isClientValue(u8: Uint8Array, at: number): boolean {
+  const key = at + recordHeaderBytes
+  const isReserved = u8[key] === 0xff && u8[key + 1] === 0xff && u8[key + 2] === 0 && recordKeyBytes(u8, at) > 2
+  return !isReserved && (recordFlags(u8, at) & RecordFlag.tombstone) === 0
+}
+
 /** Returns the RecordFlag bits of the record at `at`. */
 export function recordFlags(u8: Uint8Array, at: number): number {
   return u8[at + 12]!

@@ -4,6 +4,7 @@
  * the shard gets new memory, and the old is abandoned.
  */
 import { Limits } from '../config.ts'
+import { usageMemoryBytes } from './bucket-usage.ts'
 import { type ArenaMemory, createArenaMemory } from './memory/arena.ts'
 import { createIndexMemory, type IndexMemory } from './memory/hash-index.ts'
 import { indexBytesReserved } from './tables/table-memory.ts'
@@ -97,6 +98,8 @@ export type ShardMemory = {
    */
   readonly actors: SharedArrayBuffer
   readonly tables: TableMemory
+  /** See bucket-usage.ts. */
+  readonly usage: SharedArrayBuffer
 }
 
 /** How a shard's budget is divided. */
@@ -136,6 +139,7 @@ export function createShardMemory(plan: ShardPlan): ShardMemory {
     arena: createArenaMemory(plan.segmentBytes, plan.segments),
     index: createIndexMemory(plan.chunksMax),
     actors: new SharedArrayBuffer(65536 * 8),
+    usage: new SharedArrayBuffer(usageMemoryBytes),
     // Table metas share the budget with records. This reserves only address space.
     tables: createTableMemory(indexBytesReserved(plan.budgetBytes), plan.budgetBytes * cacheShareMax),
   }

@@ -197,6 +197,7 @@ function contradiction(i32: Int32Array, base: number, blocksEnd: number): string
   if (word('filterLines') === 0 || word('filterProbes') === 0 || word('filterProbes') > 32) return 'filter'
   if (word('blocksEndLow') + word('blocksEndHigh') * 0x1_0000_0000 !== blocksEnd || blocksEnd > tableBytesMax)
     return 'end'
+  if (word('keySample') + 4 > word('heapBytes')) return 'sample'
   const directory = base + word('directory')
   if (i32[directory] !== 0 || i32[directory + partitions * directoryEntryWords] !== blocks) return 'directory'
   for (let entry = 0; entry < partitions; entry++) {

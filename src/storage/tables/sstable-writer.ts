@@ -25,6 +25,7 @@ import {
   simpleExpiry,
 } from '../record.ts'
 import { addToFilter, filterLineBytes, filterLines, filterProbes, filterSeed } from './bloom-filter.ts'
+import { KeySampler } from './key-sample.ts'
 import { PurgeTimeSampler, type PurgeTimes } from './purge-times.ts'
 import {
   type BlockCodec,
@@ -142,6 +143,7 @@ export class TableWriter {
   /** Key hashes, two words each. They are in chunks, because a table may have millions of keys. */
   readonly #hashes: Int32Array[] = []
   readonly #partitionBytes: number[] = []
+  readonly #sampler = new KeySampler()
   #totalRecords = 0
   readonly #buckets = new Map<number, number>()
   /** Bucket of the last record, and its records that `#buckets` does not include yet. */
@@ -206,6 +208,7 @@ export class TableWriter {
     this.#last = to
     this.#hash.update(bucketId, u8, keyStart, keyStart + keyBytes)
     this.#addHash(this.#hash.low, this.#hash.high)
+    this.#sampler.add(partition, this.#hash.high, u8, i32, at)
     if (bucketId !== this.#bucketId) this.#countBucket(bucketId)
     this.#bucketRecords++
     this.#count(u8, i32, at)
@@ -488,6 +491,8 @@ export class TableWriter {
     const lines = filterLines(this.#totalRecords, bitsPerKey)
     const probes = filterProbes(bitsPerKey)
     const partitions = this.#directory.length / directoryEntryWords
+    const keySample = this.#heap.length
+    this.#sampler.finish(this.#heap)
     const heap = this.#heap.toBytes()
     const filter = metaHeaderWords
     const directory = filter + (lines * filterLineBytes) / 4
@@ -512,6 +517,7 @@ export class TableWriter {
     words[MetaWord.index] = index
     words[MetaWord.heap] = heapWord
     words[MetaWord.heapBytes] = heap.length
+    words[MetaWord.keySample] = keySample
     words[MetaWord.filter] = filter
     words[MetaWord.actorTable] = actorTable
     words[MetaWord.bands] = bands

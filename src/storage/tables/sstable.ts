@@ -22,7 +22,7 @@
  *      8 blocks              9 filterLines                    10 filterProbes  11 actors
  *     12 directory          13 index                          14 heap          15 heapBytes
  *     16 filter             17 actor table                    18 bands         19 bandCount
- *     20 records            21 tombstones                     22 expiring      23 zero
+ *     20 records            21 tombstones                     22 expiring      23 keySample
  *     24, 25 earliest expiry, ms (low, high)
  *     26, 27 end of the blocks, file offset (low, high)       28..31 zeros
  *
@@ -34,7 +34,8 @@
  *                 the extra entry ends the last block
  *     actor table actors x { low, high }: the actors that the u16 indices in records refer to
  *     bands       the partitions in bandCount equal bands: bytes of blocks in each
- *     heap        bytes of prefixes and long separators
+ *     heap        bytes of prefixes and long separators, and from its byte `keySample` on the
+ *                 sample of the keys (key-sample.ts)
  *
  *   foot, 32 bytes:
  *      0 u32 magic 'SWF1'   4 u32 crc32 of [8, 32)   8 u32 x 2 meta offset   16 u32 metaBytes
@@ -56,7 +57,7 @@ import { pad4 } from '../../base/bytes.ts'
 import type { Crc32 } from '../../env.ts'
 import { recordBytesAt, recordHeaderBytes, recordKeyBytes } from '../record.ts'
 
-export const tableFormatVersion = 4
+export const tableFormatVersion = 5
 export const tableMagic = 0x31545753
 export const metaMagic = 0x314d5753
 export const footMagic = 0x31465753
@@ -99,6 +100,7 @@ export const MetaWord = {
   records: 20,
   tombstones: 21,
   expiring: 22,
+  keySample: 23,
   earliestExpiryLow: 24,
   earliestExpiryHigh: 25,
   blocksEndLow: 26,

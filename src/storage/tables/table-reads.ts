@@ -3,6 +3,7 @@
  * sources for lists and passes, and their prefetching on a slow disk.
  */
 import type { BufferAllocator } from '../../base/buffer-allocator.ts'
+import type { KeyHash } from '../../base/key-hash.ts'
 import type { Crc32 } from '../../env.ts'
 import type { LogActors } from '../log/log-actors.ts'
 import type { ActorId } from '../log/log-control.ts'
@@ -11,7 +12,7 @@ import type { MergeInput } from './merging-iterator.ts'
 import { type FetchedBlocks, type FetchedPage, PageReads } from './page-reads.ts'
 import { type BlockCodec, blockBytesWanted } from './sstable.ts'
 import { TableIterator } from './sstable-iterator.ts'
-import { blockOffset, findBlock, firstBlockOf } from './sstable-meta.ts'
+import { blockOffset, findBlock, firstBlockOf, metaMayContain } from './sstable-meta.ts'
 import { damagedTable, type TableFinder } from './table-finder.ts'
 import type { TableHealth } from './table-health.ts'
 import type { TableManifest } from './table-manifest.ts'
@@ -151,6 +152,23 @@ export class TableReads {
       inputs.push({ source, actorIndices: indicesOf(table.actors, actors) })
     }
     return inputs
+  }
+
+  /** Yields the id and the meta of each readable table. Use them within this iteration. */
+  *metas(): Generator<[string, Int32Array]> {
+    const { open, view } = this.#tables
+    for (const [tableId, table] of open) if (table.isReadable) yield [tableId, view.metaOf(table)]
+  }
+
+  /** Returns the id of a partition's newest table whose filter has a key. `hash` uses `filterSeed`. */
+  newestWith(partition: number, hash: KeyHash): string | undefined {
+    const { rows, open, view } = this.#tables
+    if (partition < rows().firstPartition || partition >= rows().endPartition) return undefined
+    for (const { tableId } of rows().rowsOf(partition)) {
+      const table = open.get(tableId)!
+      if (table.isReadable && metaMayContain(view.metaOf(table), 0, hash.low, hash.high)) return tableId
+    }
+    return undefined
   }
 
   /** Whether a table may have records of a partition. */

@@ -47,6 +47,8 @@ export function giveMemory(plan: MemoryPlan, memory: ShardMemory, chunksTaken: n
 
 function create({ segmentBytes, segments, tableMetaBytes, tableCacheBytes }: MemoryPlan): ShardMemory {
   return {
+    // Simulated nodes estimate no usage.
+    usage: new SharedArrayBuffer(8),
     control: new SharedArrayBuffer(controlWords * 4),
     arena: createArenaMemory(segmentBytes, segments),
     index: createIndexMemory(chunksMax),
