@@ -586,6 +586,10 @@ export const Limits = {
   eventsKeptMax: 200,
   /** A worker whose last heartbeat is older than this is considered hung and is restarted. */
   workerHangMs: 5_000,
+  /** A write or a sync of the log is slow if it takes this long. */
+  diskSlowMs: 200,
+  /** The same for a large sync, a new file and a commit of the catalog. */
+  diskSlowBulkMs: 1_000,
   /**
    * This many failures of the shards' storage within `storageFailureWindowMs` end the process. Other
    * crashes of a shard never do.

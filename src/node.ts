@@ -15,6 +15,7 @@ import { MemberEvents } from './cluster/member-events.ts'
 import { admissionCodec } from './cluster/membership/admission.ts'
 import { Membership, type MembershipParameters } from './cluster/membership/membership.ts'
 import { Reachability } from './cluster/membership/reachability.ts'
+import { StalledDisks } from './cluster/membership/stalled-disks.ts'
 import { type BarredVoters, barredError, barredVotersOf } from './cluster/topology/barred-voters.ts'
 import { bucketInForce } from './cluster/topology/buckets.ts'
 import { MoveDriver, type MoveParameters } from './cluster/topology/move-driver.ts'
@@ -137,6 +138,8 @@ export type NodeOptions = {
   readonly allocate?: Allocate
   /** Returns whether this node was away, and has yet to learn what changed meanwhile. */
   readonly isCatchingUp?: () => boolean
+  /** Returns whether the disk of this node hangs or is very slow. */
+  readonly isDiskStalled: () => boolean
   /** Called when this node has switched to another epoch. */
   readonly adopted?: (topology: Topology) => void
   /** Called when the node stops being idle. */
@@ -182,6 +185,7 @@ export class Node {
   readonly hintCredit: HintCredit
   readonly membership: Membership
   readonly reachability: Reachability
+  readonly stalledDisks: StalledDisks
   readonly #memberEvents: MemberEvents
   readonly topologyLog: TopologyLog
   readonly replicaManager: ReplicaManager
@@ -239,6 +243,12 @@ export class Node {
       membership: this.membership,
       nowMs,
       ping: (to) => this.#peers.send(to, Channel.ping, noBytes),
+    })
+    this.stalledDisks = new StalledDisks({
+      self: nodeId,
+      isOwnStalled: options.isDiskStalled,
+      peers: () => [...this.#peers.members.keys()].filter((other) => this.isAlive(other) && other !== nodeId),
+      notify: (to) => this.#peers.send(to, Channel.diskStall, noBytes),
     })
     this.#memberEvents = new MemberEvents({ self: nodeId, reachability: this.reachability, logger: options.logger })
     const routing = (): TopologyRouting => this.#routing!
@@ -543,6 +553,8 @@ export class Node {
         return void this.#peers.send(from.nodeId, Channel.pong, noBytes)
       case Channel.pong:
         return this.reachability.responded(from.nodeId)
+      case Channel.diskStall:
+        return this.#peers.members.has(from.nodeId) ? this.stalledDisks.receive(from.nodeId, nowMs) : undefined
       case Channel.admission:
         return this.#welcome(body, respond)
       default:
@@ -698,6 +710,7 @@ export class Node {
     const nowMs = this.#options.clock.monotonicMs()
     this.membership.tick(nowMs)
     this.reachability.tick(nowMs)
+    this.stalledDisks.tick(nowMs)
     this.#memberEvents.tick(nowMs)
     this.#resyncList.tick()
     this.#rollback.tick()
@@ -749,7 +762,7 @@ export class Node {
     sharedRouting.clear()
     if (topology.buckets !== before?.buckets)
       this.#buckets = new Map(topology.buckets.map((bucket) => [bucket.id, bucketInForce(bucket, valueBytesMax)]))
-    this.#routing = new TopologyRouting(topology, this.#options.nodeId, this.reachability)
+    this.#routing = new TopologyRouting(topology, this.#options.nodeId, this.reachability, this.stalledDisks)
     this.#noteMembers(topology)
     this.#leader.retain((id) => this.#buckets.has(id))
     this.replicaManager.adopt(topology)

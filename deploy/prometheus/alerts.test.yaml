@@ -23,6 +23,19 @@ tests:
         eval_time: 6m
         exp_samples: []
 
+  - name: A stalled disk fires until it has recovered
+    interval: 1m
+    input_series:
+      - series: sunwise_disk_stalled{job="kv", instance="a"}
+        values: 1x9
+      - series: sunwise_disk_stalled{job="kv", instance="b"}
+        values: 1 1 0x7
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="SunwiseDiskStalled", instance="a"}', value: 1 }
+
   - name: A full disk and full memory fire once per node
     interval: 1m
     input_series:

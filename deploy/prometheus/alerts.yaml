@@ -24,6 +24,17 @@ groups:
           description: >-
             {{ $labels.instance }} refuses writes that add data. Free some space, or delete data.
 
+      - alert: SunwiseDiskStalled
+        expr: sunwise_disk_stalled == 1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: The disk of a node hangs or is very slow
+          description: >-
+            Requests avoid {{ $labels.instance }} if other replicas can serve them. Check the device,
+            and the limits of its volume.
+
       - alert: SunwiseMemoryFull
         expr: max without (shard) (sunwise_shard_write_refusal == 1)
         for: 5m

@@ -381,6 +381,8 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   eventCharactersMax: undefined,
   eventsKeptMax: undefined,
   workerHangMs: 'Time after which a shard that makes no progress is restarted',
+  diskSlowMs: 'Time after which a write or a sync of the log counts as [slow](operations/slow-disk.md)',
+  diskSlowBulkMs: 'The same for a large sync, a new file and a commit of the catalog',
   storageFailuresMax:
     'Disk errors of shards within `storageFailureWindowMs` that end the process with `WORKERS_FAILED`',
   storageFailureWindowMs: 'See `storageFailuresMax`',

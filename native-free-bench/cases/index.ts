@@ -2,7 +2,7 @@
 import type { Case } from '../harness/case.ts'
 import { batchPut } from './batch-put.ts'
 import { clientGet, clientMix, clientProxy, clientPut, clientSerial } from './client-get-put.ts'
-import { clusterKill, clusterSlowNode } from './cluster-faults.ts'
+import { clusterHungDisk, clusterKill, clusterSlowNode } from './cluster-faults.ts'
 import { clusterFirstSecond } from './cluster-first-second.ts'
 import { clusterGet, clusterPut, clusterPutPipelined } from './cluster-get-put.ts'
 import { clusterIdle } from './cluster-idle.ts'
@@ -27,7 +27,7 @@ export const allCases: readonly Case[] = [
   ...[syncedPut, unsyncedPut, batchPut, tableFill, tableFill1kb],
   ...ycsb,
   ...[httpGet, httpPut, httpPipelined, clientGet, clientPut, clientMix, clientSerial, clientProxy],
-  ...[clusterGet, clusterPut, clusterPutPipelined, clusterList, clusterKill, clusterSlowNode],
+  ...[clusterGet, clusterPut, clusterPutPipelined, clusterList, clusterKill, clusterSlowNode, clusterHungDisk],
   ...[clusterJoin, clusterJoin1kb, clusterFirstSecond, clusterIdle],
   ...[strongGet, strongPut, strongSwap, strongIncrement],
   ...redisCases,

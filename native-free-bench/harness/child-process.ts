@@ -13,6 +13,7 @@ type Modules = {
   lmdb: typeof import('../systems/lmdb.ts')
   redis: typeof import('../systems/redis.ts')
   'sunwise-client': typeof import('../systems/sunwise-client.ts')
+  'sunwise-hung-disk': typeof import('../systems/sunwise-hung-disk.ts')
   'sunwise-library': typeof import('../systems/sunwise-library.ts')
 }
 

@@ -31,8 +31,8 @@ export class Processes {
   }
 
   /** Starts a program. Its last output on stderr is shown if it fails. */
-  spawn(program: string, args: readonly string[]): ChildProcess {
-    const child = spawn(program, args, { stdio: ['ignore', 'ignore', 'pipe'] })
+  spawn(program: string, args: readonly string[], env: NodeJS.ProcessEnv = {}): ChildProcess {
+    const child = spawn(program, args, { stdio: ['ignore', 'ignore', 'pipe'], env: { ...process.env, ...env } })
     let output = ''
     child.stderr.setEncoding('utf8').on('data', (text: string) => {
       output = (output + text).slice(-4000)
@@ -45,8 +45,8 @@ export class Processes {
     return child
   }
 
-  spawnNode(script: string, args: readonly string[]): ChildProcess {
-    return this.spawn(process.execPath, [...profilerFlags, script, ...args])
+  spawnNode(script: string, args: readonly string[], env?: NodeJS.ProcessEnv): ChildProcess {
+    return this.spawn(process.execPath, [...profilerFlags, script, ...args], env)
   }
 
   /** Returns the CPU time that the running processes have used. */

@@ -29,14 +29,19 @@ export class SunwiseNode {
   }
 
   /** Starts the process. Use `ready` to wait until it serves requests. */
-  static async start(processes: Processes, directory: string, flags: readonly string[] = []): Promise<SunwiseNode> {
+  static async start(
+    processes: Processes,
+    directory: string,
+    flags: readonly string[] = [],
+    env?: NodeJS.ProcessEnv,
+  ): Promise<SunwiseNode> {
     const port = await unusedPort()
     const own = mkdtempSync(join(directory, 'sunwise-'))
     const args = [
       ...['start', `--data-dir=${own}`, `--http=127.0.0.1:${port}`],
       ...['--shards=1', '--durability=sync', ...flags],
     ]
-    return new SunwiseNode(own, port, () => processes.spawnNode(program, args))
+    return new SunwiseNode(own, port, () => processes.spawnNode(program, args, env))
   }
 
   get pid(): number {
@@ -110,6 +115,7 @@ const peerAddress = async (): Promise<string> => `127.0.0.1:${await unusedPort()
 
 /** Returns flags that override the defaults of a node, given by its index. */
 type FlagsOf = (node: number) => readonly string[]
+type EnvironmentOf = (node: number) => NodeJS.ProcessEnv
 
 export class Cluster implements Servers {
   readonly nodes: SunwiseNode[] = []
@@ -118,6 +124,7 @@ export class Cluster implements Servers {
   /** The peer addresses of the first three nodes. */
   readonly #seeds: readonly string[]
   readonly #flagsOf: FlagsOf
+  #environmentOf: EnvironmentOf | undefined
 
   private constructor(processes: Processes, directory: string, seeds: readonly string[], flagsOf: FlagsOf) {
     this.processes = processes
@@ -140,10 +147,12 @@ export class Cluster implements Servers {
     directory: string,
     prepare?: (node: SunwiseNode) => Promise<void>,
     flagsOf: FlagsOf = () => [],
+    environmentOf?: EnvironmentOf,
   ): Promise<Cluster> {
     return Processes.start(async (processes) => {
       const seeds = await Promise.all([peerAddress(), peerAddress(), peerAddress()])
       const cluster = new Cluster(processes, directory, seeds, flagsOf)
+      cluster.#environmentOf = environmentOf
       for (const seed of seeds) await cluster.addNode(seed)
       const init = `${cluster.nodes[0]!.origin}/v1/cluster/init`
       await waitUntil('the cluster is founded', async () => (await fetch(init, { method: 'POST' })).ok)
@@ -171,7 +180,9 @@ export class Cluster implements Servers {
   async addNode(peer?: string): Promise<void> {
     const addresses = [`--peer=${peer ?? (await peerAddress())}`, `--join=${this.#seeds.join(',')}`]
     const flags = [...addresses, '--memory=288mb', '--repair-rate=1tb', ...this.#flagsOf(this.nodes.length)]
-    this.nodes.push(await SunwiseNode.start(this.processes, this.#directory, flags))
+    this.nodes.push(
+      await SunwiseNode.start(this.processes, this.#directory, flags, this.#environmentOf?.(this.nodes.length)),
+    )
   }
 
   /** Resolves when all nodes serve requests and no data moves. */

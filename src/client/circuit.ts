@@ -52,7 +52,7 @@ export class Circuit {
     if (this.isOpen) this.#pause(nowMs)
   }
 
-  /** Call this when the endpoint announced that it is stopping. */
+  /** Call this when the endpoint announced that it is stopping, or that clients should leave it. */
   leaves(nowMs: number): void {
     if (this.isOpen) return
     this.#failures = failuresMax

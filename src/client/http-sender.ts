@@ -671,6 +671,7 @@ export class HttpSender {
     const isHealthy = response !== undefined && response.status < 500
     endpoint.depthDueAtMs = performance.now() + (isHealthy ? DEPTH_AGE_MS.usual : DEPTH_AGE_MS.least)
     endpoint.learnDepth(response)
+    if (response?.status === 503) endpoint.circuit.leaves(performance.now())
     if (isHealthy) this.isBehindProxy = this.#endpoints.every(({ depth = 1 }) => depth === 1)
   }
 

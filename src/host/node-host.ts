@@ -179,6 +179,7 @@ export class NodeHost {
     this.metrics = new NodeMetrics(options.config.shards, () => ({
       controls: this.memories.map(({ control }) => control),
       disk: this.#diskMonitor.space,
+      isDiskStalled: this.isDiskStalled,
       memoryBytesMax: residentBytesMax(options.config.memoryBytes),
       crashes: this.crashes,
       droppedBroadcasts: droppedBroadcastsOf(this.#broadcastMemory),
@@ -187,6 +188,7 @@ export class NodeHost {
       nodeId: identity.nodeId,
       memories: () => this.memories,
       metrics: this.metrics,
+      isDiskStalled: () => this.isDiskStalled,
       logger: options.logger,
     })
     const status = SharedStatus.create()
@@ -275,6 +277,11 @@ export class NodeHost {
 
   get memories(): readonly ShardMemory[] {
     return this.#workers.memories
+  }
+
+  /** Whether the disk hangs or is very slow. */
+  get isDiskStalled(): boolean {
+    return this.#diskMonitor.isStalled
   }
 
   /** Worker crashes since the start. */
@@ -544,6 +551,8 @@ export class NodeHost {
       reserveBytes: reserveBytesOf(flushBytesOf(this.#budget(), this.#logRow.segmentBytes), config.memoryBytes),
       memories: () => this.memories,
       logger,
+      catalogTimer: this.#catalog.timer,
+      probe: () => this.#workers.sendToWorkers({ type: 'probeDisk' }),
       becameFull: () => {
         this.#backupLease?.diskIsFull()
         // The disk may be full from the start, before there is a status.

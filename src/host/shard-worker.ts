@@ -26,6 +26,8 @@ import { partitionsOf, tablesDirectory } from './directory/reshard.ts'
 import { DirectoryApi } from './directory-api.ts'
 import { SharedStatus } from './member/shared-status.ts'
 import { publishShardMetrics } from './metrics/metric-table.ts'
+import { DiskProbe } from './os/disk-probe.ts'
+import { DiskTimer, diskTimerWordsOf } from './os/disk-timer.ts'
 import { GroupCommit } from './os/group-commit.ts'
 import { nativeCrc32, zstd } from './os/native-codecs.ts'
 import { HostRandom } from './os/random.ts'
@@ -90,9 +92,15 @@ let nextActor: ActorId | undefined
 
 const logger: Logger = { emit: (name, fields) => post({ type: 'event', name, fields }) }
 const jobs = new RemoteJobs(post)
+const diskTimer = new DiskTimer(diskTimerWordsOf(memory.control))
+const diskProbe = new DiskProbe(own.directory, diskTimer)
 const shard = new Shard(
   {
-    disk: new ShardDisk(own.directory, own.logFiles, (edits, done) => jobs.commit(edits, [], done)),
+    disk: new ShardDisk(own.directory, own.logFiles, (edits, done) => jobs.commit(edits, [], done), {
+      timer: diskTimer,
+      // A thread that listens must serve reads, `/readyz` and the status while a sync hangs.
+      maySyncInline: own.serving === undefined,
+    }),
     directory: own.logDirectory,
     memory,
     budgetBytes: own.budgetBytes,
@@ -314,6 +322,9 @@ port.on('message', (message: ToThread) => {
         () => post({ type: 'drained' }),
         (error: unknown) => post({ type: 'failed', error: describe(error) }),
       )
+      return
+    case 'probeDisk':
+      void diskProbe.run()
       return
     case 'pin':
       shard.store.pin.begin((error, pinned) => {

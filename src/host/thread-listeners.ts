@@ -105,8 +105,10 @@ function servicesOf(
   const sharedStatus = statusMemory && new SharedStatus(statusMemory)
   if (sharedStatus !== undefined)
     runtime.buckets.isCurrent = () => runtime.clock.monotonicMs() < sharedStatus.currentUntilMs
+  const shedsClients = (): boolean => sharedStatus?.shedsClients === true
   const unready = (): string[] => {
     const down = runtime.readers.flatMap((reader, shard) => (reader.isUp ? [] : [`shard ${shard} is recovering`]))
+    if (shedsClients()) down.push('the disk hangs or is very slow, and another node is healthier')
     const memberStatus = sharedStatus?.memberStatus ?? 'member'
     const isLocked = !serving.allowsOpenStore && runtime.users.isOpen
     const problem =
@@ -138,7 +140,7 @@ function servicesOf(
     broadcasts: runtime.broadcasts,
     limits: serving.limits,
     logger,
-    health: { liveProblems: () => [], readyProblems: unready, readyWarnings: warnings },
+    health: { liveProblems: () => [], readyProblems: unready, readyWarnings: warnings, shedsClients },
     status: (sinceMs, requester, done) => runtime.adminCalls.send({ op: 'status', sinceMs, requester }, done),
     metrics: () => runtime.metrics(),
     version,

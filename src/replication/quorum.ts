@@ -105,6 +105,31 @@ export function unreachable(
   return undefined
 }
 
+/** Moves the nodes with stalled disks to the end. Returns the same array if there are none. */
+export function stalledLast<Nodes extends readonly string[]>(nodes: Nodes, routing: Routing): Nodes | string[] {
+  for (const node of nodes) {
+    if (routing.isStalled(node))
+      return nodes.toSorted((a, b) => Number(routing.isStalled(a)) - Number(routing.isStalled(b)))
+  }
+  return nodes
+}
+
+/** Returns whether a node has a stalled disk, and the healthy replicas can meet a level without it. */
+export function isBypassed(
+  node: string,
+  groups: readonly (readonly string[])[],
+  level: QuorumLevel,
+  routing: Routing,
+): boolean {
+  if (!routing.isStalled(node)) return false
+  for (const group of groups) {
+    let healthy = 0
+    for (const other of group) if (routing.isAlive(other) && !routing.isStalled(other)) healthy++
+    if (healthy < acksNeeded(level, group.length)) return false
+  }
+  return true
+}
+
 export function wrongEpoch(): SunwiseError {
   return new SunwiseError('WRONG_EPOCH', 'The nodes disagree on the replicas of the key; try again')
 }

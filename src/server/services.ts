@@ -20,6 +20,8 @@ export type HealthSource = {
   readyProblems(): readonly string[]
   /** Warnings to show although the node is ready. */
   readonly readyWarnings?: () => readonly string[]
+  /** Whether connected clients should move to another node, although this one still serves them. */
+  readonly shedsClients?: () => boolean
 }
 
 /** Returns why clients of a listener should use another node for now. */

@@ -19,6 +19,7 @@
  * - `break COMMAND`: this Redis data command throws a TypeError from now on
  * - `drag COMMAND MS`: this Redis data command blocks its thread for MS from now on
  * - `slow MS EACH`: for MS, each sync takes at least EACH milliseconds
+ * - `block CALLS FILE`: these comma-separated calls hang while FILE exists among the orders
  *
  * Every injected fault is reported on stderr, and so is the number of counted calls at exit.
  */
@@ -55,6 +56,7 @@ function install(faults: Faults): void {
   const wanted: { call: string; code: string }[] = []
   const delays: { call: string; ms: number }[] = []
   let fullUntilMs = 0
+  let blocked = { calls: [] as string[], file: '' }
   let slow = { untilMs: 0, ms: 0 }
   /**
    * Whether this thread has used its files. If a shard ends earlier, its start has failed, which is
@@ -87,6 +89,7 @@ function install(faults: Faults): void {
     return failure(call, code)
   }
   const isSlow = (call: string): boolean => performance.now() < slow.untilMs && syncing.has(call)
+  const isBlocked = (call: string): boolean => blocked.calls.includes(call) && existsSync(blocked.file)
   const functions = fs as unknown as Record<string, AnyFunction>
   const calls = ['open', 'write', 'fsync', 'fdatasync', 'ftruncate', 'rename', 'unlink', 'rmdir', 'mkdir', 'link']
   for (const call of calls) {
@@ -95,10 +98,12 @@ function install(faults: Faults): void {
       const error = fault(call, values[0])
       if (error !== undefined) throw error
       if (isSlow(call)) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, slow.ms)
+      while (isBlocked(call)) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 50)
       return atOnce.apply(fs, values)
     }
     const later = functions[call]!
     functions[call] = (...values) => {
+      if (isBlocked(call)) return void setTimeout(functions[call]!, 50, ...values)
       const error = fault(call, values[0])
       if (error === undefined) {
         const delay = delays.findIndex((entry) => entry.call === call)
@@ -135,6 +140,7 @@ function install(faults: Faults): void {
       void impairCommand(call!, what === 'drag' ? Number(code) : undefined).then(() => report(`${call} is impaired`))
     if (what === 'fail') wanted.push({ call: call!, code: code! })
     if (what === 'delay') delays.push({ call: call!, ms: Number(code) })
+    if (what === 'block') blocked = { calls: call!.split(','), file: join(orders, code!) }
     if (what === 'full') fullUntilMs = performance.now() + Number(call)
     if (what === 'slow') slow = { untilMs: performance.now() + Number(call), ms: Number(code) }
   }, 10).unref()

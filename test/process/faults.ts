@@ -1,5 +1,5 @@
 /** The test side of the fault hook: the environment that loads it, and its orders. */
-import { existsSync, mkdirSync, renameSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { until } from '../support/wait.ts'
@@ -19,4 +19,13 @@ export async function giveOrder(orders: string, shard: number, what: string): Pr
   writeFileSync(`${path}.new`, what)
   renameSync(`${path}.new`, path)
   await until(`shard ${shard} takes the order "${what}"`, () => !existsSync(path))
+}
+
+/** Makes some calls of node:fs hang in the worker of a shard, until the returned function is called. */
+export async function hangCalls(orders: string, shard: number, calls: readonly string[]): Promise<() => void> {
+  const name = `hanging-${shard}`
+  mkdirSync(orders, { recursive: true })
+  writeFileSync(join(orders, name), '')
+  await giveOrder(orders, shard, `block ${calls.join(',')} ${name}`)
+  return () => rmSync(join(orders, name))
 }

@@ -516,6 +516,11 @@ export class SimDisk implements Disk {
 
   // Completions.
 
+  /** Changes how later operations complete. */
+  set completions(completions: 'immediate' | 'queued') {
+    this.#completions = completions
+  }
+
   /**
    * Finishes a random pending operation, in order for each file. Returns false if there is none.
    */

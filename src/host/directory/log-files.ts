@@ -10,7 +10,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import type { Catalog, CatalogEdit, Disk, Done } from '../../env.ts'
 import { segmentFileName } from '../../storage/log/commit-log.ts'
 import { listSegments } from '../../storage/log/log-recovery.ts'
-import { HostDisk } from '../os/disk.ts'
+import { HostDisk, type HostDiskOptions } from '../os/disk.ts'
 import type { PinnedDirectory } from '../os/pinned-directory.ts'
 
 const prefix = 'file/'
@@ -74,8 +74,9 @@ export class ShardDisk extends HostDisk {
     root: PinnedDirectory,
     listed: readonly string[],
     commit: (edits: readonly CatalogEdit[], done: Done) => void,
+    options?: HostDiskOptions,
   ) {
-    super(root)
+    super(root, options)
     this.#listed = new Set(listed)
     this.#commit = commit
   }

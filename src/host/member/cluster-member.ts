@@ -561,6 +561,7 @@ export class ClusterMember {
       defer: process.nextTick,
       allocate: Buffer.allocUnsafe,
       isCatchingUp: () => this.#gate?.isCatchingUp === true,
+      isDiskStalled: () => host.isDiskStalled,
       adopted: (topology) => this.#adopt(topology),
       woke: () => this.#ticker.wake(tickMs),
       logger: host.logger,

@@ -14,7 +14,7 @@ import type { Node } from '../../node.ts'
 export const memberStatuses = ['waiting', 'member', 'removed', 'noCluster'] as const
 export type MemberStatus = (typeof memberStatuses)[number]
 
-const valueCount = 3
+const valueCount = 4
 
 export class SharedStatus {
   readonly #values: Float64Array
@@ -59,8 +59,14 @@ export class SharedStatus {
     this.#values[2] = untilMs
   }
 
+  /** See `StalledDisks.shedsClients`. */
+  get shedsClients(): boolean {
+    return this.#values[3] === 1
+  }
+
   /** Updates all values. */
   update(node: Node): void {
+    this.#values[3] = Number(node.stalledDisks.shedsClients)
     const { members } = node.topology!
     // A single node has no other clock to compare with.
     this.clockCorrectionMs = members.length === 1 ? 0 : node.clockSkew.correctionMs

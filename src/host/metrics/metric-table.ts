@@ -34,6 +34,7 @@ export type MetricSources = {
   readonly controls: readonly SharedArrayBuffer[]
   readonly clients: readonly ClientTotals[]
   readonly disk: Pick<DiskReserve, 'isFull' | 'freeBytes' | 'reserveBytes'>
+  readonly isDiskStalled: boolean
   readonly memoryBytesMax: number
   readonly crashes: number
   readonly droppedBroadcasts: number
@@ -134,6 +135,7 @@ export const metricTable = {
     host('sunwise_disk_full', '1 if the disk is full, and writes that add data are refused', ({ disk }) =>
       Number(disk.isFull),
     ),
+    host('sunwise_disk_stalled', '1 if the disk hangs or is very slow', ({ isDiskStalled }) => Number(isDiskStalled)),
     host('sunwise_disk_free_bytes', 'Free bytes of the file system of the data directory', ({ disk }) =>
       Number.isFinite(disk.freeBytes) ? disk.freeBytes : undefined,
     ),

@@ -12,7 +12,10 @@ import { History } from './history.ts'
 import { renderMetrics } from './metric.ts'
 import { allMetrics, type MetricSources, sumOverShards } from './metric-table.ts'
 
-type HostSources = Pick<MetricSources, 'controls' | 'disk' | 'memoryBytesMax' | 'crashes' | 'droppedBroadcasts'>
+type HostSources = Pick<
+  MetricSources,
+  'controls' | 'disk' | 'isDiskStalled' | 'memoryBytesMax' | 'crashes' | 'droppedBroadcasts'
+>
 
 export class NodeMetrics {
   /** The threads that serve clients count in this memory (client-counters.ts). */

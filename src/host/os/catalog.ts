@@ -40,6 +40,7 @@ import { Limits } from '../../config.ts'
 import type { Catalog, CatalogEdit, Done } from '../../env.ts'
 import { catalogFileName, checkCatalogFile, readUsedPages } from './catalog-file.ts'
 import { diskError, zeroFill } from './disk.ts'
+import { DiskTimer } from './disk-timer.ts'
 import { inheritOwner } from './file-owner.ts'
 import { crc32 } from './native-codecs.ts'
 
@@ -66,6 +67,8 @@ const pagesPerExtension = 256
 type Pending = { readonly edits: readonly CatalogEdit[]; readonly done: Done }
 
 export class HostCatalog implements Catalog {
+  /** Times the commits. */
+  readonly timer = new DiskTimer()
   readonly #directory: string
   readonly #database: RootDatabase<Buffer, string>
   /** The data file stays open, because its path may lead to another store later. */
@@ -158,7 +161,10 @@ export class HostCatalog implements Catalog {
 
   async #run(): Promise<void> {
     for (let next = this.#queue.shift(); next !== undefined; next = this.#queue.shift()) {
-      next.done(this.#failure ?? (await this.#apply(next.edits)))
+      const call = this.timer.begin(Limits.diskSlowBulkMs)
+      const error = this.#failure ?? (await this.#apply(next.edits))
+      this.timer.end(call)
+      next.done(error)
     }
     this.#running = undefined
   }

@@ -1,12 +1,15 @@
 /**
  * Watches the free space on a node's disk (storage/space/disk-reserve.ts) and shares it with every
- * shard. Logs when the disk is full and when it has space again.
+ * shard. Logs when the disk is full and when it has space again. Also notices a disk that
+ * hangs or is very slow (storage/disk-health.ts).
  */
 import type { SunwiseError } from '../../base/errors.ts'
 import type { Logger } from '../../env.ts'
+import { DiskHealth } from '../../storage/disk-health.ts'
 import { ControlWord, type ShardMemory } from '../../storage/shard-memory.ts'
 import { DiskReserve, writeDiskState } from '../../storage/space/disk-reserve.ts'
 import { HostDisk } from './disk.ts'
+import { type DiskTimer, diskTimerWordsOf, hadSlowCall, isBlockedOnDisk } from './disk-timer.ts'
 import type { PinnedDirectory } from './pinned-directory.ts'
 
 const dataWords = [ControlWord.liveKiB, ControlWord.tableKiB, ControlWord.logKiB]
@@ -19,12 +22,18 @@ export type DiskMonitorOptions = {
   readonly logger: Logger
   /** Called when the disk has become full. */
   readonly becameFull: () => void
+  readonly catalogTimer: DiskTimer
+  /** Makes the shards probe the disk. */
+  readonly probe: () => void
 }
 
 export class DiskMonitor {
   readonly #options: DiskMonitorOptions
   readonly #reserve: DiskReserve
   #wasFull = false
+  readonly #health = new DiskHealth()
+  /** Copies of the memory of all disk timers, as of the last tick. */
+  #timers: readonly Int32Array[] = []
   /** Number of DISK_FULL errors in each shard's log, as of the last tick. */
   readonly #met: number[] = []
 
@@ -50,6 +59,11 @@ export class DiskMonitor {
     return this.#reserve.isFull
   }
 
+  /** Whether the disk hangs or is very slow. */
+  get isStalled(): boolean {
+    return this.#health.isStalled
+  }
+
   /** Writes the disk's state into the memory of a new shard. */
   show({ control }: ShardMemory): void {
     writeDiskState(new Int32Array(control), this.#reserve)
@@ -66,8 +80,9 @@ export class DiskMonitor {
     this.#reserve.noteDiskFull(performance.now())
   }
 
-  /** Must be called regularly. */
+  /** Must be called twice a second. */
   tick(): void {
+    this.#sampleSpeed()
     let hasMet = false
     for (const [shard, { control }] of this.#options.memories().entries()) {
       const met = Atomics.load(new Int32Array(control), ControlWord.diskFullErrors)
@@ -80,6 +95,16 @@ export class DiskMonitor {
 
   close(): Promise<void> {
     return new Promise((resolve) => this.#reserve.close(resolve))
+  }
+
+  #sampleSpeed(): void {
+    const { catalogTimer, memories, probe } = this.#options
+    const before = this.#timers
+    const shared = [catalogTimer.words, ...memories().map(({ control }) => diskTimerWordsOf(control))]
+    this.#timers = shared.map((words) => words.slice())
+    this.#health.sample(before.some((words, index) => hadSlowCall(words, this.#timers[index]!)))
+    // Requests for probes would pile up at a thread that is blocked.
+    if (this.#health.needsProbe && !this.#timers.some(isBlockedOnDisk)) probe()
   }
 
   /** Returns an upper estimate: the data in memory and in tables, plus the log of this run. */

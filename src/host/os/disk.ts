@@ -39,7 +39,9 @@ import {
 import { dirname, join } from 'node:path'
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
+import { Limits } from '../../config.ts'
 import type { Disk, DiskFile, Done, ReadDone } from '../../env.ts'
+import { DiskTimer } from './disk-timer.ts'
 import { inheritOwner } from './file-owner.ts'
 import { InlineSyncPolicy } from './inline-sync-policy.ts'
 import { makeDirectories } from './make-directory.ts'
@@ -99,6 +101,13 @@ export type DiskCounters = {
   errors: number
 }
 
+export type HostDiskOptions = {
+  /** Times the writes and syncs. */
+  readonly timer?: DiskTimer
+  /** False for a thread that must stay responsive when a sync hangs. Default: true. */
+  readonly maySyncInline?: boolean
+}
+
 export class HostDisk implements Disk {
   readonly #root: string
   readonly #pinned: PinnedDirectory | undefined
@@ -114,9 +123,13 @@ export class HostDisk implements Disk {
     errors: 0,
   }
   readonly syncPolicy: InlineSyncPolicy = new InlineSyncPolicy()
+  readonly timer: DiskTimer
+  readonly maySyncInline: boolean
 
   /** `root` must exist. If a pinned root is moved or replaced, every use of a path fails. */
-  constructor(root: string | PinnedDirectory) {
+  constructor(root: string | PinnedDirectory, { timer = new DiskTimer(), maySyncInline = true }: HostDiskOptions = {}) {
+    this.timer = timer
+    this.maySyncInline = maySyncInline
     this.#root = typeof root === 'string' ? root : root.path
     this.#pinned = typeof root === 'string' ? undefined : root
   }
@@ -132,10 +145,15 @@ export class HostDisk implements Disk {
   create(
     path: string,
     bytes: number,
-    done: (error: SunwiseError | undefined, file: DiskFile | undefined) => void,
+    created: (error: SunwiseError | undefined, file: DiskFile | undefined) => void,
   ): void {
     assert(Number.isSafeInteger(bytes) && bytes >= 0, 'A new file must have a valid size')
     const full = this.#resolve(path)
+    const call = this.timer.begin(Limits.diskSlowBulkMs)
+    const done: typeof created = (error, file) => {
+      this.timer.end(call)
+      created(error, file)
+    }
     if (this.#refuses('create', path, (error) => done(error, undefined))) return
     open(full, modes.O_RDWR | modes.O_CREAT, fileMode, (error, descriptor) => {
       if (error !== null) return done(this.failure('create', path, error), undefined)
@@ -497,9 +515,10 @@ class HostFile implements DiskFile {
   writeNow(buffer: Uint8Array, start: number, end: number, at: number): void {
     this.#checkRange(buffer, start, end, at)
     if (this.#failure !== undefined) throw this.#failure
-    const { counters } = this.#disk
+    const { counters, timer } = this.#disk
     counters.writes++
     let next = start
+    timer.beginBlocking()
     try {
       while (next < end) {
         const count = writeSync(this.#descriptor, buffer, next, end - next, at + next - start)
@@ -509,6 +528,7 @@ class HostFile implements DiskFile {
     } catch (error) {
       throw this.#noteWrite(error)
     } finally {
+      timer.endBlocking()
       counters.writtenBytes += next - start
       this.#unsyncedBytes += next - start
     }
@@ -517,11 +537,13 @@ class HostFile implements DiskFile {
   write(buffer: Uint8Array, start: number, end: number, at: number, done: Done): void {
     this.#checkRange(buffer, start, end, at)
     if (this.#failure !== undefined) return done(this.#failure)
-    const { counters } = this.#disk
+    const { counters, timer } = this.#disk
     counters.writes++
     this.#inFlight++
+    const call = timer.begin(Limits.diskSlowBulkMs)
     let next = start
     const finish = (cause: unknown): void => {
+      timer.end(call)
       counters.writtenBytes += next - start
       this.#unsyncedBytes += next - start
       const error = cause === undefined ? undefined : this.#noteWrite(cause)
@@ -549,37 +571,41 @@ class HostFile implements DiskFile {
     if (this.#failure !== undefined) throw this.#failure
     this.#disk.counters.syncs++
     this.#unsyncedBytes = 0
+    this.#syncInline()
+    if (this.#failure !== undefined) throw this.#failure
+  }
+
+  #syncInline(): void {
+    this.#disk.timer.beginBlocking()
     try {
       fdatasyncSync(this.#descriptor)
     } catch (cause) {
       this.#noteSync(cause)
     }
-    if (this.#failure !== undefined) throw this.#failure
+    this.#disk.timer.endBlocking()
   }
 
   sync(done: Done): void {
     this.#checkOpen()
     if (this.#failure !== undefined) return done(this.#failure)
-    const { counters, syncPolicy } = this.#disk
+    const { counters, syncPolicy, timer, maySyncInline } = this.#disk
     counters.syncs++
     const startMs = performance.now()
     const isSmall = this.#unsyncedBytes <= inlineBytesMax
     this.#unsyncedBytes = 0
-    if (syncPolicy.isInline && isSmall) {
+    if (maySyncInline && syncPolicy.isInline && isSmall) {
       counters.inlineSyncs++
       const delayedMs = runDelayMs()
-      try {
-        fdatasyncSync(this.#descriptor)
-      } catch (cause) {
-        this.#noteSync(cause)
-      }
+      this.#syncInline()
       const durationMs = performance.now() - startMs
       this.#noteDuration(durationMs)
       syncPolicy.add(durationMs - (runDelayMs() - delayedMs), true)
       return done(this.#failure)
     }
     this.#inFlight++
+    const call = timer.begin(isSmall ? Limits.diskSlowMs : Limits.diskSlowBulkMs)
     fdatasync(this.#descriptor, (cause) => {
+      timer.end(call)
       if (isSmall) {
         const durationMs = performance.now() - startMs
         this.#noteDuration(durationMs)

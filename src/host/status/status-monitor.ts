@@ -34,6 +34,7 @@ export type StatusMonitorOptions = {
   readonly nodeId: string
   readonly memories: () => readonly ShardMemory[]
   readonly metrics: Pick<NodeMetrics, 'figures' | 'samples' | 'certificateExpiryMs'>
+  readonly isDiskStalled: () => boolean
   readonly logger: Pick<EventLog, 'emit' | 'node' | 'recentEvents'>
 }
 
@@ -184,6 +185,7 @@ export class StatusMonitor {
       controls.some((control) => Atomics.load(control, ControlWord.state) !== ShardState.up) && { kind: 'shardDown' },
       (shows(ControlWord.diskFull, 1) || shows(ControlWord.writeRefusal, WriteRefusal.disk)) && { kind: 'diskFull' },
       shows(ControlWord.writeRefusal, WriteRefusal.memory) && { kind: 'memoryFull' },
+      this.#options.isDiskStalled() && { kind: 'diskStalled' },
       damaged > 0 && { kind: 'damage' },
       this.#hasStorageErrors() && { kind: 'storageFails' },
       expiryMs - this.#nowMs < Limits.certificateWarningMs && {

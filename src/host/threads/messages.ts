@@ -159,6 +159,8 @@ export type ToThread =
   | { readonly type: 'close' }
   /** Pin the files that a backup copies. The response is `pinned`. */
   | { readonly type: 'pin' }
+  /** Asks a shard to time one write and sync (disk-probe.ts). */
+  | { readonly type: 'probeDisk' }
   /** Release pinned files: only the log, once it is copied, or everything. */
   | { readonly type: 'release'; readonly what: 'log' | 'all' }
 

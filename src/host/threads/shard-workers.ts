@@ -21,6 +21,7 @@ import type { PinnedShard } from '../../storage/file-pin.ts'
 import type { LogPosition } from '../../storage/log/log-group.ts'
 import { ControlWord, type ShardMemory, ShardState } from '../../storage/shard-memory.ts'
 import { pinWords } from '../../storage/tables/table-view.ts'
+import { diskTimerWordsOf, isBlockedOnDisk } from '../os/disk-timer.ts'
 import { isShortage } from '../os/resource-limits.ts'
 import { runDelayMs } from '../os/run-delay.ts'
 import { createBellPorts } from './doorbell.ts'
@@ -235,7 +236,9 @@ export class ShardWorkers {
     for (const shard of this.#shards) {
       const control = new Int32Array(shard.memory.control)
       const runDelayFile = Atomics.load(control, ControlWord.runDelayFile)
-      if (wasPaused || shard.worker === undefined || runDelayFile === 0) {
+      // A thread cannot be ended inside a disk call, and its successor would wait for the same disk.
+      const waitsForDisk = !this.#isStopping && isBlockedOnDisk(diskTimerWordsOf(shard.memory.control))
+      if (wasPaused || waitsForDisk || shard.worker === undefined || runDelayFile === 0) {
         shard.hangWatch = new HangDetector()
         continue
       }

@@ -11,6 +11,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
+import { stalledLast } from '../quorum.ts'
 import { decodeDigestList } from '../replica/digest-list.ts'
 import type { Promises } from '../replica/promises.ts'
 import { type ConfirmResponse, clientCall } from '../replica/replica.ts'
@@ -102,7 +103,7 @@ export class DigestChecks {
   #askNext(check: Check): void {
     const { clock, replicas, routing } = this.#options
     const { bucket, request, readers, asked, deadlineMs } = check
-    const node = readers.find((each) => !asked.includes(each) && routing().isAlive(each))
+    const node = stalledLast(readers, routing()).find((each) => !asked.includes(each) && routing().isAlive(each))
     if (node === undefined || !this.#checks.has(check)) return
     asked.push(node)
     check.waitingCount++

@@ -287,7 +287,7 @@ export class QuorumList {
     const others: string[] = []
     let unreachable = noNodes
     // Querying this node's own replica is cheapest.
-    const rankOf = (node: string): number => (slow.has(node) ? 2 : node === self ? 0 : 1)
+    const rankOf = (node: string): number => (slow.has(node) || routing.isStalled(node) ? 2 : node === self ? 0 : 1)
     // An insertion sort, because this runs for every partition and `sort` allocates.
     for (const node of readers) {
       if (routing.isAlive(node)) {

@@ -43,7 +43,15 @@ import {
   sync,
   type VersionSet,
 } from '../../versions/version-set.ts'
-import { acksNeeded, decodedSet, isTransientForRead, lacksCapacity, quorumNotMet, retryDelayMs } from '../quorum.ts'
+import {
+  acksNeeded,
+  decodedSet,
+  isTransientForRead,
+  lacksCapacity,
+  quorumNotMet,
+  retryDelayMs,
+  stalledLast,
+} from '../quorum.ts'
 import { clientCall, type ReplicaReadResponse } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
@@ -204,7 +212,8 @@ export class QuorumReads {
       (reachable.length < needed ? quorumNotMet(needed, reachable.length, readers.length, 'none') : undefined)
     if (problem !== undefined) return done(problem, undefined)
     // Querying this node's own replica is cheapest.
-    const others = reachable.includes(self) ? [self, ...reachable.filter((node) => node !== self)] : reachable
+    const nearest = reachable.includes(self) ? [self, ...reachable.filter((node) => node !== self)] : reachable
+    const others = stalledLast(nearest, routing)
     this.#lastId = (this.#lastId + 1) | 0
     const id = this.#lastId
     const read: Read = {

@@ -20,6 +20,7 @@ const routing: Routing = {
   fallbacksOf: () => [],
   isAlive: () => true,
   isSuspect: () => false,
+  isStalled: () => false,
   changedAt: () => epoch,
   epochsAt: () => ({ epoch, minEpoch: epoch }),
   accepts: () => true,

@@ -2,7 +2,8 @@
  * Sends the version sets of writes to the replicas of their keys, and counts the acks. While a
  * partition moves, the level must be reached among both the old and the new replicas. If the topology
  * changes meanwhile, the response waits for the current replicas. Replicas that missed a set get a
- * hint. With `sloppy`, a fallback node keeps it for them, and its ack counts.
+ * hint. With `sloppy`, a fallback node keeps it for them, and its ack counts. A replica with a
+ * stalled disk gets only the hint, unless the others fail or are slow.
  *
  * Writes that are named together and have the same replicas form a group (write-group.ts). Each
  * replica gets one message for them. Nothing waits for a group to fill.
@@ -19,7 +20,16 @@ import { IntMap } from '../../base/int-map.ts'
 import { plantedBug } from '../../base/planted-bug.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import type { Clock } from '../../env.ts'
-import { acksNeeded, isTransient, lacksCapacity, nodesOf, quorumNotMet, retryDelayMs } from '../quorum.ts'
+import {
+  acksNeeded,
+  isBypassed,
+  isTransient,
+  lacksCapacity,
+  nodesOf,
+  quorumNotMet,
+  retryDelayMs,
+  stalledLast,
+} from '../quorum.ts'
 import { clientCall, type HintSink, type MergeResponse, type MergeResult } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
@@ -162,19 +172,27 @@ export class WriteAcks {
     const routing = this.#options.routing()
     for (const node of nodesOf(group.writers)) {
       if (group.acks.has(node) || group.waiting.has(node) || group.missed.has(node)) continue
-      if (routing.isAlive(node) && this.#send(group, node, undefined)) {
+      const isAsked = routing.isAlive(node) && !this.#bypasses(group, node)
+      if (isAsked && this.#send(group, node, undefined)) {
         group.waiting.set(node, undefined)
         continue
       }
-      if (!routing.isAlive(node)) group.unreached = [...(group.unreached ?? []), node]
+      if (!isAsked) group.unreached = [...(group.unreached ?? []), node]
       this.#miss(group, node)
     }
+  }
+
+  /** Whether a group does without a replica for now. Writes that waited for its disk would fill the budget. */
+  #bypasses({ writers, level, silentAtMs }: WriteGroup, node: string): boolean {
+    const { routing, clock } = this.#options
+    return isBypassed(node, writers, level, routing()) && clock.monotonicMs() < silentAtMs
   }
 
   /** Sends the writes to replicas that can be reached again, because those that they wait for may have failed. */
   #sendToReturned(group: WriteGroup): void {
     const routing = this.#options.routing()
     group.unreached = group.unreached?.filter((node) => {
+      if (group.waiting.size > 0 && this.#bypasses(group, node)) return true
       if (!routing.isAlive(node) || !this.#send(group, node, undefined)) return true
       group.missed.delete(node)
       group.waiting.set(node, undefined)
@@ -204,7 +222,7 @@ export class WriteAcks {
     if (!group.sloppy || group.hasResponded) return
     const { acks, waiting, refusedFallbacks, writes, bucket } = group
     const routing = this.#options.routing()
-    for (const fallback of routing.fallbacksOf(writes[0]!.partition, bucket.n, node)) {
+    for (const fallback of stalledLast(routing.fallbacksOf(writes[0]!.partition, bucket.n, node), routing)) {
       if (acks.has(fallback) || waiting.has(fallback) || refusedFallbacks.has(fallback)) continue
       if (!routing.isAlive(fallback) || !this.#send(group, fallback, node)) continue
       waiting.set(fallback, node)
@@ -289,6 +307,7 @@ export class WriteAcks {
       if (!this.#awaitsOthers(group))
         respond(group, undefined, { receipt: receiptOf(group), disputes: group.disputes.values() })
     }
+    if (group.waiting.size === 0 && !group.hasResponded) this.#sendToReturned(group)
     if (group.waiting.size === 0) this.#expire(group)
   }
 

@@ -8,7 +8,7 @@ import type { ByteBudget } from '../../base/byte-budget.ts'
 import type { SunwiseError } from '../../base/errors.ts'
 import { IntMap } from '../../base/int-map.ts'
 import type { Clock } from '../../env.ts'
-import { concernsOneReplica, isTransient, nodesOf, quorumNotMet } from '../quorum.ts'
+import { concernsOneReplica, isTransient, nodesOf, quorumNotMet, stalledLast } from '../quorum.ts'
 import { clientCall, type ReplicaWriteResponse, type WriteRequest } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
@@ -68,7 +68,7 @@ export class WriteNaming {
     for (const group of [routing.readersOf(partition, n), writers]) {
       for (const node of group) if (!nodes.includes(node) && routing.isAlive(node)) nodes.push(node)
     }
-    return nodes
+    return stalledLast(nodes, routing)
   }
 
   /** Asks `nodes` in turn to name a write. Calls `done` once, at the latest at the deadline. */

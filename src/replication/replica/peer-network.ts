@@ -15,6 +15,7 @@
  *  11 ping         no body; cluster/membership/reachability.ts
  *  12 pong         no body; the response to a ping
  *  13 broadcast    host/threads/thread-broadcasts.ts
+ *  14 diskStall    no body; cluster/membership/stalled-disks.ts
  *
  * In a data message, the sender's progress (replication/repair/run-history.ts) precedes the body:
  *
@@ -50,6 +51,7 @@ export const Channel = {
   ping: 11,
   pong: 12,
   broadcast: 13,
+  diskStall: 14,
 } as const
 /** Offset of the body in a data message. */
 export const dataBodyStart = 13

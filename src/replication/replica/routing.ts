@@ -23,6 +23,8 @@ export type Routing = {
   isAlive(node: string): boolean
   /** Returns whether a node cannot be reached now, but is not known to be down. */
   isSuspect(node: string): boolean
+  /** Returns whether the disk of a node hangs or is very slow. Requests use that node only if they must. */
+  isStalled(node: string): boolean
   /** Returns the epoch in which a partition last changed its replicas, or the stage of its move. */
   changedAt(partition: number): number
   /** Returns the epoch and minEpoch that requests for a partition carry. */

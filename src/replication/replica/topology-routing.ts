@@ -1,4 +1,5 @@
 /** Implements `Routing` with this node's latest topology and its view of the other members. */
+import type { StalledDisks } from '../../cluster/membership/stalled-disks.ts'
 import {
   ackGroups,
   checkEpochs,
@@ -20,6 +21,7 @@ export class TopologyRouting implements Routing {
   readonly topology: Topology
   readonly #self: string
   readonly #peers: PeersAlive
+  readonly #stalledDisks: Pick<StalledDisks, 'has'>
   readonly #zones: ReadonlyMap<string, string>
   /** For each partition, all members in ring order starting at that partition. */
   readonly #clockwise = new Map<number, readonly string[]>()
@@ -27,10 +29,11 @@ export class TopologyRouting implements Routing {
   readonly #readers = new Map<number, readonly string[]>()
   readonly #writers = new Map<number, readonly (readonly string[])[]>()
 
-  constructor(topology: Topology, self: string, peers: PeersAlive) {
+  constructor(topology: Topology, self: string, peers: PeersAlive, stalledDisks: Pick<StalledDisks, 'has'>) {
     this.topology = topology
     this.#self = self
     this.#peers = peers
+    this.#stalledDisks = stalledDisks
     this.#zones = new Map(topology.members.map(({ nodeId, zone }) => [nodeId, zone]))
   }
 
@@ -94,6 +97,10 @@ export class TopologyRouting implements Routing {
 
   isSuspect(node: string): boolean {
     return this.#peers.isSuspect(node)
+  }
+
+  isStalled(node: string): boolean {
+    return this.#stalledDisks.has(node)
   }
 
   changedAt(partition: number): number {

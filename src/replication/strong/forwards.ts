@@ -7,7 +7,8 @@
  * third, and do not displace each other.
  *
  * A leader that is only slow is never displaced: under overload, new terms would add work until
- * nothing completes. It gives up by itself if its disk or its majority fails.
+ * nothing completes. It gives up by itself if its disk or its majority fails. A leader that has
+ * announced a stalled disk is displaced at once, if the healthy replicas are a majority.
  *
  * Every write has a writer and a sequence: its client's, or else this node's. So it counts once,
  * however many leaders get it (versions/strong/responses.ts).
@@ -28,6 +29,7 @@ import {
 } from '../../versions/strong/step-codec.ts'
 import {
   concernsOneReplica,
+  isBypassed,
   isTransient,
   lacksCapacity,
   retryDelayMs,
@@ -171,7 +173,11 @@ export class Forwards {
       // The leader must go on responding to pings, even if it has responded to other calls since.
       if (attempt !== undefined) reachability.requested(attempt.node)
       if (deadlineMs <= nowMs) this.#fail(forward, timedOut(forward))
-      else if (attempt !== undefined && this.#seemsSilent(attempt.node) && !this.#isProtected(forward, attempt.node)) {
+      else if (
+        attempt !== undefined &&
+        this.#avoids(forward, attempt.node) &&
+        !this.#isProtected(forward, attempt.node)
+      ) {
         this.#tryAnother(forward, attempt.node)
       } else if (retryAtMs <= nowMs || this.#isOvertaken(forward)) this.#attempt(forward)
     }
@@ -186,6 +192,11 @@ export class Forwards {
 
   #seemsSilent(node: string): boolean {
     return !this.#options.routing().isAlive(node) || this.#options.reachability.isOverdue(node)
+  }
+
+  #avoids({ partition, bucket }: Forward, node: string): boolean {
+    const routing = this.#options.routing()
+    return this.#seemsSilent(node) || isBypassed(node, routing.writersOf(partition, bucket.n), 'quorum', routing)
   }
 
   /** Whether a node is the leader, and so new that it must not be displaced yet. */
@@ -254,11 +265,12 @@ export class Forwards {
     const leader = leaderOf(routing, partition, term)
     if (leader === undefined) return undefined
     if (this.#isProtected(forward, leader)) return routing.isAlive(leader) ? { node: leader, silent: [] } : undefined
-    const isSilent = (node: string): boolean => forward.silent.includes(node) || this.#seemsSilent(node)
+    const isSilent = (node: string): boolean => forward.silent.includes(node) || this.#avoids(forward, node)
     if (!isSilent(leader)) return { node: leader, silent: forward.silent }
     const candidates = candidatesOf(routing, partition, bucket.n)
     const others = candidates.filter((node) => !isSilent(node))
-    const node = others.find((other) => other !== self) ?? others[0]
+    // All nodes learn of a stalled disk, so they can choose the same successor.
+    const node = others.find((other) => other !== self || routing.isStalled(leader)) ?? others[0]
     // A node that hears no majority could not lead, but its term would depose a leader that can.
     const hearsMajority = 2 * candidates.filter((other) => !this.#seemsSilent(other)).length > candidates.length
     if (node !== undefined && (node !== self || leader === self || hearsMajority))

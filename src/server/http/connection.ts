@@ -119,6 +119,8 @@ export class Connection implements ProtocolConnection, HandoverConnection {
   #endsAtMs: number | undefined
   #isCatchingUp = false
   #isDismissed = false
+  /** False for a client that came while the node was shedding clients. It may have no other node. */
+  #mayBeShed = false
   /** Bytes that were discarded since the last response. -1 before it. */
   #lingerBytes = -1
   /** Traffic at the latest tick, and when it last changed. */
@@ -340,7 +342,10 @@ export class Connection implements ProtocolConnection, HandoverConnection {
 
   isClosing(): boolean {
     // Requests that have arrived are still served. The last response tells the client to go.
-    if (this.#front.listener.isDraining && this.#input.isEmpty) this.dismiss()
+    const { listener, health } = this.#front
+    const isShedding = health.shedsClients?.() === true
+    this.#mayBeShed ||= !isShedding
+    if ((listener.isDraining || (isShedding && this.#mayBeShed)) && this.#input.isEmpty) this.dismiss()
     return this.#isDismissed
   }
 

@@ -28,6 +28,7 @@ function monitored() {
       samples: () => [],
       certificateExpiryMs: () => expiryMs,
     },
+    isDiskStalled: () => false,
     logger,
   })
   return { control, logger, expiryMs, monitor }

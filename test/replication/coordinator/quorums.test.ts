@@ -68,6 +68,7 @@ function fixture(self: string, replicas: readonly string[] = ['a', 'b', 'c'], pe
       writersOf: () => [replicas],
       fallbacksOf: () => [],
       isSuspect: () => false,
+      isStalled: () => false,
       isAlive: () => true,
       changedAt: () => 1,
       epochsAt: () => ({ epoch: 1, minEpoch: 0 }),

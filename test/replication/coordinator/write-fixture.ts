@@ -94,6 +94,7 @@ export class WriteFixture {
     writersOf: (partition) => this.writersByPartition.get(partition) ?? this.groups,
     fallbacksOf: () => ['f', 'g'],
     isSuspect: (node) => this.suspects.has(node),
+    isStalled: () => false,
     isAlive: (node) => !this.down.has(node) && !this.suspects.has(node),
     changedAt: () => 1,
     epochsAt: () => ({ epoch: this.epoch, minEpoch: 0 }),

@@ -87,6 +87,7 @@ class Fixture {
       fallbacksOf: () => [],
       isDown: () => false,
       isSuspect: () => false,
+      isStalled: () => false,
       isAlive: (node) => this.alive.has(node),
       changedAt: () => 1,
       epochsAt: () => ({ epoch: this.epoch, minEpoch: 1 }),

@@ -112,6 +112,7 @@ class HintFixture {
         fallbacksOf: () => [],
         isDown: () => false,
         isSuspect: () => false,
+        isStalled: () => false,
         isAlive: (node) => this.alive.has(node),
         changedAt: () => 1,
         epochsAt: () => ({ epoch: this.epoch, minEpoch: this.epoch }),

@@ -22,6 +22,7 @@ import type { Peer } from '../../../src/replication/replica/peer-network.ts'
 import { SharedRouting } from '../../../src/replication/replica/shared-routing.ts'
 import { FrameKind } from '../../../src/shard/command.ts'
 import { Shard } from '../../../src/shard/shard.ts'
+import { DiskHealth } from '../../../src/storage/disk-health.ts'
 import { isRetired, type KnownBuckets, retiresMore } from '../../../src/storage/known-buckets.ts'
 import { type ActorId, recordBytesMaxOf } from '../../../src/storage/log/log-control.ts'
 import { MemtableReader } from '../../../src/storage/memory/memtable-reader.ts'
@@ -82,6 +83,7 @@ const memoryPlan = {
   tableCacheBytes: 3 * 16384,
 } satisfies MemoryPlan & { readonly budgetBytes: number }
 const jobMsMax = 30
+const diskSampleMs = 500
 const inspectMs = 1000
 const tablesDirectory = 'tables'
 /** The longest tick interval that a node allows. It is short enough for readable transcripts. */
@@ -147,6 +149,10 @@ export class SimNode {
   /** Jobs of the running shard. */
   #jobs: SimJobs | undefined
   #iterationPlanned = false
+  /** The commits of the catalog that wait while the disk hangs. Undefined while it works. */
+  #hungCommits: (() => void)[] | undefined
+  #diskHealth = new DiskHealth()
+  #diskSampleAtMs = 0
   pausedUntilMs = 0
   /** Length of the latest pause. */
   pauseMs = 0
@@ -268,7 +274,8 @@ export class SimNode {
       nodeId: this.nodeId,
       address: this.name,
       random: this.#random.fork(`node ${this.starts}`),
-      catalog: this.#nodeCatalog(),
+      catalog: this.#hangingWithDisk(this.#nodeCatalog()),
+      isDiskStalled: () => this.#diskHealth.isStalled,
       network: { send },
       founds: this.#founds,
       directoryId: this.#directoryId,
@@ -348,6 +355,18 @@ export class SimNode {
         events.after(this.#random.fraction() * commitMsMax, () => {
           if (this.starts === starts) this.act(commits.shift()!)
         })
+      },
+    }
+  }
+
+  #hangingWithDisk(catalog: Catalog): Catalog {
+    return {
+      get: (key) => catalog.get(key),
+      scan: (prefix) => catalog.scan(prefix),
+      commit: (edits, done) => {
+        if (this.#hungCommits === undefined) return catalog.commit(edits, done)
+        const copies = structuredClone(edits)
+        this.#hungCommits.push(() => catalog.commit(copies, done))
       },
     }
   }
@@ -675,6 +694,28 @@ export class SimNode {
     if (localShards.pendingCount > 0) this.#planIteration()
   }
 
+  /** Makes syncs and commits of the catalog wait, until `resumeDisk` or the end of the process. */
+  hangDisk(): void {
+    this.#hungCommits ??= []
+    this.disk.completions = 'queued'
+  }
+
+  resumeDisk(): void {
+    this.act(() => {
+      for (const commit of this.#hungCommits ?? []) commit()
+      this.#hungCommits = undefined
+      this.disk.drain(this.#random)
+      this.disk.completions = 'immediate'
+    })
+  }
+
+  #sampleDisk(): void {
+    const { nowMs } = this.#options.events
+    if (nowMs < this.#diskSampleAtMs) return
+    this.#diskSampleAtMs = nowMs + diskSampleMs
+    this.#diskHealth.sample(this.#hungCommits !== undefined)
+  }
+
   /** Makes one of the next disk calls fail permanently. */
   failDisk(): void {
     this.disk.fail({
@@ -821,6 +862,9 @@ export class SimNode {
     this.shardStops++
     giveMemory(memoryPlan, memory, shard?.store.index.chunksTaken ?? Number.POSITIVE_INFINITY)
     this.#whilePaused.length = 0
+    this.#hungCommits = undefined
+    this.disk.completions = 'immediate'
+    this.#diskHealth = new DiskHealth()
     this.pausedUntilMs = 0
   }
 
@@ -831,6 +875,7 @@ export class SimNode {
       if (!this.isPaused) {
         this.clock.advanceTo(this.#options.events.nowMs)
         run.thread.shard?.tick()
+        this.#sampleDisk()
         run.node.tick()
         this.#noteCorrection(run)
         this.#planIteration()
