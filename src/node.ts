@@ -155,6 +155,8 @@ const noDescription: NodeDescription = {
   figures: {},
   isStarting: false,
   findings: [],
+  impaired: { offline: [], full: [], resyncing: [] },
+  usage: [],
   samples: undefined,
   events: undefined,
 }

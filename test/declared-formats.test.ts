@@ -194,6 +194,8 @@ const report: NodeReport = {
   redis: { host: 'db1', port: 6379 },
   figures: { diskBytes: 2 ** 40, keys: 3 },
   isStarting: false,
+  impaired: { offline: [1], full: [2], resyncing: [1023] },
+  usage: [{ bucketId: 1, keys: 2.5, bytes: 300, expiring: 1, ttlSumMs: 9000 }],
   findings: [{ kind: 'clock', detail: '9.0 s behind', sinceMs: 2 }],
   backlogs: [
     { kind: 'hints', target: b, total: 13, left: 4, blocked: 1, waitsFor: [a], sinceMs: 3, progressMs: 5, etaMs: 6 },

@@ -4,13 +4,13 @@ rule_files:
   - alerts.yaml
 evaluation_interval: 1m
 tests:
-  - name: A lost quorum fires, a short one does not
+  - name: Failing keys fire, unless they recover soon
     interval: 1m
     input_series:
-      - series: sunwise_cluster_quorums_missing{job="kv", instance="a"}
-        values: 0 340x4 0
-      - series: sunwise_cluster_quorums_missing{job="kv", instance="b"}
-        values: 0 340 0x4
+      - series: sunwise_failing_keys_ratio{operation="write", job="kv", instance="a"}
+        values: 0 0.25x4 0
+      - series: sunwise_failing_keys_ratio{operation="write", job="kv", instance="b"}
+        values: 0 0.25 0x4
     promql_expr_test:
       - expr: &firing count by (alertname, instance) (ALERTS{alertstate="firing"})
         eval_time: 1m
@@ -18,7 +18,7 @@ tests:
       - expr: *firing
         eval_time: 2m
         exp_samples:
-          - { labels: '{alertname="SunwiseQuorumLost", instance="a"}', value: 1 }
+          - { labels: '{alertname="SunwiseKeysUnavailable", instance="a"}', value: 1 }
       - expr: *firing
         eval_time: 6m
         exp_samples: []

@@ -3,16 +3,17 @@
 groups:
   - name: sunwise
     rules:
-      - alert: SunwiseQuorumLost
-        expr: sunwise_cluster_quorums_missing > 0
+      - alert: SunwiseKeysUnavailable
+        expr: sunwise_failing_keys_ratio > 0
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: A node reaches no majority of the replicas of some keys
+          summary: Reads, writes or deletes fail for some keys
           description: >-
-            Requests to {{ $labels.instance }} fail for {{ $value }} partitions. Start the nodes that
-            are down, or repair the network. "sunwise status" names them.
+            {{ $labels.operation | title }}s through {{ $labels.instance }} fail for
+            {{ $value | humanizePercentage }} of the keys in at least one bucket. Too many replicas are
+            down, full, stalled or resyncing. "sunwise status" names the buckets, the cause and the cure.
 
       - alert: SunwiseDiskFull
         expr: sunwise_disk_full == 1 or max without (shard) (sunwise_shard_write_refusal == 2)

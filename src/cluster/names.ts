@@ -18,6 +18,12 @@ export function isMemberName(text: string): boolean {
   return /^[A-Za-z0-9._-]+$/.test(text) && text.length <= Limits.memberNameBytesMax
 }
 
+/** Orders names for people: db2 comes before db10. */
+export function compareNames(a: string, b: string): number {
+  const padded = (name: string): string => name.toLowerCase().replace(/\d+/g, (digits) => digits.padStart(20, '0'))
+  return padded(a) < padded(b) ? -1 : Number(padded(a) > padded(b))
+}
+
 /** The roles of users. Each one includes those before it. */
 export const roles = ['monitor', 'read', 'write', 'admin'] as const
 export type Role = (typeof roles)[number]

@@ -6,7 +6,7 @@
 
 /**
  * `busy`: nothing is wrong, and tasks run. `warning`: an operator should act. `critical`: requests
- * fail now.
+ * fail now, or a node refuses them.
  */
 export const healthLevels = ['ok', 'busy', 'warning', 'critical'] as const
 export type Health = (typeof healthLevels)[number]
@@ -22,6 +22,32 @@ export type Problem = {
   readonly message: string
   /** What to do, as sentences. */
   readonly advice: string
+}
+
+/** `write`: a write that adds data. */
+export const impactOperations = ['read', 'write', 'delete'] as const
+export type ImpactOperation = (typeof impactOperations)[number]
+
+/** Operations that fail now, at the `r` and `w` of their buckets. */
+export type Impact = {
+  readonly operations: readonly ImpactOperation[]
+  readonly buckets: readonly string[]
+  /** The partitions in which they fail, and their share of all, from 0 to 1. */
+  readonly partitions: readonly number[]
+  readonly share: number
+  /** A clause: "reads fail for 25 % of the keys in all buckets". */
+  readonly message: string
+}
+
+/** Estimates that count each key once, without its replicas. Deleted and expired keys do not count. */
+export type BucketSize = {
+  readonly name: string
+  readonly keys: number
+  /** Size of the keys, their values and their versions, without compression. */
+  readonly bytes: number
+  /** How many of the keys will expire, and the mean time that they have left. */
+  readonly expiringKeys: number
+  readonly meanTtlMs: number
 }
 
 export const taskKinds = ['moves', 'repair', 'resync', 'hints', 'leftOver'] as const
@@ -94,6 +120,8 @@ export type NodeStatus = Partial<NodeFacts> & {
   readonly state: 'normal' | 'joining' | 'leaving' | 'standalone' | 'waiting'
   /** `down`: it does not respond to the serving node. It may be stopped, paused or cut off. */
   readonly liveness: 'up' | 'down'
+  /** Why a node that is up does not serve in full, in a word or two: "disk full". */
+  readonly condition?: { readonly text: string; readonly severity: Exclude<Health, 'ok'> } | undefined
   /** Since when it is up or down. */
   readonly sinceMs: number
   /** Where other nodes reach it. */
@@ -116,10 +144,15 @@ export type ClusterStatus = {
   /** Epoch of the topology. 0 outside a cluster. */
   readonly epoch: number
   readonly health: Health
-  /** That all is well, or the worst problem: what, on which node, since when, and what to do. */
+  /** That all is well, or else what fails for clients, why and since when, and what to do. */
   readonly summary: string
+  /** The largest share first. */
+  readonly impacts: readonly Impact[]
   /** Worst first. */
   readonly problems: readonly Problem[]
   readonly tasks: readonly Task[]
+  /** Sorted by name. */
   readonly nodes: readonly NodeStatus[]
+  /** The buckets that the user may see. Empty on a node that waits for a cluster. */
+  readonly buckets: readonly BucketSize[]
 }

@@ -182,11 +182,13 @@ export class NodeHost {
       isDiskStalled: this.isDiskStalled,
       memoryBytesMax: residentBytesMax(options.config.memoryBytes),
       crashes: this.crashes,
+      impacts: () => this.status.impacts(),
       droppedBroadcasts: droppedBroadcastsOf(this.#broadcastMemory),
     }))
     this.status = new StatusMonitor({
       nodeId: identity.nodeId,
       memories: () => this.memories,
+      buckets: () => this.metadata.inForce.buckets,
       metrics: this.metrics,
       isDiskStalled: () => this.isDiskStalled,
       logger: options.logger,

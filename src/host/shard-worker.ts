@@ -204,8 +204,8 @@ const ticker = new Ticker(() => {
   lastTickMs = nowMs
   const messages = runtime.links.drain(() => shard.canAccept, isLate ? Number.POSITIVE_INFINITY : iterationMsMax)
   shard.tick()
-  publishShardMetrics(shard, metrics)
   usage.step(nowMs, runtime.clock.epochMs())
+  publishShardMetrics(shard, metrics)
   runtime.tick()
   Atomics.add(control, ControlWord.heartbeat, 1)
   const isIdle = messages === 0 && !runtime.isWaiting && shard.isIdle && shard.store.isDurableOncePublished
@@ -226,6 +226,7 @@ function wake(): void {
 
 function beginService(): void {
   isServing = true
+  usage.step(performance.now(), runtime.clock.epochMs())
   publishShardMetrics(shard, metrics)
   lastTickMs = performance.now()
   ticker.wake(dueMs)

@@ -34,6 +34,14 @@ export function readUsage(memory: SharedArrayBuffer): BucketUsage[] {
   })
 }
 
+/** Returns the keys of all buckets. */
+export function keysIn(memory: SharedArrayBuffer): number {
+  const values = new Float64Array(memory)
+  let keys = 0
+  for (let row = 0; row < values[0]!; row++) keys += values[1 + row * fields.length + fields.indexOf('keys')]!
+  return Math.round(keys)
+}
+
 /** Adds up the entries of each bucket, and leaves out empty buckets. */
 export function sumUsage(parts: readonly BucketUsage[]): Map<number, BucketUsage> {
   const sums = new Map<number, BucketUsage>()

@@ -1,6 +1,7 @@
 /** The page for keys: browsing, editing and siblings. */
 import assert from 'node:assert/strict'
 import type { Page } from 'playwright-core'
+import { until } from '../support/wait.ts'
 import { browserTest } from './browser-test.ts'
 import type { ConsoleNode } from './console-cluster.ts'
 
@@ -176,5 +177,30 @@ browserTest(
     const [download] = await Promise.all([page.waitForEvent('download'), button(page, 'Download sibling 1').click()])
     const chunks = await (await download.createReadStream()).toArray()
     assert.equal(Buffer.concat(chunks).toString(), (await valuesOf(node, pathOf('reads', 'huge')))[0]!.value)
+  },
+)
+
+browserTest(
+  'Console: an uploaded file keeps its type, and counts in its bucket (slow)',
+  async ({ page, open, node }) => {
+    await node.json('PUT', '/v1/buckets/uploads', {})
+    const path = pathOf('uploads', 'logo')
+    await node.json('PUT', path, 'none yet')
+    await open('/#/keys?bucket=uploads&key=logo')
+    await button(page, 'Edit').click()
+    const buffer = Buffer.from('\x89PNG\r\n', 'latin1')
+    await page.getByLabel('Load from a file').setInputFiles({ name: 'logo.png', mimeType: 'image/png', buffer })
+    await until('the file is loaded', async () => (await editor(page).inputValue()).startsWith('89'))
+    await button(page, 'Save').click()
+    await button(page, 'Edit').waitFor()
+    assert.deepEqual(await valuesOf(node, path), [{ value: buffer.toString('latin1'), contentType: 'image/png' }])
+    await page.getByRole('navigation').getByRole('link', { name: 'Buckets' }).click()
+    await page
+      .getByRole('region', { name: 'uploads' })
+      .getByText(/^1 key · \d+ B$/)
+      .waitFor()
+    await page.getByRole('navigation').getByRole('link', { name: 'Overview' }).click()
+    await page.getByText(/per second, [\d.]+ % of operations/).waitFor()
+    await node.request('DELETE', '/v1/buckets/uploads')
   },
 )

@@ -52,4 +52,5 @@ browserTest('Console: the ring shows data that moves to a new node (slow)', asyn
   await nodeIn(page, name, 'up')
     .getByText(/^[1-9]\d* → 768 partitions$/)
     .waitFor()
+  await page.getByText(/\d of 768 partitions/).waitFor()
 })

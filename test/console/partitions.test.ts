@@ -13,9 +13,9 @@ function nodes(down = '', behind = ''): RingNode[] {
 }
 
 /** Describes a partition on a, b and c as "state: replica replica ...". */
-function describe(stage: string, planned: string, all = nodes()): string {
+function describe(stage: string, planned: string, all = nodes(), failing: number[] = []): string {
   const ring = { epoch: 1, partitions: [{ partition: 0, stage, replicas: [...'abc'], planned: [...planned] }] }
-  const { state, replicas, leaving } = partitionsOf(ring, all)[0]!
+  const { state, replicas, leaving } = partitionsOf(ring, all, new Set(failing))[0]!
   return `${state}: ${[...replicas, ...leaving].map(({ node, state }) => `${node.name}=${state}`).join(' ')}`
 }
 
@@ -23,8 +23,8 @@ test('Ring: the state of a partition follows from the replicas that have its dat
   assert.equal(describe('stable', 'abc', nodes('d')), 'healthy: a=held b=held c=held')
   assert.equal(describe('stable', 'abc', nodes('', 'b')), 'recovering: a=held b=behind c=held')
   assert.equal(describe('stable', 'abc', nodes('b', 'b')), 'degraded: a=held b=down c=held')
-  assert.equal(describe('stable', 'abc', nodes('bc')), 'unavailable: a=held b=down c=down')
-  assert.equal(describe('streaming', 'abd', nodes('bc')), 'unavailable: a=held b=down d=copying c=down')
+  assert.equal(describe('stable', 'abc', nodes('bc'), [0]), 'unavailable: a=held b=down c=down')
+  assert.equal(describe('streaming', 'abd', nodes('bc'), [0]), 'unavailable: a=held b=down d=copying c=down')
   assert.equal(describe('writeBothReadNew', 'abd', nodes('bc')), 'degraded: a=held b=down d=copying c=down')
 })
 
@@ -46,8 +46,15 @@ test('Ring: partitions with the same replicas are neighbours, and those that hav
     { stage: 'stable', replicas: ['b'] },
     { stage: 'stable', replicas: ['a'] },
   ].map((entry, partition) => ({ ...entry, partition }))
-  const sorted = partitionsOf({ epoch: 1, partitions }, nodes())
+  const sorted = partitionsOf({ epoch: 1, partitions }, nodes(), new Set())
   assert.equal(sorted.map(({ id }) => id).join(), '1,4,3,2,0')
   const runs = runsOf(sorted, ({ state }) => state).map(({ item, start, end }) => `${item.state} ${start}-${end}`)
   assert.deepEqual(runs, ['healthy 0-3', 'moving 3-5'])
+})
+
+test('Ring: a full disk degrades a partition, and a new order of its replicas is no move', () => {
+  const full = nodes().with(0, { ...nodes()[0]!, condition: { text: 'disk full', severity: 'critical' } })
+  assert.match(describe('stable', 'abc', full), /^degraded/)
+  assert.match(describe('stable', 'abc', full, [0]), /^unavailable/)
+  assert.match(describe('stable', 'bac'), /^healthy/)
 })

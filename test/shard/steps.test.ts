@@ -17,6 +17,7 @@ import { intentKeyOf } from '../../src/shard/reserved-keys.ts'
 import { type KeyedSet, type StepCommand, StepKind, type StepResult } from '../../src/shard/step-command.ts'
 import { reshardLogs } from '../../src/storage/log/log-resharder.ts'
 import { ControlWord } from '../../src/storage/shard-memory.ts'
+import { readKeySample } from '../../src/storage/tables/key-sample.ts'
 import { Seek } from '../../src/storage/tables/table-finder.ts'
 import { ActorRegistry } from '../../src/versions/actor-registry.ts'
 import { decodeSet } from '../../src/versions/set-codec.ts'
@@ -270,8 +271,12 @@ test('Steps: idempotency records count as no keys, and leave the tables after th
   const run = new Run()
   const texts = Array.from({ length: 600 }, (_, index) => `order-${index}`)
   for (const idempotencyKey of texts) run.write(a, '1', { idempotencyKey })
-  const { index, live, tables } = run.fixture.store
-  assert.equal(index.entries - live.tombstones + tables.liveRecords, 1)
+  const { live, tables } = run.fixture.store
+  const inTables = [...tables.reads.metas()].map(([, meta]) => readKeySample(meta, strongBucket.id, 0)?.keys ?? 0)
+  assert.equal(
+    inTables.reduce((sum, keys) => sum + keys, live.valuesOf(strongBucket.id).keys),
+    1,
+  )
   const records = texts.map((text) => run.recordKeyOf(text))
   run.flush(...records)
   run.idle(Limits.idempotencyMs - 20_000)

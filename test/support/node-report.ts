@@ -1,8 +1,27 @@
+import type { PartitionState } from '../../src/cluster/topology/topology.ts'
+import type { BucketLevels } from '../../src/host/status/impact.ts'
 import type { NodeReport } from '../../src/replication/repair/reports.ts'
 
 /** Returns the report of a healthy node without work, with some fields replaced. */
 export function reportWith(fields: Partial<NodeReport> = {}): NodeReport {
   const history = { samples: undefined, events: undefined }
-  const facts = { version: '1.2.3', url: undefined, figures: {} }
+  const facts = {
+    version: '1.2.3',
+    url: undefined,
+    figures: {},
+    impaired: { offline: [], full: [], resyncing: [] },
+    usage: [],
+  }
   return { epoch: 1, redis: undefined, isStarting: false, findings: [], backlogs: [], ...facts, ...history, ...fields }
 }
+
+/** Returns stable partitions with these replicas. */
+export function partitionsOn(...replicas: readonly (readonly string[])[]): PartitionState[] {
+  return replicas.map((old) => ({ stage: 'stable', old, new: old, since: 0, minEpoch: 0 }))
+}
+
+const levels = { n: 3, r: 'quorum', w: 'quorum', sloppy: false } as const
+export const builtInLevels: readonly [BucketLevels, BucketLevels] = [
+  { id: 1, name: 'default', consistency: 'available', ...levels },
+  { id: 2, name: 'strong', consistency: 'strong', ...levels },
+]

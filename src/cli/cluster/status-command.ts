@@ -79,10 +79,15 @@ async function watch(context: CommandContext, client: HttpClient): Promise<ExitC
   return 0
 }
 
-function statusText(terminal: Terminal, { atMs, health, summary, nodes, problems, tasks }: ClusterStatus): string {
+function statusText(
+  terminal: Terminal,
+  { atMs, health, summary, impacts, nodes, problems, tasks }: ClusterStatus,
+): string {
   const ago = (sinceMs: number): string => formatDuration(Math.max(0, atMs - sinceMs))
   const heads = ['name', 'state', 'for', 'version', 'zone', 'keys', 'disk', 'disk free', 'memory']
   const sections = [
+    // The summary has only the largest impacts.
+    impacts.flatMap(({ message }) => (summary.includes(message.slice(1)) ? [] : `Also, ${message}.\n`)).join(''),
     textTable(
       heads,
       nodes.map((node) => [node.name, stateOf(node), ago(node.sinceMs), ...factsOf(node)]),
@@ -97,9 +102,10 @@ function statusText(terminal: Terminal, { atMs, health, summary, nodes, problems
   return `${sentence}\n\n${escapeCommands(sections.filter((text) => text !== '').join('\n'))}`
 }
 
-function stateOf({ state, liveness }: NodeStatus): string {
-  if (state === 'normal' || state === 'standalone') return liveness
-  return liveness === 'up' ? state : `${state}, down`
+function stateOf({ state, liveness, condition }: NodeStatus): string {
+  const text = condition?.text ?? liveness
+  if (state === 'normal' || state === 'standalone') return text
+  return text === 'up' ? state : `${state}, ${text}`
 }
 
 function factsOf({ version, zone, keys, diskBytes, diskFreeBytes, memoryBytes }: NodeStatus): string[] {

@@ -95,6 +95,6 @@ export function checkEpochs(replica: Epochs, request: Epochs): 'accepted' | 'req
   return replica.epoch < request.minEpoch ? 'replicaBehind' : 'accepted'
 }
 
-function isSameSet(a: readonly string[], b: readonly string[]): boolean {
+export function isSameSet(a: readonly string[], b: readonly string[]): boolean {
   return a.length === b.length && a.every((nodeId) => b.includes(nodeId))
 }

@@ -1,4 +1,5 @@
 import type { NodeStatus } from '../../cluster/status.ts'
+import { capitalized } from '../format.ts'
 import { feed } from '../state/status.ts'
 import { Badge, type Tone } from './badge.tsx'
 
@@ -31,7 +32,8 @@ const states: Readonly<Record<NodeStatus['state'], readonly [Tone, string]>> = {
   waiting: ['warning', 'Waiting'],
 }
 
-export function NodeState({ node }: { node: Pick<NodeStatus, 'state' | 'liveness'> }) {
+export function NodeState({ node }: { node: Pick<NodeStatus, 'state' | 'liveness' | 'condition'> }) {
+  if (node.condition) return <Badge tone={node.condition.severity}>{capitalized(node.condition.text, [])}</Badge>
   const [tone, text] = node.liveness === 'down' ? (['critical', 'Down'] as const) : states[node.state]
   return <Badge tone={tone}>{text}</Badge>
 }

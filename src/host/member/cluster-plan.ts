@@ -2,6 +2,8 @@
  * Describes the effects of member changes as plain data for documents. Bytes and times are
  * estimates, based on what members hold now.
  */
+
+import { compareNames } from '../../cluster/names.ts'
 import { blockedRisks, forceRisks, planOf, type Risk } from '../../cluster/topology/change-plan.ts'
 import { durationMsOf } from '../../cluster/topology/move-driver.ts'
 import { movesLeft } from '../../cluster/topology/moves.ts'
@@ -40,7 +42,11 @@ export function planDocument(
   const replicaBytes = replicaBytesOf(topology, reports)
   const bytesOf = (replicas: number): number | null =>
     replicaBytes === undefined ? null : Math.round(replicas * replicaBytes)
-  const nodes = plan.nodes.map((share) => ({ ...share, bytes: bytesOf(share.receives) }))
+  // Nodes that have yet to join come last.
+  const nameOf = (nodeId: string): string => topology.members.find((each) => each.nodeId === nodeId)?.name ?? '~'
+  const nodes = plan.nodes
+    .map((share) => ({ ...share, bytes: bytesOf(share.receives) }))
+    .sort((a, b) => compareNames(nameOf(a.nodeId), nameOf(b.nodeId)))
   const risks = [...plan.risks, ...nodes.flatMap((node) => diskRisk(node, reports))].map((risk) =>
     explainedWithNames(risk, topology),
   )

@@ -1,6 +1,8 @@
 /**
  * Describes the cluster as plain data for documents, as this node knows it in its current epoch.
  */
+
+import { compareNames } from '../../cluster/names.ts'
 import { partitionOfSlot, slotOfKey } from '../../cluster/slots.ts'
 import type { BarredVoters } from '../../cluster/topology/barred-voters.ts'
 import { type BlockedMoves, blockedMovesOf, movesLeft, stageOfMoves } from '../../cluster/topology/moves.ts'
@@ -129,7 +131,8 @@ export function partitionCountsOf({ partitions }: Topology): ReadonlyMap<string,
 function nodesOf(topology: Topology, { isAlive, protocolWith }: PeerObservations): readonly Record<string, unknown>[] {
   const { members, voters } = topology
   const held = partitionCountsOf(topology)
-  return members.map(({ nodeId, name, address, zone, weight, state, joinedAt, replaces }) => {
+  const sorted = members.toSorted((a, b) => compareNames(a.name ?? '', b.name ?? ''))
+  return sorted.map(({ nodeId, name, address, zone, weight, state, joinedAt, replaces }) => {
     const protocol = protocolWith(address)
     return {
       nodeId,

@@ -1,14 +1,15 @@
 /** Finds the problems of a member and of its cluster, and collects the reports for the status. */
 import { SunwiseError } from '../../base/errors.ts'
 import type { RedisAddress } from '../../cluster/admin-requests.ts'
+import { compareNames } from '../../cluster/names.ts'
 import { quorumsMissing } from '../../cluster/topology/replica-sets.ts'
 import type { Topology, TopologyMember } from '../../cluster/topology/topology.ts'
 import type { Clock } from '../../env.ts'
 import type { Node } from '../../node.ts'
 import type { Backlog, GatheredReports, NodeReport } from '../../replication/repair/reports.ts'
+import { type ImpactInput, isImpaired, type NodeCondition, unimpaired } from '../status/impact.ts'
 import { type DatedFinding, dated, type Finding, listOf } from '../status/problems.ts'
-import type { ClusterView } from '../status/status-document.ts'
-import type { MemberView } from '../status/status-monitor.ts'
+import type { MemberView, NodesView } from '../status/status-monitor.ts'
 import { partitionCountsOf } from './cluster-report.ts'
 import type { MemberSettings } from './member-lifecycle.ts'
 import type { MemberStatus } from './shared-status.ts'
@@ -26,8 +27,8 @@ export type MemberObserverOptions = {
   readonly isForked: () => boolean
 }
 
-/** How often, and from how many members, reports are collected in case they go down. */
-const refresh = { intervalMs: 10_000, members: 4 }
+/** How often, and from how many members, reports are collected: for the metrics, and in case they go down. */
+const refresh = { intervalMs: 10_000, impairedIntervalMs: 2_000, members: 4 }
 /** A node that misses two requests within this time has been down since the first. */
 const continuityMs = 5_000
 
@@ -68,6 +69,22 @@ export class MemberObserver implements MemberView {
     return this.#options.node()?.backlogs.latest ?? []
   }
 
+  get resyncing(): readonly number[] {
+    const held = this.#options.node()?.replicaManager.held ?? []
+    return held.filter(({ isResyncing }) => isResyncing).map(({ partition }) => partition)
+  }
+
+  lastKnown(own: NodeCondition): Omit<ImpactInput, 'buckets'> | undefined {
+    const node = this.#options.node()
+    if (node === undefined) return undefined
+    const { members, partitions } = node.topology!
+    const nodes = members.map(({ nodeId }) => {
+      if (nodeId === this.#options.nodeId) return { nodeId, report: own }
+      return { nodeId, report: node.isAlive(nodeId) ? (this.#currentReportOf(nodeId) ?? unimpaired) : undefined }
+    })
+    return { partitions, nodes }
+  }
+
   findings(): readonly Finding[] {
     const node = this.#options.node()
     const memberStatus = this.#options.memberStatus()
@@ -94,7 +111,8 @@ export class MemberObserver implements MemberView {
     for (const nodeId of members) if (!node.isAlive(nodeId)) this.#outdated.add(nodeId)
     const unknown = [...members].filter((nodeId) => this.#currentReportOf(nodeId) === undefined && node.isAlive(nodeId))
     if (unknown.length === 0 && this.clock.monotonicMs() < this.#nextRefreshMs) return
-    this.#nextRefreshMs = this.clock.monotonicMs() + refresh.intervalMs
+    const isAnyImpaired = [...members].some((nodeId) => isImpaired(this.#currentReportOf(nodeId)))
+    this.#nextRefreshMs = this.clock.monotonicMs() + (isAnyImpaired ? refresh.impairedIntervalMs : refresh.intervalMs)
     const oldest = [...unknown, ...this.#lastReports.keys()].filter((nodeId) => node.isAlive(nodeId))
     node.reports.gather(oldest.slice(0, refresh.members), {}, (reports) => this.#remember(reports))
   }
@@ -102,8 +120,8 @@ export class MemberObserver implements MemberView {
   async gather(
     sinceMs: number | undefined,
     known: readonly DatedFinding[],
-    alone: () => ClusterView,
-  ): Promise<ClusterView> {
+    alone: () => NodesView,
+  ): Promise<NodesView> {
     const node = this.#options.node()
     if (node === undefined) return alone()
     // The members as of the request: one that joins meanwhile was not asked, and is not down.
@@ -128,6 +146,7 @@ export class MemberObserver implements MemberView {
     return {
       node: this.name,
       epoch,
+      partitions,
       nodes: members.some(({ nodeId }) => nodeId === this.#options.nodeId) ? nodes : [...nodes, ...alone().nodes],
       findings,
       receivers: new Set(moving.flatMap(({ old, new: added }) => added.filter((nodeId) => !old.includes(nodeId)))),
@@ -161,7 +180,7 @@ export class MemberObserver implements MemberView {
     const findings: readonly (Finding | false)[] = [
       missing > 0 && {
         kind: 'noQuorum',
-        detail: `${this.name} cannot reach ${listOf(down)}, so reads and writes at a quorum fail for ${keys}`,
+        detail: `${this.name} cannot reach ${listOf(down.toSorted(compareNames))}, so reads and writes at a quorum fail for ${keys}`,
       },
       barred !== undefined && { kind: 'barred', detail: barred.why },
       ...down.map((name) => ({ kind: 'down', node: name }) as const),

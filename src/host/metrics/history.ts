@@ -1,8 +1,17 @@
 /** The last minutes of a node's load, for the charts of the console. Only requests for keys count. */
-import type { StatusSample } from '../../cluster/status.ts'
-import { type ClientTotals, durationBoundsMs, type Result, results } from '../../server/client-counters.ts'
 
-const keyOperations = ['get', 'put', 'delete', 'list', 'batch'] as const
+import { ErrorTable, errorNumberOf } from '../../base/errors.ts'
+import type { StatusSample } from '../../cluster/status.ts'
+import {
+  type ClientTotals,
+  durationBoundsMs,
+  operationNames,
+  type Result,
+  results,
+} from '../../server/client-counters.ts'
+
+const keyOperations = operationNames.filter((name) => name !== 'other')
+const serverErrorCodes = [...errorNumberOf.keys()].filter((code) => ErrorTable[code].status >= 500)
 export const sampleIntervalMs = 2_000
 /** Ten minutes. */
 const samplesMax = 300
@@ -14,6 +23,8 @@ export class History {
   readonly #samples: StatusSample[] = []
   #counts = countsOf([])
   #countedAtMs: number
+  /** The failures up to each of the last two samples, oldest first. */
+  #failures = [failuresOf([]), failuresOf([])] as const
 
   /** `nowMs` is monotonic, here and in the methods. */
   constructor(nowMs: number) {
@@ -45,7 +56,19 @@ export class History {
     })
     if (this.#samples.length > samplesMax) this.#samples.shift()
     this.#counts = counts
+    this.#failures = [this.#failures[1], failuresOf(clients)]
     this.#countedAtMs = nowMs
+  }
+
+  /**
+   * Returns the most frequent error code if the node failed requests in the last two to four seconds,
+   * or else undefined. The code is empty if only operations within batches failed.
+   */
+  recentFailure(clients: readonly ClientTotals[]): string | undefined {
+    const [before, now] = [this.#failures[0], failuresOf(clients)]
+    if (now.count === before.count) return undefined
+    const added = now.byCode.map((count, index) => count - before.byCode[index]!)
+    return serverErrorCodes[added.indexOf(Math.max(1, ...added))] ?? ''
   }
 
   /** Returns the samples after a time, oldest first. */
@@ -56,6 +79,17 @@ export class History {
 
 const rounded = (value: number): number => Math.round(value * 1000) / 1000
 
+function failuresOf(clients: readonly ClientTotals[]): { readonly count: number; readonly byCode: readonly number[] } {
+  let count = 0
+  for (const totals of clients)
+    for (const name of keyOperations)
+      count += totals.requests(name, 'server_error') + totals.inBatches(name, 'server_error')
+  return {
+    count,
+    byCode: serverErrorCodes.map((code) => clients.reduce((sum, totals) => sum + totals.errors(code), 0)),
+  }
+}
+
 function countsOf(clients: readonly ClientTotals[]): Counts {
   const counts = { reads: 0, writes: 0, errors: 0, durations: new Float64Array(durationBoundsMs.length + 1) }
   for (const totals of clients) {
@@ -64,7 +98,7 @@ function countsOf(clients: readonly ClientTotals[]): Counts {
         totals.requests(operation, result) + totals.inBatches(operation, result)
       const all = results.reduce((sum, result) => sum + countOf(result), 0)
       if (operation === 'get' || operation === 'list') counts.reads += all
-      if (operation === 'put' || operation === 'delete') counts.writes += all
+      else if (operation !== 'batch') counts.writes += all
       counts.errors += countOf('server_error')
       for (const [bucket, count] of totals.durations(operation).counts.entries()) counts.durations[bucket]! += count
     }

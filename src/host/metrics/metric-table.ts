@@ -8,8 +8,8 @@ import { getHeapStatistics } from 'node:v8'
 import { assert } from '../../base/assert.ts'
 import { errorNumberOf } from '../../base/errors.ts'
 import { type MemberState, memberStates } from '../../cluster/membership/messages.ts'
+import { type Impact, impactOperations } from '../../cluster/status.ts'
 import { movesLeft } from '../../cluster/topology/moves.ts'
-import { quorumsMissing } from '../../cluster/topology/replica-sets.ts'
 import type { Node } from '../../node.ts'
 import { repairKinds } from '../../replication/repair/repair-budget.ts'
 import {
@@ -22,6 +22,7 @@ import {
   results,
 } from '../../server/client-counters.ts'
 import type { Shard } from '../../shard/shard.ts'
+import { keysIn } from '../../storage/bucket-usage.ts'
 import { ControlWord, ShardState, shardMetricsOf, WriteRefusal } from '../../storage/shard-memory.ts'
 import type { DiskReserve } from '../../storage/space/disk-reserve.ts'
 import { residentBytes } from '../os/resident-memory.ts'
@@ -36,6 +37,7 @@ export type MetricSources = {
   readonly disk: Pick<DiskReserve, 'isFull' | 'freeBytes' | 'reserveBytes'>
   readonly isDiskStalled: boolean
   readonly memoryBytesMax: number
+  readonly impacts: readonly Impact[]
   readonly crashes: number
   readonly droppedBroadcasts: number
   readonly certificateExpiryMs: Readonly<Record<'clients' | 'peers', number | undefined>>
@@ -71,6 +73,19 @@ const droppedHints = { full: 'droppedFull', old: 'droppedOld', moved: 'droppedMo
 /** The metrics, by their section in the docs. */
 export const metricTable = {
   Clients: [
+    host(
+      'sunwise_failing_keys_ratio',
+      'Share of the keys for which an operation lacks replicas, in the bucket where it is largest',
+      ({ impacts }, { operation }) => impacts.find(({ operations }) => operations.includes(operation))?.share ?? 0,
+      { operation: impactOperations },
+    ),
+    host(
+      'sunwise_failing_buckets',
+      'Buckets in which an operation lacks replicas for some keys. The status names them',
+      ({ impacts }, { operation }) =>
+        impacts.flatMap(({ operations, buckets }) => (operations.includes(operation) ? buckets : [])).length,
+      { operation: impactOperations },
+    ),
     protocol(
       'sunwise_requests_total',
       'Completed requests',
@@ -159,10 +174,8 @@ export const metricTable = {
     control('sunwise_shard_up', '1 if the shard serves', (words) =>
       Number(Atomics.load(words, ControlWord.state) === ShardState.up),
     ),
-    shard(
-      'sunwise_shard_keys',
-      'Estimated number of keys. Overwritten and deleted keys in tables count until they are compacted',
-      ({ store }) => store.index.entries - store.live.tombstones + store.tables.liveRecords,
+    shard('sunwise_shard_keys', 'Estimated number of keys that are neither deleted nor expired', ({ store }) =>
+      keysIn(store.options.memory.usage),
     ),
     shard(
       'sunwise_shard_disk_bytes',
@@ -288,11 +301,6 @@ export const metricTable = {
   ],
   Cluster: [
     member(
-      'sunwise_cluster_quorums_missing',
-      'Partitions for which this node cannot reach a majority of the replicas',
-      (node) => quorumsMissing(node.topology!, (nodeId) => node.isAlive(nodeId)),
-    ),
-    member(
       'sunwise_cluster_members',
       'Members of the cluster, as this node sees them',
       (node, { state }) => membersIn(node, state),
@@ -305,7 +313,7 @@ export const metricTable = {
       { state: ['suspect', 'dead'] },
     ),
     member('sunwise_cluster_epoch', 'Epoch of the topology that this node uses', (node) => node.topology!.epoch),
-    member('sunwise_cluster_moves_left', 'Partitions that are moving or planned to move', (node) =>
+    member('sunwise_cluster_moves_left', 'Partitions whose replicas, or only their order, have yet to change', (node) =>
       movesLeft(node.topology!),
     ),
     member(

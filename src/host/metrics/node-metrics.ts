@@ -15,7 +15,9 @@ import { allMetrics, type MetricSources, sumOverShards } from './metric-table.ts
 type HostSources = Pick<
   MetricSources,
   'controls' | 'disk' | 'isDiskStalled' | 'memoryBytesMax' | 'crashes' | 'droppedBroadcasts'
->
+> & {
+  readonly impacts: () => MetricSources['impacts']
+}
 
 export class NodeMetrics {
   /** The threads that serve clients count in this memory (client-counters.ts). */
@@ -36,8 +38,10 @@ export class NodeMetrics {
   /** Returns all metrics as Prometheus text. */
   render(): string {
     const { node, peers } = this.member()
+    const host = this.#host()
     return renderMetrics(allMetrics, {
-      ...this.#host(),
+      ...host,
+      impacts: host.impacts(),
       clients: ClientTotals.ofServed(this.counterMemory),
       certificateExpiryMs: this.certificateExpiryMs(),
       node: node?.topology === undefined ? undefined : node,
@@ -59,6 +63,11 @@ export class NodeMetrics {
       memoryBytes: residentBytes(),
       memoryBytesMax,
     }
+  }
+
+  /** See `History.recentFailure`. */
+  recentFailure(): string | undefined {
+    return this.#history.recentFailure(ClientTotals.ofServed(this.counterMemory))
   }
 
   /** Returns the samples of the last ten minutes that are later than `sinceMs`, oldest first. */

@@ -61,6 +61,16 @@ const wordings = {
     message: ({ who }) => `the disk hangs or is very slow on ${who}`,
     advice: 'Check the device, and the limits of its volume. The node recovers by itself once the disk is fast again',
   },
+  resyncBlocked: {
+    severity: 'warning',
+    message: ({ who }) => `${who} may lack data`,
+    advice: 'A node that may lack data serves again once it has compared its data with all other replicas',
+  },
+  levelTooHigh: {
+    severity: 'warning',
+    message: () => 'the r or w of a bucket is higher than its number of replicas',
+    advice: 'Add nodes, or set r and w of that bucket to quorum',
+  },
   damage: {
     severity: 'warning',
     message: ({ who }) => `tables are damaged on ${who}`,
@@ -100,6 +110,11 @@ const wordings = {
     severity: 'warning',
     message: ({ detail }) => detail,
     advice: 'The work continues by itself once the cause is gone. The logs of the nodes say more',
+  },
+  requestsFail: {
+    severity: 'warning',
+    message: ({ who, detail }) => `some requests to ${who} fail${detail === '' ? '' : ` with ${detail}`}`,
+    advice: 'The errors that the clients get say why. If this lasts, check the load and the log of the node',
   },
 } as const satisfies Readonly<Record<string, Wording>>
 
@@ -147,6 +162,6 @@ export function listOf(names: readonly string[]): string {
   return shown.length < 2 ? shown.join('') : `${shown.slice(0, -1).join(', ')} and ${shown.at(-1)}`
 }
 
-function capitalized(text: string): string {
+export function capitalized(text: string): string {
   return text.charAt(0).toUpperCase() + text.slice(1)
 }

@@ -1,7 +1,19 @@
 /** Builds the document of `/v1/status` from the reports of the nodes. */
-import type { ClusterStatus, NodeFigures, NodeStatus, StatusSample, Task } from '../../cluster/status.ts'
+
+import { compareNames } from '../../cluster/names.ts'
+import type { ClusterStatus, Impact, NodeFigures, NodeStatus, StatusSample, Task } from '../../cluster/status.ts'
 import type { Backlog, NodeReport } from '../../replication/repair/reports.ts'
-import { type DatedFinding, isProblemKind, listOf, problemOf, worstFirst } from './problems.ts'
+import { bucketSizesOf } from './bucket-sizes.ts'
+import { type ImpactInput, impactsOf, unimpaired } from './impact.ts'
+import {
+  capitalized,
+  type DatedFinding,
+  isProblemKind,
+  listOf,
+  type ProblemKind,
+  problemOf,
+  worstFirst,
+} from './problems.ts'
 
 export type NodeView = Pick<NodeStatus, 'name' | 'nodeId' | 'state' | 'address' | 'zone' | 'partitions'> & {
   /** Undefined if the node did not respond. */
@@ -10,7 +22,7 @@ export type NodeView = Pick<NodeStatus, 'name' | 'nodeId' | 'state' | 'address' 
 }
 
 /** The cluster as the serving node sees it. */
-export type ClusterView = {
+export type ClusterView = Pick<ImpactInput, 'partitions' | 'buckets'> & {
   readonly node: string
   readonly epoch: number
   readonly nodes: readonly NodeView[]
@@ -26,7 +38,35 @@ const stalledAfterMs = { explained: 5_000, unexplained: 60_000 }
 /** The problems with which a node refuses data that it should hold. */
 const refusals: readonly string[] = ['diskFull', 'memoryFull', 'keyTooLarge']
 
-export function statusDocument(view: ClusterView, atMs: number): ClusterStatus {
+/** The problems whose effect on requests `impactsOf` works out. */
+const impactCauses: readonly ProblemKind[] = [
+  'noQuorum',
+  'shardDown',
+  'diskFull',
+  'memoryFull',
+  'down',
+  'diskStalled',
+  'resyncBlocked',
+  'levelTooHigh',
+]
+/** The problems that make no request fail. */
+const harmless: readonly ProblemKind[] = ['stalled', 'barred', 'certificateExpires']
+/** The problems that show as the state of their node. */
+const conditions: Partial<Record<ProblemKind, string>> = {
+  noUsers: 'no users',
+  shardDown: 'shard down',
+  diskFull: 'disk full',
+  memoryFull: 'memory full',
+  certificateExpired: 'certificate expired',
+  diskStalled: 'disk stalled',
+  resyncBlocked: 'resyncing',
+  damage: 'damaged',
+}
+const impactsInSummaryMax = 3
+
+export function statusDocument(unsorted: ClusterView, atMs: number): ClusterStatus {
+  const view = { ...unsorted, nodes: unsorted.nodes.toSorted((a, b) => compareNames(a.name, b.name)) }
+  const impacts = impactsOf(view)
   const reported = view.nodes.flatMap(({ name, report }) =>
     (report?.findings ?? []).map(
       ({ kind, detail, sinceMs }): DatedFinding =>
@@ -45,19 +85,56 @@ export function statusDocument(view: ClusterView, atMs: number): ClusterStatus {
     const detail = `${about}, but this has stalled: ${listOf(waitsOn)}`
     return [{ kind: 'stalled', detail, sinceMs: progressMsOf(groups[index]!) }]
   })
-  const findings = worstFirst([...causes, ...stalls])
+  // An impact says more than that some requests fail.
+  const explained = (): DatedFinding[] => [
+    ...causes.filter(({ kind }) => kind !== 'requestsFail'),
+    ...unreportedCauses(view, impacts, atMs),
+  ]
+  const findings = worstFirst([...(impacts.length > 0 ? explained() : causes), ...stalls])
   const problems = findings.map((finding) => problemOf(finding))
   const activities = activitiesOf(view, tasks)
   return {
     atMs,
     node: view.node,
     epoch: view.epoch,
-    health: problems[0]?.severity ?? (activities.length > 0 ? 'busy' : 'ok'),
-    summary: findings.length > 0 ? problemSummary(findings, atMs) : healthySummary(view, activities),
+    health: impacts.length > 0 ? 'critical' : (problems[0]?.severity ?? (activities.length > 0 ? 'busy' : 'ok')),
+    summary:
+      impacts.length > 0
+        ? impactSummary(view, impacts, findings, atMs)
+        : findings.length > 0
+          ? problemSummary(findings, atMs)
+          : healthySummary(view, activities),
+    impacts,
     problems,
     tasks,
     nodes: view.nodes.map((node) => nodeStatusOf(node, findings, atMs)),
+    buckets: bucketSizesOf(view),
   }
+}
+
+/** Returns the causes of impacts that are no problem by themselves, so that no node reports them. */
+function unreportedCauses(view: ClusterView, impacts: readonly Impact[], atMs: number): DatedFinding[] {
+  const failing = new Set(impacts.flatMap(({ partitions }) => partitions))
+  const resyncs = view.nodes.flatMap(({ name, report }): DatedFinding[] => {
+    if (!report?.impaired.resyncing.some((partition) => failing.has(partition))) return []
+    const sinceMs = report.backlogs.find(({ kind }) => kind === 'resync')?.sinceMs ?? atMs
+    return [{ kind: 'resyncBlocked', node: name, sinceMs }]
+  })
+  const allWell = view.nodes.map(({ nodeId }) => ({ nodeId, report: unimpaired }))
+  const failsAnyway = impactsOf({ ...view, nodes: allWell }).length > 0
+  return failsAnyway ? [...resyncs, { kind: 'levelTooHigh', sinceMs: atMs }] : resyncs
+}
+
+function conditionOf(
+  report: NodeReport,
+  state: NodeView['state'],
+  findings: readonly DatedFinding[],
+): NodeStatus['condition'] {
+  const worst = findings.find(({ kind }) => kind in conditions)
+  if (worst !== undefined) return { text: conditions[worst.kind]!, severity: problemOf(worst).severity }
+  if (state !== 'normal') return undefined
+  if (report.isStarting) return { text: 'starting', severity: 'busy' }
+  return report.impaired.resyncing.length > 0 ? { text: 'resyncing', severity: 'busy' } : undefined
 }
 
 function nodeStatusOf(
@@ -73,6 +150,7 @@ function nodeStatusOf(
     ...figures,
     ...node,
     liveness: report === undefined ? 'down' : 'up',
+    condition: report && conditionOf(report, node.state, findings),
     sinceMs: findings.find(({ kind }) => kind === 'down')?.sinceMs ?? figures?.startedMs ?? atMs,
     version: known?.version as string,
     url: known?.url,
@@ -89,9 +167,12 @@ function progressMsOf(parts: readonly Backlog[]): number {
 /** Combines the parts that the nodes have of one task. */
 function taskOf(parts: readonly Backlog[], view: ClusterView, findings: readonly DatedFinding[], atMs: number): Task {
   const { kind, target } = parts[0]!
-  // Every node counts all moves, so those are not added up.
+  // Every node counts all moves, so those are not added up. The ring shows the serving node's epoch.
+  const own = view.nodes.find(({ name }) => name === view.node)?.report?.backlogs.find((each) => each.kind === 'moves')
   const amountOf = (field: 'total' | 'left' | 'blocked'): number =>
-    parts.reduce((amount, part) => (kind === 'moves' ? Math.max(amount, part[field]) : amount + part[field]), 0)
+    kind === 'moves' && own !== undefined && field === 'left'
+      ? own.left
+      : parts.reduce((amount, part) => (kind === 'moves' ? Math.max(amount, part[field]) : amount + part[field]), 0)
   const namesOf = (isWanted: (nodeId: string) => boolean): string[] =>
     view.nodes.filter(({ nodeId }) => isWanted(nodeId)).map(({ name }) => name)
   const awaited = namesOf((nodeId) => parts.some(({ waitsFor }) => waitsFor.includes(nodeId)))
@@ -145,29 +226,79 @@ function moversOf(nodes: readonly NodeView[]): string[] {
 
 /** Returns what keeps a healthy cluster from being at rest. */
 function activitiesOf({ nodes, epoch }: ClusterView, tasks: readonly Task[]): string[] {
-  if (tasks.length > 0)
-    return tasks.map(({ kind, node, about }) => (kind === 'hints' && node ? `${node} is catching up` : about))
-  const starting = nodes.filter(({ report }) => report?.isStarting).map(({ name }) => `${name} is starting`)
+  const starting = startingOf(nodes).map(({ name }) => `${name} is starting`)
+  const work = tasks.map(({ kind, node, about }) => (kind === 'hints' && node ? `${node} is catching up` : about))
+  if (work.length > 0) return [...starting, ...work]
   const isAgreed = nodes.every(({ report }) => report?.epoch === epoch)
   return [...moversOf(nodes), ...starting, ...(isAgreed ? [] : ['the nodes are applying a change'])]
 }
 
+function startingOf(nodes: readonly NodeView[]): NodeView[] {
+  return nodes.filter(({ state, report }) => state === 'normal' && report?.isStarting)
+}
+
 function healthySummary({ nodes, planned }: ClusterView, activities: readonly string[]): string {
-  const up = nodes.length === 1 ? 'the node is up' : `all ${nodes.length} nodes are up`
   const plan = planned === 0 ? '' : ' Planned changes wait for a commit: sunwise cluster plan'
+  const ready = nodes.length - startingOf(nodes).length
+  if (ready < nodes.length)
+    return `${ready} of ${nodes.length} nodes ${ready === 1 ? 'is' : 'are'} ready: ${listOf(activities)}.${plan}`
+  const up = nodes.length === 1 ? 'the node is up' : `all ${nodes.length} nodes are up`
   return `All is well: ${listOf([up, ...activities])}.${plan}`
 }
 
-/** Names the worst problem with all nodes that have it, and counts the other problems. */
-function problemSummary(findings: readonly DatedFinding[], atMs: number): string {
-  const worst = findings[0]!
+/** Says what fails, then all its causes, then their cures. */
+function impactSummary(
+  view: ClusterView,
+  impacts: readonly Impact[],
+  findings: readonly DatedFinding[],
+  atMs: number,
+): string {
+  const failures = impacts.slice(0, impactsInSummaryMax).map(({ message }) => capitalized(message))
+  if (impacts.length > impactsInSummaryMax) failures.push('Further operations fail too')
+  const causes = findings.filter(({ kind }) => impactCauses.includes(kind))
+  const noQuorum = causes.find(({ kind }) => kind === 'noQuorum')
+  const problems = [...Map.groupBy(causes, ({ kind }) => kind)].flatMap(([kind, same]) => {
+    const names = nodesWith(same)
+    if (kind !== 'down' || noQuorum === undefined) return kind === 'noQuorum' ? [] : problemOf(same[0]!, names)
+    // The serving node may be the one that is cut off.
+    return { ...problemOf(noQuorum), message: `${view.node} cannot reach ${listOf(names)}` }
+  })
+  // All causes hold together since the latest of them began.
+  const times = causes.flatMap(({ kind, sinceMs }) => (kind === 'levelTooHigh' ? [] : sinceMs))
+  const why = problems.map(({ message }) => message).join(', and ')
+  const cause = times.length > 0 ? `Since ${timeOf(Math.max(...times), atMs)}, ${why}` : capitalized(why)
+  const sentences = [...failures, cause, ...problems.map(({ advice }) => advice)].filter((text) => text !== '')
+  return `${sentences.join('. ')}.${alsoText(findings.filter((each) => !causes.includes(each) && each.kind !== 'stalled'))}`
+}
+
+/** Says whether requests fail, names the worst problem with all its nodes, and counts the other problems. */
+function problemSummary(all: readonly DatedFinding[], atMs: number): string {
+  const failures = all.filter(({ kind }) => kind === 'requestsFail')
+  const findings = all.filter(({ kind }) => kind !== 'requestsFail')
+  const failure = failures[0] && problemOf(failures[0], nodesWith(failures))
+  const isServed = findings.every(({ kind }) => impactCauses.includes(kind) || harmless.includes(kind))
+  const impact = failure
+    ? `${capitalized(failure.message)}. `
+    : isServed
+      ? 'All keys have enough replicas for reads and writes. '
+      : ''
+  const worst = findings[0]
+  if (worst === undefined) return `${impact}${failure!.advice}.`
   const same = findings.filter(({ kind, detail = '' }) => kind === worst.kind && detail === (worst.detail ?? ''))
-  const { message, advice } = problemOf(worst, same.map(({ node = '' }) => node).sort())
+  const { message, advice } = problemOf(worst, nodesWith(same))
   // A missing quorum already names the nodes that are down.
   const others = findings.filter((each) => !same.includes(each) && !(worst.kind === 'noQuorum' && each.kind === 'down'))
-  const next = others[0] && problemOf(others[0]).message
-  const also = next === undefined ? '' : ` Also, ${next}${others.length > 1 ? ` (and ${others.length - 1} more)` : ''}.`
-  return `Since ${timeOf(worst.sinceMs, atMs)}, ${message}. ${advice}.${also}`
+  return `${impact}Since ${timeOf(worst.sinceMs, atMs)}, ${message}. ${advice}.${alsoText(others)}`
+}
+
+function nodesWith(findings: readonly DatedFinding[]): string[] {
+  return findings.map(({ node = '' }) => node).sort(compareNames)
+}
+
+function alsoText([next, ...rest]: readonly DatedFinding[]): string {
+  return next === undefined
+    ? ''
+    : ` Also, ${problemOf(next).message}${rest.length > 0 ? ` (and ${rest.length} more)` : ''}.`
 }
 
 /** Formats a time in UTC, as the log does. Leaves out the date of today. */

@@ -6,11 +6,14 @@ import { hostname } from 'node:os'
 import { isForAdmins } from '../../base/events.ts'
 import { SharedText } from '../../base/shared-text.ts'
 import type { RedisAddress } from '../../cluster/admin-requests.ts'
-import type { ClusterStatus, NodeFigures, Problem } from '../../cluster/status.ts'
+import { shardOfPartition } from '../../cluster/slots.ts'
+import type { ClusterStatus, Impact, NodeFigures, Problem } from '../../cluster/status.ts'
 import type { Requester } from '../../cluster/topology/requester.ts'
+import type { PartitionState } from '../../cluster/topology/topology.ts'
 import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import type { Backlog, NodeDescription } from '../../replication/repair/reports.ts'
+import { readUsage, sumUsage } from '../../storage/bucket-usage.ts'
 import { ControlWord, type ShardMemory, ShardState, WriteRefusal } from '../../storage/shard-memory.ts'
 import type { EventLog } from '../event-log.ts'
 import { sumOverShards } from '../metrics/metric-table.ts'
@@ -18,6 +21,7 @@ import type { NodeMetrics } from '../metrics/node-metrics.ts'
 import { HostClock } from '../os/clock.ts'
 import { formatPeerAddress, parsePeerAddress } from '../peer/peer-address.ts'
 import { version } from '../version.ts'
+import { type BucketLevels, type ImpactInput, impactsOf, type NodeCondition } from './impact.ts'
 import {
   type DatedFinding,
   dated,
@@ -33,10 +37,14 @@ import { type ClusterView, statusDocument } from './status-document.ts'
 export type StatusMonitorOptions = {
   readonly nodeId: string
   readonly memories: () => readonly ShardMemory[]
-  readonly metrics: Pick<NodeMetrics, 'figures' | 'samples' | 'certificateExpiryMs'>
   readonly isDiskStalled: () => boolean
+  readonly buckets: () => readonly BucketLevels[]
+  readonly metrics: Pick<NodeMetrics, 'figures' | 'recentFailure' | 'samples' | 'certificateExpiryMs'>
   readonly logger: Pick<EventLog, 'emit' | 'node' | 'recentEvents'>
 }
+
+/** The monitor adds the buckets that the user may see. */
+export type NodesView = Omit<ClusterView, 'buckets'>
 
 /** What a cluster member adds to the status (member/member-observer.ts). */
 export type MemberView = {
@@ -45,17 +53,21 @@ export type MemberView = {
   /** Corrected if the clock of this machine is far off, so that all nodes give the same times. */
   readonly clock: Clock
   readonly isStarting: boolean
+  /** The partitions in which this node may lack data. */
+  readonly resyncing: readonly number[]
   /** The long-running work of this node. */
   readonly backlogs: readonly Backlog[]
   /** Returns the problems of this node and of its cluster. */
   findings(): readonly Finding[]
   tick(): void
+  /** Returns the cluster as of the latest reports, without a request. Undefined outside a cluster. */
+  lastKnown(own: NodeCondition): Omit<ImpactInput, 'buckets'> | undefined
   /** `known` are the current problems. `alone` is the view of this node without a cluster. */
-  gather(sinceMs: number | undefined, known: readonly DatedFinding[], alone: () => ClusterView): Promise<ClusterView>
+  gather(sinceMs: number | undefined, known: readonly DatedFinding[], alone: () => NodesView): Promise<NodesView>
 }
 
-/** `/readyz` has reasons for these, or they are not about this node. Other code logs them. */
-const unwarned: readonly ProblemKind[] = ['waiting', 'noUsers', 'shardDown', 'removed', 'down']
+/** `/readyz` has reasons for these, or they are not about this node. Other code logs or counts them. */
+const unwarned: readonly ProblemKind[] = ['waiting', 'noUsers', 'shardDown', 'removed', 'down', 'requestsFail']
 /** The code that meets these problems logs them, with more detail. */
 const unlogged: readonly ProblemKind[] = [
   ...unwarned,
@@ -66,6 +78,7 @@ const unlogged: readonly ProblemKind[] = [
   'certificateExpires',
   'certificateExpired',
 ]
+const allPartitions = Array.from({ length: Limits.partitions }, (_, partition) => partition)
 const warningsBytesMax = 4096
 
 export class StatusMonitor {
@@ -124,6 +137,8 @@ export class StatusMonitor {
       url: this.#url(),
       redis: this.redisAddress,
       figures,
+      impaired: this.#impaired(),
+      usage: [...sumUsage(this.#options.memories().flatMap(({ usage }) => readUsage(usage))).values()],
       isStarting: this.member?.isStarting ?? false,
       findings: own.map(({ kind, detail = '', sinceMs }) => ({ kind, detail, sinceMs })),
       ...(sinceMs === undefined ? { samples: undefined, events: undefined } : this.#historySince(sinceMs)),
@@ -132,14 +147,10 @@ export class StatusMonitor {
 
   /** Returns the status of the whole cluster, after about a second at the latest. */
   async gather(sinceMs?: number, requester?: Requester): Promise<ClusterStatus> {
-    const alone = (): ClusterView => {
-      const report = { ...this.describe(sinceMs), epoch: 0, backlogs: [] }
-      const state = this.member === undefined ? 'standalone' : 'waiting'
-      const partitions = this.member === undefined ? Limits.partitions : 0
-      const self = { name: this.#name, nodeId: this.#options.nodeId, state, zone: '', partitions, report } as const
-      return { node: this.#name, epoch: 0, nodes: [self], findings: [], receivers: new Set(), planned: 0 }
-    }
-    const status = statusDocument((await this.member?.gather(sinceMs, this.#findings, alone)) ?? alone(), this.#nowMs)
+    const alone = (): NodesView => this.#alone(sinceMs)
+    const view = (await this.member?.gather(sinceMs, this.#findings, alone)) ?? alone()
+    const buckets = this.#options.buckets().filter(({ name }) => requester?.buckets?.includes(name) ?? true)
+    const status = statusDocument({ ...view, buckets }, this.#nowMs)
     if (requester === undefined || (requester.role === 'admin' && requester.buckets === undefined)) return status
     // Some events name buckets and users.
     const nodes = status.nodes.map((node) => ({
@@ -147,6 +158,43 @@ export class StatusMonitor {
       events: node.events?.filter(({ event }) => !isForAdmins(event)),
     }))
     return { ...status, nodes }
+  }
+
+  /** Returns what fails, as far as this node knows without asking the others. */
+  impacts(): Impact[] {
+    const alone = this.#alone(undefined)
+    return impactsOf({
+      ...(this.member?.lastKnown(alone.nodes[0]!.report!) ?? alone),
+      buckets: this.#options.buckets(),
+    })
+  }
+
+  /** Returns the view of this node without a cluster. */
+  #alone(sinceMs: number | undefined): NodesView {
+    const { nodeId } = this.#options
+    const report = { ...this.describe(sinceMs), epoch: 0, backlogs: [] }
+    const state = this.member === undefined ? 'standalone' : 'waiting'
+    const held: PartitionState = { stage: 'stable', old: [nodeId], new: [nodeId], since: 0, minEpoch: 0 }
+    const partitions = new Array<PartitionState>(this.member === undefined ? Limits.partitions : 0).fill(held)
+    const self = { name: this.#name, nodeId, state, zone: '', partitions: partitions.length, report } as const
+    return { node: this.#name, epoch: 0, nodes: [self], partitions, findings: [], receivers: new Set(), planned: 0 }
+  }
+
+  #impaired(): NodeDescription['impaired'] {
+    const controls = this.#controls()
+    const partitionsWhere = (holds: (control: Int32Array) => boolean): number[] => {
+      const shards = controls.map(holds)
+      return allPartitions.filter((partition) => shards[shardOfPartition(partition, shards.length)])
+    }
+    return {
+      offline: partitionsWhere((control) => Atomics.load(control, ControlWord.state) !== ShardState.up),
+      full: partitionsWhere(
+        (control) =>
+          Atomics.load(control, ControlWord.diskFull) === 1 ||
+          Atomics.load(control, ControlWord.writeRefusal) !== WriteRefusal.none,
+      ),
+      resyncing: this.member?.resyncing ?? [],
+    }
   }
 
   #historySince(sinceMs: number): Pick<NodeDescription, 'samples' | 'events'> {
@@ -180,12 +228,14 @@ export class StatusMonitor {
       this.#options.memories().map(({ control }) => control),
     )
     const expiryMs = Math.min(...Object.values(this.#options.metrics.certificateExpiryMs()).map((ms) => ms ?? Infinity))
+    const failure = this.#options.metrics.recentFailure()
     const own: readonly (Finding | false)[] = [
       this.lacksUsers() && { kind: 'noUsers' },
       controls.some((control) => Atomics.load(control, ControlWord.state) !== ShardState.up) && { kind: 'shardDown' },
       (shows(ControlWord.diskFull, 1) || shows(ControlWord.writeRefusal, WriteRefusal.disk)) && { kind: 'diskFull' },
       shows(ControlWord.writeRefusal, WriteRefusal.memory) && { kind: 'memoryFull' },
       this.#options.isDiskStalled() && { kind: 'diskStalled' },
+      failure !== undefined && { kind: 'requestsFail', detail: failure },
       damaged > 0 && { kind: 'damage' },
       this.#hasStorageErrors() && { kind: 'storageFails' },
       expiryMs - this.#nowMs < Limits.certificateWarningMs && {

@@ -73,8 +73,8 @@ export type QuorumReadsOptions = {
   readonly budget: ByteBudget
   /** Returns why a request of this size is refused, or undefined if it is accepted. */
   readonly refusal: (bytes: number) => SunwiseError | undefined
-  /** Whether every replica sends its set, so that the result has the kept ids of all. */
-  readonly fetchesAllSets?: boolean
+  /** Whether the reads precede writes. Every replica then sends its set, so the result has all kept ids. */
+  readonly isForWrites?: boolean
 }
 
 const noNodes: readonly string[] = []
@@ -315,13 +315,13 @@ export class QuorumReads {
 
   #query(id: number, read: Read, node: string, wantsSet: boolean): void {
     const { bucket, key, deadlineMs, dots, partition } = read
-    const { clock, replicas, fetchesAllSets = false } = this.#options
+    const { clock, replicas, isForWrites = false } = this.#options
     read.waiting.set(node, clock.monotonicMs())
     const request = {
       partition,
       bucketId: bucket.id,
       key,
-      wantsSet: wantsSet || fetchesAllSets,
+      wantsSet: wantsSet || isForWrites,
       dots: dots.length === 0 ? undefined : dots,
       term: read.inTerm?.term,
     }
@@ -518,7 +518,8 @@ export class QuorumReads {
     const full = [...read.without, ...read.failed]
     const readers = this.#options.routing().readersOf(partition, bucket.n)
     const without = readers.filter((node) => !full.includes(node))
-    if (read.isOfFull || !this.#areEnoughLeft(read, without)) return this.#end(id, read, tooFullToAgree(read))
+    if (read.isOfFull || !this.#areEnoughLeft(read, without))
+      return this.#end(id, read, tooFullToAgree(read, this.#options))
     this.#remove(id, read)
     this.read(bucket, key, level, deadlineMs, done, { isPatient, dots, without, isOfFull: true })
   }
@@ -536,7 +537,7 @@ export class QuorumReads {
       const highest = responses.values().reduce((latest, each) => Math.max(latest, each.promised), promised)
       return read.done(undefined, { set, receipt, promised: highest })
     }
-    const others = this.#options.fetchesAllSets === true ? responses.values() : []
+    const others = this.#options.isForWrites === true ? responses.values() : []
     read.done(undefined, { set: others.reduce((merged, other) => sync(merged, other.set ?? merged), set), receipt })
   }
 
@@ -571,9 +572,13 @@ export function admitReturned(read: Pick<Read, 'others' | 'unreachable'>, routin
   read.unreachable = read.unreachable.filter((node) => !routing.isAlive(node))
 }
 
-function tooFullToAgree({ needed, responses, replicas, failed, failure }: Read): SunwiseError {
+function tooFullToAgree(
+  { needed, responses, replicas, failed, failure }: Read,
+  { isForWrites }: QuorumReadsOptions,
+): SunwiseError {
   const why = `they differ, and ${failed.join(', ')} cannot store the newer version (${failure!.code})`
-  const message = `Cannot read from ${needed} of the key's ${replicas} replicas: ${why}. Read with a lower r`
+  const [action, advice] = isForWrites ? ['write to', 'See "sunwise status"'] : ['read from', 'Read with a lower r']
+  const message = `Cannot ${action} ${needed} of the key's ${replicas} replicas: ${why}. ${advice}`
   return new SunwiseError('QUORUM_NOT_MET', message, {
     outcome: 'none',
     extra: { needed, acks: responses.size, replicas },

@@ -113,7 +113,7 @@ export class Quorums implements Majorities {
     }
     this.#checks = new DigestChecks(common)
     this.#reads = new QuorumReads(common)
-    this.#priorReads = new QuorumReads({ ...common, fetchesAllSets: true })
+    this.#priorReads = new QuorumReads({ ...common, isForWrites: true })
     this.#postponed = new Postponed(common)
     this.#writes = new QuorumWrites({ ...common, reads: this.#priorReads, postponed: this.#postponed })
     this.#accepts = new WriteAcks(common)

@@ -1,6 +1,7 @@
 /** Tracks the long-running work of this node: how much is left, how fast it goes, what blocks it. */
 import { durationMsOf, type MoveDriver } from '../../cluster/topology/move-driver.ts'
-import { blockedMovesOf, movesLeft, waitsOf } from '../../cluster/topology/moves.ts'
+import { blockedMovesOf, unsettledOf, waitsOf } from '../../cluster/topology/moves.ts'
+import { isSameSet } from '../../cluster/topology/replica-sets.ts'
 import { memberLabel } from '../../cluster/topology/topology.ts'
 import type { Clock, Logger } from '../../env.ts'
 import type { TopologyRouting } from '../replica/topology-routing.ts'
@@ -151,14 +152,18 @@ export class Backlogs {
     const { routing, moves } = this.#options
     const { topology } = routing()
     const isAlive = (nodeId: string): boolean => routing().isAlive(nodeId)
-    const left = movesLeft(topology)
+    const unsettled = unsettledOf(topology)
+    // Partitions that only reorder their replicas count last, so the total is that of the plan and the ring.
+    const moving = unsettled.filter(({ old, new: planned }) => !isSameSet(old, planned)).length
+    const leftBefore = this.#tracked.find(({ kind }) => kind === 'moves')?.left ?? unsettled.length
+    const left = moving > 0 ? moving : Math.min(unsettled.length, leftBefore)
     const count = { kind: 'moves', target: undefined, left, blocked: 0, waitsFor: [] } as const
     if (left === 0) return count
     // Without a majority of the voters, no step of a move can be decided.
     const lacking = topology.voters.filter((voter) => !isAlive(voter))
     if (lacking.length * 2 >= topology.voters.length) return { ...count, blocked: left, waitsFor: lacking }
     const blocked = blockedMovesOf(topology, isAlive)
-    if (blocked !== undefined) return { ...count, blocked: blocked.partitions, waitsFor: blocked.nodes }
+    if (blocked !== undefined) return { ...count, blocked: Math.min(left, blocked.partitions), waitsFor: blocked.nodes }
     // Only the node that drives the moves receives the others' progress.
     return { ...count, waitsFor: moves.reported.size === 0 ? [] : waitsOf(topology, moves.reported, isAlive) }
   }

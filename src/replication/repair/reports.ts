@@ -27,6 +27,7 @@ const backlogShape = v.object({
 export type Backlog = Infer<typeof backlogShape>
 
 const figures = v.record(v.string(), v.number())
+const amount = v.pipe(v.number(), v.finite())
 const text = v.string()
 
 /** What the host adds to a report (host/status/status-monitor.ts). */
@@ -38,6 +39,10 @@ const descriptionShape = v.object({
   /** The topology still lacks the node's name or its vote. */
   isStarting: flag,
   findings: v.array(v.object({ kind: text, detail: text, sinceMs: uint })),
+  /** The partitions whose shard is down, refuses to grow, or may lack data. */
+  impaired: v.object({ offline: v.array(u32), full: v.array(u32), resyncing: v.array(u32) }),
+  /** See storage/bucket-usage.ts. */
+  usage: v.array(v.object({ bucketId: u32, keys: amount, bytes: amount, expiring: amount, ttlSumMs: amount })),
   samples: maybe(v.array(figures)),
   events: maybe(v.array(v.object({ atMs: uint, level: text, event: text, node: text, message: text }))),
 })
@@ -55,7 +60,7 @@ const requestShape = v.object({
 export type ReportRequest = Infer<typeof requestShape>
 
 export const reportCodec = new Codec(
-  6,
+  7,
   v.variant('type', [
     v.object({ type: v.literal('request'), requestId: u32, request: requestShape }),
     v.object({ type: v.literal('response'), requestId: u32, report: reportShape }),

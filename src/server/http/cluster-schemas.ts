@@ -1,5 +1,5 @@
 /** The schemas of the documents about the cluster. */
-import { healthLevels, taskKinds } from '../../cluster/status.ts'
+import { healthLevels, impactOperations, taskKinds } from '../../cluster/status.ts'
 import { integer, listOf, named, type ObjectSchema, object, type Schema, text } from './schemas.ts'
 
 const node = object({
@@ -99,6 +99,17 @@ const statusFields = {
   epoch: integer,
   health: { enum: healthLevels },
   summary: text,
+  impacts: rows(
+    {
+      operations: listOf({ enum: impactOperations }),
+      buckets: listOf(text),
+      partitions: listOf(integer),
+      share: { type: 'number' },
+      message: text,
+    },
+    {},
+  ),
+  buckets: rows({ name: text, keys: integer, bytes: integer, expiringKeys: integer, meanTtlMs: integer }, {}),
   problems: rows({ kind: text, severity: text, sinceMs: integer, message: text, advice: text }, { node: text }),
   tasks: rows(
     { kind: { enum: taskKinds }, about: text, done: integer, total: integer, unit: text, waitsOn: listOf(text) },
@@ -106,7 +117,14 @@ const statusFields = {
   ),
   nodes: rows(
     { name: text, nodeId: text, state: text, liveness: { enum: ['up', 'down'] }, sinceMs: integer, zone: text },
-    { problems: listOf(text), version: text, url: text, samples: objects, events: objects },
+    {
+      problems: listOf(text),
+      condition: object({ text, severity: text }),
+      version: text,
+      url: text,
+      samples: objects,
+      events: objects,
+    },
   ),
 }
 const status = named('Status', object(statusFields, Object.keys(statusFields)))

@@ -273,16 +273,6 @@ export class Tables {
     return bytes
   }
 
-  /** Estimates the records with a live version. A table counts only for the partitions of its rows. */
-  get liveRecords(): number {
-    let count = 0
-    for (const row of this.#rows.rows) {
-      const { records, tombstones, firstPartition, endPartition } = this.#stats.get(row.tableId)!
-      count += ((records - tombstones) * (row.endPartition - row.firstPartition)) / (endPartition - firstPartition)
-    }
-    return Math.round(count)
-  }
-
   /** Maximum number of tables that a lookup of one key may visit. */
   get runs(): number {
     return this.#rows.runs

@@ -26,6 +26,8 @@ const well: ClusterStatus = {
   epoch: 7,
   health: 'ok',
   summary: 'All is well.',
+  impacts: [],
+  buckets: [],
   problems: [],
   tasks: [],
   nodes: [db1],

@@ -12,6 +12,7 @@ import {
   shardMetricsOf,
   WriteRefusal,
 } from '../../../src/storage/shard-memory.ts'
+import { builtInLevels } from '../../support/node-report.ts'
 
 const dayMs = 86_400_000
 
@@ -22,8 +23,10 @@ function monitored() {
   const expiryMs = { clients: undefined as number | undefined, peers: Date.now() + 99 * dayMs }
   const monitor = new StatusMonitor({
     nodeId: '00000000000000aa',
-    memories: () => [{ control: control.buffer } as ShardMemory],
+    memories: () => [{ control: control.buffer, usage: new SharedArrayBuffer(8) } as ShardMemory],
+    buckets: () => builtInLevels,
     metrics: {
+      recentFailure: () => undefined,
       figures: () => ({ keys: 7, diskBytes: 1, diskFreeBytes: 2, memoryBytes: 3, memoryBytesMax: 4 }),
       samples: () => [],
       certificateExpiryMs: () => expiryMs,
@@ -119,4 +122,14 @@ test('A node that refuses all clients for lack of users is critical', async () =
   const { health, summary } = await monitor.gather()
   assert.equal(health, 'critical')
   assert.match(summary, /db1 is refusing all requests.*sunwise user add/)
+})
+
+test('A single node says what fails, and names only the buckets that the user may see', async () => {
+  const { monitor, control } = monitored()
+  control[ControlWord.diskFull] = 1
+  assert.match((await monitor.gather()).summary, /^Writes that add data fail for all keys in all buckets\. Since/)
+  assert.deepEqual(monitor.impacts(), (await monitor.gather()).impacts)
+  const limited = await monitor.gather(undefined, { name: 'bob', role: 'read', buckets: ['default'] })
+  assert.match(limited.summary, /in the bucket "default"/)
+  assert.doesNotMatch(JSON.stringify(limited), /strong/)
 })

@@ -1,6 +1,7 @@
 /** Tests how a node tracks its long-running work. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { movesLeft } from '../../../src/cluster/topology/moves.ts'
 import { changeMembers } from '../../../src/cluster/topology/transitions.ts'
 import { Backlogs, type BacklogsOptions } from '../../../src/replication/repair/backlogs.ts'
 import type { Backlog } from '../../../src/replication/repair/reports.ts'
@@ -74,6 +75,13 @@ test('Moves count copied bytes as progress, and name the nodes that block them',
   assert.equal(fixture.after(1000)!.progressMs, progressMs + 2000)
   fixture.down.add(idOf(3))
   assert.partialDeepStrictEqual(fixture.after(0), { kind: 'moves', blocked: left, waitsFor: [idOf(3)] })
+})
+
+test('A join counts the partitions that the node gets, without those that only reorder their replicas', () => {
+  const fixture = new Fixture()
+  fixture.topology = stepped(clusterOf(3, 1024), (before) => changeMembers(before, [joinOf(3)]))
+  assert.ok(movesLeft(fixture.topology) > 768)
+  assert.equal(fixture.after(0)!.total, 768)
 })
 
 test('A resync is blocked only for the partitions that have a replica on a node that is down', () => {

@@ -54,7 +54,16 @@ export function limitsFor(valueBytesMax: number): ServerLimits {
   return serverLimitsOf({ memoryBytes: 2 ** 30, shards: 1, valueBytesMax })
 }
 
-const emptyStatus = { node: 'n1', epoch: 0, health: 'ok', problems: [], tasks: [], nodes: [] } as const
+const emptyStatus = {
+  node: 'n1',
+  epoch: 0,
+  health: 'ok',
+  impacts: [],
+  buckets: [],
+  problems: [],
+  tasks: [],
+  nodes: [],
+} as const
 
 export class Harness {
   readonly coordinator = new FakeCoordinator()

@@ -149,7 +149,7 @@ test('Ingests: new keys go into a table without the log, and survive a power cut
   assert.deepEqual(fixture.ingest(sets), [])
   assert.equal(store.index.entriesOf(partition), 0)
   assert.ok(store.log.position - before < large.length / 2)
-  assert.equal(store.tables.liveRecords, 2)
+  assert.equal(store.tables.storedRecords, 3)
   assert.ok(store.dotSetOf(partition)!.isEmpty, 'Only an exchange proves what the replica has seen')
   fixture.disk.crash(fixture.random)
   const next = new Fixture(fixture)

@@ -9,10 +9,11 @@ import { Notice } from '../../components/notice.tsx'
 import { Page } from '../../components/page.tsx'
 import { Loaded } from '../../components/states.tsx'
 import { toast } from '../../components/toast.tsx'
-import { formatBytes } from '../../format.ts'
+import { formatBytes, plural } from '../../format.ts'
 import { useLoad } from '../../state/requests.ts'
 import { linkTo } from '../../state/router.ts'
 import { may } from '../../state/session.ts'
+import { useStatus } from '../../state/status.ts'
 import { listBuckets } from './bucket-api.ts'
 import { BucketDialog } from './bucket-dialog.tsx'
 import { GuaranteeList } from './guarantee-list.tsx'
@@ -76,6 +77,7 @@ function BucketCard({ bucket, open }: { bucket: Bucket; open(opened: Opened): vo
         </div>
       </header>
       <div class="card-body stack">
+        <BucketSize name={name} />
         <div class="row">
           {[...properties, `values up to ${formatBytes(valueBytesMax)}`].map((text) => (
             <Badge key={text}>{text}</Badge>
@@ -84,6 +86,16 @@ function BucketCard({ bucket, open }: { bucket: Bucket; open(opened: Opened): vo
         <GuaranteeList bucket={bucket} />
       </div>
     </section>
+  )
+}
+
+function BucketSize({ name }: { name: string }) {
+  const size = useStatus()?.buckets.find((each) => each.name === name)
+  return (
+    <p class="figures">
+      <strong>{size === undefined ? '–' : `${plural(size.keys, 'key')} · ${formatBytes(size.bytes)}`}</strong>{' '}
+      <small class="muted">estimated, without replicas</small>
+    </p>
   )
 }
 

@@ -172,6 +172,8 @@ export function ValueEditor(props: KeyProps & { onCancel(): void }) {
   const stored = props.version.values[0]
   const [source, setSource] = useState(stored?.bytes ?? new Uint8Array())
   const [draft, setDraft] = useState(() => firstDraftOf(source))
+  /** The type of the loaded file, if the browser knows it. */
+  const [fileType, setFileType] = useState('')
   const bytesOf = (): Bytes | string => (draft ? parseDraft(draft.text, draft.format, source) : source)
   const convert = useAction(async (input: Format | File) => {
     if (input instanceof File) {
@@ -179,6 +181,7 @@ export function ValueEditor(props: KeyProps & { onCancel(): void }) {
       if (input.size > valueBytesMax) throw new Error(`This bucket takes at most ${formatBytes(valueBytesMax)}`)
       const bytes = new Uint8Array(await input.arrayBuffer())
       setSource(bytes)
+      setFileType(input.type)
       return setDraft(firstDraftOf(bytes))
     }
     if (draft!.text === '') return setDraft({ format: input, text: '' })
@@ -189,7 +192,8 @@ export function ValueEditor(props: KeyProps & { onCancel(): void }) {
     setSource(bytes)
     setDraft({ format: input, text: draftOf(bytes, input) })
   })
-  const base = stored ?? { bytes: source, contentType: newTypes[draft?.format ?? 'hex'] }
+  const contentType = fileType || (stored?.contentType ?? newTypes[draft?.format ?? 'hex'])
+  const base = { bytes: source, ...stored, contentType }
   return (
     <ValueForm {...props} base={base} submitLabel="Save" bytesOf={bytesOf}>
       <div class="value-bar">

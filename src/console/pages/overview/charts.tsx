@@ -31,7 +31,9 @@ export function Charts({ status: { nodes, atMs: endMs }, history }: { status: Cl
 
   const reads = total('Reads', 'var(--accent)', 'readsPerSecond')
   const writes = total('Writes', 'var(--ok)', 'writesPerSecond')
-  const operations = [reads, writes, total('Errors', 'var(--critical)', 'errorsPerSecond')]
+  const operations = [reads, writes]
+  const errors = byNode('errorsPerSecond')
+  const failedShare = Math.min(1, sum(errors) / (sum([...byNode('readsPerSecond'), ...byNode('writesPerSecond')]) || 1))
   const [p99, disk, memory] = [byNode('p99Ms'), byNode('diskBytes'), byNode('memoryBytes')]
   const note = nodes.every(({ liveness }) => liveness === 'up') ? 'on all nodes' : 'on live nodes'
   const bytes = { format: formatBytes, base: 1024, note, ...time }
@@ -40,8 +42,16 @@ export function Charts({ status: { nodes, atMs: endMs }, history }: { status: Cl
       <Chart
         title="Operations"
         note="per second"
-        value={sum([reads, writes])}
+        value={sum(operations)}
         lines={operations}
+        format={formatCompact}
+        {...time}
+      />
+      <Chart
+        title="Errors"
+        note={`per second, ${formatCompact(100 * failedShare)} % of operations`}
+        value={sum(errors)}
+        lines={errors}
         format={formatCompact}
         {...time}
       />

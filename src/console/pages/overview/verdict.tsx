@@ -3,11 +3,23 @@ import { Icon } from '../../components/icon.tsx'
 import { toneIcons } from '../../components/notice.tsx'
 import { capitalized, formatDuration, formatTime, sentence } from '../../format.ts'
 
-/** The summary of the status, which covers the worst problem, and then the other problems. */
-export function Verdict({ status: { health, summary, problems, nodes, atMs } }: { status: ClusterStatus }) {
-  const [headline = '', ...rest] = summary.split(/(?<=\.) /)
-  // A headline about several nodes has only the earliest time, so each of them keeps its row.
-  const others = problems.filter(({ message }) => !headline.endsWith(`, ${message}.`))
+/** The summary of the status, and then the impacts and problems that it leaves out. */
+export function Verdict({ status: { health, summary, impacts, problems, nodes, atMs } }: { status: ClusterStatus }) {
+  const sentences = summary.split(/(?<=\.) /)
+  // The headline has the impact and its cause. The cure follows.
+  const rest = sentences.splice(
+    1 +
+      Math.max(
+        0,
+        sentences.findIndex((text) => text.startsWith('Since ')),
+      ),
+  )
+  const headline = sentences.join(' ')
+  // A headline about several nodes has only one time, so each of them keeps its row.
+  const others = problems.filter(
+    ({ kind, message }) => kind !== 'noQuorum' && !headline.toLowerCase().includes(message.toLowerCase()),
+  )
+  const otherImpacts = impacts.filter(({ message }) => !summary.includes(capitalized(message, [])))
   return (
     <section class={`verdict card ${health}`} aria-label="Status">
       <div class="verdict-summary">
@@ -17,6 +29,12 @@ export function Verdict({ status: { health, summary, problems, nodes, atMs } }: 
         </p>
       </div>
       <ul class="list">
+        {otherImpacts.map(({ message }, index) => (
+          <li key={index} class="problem critical">
+            <Icon name={toneIcons.critical} />
+            <strong>{capitalized(message, [])}</strong>
+          </li>
+        ))}
         {others.map(({ severity, message, advice, sinceMs }) => (
           <li key={message} class={`problem ${severity}`}>
             <Icon name={toneIcons[severity]} />

@@ -32,7 +32,10 @@ export function PartitionDetails({ partition }: { partition: Partition | undefin
         {[...partition.replicas, ...partition.leaving].map(({ node, state }) => (
           <li key={node.nodeId} class="row spread">
             <NodeName node={node} />
-            <small class="muted">{replicaTexts[state]}</small>
+            <small class="muted">
+              {replicaTexts[state]}
+              {node.condition && ` (${node.condition.text})`}
+            </small>
           </li>
         ))}
       </ul>

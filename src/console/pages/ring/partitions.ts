@@ -11,7 +11,7 @@ export type RingDocument = {
   }[]
 }
 
-export type RingNode = Pick<NodeStatus, 'nodeId' | 'name' | 'liveness'> & {
+export type RingNode = Pick<NodeStatus, 'nodeId' | 'name' | 'liveness' | 'condition'> & {
   /** Whether it still receives writes that it missed. The status does not say in which partitions. */
   readonly isBehind?: boolean
 }
@@ -37,8 +37,13 @@ const copiedStages = ['writeBothReadNew', 'cleanUp']
 /**
  * Returns the partitions in the order of the picture: by their replicas, so that each node gets a
  * few wide arcs, and then by the progress of their move, so that these arcs fill from one end.
+ * `failing` are the partitions that the impacts of the status name.
  */
-export function partitionsOf(ring: RingDocument, nodes: readonly RingNode[]): Partition[] {
+export function partitionsOf(
+  ring: RingDocument,
+  nodes: readonly RingNode[],
+  failing: ReadonlySet<number>,
+): Partition[] {
   const ranks = new Map(nodes.map(({ nodeId }, rank) => [nodeId, rank]))
   // The ring may be a moment older than the status, and name a node that has left.
   const nodeOf = (nodeId: string): RingNode =>
@@ -55,10 +60,10 @@ export function partitionsOf(ring: RingDocument, nodes: readonly RingNode[]): Pa
     const holders = copiedStages.includes(stage) ? planned : replicas
     const arriving = stage === 'stable' ? 'planned' : 'copying'
     const leaving = replicas.filter((nodeId) => !planned.includes(nodeId))
-    const isMoving = planned.join() !== replicas.join()
+    const isMoving = leaving.length > 0 || planned.length !== replicas.length
     const partition: Partition = {
       id,
-      state: stateOf(holders.map(nodeOf), isMoving),
+      state: failing.has(id) ? 'unavailable' : stateOf(holders.map(nodeOf), isMoving),
       replicas: planned.map((nodeId) => replicaOf(nodeId, replicas.includes(nodeId) ? 'held' : arriving)),
       leaving: leaving.map((nodeId) => replicaOf(nodeId, 'leaving')),
     }
@@ -69,8 +74,8 @@ export function partitionsOf(ring: RingDocument, nodes: readonly RingNode[]): Pa
 }
 
 function stateOf(holders: readonly RingNode[], isMoving: boolean): PartitionState {
-  const up = holders.filter(({ liveness }) => liveness === 'up').length
-  if (up < holders.length) return up > holders.length / 2 ? 'degraded' : 'unavailable'
+  if (holders.some(({ liveness, condition }) => liveness === 'down' || (condition && condition.severity !== 'busy')))
+    return 'degraded'
   if (holders.some(({ isBehind }) => isBehind)) return 'recovering'
   return isMoving ? 'moving' : 'healthy'
 }

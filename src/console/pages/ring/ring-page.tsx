@@ -5,6 +5,7 @@ import { Empty, Loaded } from '../../components/states.tsx'
 import { TaskList } from '../../components/task-list.tsx'
 import { WithStatus } from '../../components/with-status.tsx'
 import { linkTo, navigate, useRoute } from '../../state/router.ts'
+import { Verdict } from '../overview/verdict.tsx'
 import { NodeLanes } from './node-lanes.tsx'
 import { PartitionDetails } from './partition-details.tsx'
 import { RingPicture } from './ring-picture.tsx'
@@ -18,7 +19,16 @@ export function RingPage() {
       description="Every key belongs to a partition, and every partition has replicas on several nodes."
     >
       <WithStatus>
-        {(status) => (status.epoch === 0 ? <NoRing status={status} /> : <Ring status={status} />)}
+        {(status) =>
+          status.epoch === 0 ? (
+            <NoRing status={status} />
+          ) : (
+            <>
+              {status.impacts.length > 0 && <Verdict status={status} />}
+              <Ring status={status} />
+            </>
+          )
+        }
       </WithStatus>
     </Page>
   )

@@ -9,8 +9,8 @@ export const partitionStates: readonly Description[] = [
   { state: 'healthy', tone: 'ok', title: 'Healthy', meaning: 'All replicas are up' },
   { state: 'moving', tone: 'busy', title: 'Moving', meaning: 'Replicas change' },
   { state: 'recovering', tone: 'busy', title: 'Catching up', meaning: 'A node is behind' },
-  { state: 'degraded', tone: 'warning', title: 'Degraded', meaning: 'A replica is down' },
-  { state: 'unavailable', tone: 'critical', title: 'Without quorum', meaning: 'No majority is up' },
+  { state: 'degraded', tone: 'warning', title: 'Degraded', meaning: 'A replica has a fault' },
+  { state: 'unavailable', tone: 'critical', title: 'Failing', meaning: 'Requests fail' },
 ]
 
 export function StateLegend({ partitions }: { partitions: readonly Partition[] }) {

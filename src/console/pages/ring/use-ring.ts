@@ -5,20 +5,22 @@ import { type Load, useLoad } from '../../state/requests.ts'
 import { type Partition, partitionsOf, type RingDocument } from './partitions.ts'
 
 /** Returns the partitions. The ring is large, so it is loaded again only when the epoch changes. */
-export function useRing({ atMs, epoch, nodes, tasks }: ClusterStatus): Load<Partition[]> {
+export function useRing({ atMs, epoch, nodes, tasks, impacts }: ClusterStatus): Load<Partition[]> {
   const ring = useLoad((signal) => getJson<RingDocument>('/v1/ring', { signal, timeoutMs: 10_000 }), [])
   useEffect(() => {
     if (!ring.isLoading && (ring.value?.epoch ?? -1) < epoch) ring.reload()
   }, [atMs])
-  const ringNodes = nodes.map(({ nodeId, name, liveness }) => ({
+  const ringNodes = nodes.map(({ nodeId, name, liveness, condition }) => ({
     nodeId,
     name,
     liveness,
+    condition,
     isBehind: tasks.some(({ kind, node }) => node === name && (kind === 'hints' || kind === 'resync')),
   }))
+  const failing = impacts.flatMap(({ partitions }) => partitions)
   const value = useMemo(
-    () => ring.value && partitionsOf(ring.value, ringNodes),
-    [ring.value, JSON.stringify(ringNodes)],
+    () => ring.value && partitionsOf(ring.value, ringNodes, new Set(failing)),
+    [ring.value, JSON.stringify(ringNodes), failing.join()],
   )
   return { ...ring, value }
 }

@@ -1,12 +1,14 @@
 /** `INFO`. It has only the fields that clients and tools read, and that have a true value here. */
+
+import type { ClusterStatus } from '../../../cluster/status.ts'
 import { distinctNamesOf } from '../../../redis/arguments.ts'
 import type { Args } from '../../../redis/command.ts'
 import type { Reply } from '../../../redis/reply.ts'
 import { Counter, operationNames, results } from '../../client-counters.ts'
 import { reasonsNotReady } from '../../services.ts'
 import type { Client, ServerCommand } from '../client.ts'
+import { settled } from '../data-calls.ts'
 import { bucketNameOf, databaseCount } from '../databases.ts'
-import { pageKeys, pagesOf } from './scan.ts'
 
 /** The version of Redis whose commands are served. Clients choose their commands by it. */
 export const redisVersion = '7.2.4'
@@ -53,21 +55,15 @@ function sectionsOf({ server: { services, listener }, socket }: Client): Record<
   }
 }
 
-/** Counts the keys of the databases that the caller may read. */
+/** Returns the estimates of the status for the databases that the caller may read. */
 async function keyspaceOf(client: Client): Promise<Fields> {
+  const { requester } = client.caller!
+  const { buckets } = await settled<ClusterStatus>((done) => client.server.services.status(undefined, requester, done))
   const fields: Record<string, string> = {}
   for (let database = 0; database < databaseCount; database++) {
-    if (client.caller?.may('read', bucketNameOf(database)) !== true) continue
-    let [keys, expires, ttlSumMs] = [0, 0, 0]
-    for await (const page of pagesOf(client, database, 'read', { limit: pageKeys, values: true })) {
-      const nowMs = client.server.services.clock.epochMs()
-      const expiries = page.keys.flatMap(({ response }) => response!.values[0]!.expiresAtMs ?? [])
-      keys += page.keys.length
-      expires += expiries.length
-      for (const expiresAtMs of expiries) ttlSumMs += Math.max(0, expiresAtMs - nowMs)
-    }
-    if (keys > 0)
-      fields[`db${database}`] = `keys=${keys},expires=${expires},avg_ttl=${Math.floor(ttlSumMs / (expires || 1))}`
+    const size = buckets.find(({ name }) => name === bucketNameOf(database))
+    if (size === undefined || size.keys === 0 || client.caller?.may('read', size.name) !== true) continue
+    fields[`db${database}`] = `keys=${size.keys},expires=${size.expiringKeys},avg_ttl=${size.meanTtlMs}`
   }
   return fields
 }
@@ -76,8 +72,9 @@ async function info(client: Client, args: Args): Promise<Reply> {
   const wanted = distinctNamesOf(args.slice(1))
   const wantsAll = wanted.size === 0 || ['default', 'all', 'everything'].some((name) => wanted.has(name))
   const sections = sectionsOf(client)
-  // Clients send a plain INFO with each new connection, so that must not list all keys.
-  if (wanted.has('keyspace')) sections['Keyspace'] = await keyspaceOf(client)
+  // Clients send a plain INFO with each new connection, so that must not wait for other nodes.
+  if (['keyspace', 'all', 'everything'].some((name) => wanted.has(name)))
+    sections['Keyspace'] = await keyspaceOf(client)
   const texts = Object.entries(sections)
     .filter(([title]) => wantsAll || wanted.has(title.toLowerCase()))
     .map(([title, fields]) => `# ${title}\r\n${linesOf(fields)}`)
@@ -96,6 +93,6 @@ export const infoCommand: ServerCommand = {
   arity: -1,
   role: 'monitor',
   syntax: '[section ...]',
-  summary: 'Describes the node. Only `INFO keyspace` counts keys, and it reads them all to do so.',
+  summary: 'Describes the node. `INFO keyspace` and `INFO all` add estimates of the keys in the whole cluster.',
   serve: info,
 }

@@ -155,6 +155,7 @@ test('Passwords, tokens and roles apply on the Redis port (slow)', async (t) => 
   await assertRefused('NOPERM', 'GET k', 'SCAN 0', 'DBSIZE', 'RANDOMKEY', 'MEMORY USAGE k', 'FLUSHDB')
   assert.equal(await client.call('SELECT', 3), 'OK')
   assert.equal(await client.call('SET', 'own', 'v'), 'OK')
+  await until('the key is counted', async () => 'db3' in fieldsOf(await client.call('INFO', 'keyspace')))
   assert.deepEqual(fieldsOf(await client.call('INFO', 'keyspace')), { db3: 'keys=1,expires=0,avg_ttl=0' })
   await assertRefused('NOPERM', 'FLUSHALL', 'CLIENT LIST', 'CLIENT KILL ID 1')
   assert.equal(await client.call('FLUSHDB'), 'OK')

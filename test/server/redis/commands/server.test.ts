@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import { commands } from '../../../../src/server/redis/command-table.ts'
 import { unsupportedCommands } from '../../../../src/server/redis/commands/unsupported.ts'
 import type { Resp } from '../../../support/redis.ts'
+import { until } from '../../../support/wait.ts'
 import { errorOf, fieldsOf, numbered, setAll, useServer } from './fixture.ts'
 
 const connect = useServer()
@@ -32,17 +33,22 @@ test('DBSIZE and FLUSHDB cover all pages of one database, and FLUSHALL all datab
   assert.deepEqual([await client.call('DBSIZE'), await client.call('FLUSHDB')], [0, 'OK'])
   await setAll(client, numbered('{tag}', 1100))
   assert.equal(await client.call('DBSIZE'), 1100)
-  assert.deepEqual(fieldsOf(await client.call('INFO', 'keyspace')), {
-    db0: 'keys=2,expires=0,avg_ttl=0',
-    db1: 'keys=1100,expires=0,avg_ttl=0',
-  })
+  const untilKeyspace = (pattern: RegExp) =>
+    until(`the estimates match ${pattern}`, async () =>
+      pattern.test(
+        Object.entries(fieldsOf(await client.call('INFO', 'keyspace')))
+          .flat()
+          .join(' '),
+      ),
+    )
+  await untilKeyspace(/^db0 keys=2,expires=0,avg_ttl=0 db1 keys=1100,expires=0,avg_ttl=0$/)
   assert.equal(errorOf(await client.call('FLUSHDB', 'LATER')), 'ERR syntax error')
   assert.equal(await client.call('FLUSHDB', 'ASYNC'), 'OK')
-  assert.deepEqual(fieldsOf(await client.call('INFO', 'keyspace')), { db0: 'keys=2,expires=0,avg_ttl=0' })
+  assert.equal(await client.call('DBSIZE'), 0)
   await client.call('SET', 'c', 'v', 'EX', 1000)
-  assert.match(fieldsOf(await client.call('INFO', 'keyspace'))['db1']!, /^keys=1,expires=1,avg_ttl=(9\d{5}|1000000)$/)
+  await untilKeyspace(/^db0 keys=2,expires=0,avg_ttl=0 db1 keys=1,expires=1,avg_ttl=(9\d{5}|1000000)$/)
   assert.equal(await client.call('FLUSHALL'), 'OK')
-  assert.deepEqual(fieldsOf(await client.call('INFO', 'keyspace')), {})
+  await untilKeyspace(/^$/)
 })
 
 test('TIME, ROLE, MODULE LIST, MEMORY USAGE, WAIT and WAITAOF describe a single node', async (t) => {
