@@ -864,7 +864,7 @@ export class Store {
       if (!this.#flusher.isIdle || this.#flusher.isDue) return
     }
     BUG: if (plantedBug === 'deadlocks a flush with recycling' && this.#flusher.isDue) return
-    this.recycler.step(paced.removalMs, writtenBytes)
+    this.recycler.step(paced.removalMs, writtenBytes, paced.monotonicMs)
     // The recycler's own copies do not count as writes.
     paced.position = this.log.position
   }

@@ -123,7 +123,7 @@ test('CommitLog: the last retirement marker stays until newer data is synced', (
   const fixture = new StoreFixture(disk, options).open()
   for (let version = 0; fixture.store.log.segmentsUsed < 3; version++) {
     put(fixture, `key${version}`, version, true)
-    fixture.store.recycler.step(1, 0)
+    fixture.store.recycler.step(1, 0, 0)
   }
   fixture.close()
   // Retires all segments before the first write, as a flush of the whole log does.
@@ -285,7 +285,7 @@ test('Store: segments are retired oldest first, so a restart loses no value and 
     for (let version = 0; !isDone(); version++) {
       assert.ok(version < 1000, 'Segments fill up and are recycled')
       put(fixture, '{one}other', version, true)
-      recycler.step(1, 0)
+      recycler.step(1, 0, 0)
       fixture.store.flush()
     }
   }

@@ -76,6 +76,7 @@ type LiveSegment = {
 const zeros = new Uint8Array(16 * 1024)
 /** Maximum extra bytes by which a file grows, so that few syncs have to store a new file size. */
 const fillBytesMax = 512 * 1024
+const freeFilesKept = 2
 
 /** Returns the file name of an arena segment. Not `.log`, which tools ignore, rotate or delete. */
 export function segmentFileName(segment: number): string {
@@ -99,7 +100,7 @@ export class CommitLog {
   #preparing = false
   #spaceError: SunwiseError | undefined
   #isLowOnSpace = false
-  /** Free segments whose files already occupy disk space. */
+  /** Free segments whose files already occupy disk space, in the order of their retirement. */
   readonly #allocated = new Set<number>()
   #failure: SunwiseError | undefined
   #retiring = false
@@ -500,6 +501,23 @@ export class CommitLog {
         end(undefined)
       })
     })
+  }
+
+  /**
+   * Removes the file of one free segment, except those that were retired last. Recovery needs their
+   * markers, and the next segments reuse them. A removed file that reappears after a crash is harmless.
+   */
+  removeFreeFile(): void {
+    if (this.#isPinned || this.#isLowOnSpace || this.#allocated.size <= freeFilesKept) return
+    const [segment] = this.#allocated
+    // The file may be on its way to becoming the spare.
+    if (!this.#free.includes(segment!)) return
+    this.#allocated.delete(segment!)
+    try {
+      this.#options.disk.removeNow(`${this.#options.directory}/${segmentFileName(segment!)}`)
+    } catch (error) {
+      this.#noteWriteError(error)
+    }
   }
 
   /** Writes a retirement marker and syncs it. */

@@ -8,6 +8,9 @@
  *   copying    a pass copies the groups of the oldest segment
  *   retiring   all groups are copied; the copies are not yet durable and visible
  *
+ * A shard that clients hardly write to also recycles while most of its log is garbage, and removes
+ * the files that become free. So deleted and expired keys give their disk space back.
+ *
  * Whether recycling gains memory is measured over a lap, which is one pass over each segment. A
  * single pass says little: one may fill a segment well and the next leave one nearly empty.
  */
@@ -44,7 +47,7 @@ export type RecycledStore = {
   readonly staged: StagedRecords
   readonly partitions: ShardPartitions
   readonly purger: Purger
-  readonly budget: { segmentsAllowed(): number }
+  readonly budget: { segmentsAllowed(): number; readonly isDiskFull: boolean }
   find(partition: number, hash: number, bucketId: number, key: Uint8Array, keyStart: number, keyBytes: number): number
   mayBeInTables(partition: number, bucketId: number, key: Uint8Array, keyStart: number, keyBytes: number): boolean
   allocate(bytes: number, growthBytes: number, purpose: 'recycle'): number
@@ -58,6 +61,8 @@ export type RecycledStore = {
 
 /** With a smaller share of garbage than this, the recycler rests. */
 const garbageShareMin = 0.1
+/** A shard is quiet if clients need longer than this to write one segment. */
+const quietAfterMs = 60_000
 /**
  * Bytes that a step visits for each byte that clients wrote. Up to half of a recycled segment is live
  * (flusher.ts), so a factor of two would only just keep up.
@@ -85,6 +90,10 @@ export class Recycler {
    * not that far.
    */
   #retireAfter = -1
+
+  /** Bytes that clients have written since `#sinceMs`. Both restart after each segment's worth. */
+  #writtenBytes = 0
+  #sinceMs: number | undefined
 
   /** Number of retired segments. */
   segments = 0
@@ -123,13 +132,27 @@ export class Recycler {
     return log.segmentsUsed * arena.segmentBytes - live.bytes - log.freeBytes
   }
 
+  /** Counts the bytes that clients have written. Returns whether the shard is quiet. */
+  #noteWrites(bytes: number, monotonicMs: number): boolean {
+    this.#writtenBytes += bytes
+    if (this.#sinceMs === undefined || this.#writtenBytes >= this.#store.arena.segmentBytes) {
+      this.#writtenBytes = 0
+      this.#sinceMs = monotonicMs
+    }
+    return monotonicMs - this.#sinceMs > quietAfterMs
+  }
+
   /** Continues the current pass, or starts one if it is needed. Clients wrote `writtenBytes` since the last step. */
-  step(epochMs: number, writtenBytes: number): void {
+  step(epochMs: number, writtenBytes: number, monotonicMs: number): void {
     const { log } = this.#store
+    // On a full disk, the files of free segments are the only space that the log can count on.
+    const shrinks = this.#noteWrites(writtenBytes, monotonicMs) && !this.#store.budget.isDiskFull
+    if (shrinks) log.removeFreeFile()
     if (log.retiring) return
     if (this.#retireAfter >= 0) return this.retireIfDurable(log.hasUnsynced ? -1 : this.#store.staged.published)
-    if (this.#segment < 0 && !this.#begin()) return
-    let budget = Math.min(bytesPerStep.most, Math.max(bytesPerStep.least, visitedPerWritten * writtenBytes))
+    if (this.#segment < 0 && !this.#begin(shrinks)) return
+    const wantedBytes = shrinks ? bytesPerStep.most : Math.max(bytesPerStep.least, visitedPerWritten * writtenBytes)
+    let budget = Math.min(bytesPerStep.most, wantedBytes)
     while (budget > 0) {
       const bytes = this.#copyGroup(epochMs)
       if (bytes === 0) return
@@ -144,12 +167,13 @@ export class Recycler {
     }
   }
 
-  #begin(): boolean {
-    const { log } = this.#store
+  #begin(shrinks: boolean): boolean {
+    const { arena, live, log } = this.#store
     const allowed = this.#store.budget.segmentsAllowed()
     const oldest = log.oldest
     const isLowOnSpace = log.isLowOnSpace || log.segmentsUsed + freeSegments(allowed) > allowed
-    if (oldest === undefined || !isLowOnSpace || !this.willHelp) return false
+    const isWasteful = shrinks && this.#garbageBytes > Math.max(live.bytes, arena.segmentBytes)
+    if (oldest === undefined || !(isLowOnSpace || isWasteful) || !this.willHelp) return false
     this.#segment = oldest.segment
     this.#sequence = oldest.sequence
     this.#end = oldest.bytes

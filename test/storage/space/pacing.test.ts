@@ -15,11 +15,11 @@ import { StoreFixture } from '../../support/store-fixture.ts'
 const value = new Uint8Array(1000)
 const key = bytesOf('key')
 
-function openShard(segmentBytes = 64 * 1024) {
+function openShard(segmentBytes = 64 * 1024, segments = 24) {
   const [disk, clock, random] = [new SimDisk(), new SimClock(), new SeededRandom('pacing')]
   const jobs = new SimJobs(disk, tableJobs)
   const tables = { catalog: new SimCatalog(), jobs, random }
-  const sizes = { segmentBytes, segments: 24, budgetBytes: 24 * segmentBytes }
+  const sizes = { segmentBytes, segments, budgetBytes: segments * segmentBytes }
   const fixture = new ShardFixture({ disk, clock, tables, preallocate: false, ...sizes }).open()
   const pass = (ms: number, runsJobs = true): void => {
     for (let left = ms; left > 0; left -= 500) {
@@ -34,7 +34,7 @@ function openShard(segmentBytes = 64 * 1024) {
       fixture.tick()
     }
   }
-  return { fixture, store: fixture.store, pass, beginFlush }
+  return { disk, random, fixture, store: fixture.store, pass, beginFlush }
 }
 
 test('Recycler: keeps pace with overwrites between two ticks, so writers never wait', () => {
@@ -46,6 +46,19 @@ test('Recycler: keeps pace with overwrites between two ticks, so writers never w
   }
   assert.ok(store.recycler.segments > 15)
   assert.equal(store.tables.flushes, 0)
+})
+
+test('Recycler: a quiet shard gives back the log files of expired keys, and recovers without them', () => {
+  const { disk, random, fixture, store, pass } = openShard(64 * 1024, 64)
+  const logFiles = (): number => disk.paths().filter((path) => path.endsWith('.wal')).length
+  fixture.put(key, value)
+  for (let index = 0; index < 1000; index++) fixture.put(bytesOf(`{old}${index}`), value, { ttlMs: 1000 })
+  assert.ok(logFiles() > 16 && store.tables.flushes === 0)
+  pass(240_000)
+  assert.ok(logFiles() <= 5, `${logFiles()} files are left`)
+  assert.ok(store.isAtRest)
+  disk.crash(random)
+  assert.equal(new ShardFixture(fixture.options).open().get(key).values.length, 1)
 })
 
 test('Purger: deleted and expired keys leave memory although it is not short', () => {
