@@ -66,12 +66,12 @@ export async function readClientCertificate(files: KeyPairFiles, logger: Logger)
   }
   return {
     current,
-    expiryMs: () => certificate.own.validToDate.getTime(),
+    expiryMs: () => certificate.expiry.getTime(),
     watch: (changed) => {
       const timer = setInterval(async () => {
         if (!(await certificate.reload())) return
         changed(current())
-        logger.emit('certificate.reloaded', { expires: certificate.own.validToDate.toISOString() })
+        logger.emit('certificate.reloaded', { expires: certificate.expiry.toISOString() })
       }, Limits.certificateReloadMs).unref()
       return () => clearInterval(timer)
     },

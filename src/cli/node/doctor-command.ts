@@ -221,13 +221,13 @@ async function checkTls(settings: Examined): Promise<Verdict> {
   }
   const { ReloadingCertificate } = await import('../../host/os/reloading-certificate.ts')
   const warnings: string[] = []
-  const { own } = await ReloadingCertificate.read({
+  const { expiry } = await ReloadingCertificate.read({
     files: tls,
     clock: new HostClock(),
     logger: { emit: (name, fields) => warnings.push(messageOf(name, fields)) },
   })
-  if (warnings.length === 0) return { check, state: 'ok', detail: `valid until ${own.validToDate.toISOString()}` }
-  return { check, state: own.validToDate.getTime() < Date.now() ? 'bad' : 'warning', detail: warnings.join('. ') }
+  if (warnings.length === 0) return { check, state: 'ok', detail: `valid until ${expiry.toISOString()}` }
+  return { check, state: expiry.getTime() < Date.now() ? 'bad' : 'warning', detail: warnings.join('. ') }
 }
 
 function checkPort(protocol: ProtocolName, address: Address): Promise<Verdict> {

@@ -249,7 +249,7 @@ export class PeerTransport implements Network {
 
   /** When the certificate in use expires, if there is one. */
   get certificateExpiryMs(): number | undefined {
-    return this.#certificates?.own.validToDate.getTime()
+    return this.#certificates?.expiry.getTime()
   }
 
   /** Checks timeouts of connections and renews certificates. Called by a timer. */

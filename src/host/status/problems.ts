@@ -42,7 +42,7 @@ const wordings = {
   certificateExpired: {
     severity: 'critical',
     message: ({ who, detail }) => `a certificate of ${who} expired at ${detail}`,
-    advice: 'Replace its files. No restart is needed',
+    advice: 'Replace its files, which the event certificate.expiring in the log names. No restart is needed',
   },
   forked: {
     severity: 'critical',
@@ -94,7 +94,7 @@ const wordings = {
   certificateExpires: {
     severity: 'warning',
     message: ({ who, detail }) => `a certificate of ${who} expires at ${detail}`,
-    advice: 'Replace its files. No restart is needed',
+    advice: 'Replace its files, which the event certificate.expiring in the log names. No restart is needed',
   },
   removed: {
     severity: 'warning',

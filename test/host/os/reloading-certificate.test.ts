@@ -1,12 +1,13 @@
 import assert from 'node:assert/strict'
 import { copyFileSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { test } from 'node:test'
 import { ReloadingCertificate } from '../../../src/host/os/reloading-certificate.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { createCertificate } from '../../support/certificates.ts'
 import { testLog } from '../../support/event-log.ts'
 import { temporaryDirectory } from '../../support/temporary-directory.ts'
-import { Authority } from '../peer/certificates.ts'
+import { Authority, writeCertificates } from '../peer/certificates.ts'
 
 const dayMs = 86_400_000
 
@@ -53,4 +54,30 @@ test('ReloadingCertificate warns every hour from 14 days before the expiry', asy
   assert.deepEqual([...counts, await countAfter(3_600_000), await countAfter(14 * dayMs)], [0, 1, 1, 2, 3])
   assert.match(warnings[0]!, /cert\.pem" expires at/)
   assert.match(warnings[2]!, /cert\.pem" expired at/)
+})
+
+test('ReloadingCertificate warns of each authority of its chain, and of no other', async (t) => {
+  const soonMs = 1000 * Math.floor(Date.now() / 1000) + 3 * dayMs
+  for (const expiring of ['root', 'intermediate', 'unrelated']) {
+    const authorityOf = (name: string, parent?: Authority) =>
+      new Authority(name, name === expiring ? soonMs : undefined, parent)
+    const root = authorityOf('root')
+    const intermediate = authorityOf('intermediate', root)
+    const { certificate, key } = intermediate.issue()
+    const directory = temporaryDirectory(t)
+    const chain = { certificate: certificate + intermediate.certificate, key }
+    const forPeers = writeCertificates(directory, chain, [authorityOf('unrelated'), root])
+    const { authority, ...forClients } = forPeers
+    copyFileSync(authority, join(directory, 'ca.pem'))
+    for (const files of [forPeers, forClients]) {
+      const warnings: string[] = []
+      const clock = new SimClock({ epochMs: Date.now() })
+      const { expiry, own } = await ReloadingCertificate.read({ files, clock, logger: testLog(warnings) })
+      if (expiring === 'unrelated') assert.deepEqual([expiry, warnings], [own.validToDate, []])
+      else {
+        assert.equal(expiry.getTime(), soonMs)
+        assert.match(warnings.join(), new RegExp(`The authority "CN=${expiring}" in ".*pem" expires at`))
+      }
+    }
+  }
 })

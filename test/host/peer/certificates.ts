@@ -49,11 +49,12 @@ export class Authority {
   readonly #key: KeyObject
   #issued = 0
 
-  constructor(name: string) {
+  /** With a `parent`, this is an intermediate authority. */
+  constructor(name: string, endsMs = Date.now() + 365 * dayMs, parent?: Authority) {
     const { publicKey, privateKey } = generateKeyPairSync('ed25519')
     this.#name = name
     this.#key = privateKey
-    this.certificate = this.#sign(name, publicKey, Date.now() + 365 * dayMs, extension('551d13', yes))
+    this.certificate = (parent ?? this).#sign(name, publicKey, endsMs, extension('551d13', yes))
   }
 
   /**
