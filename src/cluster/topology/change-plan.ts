@@ -9,6 +9,7 @@
  * would move, and what the risks are.
  */
 import { Limits } from '../../config.ts'
+import { type Overload, overloadsOf } from './fair-shares.ts'
 import { blockedMovesOf, isAliveOrJoining } from './moves.ts'
 import { readSet } from './replica-sets.ts'
 import {
@@ -106,6 +107,8 @@ export type RiskCode =
   | 'TOO_FEW_NODES'
   /** The replicas of a key would be in fewer zones than now. */
   | 'FEWER_ZONES'
+  /** The nodes of a small zone would hold more than their weights say. */
+  | 'UNEVEN_ZONES'
   /** A node that stays in the cluster does not respond. */
   | 'NODE_DOWN'
   /** Planned moves wait for nodes that are down. */
@@ -215,13 +218,17 @@ function risksOf(
     risks.push({ risk: 'TOO_FEW_NODES', why })
   }
   const [zones, zonesLeft] = [zonesOf(present), zonesOf(left)]
-  if (Math.min(zonesLeft.size, copies) < Math.min(zones.size, copies)) {
+  const isNobodyLeaving = left.length === after.members.length
+  // A second zone is a mistake if the other nodes have none, or if it is too small and only gets renamed.
+  const isCorrection = zones.size === 2 && (zones.has('') || (isNobodyLeaving && overloadsIn(before).length > 0))
+  if (!isCorrection && Math.min(zonesLeft.size, copies) < Math.min(zones.size, copies)) {
     const lost = [...zones].filter((zone) => !zonesLeft.has(zone)).map((zone) => `"${zone}"`)
     const why =
       `No node would be left in zone ${lost.join(', ')}: ` +
       `replicas of a key would span ${zonesLeft.size} instead of ${Math.min(zones.size, copies)} zones`
     risks.push({ risk: 'FEWER_ZONES', why })
   }
+  risks.push(...unevenZoneRisks(before, after, nodes))
   for (const { nodeId } of nodes) {
     // A node that is not a member yet is not monitored, so its silence means nothing.
     const isMember = before.members.some((member) => member.nodeId === nodeId)
@@ -229,6 +236,30 @@ function risksOf(
     risks.push({ risk: 'NODE_DOWN', why: `${nodeId} does not respond: its keys have one replica fewer` })
   }
   return [...risks, ...blockedRisks(after, isAliveOrJoining(before, isAlive))]
+}
+
+function overloadsIn(topology: Topology): readonly Overload[] {
+  return overloadsOf(placedMembers(topology), copiesOf(topology), topology.partitions.length)
+}
+
+/** Returns a risk for each zone whose nodes would receive partitions, and be more overloaded than now. */
+function unevenZoneRisks(before: Topology, after: Topology, nodes: readonly NodeShare[]): readonly Risk[] {
+  const percentOf = ({ share, byWeight }: Overload): number => Math.round(100 * (share / byWeight - 1))
+  const percents = new Map(overloadsIn(before).map((overload) => [overload.member.zone, percentOf(overload)]))
+  const growing = new Set(nodes.flatMap((node) => (node.after > node.before ? node.nodeId : [])))
+  const advice = zonesOf(placedMembers(after)).has('')
+    ? 'Give a zone to all nodes or to none'
+    : 'Give all zones about the same number of nodes'
+  const risks = new Map<string, Risk>()
+  for (const overload of overloadsIn(after)) {
+    const { nodeId, zone } = overload.member
+    if (!growing.has(nodeId) || percentOf(overload) <= (percents.get(zone) ?? 0)) continue
+    const why =
+      `${nodeId} would hold ${Math.round(overload.share)} of ${after.partitions.length} partitions, ` +
+      `${percentOf(overload)}% more than its share, because few nodes have ${zone === '' ? 'no zone' : `zone "${zone}"`}. ${advice}`
+    risks.set(zone, { risk: 'UNEVEN_ZONES', why })
+  }
+  return [...risks.values()]
 }
 
 /** Returns a risk if nodes that are down block planned moves. */

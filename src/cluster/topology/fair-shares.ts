@@ -99,6 +99,22 @@ export function fairShares(
   return shares
 }
 
+/** A node to which its zone gives `share` replicas, where its weight alone would give it `byWeight`. */
+export type Overload = { readonly member: PlacementMember; readonly share: number; readonly byWeight: number }
+
+/** Returns the members that hold clearly more than their weights say, because their zones are small. */
+export function overloadsOf(members: readonly PlacementMember[], copies: number, partitions: number): Overload[] {
+  const shares = fairShares(members, copies, partitions)
+  const unzoned = fairShares(
+    members.map((member) => ({ ...member, zone: '' })),
+    copies,
+    partitions,
+  )
+  return members
+    .map((member) => ({ member, share: shares.get(member.nodeId)!, byWeight: unzoned.get(member.nodeId)! }))
+    .filter(({ share, byWeight }) => share > unevennessMax * byWeight)
+}
+
 /** Returns the number of nodes in each zone, in the order in which zones first appear. */
 export function countBy(members: readonly PlacementMember[]): Map<string, number> {
   const nodes = new Map<string, number>()

@@ -205,3 +205,27 @@ test('Taking back: a reverted join or leave restores the members and aborts unre
 
 const sortedLists = ({ partitions }: Topology): readonly string[] =>
   partitions.map(({ old }) => old.toSorted().join(' '))
+
+test('planOf() names the imbalance that a small zone causes, and sees no risk in undoing it', () => {
+  const move = (node: number, zone: string): MemberChange => ({ type: 'adjust', nodeId: idOf(node), zone })
+  const changed = (topology: Topology, changes: readonly MemberChange[]): Topology =>
+    settled(stepped(topology, (before) => changeMembers(before, changes)))
+  const unzoned = clusterOf(4)
+  const east = changed(
+    unzoned,
+    [0, 1, 2, 3].map((node) => move(node, 'east')),
+  )
+  for (const [even, zone] of [
+    [unzoned, ''],
+    [east, 'east'],
+  ] as const) {
+    const plan = planned(even, [move(3, 'odd')])
+    assert.deepEqual(risksOf(plan), ['UNEVEN_ZONES'])
+    assert.ok(plan.risks[0]!.why.startsWith(`${idOf(3)} would hold 16 of 16 partitions, 33% more than its share`))
+    assert.deepEqual(risksOf(planned(changed(even, [move(3, 'odd')]), [move(3, zone)])), [])
+  }
+  assert.deepEqual(risksOf(planned(changed(east, [move(3, 'west')]), [leave(3)])), ['FEWER_ZONES'])
+  assert.deepEqual(risksOf(planned(unzoned, [joinOf(4, 'odd')])), ['UNEVEN_ZONES'])
+  assert.deepEqual(risksOf(planned(clusterOf(6, 16, 3), [leave(5)])), ['UNEVEN_ZONES'])
+  assert.deepEqual(risksOf(planned(clusterOf(3, 16, 3), [joinOf(3, 'zone 0')])), [], 'No node gets too much')
+})
