@@ -71,6 +71,10 @@ export class Endpoint {
   /** When the server is asked for `depth` again. */
   depthDueAtMs = 0
   readonly #target: Target
+  readonly #readCredentials: () => { readonly commonLines: string; readonly ca: string | undefined }
+  #ca: string | undefined
+  #credentialsReadMs = 0
+  #credentialsChangedMs = 0
   readonly #connectionsMax: number
   #connections: HttpConnection[] = []
   readonly #gets = new Lane(true, true)
@@ -101,8 +105,13 @@ export class Endpoint {
     if (url.search !== '' || url.hash !== '') {
       throw new SunwiseError('BAD_CONFIG', `The endpoint ${shown} has a query or a fragment; leave it out`)
     }
-    const authorization = authorizationOf(url, credentials, environment)
-    const ca = authorityOf(url, credentials, environment)
+    this.#readCredentials = () => {
+      const authorization = authorizationOf(url, credentials, environment)
+      const commonLines = ` HTTP/1.1\r\nhost: ${url.host}\r\n${authorization ? `authorization: ${authorization}\r\n` : ''}`
+      return { commonLines, ca: authorityOf(url, credentials, environment) }
+    }
+    const { commonLines, ca } = this.#readCredentials()
+    this.#ca = ca
     const isSecure = url.protocol === 'https:'
     const pathPrefix = url.pathname.replace(/\/+$/, '')
     this.origin = tunnel?.name ?? url.origin + pathPrefix
@@ -111,11 +120,33 @@ export class Endpoint {
       origin: this.origin,
       host: url.hostname.replace(/^\[|\]$/g, ''),
       port: Number(url.port || (isSecure ? 443 : 80)),
-      secureContext: isSecure ? process.getBuiltinModule('node:tls').createSecureContext({ ca }) : undefined,
+      secureContext: isSecure ? secureContextOf(ca) : undefined,
       tunnel,
       pathPrefix,
-      commonLines: ` HTTP/1.1\r\nhost: ${url.host}\r\n${authorization ? `authorization: ${authorization}\r\n` : ''}`,
+      commonLines,
     }
+  }
+
+  /**
+   * Reads the files with the token, the password and the authority again, after an attempt from
+   * `attemptMs` was refused. Returns whether they have changed since that attempt.
+   */
+  renewCredentials(attemptMs: number): boolean {
+    // Attempts that fail together share one read.
+    if (attemptMs >= this.#credentialsReadMs) {
+      this.#credentialsReadMs = performance.now()
+      try {
+        const { commonLines, ca } = this.#readCredentials()
+        if (ca !== this.#ca) this.#target.secureContext = secureContextOf(ca)
+        if (ca !== this.#ca || commonLines !== this.#target.commonLines)
+          this.#credentialsChangedMs = this.#credentialsReadMs
+        this.#target.commonLines = commonLines
+        this.#ca = ca
+      } catch {
+        // A file may be missing or empty while it is replaced. The caller reports the refusal.
+      }
+    }
+    return attemptMs < this.#credentialsChangedMs
   }
 
   /**
@@ -250,6 +281,10 @@ export class Endpoint {
     idle.lane = lane
     return idle
   }
+}
+
+function secureContextOf(ca: string | undefined): Target['secureContext'] {
+  return process.getBuiltinModule('node:tls').createSecureContext({ ca })
 }
 
 function isFull(connection: HttpConnection, depth: number): boolean {

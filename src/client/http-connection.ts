@@ -42,11 +42,11 @@ export type Target = {
   /** Replaces `host` and `port`. */
   readonly tunnel?: Tunnel | undefined
   /** Undefined without TLS. */
-  readonly secureContext: SecureContext | undefined
+  secureContext: SecureContext | undefined
   /** Path prefix if a proxy serves the API below a path. Without a trailing slash. */
   readonly pathPrefix: string
   /** The end of the request line, and the headers of every request. */
-  readonly commonLines: string
+  commonLines: string
 }
 
 /** One transmission of a call. After one of its first three methods, or a cancel, none is called. */

@@ -243,7 +243,7 @@ export class HttpSender {
     if (options.endpoints.length === 0)
       throw new SunwiseError('BAD_CONFIG', 'No endpoint was given; pass the URL of at least one server')
     this.#options = options
-    const { connectionsMax, credentials = {}, environment = process.env } = options
+    const { connectionsMax, credentials = {}, environment = { ...process.env } } = options
     this.#endpoints = options.endpoints.map(
       (address) => new Endpoint(address, connectionsMax, credentials, environment, options.tunnel),
     )
@@ -405,6 +405,13 @@ export class HttpSender {
     const wasHedge = attempt === request.hedge
     const other = detach(attempt)
     const response = result instanceof SunwiseError ? undefined : result
+    // The server has refused the credentials, or this client the certificate. Nothing was applied.
+    const isRefused =
+      result instanceof SunwiseError ? result.code === 'BAD_CONFIG' && !attempt.isSent : result.status === 401
+    if (isRefused && endpoint.renewCredentials(Math.max(attempt.startedAtMs, attempt.sentAtMs))) {
+      if (other !== undefined) return
+      if (request.attempts < this.#options.attemptsMax) return this.#start(request, performance.now())
+    }
     if (request.asideAt !== undefined) return this.#settle(request, result)
     const isAccepted = response !== undefined && call.accepted.includes(response.status)
     let error: SunwiseError | undefined

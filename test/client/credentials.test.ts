@@ -1,5 +1,7 @@
 import assert from 'node:assert/strict'
-import { writeFileSync } from 'node:fs'
+import { copyFileSync, rmSync, writeFileSync } from 'node:fs'
+import { createServer } from 'node:https'
+import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { inspect } from 'node:util'
@@ -7,7 +9,9 @@ import { runCommandLine } from '../../src/cli/program.ts'
 import { type ConnectOptions, connect } from '../../src/client/connect.ts'
 import { authorizationOf, type Credentials, type Environment } from '../../src/client/credentials.ts'
 import { FakeTerminal } from '../cli/fake-terminal.ts'
+import { createCertificate, pemOf } from '../support/certificates.ts'
 import { rejectsWith } from '../support/errors.ts'
+import { listen } from '../support/listen.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { FakeServer } from './fake-server.ts'
 
@@ -117,4 +121,42 @@ test('The command line logs in with flags, variables or the URL, and prints no s
   for (const words of [[`--token=${secret}`], ['--password', secret], ['--endpoint', `http://a:${secret}@x:y`]]) {
     assert.equal(await run(words), 2)
   }
+})
+
+test('The client reads a replaced token or password file after a 401, and no call fails', async (t) => {
+  const file = join(temporaryDirectory(t), 'secret')
+  for (const [credentials, accepted] of [
+    [{ tokenFile: file }, bearer],
+    [{ user: 'ada', passwordFile: file }, basic()],
+  ] as const) {
+    await using server = await FakeServer.start()
+    server.intercept = ({ headers }, response) => {
+      if (headers.authorization !== accepted) response.writeHead(401).end()
+      return response.writableEnded
+    }
+    writeFileSync(file, 'revoked')
+    await using store = connect({ endpoints: [server.origin], ...credentials })
+    await rejectsWith(store.put('key', 'value'), 'UNAUTHENTICATED')
+    rmSync(file)
+    await rejectsWith(store.put('key', 'value'), 'UNAUTHENTICATED')
+    assert.equal(server.requests.length, 2, 'The same credentials are not tried again')
+    writeFileSync(file, secret)
+    await Promise.all(['a', 'b', 'c'].map((key) => store.put(key, 'value')))
+    assert.equal(server.values.size, 3)
+  }
+})
+
+test('The client reads a replaced authority when it cannot verify a certificate', async (t) => {
+  const old = await createCertificate(temporaryDirectory(t), 'db1')
+  const current = await createCertificate(temporaryDirectory(t), 'db1')
+  const server = createServer(pemOf(current), (_, response) => response.writeHead(403).end())
+  await listen(server)
+  t.after(() => server.close())
+  await using store = connect({
+    endpoints: [`https://127.0.0.1:${(server.address() as AddressInfo).port}`],
+    ca: old.authority,
+  })
+  await rejectsWith(store.get('key'), 'BAD_CONFIG')
+  copyFileSync(current.authority, old.authority)
+  await rejectsWith(store.get('key'), 'FORBIDDEN')
 })
