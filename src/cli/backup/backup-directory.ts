@@ -15,7 +15,7 @@
  * commands run at once or one is killed. No lock is needed, which network file systems may lack.
  */
 import { createHash, hash, randomBytes } from 'node:crypto'
-import { createReadStream, existsSync, readdirSync, readFileSync, statSync } from 'node:fs'
+import { createReadStream, readdirSync, readFileSync, statSync } from 'node:fs'
 import { mkdir, rename, rm } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
 import * as v from 'valibot'
@@ -23,6 +23,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import { otherFormat } from '../../base/other-format.ts'
 import { flag, hex64, type Infer, oneOf, problemOf, textWhere, uint } from '../../base/shape.ts'
 import { bucketNameRule, isBucketName, isUserName, roles, userNameRule } from '../../cluster/names.ts'
+import { existsReadable } from '../../host/directory/directory-access.ts'
 import { existingParent, makeDirectories } from '../../host/os/make-directory.ts'
 import { openFileSink, syncDirectory } from '../data/exporter.ts'
 
@@ -101,7 +102,7 @@ export function totalsOf({ buckets }: Manifest): { readonly records: number; rea
 
 /** Returns the numbers of the backups in a directory, oldest first. */
 export function backupNumbers(directory: string): number[] {
-  const names = existsSync(directory) ? readdirSync(directory) : []
+  const names = existsReadable(directory) ? readdirSync(directory) : []
   return names.flatMap((name) => Number(backupPattern.exec(name)?.[1]) || []).sort((a, b) => a - b)
 }
 
@@ -110,11 +111,11 @@ export function encodeManifest(manifest: Manifest): string {
   return `${line}\n${hash('sha256', line)}\n`
 }
 
-/** @throws BACKUP_CORRUPT if the manifest is damaged, DIRECTORY_UNUSABLE if it has another format */
+/** @throws BACKUP_CORRUPT if the manifest is damaged, DIRECTORY_UNUSABLE if it is unreadable or has another format */
 export function readBackup(directory: string, number: number): Backup {
   const path = pathOf(directory, number)
   const file = join(path, manifestName)
-  if (!existsSync(file)) throw damaged(file, 'it is missing')
+  if (!existsReadable(file)) throw damaged(file, 'it is missing')
   const [line = '', checksum] = readFileSync(file, 'utf8').split('\n')
   if (hash('sha256', line) !== checksum) throw damaged(file, 'its checksum does not match')
   const { format, ...manifest } = JSON.parse(line) as Manifest & { readonly format: number }
@@ -140,7 +141,7 @@ export function readBackups(directory: string): (Backup | { readonly number: num
 export async function* readBucketFile({ path, manifest }: Backup, index: number): AsyncGenerator<Buffer, void> {
   const { settings, bytes, sha256 } = manifest.buckets[index]!
   const file = join(path, bucketFileName(index, settings.name))
-  const size = statSync(file, { throwIfNoEntry: false })?.size
+  const size = existsReadable(file) ? statSync(file).size : undefined
   if (size !== bytes) throw damaged(file, size === undefined ? 'it is missing' : `it has ${size} of ${bytes} bytes`)
   const checksum = createHash('sha256')
   for await (const chunk of createReadStream(file, { highWaterMark: 256 * 1024 }) as AsyncIterable<Buffer>) {

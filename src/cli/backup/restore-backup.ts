@@ -45,7 +45,7 @@ export async function verifyBackup({ terminal }: CommandContext, backup: Backup)
       try {
         for await (const chunk of readBucketFile(backup, state.count)) state.bytes += chunk.length
       } catch (error) {
-        if (!(error instanceof SunwiseError)) throw error
+        if (!(error instanceof SunwiseError) || error.code !== 'BACKUP_CORRUPT') throw error
         errors.push(error)
       }
     }

@@ -18,6 +18,7 @@ import * as v from 'valibot'
 import { SunwiseError } from '../../base/errors.ts'
 import { otherFormat } from '../../base/other-format.ts'
 import { hex64, type Infer, problemOf, textWhere, u32, uint } from '../../base/shape.ts'
+import { existsReadable } from '../directory/directory-access.ts'
 import { directoryFormatVersion } from '../directory/node-record.ts'
 import { crc32 } from '../os/native-codecs.ts'
 
@@ -81,12 +82,12 @@ export function backupNumbers(directory: string): number[] {
     names = readdirSync(directory)
   } catch (error) {
     const code = error instanceof Error && 'code' in error ? error.code : undefined
-    if (code === 'ENOENT') return []
     if (code === 'ENOTDIR') {
       throw new SunwiseError('DIRECTORY_UNUSABLE', `"${directory}" is not a directory; give a backup directory`, {
         cause: error,
       })
     }
+    if (!existsReadable(directory)) return []
     throw new SunwiseError('DISK_FAILED', `Cannot read the backup "${directory}": ${String(error)}`, { cause: error })
   }
   const numbers = names.flatMap((name) => {

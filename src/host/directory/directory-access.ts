@@ -2,7 +2,7 @@
  * Checks that this process may use a data directory and all Sunwise files in it. Otherwise a file
  * created by another user, such as root, would fail later with a misleading error.
  */
-import { accessSync, constants as modes, readdirSync, readFileSync, statSync } from 'node:fs'
+import { accessSync, lstatSync, constants as modes, readdirSync, readFileSync, statSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { SunwiseError } from '../../base/errors.ts'
 
@@ -58,7 +58,7 @@ export function accessError(directory: string, path: string, cause: unknown): Su
   const { uid, mode } = stats
   const ownUid = process.getuid?.() ?? uid
   const self = userName(ownUid)
-  const rights = (mode & 0o777).toString(8).padStart(3, '0')
+  const rights = modeText(mode)
   if (uid === ownUid) {
     return fail(`its owner, ${self}, may not use "${refused}" (mode ${rights}); run: chmod -R u+rwX "${directory}"`)
   }
@@ -68,6 +68,35 @@ export function accessError(directory: string, path: string, cause: unknown): Su
     : `give ${self} access, or use another data directory`
   const who = `"${refused}" belongs to ${userName(uid)} (mode ${rights}), and this process runs as ${self}`
   return fail(`${who}; ${advice}`)
+}
+
+/**
+ * Returns whether a path of a backup exists. `existsSync` would also say no without the permission.
+ *
+ * @throws DIRECTORY_UNUSABLE if this process cannot read the path
+ */
+export function existsReadable(path: string): boolean {
+  try {
+    accessSync(path, modes.R_OK)
+    return true
+  } catch (cause) {
+    const { code, message } = cause as NodeJS.ErrnoException
+    if (code === 'ENOENT' || code === 'ENOTDIR') return false
+    const why = code === 'EACCES' || code === 'EPERM' ? whyRefused(path) : message
+    throw new SunwiseError('DIRECTORY_UNUSABLE', `"${path}" is not readable: ${why}`, { cause })
+  }
+}
+
+function whyRefused(path: string): string {
+  const refused = refusedParent(resolve(path)) ?? path
+  const { uid, mode } = lstatSync(refused)
+  const ownUid = process.getuid?.() ?? uid
+  const advice = uid === ownUid ? `Run: chmod -R u+rX "${refused}"` : `Run the command as ${userName(uid)}`
+  return `"${refused}" belongs to ${userName(uid)} (mode ${modeText(mode)}), and this process runs as ${userName(ownUid)}. ${advice}`
+}
+
+function modeText(mode: number): string {
+  return (mode & 0o777).toString(8).padStart(3, '0')
 }
 
 /** Returns the highest directory above a path that this process may not enter. */

@@ -1,6 +1,8 @@
 /** `sunwise backup` against servers that fail on purpose. restore-backup.test.ts uses real ones. */
 import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
 import {
+  chmodSync,
   existsSync,
   fstatSync,
   mkdirSync,
@@ -217,5 +219,30 @@ test('backup create and restore refuse a directory with the other kind of backup
   for (const command of ['create', 'restore']) {
     assert.match((await sunwise(`backup ${command} ${ofFiles} --data-dir d`)).errors, /Add --files/)
     assert.match((await sunwise(`backup ${command} ${ofStore} --files --data-dir d`)).errors, /Leave out --files/)
+  }
+})
+
+test('A backup that this user may not read is called not readable, and not damaged (slow)', async (t) => {
+  await using member = await startMember(1)
+  const root = temporaryDirectory(t)
+  chmodSync(root, 0o755)
+  const parts = ['', 'backup-000001', 'backup-000001/manifest.json', 'backup-000001/1-default.ndjson']
+  const commands = [`backup list ${join(root, '1')}`]
+  for (const [index, refused] of parts.entries()) {
+    const directory = join(root, `${index}`)
+    await succeed(`backup create ${directory}`, '', member.env)
+    for (const part of parts) chmodSync(join(directory, part), 0o755)
+    chmodSync(join(directory, refused), 0)
+    commands.push(`backup verify ${directory}`)
+  }
+  const script = join(import.meta.dirname, '..', 'unprivileged-command.ts')
+  const results = execFileSync(process.execPath, [script, ...commands], { encoding: 'utf8' })
+    .trim()
+    .split('\n')
+  for (const [index, refused] of parts.entries()) chmodSync(join(root, `${index}`, refused), 0o755)
+  assert.equal(results.length, commands.length)
+  for (const result of results) {
+    assert.match(result, /is not readable: .* belongs to \S+ \(mode 000\)/)
+    assert.doesNotMatch(result, /damaged/)
   }
 })
