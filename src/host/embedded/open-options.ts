@@ -7,7 +7,7 @@ import type { LoggedEvent } from '../event-log.ts'
 import type { HttpOptions } from './embedded-http.ts'
 import type { MemberOptions } from './embedded-member.ts'
 
-/** The part of pino's interface that the store uses. `fields` has `event`, the name of the event. */
+/** Pino, winston, `console` or a similar logger. `fields` has `event`, the name of the event. */
 export type ApplicationLogger = {
   info(fields: object, message: string): void
   warn(fields: object, message: string): void
@@ -119,9 +119,14 @@ export function eventWriterOf(logger: ApplicationLogger | undefined): ((event: L
   if (logger === undefined) return undefined
   if (![logger?.info, logger?.warn, logger?.error].every((method) => typeof method === 'function'))
     throw new SunwiseError('BAD_CONFIG', "The option 'logger' needs the methods info, warn and error, as pino has them")
+  // Winston is known by its transports. It takes one object, with the message among the fields.
+  const isWinston = 'transports' in logger
   return ({ level, event, node, message, fields }) => {
+    const all = { event, node, ...(fields as object) }
+    // Other loggers may take their first argument for the message, and turn it into text.
+    Object.defineProperty(all, 'toString', { value: () => message })
     try {
-      const result: unknown = logger[level]({ event, node, ...(fields as object) }, message)
+      const result: unknown = Reflect.apply(logger[level], logger, isWinston ? [{ ...all, message }] : [all, message])
       if (result instanceof Promise) result.catch(() => {})
     } catch {
       // A broken log must not stop the store, and there is no other place to report it.

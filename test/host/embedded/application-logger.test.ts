@@ -13,3 +13,17 @@ test('A logger that rejects does not end the application with an unhandled rejec
   await nextIteration()
   assert.equal(unhandled.mock.callCount(), 0)
 })
+
+test('Loggers get the message, whichever arguments they expect', () => {
+  const logged = loggedEvent('db1', 'node.waiting', { reason: 'why' })
+  const argumentsFor = (traits: object): unknown[] => {
+    const received: unknown[] = []
+    const log = (...values: unknown[]): void => void received.push(...values)
+    eventWriterOf({ ...traits, info: log, warn: log, error: log })!(logged)
+    return received
+  }
+  const fields = { event: 'node.waiting', node: 'db1', reason: 'why' }
+  assert.deepEqual(argumentsFor({}), [fields, 'why'], 'pino')
+  assert.deepEqual(argumentsFor({ transports: [] }), [{ ...fields, message: 'why' }], 'winston')
+  assert.equal(`${argumentsFor({})[0]}`, 'why', 'a logger of plain text')
+})
