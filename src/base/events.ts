@@ -19,6 +19,8 @@ type Traits = {
    * up, because the last line about it must be true.
    */
   readonly isSummed?: true
+  /** It says what the node waits for now. Repeats get no sum, which could come after the wait has ended. */
+  readonly isReminder?: true
   /** It may name buckets or users. */
   readonly isForAdmins?: true
 }
@@ -43,6 +45,7 @@ const rowOf =
   })
 const [info, warn, error] = [rowOf('info'), rowOf('warn'), rowOf('error')]
 const summed: Traits = { isSummed: true }
+const reminder: Traits = { ...summed, isReminder: true }
 const forAdmins: Traits = { isForAdmins: true }
 
 type None = Record<string, never>
@@ -97,7 +100,7 @@ export const EventTable = {
     (f: { records: number }) =>
       `The last run did not stop cleanly: it was killed, crashed or lost power. Recovered ${f.records} records`,
   ),
-  'node.waiting': warn('the node cannot start, join or leave yet, and why', (f: Reason) => f.reason, summed),
+  'node.waiting': warn('the node cannot start, join or leave yet, and why', (f: Reason) => f.reason, reminder),
   'node.paused': warn(
     'the process did not run for seconds',
     (f: { pausedMs: number }) =>
@@ -270,7 +273,7 @@ export const EventTable = {
     'a crashed shard lacks a thread or a file descriptor',
     (f: Shard & Failure & { attempt: number }) =>
       `Shard ${f.shard} cannot start now (attempt ${f.attempt}), and will try again: ${f.error}`,
-    summed,
+    reminder,
   ),
   'shard.restarted': info('a crashed shard serves again', (f: Shard) => `Shard ${f.shard} serves again`),
 

@@ -59,3 +59,8 @@ function nearestName(name: string, known: Iterable<string>, mistakesMax: number)
   }
   return nearest
 }
+
+/** Quotes an argument of a suggested command, if a shell would split or expand it. */
+export function shellWord(text: string): string {
+  return /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`
+}

@@ -112,6 +112,7 @@ export class EventLog implements Logger {
     const { byMessage, others, beganMs, timer } = this.#periods.get(name)!
     this.#periods.delete(name)
     clearTimeout(timer)
+    if (EventTable[name].isReminder === true) return new Map()
     const within = `in the last ${Math.max(1, Math.round((Date.now() - beganMs) / 1000))} s`
     const repeated = [...byMessage.values()].filter(({ count }) => count > 0)
     const sumUp = ({ count, logged }: Repeats, note: string): void => {

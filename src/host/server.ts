@@ -15,7 +15,7 @@ import {
   usersNeeded,
 } from './client-security.ts'
 import type { EventLog } from './event-log.ts'
-import { initCommandIn, initCommandOf, lacksUsers } from './member/bootstrap-messages.ts'
+import { initCommandIn, lacksUsers } from './member/bootstrap-messages.ts'
 import type { ClusterMember, ClusterMemberOptions, OpenPeers } from './member/cluster-member.ts'
 import type { MemberStatus } from './member/shared-status.ts'
 import { configOf } from './node-config.ts'
@@ -124,18 +124,14 @@ export async function startListeningNode(
   // port and silently receive half of the requests.
   const listeners = await probeBinds(listenersOf<ServerOptions['http']>(options))
   const redis = listeners.find(({ protocol }) => protocol === 'redis')
-  // Commands reach a node over HTTP.
   const { host, port } = listeners.find(({ protocol }) => protocol === 'http')!
   const config = configOf(options)
-  const initCommand = isEmbedded
-    ? initCommandIn(config.directory)
-    : initCommandOf({ host, port }, certificate !== undefined)
+  const initCommand = initCommandIn(config.directory)
   const listensItself = options.cluster !== undefined && config.shards === 1
   const node = await NodeHost.start({
     config,
     serving: servingOf(config, {
       listeners,
-      initCommand,
       allowedHosts: options.allowedHosts ?? [],
       allowsOpenStore: allowsOpenStore(options),
       warmUpMs: options.warmUpMs ?? 0,

@@ -91,3 +91,13 @@ test('Events that keep repeating do not displace the kept changes of state', () 
   const kept = log.recentEvents(0)
   assert.deepEqual([kept.length, kept[0]!.event], [Limits.eventsKeptMax, 'member.down'])
 })
+
+test('EventLog repeats what a node waits for once per period, and never after the wait', (t) => {
+  const { log, take } = logOf(t)
+  for (let period = 0; period < 2; period++) {
+    for (let count = 0; count < 3; count++) log.emit('node.waiting', { reason: 'Found a cluster' })
+    assert.deepEqual(take(), ['Found a cluster'])
+    t.mock.timers.tick(Limits.eventPeriodMs)
+    assert.deepEqual(take(), [])
+  }
+})

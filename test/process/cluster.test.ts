@@ -182,7 +182,7 @@ test('Nodes with the same --join list wait for "cluster init", which works only 
   await using second = waiting('second', secondPeer, secondHttp)
   const request = (port: number, method: string, path: string): Promise<HttpResponse> =>
     requestAt(port, false, method, path)
-  const command = `sunwise cluster init --endpoint http://127.0.0.1:${firstHttp}`
+  const command = `sunwise cluster init --data-dir ${join(root, 'first')}`
   for (const port of [firstHttp, secondHttp])
     await until(
       'it listens',

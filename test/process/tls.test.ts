@@ -50,7 +50,7 @@ test('A server that others can reach starts only with TLS and users, and --insec
 })
 
 test('A node that needs users and joins a cluster without any accepts nobody until it has one (slow)', async () => {
-  const directory = join(root, 'locked')
+  const directory = join(root, "it's locked")
   const [port, peer] = [await unusedPort(), `127.0.0.1:${await unusedPort()}`]
   const flags = [...small, '--http', `0.0.0.0:${port}`, '--behind-tls-proxy', '--peer', peer, '--join', peer]
   await using node = new ServerProcess(directory, { flags })
@@ -62,7 +62,10 @@ test('A node that needs users and joins a cluster without any accepts nobody unt
     const { code, stderr } = await runProcess([...command, '--data-dir', directory])
     assert.equal(code, 0, stderr)
   }
-  await sunwise('cluster', 'init')
+  await until('it logs its advice', () => /cluster init.*\n/.test(node.stderr), node.waiting())
+  const advice = /sunwise (cluster init.*)/.exec(node.stderr)![1]
+  const founded = await runProcess(['sh', '-c', `"$@" ${advice}`, 'sh', process.execPath, program])
+  assert.match(founded.stdout, /see sunwise status --data-dir /, founded.stderr)
   assert.ok(await node.isReady())
   assert.equal((await node.request('PUT', pathOf('key'), 'value')).status, 401)
   assert.match((await readiness())!, /the cluster has no users.*sunwise user add/)

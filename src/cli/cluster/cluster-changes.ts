@@ -6,6 +6,7 @@
  * A node is given by its name, its id, a prefix of its id, or its address.
  */
 import { SunwiseError } from '../../base/errors.ts'
+import { shellWord } from '../../base/suggestion.ts'
 import type { HttpClient } from '../../client/http-client.ts'
 import { type CommandContext, clientOf, hasSeveralNodes } from '../command-context.ts'
 import { blockedText, type Row, rowsOf, show } from '../document.ts'
@@ -68,7 +69,9 @@ export async function clusterInitCommand(context: CommandContext): Promise<void>
     throw new SunwiseError('BAD_CONFIG', 'Cannot tell which node should found the cluster: give one --endpoint')
   await using client = clientOf(context)
   const founded = (await client.changeCluster('init')) as Row
-  const next = 'the other nodes join it now: see sunwise status'
+  const { dataDir } = context.options
+  const where = typeof dataDir === 'string' ? ` --data-dir ${shellWord(dataDir)}` : ''
+  const next = `the other nodes join it now: see sunwise status${where}`
   await show(context, founded, () => `founded cluster ${founded['clusterId']}; ${next}\n`)
 }
 
