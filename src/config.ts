@@ -108,6 +108,8 @@ export const Limits = {
   storedResponseBytesMax: 4 * KiB,
   /** Size of the values that a transaction reads. Beyond it, it fails with 413 RESPONSE_LIMIT. */
   transactionResponseBytesMax: 8 * MiB,
+  /** What one transaction may write, unless its bucket allows larger values (`transactionBytesMax`). */
+  transactionBytesDefault: 4 * MiB,
   /** A hold ends by itself after this time (versions/strong/holds.ts). It covers `scriptMsMax`. */
   holdMs: 1_000,
   /** Held slots of one leader or shard. Further requests run without their hold. */
@@ -727,8 +729,13 @@ const recordOverheadBytes = 64 * KiB
  * of a single node. With 5 replicas, each still accepts a value of the maximum size.
  */
 export function versionSetBytesMax(valueBytesMax: number, replicas = 1): number {
-  const alone = Math.max(4 * valueBytesMax, 4 * MiB)
+  const alone = Math.max(4 * valueBytesMax, Limits.transactionBytesDefault)
   return Math.min(alone, Math.floor((1.5 * alone - recordOverheadBytes) / replicas))
+}
+
+/** Returns how much one transaction may write. All its writes must fit into one record. */
+export function transactionBytesMax(valueBytesMax: number, spareBytes = 0): number {
+  return Math.min(versionSetBytesMax(valueBytesMax), Limits.valueBytesMax + spareBytes)
 }
 
 /**

@@ -126,9 +126,9 @@ export function errorTable(): string {
 // Events.
 
 function eventTable(): string {
-  const rows = Object.entries(EventTable).map(([name, { level, isSummed, summary }]) => [
+  const rows = Object.entries(EventTable).map(([name, { level, isSummed, isReminder, summary }]) => [
     `\`${name}\``,
-    isSummed ? `${level}, summed` : level,
+    isSummed && !isReminder ? `${level}, summed` : level,
     summary,
   ])
   return table(['Event', 'Level', 'Meaning'], rows)
@@ -178,11 +178,11 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   partitions: undefined,
   partitionsMax: undefined,
   replicasMax: 'Replicas of a key: the highest `n` of a bucket. Above it: `BAD_BUCKET`',
-  clusterMembersMax: undefined,
+  clusterMembersMax: 'Members of a cluster. A further one cannot join',
   membersKnownMax: undefined,
-  memberAddressBytesMax: undefined,
-  zoneBytesMax: undefined,
-  memberNameBytesMax: undefined,
+  memberAddressBytesMax: 'Length of the address of a node. A longer one is refused',
+  zoneBytesMax: 'Length of the name of a zone. A longer one is refused',
+  memberNameBytesMax: 'Length of the name of a node. A longer one is refused',
   clockOffsetMsMax: 'Clock difference between nodes. Above it, a node warns and uses the time of the others',
   redisPatternBytesMax: 'Pattern of a Redis scan. A longer one is refused',
   redisLightStepsMax: 'Work of a Redis command that runs at once. The heavier commands of one user take turns',
@@ -218,6 +218,8 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   sharedUpdatesMax: undefined,
   sharedUpdatesBytesMax: undefined,
   transactionOperationsMax: 'Checks and operations of a transaction. Above it: `REQUEST_TOO_LARGE`',
+  transactionBytesDefault:
+    'Keys and values that one transaction, Redis command or script writes. With values above 1 MiB: four times the largest value of the bucket, up to 16 MiB. Above it: `REQUEST_TOO_LARGE`',
   transactionResponseBytesMax: 'Values that one transaction reads. Above it: `RESPONSE_LIMIT`',
   undoBytesMax:
     'Values that transactions replace in a shard while a backup reads their partition. Above it: `LIST_INTERRUPTED`',
@@ -246,7 +248,7 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   tokenDescriptionBytesMax: 'Length of the description of a token. Above it: `BAD_USER`',
   bucketNameBytesMax: 'Length of a bucket name. Above it: `BAD_BUCKET`',
   batchOperationsMax: 'Operations in one batch. Above it: `REQUEST_TOO_LARGE`',
-  batchBytesMax: 'Size of the body of a batch. Above it: `REQUEST_TOO_LARGE`',
+  batchBytesMax: 'Size of the body of a batch or a transaction. Above it: `REQUEST_TOO_LARGE`',
   responseBytesMax:
     'Size of all values in the response to a batch. Reads beyond it, except the first: `RESPONSE_LIMIT` each',
   listLimitDefault: 'Keys per page of a list, unless `limit` says otherwise',
@@ -329,7 +331,7 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   headerBytesMax: 'Size of the request line and headers. Above it: `HEADERS_TOO_LARGE`',
   passwordCharactersMin: 'Shortest password, in characters. Below it: `BAD_USER`',
   passwordBytesMax: 'Longest password. Above it: `BAD_USER`',
-  authorizationCharactersMax: undefined,
+  authorizationCharactersMax: 'Length of the `Authorization` header. Above it: `UNAUTHENTICATED`',
   passwordHashBytesMax: undefined,
   passwordHashesWaitingMax: undefined,
   loginsWaitingMax: 'Different passwords that wait for a check on one thread. Above it: `TOO_MANY_LOGINS`',
@@ -345,7 +347,7 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   jsonDepthMax: 'Nesting of JSON. Above it: `BAD_REQUEST`',
   propertiesBytesMax: 'Size of the properties of a bucket. Above it: `REQUEST_TOO_LARGE`',
   redisExecMsMax: 'Time in which an `EXEC` that is not atomic starts commands. The rest fail with `TRYAGAIN`',
-  redisNameBytesMax: undefined,
+  redisNameBytesMax: 'Length of the name of a Redis connection. A longer one is refused',
   redisCursorsBytesMax:
     'Positions of `SCAN` that one thread keeps. Above it, old scans of the user with the most repeat some keys',
   redisRequestBytesMax: 'Size of a Redis command, or of a transaction. Above it: an error',

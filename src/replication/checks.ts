@@ -5,7 +5,7 @@ import { isExpiryMs } from '../base/duration.ts'
 import { type ErrorCode, ErrorTable, SunwiseError } from '../base/errors.ts'
 import { plainETag } from '../base/etag.ts'
 import { slotOfKey, slotOfTag, tagOrKeyOf } from '../cluster/slots.ts'
-import { Limits, versionSetBytesMax } from '../config.ts'
+import { Limits, transactionBytesMax } from '../config.ts'
 import { isReservedKey } from '../shard/reserved-keys.ts'
 import { type MutationKind, MutationKinds } from '../versions/mutation.ts'
 import type { Stamp } from '../versions/stamp.ts'
@@ -98,11 +98,11 @@ export function checkProgram(
 const programSpareBytes = 2 * Limits.keyBytesMax
 
 function checkTransactionBytes(bucket: Bucket, bytes: number, spareBytes = 0): SunwiseError | undefined {
-  const bytesMax = Math.min(versionSetBytesMax(bucket.valueBytesMax), Limits.valueBytesMax + spareBytes)
+  const bytesMax = transactionBytesMax(bucket.valueBytesMax, spareBytes)
   if (bytes <= bytesMax) return undefined
   return new SunwiseError(
     'REQUEST_TOO_LARGE',
-    `Cannot write ${bytes} bytes in one transaction: the limit is ${bytesMax}`,
+    `Cannot write ${bytes} bytes in one transaction: the limit is ${bytesMax}. Split the transaction`,
   )
 }
 

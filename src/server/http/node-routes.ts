@@ -1,6 +1,6 @@
 /** Information about the node itself: its health, metrics, version and limits. */
 
-import { Limits } from '../../config.ts'
+import { Limits, transactionBytesMax } from '../../config.ts'
 import { reasonsNotReady } from '../services.ts'
 import { documents } from './cluster-schemas.ts'
 import type { NodeRequest } from './node-request.ts'
@@ -121,6 +121,9 @@ export const nodeRoutes: readonly Route[] = [
         batchOperationsMax: Limits.batchOperationsMax,
         batchBytesMax: Limits.batchBytesMax,
         responseBytesMax: Limits.responseBytesMax,
+        transactionOperationsMax: Limits.transactionOperationsMax,
+        transactionBytesMax: transactionBytesMax(request.front.limits.valueBytesMax),
+        transactionResponseBytesMax: Limits.transactionResponseBytesMax,
         listLimitDefault: Limits.listLimitDefault,
         listLimitMax: Limits.listLimitMax,
         bucketsMax: Limits.bucketsMax,

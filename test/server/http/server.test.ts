@@ -30,6 +30,7 @@ test('Health, readiness, version, limits and metrics are served', async () => {
   const limits = await harness.json('GET', '/v1/limits')
   assert.equal(limits['keyBytesMax'], Limits.keyBytesMax)
   assert.equal(limits['valueBytesMax'], 1024 * 1024)
+  assert.equal(limits['transactionBytesMax'], Limits.transactionBytesDefault)
   const metrics = await harness.call('GET', '/metrics')
   assert.match(String(metrics.headers['content-type']), /^text\/plain; version=0\.0\.4/)
   assert.equal(metrics.body.toString(), 'metric 1\n')
