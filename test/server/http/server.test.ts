@@ -393,3 +393,19 @@ test('A pipeline with a wrong token is delayed once, and closed after a few requ
   assert.deepEqual([statusesOf(text), checks], [Array(Limits.strangerRequestsMax).fill(401), 1])
   assert.match(text.slice(text.lastIndexOf('HTTP/1.1 401')), /^Connection: close\r$/m)
 })
+
+test('A node that sheds clients closes their connections once, and keeps those that come back', async () => {
+  let isShedding = false
+  const health = { liveProblems: () => [], readyProblems: () => [], shedsClients: () => isShedding }
+  await using harness = await Harness.start({ health })
+  const isClosedAfterGet = async (socket: ReturnType<Harness['connect']>): Promise<boolean> => {
+    socket.write('GET /v1/kv/default/key HTTP/1.1\r\nHost: localhost\r\n\r\n')
+    return /connection: close/i.test(String((await once(socket, 'data'))[0]))
+  }
+  const earlier = harness.connect()
+  assert.equal(await isClosedAfterGet(earlier), false)
+  isShedding = true
+  const later = harness.connect()
+  assert.deepEqual([await isClosedAfterGet(earlier), await isClosedAfterGet(later)], [true, false])
+  for (const socket of [earlier, later]) socket.destroy()
+})
