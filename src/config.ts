@@ -37,7 +37,7 @@ export const Limits = {
   memberNameBytesMax: 64,
   /**
    * Maximum offset between a node's clock and those of its peers. Beyond it, the node reports a
-   * problem, and uses their time (cluster/clock-skew.ts).
+   * problem, and uses their time (cluster/time/).
    */
   clockOffsetMsMax: 500,
   /**

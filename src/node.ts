@@ -10,12 +10,14 @@ import { ByteReader } from './base/bytes.ts'
 import { Codec } from './base/codec.ts'
 import type { HashSeed } from './base/key-hash.ts'
 import { uint } from './base/shape.ts'
-import { ClockSkewMonitor } from './cluster/clock-skew.ts'
 import { MemberEvents } from './cluster/member-events.ts'
 import { admissionCodec } from './cluster/membership/admission.ts'
 import { Membership, type MembershipParameters } from './cluster/membership/membership.ts'
 import { Reachability } from './cluster/membership/reachability.ts'
 import { StalledDisks } from './cluster/membership/stalled-disks.ts'
+import { ClockSync } from './cluster/time/clock-sync.ts'
+import { wallClockOf } from './cluster/time/store-clock.ts'
+import type { TimeAgreement } from './cluster/time/time-agreement.ts'
 import { type BarredVoters, barredError, barredVotersOf } from './cluster/topology/barred-voters.ts'
 import { bucketInForce } from './cluster/topology/buckets.ts'
 import { MoveDriver, type MoveParameters } from './cluster/topology/move-driver.ts'
@@ -79,8 +81,8 @@ export type NodeOptions = {
   /** The address at which other nodes reach this one. */
   readonly address: string
   readonly clock: Clock
-  /** The clock of this machine, without correction. Default: `clock`. */
-  readonly wallClock?: Clock
+  /** Sets the store time, which `clock` shows. */
+  readonly time: TimeAgreement
   readonly random: Random
   readonly logger: Logger
   readonly catalog: Catalog
@@ -198,7 +200,7 @@ export class Node {
   readonly #server: ReplicaServer
   /** Changes when data may have been lost here, which invalidates this node's earlier responses. */
   #bootId: number
-  readonly clockSkew: ClockSkewMonitor
+  readonly clockSync: ClockSync
   readonly promises: Promises
   readonly #leader: Leader
   readonly #forwards: Forwards
@@ -258,13 +260,14 @@ export class Node {
       // Asks a member that has not responded to the rollback check. Otherwise its response would be
       // dropped.
       this.#rollback.admits(to)
+      this.clockSync.admits(to)
       return this.#peers.send(to, Channel.data, bytes)
     }
     const buckets = {
       bucketOf: (id: number): Bucket | undefined => this.#buckets.get(id),
       isRetiredBucket: (id: number): boolean => !this.#buckets.has(id) && isRetiredBucket(routing().topology, id),
     }
-    this.repairs = new RepairTracker(clock)
+    this.repairs = new RepairTracker(wallClockOf(clock))
     this.repairBudget = new RepairBudget(clock, options.repairBytesPerSecond ?? Limits.repairBytesPerSecondDefault)
     this.hintCredit = new HintCredit(clock)
     this.oversized = new OversizedKeys({
@@ -299,10 +302,10 @@ export class Node {
     const common = { ...options, ...repair, ...buckets, self: nodeId, routing, send, replicas, promises }
     const bytesMax = options.hintBytesMax ?? Limits.hintBytesMax
     this.hints = new HintStore({ ...common, localHints: new LocalHints(this.localShards, common.clock), bytesMax })
-    this.clockSkew = new ClockSkewMonitor({
-      clock: options.wallClock ?? clock,
-      random,
-      peers: () => [...this.#peers.members.keys()].filter((other) => this.isAlive(other) && other !== nodeId),
+    this.clockSync = new ClockSync({
+      self: nodeId,
+      time: options.time,
+      isAlive: (other) => this.isAlive(other),
       send: (to, bytes) => this.#peers.send(to, Channel.clock, bytes),
     })
     this.quorums = new Quorums({ ...common, hints: this.hints })
@@ -375,7 +378,11 @@ export class Node {
       hints,
       isUrgent: (other) => this.#peers.members.has(nodeId) && this.isAlive(other),
       lacksData: () => this.#lacksData(),
-      send: (to, bytes) => this.#peers.send(to, Channel.rollback, bytes),
+      send: (to, bytes) => {
+        // The member's time then arrives before the response that lets this node serve.
+        this.clockSync.admits(to)
+        this.#peers.send(to, Channel.rollback, bytes)
+      },
       concluded: (verdict) => {
         if (verdict === 'current') options.trustActor()
         this.#begin()
@@ -411,7 +418,13 @@ export class Node {
       send: (to, bytes) => this.#peers.send(to, Channel.moves, bytes),
       ...(options.moves === undefined ? {} : { parameters: options.moves }),
     })
-    this.backlogs = new Backlogs({ ...common, hints, replicaManager: this.replicaManager, moves: this.#moves })
+    this.backlogs = new Backlogs({
+      ...common,
+      clock: wallClockOf(clock),
+      hints,
+      replicaManager: this.replicaManager,
+      moves: this.#moves,
+    })
     this.reports = new Reports({
       self: nodeId,
       calls: this.calls,
@@ -422,6 +435,7 @@ export class Node {
       },
       send: (to, bytes) => this.#peers.send(to, Channel.reports, bytes),
     })
+    if ((this.topologyLog.topology ?? options.founds) === undefined) options.time.reset()
     if (this.topologyLog.topology !== undefined) this.#noteMembers(this.topologyLog.topology)
     else if (options.founds !== undefined) this.#found(options.founds)
     else if (options.isClusterNew === true) this.topologyLog.follow(options.seeds)
@@ -541,7 +555,8 @@ export class Node {
       case Channel.moves:
         return this.#moves.receive(from.nodeId, body)
       case Channel.clock:
-        return this.clockSkew.receive(from.nodeId, body)
+        this.#peers.remember(from)
+        return this.clockSync.receive(from.nodeId, body)
       case Channel.reports:
         if (this.#routing === undefined) return
         this.#peers.remember(from)
@@ -672,7 +687,7 @@ export class Node {
     if (isAhead && !this.#isChecking) this.topologyLog.noteEpoch(message.epoch, from.address)
     // In that topology the sender may be a member that knows of a rollback.
     const needsEpoch = isAhead && !this.#peers.members.has(from.nodeId)
-    if (this.#isChecking || needsEpoch || !this.#rollback.admits(from.nodeId)) {
+    if (this.#isChecking || needsEpoch || !this.#rollback.admits(from.nodeId) || !this.clockSync.admits(from.nodeId)) {
       // The sender tries again.
       const refusal = refusalOf(message, epoch)
       if (refusal !== undefined) this.#peers.send(from.nodeId, Channel.data, encodePeerMessage(refusal))
@@ -714,6 +729,7 @@ export class Node {
     this.reachability.tick(nowMs)
     this.stalledDisks.tick(nowMs)
     this.#memberEvents.tick(nowMs)
+    this.clockSync.tick()
     this.#resyncList.tick()
     this.#rollback.tick()
     if (this.#isChecking) {
@@ -744,7 +760,6 @@ export class Node {
     this.exchanges.tick()
     this.#stability.tick(nowMs)
     this.#moves.tick(nowMs)
-    this.clockSkew.tick(nowMs)
     this.backlogs.tick(nowMs)
   }
 
@@ -780,6 +795,7 @@ export class Node {
     this.#peers.adopt(members)
     this.reachability.adopt([...this.#peers.members.keys()])
     this.#memberEvents.adopt(members)
+    this.clockSync.adopt([...this.#peers.members.keys()])
     this.#rollback.adopt([...this.#peers.members.keys()].filter((nodeId) => nodeId !== this.#options.nodeId))
   }
 }

@@ -9,8 +9,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { noId } from '../src/base/hex-id.ts'
-import { clockCodec } from '../src/cluster/clock-skew.ts'
 import { admissionCodec } from '../src/cluster/membership/admission.ts'
+import { clockCodec } from '../src/cluster/time/clock-sync.ts'
 import { epochSyncCodec } from '../src/cluster/topology/epoch-sync.ts'
 import { moveCodec } from '../src/cluster/topology/move-messages.ts'
 import { digestOf, encodeDelta, encodeTopology } from '../src/cluster/topology/topology-codec.ts'
@@ -129,14 +129,16 @@ format('epoch sync messages', epochSyncCodec, [
   { type: 'response', round: 1, epoch: 4, applied: 4 },
 ])
 
+const era = { sinceMs: 7, jumpMs: -3_600_000, leads: [{ sinceMs: 7, leadMs: 3_600_000 }] }
+
 format(
   'clock messages',
   clockCodec,
   [
-    { type: 'request', sentMs: 1_700_000_000_000 },
-    { type: 'response', sentMs: 5, epochMs: 6 },
+    { type: 'request', sentMs: 1_700_000_000_000, era },
+    { type: 'response', sentMs: 5, report: { era, isConfirmed: true, storeMs: 9, deviationMs: -2, floorMs: 8 } },
   ],
-  [{ type: 'request', sentMs: 2 ** 64 }],
+  [{ type: 'request', sentMs: 2 ** 64, era }],
 )
 
 const nonce = new Uint8Array(16).fill(9)

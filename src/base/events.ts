@@ -125,6 +125,16 @@ export const EventTable = {
       'another member has seen a later state of this node, so its disk was restored from a snapshot. ' +
       'It serves each partition again once it has compared it with all other replicas',
   ),
+  'clock.setForward': warn(
+    'most clocks have jumped forward',
+    (f: { seconds: number }) =>
+      `the time was set forward by ${f.seconds} s, and the store follows it. If it is wrong, values expire early`,
+  ),
+  'clock.setBack': warn(
+    'most clocks have jumped back',
+    (f: { seconds: number }) =>
+      `the time was set back by ${f.seconds} s. Values keep their remaining time to live, and none returns`,
+  ),
   'node.flagsIgnored': warn(
     '`--zone` or `--weight` differs from the topology',
     (f: Member & { zone: string; weight: number; flags: string }) =>

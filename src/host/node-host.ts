@@ -16,6 +16,8 @@ import type { Worker } from 'node:worker_threads'
 import { assert } from '../base/assert.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { shardOfPartition } from '../cluster/slots.ts'
+import { StoreClock } from '../cluster/time/store-clock.ts'
+import { TimeAgreement } from '../cluster/time/time-agreement.ts'
 import { anonymous } from '../cluster/topology/requester.ts'
 import { type Config, residentBytesMax, shardHeapBytesMax } from '../config.ts'
 import type { Catalog } from '../env.ts'
@@ -57,6 +59,7 @@ import { MetadataRegistry } from './metadata-registry.ts'
 import { NodeMetrics } from './metrics/node-metrics.ts'
 import { HostCatalog } from './os/catalog.ts'
 import { catalogFileName } from './os/catalog-file.ts'
+import { HostClock } from './os/clock.ts'
 import { HostDisk } from './os/disk.ts'
 import { DiskMonitor } from './os/disk-monitor.ts'
 import { checkPinned, type PinnedDirectory } from './os/pinned-directory.ts'
@@ -116,6 +119,7 @@ export class NodeHost {
   readonly metadata: MetadataRegistry
   readonly metrics: NodeMetrics
   readonly status: StatusMonitor
+  readonly time: TimeAgreement
   readonly #jobs: JobPool
   readonly #compactionThrottle = new CompactionThrottle()
   readonly #broadcastMemory = createBroadcastMemory()
@@ -168,6 +172,8 @@ export class NodeHost {
     this.#actor = new RunActor(record, actor, mayBeStale, (message) => this.#workers.broadcast(message))
     this.#logRow = logRow
     this.#threads = threads
+    this.time = new TimeAgreement(new StoreClock(new HostClock()), catalog, options.logger)
+    if (options.isMember !== true) this.time.tick(true)
     this.#jobs = new JobPool(lock.directory)
     this.#diskMonitor = this.#makeDiskWatch()
     this.metadata = new MetadataRegistry(
@@ -191,6 +197,7 @@ export class NodeHost {
       buckets: () => this.metadata.inForce.buckets,
       metrics: this.metrics,
       isDiskStalled: () => this.isDiskStalled,
+      time: this.time,
       logger: options.logger,
     })
     const status = SharedStatus.create()
@@ -525,6 +532,7 @@ export class NodeHost {
     // Supervision continues. Otherwise a worker that hangs now would block the stop forever.
     const ends = await this.#workers.close()
     await this.#terminateAll()
+    await new Promise<void>((resolve) => this.time.save(resolve))
     if (ends !== undefined) await this.#record.noteCleanStop(this.#logRow.generation, ends)
     await this.#catalog.close()
     await this.#lock.release()
@@ -574,6 +582,7 @@ export class NodeHost {
       memories: this.memories,
       counterMemory: this.metrics.counterMemory,
       broadcastMemory: this.#broadcastMemory,
+      clockMemory: this.time.clock.memory,
       links,
       hashSeed: this.hashSeed,
       clusterKey: Buffer.from(this.identity.clusterKey, 'base64'),
@@ -689,6 +698,7 @@ export class NodeHost {
     const moved = checkPinned(this.directory)
     if (moved !== undefined) return this.#fatal(moved)
     const nowMs = performance.now()
+    if (this.#member === undefined) this.time.tick(true)
     this.#throttleJobs()
     this.#diskMonitor.tick()
     this.metrics.tick(nowMs)

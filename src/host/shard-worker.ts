@@ -24,7 +24,6 @@ import { finishIntents } from './backup/finish-intents.ts'
 import { ShardDisk } from './directory/log-files.ts'
 import { partitionsOf, tablesDirectory } from './directory/reshard.ts'
 import { DirectoryApi } from './directory-api.ts'
-import { SharedStatus } from './member/shared-status.ts'
 import { publishShardMetrics } from './metrics/metric-table.ts'
 import { DiskProbe } from './os/disk-probe.ts'
 import { DiskTimer, diskTimerWordsOf } from './os/disk-timer.ts'
@@ -76,10 +75,6 @@ const control = new Int32Array(memory.control)
 Atomics.store(control, ControlWord.runDelayFile, runDelayFile())
 // Responses to clients need Buffers. Small ones come from Node's pool.
 const runtime = new ThreadRuntime(init, post, Buffer.allocUnsafe)
-if (init.member !== undefined) {
-  const sharedStatus = new SharedStatus(init.member.status)
-  runtime.clock.follow(() => sharedStatus.clockCorrectionMs)
-}
 let buckets = knownBuckets(init)
 const controls = init.memories.map((shared) => new Int32Array(shared.control))
 let listeners: ThreadListeners | undefined

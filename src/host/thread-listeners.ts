@@ -1,6 +1,7 @@
 /** The listeners of one thread, and the services that they share. */
 
 import { SharedText } from '../base/shared-text.ts'
+import { wallClockOf } from '../cluster/time/store-clock.ts'
 import type { Logger } from '../env.ts'
 import { Admission } from '../server/admission.ts'
 import { Authenticator } from '../server/auth/authenticator.ts'
@@ -128,7 +129,7 @@ function servicesOf(
       allowsOpenStore: serving.allowsOpenStore,
       soleCaller,
       memory: serving.loginMemory,
-      clock: runtime.clock,
+      clock: wallClockOf(runtime.clock),
       onFailure: () => authCounters.add(Counter.authFailures),
     }),
     coordinator: runtime.coordinator,
@@ -136,7 +137,7 @@ function servicesOf(
     cluster: runtime.cluster,
     buckets: runtime.buckets,
     users: runtime.users,
-    clock: runtime.clock,
+    clock: wallClockOf(runtime.clock),
     broadcasts: runtime.broadcasts,
     limits: serving.limits,
     logger,

@@ -14,6 +14,8 @@ export type Handler = (keyspace: Keyspace, args: readonly string[]) => Reply
 export type KeyspaceOptions = {
   /** Milliseconds since 1970. It is the same for all commands. */
   readonly nowMs: number
+  /** How far `nowMs` and the expiries of keys are ahead of the times in commands. Default: 0. */
+  readonly leadMs?: number
   readonly valueBytesMax: number
   /** Decides which members commands like SPOP choose. */
   readonly seed: number
@@ -35,6 +37,7 @@ const notEncoded = new Uint8Array(0)
 
 export class Keyspace {
   readonly nowMs: number
+  readonly leadMs: number
   readonly valueBytesMax: number
   /** All commands share it, because nothing else runs on the thread between them. */
   readonly work: WorkMeter
@@ -51,6 +54,7 @@ export class Keyspace {
   constructor(options: KeyspaceOptions) {
     this.#options = options
     this.nowMs = options.nowMs
+    this.leadMs = options.leadMs ?? 0
     this.valueBytesMax = options.valueBytesMax
     this.work = new WorkMeter(options.stepsMax)
   }

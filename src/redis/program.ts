@@ -118,11 +118,12 @@ export function runProgram(
   operand: Uint8Array,
   nowMs: number,
   contentOf: (key: string) => Content | undefined,
+  leadMs = 0,
 ): ProgramOutput | undefined {
   const program = decodeProgram(operand)
   if (program === undefined) return undefined
   const { version, seed, valueBytesMax, isHeavy } = program
-  const keyspace = new Keyspace({ nowMs, valueBytesMax, seed, contentOf, stepsMax: stepsMaxOf(isHeavy) })
+  const keyspace = new Keyspace({ nowMs, leadMs, valueBytesMax, seed, contentOf, stepsMax: stepsMaxOf(isHeavy) })
   const replies = runCommands(keyspace, program)
   writer.clear(writerBytesKept)
   for (const reply of replies) {

@@ -48,6 +48,9 @@ export type ShardClock = {
   monotonicMs(): number
   /** The time used to remove expired values permanently, if it differs from `epochMs`. */
   removalMs?(): number
+  /** See cluster/time/store-clock.ts for these two. */
+  leadMsAt?(epochMs: number): number
+  noteHorizon?(horizonMs: number): void
 }
 
 const pendingMax = Limits.shardResponsesPendingMax

@@ -149,7 +149,8 @@ export class Shard {
       fail: (thread, requestId, errorNumber) => this.#responses.failedRead(thread, requestId, errorNumber),
       resumed: events.resumed,
     })
-    const epochMs = (): number => clock.epochMs()
+    // A time that is not confirmed must not become a horizon.
+    const epochMs = (): number => clock.removalMs?.() ?? clock.epochMs()
     this.#partitions = new PartitionCommands(this.store, this.#responses, epochMs, (thread, requestId, error) =>
       this.#refuse(thread, requestId, error),
     )
@@ -318,6 +319,7 @@ export class Shard {
 
   /** Does background work and publishes statistics. Call it every 20 to 100 ms. */
   tick(): void {
+    this.#clock.noteHorizon?.(this.store.times.current.horizonMs)
     const epochMs = this.#clock.epochMs()
     this.store.step(this.#clock.monotonicMs(), epochMs, this.#clock.removalMs?.() ?? epochMs)
     this.store.partitions.noteDamage()

@@ -10,6 +10,7 @@ import { keyText, u16At } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { KeyHash } from '../base/key-hash.ts'
 import { slotOfKey } from '../cluster/slots.ts'
+import { leadMsOf } from '../cluster/time/store-clock.ts'
 import { runProgram } from '../redis/program.ts'
 import { slabWordMask, wordsPerSlabBits } from '../storage/memory/arena.ts'
 import { asViews, encodeRecord, recordBytesOf } from '../storage/record.ts'
@@ -194,7 +195,7 @@ export class Steps {
   /** A program works on a copy of its keys. So the shard can go on after a bug in it. */
   readonly #runProgram: typeof runProgram = (operand, nowMs, contentOf) => {
     try {
-      return runProgram(operand, nowMs, contentOf)
+      return runProgram(operand, nowMs, contentOf, leadMsOf(this.#clock))
     } catch (thrown) {
       this.#programFailed(thrown)
       return undefined

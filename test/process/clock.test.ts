@@ -1,11 +1,14 @@
-/** Tests a member whose clock is hours ahead of the others. */
+/** Tests processes whose clocks are hours ahead. */
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { RespClient } from '../support/redis.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { until } from '../support/wait.ts'
 import { foundCluster } from './found-cluster.ts'
-import type { ServerProcess } from './server-process.ts'
+import { redisFlags, ServerProcess } from './server-process.ts'
+
+const fast = { NODE_OPTIONS: `--import=${join(import.meta.dirname, 'fast-clock.ts')}` }
 
 async function keysAt(server: ServerProcess): Promise<string[]> {
   const keys: string[] = []
@@ -20,7 +23,6 @@ async function keysAt(server: ServerProcess): Promise<string[]> {
 
 test('A member whose clock is 3 hours ahead keeps unexpired values and warns about its clock (slow)', async (t) => {
   const directory = temporaryDirectory(t)
-  const fast = { NODE_OPTIONS: `--import=${join(import.meta.dirname, 'fast-clock.ts')}` }
   const flags = ['--shards', '1', '--memory', '96mb']
   await using held = new AsyncDisposableStack()
   const all = await foundCluster(held, [
@@ -49,4 +51,32 @@ test('A member whose clock is 3 hours ahead keeps unexpired values and warns abo
     const leftMs = Number(expires) - Date.now()
     assert.ok(leftMs > 3_000_000 && leftMs < 3_700_000, `It expires at ${expires}`)
   }
+})
+
+test('A single node whose clock was set back shows true times over HTTP and Redis, and says so (slow)', async (t) => {
+  const directory = temporaryDirectory(t)
+  const flags = ['--shards', '1', '--memory', '96mb', ...redisFlags]
+  const path = '/v1/kv/default/session'
+  {
+    await using ahead = await ServerProcess.start(directory, { flags, env: fast })
+    assert.equal((await ahead.request('PUT', `${path}?ttl=1s`, 'Ada')).status, 204)
+    await until('the value expires', async () => (await ahead.request('GET', path)).status === 404)
+  }
+  await using server = await ServerProcess.start(directory, { flags })
+  assert.equal((await server.request('GET', path)).status, 404)
+  assert.match((await server.request('GET', '/readyz')).body.toString(), /was set back by 10\d{3} s/)
+  await until('it says so in its log', () => /time was set back/.test(server.stderr))
+
+  const atMs = Date.now() + 600_000
+  const isNow = (timeMs: number): boolean => Math.abs(timeMs - Date.now()) < 60_000
+  const written = await server.request('PUT', `${path}?expiresAtMs=${atMs}`, 'Bob')
+  for (const { headers } of [written, await server.request('GET', path)]) {
+    assert.equal(headers['sunwise-expires'], `${atMs}`)
+    assert.ok(isNow(Number(headers['sunwise-modified'])))
+  }
+  using redis = await RespClient.connect(server.redisPort)
+  await redis.call('SET', 'lock', 'Ada', 'PXAT', atMs)
+  await redis.call('EVAL', "return redis.call('append', KEYS[1], '!')", 1, 'lock')
+  assert.equal(await redis.call('PEXPIRETIME', 'lock'), atMs)
+  assert.ok(isNow(atMs - Number(await redis.call('PTTL', 'lock'))))
 })

@@ -218,7 +218,7 @@ export class TortureRun implements AsyncDisposable {
 
   /** Maximum difference between the wall clocks of nodes and clients. */
   get #clocks(): Clocks {
-    // After its clock has jumped, a node applies its old correction for a while.
+    // Clocks differ, and the store time also moves when most of them have changed.
     return { apartMs: this.#options.faults.includes('skew') ? 3 * skewMsMax : 0 }
   }
 

@@ -26,11 +26,13 @@
  *   lost          partitions that may lack data: replication/repair/resync-list.ts
  *   runs          this node's latest runs: replication/repair/run-history.ts
  *   progress      what it has seen of other members: replication/repair/peer-progress.ts
+ *   time          the store time and its lead: cluster/time/time-agreement.ts
  *   topology/     the topology log of a member: cluster/topology/topology-log-store.ts
  */
 
 import { SunwiseError } from '../../base/errors.ts'
 import { otherFormat } from '../../base/other-format.ts'
+import { timeRowKey } from '../../cluster/time/time-agreement.ts'
 import type { Metadata, TopologyBucket } from '../../cluster/topology/topology.ts'
 import { noUsers, type UserSet } from '../../cluster/topology/users.ts'
 import type { Catalog, CatalogEdit } from '../../env.ts'
@@ -245,6 +247,7 @@ export class NodeRecord {
  */
 export function isOwnRow(key: string): boolean {
   return (
-    ['identity', 'log', 'bucketId', 'users', 'restored', topologyRowKey].includes(key) || key.startsWith('buckets/')
+    ['identity', 'log', 'bucketId', 'users', 'restored', timeRowKey, topologyRowKey].includes(key) ||
+    key.startsWith('buckets/')
   )
 }

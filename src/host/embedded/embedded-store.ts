@@ -188,7 +188,6 @@ export class EmbeddedStore {
       reads = readsOf(reads)
       const sharedStatus = new SharedStatus(member.status)
       this.#sharedStatus = sharedStatus
-      clock.follow(() => sharedStatus.clockCorrectionMs)
       buckets.isCurrent = () => clock.monotonicMs() < sharedStatus.currentUntilMs
     }
     const loop = new ThreadLoop(links, bell, () => (links.drain(() => true, iterationMsMax) > 0 ? 'worked' : 'idle'))

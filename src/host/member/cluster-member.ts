@@ -22,6 +22,7 @@ import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { stackOf } from '../../base/events.ts'
 import { Admission, type ClusterIdentity } from '../../cluster/membership/admission.ts'
+import { wallClockOf } from '../../cluster/time/store-clock.ts'
 import { unevennessWarning } from '../../cluster/topology/fair-shares.ts'
 import {
   copiesOf,
@@ -48,7 +49,6 @@ import type { ServerCertificate } from '../../server/tls-acceptor.ts'
 import { DirectoryApi } from '../directory-api.ts'
 import type { Decision } from '../metadata-registry.ts'
 import type { NodeHost } from '../node-host.ts'
-import { HostClock } from '../os/clock.ts'
 import { nativeCrc32 } from '../os/native-codecs.ts'
 import { HostRandom } from '../os/random.ts'
 import type { PeerTraffic } from '../peer/peer-counters.ts'
@@ -246,7 +246,6 @@ export class ClusterMember {
     )
     this.#runtime = new ThreadRuntime(init, (message) => this.#handleAdmin(message), Buffer.allocUnsafe, run)
     const { links, bell, clock } = this.#runtime
-    clock.follow(() => this.#sharedStatus.clockCorrectionMs)
     const { nodeId } = host.identity
     this.#admin = new ClusterAdmin({
       nodeId,
@@ -289,7 +288,7 @@ export class ClusterMember {
     const observer = new MemberObserver({
       wanted: options,
       nodeId,
-      clock,
+      clock: wallClockOf(clock),
       address: () => this.#peers?.address,
       node: () => (this.topology !== undefined && this.#hasClusterUsers ? this.#node : undefined),
       memberStatus: () => this.memberStatus,
@@ -534,7 +533,7 @@ export class ClusterMember {
       nodeId: host.identity.nodeId,
       address: this.#peers!.address,
       clock,
-      wallClock: new HostClock(),
+      time: host.time,
       crc32: nativeCrc32,
       random: new HostRandom(),
       catalog: host.catalog,

@@ -95,7 +95,7 @@ export class MemberObserver implements MemberView {
     const own: readonly (Finding | false)[] = [
       this.#options.isForked() && { kind: 'forked', node: name },
       node.oversized.countPartitions() > 0 && { kind: 'keyTooLarge', node: name },
-      node.clockSkew.isSkewed && { kind: 'clock', node: name, detail: offsetText(node.clockSkew.offsetMs) },
+      node.clockSync.isSkewed && { kind: 'clock', node: name, detail: offsetText(node.clockSync.offsetMs) },
     ]
     // A node that has just started has not heard from the others yet.
     const ofCluster = memberStatus === 'member' ? this.#clusterFindings(node, (nodeId) => node.isAlive(nodeId)) : []

@@ -14,19 +14,13 @@ import type { Node } from '../../node.ts'
 export const memberStatuses = ['waiting', 'member', 'removed', 'noCluster'] as const
 export type MemberStatus = (typeof memberStatuses)[number]
 
-const valueCount = 4
+const valueCount = 3
 
 export class SharedStatus {
   readonly #values: Float64Array
 
-  /**
-   * Allocates the memory. The node has not compared its clock yet, so the correction is
-   * NaN.
-   */
   static create(): SharedArrayBuffer {
-    const memory = new SharedArrayBuffer(8 * valueCount)
-    new SharedStatus(memory).clockCorrectionMs = Number.NaN
-    return memory
+    return new SharedArrayBuffer(8 * valueCount)
   }
 
   constructor(memory: SharedArrayBuffer) {
@@ -41,34 +35,22 @@ export class SharedStatus {
     this.#values[0] = memberStatuses.indexOf(memberStatus)
   }
 
-  /** See `ClockSkewMonitor.correctionMs`. */
-  get clockCorrectionMs(): number {
+  /** See `EpochSync.currentUntilMs`. All threads of a process share the monotonic clock. */
+  get currentUntilMs(): number {
     return this.#values[1]!
   }
 
-  set clockCorrectionMs(correctionMs: number) {
-    this.#values[1] = correctionMs
-  }
-
-  /** See `EpochSync.currentUntilMs`. All threads of a process share the monotonic clock. */
-  get currentUntilMs(): number {
-    return this.#values[2]!
-  }
-
   set currentUntilMs(untilMs: number) {
-    this.#values[2] = untilMs
+    this.#values[1] = untilMs
   }
 
   /** See `StalledDisks.shedsClients`. */
   get shedsClients(): boolean {
-    return this.#values[3] === 1
+    return this.#values[2] === 1
   }
 
   /** Updates all values. */
   update(node: Node): void {
-    this.#values[3] = Number(node.stalledDisks.shedsClients)
-    const { members } = node.topology!
-    // A single node has no other clock to compare with.
-    this.clockCorrectionMs = members.length === 1 ? 0 : node.clockSkew.correctionMs
+    this.#values[2] = Number(node.stalledDisks.shedsClients)
   }
 }

@@ -329,7 +329,7 @@ export const metricTable = {
     member(
       'sunwise_clock_offset_seconds',
       'How far the clocks of the other nodes are ahead of this node',
-      (node) => node.clockSkew.offsetMs / 1000,
+      (node) => node.clockSync.offsetMs / 1000,
     ),
     member(
       'sunwise_exchanges_total',

@@ -21,35 +21,13 @@ function measureStart(): number {
   return startMs
 }
 
-/**
- * The system's time. A cluster member whose wall clock is far off uses the time of the other
- * members instead. Otherwise it would treat live values as expired and remove them from all
- * replicas.
- */
+/** The system's time, which can jump. Stored times come from cluster/time/store-clock.ts. */
 export class HostClock implements Clock {
-  #aheadMs: (() => number) | undefined
-
-  /**
-   * `aheadMs` returns how many milliseconds the other members are ahead (shared-status.ts), or NaN
-   * until one of them has reported its time.
-   */
-  follow(aheadMs: () => number): void {
-    this.#aheadMs = aheadMs
-  }
-
   monotonicMs(): MonotonicMs {
     return (threadStartMs + performance.now()) as MonotonicMs
   }
 
   epochMs(): EpochMs {
-    return (Date.now() + Math.round(this.#aheadMs?.() || 0)) as EpochMs
-  }
-
-  /**
-   * Time used to remove expired values permanently. 0, which removes nothing, until the time is
-   * reliable.
-   */
-  removalMs(): number {
-    return Number.isNaN(this.#aheadMs?.()) ? 0 : this.epochMs()
+    return Date.now() as EpochMs
   }
 }

@@ -89,7 +89,12 @@ const wordings = {
   clock: {
     severity: 'warning',
     message: ({ who, detail }) => `the clock of ${who} is ${detail} the others`,
-    advice: 'Correct it with NTP. A wrong clock can change when values expire, and which of two writes wins',
+    advice: 'Correct it with NTP. If most clocks go wrong, values can expire early',
+  },
+  timeChanged: {
+    severity: 'warning',
+    message: ({ who, detail }) => `values may have expired early: the time of ${who} was set ${detail}`,
+    advice: 'Check the time server. The store needs no repair, and this warning ends after ten minutes',
   },
   certificateExpires: {
     severity: 'warning',

@@ -8,6 +8,7 @@ import { SharedText } from '../../base/shared-text.ts'
 import type { RedisAddress } from '../../cluster/admin-requests.ts'
 import { shardOfPartition } from '../../cluster/slots.ts'
 import type { ClusterStatus, Impact, NodeFigures, Problem } from '../../cluster/status.ts'
+import type { TimeAgreement } from '../../cluster/time/time-agreement.ts'
 import type { Requester } from '../../cluster/topology/requester.ts'
 import type { PartitionState } from '../../cluster/topology/topology.ts'
 import { Limits } from '../../config.ts'
@@ -40,6 +41,7 @@ export type StatusMonitorOptions = {
   readonly isDiskStalled: () => boolean
   readonly buckets: () => readonly BucketLevels[]
   readonly metrics: Pick<NodeMetrics, 'figures' | 'recentFailure' | 'samples' | 'certificateExpiryMs'>
+  readonly time: Pick<TimeAgreement, 'recentJumpMs'>
   readonly logger: Pick<EventLog, 'emit' | 'node' | 'recentEvents'>
 }
 
@@ -73,6 +75,7 @@ const unlogged: readonly ProblemKind[] = [
   ...unwarned,
   'diskFull',
   'forked',
+  'timeChanged',
   'damage',
   'storageFails',
   'certificateExpires',
@@ -229,6 +232,7 @@ export class StatusMonitor {
     )
     const expiryMs = Math.min(...Object.values(this.#options.metrics.certificateExpiryMs()).map((ms) => ms ?? Infinity))
     const failure = this.#options.metrics.recentFailure()
+    const { recentJumpMs } = this.#options.time
     const own: readonly (Finding | false)[] = [
       this.lacksUsers() && { kind: 'noUsers' },
       controls.some((control) => Atomics.load(control, ControlWord.state) !== ShardState.up) && { kind: 'shardDown' },
@@ -236,6 +240,10 @@ export class StatusMonitor {
       shows(ControlWord.writeRefusal, WriteRefusal.memory) && { kind: 'memoryFull' },
       this.#options.isDiskStalled() && { kind: 'diskStalled' },
       failure !== undefined && { kind: 'requestsFail', detail: failure },
+      recentJumpMs !== 0 && {
+        kind: 'timeChanged',
+        detail: `${recentJumpMs > 0 ? 'forward' : 'back'} by ${Math.round(Math.abs(recentJumpMs) / 1000)} s`,
+      },
       damaged > 0 && { kind: 'damage' },
       this.#hasStorageErrors() && { kind: 'storageFails' },
       expiryMs - this.#nowMs < Limits.certificateWarningMs && {

@@ -46,6 +46,8 @@ export type ThreadInit = ThreadMetadata & {
   readonly counterMemory: CounterMemory
   /** Format: thread-broadcasts.ts. */
   readonly broadcastMemory: SharedArrayBuffer
+  /** Format: cluster/time/store-clock.ts. */
+  readonly clockMemory: SharedArrayBuffer
   readonly links: readonly Link[]
   readonly hashSeed: HashSeed
   readonly clusterKey: Uint8Array

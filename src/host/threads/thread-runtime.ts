@@ -4,6 +4,7 @@
  */
 import type { SunwiseError } from '../../base/errors.ts'
 import type { ClusterRequests } from '../../cluster/admin-requests.ts'
+import { StoreClock } from '../../cluster/time/store-clock.ts'
 import { Coordinator } from '../../replication/coordinator/coordinator.ts'
 import type { Quorums } from '../../replication/coordinator/quorums.ts'
 import { standalone } from '../../replication/coordinator/standalone.ts'
@@ -34,12 +35,12 @@ import { UserTable } from './user-table.ts'
 const weakOrder = process.arch === 'arm64'
 
 export class ThreadRuntime {
-  readonly clock: HostClock = new HostClock()
+  readonly clock: StoreClock
   /**
    * Decides whether this thread may wait for table reads. All shards share it, since their tables
    * are on the same disk.
    */
-  readonly readPolicy: InlineReadPolicy = new InlineReadPolicy(this.clock, deviceBytesRead)
+  readonly readPolicy: InlineReadPolicy = new InlineReadPolicy(new HostClock(), deviceBytesRead)
   readonly bell: Doorbell = new Doorbell()
   readonly links: ThreadLinks
   readonly coordinator: Coordinator
@@ -73,6 +74,7 @@ export class ThreadRuntime {
    * member passes `nodeCall`, because it needs no link to itself.
    */
   constructor(init: ThreadInit, post: (message: FromThread) => void, allocate: Allocate, nodeCall?: NodeCall) {
+    this.clock = new StoreClock(new HostClock(), init.clockMemory)
     this.#thread = init.thread
     this.counterMemory = init.counterMemory
     this.#memories = [...init.memories]

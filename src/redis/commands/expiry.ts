@@ -23,9 +23,9 @@ export function isTimeForm(option: string): option is TimeForm {
 const invalidTime = (args: Args): Refusal =>
   new Refusal(`ERR invalid expire time in '${args[0]!.toLowerCase()}' command`)
 
-function expiryOf({ nowMs }: Keyspace, args: Args, form: TimeForm, time: number): number {
+function expiryOf({ nowMs, leadMs }: Keyspace, args: Args, form: TimeForm, time: number): number {
   const { unitMs, isRelative } = timeForms[form]
-  const atMs = time * unitMs + (isRelative ? nowMs : 0)
+  const atMs = time * unitMs + (isRelative ? nowMs : leadMs)
   if (atMs > nowMs ? !isExpiryMs(atMs) : time * unitMs < -(2 ** 63)) throw invalidTime(args)
   // 0 would mean never.
   return Math.max(atMs, 1)
@@ -76,7 +76,7 @@ function timeOf(keyspace: Keyspace, key: string, form: TimeForm): number {
   if (held === undefined) return -2
   if (held.expiresAtMs === 0) return -1
   const { unitMs, isRelative } = timeForms[form]
-  return Math.round(Math.max(0, held.expiresAtMs - (isRelative ? keyspace.nowMs : 0)) / unitMs)
+  return Math.round(Math.max(0, held.expiresAtMs - (isRelative ? keyspace.nowMs : keyspace.leadMs)) / unitMs)
 }
 
 const setter = (name: string, form: TimeForm, time: string, summary: string): Entry => ({

@@ -2,6 +2,7 @@
 import { SunwiseError } from '../../base/errors.ts'
 import type { SipHash } from '../../base/siphash.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
+import { leadMsOf } from '../../cluster/time/store-clock.ts'
 import type { Clock, Random } from '../../env.ts'
 import { type Context, decodeContext } from '../../versions/context.ts'
 import type { Condition, Mutation } from '../../versions/mutation.ts'
@@ -21,6 +22,8 @@ export type MutationsOptions = {
 
 /** Every hash of a write's id starts with this word: 'WRID'. */
 const idDomain = 0x44495257
+/** Far longer than a client may repeat a write (`Limits.repeatMsMax`). */
+const earlierLeadAgeMs = 600_000
 const noBytes = new Uint8Array(0)
 const noOptions: WriteOptions = {}
 
@@ -86,7 +89,10 @@ export class Mutations {
     }
     // No repeat has a later time than the first attempt, whichever clocks the nodes have. So a key
     // that has forgotten that attempt refuses the repeat.
-    const issuedAtMs = Math.min(options.issuedAtMs ?? nowMs, timeMsMax / 2)
+    // The lead may have grown since the first attempt, so a repeat uses the earlier one.
+    const earlierLeadMs = isRepeat ? clock.leadMsAt?.(nowMs - earlierLeadAgeMs) : undefined
+    const leadMs = Math.min(leadMsOf(clock), earlierLeadMs ?? Number.POSITIVE_INFINITY)
+    const issuedAtMs = Math.min(options.issuedAtMs === undefined ? nowMs : options.issuedAtMs + leadMs, timeMsMax / 2)
     const timeMs = isRepeat ? issuedAtMs : Math.max(nowMs, issuedAtMs)
     return { id: this.#scopedId(id!, user), recordKey: undefined, sequence, openFrom, timeMs, isRepeat }
   }
@@ -153,9 +159,9 @@ export class Mutations {
     return idOfHash(hash)
   }
 
-  /** Returns when a value that is written now expires, in ms since 1970. 0: never. */
+  /** Returns when a value that is written now expires, in store time. 0: never. */
   #expiryOf({ expiresAtMs, ttlMs: ownTtlMs }: WriteOptions, bucket: Bucket): number {
-    if (expiresAtMs !== undefined) return expiresAtMs
+    if (expiresAtMs !== undefined) return expiresAtMs + leadMsOf(this.#options.clock)
     const ttlMs = ownTtlMs ?? bucket.ttlMs ?? Number.POSITIVE_INFINITY
     return ttlMs === Number.POSITIVE_INFINITY ? 0 : this.#options.clock.epochMs() + Math.ceil(ttlMs)
   }

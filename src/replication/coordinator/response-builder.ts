@@ -3,6 +3,7 @@ import { assert } from '../../base/assert.ts'
 import { copyBytes } from '../../base/bytes.ts'
 import { SipHash } from '../../base/siphash.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
+import { wallMsOf } from '../../cluster/time/store-clock.ts'
 import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import { isReservedKey } from '../../shard/reserved-keys.ts'
@@ -83,7 +84,12 @@ export class ResponseBuilder {
       return { values: [], etag: undefined, context: undefined, receipt: shown }
     const { etag, modifiedAtMs } = decodeNoteHead(set.note)
     const { value, contentType, expiresAtMs } = version
-    const stored = { value, contentType, expiresAtMs: expiresAtMs || undefined, modifiedAtMs }
+    const stored = {
+      value,
+      contentType,
+      expiresAtMs: this.wallMs(expiresAtMs),
+      modifiedAtMs: this.wallMs(modifiedAtMs),
+    }
     return { values: [stored], etag: etagText(etag), context: undefined, receipt: shown }
   }
 
@@ -113,8 +119,8 @@ export class ResponseBuilder {
       context: this.contextOf(bucket.id, key, partitionOfKey(key), visible, actors),
       siblings: live.length,
       existed,
-      modifiedAtMs: modifiedAtMsOf(live.find(({ stamp }) => stamp?.id === id) ?? written),
-      expiresAtMs: expiresAtMs === 0 ? undefined : expiresAtMs,
+      modifiedAtMs: this.wallMs(modifiedAtMsOf(live.find(({ stamp }) => stamp?.id === id) ?? written)),
+      expiresAtMs: this.wallMs(expiresAtMs),
       receipt: { ...receipt, siblings: live.length },
     }
   }
@@ -151,8 +157,8 @@ export class ResponseBuilder {
     return this.#shownVersions(bucket, set, actors).map((version) => ({
       value: version.value,
       contentType: version.contentType,
-      expiresAtMs: version.expiresAtMs || undefined,
-      modifiedAtMs: modifiedAtMsOf(version),
+      expiresAtMs: this.wallMs(version.expiresAtMs),
+      modifiedAtMs: this.wallMs(modifiedAtMsOf(version)),
     }))
   }
 
@@ -188,6 +194,11 @@ export class ResponseBuilder {
     const bytes = encodeContext(this.mac, into, 0, partition, bucketId, key, 0, key.length, seen, actors)
     assert(bytes > 0, 'A bounded vector must fit into a context')
     return this.copyOf(into, bytes)
+  }
+
+  /** Converts a stored time for the client. */
+  wallMs(storeMs: number | undefined): number | undefined {
+    return wallMsOf(this.#options.clock, storeMs)
   }
 
   copyOf(bytes: Uint8Array, length: number = bytes.length): Uint8Array {

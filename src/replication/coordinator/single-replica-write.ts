@@ -82,7 +82,7 @@ class SummaryResponse implements WriteResponse {
     const count = i32[word + 3]!
     const first = word + writeResponseBytes / 4
     this.siblings = u8[start + 8]! | (u8[start + 9]! << 8)
-    this.expiresAtMs = joinHalves(i32[word + 6]!, i32[word + 7]!) || undefined
+    this.expiresAtMs = write.responses.wallMs(joinHalves(i32[word + 6]!, i32[word + 7]!))
     this.receipt = write.responses.ownReceipt(write.routeWord, 1, u8[start + 10] === 1, this.siblings)
     this.#write = write
     this.#isPresent = (u8[start + 11]! & 1) !== 0
@@ -105,7 +105,7 @@ class SummaryResponse implements WriteResponse {
   }
 
   get modifiedAtMs(): number | undefined {
-    return joinHalves(this.#modifiedLow, this.#modifiedHigh) || undefined
+    return this.#write.responses.wallMs(joinHalves(this.#modifiedLow, this.#modifiedHigh))
   }
 
   get etag(): ETag | undefined {

@@ -9,6 +9,7 @@
 import { pooledCopyOf } from '../../base/byte-pool.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
+import { wallMsOf } from '../../cluster/time/store-clock.ts'
 import { Limits, versionSetBytesMax } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import { intentKeyOf } from '../../shard/reserved-keys.ts'
@@ -20,6 +21,7 @@ import {
   decodeResponse,
   encodeRequest,
   type Failure,
+  type Operation,
   type OperationResult,
   type StepRequest,
 } from '../../versions/strong/step-codec.ts'
@@ -144,11 +146,14 @@ export class StrongRequests {
     const { forwards, localShards, clock } = this.#options
     const { key } = request.operations[0]!
     const isRepeat = options.isRepeat === true
+    const offsetMs = request.operations.some(setsExpiry) ? clock.epochMs() - clock.monotonicMs() : undefined
     const responded: Callback<ForwardResult> = (error, result) => {
       if (result === undefined) return done(error)
       const { response, receipt, mayHaveApplied } = result
       if ('code' in response) done(errorOf(response, mayHaveApplied || isRepeat))
       else if (!fitsRequest(response, request)) done(reusedId())
+      else if (offsetMs !== undefined && expiredEarly(response, request, clock.monotonicMs() + offsetMs))
+        done(timeJumped())
       else done(undefined, response, receipt)
     }
     if (forwards !== undefined) {
@@ -167,9 +172,9 @@ export class StrongRequests {
   #readOf({ etag, modifiedAtMs, expiresAtMs, shown }: OperationResult, receipt: Receipt): ReadResponse {
     const stored = shown && {
       contentType: shown.contentType,
-      modifiedAtMs,
+      modifiedAtMs: wallMsOf(this.#options.clock, modifiedAtMs),
       value: this.#options.responses.copyOf(shown.value),
-      expiresAtMs: expiresAtMs || undefined,
+      expiresAtMs: wallMsOf(this.#options.clock, expiresAtMs),
     }
     const values = stored === undefined ? [] : [stored]
     return { values, etag: etag && etagText(etag), context: undefined, receipt: receiptOf(receipt, values.length) }
@@ -182,9 +187,9 @@ export class StrongRequests {
       context: undefined,
       siblings,
       existed,
-      modifiedAtMs,
+      modifiedAtMs: wallMsOf(this.#options.clock, modifiedAtMs),
       value: shown && this.#options.responses.copyOf(shown.value),
-      expiresAtMs: expiresAtMs || undefined,
+      expiresAtMs: wallMsOf(this.#options.clock, expiresAtMs),
       receipt: receiptOf(receipt, siblings),
     }
   }
@@ -241,6 +246,24 @@ function fitsRequest(results: readonly OperationResult[], { operations }: StepRe
     if (returnsValue && isRead !== true && results[index]!.shown === undefined) return false
   }
   return true
+}
+
+function setsExpiry({ mutation }: Operation): boolean {
+  return mutation.expiresAtMs !== 0 && mutation.kind === 'put'
+}
+
+/** Whether a value expired on arrival although it has time left at `nowMs`. Only a jump of the time does that. */
+function expiredEarly(results: readonly OperationResult[], { operations }: StepRequest, nowMs: number): boolean {
+  return operations.some((operation, index) => {
+    const { expiresAtMs, modifiedAtMs = 0 } = results[index]!
+    const hasTimeLeft = operation.mutation.expiresAtMs > nowMs + 2 * Limits.clockOffsetMsMax
+    return setsExpiry(operation) && hasTimeLeft && expiresAtMs !== 0 && expiresAtMs <= modifiedAtMs
+  })
+}
+
+function timeJumped(): SunwiseError {
+  const message = 'The value expired at once, because the time was set forward during the write; write it again'
+  return new SunwiseError('TIMEOUT', message, { outcome: 'unknown' })
 }
 
 function reusedId(): SunwiseError {

@@ -17,6 +17,7 @@ import { AssertionError } from '../../base/assert.ts'
 import { ByteReader, ByteWriter, copyOf, keyText } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { partitionOfKey, partitionOfSlot, slotOfTag } from '../../cluster/slots.ts'
+import { wallMsOf } from '../../cluster/time/store-clock.ts'
 import { Limits } from '../../config.ts'
 import type { Clock, Random } from '../../env.ts'
 import { compareKeys } from '../../shard/key-range.ts'
@@ -171,7 +172,10 @@ export class WholeTransactionList {
     const expiresAtMs = content?.expiresAtMs || undefined
     if (content === undefined || (expiresAtMs ?? Infinity) <= this.#options.clock.epochMs()) return []
     if (!this.#request.values) return [{ key, response: undefined }]
-    const values = [{ ...content, expiresAtMs, modifiedAtMs: note.modifiedAtMs }]
+    const { clock } = this.#options
+    const values = [
+      { ...content, expiresAtMs: wallMsOf(clock, expiresAtMs), modifiedAtMs: wallMsOf(clock, note.modifiedAtMs) },
+    ]
     const response = {
       values,
       etag: etagText(note.etag),

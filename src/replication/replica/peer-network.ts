@@ -8,7 +8,7 @@
  *   3 topologyLog  cluster/topology/topology-log-messages.ts
  *   4 moves        cluster/topology/move-messages.ts
  *   5 admission    cluster/membership/admission.ts; from nodes that have not joined yet
- *   6 clock        cluster/clock-skew.ts
+ *   6 clock        cluster/time/clock-sync.ts
  *   7 reports      replication/repair/reports.ts
  *   9 rollback     replication/repair/rollback-check.ts
  *  10 epochs       cluster/topology/epoch-sync.ts

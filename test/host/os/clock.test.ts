@@ -21,12 +21,3 @@ test("HostClock: epochMs() is the system's time", () => {
   const now = new HostClock().epochMs()
   assert.ok(now >= before && now <= Date.now())
 })
-
-test('HostClock: epochMs() follows the other nodes in whole milliseconds', () => {
-  const clock = new HostClock()
-  clock.follow(() => 3_600_000.25)
-  const before = Date.now()
-  const now = clock.epochMs()
-  assert.ok(Number.isSafeInteger(now))
-  assert.ok(now >= before + 3_600_000 && now <= Date.now() + 3_600_000)
-})

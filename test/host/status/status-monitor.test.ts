@@ -32,6 +32,7 @@ function monitored() {
       certificateExpiryMs: () => expiryMs,
     },
     isDiskStalled: () => false,
+    time: { recentJumpMs: 0 },
     logger,
   })
   return { control, logger, expiryMs, monitor }

@@ -42,6 +42,7 @@ import { SimNode } from './sim-node.ts'
 import { StrongWorkload, strongKeysOf } from './strong-workload.ts'
 import { TraceHash } from './trace-hash.ts'
 import { type Feature, Workload } from './workload.ts'
+import { WrongClocks, type wrongClockKinds } from './wrong-clocks.ts'
 
 /** Faults that lose no write acknowledged with durability `sync`. */
 export const faultKinds = [
@@ -109,6 +110,7 @@ export type FaultKind = (
   | typeof ambushKinds
   | typeof churnKinds
   | typeof timeKinds
+  | typeof wrongClockKinds
   | typeof oneNodeKinds
   | typeof faultKinds
   | typeof losingKinds
@@ -171,6 +173,11 @@ export type ClusterSimOptions = {
   readonly deletePercent?: number
   /** Maximum offset of a clock with the fault `offset`. Default: 240. */
   readonly offsetMsMax?: number
+  /**
+   * Nodes use the time that they agree on, as in production. By default each uses its machine's clock,
+   * which tests that the order of writes does not depend on that agreement.
+   */
+  readonly usesStoreTime?: boolean
   /** What clients do beside reads, writes and deletes. Default: nothing. */
   readonly features?: readonly Feature[]
   /**
@@ -266,6 +273,7 @@ export class ClusterSim {
   readonly strong: StrongWorkload | undefined
   readonly listers: Listers
   #ambushes: Ambushes | undefined
+  #wrongClocks: WrongClocks | undefined
   readonly #dots = new DotLedger()
   readonly #hash = new TraceHash()
   /** Faults and load are over. */
@@ -336,6 +344,7 @@ export class ClusterSim {
           syncIntervalMs: options.syncIntervalMs ?? 100,
           isSteady: options.isSteady ?? false,
           hasFaults: options.faults.length > 0,
+          usesStoreTime: options.usesStoreTime ?? false,
           commitMsMax: options.commitMsMax,
           died: (node) => this.#startLater(node),
         }),
@@ -406,12 +415,13 @@ export class ClusterSim {
     strong.readFinally()
     this.#checkQuiet()
     strong.history.check(this.clocks)
+    this.#wrongClocks?.checkFinal()
   }
 
   /** How wrong the clocks have been so far. */
   get clocks(): Required<Clocks> {
     const { least, most } = this.#offsetsMs
-    return { apartMs: most - least, leaps: this.leaps }
+    return { apartMs: this.options.usesStoreTime === true ? Limits.clockOffsetMsMax : most - least, leaps: this.leaps }
   }
 
   /** Releases the memory for the next run. Call it after the result was read. */
@@ -785,6 +795,11 @@ export class ClusterSim {
           random.pick([1, 0.9 + random.fraction() * 0.2, 0.5 + random.fraction() * 1.5]),
         )
         break
+      case 'oneClock':
+      case 'allClocks':
+        this.#wrongClocks ??= new WrongClocks(this)
+        this.#wrongClocks.strike(kind, this.nodes[this.#victim]!)
+        break
       case 'offset':
         this.#setOffset(node)
         break
@@ -1027,6 +1042,7 @@ export class ClusterSim {
     this.#isRollingBack = true
     node.kill()
     this.#ambushes?.end()
+    this.#wrongClocks?.end()
     network.endLags()
     network.mend()
     network.faults = { ...noFaults }
@@ -1061,6 +1077,7 @@ export class ClusterSim {
   #heal(): void {
     this.isHealed = true
     this.#ambushes?.end()
+    this.#wrongClocks?.end()
     this.network.endLags()
     this.network.mend()
     this.network.faults = { ...noFaults }

@@ -39,7 +39,7 @@ test('Coordinator: a node with a wrong clock notices that, and still takes write
     first.clock.jumpEpoch(jumpMs)
     sim.pass(5000)
     const isWrong = Math.abs(first.clock.epochMs() - second.clock.epochMs()) > 60_000
-    for (const { node } of sim.nodes) assert.equal(node.clockSkew.isSkewed, isWrong && node === first.node)
+    for (const { node } of sim.nodes) assert.equal(node.clockSync.isSkewed, isWrong && node === first.node)
     client.put(first, 'key', `${jumpMs}`, { ttlMs: 86_400_000 })
     assert.deepEqual(client.values(second, 'key'), [`${jumpMs}`])
   }

@@ -9,10 +9,12 @@ import type { EventName } from '../../../src/base/events.ts'
 import { plantedBug } from '../../../src/base/planted-bug.ts'
 import type { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfKey, partitionOfSlot } from '../../../src/cluster/slots.ts'
+import { StoreClock } from '../../../src/cluster/time/store-clock.ts'
+import { TimeAgreement } from '../../../src/cluster/time/time-agreement.ts'
 import type { Topology } from '../../../src/cluster/topology/topology.ts'
 import { acceptorCodec } from '../../../src/cluster/topology/topology-log-store.ts'
 import { type Durability, Limits } from '../../../src/config.ts'
-import type { Catalog } from '../../../src/env.ts'
+import type { Catalog, Clock } from '../../../src/env.ts'
 import { zstd } from '../../../src/host/os/native-codecs.ts'
 import { Node } from '../../../src/node.ts'
 import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
@@ -68,6 +70,8 @@ export type SimNodeOptions = {
    */
   readonly isSteady: boolean
   readonly hasFaults: boolean
+  /** See `ClusterSimOptions.usesStoreTime`. */
+  readonly usesStoreTime: boolean
   /** Maximum time that the node's commits to its catalog take. Undefined: they end at once. */
   readonly commitMsMax?: number | undefined
   /** Called when the process exits by itself, for example after a disk error. */
@@ -103,6 +107,8 @@ const noBuckets: KnownBuckets = { live: new Set(), below: 0 }
 /** State that lives as long as the process. */
 type Run = {
   readonly node: Node
+  readonly time: TimeAgreement
+  readonly clock: Clock
   readonly links: SimShards
   /** Returns the coordinator of another thread. It drops what it cannot read by itself. */
   readonly ownReads: () => Coordinator
@@ -158,9 +164,8 @@ export class SimNode {
   pauseMs = 0
   /** The reading of an exact clock at simulated time 0. */
   #exactMs: number
-  /** How far the wall clock was ever behind and ahead, with or without the node's correction. */
+  /** How far the wall clock was ever behind and ahead. */
   readonly offsetsMs = { least: 0, most: 0 }
-  #correctionMs = 0
   #snapshot: Snapshot | undefined
   /** Number of times that the node learned that its files are old. */
   rollbacksNoticed = 0
@@ -233,6 +238,12 @@ export class SimNode {
     return shard
   }
 
+  get time(): TimeAgreement {
+    assert.ok(this.#run !== undefined, `${this.name} is up`)
+    this.clock.advanceTo(this.#options.events.nowMs)
+    return this.#run.time
+  }
+
   get ownReads(): Coordinator {
     assert.ok(this.#run !== undefined, `${this.name} is up`)
     return this.#run.ownReads()
@@ -261,8 +272,15 @@ export class SimNode {
       refusalOneIn: () => this.refusalOneIn,
     })
     const sharedRouting = new SharedRouting(new SharedArrayBuffer(SharedRouting.bytes))
+    const catalog = this.#hangingWithDisk(this.#nodeCatalog())
+    const logger = plainLogger((message, event) => {
+      if (event === 'node.rolledBack') this.rollbacksNoticed++
+      this.events.push({ event, message })
+    })
+    const time = new TimeAgreement(new StoreClock(this.clock), catalog, logger)
+    const clock = this.#options.usesStoreTime ? time.clock : this.clock
     const common = {
-      clock: this.clock,
+      clock,
       shards: links.door(0),
       readerOf: () => thread.reader,
       hashSeed,
@@ -274,8 +292,9 @@ export class SimNode {
       nodeId: this.nodeId,
       address: this.name,
       random: this.#random.fork(`node ${this.starts}`),
-      catalog: this.#hangingWithDisk(this.#nodeCatalog()),
       isDiskStalled: () => this.#diskHealth.isStalled,
+      catalog,
+      time,
       network: { send },
       founds: this.#founds,
       directoryId: this.#directoryId,
@@ -284,10 +303,7 @@ export class SimNode {
         this.#needsNewActor = false
         Atomics.store(new Int32Array(thread.memory.control), ControlWord.needsNewActor, 0)
       },
-      logger: plainLogger((message, event) => {
-        if (event === 'node.rolledBack') this.rollbacksNoticed++
-        this.events.push({ event, message })
-      }),
+      logger,
       mayLackWrites,
       seeds,
       clusterKey: new Uint8Array(16).fill(7),
@@ -325,7 +341,7 @@ export class SimNode {
       })
       return worker
     }
-    const run: Run = { node, links, ownReads, thread }
+    const run: Run = { node, time, clock, links, ownReads, thread }
     const failure = this.#openShard(run)
     if (failure !== undefined) {
       giveMemory(memoryPlan, memory, Number.POSITIVE_INFINITY)
@@ -409,7 +425,7 @@ export class SimNode {
         resyncList: readResyncList(this.#catalog),
         tables: this.#tables(),
       },
-      this.clock,
+      run.clock,
       links.responses(0),
       {
         unsyncedWanted: () => {
@@ -583,7 +599,6 @@ export class SimNode {
     if (run === undefined) return
     this.#whenAwake(run, () => {
       run.node.receive(from, bytes)
-      this.#noteCorrection(run)
       this.#planIteration()
     })
   }
@@ -666,16 +681,8 @@ export class SimNode {
   /** Updates `offsetsMs`. */
   noteOffset(): void {
     const { offsetMs, offsetsMs } = this
-    offsetsMs.least = Math.min(offsetsMs.least, offsetMs, offsetMs + this.#correctionMs)
-    offsetsMs.most = Math.max(offsetsMs.most, offsetMs, offsetMs + this.#correctionMs)
-  }
-
-  #noteCorrection({ node }: Run): void {
-    const correctionMs = node.clockSkew.correctionMs || 0
-    if (correctionMs === this.#correctionMs) return
-    this.noteOffset()
-    this.#correctionMs = correctionMs
-    this.noteOffset()
+    offsetsMs.least = Math.min(offsetsMs.least, offsetMs)
+    offsetsMs.most = Math.max(offsetsMs.most, offsetMs)
   }
 
   /**
@@ -877,7 +884,6 @@ export class SimNode {
         run.thread.shard?.tick()
         this.#sampleDisk()
         run.node.tick()
-        this.#noteCorrection(run)
         this.#planIteration()
       }
       this.#planTick(run)

@@ -3,6 +3,7 @@ import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { type ClusterSimOptions, type FaultKind, faultKinds } from './cluster-sim.ts'
 import { taskKinds } from './strong-tasks.ts'
 import type { Feature } from './workload.ts'
+import { wrongClockKinds } from './wrong-clocks.ts'
 
 export const strongPrefix = 'strong-'
 
@@ -85,16 +86,30 @@ const purges: Theme = (random) => ({
   exchangePauseMs: 100,
 })
 
+const wrongClocks: Theme = (random) => ({
+  nodes: random.between(3, 5),
+  faults: [random.pick(wrongClockKinds), 'oneNode'],
+  features: ['locks', 'registers', 'ttl'],
+  usesStoreTime: true,
+  thinkMsMax: 1500,
+})
+
 /** The themes of the seeds, in turn. */
 const themes: readonly Theme[] = [deposals, mixed, moves, disks, tornSteps, oneFault, relapses, amnesia, moves, purges]
 const membersOneIn = 50
+const clocksOneIn = 30
+
+/** Returns one of the seeds whose clocks jump. */
+export function clockSeedOf(index: number): string {
+  return strongPrefix + (index * clocksOneIn + 21)
+}
 
 export function strongProfileOf(seed: string, operations: number): ClusterSimOptions {
   const random = new SeededRandom(`profile ${seed}`)
   const number = Number(seed.slice(strongPrefix.length))
   const theme = number % membersOneIn === membersOneIn - 2 ? members : (themes[number % themes.length] ?? mixed)
-  const { faults, ...themed } = theme(random)
-  const offsetMsMax = random.pick([0, 5, 240])
+  const { faults, ...themed } = (seed === clockSeedOf(Math.floor(number / clocksOneIn)) ? wrongClocks : theme)(random)
+  const offsetMsMax = themed.usesStoreTime === true ? 0 : random.pick([0, 5, 240])
   return {
     seed,
     operations,

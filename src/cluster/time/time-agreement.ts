@@ -1,0 +1,249 @@
+/**
+ * Sets a node's store clock from the clocks of the members. docs/design/time.md has the reasons.
+ *
+ * The wall time changes only when a majority of the machines differ from it in the same direction.
+ * The first node to see that begins a new **era**, and the others adopt the latest era. A single node
+ * is its own majority. Within an era, a node only corrects its own error.
+ *
+ * The catalog row `time` is JSON, because a single node does not load the codec: { era, timeMs }.
+ */
+import { SunwiseError } from '../../base/errors.ts'
+import { Limits } from '../../config.ts'
+import type { Catalog, Logger } from '../../env.ts'
+import { type Lead, leadMsOf, leadsMax, type StoreClock } from './store-clock.ts'
+
+export type Era = {
+  /** The store time at which the era began. It orders eras. */
+  readonly sinceMs: number
+  /** How far the wall time was set forward then. Negative: back. */
+  readonly jumpMs: number
+  readonly leads: readonly Lead[]
+}
+
+/** What a node reports about its clock. */
+export type ClockReport = {
+  readonly era: Era
+  readonly isConfirmed: boolean
+  readonly storeMs: number
+  /** How far its machine time is ahead of its wall time. */
+  readonly deviationMs: number
+  /** The store time has certainly reached this, judging by the node's disk. */
+  readonly floorMs: number
+}
+
+/** A report that was made between the monotonic times `sentMs` and `receivedMs`. */
+export type ClockSample = ClockReport & { readonly sentMs: number; readonly receivedMs: number }
+
+/** The limits of a time, in milliseconds ahead of this node's time. */
+type Range = { readonly least: number; readonly most: number }
+
+export const timeRowKey = 'time'
+const firstEra: Era = { sinceMs: 0, jumpMs: 0, leads: [] }
+const toleranceMs = Limits.clockOffsetMsMax
+const saveIntervalMs = 10_000
+/** How far the last run may have got after its last save. */
+const unsavedMsMax = saveIntervalMs + 1000
+/** How long the status shows that the time was changed. */
+const noticeMs = 600_000
+
+export class TimeAgreement {
+  readonly clock: StoreClock
+  readonly #catalog: Catalog
+  readonly #logger: Logger
+  #era = firstEra
+  /** The last saved time of the previous run, minus the monotonic time at the start of this one. */
+  #floorOffsetMs = Number.NEGATIVE_INFINITY
+  #nextSaveMs = 0
+  #savesPending = 0
+
+  /** @throws CATALOG_CORRUPT */
+  constructor(clock: StoreClock, catalog: Catalog, logger: Logger) {
+    this.clock = clock
+    this.#catalog = catalog
+    this.#logger = logger
+    const row = catalog.get(timeRowKey)
+    if (row === undefined) return
+    try {
+      const { era, timeMs } = JSON.parse(new TextDecoder().decode(row)) as { era: Era; timeMs: number }
+      this.#era = era
+      this.#floorOffsetMs = timeMs - clock.monotonicMs()
+      clock.setLeads(era.leads)
+    } catch (cause) {
+      throw new SunwiseError('CATALOG_CORRUPT', 'Cannot read row "time" of the catalog; restore a backup', { cause })
+    }
+    clock.shift(Math.max(clock.deviationMs, this.#floorMs - clock.steadyMs))
+  }
+
+  get era(): Era {
+    return this.#era
+  }
+
+  /** How far the wall time was set forward or back in the last ten minutes. 0: it was not. */
+  get recentJumpMs(): number {
+    return this.clock.steadyMs - this.#era.sinceMs < noticeMs ? this.#era.jumpMs : 0
+  }
+
+  get #floorMs(): number {
+    return Math.max(Math.floor(this.#floorOffsetMs + this.clock.monotonicMs()), this.clock.horizonMs)
+  }
+
+  report(): ClockReport {
+    const { isConfirmed, steadyMs, deviationMs } = this.clock
+    return { era: this.#era, isConfirmed, storeMs: steadyMs, deviationMs, floorMs: this.#floorMs }
+  }
+
+  /** Forgets the time of earlier runs. A joining node must not bring its own era into the cluster. */
+  reset(): void {
+    this.#era = firstEra
+    this.#floorOffsetMs = Number.NEGATIVE_INFINITY
+    this.clock.setLeads([])
+    this.clock.shift(this.clock.deviationMs)
+  }
+
+  /** Call this at least every second. `isAlone`: there are no other members. */
+  tick(isAlone: boolean): void {
+    const { clock } = this
+    clock.isAlone = isAlone
+    if (isAlone) {
+      clock.absorbJump()
+      this.agree([], 1, true, true)
+    }
+    if (this.#savesPending === 0 && clock.monotonicMs() >= this.#nextSaveMs) this.save()
+  }
+
+  /** Stores the time for the next run. `tick` repeats a save that has failed. */
+  save(done?: () => void): void {
+    if (!this.clock.isConfirmed) return done?.()
+    this.#nextSaveMs = this.clock.monotonicMs() + saveIntervalMs
+    const value = new TextEncoder().encode(JSON.stringify({ era: this.#era, timeMs: this.clock.epochMs() }))
+    this.#savesPending++
+    this.#catalog.commit([{ op: 'put', key: timeRowKey, value }], () => {
+      this.#savesPending--
+      done?.()
+    })
+  }
+
+  /**
+   * Sets the clock from recent samples of other members. `quorum` clocks are a majority, and `counts`
+   * says whether this node's clock is one of them. `isFinal`: no further samples will come.
+   */
+  agree(peers: readonly ClockSample[], quorum: number, counts: boolean, isFinal: boolean): void {
+    const { clock } = this
+    for (const peer of peers) if (compareEras(peer.era, this.#era) > 0) this.#adopt(peer)
+    const current = peers.filter(({ era, isConfirmed }) => isConfirmed && compareEras(era, this.#era) === 0)
+    const withOwn = (samples: readonly ClockSample[]): readonly ClockSample[] => {
+      const sentMs = clock.monotonicMs()
+      return counts ? [...samples, { ...this.report(), sentMs, receivedMs: clock.monotonicMs() }] : samples
+    }
+    if (!clock.isConfirmed) {
+      if (current.length > 0) this.#copyTime(current[0]!)
+      else this.#start(withOwn(peers), quorum, isFinal)
+    }
+    if (!clock.isConfirmed) return
+    // Saves can fail, as on a full disk. Then only the horizon shows how far the last run got.
+    const behindMs = clock.horizonMs - clock.steadyMs
+    if (behindMs > toleranceMs) {
+      clock.shift(behindMs)
+      this.#beginEra(-behindMs, 0)
+    } else if (current.length + Number(counts) >= quorum) this.#follow(withOwn(current), quorum)
+  }
+
+  /** Returns how far a sample's store time is ahead of this node's. */
+  rangeOf({ storeMs, sentMs, receivedMs }: ClockSample): Range {
+    const aheadMs = storeMs + this.clock.monotonicMs() - this.clock.steadyMs
+    return { least: Math.round(aheadMs - receivedMs), most: Math.round(aheadMs - sentMs) }
+  }
+
+  /**
+   * Returns the latest time that `quorum` machines have reached, and the earliest that `quorum` have
+   * not passed. The true time is between them, unless that many machines are wrong.
+   */
+  #majorityRange(samples: readonly ClockSample[], quorum: number): Range {
+    const ranges = samples.map((sample) => {
+      const { least, most } = this.rangeOf(sample)
+      const byMs = sample.deviationMs - leadOf(sample.era) + leadOf(this.#era)
+      return { least: least + byMs, most: most + byMs }
+    })
+    return {
+      least: ranges.map(({ least }) => least).sort((a, b) => b - a)[quorum - 1]!,
+      most: ranges.map(({ most }) => most).sort((a, b) => a - b)[quorum - 1]!,
+    }
+  }
+
+  #adopt(peer: ClockSample): void {
+    this.#setEra(peer.era)
+    if (peer.isConfirmed) this.#copyTime(peer)
+    else this.clock.shift(Math.max(0, peer.floorMs - this.clock.steadyMs))
+    this.save()
+  }
+
+  #copyTime(peer: ClockSample): void {
+    const { clock } = this
+    const range = this.rangeOf(peer)
+    clock.shift(isNear(clock.deviationMs, range) ? clock.deviationMs : range.least)
+    clock.isConfirmed = true
+  }
+
+  /** Chooses the time while no running member has one. In doubt it is early, which expires nothing. */
+  #start(samples: readonly ClockSample[], quorum: number, isFinal: boolean): void {
+    if (samples.length === 0) return
+    const { clock } = this
+    const { least, most } = this.#majorityRange(samples, Math.min(quorum, samples.length))
+    const floorMs = Math.max(...samples.map((sample) => sample.floorMs)) - clock.steadyMs
+    const roundTripMs = Math.max(...samples.map(({ sentMs, receivedMs }) => receivedMs - sentMs))
+    const earliest = { least, most: least + roundTripMs }
+    const machinesMs = isNear(clock.deviationMs, earliest) ? clock.deviationMs : least
+    const hasMajority = samples.length >= quorum
+    const wasSetBack = hasMajority && most < floorMs - toleranceMs
+    clock.shift(wasSetBack ? floorMs + unsavedMsMax : Math.max(machinesMs, floorMs))
+    clock.isConfirmed = hasMajority && (isFinal || isNear(most, earliest))
+  }
+
+  #follow(samples: readonly ClockSample[], quorum: number): void {
+    const { clock } = this
+    const range = this.#majorityRange(samples, quorum)
+    const nearestMs = Math.min(Math.max(0, range.least), range.most)
+    const ownMs = clock.deviationMs
+    // The machine time is more exact than a time that has crossed the network.
+    const byMs = Math.abs(ownMs - nearestMs) <= toleranceMs ? ownMs : nearestMs
+    const votes = samples.filter(({ deviationMs }) => Math.sign(byMs) * deviationMs > toleranceMs).length
+    if (votes < quorum) clock.shift(byMs)
+    else this.#beginEra(byMs, Math.max(0, ...samples.map((sample) => this.rangeOf(sample).least)))
+  }
+
+  /** Moves the wall time by `jumpMs`. The store time moves forward by at least `aheadMs`. */
+  #beginEra(jumpMs: number, aheadMs: number): void {
+    const { clock } = this
+    const beforeMs = leadMsOf(clock)
+    const neededMs = beforeMs - jumpMs + aheadMs
+    const leadMs = neededMs > toleranceMs ? neededMs : 0
+    clock.shift(jumpMs + leadMs - beforeMs)
+    const sinceMs = Math.max(clock.steadyMs, this.#era.sinceMs + 1)
+    const leads = leadMs === beforeMs ? this.#era.leads : [...this.#era.leads, { sinceMs, leadMs }].slice(-leadsMax)
+    this.#setEra({ sinceMs, jumpMs, leads })
+    this.save()
+  }
+
+  #setEra(era: Era): void {
+    // Several nodes may begin an era for the same jump.
+    const isKnown = era.sinceMs - this.#era.sinceMs <= 2 * toleranceMs && era.jumpMs * this.#era.jumpMs > 0
+    this.#era = era
+    this.clock.setLeads(era.leads)
+    if (isKnown || !this.clock.isConfirmed) return
+    const seconds = Math.round(Math.abs(era.jumpMs) / 1000)
+    this.#logger.emit(era.jumpMs > 0 ? 'clock.setForward' : 'clock.setBack', { seconds })
+  }
+}
+
+function leadOf({ leads }: Era): number {
+  return leads.at(-1)?.leadMs ?? 0
+}
+
+export function compareEras(a: Era, b: Era): number {
+  return a.sinceMs - b.sinceMs || leadOf(a) - leadOf(b)
+}
+
+/** Whether a time is in a range, give or take `Limits.clockOffsetMsMax`. */
+function isNear(timeMs: number, { least, most }: Range): boolean {
+  return timeMs >= least - toleranceMs && timeMs <= most + toleranceMs
+}
