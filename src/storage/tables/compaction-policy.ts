@@ -19,7 +19,8 @@
  *   crowded    more than `runsWanted` runs: the compaction of the binomial schedule.
  *   dead       a large share of the stack is dead by estimate: overwritten, ready to be purged, of
  *              deleted buckets, or deleted in memory if compactions read memory. Compacts the whole
- *              stack.
+ *              stack. It also replaces a `crowded` compaction, which would otherwise starve it
+ *              under sustained writes.
  *
  * Only while the shard is idle:
  *
@@ -101,8 +102,8 @@ export type CompactionParameters = {
   readonly outputBytesMax: number
   /** `debt` is 1 with this many bytes in runs beyond `runsWanted`. */
   readonly pendingBytesMax: number
-  /** `debt` is 1 with this many dead bytes beyond the size of the oldest runs. */
-  readonly deadBytesMax: number
+  /** `debt` treats a shard as at least this large, so that a few overwrites do not slow it down. */
+  readonly liveBytesMin: number
 }
 
 export const compactionDefaults: CompactionParameters = {
@@ -119,13 +120,15 @@ export const compactionDefaults: CompactionParameters = {
   sliceBytesMax: 64 * MiB,
   outputBytesMax: 64 * MiB,
   pendingBytesMax: 2 * GiB,
-  deadBytesMax: 4 * GiB,
+  liveBytesMin: 64 * MiB,
 }
 
 /** Maximum runs of a partition. Flushes wait at this limit. `debt` reaches 1 earlier. */
 export const runsMax = 24
 /** `debt` is 1 at this many runs, since flushes in progress may still add some. */
 const runsStop = runsMax - 2
+/** `debt` treats a shard as at least this many flushes large, so that one flush cannot stop writers. */
+const flushesMin = 3
 
 /** Partitions in which a compaction is in progress. */
 export type BusyRange = PartitionRange & {
@@ -272,7 +275,7 @@ class CompactionPicker {
     let best: Candidate | undefined
     let at = -1
     for (let partition = this.#rows.firstPartition; partition < this.#rows.endPartition; partition++) {
-      const candidate = this.#candidateOf(partition, false)
+      const candidate = this.#candidateOf(partition, undefined)
       if (candidate === undefined || (best !== undefined && candidate.weight <= best.weight)) continue
       best = candidate
       at = partition
@@ -281,20 +284,28 @@ class CompactionPicker {
   }
 
   /**
-   * Returns the compaction that a partition needs. `isJoining` lowers the thresholds, to join a
-   * neighbour's compaction.
+   * Returns the compaction that a partition needs. The thresholds are lower if it could join
+   * `joined`, the compaction of a neighbour.
    */
-  #candidateOf(partition: number, isJoining: boolean): Candidate | undefined {
+  #candidateOf(partition: number, joined: Candidate | undefined): Candidate | undefined {
+    const isJoining = joined !== undefined
     const stack = this.#rows.rowsOf(partition)
     if (stack.length === 0) return undefined
     const floor = this.#busySequence(partition)
     if (floor !== undefined) return this.#candidateAbove(stack, floor)
     const count = stack.length
     const { runsWanted, runsLate } = this.#parameters
-    if (count > runsWanted + runsLate) return schedule(stack, 'urgent', 1)
-    if (count > runsWanted) return schedule(stack, 'crowded', count - runsWanted)
     const ease = isJoining ? this.#parameters.joinShare : 1
-    if (this.#isDead(stack, partition, this.#parameters.deadShareMax * ease)) return whole(stack, 'dead')
+    if (count > runsWanted + runsLate) return schedule(stack, 'urgent', 1)
+    const scheduled = count > runsWanted ? schedule(stack, 'crowded', count - runsWanted) : undefined
+    // Estimates of dead bytes differ between neighbours. They must not cut a scheduled slice short.
+    if (scheduled !== undefined && isJoining && joined.reason !== 'dead') return scheduled
+    if (this.#isDead(stack, partition, this.#parameters.deadShareMax * ease)) {
+      // The stack that has waited longest goes first, because it keeps the oldest files on disk.
+      const age = 1 / (2 + stack.at(-1)!.sequence)
+      return { ...whole(stack, 'dead'), weight: (scheduled?.weight ?? weights.dead) + age }
+    }
+    if (scheduled !== undefined) return scheduled
     if (!this.#state.isIdle) return undefined
     return this.#settling(stack, partition, ease) ?? this.#rewriting(stack, isJoining)
   }
@@ -400,7 +411,7 @@ class CompactionPicker {
     }
     const isFree = (at: number): boolean => at >= this.#rows.firstPartition && at < this.#rows.endPartition
     const joins = (at: number): boolean => {
-      const other = isFree(at) ? this.#candidateOf(at, true) : undefined
+      const other = isFree(at) ? this.#candidateOf(at, candidate) : undefined
       return other !== undefined && this.#isAlike(partition, candidate, at, other) && take(at, other)
     }
     const comesAlong = (at: number): boolean => {
@@ -573,6 +584,27 @@ function bytesOfBands({ bandBytes }: TableStats): number {
 }
 
 /**
+ * Estimates `deadBytes` of a flushed table. `deadShare` of its keys are also in `older` tables. A
+ * value probably replaces one of its own size. A tombstone is small, but replaces an average value.
+ */
+export function deadBytesOfFlush(
+  table: Pick<TableStats, 'fileBytes' | 'records' | 'tombstones'>,
+  deadShare: number,
+  older: StatsById,
+): number {
+  let bytes = 0
+  let records = 0
+  for (const stats of older.values()) {
+    // Tables of tombstones say nothing about the size of values.
+    const valueShare = 1 - stats.tombstones / stats.records
+    bytes += stats.fileBytes * valueShare
+    records += stats.records * valueShare
+  }
+  const deletedBytes = records === 0 ? 0 : table.tombstones * (bytes / records)
+  return Math.round(deadShare * ((table.tombstones < table.records ? table.fileBytes : 0) + deletedBytes))
+}
+
+/**
  * Estimates `deadBytes` of each output of a compaction, whose sizes are `outputBytes`. The total is
  * what the inputs replace in older tables, minus what the compaction saved. It is divided by size.
  */
@@ -599,37 +631,63 @@ export function deadBytesAfter(
  *
  *   runs       of the worst partition, from `runsWanted + runsLate` (0) to two below `runsMax` (1)
  *   pending    bytes in runs beyond `runsWanted` of each partition, relative to `pendingBytesMax`
- *   dead       estimated dead bytes of each partition beyond the size of its oldest run, relative
- *              to `deadBytesMax`
- *
- * A flush never lowers it, whatever it contains.
+ *   space      see `spaceDebt`
  */
 export function debt(
   rows: TableManifest,
   stats: StatsById,
   parameters: CompactionParameters = compactionDefaults,
 ): number {
-  const { runsWanted, runsLate, pendingBytesMax, deadBytesMax } = parameters
-  const deadPerByte = new Map<string, number>()
-  for (const row of rows.rows) {
-    if (!deadPerByte.has(row.tableId)) deadPerByte.set(row.tableId, deadPerByteOf(statsOf(stats, row)))
-  }
-  let runs = 0
+  const { runsWanted, runsLate, pendingBytesMax } = parameters
   let pendingBytes = 0
-  let deadBytes = 0
   for (let partition = rows.firstPartition; partition < rows.endPartition; partition++) {
-    const stack = rows.rowsOf(partition)
-    const oldest = stack.length - 1
-    runs = Math.max(runs, stack.length)
-    let dead = 0
-    for (const [index, row] of stack.entries()) {
-      const bytes = partitionBytes(statsOf(stats, row), partition)
-      if (index < stack.length - runsWanted) pendingBytes += bytes
-      dead += index < oldest ? bytes * deadPerByte.get(row.tableId)! : -bytes
-    }
-    deadBytes += Math.max(0, dead)
+    const pending = rows.rowsOf(partition).slice(0, -runsWanted)
+    for (const row of pending) pendingBytes += partitionBytes(statsOf(stats, row), partition)
   }
   const runsEasy = runsWanted + runsLate
-  const late = (runs - runsEasy) / (runsStop - runsEasy)
-  return Math.min(1, Math.max(0, late, pendingBytes / pendingBytesMax, deadBytes / deadBytesMax))
+  const late = (rows.runs - runsEasy) / (runsStop - runsEasy)
+  return Math.min(1, Math.max(0, late, pendingBytes / pendingBytesMax, spaceDebt(rows, stats, parameters)))
+}
+
+/**
+ * Measures the bytes that were written over older data and are not compacted yet, against the live
+ * data. It is 0 where `dead` compactions begin, and 1 where tables take twice the live data. So
+ * compactions speed up with the bytes written, in a store of any size.
+ *
+ * A table counts with at most its own size: deletes do not fill the disk, so slowing them down would
+ * not help.
+ */
+function spaceDebt(
+  rows: TableManifest,
+  stats: StatsById,
+  { deadShareMax, liveBytesMin }: CompactionParameters,
+): number {
+  const deadShares = new Map<TableStats, number>()
+  let liveBytes = 0
+  let isDue = false
+  for (let partition = rows.firstPartition; partition < rows.endPartition; partition++) {
+    const stack = rows.rowsOf(partition)
+    let all = 0
+    let dead = 0
+    for (const row of stack) {
+      const table = statsOf(stats, row)
+      const bytes = partitionBytes(table, partition)
+      all += bytes
+      if (row === stack.at(-1)) continue
+      if (!deadShares.has(table)) deadShares.set(table, Math.min(1, deadPerByteOf(table)))
+      dead += bytes * deadShares.get(table)!
+    }
+    liveBytes += all - dead
+    isDue ||= dead > all * deadShareMax
+  }
+  // Writers must not wait for a compaction that the policy will not start.
+  if (!isDue) return 0
+  // A file keeps its whole size until its last partition is compacted.
+  let deadBytes = 0
+  for (const [table, share] of deadShares)
+    deadBytes += share * rangeBytes(table, rows.firstPartition, rows.endPartition)
+  const flushBytes = Math.max(0, ...rows.rows.map((row) => (row.level === 0 ? statsOf(stats, row).fileBytes : 0)))
+  const allowed = deadShareMax / (1 - deadShareMax)
+  const share = deadBytes / Math.max(liveBytes, liveBytesMin, flushesMin * flushBytes)
+  return (share - allowed) / (1 - allowed)
 }

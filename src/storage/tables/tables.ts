@@ -28,7 +28,7 @@ import type { LoggedTimes } from '../log/logged-times.ts'
 import type { ReplicatedPartitions } from '../log/partition-dot-sets.ts'
 import type { ShardMemory } from '../shard-memory.ts'
 import type { CompactionInput, CompactionOutput } from './compaction.ts'
-import { type Compaction, deadBytesAfter, debt } from './compaction-policy.ts'
+import { type Compaction, deadBytesAfter, deadBytesOfFlush, debt } from './compaction-policy.ts'
 import { CompactionScheduler, type DiskState } from './compaction-scheduler.ts'
 import type { FlushInput, FlushOutput } from './flush.ts'
 import type { IngestInput, IngestOutput, Received } from './ingest.ts'
@@ -595,7 +595,7 @@ export class Tables {
   #flushed(tableId: string, table: WrittenTable, deadShare: number): { row: TableRow; stats: TableStats } {
     const { firstPartition, endPartition } = table
     const row = { tableId, sequence: this.#rows.newestSequence + 1, level: 0, firstPartition, endPartition }
-    const deadBytes = Math.round(deadShare * table.fileBytes)
+    const deadBytes = deadBytesOfFlush(table, deadShare, this.#stats)
     return { row, stats: { ...table, tableId, retainedTombstones: 0, deadBytes } }
   }
 

@@ -6,12 +6,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { CompactionThrottle } from '../../../src/host/threads/compaction-throttle.ts'
 import {
   type Compaction,
   type CompactionParameters,
   type CompactionState,
   compactionDefaults,
   deadBytesAfter,
+  deadBytesOfFlush,
   debt,
   pickCompaction,
   runsMax,
@@ -81,6 +83,7 @@ class SimulatedShard {
   measures = SimulatedShard.#noMeasures()
   readonly #options: LoadOptions
   readonly #random = new SeededRandom(7)
+  readonly #throttle = new CompactionThrottle()
   readonly #state: Uint8Array
   readonly #running: Job[] = []
   #tables = 0
@@ -103,6 +106,24 @@ class SimulatedShard {
       this.#flush(keys.subarray(at, Math.min(at + perFlush, keys.length)), isDelete)
       this.#work(this.#options.flushBytes * this.#options.compactionRate)
     }
+  }
+
+  /**
+   * Flushes `keys` at `bytesPerSecond`, while requests are slow and so the throttle gives compactions
+   * only what their debt demands. Returns the size of the tables right after the flush.
+   */
+  writeThrottled(keys: Uint32Array, isDelete: boolean, bytesPerSecond: number): number {
+    this.#flush(keys, isDelete)
+    const { fileBytes } = this
+    const steps = 8
+    const seconds = (keys.length * valueRecordBytes) / bytesPerSecond / steps
+    for (let step = 0; step < steps; step++) {
+      const signals = { debt: debt(this.rows, this.stats, this.#options.parameters), slowReads: 1000, lateMs: 0 }
+      const rate = this.#throttle.next(signals).bytesPerSecond || 512e6
+      // The rate covers reads and writes.
+      this.#work((rate / 2) * seconds)
+    }
+    return fileBytes
   }
 
   /** Runs compactions until none is left. Returns their number. */
@@ -336,7 +357,7 @@ function loadOptions(changes: Partial<LoadOptions> = {}): LoadOptions {
     sliceBytesMin: compactionDefaults.sliceBytesMin * size,
     sliceBytesMax: compactionDefaults.sliceBytesMax * size,
     pendingBytesMax: compactionDefaults.pendingBytesMax * size,
-    deadBytesMax: compactionDefaults.deadBytesMax * size,
+    liveBytesMin: compactionDefaults.liveBytesMin * size,
   }
   const partitions = 1024
   return {
@@ -440,6 +461,29 @@ test('CompactionPolicy: costs stay bounded if all data is in one partition and c
     assert.ok(fileBytes <= 1.3 * liveBytes)
   }
 })
+
+for (const flushes of [8, 40]) {
+  test(`CompactionPolicy: sustained writes keep data of ${flushes} flushes below twice its size (slow)`, (t) => {
+    const perFlush = 1000
+    const keys = flushes * perFlush
+    const flushBytes = perFlush * valueRecordBytes
+    const parameters = { ...compactionDefaults, sliceBytesMin: 0, sliceBytesMax: flushBytes, liveBytesMin: flushBytes }
+    const shard = new SimulatedShard(
+      loadOptions({ keys, flushBytes, parameters, partitions: 64, partitionOf: (key) => key % 64 }),
+    )
+    shard.write(shard.permutation(), false)
+    shard.takeMeasures()
+    let spaceMost = 0
+    for (let flush = 0; flush < 100 + 2 * flushes; flush++) {
+      const fileBytes = shard.writeThrottled(shard.draws(perFlush), flush % 10 === 9, 20e6)
+      spaceMost = Math.max(spaceMost, fileBytes / shard.liveBytes)
+    }
+    const { debtMost, compactionBytes, flushBytes: flushed } = shard.takeMeasures()
+    t.diagnostic(`space ${spaceMost}, debt ${debtMost}, write amplification ${1 + compactionBytes / flushed}`)
+    assert.ok(spaceMost < 2, `Tables took ${spaceMost} times the live data`)
+    assert.ok(debtMost < 0.75, `A debt of ${debtMost} more than halves the rate of writers`)
+  })
+}
 
 const idOf = (name: number): string => name.toString(16).padStart(16, '0')
 /** Returns the purge times of a table in which a share of the bytes is transient. */
@@ -734,11 +778,31 @@ test('CompactionPolicy.debt() rises evenly from 0 to 1, two runs below the maxim
   }
   const heavy = stackOf([0, 0, 0, 0, 0, 0, 0])
   assert.equal(debt(heavy.rows, heavy.stats, { ...small, pendingBytesMax: 640 }), 0.5)
-  const dead = stackOf([0, 0, 0], { deadBytes: 400 })
-  assert.equal(debt(dead.rows, dead.stats, { ...small, deadBytesMax: 1280 }), 0.5)
 })
 
-test('CompactionPolicy.debt() never falls with another flush', () => {
+test('CompactionPolicy.debt() follows the overwritten share of the data, whatever its size', () => {
+  for (const unit of [1e6, 1e9]) {
+    const debtOf = (bytes: number, deadBytes: number): number => {
+      const newer = tableOf(rowOf(2, 1), bytes * unit, { deadBytes: 16 * deadBytes * unit })
+      const { rows, stats } = shardOf([tableOf(rowOf(1, 2), 30 * unit), newer])
+      return Number(debt(rows, stats).toFixed(3))
+    }
+    assert.deepEqual([debtOf(10, 10), debtOf(20, 20), debtOf(30, 30)], [0, 0.5, 1])
+    assert.equal(debtOf(30, 0), 0, 'New keys cause no debt')
+    assert.equal(debtOf(1, 30), 0, 'Deletes do not slow writers down')
+  }
+})
+
+test('CompactionPolicy: a small flush that deletes half of the large values starts a compaction', () => {
+  const values = tableOf(rowOf(1, 1), 100_000, { records: 1600 })
+  const { row, stats: flushed } = tableOf(rowOf(2), 2000, { records: 800, tombstones: 800 })
+  const deadBytes = deadBytesOfFlush(flushed, 1, shardOf([values]).stats)
+  assert.equal(deadBytes, values.stats.fileBytes / 2)
+  const { rows, stats } = shardOf([values, { row, stats: { ...flushed, deadBytes } }])
+  assert.equal(pickCompaction(rows, stats, atWork)?.reason, 'dead')
+})
+
+test('CompactionPolicy.debt() for runs and pending bytes never falls with another flush', () => {
   const flushes = fc.array(
     fc.record({
       first: fc.nat(15),
@@ -749,7 +813,8 @@ test('CompactionPolicy.debt() never falls with another flush', () => {
     }),
     { maxLength: 30 },
   )
-  const parameters = { ...small, pendingBytesMax: 20_000, deadBytesMax: 60_000 }
+  // The debt for space does fall, when new keys make the dead share smaller.
+  const parameters = { ...small, pendingBytesMax: 20_000 }
   fc.assert(
     fc.property(flushes, (list) => {
       const tables: Table[] = []
