@@ -262,8 +262,8 @@ export const Limits = {
   jobMemoryShare: 1 / 8,
   /**
    * Share of a shard's memory for the filters and indexes of its tables, which need about 3 bytes
-   * per record of 100 bytes. Beyond it, writes that grow the data get 507 STORE_FULL. The rest is
-   * for newer records and caches.
+   * per record of 100 bytes, and 7 per record of 1 KB. Beyond it, writes that grow the data get 507
+   * STORE_FULL. The rest is for newer records and caches.
    */
   tableIndexShare: 3 / 8,
   /**

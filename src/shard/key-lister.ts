@@ -108,7 +108,7 @@ export class KeyLister {
 
   #search(partition: number, range: KeySearch, order?: SortedKeys, reads?: PageReads): KeyPage | undefined {
     const { bucketId, isReverse } = range
-    const options = { reads, isReverse, until: range.high, memory: this.#buffers }
+    const options = { reads, isReverse, bounds: range, memory: this.#buffers }
     const inputs = this.#tables.reads.sourcesOf(partition, bucketId, startOf(range), options)
     const tables = inputs.length === 0 ? undefined : new MergingIterator(mergeOptions(inputs, isReverse))
     if (reads?.isCut === true) return undefined

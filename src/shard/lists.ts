@@ -286,7 +286,7 @@ export class Lists {
         wanted.partitions[0]!,
         wanted.bucketId,
         startOf(range),
-        { isReverse: range.isReverse, until: range.high },
+        { isReverse: range.isReverse, bounds: range },
         (fetched) => {
           this.#fetches--
           const found = { ...wanted.found, visits: wanted.found.visits + visitsPerFetch }

@@ -95,6 +95,23 @@ test('A list by prefix reads about one block per partition and table', () => {
   assert.ok(bytes < 2200 * reads, `${bytes} bytes in ${reads} reads`)
 })
 
+test('A list by prefix reads only the tables and partitions that may have a match', () => {
+  const fixture = new ListFixture({ seed: 7, segments: 12 })
+  const keyOf = (index: number): string => `${index % 2 === 0 ? 'cart' : 'user'}:${1000 + (index >>> 2)}:${index % 4}`
+  fixture.put(
+    Array.from({ length: 2000 }, (_, index) => keyOf((index * 7) % 2000)),
+    1000,
+  )
+  assert.ok(fixture.store.tables.tableCount > 2)
+  const matches = { 'user:1003:': 2, 'user:12:': 0, 'order:': 0, nothing: 0, 'user:9': 0, 'cart:0': 0 }
+  for (const [prefix, count] of Object.entries(matches)) {
+    const before = fixture.disk.readsNow
+    assert.equal(fixture.list(prefix, 100).length, count)
+    const reads = fixture.disk.readsNow - before
+    assert.ok(reads <= count + 10, `${reads} reads for "${prefix}"`)
+  }
+})
+
 test('One response of a replica covers all its shards, within the limits of keys and bytes', () => {
   const disk = new SimDisk({ random: new SeededRandom(4) })
   const fixture = new ShardFixture({ disk, clock: new SimClock(), shards: 3 }).open()

@@ -1,7 +1,7 @@
 /**
  * The number of values that a table has in each bucket, and a random sample of their keys. The
  * sample tells later which share of them was replaced, deleted or has expired (usage-estimator.ts).
- * It is the last part of the heap in a table's meta. Numbers are little-endian.
+ * It is a part of the heap in a table's meta. Numbers are little-endian.
  *
  *   u32 buckets
  *   buckets x { u32 bucketId, u32 keys, u64 bytes, u16 samples, u32 offset of the first sample }

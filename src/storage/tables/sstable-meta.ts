@@ -148,8 +148,8 @@ export function readTableMeta(
 }
 
 /**
- * Reads the meta of a file without its filter. The filter is the largest part, and only lookups of
- * single keys need it. A compaction holds the metas of many tables.
+ * Reads the meta of a file without its filter. The filter is the largest part, and only lookups and
+ * lists need it. A compaction holds the metas of many tables.
  *
  * @throws TABLE_CORRUPT, DISK_FAILED
  */
@@ -198,6 +198,7 @@ function contradiction(i32: Int32Array, base: number, blocksEnd: number): string
   if (word('blocksEndLow') + word('blocksEndHigh') * 0x1_0000_0000 !== blocksEnd || blocksEnd > tableBytesMax)
     return 'end'
   if (word('keySample') + 4 > word('heapBytes')) return 'sample'
+  if (word('leastKeyBytes') + word('greatestKeyBytes') > word('heapBytes')) return 'key range'
   const directory = base + word('directory')
   if (i32[directory] !== 0 || i32[directory + partitions * directoryEntryWords] !== blocks) return 'directory'
   for (let entry = 0; entry < partitions; entry++) {

@@ -27,6 +27,7 @@ import {
 import { addToFilter, filterLineBytes, filterLines, filterProbes, filterSeed } from './bloom-filter.ts'
 import { KeySampler } from './key-sample.ts'
 import { PurgeTimeSampler, type PurgeTimes } from './purge-times.ts'
+import { RangeFilterBuilder } from './range-filter.ts'
 import {
   type BlockCodec,
   blockBytesWanted,
@@ -34,12 +35,14 @@ import {
   blockOffsetBytes,
   compareRecordKey,
   directoryEntryWords,
+  fitsBlock,
   footMagic,
   indexEntryWords,
   longSeparator,
   MetaWord,
   metaHeaderWords,
   metaMagic,
+  sharedBlockBytesMax,
   type TableId,
   tableBytesMax,
   tableFootBytes,
@@ -105,6 +108,7 @@ export class TableWriter {
   readonly #options: TableWriterOptions
   readonly #memory: BufferAllocator
   readonly #hash = new KeyHash(filterSeed)
+  readonly #rangeFilter = new RangeFilterBuilder((low, high) => this.#addHash(low, high))
 
   // The portion that is not written yet. The open block is at its end.
   #u8: Uint8Array
@@ -140,8 +144,9 @@ export class TableWriter {
   #index: Int32Array
   #directory: number[] = []
   readonly #heap = new ByteWriter(4096)
-  /** Key hashes, two words each. They are in chunks, because a table may have millions of keys. */
+  /** Filter hashes, two words each. They are in chunks, because a table may have millions of keys. */
   readonly #hashes: Int32Array[] = []
+  #hashCount = 0
   readonly #partitionBytes: number[] = []
   readonly #sampler = new KeySampler()
   #totalRecords = 0
@@ -159,7 +164,7 @@ export class TableWriter {
   constructor(options: TableWriterOptions) {
     this.#options = options
     this.#memory = options.memory ?? plainAllocator
-    this.#u8 = this.#memory.allocate(portionBytes + 2 * blockBytesWanted)
+    this.#u8 = this.#memory.allocate(portionBytes + sharedBlockBytesMax)
     this.#i32 = new Int32Array(this.#u8.buffer)
     this.#separators = this.#memory.allocate(1 << 16)
     this.#blockOffsets = new Uint32Array(this.#memory.allocate(1 << 14).buffer)
@@ -189,7 +194,10 @@ export class TableWriter {
   add(partition: number, u8: Uint8Array, i32: Int32Array, at: number): void {
     if (partition !== this.#partition) this.#beginPartition(partition)
     const bytes = recordBytesAt(i32, at)
-    if (this.#records > 0 && this.#blockBytes(this.#payload + bytes, this.#records + 1) > blockBytesWanted) {
+    if (
+      this.#records > 0 &&
+      !fitsBlock(this.#blockBytes(this.#payload + bytes, this.#records + 1), this.#records + 1)
+    ) {
       this.#closeBlock()
     }
     const keyStart = at + recordHeaderBytes
@@ -209,6 +217,7 @@ export class TableWriter {
     this.#hash.update(bucketId, u8, keyStart, keyStart + keyBytes)
     this.#addHash(this.#hash.low, this.#hash.high)
     this.#sampler.add(partition, this.#hash.high, u8, i32, at)
+    this.#rangeFilter.add(partition, bucketId, u8, keyStart, keyBytes)
     if (bucketId !== this.#bucketId) this.#countBucket(bucketId)
     this.#bucketRecords++
     this.#count(u8, i32, at)
@@ -288,7 +297,7 @@ export class TableWriter {
   }
 
   #addHash(low: number, high: number): void {
-    const at = (2 * this.#totalRecords) % hashWords
+    const at = (2 * this.#hashCount++) % hashWords
     if (at === 0) this.#hashes.push(new Int32Array(this.#memory.allocate(4 * hashWords).buffer))
     const words = this.#hashes[this.#hashes.length - 1]!
     words[at] = low
@@ -488,11 +497,14 @@ export class TableWriter {
 
   #meta(blocksEnd: number, bandBytes: readonly number[]): { readonly meta: Uint8Array; readonly metaBytes: number } {
     const { tableId, bitsPerKey, actors, crc32 } = this.#options
-    const lines = filterLines(this.#totalRecords, bitsPerKey)
+    const lines = filterLines(this.#hashCount, bitsPerKey)
     const probes = filterProbes(bitsPerKey)
     const partitions = this.#directory.length / directoryEntryWords
     const keySample = this.#heap.length
     this.#sampler.finish(this.#heap)
+    const { least, greatest } = this.#rangeFilter.finish()
+    this.#heap.raw(least)
+    this.#heap.raw(greatest)
     const heap = this.#heap.toBytes()
     const filter = metaHeaderWords
     const directory = filter + (lines * filterLineBytes) / 4
@@ -518,6 +530,8 @@ export class TableWriter {
     words[MetaWord.heap] = heapWord
     words[MetaWord.heapBytes] = heap.length
     words[MetaWord.keySample] = keySample
+    words[MetaWord.leastKeyBytes] = least.length
+    words[MetaWord.greatestKeyBytes] = greatest.length
     words[MetaWord.filter] = filter
     words[MetaWord.actorTable] = actorTable
     words[MetaWord.bands] = bands
@@ -530,7 +544,7 @@ export class TableWriter {
     words[MetaWord.earliestExpiryHigh] = Math.floor(earliest / 0x1_0000_0000)
     words[MetaWord.blocksEndLow] = blocksEnd
     words[MetaWord.blocksEndHigh] = Math.floor(blocksEnd / 0x1_0000_0000)
-    for (let key = 0; key < this.#totalRecords; key++) {
+    for (let key = 0; key < this.#hashCount; key++) {
       const at = (2 * key) % hashWords
       if (at === 0) this.#options.throttle(0)
       const hashes = this.#hashes[Math.floor((2 * key) / hashWords)]!

@@ -7,7 +7,7 @@
  *   head, 32 bytes:
  *      0 u32 magic 'SWT1'   4 u32 formatVersion   8 u32 x 2 table id (low, high)   16 zeros
  *
- *   block: about `blockBytesWanted` long, or one larger record; a multiple of 4; of one partition:
+ *   block: as long as `fitsBlock` allows, or one larger record; a multiple of 4; of one partition:
  *      0 u32 crc32 of [4, blockBytes)
  *      4 u32 blockBytes      as stored
  *      8 u32 rawBytes        payload length before zstd compression; 0: not compressed
@@ -24,10 +24,12 @@
  *     16 filter             17 actor table                    18 bands         19 bandCount
  *     20 records            21 tombstones                     22 expiring      23 keySample
  *     24, 25 earliest expiry, ms (low, high)
- *     26, 27 end of the blocks, file offset (low, high)       28..31 zeros
+ *     26, 27 end of the blocks, file offset (low, high)
+ *     28 leastKeyBytes      29 greatestKeyBytes               30, 31 zeros
  *
  *     12-14 and 16-18 are word offsets from the start of the meta:
- *     filter      at 32: filterLines x 64 bytes (bloom-filter.ts)
+ *     filter      at 32: filterLines x 64 bytes (bloom-filter.ts), of keys and of some of their
+ *                 prefixes (range-filter.ts)
  *     directory   (partitions + 1) x { first block, heap offset of the prefix, bytes of the
  *                 prefix }; the extra entry ends the last partition
  *     index       (blocks + 1) x { file offset / 4, separator (high, low), length };
@@ -35,7 +37,7 @@
  *     actor table actors x { low, high }: the actors that the u16 indices in records refer to
  *     bands       the partitions in bandCount equal bands: bytes of blocks in each
  *     heap        bytes of prefixes and long separators, and from its byte `keySample` on the
- *                 sample of the keys (key-sample.ts)
+ *                 sample of the keys (key-sample.ts), then the least and the greatest sort key
  *
  *   foot, 32 bytes:
  *      0 u32 magic 'SWF1'   4 u32 crc32 of [8, 32)   8 u32 x 2 meta offset   16 u32 metaBytes
@@ -57,18 +59,21 @@ import { pad4 } from '../../base/bytes.ts'
 import type { Crc32 } from '../../env.ts'
 import { recordBytesAt, recordHeaderBytes, recordKeyBytes } from '../record.ts'
 
-export const tableFormatVersion = 5
+export const tableFormatVersion = 6
 export const tableMagic = 0x31545753
 export const metaMagic = 0x314d5753
 export const footMagic = 0x31465753
 export const tableHeadBytes = 32
 export const tableFootBytes = 32
 export const blockHeaderBytes = 24
-/**
- * Maximum size of a block in bytes, header and offsets included. A larger record gets a block of
- * its own.
- */
+/** Maximum size of a block of small records in bytes, header and offsets included. */
 export const blockBytesWanted = 2048
+/**
+ * A block grows up to this size to hold `blockRecordsWanted` records. Each block has an index entry
+ * in memory, so blocks of a single record would need several times as much memory per key.
+ */
+export const sharedBlockBytesMax = 8192
+const blockRecordsWanted = 4
 /**
  * A `length` in the index of at least this value encodes a heap offset: `length - longSeparator`.
  */
@@ -105,6 +110,8 @@ export const MetaWord = {
   earliestExpiryHigh: 25,
   blocksEndLow: 26,
   blocksEndHigh: 27,
+  leastKeyBytes: 28,
+  greatestKeyBytes: 29,
 } as const
 export const metaHeaderWords = 32
 export const directoryEntryWords = 3
@@ -155,6 +162,11 @@ export function isBlock(
     i32[word + 5] === number &&
     i32[word]! >>> 0 === crc32(u8, start + 4, start + bytes)
   )
+}
+
+/** Whether `records` records may share a block of `bytes`. */
+export function fitsBlock(bytes: number, records: number): boolean {
+  return bytes <= (records <= blockRecordsWanted ? sharedBlockBytesMax : blockBytesWanted)
 }
 
 export function blockRecords(i32: Int32Array, start: number): number {

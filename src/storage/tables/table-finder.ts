@@ -32,6 +32,7 @@ import {
   compareRecordKey,
   findInBlock,
   isBlock,
+  sharedBlockBytesMax,
 } from './sstable.ts'
 import { decompressBlock } from './sstable-iterator.ts'
 import { blockOffset, findBlock, metaActors, metaMayContain } from './sstable-meta.ts'
@@ -438,7 +439,7 @@ export class TableFinder {
 
   /**
    * Looks for a key's record in the block in the buffer, and adds the block to the cache. Caches
-   * large blocks only from a slow disk: otherwise the kernel's cache is as fast.
+   * the block of one large record only from a slow disk: otherwise the kernel's cache is as fast.
    */
   #findInBuffer(
     slot: number,
@@ -471,7 +472,8 @@ export class TableFinder {
     const payloadWords = (end - start) >>> 2
     if ((headWords + payloadWords) * 4 <= this.#blocks.frameBytes)
       this.#blocks.insert(opening, block, words, headWords, this.i32, start >>> 2, payloadWords)
-    else if (wasLoaded) this.#blocks.insertLarge(opening, block, words, headWords, this.i32, start >>> 2, payloadWords)
+    else if (wasLoaded || end - start <= sharedBlockBytesMax)
+      this.#blocks.insertLarge(opening, block, words, headWords, this.i32, start >>> 2, payloadWords)
     this.at = findInBlock(this.u8, this.i32, start, end, blockRecords(words, 0), bucketId, key, keyStart, keyBytes)
     return this.at >= 0
   }

@@ -10,6 +10,7 @@ import type { ActorId } from '../log/log-control.ts'
 import type { ReadPolicy } from './inline-read-policy.ts'
 import type { MergeInput } from './merging-iterator.ts'
 import { type FetchedBlocks, type FetchedPage, PageReads } from './page-reads.ts'
+import { type KeyBounds, mayHaveKeysIn } from './range-filter.ts'
 import { type BlockCodec, blockBytesWanted } from './sstable.ts'
 import { TableIterator } from './sstable-iterator.ts'
 import { blockOffset, findBlock, firstBlockOf, metaMayContain } from './sstable-meta.ts'
@@ -35,8 +36,8 @@ export type ReadTables = {
 export type ReadExtent = {
   /** Reads the records before the key, in descending order. */
   readonly isReverse?: boolean
-  /** An ascending read needs no keys from this one on, so their blocks are not read. */
-  readonly until?: Uint8Array | undefined
+  /** The read needs only these keys of the bucket. Tables and blocks without them are skipped. */
+  readonly bounds?: KeyBounds
 }
 
 export type SourceOptions = ReadExtent & {
@@ -99,8 +100,8 @@ export class TableReads {
       const table = this.#tables.open.get(tableId)!
       if (!table.isReadable) continue
       const meta = this.#tables.view.metaOf(table)
+      if (!isNeeded(meta, partition, bucketId, extent)) continue
       const block = findBlockIn(meta, partition, bucketId, key)
-      if (block < 0) continue
       const endBlock = endBlockOf(meta, partition, bucketId, extent)
       const [first, blocksEnd] = blocksOfPage(meta, partition, block, endBlock, extent.isReverse === true)
       const offset = blockOffset(meta, 0, first)
@@ -132,8 +133,7 @@ export class TableReads {
       const table = open.get(tableId)!
       if (!table.isReadable) throw damagedTable(table.tableId.low)
       const meta = view.metaOf(table)
-      // A small table has no records of most partitions.
-      if (firstBlockOf(meta, 0, partition) === firstBlockOf(meta, 0, partition + 1)) continue
+      if (!isNeeded(meta, partition, bucketId, options)) continue
       const iterator = new TableIterator({
         file: reads === undefined ? table.file : reads.fileOf(tableId, table.file),
         meta,
@@ -194,6 +194,13 @@ export class TableReads {
   }
 }
 
+/** Whether a table may have records that a read needs. */
+function isNeeded(meta: Int32Array, partition: number, bucketId: number, { bounds }: ReadExtent): boolean {
+  // A small table has no records of most partitions.
+  if (firstBlockOf(meta, 0, partition) === firstBlockOf(meta, 0, partition + 1)) return false
+  return bounds === undefined || mayHaveKeysIn(meta, partition, bucketId, bounds)
+}
+
 /**
  * Returns the block that holds (bucketId, key) or the next key of the partition. -1: the table has
  * no records of the partition.
@@ -204,9 +211,9 @@ function findBlockIn(meta: Int32Array, partition: number, bucketId: number, key:
 }
 
 /** Returns the end of the blocks that a read may need. The table must have records of the partition. */
-function endBlockOf(meta: Int32Array, partition: number, bucketId: number, { isReverse, until }: ReadExtent): number {
-  if (isReverse === true || until === undefined) return firstBlockOf(meta, 0, partition + 1)
-  return findBlockIn(meta, partition, bucketId, until) + 1
+function endBlockOf(meta: Int32Array, partition: number, bucketId: number, { isReverse, bounds }: ReadExtent): number {
+  if (isReverse === true || bounds?.high === undefined) return firstBlockOf(meta, 0, partition + 1)
+  return findBlockIn(meta, partition, bucketId, bounds.high) + 1
 }
 
 /** Returns the first block and the end of the blocks to prefetch for a page that starts in `block`. */

@@ -7,6 +7,7 @@ import { nativeCrc32 as crc32 } from '../../../src/host/os/native-codecs.ts'
 import { MetaWord, tableIdOf, tableIdText } from '../../../src/storage/tables/sstable.ts'
 import { TableIterator } from '../../../src/storage/tables/sstable-iterator.ts'
 import { blockOffset, firstBlockOf, readTableIndex, readTableMeta } from '../../../src/storage/tables/sstable-meta.ts'
+import { indexBytesOf } from '../../../src/storage/tables/table-memory.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
 import { hasCode } from '../../support/errors.ts'
 import { fc } from '../../support/property.ts'
@@ -18,6 +19,7 @@ import {
   iterate,
   lookUp,
   readAll,
+  recordOf,
   type Table,
   tableId,
   valueSet,
@@ -212,6 +214,18 @@ test('SSTable: stats count records, tombstones, expiry and bytes', () => {
   )
 })
 
+test('SSTable: a record of 1 KB takes less than 7 bytes of memory, and 16 more than its size on disk', () => {
+  const entries = Array.from({ length: 2000 }, (_, index) => ({
+    partition: 1,
+    bucketId: 1,
+    key: textBytes(`user:${1_000_000 + index}`),
+    set: valueSet(new Uint8Array(1024)),
+  }))
+  const { written } = writeTable(entries, { bitsPerKey: 12 })
+  assert.ok(indexBytesOf(written) < 7 * entries.length, `${indexBytesOf(written)}`)
+  assert.ok(written.fileBytes < (recordOf(entries[0]!).u8.length + 16) * entries.length, `${written.fileBytes}`)
+})
+
 function smallTable(): Table {
   const random = new SeededRandom('small table')
   const entries = sorted(
@@ -277,7 +291,7 @@ test('SSTable: swapped blocks and a wrong table id are detected', () => {
     key: textBytes(`key ${1000 + index}`),
     set: valueSet(new Uint8Array(1000)),
   })
-  const entries = Array.from({ length: 12 }, (_, index) => entry(index))
+  const entries = Array.from({ length: 16 }, (_, index) => entry(index))
   const table = writeTable(entries)
   const meta = readTableMeta(table.disk.openNow(table.path), tableId, crc32)
   assert.ok(meta[MetaWord.blocks]! >= 4)
@@ -347,14 +361,14 @@ test('SSTable: the file format does not change', () => {
   const { disk, path } = writeTable(entries)
   assert.equal(
     Buffer.from(disk.bytesOf(path)).toString('base64'),
-    'U1dUMQUAAADvzauJZ0UjAQAAAAAAAAAAAAAAAAAAAAB/iFAIXAAAAAAAAAACAAIA782riQAAAAAkAAAAIAAFAAEAAAARAAAAAQAAAAAAAABhbH' +
+    'U1dUMQYAAADvzauJZ0UjAQAAAAAAAAAAAAAAAAAAAAB/iFAIXAAAAAAAAAACAAIA782riQAAAAAkAAAAIAAFAAEAAAARAAAAAQAAAAAAAABhbH' +
       'BoYQAAAG9uZQAcAAAAIAAEAAEAAAADAAAABwAAAAAAAABiZXRhAAAJALDKSvNMAAAAAAAAAAEABADvzauJAQAAADAAAABAAAUAAgAAADUAAAAB' +
-      'AAAAAAAAAGdhbW1hAAAAAFBcGKMBAAB0aHJlZQAAAAAAAABTV00xnY82ksABAAAAAAAA782riWdFIwECAAAAAwAAAAIAAAABAAAABgAAAAMAAA' +
-      'AwAAAAPAAAAFEAAABaAAAAIAAAAEgAAABOAAAAAwAAAAMAAAABAAAAAQAAAAAAAAAAUFwYowEAAMgAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA' +
-      'AAAAAAAAAEAIAAIAEAAACAAAABAAAAAAAAAAAAAAAAAAAAAIAEAABIAAAAgAAAAAgAAAQBAgAAAAAAgAAAIAAAAAAAAAAAAAAAABAAAAAAAAAA' +
+      'AAAAAAAAAGdhbW1hAAAAAFBcGKMBAAB0aHJlZQAAAAAAAABTV00xQDifBcABAAAAAAAA782riWdFIwECAAAAAwAAAAIAAAABAAAABgAAAAMAAA' +
+      'AwAAAAPAAAAFEAAABsAAAAIAAAAEgAAABOAAAAAwAAAAMAAAABAAAAAQAAAAAAAAAAUFwYowEAAMgAAAAAAAAACQAAAAkAAAAAAAAAAAAAAAAA' +
+      'QhABIEUKAEAIAAIQEAAACAAAgBAAAAQAAAIkACAAAAoAAAAIAEAABIAAAAoAAAAAgAAgUBAgAAAgIAgBDCIAAAAAAAAAAAAAAAABAAAAAAAAAA' +
       'AAAAABAAAAAAAAAAAAAAACAAAAAAAAAAAAAAAIAAAAAAAAAAAAAAAAAAAAHwAAAAAAAAAAAAAAAAAAADIAAAAAAAAAAAAAAAAAAAABAAAAAQAA' +
       'gAIAAAACAACAAwAAAAMAAIBcAAAAAAAAAEwAAAACAAAAAQAAAAEAAAAkAAAAAAAAAAEAMAAAAAIAAAABAAAAMAAAAAAAAAABAEUAAAACACQAAA' +
-      'AAAAAAAAAAAAUAYWxwaGEEADAAAAAAUFwYowEAAAUAZ2FtbWEAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAU1dGMZlza2jIAAAA' +
-      'AAAAAMABAAAFAAAA782riWdFIwE=',
+      'AAAAAAAAAAAAUAYWxwaGEEADAAAAAAUFwYowEAAAUAZ2FtbWEAAAABYWxwaGEAAAACZ2FtbWEAAAAAAAAAAAAAAAAAAAAAU1dGMWmh9R/IAAAA' +
+      'AAAAAMABAAAGAAAA782riWdFIwE=',
   )
 })

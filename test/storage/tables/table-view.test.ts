@@ -293,7 +293,7 @@ test('TableFinder: large values from a slow disk are served intact from the cach
     }
     return given
   }
-  assert.equal(readAll(), keys.length)
+  assert.equal(readAll(), keys.length - keys.length / sizes.length, 'The two smallest values share a block')
   for (let round = 0; round < 20; round++) readAll()
   assert.ok(readAll() < keys.length / 10, 'Few reads miss the cache')
   // Readers on other threads find the cached values immediately.
