@@ -230,6 +230,12 @@ export const Limits = {
    * gigabit link, which leaves the rest to requests. 100 GiB move in less than an hour.
    */
   repairBytesPerSecondDefault: 32 * MiB,
+  /**
+   * Bytes and keys in flight: of all exchanges together, and of the hints for one node. The other
+   * keys wait. The bytes are an estimate (replication/repair/repair-window.ts).
+   */
+  repairWindowBytes: 2 * MiB,
+  repairWindowKeysMax: 512,
   /** Tables that a node receives at a time. Each waits in memory until it is written. */
   ingestsMax: 4,
   /** Size of a received table: this share of a shard's memory, at most `ingestBytesMax`. */

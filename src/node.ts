@@ -338,10 +338,8 @@ export class Node {
       pauseMs: options.exchangePauseMs,
       groupSize: () => (this.isIdle ? (options.idleExchangeGroup ?? 1) : 1),
       partitions: this.replicaManager,
-      onLargeDiff: (partition) => {
-        const { since } = this.#routing!.topology.partitions[partition]!
-        if (this.#resyncList.has(partition)) this.transfers.fill(partition, since)
-      },
+      leaveToTransfer: (partition, peer) =>
+        this.transfers.takeOver(partition, this.#routing!.topology.partitions[partition]!, peer),
     })
     this.#stability = new StabilityRounds({
       ...common,
@@ -412,7 +410,7 @@ export class Node {
     this.#moves = new MoveDriver({
       nodeId,
       topology: () => this.topologyLog.topology,
-      progress: () => this.replicaManager.progress,
+      progress: () => ({ ...this.replicaManager.progress, hasCopiedMuch: this.transfers.hasCopiedMuch }),
       isAlive: (other) => this.isAlive(other),
       change: (apply, done) => this.topologyLog.change(apply, done),
       send: (to, bytes) => this.#peers.send(to, Channel.moves, bytes),

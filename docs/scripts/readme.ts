@@ -203,6 +203,8 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   hintedCountersMax: undefined,
   hintAgeMsMax: undefined,
   repairBytesPerSecondDefault: undefined,
+  repairWindowBytes: undefined,
+  repairWindowKeysMax: undefined,
   ingestsMax: undefined,
   ingestShare: undefined,
   ingestBytesMax: undefined,

@@ -6,7 +6,7 @@ import { clusterHungDisk, clusterKill, clusterSlowNode } from './cluster-faults.
 import { clusterFirstSecond } from './cluster-first-second.ts'
 import { clusterGet, clusterPut, clusterPutPipelined } from './cluster-get-put.ts'
 import { clusterIdle } from './cluster-idle.ts'
-import { clusterJoin, clusterJoin1kb } from './cluster-join.ts'
+import { clusterJoin } from './cluster-join.ts'
 import { clusterList } from './cluster-list.ts'
 import { coldGetConcurrent, coldGetSerial } from './cold-get.ts'
 import { httpGet, httpPipelined, httpPut } from './http-get-put.ts'
@@ -14,6 +14,7 @@ import { memoryGet, memoryGetInto } from './memory-get.ts'
 import { mixCpu, mixLatency, mixNodeThreads } from './mix.ts'
 import { redisCases, redisGet, redisSet } from './redis.ts'
 import { steadyChurn } from './steady-churn.ts'
+import { steadyJoin } from './steady-join.ts'
 import { steadyOverwrite } from './steady-overwrite.ts'
 import { strongGet, strongIncrement, strongPut, strongSwap } from './strong.ts'
 import { syncedPut } from './synced-put.ts'
@@ -28,7 +29,7 @@ export const allCases: readonly Case[] = [
   ...ycsb,
   ...[httpGet, httpPut, httpPipelined, clientGet, clientPut, clientMix, clientSerial, clientProxy],
   ...[clusterGet, clusterPut, clusterPutPipelined, clusterList, clusterKill, clusterSlowNode, clusterHungDisk],
-  ...[clusterJoin, clusterJoin1kb, clusterFirstSecond, clusterIdle],
+  ...[clusterJoin, steadyJoin, clusterFirstSecond, clusterIdle],
   ...[strongGet, strongPut, strongSwap, strongIncrement],
   ...redisCases,
   ...[mixCpu, mixNodeThreads, mixLatency],

@@ -121,10 +121,10 @@ async function withFault(
 }
 
 /** Returns the client's p99 during `disturb`, divided by its p99 in the phase before. */
-async function measureSlowdown(
+export async function measureSlowdown(
   cluster: Cluster,
   data: Dataset,
-  { perSecond, phaseMs }: ClusterOptions,
+  { perSecond, phaseMs }: Pick<ClusterOptions, 'perSecond' | 'phaseMs'>,
   disturb: (phase: Phase) => Promise<void>,
 ): Promise<Measurement> {
   await using client = connect({ endpoints: cluster.nodes.map(({ origin }) => origin) })
@@ -144,7 +144,7 @@ async function measureSlowdown(
 }
 
 /** Returns the number of keys of which a node is a replica. */
-async function countKeysOf({ origin }: SunwiseNode, data: Dataset): Promise<number> {
+export async function countKeysOf({ origin }: SunwiseNode, data: Dataset): Promise<number> {
   const { nodeId } = (await (await fetch(`${origin}/v1/cluster`)).json()) as { nodeId: string }
   const { partitions } = (await (await fetch(`${origin}/v1/ring`)).json()) as { partitions: { replicas: string[] }[] }
   let count = 0

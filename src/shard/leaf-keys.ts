@@ -27,7 +27,7 @@ export class LeafKeys implements RecordCollector {
 
   constructor(recordHasher: RecordHasher, leaves: readonly number[]) {
     this.#recordHasher = recordHasher
-    this.#leaves = leaves
+    this.#leaves = [...new Set(leaves)]
     this.clear()
   }
 
@@ -60,7 +60,8 @@ export class LeafKeys implements RecordCollector {
   }
 
   #dropLastLeaf(): void {
-    const [leaf, keys] = [...this.#keys].at(-1)!
+    const leaf = this.#leaves[this.#keys.size - 1]!
+    const keys = this.#keys.get(leaf)!
     this.#keys.delete(leaf)
     for (const { key } of keys) this.#bytes -= entryBytes + key.length
   }

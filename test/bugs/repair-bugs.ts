@@ -69,7 +69,7 @@ export const bugs: readonly Bug[] = [
     hasSwitch: true,
     test: {
       file: 'test/replication/repair/exchange.test.ts',
-      name: 'Exchange: losing the peer fails thousands of keys without deep recursion',
+      name: 'Exchange: a full node fails thousands of keys without deep recursion',
     },
   },
   {

@@ -20,7 +20,7 @@
  * A node responds to the driver at once, and again when it has made progress. So a stage takes only
  * as long as its work. The driver repeats its queries only because messages may be lost.
  *
- * The size of a batch depends on how long the one before took (`BatchSize`).
+ * The size of a batch depends on how long the data of the one before took (`BatchSize`).
  *
  * A partition that needs a node that does not respond stays where it is, while others move. If a
  * node falls silent during a move, the batch is rolled back after a while. Once reads go to the new
@@ -166,7 +166,8 @@ export class MoveDriver {
     const counts = replicaCountsOf(topology)
     // Only some of the planned partitions are moving now.
     const concerned = moving.filter(({ stage }) => stage !== 'stable')
-    this.#batchSize.trackMoves(topology, concerned.length, nowMs)
+    const hasCopiedMuch = this.#reported.values().some((each) => each.epoch === topology.epoch && each.hasCopiedMuch)
+    this.#batchSize.trackMoves(topology, concerned.length, hasCopiedMuch, nowMs)
     const isResponsive = this.#responsiveNodes(topology)
     if (canRollBack(from) && concerned.some((partition) => missingOf(partition, counts, isResponsive).length > 0)) {
       this.#silentSinceMs ??= nowMs
@@ -284,6 +285,7 @@ type Batch = {
   readonly beganMs: number | undefined
   /** The stage at which it was last seen. */
   stage: Stage
+  hasCopiedMuch: boolean
 }
 
 /**
@@ -291,6 +293,7 @@ type Batch = {
  * moves, and its moves count only at its end. So a small data set should move in few batches. With
  * a large one, a batch should take only a few seconds. The amount of data is not known beforehand.
  * So the first batch is small, and the duration of each one determines the size of the next.
+ * A batch with little data counts as fast. If faults delayed it, more batches would only meet more.
  *
  * Only the node that drives the moves knows the durations. A node that takes over starts small
  * again.
@@ -304,11 +307,12 @@ class BatchSize {
   #underWay: Batch | undefined
 
   /** Notes the moves in progress. */
-  trackMoves(topology: Topology, partitions: number, nowMs: number): void {
+  trackMoves(topology: Topology, partitions: number, hasCopiedMuch: boolean, nowMs: number): void {
     const { batch } = topology
     const stage = stageOfMoves(topology)
     if (this.#underWay?.batch === batch) this.#underWay.stage = stage
-    else this.#underWay = { batch, partitions, beganMs: this.#isBetween ? nowMs : undefined, stage }
+    else this.#underWay = { batch, partitions, beganMs: this.#isBetween ? nowMs : undefined, stage, hasCopiedMuch }
+    this.#underWay.hasCopiedMuch ||= hasCopiedMuch
     this.#isBetween = false
   }
 
@@ -318,10 +322,10 @@ class BatchSize {
     this.#underWay = undefined
     this.#isBetween = true
     if (ended === undefined) return this.#next
-    const { partitions, beganMs, stage } = ended
+    const { partitions, beganMs, stage, hasCopiedMuch } = ended
     // The duration of a batch that was rolled back says nothing about the transfer speed.
     const isKnown = beganMs !== undefined && !canRollBack(stage)
-    this.#next = isKnown ? sizeAfter(partitions, nowMs - beganMs) : Limits.movingPartitionsMin
+    this.#next = isKnown ? sizeAfter(partitions, hasCopiedMuch ? nowMs - beganMs : 0) : Limits.movingPartitionsMin
     return this.#next
   }
 

@@ -15,6 +15,8 @@ export const moveProgressShape = v.object({
    * an old one has handed over its data.
    */
   isDone: flag,
+  /** Whether the node's transfers have brought much data since it adopted the epoch. */
+  hasCopiedMuch: flag,
 })
 
 const messageShape = v.variant('type', [
@@ -23,4 +25,4 @@ const messageShape = v.variant('type', [
   v.object({ type: v.literal('response'), progress: moveProgressShape }),
 ])
 
-export const moveCodec = new Codec(2, messageShape)
+export const moveCodec = new Codec(3, messageShape)

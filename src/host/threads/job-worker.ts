@@ -1,7 +1,10 @@
 /**
- * Runs in a thread of the job pool. It runs one job at a time and may block on the disk. It gives
- * way to the threads that serve requests: it has a lower priority, works in short bursts, and has a
- * rate limit. A flush has no rate limit, because writers wait for it. The repair rate limits an ingest.
+ * Runs in a thread of the job pool. It runs one job at a time and may block on the disk. A
+ * compaction or check gives way to the threads that serve requests: it has a lower priority, works
+ * in short bursts, and has a rate limit.
+ *
+ * Flushes and ingests only work in bursts, because writers and moves wait for them. With a lower
+ * priority they would hardly run while requests keep all cores busy.
  */
 import { readlinkSync } from 'node:fs'
 import { setPriority } from 'node:os'
@@ -47,7 +50,7 @@ function lowerPriority(): void {
 
 /** Runs a task. The pool calls this function by its name. */
 export function runJob(task: JobTask): JobResult {
-  lowerPriority()
+  if (task.isThrottled) lowerPriority()
   const job = jobs[task.kind]
   if (job === undefined)
     return { error: { code: 'INTERNAL', message: `There is no job "${task.kind}"` }, output: undefined }

@@ -10,8 +10,8 @@
  *     for each differing key: merge the peer's versions here under that dot set, send the result
  *     at the end: join the peer's dot set, as it was before its tree was read
  *
- * Traffic grows with the difference, not with the data. An exchange that finds too much repairs a
- * part, and the next one continues. The last step lets a dot set cover dots that never arrive: they
+ * Traffic grows with the difference, not with the data. An exchange repairs all that it finds,
+ * unless a transfer will bring it. The last step lets a dot set cover dots that never arrive: they
  * were replaced before they were sent, or their messages were lost and their keys repaired. The
  * step is skipped if anything was left out.
  *
@@ -42,9 +42,11 @@ import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
 import type { Bucket } from '../requests.ts'
 import { type Direction, type ExchangeOptions, ReplicaExchange, responseTimeoutMs } from './exchange.ts'
+import { ExchangeBackoff } from './exchange-backoff.ts'
 import type { PartitionReplica, WantedPartition } from './partition-replica.ts'
 import type { RepairBudget } from './repair-budget.ts'
 import type { DirtyPair as Pair, RepairTracker } from './repair-tracker.ts'
+import { RepairWindow } from './repair-window.ts'
 
 export type AntiEntropyOptions = {
   readonly self: string
@@ -63,8 +65,7 @@ export type AntiEntropyOptions = {
   readonly pauseMs: number
   /** Returns how many routine exchanges may run before the next pause. Default: 1. */
   readonly groupSize?: () => number
-  /** Called when more of a partition differs than one exchange can repair. */
-  readonly onLargeDiff: (partition: number) => void
+  readonly leaveToTransfer: ExchangeOptions['leaveToTransfer']
 }
 
 /** A partition that this node holds, and the other nodes that hold it. */
@@ -88,7 +89,7 @@ export type ComparedPartitions = {
 }
 
 /** Enough concurrent exchanges to hide the waiting times of each. */
-const exchangesMax = 8
+const exchangesMax = 16
 /** One in this many exchanges is a routine one, however many pairs are dirty or wanted. */
 const routineEvery = 8
 /** Retry delays for dirty and wanted pairs: after none could begin, and after one failed. */
@@ -105,6 +106,7 @@ export class AntiEntropy {
   readonly #common: ExchangeOptions
   /** Running exchanges by partition. */
   readonly #underWay = new Map<number, ReplicaExchange>()
+  readonly #backoff = new ExchangeBackoff()
   #isBeginning = false
   /** When the next group of routine exchanges begins. Infinite while one is running. */
   #nextMs: number
@@ -131,6 +133,7 @@ export class AntiEntropy {
       ...options,
       actors: new ActorRegistry(),
       underWay: { keys: 0 },
+      window: new RepairWindow(),
       resyncing: (exchange) => this.#beginResync(exchange),
       ended: (exchange) => this.#ended(exchange),
     }
@@ -252,7 +255,7 @@ export class AntiEntropy {
 
   /** Begins an exchange for a dirty pair. Returns false if none can begin. */
   #beginDirty(): boolean {
-    const { tracker, partitions, routing } = this.#options
+    const { tracker, partitions } = this.#options
     let left = tracker.dirtyCount
     for (const pair of tracker.dirtyPairs) {
       if (left-- === 0) break
@@ -262,7 +265,7 @@ export class AntiEntropy {
       const isHeld = partitions.othersOf(partition).includes(peer)
       // A peer that no longer holds the partition hands over its data, which includes a comparison.
       tracker.postpone(pair, isHeld)
-      if (!isHeld || partitions.isBusy(partition) || !routing().isAlive(peer)) continue
+      if (!isHeld || partitions.isBusy(partition) || !this.#mayTry(partition, peer)) continue
       this.#begin(partition, peer, true)
       return true
     }
@@ -287,16 +290,21 @@ export class AntiEntropy {
 
   /** Returns a live peer that the partition must still be compared with. */
   #peerFor({ partition, work, since, isHandingOver }: WantedPartition): string | undefined {
-    const { tracker, routing } = this.#options
+    const { tracker } = this.#options
     const isCompared = (peer: string): boolean => tracker.exchangedIn(partition, peer, isHandingOver) >= since
     for (const { others, needed } of work) {
       const left = others.filter((peer) => !isCompared(peer))
       if (others.length - left.length >= needed) continue
-      const alive = left.filter((peer) => routing().isAlive(peer))
+      const alive = left.filter((peer) => this.#mayTry(partition, peer))
       // Vary the choice, because exchanges with the first peer may keep failing.
       if (alive.length > 0) return alive[this.#begun % alive.length]
     }
     return undefined
+  }
+
+  #mayTry(partition: number, peer: string): boolean {
+    const { routing, clock } = this.#options
+    return routing().isAlive(peer) && !this.#backoff.isWaiting(partition, peer, clock.monotonicMs())
   }
 
   #begin(partition: number, peer: string, isUrgent: boolean, wanted?: Direction): void {
@@ -373,6 +381,9 @@ export class AntiEntropy {
     if (!isPartial && !isPeerResyncing) {
       tracker.equal(begun)
       this.#gaps.delete(`${partition} ${peer}`)
+      this.#backoff.succeeded(peer)
+      // The partition is free for its next peer.
+      if (isUrgent) this.#nextUrgentMs = nowMs
       // Do not wait for the next tick: moves and recoveries may need thousands of exchanges.
       return this.#beginSome(nowMs)
     }
@@ -385,7 +396,6 @@ export class AntiEntropy {
     // Continue after a cut. The repaired keys no longer differ.
     const continues = isCut && repaired > 0
     if (continues || (isPartial && generation > 0)) tracker.markDirty(partition, peer)
-    if (continues) this.#options.onLargeDiff(partition)
-    else this.#nextUrgentMs = nowMs + (isPartial ? failedPauseMs : urgentPauseMs)
+    if (!continues) this.#backoff.failed(partition, peer, nowMs, isPartial ? failedPauseMs : urgentPauseMs)
   }
 }

@@ -22,6 +22,7 @@ import type { Bucket } from '../requests.ts'
 import type { OversizedKeys } from './oversized-keys.ts'
 import type { RepairBudget } from './repair-budget.ts'
 import type { Begun } from './repair-tracker.ts'
+import type { RepairWindow } from './repair-window.ts'
 
 /** A move waits until the peer has all data of this node (push), or the reverse (pull). */
 export type Direction = 'push' | 'pull'
@@ -39,6 +40,10 @@ export type ExchangeOptions = {
   readonly actors: ActorRegistry
   /** Number of keys that all exchanges of this node are repairing. */
   readonly underWay: { keys: number }
+  /** Limits that number. Each exchange may always repair one key, so that none waits for others. */
+  readonly window: Pick<RepairWindow, 'size' | 'note'>
+  /** Called when many keys differ. Returns true if a transfer brings them, which ends the exchange. */
+  readonly leaveToTransfer: (partition: number, peer: string) => boolean
   /** Called when this node has lost data of the partition, before anything is compared. */
   readonly resyncing: (exchange: ReplicaExchange) => void
   /** Called once, when the exchange has ended. */
@@ -55,11 +60,10 @@ type ListedKey = { readonly bucketId: number; readonly key: Uint8Array; readonly
 
 /** Timeout for each request of an exchange. */
 export const responseTimeoutMs = 3000
-/**
- * Maximum number of keys that all exchanges repair at a time. Each exchange may always repair one,
- * so that none waits for the others.
- */
-const keysInFlight = 16
+/** With more differing nodes in one level of the tree, a transfer is faster than an exchange. */
+const largeDiffNodes = 64
+/** After this number of keys that it could not repair, an exchange leaves the rest to the next. */
+const failedKeysMax = 64
 
 const root = [0]
 const nothing = new Uint8Array(0)
@@ -77,7 +81,7 @@ export class ReplicaExchange {
    */
   lacksHere = false
   lacksThere = false
-  /** Whether data was left out only because there was too much for one exchange. */
+  /** Whether the exchange stopped early, because too many keys failed. */
   isCut = false
   /** Whether anything differed. */
   isDiffering = false
@@ -101,6 +105,7 @@ export class ReplicaExchange {
   #nodesLeft: (readonly number[])[] = []
   /** Whether one side is out of space. Some differences then remain. */
   #isOneFull = false
+  #failedKeys = 0
   #inFlight = 0
   #isBeginning = false
 
@@ -189,6 +194,8 @@ export class ReplicaExchange {
       }
       if (differing.length === 0) return this.#advance()
       this.isDiffering = true
+      if (differing.length > largeDiffNodes && this.#options.leaveToTransfer(this.partition, this.peer))
+        return this.cut()
       this.#follow(differing)
     })
   }
@@ -215,20 +222,19 @@ export class ReplicaExchange {
     })
   }
 
-  /**
-   * Leaves the remaining differences to the next exchange. It starts at once and finds fewer.
-   *
-   * If one side is full, the next exchange would find the same differences again. In that case, an
-   * exchange for a move or a resync continues until the other side has everything.
-   */
   #advance(): void {
     const next = this.#nodesLeft.pop()
-    if (next === undefined) return this.#finish()
-    if (this.#isOneFull && (this.#wanted !== undefined || this.generation > 0)) return this.#follow(next)
-    this.lacksHere = true
-    this.lacksThere = true
-    this.isCut = true
-    this.#end()
+    if (next === undefined) this.#finish()
+    else this.#follow(next)
+  }
+
+  /**
+   * Whether too many keys have failed. If one side is full, the next exchange would fail on the same
+   * keys. So an exchange for a move or a resync continues until the other side has everything.
+   */
+  get #shouldStop(): boolean {
+    const mustFinish = this.#isOneFull && (this.#wanted !== undefined || this.generation > 0)
+    return this.#failedKeys >= failedKeysMax && !mustFinish
   }
 
   /** Sends the same request to this node's replica and to the peer. */
@@ -272,8 +278,8 @@ export class ReplicaExchange {
     // one, because there may be thousands and recursion would be too deep.
     if (this.#isBeginning) return
     this.#isBeginning = true
-    const { underWay } = this.#options
-    while (!this.#isEnded && (this.#inFlight === 0 || underWay.keys < keysInFlight)) {
+    const { underWay, window } = this.#options
+    while (!this.#isEnded && !this.#shouldStop && (this.#inFlight === 0 || underWay.keys < window.size)) {
       BUG: if (plantedBug === 'joins dot sets without repairing keys') this.#keysLeft.length = 0
       const difference = this.#keysLeft.pop()
       if (difference === undefined) break
@@ -290,13 +296,17 @@ export class ReplicaExchange {
         this.#inFlight--
         underWay.keys--
         if (isHere && isThere) this.repaired++
+        else this.#failedKeys++
         if (!isHere) this.lacksHere = true
         if (!isThere) this.lacksThere = true
         if (!this.#isEnded) this.#repairKeys()
       })
     }
     this.#isBeginning = false
-    if (!this.#isEnded && this.#inFlight === 0 && this.#keysLeft.length === 0) this.#advance()
+    if (this.#isEnded || this.#inFlight > 0) return
+    if (this.#keysLeft.length === 0) return this.#advance()
+    this.isCut = true
+    this.cut()
   }
 
   /**
@@ -315,6 +325,7 @@ export class ReplicaExchange {
       own.read(read, this.#call, (_error, held) => {
         if (held === undefined) return done(false, false)
         const { set } = held
+        this.#options.window.note(Math.max(set.length, theirs.length))
         // Do not send back what the peer already has.
         const isThereToo = isHere
           ? set.length === theirs.length && equalBytes(set, 0, theirs, 0, theirs.length)

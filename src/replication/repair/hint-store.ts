@@ -25,7 +25,7 @@
  * meets that condition. A fallback's hint first goes to another replica.
  *
  * Sending waits for the repair budget. Each target limits its hints in flight (hint-credit.ts): one
- * at first, at most `inFlightMax`.
+ * at first. This node limits their bytes (repair-window.ts). Each response starts the next hints.
  */
 import { copyOf } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
@@ -46,6 +46,7 @@ import { HintedCounters } from './hinted-counters.ts'
 import type { ListedHint, LocalHints } from './local-hints.ts'
 import type { RepairBudget } from './repair-budget.ts'
 import type { RepairTracker } from './repair-tracker.ts'
+import { RepairWindow } from './repair-window.ts'
 
 export type HintStoreOptions = {
   /** Id of this node. */
@@ -71,7 +72,7 @@ export type HintStoreOptions = {
 /** Memory per hint besides its key: two views, an object, and entries in three tables. */
 const hintHeadBytes = 512
 /** Maximum number of hints in flight to a target, even if it accepts more. */
-const inFlightMax = 64
+const inFlightMax = Limits.repairWindowKeysMax
 /** Hints in flight to a target that has not announced a limit yet. */
 const inFlightFirst = 1
 /** Lost responses do not reduce the limit below this, so that some hints get through. */
@@ -83,8 +84,9 @@ const flightMs = 2500
 const retryMs = 1000
 /** Maximum number of hints in flight for a target that is no longer a replica. */
 const reassignedMax = 16
-/** Hints checked per tick: for delivery to one target, and for age and assignment. */
-const visitsMax = 64
+/** A search for hints to deliver ends after this number of hints that it could not send. */
+const skipsMax = 64
+/** Hints checked per tick for age and assignment. */
 const sweptMax = 256
 
 type Hint = HintKey & {
@@ -107,6 +109,9 @@ type Hint = HintKey & {
 /** The hints of one target. */
 type Queue = {
   readonly waiting: Set<Hint>
+  /** Position in `waiting`. A new iterator would pass the slots of all deleted hints again. */
+  cursor: Iterator<Hint, undefined> | undefined
+  readonly window: RepairWindow
   busy: number
   count: number
   /** Maximum number of hints in flight. None is sent before `notBeforeMs`. */
@@ -288,20 +293,17 @@ export class HintStore implements HintSink {
     if (!this.#options.routing().isAlive(target)) {
       // The target announces its limit again when it returns.
       queue.credit = inFlightFirst
+      queue.cursor = undefined
       return
     }
     if (queue.notBeforeMs > nowMs) return
-    let visits = 0
-    for (const hint of queue.waiting) {
-      BUG: if (plantedBug === 'floods a returning node with hints') queue.credit = inFlightMax
-      if (queue.busy >= queue.credit || ++visits > visitsMax) return
-      if (hint.notBeforeMs <= nowMs) {
-        this.#deliver(hint, nowMs)
-        continue
-      }
-      // Let the hints behind it go first.
-      queue.waiting.delete(hint)
-      queue.waiting.add(hint)
+    BUG: if (plantedBug === 'floods a returning node with hints') queue.credit = inFlightMax
+    let skipsLeft = Math.min(skipsMax, queue.waiting.size)
+    while (skipsLeft > 0 && queue.busy < Math.min(queue.credit, queue.window.size)) {
+      const hint = nextWaiting(queue)
+      if (hint === undefined) return
+      if (hint.notBeforeMs <= nowMs) this.#deliver(hint, nowMs)
+      if (hint.isWaiting) skipsLeft--
     }
   }
 
@@ -377,6 +379,7 @@ export class HintStore implements HintSink {
     const retry = (): void => this.#wait(hint, clock.monotonicMs() + retryMs)
     this.#readState(hint, (state) => {
       if (state === undefined) return retry()
+      this.#queues.get(hint.target)!.window.note(state.set.length)
       const call: Call = { purpose: 'handoff', timeoutMs: flightMs, throttle: budget.throttle('hints') }
       replicas.of(to).merge(this.#mergeOf(hint, bucket, state.set), call, (error, response) => {
         if (response !== undefined) this.#responded(hint, revision, to, response.credit ?? inFlightMax)
@@ -545,7 +548,15 @@ export class HintStore implements HintSink {
     this.counters.kept++
     let queue = this.#queues.get(target)
     if (queue === undefined) {
-      queue = { waiting: new Set(), busy: 0, count: 0, credit: inFlightFirst, notBeforeMs: 0 }
+      queue = {
+        waiting: new Set(),
+        cursor: undefined,
+        window: new RepairWindow(),
+        busy: 0,
+        count: 0,
+        credit: inFlightFirst,
+        notBeforeMs: 0,
+      }
       this.#queues.set(target, queue)
     }
     queue.waiting.add(hint)
@@ -596,6 +607,14 @@ export class HintStore implements HintSink {
     this.#bytes -= hintBytes(hint, hint.setBytes)
     if (this.#bytes <= this.#bytesMax / 2) this.#loader.resumeLoading()
   }
+}
+
+/** Returns the waiting hints in turn. Undefined if there are none. */
+function nextWaiting(queue: Queue): Hint | undefined {
+  const next = queue.cursor?.next().value
+  if (next !== undefined) return next
+  queue.cursor = queue.waiting.values()
+  return queue.cursor.next().value
 }
 
 function hintBytes({ key }: HintKey, setBytes: number): number {

@@ -7,7 +7,7 @@
  *           it, and the peer has missed no write that this node coordinated since.
  * behind    The peer has missed a write since that exchange began. `equalAsOfMs` still holds, and
  *           later writes have hints.
- * dirty     A hint was dropped, or an exchange found more than it could repair. Only another
+ * dirty     A hint was dropped, or an exchange could not repair all it found. Only another
  *           exchange can settle this. Dirty pairs are compared first.
  *
  * Only a complete exchange that began after a pair became dirty clears the flag. So failed

@@ -163,11 +163,12 @@ export class ReplicaManager implements ComparedPartitions {
 
   /** Whether ticks have nothing to do but look for new damage. */
   get isAtRest(): boolean {
-    const left = this.#untracked.length + this.#leftOver.length + this.#options.resyncList.all.size
+    const left =
+      this.#untracked.length + this.#moving.length + this.#leftOver.length + this.#options.resyncList.all.size
     return left === 0 && this.hasScanned && this.epoch === this.#topology?.epoch
   }
 
-  get progress(): MoveProgress {
+  get progress(): Pick<MoveProgress, 'epoch' | 'isDone'> {
     const { epoch } = this
     return { epoch, isDone: epoch === this.#topology?.epoch && this.#moving.every((each) => each.hasExchanged) }
   }

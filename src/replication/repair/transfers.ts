@@ -26,6 +26,7 @@ import { ByteWriter, copyOf, u32At } from '../../base/bytes.ts'
 import { Codec } from '../../base/codec.ts'
 import { bytes, type Infer, integer, list, maybe, u32 } from '../../base/shape.ts'
 import { partitionOfKey, shardOfPartition } from '../../cluster/slots.ts'
+import { canRollBack } from '../../cluster/topology/moves.ts'
 import type { PartitionState, Topology } from '../../cluster/topology/topology.ts'
 import { type Durability, Limits } from '../../config.ts'
 import type { Catalog, Clock, Shards } from '../../env.ts'
@@ -33,6 +34,7 @@ import { CompareVerb } from '../../shard/command.ts'
 import { compareKeys } from '../../shard/key-range.ts'
 import { EntryReader } from '../../storage/page-entries.ts'
 import { type LocalShards, upTo } from '../replica/local-shards.ts'
+import { CallError } from '../replica/peer-calls.ts'
 import type { Call } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
@@ -107,6 +109,8 @@ type Stream = {
   readonly reached: Map<Transfer, TransferCursor | undefined>
   /** The transfers of which a chunk did not arrive, or was not stored. */
   readonly failed: Set<Transfer>
+  /** Those of them whose replica was only unavailable for now. */
+  readonly unavailable: Set<Transfer>
   chunks: number
   readonly untilMs: number
 }
@@ -122,6 +126,12 @@ const responseTimeoutMs = 5000
 const pauseMs = 500
 /** After this number of consecutive failures, the exchange does the rest. */
 const failuresMax = 12
+/** An unavailable replica counts as this share of a failure, so that a move outlasts short faults. */
+const unavailableWeight = 1 / 8
+/** A replica that did not respond is avoided for this long, if there are others. */
+const avoidMs = 5000
+/** Less data than this does not explain a slow batch of moves, unless the repair rate is low. */
+const muchBytes = 8 * 1024 * 1024
 const saveIntervalMs = 1000
 const noBytes = new Uint8Array(0)
 const beginning: TransferCursor = { bucketId: 0, after: undefined }
@@ -132,6 +142,9 @@ export class Transfers {
   readonly #transfers = new Map<number, Transfer>()
   /** Transfers that the previous run saved, until this run continues them. */
   readonly #stored: Map<number, StoredTransfer>
+  /** The replica that last left a request without a response. */
+  #avoided = { node: '', untilMs: 0 }
+  #bytesInEpoch = 0
   #streams = 0
   #lastId = 0
   #isBeginning = false
@@ -154,6 +167,7 @@ export class Transfers {
    */
   adopt({ partitions }: Topology): void {
     const { self } = this.#options
+    this.#bytesInEpoch = 0
     for (const [partition, state] of partitions.entries()) {
       const { stage, since } = state
       if (this.#transfers.get(partition)?.since === since) continue
@@ -168,6 +182,19 @@ export class Transfers {
   }
 
   /**
+   * Returns whether a transfer brings the many keys that an exchange with `peer` found to differ. A
+   * resync starts one here. A replica that is new in a move starts its own.
+   */
+  takeOver(partition: number, state: PartitionState, peer: string): boolean {
+    const { self, isOnResyncList } = this.#options
+    const isOwnDue = state.stage === 'writeBothReadOld' && isNewTo(state, self)
+    // A move waits for resyncs, so a resync must not wait for the move.
+    if (!isOnResyncList(partition)) return isOwnDue || (canRollBack(state.stage) && isNewTo(state, peer))
+    this.fill(partition, state.since)
+    return this.isCopying(partition)
+  }
+
+  /**
    * Starts a transfer because an exchange found many keys missing. Does so at most once per stage
    * and resync. Exchanges resume afterwards.
    */
@@ -176,6 +203,11 @@ export class Transfers {
     // Resyncs begin one by one. Those that start together share their tables.
     const notBeforeMs = Math.ceil(this.#options.clock.monotonicMs() / pauseMs) * pauseMs
     this.#add(partition, since, false, beginning, notBeforeMs)
+  }
+
+  /** Whether this epoch's data can explain a slow batch of moves (cluster/topology/move-driver.ts). */
+  get hasCopiedMuch(): boolean {
+    return this.#bytesInEpoch > Math.min(muchBytes, this.#options.budget.bytesPerSecond)
   }
 
   /** Returns whether a transfer is filling the partition. Exchanges must wait for it. */
@@ -231,6 +263,7 @@ export class Transfers {
         at: 0,
         reached: new Map(),
         failed: new Set(),
+        unavailable: new Set(),
         chunks: 0,
         untilMs: nowMs + streamMsMax,
       })
@@ -267,8 +300,7 @@ export class Transfers {
         reached.set(transfer, undefined)
         continue
       }
-      const sources = this.#sourcesOf(partition, bucket)
-      const from = sources[sourceIndex % sources.length]
+      const from = this.#pick(this.#sourcesOf(partition, bucket), sourceIndex)
       const after = bucket.id === cursor.bucketId ? cursor.after : undefined
       if (from !== undefined) return this.#request(stream, from, { bucketId: bucket.id, after })
       // If no other node has the bucket, this counts as a failure, and the exchange brings the
@@ -282,19 +314,24 @@ export class Transfers {
   }
 
   #request(stream: Stream, from: string, { bucketId, after }: TransferCursor): void {
-    const { replicas, localShards } = this.#options
+    const { replicas, localShards, clock } = this.#options
     const transfer = stream.transfers[stream.at]!
     const { partition } = transfer
     const size = { withValues: true, limit: keysPerChunk, bytesMax: Limits.transferChunkBytesMax }
     const request = { partitions: [partition], bucketId, prefix: noBytes, after, ...size }
-    replicas.of(from).page(request, this.#call, (_error, page) => {
+    replicas.of(from).page(request, this.#call, (error, page) => {
       if (page?.checksum === undefined || !isProgress(after, page.end)) {
+        const isSilent = error instanceof CallError && error.reason !== 'refused'
+        const isUnavailable = isSilent || error?.code === 'OVERLOADED' || error?.code === 'RESYNCING'
+        if (isSilent) this.#avoided = { node: from, untilMs: clock.monotonicMs() + avoidMs }
+        if (isUnavailable && transfer.isMove) stream.unavailable.add(transfer)
         stream.failed.add(transfer)
         return this.#fetch(stream)
       }
       const { entries, checksum, end } = page
       const next = end === undefined ? { bucketId: bucketId + 1, after: undefined } : { bucketId, after: copyOf(end) }
       stream.reached.set(transfer, next)
+      this.#bytesInEpoch += entries.length
       if (entries.length === 0 || this.#transfers.get(partition) !== transfer) return this.#fetch(stream)
       const chunk = new ByteWriter(16 + entries.length)
       for (const word of [stream.id, stream.chunks++, bucketId, checksum]) chunk.u32(word)
@@ -330,6 +367,12 @@ export class Transfers {
     return routing()
       .readersOf(partition, n)
       .filter((node) => node !== self && routing().isAlive(node))
+  }
+
+  #pick(sources: readonly string[], index: number): string | undefined {
+    const { node, untilMs } = this.#avoided
+    const isAvoided = sources[index % sources.length] === node && this.#options.clock.monotonicMs() < untilMs
+    return sources[(isAvoided ? index + 1 : index) % sources.length]
   }
 
   #store(stream: Stream): void {
@@ -392,7 +435,7 @@ export class Transfers {
   }
 
   /** Advances the cursors. A transfer that failed queries another replica after a pause. */
-  #end({ transfers, reached, failed }: Stream): void {
+  #end({ transfers, reached, failed, unavailable }: Stream): void {
     const nowMs = this.#options.clock.monotonicMs()
     for (const [transfer, cursor] of reached) {
       transfer.cursor = cursor
@@ -402,7 +445,8 @@ export class Transfers {
     for (const transfer of failed) {
       transfer.sourceIndex++
       transfer.notBeforeMs = nowMs + pauseMs
-      if (++transfer.failures >= failuresMax) transfer.cursor = undefined
+      transfer.failures += unavailable.has(transfer) ? unavailableWeight : 1
+      if (transfer.failures >= failuresMax) transfer.cursor = undefined
     }
     for (const transfer of transfers) transfer.isUnderWay = false
     this.#isChanged ||= reached.size + failed.size > 0

@@ -6,13 +6,16 @@
  * nodes. So the window starts small and grows while hints are applied quickly. It halves when a
  * shard refuses a hint or is slow.
  *
- *   window   hints in flight from all nodes: starts at 4, grows by 1 per window, up to `windowMax`
+ *   window   hints in flight from all nodes: starts at 4, grows by an eighth per round trip
  *   share    the window divided by the number of recent senders. 0: send none for a while
  */
+import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 
 const windowFirst = 4
-const windowMax = 64
+const windowMax = Limits.repairWindowKeysMax
+/** Growth of the window for each hint that was applied quickly. A small window grows faster. */
+const growthMin = 1 / 8
 /** A hint that takes longer than this is a sign of overload. */
 const slowMs = 200
 /** A node that sent no hint for this long no longer counts as a sender. */
@@ -50,7 +53,8 @@ export class HintCredit {
     }
     return (isTaken) => {
       const nowMs = this.#clock.monotonicMs()
-      if (isTaken && nowMs - beganMs < slowMs) this.#window = Math.min(windowMax, this.#window + 1 / this.#window)
+      if (isTaken && nowMs - beganMs < slowMs)
+        this.#window = Math.min(windowMax, this.#window + Math.max(growthMin, 1 / this.#window))
       else if (nowMs - this.#shrunkMs >= slowMs) {
         // Shrink once for all hints in flight at the time: they are slow for the same reason.
         this.#shrunkMs = nowMs

@@ -324,7 +324,7 @@ for (const durability of Object.keys(DurabilityNumber) as Durability[]) {
 }
 const nameBytesMax = 256
 /** Maximum number of tree nodes or leaves in one message. */
-export const comparedNodesMax = 64
+export const comparedNodesMax = 1024
 /** Maximum number of partitions in one attest message. */
 export const attestedPartitionsMax = 64
 /** Maximum number of version sets in one merge message. */

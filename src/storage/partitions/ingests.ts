@@ -3,7 +3,7 @@
  * takes these steps, and only one at a time is between `writing` and `settling`:
  *
  *   receiving    collects chunks in shared memory
- *   waiting      for its turn, for a flush, and for compactions that are behind
+ *   waiting      for its turn, for a flush, and a while if compactions are behind
  *   writing      a job writes the keys that are new to the shard as a table (tables/ingest.ts)
  *   committing   one catalog commit adds the table as the newest of its partitions
  *   settling     syncs the log, so that its position shows the change (repair/rollback-check.ts)
@@ -81,8 +81,13 @@ type Ingest = {
   unmerged: Uint32Array
 }
 
-/** Writers slow down at twice this debt (space/memory-budget.ts). */
-const debtMax = 0.25
+/**
+ * Above this compaction debt, tables follow each other after a pause that grows with the debt.
+ * Writers slow down at twice as much (space/memory-budget.ts), so they can keep the debt above it
+ * forever. Ingests therefore stop only where writers do.
+ */
+const debtEasy = 0.25
+const pauseMsMax = 2000
 const spareIdleMs = 10_000
 const noBytes = new Uint8Array(0)
 
@@ -95,6 +100,8 @@ export class Ingests {
   /** Buffers are reused, because shared memory is freed only after every thread has collected it. */
   #spare: Uint8Array[] = []
   #usedMs = 0
+  /** When the last table was begun. */
+  #writtenMs = Number.NEGATIVE_INFINITY
   #nowMs = 0
   #isAdvancing = false
 
@@ -235,7 +242,9 @@ export class Ingests {
     if (ingest === undefined) return
     const refusal = log.failure ?? (this.#isCurrent(ingest) ? budget.refusalOfTable() : interrupted())
     if (refusal !== undefined) return this.#fail(ingest, refusal)
-    if (this.#store.wantsFlush || tables.debt > debtMax) return
+    const pauseMs = (pauseMsMax * (tables.debt - debtEasy)) / (1 - debtEasy)
+    if (this.#store.wantsFlush || tables.debt >= 1 || this.#nowMs < this.#writtenMs + pauseMs) return
+    this.#writtenMs = this.#nowMs
     const seen = new Map<number, SeenWrites>()
     for (const [partition, dotSet] of ingest.dotSets) {
       seen.set(partition, {

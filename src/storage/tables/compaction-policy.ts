@@ -27,7 +27,7 @@
  *   settle     the newer runs together exceed `idleYoungShare` of the size of the run below them:
  *              compacts them with it. A smaller dead share compacts the whole stack.
  *   rewrite    rewrites one run that has many records of deleted buckets, or a table whose file is
- *              mostly waste.
+ *              mostly waste. After partitions have moved away, it also runs under load.
  *
  * The most urgent partition goes first, together with neighbours that need the same compaction, up
  * to `sliceBytesMax` of input. A large compaction is therefore many small atomic ones. An urgent
@@ -146,6 +146,8 @@ export type CompactionState = {
    * No flush for a while: the shard has time for compactions that are only worthwhile when idle.
    */
   readonly isIdle: boolean
+  /** Partitions have moved away. The rewrites that free their space do not wait for an idle shard. */
+  readonly hasDropped?: boolean
   /** Returns the time before which records of a partition can be purged (versions/stability.ts). */
   readonly horizonMsOf: (partition: number) => number
   /** Known buckets: records of deleted ones may be dropped. Undefined if no bucket was deleted. */
@@ -306,7 +308,7 @@ class CompactionPicker {
       return { ...whole(stack, 'dead'), weight: (scheduled?.weight ?? weights.dead) + age }
     }
     if (scheduled !== undefined) return scheduled
-    if (!this.#state.isIdle) return undefined
+    if (!this.#state.isIdle) return this.#state.hasDropped ? this.#rewriting(stack, isJoining) : undefined
     return this.#settling(stack, partition, ease) ?? this.#rewriting(stack, isJoining)
   }
 

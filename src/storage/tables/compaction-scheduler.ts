@@ -118,6 +118,8 @@ export class CompactionScheduler {
   #retryPauseMs: number = retryMs.first
   /** Whether there may be something new to compact. */
   #mayHaveWork = true
+  /** Whether partitions were dropped since compaction last had nothing to do. */
+  #hasDropped = false
   #isDiskFull = false
   #readsMemory = false
   #isLowOnSpace = false
@@ -256,7 +258,8 @@ export class CompactionScheduler {
     BUG: if (plantedBug === 'compacts the inputs of a running compaction') claimed.splice(0, this.#inFlight.size)
     for (let picks = 0; picks < picksPerStep && this.#tooLarge.length < tooLargeMax; picks++) {
       const busy = [...damagedRanges, ...this.#tooLarge, ...claimed]
-      const picked = pickCompaction(rows, stats, { ...state, busy }, parameters)
+      const picked = pickCompaction(rows, stats, { ...state, busy, hasDropped: this.#hasDropped }, parameters)
+      if (picked === undefined && this.isIdle) this.#hasDropped = false
       if (picked === undefined) return undefined
       const isFreeing =
         picked.reason === 'dead' || picked.reason === 'rewrite' || picked.hiddenBytes > picked.inputBytes / 2
@@ -302,6 +305,7 @@ export class CompactionScheduler {
 
   begin(compaction: Compaction, epochMs: number, removalMs: number): void {
     const horizonsMs = partitionsOf(compaction).map((partition) => this.#horizonMsOf(partition, removalMs))
+    this.#hasDropped ||= compaction.reason === 'drop'
     this.#inFlight.add(compaction)
     this.#began.set(compaction, { epochMs, horizonsMs })
     this.#show()

@@ -142,7 +142,8 @@ class IngestJob {
       crc32,
       bitsPerKey,
       actors: this.#actors,
-      throttle: (bytes) => world.throttle(bytes),
+      // The job pauses only between chunks. On busy cores, each pause costs a wait for the CPU.
+      throttle: () => {},
       memory: world.memory,
     })
   }

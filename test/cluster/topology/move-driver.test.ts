@@ -26,6 +26,7 @@ class Drivers {
   /** Number of partitions in each started batch. */
   readonly batches: number[] = []
   messages = 0
+  hasCopiedMuch = true
   readonly #drivers = new Map<string, MoveDriver>()
   #nowMs = 0
 
@@ -57,7 +58,8 @@ class Drivers {
 
   #progressOf(nodeId: string): MoveProgress {
     const { epoch } = this.topology
-    return this.isThere(nodeId) ? { epoch, isDone: true } : { epoch: epoch - 1, isDone: false }
+    const isDone = this.isThere(nodeId)
+    return { epoch: isDone ? epoch : epoch - 1, isDone, hasCopiedMuch: this.hasCopiedMuch }
   }
 
   tick(ms = 10): void {
@@ -81,7 +83,7 @@ class Drivers {
 
   get waits(): readonly string[] {
     const { epoch, members } = this.topology
-    const reported = new Map(members.map(({ nodeId }) => [nodeId, { epoch, isDone: true }]))
+    const reported = new Map(members.map(({ nodeId }) => [nodeId, { epoch, isDone: true, hasCopiedMuch: false }]))
     return waitsOf(this.topology, reported, (nodeId) => !this.silent.has(nodeId))
   }
 }
@@ -116,6 +118,15 @@ test('MoveDriver adapts the batch size to how long batches take', () => {
   drivers.isThere = () => true
   while (!isAtRest(drivers.topology)) drivers.tick()
   assert.deepEqual(drivers.batches, [64, 256, 64, 256, left - 640])
+})
+
+test('MoveDriver lets batches with little data grow, even if faults delay them', () => {
+  const drivers = new Drivers(stepped(clusterOf(3, Limits.partitions), (before) => changeMembers(before, [joinOf(3)])))
+  drivers.hasCopiedMuch = false
+  drivers.tickToBatch(1)
+  drivers.tick(40_000)
+  drivers.tickToBatch(2)
+  assert.deepEqual(drivers.batches, [64, 256])
 })
 
 test('MoveDriver restarts with small batches after an abort or a change of driver', () => {

@@ -1,6 +1,7 @@
 /** JobPool with real threads and real files. */
 import assert from 'node:assert/strict'
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { getPriority } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import type { SunwiseError } from '../../../src/base/errors.ts'
@@ -76,6 +77,18 @@ test('JobPool runs a compaction on its own thread and reports the tables written
   assert.equal(output.counts.superseded, 50)
   assert.ok(readdirSync(join(directory, 'tables')).includes(`${tableIdText({ low: 3, high: 1 })}.sst`))
   await pool.close()
+})
+
+test('JobPool lowers the priority of compactions, but not of ingests', {
+  skip: process.platform !== 'linux' || getPriority() >= 10,
+}, async (t) => {
+  const pool = new JobPool(directory)
+  t.after(() => pool.close())
+  const lowered = (): string[] => readdirSync('/proc/self/task').filter((id) => getPriority(Number(id)) > getPriority())
+  await assert.rejects(run(pool, 'ingest', {}))
+  assert.equal(lowered().length, 0)
+  await assert.rejects(run(pool, 'compact', {}))
+  assert.equal(lowered().length, 1)
 })
 
 test('JobPool compresses compacted tables on request and compacts compressed tables', async () => {

@@ -102,7 +102,7 @@ class Fixture {
     durability: 'sync',
     pauseMs: 500,
     groupSize: () => this.groupSize,
-    onLargeDiff: () => {},
+    leaveToTransfer: () => false,
   })
   readonly #responses: (() => void)[] = []
 
@@ -360,4 +360,26 @@ test('AntiEntropy: a pair with a gap is compared once before its turn', () => {
   const fixture = new Fixture()
   fixture.exchanges.closeGap(3, 'n2')
   assert.deepEqual(fixture.pass(1200), ['1 n1', '3 n2', '1 n2'])
+})
+
+/** Returns a node whose move waits for an exchange of 400 partitions with n1. */
+function moving(): Fixture {
+  const fixture = new Fixture()
+  fixture.held = []
+  fixture.pass(500)
+  const work = [{ others: ['n1'], needed: 1 }]
+  fixture.wanted = Array.from({ length: 400 }, (_, partition) => ({ partition, work, since: 1, isHandingOver: false }))
+  return fixture
+}
+
+test('AntiEntropy: a failed exchange does not delay those of other partitions', () => {
+  const fixture = moving()
+  for (let partition = 0; partition < 400; partition += 10) fixture.failing.add(`${partition} n1`)
+  assert.equal(new Set(fixture.pass(3000)).size, 400)
+})
+
+test('AntiEntropy: a peer that fails every exchange gets few', () => {
+  const fixture = moving()
+  for (const { partition } of fixture.wanted) fixture.failing.add(`${partition} n1`)
+  assert.ok(fixture.pass(5000).length <= 100)
 })

@@ -56,6 +56,8 @@ const shards: Pick<LocalShards, 'isResyncing' | 'compare' | 'read' | 'merge'> = 
   read: (_bucketId, _key, _timeoutMs, done) => done(undefined, { set: emptySet, isDurable: true }),
   merge: (_bucketId, _key, _set, _lww, _durability, _timeoutMs, done) => done(undefined, { isDurable: true }),
 }
+const full = new SunwiseError('DISK_FULL', 'The disk is full')
+const fullShards: typeof shards = { ...shards, merge: (...request) => request[6](full, undefined) }
 const gone = new SunwiseError('QUORUM_NOT_MET', 'Cannot reach n1')
 
 class Fixture {
@@ -69,29 +71,43 @@ class Fixture {
    */
   keys = keysEach
   isGone = false
+  readsFailed = 0
+  /** This node hands its data over, and has no space for the keys that the peer returns at once. */
+  isFull = false
   readonly #underWay = { keys: 0 }
 
   begin(partition: number): ReplicaExchange {
     const begun = { partition, peer: 'n1', epoch: 1, number: 1, asOfMs: 0, monotonicMs: 0 }
-    const exchange = new ReplicaExchange(begun, true, {
-      localShards: shards,
-      replicas: { own: replicasOf('n0', shards).own, of: () => this.#peer },
-      budget: { throttle: () => ({ admit: (_bytes, send) => send(), charge: () => {} }) },
-      bucketOf: (id) => ({ id, conflict: 'siblings' }) as Bucket,
-      isRetiredBucket: () => false,
-      durability: 'sync',
-      actors,
-      underWay: this.#underWay,
-      resyncing: () => assert.fail('Nothing was lost'),
-      ended: (each) => this.ended.push(each),
-    })
+    const exchange = new ReplicaExchange(
+      begun,
+      true,
+      {
+        localShards: shards,
+        replicas: { own: replicasOf('n0', this.isFull ? fullShards : shards).own, of: () => this.#peer },
+        budget: { throttle: () => ({ admit: (_bytes, send) => send(), charge: () => {} }) },
+        bucketOf: (id) => ({ id, conflict: 'siblings' }) as Bucket,
+        isRetiredBucket: () => false,
+        durability: 'sync',
+        actors,
+        underWay: this.#underWay,
+        window: { size: 16, note: () => {} },
+        leaveToTransfer: () => false,
+        resyncing: () => assert.fail('Nothing was lost'),
+        ended: (each) => this.ended.push(each),
+      },
+      this.isFull ? 'push' : undefined,
+    )
     exchange.begin()
     return exchange
   }
 
   readonly #peer: Replica = {
     read: ({ partition }, _call, done) => {
-      if (this.isGone) return done(gone, undefined)
+      if (this.isFull) return done(undefined, { bootId: 1, isDurable: true, set: emptySet })
+      if (this.isGone) {
+        this.readsFailed++
+        return done(gone, undefined)
+      }
       this.reads.push({ partition, respond: () => done(undefined, { bootId: 1, isDurable: true, set: emptySet }) })
       this.mostReads = Math.max(this.mostReads, this.reads.length)
     },
@@ -134,11 +150,20 @@ test('Exchange: an exchange that is cut ends exactly once, as partial', () => {
   assert.ok(fixture.ended.length === 1 && exchange.isPartial && exchange.repaired < keysEach)
 })
 
-test('Exchange: losing the peer fails thousands of keys without deep recursion', () => {
+test('Exchange: a full node fails thousands of keys without deep recursion', () => {
   const fixture = new Fixture()
-  fixture.keys = 50_000
+  fixture.keys = 20_000
+  fixture.isFull = true
+  const exchange = fixture.begin(1)
+  assert.deepEqual(fixture.ended, [exchange])
+  assert.ok(exchange.hasSucceeded && exchange.repaired === 0)
+})
+
+test('Exchange: ends after a few keys if the peer is lost', () => {
+  const fixture = new Fixture()
+  fixture.keys = 1000
   fixture.isGone = true
   const exchange = fixture.begin(1)
   assert.deepEqual(fixture.ended, [exchange])
-  assert.ok(exchange.isPartial && exchange.repaired === 0)
+  assert.ok(exchange.isPartial && exchange.repaired === 0 && fixture.readsFailed < 100)
 })

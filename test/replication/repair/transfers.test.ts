@@ -343,3 +343,23 @@ test('Transfers: a damaged chunk fails only its own partition', () => {
   )
   assert.equal(fixture.pass(10_000).transfers.isCopying(2), false, 'An exchange does the rest')
 })
+
+test('Transfers: a move outlasts replicas that do not respond for a while', () => {
+  const fixture = new Fixture()
+  for (const node of replicaNodes) fixture.silence(node)
+  fixture.transfers.adopt(topologyAt('streaming', 5))
+  fixture.pass(90_000)
+  fixture.silent.clear()
+  assert.equal(fixture.pass(10_000).stored.length, 4000)
+})
+
+test('Transfers: exchanges do not fill a new replica before its transfer, but complete it afterwards', () => {
+  const { transfers } = new Fixture()
+  const stateAt = (stage: Stage): PartitionState => topologyAt(stage, 5).partitions[partition]!
+  assert.ok(transfers.takeOver(partition, stateAt('writeBothReadOld'), 'n0'))
+  assert.ok(!transfers.takeOver(partition, stateAt('streaming'), 'n0'))
+  const leaving = { old: ['n0', self], new: ['n0', 'n1'] }
+  assert.ok(transfers.takeOver(partition, { ...stateAt('streaming'), ...leaving }, 'n1'))
+  assert.ok(!transfers.takeOver(partition, { ...stateAt('streaming'), ...leaving }, 'n0'))
+  assert.ok(!transfers.takeOver(partition, { ...stateAt('cleanUp'), ...leaving }, 'n1'))
+})

@@ -325,3 +325,20 @@ test('Ingests: the keys that are left to a merge come bucket by bucket', () => {
   const next = (): number[] => [...fixture.request(CompareVerb.unmerged, [7]).response!]
   assert.deepEqual([next(), next(), next()], [[1, 0, 0, 0, ...chunk], [2, 0, 0, 0, ...chunk], []])
 })
+
+test('Ingests: lasting compaction debt slows tables down, and stops them only where it stops writers', (t) => {
+  const fixture = new Fixture()
+  let debt = 0.5
+  t.mock.getter(fixture.node.store.tables, 'debt', () => debt)
+  fixture.begin({ a: setOf([2, 1, 'first']) })
+  fixture.jobs.runNext(fixture.random)
+  fixture.tick(2)
+  fixture.begin({ b: setOf([2, 2, 'second']) })
+  assert.deepEqual([fixture.held('a'), fixture.jobs.waitingCount], ['first', 0])
+  fixture.work()
+  assert.equal(fixture.held('b'), 'second')
+  debt = 1
+  fixture.begin({ c: setOf([2, 3, 'third']) })
+  fixture.work()
+  assert.equal(fixture.held('c'), '')
+})

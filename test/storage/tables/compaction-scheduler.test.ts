@@ -6,6 +6,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Limits } from '../../../src/config.ts'
 import { ControlWord } from '../../../src/storage/shard-memory.ts'
+import { fullCompaction } from '../../../src/storage/tables/compaction-policy.ts'
 import { CompactionScheduler } from '../../../src/storage/tables/compaction-scheduler.ts'
 import type { MemoryDeletions } from '../../../src/storage/tables/memory-deletions.ts'
 import { noPurgeTimes, type PurgeTimes, purgeShareUnit } from '../../../src/storage/tables/purge-times.ts'
@@ -125,4 +126,18 @@ test('CompactionScheduler: idempotency records cost one rewrite, soon after thei
     assert.ok(times[0]! > Limits.idempotencyMs && times[0]! < Limits.idempotencyMs + 180_000, `${times}`)
     assert.ok(!scene.hasTombstones)
   }
+})
+
+test('CompactionScheduler: frees the space of dropped partitions while flushes go on', () => {
+  const scene = new Scene()
+  const pickUnderLoad = () => {
+    scene.schedule.flushBegan(scene.nowMs + pickMs)
+    return scene.pick()
+  }
+  const drop = fullCompaction('drop', scene.rows, scene.stats, { firstPartition: 0, endPartition: 1 })
+  scene.rows = scene.rows.apply({ remove: drop.inputs, add: [] })
+  assert.equal(pickUnderLoad(), undefined, 'Other waste waits for an idle shard')
+  scene.schedule.begin(drop, scene.nowMs, scene.nowMs)
+  scene.schedule.ended(drop)
+  assert.equal(pickUnderLoad()?.reason, 'rewrite')
 })

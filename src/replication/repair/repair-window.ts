@@ -1,0 +1,26 @@
+/**
+ * Limits the keys that a repair has in flight by their bytes. A fixed number would be too low for
+ * small values, which then wait for round trips, or too high for large ones.
+ *
+ * The size of a key's versions is known only once they are read. So the window estimates it from
+ * recent keys: one large key raises the estimate at once, and small ones lower it gradually.
+ */
+import { Limits } from '../../config.ts'
+
+const keysFirst = 16
+/** The share of the estimate that remains after each smaller key. */
+const decay = 15 / 16
+
+export class RepairWindow {
+  #bytesPerKey = Limits.repairWindowBytes / keysFirst
+
+  /** Maximum number of keys in flight. At least 1. */
+  get size(): number {
+    return Math.min(Limits.repairWindowKeysMax, Math.ceil(Limits.repairWindowBytes / this.#bytesPerKey))
+  }
+
+  /** Notes the size of a key's versions. */
+  note(bytes: number): void {
+    this.#bytesPerKey = Math.max(1, bytes, this.#bytesPerKey * decay)
+  }
+}
