@@ -91,7 +91,9 @@ export function statusDocument(unsorted: ClusterView, atMs: number): ClusterStat
     ...unreportedCauses(view, impacts, atMs),
   ]
   const findings = worstFirst([...(impacts.length > 0 ? explained() : causes), ...stalls])
-  const problems = findings.map((finding) => problemOf(finding))
+  const problems = [...Map.groupBy(findings, ({ kind }) => kind).values()]
+    .flatMap((same) => same.sort((a, b) => compareNames(a.node ?? '', b.node ?? '')))
+    .map((finding) => problemOf(finding))
   const activities = activitiesOf(view, tasks)
   return {
     atMs,

@@ -186,3 +186,12 @@ test('A key counts once in its bucket, also while a replica is down or incomplet
   const partitions = partitionsOn(['id of db1'], ['id of db2'], ['id of db3'])
   assert.equal(statusOf({ db1: holding(30), db2: holding(30), db3: 'down' }, { partitions }).buckets[0]!.keys, 90)
 })
+
+test('Problems of one kind are sorted by the name of their node', () => {
+  assert.equal(
+    statusOf({ db2: 'down', db3: 'down' })
+      .problems.map(({ node }) => node)
+      .join(),
+    'db2,db3',
+  )
+})
