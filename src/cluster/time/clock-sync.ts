@@ -18,7 +18,7 @@ import { type ClockSample, compareEras, type TimeAgreement } from './time-agreem
 const queryIntervalMs = 1000
 /** A round ends after this time. Later responses are too uncertain. */
 const roundMs = 2000
-/** Minimum time between two queries to a member, while this node has heard from none. */
+/** Minimum time between two queries to a member whose time is needed urgently. */
 const retryMs = 100
 /** In a larger cluster, only the clocks of this many members count. */
 const clocksMax = 63
@@ -91,10 +91,13 @@ export class ClockSync {
    */
   admits(nodeId: string): boolean {
     const { clock } = this.#options.time
-    if (this.#hasCompared || clock.isConfirmed) return true
+    const isAdmitted = this.#hasCompared || clock.isConfirmed
+    // A node whose clock jumped while it was cut off may have missed an era.
+    const lacksSample = this.#round !== undefined && this.isSkewed && !this.#round.samples.has(nodeId)
+    if (isAdmitted && !lacksSample) return true
     const isDue = clock.monotonicMs() >= (this.#queriedMs.get(nodeId) ?? -retryMs) + retryMs
     if (isDue && this.#peers.includes(nodeId)) this.#query(nodeId)
-    return false
+    return isAdmitted
   }
 
   /** Handles a message of another node. */

@@ -142,6 +142,19 @@ test('Clocks: a node that starts with a wrong clock exchanges and removes nothin
   }
 })
 
+test('Clocks: a node that was cut off while all clocks jumped asks for the time with its first data', () => {
+  const clocks = new Clocks([0, 0, 0])
+  const member = clocks.members[2]!
+  member.isCutOff = true
+  clocks.set([hourMs, hourMs, hourMs])
+  clocks.pass(500)
+  assert.deepEqual(clocks.store, [3600, 3600, 0])
+  member.isCutOff = false
+  member.sync.admits('0')
+  clocks.pass(tickMs)
+  assert.deepEqual(clocks.store, [3600, 3600, 3600])
+})
+
 test('Clocks: two nodes that start with different clocks use the earlier one', () => {
   assert.deepEqual(new Clocks([0, hourMs]).store, [0, 0])
 })

@@ -3,7 +3,7 @@
  *
  *   oneClock    one clock, always the same, jumps or is put right. No value may expire early for that
  *   allClocks   all clocks jump or are put right, one shortly after another. Values may expire early,
- *               but only at the moments when a store time moves forward
+ *               but only from a jump forward of the store time until all running nodes have followed it
  */
 import assert from 'node:assert/strict'
 import type { SeededRandom } from '../../../src/base/seeded-random.ts'
@@ -65,14 +65,20 @@ export class WrongClocks {
 
   #watch(): void {
     const { nodes, events, leaps } = this.#sim
-    for (const node of nodes) {
-      if (!node.isUp || !node.time.clock.isConfirmed) continue
+    const running = nodes.filter((node) => node.isUp && node.time.clock.isConfirmed)
+    let leapMs = 0
+    for (const node of running) {
       const reachedMs = node.time.clock.epochMs() - events.nowMs
       const byMs = reachedMs - (this.#reachedMs.get(node) ?? reachedMs)
       this.#reachedMs.set(node, reachedMs)
       if (Math.abs(byMs) <= toleranceMs) continue
       assert.ok(byMs > 0 && this.#allJumpedMs !== undefined, `The store time of ${node.name} moved by ${byMs} ms`)
-      // It moved at some time since the last look.
+      leapMs = byMs
+    }
+    const timesMs = running.map((node) => this.#reachedMs.get(node)!)
+    const byMs = Math.max(leapMs, Math.max(...timesMs) - Math.min(...timesMs))
+    if (byMs > toleranceMs && this.#allJumpedMs !== undefined) {
+      // This covers the whole time since the last look.
       for (let agoMs = watchMs; agoMs >= 0; agoMs--) leaps.push({ atMs: events.nowMs - agoMs, byMs })
     }
     events.after(watchMs, () => this.#watch())
