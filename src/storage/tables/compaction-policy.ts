@@ -129,6 +129,12 @@ export const runsMax = 24
 const runsStop = runsMax - 2
 /** `debt` treats a shard as at least this many flushes large, so that one flush cannot stop writers. */
 const flushesMin = 3
+/** `debt` is 1 when tables exceed the live data by this share. The rest up to 2x is for running jobs. */
+const excessShareMax = 7 / 8
+/** A slice exists twice on disk while it is compacted, so it takes at most this share of a shard. */
+const sliceShareMax = 1 / 8
+/** No slice is cut below this size for that reason: many small compactions cost more than they save. */
+const smallSliceBytes = 16 * MiB
 
 /** Partitions in which a compaction is in progress. */
 export type BusyRange = PartitionRange & {
@@ -396,12 +402,17 @@ class CompactionPicker {
     let hiddenBytes = 0
     let level = 0
     let isLast = true
+    const { outputBytesMax } = this.#parameters
+    const shardBytes = this.#rowBytes.values().reduce((sum, each) => sum + each, 0)
+    const sliceBytesMax = Math.min(
+      this.#parameters.sliceBytesMax,
+      Math.max(smallSliceBytes, shardBytes * sliceShareMax),
+    )
     const take = (at: number, taken: Candidate): boolean => {
       const stack = this.#rows.rowsOf(at)
       const window = stack.slice(taken.newest, taken.oldest + 1)
       const added = window.reduce((sum, row) => sum + partitionBytes(this.#scoreOf(row).stats, at), 0)
       const hidden = this.#hiddenBytes(window, at)
-      const { sliceBytesMax, outputBytesMax } = this.#parameters
       const isTooMuch = bytes + added > sliceBytesMax || bytes + added - hiddenBytes - hidden > outputBytesMax
       if (at !== partition && isTooMuch) return false
       for (const row of window) inputs.add(row)
@@ -653,8 +664,8 @@ export function debt(
 
 /**
  * Measures the bytes that were written over older data and are not compacted yet, against the live
- * data. It is 0 where `dead` compactions begin, and 1 where tables take twice the live data. So
- * compactions speed up with the bytes written, in a store of any size.
+ * data. It is 0 where `dead` compactions begin, and 1 at `excessShareMax`. So compactions
+ * speed up with the bytes written, in a store of any size.
  *
  * A table counts with at most its own size: deletes do not fill the disk, so slowing them down would
  * not help.
@@ -688,8 +699,13 @@ function spaceDebt(
   let deadBytes = 0
   for (const [table, share] of deadShares)
     deadBytes += share * rangeBytes(table, rows.firstPartition, rows.endPartition)
+  let fileBytes = 0
+  for (const tableId of rows.tableIds())
+    fileBytes += rangeBytes(stats.get(tableId)!, rows.firstPartition, rows.endPartition)
+  // Other waste counts only in part: it may be of partitions that moved away, which no writer caused.
+  const excessBytes = Math.min(fileBytes - liveBytes, 1.5 * deadBytes)
   const flushBytes = Math.max(0, ...rows.rows.map((row) => (row.level === 0 ? statsOf(stats, row).fileBytes : 0)))
   const allowed = deadShareMax / (1 - deadShareMax)
-  const share = deadBytes / Math.max(liveBytes, liveBytesMin, flushesMin * flushBytes)
-  return (share - allowed) / (1 - allowed)
+  const share = excessBytes / Math.max(liveBytes, liveBytesMin, flushesMin * flushBytes)
+  return (share - allowed) / (excessShareMax - allowed)
 }

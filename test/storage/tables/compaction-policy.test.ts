@@ -787,10 +787,15 @@ test('CompactionPolicy.debt() follows the overwritten share of the data, whateve
       const { rows, stats } = shardOf([tableOf(rowOf(1, 2), 30 * unit), newer])
       return Number(debt(rows, stats).toFixed(3))
     }
-    assert.deepEqual([debtOf(10, 10), debtOf(20, 20), debtOf(30, 30)], [0, 0.5, 1])
+    assert.deepEqual([debtOf(10, 10), debtOf(18.125, 18.125), debtOf(26.25, 26.25)], [0, 0.5, 1])
     assert.equal(debtOf(30, 0), 0, 'New keys cause no debt')
     assert.equal(debtOf(1, 30), 0, 'Deletes do not slow writers down')
   }
+})
+
+test('CompactionPolicy: one compaction takes at most an eighth of a shard', () => {
+  const { rows, stats } = shardOf([tableOf(rowOf(1, 1), 8e6), tableOf(rowOf(2), 4e6, { deadBytes: 64e6 })])
+  assert.equal(pickCompaction(rows, stats, atWork)?.inputBytes, 24e6)
 })
 
 test('CompactionPolicy: a small flush that deletes half of the large values starts a compaction', () => {
