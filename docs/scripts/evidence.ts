@@ -50,7 +50,7 @@ const kinds: readonly Kind[] = [
   },
   {
     run: 'large',
-    what: 'A large store is loaded, backed up, restored and compared (`node test/soak/large.ts`)',
+    what: 'A large store is loaded, backed up, restored and compared (`test/soak/large.ts` of that commit)',
     text: (runs) => {
       const last = latest(runs)
       return `latest run: ${thousands(last['records'])} records with ${mebibytes(last['memoryBytes'])} of memory, ${thousands(last['loadPerSecond'])} puts/s, ${thousands(last['readsPerSecond'])} gets/s, restart in ${thousands(last['restartMs'])} ms`

@@ -35,6 +35,7 @@ import { commands as redisCommands } from '../../src/server/redis/command-table.
 import { unsupportedCommands } from '../../src/server/redis/commands/unsupported.ts'
 import { evidenceTable, readEvidence } from './evidence.ts'
 import { readRepair, readScale, repairTable, scaleTables } from './scale.ts'
+import { billionTable, largeTable, readLarge } from './storage-sizing.ts'
 
 const root = join(import.meta.dirname, '..', '..')
 const program = join(root, 'src', 'main.ts')
@@ -784,6 +785,8 @@ export async function generatedSections(): Promise<Readonly<Record<string, strin
     'bench-setups': setupTable(benchmarks),
     sizing: sizingTable(benchmarks),
     machines: machinesTable(benchmarks),
+    large: largeTable(readLarge(root)),
+    billion: billionTable(readLarge(root)),
     errors: errorTable(),
     events: eventTable(),
     limits: limitTable(),

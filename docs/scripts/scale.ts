@@ -53,7 +53,7 @@ export function readScale(root: string): ScaleEvidence {
 }
 
 /** Returns the date and the commit of a measurement. */
-const originOf = ({ at, commit, isModified }: Pick<ScaleEvidence, 'at' | 'commit' | 'isModified'>): string =>
+export const originOf = ({ at, commit, isModified }: Pick<ScaleEvidence, 'at' | 'commit' | 'isModified'>): string =>
   `Measured on ${at.slice(0, 10)}, commit ${commit.slice(0, 7)}${isModified ? ' with changes' : ''}`
 
 /** Returns the chart's link and both tables, with their explanations. */
@@ -104,7 +104,7 @@ export function scaleTables(scale: ScaleEvidence): string {
   ].join('\n')
 }
 
-function tableLines(head: readonly string[], rows: readonly (readonly string[])[]): string[] {
+export function tableLines(head: readonly string[], rows: readonly (readonly string[])[]): string[] {
   const line = (cells: readonly string[]): string => `| ${cells.join(' | ')} |`
   return [line(head), line(head.map(() => '---')), ...rows.map(line)]
 }
