@@ -15,6 +15,7 @@ import {
   usersNeeded,
 } from './client-security.ts'
 import type { EventLog } from './event-log.ts'
+import { limitMainHeap } from './heap-limits.ts'
 import { initCommandIn, lacksUsers } from './member/bootstrap-messages.ts'
 import type { ClusterMember, ClusterMemberOptions, OpenPeers } from './member/cluster-member.ts'
 import type { MemberStatus } from './member/shared-status.ts'
@@ -110,6 +111,7 @@ export function startServer(options: ServerOptions): Promise<RunningServer> {
   // After one burst, V8 would allocate all later request objects in the old generation, where they
   // keep garbage alive. The embedded library does not set this, because it does not own its process.
   setFlagsFromString('--no-allocation-site-pretenuring')
+  if (options.cluster !== undefined) limitMainHeap(options.memoryBytes)
   return startListeningNode(options, false)
 }
 

@@ -841,7 +841,7 @@ export class Store {
       isLowOnSpace: Atomics.load(this.#control, ControlWord.diskLow) === 1,
       isFull: this.budget.isDiskFull,
     })
-    this.budget.growCaches(monotonicMs)
+    this.budget.growCaches(monotonicMs, this.partitions.trees)
     this.#noteFull()
     this.#paced.monotonicMs = monotonicMs
     this.#paced.removalMs = removalMs

@@ -19,6 +19,7 @@ import { ClientCounters, embeddedProtocol } from '../../server/client-counters.t
 import { moduleUrl, workerOptions } from '../../server/worker-options.ts'
 import type { ShardReader } from '../../storage/shard-reader.ts'
 import { type LoggedEvent, loggedEvent } from '../event-log.ts'
+import { nodeWorkerLimits } from '../heap-limits.ts'
 import { SharedStatus } from '../member/shared-status.ts'
 import type { PinnedDirectory } from '../os/pinned-directory.ts'
 import type { ErrorMessage, FromThread } from '../threads/messages.ts'
@@ -112,6 +113,7 @@ export class EmbeddedStore {
       workerData: data,
       ...workerOptions(),
       name: 'sunwise-node',
+      resourceLimits: nodeWorkerLimits(data.config.memoryBytes),
     })
     return new Promise((resolve, reject) => {
       const onAbort = (): void => {

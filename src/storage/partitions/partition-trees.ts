@@ -12,7 +12,7 @@
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
-import type { HashTree } from '../../versions/hash-tree.ts'
+import { type HashTree, treeWords } from '../../versions/hash-tree.ts'
 import { joinStable, nothingStable, type Stable } from '../../versions/stability.ts'
 import type { PartitionPass } from './partition-pass.ts'
 import type { PartitionPasses } from './partition-passes.ts'
@@ -52,6 +52,17 @@ export class PartitionTrees {
   treeOf(partition: number): HashTree | undefined {
     const present = this.#trees.get(partition)
     return present?.pass.isDone === true ? present.tree.hashes : undefined
+  }
+
+  /**
+   * Returns the memory to keep free for trees. They are built one by one over minutes, so the first
+   * one reserves the memory of all. A node outside a cluster has none.
+   */
+  plannedBytes(shards: number): number {
+    if (this.#trees.size === 0 && this.#stable.size === 0) return 0
+    let bytes = Math.ceil(Limits.partitions / shards) * 4 * treeWords
+    for (const { tree } of this.#trees.values()) bytes += tree.purgeListBytes
+    return bytes
   }
 
   isBuilding(partition: number): boolean {

@@ -22,6 +22,10 @@ export class RecordTree implements RecordCollector {
     this.#stable = stable
   }
 
+  get purgeListBytes(): number {
+    return this.#purgeList.bytes
+  }
+
   clear(): void {
     this.hashes = new HashTree()
     this.#purgeList = new PurgeList()

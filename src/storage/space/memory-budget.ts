@@ -251,8 +251,8 @@ export class MemoryBudget {
     return new SunwiseError('STORE_FULL', message)
   }
 
-  /** Lets table caches grow into memory that nothing else has ever used. */
-  growCaches(monotonicMs: number): void {
+  /** Lets table caches grow into memory that nothing else has ever used, and that hash trees will not need. */
+  growCaches(monotonicMs: number, trees: { plannedBytes(shards: number): number }): void {
     this.#segmentsTouched = Math.max(this.#segmentsTouched, this.#log.segmentsUsed)
     if (monotonicMs < this.#cachesGrowMs) return
     this.#cachesGrowMs = monotonicMs + cachesGrowMs
@@ -263,7 +263,7 @@ export class MemoryBudget {
       // Caches never shrink. If the data doubles, filters and indexes double too.
       this.#tables.bytesUsed - this.#tables.cacheBytes,
     )
-    this.#tables.growCaches(this.#budgetBytes - spareBytes - takenBytes)
+    this.#tables.growCaches(this.#budgetBytes - spareBytes - takenBytes - trees.plannedBytes(this.#options.shards))
   }
 
   // The disk.

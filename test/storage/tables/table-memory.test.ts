@@ -154,6 +154,21 @@ test('Store: table caches leave enough space for filters and indexes to double',
   assert.ok(run.tables.cacheBytes > 0, 'The caches grow when memory is free')
 })
 
+test('Store: table caches leave space for the hash trees of all partitions once one is in use', () => {
+  const run = new MemoryRun({ segments: 10, segmentBytes: 8192 })
+  for (let index = 0; index < 1_500; index++) assert.equal(run.put(`{one}${index}`, 'v'.repeat(60)), undefined)
+  run.rest()
+  const hasCaches = (budgetMiB: number, hasTree: boolean): boolean => {
+    run.fixture.close()
+    run.start({ budgetBytes: budgetMiB * 2 ** 20 })
+    if (hasTree) run.store.partitions.trees.query(0, () => {})
+    for (let index = 0; index < 50; index++) run.fixture.get(bytesOf(`{one}${index}`))
+    run.pass(600)
+    return run.tables.cacheBytes > 0
+  }
+  assert.deepEqual([hasCaches(30, false), hasCaches(30, true), hasCaches(50, true)], [true, false, true])
+})
+
 test('memoryMiBFor() returns enough memory for the indexes of the tables to grow by 20%', () => {
   const memoryBytes = 256 * 2 ** 20
   const budgetBytes = 100 * 2 ** 20
