@@ -5,16 +5,19 @@
  * `dist/console/`.
  *
  * With `--program` it builds only what the program needs, and only if the sources have changed.
+ * `--outdir=DIR` replaces `dist/`. DIR must be inside the package, and its content is deleted.
  */
 import { spawnSync } from 'node:child_process'
 import { chmodSync, existsSync, globSync, mkdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
-import { dirname, join } from 'node:path'
+import { dirname, join, resolve } from 'node:path'
+import { parseArgs } from 'node:util'
 import { consoleFiles } from '../src/server/http/console-files.ts'
 import { buildConsoleFile } from './build-console.ts'
 
 const root = join(import.meta.dirname, '..')
-const dist = join(root, 'dist')
+const { values: flags } = parseArgs({ options: { program: { type: 'boolean' }, outdir: { type: 'string' } } })
+const dist = resolve(root, flags.outdir ?? 'dist')
 /** Each group is built by itself. Code that groups share is in `dist/` more than once: splitting it makes many small files. */
 const programGroups = [
   ['main'],
@@ -25,7 +28,7 @@ const programGroups = [
 const adapters = ['keyv', 'lock', 'next', 'rate-limit', 'session', 'unstorage'].map((name) => `adapters/${name}`)
 // The entries of the first group share one class of errors.
 const libraryGroups = [['index', 'client/connect', ...adapters], ['host/embedded/embedded-node']]
-const isProgramOnly = process.argv.includes('--program')
+const isProgramOnly = flags.program === true
 const program = join(dist, 'main.js')
 
 function isUpToDate(): boolean {

@@ -24,7 +24,7 @@ import {
 import { readScale, scaleChart } from '../docs/scripts/scale.ts'
 import { drawChart } from '../native-free-bench/report/chart.ts'
 import { readPublished } from '../native-free-bench/report/published.ts'
-import { numberText } from '../native-free-bench/report/tables.ts'
+import { numberText } from '../native-free-bench/report/text.ts'
 import { StoreBucket } from '../src/api/bucket.ts'
 import { ErrorTable } from '../src/base/errors.ts'
 import { CONFIG_VARIABLE, resolveSettings, SettingTable } from '../src/cli/settings.ts'
@@ -266,7 +266,7 @@ test('Every command, script, flag, variable and metric that the pages name exist
   const called = [...shell.matchAll(/^(?:\$ )?sunwise ([a-z]+)/gm)].map((match) => match[1]!)
   assert.ok(called.length > 20)
   for (const command of called) assert.ok(commands.includes(command), `There is no command ${command}`)
-  const programs = ['test/soak/soak.ts', 'test/torture/torture.ts', 'test/sim/main.ts', 'test/sim/sweep.ts']
+  const programs = ['test/soak/restarts.ts', 'test/torture/torture.ts', 'test/sim/main.ts', 'test/sim/sweep.ts']
   const options = programs.map((path) => readFileSync(join(root, path), 'utf8')).join('\n')
   // Flags of docs/scripts/readme.ts, Node, curl, npm, tar, systemctl, docker, kubectl and helm.
   const foreign = [

@@ -43,8 +43,8 @@ const kinds: readonly Kind[] = [
       `${sum(runs, 'rounds')} rounds, ${faultsOf(runs)} faults, ${sum(runs, 'acked')} acknowledged writes, ${sum(runs, 'strongCalls')} calls to a strong bucket`,
   },
   {
-    run: 'soak',
-    what: 'Ten times as much data as memory, with kills and restarts (`node test/soak/soak.ts`)',
+    run: 'restarts',
+    what: 'Ten times as much data as memory, with kills and restarts (`node test/soak/restarts.ts`)',
     text: (runs) =>
       `${sum(runs, 'lives')} starts, ${sum(runs, 'kills')} kills, ${sum(runs, 'acknowledgedWrites')} acknowledged writes`,
   },

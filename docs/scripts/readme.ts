@@ -20,6 +20,8 @@ import { drawChart } from '../../native-free-bench/report/chart.ts'
 import { readPublished } from '../../native-free-bench/report/published.ts'
 import { machinesTable, sizingTable } from '../../native-free-bench/report/sizing.ts'
 import { metricsTable, resultsTable, setupTable, summaryTable } from '../../native-free-bench/report/tables.ts'
+import { drawSoakChart } from '../../native-free-bench/soak/chart.ts'
+import { readPublishedSoak, soakSection } from '../../native-free-bench/soak/report.ts'
 import { type ErrorCode, ErrorTable } from '../../src/base/errors.ts'
 import { EventTable } from '../../src/base/events.ts'
 import { freePort } from '../../src/cli/node/dev-ports.ts'
@@ -787,6 +789,7 @@ export async function generatedSections(): Promise<Readonly<Record<string, strin
     machines: machinesTable(benchmarks),
     large: largeTable(readLarge(root)),
     billion: billionTable(readLarge(root)),
+    soak: soakSection(readPublishedSoak()),
     errors: errorTable(),
     events: eventTable(),
     limits: limitTable(),
@@ -806,6 +809,8 @@ export async function generatedSections(): Promise<Readonly<Record<string, strin
 /** Updates the chart and the tables. Also records the sessions, unless `tablesOnly` is set. */
 async function rewrite(tablesOnly: boolean): Promise<void> {
   writeFileSync(join(root, 'docs', 'evidence', 'bench.svg'), drawChart(readPublished()))
+  const soak = readPublishedSoak()
+  if (soak !== undefined) writeFileSync(join(root, 'docs', 'evidence', 'soak.svg'), drawSoakChart(soak))
   const sections = Object.entries(await generatedSections())
   for (const [path, before] of readPages()) {
     let page = before

@@ -13,6 +13,7 @@ import { httpGet, httpPipelined, httpPut } from './http-get-put.ts'
 import { memoryGet, memoryGetInto } from './memory-get.ts'
 import { mixCpu, mixLatency, mixNodeThreads } from './mix.ts'
 import { redisCases, redisGet, redisSet } from './redis.ts'
+import { soak } from './soak.ts'
 import { steadyChurn } from './steady-churn.ts'
 import { steadyJoin } from './steady-join.ts'
 import { steadyOverwrite } from './steady-overwrite.ts'
@@ -33,7 +34,7 @@ export const allCases: readonly Case[] = [
   ...[strongGet, strongPut, strongSwap, strongIncrement],
   ...redisCases,
   ...[mixCpu, mixNodeThreads, mixLatency],
-  ...[steadyOverwrite, steadyChurn],
+  ...[steadyOverwrite, steadyChurn, soak],
 ]
 
 /** The cases of the README and of the chart. `npm run bench` runs these by default. */

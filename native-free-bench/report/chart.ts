@@ -1,24 +1,17 @@
 /**
  * Draws the README's cases as an SVG bar chart: one pair of bars per case, on a linear scale of its
- * own. The chart paints its own background, so it is readable on any page, light or dark.
+ * own.
  */
 import type { CaseResult } from '../harness/run-case.ts'
 import { headlines } from './published.ts'
+import { margin, svgDocument, text } from './svg.ts'
 import { speedText, valueText } from './tables.ts'
 
 const width = 720
-const margin = 20
 const headerHeight = 56
 const caseHeight = 78
 const barLeft = 96
 const barWidthMax = 500
-
-const style = `
-  .background { fill: #ffffff } text { fill: #1f2328 } .sunwise { fill: #d97706 } .baseline { fill: #8c959f }
-  @media (prefers-color-scheme: dark) {
-    .background { fill: #0d1117 } text { fill: #e6edf3 } .sunwise { fill: #f59e0b } .baseline { fill: #6e7681 }
-  }
-`
 
 export function drawChart(results: readonly CaseResult[]): string {
   const groups = headlines(results).map(({ result: { title, sunwise, unit }, baseline, value, ratio }, index) => {
@@ -32,15 +25,7 @@ export function drawChart(results: readonly CaseResult[]): string {
   })
   const height = headerHeight + groups.length * caseHeight
   const title = 'Sunwise and other stores on the same machine. A longer bar is faster.'
-  return [
-    `<svg xmlns="http://www.w3.org/2000/svg" width="${width}" height="${height}" viewBox="0 0 ${width} ${height}" font-family="sans-serif" font-size="13" role="img">`,
-    `<title>${title}</title>`,
-    `<style>${style}</style>`,
-    `<rect class="background" width="${width}" height="${height}" rx="6"/>`,
-    text(margin, 32, title, 'font-size="16"'),
-    ...groups,
-    '</svg>\n',
-  ].join('\n')
+  return svgDocument(width, height, title, groups)
 }
 
 /** `share` is the speed relative to the faster system of the pair. */
@@ -51,9 +36,4 @@ function bar(top: number, className: string, name: string, share: number, label:
     `<rect class="${className}" x="${barLeft}" y="${top}" width="${length}" height="16" rx="2"/>`,
     text(barLeft + length + 8, top + 13, label),
   ].join('\n')
-}
-
-function text(x: number, y: number, content: string, attributes = ''): string {
-  const escaped = content.replaceAll('&', '&amp;').replaceAll('<', '&lt;')
-  return `<text x="${x}" y="${y}"${attributes && ` ${attributes}`}>${escaped}</text>`
 }

@@ -3,7 +3,7 @@ import { latencyPerSecond, mixLatency, mixNodeThreads, nodeThreadsCpu, withoutPi
 import type { CaseResult } from '../harness/run-case.ts'
 import { mixValueBytes } from '../load/dataset.ts'
 import { serverCpu } from '../systems/server-under-load.ts'
-import { markdownTable, numberText } from './tables.ts'
+import { markdownTable, numberText } from './text.ts'
 
 /** Cores to plan for each busy one, so that requests do not queue and a node can fail. */
 const headroom = 2

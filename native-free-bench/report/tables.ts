@@ -2,16 +2,11 @@
 import { textTable } from '../../src/cli/text-table.ts'
 import type { Unit } from '../harness/case.ts'
 import type { BaselineResult, CaseResult, Medians } from '../harness/run-case.ts'
-import { rounded } from '../harness/statistics.ts'
 import { comparisonsOf, headlines, type PublishedResult } from './published.ts'
+import { markdownTable, numberText } from './text.ts'
 
 /** Above this spread, a ratio is marked as noisy. */
 const spreadMax = 0.15
-
-/** Formats a number with three significant digits and thousands separators. */
-export function numberText(value: number): string {
-  return rounded(value).toLocaleString('en', { maximumSignificantDigits: 3 })
-}
 
 export function valueText(value: number, unit: Unit): string {
   return `${numberText(value)}${unit.startsWith('x') ? '' : ' '}${unit}`
@@ -117,8 +112,4 @@ export function setupTable(results: readonly PublishedResult[]): string {
   ])
   const list = runs.map((run, index) => `- Run ${index + 1}: ${run}`)
   return `${markdownTable(['Case', 'Setup', 'Run'], rows)}\n\n${list.join('\n')}`
-}
-
-export function markdownTable(head: readonly string[], rows: readonly (readonly string[])[]): string {
-  return [head, head.map(() => '---'), ...rows].map((cells) => `| ${cells.join(' | ')} |`).join('\n')
 }

@@ -3,6 +3,7 @@ import { type ChildProcess, execFile } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import type { Readable } from 'node:stream'
 import { promisify } from 'node:util'
 import { type ConnectOptions, connect } from '../../src/client/connect.ts'
 import { unusedPort } from '../../test/support/unused-port.ts'
@@ -11,7 +12,17 @@ import { type Dataset, keyText } from '../load/dataset.ts'
 import { Processes, waitUntil, waitUntilOk } from './processes.ts'
 import type { Servers } from './server-under-load.ts'
 
-const program = join(root, 'src', 'main.ts')
+const sources = join(root, 'src', 'main.ts')
+
+/**
+ * Builds the program as the package has it, and returns its path. Use it to measure memory: from the
+ * sources, each thread may also load Node's TypeScript compiler.
+ */
+async function buildProgram(directory: string): Promise<string> {
+  const outdir = mkdtempSync(join(directory, 'program-'))
+  await promisify(execFile)(process.execPath, [join(root, 'deploy', 'build.ts'), '--program', `--outdir=${outdir}`])
+  return join(outdir, 'main.js')
+}
 
 export class SunwiseNode {
   readonly directory: string
@@ -34,6 +45,7 @@ export class SunwiseNode {
     directory: string,
     flags: readonly string[] = [],
     env?: NodeJS.ProcessEnv,
+    program = sources,
   ): Promise<SunwiseNode> {
     const port = await unusedPort()
     const own = mkdtempSync(join(directory, 'sunwise-'))
@@ -46,6 +58,10 @@ export class SunwiseNode {
 
   get pid(): number {
     return this.#process.pid!
+  }
+
+  get log(): Readable {
+    return this.#process.stderr!
   }
 
   ready(): Promise<void> {
@@ -71,7 +87,7 @@ export type Security = 'none' | 'token' | 'token and TLS'
 
 /** Runs a command of `sunwise`, and returns its output. */
 async function sunwise(args: readonly string[], input = ''): Promise<string> {
-  const result = promisify(execFile)(process.execPath, [program, ...args])
+  const result = promisify(execFile)(process.execPath, [sources, ...args])
   result.child.stdin!.end(input)
   return (await result).stdout
 }
@@ -125,6 +141,7 @@ export class Cluster implements Servers {
   readonly #seeds: readonly string[]
   readonly #flagsOf: FlagsOf
   #environmentOf: EnvironmentOf | undefined
+  #program = sources
 
   private constructor(processes: Processes, directory: string, seeds: readonly string[], flagsOf: FlagsOf) {
     this.processes = processes
@@ -148,11 +165,13 @@ export class Cluster implements Servers {
     prepare?: (node: SunwiseNode) => Promise<void>,
     flagsOf: FlagsOf = () => [],
     environmentOf?: EnvironmentOf,
+    program = sources,
   ): Promise<Cluster> {
     return Processes.start(async (processes) => {
       const seeds = await Promise.all([peerAddress(), peerAddress(), peerAddress()])
       const cluster = new Cluster(processes, directory, seeds, flagsOf)
       cluster.#environmentOf = environmentOf
+      cluster.#program = program
       for (const seed of seeds) await cluster.addNode(seed)
       const init = `${cluster.nodes[0]!.origin}/v1/cluster/init`
       await waitUntil('the cluster is founded', async () => (await fetch(init, { method: 'POST' })).ok)
@@ -160,6 +179,11 @@ export class Cluster implements Servers {
       await prepare?.(cluster.nodes[0]!)
       return cluster
     })
+  }
+
+  /** Founds a cluster of three nodes that run the built program. */
+  static async foundBuilt(directory: string, flags: readonly string[]): Promise<Cluster> {
+    return Cluster.found(directory, undefined, () => flags, undefined, await buildProgram(directory))
   }
 
   get ports(): number[] {
@@ -181,18 +205,27 @@ export class Cluster implements Servers {
     const addresses = [`--peer=${peer ?? (await peerAddress())}`, `--join=${this.#seeds.join(',')}`]
     const flags = [...addresses, '--memory=288mb', '--repair-rate=1tb', ...this.#flagsOf(this.nodes.length)]
     this.nodes.push(
-      await SunwiseNode.start(this.processes, this.#directory, flags, this.#environmentOf?.(this.nodes.length)),
+      await SunwiseNode.start(
+        this.processes,
+        this.#directory,
+        flags,
+        this.#environmentOf?.(this.nodes.length),
+        this.#program,
+      ),
     )
   }
 
   /** Resolves when all nodes serve requests and no data moves. */
   async balanced(): Promise<void> {
     for (const node of this.nodes) await node.ready()
-    await waitUntil('the cluster has finished moving data', async () => {
-      const response = await fetch(`${this.nodes.at(-1)!.origin}/v1/cluster`)
-      const { isAtRest, members } = (await response.json()) as { isAtRest: boolean; members: unknown[] }
-      return isAtRest && members.length === this.nodes.length
-    })
+    await waitUntil('the cluster has finished moving data', () => this.isBalanced())
+  }
+
+  /** Returns whether all nodes are members and no data moves. */
+  async isBalanced(): Promise<boolean> {
+    const response = await fetch(`${this.nodes.at(-1)!.origin}/v1/cluster`)
+    const { isAtRest, members } = (await response.json()) as { isAtRest: boolean; members: unknown[] }
+    return isAtRest && members.length === this.nodes.length
   }
 }
 

@@ -13,7 +13,7 @@ import { addCases, positiveInteger, settingsOf } from '../harness/command-line.t
 import { withDataDirectory } from '../harness/data-directory.ts'
 import { closeAll, isInstalled, startAll } from '../harness/run-case.ts'
 import { median, spread } from '../harness/statistics.ts'
-import { numberText } from '../report/tables.ts'
+import { numberText } from '../report/text.ts'
 import { serverCpu } from '../systems/server-under-load.ts'
 
 /** One round of the other checkout, and one of this checkout. */

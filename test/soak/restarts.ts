@@ -1,5 +1,5 @@
 /**
- * Soak test: `node test/soak/soak.ts --minutes N [--seed S] [--shards N] [--times N]`
+ * Restart test: `node test/soak/restarts.ts --minutes N [--seed S] [--shards N] [--times N]`
  *
  * Runs a server with far more data than memory under mixed load. The server is stopped, killed and
  * restarted with other numbers of shards. At the end, all data is read back by get and by list.
@@ -8,7 +8,7 @@
  *   lives:   starts the server, reads some keys, runs mixed load, sends SIGKILL or SIGTERM
  *   verify:  reads every key by get, and lists all keys
  *
- * The load has puts, overwrites, deletes, expiring puts, gets and lists. The soak also fails if the
+ * The load has puts, overwrites, deletes, expiring puts, gets and lists. The test also fails if the
  * server uses more memory than `residentBytesMax`.
  *
  * Each client writes only its own keys. So the writes of a key are ordered, and a `Witness`
@@ -64,9 +64,9 @@ type Plan = {
   readonly times: number
 }
 
-/** One soak over one directory. */
-class Soak {
-  readonly directory = mkdtempSync(join(tmpdir(), 'sunwise-soak-'))
+/** One run over one directory. */
+class RestartRun {
+  readonly directory = mkdtempSync(join(tmpdir(), 'sunwise-restarts-'))
   readonly wrong: string[] = []
   readonly refusals = new Map<string, number>()
   readonly witness = new Witness<number, number>()
@@ -387,40 +387,40 @@ function planOf(): Plan | undefined {
 const plan = planOf()
 if (plan === undefined) {
   process.stderr.write(
-    'Usage: node test/soak/soak.ts [--minutes N] [--seed S] [--shards N at most] [--times N the memory]\n',
+    'Usage: node test/soak/restarts.ts [--minutes N] [--seed S] [--shards N at most] [--times N the memory]\n',
   )
   process.exit(2)
 }
 // Read before the run, because files may change meanwhile.
 const source = sourceUnderTest()
 execFileSync(process.execPath, [join(project, 'deploy', 'build.ts')], { stdio: 'inherit' })
-const soak = new Soak(plan)
-soak.say(`soak of ${plan.minutes} minutes; seed ${plan.seed}; ${soak.directory}`)
+const restarts = new RestartRun(plan)
+restarts.say(`run of ${plan.minutes} minutes; seed ${plan.seed}; ${restarts.directory}`)
 try {
-  await soak.run()
+  await restarts.run()
 } catch (error) {
-  soak.wrong.push(String(error))
+  restarts.wrong.push(String(error))
   process.stderr.write(`${error instanceof Error ? error.stack : error}\n`)
 }
 const line = {
-  run: 'soak',
+  run: 'restarts',
   at: new Date().toISOString(),
   ...source,
   ...plan,
-  keys: soak.keys,
-  memoryBytes: soak.memoryBytes,
-  memoryBytesMost: soak.memoryBytesMost,
-  diskBytesMost: soak.diskBytesMost,
-  ...soak.stats,
-  acknowledgedWrites: soak.witness.acknowledgedWrites,
-  unknownWrites: soak.witness.unknownWrites,
-  refusals: Object.fromEntries(soak.refusals),
-  failures: soak.wrong.length,
-  seconds: soak.seconds,
+  keys: restarts.keys,
+  memoryBytes: restarts.memoryBytes,
+  memoryBytesMost: restarts.memoryBytesMost,
+  diskBytesMost: restarts.diskBytesMost,
+  ...restarts.stats,
+  acknowledgedWrites: restarts.witness.acknowledgedWrites,
+  unknownWrites: restarts.witness.unknownWrites,
+  refusals: Object.fromEntries(restarts.refusals),
+  failures: restarts.wrong.length,
+  seconds: restarts.seconds,
 }
 mkdirSync(join(project, 'docs', 'evidence'), { recursive: true })
 appendFileSync(join(project, 'docs', 'evidence', 'runs.jsonl'), `${JSON.stringify(line)}\n`)
-soak.say(JSON.stringify(line))
-if (soak.wrong.length === 0) rmSync(soak.directory, { recursive: true, force: true })
-else soak.say(`${soak.wrong.length} wrong; seed ${plan.seed}; the directory ${soak.directory} is kept`)
-process.exitCode = soak.wrong.length === 0 ? 0 : 1
+restarts.say(JSON.stringify(line))
+if (restarts.wrong.length === 0) rmSync(restarts.directory, { recursive: true, force: true })
+else restarts.say(`${restarts.wrong.length} wrong; seed ${plan.seed}; the directory ${restarts.directory} is kept`)
+process.exitCode = restarts.wrong.length === 0 ? 0 : 1

@@ -1,0 +1,11 @@
+/** Formats numbers and tables. */
+import { rounded } from '../harness/statistics.ts'
+
+/** Formats a number with three significant digits and thousands separators. */
+export function numberText(value: number): string {
+  return rounded(value).toLocaleString('en', { maximumSignificantDigits: 3 })
+}
+
+export function markdownTable(head: readonly string[], rows: readonly (readonly string[])[]): string {
+  return [head, head.map(() => '---'), ...rows].map((cells) => `| ${cells.join(' | ')} |`).join('\n')
+}

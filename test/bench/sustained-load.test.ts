@@ -1,0 +1,54 @@
+/** The load generator for long runs hides neither failures nor stalls. */
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { createServer, type RequestListener } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { test } from 'node:test'
+import { httpRequest } from '../../native-free-bench/load/http-requests.ts'
+import { type Interval, SustainedLoad } from '../../native-free-bench/load/sustained-load.ts'
+
+/** Sends 100 gets within 100 ms, to the `paths` in turn. */
+async function send(paths: readonly string[], serve: RequestListener): Promise<Interval> {
+  await using server = createServer(serve).listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  let count = 0
+  using load = new SustainedLoad([(server.address() as AddressInfo).port], () => {
+    const name = paths[count++ % paths.length]!
+    return {
+      name,
+      request: httpRequest('GET', name),
+      expected: Buffer.from('/right'),
+      mayBeAbsent: name === '/expired',
+    }
+  })
+  await load.openLoop(100, 1000)
+  return load.takeInterval()
+}
+
+test('SustainedLoad counts failures by their code, and goes on', async () => {
+  const { successes, failures } = await send(
+    ['/right', '/wrong', '/expired', '/lost', '/reset'],
+    ({ url }, response) => {
+      if (url === '/reset') response.destroy()
+      else if (url === '/expired' || url === '/lost') response.writeHead(404).end('{"code":"NOT_FOUND"}')
+      else response.end(url)
+    },
+  )
+  assert.equal(successes, 40)
+  assert.deepEqual(failures.map(({ operation, code, count }) => `${operation} ${code} ${count}`).sort(), [
+    '/lost NOT_FOUND 20',
+    '/reset CONNECTION_LOST 20',
+    '/wrong WRONG_VALUE 20',
+  ])
+})
+
+test('SustainedLoad counts a stall also for the requests that waited for a connection', async () => {
+  let stall: Promise<void> | undefined
+  const { successes, latency } = await send(['/right'], async ({ url }, response) => {
+    stall ??= new Promise((resolve) => setTimeout(resolve, 400))
+    await stall
+    response.end(url)
+  })
+  assert.equal(successes, 100)
+  assert.equal(latency.countAtMost(250e6), 0)
+})
