@@ -30,7 +30,7 @@ export function nodeWorkerLimits(memoryBytes: number): ResourceLimits {
 
 /** Limits the calling thread. The flags apply to the whole process, so the caller must own it. */
 export function limitMainHeap(memoryBytes: number): void {
-  setFlagsFromString('--heap-growing-percent=50')
+  setFlagsFromString('--heap-growing-percent=30')
   // While this thread's young generation may not grow, those of the workers cannot either. So they
   // start at this size, or at their own limit if that is lower.
   setFlagsFromString(`--min-semi-space-size=${semiSpaceMiB(memoryBytes)}`)
