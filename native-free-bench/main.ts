@@ -13,7 +13,7 @@ import { describeEnvironment, root } from './harness/machine.ts'
 import { progressOf } from './harness/progress.ts'
 import { isInstalled, runCase } from './harness/run-case.ts'
 import { isComplete, type PublishedResult, readPublished, withNewResults, writePublished } from './report/published.ts'
-import { terminalTable } from './report/tables.ts'
+import { metricRows, terminalTable } from './report/tables.ts'
 
 type Options = { all?: boolean; rounds: number; seconds?: number; smoke?: boolean; publish?: boolean }
 
@@ -72,6 +72,7 @@ async function main(named: readonly Case[], options: Options): Promise<void> {
   const results = await runCases(cases, options)
   if (results.length === 0) return
   console.log(`\n${terminalTable(results)}`)
+  for (const [name, system, metrics] of metricRows(results)) console.log(`${name}, ${system}: ${metrics}`)
   console.log('The spread says how much the ratio varied between the rounds. For times, lower is faster.')
   console.log(`Measured in ${formatDuration(performance.now())}: ${results[0]!.environment}`)
   if (results.length < cases.length) console.log(`${cases.length - results.length} of the cases failed: see above.`)

@@ -87,7 +87,7 @@ export function resultsTable(results: readonly CaseResult[]): string {
 }
 
 /** Returns the case, the system and the metrics of each system that has some. */
-function metricRows(results: readonly CaseResult[]): string[][] {
+export function metricRows(results: readonly CaseResult[]): string[][] {
   return results.flatMap(({ name, sunwise, baselines }) => {
     const rowOf = (system: string, medians: Medians | undefined): string[][] => {
       const texts = Object.entries(medians?.metrics ?? {}).map(([metric, value]) => `${metric}: ${numberText(value)}`)
