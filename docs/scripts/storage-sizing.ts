@@ -76,7 +76,7 @@ export function largeTable(evidence: LargeEvidence): string {
     lines.push(
       '',
       `Deleting every second key shrank the tables from ${gigabytes(sizes.at(-1)!.read.space.tableBytes)} to ${gigabytes(space.tableBytes)}. The deletes and their`,
-      `compactions took ${text((deletes.ms + settle.ms) / 1000)} s, and wrote ${gigabytes(deletes.writtenBytes + settle.writtenBytes)}.`,
+      `compactions took ${text((deletes.ms + settle.ms) / 1000)} s, and wrote ${gigabytes(deletes.writtenBytes + settle.writtenBytes)}. Resident memory peaked at ${text(halfDeleted.residentBytes / 1e6)} MB.`,
     )
   }
   return lines.join('\n')
