@@ -108,7 +108,8 @@ test('1 GiB of memory serves 100 million records of 100 bytes or 20 million larg
     [1_000, 20],
     [10_000, 20],
   ] as const) {
-    const entries = Array.from({ length: 2_000 }, (_, index) => ({
+    // At least 4 MB, the size of a small table. Its key sample grows more slowly than its records.
+    const entries = Array.from({ length: Math.max(2_000, 4e6 / valueBytes) }, (_, index) => ({
       partition: 1,
       bucketId: 1,
       key: new TextEncoder().encode(`key ${String(index * 7919).padStart(12, '0')}`),
