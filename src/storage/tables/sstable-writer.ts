@@ -14,16 +14,7 @@ import { KeyHash } from '../../base/key-hash.ts'
 import { Limits } from '../../config.ts'
 import type { Crc32, DiskFile } from '../../env.ts'
 import type { ActorId } from '../log/log-control.ts'
-import {
-  decodeRecord,
-  purgeTimeMs,
-  RecordFlag,
-  recordBucket,
-  recordBytesAt,
-  recordHeaderBytes,
-  recordKeyBytes,
-  simpleExpiry,
-} from '../record.ts'
+import { purgeTimeMs, RecordFlag, recordBucket, recordBytesAt, recordHeaderBytes, recordKeyBytes } from '../record.ts'
 import { addToFilter, filterLineBytes, filterLines, filterProbes, filterSeed } from './bloom-filter.ts'
 import { KeySampler } from './key-sample.ts'
 import { PurgeTimeSampler, type PurgeTimes } from './purge-times.ts'
@@ -82,11 +73,6 @@ export type WrittenTable = {
   readonly records: number
   /** Number of records without a live version. */
   readonly tombstones: number
-  /** Number of records with a version that expires, and the earliest expiry. 0: none. */
-  readonly expiring: number
-  readonly earliestExpiryMs: number
-  /** Estimated time at which half of those records have expired. 0: none expire. */
-  readonly medianExpiryMs: number
   readonly purgeTimes: PurgeTimes
   /** Records per bucket, for the first buckets in the table. */
   readonly buckets: readonly BucketCount[]
@@ -97,11 +83,6 @@ export type WrittenTable = {
 const portionBytes = 256 * 1024
 /** Words in one chunk of `#hashes`. */
 const hashWords = 8192
-/**
- * Maximum number of expiry times kept to estimate the median. At the limit, every second one is
- * dropped.
- */
-const expiriesKept = 4096
 const sortKeyBytesMax = 4 + Limits.storedKeyBytesMax
 
 export class TableWriter {
@@ -156,10 +137,6 @@ export class TableWriter {
   #bucketRecords = 0
   #tombstones = 0
   readonly #purgeTimes = new PurgeTimeSampler()
-  #expiring = 0
-  #earliestExpiryMs = Number.POSITIVE_INFINITY
-  #expiries: number[] = []
-  #expiryStride = 1
 
   constructor(options: TableWriterOptions) {
     this.#options = options
@@ -220,7 +197,8 @@ export class TableWriter {
     this.#rangeFilter.add(partition, bucketId, u8, keyStart, keyBytes)
     if (bucketId !== this.#bucketId) this.#countBucket(bucketId)
     this.#bucketRecords++
-    this.#count(u8, i32, at)
+    this.#totalRecords++
+    if (u8[at + 12]! & RecordFlag.tombstone) this.#tombstones++
   }
 
   /**
@@ -250,34 +228,10 @@ export class TableWriter {
       fileBytes: blocksEnd + metaBytes + foot.length,
       records: this.#totalRecords,
       tombstones: this.#tombstones,
-      expiring: this.#expiring,
-      earliestExpiryMs: this.#expiring === 0 ? 0 : this.#earliestExpiryMs,
-      medianExpiryMs: this.#medianExpiryMs(),
       buckets: [...this.#buckets].map(([bucketId, records]) => ({ bucketId, records })),
       bandBytes,
       purgeTimes: this.#purgeTimes.finish(),
     }
-  }
-
-  #count(u8: Uint8Array, i32: Int32Array, at: number): void {
-    this.#totalRecords++
-    const flags = u8[at + 12]!
-    if (flags & RecordFlag.tombstone) this.#tombstones++
-    if ((flags & RecordFlag.expiry) === 0) return
-    this.#expiring++
-    let earliest = Number.POSITIVE_INFINITY
-    if (flags & RecordFlag.simple) earliest = simpleExpiry(u8, i32, at)
-    else {
-      for (const { expiresAtMs } of decodeRecord(u8, i32, at).versions) {
-        if (expiresAtMs > 0 && expiresAtMs < earliest) earliest = expiresAtMs
-      }
-    }
-    if (earliest < this.#earliestExpiryMs) this.#earliestExpiryMs = earliest
-    if (this.#expiring % this.#expiryStride !== 0) return
-    this.#expiries.push(earliest)
-    if (this.#expiries.length < expiriesKept) return
-    this.#expiries = this.#expiries.filter((_, index) => index % 2 === 1)
-    this.#expiryStride *= 2
   }
 
   /** Adds the records of the last bucket to `#buckets`, and starts counting the next bucket. */
@@ -288,12 +242,6 @@ export class TableWriter {
     }
     this.#bucketId = next
     this.#bucketRecords = 0
-  }
-
-  #medianExpiryMs(): number {
-    if (this.#expiring === 0) return 0
-    const sorted = Float64Array.from(this.#expiries).sort()
-    return sorted[sorted.length >>> 1] ?? this.#earliestExpiryMs
   }
 
   #addHash(low: number, high: number): void {
@@ -538,10 +486,6 @@ export class TableWriter {
     words[MetaWord.bandCount] = bandBytes.length
     words[MetaWord.records] = this.#totalRecords
     words[MetaWord.tombstones] = this.#tombstones
-    words[MetaWord.expiring] = this.#expiring
-    const earliest = this.#expiring === 0 ? 0 : this.#earliestExpiryMs
-    words[MetaWord.earliestExpiryLow] = earliest
-    words[MetaWord.earliestExpiryHigh] = Math.floor(earliest / 0x1_0000_0000)
     words[MetaWord.blocksEndLow] = blocksEnd
     words[MetaWord.blocksEndHigh] = Math.floor(blocksEnd / 0x1_0000_0000)
     for (let key = 0; key < this.#hashCount; key++) {

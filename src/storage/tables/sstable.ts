@@ -22,8 +22,8 @@
  *      8 blocks              9 filterLines                    10 filterProbes  11 actors
  *     12 directory          13 index                          14 heap          15 heapBytes
  *     16 filter             17 actor table                    18 bands         19 bandCount
- *     20 records            21 tombstones                     22 expiring      23 keySample
- *     24, 25 earliest expiry, ms (low, high)
+ *     20 records            21 tombstones                     22 zero          23 keySample
+ *     24, 25 zeros
  *     26, 27 end of the blocks, file offset (low, high)
  *     28 leastKeyBytes      29 greatestKeyBytes               30, 31 zeros
  *
@@ -104,10 +104,7 @@ export const MetaWord = {
   bandCount: 19,
   records: 20,
   tombstones: 21,
-  expiring: 22,
   keySample: 23,
-  earliestExpiryLow: 24,
-  earliestExpiryHigh: 25,
   blocksEndLow: 26,
   blocksEndHigh: 27,
   leastKeyBytes: 28,

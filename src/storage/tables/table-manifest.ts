@@ -28,9 +28,8 @@
  *      0 u8  formatVersion (4)       1 u8 zero
  *      2 u16 firstPartition          4 u16 endPartition
  *      6 u16 bands                   8 u48 fileBytes         14 u48 deadBytes
- *     20 u48 earliestExpiryMs       26 u48 medianExpiryMs
- *     32 u32 records                36 u32 tombstones        40 u32 retainedTombstones 44 u32 expiring
- *     48 bands x u48 bandBytes
+ *     20 u32 records                24 u32 tombstones        28 u32 retainedTombstones
+ *     32 bands x u48 bandBytes
  *      then u8 buckets, and for each: u32 bucketId, u32 records
  *      then the purge times: u16 share, u8 count, count x u48 timeMs
  *
@@ -91,13 +90,6 @@ export type TableStats = PartitionRange & {
    * may still lack them.
    */
   readonly retainedTombstones: number
-  /**
-   * Number of records with a version that expires, their earliest expiry, and the estimated time at
-   * which half of them have expired. 0: none.
-   */
-  readonly expiring: number
-  readonly earliestExpiryMs: number
-  readonly medianExpiryMs: number
   /**
    * Estimated bytes in older tables that this table's records replace or delete. A compaction with
    * those tables would free them. If unknown, it is set to `fileBytes`, the maximum, which only
@@ -179,7 +171,7 @@ function bandStart(band: number, bands: number, partitions: number): number {
 
 /** Returns what is wrong with stats, or undefined. */
 function statsProblem(stats: TableStats): string | undefined {
-  const { firstPartition, endPartition, fileBytes, records, tombstones, expiring } = stats
+  const { firstPartition, endPartition, fileBytes, records, tombstones } = stats
   if (!isTableId(stats.tableId)) return 'its id is invalid'
   if (!isRange(stats)) return 'it covers no partitions'
   if (stats.bandBytes.length !== bandCountOf(endPartition - firstPartition)) return 'it has a wrong number of bands'
@@ -188,11 +180,6 @@ function statsProblem(stats: TableStats): string | undefined {
   if (!isCount(records, 0xffff_ffff) || records === 0) return 'it has no records'
   if (!isCount(tombstones, records) || !isCount(stats.retainedTombstones, tombstones))
     return 'its tombstones are invalid'
-  if (!isCount(expiring, records) || !isCount(stats.earliestExpiryMs, stats.medianExpiryMs))
-    return 'its expiries are invalid'
-  if (!isCount(stats.medianExpiryMs, sequenceMax) || (expiring === 0) !== (stats.medianExpiryMs === 0)) {
-    return 'its expiries are invalid'
-  }
   const { share, timesMs } = stats.purgeTimes
   const areInOrder = timesMs.every((timeMs, index) => isCount(timeMs, timesMs[index + 1] ?? sequenceMax))
   if (!isCount(share, purgeShareUnit) || timesMs.length > purgeQuantilesMax || !areInOrder) {
@@ -533,7 +520,7 @@ export function decodeRow(key: string, bytes: Uint8Array): { shard: number; row:
 /** Encodes stats for the catalog. The table id is in the key. */
 export function encodeStats(stats: TableStats): Uint8Array {
   assert(statsProblem(stats) === undefined, 'Stats must be valid before they are written')
-  const writer = new ByteWriter(48 + 6 * stats.bandBytes.length)
+  const writer = new ByteWriter(32 + 6 * stats.bandBytes.length)
   writer.u8(statsFormatVersion)
   writer.u8(0)
   writer.u16(stats.firstPartition)
@@ -541,12 +528,9 @@ export function encodeStats(stats: TableStats): Uint8Array {
   writer.u16(stats.bandBytes.length)
   writeU48(writer, stats.fileBytes)
   writeU48(writer, stats.deadBytes)
-  writeU48(writer, stats.earliestExpiryMs)
-  writeU48(writer, stats.medianExpiryMs)
   writer.u32(stats.records)
   writer.u32(stats.tombstones)
   writer.u32(stats.retainedTombstones)
-  writer.u32(stats.expiring)
   for (const bytes of stats.bandBytes) writeU48(writer, bytes)
   writer.u8(stats.buckets.length)
   for (const { bucketId, records } of stats.buckets) {
@@ -571,12 +555,9 @@ export function decodeStats(key: string, bytes: Uint8Array): TableStats | undefi
   if (padding !== 0 || bands > bandsMax) return undefined
   const fileBytes = readU48(reader)
   const deadBytes = readU48(reader)
-  const earliestExpiryMs = readU48(reader)
-  const medianExpiryMs = readU48(reader)
   const records = reader.u32()
   const tombstones = reader.u32()
   const retainedTombstones = reader.u32()
-  const expiring = reader.u32()
   const bandBytes = Array.from({ length: bands }, () => readU48(reader))
   const counted = reader.u8()
   if (counted > bucketsCountedMax) return undefined
@@ -589,9 +570,6 @@ export function decodeStats(key: string, bytes: Uint8Array): TableStats | undefi
     records,
     tombstones,
     retainedTombstones,
-    expiring,
-    earliestExpiryMs,
-    medianExpiryMs,
     deadBytes,
     bandBytes,
     buckets,

@@ -6,9 +6,6 @@ import type { TableStats } from '../../../src/storage/tables/table-manifest.ts'
 export const defaultStats = {
   tombstones: 0,
   retainedTombstones: 0,
-  expiring: 0,
-  earliestExpiryMs: 0,
-  medianExpiryMs: 0,
   deadBytes: 0,
   purgeTimes: { share: 0, timesMs: [] },
   buckets: [],

@@ -45,9 +45,6 @@ function statsOf(row: TableRow, changes: Partial<TableStats> = {}): TableStats {
     records: 10,
     tombstones: 2,
     retainedTombstones: 1,
-    expiring: 0,
-    earliestExpiryMs: 0,
-    medianExpiryMs: 0,
     purgeTimes: { share: 0, timesMs: [] },
     deadBytes: 3,
     bandBytes: new Array<number>(bands).fill(10),
@@ -286,9 +283,6 @@ test('TableManifest: the key and bytes of table stats do not change', () => {
     records: 0x1000,
     tombstones: 0x20,
     retainedTombstones: 0x10,
-    expiring: 3,
-    earliestExpiryMs: 0x0190_0000_0000,
-    medianExpiryMs: 0x0190_0000_0001,
     deadBytes: 0xff,
     purgeTimes: { share: 0x102, timesMs: [0, 0x0190_0000_0002] },
     bandBytes: [1, 0x09_0000_0000, 3],
@@ -305,9 +299,7 @@ test('TableManifest: the key and bytes of table stats do not change', () => {
       '04 00 0100 0400 0300',
       '010000000a00', // file bytes
       'ff0000000000', // dead bytes
-      '000000009001', // earliest expiry
-      '010000009001', // median expiry
-      '00100000 20000000 10000000 03000000', // records, tombstones, held, expiring
+      '00100000 20000000 10000000', // records, tombstones, retained
       '010000000000 000000000900 030000000000', // bands
       '02 07000000 ff0f0000 04030201 01000000', // buckets
       '0201 02 000000000000 020000009001', // purge times
@@ -335,9 +327,6 @@ test('TableManifest: decoding rejects malformed keys and bytes', () => {
   assert.equal(decodeRow(key, bytes.with(3, 0x41)), undefined, 'too many partitions')
 
   const stats = statsOf(row, {
-    expiring: 2,
-    earliestExpiryMs: 5,
-    medianExpiryMs: 6,
     buckets: [{ bucketId: 1, records: 3 }],
   })
   const whole = encodeStats(stats)
@@ -357,12 +346,10 @@ test('TableManifest: decoding rejects malformed keys and bytes', () => {
     ['range', 4, 7],
     ['bands', 6, 3],
     ['file bytes', 8, 0],
-    ['expiries', 26, 4],
-    ['records', 32, 0],
-    ['tombstones', 36, 11],
-    ['retained tombstones', 40, 3],
-    ['expiring', 44, 0],
-    ['bands beyond the file', 48, 0xff],
+    ['records', 20, 0],
+    ['tombstones', 24, 11],
+    ['retained tombstones', 28, 3],
+    ['bands beyond the file', 32, 0xff],
   ]
   for (const [name, at, value] of changes) assert.equal(decodeStats(statsAt, whole.with(at, value)), undefined, name)
 })
