@@ -243,7 +243,7 @@ export class Store {
   /** Whether nothing is staged or in flight. */
   get isIdle(): boolean {
     const isBusyWithTables = this.passes.isReading || this.tables.isCommitting
-    return this.isPublished && !this.log.syncing && !this.log.retiring && !isBusyWithTables
+    return this.isPublished && !this.log.syncing && !this.log.retiring && !this.log.isRemoving && !isBusyWithTables
   }
 
   /** Whether no background work is in progress that advances by a fixed amount per `step`. */

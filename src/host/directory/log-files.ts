@@ -3,7 +3,7 @@
  * that was never written further. So the catalog names each file, in a row `file/PATH`.
  *
  * A file is listed after it is on stable storage and not empty, and before the log writes to it. It
- * is never removed or truncated while its generation is in use. Therefore no crash can leave a
+ * is never truncated, and it is removed only after its row is. Therefore no crash can leave a
  * listed file missing or empty, and no acknowledged write is in a file that is not listed.
  */
 import { SunwiseError } from '../../base/errors.ts'
@@ -90,6 +90,21 @@ export class ShardDisk extends HostDisk {
         else file.close()
         done(failed, failed === undefined ? file : undefined)
       })
+    })
+  }
+
+  override remove(path: string, done: Done): void {
+    if (!path.startsWith('log/')) return super.remove(path, done)
+    this.#listed.delete(path)
+    this.#commit([{ op: 'delete', key: prefix + path }], (failed) => {
+      if (failed !== undefined) return done(failed)
+      try {
+        // On this thread, so that the file cannot vanish while a backup lists the directory.
+        this.removeNow(path)
+      } catch (error) {
+        return done(error as SunwiseError)
+      }
+      done(undefined)
     })
   }
 }

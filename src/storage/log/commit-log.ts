@@ -104,6 +104,7 @@ export class CommitLog {
   readonly #allocated = new Set<number>()
   #failure: SunwiseError | undefined
   #retiring = false
+  #isRemoving = false
   /** While pinned, no segment is retired. `#deferredRetirement` is the retirement that waits. */
   #isPinned = false
   #deferredRetirement: (() => void) | undefined
@@ -508,16 +509,24 @@ export class CommitLog {
    * markers, and the next segments reuse them. A removed file that reappears after a crash is harmless.
    */
   removeFreeFile(): void {
-    if (this.#isPinned || this.#isLowOnSpace || this.#allocated.size <= freeFilesKept) return
-    const [segment] = this.#allocated
+    if (this.#isRemoving || this.#isPinned || this.#isLowOnSpace || this.#allocated.size <= freeFilesKept) return
+    const segment = this.#allocated.values().next().value!
+    const position = this.#free.indexOf(segment)
     // The file may be on its way to becoming the spare.
-    if (!this.#free.includes(segment!)) return
-    this.#allocated.delete(segment!)
-    try {
-      this.#options.disk.removeNow(`${this.#options.directory}/${segmentFileName(segment!)}`)
-    } catch (error) {
-      this.#noteWriteError(error)
-    }
+    if (position < 0) return
+    this.#free.splice(position, 1)
+    this.#allocated.delete(segment)
+    this.#isRemoving = true
+    // After an error the file may stay, and is reused later.
+    this.#options.disk.remove(`${this.#options.directory}/${segmentFileName(segment)}`, () => {
+      this.#isRemoving = false
+      // Behind the segments that have files, and before those whose memory is untouched.
+      this.#free.splice(this.#free.findLastIndex((each) => this.#allocated.has(each)) + 1, 0, segment)
+    })
+  }
+
+  get isRemoving(): boolean {
+    return this.#isRemoving
   }
 
   /** Writes a retirement marker and syncs it. */

@@ -12,6 +12,7 @@ import { startServer } from '../../../src/host/server.ts'
 import { open } from '../../../src/index.ts'
 import { testLog } from '../../support/event-log.ts'
 import { temporaryPath } from '../../support/temporary-directory.ts'
+import { until } from '../../support/wait.ts'
 
 const options = { shards: 1, memoryBytes: 96 * 2 ** 20 }
 const http = { host: '127.0.0.1', port: 0 }
@@ -126,4 +127,26 @@ test('A missing catalog is refused, and missing tables are reported (slow)', asy
   await using running = await open({ ...options, dir })
   await assert.rejects(running.get('key 0'), { code: 'TABLE_CORRUPT' })
   assert.equal(await isDoctorContent(dir), false)
+})
+
+test('A log that has shrunk can be backed up, recovered and filled again (slow)', async () => {
+  const dir = temporaryPath()
+  const store = await open({ ...options, dir, memoryBytes: 256 * 2 ** 20 })
+  const overwrite = async (times: number): Promise<void> => {
+    for (let count = 1; count <= times; count++) await store.put('key', new Uint8Array(2 ** 19).fill(count))
+  }
+  const assertRecovers = async (directory: string, byte: number): Promise<void> => {
+    await using again = await open({ ...options, dir: directory, memoryBytes: 256 * 2 ** 20 })
+    assert.equal((await again.get('key'))?.value[0], byte)
+  }
+  try {
+    await overwrite(200)
+    assert.ok(filesOf(dir, '.wal').length > 6)
+    await until('a smaller log', () => filesOf(dir, '.wal').length <= 5, { limitMs: 120_000 })
+    await createBackup({ dataDirectory: dir, directory: temporaryPath(), keep: 1, onProgress: ignore })
+    await overwrite(70)
+  } finally {
+    await store.close()
+  }
+  await assertRecovers(dir, 70)
 })
