@@ -47,6 +47,7 @@ export type RecycledStore = {
   readonly staged: StagedRecords
   readonly partitions: ShardPartitions
   readonly purger: Purger
+  readonly isFlushing: boolean
   readonly budget: { segmentsAllowed(): number; readonly isDiskFull: boolean }
   find(partition: number, hash: number, bucketId: number, key: Uint8Array, keyStart: number, keyBytes: number): number
   mayBeInTables(partition: number, bucketId: number, key: Uint8Array, keyStart: number, keyBytes: number): boolean
@@ -235,7 +236,8 @@ export class Recycler {
       store.remove(address, hash)
       return true
     }
-    const isDead = store.purger.isDead(partition, u8, i32, at, epochMs)
+    // An ingest may be writing a newer version, which this record would hide after a crash.
+    const isDead = !store.isFlushing && store.purger.isDead(partition, u8, i32, at, epochMs)
     if (isDead && !store.mayBeInTables(partition, bucketId, u8, keyStart, keyBytes)) {
       store.purger.purge(partition, address, hash)
       return true

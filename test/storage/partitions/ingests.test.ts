@@ -172,6 +172,31 @@ test('Ingests: a purged record that a restart brings back hides no newer version
   assert.equal(new Fixture(fixture).held('key'), 'newer')
 })
 
+test('Ingests: a tombstone that is recycled meanwhile hides no newer version after a crash', () => {
+  const fixture = new Fixture()
+  const { log } = fixture.node.store
+  let counter = 0
+  const overwrite = (): void => fixture.merge('filler', setOf([9, ++counter, 'x'.repeat(900)]))
+  fixture.merge('key', setOf([2, 1, '']))
+  while (log.segmentsUsed < 4) overwrite()
+  fixture.tick(1)
+  fixture.request(
+    CompareVerb.joinStable,
+    [],
+    encodeStable({ vector: [{ actor: 2, counter: 1 }], horizonMs: 0 }, actors),
+  )
+  const newer = setOf([2, 2, 'newer'])
+  fixture.begin({ key: newer })
+  // The pin keeps the recycled segment in the log.
+  log.pin()
+  while (!log.retiring && counter < 5000) overwrite()
+  assert.ok(log.retiring)
+  fixture.work()
+  if (fixture.request(CompareVerb.unmerged, [7]).response!.length > 0) fixture.merge('key', newer)
+  fixture.disk.crash(fixture.random)
+  assert.equal(new Fixture(fixture).held('key'), 'newer')
+})
+
 test('Ingests: a power cut at any moment leaves all keys of a table or none', () => {
   const outcomes = new Set<string>()
   for (let nth = 1, hasCrashed = true; hasCrashed; nth++) {
