@@ -155,7 +155,10 @@ export class MemoryBudget {
    * Returns why there is no space for a record of `bytes`, or undefined if there is. `growthBytes`
    * is the increase in live data.
    */
-  refusal(bytes: number, growthBytes: number, purpose: AllocationKind): SunwiseError | undefined {
+  refusal(bytes: number, growthBytes: number, kind: AllocationKind): SunwiseError | undefined {
+    // Deletes and strong reads first copy their record from a table. They go on after a failed flush.
+    const isNeededCopy = kind === 'grow' && growthBytes === 0 && this.#flusher.failure?.code === 'DISK_FAILED'
+    const purpose = isNeededCopy ? 'delete' : kind
     if (purpose === 'grow') {
       const refusal = this.#refusalOfGrowth(bytes, growthBytes)
       if (refusal !== undefined) return refusal
