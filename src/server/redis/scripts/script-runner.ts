@@ -62,7 +62,7 @@ type Waiting = Submission & {
 type Copy = { readonly contents: Map<string, Content | undefined>; readonly etags: Map<string, ETag>; bytes: number }
 
 /** Each round of a batch has the same time and random numbers, because a key may depend on them. */
-type Fixed = { readonly seed: number; nowMs?: number }
+type Fixed = { readonly seed: number; readonly originMs: number; nowMs?: number }
 
 const batchJobsMax = 256
 /** A batch that must wait for a thread drops a larger copy, and reads its keys again when it has one. */
@@ -115,10 +115,17 @@ export class ScriptRunner {
     try {
       await this.#pool.start()
       batch = batchOf(this.#stillWanted(queue), [])
-      if (batch.length > 0) await this.#runBatch(batch, [], { seed: Math.floor(Math.random() * 0x4000_0000) })
+      const fixed = { seed: Math.floor(Math.random() * 0x4000_0000), originMs: this.#originMs() }
+      if (batch.length > 0) await this.#runBatch(batch, [], fixed)
     } catch (thrown) {
       failBatch(batch, thrown)
     }
+  }
+
+  /** Returns the wall time at the monotonic time 0. It changes when the clocks jump. */
+  #originMs(): number {
+    const { clock } = this.#services
+    return clock.epochMs() - clock.monotonicMs()
   }
 
   /** Fails the jobs that may no longer run, and returns the others. */
@@ -169,6 +176,8 @@ export class ScriptRunner {
         const ran = batch.slice(0, outcome.results.length)
         // A client that has given up may have written the keys elsewhere since. A late job may still commit.
         if (this.#stillWanted(ran, Number.NEGATIVE_INFINITY).length < ran.length) return
+        // The scripts have computed their expiries from the time before a jump, so they must run again.
+        if (Math.abs(this.#originMs() - fixed.originMs) > Limits.clockOffsetMsMax) return
         if (outcome.changes.size > 0) {
           const operations = keys.map((key) => commitOf(key, copy!.etags.get(key), outcome.changes))
           const error = await this.#transact(bucket!, operations, ending)

@@ -157,3 +157,13 @@ test('ScriptRunner: batches that wait for a thread keep only small copies of the
     assert.deepEqual([reads, read('{copy f}0')], [slots.length + readAgain, '1'])
   }
 })
+
+test('ScriptRunner: a lock lasts for its TTL if the clock jumps while its script runs', async () => {
+  for (let jumpAt = 1, checks = 1; checks >= jumpAt - 1; jumpAt++) {
+    checks = 0
+    await run("redis.call('set', KEYS[1], 'held', 'px', 10000)", [`lock${jumpAt}`], () => {
+      if (++checks === jumpAt) clock.jumpEpoch(3_600_000)
+    })
+    assert.equal(read(`lock${jumpAt}`), 'held')
+  }
+})
