@@ -228,15 +228,15 @@ export class CommitLog {
     return this.syncedPosition >= position
   }
 
-  /** Whether the record at an address of the arena is on stable storage. */
-  hasSynced(address: number): boolean {
+  /** Whether the record at an address of the arena was written before a position. */
+  isBefore(address: number, { sequence, bytes }: LogPosition): boolean {
     const { arena } = this.#options
     const segment = arena.segmentOfAddress(address)
     for (let index = this.#live.length - 1; index >= 0; index--) {
       const live = this.#live[index]!
-      if (live.sequence < this.#syncedSequence) break
+      if (live.sequence < sequence) break
       if (live.segment !== segment) continue
-      return live.sequence === this.#syncedSequence && 4 * (address - arena.address(segment, 0)) < this.#syncedBytes
+      return live.sequence === sequence && 4 * (address - arena.address(segment, 0)) < bytes
     }
     return true
   }

@@ -12,6 +12,7 @@
 import { Limits } from '../../config.ts'
 import { expire } from '../../versions/version-set.ts'
 import type { CommitLog } from '../log/commit-log.ts'
+import type { LogPosition } from '../log/log-group.ts'
 import { type Arena, slabWordMask, wordsPerSlabBits } from '../memory/arena.ts'
 import type { HashIndex } from '../memory/hash-index.ts'
 import type { LiveRecords } from '../memory/live-records.ts'
@@ -56,6 +57,9 @@ const cost = { chunk: 16, dueRecord: 8 } as const
 const work = { least: 4096, perRecord: 32, most: 65_536 } as const
 /** Pause after a lap. It doubles while laps find nothing and no such records are written. */
 const pauseMs = { first: 1_000, max: 16_000 } as const
+/** A record stays at least this long after its sync, so a read after a delete returns that delete's context. */
+const keptMs = 10_000
+const logStart: LogPosition = { sequence: 0, bytes: 0 }
 
 export class Purger {
   readonly #store: PurgedStore
@@ -65,6 +69,8 @@ export class Purger {
   #lapEndedMs = Number.NEGATIVE_INFINITY
   #pauseMs: number = pauseMs.first
   #hasRetired = false
+  /** How far the log was synced at `atMs`, and at least `keptMs` before that. */
+  #synced = { atMs: Number.NEGATIVE_INFINITY, latest: logStart, earlier: logStart }
   #transientSeen = 0
   /** By partition: the sequence of the log's newest segment when a record was last purged. */
   readonly #purgedIn = new Float64Array(Limits.partitions)
@@ -113,7 +119,10 @@ export class Purger {
   }
 
   step(monotonicMs: number, epochMs: number): void {
-    const { index, live } = this.#store
+    const { index, live, log } = this.#store
+    if (monotonicMs >= this.#synced.atMs + keptMs) {
+      this.#synced = { atMs: monotonicMs, latest: log.syncedEnd, earlier: this.#synced.latest }
+    }
     const written = live.transientAdded - this.#transientSeen
     this.#transientSeen = live.transientAdded
     if (written > 0) this.#pauseMs = pauseMs.first
@@ -175,7 +184,7 @@ export class Purger {
     if (hidesTable) return this.#expire(partition, address, hash, Number.POSITIVE_INFINITY)
     // A running flush may be writing an older version. And the delete of an absent key counts as
     // durable, so a tombstone must be synced before it goes.
-    if (store.isFlushing || !store.log.hasSynced(address)) return
+    if (store.isFlushing || !store.log.isBefore(address, this.#synced.earlier)) return
     this.purge(partition, address, hash)
     this.#pauseMs = pauseMs.first
     if (hasValues) this.expired++

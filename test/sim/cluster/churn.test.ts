@@ -47,7 +47,7 @@ test('Churn: purging waits for a replica that is down, but not for exchanges', (
   sim.pass(100_000)
   assert.equal(client.held(first, 'key'), '†')
   last.start()
-  sim.pass(30_000)
+  sim.pass(50_000)
   for (const node of sim.nodes) assert.equal(client.held(node, 'key'), undefined)
   sim.dispose()
 })

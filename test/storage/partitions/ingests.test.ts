@@ -164,7 +164,7 @@ test('Ingests: a purged record that a restart brings back hides no newer version
     [],
     encodeStable({ vector: [{ actor: 2, counter: 1 }], horizonMs: 0 }, actors),
   )
-  fixture.tick(30)
+  fixture.tick(400)
   assert.equal(fixture.held('key'), '')
   const newer = setOf([2, 2, 'newer'])
   for (const name of fixture.ingest({ key: newer })) fixture.merge(name, newer)
