@@ -275,6 +275,11 @@ export class Store {
     return this.hasRecovered && (this.#flusher.isFlushing || this.ingests.isWriting)
   }
 
+  /** Whether the index still has records that the last flush has moved into a table. */
+  get hasFlushedRecords(): boolean {
+    return this.#flusher.isSweeping
+  }
+
   /** Whether a flush is in progress or about to begin. */
   get wantsFlush(): boolean {
     return this.#flusher.isFlushing || (this.#flusher.isIdle && this.#flusher.isDue)

@@ -118,6 +118,10 @@ export class Flusher {
     return this.isWaiting || this.#phase === 'syncing'
   }
 
+  get isSweeping(): boolean {
+    return this.#phase === 'sweeping'
+  }
+
   /** Whether the flusher will free memory, so that waiting for it helps. */
   get willHelp(): boolean {
     return this.#phase !== 'idle' || (this.failure === undefined && !this.#isSpaceWanted)

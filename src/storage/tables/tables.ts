@@ -115,6 +115,7 @@ export type TabledStore = DeletionsSource & {
     replicated(): ReplicatedPartitions
     stableMsOf(partition: number): number | undefined
   }
+  readonly hasFlushedRecords: boolean
   whenSynced(done: (error: SunwiseError | undefined) => void): void
 }
 
@@ -447,6 +448,8 @@ export class Tables {
     this.scrubber.step(monotonicMs)
     const mayCompact = this.#schedule.update(monotonicMs, diskState)
     if (this.#health.hasSuspects || !mayCompact) return
+    // A flushed tombstone would seem to delete its own copy in the table, and then leave memory too.
+    if (this.#schedule.readsMemory && this.#store.hasFlushedRecords) return
     const whole = this.#rewrites.next(monotonicMs, diskState.isLowOnSpace ? diskState.freeBytes : undefined)
     if (whole !== undefined) {
       // This compaction covers all tables of its partitions, so compactions in progress must end

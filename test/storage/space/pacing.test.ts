@@ -2,7 +2,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
+import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { Limits } from '../../../src/config.ts'
+import { writeCommand } from '../../shard/write-commands.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { SimClock } from '../../sim/sim-clock.ts'
 import { SimDisk } from '../../sim/sim-disk.ts'
@@ -34,7 +36,7 @@ function openShard(segmentBytes = 64 * 1024, segments = 24) {
       fixture.tick()
     }
   }
-  return { disk, random, fixture, store: fixture.store, pass, beginFlush }
+  return { disk, jobs, random, fixture, store: fixture.store, pass, beginFlush }
 }
 
 test('Recycler: keeps pace with overwrites between two ticks, so writers never wait', () => {
@@ -101,4 +103,28 @@ test('Purger: keeps a tombstone until it is on stable storage', () => {
   store.sync()
   for (const nowMs of [200_000, 250_000]) store.purger.step(nowMs, nowMs)
   assert.equal(store.live.tombstones, 0)
+})
+
+test('A compaction right after a flush keeps the tombstones that another replica lacks', () => {
+  const { fixture, store, jobs, random, pass, beginFlush } = openShard()
+  // The flush removes the keys of this partition from memory late.
+  const names = Array.from({ length: 2000 }, (_, index) => `{root}${index}`)
+  fixture.replica.track([partitionOfKey(bytesOf(names[0]!))], true, 1000, (error) => assert.equal(error, undefined))
+  fixture.settle()
+  const { clock } = fixture.options
+  for (const name of names) {
+    const command = writeCommand(bytesOf(name.padEnd(100)), clock.epochMs(), { kind: 'delete', isBlind: false })
+    fixture.replica.write(command, 1000, (error) => assert.equal(error, undefined))
+    fixture.settle()
+  }
+  beginFlush()
+  while (jobs.runNext(random));
+  assert.equal(store.tables.flushes, 1)
+  clock.advance(10_000)
+  store.step(clock.monotonicMs(), clock.epochMs())
+  while (jobs.runNext(random));
+  pass(10_000)
+  assert.ok(store.tables.compactions > 0)
+  const inTables = store.tables.snapshot.stats.reduce((sum, { tombstones }) => sum + tombstones, 0)
+  assert.equal(inTables + store.live.tombstones, names.length)
 })
