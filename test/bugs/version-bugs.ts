@@ -6,7 +6,7 @@ import { afterWrite } from '../../src/versions/session-token.ts'
 import { stableOf } from '../../src/versions/stability.ts'
 import { joinVectors, replace, sync, syncWithDotSet, syncWithDotSets } from '../../src/versions/version-set.ts'
 import type { Bug } from './bug.ts'
-import { allFaults, regression, responses, sessionsTest } from './catchers.ts'
+import { allFaults, responses, sessionsTest } from './catchers.ts'
 import { overriding, wrapFunction } from './inject.ts'
 
 export const bugs: readonly Bug[] = [
@@ -97,8 +97,10 @@ export const bugs: readonly Bug[] = [
         const vector = replicas.map((each) => each.vector).reduce(joinVectors, [])
         return { stable: { ...stable, vector }, pending }
       }),
-    test: regression('gc grace. Deletes hold although a replica was down for weeks'),
-    foundBySeed: 1_000_106,
+    test: {
+      file: 'test/sim/cluster/churn.test.ts',
+      name: 'Churn: purging waits for a replica that is up but lacks the delete',
+    },
   },
   {
     name: 'forgets expired values by the fastest clock',

@@ -51,3 +51,22 @@ test('Churn: purging waits for a replica that is down, but not for exchanges', (
   for (const node of sim.nodes) assert.equal(client.held(node, 'key'), undefined)
   sim.dispose()
 })
+
+test('Churn: purging waits for a replica that is up but lacks the delete', () => {
+  const sim = new ClusterSim({ seed: 'lacking', nodes: 3, operations: 0, faults: [], keys: ['key'] })
+  const client = new SimClient(sim).start()
+  const [first, , last] = sim.nodes as [SimNode, SimNode, SimNode]
+  // A write with a context does not wait for the horizon, so only its dot protects the tombstone.
+  client.put(first, 'key', 'value', { w: 'all', context: client.get(first, 'key').context })
+  const { context } = client.get(first, 'key')
+  const heal = tap(sim, ({ channel, body, to }) => {
+    return channel !== Channel.data || to !== last.name || decodePeerMessage(body)!.type.startsWith('attest')
+  })
+  client.delete(first, 'key', { context })
+  sim.pass(60_000)
+  assert.deepEqual([client.held(first, 'key'), client.held(last, 'key')], ['†', 'value'])
+  heal()
+  sim.pass(60_000)
+  for (const node of sim.nodes) assert.equal(client.held(node, 'key'), undefined)
+  sim.dispose()
+})
