@@ -414,7 +414,7 @@ export class ShardWorkers {
     this.broadcast({ type: 'shardDown', shard: shard.shard })
   }
 
-  /** Replaces the thread of a shard. Retries while the system has no descriptor or thread left. */
+  /** Replaces the thread of a shard. Retries while descriptors or threads are short, or the new thread crashes. */
   async #restart(shard: ShardWorker, worker: Worker, cause: Error): Promise<void> {
     await this.#persist(shard, () => this.#replace(shard, worker, cause))
     const { worker: successor } = shard
@@ -431,7 +431,8 @@ export class ShardWorkers {
         return await act()
       } catch (error) {
         if (this.#isStopping) return
-        if (!isShortage(error)) throw error
+        const hasCrashedAgain = error instanceof SunwiseError && !isStorageFailure(error)
+        if (!isShortage(error) && !hasCrashedAgain) throw error
         this.#options.logger.emit('shard.waiting', { shard: shard.shard, attempt, error: workerFailure(error).message })
         await new Promise((resolve) => setTimeout(resolve, shortageRetryMs).unref())
       }
