@@ -25,6 +25,8 @@ type Request =
 
 type Response = { readonly measurement?: Measurement; readonly error?: string }
 
+const exitTimeoutMs = 20_000
+
 /** Node flags for child processes. With `node --cpu-prof`, every thread writes a profile. */
 export const profilerFlags = process.execArgv.filter((flag) => flag.startsWith('--cpu-prof'))
 
@@ -46,7 +48,10 @@ export async function inChild<Module extends keyof Modules, Name extends keyof M
   }
   const stop = async (): Promise<void> => {
     if (child.connected) child.disconnect()
+    // `process.exit` deadlocks if one of V8's compiler threads waits for a garbage collection.
+    const timer = setTimeout(() => child.kill('SIGKILL'), exitTimeoutMs)
     await exited
+    clearTimeout(timer)
   }
   try {
     await call({ type: 'start', module, name, options })
