@@ -9,7 +9,7 @@ import { decodeSet } from '../../../src/versions/set-codec.ts'
 
 export class DotLedger {
   readonly #actors = new ActorRegistry()
-  readonly #named = new Map<string, string>()
+  readonly #named = new Map<string, { readonly text: string; readonly expires: boolean }>()
 
   /** Number of dots seen so far. */
   get count(): number {
@@ -21,12 +21,16 @@ export class DotLedger {
     const set = decodeSet(bytes, 0, bytes.length, this.#actors.indexOf)
     if (typeof set === 'string') return `a version set of ${key} cannot be read: ${set}`
     const partition = partitionOfKey(Buffer.from(key))
-    for (const { actor, counter, tombstone, value } of set.versions) {
+    for (const { actor, counter, tombstone, value, expiresAtMs } of set.versions) {
       const dot = `${partition}/${actor}.${counter}`
       const text = `${key} of bucket ${bucketId} ${tombstone ? 'deleted' : Buffer.from(value).toString('latin1').trimEnd()}`
       const before = this.#named.get(dot)
-      if (before === undefined) this.#named.set(dot, text)
-      else if (before !== text) return `one dot for two writes: ${before}, and ${text}`
+      // A value that has expired may become a tombstone with the same dot, on each replica at another time.
+      const deleted = `${key} of bucket ${bucketId} deleted`
+      const expires = expiresAtMs > 0
+      if (before === undefined || (before.text === deleted && expires)) this.#named.set(dot, { text, expires })
+      else if (tombstone && before.expires && before.text.startsWith(`${key} of bucket ${bucketId} `)) continue
+      else if (before.text !== text) return `one dot for two writes: ${before.text}, and ${text}`
     }
     return undefined
   }
