@@ -34,7 +34,7 @@ export type SoakOptions = {
 }
 
 /** A slow machine gets less data. The report says how much. */
-const fillMsMax = 150_000
+const fillMsMax = 400_000
 const sampleMsMax = 10_000
 const pollMs = 1000
 /** A join that outlasts the load gets this much more time. */
@@ -42,8 +42,11 @@ const joinGraceMs = 120_000
 
 export async function runSoak(options: SoakOptions): Promise<Recording> {
   const environment = describeEnvironment()
-  // The other cases lift the limit on the transfer rate. The soak runs with the default.
-  const flags = [`--shards=${options.shards}`, `--memory=${options.memoryMiB}mb`, '--repair-rate=32mb']
+  const flags = [
+    `--shards=${options.shards}`,
+    `--memory=${options.memoryMiB}mb`,
+    `--repair-rate=${repairMiBPerSecond(options)}mb`,
+  ]
   const cluster = await Cluster.foundBuilt(options.directory, flags)
   try {
     for (const index of cluster.nodes.keys()) saveLog(cluster, index, options.output)
@@ -61,6 +64,14 @@ export async function runSoak(options: SoakOptions): Promise<Recording> {
   } finally {
     await cluster.processes.close()
   }
+}
+
+/**
+ * Returns a rate that copies the records in a quarter of the run. The default rate is meant for a
+ * machine per node. Here it would take the cores that the requests need.
+ */
+function repairMiBPerSecond({ records, durationMs }: SoakOptions): number {
+  return Math.ceil((records * recordBytes) / 2 ** 20 / (durationMs / 4000))
 }
 
 function saveLog(cluster: Cluster, index: number, output: string): void {
