@@ -4,9 +4,9 @@ import { Dataset, mixValueBytes } from '../load/dataset.ts'
 import { httpRequest } from '../load/http-requests.ts'
 import { failureCount, type Operation, SustainedLoad } from '../load/sustained-load.ts'
 import { type NodeUsage, readUsage } from '../systems/node-usage.ts'
+import { unpipelined } from '../systems/server-under-load.ts'
 import { Cluster } from '../systems/sunwise-servers.ts'
 
-const perSecond = 2400
 const reportMs = 20_000
 
 /** Returns puts and increments in turn. Each creates a key. */
@@ -26,6 +26,7 @@ async function measure(cluster: Cluster, settings: Settings): Promise<Measuremen
   let usages: NodeUsage[] = []
   const most = (figure: keyof NodeUsage): number => Math.max(...usages.map((usage) => usage[figure]))
   const metrics = () => ({
+    'keys written': written,
     'keys held': most('keys'),
     'disk MB': Math.round(most('diskBytes') / 1e6),
     'peak resident MB': Math.round(most('residentBytesPeak') / 1e6),
@@ -33,13 +34,13 @@ async function measure(cluster: Cluster, settings: Settings): Promise<Measuremen
   })
   const startMs = performance.now()
   for (let leftMs = durationMs; leftMs > 0; leftMs -= reportMs) {
-    await load.openLoop(Math.min(leftMs, reportMs), perSecond)
+    await load.closedLoop(Math.min(leftMs, reportMs), unpipelined.inFlight)
     const { successes, failures } = load.takeInterval()
     written += successes
     failed += failureCount(failures)
     usages = await Promise.all(cluster.nodes.map(readUsage))
     const figures = Object.entries(metrics()).map(([name, value]) => `${name}: ${value}`)
-    console.error(`  ${Math.round((performance.now() - startMs) / 1000)} s, written: ${written}, ${figures.join(', ')}`)
+    console.error(`  ${Math.round((performance.now() - startMs) / 1000)} s, ${figures.join(', ')}`)
   }
   const writtenInTwoMinutes = (written * 120_000) / (performance.now() - startMs)
   return { value: most('keys') / writtenInTwoMinutes, metrics: metrics() }
@@ -49,7 +50,7 @@ export const steadyChurn: Case = {
   name: 'steady-churn',
   title: 'Three nodes: keys held under a churn of expiring keys',
   setup:
-    '2,400 new keys per second with a TTL of 5 s in a strong bucket: puts of 1,000 bytes, and increments. Two shards and 256 MiB per node. The fullest node after ten minutes, in one round.',
+    'New keys at full speed, with a TTL of 5 s in a strong bucket: puts of 1,000 bytes, and increments. Two shards and 256 MiB per node. The fullest node after ten minutes, in one round.',
   unit: 'x the keys of two minutes',
   limit: 1,
   estimatedSeconds: 610,
