@@ -42,7 +42,7 @@ import type { LogPosition, LogSecret } from '../../storage/log/log-group.ts'
  * Format version of data directories and their backups. Raise it with any format on disk, so that
  * data of another version is refused before anything reads or changes it.
  */
-export const directoryFormatVersion = 11
+export const directoryFormatVersion = 12
 
 export type Identity = {
   readonly format: number

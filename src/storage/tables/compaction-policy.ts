@@ -35,6 +35,10 @@
  * estimates of dead bytes vary a lot. Compactions of whole stacks therefore include neighbours that
  * need no compaction, up to `sliceBytesMin`.
  *
+ * Tables also cover partitions in which they have no record, such as those of other nodes. Estimates
+ * for such a partition are made from its neighbours, and mean nothing. So it starts no `dead` or
+ * `settle` compaction, and it joins the compactions of its neighbours.
+ *
  * An idle store eventually stops compacting. A compaction of several runs leaves one run in each of
  * its partitions, and only a flush adds runs, so the number of compactions is finite. A table that
  * was just rewritten does not trigger another rewrite: it has no waste, and none of its purge times
@@ -48,6 +52,7 @@ import { isRetired, type KnownBuckets } from '../known-buckets.ts'
 import { purgeableShare } from './purge-times.ts'
 import {
   clip,
+  isEmptyIn,
   levelMax,
   type PartitionRange,
   partitionBytes,
@@ -308,14 +313,28 @@ class CompactionPicker {
     const scheduled = count > runsWanted ? schedule(stack, 'crowded', count - runsWanted) : undefined
     // Estimates of dead bytes differ between neighbours. They must not cut a scheduled slice short.
     if (scheduled !== undefined && isJoining && joined.reason !== 'dead') return scheduled
-    if (this.#isDead(stack, partition, this.#parameters.deadShareMax * ease)) {
+    const hasRecords = !this.#isEmpty(partition)
+    if (hasRecords && this.#isDead(stack, partition, this.#parameters.deadShareMax * ease)) {
       // The stack that has waited longest goes first, because it keeps the oldest files on disk.
       const age = 1 / (2 + stack.at(-1)!.sequence)
       return { ...whole(stack, 'dead'), weight: (scheduled?.weight ?? weights.dead) + age }
     }
     if (scheduled !== undefined) return scheduled
     if (!this.#state.isIdle) return this.#state.hasDropped ? this.#rewriting(stack, isJoining) : undefined
-    return this.#settling(stack, partition, ease) ?? this.#rewriting(stack, isJoining)
+    return (hasRecords ? this.#settling(stack, partition, ease) : undefined) ?? this.#rewriting(stack, isJoining)
+  }
+
+  #isEmpty(partition: number): boolean {
+    return this.#rows.rowsOf(partition).every((row) => isEmptyIn(statsOf(this.#stats, row), partition))
+  }
+
+  /** If the neighbour `at` has no records, returns its rows of the ages that `candidate` compacts. */
+  #emptyNeighbour(partition: number, candidate: Candidate, at: number): Candidate | undefined {
+    const isBusy = this.#busySequence(partition) !== undefined || this.#busySequence(at) !== undefined
+    if (candidate.reason === 'rewrite' || isBusy || !this.#isEmpty(at)) return undefined
+    const stack = this.#rows.rowsOf(partition)
+    const sequenceMin = candidate.oldest === stack.length - 1 ? 0 : stack[candidate.oldest]!.sequence
+    return { ...candidate, oldest: this.#rows.rowsOf(at).findLastIndex(({ sequence }) => sequence >= sequenceMin) }
   }
 
   /**
@@ -424,7 +443,10 @@ class CompactionPicker {
     }
     const isFree = (at: number): boolean => at >= this.#rows.firstPartition && at < this.#rows.endPartition
     const joins = (at: number): boolean => {
-      const other = isFree(at) ? this.#candidateOf(at, candidate) : undefined
+      if (!isFree(at)) return false
+      const empty = this.#emptyNeighbour(partition, candidate, at)
+      if (empty !== undefined) return take(at, empty)
+      const other = this.#candidateOf(at, candidate)
       return other !== undefined && this.#isAlike(partition, candidate, at, other) && take(at, other)
     }
     const comesAlong = (at: number): boolean => {

@@ -41,7 +41,7 @@ import {
   tableHeadBytes,
   tableMagic,
 } from './sstable.ts'
-import { type BucketCount, bandCountOf, bucketsCountedMax } from './table-manifest.ts'
+import { type BucketCount, bandCountOf, bucketsCountedMax, emptyBitmapOf } from './table-manifest.ts'
 
 export type TableWriterOptions = {
   /** A new, empty file. */
@@ -78,6 +78,8 @@ export type WrittenTable = {
   readonly buckets: readonly BucketCount[]
   /** Bytes of blocks in each of several equal bands of partitions. */
   readonly bandBytes: readonly number[]
+  /** The partitions without records: see `TableStats`. */
+  readonly emptyBitmap: readonly number[]
 }
 
 const portionBytes = 256 * 1024
@@ -230,6 +232,7 @@ export class TableWriter {
       tombstones: this.#tombstones,
       buckets: [...this.#buckets].map(([bucketId, records]) => ({ bucketId, records })),
       bandBytes,
+      emptyBitmap: emptyBitmapOf(this.#partitionBytes),
       purgeTimes: this.#purgeTimes.finish(),
     }
   }

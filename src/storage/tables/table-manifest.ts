@@ -25,11 +25,12 @@
  *      0 u8 formatVersion (1)    1 u8 level    2 u16 endPartition    4 u48 sequence
  *
  *   table/TABLEID                    the stats of one table
- *      0 u8  formatVersion (4)       1 u8 zero
+ *      0 u8  formatVersion (5)       1 u8 zero
  *      2 u16 firstPartition          4 u16 endPartition
  *      6 u16 bands                   8 u48 fileBytes         14 u48 deadBytes
  *     20 u32 records                24 u32 tombstones        28 u32 retainedTombstones
  *     32 bands x u48 bandBytes
+ *      then u16 count, count x u8 emptyBitmap
  *      then u8 buckets, and for each: u32 bucketId, u32 records
  *      then the purge times: u16 share, u8 count, count x u48 timeMs
  *
@@ -44,7 +45,7 @@ import type { CatalogEdit } from '../../env.ts'
 import { type PurgeTimes, purgeQuantilesMax, purgeShareUnit } from './purge-times.ts'
 
 export const rowFormatVersion = 1
-export const statsFormatVersion = 4
+export const statsFormatVersion = 5
 /** Maximum number of buckets whose records are counted in a table's stats. */
 export const bucketsCountedMax = 32
 /** Maximum number of bands. A table with fewer partitions has one band per partition. */
@@ -102,6 +103,8 @@ export type TableStats = PartitionRange & {
    * bands / partitions)`.
    */
   readonly bandBytes: readonly number[]
+  /** Bytes with one bit per partition, lowest bit first. A set bit: the partition has no record. */
+  readonly emptyBitmap: readonly number[]
   /** Records per bucket, for the first buckets in the table. The other buckets are not counted. */
   readonly buckets: readonly BucketCount[]
 }
@@ -136,6 +139,19 @@ export function partitionBytes(stats: TableStats, partition: number): number {
   const bands = bandBytes.length
   const band = Math.floor(((partition - firstPartition) * bands) / partitions)
   return bandBytes[band]! / (bandStart(band + 1, bands, partitions) - bandStart(band, bands, partitions))
+}
+
+/** Returns the `emptyBitmap` of a table with these bytes in each of its partitions. */
+export function emptyBitmapOf(sizes: readonly number[]): number[] {
+  const bitmap = new Array<number>(Math.ceil((sizes.lastIndexOf(0) + 1) / 8)).fill(0)
+  for (const [index, bytes] of sizes.entries()) if (bytes === 0) bitmap[index >> 3]! |= 1 << (index & 7)
+  return bitmap
+}
+
+/** Whether a table has no record in a partition that it covers. Unlike `partitionBytes`, it is exact. */
+export function isEmptyIn({ firstPartition, emptyBitmap }: TableStats, partition: number): boolean {
+  const index = partition - firstPartition
+  return ((emptyBitmap[index >> 3] ?? 0) & (1 << (index & 7))) !== 0
 }
 
 /** Returns every partition of a range. */
@@ -532,6 +548,8 @@ export function encodeStats(stats: TableStats): Uint8Array {
   writer.u32(stats.tombstones)
   writer.u32(stats.retainedTombstones)
   for (const bytes of stats.bandBytes) writeU48(writer, bytes)
+  writer.u16(stats.emptyBitmap.length)
+  for (const byte of stats.emptyBitmap) writer.u8(byte)
   writer.u8(stats.buckets.length)
   for (const { bucketId, records } of stats.buckets) {
     writer.u32(bucketId)
@@ -559,6 +577,9 @@ export function decodeStats(key: string, bytes: Uint8Array): TableStats | undefi
   const tombstones = reader.u32()
   const retainedTombstones = reader.u32()
   const bandBytes = Array.from({ length: bands }, () => readU48(reader))
+  const bitmapBytes = reader.u16()
+  if (bitmapBytes > Math.ceil((endPartition - firstPartition) / 8)) return undefined
+  const emptyBitmap = Array.from({ length: bitmapBytes }, () => reader.u8())
   const counted = reader.u8()
   if (counted > bucketsCountedMax) return undefined
   const buckets = Array.from({ length: counted }, () => ({ bucketId: reader.u32(), records: reader.u32() }))
@@ -572,6 +593,7 @@ export function decodeStats(key: string, bytes: Uint8Array): TableStats | undefi
     retainedTombstones,
     deadBytes,
     bandBytes,
+    emptyBitmap,
     buckets,
     purgeTimes: { share: reader.u16(), timesMs: Array.from({ length: reader.u8() }, () => readU48(reader)) },
   }

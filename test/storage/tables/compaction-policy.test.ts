@@ -23,6 +23,7 @@ import {
   bandCountOf,
   decodeRow,
   decodeStats,
+  emptyBitmapOf,
   encodeStats,
   type PartitionRange,
   rowEdits,
@@ -299,6 +300,7 @@ class SimulatedShard {
       retainedTombstones: isLast ? tombstones : 0,
       deadBytes,
       bandBytes,
+      emptyBitmap: emptyBitmapOf(cells.slice(firstPartition, endPartition).map((cell) => cell.length)),
       buckets: [],
       purgeTimes: purgeable(isLast ? 0 : (tombstones * tombstoneBytes) / fileBytes),
     }
@@ -492,6 +494,37 @@ const idle: CompactionState = { busy: [], isIdle: true, horizonMsOf: () => 0 }
 const atWork: CompactionState = { ...idle, isIdle: false }
 /** The defaults, adjusted to tables of some hundred bytes. */
 const small: CompactionParameters = { ...compactionDefaults, sliceBytesMin: 0, sliceBytesMax: 640, wasteBytesMin: 1 }
+
+test('CompactionPolicy: a shard that lacks some partitions compacts no more than one that has all', () => {
+  const keys = Uint32Array.from({ length: 96_000 }, (_, key) => key)
+  const bytes = keys.length * valueRecordBytes
+  // The proportions of a shard of 400 MB.
+  const slices = { sliceBytesMin: bytes / 100, sliceBytesMax: bytes / 12, wasteBytesMin: bytes / 400 }
+  const options = {
+    partitions: 256,
+    keys: keys.length,
+    flushBytes: bytes / 4,
+    compactionRate: 0,
+    jobs: 1,
+    knowsDead: true,
+  }
+  const costOf = (partitionOf: (key: number) => number): Measures => {
+    const shard = new SimulatedShard({ ...options, parameters: { ...compactionDefaults, ...slices }, partitionOf })
+    shard.write(keys, false)
+    shard.settle()
+    Object.assign(shard.measures, { compactionBytes: 0, compactions: 0 })
+    for (let flush = 0; flush < 4; flush++) {
+      shard.write(keys.subarray(1536 * flush, 1536 * (flush + 1)), false)
+      shard.settle()
+    }
+    return shard.measures
+  }
+  const all = costOf((key) => key % 256)
+  const threeOfFour = costOf((key) => Math.floor(((key % 192) * 4) / 3))
+  for (const figure of ['compactionBytes', 'compactions'] as const) {
+    assert.ok(threeOfFour[figure] <= 1.5 * all[figure], `${figure}: ${threeOfFour[figure]} against ${all[figure]}`)
+  }
+})
 
 type Table = { readonly row: TableRow; readonly stats: TableStats }
 
@@ -1048,6 +1081,7 @@ class ModelShard {
       ...counts,
       bandBytes,
       deadBytes,
+      emptyBitmap: emptyBitmapOf(bandBytes),
       purgeTimes: purgeable((tombstones - retainedTombstones) / records.length),
     }).stats
   }

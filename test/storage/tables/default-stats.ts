@@ -8,5 +8,6 @@ export const defaultStats = {
   retainedTombstones: 0,
   deadBytes: 0,
   purgeTimes: { share: 0, timesMs: [] },
+  emptyBitmap: [],
   buckets: [],
 } satisfies Partial<TableStats>

@@ -206,6 +206,7 @@ test('SSTable: stats count records, tombstones, expiry and bytes', () => {
   assert.equal(written.records, 4)
   assert.equal(written.tombstones, 1)
   assert.deepEqual([...new Set(written.purgeTimes.timesMs)], [0, 1_800_000_000_456, 1_900_000_000_123])
+  assert.deepEqual(written.emptyBitmap, [0b0110])
   assert.equal(written.bandBytes.length, 4)
   assert.deepEqual(
     written.bandBytes.map((bytes) => bytes > 0),

@@ -45,6 +45,7 @@ function statsOf(row: TableRow, changes: Partial<TableStats> = {}): TableStats {
     records: 10,
     tombstones: 2,
     retainedTombstones: 1,
+    emptyBitmap: [],
     purgeTimes: { share: 0, timesMs: [] },
     deadBytes: 3,
     bandBytes: new Array<number>(bands).fill(10),
@@ -286,6 +287,7 @@ test('TableManifest: the key and bytes of table stats do not change', () => {
     deadBytes: 0xff,
     purgeTimes: { share: 0x102, timesMs: [0, 0x0190_0000_0002] },
     bandBytes: [1, 0x09_0000_0000, 3],
+    emptyBitmap: [0b010],
     buckets: [
       { bucketId: 7, records: 0x0fff },
       { bucketId: 0x0102_0304, records: 1 },
@@ -296,17 +298,18 @@ test('TableManifest: the key and bytes of table stats do not change', () => {
   assert.equal(
     toHex(bytes),
     hex(
-      '04 00 0100 0400 0300',
+      '05 00 0100 0400 0300',
       '010000000a00', // file bytes
       'ff0000000000', // dead bytes
       '00100000 20000000 10000000', // records, tombstones, retained
       '010000000000 000000000900 030000000000', // bands
+      '0100 02', // empty partitions
       '02 07000000 ff0f0000 04030201 01000000', // buckets
       '0201 02 000000000000 020000009001', // purge times
     ),
   )
   assert.deepEqual(decodeStats(statsKey(stats.tableId), bytes), stats)
-  for (const version of [3, 5]) {
+  for (const version of [4, 6]) {
     assert.equal(decodeStats(statsKey(stats.tableId), Uint8Array.of(version, ...bytes.subarray(1))), undefined)
   }
   assert.equal(isTableId(stats.tableId), true)
