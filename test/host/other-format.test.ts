@@ -103,7 +103,7 @@ test('The format version of the data directory is raised with the version of any
   const parts = [logFormatVersion, tableFormatVersion, rowFormatVersion, statsFormatVersion]
   assert.deepEqual(
     { directory: directoryFormatVersion, parts: [...parts, setFormatVersion, dotSetFormatVersion] },
-    { directory: 11, parts: [6, 6, 1, 4, 4, 1] },
+    { directory: 12, parts: [6, 6, 1, 5, 4, 1] },
     'Raise directoryFormatVersion too, then update both here',
   )
 })
