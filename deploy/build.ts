@@ -48,7 +48,6 @@ if (!isProgramOnly) {
     stdio: 'inherit',
   })
   if (status !== 0) process.exit(status ?? 1)
-  rmSync(join(dist, 'base', 'planted-bug.d.ts'))
 }
 
 const builds = [...programGroups, ...(isProgramOnly ? [] : libraryGroups)].map((entries) =>
@@ -64,8 +63,6 @@ const builds = [...programGroups, ...(isProgramOnly ? [] : libraryGroups)].map((
     // An unsupported Node must be able to parse the entry points, to reach src/host/node-version.ts.
     target: 'node18',
     packages: 'external',
-    // The switches of deliberate bugs (src/base/planted-bug.ts).
-    dropLabels: ['BUG'],
     logLevel: 'warning',
   }),
 )

@@ -6,8 +6,8 @@
  * There are two ways to write a bug:
  * 1. Prefer `plant()`, which wraps methods, functions or options with bugs/inject.ts. The compiler
  *    reports it when they move or change.
- * 2. If the bug is out of reach from outside, set `hasSwitch` and add one statement to the source:
- *    `BUG: if (plantedBug === 'its name') return`. Move that line along with the code around it.
+ * 2. If the bug is out of reach from outside, give it a `patch` of the source (bugs/patch.ts). Keep
+ *    the patch short. A test below reports it when the code that it refers to changes.
  *
  * The random sweep must also find a bug that has `foundBySeed`. Changes of the code shift such
  * seeds. SUNWISE_TEST_SEED starts the sweep elsewhere, and the report shows the failing seed.
@@ -17,10 +17,11 @@
  */
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
-import { existsSync, globSync, readFileSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { bugLists } from './bugs/bug.ts'
+import { applyPatch, urlOf } from './bugs/patch.ts'
 import { bugs, testWithBug, testWithoutBug } from './bugs/planting.ts'
 import { brokenReaders } from './storage/memory/hunted-reader.ts'
 import { temporaryDirectory } from './support/temporary-directory.ts'
@@ -74,12 +75,12 @@ const sampleNames = [
 ]
 const sample = bugs.filter(({ name }) => sampleNames.includes(name))
 
-test('Deliberate bugs: each has a unique name, a test file, and an injection or a switch', () => {
+test('Deliberate bugs: each has a unique name, a test file, and an injection or a patch', () => {
   for (const bug of bugs) {
     assert.match(bug.name, /^[^:']+$/)
     assert.equal(bugs.filter(({ name }) => name === bug.name).length, 1, bug.name)
     assert.ok(existsSync(join(root, bug.test.file)), bug.test.file)
-    assert.ok(bug.plant !== undefined || bug.hasSwitch, bug.name)
+    assert.ok(bug.plant !== undefined || bug.patch !== undefined, bug.name)
   }
 })
 
@@ -90,18 +91,23 @@ test('Deliberate bugs: each names a test that exists, and its injection finds it
   assert.equal(stale, '')
 })
 
-test('Deliberate bugs: each switch has a bug and the reverse, and the build can drop it', () => {
-  const switches = new Set<string>()
-  for (const file of globSync('{src,test/sim}/**/*.ts', { cwd: root })) {
-    const text = readFileSync(join(root, file), 'utf8')
-    for (const [, name] of text.matchAll(/plantedBug [!=]== '([^']+)'/g)) switches.add(name!)
-    if (!file.startsWith('src') || file.endsWith('planted-bug.ts')) continue
-    const rest = text.replace(/import \{ plantedBug \}|BUG: if \(\s*plantedBug === '/g, '')
-    assert.ok(!/plantedBug|switchOnBug|\bBUG:/.test(rest), `${file}: write BUG: if (plantedBug === 'name') ...`)
+test('Deliberate bugs: each patch matches exactly once, and uses only names that its file has', () => {
+  const builtIns = ['true', 'false', 'Math', 'min']
+  const namesIn = (code: string): string[] => code.match(/#?[a-z]\w*/gi) ?? []
+  const problems: string[] = []
+  for (const { name, patch } of [...bugs, ...Object.values(brokenReaders).map(({ bug }) => bug)]) {
+    if (patch === undefined) continue
+    try {
+      const source = readFileSync(urlOf(patch), 'utf8')
+      applyPatch(source, patch)
+      // The compiler does not check a patch, so it would not report a rename.
+      const known = new Set([...builtIns, ...namesIn(source)])
+      for (const used of namesIn(patch.replace)) assert.ok(known.has(used), `${patch.file} has no "${used}"`)
+    } catch (error) {
+      problems.push(`${name}: ${(error as Error).message}`)
+    }
   }
-  const expected = bugs.filter(({ hasSwitch }) => hasSwitch).map(({ name }) => name)
-  expected.push(...Object.values(brokenReaders).map(({ bug }) => bug))
-  assert.deepEqual([...switches].sort(), expected.sort())
+  assert.deepEqual(problems, [])
 })
 
 test('Deliberate bugs: the sample names existing bugs, and some of each list', () => {

@@ -112,12 +112,6 @@ test('Package: contains the build, license and manifest, but no sources, tests o
   )
 })
 
-test('Package: contains no switches of deliberate bugs (slow)', () => {
-  const dist = join(app, 'node_modules', 'sunwise', 'dist')
-  const files = (readdirSync(dist, { recursive: true }) as string[]).filter((name) => /\.[jt]s$/.test(name))
-  for (const name of files) assert.ok(!readFileSync(join(dist, name), 'utf8').includes('plantedBug'), name)
-})
-
 test('Package: the installed library opens a store (slow)', async () => {
   const script = join(app, 'library.js')
   writeFileSync(

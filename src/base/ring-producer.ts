@@ -5,7 +5,6 @@
  */
 import { assert } from './assert.ts'
 import { copyBytes, copyWords } from './bytes.ts'
-import { plantedBug } from './planted-bug.ts'
 import {
   FrameKind,
   firstPrefixBytes,
@@ -243,7 +242,6 @@ export class RingProducer {
   }
 
   #writeFrameHeader(index: number, kind: number, bytes: number): void {
-    BUG: if (plantedBug === 'does not pad the end of a ring buffer' && kind === FrameKind.padding) return
     const word = (index & this.#indexMask) >> 2
     this.#i32[word] = (kind << kindShift) | bytes
     this.#i32[word + 1] = index ^ stampMask

@@ -28,7 +28,6 @@
 import { checkTimeout } from '../api/option-checks.ts'
 import { type ErrorCode, type Outcome, SunwiseError } from '../base/errors.ts'
 import { checkSignal } from '../base/option-validator.ts'
-import { plantedBug } from '../base/planted-bug.ts'
 import { roundMs } from '../base/round-ms.ts'
 import { Limits } from '../config.ts'
 import { type Call, type CallOptions, headerLinesOf, unsure } from './call.ts'
@@ -506,7 +505,6 @@ export class HttpSender {
   }
 
   #fail(request: Request, error: SunwiseError): void {
-    BUG: if (plantedBug === 'reports a failed retry as not applied') return this.#settle(request, error)
     this.#settle(request, request.isUnsure ? unsure(error) : error)
   }
 

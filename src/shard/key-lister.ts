@@ -10,7 +10,6 @@
  */
 import { PoolingAllocator } from '../base/buffer-allocator.ts'
 import { compareBytes, copyWords } from '../base/bytes.ts'
-import { plantedBug } from '../base/planted-bug.ts'
 import { type Arena, slabWordMask, wordsPerSlabBits } from '../storage/memory/arena.ts'
 import type { HashIndex } from '../storage/memory/hash-index.ts'
 import { compareRecords, compareTo, type SortedKeys } from '../storage/memory/sorted-keys.ts'
@@ -164,7 +163,6 @@ export class KeyLister {
       if (last === undefined || last.bucketId > bucketId) break
       if (high !== undefined && compareTo(last, bucketId, high, 0, high.length) >= 0) break
       const isEnough = records.length >= limit || visits >= 2 * residentMax
-      BUG: if (plantedBug === 'ends a list at the end of a leaf' && isEnough) break
       // The order may end before the partition does.
       if (isEnough || leaf + 1 === order.leaves) return { records, visits, through: last.key }
     }

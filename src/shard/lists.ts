@@ -10,7 +10,6 @@
 import { pooledBytes } from '../base/byte-pool.ts'
 import { ByteWriter, pad4 } from '../base/bytes.ts'
 import { errorNumberOf, SunwiseError } from '../base/errors.ts'
-import { plantedBug } from '../base/planted-bug.ts'
 import { Limits } from '../config.ts'
 import type { FrameTarget } from '../env.ts'
 import { writeEntry } from '../storage/page-entries.ts'
@@ -242,7 +241,6 @@ export class Lists {
         return visited
       }
       visited += page.visits + visitsPerPartition
-      BUG: if (plantedBug === 'does not count visits in memory') visited = 0
       const before = chosen.length
       const isWhole = staysWhole && page.stoppedAt === undefined && page.records.length <= capacity
       // A partition that does not fit starts the next response, which has the most space.

@@ -8,7 +8,6 @@
  * with the same hash wait behind it. This keeps commands on one key in order.
  */
 import { pad4 } from '../base/bytes.ts'
-import { plantedBug } from '../base/planted-bug.ts'
 import { Limits } from '../config.ts'
 import type { Store } from '../storage/store.ts'
 import { type LoadedBlock, noBlocks } from '../storage/tables/loaded-blocks.ts'
@@ -174,8 +173,6 @@ export class WaitingCommands {
       this.#coldBytes -= command.u8.length
     }
     this.#resuming = undefined
-    BUG: if (plantedBug === 'releases a block that is in use' && this.#mustLoadMore)
-      this.#store.tables.finder.release(cold.loaded)
     if (this.#mustLoadMore) this.#load(cold)
     else {
       this.#cold.delete(cold.hash)

@@ -20,7 +20,6 @@ import { pooledBytes } from '../base/byte-pool.ts'
 import { copyWords } from '../base/bytes.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { type HashSeed, KeyHash } from '../base/key-hash.ts'
-import { plantedBug } from '../base/planted-bug.ts'
 import { hintBucketId, Limits } from '../config.ts'
 import type { Crc32, Disk } from '../env.ts'
 import type { DotSet } from '../versions/dot-set.ts'
@@ -595,7 +594,6 @@ export class Store {
     if (this.staged.published === this.staged.end && log.openBytes === 0) return
     if (this.#written !== this.staged.end || log.openBytes > 0) {
       try {
-        BUG: if (plantedBug === 'acknowledges before the log write') this.#publish(this.staged.end)
         log.write()
         this.#noteWritten()
         this.actors.noteWritten()
@@ -656,7 +654,6 @@ export class Store {
         if (through > this.#synced) this.announcePosition()
         this.#synced = through
         this.#publish(through)
-        BUG: if (plantedBug === 'publishes writes that came after a sync began') this.#publish(this.#written)
         this.recycler.retireIfDurable(through)
       }
       // A sync on the thread pool ends in a later iteration, so continue from here.
@@ -868,7 +865,6 @@ export class Store {
       this.#flusher.step(paced.monotonicMs)
       if (!this.#flusher.isIdle || this.#flusher.isDue) return
     }
-    BUG: if (plantedBug === 'deadlocks a flush with recycling' && this.#flusher.isDue) return
     this.recycler.step(paced.removalMs, writtenBytes, paced.monotonicMs)
     // The recycler's own copies do not count as writes.
     paced.position = this.log.position

@@ -38,7 +38,6 @@
  */
 
 import { putU64, u64At } from '../base/bytes.ts'
-import { plantedBug } from '../base/planted-bug.ts'
 import type { SipHash } from '../base/siphash.ts'
 import type { ContextEntry } from './context.ts'
 import { type ActorTable, covers, type Digest, type Vector, type VersionSet } from './version-set.ts'
@@ -297,7 +296,6 @@ function bounded({ epoch, latestUs, dropped, keys }: Session, bytesMax: number):
       bytes -= keyHeadBytes + key.dots.length * dotBytes
     }
   }
-  BUG: if (plantedBug === 'forgets that a session token dropped keys') worst = dropped
   return { epoch, latestUs, dropped: worst, keys: left.size === 0 ? short : short.filter((key) => !left.has(key)) }
 }
 

@@ -1,5 +1,6 @@
 /** The form of a deliberate bug. ../deliberate-bugs.test.ts explains how to add one. */
 import { globSync } from 'node:fs'
+import type { Patch } from './patch.ts'
 
 /** A test, by file and name. */
 export type Catcher = { readonly file: string; readonly name: string }
@@ -11,8 +12,8 @@ export type Bug = {
   readonly test: Catcher
   /** Injects the bug. Runs in every thread and process of the test, before its own code. */
   readonly plant?: () => void
-  /** Set if the code has a switch with this bug's name. */
-  readonly hasSwitch?: true
+  /** Changes the source of a module, in every thread and process of the test. */
+  readonly patch?: Patch
   /** A seed of the random sweep that also finds the bug. */
   readonly foundBySeed?: number
 }

@@ -38,7 +38,11 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'responds to a repeated vote too early',
-    hasSwitch: true,
+    patch: {
+      file: 'src/cluster/topology/topology-log-voter.ts',
+      find: '|| state === this.#durable',
+      replace: '$& || state === this.#state',
+    },
     test: topologyLogAgrees,
   },
   {
@@ -48,7 +52,11 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'lets the new voters decide',
-    hasSwitch: true,
+    patch: {
+      file: 'src/cluster/topology/proposals.ts',
+      find: 'const isQuorum =',
+      replace: 'before = { ...before, voters: decodeTopology(value).voters }; $&',
+    },
     test: topologyLogCrashes,
   },
   {
@@ -66,7 +74,11 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'uses an epoch before it is stored',
-    hasSwitch: true,
+    patch: {
+      file: 'src/cluster/topology/topology-log.ts',
+      find: 'this.#adopting = topology.epoch',
+      replace: '$&; this.#become(topology, bytes)',
+    },
     test: topologyLogAgrees,
   },
   {
@@ -84,7 +96,11 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'takes back moves that serve reads',
-    hasSwitch: true,
+    patch: {
+      file: 'src/cluster/topology/transitions.ts',
+      find: 'isRolledBack && canRollBack(stageOfMoves(topology))',
+      replace: 'isRolledBack',
+    },
     test: {
       file: 'test/cluster/topology/change-plan.test.ts',
       name: 'Taking back: a reverted join or leave restores the members and aborts unread moves',
@@ -120,7 +136,11 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'does not advance minEpoch',
-    hasSwitch: true,
+    patch: {
+      file: 'src/cluster/topology/moves.ts',
+      find: 'stage, since: epoch, minEpoch: partition.since',
+      replace: 'stage, since: epoch',
+    },
     test: {
       file: 'test/cluster/topology/replica-sets.test.ts',
       name: 'checkEpochs(): a replica accepts requests only from its own and adjacent stages',
@@ -128,7 +148,11 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'accepts a welcome with any nonce',
-    hasSwitch: true,
+    patch: {
+      file: 'src/cluster/membership/admission.ts',
+      find: 'if (!equalBytes(nonce, 0, this.#nonce',
+      replace: 'nonce.set(this.#nonce); $&',
+    },
     test: {
       file: 'test/cluster/membership/admission.test.ts',
       name: 'Admission queries all seeds repeatedly, and accepts the first welcome with its nonce',
@@ -147,7 +171,11 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'votes after losing its votes',
-    hasSwitch: true,
+    patch: {
+      file: 'src/cluster/topology/topology-log.ts',
+      find: 'if (voting.filter(',
+      replace: 'return voting.filter((member) => hasVoted(this.#acceptorOf(member))).length >= needed; $&',
+    },
     test: topologyLogTest('a voter that lost its disk votes again only after an epoch names its new id'),
   },
   {
@@ -200,7 +228,11 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'removes a down member that may hold the only copy',
-    hasSwitch: true,
+    patch: {
+      file: 'src/cluster/topology/transitions.ts',
+      find: 'const missing = isDown',
+      replace: 'isDown = false; $&',
+    },
     test: topologyRegression('reconfiguration in a partition. Where a majority is gone, changes must be forced'),
   },
   {

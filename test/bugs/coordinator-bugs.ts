@@ -72,7 +72,11 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'ignores the session in a read',
-    hasSwitch: true,
+    patch: {
+      file: 'src/replication/coordinator/quorum-read.ts',
+      find: 'if (dots.length === 0) return true',
+      replace: 'return true',
+    },
     test: sessionsTest('under all faults, single-replica reads show all that the client wrote and saw'),
   },
   {
@@ -127,23 +131,39 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'skips read repair',
-    hasSwitch: true,
+    patch: {
+      file: 'src/replication/coordinator/quorum-read.ts',
+      find: '!isSameDigest(responses.get(node)!.digest, target)',
+      replace: 'false',
+    },
     test: slowRepair,
   },
   {
     name: 'does not wait for read repair',
-    hasSwitch: true,
+    patch: {
+      file: 'src/replication/coordinator/quorum-read.ts',
+      find: 'responses.size - repairing.size',
+      replace: 'responses.size',
+    },
     test: slowRepair,
     foundBySeed: 1_000_000,
   },
   {
     name: 'ignores differing responses',
-    hasSwitch: true,
+    patch: {
+      file: 'src/replication/coordinator/quorum-read.ts',
+      find: 'isSameDigest(response.digest, whole.digest)',
+      replace: 'true',
+    },
     test: allFaults,
   },
   {
     name: 'counts a failure as an ack',
-    hasSwitch: true,
+    patch: {
+      file: 'src/replication/coordinator/write-acks.ts',
+      find: 'group.waiting.delete(from)',
+      replace: '$&; if (result instanceof SunwiseError) result = { isDurable: false }',
+    },
     test: scenario('refused.txt'),
   },
   {
@@ -195,17 +215,29 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'leaves no hint before the deadline',
-    hasSwitch: true,
+    patch: {
+      file: 'src/replication/coordinator/write-acks.ts',
+      find: 'if (group.hasResponded) this.#storeHints(group) } }',
+      replace: '} }',
+    },
     test: failover('an acked write leaves a hint for a silent replica long before its deadline'),
   },
   {
     name: 'needs only one ack',
-    hasSwitch: true,
+    patch: {
+      file: 'src/replication/coordinator/write-group.ts',
+      find: 'count >= acksNeeded(level, nodes.length)',
+      replace: 'count >= 1',
+    },
     test: failover('fallbacks keep a sloppy write while one replica is up, then hand it over'),
   },
   {
     name: 'reports an unacknowledged local write as not applied',
-    hasSwitch: true,
+    patch: {
+      file: 'src/replication/replica/local-shards.ts',
+      find: "? 'none' : 'unknown'",
+      replace: "? 'none' : 'none'",
+    },
     test: allFaults,
   },
   {
@@ -231,7 +263,11 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'counts former replicas in a receipt',
-    hasSwitch: true,
+    patch: {
+      file: 'src/replication/coordinator/write-group.ts',
+      find: '!replicaNodes.includes(ack.node)) continue',
+      replace: '!replicaNodes.includes(ack.node)) { nodes.push(ack); continue }',
+    },
     test: scenario('stale-epoch-write.txt'),
   },
   {
@@ -258,12 +294,20 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'applies the cursor key to later partitions',
-    hasSwitch: true,
+    patch: {
+      file: 'src/replication/coordinator/quorum-list.ts',
+      find: 'partitions[0] === list.partition ?',
+      replace: 'true ?',
+    },
     test: listsOfOthers,
   },
   {
     name: 'skips the rest of a partition after a page',
-    hasSwitch: true,
+    patch: {
+      file: 'src/replication/coordinator/quorum-list.ts',
+      find: 'list.after = key',
+      replace: '$&; list.partition++',
+    },
     test: lists,
   },
   {
@@ -298,7 +342,11 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'counts a late stale response',
-    hasSwitch: true,
+    patch: {
+      file: 'src/replication/coordinator/quorum-read.ts',
+      find: 'read.waiting.delete(from)',
+      replace: '$&; if (!(response instanceof SunwiseError)) read.responses.set(from, response)',
+    },
     test: {
       file: 'test/replication/coordinator/quorums.test.ts',
       name: 'Quorums: a late, stale replica counts for a read only after it was repaired',

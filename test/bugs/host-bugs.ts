@@ -26,7 +26,11 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'does not pad the end of a ring buffer',
-    hasSwitch: true,
+    patch: {
+      file: 'src/base/ring-producer.ts',
+      find: 'index: number, kind: number, bytes: number): void {',
+      replace: '$& if (kind === FrameKind.padding) return;',
+    },
     test: {
       file: 'test/base/ring-buffer.test.ts',
       name: 'A ring buffer behaves as a queue for any run of reservations, publications, drains, throws and sleeps',
@@ -34,7 +38,11 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'sends old responses to a restarted thread',
-    hasSwitch: true,
+    patch: {
+      file: 'src/host/threads/thread-links.ts',
+      find: 'const target = this.#peers[thread]?.caller',
+      replace: 'return this.beginTo(thread, bytes); $&',
+    },
     test: {
       file: 'test/host/threads/thread-links.test.ts',
       name: 'ThreadLinks drops responses to a peer that has restarted',
@@ -42,7 +50,11 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'reports a shard without a thread as up',
-    hasSwitch: true,
+    patch: {
+      file: 'src/host/threads/thread-links.ts',
+      find: 'isUp(shard: number): boolean {',
+      replace: '$& return this.#isShardUp(shard);',
+    },
     test: {
       file: 'test/host/threads/thread-links-door.test.ts',
       name: 'ThreadLinks: a shard that is down takes nothing, and its successor nothing that was meant for it',
@@ -50,7 +62,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'ignores the checksum of a catalog row',
-    hasSwitch: true,
+    patch: { file: 'src/host/os/catalog.ts', find: 'if (row.length < checksumBytes', replace: 'return value; $&' },
     test: {
       file: 'test/host/os/catalog.test.ts',
       name: 'HostCatalog: a corrupt row is CATALOG_CORRUPT, never a wrong value',
@@ -74,7 +86,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'queues gossip behind bulk data',
-    hasSwitch: true,
+    patch: { file: 'src/host/peer/peer-transport.ts', find: 'lane)?.send(bytes)', replace: "'bulk')?.send(bytes)" },
     test: {
       file: 'test/host/peer/peer-liveness.test.ts',
       name: 'PeerTransport with certificates: who is alive is heard past all that waits to be sent',
@@ -102,7 +114,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'reports a failed retry as not applied',
-    hasSwitch: true,
+    patch: { file: 'src/client/http-sender.ts', find: 'request.isUnsure ? unsure(error) : error', replace: 'error' },
     test: clientTest('Client reports a write as unknown if its repeat fails'),
   },
   {

@@ -34,7 +34,11 @@ function syncingBy(disk: Disk, sync: (file: DiskFile, done: Done) => void): Disk
 export const bugs: readonly Bug[] = [
   {
     name: 'acknowledges before the log write',
-    hasSwitch: true,
+    patch: {
+      file: 'src/storage/store.ts',
+      find: 'try { log.write()',
+      replace: 'try { this.#publish(this.staged.end); log.write()',
+    },
     test: diskFull,
   },
   {
@@ -45,7 +49,11 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'publishes writes that came after a sync began',
-    hasSwitch: true,
+    patch: {
+      file: 'src/storage/store.ts',
+      find: 'this.recycler.retireIfDurable(through)',
+      replace: 'this.#publish(this.#written); $&',
+    },
     test: syncedLater,
   },
   {
@@ -55,7 +63,11 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'counts dots from 0 after a start',
-    hasSwitch: true,
+    patch: {
+      file: 'src/storage/log/partition-dot-sets.ts',
+      find: 'const counter = counters.get(actor)',
+      replace: 'const counter = 0',
+    },
     test: synced,
   },
   {
@@ -87,7 +99,13 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'reads past a torn group',
-    hasSwitch: true,
+    patch: {
+      file: 'src/storage/log/log-recovery.ts',
+      find: 'if (!isBefore(position, this.#synced)) {',
+      replace:
+        '{ const next = this.#nextGroup(loaded, position.bytes + 4, loaded.sequence); ' +
+        'if (next >= 0) return this.#walkFrom(loaded, next, limit) } $&',
+    },
     test: {
       file: 'test/storage/log/log-recovery.test.ts',
       name: 'Log recovery: damaged sectors are reported or end the log, and never create records',
@@ -95,7 +113,11 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'mistakes damage for a torn tail',
-    hasSwitch: true,
+    patch: {
+      file: 'src/storage/log/log-recovery.ts',
+      find: 'if (!isBefore(position, this.#synced)) {',
+      replace: 'return position.bytes; $&',
+    },
     test: {
       file: 'test/storage/log/log-recovery.test.ts',
       name: 'Log recovery: salvage skips only the damaged group if it was synced, and reports it',
@@ -145,7 +167,11 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'retires a segment before overwrites are synced',
-    hasSwitch: true,
+    patch: {
+      file: 'src/storage/space/recycler.ts',
+      find: 'synced >= this.#retireAfter',
+      replace: 'this.#store.staged.published >= this.#retireAfter',
+    },
     test: retirement('all of whose records were overwritten'),
   },
   {
@@ -166,7 +192,11 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'waits for copies that have no space',
-    hasSwitch: true,
+    patch: {
+      file: 'src/storage/space/flusher.ts',
+      find: 'if (!this.#store.index.hasCapacity() ||',
+      replace: 'if (log.segmentsUsed >= allowed) return false; $&',
+    },
     test: {
       file: 'test/storage/log/log-succession.test.ts',
       name: 'Store: accepts writes after a restart with less memory and a mostly dead log',
@@ -182,7 +212,11 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'overwrites the last retirement marker too early',
-    hasSwitch: true,
+    patch: {
+      file: 'src/storage/log/commit-log.ts',
+      find: '#takeFree(): number {',
+      replace: '$& this.#retired = undefined;',
+    },
     test: {
       file: 'test/storage/store-retirement.test.ts',
       name: 'CommitLog: the last retirement marker stays until newer data is synced',
@@ -199,7 +233,11 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'retires segments out of order',
-    hasSwitch: true,
+    patch: {
+      file: 'src/storage/log/commit-log.ts',
+      find: 'this.#live.shift()',
+      replace: '$&; if (this.#live.length > 2) this.#live.unshift(...this.#live.splice(1, 1))',
+    },
     test: {
       file: 'test/storage/store-retirement.test.ts',
       name: 'Store: segments are retired oldest first, so a restart loses no value and revives none',
@@ -215,12 +253,20 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'deadlocks a flush with recycling',
-    hasSwitch: true,
+    patch: {
+      file: 'src/storage/store.ts',
+      find: 'this.recycler.step(paced',
+      replace: 'if (this.#flusher.isDue) return; $&',
+    },
     test: coldKeys,
   },
   {
     name: 'refuses a fully retired log',
-    hasSwitch: true,
+    patch: {
+      file: 'src/storage/log/log-recovery.ts',
+      find: '#isRetired(sequence: number): boolean {',
+      replace: '$& if (sequence === this.#synced.sequence) return false;',
+    },
     test: {
       file: 'test/storage/store-retirement.test.ts',
       name: 'Store: the segment of the last clean stop may be retired, but not missing',
@@ -228,7 +274,11 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'takes a lost segment for a retired one',
-    hasSwitch: true,
+    patch: {
+      file: 'src/storage/log/log-recovery.ts',
+      find: 'loaded.sequence >= oldestSequence && loaded.sequence < sequence',
+      replace: 'false',
+    },
     test: {
       file: 'test/storage/log/log-recovery.test.ts',
       name: 'Log recovery: a power cut with several unsynced segments in new files leaves a prefix',
@@ -236,7 +286,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'reuses the sequence of a torn segment',
-    hasSwitch: true,
+    patch: { file: 'src/storage/log/log-recovery.ts', find: 'let highest = proved', replace: '$&; return highest' },
     test: {
       file: 'test/storage/log/log-recovery.test.ts',
       name: 'Log recovery: the sequence of a torn segment is not used again',
@@ -244,7 +294,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'lets a later write complete a torn segment',
-    hasSwitch: true,
+    patch: { file: 'src/storage/log/log-recovery.ts', find: 'else if (loaded.isTorn) {', replace: '$& return false;' },
     test: {
       file: 'test/storage/log/log-recovery.test.ts',
       name: 'Log recovery: a torn first group stays dropped if a later write supplies its missing bytes',
@@ -252,7 +302,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'opens a second segment before the first is synced',
-    hasSwitch: true,
+    patch: { file: 'src/storage/log/commit-log.ts', find: '#syncFirstSegment(): void {', replace: '$& return;' },
     test: {
       file: 'test/storage/log/log-power-cuts.test.ts',
       name: 'Log recovery: repeated power cuts leave a prefix with every synced write',
@@ -260,7 +310,11 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'misses that a torn segment reused a file',
-    hasSwitch: true,
+    patch: {
+      file: 'src/storage/log/log-recovery.ts',
+      find: '#isTaken(loaded: LoadedFile): boolean {',
+      replace: '$& return false;',
+    },
     test: {
       file: 'test/storage/log/log-recovery.test.ts',
       name: 'Log recovery: a torn first group is ignored if all older segments were retired',

@@ -20,17 +20,18 @@ const scaleWithBug = 4
 
 type Outcome = { readonly result: 'passed' | 'failed' | 'hung' | 'not run'; readonly output: string }
 
-/** Runs one test in its own process. `plant` is the argument of preload.ts. */
+/** Runs one test in its own process, in which preload.ts plants the bug. */
 async function runTest(
   t: TestContext,
-  plant: string,
+  bug: Pick<ListedBug, 'list' | 'name' | 'patch'>,
   { file, name }: Catcher,
   scale: number,
   seed = 1,
 ): Promise<Outcome> {
   const env = {
     NODE_TEST_CONTEXT: undefined,
-    SUNWISE_TEST_PLANT: plant,
+    SUNWISE_TEST_PLANT: `${bug.list}:${bug.name}`,
+    SUNWISE_TEST_PATCH: bug.patch && JSON.stringify(bug.patch),
     SUNWISE_TEST_SCALE: String(scale),
     SUNWISE_TEST_SEED: String(seed),
     NODE_OPTIONS: `${process.env['NODE_OPTIONS'] ?? ''} --import=${import.meta.resolve('./preload.ts')}`,
@@ -62,19 +63,18 @@ function assertCaught(t: TestContext, { result, output }: Outcome): void {
 
 /** Adds a subtest that passes if the bug's test fails. */
 export function testWithBug(parent: TestContext, bug: ListedBug): Promise<void> {
-  const plant = `${bug.list}:${bug.name}`
-  return parent.test(plant, async (t) => {
+  return parent.test(`${bug.list}:${bug.name}`, async (t) => {
     const sweep = bug.test === strongSweep ? strongSweep : randomSweep
-    if (bug.test !== sweep) assertCaught(t, await runTest(t, plant, bug.test, scaleWithBug))
+    if (bug.test !== sweep) assertCaught(t, await runTest(t, bug, bug.test, scaleWithBug))
     if (bug.foundBySeed === undefined) return
-    assertCaught(t, await runTest(t, plant, sweep, scaleWithBug, bug.foundBySeed))
+    assertCaught(t, await runTest(t, bug, sweep, scaleWithBug, bug.foundBySeed))
   })
 }
 
 /** Adds a subtest that passes if the bug's test passes with the same hooks, but without the bug. */
 export function testWithoutBug(parent: TestContext, bug: ListedBug): Promise<void> {
   return parent.test(`without a bug: ${bug.test.name}`, async (t) => {
-    const { result, output } = await runTest(t, `${bug.list}:`, bug.test, 1)
+    const { result, output } = await runTest(t, { list: bug.list, name: '' }, bug.test, 1)
     assert.equal(result, 'passed', output)
   })
 }

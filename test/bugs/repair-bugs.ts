@@ -58,7 +58,11 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'hands nothing over from a full disk',
-    hasSwitch: true,
+    patch: {
+      file: 'src/replication/repair/exchange.ts',
+      find: '!lacksCapacity(error.code)) return done(false, false)',
+      replace: 'true) return done(false, false)',
+    },
     test: {
       file: 'test/sim/cluster/moved-data.test.ts',
       name: 'Moves: a node with a full disk can hand over its data and leave',
@@ -66,7 +70,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'recurses for each key that fails',
-    hasSwitch: true,
+    patch: { file: 'src/replication/repair/exchange.ts', find: 'if (this.#isBeginning)', replace: 'if (false)' },
     test: {
       file: 'test/replication/repair/exchange.test.ts',
       name: 'Exchange: a full node fails thousands of keys without deep recursion',
@@ -74,17 +78,29 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'drops an unacknowledged hint',
-    hasSwitch: true,
+    patch: {
+      file: 'src/replication/repair/hint-store.ts',
+      find: '#slowDown(hint: Hint): void {',
+      replace: '$& return this.#drop(hint, () => {});',
+    },
     test: clusterSimTest('hints reach their targets despite lost messages'),
   },
   {
     name: 'joins dot sets without repairing keys',
-    hasSwitch: true,
+    patch: {
+      file: 'src/replication/repair/exchange.ts',
+      find: 'const difference = this.#keysLeft.pop()',
+      replace: 'this.#keysLeft.length = 0; $&',
+    },
     test: allFaults,
   },
   {
     name: 'joins dot sets although a key failed',
-    hasSwitch: true,
+    patch: {
+      file: 'src/replication/repair/exchange.ts',
+      find: '#finish(): void {',
+      replace: '$& this.lacksHere = false;',
+    },
     test: clusterSimTest('an exchange that fails to repair a key does not merge dot sets, so the key survives'),
   },
   {
@@ -109,7 +125,11 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'drops a hint that changed in flight',
-    hasSwitch: true,
+    patch: {
+      file: 'src/replication/repair/hint-store.ts',
+      find: 'hint.revision !== revision) this.#wait(hint, nowMs)',
+      replace: 'false) this.#wait(hint, nowMs)',
+    },
     test: hintStoreTest('keeps a write that arrives while an earlier hint for its key is delivered'),
   },
   {
@@ -127,7 +147,11 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'starves routine exchanges',
-    hasSwitch: true,
+    patch: {
+      file: 'src/replication/repair/anti-entropy.ts',
+      find: 'if (isDue && this.#begun',
+      replace: 'if (this.#begun % routineEvery === 0) this.#begun++; $&',
+    },
     test: exchangesTest('pairs for moves, dirty pairs and all others take turns'),
   },
   {
@@ -138,12 +162,20 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'drops an old hint that is the only copy',
-    hasSwitch: true,
+    patch: {
+      file: 'src/replication/repair/hint-store.ts',
+      find: 'bucket === undefined || hint.setBytes === 0',
+      replace: 'true',
+    },
     test: hintStoreTest('keeps an old hint that only a fallback has until one replica accepts it'),
   },
   {
     name: 'floods a returning node with hints',
-    hasSwitch: true,
+    patch: {
+      file: 'src/replication/repair/hint-store.ts',
+      find: 'let skipsLeft =',
+      replace: 'queue.credit = inFlightMax; $&',
+    },
     test: hintStoreTest('retries hints that were refused or unacknowledged while others continue'),
   },
   {
@@ -171,7 +203,11 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'gives one kind the whole repair budget',
-    hasSwitch: true,
+    patch: {
+      file: 'src/replication/repair/repair-budget.ts',
+      find: 'this.#shares[kind] < this.#shares[next]',
+      replace: 'false',
+    },
     test: {
       file: 'test/replication/repair/repair-budget.test.ts',
       name: 'RepairBudget: waiting kinds get equal shares, whatever the size and order of their requests',

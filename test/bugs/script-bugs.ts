@@ -4,7 +4,11 @@ import type { Bug } from './bug.ts'
 export const bugs: readonly Bug[] = [
   {
     name: 'commits a script without a condition',
-    hasSwitch: true,
+    patch: {
+      file: 'src/server/redis/scripts/script-runner.ts',
+      find: 'etag === undefined ? { ifNoneMatch',
+      replace: 'true ? {} : $&',
+    },
     test: {
       file: 'test/server/redis/scripts/script-runner.test.ts',
       name: 'ScriptRunner: a script runs again if a key has changed since it was read',

@@ -52,7 +52,11 @@ function ignoreUnknownOwnDots(): void {
 export const bugs: readonly Bug[] = [
   {
     name: 'hides a rebuilt index from readers',
-    hasSwitch: true,
+    patch: {
+      file: 'src/storage/memory/hash-index.ts',
+      find: 'Atomics.store(this.#partitions, header + 1, fresh)',
+      replace: 'Atomics.sub(this.#partitions, header, 1); $&',
+    },
     test: {
       file: 'test/storage/memory/memtable-reader-threads.test.ts',
       name: 'MemtableReader finds existing keys while partitions are rebuilt, even with long delays',
@@ -105,7 +109,11 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'releases a block that is in use',
-    hasSwitch: true,
+    patch: {
+      file: 'src/shard/waiting-commands.ts',
+      find: 'if (this.#mustLoadMore) this.#load(cold)',
+      replace: 'if (this.#mustLoadMore) this.#store.tables.finder.release(cold.loaded); $&',
+    },
     test: {
       file: 'test/shard/cold-keys.test.ts',
       name: 'Shard: keeps a table block while a command needs it, then reuses its buffer',
@@ -126,7 +134,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'ends a list at the end of a leaf',
-    hasSwitch: true,
+    patch: { file: 'src/shard/key-lister.ts', find: 'if (isEnough ||', replace: 'if (isEnough) break; $&' },
     test: largeLists('Lists of large hash tags miss no key and invent none while keys are written and deleted'),
   },
   {
@@ -136,7 +144,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'does not count visits in memory',
-    hasSwitch: true,
+    patch: { file: 'src/shard/lists.ts', find: 'visited += page.visits + visitsPerPartition', replace: 'visited = 0' },
     test: largeLists('Lists with a prefix that matches no key visit a bounded number of records per iteration'),
   },
   {
@@ -151,12 +159,20 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'blocks a list on a slow disk',
-    hasSwitch: true,
+    patch: {
+      file: 'src/storage/tables/page-reads.ts',
+      find: 'if (isUnreadable ||',
+      replace: '$& this.#fetched.size > 0 ||',
+    },
     test: largeLists('Lists do not block on reads of a slow disk'),
   },
   {
     name: 'loses a key when a leaf splits',
-    hasSwitch: true,
+    patch: {
+      file: 'src/storage/memory/sorted-keys.ts',
+      find: 'kept.slice(middle)',
+      replace: 'kept.slice(middle, middle > 0 ? -1 : undefined)',
+    },
     test: {
       file: 'test/storage/memory/sorted-keys.test.ts',
       name: 'SortedKeys lists all keys in order while keys are added, moved and removed',
@@ -164,7 +180,11 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'reuses dots after a power cut',
-    hasSwitch: true,
+    patch: {
+      file: 'test/sim/cluster/sim-node.ts',
+      find: 'if (mayLackWrites) this.#actor',
+      replace: 'if (false) this.#actor',
+    },
     plant: () => ignoreUnknownOwnDots(),
     test: lossTest('a node that lost unsynced writes reuses no dot while it is cut off'),
   },
@@ -249,7 +269,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'finishes the flush of a shard that has ended',
-    hasSwitch: true,
+    patch: { file: 'test/sim/cluster/sim-node.ts', find: 'this.#jobs = undefined', replace: 'if (false) $&' },
     test: {
       file: 'test/sim/cluster/shard-loss.test.ts',
       name: 'Cluster: a shard that ends during a flush recovers the records from its log',

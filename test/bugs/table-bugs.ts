@@ -60,7 +60,11 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'drops overwritten keys from tables',
-    hasSwitch: true,
+    patch: {
+      file: 'src/storage/memory/memtable-reader.ts',
+      find: 'const isTombstone =',
+      replace: 'return slab >= 0; $&',
+    },
     test: {
       file: 'test/storage/tables/memory-deletions.test.ts',
       name: 'compact() drops exactly the keys that are deleted in memory',
@@ -144,7 +148,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'closes tables that other threads still read',
-    hasSwitch: true,
+    patch: { file: 'src/storage/tables/table-view.ts', find: '#oldestPin(): number {', replace: '$& return 0;' },
     test: {
       file: 'test/storage/tables/table-view.test.ts',
       name: 'TableFinder on other threads finds every key while tables are replaced',
@@ -152,7 +156,11 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'truncates a cached record',
-    hasSwitch: true,
+    patch: {
+      file: 'src/storage/tables/table-finder.ts',
+      find: 'from: number, bytes: number): boolean {',
+      replace: '$& bytes = Math.min(bytes, this.#buffer.length);',
+    },
     test: {
       file: 'test/storage/tables/table-view.test.ts',
       name: 'TableFinder: a new finder reads intact records from caches that another finder filled',
@@ -168,12 +176,20 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'retires a segment before its table is committed',
-    hasSwitch: true,
+    patch: {
+      file: 'src/storage/space/flusher.ts',
+      find: 'this.#tables.commitFlush(',
+      replace: 'log.retireOldest(() => {}); $&',
+    },
     test: tableFaults('the end of the process at any commit of the catalog loses nothing'),
   },
   {
     name: 'uses tables before they are committed',
-    hasSwitch: true,
+    patch: {
+      file: 'src/storage/tables/tables.ts',
+      find: 'this.#options.commit(edits, unnamed',
+      replace: 'this.#rows = after; this.#publish(); $&',
+    },
     test: tableFaults('ENOSPC of any commit of the catalog loses nothing'),
   },
   {
@@ -236,7 +252,11 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'compacts the inputs of a running compaction',
-    hasSwitch: true,
+    patch: {
+      file: 'src/storage/tables/compaction-scheduler.ts',
+      find: 'claimed = [...this.#inFlight,',
+      replace: 'claimed = [',
+    },
     test: beyondMemory,
   },
   {

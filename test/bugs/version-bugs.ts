@@ -24,7 +24,7 @@ export const bugs: readonly Bug[] = [
   },
   {
     name: 'forgets that a session token dropped keys',
-    hasSwitch: true,
+    patch: { file: 'src/versions/session-token.ts', find: 'dropped: worst', replace: 'dropped' },
     test: sessionsTest('guarantees hold when the token has space for only a few keys'),
   },
   {

@@ -21,7 +21,6 @@ import * as v from 'valibot'
 import { equalBytes } from '../../base/bytes.ts'
 import { Codec } from '../../base/codec.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { plantedBug } from '../../base/planted-bug.ts'
 import { bytes as binary, flag, hexId, type Infer, maybe } from '../../base/shape.ts'
 import type { Random } from '../../env.ts'
 import { stagedMemberShape } from '../topology/topology-shapes.ts'
@@ -146,7 +145,6 @@ export class Admission {
     if (message === undefined || this.#isOver) return undefined
     const { nonce } = message
     if (message.type === 'claim') return admissionCodec.encode(this.#handleClaim(from, message, nowMs))
-    BUG: if (plantedBug === 'accepts a welcome with any nonce') nonce.set(this.#nonce)
     if (!equalBytes(nonce, 0, this.#nonce, 0, nonceBytes)) return undefined
     if (message.type === 'vote') this.#takeVote(from, message, nowMs)
     if (message.type === 'welcome') this.#onWelcome(from, message, nowMs)

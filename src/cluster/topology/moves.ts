@@ -13,7 +13,6 @@
  * nodes.
  */
 
-import { plantedBug } from '../../base/planted-bug.ts'
 import type { Infer } from '../../base/shape.ts'
 import { Limits } from '../../config.ts'
 import type { moveProgressShape } from './move-messages.ts'
@@ -135,7 +134,6 @@ function moved(topology: Topology, change: (partition: PartitionState) => Partit
 
 /** Moves a partition to `stage`. Refuses requests from before the previous stage began. */
 function atStage(partition: PartitionState, stage: Stage, epoch: number): PartitionState {
-  BUG: if (plantedBug === 'does not advance minEpoch') return { ...partition, stage, since: epoch }
   return { ...partition, stage, since: epoch, minEpoch: partition.since }
 }
 

@@ -16,7 +16,6 @@
  */
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { plantedBug } from '../../base/planted-bug.ts'
 import { Limits } from '../../config.ts'
 import type { Random } from '../../env.ts'
 import { Proposer } from './paxos.ts'
@@ -194,7 +193,6 @@ export class Proposals {
   }
 
   #propose(pending: Pending, before: Topology, value: Uint8Array): void {
-    BUG: if (plantedBug === 'lets the new voters decide') before = { ...before, voters: decodeTopology(value)!.voters }
     const isQuorum = (acceptors: ReadonlySet<string>): boolean => this.#options.isQuorum(before, acceptors)
     this.#proposal = {
       pending,

@@ -7,7 +7,6 @@
  * decision.
  */
 
-import { plantedBug } from '../../base/planted-bug.ts'
 import { newVoter, type VoterState, vote } from './paxos.ts'
 import type { TopologyLogRequest, TopologyLogResponse } from './topology-log-messages.ts'
 import { type StoredVote, type TopologyLogStore, voteCodec } from './topology-log-store.ts'
@@ -49,7 +48,6 @@ export class TopologyLogVoter {
   /** Handles a request about the current epoch. Does not respond if the vote cannot be stored. */
   request(request: TopologyLogRequest, respond: (response: TopologyLogResponse) => void): void {
     const { state, response } = vote(this.#state, request)
-    BUG: if (plantedBug === 'responds to a repeated vote too early' && state === this.#state) return respond(response)
     if (response.type === 'refused' || state === this.#durable) return respond(response)
     if (this.#saves >= savesMax) return
     this.#state = state

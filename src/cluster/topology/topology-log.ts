@@ -34,7 +34,6 @@
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { noId } from '../../base/hex-id.ts'
-import { plantedBug } from '../../base/planted-bug.ts'
 import { Limits } from '../../config.ts'
 import type { Random } from '../../env.ts'
 import { majorityOf } from './paxos.ts'
@@ -388,7 +387,6 @@ export class TopologyLog {
     const newest = Math.max(this.#adopting, this.#epoch?.topology.epoch ?? 0)
     if (topology.epoch <= newest) return done(undefined)
     this.#adopting = topology.epoch
-    BUG: if (plantedBug === 'uses an epoch before it is stored') this.#become(topology, bytes)
     this.#options.store.save({ topology: bytes }, (error) => {
       if (this.#adopting === topology.epoch) this.#adopting = 0
       // After an error the epoch is dropped. Other nodes will send it again.
@@ -542,8 +540,6 @@ export class TopologyLog {
     const hasVoted = (acceptor: string | undefined): boolean => acceptor !== undefined && acceptors.has(acceptor)
     const voting = members.filter(({ nodeId }) => voters.includes(nodeId))
     const needed = majorityOf(voters.length)
-    BUG: if (plantedBug === 'votes after losing its votes')
-      return voting.filter((member) => hasVoted(this.#acceptorOf(member))).length >= needed
     if (voting.filter(({ acceptor }) => hasVoted(acceptor)).length >= needed) return true
     return this.#nowMs >= this.#unanimityFromMs && members.every((member) => hasVoted(this.#acceptorOf(member)))
   }

@@ -7,7 +7,6 @@
  * join or leave during moves, the plan is updated when the moves have ended.
  */
 import { assert } from '../../base/assert.ts'
-import { plantedBug } from '../../base/planted-bug.ts'
 import { Limits } from '../../config.ts'
 import { withBuiltInBuckets } from './buckets.ts'
 import { memberProblem } from './invariants.ts'
@@ -134,7 +133,6 @@ export function changeMembers(topology: Topology, changes: readonly MemberChange
  */
 export function changedFrom(topology: Topology, changes: readonly MemberChange[]): Topology {
   const isRolledBack = changes.some((change) => takesBack(topology, change))
-  BUG: if (plantedBug === 'takes back moves that serve reads' && isRolledBack) return withoutMoves(topology)
   return isRolledBack && canRollBack(stageOfMoves(topology)) ? withoutMoves(topology) : topology
 }
 
@@ -217,7 +215,6 @@ function left(topology: Topology, members: Members, nodeId: string, isDown: bool
   const leaver = members.find((member) => member.nodeId === nodeId)
   if (leaver === undefined) return refusal('MEMBER_UNKNOWN', `Cannot let ${nodeId} leave: it is not a member`)
   if (leaver.state === 'leaving') return refusal('MEMBER_LEAVING', `Cannot let ${nodeId} leave: it is already leaving`)
-  BUG: if (plantedBug === 'removes a down member that may hold the only copy') isDown = false
   const missing = isDown ? bucketThatMisses(topology, nodeId) : undefined
   if (missing !== undefined) {
     return refusal(

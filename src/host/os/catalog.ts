@@ -35,7 +35,6 @@ import type { RootDatabase } from 'lmdb'
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { otherFormat } from '../../base/other-format.ts'
-import { plantedBug } from '../../base/planted-bug.ts'
 import { Limits } from '../../config.ts'
 import type { Catalog, CatalogEdit, Done } from '../../env.ts'
 import { catalogFileName, checkCatalogFile, readUsedPages } from './catalog-file.ts'
@@ -225,7 +224,6 @@ export class HostCatalog implements Catalog {
 
   #unseal(key: string, row: Buffer): Uint8Array {
     const value = new Uint8Array(row.subarray(checksumBytes))
-    BUG: if (plantedBug === 'ignores the checksum of a catalog row') return value
     if (row.length < checksumBytes || row.readUInt32LE(0) !== checksumOf(key, value)) {
       throw corrupt(this.#directory, `the checksum of row "${key}" is wrong; restore a backup`)
     }

@@ -15,7 +15,6 @@
 import type { Socket } from 'node:net'
 import { ByteBudget } from '../../base/byte-budget.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { plantedBug } from '../../base/planted-bug.ts'
 import { type CertificateFiles, Limits } from '../../config.ts'
 import type { Clock, Lane, Logger, Network, Random } from '../../env.ts'
 import type { Peer, Respond } from '../../replication/replica/peer-network.ts'
@@ -199,7 +198,6 @@ export class PeerTransport implements Network {
    * full, the message is too long, or the address was unreachable a moment ago.
    */
   send(address: string, bytes: Uint8Array, lane: Lane): boolean {
-    BUG: if (plantedBug === 'queues gossip behind bulk data') return this.#linkTo(address, 'bulk')?.send(bytes) ?? false
     return this.#linkTo(address, lane)?.send(bytes) ?? false
   }
 

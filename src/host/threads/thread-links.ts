@@ -21,7 +21,6 @@
 
 import type { MessagePort } from 'node:worker_threads'
 import type { ThreadId } from '../../base/ids.ts'
-import { plantedBug } from '../../base/planted-bug.ts'
 import type { RingRegion } from '../../base/ring-buffer.ts'
 import { RingConsumer, type RingHandler, stopDrain } from '../../base/ring-consumer.ts'
 import { RingProducer } from '../../base/ring-producer.ts'
@@ -162,7 +161,6 @@ export class ThreadLinks implements Shards, Responses {
   }
 
   isUp(shard: number): boolean {
-    BUG: if (plantedBug === 'reports a shard without a thread as up') return this.#isShardUp(shard)
     return this.#peers[threadOfShard(shard)] !== undefined && this.#isShardUp(shard)
   }
 
@@ -180,7 +178,6 @@ export class ThreadLinks implements Shards, Responses {
    */
   beginResponse(caller: number, bytes: number): FrameTarget | undefined {
     const thread = caller & threadMask
-    BUG: if (plantedBug === 'sends old responses to a restarted thread') return this.beginTo(thread, bytes)
     const target = this.#peers[thread]?.caller === caller ? this.beginTo(thread, bytes) : undefined
     if (target === undefined) this.droppedResponses++
     return target

@@ -30,7 +30,6 @@
  */
 import { copyOf, equalBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { plantedBug } from '../../base/planted-bug.ts'
 import { SipHash } from '../../base/siphash.ts'
 import { partitionOfSlot, slotOfTag } from '../../cluster/slots.ts'
 import { Limits } from '../../config.ts'
@@ -335,7 +334,6 @@ export class QuorumList {
     const partitions = reads.map(({ partition }) => partition)
     const after = partitions[0] === list.partition ? list.after : undefined
     const range = { partitions, prefix: list.prefix, after, bounds: list.scope.bounds }
-    BUG: if (plantedBug === 'applies the cursor key to later partitions') range.after = list.after
     const sentMs = clock.monotonicMs()
     const query = { list, node, reads, range, sentMs }
     list.queries.add(query)
@@ -466,7 +464,6 @@ export class QuorumList {
       if (!isPageFull(list) || staysWhole(list, read) || (index === keys.length - 1 && reach === undefined)) continue
       list.partition = read.partition
       list.after = key
-      BUG: if (plantedBug === 'skips the rest of a partition after a page') list.partition++
       return false
     }
     list.partition = reach === undefined ? read.partition + 1 : read.partition

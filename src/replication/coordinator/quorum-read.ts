@@ -27,7 +27,6 @@
 import type { ByteBudget } from '../../base/byte-budget.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { IntMap } from '../../base/int-map.ts'
-import { plantedBug } from '../../base/planted-bug.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import type { Durability } from '../../config.ts'
 import type { Clock } from '../../env.ts'
@@ -354,8 +353,6 @@ export class QuorumReads {
     if (from !== this.#options.self && !(response instanceof SunwiseError)) {
       this.#latency.record(this.#options.clock.monotonicMs() - sentMs)
     }
-    BUG: if (plantedBug === 'counts a late stale response' && !(response instanceof SunwiseError))
-      read.responses.set(from, response)
     // This response is too late to be merged, so its replica does not count toward the quorum.
     if (read.merged !== undefined) return
     if (response instanceof SunwiseError) {
@@ -386,7 +383,6 @@ export class QuorumReads {
     if (!showsSeen(read)) return this.#queryMore(id, read)
     const received = responses.values()
     const whole = received.find(({ set }) => set !== undefined)
-    BUG: if (plantedBug === 'ignores differing responses' && whole) return this.#respond(id, read, whole.set!)
     if (whole !== undefined && received.every((response) => isSameDigest(response.digest, whole.digest))) {
       return this.#respond(id, read, whole.set!)
     }
@@ -472,7 +468,6 @@ export class QuorumReads {
     const durability = bucket.durability ?? this.#options.durability
     const call = clientCall(this.#options.clock, deadlineMs)
     const stale = responses.nodes().filter((node) => !isSameDigest(responses.get(node)!.digest, target))
-    BUG: if (plantedBug === 'skips read repair') stale.length = 0
     for (const node of stale) read.repairing.set(node, true)
     for (const node of stale) {
       const { partition } = read
@@ -503,8 +498,6 @@ export class QuorumReads {
   #evaluateRepair(id: number, read: Read): void {
     if (this.#reads.get(id) !== read) return
     const { responses, repairing, needed } = read
-    BUG: if (plantedBug === 'does not wait for read repair' && responses.size >= needed)
-      return this.#respond(id, read, read.merged!)
     if (responses.size - repairing.size >= needed) return this.#respond(id, read, read.merged!)
     if (responses.size >= needed) return
     if (!read.isOfFull && this.#readWithout(id, read, read.failed)) return
@@ -597,7 +590,6 @@ function eitherOf(done: Callback<Found>): Callback<Found> {
 
 /** Returns whether each write of the session was seen by at least one replica that responded. */
 function showsSeen({ dots, responses, replicas }: Read): boolean {
-  BUG: if (plantedBug === 'ignores the session in a read') return true
   if (dots.length === 0) return true
   let seen = 0
   for (const response of responses.values()) seen |= response.seen

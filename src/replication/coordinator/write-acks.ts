@@ -17,7 +17,6 @@ import type { ByteBudget } from '../../base/byte-budget.ts'
 import { keptBytesOf } from '../../base/byte-pool.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { IntMap } from '../../base/int-map.ts'
-import { plantedBug } from '../../base/planted-bug.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import type { Clock } from '../../env.ts'
 import {
@@ -89,7 +88,6 @@ export class WriteAcks {
         if (group.unreached !== undefined && !group.hasResponded) this.#sendToReturned(group)
         if (group.silentAtMs > nowMs) continue
         if (!group.hasResponded) this.#evaluate(group)
-        BUG: if (plantedBug === 'leaves no hint before the deadline') continue
         if (group.hasResponded) this.#storeHints(group)
       }
     }
@@ -260,8 +258,6 @@ export class WriteAcks {
       }
     }
     group.waiting.delete(from)
-    BUG: if (plantedBug === 'counts a failure as an ack' && result instanceof SunwiseError)
-      result = { isDurable: false }
     if (result instanceof SunwiseError) {
       if (hintFor !== undefined) group.refusedFallbacks.set(from, true)
       this.#miss(group, hintFor ?? from)

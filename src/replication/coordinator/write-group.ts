@@ -2,7 +2,6 @@
  * The state of writes that are on their way to the same replicas (write-acks.ts). A group counts
  * acks once for all its writes. So they stay together only while every replica treats them alike.
  */
-import { plantedBug } from '../../base/planted-bug.ts'
 import type { Durability } from '../../config.ts'
 import { acksNeeded, nodesOf, type ReplicaRefusal } from '../quorum.ts'
 import { mergeEntriesMax } from '../replica/peer-message.ts'
@@ -192,7 +191,6 @@ export function isMet(
       const isLeftOut = counted === 'whole' && resyncing.has(node)
       if (!isLeftOut && (acks.get(node)?.isFallback === false || (sloppy && covered.has(node)))) count++
     }
-    BUG: if (plantedBug === 'needs only one ack') return count >= 1
     return count >= acksNeeded(level, nodes.length)
   })
 }
@@ -217,12 +215,6 @@ export function receiptOf({ acks, writers, epoch }: WriteGroup): Receipt {
   let fallbacks = 0
   let durable = true
   for (const ack of acks.values()) {
-    BUG: if (
-      plantedBug === 'counts former replicas in a receipt' &&
-      !ack.isFallback &&
-      !replicaNodes.includes(ack.node)
-    )
-      nodes.push(ack)
     // Ignore acks from nodes that lost the key in a later epoch.
     if (!ack.isFallback && !replicaNodes.includes(ack.node)) continue
     nodes.push(ack)

@@ -32,7 +32,6 @@
  * Everything sent waits for the repair budget. The class has no thread: `tick` drives it.
  */
 import { ByteWriter } from '../../base/bytes.ts'
-import { plantedBug } from '../../base/planted-bug.ts'
 import type { Durability } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import { CompareVerb } from '../../shard/command.ts'
@@ -183,7 +182,6 @@ export class AntiEntropy {
    */
   #beginNext(nowMs: number): boolean {
     const isDue = nowMs >= this.#nextMs || this.#group.waiting.length > 0
-    BUG: if (plantedBug === 'starves routine exchanges' && this.#begun % routineEvery === 0) this.#begun++
     if (isDue && this.#begun % routineEvery === 0 && this.#beginRoutine()) return true
     if (nowMs >= this.#nextUrgentMs) {
       const isDirtyFirst = this.#begun % 2 === 0

@@ -6,7 +6,6 @@
  * late response can still merge versions into a key, which is harmless.
  */
 import { ByteReader, ByteWriter, equalBytes } from '../../base/bytes.ts'
-import { plantedBug } from '../../base/planted-bug.ts'
 import type { Durability } from '../../config.ts'
 import { CompareVerb } from '../../shard/command.ts'
 import type { ActorRegistry } from '../../versions/actor-registry.ts'
@@ -273,14 +272,12 @@ export class ReplicaExchange {
   }
 
   #repairKeys(): void {
-    BUG: if (plantedBug === 'recurses for each key that fails') this.#isBeginning = false
     // A key may fail at once, as all do when the peer is gone. The running loop then takes the next
     // one, because there may be thousands and recursion would be too deep.
     if (this.#isBeginning) return
     this.#isBeginning = true
     const { underWay, window } = this.#options
     while (!this.#isEnded && !this.#shouldStop && (this.#inFlight === 0 || underWay.keys < window.size)) {
-      BUG: if (plantedBug === 'joins dot sets without repairing keys') this.#keysLeft.length = 0
       const difference = this.#keysLeft.pop()
       if (difference === undefined) break
       const bucket = this.#options.bucketOf(difference.bucketId)
@@ -341,7 +338,6 @@ export class ReplicaExchange {
         { ...merge, set },
         this.#call,
         (error) => {
-          BUG: if (plantedBug === 'hands nothing over from a full disk' && error) return done(false, false)
           if (error !== undefined && !lacksCapacity(error.code)) return done(false, false)
           if (error !== undefined) this.#isOneFull = true
           if (error?.code === 'VERSION_SET_TOO_LARGE') this.#options.oversized?.note(this.partition)
@@ -366,7 +362,6 @@ export class ReplicaExchange {
   }
 
   #finish(): void {
-    BUG: if (plantedBug === 'joins dot sets although a key failed') this.lacksHere = false
     if (this.lacksHere) return this.#end()
     // The shard refuses the dot set after a newer loss of data, which the dot set would hide.
     const writer = new ByteWriter(4 + this.#dotSet.length)

@@ -29,7 +29,6 @@
  */
 import { copyOf } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { plantedBug } from '../../base/planted-bug.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import { type Durability, Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
@@ -246,7 +245,6 @@ export class HintStore implements HintSink {
    */
   #responded(hint: Hint, revision: number, from: string, credit: number, failure?: SunwiseError): void {
     const nowMs = this.#options.clock.monotonicMs()
-    BUG: if (plantedBug === 'drops a hint that changed in flight') revision = hint.revision
     if (hint.target === from) this.#noteCredit(from, credit, nowMs)
     if (failure !== undefined) this.#wait(hint, nowMs + retryMs)
     else if (hint.revision !== revision) this.#wait(hint, nowMs)
@@ -297,7 +295,6 @@ export class HintStore implements HintSink {
       return
     }
     if (queue.notBeforeMs > nowMs) return
-    BUG: if (plantedBug === 'floods a returning node with hints') queue.credit = inFlightMax
     let skipsLeft = Math.min(skipsMax, queue.waiting.size)
     while (skipsLeft > 0 && queue.busy < Math.min(queue.credit, queue.window.size)) {
       const hint = nextWaiting(queue)
@@ -342,7 +339,6 @@ export class HintStore implements HintSink {
     // Only this node has the data, so the hint stays.
     if (bucket !== undefined && to === undefined && hint.setBytes > 0) return
     this.#begin(hint)
-    BUG: if (plantedBug === 'drops an old hint that is the only copy') return this.#drop(hint, () => this.#tooOld(hint))
     // Either the bucket was deleted, or the hint names only a key. This node's replica then has its
     // state, or has handed it over.
     if (bucket === undefined || hint.setBytes === 0) return this.#drop(hint, () => this.#tooOld(hint))
@@ -398,7 +394,6 @@ export class HintStore implements HintSink {
 
   /** Lowers the target's limit after a timeout, which suggests too many hints in flight. */
   #slowDown(hint: Hint): void {
-    BUG: if (plantedBug === 'drops an unacknowledged hint') return this.#drop(hint, () => {})
     const queue = this.#queues.get(hint.target)!
     queue.credit = Math.min(queue.credit, Math.max(inFlightMin, queue.credit >>> 1))
     this.#wait(hint, this.#options.clock.monotonicMs())

@@ -18,7 +18,6 @@
  * bounded by what their users have in flight.
  */
 import { assert } from '../../base/assert.ts'
-import { plantedBug } from '../../base/planted-bug.ts'
 import type { Clock } from '../../env.ts'
 import type { Throttle } from '../replica/replica.ts'
 
@@ -117,7 +116,6 @@ export class RepairBudget {
     let next: RepairKind | undefined
     for (const kind of repairKinds) {
       if (this.#lines[kind].length === 0) continue
-      BUG: if (plantedBug === 'gives one kind the whole repair budget') return kind
       if (next === undefined || this.#shares[kind] < this.#shares[next]) next = kind
     }
     return next

@@ -12,7 +12,6 @@ import { pooledBytes, pooledCopyOf } from '../../base/byte-pool.ts'
 import { ByteReader, ByteWriter, pad4 } from '../../base/bytes.ts'
 import { errorCodeOf, outcomeOf, SunwiseError } from '../../base/errors.ts'
 import { type HashSeed, KeyHash } from '../../base/key-hash.ts'
-import { plantedBug } from '../../base/planted-bug.ts'
 import { firstPartitionOfShard, partitionOfSlot, shardOfPartition, slotOfKey } from '../../cluster/slots.ts'
 import { type Durability, DurabilityNumber, Limits } from '../../config.ts'
 import type { Clock, FrameTarget, Shards } from '../../env.ts'
@@ -755,7 +754,6 @@ function recovering(shard: number): SunwiseError {
 
 /** A write may take effect once it was sent. A read never does. */
 function outcomeFor(request: Pending): 'unknown' | 'none' {
-  BUG: if (plantedBug === 'reports an unacknowledged local write as not applied') return 'none'
   return request.kind === 'read' || request.kind === 'load' ? 'none' : 'unknown'
 }
 

@@ -23,7 +23,6 @@
  */
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { plantedBug } from '../../base/planted-bug.ts'
 import type { Disk, DiskFile } from '../../env.ts'
 import type { Arena } from '../memory/arena.ts'
 import {
@@ -444,7 +443,6 @@ export class CommitLog {
    * another.
    */
   #takeFree(): number {
-    BUG: if (plantedBug === 'overwrites the last retirement marker too early') this.#retired = undefined
     const retired = this.#retired
     const isNeeded = retired !== undefined && this.#syncedSequence <= retired.sequence
     // On a full disk, only segments whose files exist can be used.
@@ -491,8 +489,6 @@ export class CommitLog {
         if (error !== undefined) return end(error)
         live.file!.close()
         this.#live.shift()
-        BUG: if (plantedBug === 'retires segments out of order' && this.#live.length > 2)
-          this.#live.unshift(...this.#live.splice(1, 1))
         this.#options.arena.invalidateSegment(live.segment)
         // A pin that began meanwhile copies this file: do not reuse it before `release`.
         if (this.#isPinned) this.#freedWhilePinned.push(live.segment)
@@ -626,7 +622,6 @@ export class CommitLog {
    * Recovery cannot always tell a lost first segment from a retired one.
    */
   #syncFirstSegment(): void {
-    BUG: if (plantedBug === 'opens a second segment before the first is synced') return
     try {
       this.#active!.file!.syncNow()
     } catch (error) {

@@ -12,7 +12,6 @@
 
 import { SunwiseError } from '../../base/errors.ts'
 import { otherFormat } from '../../base/other-format.ts'
-import { plantedBug } from '../../base/planted-bug.ts'
 import { Limits } from '../../config.ts'
 import type { Disk, DiskFile } from '../../env.ts'
 import type { Arena } from '../memory/arena.ts'
@@ -226,7 +225,6 @@ class Recovery {
     const { arena, seal } = this.#options
     const proved = Math.max(0, ...this.#files.flatMap(({ sequence, sequenceSeen }) => [sequence, sequenceSeen]))
     let highest = proved
-    BUG: if (plantedBug === 'reuses the sequence of a torn segment') return highest
     for (const loaded of this.#files) {
       if (this.#kept.includes(loaded)) continue
       const word = arena.startOfSegment(loaded.segment) >>> 2
@@ -290,7 +288,6 @@ class Recovery {
       // A sequence beyond the highest is damage. The groups after the marker have the right one.
       marker(loaded.retired <= this.#sequenceMax ? loaded.retired : loaded.sequenceSeen)
     } else if (loaded.isTorn) {
-      BUG: if (plantedBug === 'lets a later write complete a torn segment') return false
       cancelGroup(arena.i32[slab]!, start)
     } else {
       // Only the second marker proves that the first was synced. The file must not be reused before
@@ -496,7 +493,6 @@ class Recovery {
 
   /** Whether the segment has a retirement marker: neither its data nor anything older is needed. */
   #isRetired(sequence: number): boolean {
-    BUG: if (plantedBug === 'refuses a fully retired log' && sequence === this.#synced.sequence) return false
     return this.#files.some(
       (loaded) => loaded.retired === sequence || (loaded.head === undefined && loaded.retiredBefore === sequence),
     )
@@ -507,7 +503,6 @@ class Recovery {
    * remaining groups then belong to a retired segment, because only those are overwritten.
    */
   #isTaken(loaded: LoadedFile): boolean {
-    BUG: if (plantedBug === 'misses that a torn segment reused a file') return false
     const { head, sequenceSeen, claimed } = loaded
     if (head !== undefined || claimed <= sequenceSeen || this.#isFirstGroupOf(loaded, sequenceSeen)) return false
     // A new segment has the highest sequence of all. If another file has one as high, this header
@@ -522,8 +517,7 @@ class Recovery {
   #wasRetired(sequence: number, newest: LoadedFile): boolean {
     const headed = this.#files.filter(({ head }) => head !== undefined)
     // Segments are retired in order. If an older one is still live, this one was lost.
-    let oldestSequence = newest.head?.oldestSequence ?? 0
-    BUG: if (plantedBug === 'takes a lost segment for a retired one') oldestSequence = sequence
+    const oldestSequence = newest.head?.oldestSequence ?? 0
     if (headed.some((loaded) => loaded.sequence >= oldestSequence && loaded.sequence < sequence)) return false
     if (this.#isRetired(sequence)) return true
     const headless = this.#files.filter(({ head }) => head === undefined)
@@ -575,12 +569,6 @@ class Recovery {
    * ends in this segment.
    */
   #endAt(loaded: LoadedFile, position: LogPosition, limit: number): number {
-    BUG: if (
-      plantedBug === 'reads past a torn group' &&
-      this.#nextGroup(loaded, position.bytes + 4, loaded.sequence) >= 0
-    )
-      return this.#walkFrom(loaded, this.#nextGroup(loaded, position.bytes + 4, loaded.sequence), limit)
-    BUG: if (plantedBug === 'mistakes damage for a torn tail') return position.bytes
     if (!isBefore(position, this.#synced)) {
       this.#droppedBytes += this.#usedBehind(loaded, position.bytes)
       return position.bytes

@@ -17,7 +17,6 @@
  * replica has.
  */
 import { assert } from '../../base/assert.ts'
-import { plantedBug } from '../../base/planted-bug.ts'
 import { hintBucketId, Limits } from '../../config.ts'
 import { DotSet } from '../../versions/dot-set.ts'
 import type { Stable } from '../../versions/stability.ts'
@@ -128,7 +127,6 @@ export class PartitionDotSets {
   adopt(actor: number): void {
     this.#actor = actor
     for (const [partition, counters] of this.#others) {
-      BUG: if (plantedBug === 'counts dots from 0 after a start') counters.delete(actor)
       const counter = counters.get(actor) ?? 0
       this.#counters[partition] = counter
       counters.delete(actor)

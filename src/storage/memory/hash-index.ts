@@ -26,7 +26,6 @@
  */
 import { assert } from '../../base/assert.ts'
 import { equalBytes } from '../../base/bytes.ts'
-import { plantedBug } from '../../base/planted-bug.ts'
 import { Limits } from '../../config.ts'
 import { recordBucket, recordHeaderBytes, recordKeyBytes } from '../record.ts'
 import { type Arena, slabWordMask, wordsPerSlabBits } from './arena.ts'
@@ -318,7 +317,6 @@ export class HashIndex {
     if (entries > 0 && entries * shrinkFactor >= old.length * capacity) return
     if (entries > 0 && (old.length === 1 || !this.#rebuild(old))) return
     const fresh = entries === 0 ? 0 : this.#partitions[spareHeader + 1]!
-    BUG: if (plantedBug === 'hides a rebuilt index from readers') Atomics.sub(this.#partitions, header, 1)
     Atomics.store(this.#partitions, header + 1, fresh)
     Atomics.add(this.#partitions, header, 1)
     this.#partitions[spareHeader + 1] = 0

@@ -13,7 +13,6 @@
  * read-modify-write operations, because a plain load may be delayed past an acquire.
  */
 import { copyWords, pad4 } from '../../base/bytes.ts'
-import { plantedBug } from '../../base/planted-bug.ts'
 import type { ActorTable } from '../../versions/version-set.ts'
 import { RecordFlag, recordHeaderBytes } from '../record.ts'
 import { ControlWord, type ShardMemory, ShardState } from '../shard-memory.ts'
@@ -212,7 +211,6 @@ export class MemtableReader {
     for (let tries = 0; tries < triesMax; tries++) {
       const slab = this.#probe(partition, hash, bucketId, key, keyStart, keyBytes)
       if (slab === ReadResult.unavailable) return false
-      BUG: if (plantedBug === 'drops overwritten keys from tables') return slab >= 0
       const isTombstone = slab >= 0 && (this.#arena.i32[slab]![this.#recordWord + 3]! & RecordFlag.tombstone) !== 0
       if (slab !== ReadResult.contended && this.#isUnchanged(partition)) return isTombstone
       this.retries++
@@ -299,7 +297,6 @@ export class MemtableReader {
     const word = address & slabWordMask
     const segment = (slab << arena.segmentsPerSlabBits) | (word >>> arena.segmentWordBits)
     const generation = Atomics.load(arena.generations, segment)
-    BUG: if (plantedBug === 'does not read the entry again after the generation') address = view[entryWord]!
     if (this.#load(view, entryWord) !== (address | 0)) return ReadResult.contended
     const i32 = arena.i32[slab]!
     const recordBytes = i32[word]! >>> 0
@@ -340,9 +337,6 @@ export class MemtableReader {
    * was current at some moment.
    */
   #isUnchanged(partition: number): boolean {
-    BUG: if (plantedBug === 'does not check the generation after its copy') this.#segment = -1
-    BUG: if (plantedBug === 'does not check the structure version after its probe')
-      this.#structureVersion = this.#partitions[partition * 4]!
     if (this.#weakOrder) {
       if (this.#segment >= 0 && Atomics.add(this.#arena.generations, this.#segment, 0) !== this.#generation)
         return false

@@ -20,7 +20,6 @@
  * while they are small, into about as many as the full order needs.
  */
 import { compareBytes } from '../../base/bytes.ts'
-import { plantedBug } from '../../base/planted-bug.ts'
 import { recordBucket, recordHeaderBytes, recordKeyBytes } from '../record.ts'
 import { type Arena, slabWordMask, wordsPerSlabBits } from './arena.ts'
 import type { HashIndex } from './hash-index.ts'
@@ -366,7 +365,6 @@ export class SortedKeys {
     const leaf = this.#leaves[position]!
     const kept = this.#entriesOf(position)
     const middle = kept.length <= leaf.count * keptShare ? 0 : kept.length >>> 1
-    BUG: if (plantedBug === 'loses a key when a leaf splits' && middle > 0) kept.pop()
     this.#assign(leaf, kept.slice(middle))
     if (middle > 0) this.#insertLeaf(position, kept.slice(0, middle))
   }

@@ -17,7 +17,6 @@
  * (store.ts), and this machine starts with `retiring`. After an error it pauses and retries.
  */
 import type { SunwiseError } from '../../base/errors.ts'
-import { plantedBug } from '../../base/planted-bug.ts'
 import { Limits } from '../../config.ts'
 import type { CommitLog } from '../log/commit-log.ts'
 import type { LogPosition } from '../log/log-group.ts'
@@ -149,7 +148,6 @@ export class Flusher {
       this.#wantSpace()
       return false
     }
-    BUG: if (plantedBug === 'waits for copies that have no space' && log.segmentsUsed >= allowed) return false
     // Without free segments there is no space for recycling. This happens after a start with less
     // memory.
     if (!this.#store.index.hasCapacity() || log.segmentsUsed >= allowed) return true
@@ -293,7 +291,6 @@ export class Flusher {
       return
     }
     this.#phase = 'committing'
-    BUG: if (plantedBug === 'retires a segment before its table is committed') log.retireOldest(() => {})
     this.#tables.commitFlush(this.#prepared!, this.#through, this.#nowMs, (error) => {
       this.#prepared = undefined
       if (error !== undefined) return this.#failed(error)

@@ -18,7 +18,6 @@ import { assert } from '../../base/assert.ts'
 import { copyWords } from '../../base/bytes.ts'
 import type { SunwiseError } from '../../base/errors.ts'
 import { type HashSeed, KeyHash } from '../../base/key-hash.ts'
-import { plantedBug } from '../../base/planted-bug.ts'
 import { hintBucketId } from '../../config.ts'
 import type { CommitLog } from '../log/commit-log.ts'
 import { isControl } from '../log/log-control.ts'
@@ -267,7 +266,6 @@ export class Recycler {
    */
   retireIfDurable(synced: number): void {
     if (this.#retireAfter < 0) return
-    BUG: if (plantedBug === 'retires a segment before overwrites are synced') synced = this.#store.staged.published
     if (synced >= this.#retireAfter) this.#retire()
     // Unpublished records get their own sync.
     else if (this.#store.staged.published >= this.#retireAfter && !this.#store.log.syncing) this.#store.sync()

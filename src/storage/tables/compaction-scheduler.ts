@@ -13,7 +13,6 @@
  * them. They are due again once the horizon has passed that compaction: see `purgeTimesAfter`.
  */
 import type { SunwiseError } from '../../base/errors.ts'
-import { plantedBug } from '../../base/planted-bug.ts'
 import { Limits } from '../../config.ts'
 import type { KnownBuckets } from '../known-buckets.ts'
 import { ControlWord } from '../shard-memory.ts'
@@ -255,7 +254,6 @@ export class CompactionScheduler {
       ...compaction,
       newestSequence: compaction.outputSequence,
     }))
-    BUG: if (plantedBug === 'compacts the inputs of a running compaction') claimed.splice(0, this.#inFlight.size)
     for (let picks = 0; picks < picksPerStep && this.#tooLarge.length < tooLargeMax; picks++) {
       const busy = [...damagedRanges, ...this.#tooLarge, ...claimed]
       const picked = pickCompaction(rows, stats, { ...state, busy, hasDropped: this.#hasDropped }, parameters)

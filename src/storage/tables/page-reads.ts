@@ -5,7 +5,6 @@
  * there too.
  */
 
-import { plantedBug } from '../../base/planted-bug.ts'
 import type { DiskFile } from '../../env.ts'
 import type { ReadPolicy } from './inline-read-policy.ts'
 
@@ -46,7 +45,6 @@ export class PageReads {
     const blocks = this.#fetched.get(tableId)
     if (blocks !== undefined && block >= blocks.first && block < blocks.end) return Math.min(end, blocks.end)
     const isUnreadable = blocks === undefined && this.#fetched.has(tableId)
-    BUG: if (plantedBug === 'blocks a list on a slow disk' && this.#fetched.size > 0) return end
     if (isUnreadable || this.#readPolicy === undefined || this.#readPolicy.mayWait()) return end
     this.isCut = true
     return block

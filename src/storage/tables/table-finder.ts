@@ -16,7 +16,6 @@ import { assert } from '../../base/assert.ts'
 import { copyWords } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { KeyHash } from '../../base/key-hash.ts'
-import { plantedBug } from '../../base/planted-bug.ts'
 import type { Crc32, Disk } from '../../env.ts'
 import { SharedCache } from '../memory/shared-cache.ts'
 import { recordBytesAt, recordHeaderBytes, translateActors } from '../record.ts'
@@ -283,7 +282,6 @@ export class TableFinder {
 
   /** Copies a record from a cache to the result buffer. False: it was evicted meanwhile. */
   #copyOut(cache: SharedCache, from: number, bytes: number): boolean {
-    BUG: if (plantedBug === 'truncates a cached record') bytes = Math.min(bytes, this.#buffer.length)
     this.#ensureCapacity(bytes)
     copyWords(cache.i32, from >>> 2, this.#words, 0, bytes >>> 2)
     if (!cache.isUnchanged()) return false

@@ -22,7 +22,6 @@
  */
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { plantedBug } from '../../base/planted-bug.ts'
 import { Limits } from '../../config.ts'
 import type { Crc32, Disk, DiskFile, Done, ReadDone } from '../../env.ts'
 import type { ActorId } from '../log/log-control.ts'
@@ -342,7 +341,6 @@ export class TableView {
 
   /** Returns the version of the oldest pin. 0: no thread is reading. */
   #oldestPin(): number {
-    BUG: if (plantedBug === 'closes tables that other threads still read') return 0
     let oldest = 0
     for (let reader = 0; reader < readersMax; reader++) {
       const pin = Atomics.load(this.#pins, reader * pinWords)

@@ -19,7 +19,6 @@
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import type { HashSeed } from '../../base/key-hash.ts'
-import { plantedBug } from '../../base/planted-bug.ts'
 import { hintBucketId, Limits } from '../../config.ts'
 import type { CatalogEdit, Crc32, Disk, Jobs, Random } from '../../env.ts'
 import type { KnownBuckets } from '../known-buckets.ts'
@@ -648,8 +647,6 @@ export class Tables {
       ...added.map((stats): CatalogEdit => ({ op: 'put', key: statsKey(stats.tableId), value: encodeStats(stats) })),
       ...others,
     ]
-    BUG: if (plantedBug === 'uses tables before they are committed') this.#rows = after
-    BUG: if (plantedBug === 'uses tables before they are committed') this.#publish()
     this.#options.commit(edits, unnamed, (error, orphans) => {
       if (error !== undefined) {
         takeBack()

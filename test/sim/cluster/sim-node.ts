@@ -6,7 +6,6 @@
 import assert from 'node:assert/strict'
 import type { SunwiseError } from '../../../src/base/errors.ts'
 import type { EventName } from '../../../src/base/events.ts'
-import { plantedBug } from '../../../src/base/planted-bug.ts'
 import type { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfKey, partitionOfSlot } from '../../../src/cluster/slots.ts'
 import { StoreClock } from '../../../src/cluster/time/store-clock.ts'
@@ -256,7 +255,7 @@ export class SimNode {
     const mayLackWrites = this.#mayMissWrites
     this.#needsNewActor = this.#hasStarted && !mayLackWrites
     this.#hasStarted = true
-    if (mayLackWrites && plantedBug !== 'reuses dots after a power cut') this.#actor = this.#newActor()
+    if (mayLackWrites) this.#actor = this.#newActor()
     this.#mayMissWrites = false
     const { events, seeds, send } = this.#options
     this.#buckets = noBuckets
@@ -513,7 +512,7 @@ export class SimNode {
     thread.shard = undefined
     this.shardStops++
     // Drop the callbacks of the old shard's jobs, like the host does. Their memory is reused here.
-    if (plantedBug !== 'finishes the flush of a shard that has ended') this.#jobs = undefined
+    this.#jobs = undefined
     Atomics.store(new Int32Array(thread.memory.control), ControlWord.state, ShardState.down)
     links.takeDown(0)
     this.disk.kill(this.#random)

@@ -16,7 +16,7 @@ import {
 } from '../../../src/storage/record.ts'
 import type { ShardMemory } from '../../../src/storage/shard-memory.ts'
 import { HuntFlag, type HuntShared, keyName, lastDeletion, valueBytesMax, versionOfValue } from './hunt-values.ts'
-import { HuntedReader, type ReaderFaults } from './hunted-reader.ts'
+import { HuntedReader, loadReader, type ReaderFaults } from './hunted-reader.ts'
 
 /** Sent to a reader at the start of a round. */
 export type HuntRound = {
@@ -45,10 +45,11 @@ export const hashSeed = { low: 77, high: 78 }
 if (parentPort !== null) {
   const port = parentPort
   const faults = workerData as ReaderFaults
+  const Reader = await loadReader(faults)
 
   const run = ({ round, seed, memory, shared, keys, tags, bucketId }: HuntRound): HuntReport => {
     const random = new SeededRandom(seed)
-    const hunted = new HuntedReader(memory, faults)
+    const hunted = new HuntedReader(Reader, memory, faults)
     const { reader } = hunted
     const staged = new Int32Array(shared.staged)
     const published = new Int32Array(shared.published)

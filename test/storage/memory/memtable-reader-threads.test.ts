@@ -41,7 +41,7 @@ test('MemtableReader stays correct with delays at its race windows (slow)', asyn
 })
 
 for (const faults of Object.values(brokenReaders)) {
-  test(`The hunt catches a reader that ${faults.bug}`, async (t) => {
+  test(`The hunt catches a reader that ${faults.bug.name}`, async (t) => {
     const result = await hunt({ seed, durationMs: 30_000, faults })
     diagnose(t, result)
     assert.notDeepEqual(result.wrong, [], 'A reader returned a wrong value')

@@ -12,7 +12,7 @@ import { chunkBytes, HashIndex } from '../../../src/storage/memory/hash-index.ts
 import { ReadResult } from '../../../src/storage/memory/memtable-reader.ts'
 import { encodeSimple, recordHeaderBytes, recordKeyBytes, simpleRecordBytes } from '../../../src/storage/record.ts'
 import { ControlWord, createShardMemory, type ShardMemory, ShardState } from '../../../src/storage/shard-memory.ts'
-import { HuntedReader, type ReaderFaults } from './hunted-reader.ts'
+import { HuntedReader, loadReader, type ReaderFaults } from './hunted-reader.ts'
 import { workedMs } from './worked-ms.ts'
 
 const hashSeed = { low: 21, high: 22 }
@@ -150,7 +150,7 @@ if (!isMainThread && parentPort !== null && (workerData as Shared | null)?.flags
   const port = parentPort
   const { memory, flags, faults } = workerData as Shared
   const words = new Int32Array(flags)
-  const hunted = new HuntedReader(memory, faults)
+  const hunted = new HuntedReader(await loadReader(faults), memory, faults)
   const { reader } = hunted
   const hash = new KeyHash(hashSeed)
   const copy = new Int32Array(256)

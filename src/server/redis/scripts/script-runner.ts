@@ -10,7 +10,6 @@
  * has an unknown outcome never does.
  */
 import { SunwiseError } from '../../../base/errors.ts'
-import { plantedBug } from '../../../base/planted-bug.ts'
 import { Limits } from '../../../config.ts'
 import { bytesOf } from '../../../redis/binary-text.ts'
 import { Refusal } from '../../../redis/reply.ts'
@@ -302,9 +301,8 @@ function finish(batch: readonly Waiting[], results: readonly JobResult[]): void 
 
 /** Returns the operation that stores the change of a key, if any, on condition that the key is as it was read. */
 function commitOf(key: string, etag: ETag | undefined, changes: TaskResult['changes']): TransactionOperation {
-  let condition: { ifMatch?: ETag[]; ifNoneMatch?: '*' } =
+  const condition: { ifMatch?: ETag[]; ifNoneMatch?: '*' } =
     etag === undefined ? { ifNoneMatch: '*' } : { ifMatch: [etag] }
-  BUG: if (plantedBug === 'commits a script without a condition') condition = {}
   const content = changes.get(key)
   if (content === undefined) return { op: changes.has(key) ? 'delete' : 'check', key: bytesOf(key), options: condition }
   const { value, contentType, expiresAtMs } = content
