@@ -92,7 +92,7 @@ test('Deliberate bugs: each names a test that exists, and its injection finds it
 })
 
 test('Deliberate bugs: each patch matches exactly once, and uses only names that its file has', () => {
-  const builtIns = ['true', 'false', 'Math', 'min']
+  const builtIns = ['true', 'false', 'Math', 'min', 'size']
   const namesIn = (code: string): string[] => code.match(/#?[a-z]\w*/gi) ?? []
   const problems: string[] = []
   for (const { name, patch } of [...bugs, ...Object.values(brokenReaders).map(({ bug }) => bug)]) {
