@@ -21,7 +21,7 @@ const mayImport: Record<string, readonly string[]> = {
   storage: ['base', 'versions', 'env.ts', 'config.ts', 'storage'],
   cluster: ['base', 'versions', 'env.ts', 'config.ts', 'cluster'],
   redis: ['base', 'versions', 'config.ts', 'cluster', 'redis'],
-  shard: ['base', 'versions', 'env.ts', 'config.ts', 'storage', 'cluster', 'redis', 'shard'],
+  shard: ['base', 'versions', 'env.ts', 'config.ts', 'storage', 'cluster', 'shard'],
   replication: ['base', 'versions', 'env.ts', 'config.ts', 'storage', 'cluster', 'shard', 'replication'],
   'node.ts': ['base', 'versions', 'env.ts', 'config.ts', 'storage', 'cluster', 'shard', 'replication', 'node.ts'],
   server: ['base', 'versions', 'env.ts', 'config.ts', 'storage', 'cluster', 'redis', 'shard', 'replication', 'server'],

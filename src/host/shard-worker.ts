@@ -11,6 +11,7 @@ import { SunwiseError } from '../base/errors.ts'
 import { stackOf } from '../base/events.ts'
 import { partitionOfSlot } from '../cluster/slots.ts'
 import type { Logger } from '../env.ts'
+import { runProgram } from '../redis/program.ts'
 import { firstTerm } from '../replication/replica/term.ts'
 import { protocols } from '../server/protocols.ts'
 import { idleTickMs, Ticker } from '../server/ticker.ts'
@@ -111,6 +112,7 @@ const shard = new Shard(
     syncIntervalMs: own.syncIntervalMs,
     syncedEnd: own.syncedEnd,
     partitionOfSlot,
+    runProgram,
     isRetiredBucket: (bucketId) => isRetired(buckets, bucketId),
     resyncList: own.resyncList,
     tables: {

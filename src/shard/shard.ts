@@ -67,8 +67,10 @@ import {
   ShardResponses,
 } from './shard-responses.ts'
 import { publishStatistics } from './shard-statistics.ts'
-import { Steps } from './steps.ts'
+import { type RunProgram, Steps } from './steps.ts'
 import { WaitingCommands } from './waiting-commands.ts'
+
+export type ShardOptions = StoreOptions & { readonly runProgram: RunProgram }
 
 export type ShardEvents = {
   /**
@@ -120,7 +122,7 @@ export class Shard {
   /** Whether writers must pause until the next iteration or tick. */
   #isDelayed = false
 
-  constructor(options: StoreOptions, clock: ShardClock, responses: Responses, events: ShardEvents) {
+  constructor(options: ShardOptions, clock: ShardClock, responses: Responses, events: ShardEvents) {
     this.#options = options
     this.#clock = clock
     this.#events = events
@@ -130,7 +132,7 @@ export class Shard {
       failed: (from, error) => this.#responses.failed(from, error),
     })
     this.#responses = new ShardResponses(this.store, clock, responses)
-    this.#steps = new Steps(this.store, clock, this.#responses, events.programFailed)
+    this.#steps = new Steps(this.store, clock, this.#responses, options.runProgram, events.programFailed)
     this.#backlog = new Backlog(clock, {
       canAccept: () => this.canAccept,
       isCold: (hash) => this.#waiting.isCold(hash),

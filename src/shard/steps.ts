@@ -11,7 +11,6 @@ import { SunwiseError } from '../base/errors.ts'
 import { KeyHash } from '../base/key-hash.ts'
 import { slotOfKey } from '../cluster/slots.ts'
 import { leadMsOf } from '../cluster/time/store-clock.ts'
-import { runProgram } from '../redis/program.ts'
 import { slabWordMask, wordsPerSlabBits } from '../storage/memory/arena.ts'
 import { asViews, encodeRecord, recordBytesOf } from '../storage/record.ts'
 import type { Store } from '../storage/store.ts'
@@ -21,7 +20,14 @@ import { type Content, versionOf } from '../versions/mutation.ts'
 import { decodeSet, encodeSet } from '../versions/set-codec.ts'
 import { compareStamps, laterStamp, type Stamp } from '../versions/stamp.ts'
 import { decodeNote, emptyNote, encodeNote } from '../versions/strong/note.ts'
-import { contentOf, needsMoreSpace, runStep, type StepOutput } from '../versions/strong/step.ts'
+import {
+  contentOf,
+  needsMoreSpace,
+  type ProgramOutput,
+  runStep,
+  type StepInput,
+  type StepOutput,
+} from '../versions/strong/step.ts'
 import {
   decodeIntent,
   decodeRequest,
@@ -43,6 +49,17 @@ import { UndoLogs } from './undo-logs.ts'
  */
 export type Obstacle = 'block' | 'space' | 'actor' | SunwiseError
 
+/**
+ * Runs the operand of a mutation of the kind `program`, as redis/program.ts does. `leadMs` is how
+ * far store time is ahead of the clients' time. Returns undefined if the operand is malformed.
+ */
+export type RunProgram = (
+  operand: Uint8Array,
+  nowMs: number,
+  contentOf: (key: string) => Content | undefined,
+  leadMs: number,
+) => ProgramOutput | undefined
+
 /** A key of a step, with what it holds before. */
 type Loaded = { readonly key: Uint8Array; readonly hash: number; readonly bytes: number; set: VersionSet }
 
@@ -62,13 +79,21 @@ export class Steps {
   readonly #store: Store
   readonly #clock: ShardClock
   readonly #responses: ShardResponses
+  readonly #runProgram: RunProgram
   readonly #programFailed: (thrown: unknown) => void
   readonly #hash: KeyHash
   readonly #undoLogs = new UndoLogs()
   /** The last sequence of a single node. Undefined until the first step of this run. */
   #sequence: number | undefined
 
-  constructor(store: Store, clock: ShardClock, responses: ShardResponses, programFailed: (thrown: unknown) => void) {
+  constructor(
+    store: Store,
+    clock: ShardClock,
+    responses: ShardResponses,
+    runProgram: RunProgram,
+    programFailed: (thrown: unknown) => void,
+  ) {
+    this.#runProgram = runProgram
     this.#programFailed = programFailed
     this.#store = store
     this.#clock = clock
@@ -180,7 +205,7 @@ export class Steps {
       closedMs: step.term === 0 ? undefined : horizonMs,
       bytesMax,
       setOf: (key: Uint8Array) => step.keys.get(keyText(key))!.set,
-      program: this.#runProgram,
+      program: this.#tryProgram,
       undo: (operand: Uint8Array) => this.#undoLogs.respond(step, operand, this.#clock.monotonicMs()),
     }
     const output = runStep(input, requests)
@@ -193,9 +218,9 @@ export class Steps {
   }
 
   /** A program works on a copy of its keys. So the shard can go on after a bug in it. */
-  readonly #runProgram: typeof runProgram = (operand, nowMs, contentOf) => {
+  readonly #tryProgram: NonNullable<StepInput['program']> = (operand, nowMs, contentOf) => {
     try {
-      return runProgram(operand, nowMs, contentOf, leadMsOf(this.#clock))
+      return this.#runProgram(operand, nowMs, contentOf, leadMsOf(this.#clock))
     } catch (thrown) {
       this.#programFailed(thrown)
       return undefined

@@ -3,6 +3,7 @@
  * are queued until the next iteration, so a test decides which writes share a group. After a crash
  * of the disk, open a new fixture over it.
  */
+
 import assert from 'node:assert/strict'
 import type { SunwiseError } from '../../src/base/errors.ts'
 import { bucketIdOf } from '../../src/base/ids.ts'
@@ -11,6 +12,7 @@ import { partitionOfSlot, shardOfPartition } from '../../src/cluster/slots.ts'
 import type { Durability } from '../../src/config.ts'
 import type { FrameTarget, Shards } from '../../src/env.ts'
 import { zstd } from '../../src/host/os/native-codecs.ts'
+import { runProgram } from '../../src/redis/program.ts'
 import type { Coordinator } from '../../src/replication/coordinator/coordinator.ts'
 import { LocalHints } from '../../src/replication/repair/local-hints.ts'
 import { LocalShards } from '../../src/replication/replica/local-shards.ts'
@@ -164,7 +166,7 @@ export class ShardFixture {
       this.#queuedBytes.push(0)
       this.shards.push(
         new Shard(
-          all,
+          { ...all, runProgram },
           clock,
           {
             beginResponse: (thread, bytes) => {

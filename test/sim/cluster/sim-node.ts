@@ -3,6 +3,7 @@
  * thread links. Tests can kill it, cut its power, pause it, or wipe its disk. It restarts from what
  * its disk kept.
  */
+
 import assert from 'node:assert/strict'
 import type { SunwiseError } from '../../../src/base/errors.ts'
 import type { EventName } from '../../../src/base/events.ts'
@@ -16,6 +17,7 @@ import { type Durability, Limits } from '../../../src/config.ts'
 import type { Catalog, Clock } from '../../../src/env.ts'
 import { zstd } from '../../../src/host/os/native-codecs.ts'
 import { Node } from '../../../src/node.ts'
+import { runProgram } from '../../../src/redis/program.ts'
 import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
 import { readResyncList, resyncAllEdit } from '../../../src/replication/repair/resync-list.ts'
 import { LocalShards } from '../../../src/replication/replica/local-shards.ts'
@@ -420,6 +422,7 @@ export class SimNode {
         preallocate: true,
         syncIntervalMs: this.#options.syncIntervalMs,
         partitionOfSlot,
+        runProgram,
         isRetiredBucket: (bucketId) => isRetired(this.#buckets, bucketId),
         resyncList: readResyncList(this.#catalog),
         tables: this.#tables(),
