@@ -28,6 +28,7 @@
  *
  * Has no thread of its own: the caller starts lists with a callback, and drives them with `tick`.
  */
+
 import { copyOf, equalBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { SipHash } from '../../base/siphash.ts'
@@ -39,15 +40,16 @@ import type { ActorRegistry } from '../../versions/actor-registry.ts'
 import { decodeSet } from '../../versions/set-codec.ts'
 import { liveVersions, sync, type VersionSet } from '../../versions/version-set.ts'
 import { badCursor, isRangeList } from '../checks.ts'
+import type { Found, FoundPage } from '../found.ts'
 import { acksNeeded, isTransientForRead, retryDelayMs, suspectWaitMs } from '../quorum.ts'
 import type { StoredPage } from '../replica/local-shards.ts'
 import { mergePages, type PageRange, type ReplicaPage, readPages } from '../replica/replica-pages.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
-import type { Bucket, Callback, ListOptions, ListPage, QuorumLevel, Receipt, ReceiptNode } from '../requests.ts'
-import { CursorCodec, type CursorPosition, type CursorScope } from './cursor.ts'
+import type { Bucket, Callback, ListOptions, QuorumLevel, Receipt, ReceiptNode } from '../requests.ts'
+import { CursorCodec, type CursorScope } from './cursor.ts'
 import { LatencyEstimate } from './latency-estimate.ts'
-import { admitReturned, type Found } from './quorum-read.ts'
+import { admitReturned } from './quorum-read.ts'
 
 export type QuorumListOptions = {
   /** This node. */
@@ -59,15 +61,6 @@ export type QuorumListOptions = {
   readonly actors: ActorRegistry
   /** Maximum number of pages being built. Default: `Limits.listsPendingMax`. */
   readonly listsMax?: number
-}
-
-export type FoundPage = Omit<ListPage, 'keys'> & {
-  /** The live keys. */
-  readonly keys: readonly Uint8Array[]
-  /** The versions of each key. Empty in a list without values. */
-  readonly found: readonly Found[]
-  /** Where the list continues. */
-  readonly end: CursorPosition
 }
 
 /** A partition of a round. */

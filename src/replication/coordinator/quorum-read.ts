@@ -42,6 +42,7 @@ import {
   sync,
   type VersionSet,
 } from '../../versions/version-set.ts'
+import type { Found } from '../found.ts'
 import {
   acksNeeded,
   decodedSet,
@@ -56,7 +57,7 @@ import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
 import { allSeen, aloneBit } from '../replica/seen-dots.ts'
 import { hasLeader } from '../replica/term.ts'
-import type { Bucket, Callback, QuorumLevel, Receipt, ReceiptNode } from '../requests.ts'
+import type { Bucket, Callback, QuorumLevel, ReceiptNode } from '../requests.ts'
 import { LatencyEstimate } from './latency-estimate.ts'
 import { NodeMap } from './node-map.ts'
 
@@ -80,14 +81,6 @@ const noNodes: readonly string[] = []
 const noDots: readonly ContextEntry[] = []
 /** If repairs take longer than this, other replicas are read instead. */
 const repairMs = 200
-
-/** The versions that a quorum of replicas holds, and the consistency that the read achieved. */
-export type Found = {
-  readonly set: VersionSet
-  readonly receipt: Receipt
-  /** After a read with a term: the highest that the replicas have promised. Infinite if they differ. */
-  readonly promised?: number
-}
 
 /** The term of a read in a strong bucket (replica/replica.ts), and the replicas to read. */
 export type InTerm = { readonly term: number; readonly group: readonly string[] }

@@ -19,6 +19,7 @@
  * The outcome of a failure is exact: `none` only if no replica can have the write, `partial` if at
  * least one has it.
  */
+
 import { type Outcome, SunwiseError } from '../../base/errors.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import { Limits, versionSetBytesMax } from '../../config.ts'
@@ -39,6 +40,7 @@ import {
   sync,
   type VersionSet,
 } from '../../versions/version-set.ts'
+import type { Found } from '../found.ts'
 import {
   acksNeeded,
   decodedSet,
@@ -53,7 +55,7 @@ import type { MergeResponse, ReplicaWriteResponse } from '../replica/replica.ts'
 import type { Callback, ClientSignal, Receipt } from '../requests.ts'
 import { StallWatch } from '../stall-watch.ts'
 import type { Postponed } from './postponed.ts'
-import type { Found, QuorumReads } from './quorum-read.ts'
+import type { QuorumReads } from './quorum-read.ts'
 import { WriteAcks, type WriteAcksOptions } from './write-acks.ts'
 import type { Acked, WriteTarget } from './write-group.ts'
 import { WriteNaming, type WriteNamingOptions } from './write-naming.ts'

@@ -1,4 +1,5 @@
 /** Builds the responses for clients from version sets: live values, ETag, context and receipt. */
+
 import { assert } from '../../base/assert.ts'
 import { copyBytes } from '../../base/bytes.ts'
 import { SipHash } from '../../base/siphash.ts'
@@ -23,10 +24,9 @@ import {
   type Version,
   type VersionSet,
 } from '../../versions/version-set.ts'
+import type { Found, FoundPage } from '../found.ts'
 import { epochInRoute, replicasInRoute, type SharedRouting } from '../replica/shared-routing.ts'
 import type { Bucket, ListedKey, ListPage, ReadResponse, Receipt, StoredValue, WriteResponse } from '../requests.ts'
-import type { FoundPage } from './quorum-list.ts'
-import type { Found } from './quorum-read.ts'
 import type { WriteResult } from './quorum-write.ts'
 
 /** See `CoordinatorOptions`. */

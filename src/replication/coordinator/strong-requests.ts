@@ -6,6 +6,7 @@
  * replicas has promised a later term. Every later leader then starts from that record. A record that
  * only repair has spread could otherwise still lose to one that a minority holds.
  */
+
 import { pooledCopyOf } from '../../base/byte-pool.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
@@ -14,7 +15,7 @@ import { Limits, versionSetBytesMax } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import { intentKeyOf } from '../../shard/reserved-keys.ts'
 import { StepKind, type StepResult } from '../../shard/step-command.ts'
-import { bareMutation, MutationKinds } from '../../versions/mutation.ts'
+import { bareMutation, type Mutation, MutationKinds } from '../../versions/mutation.ts'
 import { etagText } from '../../versions/strong/note.ts'
 import { isSettled } from '../../versions/strong/step.ts'
 import {
@@ -24,9 +25,12 @@ import {
   type Operation,
   type OperationResult,
   type StepRequest,
+  type Writer,
 } from '../../versions/strong/step-codec.ts'
 import { encodeUndoRequest, type UndoRequest } from '../../versions/strong/undo-codec.ts'
+import type { VersionSet } from '../../versions/version-set.ts'
 import { messageOf } from '../checks.ts'
+import type { Found } from '../found.ts'
 import type { LocalShards } from '../replica/local-shards.ts'
 import type {
   Bucket,
@@ -40,21 +44,32 @@ import type {
   TransactionResponse,
   TransactionResult,
   WriteOperation,
+  WriteOptions,
   WriteResponse,
 } from '../requests.ts'
 import type { ForwardResult, Forwards } from '../strong/forwards.ts'
-import type { Mutations } from './mutations.ts'
-import type { Quorums } from './quorums.ts'
-import type { ResponseBuilder } from './response-builder.ts'
 
 export type StrongRequestsOptions = {
   readonly clock: Clock
   readonly localShards: Pick<LocalShards, 'step'>
-  readonly quorums: Pick<Quorums, 'readMajority'>
+  /** Implemented by coordinator/quorums.ts. */
+  readonly quorums: { readMajority(bucket: Bucket, key: Uint8Array, deadlineMs: number, done: Callback<Found>): void }
   /** Undefined outside of a cluster. */
   readonly forwards: Pick<Forwards, 'send'> | undefined
-  readonly mutations: Pick<Mutations, 'strong' | 'writerOf'>
-  readonly responses: Pick<ResponseBuilder, 'ofStrong' | 'copyOf'>
+  /** Implemented by coordinator/mutations.ts. */
+  readonly mutations: {
+    strong(bucket: Bucket, operation: TransactionOperation): Mutation
+    writerOf(
+      options: WriteOptions,
+      operations: readonly Operation[],
+      requested: readonly TransactionOperation[],
+    ): Writer | undefined
+  }
+  /** Implemented by coordinator/response-builder.ts. */
+  readonly responses: {
+    ofStrong(set: VersionSet, receipt: Receipt, linearizable: boolean): ReadResponse
+    copyOf(bytes: Uint8Array): Uint8Array
+  }
 }
 
 /** The response of an undo log. It has no value if there is no such log. */

@@ -13,9 +13,11 @@
  *
  *   key of the cursor (cursor.ts)   u8 window | within a partition: bytes token, bytes key
  */
+
 import { AssertionError } from '../../base/assert.ts'
 import { ByteReader, ByteWriter, copyOf, keyText } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
+import type { SipHash } from '../../base/siphash.ts'
 import { partitionOfKey, partitionOfSlot, slotOfTag } from '../../cluster/slots.ts'
 import { wallMsOf } from '../../cluster/time/store-clock.ts'
 import { Limits } from '../../config.ts'
@@ -24,19 +26,27 @@ import { compareKeys } from '../../shard/key-range.ts'
 import { etagText } from '../../versions/strong/note.ts'
 import type { KeyState } from '../../versions/strong/step-codec.ts'
 import { decodeUndoPage, UndoKind, type UndoRequest } from '../../versions/strong/undo-codec.ts'
+import type { ActorTable } from '../../versions/version-set.ts'
 import { badCursor } from '../checks.ts'
+import type { FoundPage } from '../found.ts'
 import type { Bucket, Callback, ListedKey, ListOptions, ListPage, Receipt } from '../requests.ts'
 import { CursorCodec, type CursorPosition, type CursorScope } from './cursor.ts'
-import type { Quorums } from './quorums.ts'
-import type { ResponseBuilder } from './response-builder.ts'
 import type { StrongRequests, Undone } from './strong-requests.ts'
 
 export type WholeTransactionListOptions = {
   readonly clock: Clock
   readonly random: Random
-  readonly quorums: Pick<Quorums, 'list' | 'actors'>
+  /** Implemented by coordinator/quorums.ts. */
+  readonly quorums: {
+    readonly actors: ActorTable
+    list(bucket: Bucket, options: ListOptions, done: Callback<FoundPage>, endPartition: number): void
+  }
   readonly strong: Pick<StrongRequests, 'undo'>
-  readonly responses: Pick<ResponseBuilder, 'ofPage' | 'mac'>
+  /** Implemented by coordinator/response-builder.ts. */
+  readonly responses: {
+    readonly mac: SipHash
+    ofPage(bucket: Bucket, page: FoundPage, actors: ActorTable): ListPage
+  }
 }
 
 /** Where a page begins. It has a token if it has `after`. */
@@ -104,7 +114,7 @@ export class WholeTransactionList {
     // The list may use up its time, and the logs must still be read.
     const timeoutMs = Math.max(1, Math.floor((this.#deadlineMs - clock.monotonicMs()) * 0.75))
     const options = { prefix, limit, values, timeoutMs, r: r === 'all' ? r : ('quorum' as const) }
-    const listed: Parameters<Quorums['list']>[2] = (error, found) => {
+    const listed: Callback<FoundPage> = (error, found) => {
       if (found === undefined) return this.#fail(error)
       const { end } = found
       const page = responses.ofPage(this.#bucket, found, quorums.actors)
