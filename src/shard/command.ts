@@ -172,10 +172,8 @@ export const CommandFlag = {
    * leaves a tombstone even if there was no value.
    */
   replicated: 1,
-  /** Refuse the write with WRONG_EPOCH if another node holds or ever held the partition. */
-  ifAlone: 2,
   /** Of a merge: the response says whether this replica knows more than the command. */
-  checked: 4,
+  checked: 2,
 } as const
 
 /** Second byte of a compare command. */

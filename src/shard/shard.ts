@@ -382,10 +382,7 @@ export class Shard {
     const hash = i32[word + CommandWord.hash]! >>> 0
     const keyBytes = u16At(u8, start + CommandAt.keyBytes)
     const keyStart = start + writeCommandBytes
-    const flags = u8[start + CommandAt.flags]!
-    if ((flags & CommandFlag.ifAlone) !== 0 && this.store.partitions.isCompared(partition)) {
-      return this.#refuse(thread, requestId, new SunwiseError('WRONG_EPOCH', 'The partition has other replicas now'))
-    }
+    const isReplicated = (u8[start + CommandAt.flags]! & CommandFlag.replicated) !== 0
     if (!this.#mayName(thread, i32, start, partition)) return
     const at = keyStart + pad4(keyBytes)
     const kind = u8[at + MutationAt.kind]
@@ -393,7 +390,7 @@ export class Shard {
     const isOverwrite = (isDelete || kind === MutationKinds.put.code) && u16At(u8, at + MutationAt.flags) === 0
     let old = this.store.find(partition, hash, bucketId, u8, keyStart, keyBytes)
     // Only the overwrite of a sole replica can do without the key's record in the tables.
-    if (old === 0 && (flags !== 0 || !isOverwrite)) {
+    if (old === 0 && (isReplicated || !isOverwrite)) {
       old = this.#fetch(thread, requestId, u8, i32, start, partition, hash, bucketId, keyStart, keyBytes, isDelete)
       if (old < 0) return
     }
@@ -401,7 +398,7 @@ export class Shard {
     if (hadValue === undefined) return this.#waiting.waitForBlock(thread, u8, i32, start)
     const formFlag = hadValue ? hadValueFlag : 0
     this.counts.writes++
-    if (!isOverwrite || (flags & CommandFlag.replicated) !== 0 || !this.#isPlain(old)) {
+    if (!isOverwrite || isReplicated || !this.#isPlain(old)) {
       return this.#writeGeneral(thread, requestId, u8, i32, start, partition, old, formFlag)
     }
     const durability = u8[start + CommandAt.durability]!

@@ -1,6 +1,5 @@
 /** Deliberate bugs in the commands, lists and memory of a shard. */
 import { hintBucketId } from '../../src/config.ts'
-import { LocalShards } from '../../src/replication/replica/local-shards.ts'
 import { FrameKind } from '../../src/shard/command.ts'
 import { mergeHintValues } from '../../src/shard/hint-record.ts'
 import { KeyLister } from '../../src/shard/key-lister.ts'
@@ -287,11 +286,12 @@ export const bugs: readonly Bug[] = [
   ].map(
     ([bug, title]): Bug => ({
       name: bug!,
-      plant: () =>
-        wrap(LocalShards, 'writeAlone', (original, write, slot, _isMember, ...rest) =>
-          original(write, slot, false, ...rest),
-        ),
-      test: { file: 'test/replication/coordinator/single-replica-write.test.ts', name: `Sole writes: ${title}` },
+      patch: {
+        file: 'src/replication/coordinator/coordinator.ts',
+        find: 'this.#options.member === undefined && bucket.consistency',
+        replace: 'isSoleHolder(this.#options.sharedRouting.at(partitionOfKey(key))) && bucket.consistency',
+      },
+      test: { file: 'test/replication/coordinator/cluster-of-one.test.ts', name: `Cluster of one: ${title}` },
     }),
   ),
 ]

@@ -72,7 +72,7 @@ test('Command: frame kinds, flags and header sizes have fixed values', () => {
     setResponse: 131,
     response: 132,
   })
-  assert.deepEqual(CommandFlag, { replicated: 1, ifAlone: 2, checked: 4 })
+  assert.deepEqual(CommandFlag, { replicated: 1, checked: 2 })
   assert.deepEqual(
     [writeCommandBytes, listCommandBytes, writeResponseBytes, recordsResponseBytes, vectorEntryBytes],
     [36, 36, 44, 16, 16],

@@ -4,11 +4,11 @@
  *
  *   this thread     a read that needs one replica, if this node is one
  *   read groups     a read that needs more, which only confirm this node's replica (read-groups.ts)
- *   own shard       a write to a partition that only this node holds (single-replica-write.ts)
+ *   own shard       a write on a node outside a cluster (single-replica-write.ts)
  *   steps           what a strong bucket must order (strong-requests.ts)
  *   quorums         everything else (quorums.ts)
  *
- * The shared routing says which partitions allow the first three paths. In a cluster only the node
+ * The shared routing says which partitions allow the first two paths. In a cluster only the node
  * thread has a `Quorums`, and other threads forward the remaining requests to it. A node outside a
  * cluster is its only member (standalone.ts), and each serving thread has its own `Quorums`.
  *
@@ -32,7 +32,7 @@ import {
   checkTransaction,
   checkWrite,
 } from '../checks.ts'
-import { acksNeeded, checkLevel, decodedSet, isTransient } from '../quorum.ts'
+import { acksNeeded, checkLevel, decodedSet } from '../quorum.ts'
 import { type LocalShards, needsBlock } from '../replica/local-shards.ts'
 import { isSoleHolder, replicasInRoute, type SharedRouting } from '../replica/shared-routing.ts'
 import type {
@@ -139,16 +139,7 @@ export class Coordinator implements DataRequests {
     const { op, key, value = noBytes, options = noOptions } = write
     const problem = checkWrite(bucket, op, key, value, options)
     if (problem !== undefined) return done(problem, undefined)
-    if (bucket.consistency === 'strong') return this.#replicate(bucket, write, session, done)
-    const { sharedRouting, member, localShards } = this.#options
-    const slot = slotOfKey(key, 0, key.length)
-    const routeWord = sharedRouting.at(partitionOfSlot(slot))
-    if (member === undefined) return this.#writeAlone(bucket, write, slot, routeWord, done)
-    // A member that was started from old files may wrongly believe that it is alone. So writes that
-    // need a tombstone, a stamp or a session token always use quorums.
-    const isPlain = op !== 'delete' && bucket.conflict !== 'lww' && (session ?? options.session) === undefined
-    if (isSoleHolder(routeWord) && isPlain && localShards.reaches(slot))
-      this.#tryAlone(bucket, write, slot, routeWord, done)
+    if (this.#options.member === undefined && bucket.consistency !== 'strong') this.#writeAlone(bucket, write, done)
     else this.#replicate(bucket, write, session, done)
   }
 
@@ -174,52 +165,27 @@ export class Coordinator implements DataRequests {
   }
 
   /**
-   * Writes in a cluster of one. Another node may join before the shard gets the write. The shard
-   * then refuses it, and it is replicated instead.
+   * Writes on a node outside a cluster. Even the only member of a cluster must not do this: it may
+   * have been started from old files, and wrongly believe that it is alone.
    */
-  #tryAlone(
-    bucket: Bucket,
-    write: WriteOperation,
-    slot: number,
-    routeWord: number,
-    done: Callback<WriteResponse>,
-  ): void {
-    const { op, key, value = noBytes, options = noOptions } = write
-    const { clock } = this.#options
-    const deadlineMs = clock.monotonicMs() + (options.timeoutMs ?? Limits.timeoutMsDefault)
-    const copy = { op, key: pooledCopyOf(key), value: pooledCopyOf(value), options }
-    const context = options.context && pooledCopyOf(options.context)
-    this.#writeAlone(bucket, copy, slot, routeWord, (error, response) => {
-      if (!isTransient(error)) return done(error, response)
-      const timeoutMs = Math.floor(deadlineMs - clock.monotonicMs())
-      if (timeoutMs <= 0) return done(error, undefined)
-      this.#replicate(bucket, { ...copy, options: { ...options, context, timeoutMs } }, undefined, done)
-    })
-  }
-
-  /** Writes to a partition that no other node holds. `routeWord` is its word in the shared routing. */
-  #writeAlone(
-    bucket: Bucket,
-    write: WriteOperation,
-    slot: number,
-    routeWord: number,
-    done: Callback<WriteResponse>,
-  ): void {
+  #writeAlone(bucket: Bucket, write: WriteOperation, done: Callback<WriteResponse>): void {
     const { key, options = noOptions } = write
-    const { localShards, member, durability } = this.#options
+    const { localShards, sharedRouting, durability } = this.#options
     const mutation = checkLevel(options.w ?? bucket.w, bucket.n, 1, 'w') ?? this.#mutations.alone(bucket, write)
     if (mutation instanceof SunwiseError) return done(mutation, undefined)
     const command = {
       bucketId: bucket.id,
       key,
       mutation,
-      versionSetBytesMax: versionSetBytesMax(bucket.valueBytesMax, member === undefined ? 1 : bucket.n),
+      versionSetBytesMax: versionSetBytesMax(bucket.valueBytesMax),
       durability: options.durability ?? bucket.durability ?? durability,
       user: options.user,
     }
     const ownKey = options.ownsKey === true ? key : this.#responses.copyOf(key)
+    const slot = slotOfKey(key, 0, key.length)
+    const routeWord = sharedRouting.at(partitionOfSlot(slot))
     const pending = new SingleReplicaWrite(this.#responses, routeWord, bucket.id, ownKey, write.op === 'delete', done)
-    localShards.writeAlone(command, slot, member !== undefined, options.timeoutMs ?? Limits.timeoutMsDefault, pending)
+    localShards.writeAlone(command, slot, options.timeoutMs ?? Limits.timeoutMsDefault, pending)
   }
 
   // Reads.

@@ -1,5 +1,5 @@
 /**
- * A write to a partition that no other node holds. No replica needs its versions, so the shard
+ * A write on a node outside a cluster. No other replica needs its versions, so the shard
  * responds with a short summary (shard/command.ts: response to a write).
  *
  * These are classes because V8 pretenures object literals that tend to survive garbage collection.

@@ -231,11 +231,6 @@ export class LocalShards {
     })
   }
 
-  /** Whether this thread can send commands to the shard of a slot now. */
-  reaches(slot: number): boolean {
-    return this.#options.shards.isUp(this.#shardOf(slot))
-  }
-
   /** Returns the hash under which the shards store a key. */
   hashOf(bucketId: number, key: Uint8Array): number {
     this.#hash.update(bucketId, key, 0, key.length)
@@ -260,12 +255,9 @@ export class LocalShards {
     this.#sendWrite(write, slot, CommandFlag.replicated, timeoutMs, { kind: 'write', decode: writtenIn, done })
   }
 
-  /**
-   * Applies a write that no other replica will get. In a cluster (`isMember`), it fails with
-   * WRONG_EPOCH if the partition has other replicas by the time that the shard gets it.
-   */
-  writeAlone(write: WriteCommand, slot: number, isMember: boolean, timeoutMs: number, reader: SummaryReader): void {
-    this.#sendWrite(write, slot, isMember ? CommandFlag.ifAlone : 0, timeoutMs, reader)
+  /** Applies a write on a node outside a cluster. No other replica will get it. */
+  writeAlone(write: WriteCommand, slot: number, timeoutMs: number, reader: SummaryReader): void {
+    this.#sendWrite(write, slot, 0, timeoutMs, reader)
   }
 
   #sendWrite(write: WriteCommand, slot: number, flags: number, timeoutMs: number, request: Pending): void {

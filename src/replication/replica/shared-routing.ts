@@ -1,5 +1,5 @@
 /**
- * Tells every thread of this node which partitions it may read or write without other nodes. The
+ * Tells every thread of this node which partitions it may read without other nodes. The
  * node thread writes the routing to shared memory, according to the topology. Readers never wait
  * for it: they query the node thread about partitions that are not published.
  *

@@ -1,11 +1,14 @@
 /** Writers without a context never cause siblings. A read of siblings would throw in the library. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
+import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
+import { SharedRouting } from '../../../src/replication/replica/shared-routing.ts'
 import { seed as firstSeed, scale } from '../../tier.ts'
 import { ClusterSim, type ClusterSimOptions, faultKinds, moveKinds, timeKinds } from './cluster-sim.ts'
 import { SimClient } from './sim-client.ts'
-import type { SimNode } from './sim-node.ts'
+import { clusterKey, type SimNode } from './sim-node.ts'
 
 /** Runs clients that never send a context, and checks that no read or list shows two values. */
 function checkRun(options: Partial<ClusterSimOptions> & { readonly seed: string }): void {
@@ -37,6 +40,26 @@ test('Blind writes: no read shows siblings, at any level and while partitions mo
   }
 })
 
+/** Stores the value 'alone' as a node outside a cluster does. Simulated nodes are always members. */
+function putAsSingleNode(sim: ClusterSim, { node, clock }: SimNode, context: Uint8Array | undefined): void {
+  const coordinator = new Coordinator({
+    member: undefined,
+    clock,
+    random: new SeededRandom('single'),
+    localShards: node.localShards,
+    sharedRouting: SharedRouting.ofOne(clusterKey, 1),
+    durability: 'sync',
+    nodeThread: () => assert.fail('A single node writes straight to its shard'),
+  })
+  let outcome = 'pending'
+  const write = { op: 'put', key: Buffer.from('key'), value: Buffer.from('alone'), options: { context } } as const
+  coordinator.mutate(sim.bucket, write, (error) => {
+    outcome = error?.code ?? 'applied'
+  })
+  sim.pass(1000)
+  assert.equal(outcome, 'applied')
+}
+
 /**
  * Lets a single node store a value, and a joining node begin a blind write before it has that value.
  * The joining node dies before its second pass. Returns what the first node then shows.
@@ -45,7 +68,7 @@ function shownAfterFailedSecondPass(hasContext: boolean): string[] {
   const sim = new ClusterSim({ seed: 'grown', nodes: 2, members: 1, operations: 0, faults: [], keys: ['key'] })
   const client = new SimClient(sim).start()
   const [first, second] = sim.nodes as [SimNode, SimNode]
-  client.put(first, 'key', 'alone', { context: hasContext ? client.get(first, 'key').context : undefined })
+  putAsSingleNode(sim, first, hasContext ? client.get(first, 'key').context : undefined)
   sim.join(second.name)
   const partition = partitionOfKey(Buffer.from('key'))
   const isWriter = (): boolean => second.node.topology?.partitions[partition]?.stage === 'writeBothReadOld'

@@ -44,6 +44,8 @@ import { SimShards } from '../sim-shards.ts'
 import type { EventQueue } from './event-queue.ts'
 import { giveMemory, type MemoryPlan, takeMemory } from './shard-memories.ts'
 
+export const clusterKey = new Uint8Array(16).fill(7)
+
 export type SimNodeOptions = {
   readonly nodeId: string
   /** The name in tests and transcripts, and the address for other nodes. */
@@ -307,7 +309,7 @@ export class SimNode {
       logger,
       mayLackWrites,
       seeds,
-      clusterKey: new Uint8Array(16).fill(7),
+      clusterKey,
       exchangePauseMs: this.exchangePauseMs,
       repairBytesPerSecond: this.#options.repairBytesPerSecond,
       hintBytesMax: this.#options.hintBytesMax,

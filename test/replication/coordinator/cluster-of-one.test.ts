@@ -1,4 +1,4 @@
-/** Writes that a thread sends straight to a shard, while a cluster of one gets more members. */
+/** Writes on a node that wrongly believes that it is still the only member of its cluster. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
@@ -9,7 +9,7 @@ import type { Callback } from '../../../src/replication/requests.ts'
 import { ClusterSim, idOf } from '../../sim/cluster/cluster-sim.ts'
 import { requestChange, SimClient } from '../../sim/cluster/sim-client.ts'
 
-test('Sole writes: a thread that has not noticed a new member loses no write', () => {
+test('Cluster of one: a thread that has not noticed a new member loses no write', () => {
   const { sim } = new SimClient(
     new ClusterSim({ seed: 'sole', nodes: 2, members: 1, operations: 0, faults: [] }),
   ).start()
@@ -18,7 +18,6 @@ test('Sole writes: a thread that has not noticed a new member loses no write', (
   // paused.
   const sharedRouting = new SharedRouting()
   sharedRouting.publish(founder.node.topology!, founder.nodeId, () => true)
-  let replicated = 0
   const worker = new Coordinator({
     member: founder.nodeId,
     clock: founder.clock,
@@ -27,7 +26,6 @@ test('Sole writes: a thread that has not noticed a new member loses no write', (
     sharedRouting,
     durability: 'sync',
     nodeThread: (request, done) => {
-      replicated++
       founder.node.coordinator.coordinate(sim.bucket, request, done as Callback<unknown>)
     },
   })
@@ -39,7 +37,7 @@ test('Sole writes: a thread that has not noticed a new member loses no write', (
     sim.pass(100)
   }
   while (count < 10) write()
-  assert.deepEqual([acknowledged.length, replicated], [10, 0])
+  assert.equal(acknowledged.length, 10)
 
   const changes: MemberChange[] = [
     { type: 'join', nodeId: idOf('n1'), address: 'n1' },
@@ -61,10 +59,10 @@ test('Sole writes: a thread that has not noticed a new member loses no write', (
     sim.pass(20)
   }
   assert.deepEqual(found.map(String), acknowledged.map(String))
-  assert.ok(replicated > 0 && acknowledged.length > 0.9 * count, `${acknowledged.length} of ${count}`)
+  assert.ok(acknowledged.length > 0.9 * count, `${acknowledged.length} of ${count}`)
 })
 
-test('Sole writes: a founder that starts from old files replaces the values in its tables (slow)', () => {
+test('Cluster of one: a founder that starts from old files replaces the values in its tables (slow)', () => {
   const client = new SimClient(new ClusterSim({ seed: 'old', nodes: 2, members: 1, operations: 0, faults: [] })).start()
   const { sim } = client
   const [founder, other] = [sim.nodes[0]!, sim.nodes[1]!]
