@@ -1,13 +1,28 @@
 /** What the commands on hashes and sets share. */
 import { Limits } from '../../config.ts'
 import { bigIntegerOf, cursorOf, scanOptionsOf } from '../arguments.ts'
-import type { Edit } from '../collection.ts'
+import type { Collection, Edit } from '../collection.ts'
 import type { CollectionType } from '../collection-json.ts'
 import type { Args } from '../command.ts'
 import { matchesGlob } from '../glob.ts'
 import { type Keyspace, replyTooLarge } from '../keyspace.ts'
 import { Refusal, type Reply, replyBytes } from '../reply.ts'
 import { Steps } from '../work.ts'
+import type { Entry } from './group.ts'
+
+type Read = (collection: Collection, args: Args, keyspace: Keyspace) => Reply
+
+/** Returns a function that declares a command which reads one collection of this type. */
+export function readCommandsOf(type: CollectionType) {
+  return (name: string, arity: number, syntax: string, summary: string, read: Read): Entry => ({
+    name,
+    arity,
+    role: 'read',
+    syntax,
+    summary,
+    run: (keyspace, args) => read(keyspace.getCollection(args[1]!, type), args, keyspace),
+  })
+}
 
 /** Returns an edit that gives each field the value that `valueAt` returns for its index. */
 export function editOf(

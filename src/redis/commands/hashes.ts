@@ -5,9 +5,9 @@ import type { Args } from '../command.ts'
 import { decimalOf, sumText } from '../decimal.ts'
 import type { Keyspace } from '../keyspace.ts'
 import { mapOf, ok, Refusal, type Reply } from '../reply.ts'
-import { editOf, remove, replied, sampleCountOf, sampleOf, scan } from './collections.ts'
+import { editOf, readCommandsOf, remove, replied, sampleCountOf, sampleOf, scan } from './collections.ts'
 import { checkedSum } from './counters.ts'
-import { commandsOf, type Entry } from './group.ts'
+import { commandsOf } from './group.ts'
 
 const hashAt = (keyspace: Keyspace, key: string): Collection => keyspace.getCollection(key, 'hash')
 
@@ -76,22 +76,7 @@ function randomFields(keyspace: Keyspace, args: Args): Reply {
   return { type: 'pairs', items: replied(keyspace, items) }
 }
 
-function reader(
-  name: string,
-  arity: number,
-  syntax: string,
-  summary: string,
-  read: (hash: Collection, args: Args, keyspace: Keyspace) => Reply,
-): Entry {
-  return {
-    name,
-    arity,
-    role: 'read',
-    syntax,
-    summary,
-    run: (keyspace, args) => read(hashAt(keyspace, args[1]!), args, keyspace),
-  }
-}
+const reader = readCommandsOf('hash')
 
 const onPairs = { arity: -4, role: 'write', syntax: 'key field value [field value ...]' } as const
 const onNumber = { arity: 4, role: 'write', syntax: 'key field increment' } as const

@@ -4,7 +4,7 @@ import type { Collection } from '../collection.ts'
 import { type Args, allKeys, twoKeys } from '../command.ts'
 import type { Keyspace } from '../keyspace.ts'
 import { Refusal, type Reply, setOf } from '../reply.ts'
-import { editOf, remove, replied, sampleCountOf, sampleOf, scan } from './collections.ts'
+import { editOf, readCommandsOf, remove, replied, sampleCountOf, sampleOf, scan } from './collections.ts'
 import { commandsOf, type Entry } from './group.ts'
 
 const setAt = (keyspace: Keyspace, key: string): Collection => keyspace.getCollection(key, 'set')
@@ -131,22 +131,7 @@ function combiners(name: string, result: string, operation: Operation): Entry[] 
   ]
 }
 
-function reader(
-  name: string,
-  arity: number,
-  syntax: string,
-  summary: string,
-  read: (members: Collection, args: Args, keyspace: Keyspace) => Reply,
-): Entry {
-  return {
-    name,
-    arity,
-    role: 'read',
-    syntax,
-    summary,
-    run: (keyspace, args) => read(setAt(keyspace, args[1]!), args, keyspace),
-  }
-}
+const reader = readCommandsOf('set')
 
 const membersSyntax = 'key member [member ...]'
 
