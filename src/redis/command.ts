@@ -56,6 +56,8 @@ export type DataCommand = Declaration & {
    * once for each slot with the arguments of its keys, and replies with the `sum`, or with `ok`.
    */
   readonly acrossSlots?: 'read' | 'sum' | 'ok'
+  /** The command only reads, removes data or changes an expiry. */
+  readonly neverGrows: boolean
   readonly run: Handler
 }
 

@@ -249,6 +249,8 @@ export type ProgramRequest = {
   readonly key: Uint8Array
   readonly checks: readonly Check[]
   readonly value: Uint8Array
+  /** None of the commands needs more space, so they can run while the replicas are full. */
+  readonly neverGrows: boolean
   readonly options: TransactionOptions
 }
 

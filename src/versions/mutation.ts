@@ -68,6 +68,8 @@ type Kind = {
   readonly isAvailable?: true
   /** It never changes the key. */
   readonly isRead?: true
+  /** The mutation may need more space, so full replicas may refuse it under any leader. */
+  readonly mayGrow?: true
   /** Its result has the key's value. */
   readonly returnsValue?: true
   /**
@@ -80,6 +82,7 @@ type Kind = {
 const kinds = {
   put: {
     code: 1,
+    mayGrow: true,
     isAvailable: true,
     next: (_held, { expiresAtMs, contentType, operand }) => ({
       expiresAtMs,
@@ -93,6 +96,7 @@ const kinds = {
   check: { code: 5, isRead: true, next: (held) => held },
   increment: {
     code: 6,
+    mayGrow: true,
     returnsValue: true,
     next: (held, { expiresAtMs, operand }) => {
       const value = incremented(held?.value, operand)
@@ -105,7 +109,7 @@ const kinds = {
     },
   },
   /** Reads and writes any keys of its request (redis/program.ts). Its output is the value of its result. */
-  program: { code: 7, returnsValue: true, next: (held) => held },
+  program: { code: 7, mayGrow: true, returnsValue: true, next: (held) => held },
   /** Asks an undo log of the key's partition (strong/undo-codec.ts). Clients cannot send it. */
   undo: { code: 255, isRead: true, next: (held) => held },
 } as const satisfies Record<string, Kind>

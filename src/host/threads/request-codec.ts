@@ -40,7 +40,7 @@ const Name = { end: 0, spelled: 1, first: 2 } as const
 const names =
   `op bucketId key value options r w timeoutMs context ttlMs contentType session ownsKey response values etag
   expiresAtMs siblings receipt acks replicas sloppy durable epoch repaired nodes node isFallback isDurable
-  id signal digests needed areSame checks linearizable user`.split(/\s+/)
+  id signal digests needed areSame checks neverGrows linearizable user`.split(/\s+/)
 const codeOfName = new Map(names.map((name, index) => [name, Name.first + index]))
 /** A signal is not plain data. Only its presence is encoded (request-link.ts). */
 const signalCode = codeOfName.get('signal')

@@ -83,6 +83,7 @@ const setter = (name: string, form: TimeForm, time: string, summary: string): En
   name,
   arity: -3,
   role: 'write',
+  neverGrows: true,
   syntax: `key ${time} [NX | XX | GT | LT]`,
   summary: `${summary} A time after the year 2286 is refused.`,
   run: (keyspace, args) => expire(keyspace, args, form),
@@ -106,5 +107,13 @@ export const expiryCommands = commandsOf('generic', [
   getter('pttl', 'px', 'Returns the time to live of a key in milliseconds.'),
   getter('expiretime', 'exat', 'Returns the expiry of a key in seconds since 1970.'),
   getter('pexpiretime', 'pxat', 'Returns the expiry of a key in milliseconds since 1970.'),
-  { name: 'persist', arity: 2, role: 'write', syntax: 'key', summary: 'Removes the expiry of a key.', run: persist },
+  {
+    name: 'persist',
+    arity: 2,
+    role: 'write',
+    neverGrows: true,
+    syntax: 'key',
+    summary: 'Removes the expiry of a key.',
+    run: persist,
+  },
 ])

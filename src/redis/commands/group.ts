@@ -1,11 +1,14 @@
 /** Shortens the declarations of data commands. */
 import { type CommandGroup, type DataCommand, type KeyPositions, oneKey } from '../command.ts'
 
-export type Entry = Omit<DataCommand, 'group' | 'keys'> & { readonly keys?: KeyPositions }
+export type Entry = Omit<DataCommand, 'group' | 'keys' | 'neverGrows'> & {
+  readonly keys?: KeyPositions
+  readonly neverGrows?: true
+}
 
 /** Returns the commands of a group. Without `keys`, the first argument is the only key. */
 export function commandsOf(group: CommandGroup, entries: readonly Entry[]): readonly DataCommand[] {
-  return entries.map(({ name, arity, role, keys = oneKey, syntax, summary, run, acrossSlots }) => ({
+  return entries.map(({ name, arity, role, keys = oneKey, syntax, summary, run, acrossSlots, neverGrows }) => ({
     name,
     group,
     arity,
@@ -14,6 +17,7 @@ export function commandsOf(group: CommandGroup, entries: readonly Entry[]): read
     syntax,
     summary,
     run,
+    neverGrows: neverGrows ?? role === 'read',
     ...(acrossSlots && { acrossSlots }),
   }))
 }

@@ -104,6 +104,7 @@ export const hashCommands = commandsOf('hash', [
     name: 'hdel',
     arity: -3,
     role: 'write',
+    neverGrows: true,
     syntax: 'key field [field ...]',
     summary: 'Deletes fields, and the key with the last one.',
     run: (keyspace, args) => remove(keyspace, args[1]!, 'hash', args.slice(2)),

@@ -49,7 +49,7 @@ function copy(keyspace: Keyspace, args: Args): number {
 }
 
 const onAllKeys = { arity: -2, keys: allKeys, syntax: 'key [key ...]' } as const
-const removal = { ...onAllKeys, role: 'write', acrossSlots: 'sum', run: remove } as const
+const removal = { ...onAllKeys, role: 'write', neverGrows: true, acrossSlots: 'sum', run: remove } as const
 const counting = { ...onAllKeys, role: 'read', acrossSlots: 'read', run: countExisting } as const
 const renaming = { arity: 3, role: 'write', keys: twoKeys, syntax: 'key newkey' } as const
 

@@ -167,6 +167,7 @@ export const stringCommands = commandsOf('string', [
     name: 'getdel',
     arity: 2,
     role: 'write',
+    neverGrows: true,
     syntax: 'key',
     summary: 'Deletes a key, and returns its value.',
     run: (keyspace, args) => {
@@ -179,6 +180,7 @@ export const stringCommands = commandsOf('string', [
     name: 'getex',
     arity: -2,
     role: 'write',
+    neverGrows: true,
     syntax: `key [${expirySyntax} | PERSIST]`,
     summary: 'Returns the value of a key, and changes its expiry.',
     run: getAndExpire,

@@ -47,7 +47,7 @@ import type {
   WriteOptions,
   WriteResponse,
 } from '../requests.ts'
-import type { ForwardResult, Forwards } from '../strong/forwards.ts'
+import type { ForwardRequest, ForwardResult, Forwards } from '../strong/forwards.ts'
 
 export type StrongRequestsOptions = {
   readonly clock: Clock
@@ -137,11 +137,12 @@ export class StrongRequests {
     })
   }
 
-  runProgram(bucket: Bucket, { key, checks, value, options }: ProgramRequest, done: Callback<Uint8Array>): void {
+  runProgram(bucket: Bucket, program: ProgramRequest, done: Callback<Uint8Array>): void {
+    const { key, checks, value, neverGrows, options } = program
     const { mutations } = this.#options
     const operations = checks.map((check) => ({ key: check.key, mutation: mutations.strong(bucket, check) }))
     operations.push({ key, mutation: bareMutation('program', value) })
-    const request = { writer: mutations.writerOf(options, operations, checks), operations }
+    const request = { writer: mutations.writerOf(options, operations, checks), operations, neverGrows }
     this.#run(bucket, request, this.#deadline(options.timeoutMs), options, (error, results) =>
       done(error, results && pooledCopyOf(results.at(-1)!.shown!.value)),
     )
@@ -157,7 +158,7 @@ export class StrongRequests {
     })
   }
 
-  #run(bucket: Bucket, request: StepRequest, deadlineMs: number, options: TransactionOptions, done: Done): void {
+  #run(bucket: Bucket, request: ForwardRequest, deadlineMs: number, options: TransactionOptions, done: Done): void {
     const { forwards, localShards, clock } = this.#options
     const { key } = request.operations[0]!
     const isRepeat = options.isRepeat === true

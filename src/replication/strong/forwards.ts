@@ -17,6 +17,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import type { Reachability } from '../../cluster/membership/reachability.ts'
 import { Limits } from '../../config.ts'
 import type { Clock, Random } from '../../env.ts'
+import { MutationKinds } from '../../versions/mutation.ts'
 import { timeMsMax } from '../../versions/strong/note.ts'
 import {
   decodeRequest,
@@ -67,6 +68,11 @@ export type ForwardResult = {
   readonly receipt: Receipt
   /** An earlier attempt may have applied. */
   readonly mayHaveApplied: boolean
+}
+
+export type ForwardRequest = StepRequest & {
+  /** The request needs no more space, although the kind of its mutation may: a Redis DEL, say. */
+  readonly neverGrows?: boolean
 }
 
 type Forward = {
@@ -126,7 +132,7 @@ export class Forwards {
   send(
     bucket: Bucket,
     partition: number,
-    { writer, hold, operations }: StepRequest,
+    { writer, hold, operations, neverGrows }: ForwardRequest,
     deadlineMs: number,
     { signal, beganMs: askedMs }: Pick<WriteOptions, 'signal' | 'beganMs'>,
     done: Callback<ForwardResult>,
@@ -140,7 +146,7 @@ export class Forwards {
       partition,
       request,
       isWrite: hasWrites,
-      mayGrow: operations.some(({ mutation }) => mutation.kind === 'put' || mutation.kind === 'increment'),
+      mayGrow: !neverGrows && operations.some(({ mutation }) => MutationKinds[mutation.kind].mayGrow),
       sequence: own?.sequence ?? 0,
       beganMs: clock.monotonicMs(),
       deadlineMs,

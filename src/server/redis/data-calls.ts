@@ -198,6 +198,7 @@ function write(client: Client, bucket: Bucket, run: Run, isHeavy: boolean, done:
     key: bytesOf(keys[0]!),
     checks,
     value,
+    neverGrows: calls.every(({ command }) => command.neverGrows),
     options: { signal: client.signal, user: client.caller?.name },
   }
   client.server.services.coordinator.runProgram(bucket, request, (error, output) =>

@@ -4,6 +4,9 @@ import { test } from 'node:test'
 import { keyText } from '../../../src/base/bytes.ts'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import { Limits } from '../../../src/config.ts'
+import { keysOf } from '../../../src/redis/command.ts'
+import { dataCommands } from '../../../src/redis/data-commands.ts'
+import { encodeProgram } from '../../../src/redis/program.ts'
 import { decodePeerMessage, type PeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
 import type { ReadResponse, TransactionOperation, TransactionResponse } from '../../../src/replication/requests.ts'
@@ -251,6 +254,38 @@ test('Strong buckets: reads and deletes go on after a majority with full disks h
     assert.deepEqual(others, [first, first])
     assert.notEqual(client.attempt(leader, '{key}more', 'value').error, undefined)
   }
+})
+
+test('Strong buckets: with a full majority a Redis MSET tries no other leader, and a DEL goes on', () => {
+  const { sim, client, leader, second, third } = simCluster('two full')
+  client.put(leader, '{key}other', 'other')
+  sim.pass(100)
+  for (const node of [second, third]) node.reportFullDisk()
+  let forwarded = 0
+  tapData(sim, ({ type }) => {
+    if (type === 'forward') forwarded++
+    return true
+  })
+  const run = (...args: string[]): string => {
+    const command = dataCommands.get(args[0]!)!
+    const calls = [{ command, args }]
+    const value = encodeProgram({ version: 2, seed: 0, valueBytesMax: 1024, mayStop: false, isHeavy: false, calls })
+    const [first, ...others] = keysOf(command, args).map((name) => Buffer.from(name))
+    const checks = others.map((other) => ({ op: 'check', key: other, options: {} }) as const)
+    const request = { key: first!, checks, value, neverGrows: command.neverGrows, options: {} }
+    let outcome = 'pending'
+    leader.act(({ coordinator }) =>
+      coordinator.runProgram(sim.bucket, request, (error) => {
+        outcome = error?.message ?? 'applied'
+      }),
+    )
+    sim.pass(1000)
+    return outcome
+  }
+  // MSET leaves an intent, which this leader cannot complete. So the DEL needs another leader.
+  assert.match(run('mset', key, 'x'.repeat(500), '{key}new', 'value'), /has a full disk/)
+  assert.equal(forwarded, 0)
+  assert.equal(run('del', '{key}other'), 'applied')
 })
 
 test('Strong buckets: a batch that its client repeated elsewhere does not go on after a long pause', () => {
