@@ -22,9 +22,9 @@ import {
   tableRows,
 } from '../docs/scripts/readme.ts'
 import { readScale, scaleChart } from '../docs/scripts/scale.ts'
+import { numberText } from '../native-free-bench/format/text.ts'
 import { drawChart } from '../native-free-bench/report/chart.ts'
 import { readPublished } from '../native-free-bench/report/published.ts'
-import { numberText } from '../native-free-bench/report/text.ts'
 import { StoreBucket } from '../src/api/bucket.ts'
 import { ErrorTable } from '../src/base/errors.ts'
 import { CONFIG_VARIABLE, resolveSettings, SettingTable } from '../src/cli/settings.ts'

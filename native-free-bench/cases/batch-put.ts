@@ -1,6 +1,6 @@
 /** One writer in the application's process awaits one batch after another. Nothing is synced. */
 import { type Case, type Settings, scaled } from '../harness/case.ts'
-import { inChild } from '../harness/child-process.ts'
+import { inChild } from '../systems/child-process.ts'
 
 const optionsOf = (settings: Settings) => ({ ...settings, keys: scaled(200_000, settings), batchSize: 1000 })
 

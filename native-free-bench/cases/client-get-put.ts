@@ -3,7 +3,7 @@
  * calls in one write, so ioredis also runs with the option that does the same.
  */
 import { type Baseline, type Case, type Settings, type Start, scaled } from '../harness/case.ts'
-import { inChild } from '../harness/child-process.ts'
+import { inChild } from '../systems/child-process.ts'
 import type { ClientLoad } from '../systems/client-under-load.ts'
 import type { ServerAccess } from '../systems/sunwise-client.ts'
 

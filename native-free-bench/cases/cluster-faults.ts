@@ -1,6 +1,6 @@
 /** How much one faulty node of three slows a client: its p99 with the fault over that without. */
 import { type Case, type Settings, scaled } from '../harness/case.ts'
-import { inChild } from '../harness/child-process.ts'
+import { inChild } from '../systems/child-process.ts'
 
 const optionsOf = (settings: Settings) => ({
   directory: settings.directory,

@@ -1,6 +1,6 @@
 /** How fast a fourth node receives its share of the keys, compared with appending them to a file. */
 import { type Case, scaled } from '../harness/case.ts'
-import { inChild } from '../harness/child-process.ts'
+import { inChild } from '../systems/child-process.ts'
 
 const valueBytes = 100
 

@@ -3,8 +3,8 @@
  * page cache is dropped before each round. A round ends long before the files are back in it.
  */
 import { type Case, type Settings, type System, scaled } from '../harness/case.ts'
-import { inChild } from '../harness/child-process.ts'
 import { dropPageCache } from '../harness/data-directory.ts'
+import { inChild } from '../systems/child-process.ts'
 
 /** Drops the cache here, because starting `dd` would slow the measured process for a while. */
 function cold({ directory }: Settings, system: System): System {

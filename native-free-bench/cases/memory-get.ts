@@ -1,6 +1,6 @@
 /** Random reads in the application's process, with all data in memory. */
 import { type Case, type Settings, scaled } from '../harness/case.ts'
-import { inChild } from '../harness/child-process.ts'
+import { inChild } from '../systems/child-process.ts'
 
 const optionsOf = (settings: Settings) => ({ ...settings, keys: scaled(1_000_000, settings) })
 

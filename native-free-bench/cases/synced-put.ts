@@ -1,6 +1,6 @@
 /** Concurrent writers in the application's process. Each put is on disk before it resolves. */
 import { type Case, type Settings, scaled } from '../harness/case.ts'
-import { inChild } from '../harness/child-process.ts'
+import { inChild } from '../systems/child-process.ts'
 import * as rocksdb from '../systems/rocksdb.ts'
 
 const writers = 64

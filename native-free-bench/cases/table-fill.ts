@@ -3,7 +3,7 @@
  * compactions run meanwhile. Both stores write a log and do not sync it.
  */
 import { type Case, type Settings, scaled } from '../harness/case.ts'
-import { inChild } from '../harness/child-process.ts'
+import { inChild } from '../systems/child-process.ts'
 import * as rocksdb from '../systems/rocksdb.ts'
 
 type Fill = { readonly keys: number; readonly valueBytes: number; readonly memoryMiB: number; readonly target: number }

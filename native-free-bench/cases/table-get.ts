@@ -4,7 +4,7 @@
  * Sunwise has no such command, and reads its tables as its own compaction leaves them.
  */
 import { type Case, type Settings, scaled } from '../harness/case.ts'
-import { inChild } from '../harness/child-process.ts'
+import { inChild } from '../systems/child-process.ts'
 import * as rocksdb from '../systems/rocksdb.ts'
 
 const optionsOf = (settings: Settings, reads: number) => ({

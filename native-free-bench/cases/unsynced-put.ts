@@ -1,6 +1,6 @@
 /** Concurrent writers in the application's process. A put resolves when the kernel has its bytes. */
 import { type Case, type Settings, scaled } from '../harness/case.ts'
-import { inChild } from '../harness/child-process.ts'
+import { inChild } from '../systems/child-process.ts'
 
 const optionsOf = (settings: Settings) => ({
   ...settings,

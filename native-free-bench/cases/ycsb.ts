@@ -1,7 +1,7 @@
 /** The YCSB workloads A to F in the application's process, with all data in memory. */
 import { type Case, type Settings, scaled } from '../harness/case.ts'
-import { inChild } from '../harness/child-process.ts'
 import { type WorkloadName, workloads } from '../load/ycsb.ts'
+import { inChild } from '../systems/child-process.ts'
 
 export const ycsb = (Object.keys(workloads) as WorkloadName[]).map((workload): Case => {
   // A list by prefix scans the whole bucket, so many lists at once would take very long.

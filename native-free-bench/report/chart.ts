@@ -2,9 +2,10 @@
  * Draws the README's cases as an SVG bar chart: one pair of bars per case, on a linear scale of its
  * own.
  */
+
+import { margin, svgDocument, text } from '../format/svg.ts'
 import type { CaseResult } from '../harness/run-case.ts'
 import { headlines } from './published.ts'
-import { margin, svgDocument, text } from './svg.ts'
 import { speedText, valueText } from './tables.ts'
 
 const width = 720

@@ -1,9 +1,9 @@
 /** Computes the tables of docs/operations/sizing.md from measured CPU times. */
 import { latencyPerSecond, mixLatency, mixNodeThreads, nodeThreadsCpu, withoutPipelining } from '../cases/mix.ts'
+import { markdownTable, numberText } from '../format/text.ts'
 import type { CaseResult } from '../harness/run-case.ts'
 import { mixValueBytes } from '../load/dataset.ts'
 import { serverCpu } from '../systems/server-under-load.ts'
-import { markdownTable, numberText } from './text.ts'
 
 /** Cores to plan for each busy one, so that requests do not queue and a node can fail. */
 const headroom = 2

@@ -1,9 +1,9 @@
 /** Formats results for the terminal and for the pages. */
 import { textTable } from '../../src/cli/text-table.ts'
+import { markdownTable, numberText } from '../format/text.ts'
 import type { Unit } from '../harness/case.ts'
 import type { BaselineResult, CaseResult, Medians } from '../harness/run-case.ts'
 import { comparisonsOf, headlines, type PublishedResult } from './published.ts'
-import { markdownTable, numberText } from './text.ts'
 
 /** Above this spread, a ratio is marked as noisy. */
 const spreadMax = 0.15

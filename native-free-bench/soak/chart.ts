@@ -1,6 +1,6 @@
 /** Draws the recording of a soak as SVG: one panel per figure, over a common time axis. */
-import { svgDocument, text } from '../report/svg.ts'
-import { numberText } from '../report/text.ts'
+import { svgDocument, text } from '../format/svg.ts'
+import { numberText } from '../format/text.ts'
 import type { NodeUsage } from '../systems/node-usage.ts'
 import { periods, type Recording } from './recording.ts'
 

@@ -1,6 +1,7 @@
 /** Compares the recording of a soak with the project's goals. */
+
+import { numberText } from '../format/text.ts'
 import { failureCount } from '../load/sustained-load.ts'
-import { numberText } from '../report/text.ts'
 import type { NodeUsage } from '../systems/node-usage.ts'
 import { periods, type Recording, type Sample } from './recording.ts'
 

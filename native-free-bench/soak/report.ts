@@ -1,9 +1,9 @@
 /** The tables of a soak, and the run that docs/soak.md shows. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
+import { markdownTable, numberText } from '../format/text.ts'
 import { root } from '../harness/machine.ts'
 import { failureCount } from '../load/sustained-load.ts'
-import { markdownTable, numberText } from '../report/text.ts'
 import { type Goal, goalsOf, isMet } from './goals.ts'
 import { type Recording, readRecording } from './recording.ts'
 

@@ -2,11 +2,13 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { setTimeout as delay } from 'node:timers/promises'
-import { profilerFlags } from '../harness/child-process.ts'
 import { cpuMicrosOf } from '../harness/machine.ts'
 
 const waitMsMax = 120_000
 const pollMs = 50
+
+/** Node flags for child processes. With `node --cpu-prof`, every thread writes a profile. */
+export const profilerFlags = process.execArgv.filter((flag) => flag.startsWith('--cpu-prof'))
 
 export class Processes {
   readonly #running = new Set<ChildProcess>()

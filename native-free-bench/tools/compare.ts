@@ -8,12 +8,12 @@
  */
 import { resolve } from 'node:path'
 import { Command } from 'commander'
+import { addCases, positiveInteger, settingsOf } from '../command-line.ts'
+import { numberText } from '../format/text.ts'
 import type { Case, Measurement, Start } from '../harness/case.ts'
-import { addCases, positiveInteger, settingsOf } from '../harness/command-line.ts'
 import { withDataDirectory } from '../harness/data-directory.ts'
 import { closeAll, isInstalled, startAll } from '../harness/run-case.ts'
 import { median, spread } from '../harness/statistics.ts'
-import { numberText } from '../report/text.ts'
 import { serverCpu } from '../systems/server-under-load.ts'
 
 /** One round of the other checkout, and one of this checkout. */

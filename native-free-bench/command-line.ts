@@ -1,7 +1,7 @@
 /** What the suite's programs share: choosing cases by name, and the default settings. */
 import { InvalidArgumentError } from 'commander'
-import { allCases } from '../cases/index.ts'
-import type { Case, Settings } from './case.ts'
+import { allCases } from './cases/index.ts'
+import type { Case, Settings } from './harness/case.ts'
 
 /** Adds the case `name` to `chosen`, or all cases of a group such as `ycsb`. */
 export function addCases(name: string, chosen: readonly Case[] = []): Case[] {

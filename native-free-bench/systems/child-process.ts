@@ -4,17 +4,18 @@
  */
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
-import type { Measurement, System } from './case.ts'
+import type { Measurement, System } from '../harness/case.ts'
+import { profilerFlags } from './processes.ts'
 
 /** The files of systems/ whose exported functions start a system. */
 type Modules = {
-  disk: typeof import('../systems/disk.ts')
-  level: typeof import('../systems/level.ts')
-  lmdb: typeof import('../systems/lmdb.ts')
-  redis: typeof import('../systems/redis.ts')
-  'sunwise-client': typeof import('../systems/sunwise-client.ts')
-  'sunwise-hung-disk': typeof import('../systems/sunwise-hung-disk.ts')
-  'sunwise-library': typeof import('../systems/sunwise-library.ts')
+  disk: typeof import('./disk.ts')
+  level: typeof import('./level.ts')
+  lmdb: typeof import('./lmdb.ts')
+  redis: typeof import('./redis.ts')
+  'sunwise-client': typeof import('./sunwise-client.ts')
+  'sunwise-hung-disk': typeof import('./sunwise-hung-disk.ts')
+  'sunwise-library': typeof import('./sunwise-library.ts')
 }
 
 type OptionsOf<Start> = Start extends (options: infer Options) => unknown ? Options : never
@@ -26,9 +27,6 @@ type Request =
 type Response = { readonly measurement?: Measurement; readonly error?: string }
 
 const exitTimeoutMs = 20_000
-
-/** Node flags for child processes. With `node --cpu-prof`, every thread writes a profile. */
-export const profilerFlags = process.execArgv.filter((flag) => flag.startsWith('--cpu-prof'))
 
 /** Calls the function `name` of `systems/MODULE.ts` in a new process. `options` is plain data. */
 export async function inChild<Module extends keyof Modules, Name extends keyof Modules[Module] & string>(
@@ -70,7 +68,7 @@ function serve(): void {
   const handle = async (request: Request): Promise<Response> => {
     if (request.type === 'run') return { measurement: await system.run() }
     if (request.type !== 'start') await system.close()
-    else system = await (await import(`../systems/${request.module}.ts`))[request.name](request.options)
+    else system = await (await import(`./${request.module}.ts`))[request.name](request.options)
     return {}
   }
   process.on('message', async (request: Request) => {
