@@ -92,6 +92,7 @@ class ActorDots {
       }
       return
     }
+    assert(counter - this.base <= dotsAheadMax, 'A recorded dot must be at most dotsAheadMax above the base')
     this.#grow(counter - this.base)
     this.#bits[this.#word(counter)]! |= 1 << (counter & 31)
     if (counter > this.top) this.top = counter
@@ -292,6 +293,7 @@ export class DotSet {
     writer.u8(0)
     writer.u16(sorted.length)
     for (const entry of sorted) {
+      assert(entry.top > 0 && !entry.has(entry.base + 1), 'A dot set must be in normal form')
       const words = entry.wordCount()
       writer.u32(actors.lowOf(entry.actor) >>> 0)
       writer.u32(actors.highOf(entry.actor) >>> 0)

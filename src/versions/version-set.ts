@@ -236,6 +236,7 @@ export function add(set: VersionSet, version: Version): VersionSet {
   const { actor, counter, stamp, isBlind } = version
   assert(Number.isInteger(counter) && counter > 0 && counter <= counterMax, 'A counter must be 1 to 2^48 - 1')
   assert(!covers(set.vector, actor, counter), 'A new write must have an unseen dot')
+  assert(!isBlind || stamp !== undefined, 'A blind version must have a stamp')
   if (isBlind && compareStamps(stamp, set.cutoff) <= 0) return set
   const versions = set.versions.filter((held) => !(isBlind && held.isBlind))
   versions.push(version)
@@ -380,8 +381,19 @@ function merge(a: VersionSet, b: VersionSet, dotSet: DotCover | undefined, their
   const hasSameVersions = versions.length === a.versions.length && versions.every((each, at) => each === a.versions[at])
   const isUnchanged = hasSameVersions && vector === a.vector && cutoff === a.cutoff && keptIds === a.keptIds
   if (isUnchanged) return a
+  assertInvariants(versions, vector, cutoff)
   const { note } = cutoff === a.cutoff ? a : b
   return note === undefined ? { versions, vector, cutoff, keptIds } : { versions, vector, cutoff, keptIds, note }
+}
+
+/** Asserts the invariants on which later merges and the encoded forms of a set rely. */
+function assertInvariants(versions: readonly Version[], vector: Vector, cutoff: Stamp | undefined): void {
+  for (let at = 0; at < versions.length; at++) {
+    const version = versions[at]!
+    assert(at === 0 || compareDots(versions[at - 1]!, version) < 0, 'Versions must be sorted by dot, each once')
+    assert(covers(vector, version.actor, version.counter), 'The vector must cover the dot of every version')
+    assert(!version.isBlind || compareStamps(version.stamp, cutoff) === 0, 'Only the latest blind write may remain')
+  }
 }
 
 /**

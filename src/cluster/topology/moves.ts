@@ -13,6 +13,7 @@
  * nodes.
  */
 
+import { assert } from '../../base/assert.ts'
 import type { Infer } from '../../base/shape.ts'
 import { Limits } from '../../config.ts'
 import type { moveProgressShape } from './move-messages.ts'
@@ -87,6 +88,7 @@ export function advanceMoves(topology: Topology, step: MoveStep): Topology | Ref
   const stage = stageOfMoves(topology)
   if (topology.batch === 0 || topology.batch !== step.batch || stage !== step.from)
     return refusal('STAGE_PASSED', `Cannot advance batch ${step.batch}: it is no longer at stage ${step.from}`)
+  assert(stage !== 'stable', 'A batch must have moving partitions')
   const epoch = topology.epoch + 1
   if (stage !== 'cleanUp') {
     const following = stages[stages.indexOf(stage) + 1]!
@@ -134,6 +136,7 @@ function moved(topology: Topology, change: (partition: PartitionState) => Partit
 
 /** Moves a partition to `stage`. Refuses requests from before the previous stage began. */
 function atStage(partition: PartitionState, stage: Stage, epoch: number): PartitionState {
+  assert(epoch >= partition.since, 'A stage must not begin before the previous one')
   return { ...partition, stage, since: epoch, minEpoch: partition.since }
 }
 

@@ -193,6 +193,7 @@ export class Proposals {
   }
 
   #propose(pending: Pending, before: Topology, value: Uint8Array): void {
+    assert(this.#proposal === undefined, 'A node must propose one change at a time')
     const isQuorum = (acceptors: ReadonlySet<string>): boolean => this.#options.isQuorum(before, acceptors)
     this.#proposal = {
       pending,
@@ -226,6 +227,7 @@ export class Proposals {
   }
 
   #sendRequest(proposal: Proposal): void {
+    assert(!proposal.isStoring, 'A ballot must be stored before it is sent')
     const { before, proposer, value } = proposal
     const { request } = proposer
     if (request === undefined) return

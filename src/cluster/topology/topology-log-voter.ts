@@ -7,7 +7,8 @@
  * decision.
  */
 
-import { newVoter, type VoterState, vote } from './paxos.ts'
+import { assert } from '../../base/assert.ts'
+import { compareBallots, newVoter, type VoterState, vote } from './paxos.ts'
 import type { TopologyLogRequest, TopologyLogResponse } from './topology-log-messages.ts'
 import { type StoredVote, type TopologyLogStore, voteCodec } from './topology-log-store.ts'
 
@@ -40,6 +41,7 @@ export class TopologyLogVoter {
 
   /** Starts to vote on `epoch`. The epoch before it is decided and stored. */
   moveTo(epoch: number): void {
+    assert(epoch > this.#epoch, 'A voter may forget its vote only for a later epoch')
     this.#epoch = epoch
     this.#state = newVoter()
     this.#durable = undefined
@@ -50,6 +52,8 @@ export class TopologyLogVoter {
     const { state, response } = vote(this.#state, request)
     if (response.type === 'refused' || state === this.#durable) return respond(response)
     if (this.#saves >= savesMax) return
+    const { promised } = this.#state
+    assert(promised === undefined || compareBallots(state.promised!, promised) >= 0, 'A promise must never decrease')
     this.#state = state
     this.#saves++
     this.#store.save({ vote: voteCodec.encode({ epoch: this.#epoch, state }) }, (error) => {

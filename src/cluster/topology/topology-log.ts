@@ -462,6 +462,7 @@ export class TopologyLog {
     if (this.#voter!.epoch !== epoch || this.#adopting !== 0) return
     if (this.#options.remembersVotes?.(topology.voters) === false) return
     if (request.type === 'accept' && !isSuccessor(topology, request.value)) return
+    assert(epoch === topology.epoch + 1, 'A node must vote only on the epoch after its current one')
     this.#voter!.request(request, respond)
   }
 

@@ -79,6 +79,7 @@ export class PartitionDotSets {
    * `isEmpty`.
    */
   begun(partition: number, isEmpty: boolean): DotSet {
+    assert(this.#dotSets[partition] === undefined, 'Only an untracked partition may get its first dot set')
     const dotSet = new DotSet()
     if (isEmpty) return dotSet
     if (this.#counters[partition]! > 0) dotSet.raiseBase(this.#actor, this.#counters[partition]!)
