@@ -11,7 +11,7 @@ import { SimDisk } from '../sim/sim-disk.ts'
 import { bytesOf, textOf } from '../support/bytes.ts'
 import { ShardFixture } from '../support/shard-fixture.ts'
 import { scale } from '../tier.ts'
-import { FaultRun } from './fault-run.ts'
+import { logWorkload } from './workload/storage-workload.ts'
 
 test('Store: a value read as durable after a failed sync and a restart survives a power cut', () => {
   for (let seed = 0; seed < 16 * scale; seed++) {
@@ -45,16 +45,16 @@ for (const durability of ['sync', 'os'] as const) {
   test(`Store: a failed sync anywhere, a restart, and then a power cut lose nothing that was promised (${durability}) (slow)`, () => {
     const options = { durabilities: [durability], preallocate: true, codes: ['DISK_FAILED'] } as const
     for (const completions of ['immediate', 'queued'] as const) {
-      const plain = new FaultRun({ ...options, completions, seed: 1 })
+      const plain = logWorkload({ ...options, completions, seed: 1 })
       plain.run()
       for (let nth = 1; nth <= plain.disk.calls.sync; nth += Math.max(1, Math.round(4 / scale))) {
-        const run = new FaultRun({ ...options, completions, seed: 1, failingSync: nth })
+        const run = logWorkload({ ...options, completions, seed: 1, failingSync: nth })
         run.disk.fail({ kind: 'sync', error: 'EIO', nth })
         try {
           run.run()
-          run.powerCut()
-          run.goOn()
-          run.powerCut()
+          run.crash('power')
+          run.checkRecovery()
+          run.crash('power')
         } catch (error) {
           throw new Error(`EIO at sync ${nth}, ${completions}: ${(error as Error).message}`, { cause: error })
         }

@@ -8,9 +8,9 @@ import { test } from 'node:test'
 import type { Durability } from '../../src/config.ts'
 import { type DiskCallKind, SimCrash } from '../sim/sim-disk.ts'
 import { scale } from '../tier.ts'
-import { FaultRun, type FaultRunOptions } from './fault-run.ts'
+import { logWorkload, type StorageWorkload, type StorageWorkloadOptions } from './workload/storage-workload.ts'
 
-type Mode = Pick<FaultRunOptions, 'durabilities' | 'completions' | 'preallocate'>
+type Mode = Pick<StorageWorkloadOptions, 'durabilities' | 'completions' | 'preallocate'>
 const modes: Record<string, Mode> = {
   sync: { durabilities: ['sync'], completions: 'immediate', preallocate: true },
   os: { durabilities: ['os'], completions: 'immediate', preallocate: false },
@@ -19,16 +19,16 @@ const modes: Record<string, Mode> = {
 }
 
 /** Runs the workload without a fault, to count the calls of each kind. */
-function countCalls(mode: Mode, seed: number): FaultRun {
-  const run = new FaultRun({ ...mode, seed, codes: [] })
+function countCalls(mode: Mode, seed: number): StorageWorkload {
+  const run = logWorkload({ ...mode, seed })
   run.run()
-  assert.ok(run.tally.recycled > 0, 'Memory was recycled')
-  assert.ok(run.tally.acknowledged > 100)
+  assert.ok(run.countOf('recycled') > 0, 'Memory was recycled')
+  assert.ok(run.countOf('acknowledged') > 100)
   return run
 }
 
 type Sum = Record<string, number>
-function add(sum: Sum, run: FaultRun): void {
+function add(sum: Sum, run: StorageWorkload): void {
   for (const [name, count] of Object.entries(run.tally)) sum[name] = (sum[name] ?? 0) + count
 }
 
@@ -50,16 +50,16 @@ for (const [name, mode] of Object.entries(modes)) {
         for (const nth of pointsOf(calls[kind], seed)) {
           for (const dropsCaches of kind === 'sync' && name === 'sync' ? [false, true] : [false]) {
             const failing = kind === 'sync' ? { failingSync: nth } : {}
-            const run = new FaultRun({ ...mode, ...failing, seed, dropsCaches, codes: ['DISK_FAILED'] })
+            const run = logWorkload({ ...mode, ...failing, seed, dropsCaches, codes: ['DISK_FAILED'] })
             run.disk.fail({ kind, error: 'EIO', nth })
             explain(`seed ${seed}, EIO at ${kind} ${nth}${dropsCaches ? ', caches dropped' : ''}`, () => {
               run.run()
-              run.kill()
-              run.powerCut()
-              run.goOn()
+              run.crash('process')
+              run.crash('power')
+              run.checkRecovery()
             })
             // A process that is killed first never receives the error that it was waiting for.
-            const isNoticed = run.tally.shardsFailed + run.tally.startsFailed > 0
+            const isNoticed = run.countOf('shardsFailed') + run.countOf('startsFailed') > 0
             assert.ok(isNoticed || mode.completions === 'queued', `EIO at ${kind} ${nth} is noticed`)
             add(sum, run)
           }
@@ -77,14 +77,14 @@ for (const [name, mode] of Object.entries(modes)) {
       for (const kind of ['write', 'create'] as const) {
         for (const nth of pointsOf(calls[kind], seed)) {
           for (const times of [1, 6]) {
-            const run = new FaultRun({ ...mode, seed, codes: ['DISK_FULL', 'OVERLOADED'] })
+            const run = logWorkload({ ...mode, seed, codes: ['DISK_FULL', 'OVERLOADED'] })
             run.disk.fail({ kind, error: 'ENOSPC', nth, times })
             explain(`seed ${seed}, ENOSPC at ${kind} ${nth}, ${times} times`, () => {
               run.run()
-              run.powerCut()
-              run.goOn()
+              run.crash('power')
+              run.checkRecovery()
             })
-            assert.equal(run.tally.shardsFailed, 0, 'A full disk does not fail the shard')
+            assert.equal(run.countOf('shardsFailed'), 0, 'A full disk does not fail the shard')
             add(sum, run)
           }
         }
@@ -98,14 +98,14 @@ for (const [name, mode] of Object.entries(modes)) {
     const sum: Sum = {}
     for (let nth = 1; nth < 60; nth += Math.max(1, Math.round(9 / scale))) {
       for (const kind of ['write', 'create'] as const) {
-        const run = new FaultRun({ ...mode, seed: nth, codes: ['DISK_FULL', 'OVERLOADED'] })
+        const run = logWorkload({ ...mode, seed: nth, codes: ['DISK_FULL', 'OVERLOADED'] })
         run.disk.fail({ kind, error: 'ENOSPC', nth, times: Number.POSITIVE_INFINITY })
         explain(`seed ${nth}, ENOSPC from ${kind} ${nth} on`, () => {
           run.run()
           run.readAll()
-          run.goOn()
+          run.checkRecovery()
         })
-        assert.equal(run.tally.shardsFailed, 0, 'A full disk does not fail the shard')
+        assert.equal(run.countOf('shardsFailed'), 0, 'A full disk does not fail the shard')
         add(sum, run)
       }
     }
@@ -118,12 +118,12 @@ for (const [name, mode] of Object.entries(modes)) {
     for (const seed of seeds) {
       const { changesTotal } = countCalls(mode, seed).disk
       for (let change = 1; change <= changesTotal; change++) {
-        const run = new FaultRun({ ...mode, seed, crashAtChange: change, codes: [] })
+        const run = logWorkload({ ...mode, seed, crashAtChange: change })
         explain(`seed ${seed}, power cut in change ${change}`, () => {
           assert.throws(() => run.run(), SimCrash)
-          run.powerCut()
-          run.goOn()
-          run.powerCut()
+          run.crash('power')
+          run.checkRecovery()
+          run.crash('power')
         })
         add(sum, run)
       }
@@ -134,18 +134,18 @@ for (const [name, mode] of Object.entries(modes)) {
 
 test('Store: a power cut or full disk while log files grow loses nothing that was promised (slow)', () => {
   const mode = { ...modes['sync']!, seed: 1, segmentBytes: 64 * 1024 }
-  const plain = new FaultRun({ ...mode, codes: [] })
+  const plain = logWorkload({ ...mode })
   plain.run()
   for (let nth = 1; nth <= plain.disk.changesTotal; nth++) {
-    const cut = new FaultRun({ ...mode, crashAtChange: nth, codes: [] })
-    const full = new FaultRun({ ...mode, codes: ['DISK_FULL', 'OVERLOADED'] })
+    const cut = logWorkload({ ...mode, crashAtChange: nth })
+    const full = logWorkload({ ...mode, codes: ['DISK_FULL', 'OVERLOADED'] })
     full.disk.fail({ kind: 'write', error: 'ENOSPC', nth, times: 2 })
     explain(`fault ${nth}`, () => {
       assert.throws(() => cut.run(), SimCrash)
       full.run()
       for (const run of [cut, full]) {
-        run.powerCut()
-        run.goOn()
+        run.crash('power')
+        run.checkRecovery()
       }
     })
   }

@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { partitionOfKey } from '../../../src/cluster/slots.ts'
 import type { Store } from '../../../src/storage/store.ts'
 import { bytesOf } from '../../support/bytes.ts'
-import { DiskFullFixture } from '../space/disk-full-fixture.ts'
+import { SmallDiskNode } from '../workload/small-disk-node.ts'
 
 const KiB = 1024
 const segmentBytes = 16 * KiB
@@ -15,20 +15,20 @@ test('Store: flushing the whole log after a start keeps dot counters through a p
   for (let segments = 5; segments <= 10; segments++) {
     for (let ticks = 1; ticks < 40; ticks += 2) {
       const options = { seed: ticks, capacityBytes: 64 * 1024 * KiB, budgetBytes: segments * segmentBytes }
-      const fixture = new DiskFullFixture(options)
-      const storeOf = (): Store => fixture.fixture.store
+      const node = new SmallDiskNode(options)
+      const storeOf = (): Store => node.fixture.store
       for (let index = 0; storeOf().log.segmentsUsed < segments - 2 && index < 500; index++) {
-        assert.equal(fixture.put(`{tag}key${index}`, `${index}`.padEnd(1000)), undefined)
+        assert.equal(node.put(`{tag}key${index}`, `${index}`.padEnd(1000)), undefined)
       }
       const before = storeOf().nextCounter(partition)
       assert.ok(before > 20, `${before} writes`)
-      fixture.fixture.close()
-      fixture.open()
+      node.stop()
+      node.start()
       for (let passed = 0; passed < ticks; passed++) {
-        fixture.pass(20)
+        node.pass(20)
         leastUsed = Math.min(leastUsed, storeOf().log.segmentsUsed)
       }
-      fixture.crash()
+      node.crash('power')
       assert.equal(storeOf().nextCounter(partition), before, `${segments} segments, after ${ticks} ticks`)
     }
   }
@@ -38,18 +38,18 @@ test('Store: flushing the whole log after a start keeps dot counters through a p
 test('Store: accepts writes after a restart with less memory and a mostly dead log', () => {
   for (const segments of [12, 8, 6]) {
     const options = { seed: 1, capacityBytes: 64 * 1024 * KiB, budgetBytes: 20 * segmentBytes }
-    const fixture = new DiskFullFixture(options)
-    const storeOf = (): Store => fixture.fixture.store
+    const node = new SmallDiskNode(options)
+    const storeOf = (): Store => node.fixture.store
     for (let index = 0; storeOf().log.segmentsUsed < 7; index++) {
       assert.ok(index < 2000)
-      fixture.put(index % 3 === 0 ? `{tag}key${index}` : `{tag}hot${index % 5}`, `${index}`.padEnd(1000))
+      node.put(index % 3 === 0 ? `{tag}key${index}` : `{tag}hot${index % 5}`, `${index}`.padEnd(1000))
     }
-    fixture.fixture.close()
-    options.budgetBytes = segments * segmentBytes
-    fixture.open()
-    fixture.pass(10_000)
-    assert.equal(fixture.put('{tag}new', 'x'.padEnd(1000)), undefined, `${segments} segments`)
-    assert.equal(fixture.delete('{tag}hot1'), undefined)
-    fixture.verify(fixture.held.keys())
+    node.stop()
+    node.budgetBytes = segments * segmentBytes
+    node.start()
+    node.pass(10_000)
+    assert.equal(node.put('{tag}new', 'x'.padEnd(1000)), undefined, `${segments} segments`)
+    assert.equal(node.delete('{tag}hot1'), undefined)
+    node.readAll()
   }
 })

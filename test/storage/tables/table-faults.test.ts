@@ -1,5 +1,5 @@
 /**
- * Runs the workload of table-run.ts and injects one fault per run, at one disk call or catalog
+ * Runs `tableWorkload` and injects one fault per run, at one disk call or catalog
  * commit: a power cut, a process crash, an I/O error or a full disk. After a restart, all
  * acknowledged data must be there.
  *
@@ -14,17 +14,17 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { scale, seed } from '../../tier.ts'
-import { budgetBytes, crashAt, TableRun } from './table-run.ts'
+import { crashAt, type StorageWorkload, tableWorkload } from '../workload/storage-workload.ts'
 
 /** Position of each sample within its interval, in [0, 1). */
 const offset = new SeededRandom(seed).below(1000) / 1000
 
-let countedRun: TableRun | undefined
+let countedRun: StorageWorkload | undefined
 
 /** Runs the workload once without faults. */
-function counted(): TableRun {
+function counted(): StorageWorkload {
   if (countedRun === undefined) {
-    const run = new TableRun()
+    const run = tableWorkload()
     explain('nothing wrong', () => run.run())
     countedRun = run
   }
@@ -51,7 +51,7 @@ function pointsOf(count: number, most: number): number[] {
 
 test('Tables: the fault-injection workload covers every kind of disk call in every phase', (t) => {
   t.diagnostic(`SUNWISE_TEST_SEED=${seed}`)
-  t.diagnostic(JSON.stringify([...counted().met].sort()))
+  t.diagnostic(JSON.stringify([...counted().devices.callsSeen].sort()))
   t.diagnostic(
     JSON.stringify({ ...counted().tally, commits: counted().catalog.commits, calls: counted().disk.callsTotal }),
   )
@@ -63,11 +63,14 @@ test('Tables: the fault-injection workload covers every kind of disk call in eve
     ...['open', 'read', 'remove'].map((kind) => `serve: ${kind} tables`),
     ...['create', 'write', 'sync'].map((kind) => `serve: ${kind} log`),
   ]
-  for (const what of wanted) assert.ok((counted().met.get(what) ?? 0) > 0, `The run has no "${what}"`)
-  assert.ok(counted().bytesAcknowledged > budgetBytes, 'More was written than memory holds, so segments were retired')
-  assert.ok(counted().tally.flushes >= 4 && counted().tally.compactions >= 1)
-  assert.ok(counted().tally.compactionsAtOnce > 0, 'Two compactions were under way at a time')
-  assert.ok(counted().catalog.commits >= counted().tally.flushes + counted().tally.compactions)
+  for (const what of wanted) assert.ok(counted().devices.callsSeen.has(what), `The run has no "${what}"`)
+  assert.ok(
+    counted().countOf('acknowledgedBytes') > counted().budgetBytes,
+    'More was written than memory holds, so segments were retired',
+  )
+  assert.ok(counted().countOf('flushes') >= 4 && counted().countOf('compactions') >= 1)
+  assert.ok(counted().countOf('compactionsAtOnce') > 0, 'Two compactions were under way at a time')
+  assert.ok(counted().catalog.commits >= counted().countOf('flushes') + counted().countOf('compactions'))
 })
 
 for (const end of ['power', 'process'] as const) {
@@ -91,10 +94,10 @@ for (const kind of ['open', 'create', 'size', 'read', 'write', 'sync', 'remove',
   test(`Tables: an i/o error of any ${kind} loses nothing (slow)`, () => {
     for (const nth of pointsOf(counted().disk.calls[kind], 4)) {
       explain(`EIO at ${kind} ${nth}`, () => {
-        const run = new TableRun(['DISK_FAILED', 'STORE_FULL', 'OVERLOADED'])
+        const run = tableWorkload({ codes: ['DISK_FAILED', 'STORE_FULL', 'OVERLOADED'] })
         run.disk.fail({ kind, error: 'EIO', nth })
         run.run()
-        run.goOn()
+        run.checkRecovery()
       })
     }
   })
@@ -105,10 +108,10 @@ for (const kind of ['write', 'create'] as const) {
     for (const nth of pointsOf(counted().disk.calls[kind], 4)) {
       for (const times of [1, 6]) {
         explain(`ENOSPC at ${kind} ${nth}, ${times} times`, () => {
-          const run = new TableRun(['DISK_FULL', 'STORE_FULL', 'OVERLOADED'])
+          const run = tableWorkload({ codes: ['DISK_FULL', 'STORE_FULL', 'OVERLOADED'] })
           run.disk.fail({ kind, error: 'ENOSPC', nth, times })
           run.run()
-          run.goOn()
+          run.checkRecovery()
         })
       }
     }
@@ -119,11 +122,13 @@ for (const error of ['EIO', 'ENOSPC'] as const) {
   test(`Tables: ${error} of any commit of the catalog loses nothing (slow)`, () => {
     for (const nth of pointsOf(counted().catalog.commits, 6)) {
       explain(`${error} at commit ${nth}`, () => {
-        const run = new TableRun(['DISK_FAILED', 'DISK_FULL', 'STORE_FULL', 'OVERLOADED'])
-        run.catalog.failAtCommit = { nth, error }
+        const run = tableWorkload({
+          codes: ['DISK_FAILED', 'DISK_FULL', 'STORE_FULL', 'OVERLOADED'],
+          failAtCommit: { nth, error },
+        })
         run.run()
-        assert.ok(run.tally.errors > 0, 'The error is reported')
-        run.goOn()
+        assert.ok(run.countOf('errors') > 0, 'The error is reported')
+        run.checkRecovery()
       })
     }
   })

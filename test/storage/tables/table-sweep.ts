@@ -1,5 +1,5 @@
 /**
- * `node test/storage/tables/table-sweep.ts [--threads N]` runs the workload of table-run.ts once
+ * `node test/storage/tables/table-sweep.ts [--threads N]` runs `tableWorkload` once
  * for each possible crash: at every disk call and every catalog commit, by power cut and by process
  * crash. table-faults.test.ts tries a sample of these.
  *
@@ -13,7 +13,7 @@ import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { isMainThread, parentPort, Worker } from 'node:worker_threads'
 import { sourceUnderTest } from '../../source-under-test.ts'
-import { type CrashPoint, crashAt, TableRun } from './table-run.ts'
+import { type CrashPoint, crashAt, tableWorkload } from '../workload/storage-workload.ts'
 
 const project = join(import.meta.dirname, '..', '..', '..')
 const sayEvery = 100
@@ -38,7 +38,7 @@ async function sweep(threads: number): Promise<number> {
   // Read before the run because the working tree may change during it.
   const source = sourceUnderTest()
   const beganMs = performance.now()
-  const whole = new TableRun()
+  const whole = tableWorkload()
   whole.run()
   const [calls, commits] = [whole.disk.callsTotal, whole.catalog.commits]
   const numbersTo = (count: number): number[] => Array.from({ length: count }, (_, index) => index + 1)
@@ -76,8 +76,8 @@ async function sweep(threads: number): Promise<number> {
     calls,
     commits,
     crashes: crashes.length,
-    flushes: whole.tally.flushes,
-    compactions: whole.tally.compactions,
+    flushes: whole.countOf('flushes'),
+    compactions: whole.countOf('compactions'),
     failures,
     seconds: Math.round((performance.now() - beganMs) / 1000),
   }
