@@ -1,6 +1,6 @@
 /**
  * Tests a cluster of real processes. Every node serves every key. No acknowledged write is lost
- * when a node is killed and restarted, and another one joins.
+ * when a node is killed and restarted, and another one joins. The join makes no node look dead.
  */
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
@@ -27,6 +27,21 @@ function start(name: string, peer: string, seeds: readonly string[]): ServerProc
 async function ready(server: ServerProcess): Promise<ServerProcess> {
   assert.ok(await server.isReady(), server.stderr)
   return server
+}
+
+/** Waits until each node sees all nodes alive. Returns how often they have declared a member dead. */
+async function deathsSeenBy(servers: readonly ServerProcess[]): Promise<number> {
+  let deaths = 0
+  for (const server of servers) {
+    let metrics = ''
+    const seesAll = async (): Promise<boolean> => {
+      metrics = (await server.request('GET', '/metrics')).body.toString()
+      return metrics.includes(`sunwise_cluster_members{state="alive"} ${servers.length}\n`)
+    }
+    await until('the node sees all nodes alive', seesAll, server.waiting())
+    deaths += Number(/^sunwise_cluster_member_failures_total\{state="dead"\} (\d+)$/m.exec(metrics)![1])
+  }
+  return deaths
 }
 
 type ListPage = {
@@ -161,11 +176,23 @@ test('A cluster of processes keeps all acknowledged writes through a kill, a res
   )
   await writer.check(again)
 
+  const deaths = await deathsSeenBy([a, b, again])
+  await using joinLoad = new ClientLoad(client, timeoutMs, lanes)
   await using d = await ready(start('d', '127.0.0.1:0', [peer!, first]))
   for (let index = 0; index < 20; index++) await writer.write(d, `fourth ${index}`, `value ${index}`)
   for (const node of [a, d]) await writer.check(node)
   await writer.checkList([a, b, d])
   assert.ok(writer.acknowledged.size >= 150)
+  const hasJoined = async (): Promise<boolean> => {
+    const { isAtRest, members } = JSON.parse((await a.request('GET', '/v1/cluster')).body.toString())
+    return isAtRest && members.length === 4
+  }
+  await until('the fourth node has its share', hasJoined, { ...a.waiting(), limitMs: 600_000 })
+  await joinLoad.finish()
+  const all = [a, b, again, d]
+  assert.equal(await deathsSeenBy(all), deaths, 'No running node is declared dead during the join')
+  for (const node of all) await writer.check(node)
+  for (const node of all) assert.equal((await node.stop()).code, 0)
 })
 
 test('Nodes with the same --join list wait for "cluster init", which works only once', async () => {

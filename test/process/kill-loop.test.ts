@@ -13,6 +13,8 @@ import { appendFileSync, mkdirSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { Importer } from '../../src/cli/data/importer.ts'
+import { HttpClient } from '../../src/client/http-client.ts'
 import { sourceUnderTest } from '../source-under-test.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { until } from '../support/wait.ts'
@@ -139,4 +141,42 @@ test(`Server: ${kills} kills while data goes to tables, and tables are compacted
     if (source !== undefined) appendToLedger({ ...source, ...stats })
   }
   assert.ok(tables.size >= kills / 2, `Only ${tables.size} tables were created`)
+})
+
+test('Server: a kill during an import loses no acknowledged record (slow)', async (context) => {
+  const directory = temporaryDirectory(context)
+  const flags = ['--shards', '2', '--memory', '140mb']
+  const records = 2000
+  const witness = new Witness()
+  await using server = await ServerProcess.start(directory, { flags })
+  await using client = new HttpClient({ endpoint: server.ready.http, timeoutMs: 30_000, attemptsMax: 1 })
+  let killed: Promise<unknown> | undefined
+  const importAll = async (round: string): Promise<void> => {
+    const importer = new Importer(client, {
+      // Small batches, so that the kill finds some in flight and some not yet sent.
+      concurrency: 8,
+      batchRecords: 40,
+      retryMs: 30_000,
+      onResult: (ordinal, _, error) => {
+        if (error === undefined) witness.acknowledged(`key ${ordinal}`, `${round} ${ordinal}`)
+        if (witness.acknowledgedWrites >= 1.5 * records) killed ??= server.kill()
+      },
+    })
+    try {
+      for (let ordinal = 1; ordinal <= records; ordinal++) {
+        const [key, value] = [Buffer.from(`key ${ordinal}`), Buffer.from(`${round} ${ordinal}`)]
+        witness.unknown(String(key), String(value))
+        await importer.add(ordinal, { key, value, contentType: 'text/plain', ttlMs: undefined })
+      }
+    } finally {
+      await importer.finish()
+    }
+  }
+  await importAll('first')
+  assert.equal(witness.acknowledgedWrites, records)
+  await importAll('second').catch((error) => assert.ok(killed, error))
+  assert.ok(killed !== undefined && witness.acknowledgedWrites < 2 * records, 'The kill interrupted the import')
+  await killed
+  await using restarted = await ServerProcess.start(directory, { flags })
+  assert.deepEqual(await readBack(restarted, witness), [])
 })

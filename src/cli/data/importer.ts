@@ -66,8 +66,6 @@ export type ImporterOptions = {
   readonly signal?: AbortSignal
   /** Called once per record, in any order. `error` is undefined if the record was stored. */
   readonly onResult?: (ordinal: number, record: ImportRecord, error: SunwiseError | undefined) => void
-  /** Called after each request with its number of records and its duration. */
-  readonly onRequest?: (records: number, elapsedMs: number) => void
 }
 
 /** An import. Call `add` for each record in order, then `finish`. */
@@ -167,13 +165,11 @@ export class Importer {
     for (let left = batch; ; pauseMs = Math.min(RETRY_PAUSE_MS.max, pauseMs * 2)) {
       const refused: Pending[] = []
       let refusal: SunwiseError | undefined
-      const started = performance.now()
       try {
         const errors = await this.#request(left).catch((error) => {
           if (this.#options.isRestore && this.#mayRetry(error)) return left.map((): SunwiseError => error)
           throw error
         })
-        this.#options.onRequest?.(left.length, performance.now() - started)
         // Go backwards: a refused record is not retried if a later one with the same key was
         // stored.
         const stored = new Set<string>()
