@@ -199,10 +199,11 @@ test('A reader may batch gets, and its puts and deletes fail one by one', async 
 
 test('A reader may run only transactions that write nothing', async () => {
   await using harness = await start()
-  const headers = { ...json, 'Idempotency-Key': 'a', ...bearer(harness.users.add('ada', 'read', ['mine'])) }
+  harness.addStrongBucket()
+  const headers = { ...json, 'Idempotency-Key': 'a', ...bearer(harness.users.add('ada', 'read', ['strong'])) }
   const statusOf = async (last: string): Promise<number> => {
     const body = `[{"op":"check","key":"a","ifNoneMatch":"*"},${last}]`
-    return (await harness.call('POST', '/v1/transaction/mine?writeId=7', { headers, body })).status
+    return (await harness.call('POST', '/v1/transaction/strong?writeId=7', { headers, body })).status
   }
   assert.equal(await statusOf('{"op":"delete","key":"a"}'), 403)
   assert.equal(await statusOf('{"op":"touch","key":"a","ttl":"1s"}'), 403)
@@ -262,7 +263,7 @@ test('A streamed list ends when its token is revoked', async () => {
   for (let index = 100; index < 200; index++)
     coordinator.mutate(
       harness.buckets.find('mine')!,
-      { op: 'put', key: Buffer.from(`k${index}`), value: Buffer.from('v') },
+      { op: 'put', key: Buffer.from(`{k}${index}`), value: Buffer.from('v') },
       () => {},
     )
   const { id, secret } = users.add('ada', 'read')
@@ -274,7 +275,7 @@ test('A streamed list ends when its token is revoked', async () => {
   coordinator.holding = false
   coordinator.held[0]!()
   const text = await received
-  assert.ok(text.includes('"k100"') && !text.includes('"k199"'))
+  assert.ok(text.includes('"{k}100"') && !text.includes('"{k}199"'))
   assert.equal(problemCodeOf(text), 'UNAUTHENTICATED')
   assert.ok(!text.endsWith('0\r\n\r\n'), 'The response does not look complete')
   assert.equal(coordinator.lists, 1)

@@ -14,8 +14,11 @@ const lines = { 'Content-Type': 'application/x-ndjson' }
 
 type Result = Record<string, unknown> & { status: number; problem?: Record<string, unknown> }
 
-async function batch(harness: Harness, operations: readonly unknown[]): Promise<Result[]> {
-  const response = await harness.call('POST', path, { body: JSON.stringify(operations), headers: json })
+async function batch(harness: Harness, operations: readonly unknown[], bucket = 'default'): Promise<Result[]> {
+  const response = await harness.call('POST', `/v1/batch/${bucket}`, {
+    body: JSON.stringify(operations),
+    headers: json,
+  })
   assert.equal(response.status, 200, response.body.toString())
   assert.equal(response.headers['content-type'], 'application/json')
   return JSON.parse(response.body.toString())
@@ -38,12 +41,12 @@ test('A batch responds to each operation in request order with its own status', 
   )
   assert.equal(results[2]!['value'], 'text \u{1f600}')
   assert.equal(results[2]!['contentType'], 'text/plain')
-  assert.equal(results[2]!['expiresAtMs'], harness.coordinator.nowMs + 30_000)
+  assert.equal(results[2]!['expiresAtMs'], harness.coordinator.clock.epochMs() + 30_000)
   assert.equal(results[2]!['etag'], results[0]!['etag'])
   assert.equal(results[2]!['context'], results[0]!['context'])
   assert.equal(results[3]!['value64'], '/w==')
   assert.equal(results[3]!['value'], undefined)
-  assert.equal(results[4]!['context'], undefined)
+  assert.equal(typeof results[4]!['context'], 'string')
   assert.equal(results[4]!.problem?.['code'], 'NOT_FOUND')
   assert.equal(typeof results[6]!['context'], 'string')
 })
@@ -78,10 +81,10 @@ test('Each batch result reports acks and sloppy, and with receipt=1 the full rec
   const receipt = { acks: 2, replicas: 3, sloppy: false, durable: true, epoch: 7, nodes }
   const responded = (members: object): object[] => [members, members, members, members, {}]
   const partsOf = ({ acks, sloppy, receipt }: Result): object => JSON.parse(JSON.stringify({ acks, sloppy, receipt }))
-  harness.coordinator.batchReceipt = receipt
+  harness.coordinator.receipt = receipt
   assert.deepEqual((await batch(harness, operations)).map(partsOf), responded({ acks: '2/3' }))
   const sloppy = { ...receipt, sloppy: true }
-  harness.coordinator.batchReceipt = sloppy
+  harness.coordinator.receipt = sloppy
   const body = operations.map((operation) => JSON.stringify(operation)).join('\n')
   for (const [query, members] of [
     ['', { acks: '2/3', sloppy: true }],
@@ -98,6 +101,7 @@ test('Each batch result reports acks and sloppy, and with receipt=1 the full rec
 
 test('An operation with a bad field fails alone and says why', async () => {
   await using harness = await Harness.start()
+  harness.addStrongBucket()
   const cases: [unknown, number, string][] = [
     [{ op: 'put', key: '', value: 'v' }, 400, 'BAD_KEY'],
     [{ op: 'put', value: 'v' }, 400, 'BAD_KEY'],
@@ -129,7 +133,7 @@ test('An operation with a bad field fails alone and says why', async () => {
     [{ op: 'put', key: 'a', value: 'x'.repeat(1024 * 1024 + 1) }, 413, 'VALUE_TOO_LARGE'],
   ]
   const good = { op: 'put', key: 'good', value: 'v' }
-  const results = await batch(harness, [good, ...cases.map(([operation]) => operation), good])
+  const results = await batch(harness, [good, ...cases.map(([operation]) => operation), good], 'strong')
   assert.equal(results.length, cases.length + 2)
   assert.equal(results[0]!.status, 204)
   assert.equal(results.at(-1)!.status, 204)
@@ -139,7 +143,7 @@ test('An operation with a bad field fails alone and says why', async () => {
     assert.equal(result.problem?.['code'], code, JSON.stringify(operation).slice(0, 80))
     assert.equal(result.problem?.['outcome'], 'none')
   })
-  assert.equal(harness.coordinator.size, 1)
+  assert.deepEqual((await harness.json('GET', '/v1/kv/strong'))['keys'], [{ key: 'good' }])
   const proto = await harness.call('POST', path, { body: '[{"op":"get","key":"a","__proto__":1}]', headers: json })
   assert.equal(JSON.parse(proto.body.toString())[0].status, 422)
   const misspelt = await batch(harness, [{ op: 'put', key: 'a', vlaue: 'v' }])
@@ -148,23 +152,32 @@ test('An operation with a bad field fails alone and says why', async () => {
 
 test('Preconditions, contexts and siblings work within a batch', async () => {
   await using harness = await Harness.start()
-  const [first] = await batch(harness, [{ op: 'put', key: 'k', value: 'a', ifNoneMatch: '*' }])
+  harness.addStrongBucket()
+  const put = { op: 'put', key: 'k', value: 'v' }
+  const [created] = await batch(harness, [{ ...put, ifNoneMatch: '*' }], 'strong')
+  const conditional = [
+    { ...put, ifNoneMatch: '*' },
+    { ...put, ifMatch: [created!['etag']] },
+  ]
+  const [refused, matched] = await batch(harness, conditional, 'strong')
+  assert.deepEqual([refused!.status, matched!.status], [412, 204])
+  assert.equal(refused!.problem?.['etag'], created!['etag'])
+  assert.equal(refused!.problem?.['context'], undefined, 'An error without values carries no context')
+
+  const [first] = await batch(harness, [{ op: 'put', key: 'k', value: 'a' }])
   const context = first!['context']
   const results = await batch(harness, [
-    { op: 'put', key: 'k', value: 'x', ifNoneMatch: '*' },
-    { op: 'put', key: 'k', value: 'b', context, ifMatch: [first!['etag']] },
+    { op: 'put', key: 'k', value: 'b', context },
     { op: 'put', key: 'k', value: 'c', context },
     { op: 'get', key: 'k' },
   ])
   assert.deepEqual(
     results.map((result) => result.status),
-    [412, 204, 204, 300],
+    [204, 204, 300],
   )
-  assert.equal(results[0]!.problem?.['etag'], first!['etag'])
-  assert.equal(results[0]!.problem?.['context'], undefined, 'An error without values carries no context')
+  assert.equal(results[1]!['siblings'], 2)
   assert.equal(results[2]!['siblings'], 2)
-  assert.equal(results[3]!['siblings'], 2)
-  const values = results[3]!['values'] as { value: string }[]
+  const values = results[2]!['values'] as { value: string }[]
   assert.deepEqual(
     values.map(({ value }) => value),
     ['c', 'b'],
@@ -229,6 +242,13 @@ test('Reads beyond the response size limit of a batch fail as retryable', async 
   await using harness = await Harness.start()
   const value = Buffer.alloc(1024 * 1024, 'v')
   await harness.call('PUT', '/v1/kv/default/big', { body: value })
+  // The coordinator has the same limit, which would hide that of the route.
+  const response = harness.coordinator.fixture.get(Buffer.from('big'))
+  harness.coordinator.batch = (_bucket, operations, _options, done) =>
+    done(
+      undefined,
+      operations.map(() => ({ op: 'get', response })),
+    )
   const gets = Array.from({ length: 18 }, () => ({ op: 'get', key: 'big' }))
   const results = await batch(harness, gets)
   assert.deepEqual(

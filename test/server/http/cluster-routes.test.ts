@@ -111,6 +111,7 @@ test('receipt=1 returns the receipt, and sloppy reaches the coordinator', async 
     sloppy: false,
     durable: true,
     epoch: 1,
+    siblings: 1,
   })
   assert.equal((harness.coordinator.lastOptions as { sloppy?: boolean }).sloppy, true)
   assert.ok((await harness.call('GET', '/v1/kv/default/key?receipt=1')).headers['sunwise-receipt'] !== undefined)

@@ -1,5 +1,5 @@
 /**
- * Shared by the HTTP tests: a server over the fake coordinator, a keep-alive client, and raw
+ * Shared by the HTTP tests: a server over a controlled coordinator, a keep-alive client, and raw
  * sockets.
  */
 
@@ -27,7 +27,8 @@ import { type ServerLimits, serverLimitsOf } from '../../../src/server/services.
 import { plainLogger } from '../../support/event-log.ts'
 import { within } from '../../support/wait.ts'
 import { authenticatorOf, FakeUsers } from '../auth/fake-users.ts'
-import { FakeBuckets, FakeCoordinator } from './fake-coordinator.ts'
+import { ControlledCoordinator } from './controlled-coordinator.ts'
+import { FakeBuckets } from './fake-buckets.ts'
 
 export type Response = {
   readonly status: number
@@ -66,7 +67,7 @@ const emptyStatus = {
 } as const
 
 export class Harness {
-  readonly coordinator = new FakeCoordinator()
+  readonly coordinator = new ControlledCoordinator()
   readonly buckets = new FakeBuckets()
   readonly users = new FakeUsers()
   readonly #counterMemory = createCounterMemory(['http'], 1)
@@ -128,6 +129,11 @@ export class Harness {
     await this.server.drain(0)
     if (this.#path?.through !== 'fastify') return
     assert.ok(this.requests() <= this.handedOver, 'A request took the fast path')
+  }
+
+  /** Creates the bucket `strong`. Conditions, increments and transactions need such a bucket. */
+  addStrongBucket(): void {
+    this.buckets.put('strong', { consistency: 'strong' }, undefined, assert.ifError)
   }
 
   get totals(): ClientTotals {

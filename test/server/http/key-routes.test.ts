@@ -111,7 +111,7 @@ testEveryPath('Keys that are empty, too long or badly encoded are BAD_KEY', asyn
   const longest = `/v1/kv/default/${'%6b'.repeat(Limits.keyBytesMax)}`
   assert.equal((await harness.call('PUT', longest, { body: 'v' })).status, 204)
   assert.equal((await harness.call('GET', `/v1/kv/default/${'k'.repeat(Limits.keyBytesMax)}`)).body.toString(), 'v')
-  assert.equal(harness.coordinator.size, 1)
+  assert.equal(harness.coordinator.writes, 1)
 })
 
 testEveryPath('A target longer than the limit is URI_TOO_LONG', async (start) => {
@@ -138,7 +138,7 @@ testEveryPath('A deleted key is 404 with a context, and deleting it again succee
   await using harness = await start()
   const never = await harness.call('GET', '/v1/kv/default/k')
   assert.equal(never.status, 404)
-  assert.equal(never.headers['sunwise-context'], undefined)
+  assert.equal(typeof never.headers['sunwise-context'], 'string')
   assert.equal(never.headers['content-type'], 'application/problem+json')
   assert.equal((await harness.call('DELETE', '/v1/kv/default/k')).status, 204)
   await harness.call('PUT', '/v1/kv/default/k', { body: 'v' })
@@ -172,9 +172,10 @@ testEveryPath('Siblings are returned with 300, or with 200 if the query selects 
   assert.equal(all.status, 300)
   assert.equal(all.headers['sunwise-siblings'], '2')
   assert.equal(all.headers['content-type'], 'application/json')
+  const modifiedAtMs = harness.coordinator.clock.epochMs()
   assert.deepEqual(JSON.parse(all.body.toString()), [
-    { value64: Buffer.from('two').toString('base64'), contentType: 'text/plain' },
-    { value64: Buffer.from('one').toString('base64'), contentType: 'application/octet-stream' },
+    { value64: Buffer.from('two').toString('base64'), contentType: 'text/plain', modifiedAtMs },
+    { value64: Buffer.from('one').toString('base64'), contentType: 'application/octet-stream', modifiedAtMs },
   ])
   const head = await harness.call('HEAD', '/v1/kv/default/k')
   assert.equal(head.status, 300)
@@ -213,7 +214,8 @@ testEveryPath('If-None-Match responses 304 for a version the client has', async 
 
 testEveryPath('A failed precondition returns 412 with the current ETag', async (start) => {
   await using harness = await start()
-  const path = '/v1/kv/default/k'
+  harness.addStrongBucket()
+  const path = '/v1/kv/strong/k'
   const noMatch = await harness.json('PUT', path, { body: 'v', headers: { 'If-Match': '*' } })
   assert.equal(noMatch['httpStatus'], 412)
   const created = await harness.call('PUT', path, { body: 'v', headers: { 'If-None-Match': '*' } })
@@ -237,7 +239,7 @@ testEveryPath('TTL, quorum, timeout and durability parameters reach the coordina
   const written = await harness.call('PUT', '/v1/kv/default/k?w=all&ttl=30s&timeout=250ms&durability=os', {
     body: 'v',
   })
-  assert.equal(written.headers['sunwise-expires'], String(harness.coordinator.nowMs + 30_000))
+  assert.equal(written.headers['sunwise-expires'], String(harness.coordinator.clock.epochMs() + 30_000))
   assert.deepEqual(harness.coordinator.lastOptions, {
     w: 'all',
     timeoutMs: 250,
@@ -260,9 +262,9 @@ testEveryPath('TTL, quorum, timeout and durability parameters reach the coordina
     sloppy: undefined,
     session: undefined,
   })
-  const read = await harness.call('GET', '/v1/kv/default/k?r=2&timeout=1500ms')
-  assert.equal(read.headers['sunwise-expires'], String(harness.coordinator.nowMs + 30_000))
-  assert.deepEqual(harness.coordinator.lastOptions, { r: 2, timeoutMs: 1500 })
+  const read = await harness.call('GET', '/v1/kv/default/k?r=1&timeout=1500ms')
+  assert.equal(read.headers['sunwise-expires'], String(harness.coordinator.clock.epochMs() + 30_000))
+  assert.deepEqual(harness.coordinator.lastOptions, { r: 1, timeoutMs: 1500 })
   await harness.call('GET', '/v1/kv/default/k?r=2', { headers: { 'Sunwise-Session': 'AQ, Ag' } })
   assert.deepEqual(harness.coordinator.lastOptions, {
     r: 2,
@@ -439,12 +441,10 @@ testEveryPath('Stored HTML is served sandboxed, and an invalid content type neve
   assert.equal(read.headers['content-type'], 'text/html')
   assert.equal(read.headers['content-security-policy'], 'sandbox')
   // A stored content type that is not a valid header value is not sent.
-  const bucket = harness.buckets.find('default')!
-  harness.coordinator.mutate(
-    bucket,
-    { op: 'put', key: Buffer.from('odd'), value: Buffer.from('v'), options: { contentType: 'a\r\nSet-Cookie: b' } },
-    () => {},
-  )
+  // The store refuses to write one, so the response is made up.
+  const stored = harness.coordinator.fixture.get(Buffer.from('k'))
+  const values = [{ ...stored.values[0]!, contentType: 'a\r\nSet-Cookie: b' }]
+  harness.coordinator.get = (_bucket, _key, _options, done) => done(undefined, { ...stored, values })
   const odd = await harness.call('GET', '/v1/kv/default/odd')
   assert.equal(odd.headers['content-type'], 'application/octet-stream')
   assert.equal(odd.headers['set-cookie'], undefined)
@@ -512,7 +512,8 @@ testEveryPath('A response for a disconnected client is dropped silently', async 
 
 testEveryPath('An ETag that a compressing proxy marked still names its version, and no other', async (start) => {
   await using harness = await start()
-  const path = '/v1/kv/default/k'
+  harness.addStrongBucket()
+  const path = '/v1/kv/strong/k'
   for (const form of ['W/"#"', '"#-gzip"', '"#--gzip"', 'W/"#-br"', '"#;gzip"']) {
     const { etag } = (await harness.call('PUT', path, { body: 'v' })).headers
     const tag = form.replace('#', etag!.slice(1, -1))

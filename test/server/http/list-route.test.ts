@@ -8,10 +8,11 @@ import { Harness, statusesOf } from './http-harness.ts'
 
 const lines = { Accept: 'application/x-ndjson' }
 
+/** The keys have one tag, so lists return them in order. */
 function fill(harness: Harness, count: number, valueBytes = 1): void {
   const bucket = harness.buckets.find('default')!
   for (let index = 0; index < count; index++) {
-    const key = Buffer.from(`key:${String(index).padStart(6, '0')}`)
+    const key = Buffer.from(`{key}:${String(index).padStart(6, '0')}`)
     harness.coordinator.mutate(bucket, { op: 'put', key, value: Buffer.alloc(valueBytes, 'v') }, () => {})
   }
 }
@@ -35,7 +36,7 @@ test('Pages chained by cursor return every key once', async () => {
 
 test('A list passes r to the coordinator and reports acks', async () => {
   await using harness = await Harness.start()
-  harness.coordinator.listReceipt = { acks: 2, replicas: 3, sloppy: false, durable: true, epoch: 7 }
+  harness.coordinator.receipt = { acks: 2, replicas: 3, sloppy: false, durable: true, epoch: 7 }
   const response = await harness.call('GET', '/v1/kv/default?r=all')
   assert.equal(response.headers['sunwise-acks'], '2/3')
   assert.equal((harness.coordinator.lastOptions as ListOptions).r, 'all')
@@ -58,7 +59,8 @@ test('A list prefix may be percent-encoded or base64url, and values=1 includes v
     assert.deepEqual(response['keys'], [{ key64: '_2E' }])
   }
   const response = await harness.json('GET', '/v1/kv/default?values=1')
-  const [b, other] = response['keys'] as Record<string, unknown>[]
+  const listed = response['keys'] as Record<string, unknown>[]
+  const [b, other] = ['key', 'key64'].map((field) => listed.find((entry) => field in entry))
   assert.equal(b!['key'], 'b')
   assert.equal(b!['value64'], '/w==')
   assert.equal(typeof b!['etag'], 'string')

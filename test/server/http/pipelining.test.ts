@@ -7,7 +7,7 @@ import type { WriteOperation } from '../../../src/replication/requests.ts'
 import { Scheduler } from '../../../src/server/scheduler.ts'
 import { until, untilSteady } from '../../support/wait.ts'
 import { scale, seed } from '../../tier.ts'
-import type { FakeCoordinator } from './fake-coordinator.ts'
+import type { ControlledCoordinator } from './controlled-coordinator.ts'
 import { chunked, randomPieces } from './fuzzed-requests.ts'
 import { Harness, statusesOf } from './http-harness.ts'
 import { responsesIn } from './raw-responses.ts'
@@ -18,7 +18,7 @@ const withBody = (line: string, body: string, ...fields: string[]): string =>
   head(line, `Content-Length: ${body.length}`, ...fields) + body
 
 /** Makes the coordinator apply the operations in progress later, and in random order. */
-function shuffleOperations(coordinator: FakeCoordinator, random: SeededRandom): { inFlightMax: number } {
+function shuffleOperations(coordinator: ControlledCoordinator, random: SeededRandom): { inFlightMax: number } {
   const waiting: (() => void)[] = []
   const seen = { inFlightMax: 0 }
   const applyOne = (): void => {
@@ -45,7 +45,7 @@ function shuffleOperations(coordinator: FakeCoordinator, random: SeededRandom): 
 
 /** Returns one of the many targets that name `key`. */
 function spellingOf(key: string, random: SeededRandom): string {
-  const bucket = random.pick(['default', 'default', 'default', 'def%61ult'])
+  const bucket = random.pick(['strong', 'strong', 'strong', 'str%6fng'])
   if (random.chance(1, 4)) return `/v1/kv/${bucket}/${Buffer.from(key).toString('base64url')}?key64=1`
   const escaped = (character: string): string => `%${character.charCodeAt(0).toString(16)}`
   const spell = (each: string): string => random.pick([each, each, escaped(each), escaped(each).toUpperCase()])
@@ -74,11 +74,12 @@ function stepOf(model: Map<string, string>, value: string, random: SeededRandom)
   if (choice < 22) return { request: withBody(`PUT ${target}`, value, ...fields), status: 204 }
   if (choice < 23) return { request: head(`PUT ${target}`, 'Transfer-Encoding: chunked') + chunked(value), status: 204 }
   const batch = JSON.stringify([{ op: 'put', key, value }])
-  return { request: withBody('POST /v1/batch/default', batch, 'Content-Type: application/json'), status: 200 }
+  return { request: withBody('POST /v1/batch/strong', batch, 'Content-Type: application/json'), status: 200 }
 }
 
 test('Pipelined requests of one key keep their order, in every spelling and across both paths', async () => {
   await using harness = await Harness.start()
+  harness.addStrongBucket()
   const random = new SeededRandom(seed)
   const seen = shuffleOperations(harness.coordinator, random.fork('coordinator'))
   const model = new Map<string, string>()
@@ -100,8 +101,9 @@ test('Pipelined requests of one key keep their order, in every spelling and acro
 
 test('Increments of one key run together, but not with its other requests or with a condition or an opposite bound', async () => {
   await using harness = await Harness.start()
+  harness.addStrongBucket()
   const { coordinator } = harness
-  const path = '/v1/kv/default/k'
+  const path = '/v1/kv/strong/k'
   const increment = head(`POST ${path}?increment=1`)
   const groups = [
     [increment, increment, increment],

@@ -205,6 +205,8 @@ test('Fewer pipelined reads run at once when their values are large', async () =
   coordinator.holding = true
   const count = 64
   const statuses = statusesOf(await pipeline(harness, Array<string>(count).fill('GET /v1/kv/default/large')), count)
+  // The connection may need several turns to start them.
+  await until('the first reads run', () => coordinator.held.length >= 32)
   const running: number[] = []
   for (let finished = 0; finished < count; finished++) {
     await until('a read runs', () => coordinator.held.length > 0)

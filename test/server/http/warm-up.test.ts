@@ -21,6 +21,8 @@ test('The warm-up uses the fast path of a store with users, and its server admit
     const token = hasUsers ? harness.users.add('root', 'admin').secret : 'none'
     const gets = t.mock.method(harness.coordinator, 'get')
     const puts = t.mock.method(harness.coordinator, 'mutate')
+    const { disk } = harness.coordinator.fixture.options
+    const changesBefore = disk.changesTotal
     let isOver = false
     const warming = warmUp(harness.options, () => isOver)
     try {
@@ -43,6 +45,6 @@ test('The warm-up uses the fast path of a store with users, and its server admit
       isOver = true
       await warming
     }
-    assert.equal(harness.coordinator.writes, 0)
+    assert.equal(disk.changesTotal, changesBefore)
   }
 })

@@ -22,7 +22,8 @@ testEveryPath('A write passes its id, its repeat flag and its Idempotency-Key to
 
   const rows = [{ writeId: 5 }, { idempotencyKey: 'a' }, { writeId: '5' }, { writeId: 0 }, { idempotencyKey: '' }]
   const body = JSON.stringify(rows.map((row) => ({ op: 'delete', key: 'k', ...row })))
-  const response = await harness.call('POST', '/v1/batch/default?repeat=1', { body, headers: json })
+  harness.addStrongBucket()
+  const response = await harness.call('POST', '/v1/batch/strong?repeat=1', { body, headers: json })
   assert.deepEqual(
     JSON.parse(response.body.toString()).map(({ status }: { status: number }) => status),
     [204, 204, 422, 422, 400],

@@ -1,0 +1,58 @@
+/** The buckets of a node in a map, for tests of the front end. */
+import { SunwiseError } from '../../../src/base/errors.ts'
+import { bucketIdOf } from '../../../src/base/ids.ts'
+import type { BucketProperties } from '../../../src/cluster/topology/buckets.ts'
+import { withProperties } from '../../../src/cluster/topology/buckets.ts'
+import type { Bucket, BucketAdmin, Callback } from '../../../src/replication/requests.ts'
+import { bucketOf } from '../../support/bucket.ts'
+
+export class FakeBuckets implements BucketAdmin {
+  readonly #buckets = new Map<string, Bucket>()
+
+  constructor() {
+    this.#create('default', {})
+  }
+
+  #create(name: string, properties: BucketProperties): Bucket {
+    const made = bucketOf({ id: bucketIdOf(this.#buckets.size + 1), name, valueBytesMax: 1024 * 1024 })
+    const bucket = withProperties(made, properties)
+    this.#buckets.set(name, bucket)
+    return bucket
+  }
+
+  find(name: string): Bucket | undefined {
+    return this.#buckets.get(name)
+  }
+
+  all(): readonly Bucket[] {
+    return [...this.#buckets.values()]
+  }
+
+  missing(name: string): SunwiseError {
+    return new SunwiseError('BUCKET_NOT_FOUND', `There is no bucket "${name}"; create it first`)
+  }
+
+  put(name: string, properties: BucketProperties, _requester: unknown, done: Parameters<BucketAdmin['put']>[3]): void {
+    const present = this.#buckets.get(name)
+    if (present === undefined) {
+      done(undefined, { bucket: this.#create(name, properties), created: true })
+      return
+    }
+    if (properties.n !== undefined && properties.n !== present.n) {
+      done(new SunwiseError('CONFLICT', 'n cannot change'), undefined)
+      return
+    }
+    const bucket = withProperties(present, properties)
+    this.#buckets.set(name, bucket)
+    done(undefined, { bucket, created: false })
+  }
+
+  delete(name: string, _requester: unknown, done: Callback<undefined>): void {
+    if (name === 'default') {
+      done(new SunwiseError('CONFLICT', 'The bucket default cannot be deleted'), undefined)
+      return
+    }
+    this.#buckets.delete(name)
+    done(undefined, undefined)
+  }
+}
