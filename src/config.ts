@@ -126,21 +126,10 @@ export const Limits = {
    */
   siblingsMax: 100,
   /**
-   * A context token longer than this is 400 BAD_CONTEXT. This size fits 64 actors. With a session
-   * token and a receipt, the headers of a response stay within the 4 KiB that nginx allows.
+   * A context token longer than this is 400 BAD_CONTEXT. This size fits 64 actors. With a receipt,
+   * the headers of a response stay within the 4 KiB that nginx allows.
    */
   contextBytesMax: 940,
-  /**
-   * A longer session token is 400 BAD_SESSION. This size fits about 60 keys. Reads of other keys
-   * that the session used query more replicas (versions/session-token.ts). `sessionTokensMax`
-   * tokens fit in the 8 KiB that proxies allow for a line of a request.
-   */
-  sessionBytesMax: KiB,
-  /**
-   * Session tokens per request, for clients that had several requests in flight. More are 400
-   * BAD_SESSION.
-   */
-  sessionTokensMax: 4,
   /**
    * Longest time to live: 100 years. A longer one is 400 BAD_TTL, never clamped (CASSANDRA-14092).
    */

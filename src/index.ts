@@ -10,9 +10,9 @@
  */
 
 import './host/require-node.ts'
-import { StoreSession, type StoreState } from './api/bucket.ts'
+import type { StoreState } from './api/bucket.ts'
 import { propertiesOfBucket } from './api/option-checks.ts'
-import type { BucketInfo, BucketProperties, Session, Store } from './api/store.ts'
+import type { BucketInfo, BucketProperties, Store } from './api/store.ts'
 import { Updates } from './api/updates.ts'
 import { SunwiseError } from './base/errors.ts'
 import { roundMs } from './base/round-ms.ts'
@@ -117,10 +117,6 @@ export class LocalStore extends LocalBucket implements Store {
 
   bucket(name: string): LocalBucket {
     return new LocalBucket(this.#state, name)
-  }
-
-  session(token?: string): Session {
-    return new StoreSession(this.#state, token)
   }
 
   putBucket(name: string, properties: BucketProperties = {}): Promise<BucketInfo> {

@@ -126,8 +126,6 @@ export type NodeOptions = {
   readonly repairBytesPerSecond?: number
   /** Maximum size of all hints. Default: `Limits.hintBytesMax`. */
   readonly hintBytesMax?: number
-  /** Maximum size of a session token. Default: `Limits.sessionBytesMax`. */
-  readonly sessionBytesMax?: number
   readonly membership?: Partial<MembershipParameters>
   readonly moves?: Partial<MoveParameters>
   /** Describes this node to operators, with its history after `sinceMs`. Default: says nothing. */

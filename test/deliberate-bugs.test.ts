@@ -38,7 +38,6 @@ const sampleNames = [
   'waits forever for a new member that died',
   'removes a down member that may hold the only copy',
   'flushes during an ingest',
-  'ignores the session in a read',
   'skips read repair',
   'ignores differing responses',
   'counts a failure as an ack',

@@ -237,8 +237,6 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   olderResponsesBytesMax: 'Responses that a strong key stores for other clients. It forgets the oldest',
   siblingsMax: 'Siblings of a key. A write that would add one more: `TOO_MANY_SIBLINGS`',
   contextBytesMax: 'Length of a context. Above it: `BAD_CONTEXT`',
-  sessionBytesMax: 'Length of a session token, enough for about 60 keys. Above it: `BAD_SESSION`',
-  sessionTokensMax: 'Session tokens in one request. Above it: `BAD_SESSION`',
   joinTimeoutMsDefault: undefined,
   ttlMsMax: 'Time to live. Above it: `BAD_TTL`',
   stampAgeMsMax: undefined,

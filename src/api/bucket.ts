@@ -1,6 +1,6 @@
 /**
  * The calls of a bucket, for the embedded store and the client alike. This class checks options,
- * encodes values, builds results, pages lists and carries sessions. A `Transport` does the rest.
+ * encodes values, builds results and pages lists. A `Transport` does the rest.
  */
 import { copyOf } from '../base/bytes.ts'
 import { SunwiseError, withOutcome } from '../base/errors.ts'
@@ -31,17 +31,7 @@ import {
   optionsOfUpdate,
 } from './option-checks.ts'
 import type { UpdatedBucket, UpdateRequest } from './pending-update.ts'
-import {
-  entryOf,
-  type Found,
-  KeyResult,
-  ListedResult,
-  quotedKey,
-  textOfContext,
-  type WriteResponse,
-  writtenOf,
-} from './results.ts'
-import { SessionCarrier } from './session-carrier.ts'
+import { entryOf, type Found, KeyResult, ListedResult, quotedKey, type WriteResponse, writtenOf } from './results.ts'
 import type {
   BatchOperation,
   BatchOptions,
@@ -63,7 +53,6 @@ import type {
   Merge,
   MergeOptions,
   PutOptions,
-  Session,
   TouchOptions,
   TransactionOperation,
   TransactionOptions,
@@ -74,18 +63,13 @@ import type {
   Written,
 } from './store.ts'
 import {
-  type BatchRequest,
-  type Committed,
   noOptions,
   Operation,
   type OperationResult,
   type Page,
-  type ReadRequest,
-  type TransactionRequest,
   type TransactionStep,
   type Transport,
   unchanged,
-  type WriteKind,
   type WriteRequest,
 } from './transport.ts'
 import type { Replacement } from './update-write.ts'
@@ -97,7 +81,7 @@ const FIRST_PAGE_KEYS = 16
 /** Pages with fewer bytes of values grow, and pages with more shrink. */
 const PAGE_BYTES = { least: 2 * 1024 * 1024, most: 16 * 1024 * 1024 } as const
 
-/** The state that all buckets and sessions of one store share. */
+/** The state that all buckets of one store share. */
 export type StoreState<Own extends Transport = Transport> = {
   readonly transportOf: (bucketName: string) => Own
   /** Default time limit of a call. */
@@ -112,22 +96,19 @@ export class StoreBucket implements Bucket {
   readonly name: string
   readonly #store: StoreState
   readonly #transport: Transport
-  /** Undefined if the calls do not belong to a session. */
-  readonly #session: SessionCarrier | undefined
 
   /** @internal Use `bucket` of a store instead. */
-  constructor(store: StoreState, name: string, session?: SessionCarrier, transport = store.transportOf(name)) {
+  constructor(store: StoreState, name: string, transport = store.transportOf(name)) {
     this.name = name
     this.#store = store
     this.#transport = transport
-    this.#session = session
   }
 
   get(key: Key, options: GetOptions = noOptions): Promise<Entry | undefined> {
     try {
       if (options !== noOptions) optionsOfGet.check(options)
       this.#store.limit?.check(1)
-      return this.#tracked(1, this.#get(ownKeyOf(key), options, entryOf))
+      return this.#tracked(1, this.#transport.get(ownKeyOf(key), options, entryOf))
     } catch (error) {
       return Promise.reject(error)
     }
@@ -136,10 +117,7 @@ export class StoreBucket implements Bucket {
   async has(key: Key, options: GetOptions = noOptions): Promise<boolean> {
     optionsOfGet.check(options)
     this.#store.limit?.check(1)
-    const ownKey = ownKeyOf(key)
-    const send = (request: ReadRequest) => this.#transport.has(ownKey, request)
-    const sent = this.#session === undefined ? send(options) : this.#inSession(options, send, sessionOf)
-    return (await this.#tracked(1, sent)).exists
+    return await this.#tracked(1, this.#transport.has(ownKeyOf(key), options))
   }
 
   async getMany(keys: readonly Key[], options: GetOptions = noOptions): Promise<(Entry | undefined)[]> {
@@ -158,7 +136,7 @@ export class StoreBucket implements Bucket {
       this.#store.limit?.check(1)
       return this.#tracked(
         1,
-        this.#write('put', key, encodeValue(value), writeRequestOf(options, contentTypeOf(value)), writtenOf),
+        this.#transport.write('put', key, encodeValue(value), writeRequestOf(options, contentTypeOf(value)), writtenOf),
       )
     } catch (error) {
       return Promise.reject(error)
@@ -171,7 +149,7 @@ export class StoreBucket implements Bucket {
       this.#store.limit?.check(1)
       return this.#tracked(
         1,
-        this.#write('delete', key, undefined, writeRequestOf(options), writtenOf),
+        this.#transport.write('delete', key, undefined, writeRequestOf(options), writtenOf),
       ) as Promise<Deleted>
     } catch (error) {
       return Promise.reject(error)
@@ -183,7 +161,7 @@ export class StoreBucket implements Bucket {
     checkTouchTtl(ttlMs)
     this.#store.limit?.check(1)
     const request = writeRequestOf({ ...options, ttlMs })
-    return await this.#tracked(1, this.#write('touch', key, undefined, request, writtenIfExisted))
+    return await this.#tracked(1, this.#transport.write('touch', key, undefined, request, writtenIfExisted))
   }
 
   increment(key: Key, by = 1, options: IncrementOptions = noOptions): Promise<Incremented> {
@@ -192,7 +170,7 @@ export class StoreBucket implements Bucket {
       this.#store.limit?.check(1)
       return this.#tracked(
         1,
-        this.#write('increment', key, operandOf(by, options), writeRequestOf(options), incrementedOf),
+        this.#transport.write('increment', key, operandOf(by, options), writeRequestOf(options), incrementedOf),
       )
     } catch (error) {
       return Promise.reject(error)
@@ -232,13 +210,15 @@ export class StoreBucket implements Bucket {
     if (timeoutMs !== undefined) checkTimeout(timeoutMs)
     const steps: TransactionStep[] = [
       ...checks.map((check) => new Operation('check', ownKeyOf(check.key), undefined, writeRequestOf(check))),
-      ...operations.map((operation) => operationOf(operation, this.#session !== undefined)),
+      ...operations.map((operation) => operationOf(operation, false)),
     ]
     this.#store.limit?.check(steps.length)
     const request = { timeoutMs, signal, idempotencyKey: checkIdempotencyKey(options.idempotencyKey) }
-    const { results } = await this.#tracked(steps.length, this.#transact(steps, request)).catch((error: unknown) => {
-      throw error instanceof SunwiseError ? errorOfTransaction(error, steps, checks.length) : error
-    })
+    const results = await this.#tracked(steps.length, this.#transport.transaction(steps, request)).catch(
+      (error: unknown) => {
+        throw error instanceof SunwiseError ? errorOfTransaction(error, steps, checks.length) : error
+      },
+    )
     return results.flatMap((result, index) =>
       result.op === 'check' ? [] : resultOfOperation(result, steps[index]!.key),
     )
@@ -322,8 +302,7 @@ export class StoreBucket implements Bucket {
     limit?.check(1)
     const bucket: UpdatedBucket = {
       name: this.name,
-      session: this.#session,
-      find: (own, read) => this.#get(own, read, unchanged),
+      find: (own, read) => this.#transport.get(own, read, unchanged),
       write: (own, writes, limits) => this.#replace(own, writes, limits),
     }
     const { timeoutMs = this.#store.timeoutMs } = options
@@ -339,15 +318,10 @@ export class StoreBucket implements Bucket {
     )
     if (steps.length === 1) {
       const { op, value, write } = steps[0]!
-      return [await this.#write(op, key, value, { ...write, ...limits }, writtenOf)]
+      return [await this.#transport.write(op, key, value, { ...write, ...limits }, writtenOf)]
     }
-    const { results } = await this.#transact(steps, limits)
+    const results = await this.#transport.transaction(steps, limits)
     return results.map((result) => writtenOf((result as { readonly response: WriteResponse }).response))
-  }
-
-  #transact(steps: readonly TransactionStep[], request: TransactionRequest): Promise<Committed> {
-    const send = (own: TransactionRequest) => this.#transport.transaction(steps, own)
-    return this.#session === undefined ? send(request) : this.#inSession(request, send, sessionOf)
   }
 
   #runBatch<Result>(
@@ -360,56 +334,16 @@ export class StoreBucket implements Bucket {
     const count = Math.min(length, Limits.batchOperationsMax)
     this.#store.limit?.check(count)
     const transport = this.#transport
-    const isInSession = this.#session !== undefined
     const source: BatchSource = {
       length,
-      operationAt: (index, isDelayed) => operationAt(index, isDelayed || isInSession),
-      send: (operations, timeoutMs) => {
-        const send = (own: BatchRequest) => transport.batch(operations, own)
-        const request = { r, w, sloppy, durability, timeoutMs, signal }
-        return isInSession ? this.#inSession(request, send, sessionOfBatch) : send(request)
-      },
+      operationAt,
+      send: (operations, timeoutMs) => transport.batch(operations, { r, w, sloppy, durability, timeoutMs, signal }),
       sendAlone: async ({ key, value, write }, timeoutMs) => {
-        const send = (own: WriteRequest) => transport.write('put', key, value, own, unchanged)
         const request = { ...write, w, sloppy, durability, timeoutMs, signal }
-        return { op: 'put', response: await (isInSession ? this.#inSession(request, send, sessionOf) : send(request)) }
+        return { op: 'put', response: await transport.write('put', key, value, request, unchanged) }
       },
     }
     return this.#tracked(count, new LongBatch(source, timeoutMs, resultOf).run())
-  }
-
-  /** `key` must not change. */
-  #get<Result>(key: Key, options: GetOptions, resultOf: (found: Found, key: Key) => Result): Promise<Result> {
-    if (this.#session === undefined) return this.#transport.get(key, options, resultOf)
-    const { r, timeoutMs, signal } = options
-    const send = (own: ReadRequest) => this.#transport.get(key, own, unchanged)
-    return this.#inSession({ r, timeoutMs, signal }, send, sessionOf).then((found) => resultOf(found, key))
-  }
-
-  #write<Result>(
-    op: WriteKind,
-    key: Key,
-    value: Uint8Array | undefined,
-    request: WriteRequest,
-    resultOf: (response: WriteResponse) => Result,
-  ): Promise<Result> {
-    if (this.#session === undefined) return this.#transport.write(op, key, value, request, resultOf)
-    const [ownKey, ownValue] = [ownKeyOf(key), value && copyOf(value)]
-    const send = (own: WriteRequest) => this.#transport.write(op, ownKey, ownValue, own, unchanged)
-    return this.#inSession(request, send, sessionOf).then(resultOf)
-  }
-
-  /**
-   * Sends a request with the tokens of the session, and keeps the token of the response. The session
-   * may delay the request, so `send` must not use the application's bytes.
-   */
-  #inSession<Request extends ReadRequest, Response>(
-    request: Request,
-    send: (request: Request) => Promise<Response>,
-    tokenOf: (response: Response) => string | undefined,
-  ): Promise<Response> {
-    const limits = { timeoutMs: request.timeoutMs ?? this.#store.timeoutMs, signal: request.signal }
-    return this.#session!.run(limits, (session, timeoutMs) => send({ ...request, session, timeoutMs }), tokenOf)
   }
 
   #tracked<Result>(operations: number, work: Promise<Result>): Promise<Result> {
@@ -418,37 +352,8 @@ export class StoreBucket implements Bucket {
   }
 }
 
-export class StoreSession extends StoreBucket implements Session {
-  readonly #store: StoreState
-  readonly #carrier: SessionCarrier
-
-  /** @internal Use `session` of a store instead. */
-  constructor(store: StoreState, token: string | undefined) {
-    const carrier = new SessionCarrier(token)
-    super(store, 'default', carrier)
-    this.#store = store
-    this.#carrier = carrier
-  }
-
-  get sessionToken(): string | undefined {
-    return this.#carrier.token
-  }
-
-  bucket(name: string): Bucket {
-    return new StoreBucket(this.#store, name, this.#carrier)
-  }
-}
-
 /** Returns a key that stays the same when the application reuses its buffer. */
 const ownKeyOf = (key: Key): string | Uint8Array => (typeof key === 'string' ? key : ownBytesOfKey(key))
-
-const sessionOf = ({ session }: Pick<Found, 'session'>): string | undefined => textOfContext(session)
-
-/** Every response of a batch has the token of the whole batch. */
-function sessionOfBatch(results: readonly OperationResult[]): string | undefined {
-  const succeeded = results.find((result) => 'response' in result)
-  return succeeded === undefined ? undefined : sessionOf(succeeded.response)
-}
 
 /** `contentType` applies if `options` has none. */
 function writeRequestOf(options: PutOptions & { readonly key?: Key }, contentType?: string): WriteRequest {

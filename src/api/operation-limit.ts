@@ -1,4 +1,4 @@
-/** Bounds the operations in progress, including those that wait for their session or their key. */
+/** Bounds the operations in progress, including those that wait for their key. */
 import { SunwiseError } from '../base/errors.ts'
 
 export class OperationLimit {

@@ -7,8 +7,6 @@ import type { Replacement } from './update-write.ts'
 /** The bucket operations that an update needs. */
 export type UpdatedBucket = {
   readonly name: string
-  /** Identifies the client session of the bucket, if it has one. */
-  readonly session: object | undefined
   /** Reads a key. Also returns the context of a deleted key. */
   find(key: UpdateRequest['key'], options: GetOptions): Promise<Found>
   /** Applies writes to one key in order. Several need a strong bucket, and apply together or not at all. */

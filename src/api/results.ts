@@ -20,13 +20,11 @@ export type Found = {
   readonly etag: string | undefined
   readonly context: Context
   readonly receipt: Receipt
-  /** The new token, if the request had a session. */
-  readonly session?: Context
 }
 
 /** The result of a write. */
 export type WriteResponse = Omit<Written, 'context' | 'existed' | 'modifiedAtMs'> &
-  Pick<Found, 'context' | 'session'> & {
+  Pick<Found, 'context'> & {
     readonly existed?: boolean | undefined
     /** When the value of a put was written. */
     readonly modifiedAtMs?: number | undefined

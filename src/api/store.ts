@@ -450,27 +450,10 @@ export interface Bucket {
   list(options?: ListOptions): AsyncGenerator<ListedEntry, void, undefined>
 }
 
-/**
- * A client session over any number of buckets. Its reads reflect all its earlier reads and writes,
- * whichever node responds. A read that cannot guarantee this rejects with SESSION_NOT_MET.
- */
-export interface Session extends Bucket {
-  /**
-   * The state of the session, or undefined if it has none yet. `store.session(token)` continues the
-   * session, also in another process.
-   */
-  readonly sessionToken: string | undefined
-  /** Returns another bucket in the same session. */
-  bucket(name: string): Bucket
-}
-
 /** A store. Its own methods use the keys of the bucket `default`. */
 export interface Store extends Bucket, AsyncDisposable {
   /** Returns another bucket. Create it first with `putBucket`. */
   bucket(name: string): Bucket
-
-  /** Starts a session, or continues the session of `token`. */
-  session(token?: string): Session
 
   buckets(): Promise<readonly BucketInfo[]>
 

@@ -14,10 +14,8 @@ import type { BatchOptions, GetOptions, Key, KeyRange, ListOptions, PutOptions, 
 /** The default for `options`. Calls that pass it take a faster path. */
 export const noOptions = Object.freeze({})
 
-/** Checked options, any of which may be undefined. `session` has the form of the HTTP header. */
-type Checked<Options> = { readonly [Name in keyof Options]?: Options[Name] | undefined } & {
-  readonly session?: string | undefined
-}
+/** Checked options, any of which may be undefined. */
+type Checked<Options> = { readonly [Name in keyof Options]?: Options[Name] | undefined }
 
 export type WriteKind = WriteOperation['op']
 
@@ -58,10 +56,11 @@ export type TransactionRequest = Checked<TransactionOptions>
 
 export type TransactionStep = Operation<Operation['op'] | 'check'>
 
-export type Committed = Pick<Found, 'session'> & {
-  /** One for each step, in order. */
-  readonly results: readonly (Exclude<OperationResult, { readonly error: SunwiseError }> | { readonly op: 'check' })[]
-}
+/** The results of a transaction: one for each step, in order. */
+export type Committed = readonly (
+  | Exclude<OperationResult, { readonly error: SunwiseError }>
+  | { readonly op: 'check' }
+)[]
 
 export type PageRequest = Checked<Omit<ListOptions, keyof KeyRange> & Record<keyof KeyRange, Uint8Array>> & {
   readonly limit: number
@@ -81,12 +80,10 @@ export type Page = {
   readonly cursor: string | Uint8Array | undefined
 }
 
-export type Presence = Pick<Found, 'session'> & { readonly exists: boolean }
-
 /** The requests of one bucket. */
 export interface Transport {
   /** Returns whether a key has a value. */
-  has(key: Key, request: ReadRequest): Promise<Presence>
+  has(key: Key, request: ReadRequest): Promise<boolean>
   get<Result>(key: Key, request: ReadRequest, resultOf: (found: Found, key: Key) => Result): Promise<Result>
   /** `value` is the operand, if the kind of write has one. */
   write<Result>(

@@ -81,8 +81,7 @@ class UpdateQueue {
   /** Returns the oldest call, and the following ones that can share its write. */
   #nextCalls(): PendingUpdate[] {
     const calls = [...this.#calls.values().take(Limits.sharedUpdatesMax)]
-    const { session } = calls[0]!.request.bucket
-    const end = calls.findIndex((call) => !call.mayShareWrite || call.request.bucket.session !== session)
+    const end = calls.findIndex((call) => !call.mayShareWrite)
     return end === -1 ? calls : calls.slice(0, Math.max(1, end))
   }
 

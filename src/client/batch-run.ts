@@ -87,9 +87,7 @@ export class BatchRun {
       const outcome = open.some(isWrite) ? 'unknown' : 'none'
       throw new SunwiseError('INTERNAL', 'The server returned an unreadable batch', { outcome })
     }
-    const session = response.header('sunwise-session')
-    for (const [index, part] of open.entries())
-      part.result = resultOf(part.operation.op, rows[index], session, isUnsure)
+    for (const [index, part] of open.entries()) part.result = resultOf(part.operation.op, rows[index], isUnsure)
     const again = partsToRepeat(open)
     if (again.length === 0) return undefined
     this.#open = again
@@ -154,8 +152,8 @@ export function committedIn(response: HttpResponse, steps: readonly TransactionS
   if (!Array.isArray(rows) || rows.length !== steps.length) {
     throw new SunwiseError('INTERNAL', 'The server returned an unreadable transaction')
   }
-  const results = steps.map(({ op }, index) => {
-    const result = op === 'check' ? { op } : resultOf(op, rows[index], undefined, false)
+  return steps.map(({ op }, index) => {
+    const result = op === 'check' ? { op } : resultOf(op, rows[index], false)
     if (!('error' in result)) return result
     // The server had no capacity for a value that was read.
     const { code, message } = result.error
@@ -164,10 +162,9 @@ export function committedIn(response: HttpResponse, steps: readonly TransactionS
       outcome: 'unknown',
     })
   })
-  return { results, session: response.header('sunwise-session') }
 }
 
-function resultOf(op: Operation['op'], row: unknown, session: string | undefined, isUnsure: boolean): OperationResult {
+function resultOf(op: Operation['op'], row: unknown, isUnsure: boolean): OperationResult {
   const result = isObject(row) ? row : {}
   const status = typeof result['status'] === 'number' ? result['status'] : 500
   const problem = result['problem']
@@ -175,6 +172,6 @@ function resultOf(op: Operation['op'], row: unknown, session: string | undefined
   let error: SunwiseError
   if (isObject(problem) && problem['code'] !== 'NOT_FOUND') error = errorOfProblem(problem, status, isRead)
   else if (status >= 400 && status !== 404) error = errorOfStatus(status, `HTTP status ${status}`, isRead)
-  else return { op, response: entryIn(result, op === 'get' || op === 'delete' ? undefined : 1, session) }
+  else return { op, response: entryIn(result, op === 'get' || op === 'delete' ? undefined : 1) }
   return { error: isUnsure && !isRead ? unsure(error) : error }
 }

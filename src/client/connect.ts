@@ -15,10 +15,10 @@
  * The client does not cache, merges siblings only in `merge`, and contacts only its endpoints.
  */
 import '../host/require-node.ts'
-import { StoreBucket, StoreSession, type StoreState } from '../api/bucket.ts'
+import { StoreBucket, type StoreState } from '../api/bucket.ts'
 import { OperationLimit } from '../api/operation-limit.ts'
 import { isTimeout, propertiesOfBucket } from '../api/option-checks.ts'
-import type { Bucket, BucketInfo, BucketProperties, Session, Store } from '../api/store.ts'
+import type { Bucket, BucketInfo, BucketProperties, Store } from '../api/store.ts'
 import { parseDurationMs } from '../base/duration.ts'
 import { type Outcome, SunwiseError } from '../base/errors.ts'
 import { OptionValidator } from '../base/option-validator.ts'
@@ -141,10 +141,6 @@ export class Client extends StoreBucket implements Store {
 
   bucket(name: string): Bucket {
     return new StoreBucket(this.#state, name)
-  }
-
-  session(token?: string): Session {
-    return new StoreSession(this.#state, token)
   }
 
   async buckets(): Promise<readonly BucketInfo[]> {

@@ -60,7 +60,7 @@ const isList = (value: unknown): value is readonly (string | URL)[] => Array.isA
  * A client for one server, or for several of one cluster. Close it with `close()` or `await using`.
  */
 export class HttpClient {
-  /** The state for buckets and sessions that use the connections of this client. */
+  /** The state for buckets that use the connections of this client. */
   readonly state: StoreState
   readonly #bucket: string
   readonly #timeoutMs: number

@@ -64,7 +64,7 @@ export function valuesIn(list: unknown): PlainValue[] | undefined {
  * Parses an entry of a batch response or a list page. `siblingsDefault` is for writes, whose
  * responses have no values.
  */
-export function entryIn(json: Json, siblingsDefault?: number, session?: string): Found & WriteResponse {
+export function entryIn(json: Json, siblingsDefault?: number): Found & WriteResponse {
   const single = valueIn(json)
   const values = valuesIn(json['values']) ?? valuesIn(json['siblings']) ?? (single === undefined ? [] : [single])
   return {
@@ -77,7 +77,6 @@ export function entryIn(json: Json, siblingsDefault?: number, session?: string):
     siblings: typeof json['siblings'] === 'number' ? json['siblings'] : (siblingsDefault ?? values.length),
     etag: etagOf(stringIn(json, 'etag')),
     context: stringIn(json, 'context'),
-    session,
   }
 }
 

@@ -85,7 +85,6 @@ export type SenderOptions = {
 const isAway = (error: SunwiseError): boolean =>
   error.code === 'NOT_READY' ||
   error.code === 'SHARD_UNAVAILABLE' ||
-  error.code === 'SESSION_NOT_MET' ||
   error.code === 'QUORUM_NOT_MET' ||
   error.code === 'TIMEOUT'
 

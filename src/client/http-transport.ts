@@ -8,7 +8,6 @@ import {
   type OperationResult,
   type Page,
   type PageRequest,
-  type Presence,
   type ReadRequest,
   type TransactionRequest,
   type TransactionStep,
@@ -63,10 +62,9 @@ export class HttpTransport implements Transport {
   }
 
   /** Does not use HEAD, whose errors have no problem document. */
-  async has(key: Key, request: ReadRequest): Promise<Presence> {
+  async has(key: Key, request: ReadRequest): Promise<boolean> {
     const response = this.#noted(await this.#read(key, `${queryOf(request)}&values=0`, request))
-    const exists = response.status === 204 || foundIn(response).values.length > 0
-    return { exists, session: response.header('sunwise-session') }
+    return response.status === 204 || foundIn(response).values.length > 0
   }
 
   #read(key: Key, query: string, request: ReadRequest): Promise<HttpResponse> {
@@ -242,12 +240,11 @@ function parameter(name: string, value: string | number | undefined): string {
   return value === undefined ? '' : `&${name}=${encodeURIComponent(value)}`
 }
 
-/** Returns `others` with the headers for the session and the preconditions of a request. */
+/** Returns `others` with the headers for the preconditions of a request. */
 function headersOf(request: WriteRequest, others: CallHeaders): CallHeaders {
-  const { session, context, ifMatch, ifNoneMatch, idempotencyKey } = request
-  if ((session ?? context ?? ifMatch ?? ifNoneMatch ?? idempotencyKey) === undefined) return others
+  const { context, ifMatch, ifNoneMatch, idempotencyKey } = request
+  if ((context ?? ifMatch ?? ifNoneMatch ?? idempotencyKey) === undefined) return others
   const headers = { ...others }
-  if (session !== undefined) headers['sunwise-session'] = session
   if (context !== undefined) headers['sunwise-context'] = context
   if (idempotencyKey !== undefined) headers['idempotency-key'] = idempotencyKey
   if (ifNoneMatch !== undefined) headers['if-none-match'] = '*'

@@ -52,10 +52,6 @@ export class KeyResponse implements Found, WriteResponse {
     return this.#response.header('sunwise-context')
   }
 
-  get session(): string | undefined {
-    return this.#response.header('sunwise-session')
-  }
-
   get expiresAtMs(): number | undefined {
     return expiryOf(this.#response)
   }

@@ -15,7 +15,6 @@ import {
   type OperationResult,
   type Page,
   type PageRequest,
-  type Presence,
   type ReadRequest,
   type TransactionRequest,
   type TransactionStep,
@@ -71,7 +70,7 @@ export class ProxyBatcher implements Transport {
     return this.#add(op, key, value, request).then((response) => resultOf(response as WriteResponse))
   }
 
-  has(key: Key, request: ReadRequest): Promise<Presence> {
+  has(key: Key, request: ReadRequest): Promise<boolean> {
     return this.#transport.has(key, request)
   }
 

@@ -29,25 +29,17 @@ export type QuorumLevel = 'one' | 'quorum' | 'all' | number
  */
 export type ETag = string
 
-/**
- * Tokens of a client session. The response reflects at least the writes that they name, and carries
- * one token that replaces them. There are several tokens if requests of the session ran at the same
- * time. An empty list begins a session. BAD_SESSION if a token is unreadable.
- */
-export type SessionTokens = readonly Uint8Array[]
-
 /** Says whether the client of a request has gone. It is polled, so an `AbortSignal` fits too. */
 export type ClientSignal = { readonly aborted: boolean }
 
 export type ReadOptions = {
   readonly r?: QuorumLevel | undefined
   readonly timeoutMs?: number | undefined
-  readonly session?: SessionTokens | undefined
 }
 
 /**
- * All operations of a batch share one deadline and one session. The other options are defaults for
- * operations that do not set their own.
+ * All operations of a batch share one deadline. The other options are defaults for operations that
+ * do not set their own.
  */
 export type BatchOptions = {
   readonly r?: QuorumLevel | undefined
@@ -55,7 +47,6 @@ export type BatchOptions = {
   readonly sloppy?: boolean | undefined
   readonly durability?: Durability | undefined
   readonly timeoutMs?: number | undefined
-  readonly session?: SessionTokens | undefined
   readonly signal?: ClientSignal | undefined
   readonly user?: string | undefined
 }
@@ -92,8 +83,6 @@ export type WriteOptions = {
   readonly durability?: Durability | undefined
   /** The bytes of `key` never change, so the coordinator may keep them instead of a copy. */
   readonly ownsKey?: boolean | undefined
-  /** Ignored for an operation of a batch, which uses the batch's session. */
-  readonly session?: SessionTokens | undefined
   /** A random id of the client, from 1 to 2^53 - 1. With `sequence` it names the write. */
   readonly id?: number | undefined
   /** The client's number for this write, the same in all its attempts. Default: 0. */
@@ -129,16 +118,7 @@ export type WriteOptions = {
 
 export type TransactionOptions = Pick<
   WriteOptions,
-  | 'timeoutMs'
-  | 'session'
-  | 'signal'
-  | 'id'
-  | 'sequence'
-  | 'openFrom'
-  | 'issuedAtMs'
-  | 'isRepeat'
-  | 'idempotencyKey'
-  | 'user'
+  'timeoutMs' | 'signal' | 'id' | 'sequence' | 'openFrom' | 'issuedAtMs' | 'isRepeat' | 'idempotencyKey' | 'user'
 > & {
   /** Makes other requests for the slot wait from this transaction on, or ends that. */
   readonly hold?: Hold | undefined
@@ -193,11 +173,6 @@ export type ReadResponse = {
   /** A key without a value has one, too. Undefined in a strong bucket. */
   readonly context: Uint8Array | undefined
   readonly receipt: Receipt
-  /**
-   * The new token, if the request had a session. In a batch, every response has the token of the
-   * whole batch.
-   */
-  readonly session?: Uint8Array | undefined
 }
 
 export type WriteResponse = {
@@ -214,8 +189,6 @@ export type WriteResponse = {
   readonly value?: Uint8Array | undefined
   readonly expiresAtMs: number | undefined
   readonly receipt: Receipt
-  /** See `ReadResponse`. */
-  readonly session?: Uint8Array | undefined
 }
 
 /** A change of one key. */
@@ -260,8 +233,6 @@ export type TransactionResponse = {
   /** One for each operation, in order. */
   readonly results: readonly TransactionResult[]
   readonly receipt: Receipt
-  /** See `ReadResponse`. */
-  readonly session?: Uint8Array | undefined
 }
 
 export type ListOptions = {

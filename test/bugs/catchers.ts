@@ -130,10 +130,6 @@ export const bucketsTest = (name: string) => ({
   file: 'test/sim/cluster/buckets-sim.test.ts',
   name: `Buckets: ${name}`,
 })
-export const sessionsTest = (name: string) => ({
-  file: 'test/sim/cluster/session-sim.test.ts',
-  name: `Sessions: ${name}`,
-})
 export const movedAway = {
   file: 'test/sim/cluster/moved-data.test.ts',
   name: 'Moves: a node that was down during a move hands over its unique data, then deletes it',

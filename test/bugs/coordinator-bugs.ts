@@ -1,11 +1,10 @@
-/** Deliberate bugs in quorum reads, writes, lists and sessions. */
+/** Deliberate bugs in quorum reads, writes and lists. */
 
 import { keyText } from '../../src/base/bytes.ts'
 import { SunwiseError } from '../../src/base/errors.ts'
 import { Coordinator } from '../../src/replication/coordinator/coordinator.ts'
 import { QuorumList } from '../../src/replication/coordinator/quorum-list.ts'
 import { QuorumWrites } from '../../src/replication/coordinator/quorum-write.ts'
-import { OpenSession } from '../../src/replication/coordinator/sessions.ts'
 import { WriteNaming } from '../../src/replication/coordinator/write-naming.ts'
 import { bucketNotHere, isTransientForRead, quorumNotMet } from '../../src/replication/quorum.ts'
 import { LocalShards } from '../../src/replication/replica/local-shards.ts'
@@ -13,7 +12,6 @@ import { PeerCalls } from '../../src/replication/replica/peer-calls.ts'
 import { Promises } from '../../src/replication/replica/promises.ts'
 import { mergePages } from '../../src/replication/replica/replica-pages.ts'
 import { ReplicaServer } from '../../src/replication/replica/replica-server.ts'
-import { readWithSeen } from '../../src/replication/replica/seen-dots.ts'
 import { SharedRouting } from '../../src/replication/replica/shared-routing.ts'
 import { TopologyRouting } from '../../src/replication/replica/topology-routing.ts'
 import { Forwards } from '../../src/replication/strong/forwards.ts'
@@ -32,7 +30,6 @@ import {
   ownReadsOfLosses,
   responses,
   scenario,
-  sessionsTest,
   slowRepair,
   topologyRegression,
 } from './catchers.ts'
@@ -68,41 +65,6 @@ export const bugs: readonly Bug[] = [
     test: {
       file: 'test/host/member/cluster-member.test.ts',
       name: 'Workers serve r=1 reads while node threads are stuck, with contexts valid on all nodes',
-    },
-  },
-  {
-    name: 'ignores the session in a read',
-    patch: {
-      file: 'src/replication/coordinator/quorum-read.ts',
-      find: 'if (dots.length === 0) return true',
-      replace: 'return true',
-    },
-    test: sessionsTest('under all faults, single-replica reads show all that the client wrote and saw'),
-  },
-  {
-    name: 'ignores that replicas changed during a session',
-    plant: () =>
-      withOptions(OpenSession, ({ routing }) => ({ routing: () => overriding(routing(), { changedAt: () => 0 }) })),
-    test: {
-      file: 'test/replication/coordinator/sessions.test.ts',
-      name: 'OpenSession refuses a key seen on too few replicas after its replicas have changed',
-    },
-  },
-  {
-    name: 'reads the versions for a session before the dot set',
-    plant: () =>
-      wrapFunction(readWithSeen, (original, replica, ...rest) => {
-        let first: Parameters<Parameters<typeof replica.read>[3]>[1]
-        const read: typeof replica.read = (bucketId, key, timeoutMs, done) =>
-          replica.read(bucketId, key, timeoutMs, (error, held) => {
-            first ??= held
-            done(error, held && first)
-          })
-        original(overriding(replica, { read }), ...rest)
-      }),
-    test: {
-      file: 'test/replication/replica/seen-dots.test.ts',
-      name: 'readWithSeen() counts writes in the dot set as seen, and reads the versions after the dot set',
     },
   },
   {

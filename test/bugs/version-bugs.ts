@@ -1,12 +1,11 @@
-/** Deliberate bugs in version sets, contexts, session tokens and stability. */
+/** Deliberate bugs in version sets, contexts and stability. */
 
 import { ByteReader } from '../../src/base/bytes.ts'
 import { decodeContext } from '../../src/versions/context.ts'
-import { afterWrite } from '../../src/versions/session-token.ts'
 import { stableOf } from '../../src/versions/stability.ts'
 import { joinVectors, replace, sync, syncWithDotSet, syncWithDotSets } from '../../src/versions/version-set.ts'
 import type { Bug } from './bug.ts'
-import { allFaults, responses, sessionsTest } from './catchers.ts'
+import { allFaults, responses } from './catchers.ts'
 import { overriding, wrapFunction } from './inject.ts'
 
 export const bugs: readonly Bug[] = [
@@ -20,26 +19,6 @@ export const bugs: readonly Bug[] = [
     test: {
       file: 'test/versions/context.test.ts',
       name: 'decodeContext() refuses the token of another key, bucket, partition or cluster',
-    },
-  },
-  {
-    name: 'forgets that a session token dropped keys',
-    patch: { file: 'src/versions/session-token.ts', find: 'dropped: worst', replace: 'dropped' },
-    test: sessionsTest('guarantees hold when the token has space for only a few keys'),
-  },
-  {
-    name: 'forgets earlier writes of a session that a replica missed',
-    plant: () =>
-      wrapFunction(afterWrite, (original, session, hash, ...rest) =>
-        original(
-          { ...session, keys: session.keys.map((key) => (key.hash.low === hash.low ? { ...key, dots: [] } : key)) },
-          hash,
-          ...rest,
-        ),
-      ),
-    test: {
-      file: 'test/versions/session-token.test.ts',
-      name: 'afterWrite() keeps earlier dots that the new write does not replace',
     },
   },
   {

@@ -5,7 +5,6 @@
 
 import { type QuorumWrite, QuorumWrites } from '../../src/replication/coordinator/quorum-write.ts'
 import { ResponseBuilder } from '../../src/replication/coordinator/response-builder.ts'
-import { OpenSession } from '../../src/replication/coordinator/sessions.ts'
 import { WriteAcks } from '../../src/replication/coordinator/write-acks.ts'
 import { hasWriters } from '../../src/replication/coordinator/write-group.ts'
 import { WriteNaming } from '../../src/replication/coordinator/write-naming.ts'
@@ -121,11 +120,6 @@ const planted: readonly (Omit<Bug, 'test'> & Partial<Pick<Bug, 'test'>>)[] = [
     plant: () =>
       changeMutations(({ isBlind, context }) => (isBlind && context ? { context: { ...context, vector: [] } } : {})),
     foundBySeed: 25,
-  },
-  {
-    name: 'ignores the latest stamp of a session',
-    plant: () => wrapGetter(OpenSession, 'latestUs', () => 0),
-    foundBySeed: 15,
   },
 
   // Groups.

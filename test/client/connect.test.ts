@@ -406,12 +406,12 @@ test('Client limits its pending operations and connections', async () => {
   await client.put('again', 'v')
 })
 
-test('Operations of batches, waiting updates and sessions count towards the limit of a client', async () => {
+test('Operations of batches and waiting updates count towards the limit of a client', async () => {
   await using fixture = await Fixture.start(1, { operationsMax: 5 })
   fixture.servers[0]!.pipelines = true
   const { client } = fixture
   const reads = ['a', 'b', 'c'].map((key) => ({ op: 'get', key }) as const)
-  const accepted = [client.batch(reads), client.merge('k', () => 'v'), client.session().get('s')]
+  const accepted = [client.batch(reads), client.merge('k', () => 'v'), client.get('s')]
   await rejectsWith(client.bucket('default').get('k'), 'OVERLOADED', 'none')
   await Promise.all(accepted)
   fixture.failNext(5, 'STORE_FULL')

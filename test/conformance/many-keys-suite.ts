@@ -28,9 +28,6 @@ export function manyKeysSuite(name: string, storeOf: () => Store): void {
     assert.equal(await bucket.has('has'), false)
     await bucket.put('has', '')
     assert.equal(await bucket.has('has'), true)
-    const session = store.session()
-    assert.equal(await session.bucket(bucket.name).has('has'), true)
-    assert.equal(typeof session.sessionToken, 'string')
     await bucket.delete('has')
     assert.equal(await bucket.has('has'), false)
     await rejectsWith(bucket.has(''), 'BAD_KEY', 'none')
@@ -49,7 +46,7 @@ export function manyKeysSuite(name: string, storeOf: () => Store): void {
     await rejectsWith(bucket.getMany(untyped('many/a')), 'BAD_REQUEST', 'none')
   })
 
-  bucketTest('a delete says whether the key existed', async (bucket, store) => {
+  bucketTest('a delete says whether the key existed', async (bucket) => {
     const existed = async (options = {}): Promise<boolean> => (await bucket.delete('existed', options)).existed
     assert.equal(await existed(), false)
     await bucket.put('existed', 'v')
@@ -60,7 +57,7 @@ export function manyKeysSuite(name: string, storeOf: () => Store): void {
     assert.equal(await existed({ context }), true)
     const put = { op: 'put', key: 'existed', value: 'v' } as const
     const remove = { op: 'delete', key: 'existed' } as const
-    const results = await store.session().bucket(bucket.name).batch([put, remove, remove])
+    const results = await bucket.batch([put, remove, remove])
     assert.deepEqual(
       results.map(({ written }) => written!.existed),
       [bucket.name === 'strong' ? false : undefined, true, false],

@@ -211,26 +211,6 @@ export function storeSuite(name: string, open: () => Promise<Store>): void {
     await store.deleteBucket('exact')
   })
 
-  storeTest('a session carries its token over buckets, and can be continued', async (store) => {
-    await store.putBucket('of-session')
-    const session = store.session()
-    assert.equal(session.sessionToken, undefined)
-    await session.put('session/a', 'one')
-    assert.equal(typeof session.sessionToken, 'string')
-    await session.bucket('of-session').put('session/b', 'two')
-    const again = store.session(session.sessionToken)
-    assert.equal((await again.get('session/a'))!.text(), 'one')
-    assert.equal((await again.bucket('of-session').get('session/b'))!.text(), 'two')
-    assert.deepEqual(
-      (await again.batch([{ op: 'get', key: 'session/a' }])).map(({ entry }) => entry!.text()),
-      ['one'],
-    )
-    assert.equal((await again.merge('session/a', ([value]) => `${value}!`))!.text(), 'one!')
-    await again.delete('session/a')
-    assert.equal(await again.get('session/a'), undefined)
-    await rejectsWith(store.session('no token').get('session/a'), 'BAD_SESSION', 'none')
-  })
-
   storeTest('the same mistake has the same error', async (store) => {
     await store.put('mistakes', 'value')
     const half = 'x\ud800'
@@ -252,7 +232,6 @@ export function storeSuite(name: string, open: () => Promise<Store>): void {
     for (const timeoutMs of [0, -1, Number.NaN, 1e15, untyped('5s'), untyped('5000')]) {
       await rejectsWith(store.get('mistakes', { timeoutMs }), 'BAD_TIMEOUT', 'none')
       await rejectsWith(store.put('mistakes', 'v', { timeoutMs }), 'BAD_TIMEOUT', 'none')
-      await rejectsWith(store.session().put('mistakes', 'v', { timeoutMs }), 'BAD_TIMEOUT', 'none')
       await rejectsWith(store.batch([{ op: 'get', key: 'mistakes' }], { timeoutMs }), 'BAD_TIMEOUT', 'none')
       await rejectsWith(
         store.merge('mistakes', () => 'v', { timeoutMs }),
@@ -298,7 +277,7 @@ export function storeSuite(name: string, open: () => Promise<Store>): void {
 export function closedStoreSuite(name: string, open: () => Promise<Store>): void {
   test(`${name}: after close() every call is CLOSED`, async () => {
     const store = await open()
-    const [bucket, session] = [store.bucket('default'), store.session()]
+    const bucket = store.bucket('default')
     await store.put('key', 'value')
     await store.close()
     await store.close()
@@ -317,7 +296,6 @@ export function closedStoreSuite(name: string, open: () => Promise<Store>): void
       store.putBucket('bucket'),
       store.deleteBucket('bucket'),
       bucket.get('key'),
-      session.get('key'),
     ]
     await Promise.all(calls.map((call) => rejectsWith(call, 'CLOSED', 'none')))
   })

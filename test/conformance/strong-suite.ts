@@ -205,10 +205,9 @@ export function strongSuite(name: string, open: () => Promise<Store>): void {
     assert.deepEqual([new Set(results).size, Math.max(...results)], [105, 105])
   })
 
-  strongTest('transaction() applies its operations in order, with one result each', async (strong, store) => {
+  strongTest('transaction() applies its operations in order, with one result each', async (strong) => {
     const { etag } = await strong.put('{t}old', 'old')
-    const session = store.session()
-    const [put, got, counted, touched, untouched, deleted, gone] = await session.bucket('strong').transaction(
+    const [put, got, counted, touched, untouched, deleted, gone] = await strong.transaction(
       [
         { key: '{t}old', ifMatch: etag! },
         { key: '{t}new', ifNoneMatch: '*' },
@@ -226,7 +225,7 @@ export function strongSuite(name: string, open: () => Promise<Store>): void {
     assert.deepEqual([got!.entry!.key, got!.entry!.json(), got!.entry!.etag], ['{t}new', 5, put!.written!.etag])
     assert.deepEqual([counted!.total, untouched!.written, deleted!.written!.existed], [7, undefined, true])
     assert.equal(gone!.entry, undefined)
-    const entry = (await session.bucket('strong').get('{t}new'))!
+    const entry = (await strong.get('{t}new'))!
     const { etag: newest, expiresAtMs, receipt } = touched!.written!
     assert.deepEqual(
       [entry.json(), entry.etag, entry.expiresAtMs, receipt.linearizable],

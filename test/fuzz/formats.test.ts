@@ -34,7 +34,6 @@ import {
 import { recordHeaderBytes } from '../../src/storage/record.ts'
 import { contextBytes, decodeContext, encodeContext } from '../../src/versions/context.ts'
 import { DotSet } from '../../src/versions/dot-set.ts'
-import { decodeSession, encodeSession } from '../../src/versions/session-token.ts'
 import type { Vector, VectorEntry } from '../../src/versions/version-set.ts'
 import { SimDisk } from '../sim/sim-disk.ts'
 import { bytesOf } from '../support/bytes.ts'
@@ -69,35 +68,6 @@ fuzz('a context is accepted only as it was given out', () => {
       }
       assert.ok(isAmong(input, inputs), 'A forged context was accepted')
       return true
-    },
-  }
-})
-
-fuzz('a session token is accepted only as it was given out', () => {
-  const dotsOf = (count: number) =>
-    Array.from({ length: count }, (_, actor) => ({ high: actor, low: 7, counter: 2 ** 33 + actor }))
-  const inputs = [0, 1, 5].map((count) =>
-    encodeSession(siphash, {
-      epoch: count,
-      latestUs: count * 1e15,
-      dropped: count === 1 ? 'onFew' : 'nothing',
-      keys: dotsOf(count).map((_, low) => ({
-        hash: { low, high: 9 },
-        dots: dotsOf(1 + low),
-        isOnMajority: low === 0,
-        mayBeMore: low === 1,
-      })),
-    }),
-  )
-  return {
-    inputs,
-    check: (input) => {
-      const session = decodeSession(siphash, input)
-      const isGenuine = isAmong(input, inputs)
-      assert.equal(typeof session !== 'string', isGenuine)
-      if (typeof session !== 'string')
-        assert.ok(equal(encodeSession(siphash, session), input), 'Decoding and encoding again gives the same bytes')
-      return isGenuine
     },
   }
 })

@@ -103,26 +103,10 @@ describe('A cluster behind a proxy (slow)', skipWithout('nginx', 'haproxy'), () 
     assert.equal((await direct.bucket('admin').get('flag'))?.text(), 'untouched')
   }
 
-  /** Checks a session with a full token and concurrent calls, whose tokens share one header. */
-  async function checkSession(endpoint: string): Promise<void> {
-    await using client = clientOf(endpoint)
-    const session = client.session()
-    const keys = Array.from({ length: 400 }, (_, index) => `session:${index}`)
-    await Promise.all(keys.map((key) => session.put(key, endpoint)))
-    for (let round = 0; round < 3; round++) {
-      const some = keys.slice(8 * round, 8 * round + 8)
-      await Promise.all(some.map((key) => session.put(key, `${endpoint} again`, { w: 'one' })))
-      assert.ok(session.sessionToken!.length > 3 * Limits.sessionBytesMax, 'The session has several full tokens')
-      const entries = await Promise.all(some.map((key) => session.get(key, { r: 'one' })))
-      assert.deepEqual(new Set(entries.map((entry) => entry?.text())), new Set([`${endpoint} again`]))
-    }
-  }
-
   for (const name of ['nginx', 'haproxy'] as const) {
-    test(`The documented ${name} passes on keys, sessions and large batches`, async () => {
+    test(`The documented ${name} passes on keys and large batches`, async () => {
       await using proxy = await startProxy(name, root, documented(name))
       await checkKeys(proxy.origin, name)
-      await checkSession(proxy.origin)
       await using client = clientOf(proxy.origin)
       const keys = Array.from({ length: 64 }, (_, index) => `large:${index}`)
       await Promise.all(keys.map((key) => client.put(key, Buffer.alloc(20_000))))
@@ -185,7 +169,6 @@ describe('A cluster behind a proxy (slow)', skipWithout('nginx', 'haproxy'), () 
       }`,
     )
     await checkKeys(`${proxy.origin}/kv/`, 'careless')
-    await checkSession(`${proxy.origin}/kv`)
 
     const request = (method: string, body?: string, headers = {}) =>
       requestAt(proxy.port, false, method, '/kv/v1/kv/default/cached', body, headers)

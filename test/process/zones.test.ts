@@ -54,7 +54,7 @@ test('Zones 50 ms apart: r=one reads stay local, and a lost zone costs no acknow
   if (requested.status !== 204)
     assert.match(requested.body.toString(), /Lost the connection to .* before it responded.*"outcome":"unknown"/)
   for (const key of keys) await mustPut(two, key, `${key}, second`, 'quorum')
-  // Without a session, a read of one replica may miss a recent write, so these reads need a quorum.
+  // A read of one replica may miss a recent write, so these reads need a quorum.
   for (const node of [one, two]) await readAll(node, 'quorum', 'second')
   assert.ok((await readAll(one, 'one', 'second')) > most, 'Reads stay in their zone')
   await cluster.recover()

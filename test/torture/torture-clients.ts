@@ -39,7 +39,7 @@ export const shortTtlMsMax = 2_000
 const ttlsMs = [300, shortTtlMsMax, 36_000_000]
 /** Errors that are expected while nodes are killed, disconnected and paused. */
 const expectedCodes =
-  /^(OVERLOADED|SHARD_UNAVAILABLE|QUORUM_NOT_MET|NOT_READY|WRONG_EPOCH|RESYNCING|CLOCK_UNSURE|TIMEOUT|DISK_FULL|TOO_MANY_SIBLINGS|SESSION_NOT_MET)$/
+  /^(OVERLOADED|SHARD_UNAVAILABLE|QUORUM_NOT_MET|NOT_READY|WRONG_EPOCH|RESYNCING|CLOCK_UNSURE|TIMEOUT|DISK_FULL|TOO_MANY_SIBLINGS)$/
 
 /** The default bucket, with three replicas per key. */
 export const defaultSpace: Space = { prefix: '', copies: 3, lastWriteWins: false, deletionMs: Infinity }
@@ -47,11 +47,8 @@ export const defaultSpace: Space = { prefix: '', copies: 3, lastWriteWins: false
 /** The state that all replicas of a key agree on. */
 export type FinalObservation = Observation & { readonly shown: readonly number[] }
 
-/** One in this many clients uses a session and reads from a single replica. */
-const sessionsOneIn = 3
-
-/** The latest token of a session, and its id in the history. */
-type Session = { readonly id: number; token: string }
+/** One in this many clients reads from a single replica. */
+const weakReadersOneIn = 3
 
 type Seen = { readonly context: string | undefined; readonly response: Context }
 
@@ -85,7 +82,6 @@ export class TortureClients {
   readonly #options: ClientsOptions
   readonly #agent = new Agent({ keepAlive: true })
   #load: Load | undefined
-  #sessions = 0
   /** The writes that only one node has acknowledged, with its id. */
   readonly #soleHolders = new Map<WriteRecord, string>()
 
@@ -119,21 +115,18 @@ export class TortureClients {
     const seen = new Map<string, Seen>()
     // Several clients share each key, and each client returns to keys that it has seen.
     const own = keys.filter((_, position) => (position + client) % 3 === 0)
-    let session = client % sessionsOneIn === 0 ? this.#newSession() : undefined
+    const readsOneReplica = client % weakReadersOneIn === 0
     return async () => {
       await sleep(random.fraction() * thinkMsMax)
       const { up } = cluster
       const key = random.pick(own)
       const draw = random.below(100)
       const level = random.chance(1, 8) ? random.pick(['one', 'all'] as const) : 'quorum'
-      // The replicas with the data of the session may be lost. The client then starts a new
-      // session.
-      if (session?.token === '') session = this.#newSession()
       if (up.length === 0) return
       const at = random.pick(up)
       const known = seen.get(key)
       if (draw < 45 || (known === undefined && draw < 70)) {
-        const found = await this.#read(at, key, session === undefined ? level : 'one', session)
+        const found = await this.#read(at, key, readsOneReplica ? 'one' : level)
         if (found !== undefined) seen.set(key, found)
         return
       }
@@ -152,7 +145,7 @@ export class TortureClients {
         beganMs,
       })
       const hasId = random.chance(2, 3)
-      await this.#write(at, random, session, {
+      await this.#write(at, random, {
         write,
         level,
         hasId,
@@ -163,32 +156,16 @@ export class TortureClients {
     }
   }
 
-  #newSession(): Session {
-    return { id: ++this.#sessions, token: 'new' }
-  }
-
-  async #read(
-    at: TorturedNode,
-    key: string,
-    level: QuorumLevel,
-    session: Session | undefined,
-  ): Promise<Seen | undefined> {
+  async #read(at: TorturedNode, key: string, level: QuorumLevel): Promise<Seen | undefined> {
     const { history, nowMs, stats } = this.#options
     const beganMs = nowMs()
-    const response = await this.#sendRequest(
-      at,
-      'GET',
-      `${pathOf(key)}&r=${level}&siblings=all`,
-      undefined,
-      headersOf(session),
-    )
+    const response = await this.#sendRequest(at, 'GET', `${pathOf(key)}&r=${level}&siblings=all`, undefined, {})
     const endedMs = nowMs()
     if (response === undefined || typeof response === 'string') return undefined
     if (response.status !== 200 && response.status !== 404) {
-      this.#refused(response, session)
+      this.#refused(response)
       return undefined
     }
-    goOn(session, response)
     stats.reads++
     const values = shownIn(response, history, key)
     const acks = acksOf(receiptOf(response), level, defaultSpace)
@@ -197,7 +174,6 @@ export class TortureClients {
     const observation = {
       space: defaultSpace,
       key,
-      session: session?.id,
       shown: values,
       beganMs,
       endedMs,
@@ -216,22 +192,16 @@ export class TortureClients {
   }
 
   /** Sends a write. If it has an id, repeats it at any node while its outcome is unknown. */
-  async #write(
-    first: TorturedNode,
-    random: SeededRandom,
-    session: Session | undefined,
-    request: WriteRequest,
-  ): Promise<void> {
+  async #write(first: TorturedNode, random: SeededRandom, request: WriteRequest): Promise<void> {
     const { cluster, history, stats } = this.#options
     const { write, query, body, hasId } = request
     const method = write.kind === 'put' ? 'PUT' : 'DELETE'
     stats.writes++
     for (let repeats = 0, at = first; ; repeats++) {
       const path = `${pathOf(write.key)}${query}&receipt=1${repeats > 0 ? '&repeat=1' : ''}`
-      const headers = { ...headersOf(session), ...request.headers }
       const waitMs = random.chance(1, impatientOneIn) ? random.between(1, impatienceMsMax) : patienceMs
-      this.#record(request, await this.#sendRequest(at, method, path, body, headers, waitMs), session)
-      const mayRepeat = hasId && repeats < repeatsMax && session?.token !== ''
+      this.#record(request, await this.#sendRequest(at, method, path, body, request.headers, waitMs))
+      const mayRepeat = hasId && repeats < repeatsMax
       if (write.outcome !== 'maybe' || !mayRepeat || cluster.up.length === 0) break
       at = random.pick(cluster.up)
       history.repeat(write)
@@ -239,21 +209,15 @@ export class TortureClients {
     stats[write.outcome === 'maybe' ? 'unknown' : write.outcome]++
   }
 
-  #record(
-    { write, level, hasId }: WriteRequest,
-    response: HttpResponse | 'unsent' | undefined,
-    session: Session | undefined,
-  ): void {
+  #record({ write, level, hasId }: WriteRequest, response: HttpResponse | 'unsent' | undefined): void {
     const { history, nowMs } = this.#options
     write.stampedMs = nowMs() + (response === undefined ? noticeMs : 0)
     if (response === undefined) return
     if (response === 'unsent') return history.refuse(write)
     if (response.status !== 204) {
-      if (this.#refused(response, session) === 'none') history.refuse(write)
+      if (this.#refused(response) === 'none') history.refuse(write)
       return
     }
-    goOn(session, response)
-    if (session !== undefined) write.session = session.id
     const receipt = receiptOf(response)
     if (receipt.nodes?.length === 1) this.#soleHolders.set(write, receipt.nodes[0]!.node)
     const acks = acksOf(receipt, level, defaultSpace)
@@ -270,11 +234,10 @@ export class TortureClients {
   }
 
   /** Returns the outcome of an error. Throws if it is unexpected. */
-  #refused(response: HttpResponse, session: Session | undefined): string {
+  #refused(response: HttpResponse): string {
     const { code, outcome, detail } = problemOf(response)
     const { refusals } = this.#options
     refusals.set(code, (refusals.get(code) ?? 0) + 1)
-    if (code === 'SESSION_NOT_MET') session!.token = ''
     if (!expectedCodes.test(code)) throw new HistoryViolation(`refused: a right request gets ${code}: ${detail}`)
     return outcome
   }
@@ -350,17 +313,6 @@ async function replicaOf(node: TorturedNode, key: string): Promise<HttpResponse 
     await sleep(20)
   }
   throw new HistoryViolation(`replicas: ${node.name} does not respond for ${key} though nothing is wrong any more`)
-}
-
-const headersOf = (session: Session | undefined): Readonly<Record<string, string>> =>
-  session === undefined ? {} : { 'sunwise-session': session.token }
-
-/** Stores the session token, which every response must have. */
-function goOn(session: Session | undefined, response: HttpResponse): void {
-  if (session === undefined) return
-  const token = headerOf(response, 'sunwise-session')
-  if (token === undefined) throw new HistoryViolation('session: a response has no token')
-  session.token = token
 }
 
 const pathOf = (key: string): string => `/v1/kv/default/${encodeURIComponent(key)}?timeout=${timeoutMs}ms`

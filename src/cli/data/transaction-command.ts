@@ -17,7 +17,7 @@ export async function transactionCommand(context: CommandContext, file = '-'): P
   const steps = stepsOf(file === '-' ? await text(context.terminal.stdin) : await readFile(file, 'utf8'))
   const idempotencyKey = checkIdempotencyKey(textOption(context, 'idempotencyKey'))
   await using client = clientOf(context)
-  const { results } = await client
+  const results = await client
     .transport()
     .transaction(steps, { idempotencyKey })
     .catch((error: SunwiseError) => {
@@ -52,7 +52,7 @@ function stepsOf(input: string): TransactionStep[] {
       const operation = transactionOperationOf(element, Limits.valueBytesMax)
       if (operation.op === 'get') return new Operation('get', operation.key, undefined, noOptions)
       if (operation.op === 'check') return new Operation('check', operation.key, undefined, operation.options)
-      const { op, key, value, options: { context, session: _session, signal: _signal, ...write } = {} } = operation
+      const { op, key, value, options: { context, signal: _signal, ...write } = {} } = operation
       if (context !== undefined) throw new SunwiseError('BAD_CONTEXT', 'Strong buckets have no contexts')
       return new Operation(op, key, value, write)
     } catch (error) {
@@ -61,7 +61,7 @@ function stepsOf(input: string): TransactionStep[] {
   })
 }
 
-function membersOf(result: Committed['results'][number]): object {
+function membersOf(result: Committed[number]): object {
   if (result.op === 'check') return {}
   const { etag } = result.response
   if (result.op === 'get') {

@@ -20,7 +20,7 @@ export class LocalBucket extends StoreBucket {
   /** @internal Use `open` and `bucket` instead. */
   constructor(store: StoreState<LocalTransport>, name: string) {
     const transport = store.transportOf(name)
-    super(store, name, undefined, transport)
+    super(store, name, transport)
     this.#embedded = transport.embedded
     this.#transport = transport
   }

@@ -9,7 +9,6 @@ import {
   type OperationResult,
   type Page,
   type PageRequest,
-  type Presence,
   type ReadRequest,
   type TransactionRequest,
   type TransactionStep,
@@ -27,12 +26,12 @@ import type {
   BatchResult,
   Bucket,
   Callback,
-  SessionTokens,
   TransactionOperation,
+  TransactionResponse,
   WriteOptions,
 } from '../../replication/requests.ts'
 import { Operation as Counted } from '../../server/client-counters.ts'
-import { parseContext, parseSession } from '../../server/http/request-fields.ts'
+import { parseContext } from '../../server/http/request-fields.ts'
 import type { EmbeddedStore } from './embedded-store.ts'
 
 const ownedKey: WriteOptions = Object.freeze({ ownsKey: true })
@@ -52,8 +51,8 @@ export class LocalTransport implements Transport {
 
   get<Result>(key: Key, request: ReadRequest, resultOf: (found: Found, key: Key) => Result): Promise<Result> {
     return new Promise((resolve, reject) => {
-      const { r, timeoutMs, signal, session } = request
-      const options = request === noOptions ? noOptions : { r, timeoutMs, session: tokensOf(session) }
+      const { r, timeoutMs, signal } = request
+      const options = request === noOptions ? noOptions : { r, timeoutMs }
       const bucket = this.bucket()
       const bytes = bytesOfKey(key)
       const { counters } = this.embedded
@@ -66,8 +65,8 @@ export class LocalTransport implements Transport {
     })
   }
 
-  has(key: Key, request: ReadRequest): Promise<Presence> {
-    return this.get(key, request, ({ values, session }) => ({ exists: values.length > 0, session }))
+  has(key: Key, request: ReadRequest): Promise<boolean> {
+    return this.get(key, request, ({ values }) => values.length > 0)
   }
 
   write<Result>(
@@ -89,9 +88,9 @@ export class LocalTransport implements Transport {
 
   batch(operations: readonly Operation[], request: BatchRequest): Promise<readonly OperationResult[]> {
     return new Promise((resolve, reject) => {
-      const { r, w, sloppy, durability, timeoutMs, session, signal } = request
+      const { r, w, sloppy, durability, timeoutMs, signal } = request
       const converted = operations.map((operation) => new CoordinatorOperation(operation) as BatchOperation)
-      const options = { r, w, sloppy, durability, timeoutMs, session: tokensOf(session), signal }
+      const options = { r, w, sloppy, durability, timeoutMs, signal }
       const bucket = this.bucket()
       checkQuorum('r', r, bucket)
       checkQuorum('w', w, bucket)
@@ -106,19 +105,19 @@ export class LocalTransport implements Transport {
 
   transaction(steps: readonly TransactionStep[], request: TransactionRequest): Promise<Committed> {
     return new Promise((resolve, reject) => {
-      const { timeoutMs, session, signal, idempotencyKey } = request
+      const { timeoutMs, signal, idempotencyKey } = request
       this.embedded.coordinator.transact(
         this.bucket(),
         steps.map((step) => new CoordinatorOperation(step) as TransactionOperation),
-        { timeoutMs, session: tokensOf(session), signal, idempotencyKey },
-        this.#settling(Counted.transaction, request, unchanged<Committed>, resolve, reject),
+        { timeoutMs, signal, idempotencyKey },
+        this.#settling(Counted.transaction, request, ({ results }: TransactionResponse) => results, resolve, reject),
       )
     })
   }
 
   list(request: PageRequest): Promise<Page> {
     return new Promise((resolve, reject) => {
-      const { cursor, signal: _signal, session: _session, ...others } = request
+      const { cursor, signal: _signal, ...others } = request
       const options = { ...others, cursor: cursor as Uint8Array | undefined }
       this.embedded.coordinator.list(
         this.bucket(),
@@ -160,9 +159,6 @@ export class LocalTransport implements Transport {
   }
 }
 
-const tokensOf = (session: string | undefined): SessionTokens | undefined =>
-  session === undefined ? undefined : parseSession(session)
-
 function writeOptionsOf(request: WriteRequest, ownsKey: boolean): WriteOptions {
   if (request === noOptions) return ownsKey ? ownedKey : copiedKey
   return {
@@ -177,7 +173,6 @@ function writeOptionsOf(request: WriteRequest, ownsKey: boolean): WriteOptions {
     expiresAtMs: request.expiresAtMs,
     contentType: request.contentType,
     durability: request.durability,
-    session: tokensOf(request.session),
     idempotencyKey: request.idempotencyKey,
     signal: request.signal,
   }

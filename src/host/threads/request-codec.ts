@@ -37,8 +37,7 @@ const Tag = {
 const Name = { end: 0, spelled: 1, first: 2 } as const
 
 /** Frequent property names. Others work too, but take longer. */
-const names =
-  `op bucketId key value options r w timeoutMs context ttlMs contentType session ownsKey response values etag
+const names = `op bucketId key value options r w timeoutMs context ttlMs contentType ownsKey response values etag
   expiresAtMs siblings receipt acks replicas sloppy durable epoch repaired nodes node isFallback isDurable
   id signal digests needed areSame checks neverGrows linearizable user`.split(/\s+/)
 const codeOfName = new Map(names.map((name, index) => [name, Name.first + index]))

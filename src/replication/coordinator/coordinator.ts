@@ -49,7 +49,6 @@ import type {
   ProgramRequest,
   ReadOptions,
   ReadResponse,
-  SessionTokens,
   TransactionOperation,
   TransactionOptions,
   TransactionResponse,
@@ -63,7 +62,6 @@ import { Mutations } from './mutations.ts'
 import type { Quorums } from './quorums.ts'
 import { type Defer, ReadGroups } from './read-groups.ts'
 import { ResponseBuilder } from './response-builder.ts'
-import { type OpenSession, readInSession, resultsInSession, writtenInSession } from './sessions.ts'
 import { SingleReplicaWrite } from './single-replica-write.ts'
 import { StrongRequests } from './strong-requests.ts'
 import { WholeTransactionList } from './whole-transaction-list.ts'
@@ -109,7 +107,7 @@ export class Coordinator implements DataRequests {
         defer,
         check: (bucket, request, done) =>
           quorums ? quorums.confirm(bucket, request, done) : nodeThread(request, done),
-        readInFull: (bucket, key, own, done) => this.#readReplicas(bucket, key, own, undefined, done),
+        readInFull: (bucket, key, own, done) => this.#readReplicas(bucket, key, own, done),
       })
     this.#strong =
       quorums &&
@@ -131,35 +129,24 @@ export class Coordinator implements DataRequests {
   // Writes.
 
   mutate(bucket: Bucket, write: WriteOperation, done: Callback<WriteResponse>): void {
-    if (write.options?.session === undefined) this.#write(bucket, write, undefined, done)
-    else this.#writeInSession(bucket, write, done)
-  }
-
-  #write(bucket: Bucket, write: WriteOperation, session: OpenSession | undefined, done: Callback<WriteResponse>): void {
     const { op, key, value = noBytes, options = noOptions } = write
     const problem = checkWrite(bucket, op, key, value, options)
     if (problem !== undefined) return done(problem, undefined)
     if (this.#options.member === undefined && bucket.consistency !== 'strong') this.#writeAlone(bucket, write, done)
-    else this.#replicate(bucket, write, session, done)
+    else this.#replicate(bucket, write, done)
   }
 
   /** Writes to a quorum of the key's replicas. */
-  #replicate(
-    bucket: Bucket,
-    write: WriteOperation,
-    session: OpenSession | undefined,
-    done: Callback<WriteResponse>,
-  ): void {
+  #replicate(bucket: Bucket, write: WriteOperation, done: Callback<WriteResponse>): void {
     const { op, key, value = noBytes, options = noOptions } = write
     const { quorums, nodeThread } = this.#options
     if (quorums === undefined) return nodeThread({ op, bucketId: bucket.id, key, value, options }, done)
     if (bucket.consistency === 'strong') return this.#strong!.mutate(bucket, write, done)
-    const mutation = this.#mutations.replicated(bucket, write, session?.latestUs ?? 0)
+    const mutation = this.#mutations.replicated(bucket, write)
     if (mutation instanceof SunwiseError) return done(mutation, undefined)
     const ownKey = pooledCopyOf(key)
     quorums.write(bucket, ownKey, mutation, options, (error, written) => {
       if (written === undefined) return done(error, undefined)
-      session?.recordWrite(bucket, ownKey, session.hashOf(bucket, ownKey), written)
       done(undefined, this.#responses.ofWritten(bucket, ownKey, written, quorums.actors))
     })
   }
@@ -191,20 +178,8 @@ export class Coordinator implements DataRequests {
   // Reads.
 
   get(bucket: Bucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadResponse>): void {
-    if (options.session === undefined) this.#get(bucket, key, options, undefined, done)
-    else this.#getInSession(bucket, key, options, done)
-  }
-
-  #get(
-    bucket: Bucket,
-    key: Uint8Array,
-    options: ReadOptions,
-    session: OpenSession | undefined,
-    done: Callback<ReadResponse>,
-  ): void {
     const problem = checkRead(bucket, key, options)
     if (problem !== undefined) return done(problem, undefined)
-    if (session !== undefined) return this.#readReplicas(bucket, key, options, session, done)
     if (!this.#tryRead(bucket, key, options, noBlocks, done)) this.#readCold(bucket, pooledCopyOf(key), options, done)
   }
 
@@ -217,7 +192,7 @@ export class Coordinator implements DataRequests {
     done: Callback<ReadResponse>,
   ): boolean {
     const result = this.#readHere(bucket, key, options, loaded, done)
-    if (result === false) this.#readReplicas(bucket, key, options, undefined, done)
+    if (result === false) this.#readReplicas(bucket, key, options, done)
     return result !== needsBlock
   }
 
@@ -272,38 +247,25 @@ export class Coordinator implements DataRequests {
 
   /** Returns how many replicas must agree on a read. Undefined if it cannot join a group. */
   #neededInGroup(routeWord: number, bucket: Bucket, options: ReadOptions): number | undefined {
-    if (this.#readGroups?.isFull !== false || options.session !== undefined) return undefined
+    if (this.#readGroups?.isFull !== false) return undefined
     const replicas = replicasInRoute(routeWord, bucket.n)
     const needed = acksNeeded(isLinearizable(bucket, options) ? 'quorum' : (options.r ?? bucket.r), replicas)
     return needed > 1 && needed <= replicas ? needed : undefined
   }
 
   #mayReadHere(routeWord: number, bucket: Bucket, options: ReadOptions): boolean {
-    const { r, session } = options
     const replicas = replicasInRoute(routeWord, bucket.n)
     // Other holders may be taking over, even if they are no readers yet.
     if (isLinearizable(bucket, options) && !isSoleHolder(routeWord)) return false
-    return (
-      replicas > 0 &&
-      (acksNeeded(r ?? bucket.r, replicas) === 1 || isLinearizable(bucket, options)) &&
-      (session === undefined || this.#options.member === undefined)
-    )
+    return replicas > 0 && (acksNeeded(options.r ?? bucket.r, replicas) === 1 || isLinearizable(bucket, options))
   }
 
-  #readReplicas(
-    bucket: Bucket,
-    key: Uint8Array,
-    options: ReadOptions,
-    session: OpenSession | undefined,
-    done: Callback<ReadResponse>,
-  ): void {
+  #readReplicas(bucket: Bucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadResponse>): void {
     const { quorums, nodeThread } = this.#options
     if (quorums === undefined) return nodeThread({ op: 'get', bucketId: bucket.id, key, options }, done)
-    if (isLinearizable(bucket, options) || (bucket.consistency === 'strong' && session !== undefined)) {
-      return this.#strong!.get(bucket, key, options, done)
-    }
+    if (isLinearizable(bucket, options)) return this.#strong!.get(bucket, key, options, done)
     const ownKey = pooledCopyOf(key)
-    quorums.read(bucket, ownKey, options, session, (error, found) =>
+    quorums.read(bucket, ownKey, options, (error, found) =>
       done(error, found && this.#responses.ofFound(bucket, ownKey, found, quorums.actors)),
     )
   }
@@ -324,17 +286,14 @@ export class Coordinator implements DataRequests {
     if (nodeThread !== undefined && !operations.every(isHere)) {
       return nodeThread({ op: 'batch', bucketId: bucket.id, operations, options }, done)
     }
-    this.#inSession(options.session, resultsInSession, done, (session, responded) => {
-      const hasLocalWrites = member === undefined && operations.some(({ op }) => op !== 'get')
-      const target: BatchTarget = {
-        getAfterWrites:
-          member === undefined ? (key, own, got) => this.#getAfterWrites(bucket, key, own, got) : undefined,
-        get: (key, own, got) =>
-          hasLocalWrites ? this.#getBeforeWrites(bucket, key, own, got) : this.#get(bucket, key, own, session, got),
-        write: (write, written) => this.#write(bucket, write, session, written),
-      }
-      runBatch(target, clock, operations, options, responded)
-    })
+    const hasLocalWrites = member === undefined && operations.some(({ op }) => op !== 'get')
+    const target: BatchTarget = {
+      getAfterWrites: member === undefined ? (key, own, got) => this.#getAfterWrites(bucket, key, own, got) : undefined,
+      get: (key, own, got) =>
+        hasLocalWrites ? this.#getBeforeWrites(bucket, key, own, got) : this.get(bucket, key, own, got),
+      write: (write, written) => this.mutate(bucket, write, written),
+    }
+    runBatch(target, clock, operations, options, done)
   }
 
   /**
@@ -376,13 +335,7 @@ export class Coordinator implements DataRequests {
     const strong = this.#strong
     if (strong === undefined)
       return this.#options.nodeThread!({ op: 'transaction', bucketId: bucket.id, operations, options }, done)
-    const withToken = (response: TransactionResponse, session: Uint8Array): TransactionResponse => ({
-      ...response,
-      session,
-    })
-    this.#inSession(options.session, withToken, done, (_session, responded) =>
-      strong.transact(bucket, operations, options, responded),
-    )
+    strong.transact(bucket, operations, options, done)
   }
 
   runProgram(bucket: Bucket, request: ProgramRequest, done: Callback<Uint8Array>): void {
@@ -414,8 +367,7 @@ export class Coordinator implements DataRequests {
     switch (request.op) {
       case 'get':
         // That thread has tried the shorter paths.
-        if (request.options.session !== undefined) return this.get(bucket, request.key, request.options, done)
-        return this.#readReplicas(bucket, request.key, request.options, undefined, done)
+        return this.#readReplicas(bucket, request.key, request.options, done)
       case 'confirm':
         return this.#options.quorums!.confirm(bucket, request, done)
       case 'batch':
@@ -429,38 +381,6 @@ export class Coordinator implements DataRequests {
       default:
         return this.mutate(bucket, request, done)
     }
-  }
-
-  // Sessions. These are separate methods, so that other requests allocate no closures.
-
-  #writeInSession(bucket: Bucket, write: WriteOperation, done: Callback<WriteResponse>): void {
-    this.#inSession(write.options?.session, writtenInSession, done, (session, responded) =>
-      this.#write(bucket, write, session, responded),
-    )
-  }
-
-  #getInSession(bucket: Bucket, key: Uint8Array, options: ReadOptions, done: Callback<ReadResponse>): void {
-    this.#inSession(options.session, readInSession, done, (session, responded) =>
-      this.#get(bucket, key, options, session, responded),
-    )
-  }
-
-  /** Runs a request in the session of its tokens, and adds the new token to its response. */
-  #inSession<Response>(
-    tokens: SessionTokens | undefined,
-    withToken: (response: Response, token: Uint8Array) => Response,
-    done: Callback<Response>,
-    run: (session: OpenSession | undefined, responded: Callback<Response>) => void,
-  ): void {
-    const { quorums, member } = this.#options
-    // Without quorums here, the tokens go to the node thread with the request.
-    if (tokens === undefined || quorums === undefined) return run(undefined, done)
-    const session = quorums.openSession(tokens)
-    if (session instanceof SunwiseError) return done(session, undefined)
-    // A single node has all writes of every session, so it only checks the tokens.
-    run(member === undefined ? undefined : session, (error, response) =>
-      done(error, response === undefined ? undefined : withToken(response, session.token)),
-    )
   }
 }
 

@@ -37,11 +37,11 @@ export class Mutations {
   }
 
   /**
-   * Returns the mutation for a key with other replicas, or BAD_CONTEXT. Its stamp is later than
-   * `afterUs`. Its operand is still the caller's memory.
+   * Returns the mutation for a key with other replicas, or BAD_CONTEXT. Its operand is still the
+   * caller's memory.
    */
-  replicated(bucket: Bucket, write: WriteOperation, afterUs: number): Mutation | SunwiseError {
-    return this.#mutationOf(bucket, write, true, afterUs)
+  replicated(bucket: Bucket, write: WriteOperation): Mutation | SunwiseError {
+    return this.#mutationOf(bucket, write, true)
   }
 
   /**
@@ -50,7 +50,7 @@ export class Mutations {
    * (versions/version-set.ts: shownVersions).
    */
   alone(bucket: Bucket, write: WriteOperation): Mutation | SunwiseError {
-    return this.#mutationOf(bucket, write, false, 0)
+    return this.#mutationOf(bucket, write, false)
   }
 
   /** Returns the mutation for an operation in a strong bucket. Its operand is still the caller's memory. */
@@ -97,13 +97,13 @@ export class Mutations {
     return { id: this.#scopedId(id!, user), recordKey: undefined, sequence, openFrom, timeMs, isRepeat }
   }
 
-  #mutationOf(bucket: Bucket, write: WriteOperation, isReplicated: boolean, afterUs: number): Mutation | SunwiseError {
+  #mutationOf(bucket: Bucket, write: WriteOperation, isReplicated: boolean): Mutation | SunwiseError {
     const { op, key, value = noBytes, options = noOptions } = write
     const given = options.context && this.#contextIn(bucket, key, options.context)
     if (given instanceof SunwiseError) return given
     const context = bucket.conflict === 'lww' ? undefined : given
     const needsStamp = isReplicated || (context !== undefined && (op === 'put' || options.id !== undefined))
-    const stamp = needsStamp ? this.#stampOf(options, context && options.context, afterUs) : undefined
+    const stamp = needsStamp ? this.#stampOf(options, context && options.context) : undefined
     // The first attempt of a repeated write may still arrive. If it is blind, its stamp makes it lose.
     const mayHaveCopies = isReplicated && options.isRepeat === true && context !== undefined
     return {
@@ -115,23 +115,16 @@ export class Mutations {
       isBlind: isReplicated && context === undefined,
       context,
       condition: undefined,
-      keepsIdUntilUs: mayHaveCopies ? this.#keptUntilUs(stamp!) : 0,
+      keepsIdUntilUs: mayHaveCopies ? 1000 * Math.floor(stamp!.timeUs / 1000) : 0,
     }
   }
 
-  /** A session can move a stamp far ahead of the clock. An id that ends before it would match no copy. */
-  #keptUntilUs({ timeUs }: Stamp): number {
-    return 1000 * Math.max(this.#lastMs, Math.floor(timeUs / 1000))
-  }
-
-  #stampOf(options: WriteOptions, context: Uint8Array | undefined, afterUs: number): Stamp {
+  #stampOf(options: WriteOptions, context: Uint8Array | undefined): Stamp {
     // The clock has whole milliseconds. The microseconds keep the order of this node's writes.
     const nowMs = Math.floor(this.#options.clock.epochMs())
     this.#lastUs = nowMs === this.#lastMs ? this.#lastUs + 1 : 1000 * nowMs
     this.#lastMs = nowMs
-    // `afterUs` comes from a stored stamp, which may be any number.
-    const timeUs = Math.min(Math.max(this.#lastUs, afterUs + 1), Number.MAX_SAFE_INTEGER)
-    return { timeUs, id: this.#idOf(options, context) }
+    return { timeUs: this.#lastUs, id: this.#idOf(options, context) }
   }
 
   #idOf({ id, sequence = 0, user = '' }: WriteOptions, context: Uint8Array | undefined): number {

@@ -18,10 +18,6 @@
  * the read fails, because a later read could return older data.
  *
  * A read in a strong bucket carries a term, and repairs nothing: its leader does that.
- *
- * A read for a client session names the writes that its response must include. Each replica reports
- * which of them it has seen (seen-dots.ts). If a write is missing on all replicas queried so far,
- * the others are queried. If they lack it too, the read fails with SESSION_NOT_MET.
  */
 
 import type { ByteBudget } from '../../base/byte-budget.ts'
@@ -31,7 +27,6 @@ import { partitionOfKey } from '../../cluster/slots.ts'
 import type { Durability } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import type { ActorRegistry } from '../../versions/actor-registry.ts'
-import type { ContextEntry } from '../../versions/context.ts'
 import { encodeSet } from '../../versions/set-codec.ts'
 import {
   type Digest,
@@ -55,7 +50,6 @@ import {
 import { clientCall, type ReplicaReadResponse } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
-import { allSeen, aloneBit } from '../replica/seen-dots.ts'
 import { hasLeader } from '../replica/term.ts'
 import type { Bucket, Callback, QuorumLevel, ReceiptNode } from '../requests.ts'
 import { LatencyEstimate } from './latency-estimate.ts'
@@ -78,7 +72,6 @@ export type QuorumReadsOptions = {
 }
 
 const noNodes: readonly string[] = []
-const noDots: readonly ContextEntry[] = []
 /** If repairs take longer than this, other replicas are read instead. */
 const repairMs = 200
 
@@ -92,7 +85,6 @@ type ReplicaResponse = {
   /** Size of the encoded set. */
   readonly bytes: number
   readonly isDurable: boolean
-  readonly seen: number
   readonly promised: number
 }
 
@@ -108,8 +100,6 @@ type Read = {
   readonly deadlineMs: number
   /** Whether to retry replicas that are temporarily unable to respond. */
   readonly isPatient: boolean
-  /** Writes that the response must include, or have replaced. */
-  readonly dots: readonly ContextEntry[]
   heldBytes: number
   readonly responses: NodeMap<ReplicaResponse>
   /** Replicas that have not responded yet, with the time of the request. */
@@ -143,7 +133,6 @@ type Read = {
 type ReadOptions = {
   /** Whether to retry replicas that are temporarily unable to respond. */
   readonly isPatient?: boolean
-  readonly dots?: readonly ContextEntry[]
   readonly without?: readonly string[]
   readonly isOfFull?: boolean
   readonly inTerm?: InTerm | undefined
@@ -179,9 +168,7 @@ export class QuorumReads {
   /**
    * Reads a key. `done` receives the merged versions of `level` replicas, after stale ones were
    * repaired. A replica cannot respond while it is resyncing or taking over the partition. The read
-   * waits for it until the deadline, unless `isPatient` is false. `dots` are writes that the
-   * response must include or have replaced. The read fails with SESSION_NOT_MET if one of them is
-   * missing on all available replicas.
+   * waits for it until the deadline, unless `isPatient` is false.
    */
   read(
     bucket: Bucket,
@@ -189,7 +176,7 @@ export class QuorumReads {
     level: QuorumLevel,
     deadlineMs: number,
     done: Callback<Found>,
-    { isPatient = true, dots = noDots, without = [], isOfFull = false, inTerm }: ReadOptions = {},
+    { isPatient = true, without = [], isOfFull = false, inTerm }: ReadOptions = {},
   ): void {
     const routing = this.#options.routing()
     const partition = partitionOfKey(key)
@@ -218,7 +205,6 @@ export class QuorumReads {
       epoch: routing.epoch,
       deadlineMs,
       isPatient,
-      dots,
       heldBytes: key.length,
       responses: new NodeMap(),
       waiting: new NodeMap(),
@@ -247,10 +233,10 @@ export class QuorumReads {
   }
 
   /** Repeats a read with the current replicas of the key, after some refused to respond. */
-  #readAgain(id: number, { bucket, key, level, deadlineMs, done, dots, without, isOfFull, inTerm }: Read): void {
+  #readAgain(id: number, { bucket, key, level, deadlineMs, done, without, isOfFull, inTerm }: Read): void {
     const read = this.#reads.get(id)!
     this.#remove(id, read)
-    this.read(bucket, key, level, deadlineMs, done, { dots, without, isOfFull, inTerm })
+    this.read(bucket, key, level, deadlineMs, done, { without, isOfFull, inTerm })
   }
 
   /**
@@ -261,8 +247,8 @@ export class QuorumReads {
     const without = [...read.without, ...nodes]
     if (nodes.length === 0 || !this.#areEnoughLeft(read, without)) return false
     this.#remove(id, read)
-    const { bucket, key, level, deadlineMs, done, dots, isPatient } = read
-    this.read(bucket, key, level, deadlineMs, done, { isPatient, dots, without })
+    const { bucket, key, level, deadlineMs, done, isPatient } = read
+    this.read(bucket, key, level, deadlineMs, done, { isPatient, without })
     return true
   }
 
@@ -274,9 +260,9 @@ export class QuorumReads {
     read.hedgeAtMs = Number.POSITIVE_INFINITY
     const without = [...read.without, ...read.repairing.nodes()]
     if (!this.#areEnoughLeft(read, without)) return
-    const { bucket, key, level, deadlineMs, dots, isPatient } = read
+    const { bucket, key, level, deadlineMs, isPatient } = read
     read.done = eitherOf(read.done)
-    this.read(bucket, key, level, deadlineMs, read.done, { isPatient, dots, without })
+    this.read(bucket, key, level, deadlineMs, read.done, { isPatient, without })
   }
 
   #areEnoughLeft({ partition, bucket, level }: Read, without: readonly string[]): boolean {
@@ -306,7 +292,7 @@ export class QuorumReads {
   }
 
   #query(id: number, read: Read, node: string, wantsSet: boolean): void {
-    const { bucket, key, deadlineMs, dots, partition } = read
+    const { bucket, key, deadlineMs, partition } = read
     const { clock, replicas, isForWrites = false } = this.#options
     read.waiting.set(node, clock.monotonicMs())
     const request = {
@@ -314,7 +300,6 @@ export class QuorumReads {
       bucketId: bucket.id,
       key,
       wantsSet: wantsSet || isForWrites,
-      dots: dots.length === 0 ? undefined : dots,
       term: read.inTerm?.term,
     }
     replicas.of(node).read(request, clientCall(clock, deadlineMs), (error, response) => {
@@ -323,9 +308,8 @@ export class QuorumReads {
   }
 
   #decode({ inTerm }: Read, response: ReplicaReadResponse): ReplicaResponse | SunwiseError {
-    const { isDurable, seen = 0, promised = 0 } = response
-    if (response.set === undefined)
-      return { digest: response.digest!, set: undefined, bytes: 0, isDurable, seen, promised }
+    const { isDurable, promised = 0 } = response
+    if (response.set === undefined) return { digest: response.digest!, set: undefined, bytes: 0, isDurable, promised }
     const { actors } = this.#options
     const set = decodedSet(response.set, actors)
     if (set instanceof SunwiseError) return set
@@ -334,7 +318,6 @@ export class QuorumReads {
       set,
       bytes: response.set.length,
       isDurable,
-      seen,
       promised,
     }
   }
@@ -373,7 +356,6 @@ export class QuorumReads {
       const hasCause = failure !== undefined && failure.code !== 'QUORUM_NOT_MET'
       return this.#end(id, read, hasCause ? failure : quorumNotMet(needed, responses.size, read.replicas, 'none'))
     }
-    if (!showsSeen(read)) return this.#queryMore(id, read)
     const received = responses.values()
     const whole = received.find(({ set }) => set !== undefined)
     if (whole !== undefined && received.every((response) => isSameDigest(response.digest, whole.digest))) {
@@ -410,39 +392,11 @@ export class QuorumReads {
       if (set === undefined) continue
       const others = responses.nodes().filter((node) => !isSameDigest(responses.get(node)!.digest, agreed))
       if (responses.size - others.length < needed) continue
-      const left = new NodeMap<ReplicaResponse>()
-      for (const node of responses.nodes()) if (!others.includes(node)) left.set(node, responses.get(node)!)
-      if (!showsSeen({ ...read, responses: left })) continue
       for (const node of others) responses.delete(node)
       this.#respond(id, read, set)
       return true
     }
     return false
-  }
-
-  /**
-   * Enough replicas responded, but a write of the session is missing on all of them. Queries all
-   * others at once, since this is rare.
-   */
-  #queryMore(id: number, read: Read): void {
-    const { others, waiting } = read
-    while (others.length > 0 && this.#reads.get(id) === read && isCollecting(read)) {
-      this.#query(id, read, others.shift()!, true)
-    }
-    if (waiting.size > 0 || this.#reads.get(id) !== read || !isCollecting(read)) return
-    if (read.isPatient && isTransientForRead(read.failure))
-      read.againAtMs = this.#options.clock.monotonicMs() + retryDelayMs
-    else this.#end(id, read, this.#sessionNotMet(read))
-  }
-
-  #sessionNotMet({ responses, replicas, partition, bucket }: Read): SunwiseError {
-    const silent = this.#options
-      .routing()
-      .readersOf(partition, bucket.n)
-      .filter((node) => !responses.has(node))
-    const others = silent.length === 0 ? 'all replicas were queried' : `no response from ${silent.join(', ')}`
-    const message = `None of ${responses.size} replicas has caught up with the session for this key; ${others}`
-    return new SunwiseError('SESSION_NOT_MET', message, { extra: { acks: responses.size, replicas, silent } })
   }
 
   /**
@@ -500,14 +454,14 @@ export class QuorumReads {
 
   /** Repeats a read with only the replicas that are too full for a repair, if they are enough. */
   #readFull(id: number, read: Read): void {
-    const { bucket, key, partition, level, deadlineMs, done, dots, isPatient } = read
+    const { bucket, key, partition, level, deadlineMs, done, isPatient } = read
     const full = [...read.without, ...read.failed]
     const readers = this.#options.routing().readersOf(partition, bucket.n)
     const without = readers.filter((node) => !full.includes(node))
     if (read.isOfFull || !this.#areEnoughLeft(read, without))
       return this.#end(id, read, tooFullToAgree(read, this.#options))
     this.#remove(id, read)
-    this.read(bucket, key, level, deadlineMs, done, { isPatient, dots, without, isOfFull: true })
+    this.read(bucket, key, level, deadlineMs, done, { isPatient, without, isOfFull: true })
   }
 
   #respond(id: number, read: Read, set: VersionSet, promised = 0): void {
@@ -534,9 +488,6 @@ export class QuorumReads {
 
   #expire(id: number, read: Read): void {
     if (!isCollecting(read) && read.merged === undefined) return this.#end(id, read, read.failure!)
-    if (read.merged === undefined && read.responses.size >= read.needed && !showsSeen(read)) {
-      return this.#end(id, read, this.#sessionNotMet(read))
-    }
     const message = `${read.responses.size} of the ${read.needed} required replicas responded before the deadline`
     this.#end(id, read, new SunwiseError('TIMEOUT', message, { outcome: 'none' }))
   }
@@ -579,16 +530,6 @@ function eitherOf(done: Callback<Found>): Callback<Found> {
     left = 0
     done(error, found)
   }
-}
-
-/** Returns whether each write of the session was seen by at least one replica that responded. */
-function showsSeen({ dots, responses, replicas }: Read): boolean {
-  if (dots.length === 0) return true
-  let seen = 0
-  for (const response of responses.values()) seen |= response.seen
-  const all = allSeen(dots)
-  // A sole replica keeps no clock, but has everything that was ever written.
-  return (seen & all) === all || (replicas === 1 && (seen & aloneBit) !== 0)
 }
 
 /**

@@ -15,12 +15,10 @@
 
 import { ByteBudget } from '../../base/byte-budget.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { SipHash } from '../../base/siphash.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import { type Durability, Limits } from '../../config.ts'
 import type { Clock, Random } from '../../env.ts'
 import { ActorRegistry } from '../../versions/actor-registry.ts'
-import type { ContextEntry } from '../../versions/context.ts'
 import type { Mutation } from '../../versions/mutation.ts'
 import { encodeMutation } from '../../versions/mutation-codec.ts'
 import { termOfRecord } from '../../versions/strong/step.ts'
@@ -41,7 +39,6 @@ import type {
   QuorumLevel,
   ReadOptions,
   Receipt,
-  SessionTokens,
   WriteOptions,
 } from '../requests.ts'
 import type { Majorities, TermKey } from '../strong/leader.ts'
@@ -52,7 +49,6 @@ import { QuorumList } from './quorum-list.ts'
 import { QuorumReads } from './quorum-read.ts'
 import { type QuorumWrite, QuorumWrites, type WriteResult } from './quorum-write.ts'
 import type { Defer } from './read-groups.ts'
-import { OpenSession, sessionOf } from './sessions.ts'
 import { WriteAcks } from './write-acks.ts'
 
 export type QuorumsOptions = {
@@ -83,13 +79,10 @@ export type QuorumsOptions = {
   readonly pendingBytesMax?: number
   /** Maximum number of lists in progress. Default: `Limits.listsPendingMax`. */
   readonly listsMax?: number
-  /** Maximum bytes of a session token. Default: `Limits.sessionBytesMax`. */
-  readonly sessionBytesMax?: number
 }
 
 export class Quorums implements Majorities {
   readonly #options: QuorumsOptions
-  readonly #mac: SipHash
   /** Resolves the actor indexes in returned version sets. */
   readonly actors = new ActorRegistry()
   readonly budget: ByteBudget
@@ -104,7 +97,6 @@ export class Quorums implements Majorities {
 
   constructor(options: QuorumsOptions) {
     this.#options = options
-    this.#mac = new SipHash(options.clusterKey)
     this.budget = new ByteBudget(options.pendingBytesMax ?? Limits.pendingBytesMax)
     const common = {
       ...options,
@@ -138,55 +130,16 @@ export class Quorums implements Majorities {
   }
 
   /** Reads a key. The caller must have validated the request, and must not modify `key`. */
-  read(
-    bucket: Bucket,
-    key: Uint8Array,
-    options: ReadOptions,
-    session: OpenSession | undefined,
-    done: Callback<Found>,
-  ): void {
+  read(bucket: Bucket, key: Uint8Array, options: ReadOptions, done: Callback<Found>): void {
     const level = options.r ?? bucket.r
     const problem = this.#checkLevel(bucket, key, level, 'r')
     if (problem !== undefined) return done(problem, undefined)
     const deadlineMs = this.#deadline(options.timeoutMs)
-    if (session === undefined) this.#read(bucket, key, level, deadlineMs, done)
-    else this.#readSeen(bucket, key, level, deadlineMs, session, done)
-  }
-
-  /**
-   * Reads a key for a session. The response includes all writes that the session saw, or what
-   * replaced them. Otherwise it is SESSION_NOT_MET.
-   */
-  #readSeen(
-    bucket: Bucket,
-    key: Uint8Array,
-    level: QuorumLevel,
-    deadlineMs: number,
-    session: OpenSession,
-    done: Callback<Found>,
-  ): void {
-    const hash = session.hashOf(bucket, key)
-    const need = session.requirementOf(bucket, key, hash, level)
-    if (need instanceof SunwiseError) return done(need, undefined)
-    const read: Callback<Found> = (error, found) => {
-      if (found !== undefined) {
-        session.recordRead(bucket, key, hash, found)
-        return done(undefined, found)
-      }
-      const isForSession = need.level !== level && error?.code === 'QUORUM_NOT_MET'
-      const message = `${error?.message}: the session token no longer lists this key, so the read needs more replicas`
-      const { extra = {} } = error ?? {}
-      done(isForSession ? new SunwiseError('SESSION_NOT_MET', message, { extra }) : error, undefined)
-    }
-    this.#read(bucket, key, need.level, deadlineMs, read, need.dots)
-  }
-
-  /** Returns the session that the tokens describe, or BAD_SESSION. */
-  openSession(tokens: SessionTokens): OpenSession | SunwiseError {
-    const { routing, sessionBytesMax = Limits.sessionBytesMax } = this.#options
-    const session = sessionOf(this.#mac, tokens, routing().epoch)
-    if (session instanceof SunwiseError) return session
-    return new OpenSession({ siphash: this.#mac, actors: this.actors, routing, bytesMax: sessionBytesMax }, session)
+    const partition = partitionOfKey(key)
+    const groups = (): readonly (readonly string[])[] => [this.#options.routing().readersOf(partition, bucket.n)]
+    this.#postponed.whenReachable({ groups, fallbacks: () => [], level, heldBytes: key.length, deadlineMs }, () =>
+      this.#reads.read(bucket, key, level, deadlineMs, done),
+    )
   }
 
   list(bucket: Bucket, options: ListOptions, done: Callback<FoundPage>, endPartition?: number): void {
@@ -284,21 +237,6 @@ export class Quorums implements Majorities {
         : []
     const heldBytes = key.length + mutation.length
     this.#postponed.whenReachable({ groups, fallbacks, level, heldBytes, deadlineMs }, begin)
-  }
-
-  #read(
-    bucket: Bucket,
-    key: Uint8Array,
-    level: QuorumLevel,
-    deadlineMs: number,
-    done: Callback<Found>,
-    dots?: readonly ContextEntry[],
-  ): void {
-    const partition = partitionOfKey(key)
-    const groups = (): readonly (readonly string[])[] => [this.#options.routing().readersOf(partition, bucket.n)]
-    this.#postponed.whenReachable({ groups, fallbacks: () => [], level, heldBytes: key.length, deadlineMs }, () =>
-      this.#reads.read(bucket, key, level, deadlineMs, done, dots && { dots }),
-    )
   }
 
   /** Checks a level against the number of replicas that the key has now. */

@@ -2,7 +2,6 @@
 import { SunwiseError } from '../../base/errors.ts'
 import { CompareVerb } from '../../shard/command.ts'
 import type { ReplicaListRequest } from '../../shard/command-codec.ts'
-import { ActorRegistry } from '../../versions/actor-registry.ts'
 import { withOutcome } from '../quorum.ts'
 import type { Callback } from '../requests.ts'
 import type { LocalShards, StoredPage } from './local-shards.ts'
@@ -23,7 +22,6 @@ import type {
   WriteRequest,
 } from './replica.ts'
 import { mergeEach } from './replica.ts'
-import { readWithSeen } from './seen-dots.ts'
 import { hasLeader, replicaCountOf } from './term.ts'
 
 export type OwnReplicaOptions = {
@@ -39,7 +37,6 @@ export class OwnReplica implements Replica {
   readonly #shards: OwnReplicaOptions['localShards']
   readonly #hints: OwnReplicaOptions['hints']
   readonly #promises: OwnReplicaOptions['promises']
-  readonly #actors = new ActorRegistry()
 
   constructor({ localShards, hints, promises }: OwnReplicaOptions) {
     this.#shards = localShards
@@ -67,12 +64,9 @@ export class OwnReplica implements Replica {
     { purpose, timeoutMs }: Call,
     done: Callback<ReplicaReadResponse & { set: Uint8Array }>,
   ): void {
-    const { bucketId, key, dots, term } = request
+    const { bucketId, key, term } = request
     if (term !== undefined) return this.#readInTerm(request, term, timeoutMs, done)
-    if (dots === undefined) return this.#shards.read(bucketId, key, timeoutMs, done, purpose === 'repair')
-    readWithSeen(this.#shards, this.#actors, request, dots, timeoutMs, (error, existing, seen) =>
-      done(error, existing && { ...existing, seen }),
-    )
+    this.#shards.read(bucketId, key, timeoutMs, done, purpose === 'repair')
   }
 
   #readInTerm(

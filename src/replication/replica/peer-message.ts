@@ -1,7 +1,7 @@
 /**
  * Messages about keys between the coordinators and replicas of different nodes. One message is one
  * call. The transport packs many into a frame, and adds checksum, cluster and sender.
- * Little-endian, version 9:
+ * Little-endian, version 10:
  *
  *   0 u8 version   1 u8 type   2 u8 purpose: 0 client, 1 handoff, 2 repair   3 u8 0
  *   4 u32 requestId   8 u32 epoch   12 u32 minEpoch   16 u32 timeoutMs
@@ -11,16 +11,15 @@
  *   20 u32 bucketId   24 u8 flags: 1 checked, 2 hint   25 u8 durability   26 u16 count
  *   28 count x { key, set, u8 flags: 1 term, (1) u64 term (term.ts) } | (2) target
  * 2 read      return the digest of a key's version set (`readDigest` in version-set.ts)
- *   20 u32 bucketId   24 u8 flags: 1 also return the set, 2 dots, 4 term   25 u8 0   26 u16 0
- *   28 key | (2) u8 count, count x { u32 actorLow, u32 actorHigh, u32 counterLow, u16 counterHigh }:
- *        return which of these writes the replica has seen | (4) u64 term
+ *   20 u32 bucketId   24 u8 flags: 1 also return the set, 2 term   25 u8 0   26 u16 0
+ *   28 key | (2) u64 term
  * 3 mergeResponse
  *   20 failure | u16 credit | u16 count, count x { failure, and if there is none:
  *        u8 flags: 1 durable, 2 resyncing, 4 outline, 8 had a value, u64 closedMs, (4) set }
  *      credit: limit of hints in flight to this replica from now on; 0 unless the set was a hint
  * 4 readResponse
- *   20 failure | u32 bootId | u8 flags: 1 the set, 2 durable, 4 dots, 8 term | u32 digestLow
- *      | u32 digestHigh | (1) set | (4) u16 bits (seen-dots.ts) | (8) u64 promised
+ *   20 failure | u32 bootId | u8 flags: 1 the set, 2 durable, 4 term | u32 digestLow
+ *      | u32 digestHigh | (1) set | (4) u64 promised
  * 13 confirm  say which of these keys have the same digest here
  *   20 u32 bucketId   24 u8 n   25 digests (digest-list.ts)
  * 14 confirmResponse
@@ -79,12 +78,10 @@ import { ByteReader, ByteWriter } from '../../base/bytes.ts'
 import { type ErrorCode, ErrorTable, type Outcome, OutcomeNumber, outcomeOf } from '../../base/errors.ts'
 import { type Durability, DurabilityNumber, hintBucketId, Limits } from '../../config.ts'
 import type { ListBounds } from '../../shard/key-range.ts'
-import type { ContextEntry } from '../../versions/context.ts'
-import { dotsPerKeyMax } from '../../versions/session-token.ts'
 import type { Digest } from '../../versions/version-set.ts'
 import type { ReplicaRefusal } from '../quorum.ts'
 
-export const peerMessageVersion = 9
+export const peerMessageVersion = 10
 
 /** Why a node sends a request: for a client, to hand over a hint, or to repair a replica. */
 export type Purpose = 'client' | 'handoff' | 'repair'
@@ -152,8 +149,6 @@ export type ReadMessage = Head & {
   readonly bucketId: number
   readonly key: Uint8Array
   readonly wantsSet: boolean
-  /** Writes that a client session saw. The response says which of them the replica has seen. */
-  readonly dots?: readonly ContextEntry[] | undefined
   readonly term?: number | undefined
 }
 /** See replica.ts: MergeResponse. */
@@ -183,8 +178,6 @@ export type ReadResponseMessage = Head & {
   readonly isDurable: boolean
   readonly digest: Digest
   readonly set: Uint8Array | undefined
-  /** If the request named dots: one bit for each dot that the replica has seen (seen-dots.ts). */
-  readonly seen?: number | undefined
   readonly promised?: number | undefined
 }
 /** See replica.ts: ConfirmRequest. */
@@ -433,13 +426,10 @@ export function encodeNumbered(
       break
     case 'read':
       writer.u32(message.bucketId)
-      writer.u8(
-        (message.wantsSet ? 1 : 0) | (message.dots === undefined ? 0 : 2) | (message.term === undefined ? 0 : 4),
-      )
+      writer.u8((message.wantsSet ? 1 : 0) | (message.term === undefined ? 0 : 2))
       writer.u8(0)
       writer.u16(0)
       writer.bytes(message.key)
-      if (message.dots !== undefined) writeDots(writer, message.dots)
       if (message.term !== undefined) writer.u64(message.term)
       break
     case 'mergeResponse':
@@ -452,15 +442,11 @@ export function encodeNumbered(
       writeFailure(writer, message.failure)
       writer.u32(message.bootId)
       writer.u8(
-        (message.set === undefined ? 0 : 1) |
-          (message.isDurable ? 2 : 0) |
-          (message.seen === undefined ? 0 : 4) |
-          (message.promised === undefined ? 0 : 8),
+        (message.set === undefined ? 0 : 1) | (message.isDurable ? 2 : 0) | (message.promised === undefined ? 0 : 4),
       )
       writer.u32(message.digest.low)
       writer.u32(message.digest.high)
       if (message.set !== undefined) writer.bytes(message.set)
-      if (message.seen !== undefined) writer.u16(message.seen)
       if (message.promised !== undefined) writer.u64(message.promised)
       break
     case 'confirm':
@@ -607,14 +593,12 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
     case PeerMessageType.read: {
       const bucketId = reader.u32()
       const flags = reader.u8()
-      if (flags > 7 || reader.u8() !== 0 || reader.u16() !== 0) return undefined
+      if (flags > 3 || reader.u8() !== 0 || reader.u16() !== 0) return undefined
       const key = reader.view()
-      const dots = (flags & 2) !== 0 ? readDots(reader) : undefined
-      if (!isKey(key) || !isBucket(bucketId) || ((flags & 2) !== 0 && dots === undefined)) return undefined
+      if (!isKey(key) || !isBucket(bucketId)) return undefined
       const wantsSet = (flags & 1) !== 0
       const request = { requestId, epoch, minEpoch, timeoutMs, type: 'read', bucketId, key, wantsSet } as const
-      const withDots = dots === undefined ? request : { ...request, dots }
-      return (flags & 4) === 0 ? withDots : Object.assign(withDots, { term: reader.u64() })
+      return (flags & 2) === 0 ? request : Object.assign(request, { term: reader.u64() })
     }
     case PeerMessageType.mergeResponse: {
       const failure = readFailure(reader)
@@ -627,7 +611,7 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
       const failure = readFailure(reader)
       const bootId = reader.u32()
       const flags = reader.u8()
-      if (failure === null || flags > 15) return undefined
+      if (failure === null || flags > 7) return undefined
       const digest = { low: reader.u32(), high: reader.u32() }
       const set = (flags & 1) !== 0 ? reader.view() : undefined
       const isDurable = (flags & 2) !== 0
@@ -643,8 +627,7 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
         digest,
         set,
       } as const
-      const withSeen = (flags & 4) === 0 ? response : { ...response, seen: reader.u16() }
-      return (flags & 8) === 0 ? withSeen : Object.assign(withSeen, { promised: reader.u64() })
+      return (flags & 4) === 0 ? response : Object.assign(response, { promised: reader.u64() })
     }
     case PeerMessageType.confirm: {
       const bucketId = reader.u32()
@@ -773,25 +756,6 @@ function readPartitions(reader: ByteReader): readonly number[] | undefined {
   const partitions = Array.from({ length: count }, () => reader.u16())
   const isAscending = partitions.every((partition, index) => index === 0 || partition > partitions[index - 1]!)
   return isAscending && partitions.at(-1)! < Limits.partitions ? partitions : undefined
-}
-
-function writeDots(writer: ByteWriter, dots: readonly ContextEntry[]): void {
-  writer.u8(dots.length)
-  for (const { low, high, counter } of dots) {
-    writer.u32(low)
-    writer.u32(high)
-    writer.u32(counter >>> 0)
-    writer.u16(Math.floor(counter / 0x1_0000_0000))
-  }
-}
-
-function readDots(reader: ByteReader): readonly ContextEntry[] | undefined {
-  const count = reader.u8()
-  if (count > dotsPerKeyMax) return undefined
-  return Array.from({ length: count }, () => {
-    const [low, high, counterLow] = [reader.u32(), reader.u32(), reader.u32()]
-    return { high, low, counter: reader.u16() * 0x1_0000_0000 + counterLow }
-  })
 }
 
 function writeNodes(writer: ByteWriter, nodes: readonly string[]): void {

@@ -63,7 +63,7 @@ export class RemoteReplica implements Replica {
   }
 
   read(
-    { partition, bucketId, key, wantsSet, dots, term }: ReadRequest,
+    { partition, bucketId, key, wantsSet, term }: ReadRequest,
     call: Call,
     done: Callback<ReplicaReadResponse>,
   ): void {
@@ -72,7 +72,7 @@ export class RemoteReplica implements Replica {
     const { timeoutMs } = call
     calls.request(
       this.#node,
-      { type: 'read', epoch, minEpoch, timeoutMs, bucketId, key, wantsSet, dots, term },
+      { type: 'read', epoch, minEpoch, timeoutMs, bucketId, key, wantsSet, term },
       call,
       term === undefined ? done : this.#learning(partition, done),
     )

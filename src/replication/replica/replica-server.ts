@@ -189,11 +189,11 @@ export class ReplicaServer {
 
   #read(from: string, message: ReadMessage, call: Call): void {
     const { replicas, routing } = this.#options
-    const { requestId, bucketId, key, wantsSet, dots, term } = message
+    const { requestId, bucketId, key, wantsSet, term } = message
     const partition = partitionOfKey(key)
     const refusal = this.#refusal(message, partition)
     if (refusal !== undefined) return this.#fail(from, message, refusal)
-    replicas.own.read({ partition, bucketId, key, wantsSet, dots, term }, call, (error, held) => {
+    replicas.own.read({ partition, bucketId, key, wantsSet, term }, call, (error, held) => {
       if (held === undefined) return this.#fail(from, message, error!)
       const set = decodedSet(held.set, this.#actors)
       if (set instanceof SunwiseError) {
@@ -212,7 +212,6 @@ export class ReplicaServer {
           isDurable: held.isDurable,
           digest: readDigest(set, this.#actors, term !== undefined),
           set: wantsSet ? held.set : undefined,
-          seen: held.seen,
           promised: held.promised,
         })
       }

@@ -12,7 +12,6 @@ import type { SunwiseError } from '../../base/errors.ts'
 import type { Durability } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import type { ReplicaListRequest } from '../../shard/command-codec.ts'
-import type { ContextEntry } from '../../versions/context.ts'
 import type { Digest } from '../../versions/version-set.ts'
 import type { Callback, Receipt } from '../requests.ts'
 import type { Merged, StoredPage, WrittenSet } from './local-shards.ts'
@@ -79,8 +78,6 @@ export type ReplicaWriteResponse = WrittenSet & {
 export type ReadRequest = ReplicaKey & {
   /** If false, the replica may return only the digest. */
   readonly wantsSet: boolean
-  /** Writes that a client session saw. */
-  readonly dots?: readonly ContextEntry[] | undefined
   /**
    * In a strong bucket (term.ts). The replica first promises the term, or fails with NOT_LEADER. A
    * term without a leader only asks what it has promised.
@@ -93,8 +90,6 @@ export type ReplicaReadResponse = {
   /** Always present if `set` is not. */
   readonly digest?: Digest
   readonly isDurable: boolean
-  /** One bit for each of the request's `dots` that the replica has seen (seen-dots.ts). */
-  readonly seen?: number | undefined
   /** If the request had a term: the replica's promise after the read. */
   readonly promised?: number | undefined
   /** Set by other nodes. Changes when the node may have lost data (peer-message.ts). */

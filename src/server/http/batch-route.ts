@@ -24,11 +24,11 @@ import { findBucket } from './key-routes.ts'
 import type { NodeRequest } from './node-request.ts'
 import { problemOf, problemOfError, problemSchema } from './problem.ts'
 import { checkBodyEncoding, readBody } from './request-body.ts'
-import { acceptsLines, mediaTypeOf, parseSession } from './request-fields.ts'
+import { acceptsLines, mediaTypeOf } from './request-fields.ts'
 import { ResponseStream } from './response-stream.ts'
 import { type Route, type RouteInput, writeErrors } from './route.ts'
 import { base64, base64url, integer, listOf, named, object, text, ttl, versionMembers, writeId } from './schemas.ts'
-import { pushSession, readMembers, receiptMembers, valueBytesOf, writeMembers } from './stored-value.ts'
+import { readMembers, receiptMembers, valueBytesOf, writeMembers } from './stored-value.ts'
 
 /** An operation has a dozen fields and a list of etags as members. */
 export const elementLimits = { bytesMax: Limits.batchBytesMax, depthMax: Limits.jsonDepthMax, membersMax: 256 }
@@ -201,7 +201,7 @@ export const batchRoute: Route = {
   access: 'read',
   summary: 'Runs up to 1,000 operations. Not atomic',
   query: ['timeout', 'r', 'w', 'sloppy', 'durability', 'receipt', 'repeat'],
-  headers: ['Content-Type', 'Accept', 'Sunwise-Session'],
+  headers: ['Content-Type', 'Accept'],
   streamedBody: {
     'application/json': { ...listOf(operationSchema), maxItems: Limits.batchOperationsMax },
     [lineType]: operationSchema,
@@ -209,19 +209,10 @@ export const batchRoute: Route = {
   responses: {
     200: {
       description: 'One result per operation, each with its own status',
-      headers: ['Sunwise-Session'],
       content: { 'application/json': listOf(resultSchema), [lineType]: resultSchema },
     },
   },
-  errors: [
-    ...writeErrors,
-    'SESSION_NOT_MET',
-    'REQUEST_TOO_LARGE',
-    'UNSUPPORTED_MEDIA_TYPE',
-    'BAD_TTL',
-    'RESPONSE_LIMIT',
-    'UNPROCESSABLE',
-  ],
+  errors: [...writeErrors, 'REQUEST_TOO_LARGE', 'UNSUPPORTED_MEDIA_TYPE', 'BAD_TTL', 'RESPONSE_LIMIT', 'UNPROCESSABLE'],
   handle: (request, input) => withCaller(request, (caller) => handleBatch(request, caller, input)),
 }
 
@@ -237,7 +228,6 @@ function handleBatch(request: NodeRequest, caller: Caller, { params, query }: Ro
     throw new SunwiseError('UNSUPPORTED_MEDIA_TYPE', `A batch must be application/json (an array) or ${lineType}`)
   }
   const inLines = mediaType === lineType
-  const session = request.fields.session === undefined ? undefined : parseSession(request.fields.session)
   const outLines = inLines || acceptsLines(request.fields.accept)
   const writeError = caller.may('write', bucket.name) ? undefined : forbidden(caller, 'write', bucket.name)
   const plan = new BatchPlan(Math.min(front.limits.valueBytesMax, bucket.valueBytesMax), writeError, query.isRepeat)
@@ -260,7 +250,6 @@ function handleBatch(request: NodeRequest, caller: Caller, { params, query }: Ro
       w,
       sloppy,
       durability,
-      session,
       user: caller.name || undefined,
       signal: request.connection.signal,
     }
@@ -271,7 +260,7 @@ function handleBatch(request: NodeRequest, caller: Caller, { params, query }: Ro
           else {
             noteReads(front, results)
             front.counters.batch(results)
-            writeResults(request, outLines, query.receipt, plan.merge(results), sessionOf(results))
+            writeResults(request, outLines, query.receipt, plan.merge(results))
           }
         } catch (thrown) {
           request.crash(thrown)
@@ -328,21 +317,14 @@ function withinBudget(request: NodeRequest, results: readonly Result[]): readonl
   return results.map((result) => (bytesRead(result) > 0 ? { op: 'get', error } : result))
 }
 
-/** Every result has the session token of the whole batch. If all failed, the client keeps its token. */
-function sessionOf(results: readonly BatchResult[]): Uint8Array | undefined {
-  return results.find((result) => 'response' in result)?.response.session
-}
-
 export function writeResults(
   request: NodeRequest,
   lines: boolean,
   withReceipts: boolean,
   all: readonly Result[],
-  session?: Uint8Array,
 ): void {
   const results = withinBudget(request, all)
   const headers = ['Content-Type', lines ? lineType : 'application/json']
-  pushSession(headers, session)
   const stream = new ResponseStream(request, 200, headers)
   const writer = new ResultWriter(withReceipts)
   let index = 0

@@ -17,7 +17,7 @@ function adviceFor(name: string): string {
   const parameter = parameterNames.find((each) => each.toLowerCase() === word.replaceAll('-', ''))
   if (parameter !== undefined) return `; use the query parameter '${parameter}'`
   if (word.startsWith('idempotency')) return "; use the header 'Idempotency-Key'"
-  return suggest(name, ['Sunwise-Context', 'Sunwise-Session'])
+  return suggest(name, ['Sunwise-Context'])
 }
 
 /**
@@ -39,7 +39,7 @@ export function checkUnknownFields({ unknownName, otherCondition }: RequestField
 }
 
 /**
- * Checks that the route of a write reads each condition, context and session of the request.
+ * Checks that the route of a write reads each condition and context of the request.
  * @throws SunwiseError `BAD_REQUEST`
  */
 export function checkWriteFields(fields: RequestFields, route: Route): void {
@@ -48,14 +48,12 @@ export function checkWriteFields(fields: RequestFields, route: Route): void {
     ['If-None-Match', fields.ifNoneMatch, 'ifNoneMatch'],
     ['Sunwise-Context', fields.context, 'context'],
     ['Idempotency-Key', fields.idempotencyKey, 'idempotencyKey'],
-    ['Sunwise-Session', fields.session, undefined],
   ] as const) {
     if (value === undefined || route.headers?.includes(name)) continue
     let advice = 'it applies only to keys'
     if (route.operationId === 'batch' || route.operationId === 'transaction')
       advice = `set '${member}' in each operation`
-    if (member === 'context' && route.operationId !== 'batch' && route.headers?.includes('Sunwise-Session'))
-      advice = 'strong buckets have no contexts'
+    if (member === 'context' && route.headers?.includes('Idempotency-Key')) advice = 'strong buckets have no contexts'
     throw new SunwiseError('BAD_REQUEST', `The request header '${name}' is not supported by this route; ${advice}`)
   }
 }

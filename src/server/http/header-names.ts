@@ -4,9 +4,6 @@ export const requestHeaders = {
   'Sunwise-Context':
     'Causal context from an earlier response. The write replaces only the versions that it covers. ' +
     'A stale context does not fail the write',
-  'Sunwise-Session':
-    'Session token from the last response, or "new". ' +
-    'A read reflects all earlier reads and writes of the session, or fails with 503 SESSION_NOT_MET',
   'If-Match': 'The request applies only if the key has one of these etags. A write needs a strong bucket',
   'If-None-Match':
     'A read returns 304 if the key has one of these etags. A write supports only *, which requires that the key has no value, and needs a strong bucket',
@@ -23,7 +20,6 @@ export const responseHeaders = {
     'Names the state of the key. In a strong bucket it has 32 hexadecimal digits and only grows. ' +
     'After a write that left siblings, it covers only the written version',
   'Sunwise-Context': 'Causal context, opaque base64url; an absent key has one, too. Strong buckets have none',
-  'Sunwise-Session': 'Token for the next request of the session, opaque base64url. Present if the request had a token',
   'Sunwise-Siblings': 'Number of values of the key, if there is more than one',
   'Sunwise-Expires': 'When the value expires, in milliseconds since 1970',
   'Sunwise-Modified': 'When the value was written, in milliseconds since 1970',

@@ -279,9 +279,7 @@ export abstract class HttpRequest {
     headers.push('Sunwise-Request-Id', this.requestId, 'Cache-Control', 'no-cache')
     // Browsers send no Sec-Fetch-Site over plain HTTP to other machines, so `checkRequest` cannot
     // refuse a page that embeds a value. Errors have these fields too, or it could tell them apart.
-    // No page can add a session token to such a request, and the largest token needs the space.
-    if (this.safe && this.fields.session === undefined)
-      headers.push('Cross-Origin-Resource-Policy', 'same-origin', 'X-Frame-Options', 'DENY')
+    if (this.safe) headers.push('Cross-Origin-Resource-Policy', 'same-origin', 'X-Frame-Options', 'DENY')
     return true
   }
 

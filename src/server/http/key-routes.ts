@@ -19,16 +19,8 @@ import type { HttpRequest } from './http-request.ts'
 import type { NodeRequest } from './node-request.ts'
 import { checkNumbering, keyParameters, parseQuery, type Query } from './query.ts'
 import { checkBodyEncoding, collectBody } from './request-body.ts'
-import { checkContentType, parseContext, parseEntityTags, parseSession } from './request-fields.ts'
-import {
-  octetStream,
-  pushContentType,
-  pushReceipt,
-  pushSession,
-  pushVersion,
-  siblingsJson,
-  valueBytesOf,
-} from './stored-value.ts'
+import { checkContentType, parseContext, parseEntityTags } from './request-fields.ts'
+import { octetStream, pushContentType, pushReceipt, pushVersion, siblingsJson, valueBytesOf } from './stored-value.ts'
 import { bucketNameOf, KeyDecoder } from './target.ts'
 
 /** Start of the paths of single keys. */
@@ -52,8 +44,7 @@ export function findBucket(front: Front, segment: string): Bucket {
   throw front.buckets.missing(name)
 }
 
-function readOptionsOf({ r, timeoutMs }: Readonly<Query>, session: string | undefined): ReadOptions {
-  if (session !== undefined) return { r, timeoutMs, session: parseSession(session) }
+function readOptionsOf({ r, timeoutMs }: Readonly<Query>): ReadOptions {
   return r === undefined && timeoutMs === undefined ? plainRead : { r, timeoutMs }
 }
 
@@ -87,7 +78,6 @@ function writeOptionsOf(
     contentType,
     durability: query.durability,
     ownsKey,
-    session: fields.session === undefined ? undefined : parseSession(fields.session),
     id: query.writeId,
     sequence: query.sequence,
     openFrom: query.openFrom,
@@ -126,7 +116,7 @@ const keyDecoder = new KeyDecoder()
  * @throws SunwiseError that the caller sends as the response
  */
 export function parseKeyOperation(request: HttpRequest): KeyOperation {
-  const { front, method, target, fields, safe } = request
+  const { front, method, target, safe } = request
   const questionMark = target.indexOf('?')
   const end = questionMark === -1 ? target.length : questionMark
   const slash = target.indexOf('/', keyPathStart.length)
@@ -142,7 +132,7 @@ export function parseKeyOperation(request: HttpRequest): KeyOperation {
   if (safe) checkQuorum('r', query.r, bucket)
   else checkQuorum('w', query.w, bucket)
   const contentType = isPut ? contentTypeOf(request) : undefined
-  const options = safe ? readOptionsOf(query, fields.session) : writeOptionsOf(request, query, contentType, isPut)
+  const options = safe ? readOptionsOf(query) : writeOptionsOf(request, query, contentType, isPut)
   const key = query.key64 ? keyDecoder.decode64(target, slash + 1, end) : keyDecoder.decode(target, slash + 1, end)
   const valueBytesMax = Math.min(front.limits.valueBytesMax, bucket.valueBytesMax)
   // The coordinator may keep the key of a put.
@@ -220,9 +210,9 @@ export function handleKey(request: NodeRequest): void {
   if (request.method !== 'PUT') return runKeyOperation(request, operation, undefined)
   collectBody(request, operation.valueBytesMax, 'VALUE_TOO_LARGE', (value) => {
     runIfStillAllowed(request, operation, value)
-    // The coordinator has copied the value, unless the write waits for a session. The response may
-    // still need it if the client sent a Prefer field.
-    if (operation.options.session === undefined && request.fields.prefer === undefined) freeBuffer(value)
+    // The coordinator has copied the value. The response may still need it if the client sent a
+    // Prefer field.
+    if (request.fields.prefer === undefined) freeBuffer(value)
   })
 }
 
@@ -283,7 +273,6 @@ function respondToRead(
   const winner = response.values[0]
   if (winner === undefined) {
     if (response.context !== undefined) pushVersion(headers, { ...response, etag: undefined })
-    else pushSession(headers, response.session)
     pushReceipt(headers, response.receipt, isWhole)
     request.failWith('NOT_FOUND', 'There is no value under this key', undefined, undefined, headers)
     return
@@ -294,7 +283,6 @@ function respondToRead(
     if (condition === 'failed') {
       const extra = { etag: response.etag }
       const detail = 'The ETag of the key does not match If-Match'
-      pushSession(headers, response.session)
       request.failWith('PRECONDITION_FAILED', detail, 'none', extra, headers)
       return
     }

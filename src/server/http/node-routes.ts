@@ -112,8 +112,6 @@ export const nodeRoutes: readonly Route[] = [
         valueBytesMax: request.front.limits.valueBytesMax,
         contentTypeBytesMax: Limits.contentTypeBytesMax,
         contextBytesMax: Limits.contextBytesMax,
-        sessionBytesMax: Limits.sessionBytesMax,
-        sessionTokensMax: Limits.sessionTokensMax,
         siblingsMax: Limits.siblingsMax,
         ttlMsMax: Limits.ttlMsMax,
         timeoutMsDefault: Limits.timeoutMsDefault,

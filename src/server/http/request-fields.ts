@@ -7,7 +7,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import { plainETag } from '../../base/etag.ts'
 import { quote } from '../../base/suggestion.ts'
 import { Limits } from '../../config.ts'
-import type { ETag, SessionTokens } from '../../replication/requests.ts'
+import type { ETag } from '../../replication/requests.ts'
 import { decodeBase64Url } from './base64.ts'
 
 const sunwiseName = /^(?:x-)?sunwise[-_]/i
@@ -30,7 +30,6 @@ export class RequestFields {
   contentRange: string | undefined = undefined
   transferEncoding: string | undefined = undefined
   context: string | undefined = undefined
-  session: string | undefined = undefined
   idempotencyKey: string | undefined = undefined
   /** Name of a field that was repeated but must not be. */
   repeated: string | undefined = undefined
@@ -122,9 +121,6 @@ export class RequestFields {
         if (this.idempotencyKey !== undefined) this.repeated = name
         this.idempotencyKey = value
         break
-      case 'sunwise-session':
-        this.session = this.session === undefined ? value : `${this.session}, ${value}`
-        break
       default:
         return false
     }
@@ -179,22 +175,6 @@ export function parseContext(text: string): Uint8Array {
   const context = text.length === 0 || text.length > charactersMax ? undefined : decodeBase64Url(text)
   if (context !== undefined) return context
   throw new SunwiseError('BAD_CONTEXT', 'The context is not valid base64url; read the key again')
-}
-
-/**
- * Decodes the tokens of a session field. It is a list, because a client may have had several
- * requests in progress. `new` stands for no tokens.
- * @throws SunwiseError `BAD_SESSION`
- */
-export function parseSession(text: string): SessionTokens {
-  if (text.trim() === 'new') return []
-  const charactersMax = Math.ceil((Limits.sessionBytesMax * 4) / 3)
-  return text.split(',', Limits.sessionTokensMax + 1).map((part) => {
-    const encoded = part.trim()
-    const token = encoded.length === 0 || encoded.length > charactersMax ? undefined : decodeBase64Url(encoded)
-    if (token !== undefined) return token
-    throw new SunwiseError('BAD_SESSION', 'The session must be "new" or the unchanged token of an earlier response')
-  })
 }
 
 /**

@@ -100,7 +100,6 @@ export const readErrors: readonly ErrorCode[] = [
 export const writeErrors: readonly ErrorCode[] = [
   ...readErrors,
   'BAD_CONTEXT',
-  'BAD_SESSION',
   'NEEDS_STRONG_BUCKET',
   ...refusalCodes,
   'TOO_MANY_SIBLINGS',

@@ -70,18 +70,12 @@ export function receiptMembers(receipt: Receipt, isWhole: boolean): string {
   return `${text}${sloppy ? ',"sloppy":true' : ''}${isWhole ? `,"receipt":${JSON.stringify(receipt)}` : ''}`
 }
 
-/** Appends the session token, if the request had one. */
-export function pushSession(headers: string[], session: Uint8Array | undefined): void {
-  if (session !== undefined) headers.push('Sunwise-Session', encodeBase64Url(session))
-}
-
-/** Appends the ETag, the context and the session token of a response. */
+/** Appends the ETag and the context of a response. */
 export function pushVersion(headers: string[], response: ReadResponse | WriteResponse): void {
   // Read each of these only once: the response to a write computes them on access.
   const { etag, context } = response
   if (etag !== undefined) headers.push('ETag', `"${etag}"`)
   if (context !== undefined) headers.push('Sunwise-Context', encodeBase64Url(context))
-  pushSession(headers, response.session)
 }
 
 /** Returns a value as JSON member: `"value":"text"` or `"value64":"..."`. */

@@ -16,7 +16,7 @@ import { findBucket } from './key-routes.ts'
 import type { NodeRequest } from './node-request.ts'
 import { checkNumbering, numberingParameters } from './query.ts'
 import { checkBodyEncoding, readBody } from './request-body.ts'
-import { mediaTypeOf, parseSession } from './request-fields.ts'
+import { mediaTypeOf } from './request-fields.ts'
 import { type Route, type RouteInput, writeErrors } from './route.ts'
 import { listOf, named, object } from './schemas.ts'
 
@@ -33,12 +33,11 @@ export const transactionRoute: Route = {
   access: 'read',
   summary: 'Runs operations on keys with one {tag} in a strong bucket, all or none',
   query: ['timeout', 'receipt', ...numberingParameters],
-  headers: ['Content-Type', 'Sunwise-Session', 'Idempotency-Key'],
+  headers: ['Content-Type', 'Idempotency-Key'],
   streamedBody: { 'application/json': { ...listOf(operationSchema), maxItems: Limits.transactionOperationsMax } },
   responses: {
     200: {
       description: 'All operations were applied. One result per operation',
-      headers: ['Sunwise-Session'],
       content: { 'application/json': listOf(resultSchema) },
     },
   },
@@ -73,7 +72,6 @@ function handleTransaction(request: NodeRequest, { params, query }: RouteInput<u
     isRepeat,
     idempotencyKey: checkIdempotencyKey(fields.idempotencyKey),
   }
-  const session = fields.session === undefined ? undefined : parseSession(fields.session)
   const valueBytesMax = Math.min(front.limits.valueBytesMax, bucket.valueBytesMax)
   const operations: TransactionOperation[] = []
   const elements = new JsonElements('array', elementLimits, (element) =>
@@ -84,12 +82,12 @@ function handleTransaction(request: NodeRequest, { params, query }: RouteInput<u
       new SunwiseError(code, message, { outcome: 'none', extra: { ...extra, operation: operations.length } }),
     )
   const run = (): void => {
-    const options = { ...identity, user: request.requester.name, timeoutMs, session, signal: request.connection.signal }
+    const options = { ...identity, user: request.requester.name, timeoutMs, signal: request.connection.signal }
     request.whenCapacityIsFree(bytesExpected(front, operations), 1, timeoutMs, (ended) =>
       front.coordinator.transact(bucket, operations, options, (failure, response) => {
         try {
           if (response === undefined) request.crash(failure)
-          else writeResults(request, false, query.receipt, response.results, response.session)
+          else writeResults(request, false, query.receipt, response.results)
         } catch (thrown) {
           request.crash(thrown)
         }

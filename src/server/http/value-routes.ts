@@ -18,7 +18,6 @@ const siblings = named(
 const versionHeaders = [
   'ETag',
   'Sunwise-Context',
-  'Sunwise-Session',
   'Sunwise-Siblings',
   'Sunwise-Acks',
   'Sunwise-Sloppy',
@@ -26,7 +25,7 @@ const versionHeaders = [
   'Sunwise-Receipt',
 ] as const
 const valueHeaders = [...versionHeaders, 'Sunwise-Expires', 'Sunwise-Modified'] as const
-const writeHeaders = ['Sunwise-Context', 'Sunwise-Session', 'If-Match', 'If-None-Match', 'Idempotency-Key'] as const
+const writeHeaders = ['Sunwise-Context', 'If-Match', 'If-None-Match', 'Idempotency-Key'] as const
 
 const getKey: Route = {
   operationId: 'getKey',
@@ -35,7 +34,7 @@ const getKey: Route = {
   access: 'read',
   summary: 'Reads a value',
   query: keyParameters.get,
-  headers: ['If-Match', 'If-None-Match', 'Sunwise-Session'],
+  headers: ['If-Match', 'If-None-Match'],
   responses: {
     200: { description: 'The value', headers: valueHeaders, content: anyBytes },
     204: { description: 'The key has a value, which values=0 leaves out', headers: valueHeaders },
@@ -46,7 +45,7 @@ const getKey: Route = {
     },
     304: { description: 'The ETag of the key matches If-None-Match', headers: versionHeaders },
   },
-  errors: [...readErrors, 'NOT_FOUND', 'PRECONDITION_FAILED', 'BAD_SESSION', 'SESSION_NOT_MET'],
+  errors: [...readErrors, 'NOT_FOUND', 'PRECONDITION_FAILED'],
   handle: handleKey,
 }
 

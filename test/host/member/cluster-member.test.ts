@@ -443,64 +443,6 @@ test('A member told to join another cluster stops and says why (slow)', async ()
   await until('it ends', async () => log.some((line) => line.startsWith('fatal: Cannot join')))
 })
 
-test('A session reads its own writes on every member at r=1, and works on a standalone node (slow)', async () => {
-  await using started = new Started()
-  const peers = new PeersDouble()
-  const servers = await found({ started, peers }, ['session-a', 'session-b', 'session-c'])
-  const [first] = servers
-  await until('all hold it', async () => (await request(first!, 'PUT', `${pathOf('all')}?w=3`, 'kept')).status === 204)
-  let session = 'new'
-  for (let round = 0; round < 60; round++) {
-    const key = pathOf(`key${round % 5}`)
-    const put = await request(servers[round % 3]!, 'PUT', `${key}?w=1`, String(round), { 'sunwise-session': session })
-    assert.equal(put.status, 204, put.body.toString())
-    session = put.headers['sunwise-session'] as string
-    const got = await request(servers[(round + 1) % 3]!, 'GET', `${key}?r=1&siblings=all`, undefined, {
-      'sunwise-session': session,
-    })
-    const values = JSON.parse(got.body.toString()) as { value64: string }[]
-    assert.ok(values.some(({ value64 }) => Buffer.from(value64, 'base64').toString() === String(round)))
-    session = got.headers['sunwise-session'] as string
-  }
-  const rows = JSON.stringify([
-    { op: 'put', key: 'key0', value: 'last' },
-    { op: 'get', key: 'key0' },
-    { op: 'get', key: 'none' },
-  ])
-  const headers = { 'sunwise-session': session, 'content-type': 'application/json' }
-  const batch = await request(first!, 'POST', '/v1/batch/default', rows, headers)
-  assert.deepEqual(
-    (JSON.parse(batch.body.toString()) as { status: number }[]).map(({ status }) => status),
-    [204, 200, 404],
-  )
-  assert.notEqual(batch.headers['sunwise-session'], session)
-  // The client passes the session token on, whichever member it queries.
-  await using client = connect({ endpoints: servers.map(({ address }) => `http://127.0.0.1:${address.port}`) })
-  const own = client.session()
-  await Promise.all(Array.from({ length: 20 }, (_, index) => own.put(`own${index}`, 'mine', { w: 1 })))
-  const again = client.session(own.sessionToken)
-  const entries = await Promise.all(Array.from({ length: 20 }, (_, index) => again.get(`own${index}`, { r: 1 })))
-  assert.ok(entries.every((entry) => entry?.text() === 'mine'))
-  const forged = `${session.slice(0, -2)}AA`
-  for (const bad of [forged, 'x', `${session}, `, Array(5).fill(session).join(', ')]) {
-    const refused = await request(first!, 'GET', pathOf('key0'), undefined, { 'sunwise-session': bad })
-    assert.deepEqual([refused.status, problemOf(refused).code], [400, 'BAD_SESSION'], bad)
-  }
-  const alone = await begin({ started, peers }, 'session-alone')
-  const put = await request(alone, 'PUT', pathOf('key'), 'value', { 'sunwise-session': 'new' })
-  const token = put.headers['sunwise-session'] as string
-  assert.ok(put.headers['etag'] !== undefined && put.headers['sunwise-context'] !== undefined)
-  const got = await request(alone, 'GET', pathOf('key'), undefined, { 'sunwise-session': token })
-  assert.deepEqual([got.body.toString(), got.headers['sunwise-session']], ['value', token])
-  assert.equal(
-    (await request(alone, 'GET', pathOf('none'), undefined, { 'sunwise-session': token })).headers['sunwise-session'],
-    token,
-  )
-  assert.equal((await request(alone, 'GET', pathOf('key'))).headers['sunwise-session'], undefined)
-  const elsewhere = await request(alone, 'GET', pathOf('key'), undefined, { 'sunwise-session': session })
-  assert.equal(problemOf(elsewhere).code, 'BAD_SESSION', 'The session token is from another cluster')
-})
-
 test('Members that all restart under new addresses find each other and agree on the addresses (slow)', async () => {
   const overTcp = (): OpenPeers => tcpPeers({ listen: { host: '127.0.0.1', port: 0 } })
   const peers = { at: overTcp }

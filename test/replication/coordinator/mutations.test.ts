@@ -30,10 +30,9 @@ function fixture(bucket = bucketOf({ n: 3 }), seed = 'node') {
   return {
     clock,
     mutations,
-    replicated: (options: WriteOptions = {}, afterUs = 0) =>
-      accepted(mutations.replicated(bucket, put(options), afterUs)),
+    replicated: (options: WriteOptions = {}) => accepted(mutations.replicated(bucket, put(options))),
     alone: (options: WriteOptions = {}) => accepted(mutations.alone(bucket, put(options))),
-    attempt: (options: WriteOptions) => mutations.replicated(bucket, put(options), 0),
+    attempt: (options: WriteOptions) => mutations.replicated(bucket, put(options)),
     contextOf(counter: number, ofKey = key): Uint8Array {
       const set = { ...emptyVersionSet, vector: [{ actor: 0, counter }] }
       return responses.contextOf(bucket.id, ofKey, partitionOfKey(ofKey), set, { lowOf: () => 1, highOf: () => 2 })
@@ -41,12 +40,11 @@ function fixture(bucket = bucketOf({ n: 3 }), seed = 'node') {
   }
 }
 
-test('Mutations: stamps grow within a millisecond, and a session raises only its own', () => {
+test('Mutations: stamps grow within a millisecond', () => {
   const { clock, replicated } = fixture()
   const nowUs = 1000 * clock.epochMs()
-  const times = [0, 0, nowUs + 5000, 0].map((afterUs) => replicated({}, afterUs).stamp!.timeUs - nowUs)
-  assert.deepEqual(times, [0, 1, 5001, 3])
-  assert.equal(replicated({}, Number.MAX_SAFE_INTEGER).stamp!.timeUs, Number.MAX_SAFE_INTEGER)
+  const times = Array.from({ length: 3 }, () => replicated().stamp!.timeUs - nowUs)
+  assert.deepEqual(times, [0, 1, 2])
 })
 
 test('Mutations: a replicated write is blind without a context, and an lww bucket ignores contexts', () => {
@@ -102,12 +100,6 @@ test('Mutations keeps the id of a repeat with a context, and no other', () => {
     options.map((each) => replicated(each).keepsIdUntilUs),
     [0, 0, nowUs],
   )
-})
-
-test('Mutations: a repeat keeps its id until its stamp, also if a session has moved that ahead', () => {
-  const { clock, replicated, contextOf } = fixture()
-  const aheadUs = 1000 * (clock.epochMs() + 3_600_000)
-  assert.equal(replicated({ id: 5, isRepeat: true, context: contextOf(1) }, aheadUs).keepsIdUntilUs, aheadUs)
 })
 
 test('Mutations: a sole replica gets a stamp only if the write has a context', () => {

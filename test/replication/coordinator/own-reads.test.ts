@@ -111,7 +111,7 @@ test('A worker responds r=one reads with a receipt of epoch, replicas and durabi
 
 test('A worker leaves reads that need other replicas to the node thread', () => {
   const fixture = new Fixture()
-  const others: ReadOptions[] = [{}, { r: 2 }, { r: 'quorum' }, { r: 'all' }, { r: 1, session: [] }]
+  const others: ReadOptions[] = [{}, { r: 2 }, { r: 'quorum' }, { r: 'all' }]
   const invalid: ReadOptions[] = [{ r: 0 }, { r: 1, timeoutMs: -1 }]
   for (const options of [...others, ...invalid]) assert.equal(fixture.read(options), undefined)
   assert.deepEqual(

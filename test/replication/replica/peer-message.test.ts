@@ -10,8 +10,6 @@ import {
   mergeEntriesMax,
   type PeerMessage,
 } from '../../../src/replication/replica/peer-message.ts'
-import { dotsPerKeyMax } from '../../../src/versions/session-token.ts'
-import { counterMax } from '../../../src/versions/version-set.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
@@ -25,9 +23,6 @@ const durability = fc.constantFrom('sync', 'interval', 'os')
 const digest = fc.record({ low: u32, high: u32 })
 const head = { requestId: u32, epoch: u32, minEpoch: u32, timeoutMs: u32 }
 const purpose = fc.constantFrom('handoff', 'repair')
-const dots = fc.array(fc.record({ high: u32, low: u32, counter: fc.integer({ min: 1, max: counterMax }) }), {
-  maxLength: dotsPerKeyMax,
-})
 const code = fc.constantFrom(...(Object.keys(ErrorTable) as ErrorCode[]).filter((each) => each !== 'NOT_LEADER'))
 const term = fc.maxSafeNat()
 const nodes = fc.array(node, { maxLength: 5 })
@@ -80,10 +75,7 @@ const arbitraryMessage = fc
     }),
     fc.record({ ...head, type: fc.constant('read'), bucketId, key, wantsSet: fc.boolean(), term }),
     fc.record({ ...head, purpose, type: fc.constant('read'), bucketId, key, wantsSet: fc.boolean() }),
-    fc.record(
-      { ...head, type: fc.constant('read'), bucketId, key, wantsSet: fc.boolean(), dots },
-      { requiredKeys: ['requestId', 'epoch', 'minEpoch', 'timeoutMs', 'type', 'bucketId', 'key', 'wantsSet'] },
-    ),
+    fc.record({ ...head, type: fc.constant('read'), bucketId, key, wantsSet: fc.boolean() }),
     fc.record({
       ...head,
       type: fc.constant('mergeResponse'),
@@ -114,7 +106,6 @@ const arbitraryMessage = fc
       isDurable: fc.boolean(),
       digest,
       set: fc.option(bytes, { nil: undefined }),
-      seen: fc.integer({ min: 0, max: 0xffff }),
       promised: term,
     }),
     fc.record({ ...head, type: fc.constant('confirm'), bucketId, n: fc.integer({ min: 1, max: 5 }), digests: bytes }),
@@ -304,7 +295,7 @@ test('decodePeerMessage() decodes unknown error codes as INTERNAL', () => {
 test('encodePeerMessage() is the protocol between nodes: its bytes never change', () => {
   const hexOf = (message: PeerMessage): string => Buffer.from(encodePeerMessage(message)).toString('hex')
   const common = { requestId: 0x0102_0304, epoch: 5, minEpoch: 4, timeoutMs: 6 }
-  const start = '09TT0000 04030201 05000000 04000000 06000000'
+  const start = '0aTT0000 04030201 05000000 04000000 06000000'
   const expected = (type: string, rest: string): string => (start.replace('TT', type) + rest).replaceAll(' ', '')
   assert.equal(
     hexOf({
@@ -338,17 +329,8 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
     key: Uint8Array.of(0xaa),
     wantsSet: true,
   })
-  assert.equal(ofRepair.slice(0, 8), '09020200')
-  const dots = [{ high: 2, low: 1, counter: 2 ** 32 + 3 }]
-  assert.equal(
-    hexOf({ ...common, type: 'read', bucketId: 7, key: Uint8Array.of(0xaa), wantsSet: false, dots }),
-    expected('02', '07000000 02 00 0000 01000000 aa 01 01000000 02000000 03000000 0100'),
-  )
+  assert.equal(ofRepair.slice(0, 8), '0a020200')
   const found = { ...common, type: 'readResponse', failure: undefined, bootId: 8, isDurable: true } as const
-  assert.equal(
-    hexOf({ ...found, digest: { low: 1, high: 2 }, set: undefined, seen: 0x8001 }),
-    expected('04', '00 08000000 06 01000000 02000000 0180'),
-  )
   assert.equal(
     hexOf({
       ...common,
@@ -474,7 +456,7 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
   const ofKey = { ...common, bucketId: 7, key: Uint8Array.of(0xaa), term }
   assert.equal(
     hexOf({ ...ofKey, type: 'read', wantsSet: true }),
-    expected('02', '07000000 05 00 0000 01000000 aa 0900000001000000'),
+    expected('02', '07000000 03 00 0000 01000000 aa 0900000001000000'),
   )
   assert.equal(
     hexOf({
@@ -489,7 +471,7 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
   )
   assert.equal(
     hexOf({ ...found, digest: { low: 1, high: 2 }, set: undefined, promised: term }),
-    expected('04', '00 08000000 0a 01000000 02000000 0900000001000000'),
+    expected('04', '00 08000000 06 01000000 02000000 0900000001000000'),
   )
   assert.equal(
     hexOf({

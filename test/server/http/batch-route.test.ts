@@ -272,7 +272,6 @@ test('A batch that fails as a whole returns a single problem document', async ()
   assert.deepEqual(harness.coordinator.lastOptions, {
     timeoutMs: 2000,
     ...levels,
-    session: undefined,
     user: undefined,
     signal: { aborted: false },
   })

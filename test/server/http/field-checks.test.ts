@@ -12,7 +12,7 @@ test('A write with an unknown Sunwise header or condition is refused with a sugg
     ['sunwise-expires', "parameter 'ttl'"],
     ['X-Sunwise-Durability', "parameter 'durability'"],
     ['Sunwise-Contxt', "did you mean 'Sunwise-Context'"],
-    ['Sunwise_Session', "did you mean 'Sunwise-Session'"],
+    ['Sunwise_Context', "did you mean 'Sunwise-Context'"],
     ['Sunwise-Something-Quite-Different', 'valid names are'],
     ['If-Unmodified-Since', 'If-Match'],
     ['If-Modified-Since', 'If-Match'],
@@ -35,11 +35,11 @@ test('Reads ignore the conditions that caches add, but not unknown Sunwise heade
   assert.match(String((await read({ 'Sunwise-R': 'all' }))['detail']), /parameter 'r'/)
 })
 
-test('No route that changes something ignores a condition, a context or a session', async () => {
+test('No route that changes something ignores a condition or a context', async () => {
   await using harness = await Harness.start()
   const writes = routes.filter(({ method }) => method !== 'GET' && method !== 'HEAD')
   for (const { method, path, headers } of writes) {
-    for (const name of ['If-Match', 'If-None-Match', 'Sunwise-Context', 'Sunwise-Session'] as const) {
+    for (const name of ['If-Match', 'If-None-Match', 'Sunwise-Context'] as const) {
       if (headers?.includes(name)) continue
       const { detail } = await harness.json(
         method,

@@ -73,7 +73,7 @@ const validFields = [
   'Accept: */*', 'User-Agent: a/1 (b; c)', 'Accept-Encoding: gzip, br', 'X-Forwarded-For: 10.0.0.1', 'X-Empty:',
   'Connection: keep-alive', 'connection: Keep-Alive', 'Content-Type: text/plain', 'content-type:a/b; c="d" \t',
   'If-Match: *', 'If-None-Match: *', 'If-Match: "0000000000000001"', 'If-None-Match:\t"a", W/"b" ',
-  'Sunwise-Context: AAAAAAAAAAA', 'Sunwise-Session: AQ, Ag', 'Prefer: return=representation',
+  'Sunwise-Context: AAAAAAAAAAA', 'Prefer: return=representation',
   'Content-Encoding: identity', 'Origin: http://localhost', 'Sec-Fetch-Site: same-origin', "!#$%&'*+-.^_`|~: a",
 ]
 

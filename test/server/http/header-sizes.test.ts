@@ -6,9 +6,8 @@ import { Harness, statusesOf } from './http-harness.ts'
 
 const base64Of = (bytes: number): string => Buffer.alloc(bytes).toString('base64url')
 
-test('The largest session, context and list of ETags each fit into a line of 8 KiB', () => {
+test('The largest context and list of ETags each fit into a line of 8 KiB', () => {
   for (const line of [
-    `Sunwise-Session: ${Array(Limits.sessionTokensMax).fill(base64Of(Limits.sessionBytesMax)).join(', ')}`,
     `Sunwise-Context: ${base64Of(Limits.contextBytesMax)}`,
     `If-Match: ${Array(Limits.ifMatchETagsMax).fill('"0123456789abcdef"').join(', ')}`,
   ]) {
@@ -26,14 +25,12 @@ test('The headers of a response fit into 4 KiB when each has its largest size', 
     values: Array(siblings).fill({ value: new Uint8Array(1_000_000), contentType, expiresAtMs: 9e12 }),
     etag: 'f'.repeat(16),
     context: new Uint8Array(Limits.contextBytesMax),
-    session: new Uint8Array(Limits.sessionBytesMax),
     receipt: { acks: 10, replicas: 10, sloppy: true, durable: false, epoch: 2 ** 32, nodes, siblings, repaired: 10 },
   }
   const get: typeof harness.coordinator.get = (_bucket, _key, _options, done) => done(undefined, response)
   context.mock.method(harness.coordinator, 'get', get)
-  const request =
-    'HEAD /v1/kv/default/k?siblings=winner&receipt=1 HTTP/1.1\r\nHost: localhost\r\nSunwise-Session: new\r\n\r\n'
+  const request = 'HEAD /v1/kv/default/k?siblings=winner&receipt=1 HTTP/1.1\r\nHost: localhost\r\n\r\n'
   const head = await harness.raw([request], { enough: (text) => text.includes('\r\n\r\n') })
   assert.deepEqual(statusesOf(head), [200])
-  assert.ok(head.length > 3500 && head.length <= 4096, `${head.length} bytes`)
+  assert.ok(head.length > 2200 && head.length <= 4096, `${head.length} bytes`)
 })

@@ -260,17 +260,10 @@ testEveryPath('TTL, quorum, timeout and durability parameters reach the coordina
     signal: { aborted: false },
     ownsKey: true,
     sloppy: undefined,
-    session: undefined,
   })
   const read = await harness.call('GET', '/v1/kv/default/k?r=1&timeout=1500ms')
   assert.equal(read.headers['sunwise-expires'], String(harness.coordinator.clock.epochMs() + 30_000))
   assert.deepEqual(harness.coordinator.lastOptions, { r: 1, timeoutMs: 1500 })
-  await harness.call('GET', '/v1/kv/default/k?r=2', { headers: { 'Sunwise-Session': 'AQ, Ag' } })
-  assert.deepEqual(harness.coordinator.lastOptions, {
-    r: 2,
-    timeoutMs: undefined,
-    session: [Buffer.of(1), Buffer.of(2)],
-  })
   await harness.call('PUT', '/v1/kv/default/k?ttl=none', { body: 'v' })
   assert.equal((await harness.call('GET', '/v1/kv/default/k')).headers['sunwise-expires'], undefined)
 })

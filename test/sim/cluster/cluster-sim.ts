@@ -193,8 +193,6 @@ export type ClusterSimOptions = {
    */
   readonly repairBytesPerSecond?: number
   readonly hintBytesMax?: number
-  /** Maximum size of a session token. Default: as in production. */
-  readonly sessionBytesMax?: number
   /** Milliseconds until writes below `sync` are on stable storage. Default: 100. */
   readonly syncIntervalMs?: number
   /**
@@ -340,7 +338,6 @@ export class ClusterSim {
           send: (to, bytes) => this.network.send(name, to, bytes),
           repairBytesPerSecond: options.repairBytesPerSecond ?? Limits.repairBytesPerSecondDefault,
           hintBytesMax: options.hintBytesMax ?? Limits.hintBytesMax,
-          sessionBytesMax: options.sessionBytesMax ?? Limits.sessionBytesMax,
           syncIntervalMs: options.syncIntervalMs ?? 100,
           isSteady: options.isSteady ?? false,
           hasFaults: options.faults.length > 0,

@@ -146,16 +146,15 @@ test('History: a blind write may show and then lose to an earlier one, but only 
   assert.equal(endOf(110), 'resurrection')
 })
 
-test('History: below a majority, clocks order blind writes, but a session keeps its order', () => {
-  const verdictOf = (clocksApartMs: number, more: Written = {}): string | undefined => {
+test('History: below a majority, clocks order blind writes', () => {
+  const verdictOf = (clocksApartMs: number): string | undefined => {
     const story = new Story()
-    story.put(0, 10, { acks: 1, witnesses: 1, ...more })
-    story.put(20, 30, { acks: 1, witnesses: 1, ...more })
+    story.put(0, 10, { acks: 1, witnesses: 1 })
+    story.put(20, 30, { acks: 1, witnesses: 1 })
     return story.ends([1], { clocksApartMs })
   }
   assert.equal(verdictOf(50), undefined)
   assert.equal(verdictOf(0), 'resurrection')
-  assert.equal(verdictOf(50, { session: 1 }), 'resurrection')
 })
 
 test('History: a blind quorum write replaces what a quorum read had shown', () => {
@@ -338,40 +337,8 @@ test('History: after a delete request, a bucket may lose data but must not show 
   assert.equal(later.read(20, 30, [9]).ends([]), 'invented')
 })
 
-test('History: a session must see its own writes, and must not see replaced values again', () => {
-  const own = { session: 1, acks: 1 }
-  const missed = new Story()
-  missed.put(0, 10, { acks: 1, session: 1 })
-  assert.equal(
-    missed.read(20, 30, [], { acks: 1, session: 2 }).ends([1]),
-    undefined,
-    'Another session need not see the write',
-  )
-  assert.equal(
-    missed.read(5, 30, [], own).ends([1]),
-    undefined,
-    'A read before the acknowledgement need not see the write',
-  )
-  assert.equal(missed.read(20, 30, [], own).ends([1]), 'session')
-  const back = new Story()
-  back.put(0, 1, { ...seenAt(0), acks: 1, hasOneVersion: true })
-  back.put(20, 30, { acks: 1, ...seenAt(15, 1) })
-  back.read(40, 50, [1], own)
-  assert.equal(back.read(60, 70, [2], own).ends([2]), undefined)
-  assert.equal(back.read(80, 90, [1], own).ends([2]), 'session')
-  const deleted = new Story()
-  deleted.put(0, 1, { ...seenAt(0), acks: 1, hasOneVersion: true })
-  deleted.delete(20, 30, { acks: 1, ...seenAt(15, 1), session: 1 })
-  assert.equal(deleted.read(40, 50, [], own).ends([]), undefined)
-  assert.equal(deleted.read(60, 70, [1], own).ends([]), 'session')
-})
-
-test('History: a value that a read or a session saw must not vanish, even if its write failed', () => {
-  const verdictOf = (reader: { session?: number; acks?: number }): string | undefined => {
-    const story = new Story()
-    const id = story.put(0, Infinity, { outcome: 'maybe', acks: 0, ...seenAt(0) })
-    return story.read(10, 11, [id], reader).read(20, 21, [], reader).ends([])
-  }
-  assert.equal(verdictOf({}), 'stale read')
-  assert.equal(verdictOf({ session: 1, acks: 1 }), 'session')
+test('History: a value that a read saw must not vanish, even if its write failed', () => {
+  const story = new Story()
+  const id = story.put(0, Infinity, { outcome: 'maybe', acks: 0, ...seenAt(0) })
+  assert.equal(story.read(10, 11, [id]).read(20, 21, []).ends([]), 'stale read')
 })

@@ -10,14 +10,13 @@
  *   also win over a blind write that began within the clock offset after that.
  * - A write *replaces* another for good. With a context, it replaces what the response showed. A
  *   blind write replaces the writes that one of its witnesses had. It also replaces blind writes
- *   that are older by more than the clock offset, or that its session made before.
+ *   that are older by more than the clock offset.
  *
  *   lost write     an acknowledged value is gone, although it has not expired and no write may have
  *                  covered it
  *   stale read     the same in a read, or a read misses what an earlier read showed, although the
  *                  two had a replica in common
  *   resurrection   a value is there although it was replaced, or a read had shown it to be gone
- *   session        one of these, where only the client's session links the two
  *   invented       a value that was never written to this key of this bucket, or whose write was
  *                  reported to have done nothing, or began only after the observation
  *   expired        a value is there although it has expired on all clocks
@@ -54,8 +53,6 @@ type Viewpoint = {
   readonly isAfterHints?: boolean
   /** Writes that precede it although their times overlap, such as earlier ones of its batch. */
   readonly after?: ReadonlySet<number> | undefined
-  /** Its client session. */
-  readonly session?: number | undefined
 }
 
 /** The response that a context came with. The response to a write shows only that write. */
@@ -97,8 +94,6 @@ export type WriteRecord = {
   hasOneVersion?: boolean
   /** Acknowledged writes that precede it in its batch. */
   after?: ReadonlySet<number> | undefined
-  /** The client session that received the acknowledgement. */
-  session?: number
 }
 
 /** One observation of a key: its values, or only that it has some. */
@@ -251,18 +246,13 @@ class KeyChecker {
     const followsReads = phase !== 'early'
     for (const value of values) {
       const by = this.#replacerOf(value, observation)
-      if (by !== undefined) {
-        const kind = isOnAReplicaOf(by, observation) || shown.includes(by.id) ? 'resurrection' : 'session'
-        fail(kind, `${describe(value)} was replaced by ${describe(by)}`)
-      }
+      if (by !== undefined) fail('resurrection', `${describe(value)} was replaced by ${describe(by)}`)
       const read = followsReads ? this.#absencesOf(value).find((each) => repairsFor(each, observation)) : undefined
       if (read !== undefined) fail('resurrection', `${describe(value)} was gone in a read at ${ms(read.beganMs)}`)
     }
     for (const write of this.#unaccountedIn(observation, shown)) {
       const kind = phase === 'final' ? 'lost write' : 'stale read'
       if (isOnAReplicaOf(write, observation)) fail(kind, `${describe(write)} is missing`)
-      if (isOfSession(write, observation) || this.#wasShownToSession(write, observation))
-        fail('session', `${describe(write)} is missing for client ${observation.session}`)
       const sightings = followsReads ? this.#sightings.get(write.id) : undefined
       const read = sightings?.find((each) => repairsFor(each, observation))
       if (read !== undefined) fail(kind, `${describe(write)} is missing, which a read showed at ${ms(read.beganMs)}`)
@@ -292,12 +282,11 @@ class KeyChecker {
   #replacerOf(value: WriteRecord, observation: Observation): WriteRecord | undefined {
     const { shown } = observation
     // Without the complete write, a replica cannot tell that a late copy was replaced.
-    const knowsValue = value.hasOneVersion === true || isKnownTo(value, observation)
+    const knowsValue = value.hasOneVersion === true || isOnAReplicaOf(value, observation)
     return this.#replacementsOf(value).find(({ by, isByContext }) => {
       if (isByContext && !knowsValue) return false
-      if (isKnownTo(by, observation)) return true
-      if (!isByContext) return false
-      return (shown !== 'present' && shown.includes(by.id)) || this.#wasShownToSession(by, observation)
+      if (isOnAReplicaOf(by, observation)) return true
+      return isByContext && shown !== 'present' && shown.includes(by.id)
     })?.by
   }
 
@@ -305,7 +294,7 @@ class KeyChecker {
     let replacements = this.#replacements.get(value)
     if (replacements !== undefined) return replacements
     const successors = (this.#successors.get(value.id) ?? []).filter(
-      ({ context }) => value.hasOneVersion || (isComplete(value) && this.#isStrict && isKnownTo(value, context!)),
+      ({ context }) => value.hasOneVersion || (isComplete(value) && this.#isStrict && isOnAReplicaOf(value, context!)),
     )
     const isWhole = ({ context }: WriteRecord): boolean => context!.isPartial !== true
     const byContext = new Set(successors.filter(isWhole))
@@ -329,8 +318,7 @@ class KeyChecker {
   /** Whether a blind write is ordered after a complete write, whatever the clocks say. */
   #follows(later: WriteRecord, earlier: WriteRecord): boolean {
     if (!isComplete(earlier) || !precedes(earlier, later)) return false
-    if (this.#isStrict && earlier.acks + later.witnesses > earlier.space.copies) return true
-    return isBlind(earlier) && earlier.session !== undefined && earlier.session === later.session
+    return this.#isStrict && earlier.acks + later.witnesses > earlier.space.copies
   }
 
   /** Whether a blind write replaces a value that need not have been acknowledged to a quorum. */
@@ -350,11 +338,6 @@ class KeyChecker {
     absences = isComplete(value) ? this.#reads.filter(isAbsent) : []
     this.#absences.set(value, absences)
     return absences
-  }
-
-  #wasShownToSession({ id }: WriteRecord, { session, beganMs }: Observation): boolean {
-    if (session === undefined) return false
-    return this.#sightings.get(id)?.some((each) => each.session === session && each.endedMs < beganMs) === true
   }
 
   // What may be gone.
@@ -383,7 +366,7 @@ class KeyChecker {
       open = left
     }
     const mayHaveLost = (write: WriteRecord): boolean =>
-      isBlind(write) && !isKnownTo(write, observation) && blind.some((by) => this.#mayOutrank(by, write))
+      isBlind(write) && !isOnAReplicaOf(write, observation) && blind.some((by) => this.#mayOutrank(by, write))
     return open.filter((write) => !mayHaveLost(write))
   }
 
@@ -445,18 +428,10 @@ function precedes({ id, outcome, endedMs }: WriteRecord, later: Pick<Viewpoint, 
   return outcome === 'acked' && (endedMs < later.beganMs || later.after?.has(id) === true)
 }
 
-function isKnownTo(write: WriteRecord, viewpoint: Viewpoint): boolean {
-  return isOnAReplicaOf(write, viewpoint) || isOfSession(write, viewpoint)
-}
-
 /** Whether a write was acknowledged before a request, and by a replica that the request queried. */
 function isOnAReplicaOf(write: WriteRecord, viewpoint: Viewpoint): boolean {
   const holders = viewpoint.isAfterHints === true ? write.acksAfterHints : write.acks
   return precedes(write, viewpoint) && holders + viewpoint.acks > write.space.copies
-}
-
-function isOfSession(write: WriteRecord, viewpoint: Viewpoint): boolean {
-  return viewpoint.session !== undefined && write.session === viewpoint.session && precedes(write, viewpoint)
 }
 
 /** Whether a read left its result on a replica that a later request queried. */

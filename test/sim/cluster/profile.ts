@@ -15,10 +15,10 @@ const changesOneIn = 12
 /** Milliseconds between exchanges in many seeds. There only hints and reads repair replicas. */
 const seldomMs = 1e9
 /**
- * One in this many seeds has clients with sessions. Seeds with unnoticed losses have none, because
- * their reads may miss data.
+ * One in this many seeds has clients that read one replica. Seeds with unnoticed losses have none,
+ * because their reads may miss data.
  */
-const sessionsOneIn = 4
+const weakReadsOneIn = 4
 /**
  * One in this many seeds that lose data also damages tables. Writing and comparing these tables
  * takes as long as four other seeds, which find more.
@@ -172,7 +172,7 @@ function themedProfileOf(seed: string, operations: number, theme: Theme, random:
   return {
     ...common,
     faults: ['lag', 'lag', ...other],
-    features: [...clients.features.filter((kind) => kind !== 'ttl'), ...(isWeak ? (['sessions'] as const) : [])],
+    features: [...clients.features.filter((kind) => kind !== 'ttl'), ...(isWeak ? (['weakReads'] as const) : [])],
     w: isWeak ? 'one' : 'quorum',
     clients: random.between(3, 8),
     keys: keysInTwoPartitions(losesDisks ? 16 : random.pick([2, 4, 6])),
@@ -213,7 +213,7 @@ function mixedProfileOf(seed: string, operations: number): ClusterSimOptions {
       !(isNoticed && unnoticedKinds.some((unnoticed) => unnoticed === kind)),
   )
   const hasOldImages = isLosing && !isNoticed && random.chance(1, 2)
-  const areSessions = !(isLosing && !isNoticed) && random.chance(1, sessionsOneIn)
+  const hasWeakReads = !(isLosing && !isNoticed) && random.chance(1, weakReadsOneIn)
   const clients = clientsOf(seed, [...featureKinds, 'ownResponses'])
   const disks = new SeededRandom(`disks ${seed}`)
   const mayReplaceDisks = durability === 'sync' && !hasChanges && !hasMoves && !isLeftToHints
@@ -244,7 +244,7 @@ function mixedProfileOf(seed: string, operations: number): ClusterSimOptions {
     ...keysOf(random),
     listers: random.chance(1, 8) ? 1 : 0,
     ...clients,
-    features: areSessions ? [...clients.features, 'sessions'] : clients.features,
+    features: hasWeakReads ? [...clients.features, 'weakReads'] : clients.features,
     // With less data there would be no table to damage.
     ...(isLosing && losing.includes('damage') ? { valueBytes: largeValueBytes, keys: keysInTwoPartitions(60) } : {}),
     ...(hasOutages ? outages : {}),

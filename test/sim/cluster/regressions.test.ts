@@ -583,25 +583,3 @@ test('Regression: clock set back. The last write wins over an older one that arr
   assert.equal(fallback.node.hints.count, 0, 'The late hint was delivered')
   for (const node of [first!, second!, third!]) assert.equal(client.held(node, key), 'new')
 })
-
-test('Regression: a clock far ahead. With lww, a write wins over everything that its session saw', () => {
-  const client = simCluster('clock ahead', { nodes: 3, conflict: 'lww' })
-  const { sim } = client
-  const [first, second, third] = sim.replicasOf(key)
-  // Only the second replica has this value. Its stamp is an hour ahead.
-  kill(client, first!, third!)
-  second!.clock.jumpEpoch(3_600_000)
-  client.put(second!, key, 'old', { w: 1 })
-  kill(client, second!)
-  // Only the third replica has the delete, a day ahead. A client learns of it.
-  start(client, third!)
-  third!.clock.jumpEpoch(86_400_000)
-  client.delete(third!, key, { w: 1 })
-  const { session } = client.get(third!, key, { r: 1, session: [] })
-  kill(client, third!)
-  start(client, first!)
-  client.put(first!, key, 'new', { w: 1, session: [session!] })
-  start(client, second!, third!)
-  client.settle()
-  for (const node of [first!, second!, third!]) assert.equal(client.held(node, key), 'new')
-})

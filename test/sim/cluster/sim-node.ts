@@ -65,7 +65,6 @@ export type SimNodeOptions = {
   readonly send: (to: string, bytes: Uint8Array) => boolean
   readonly repairBytesPerSecond: number
   readonly hintBytesMax: number
-  readonly sessionBytesMax: number
   readonly syncIntervalMs: number
   /**
    * Threads start each iteration after the full delay of `iterationMsMax`. Otherwise, the delay is
@@ -322,7 +321,6 @@ export class SimNode {
           if (this.#run?.node === node) this.act(flush)
         })
       },
-      sessionBytesMax: this.#options.sessionBytesMax,
       adopted: ({ buckets, nextBucketId }) =>
         this.#adoptBuckets({ live: new Set(buckets.map(({ id }) => id)), below: nextBucketId }),
     })

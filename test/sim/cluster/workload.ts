@@ -9,8 +9,7 @@
  *   levels          some operations request one replica, all, or a number of them, or allow
  *                   fallbacks
  *   zones           nodes are in different zones
- *   sessions        clients use a session across nodes, and read one replica. Not drawn with the
- *                   others, since these reads are weak
+ *   weakReads       clients read one replica. Not drawn with the others, since such reads prove little
  *   ownResponses    clients continue from the responses of their own writes, without a read in
  *                   between
  *   streaks         with ownResponses: a client whose write got siblings usually writes the key
@@ -50,7 +49,7 @@ export const featureKinds = [
   'retries',
 ] as const
 /** Features with their own rules in a profile, or that only `--features` enables. */
-export const otherFeatureKinds = ['sessions', 'ownResponses', 'streaks', ...taskKinds] as const
+export const otherFeatureKinds = ['weakReads', 'ownResponses', 'streaks', ...taskKinds] as const
 export type Feature = (typeof featureKinds)[number] | (typeof otherFeatureKinds)[number]
 
 /** The last response that a client received for a key. */
@@ -73,8 +72,6 @@ type Client = {
   readonly seen: Map<string, Seen>
   /** The last key that the client used. */
   key: string
-  /** The session token of the last response. */
-  session: readonly Uint8Array[] | undefined
 }
 
 /** One operation of a client, for all its attempts. */
@@ -175,8 +172,7 @@ export class Workload {
   #client(index: number): Client {
     const { keys } = this.#sim
     const shared = keys.filter((_, position) => (Math.floor(position / 4) + index) % keyShares === 0)
-    const session = this.#features.has('sessions') ? [] : undefined
-    return { index, keys: keys.length < usualKeys ? keys : shared, key: '', seen: new Map(), session }
+    return { index, keys: keys.length < usualKeys ? keys : shared, key: '', seen: new Map() }
   }
 
   #next(client: Client): void {
@@ -190,7 +186,7 @@ export class Workload {
   /** Reads every key at one node. */
   readAll(at: SimNode): void {
     const { keys, topology } = this.#sim
-    const client: Client = { index: -1, keys, key: '', seen: new Map(), session: undefined }
+    const client: Client = { index: -1, keys, key: '', seen: new Map() }
     for (const key of keys) {
       const attempt = this.#newAttempt(client, topology.buckets[0]!, [{ key, r: undefined }], at, 0)
       this.#send(attempt, timeoutsMs[0]!, (results) => this.#take(attempt, results))
@@ -200,7 +196,7 @@ export class Workload {
   /** Deletes keys without a context, by default each at any node. */
   deleteAll(keys: readonly string[], node?: SimNode): void {
     const bucket = this.#sim.topology.buckets[0]!
-    const client: Client = { index: -1, keys, key: '', seen: new Map(), session: undefined }
+    const client: Client = { index: -1, keys, key: '', seen: new Map() }
     for (const key of keys) {
       const at = node ?? this.#sim.anyServing()
       if (at === undefined) return
@@ -314,10 +310,9 @@ export class Workload {
 
   #send(attempt: Attempt, timeoutMs: number, done: (results: readonly BatchResult[]) => void): void {
     const { at, signal } = attempt
-    const { session } = attempt.client
     at.request(timeoutMs, (node, leftMs) => {
       // After a pause, the host drops the requests of connections that were closed meanwhile.
-      if (!attempt.isClosed) this.#call(node, attempt, { timeoutMs: leftMs, session, signal }, done)
+      if (!attempt.isClosed) this.#call(node, attempt, { timeoutMs: leftMs, signal }, done)
     })
   }
 
@@ -352,8 +347,6 @@ export class Workload {
 
   /** Records the results of a request. The client gets them only if it still waits. */
   #take(attempt: Attempt, results: readonly BatchResult[]): void {
-    const token = results.flatMap((result) => ('response' in result ? (result.response.session ?? []) : [])).at(-1)
-    if (attempt.isWaiting && token !== undefined) attempt.client.session = [token]
     let after: ReadonlySet<number> = new Set()
     for (const [index, drawn] of attempt.drawn.entries()) {
       const result = results[index]!
@@ -368,9 +361,9 @@ export class Workload {
   }
 
   /** Reports a failure of a request that needs only a majority of three replicas. */
-  #noteFailure({ at, bucket, client, signal }: Attempt, drawn: Drawn, reason: string): void {
+  #noteFailure({ at, bucket, signal }: Attempt, drawn: Drawn, reason: string): void {
     const level = drawn.write === undefined ? drawn.r : drawn.options.w
-    const isPlain = (level ?? client.session) === undefined && bucket.id === this.#sim.bucket.id
+    const isPlain = level === undefined && !this.#features.has('weakReads') && bucket.id === this.#sim.bucket.id
     if (isPlain && !signal.aborted) this.#sim.noteFailure(at, `${drawn.write?.kind ?? 'get'} of ${drawn.key}`, reason)
   }
 
@@ -399,7 +392,7 @@ export class Workload {
     const isBlind = hasNoContexts || (!hasOnlyContexts && random.chance(isMostlyBlind ? 6 : 2, 10))
     const mustRead = hasOnlyContexts && known === undefined
     if (mustRead || random.chance(known === undefined && !isBlind ? 8 : 4, 10 * readsOneIn))
-      return { key, r: client.session === undefined ? this.#drawLevel(space) : 'one' }
+      return { key, r: this.#features.has('weakReads') ? 'one' : this.#drawLevel(space) }
     const kind = random.chance(this.#sim.options.deletePercent ?? deletePercentDefault, 100) ? 'delete' : 'put'
     return this.#drawWrite(client, bucket, key, kind, isBlind ? undefined : known)
   }
@@ -417,9 +410,8 @@ export class Workload {
     this.#sim.note('r', name, '', shown.length)
     // Reads in a batch use the bucket's level.
     const acks = acksOf(receipt, (drawn.length === 1 ? r : undefined) ?? bucket.r, space)
-    const session = client.session === undefined ? undefined : client.index
     const isRead = this.#staysWith(acks, space) && !this.#isOfVictimAlone(receipt)
-    const response = { space, key: name, shown, beganMs, endedMs: events.nowMs, acks, session, isRead, after }
+    const response = { space, key: name, shown, beganMs, endedMs: events.nowMs, acks, isRead, after }
     history.observations.push(response)
     client.seen.set(name, { context, response })
   }
@@ -476,7 +468,6 @@ export class Workload {
     this.#sim.note('w', write.key, error?.code ?? '', write.id)
     if (response === undefined) return
     this.acked++
-    if (client.session !== undefined) write.session = client.index
     // A write that a quorum may miss may stay as a sibling of the next one.
     const isFound = this.#sim.isStrict && write.acks >= acksAt('quorum', write.space)
     if (!this.#features.has('ownResponses') || !isFound) return

@@ -120,16 +120,14 @@ test('Write order: a delete fails while the only replica that still has the valu
   sim.dispose()
 })
 
-test('Write order: below a quorum the clocks decide, except within a session', () => {
-  for (const hasSession of [false, true]) {
-    const { sim, client, replicas } = simCluster('session', { exchangePauseMs: 1e9 })
-    const [ahead, behind] = replicas
-    for (const from of sim.nodes) for (const to of sim.nodes) if (from !== to) sim.network.cut(from.name, to.name)
-    ahead.clock.jumpEpoch(400)
-    const { session } = client.put(ahead, 'key', 'earlier', { w: 'one', session: [] })
-    client.put(behind, 'key', 'later', { w: 'one', session: hasSession ? [session!] : undefined })
-    sim.network.mend()
-    assert.deepEqual(client.values(behind, 'key', 'all'), [hasSession ? 'later' : 'earlier'])
-    sim.dispose()
-  }
+test('Write order: below a quorum the clocks decide', () => {
+  const { sim, client, replicas } = simCluster('clocks', { exchangePauseMs: 1e9 })
+  const [ahead, behind] = replicas
+  for (const from of sim.nodes) for (const to of sim.nodes) if (from !== to) sim.network.cut(from.name, to.name)
+  ahead.clock.jumpEpoch(400)
+  client.put(ahead, 'key', 'earlier', { w: 'one' })
+  client.put(behind, 'key', 'later', { w: 'one' })
+  sim.network.mend()
+  assert.deepEqual(client.values(behind, 'key', 'all'), ['earlier'])
+  sim.dispose()
 })

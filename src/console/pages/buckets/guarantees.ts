@@ -35,7 +35,7 @@ function reads({ consistency, sloppy }: Bucket, replicas: number, r: number, w: 
     if (r + w <= replicas) return ['A read may return an old value, unless it asks for a quorum.', true]
     return ['Reads and writes of a key are linearizable: all nodes show them in one order.', false]
   }
-  if (r + w <= replicas) return ['A read may miss an acknowledged write, unless both are in one session.', true]
+  if (r + w <= replicas) return ['A read may miss an acknowledged write.', true]
   if (sloppy) return ['A read may miss a write that another node accepted while a replica was down.', true]
   return ['A read sees every write that was acknowledged before it.', false]
 }
