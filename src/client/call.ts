@@ -33,8 +33,8 @@ export type Call = {
   /** The key of the request, used to find a server that holds it. */
   readonly key?: Uint8Array | undefined
   /**
-   * Requests of one class take similar times. A read is hedged if it takes longer than most of its
-   * class. A request without a class never leaves a server for being slow.
+   * Requests of one class take similar times. A request without a class never leaves a server for
+   * being slow.
    */
   readonly latencyClass?: LatencyClass
   /** Statuses that count as success. */

@@ -56,8 +56,6 @@ export type ConnectOptions = Credentials & {
   readonly operationsMax?: number
   /** Maximum attempts per request within its deadline. Default 16. */
   readonly attemptsMax?: number
-  /** Whether slow reads are also sent to a second server. Default true. */
-  readonly hedges?: boolean
 }
 
 const optionsOfConnect = new OptionValidator<ConnectOptions>(
@@ -73,7 +71,6 @@ const optionsOfConnect = new OptionValidator<ConnectOptions>(
     connectionsMax: true,
     operationsMax: true,
     attemptsMax: true,
-    hedges: true,
   },
   { endpoint: 'endpoints', username: 'user', deadline: 'timeoutMs', timeout: 'timeoutMs' },
   'BAD_CONFIG',
@@ -96,14 +93,13 @@ export function connect(options: ConnectOptions): Client {
   if (!isTimeout(timeoutMs)) {
     throw new SunwiseError('BAD_CONFIG', `timeoutMs is ${timeoutMs}; expected a number up to ${Limits.timeoutMsMax}`)
   }
-  const { endpoints, connectionsMax = CONNECTIONS_MAX, attemptsMax = ATTEMPTS_MAX, hedges = true } = options
+  const { endpoints, connectionsMax = CONNECTIONS_MAX, attemptsMax = ATTEMPTS_MAX } = options
   const operationsMax = options.operationsMax ?? OPERATIONS_MAX
   const http = new HttpClient({
     endpoint: endpoints,
     timeoutMs,
     connectionsMax,
     attemptsMax,
-    hedges,
     credentials: options,
     // `OperationLimit` counts operations, and there are never more requests than operations.
     pendingMax: operationsMax,

@@ -13,7 +13,6 @@
  * server has said that it runs them concurrently, in headers that proxies remove.
  */
 import { SunwiseError } from '../base/errors.ts'
-import { LatencyEstimate } from '../replication/coordinator/latency-estimate.ts'
 import type { LatencyClass } from './call.ts'
 import { Circuit } from './circuit.ts'
 import { authorityOf, authorizationOf, type Credentials, type Environment, withoutSecrets } from './credentials.ts'
@@ -22,7 +21,7 @@ import { LinkedList } from './linked-list.ts'
 import type { HttpResponse } from './response-parser.ts'
 
 /** A request is late after `least` ms plus `factor` times the usual duration, or after `most` ms. */
-export const LATE_MS = { least: 50, factor: 3, most: 1000 } as const
+const LATE_MS = { least: 50, factor: 3, most: 1000 } as const
 /**
  * Maximum requests, and size of their bodies, that wait for responses on one connection. The server
  * starts this many at once. Further ones would wait there, before their time limit begins.
@@ -50,11 +49,6 @@ export class Endpoint {
   /** Scheme, host, port and the path prefix of a proxy. */
   readonly origin: string
   readonly circuit = new Circuit(Math.random)
-  /** Durations of the classes whose reads are hedged. */
-  readonly latency: Readonly<Partial<Record<LatencyClass, LatencyEstimate>>> = {
-    get: new LatencyEstimate(),
-    batch: new LatencyEstimate(),
-  }
   /** When a request of each class last succeeded here. */
   readonly progressAtMs: Record<LatencyClass, number> = { get: 0, write: 0, batch: 0, list: 0 }
   /** Id of the node at this endpoint, once it is known. */
@@ -64,8 +58,6 @@ export class Endpoint {
    * server is stopping.
    */
   keepsConnections = false
-  /** When another server last responded first to a hedged read. */
-  overtakenAtMs = 0
   /** Requests that the server runs concurrently on one connection. Undefined until it was asked. */
   depth: number | undefined = undefined
   /** When the server is asked for `depth` again. */
@@ -76,6 +68,8 @@ export class Endpoint {
   #credentialsReadMs = 0
   #credentialsChangedMs = 0
   readonly #connectionsMax: number
+  /** Maximum connections for gets, and for all other requests together. */
+  readonly #connectionsOfKindMax: number
   #connections: HttpConnection[] = []
   readonly #gets = new Lane(true, true)
   readonly #repeatedGets = new Lane(false, true)
@@ -116,6 +110,7 @@ export class Endpoint {
     const pathPrefix = url.pathname.replace(/\/+$/, '')
     this.origin = tunnel?.name ?? url.origin + pathPrefix
     this.#connectionsMax = connectionsMax
+    this.#connectionsOfKindMax = Math.max(1, connectionsMax - Math.ceil(connectionsMax / 8))
     this.#target = {
       origin: this.origin,
       host: url.hostname.replace(/^\[|\]$/g, ''),
@@ -184,11 +179,18 @@ export class Endpoint {
       if (!isLate(connection, nowMs)) continue
       if (!connection.isAwaited) connection.close()
       else if (connection.lane === this.#writes && connection.needsReset(nowMs)) connection.reset()
-      else if (connection.lane === this.#gets) {
-        for (let attempt = connection.oldest?.next; attempt !== undefined; attempt = attempt.next) {
-          if (!attempt.isCancelled) attempt.blocked(nowMs)
-        }
-      }
+      else if (connection.lane === this.#gets) this.#reportBlockedGets(connection, nowMs)
+    }
+  }
+
+  /** Reports only as many gets as can have a connection at once. The others keep their place. */
+  #reportBlockedGets(connection: HttpConnection, nowMs: number): void {
+    const busy = this.#connections.filter(({ isClosed, size }) => !isClosed && size > 0)
+    const busyWithGets = busy.filter(({ lane }) => (lane as Lane).isForGets)
+    const free = Math.min(this.#connectionsMax - busy.length, this.#connectionsOfKindMax - busyWithGets.length)
+    const { queue } = this.#repeatedGets
+    for (let attempt = connection.oldest?.next; attempt !== undefined && queue.size < free; attempt = attempt.next) {
+      if (!attempt.isCancelled) attempt.blocked(nowMs)
     }
   }
 
@@ -270,11 +272,10 @@ export class Endpoint {
       if ((connection.lane as Lane).isForGets === lane.isForGets) ofKind++
     }
     if (open < this.#connections.length) this.#connections = this.#connections.filter(({ isClosed }) => !isClosed)
-    const max = this.#connectionsMax
-    if (ofKind >= Math.max(1, max - Math.ceil(max / 8))) return undefined
+    if (ofKind >= this.#connectionsOfKindMax) return undefined
     if (this.depth === undefined && lane.isPipelined && ofLane >= FIRST_CONNECTIONS_MAX) return undefined
     if (idle === undefined) {
-      if (open >= max) return undefined
+      if (open >= this.#connectionsMax) return undefined
       idle = new HttpConnection(this.#target, nowMs, this.#schedule)
       this.#connections.push(idle)
     }

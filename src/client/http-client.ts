@@ -20,7 +20,6 @@ import { type Json, parseJson } from './http-response.ts'
 import { type CallOptions, HttpSender } from './http-sender.ts'
 import { HttpTransport } from './http-transport.ts'
 import { bucketSegment, keyTarget } from './key-bytes.ts'
-import { ProxyBatcher } from './proxy-batcher.ts'
 
 /** Default maximum of connections. */
 const CONNECTIONS_MAX = 64
@@ -47,8 +46,6 @@ export type HttpClientOptions = {
   readonly attemptsMax?: number
   /** Maximum requests in progress. Further ones fail with `OVERLOADED`. */
   readonly pendingMax?: number
-  /** Whether slow reads are also sent to a second server. Default true. */
-  readonly hedges?: boolean
   readonly credentials?: Credentials
   /** The source of credentials that were not given. Default: that of the process. */
   readonly environment?: Environment
@@ -70,8 +67,7 @@ export class HttpClient {
   constructor(options: HttpClientOptions) {
     this.#bucket = options.bucket ?? 'default'
     this.#timeoutMs = options.timeoutMs ?? Limits.timeoutMsDefault
-    const transportOf = (name: string) =>
-      new ProxyBatcher(new HttpTransport(this.#sender, name), this.#sender, this.#timeoutMs)
+    const transportOf = (name: string) => this.transport(name)
     this.state = { transportOf, timeoutMs: this.#timeoutMs, updates: new Updates(), limit: undefined }
     this.#sender = new HttpSender({
       endpoints: isList(options.endpoint) ? options.endpoint : [options.endpoint],
@@ -80,7 +76,6 @@ export class HttpClient {
       connectionsMax: options.connectionsMax ?? CONNECTIONS_MAX,
       attemptsMax: options.attemptsMax ?? ATTEMPTS_MAX,
       pendingMax: options.pendingMax ?? PENDING_MAX,
-      hedges: options.hedges ?? true,
       credentials: options.credentials,
       environment: options.environment,
     })

@@ -80,7 +80,7 @@ export abstract class Attempt {
    * `outcome` says whether the server may have processed it.
    */
   abstract displaced(outcome: Outcome): void
-  /** This read waits behind a late request. Called repeatedly. */
+  /** This read waits behind a late request, and another connection is free for it. */
   abstract blocked(nowMs: number): void
   /**
    * Returns whether the attempt may use `connection`, or another one if that is undefined. If not,

@@ -16,10 +16,6 @@
  * A request leaves a server that makes no progress (stall-limit.ts). The connection of a write is
  * reset first, so that the server drops it.
  *
- * A read that takes longer than the server's 95th percentile for its kind of request is also sent
- * to a second server, and the first response wins (Dean and Barroso, "The tail at scale", 2013). At
- * most one read in ten is hedged in this way.
- *
  * Writes of one key that start in the same event loop iteration are applied in that order: a write
  * follows the one before it on its connection, or else waits for its result.
  *
@@ -32,7 +28,7 @@ import { roundMs } from '../base/round-ms.ts'
 import { Limits } from '../config.ts'
 import { type Call, type CallOptions, headerLinesOf, unsure } from './call.ts'
 import type { Credentials, Environment } from './credentials.ts'
-import { Endpoint, LATE_MS } from './endpoint.ts'
+import { Endpoint } from './endpoint.ts'
 import { Attempt, type HttpConnection, type Tunnel } from './http-connection.ts'
 import { errorOfResponse, numberIn, parseJson } from './http-response.ts'
 import { LinkedList } from './linked-list.ts'
@@ -49,8 +45,6 @@ const RETRY_PAUSE_MS = { first: 50, max: 2_000 } as const
 const RETRY_MS_MAX = 500
 /** Longest wait for a connection if another server can be tried. */
 const CONNECT_MS_MAX = 1_000
-/** Budget for hedged reads: the share of reads, and how many can be saved up. */
-const HEDGES = { perRead: 0.1, max: 10 } as const
 /** Time limit of probes and of requests for the ring. */
 const ASIDE_MS = 2_000
 /** Usual and minimum interval between refreshes of the ring while there are requests. */
@@ -74,8 +68,6 @@ export type SenderOptions = {
   readonly attemptsMax: number
   /** Maximum requests in progress. */
   readonly pendingMax: number
-  /** Whether slow reads are also sent to a second server. */
-  readonly hedges: boolean
   readonly credentials?: Credentials | undefined
   /** The source of credentials that were not given. Default: that of the process. */
   readonly environment?: Environment | undefined
@@ -107,11 +99,8 @@ class Request {
   /** How many servers it has left because they made no progress. */
   moves = 0
   attempt: RequestAttempt | undefined = undefined
-  /** A second attempt of a slow read, while the first one is still in progress. */
-  hedge: RequestAttempt | undefined = undefined
-  /** When the read is hedged or, without an attempt, when the request is retried. */
-  actsAtMs = NEVER
-  isHedged = false
+  /** When a request without an attempt is retried. */
+  retryAtMs = NEVER
   /** The servers that have failed, since all of them last had their turn. */
   tried: Endpoint[] | undefined = undefined
   /** Whether an earlier attempt may have been applied. */
@@ -212,8 +201,6 @@ class RequestAttempt extends Attempt {
 
 /** The connections of a client to all of its servers. */
 export class HttpSender {
-  /** Whether servers have responded, and none of them runs pipelined requests concurrently. */
-  isBehindProxy = false
   readonly writeNumbers = new WriteNumbers()
   readonly #endpoints: readonly Endpoint[]
   readonly #options: SenderOptions
@@ -227,7 +214,6 @@ export class HttpSender {
   #timer: NodeJS.Timeout | undefined = undefined
   #checkAtMs = NEVER
   #rotation = 0
-  #hedgesLeft: number = HEDGES.max
   #ring: Ring | undefined
   #ringDueAtMs = 0
   #isFetchingRing = false
@@ -298,8 +284,7 @@ export class HttpSender {
       request.onAbort = () => this.#abort(request, signal.reason)
       signal.addEventListener('abort', request.onAbort)
     }
-    if (call.isRead) this.#hedgesLeft = Math.min(HEDGES.max, this.#hedgesLeft + HEDGES.perRead)
-    else if (call.isPipelined && call.key !== undefined) this.#orderWrite(request, call.key)
+    if (!call.isRead && call.isPipelined && call.key !== undefined) this.#orderWrite(request, call.key)
     this.#start(request, nowMs)
   }
 
@@ -331,17 +316,15 @@ export class HttpSender {
       const followed = request.tried === undefined ? request.unsettledEarlier()?.attempt?.endpoint : undefined
       endpoint = followed ?? this.#choose(call.key, request.tried)!
     }
-    const isBusy = this.isBehindProxy || (call.isPipelined && this.#pending > 1)
+    const isBusy = call.isPipelined && this.#pending > 1
     if (isBusy && nowMs >= endpoint.depthDueAtMs) void this.#askDepth(endpoint)
     // A silent server must leave enough time to try another one.
     const endsAtMs = hasOthers && call.isRead ? (nowMs + deadlineMs) / 2 : deadlineMs
-    const mayHedge = hasOthers && call.isRead && this.#options.hedges && call.latencyClass !== undefined
-    request.actsAtMs = mayHedge ? nowMs + (endpoint.latency[call.latencyClass]?.hedgeMs ?? NEVER) : NEVER
-    request.isHedged = false
+    request.retryAtMs = NEVER
     request.attempts++
     request.attempt = new RequestAttempt(request, endpoint, nowMs, endsAtMs, this.#events)
     endpoint.send(request.attempt, false)
-    this.#checkBy(Math.min(endsAtMs, request.actsAtMs), nowMs)
+    this.#checkBy(endsAtMs, nowMs)
   }
 
   /**
@@ -365,49 +348,33 @@ export class HttpSender {
     return best
   }
 
-  /** Returns the best endpoint that is not `excluded`, if it is healthy. */
-  #healthyOther(key: Uint8Array | undefined, excluded: readonly Endpoint[]): Endpoint | undefined {
-    const other = this.#choose(key, excluded)
-    return other?.circuit.isOpen ? undefined : other
-  }
-
-  /** Sends a read to `endpoint` while its first attempt is in progress. The first response wins. */
-  #hedge(request: Request, endpoint: Endpoint, nowMs: number): void {
-    const first = request.attempt!
-    request.isHedged = true
-    request.actsAtMs = NEVER
-    request.hedge = new RequestAttempt(request, endpoint, nowMs, first.endsAtMs, this.#events)
-    endpoint.send(request.hedge, endpoint === first.endpoint)
-  }
-
   readonly #events: AttemptEvents = {
     ended: (attempt, result, nowMs) => this.#onEnded(attempt, result, nowMs),
     displaced: (attempt, outcome) => {
       const { request } = attempt
-      if (detach(attempt) !== undefined) return
+      request.attempt = undefined
       if (outcome === 'none') request.attempts--
       else request.isUnsure = true
       if (request.attempts < this.#options.attemptsMax) return this.#start(request, performance.now())
       const message = `The connection to ${attempt.endpoint.origin} was reset because another write on it was given up`
       this.#fail(request, new SunwiseError('NOT_READY', message, { outcome }))
     },
-    blocked: ({ request, endpoint, call }, nowMs) => {
-      if (request.isHedged) return
-      const other = this.#options.hedges ? this.#healthyOther(call.key, [endpoint]) : undefined
-      this.#hedge(request, other ?? endpoint, nowMs)
+    blocked: (attempt, nowMs) => {
+      const { request, endpoint, endsAtMs } = attempt
+      attempt.cancel()
+      request.attempt = new RequestAttempt(request, endpoint, nowMs, endsAtMs, this.#events)
+      endpoint.send(request.attempt, true)
     },
   }
 
   #onEnded(attempt: RequestAttempt, result: HttpResponse | SunwiseError, nowMs: number): void {
     const { request, endpoint, call } = attempt
-    const wasHedge = attempt === request.hedge
-    const other = detach(attempt)
+    request.attempt = undefined
     const response = result instanceof SunwiseError ? undefined : result
     // The server has refused the credentials, or this client the certificate. Nothing was applied.
     const isRefused =
       result instanceof SunwiseError ? result.code === 'BAD_CONFIG' && !attempt.isSent : result.status === 401
     if (isRefused && endpoint.renewCredentials(Math.max(attempt.startedAtMs, attempt.sentAtMs))) {
-      if (other !== undefined) return
       if (request.attempts < this.#options.attemptsMax) return this.#start(request, performance.now())
     }
     if (request.asideAt !== undefined) return this.#settle(request, result)
@@ -416,17 +383,10 @@ export class HttpSender {
     if (isAccepted) error = call.remainder && keepRemainder(request, response)
     else error = response ? errorOfResponse(response, call.isRead) : (result as SunwiseError)
     this.#learn(attempt, response, error, nowMs)
-    const isGood = response !== undefined && response.status < 500
-    if (isGood && wasHedge && other!.endpoint !== endpoint) noteOvertaken(other!, nowMs)
     if (error === undefined) return this.#settle(request, response!)
     request.tried ??= []
     if (!request.tried.includes(endpoint)) request.tried.push(endpoint)
     if (response !== undefined && (error.code !== 'TIMEOUT' || request.refusal === undefined)) request.refusal = error
-    if (other !== undefined) {
-      if (!isGood) return
-      other.cancel()
-      detach(other)
-    }
     this.#retryOrFail(attempt, error, response, nowMs)
   }
 
@@ -434,7 +394,7 @@ export class HttpSender {
     const { request } = attempt
     const { call } = request
     if (error.code === 'WRONG_EPOCH') this.#refreshRingSoon()
-    const isElsewhere = this.#healthyOther(undefined, request.tried!) !== undefined
+    const isElsewhere = this.#choose(undefined, request.tried)?.circuit.isOpen === false
     // A certificate that is refused concerns only one server.
     const isOfServer = error.code === 'BAD_CONFIG' && response === undefined && isElsewhere
     const mayRepeat = call.isRead || call.isRepeatable === true || error.outcome === 'none'
@@ -463,8 +423,8 @@ export class HttpSender {
       request.connectionOfLater()?.reset()
     }
     if (pauseMs === 0) return this.#start(request, nowMs)
-    request.actsAtMs = nowMs + pauseMs
-    this.#checkBy(request.actsAtMs, nowMs)
+    request.retryAtMs = nowMs + pauseMs
+    this.#checkBy(request.retryAtMs, nowMs)
   }
 
   #learn(
@@ -481,7 +441,6 @@ export class HttpSender {
       else if (!isUnwell) circuit.succeeded()
       const kind = call.latencyClass
       if (kind !== undefined && this.#endpoints.length > 1 && (error?.status ?? 0) < 500) {
-        endpoint.latency[kind]?.record(nowMs - startedAtMs)
         endpoint.progressAtMs[kind] = nowMs
         this.#stallLimit.record(kind, nowMs - startedAtMs)
       }
@@ -511,7 +470,6 @@ export class HttpSender {
     const { call, waiting } = request
     request.isSettled = true
     request.attempt?.cancel()
-    request.hedge?.cancel()
     this.#requests.remove(request)
     if (request.onAbort !== undefined) call.options.signal!.removeEventListener('abort', request.onAbort)
     if (request.asideAt === undefined) {
@@ -551,7 +509,7 @@ export class HttpSender {
     if (this.#pending === 0) this.#timer.unref()
   }
 
-  /** Handles time limits, hedges, retries and late connections. */
+  /** Handles time limits, retries and late connections. */
   readonly #check = (): void => {
     const nowMs = performance.now()
     this.#checkAtMs = NEVER
@@ -559,29 +517,19 @@ export class HttpSender {
     for (const request of this.#requests.toArray()) {
       if (!request.isSettled) this.#checkRequest(request, nowMs)
       if (request.isSettled) continue
-      nextMs = Math.min(nextMs, request.actsAtMs, request.attempt?.endsAtMs ?? request.deadlineMs)
+      nextMs = Math.min(nextMs, request.retryAtMs, request.attempt?.endsAtMs ?? request.deadlineMs)
     }
     for (const endpoint of this.#endpoints) endpoint.checkConnections(nowMs)
     if (this.#requests.size > 0) this.#checkBy(nextMs, nowMs)
   }
 
   #checkRequest(request: Request, nowMs: number): void {
-    if (request.hedge !== undefined) this.#checkAttempt(request.hedge, nowMs)
     if (request.attempt !== undefined) this.#checkAttempt(request.attempt, nowMs)
     else if (nowMs >= request.deadlineMs) {
       const message = 'The request timed out while it waited for a retry, or for an earlier write of its key'
       this.#fail(request, request.refusal ?? new SunwiseError('TIMEOUT', message, { outcome: 'none' }))
     }
-    if (request.isSettled || nowMs < request.actsAtMs) return
-    if (request.attempt === undefined) return this.#start(request, nowMs)
-    const { endpoint } = request.attempt
-    const other = this.#healthyOther(request.call.key, [endpoint])
-    request.actsAtMs = nowMs + CHECK_MS.most
-    // Leaving a server that is known to fail costs nothing.
-    const cost = endpoint.circuit.isOpen ? 0 : 1
-    if (other === undefined || this.#hedgesLeft < cost) return
-    this.#hedgesLeft -= cost
-    this.#hedge(request, other, nowMs)
+    if (!request.isSettled && nowMs >= request.retryAtMs) this.#start(request, nowMs)
   }
 
   #checkAttempt(attempt: RequestAttempt, nowMs: number): void {
@@ -605,7 +553,7 @@ export class HttpSender {
   #hasStalled(attempt: RequestAttempt, nowMs: number): boolean {
     const { request, call, endpoint, connection, startedAtMs } = attempt
     const kind = call.latencyClass
-    if (kind === undefined || request.hedge !== undefined || this.#endpoints.length === 1) return false
+    if (kind === undefined || this.#endpoints.length === 1) return false
     if (attempt.outcome !== 'none' && (call.isRepeatable !== true || request.isPastRepeats(nowMs))) return false
     // A large response makes progress while its bytes arrive.
     const sinceMs = Math.max(startedAtMs, attempt.sentAtMs, connection?.usedAtMs ?? 0)
@@ -636,7 +584,7 @@ export class HttpSender {
     if (!request.tried.includes(endpoint)) request.tried.push(endpoint)
     request.isUnsure ||= outcome !== 'none'
     attempt.cancel()
-    detach(attempt)
+    request.attempt = undefined
     this.#start(request, nowMs)
     // New attempts are sent at the end of this iteration, and so after the reset.
     if (outcome !== 'none') connection!.reset()
@@ -676,7 +624,6 @@ export class HttpSender {
     endpoint.depthDueAtMs = performance.now() + (isHealthy ? DEPTH_AGE_MS.usual : DEPTH_AGE_MS.least)
     endpoint.learnDepth(response)
     if (response?.status === 503) endpoint.circuit.leaves(performance.now())
-    if (isHealthy) this.isBehindProxy = this.#endpoints.every(({ depth = 1 }) => depth === 1)
   }
 
   async #fetchRing(): Promise<void> {
@@ -724,25 +671,6 @@ function keepRemainder(request: Request, response: HttpResponse): SunwiseError |
     if (thrown instanceof SunwiseError) return thrown
     throw thrown
   }
-}
-
-/** Removes an attempt that has ended from its request. Returns the attempt that is still running. */
-function detach(attempt: RequestAttempt): RequestAttempt | undefined {
-  const { request } = attempt
-  if (request.attempt === attempt) request.attempt = request.hedge
-  request.hedge = undefined
-  request.actsAtMs = NEVER
-  return request.attempt
-}
-
-/**
- * Counts a failure of a server that was slower than the one with the hedge, so that a server that
- * stays slow is used last. Reads that one short stall has delayed together count once.
- */
-function noteOvertaken({ endpoint, startedAtMs }: RequestAttempt, nowMs: number): void {
-  if (startedAtMs < endpoint.overtakenAtMs && nowMs - startedAtMs < LATE_MS.least) return
-  endpoint.overtakenAtMs = nowMs
-  endpoint.circuit.failed(nowMs)
 }
 
 function jsonOf(response: HttpResponse): unknown {

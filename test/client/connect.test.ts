@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
-import type { ServerResponse } from 'node:http'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
@@ -25,9 +24,7 @@ class Fixture implements AsyncDisposable {
       server.buckets.set('default', servers[0]!.values)
       server.versions = servers[0]!.versions
     }
-    // Hedges would make the number of requests depend on the load of the machine.
-    const usual = { timeoutMs: 20_000, hedges: false }
-    this.client = connect({ endpoints: servers.map(({ origin }) => origin), ...usual, ...options })
+    this.client = connect({ endpoints: servers.map(({ origin }) => origin), timeoutMs: 20_000, ...options })
   }
 
   static async start(count: number, options: Partial<ConnectOptions> = {}): Promise<Fixture> {
@@ -304,20 +301,8 @@ test('Client skips a server that does not listen', async () => {
   await rejectsWith(lone.put('k', 'v'), 'NOT_READY', 'none')
 })
 
-test('Client sends a slow read to a second server as well', async () => {
-  await using fixture = await Fixture.start(2, { timeoutMs: 60_000, hedges: true })
-  const { client, servers } = fixture
-  await client.put('k', 'v')
-  const silent = servers[0]!
-  silent.intercept = () => true
-  const startedAt = performance.now()
-  for (let index = 0; index < 4; index++) assert.equal(textOf((await client.get('k'))?.value), 'v')
-  assert.ok(silent.requests.length > 0)
-  assert.ok(performance.now() - startedAt < 20_000, 'the call ends well before half of its deadline')
-})
-
 test('A server that stops responding delays few reads, and each only briefly', async () => {
-  await using fixture = await Fixture.start(2, { timeoutMs: 8_000, hedges: true })
+  await using fixture = await Fixture.start(2, { timeoutMs: 8_000 })
   const { client, servers } = fixture
   fixture.set('k', 'v')
   for (let index = 0; index < 300; index++) await client.get('k')
@@ -336,26 +321,7 @@ test('A server that stops responding delays few reads, and each only briefly', a
   assert.ok(servers[0]!.requests.length < requestedMax, `It was queried ${servers[0]!.requests.length} times`)
 })
 
-test('Client limits the number of hedged reads', async () => {
-  await using fixture = await Fixture.start(2, { hedges: true, connectionsMax: 200 })
-  const { client } = fixture
-  const waiting: (() => void)[] = []
-  let isOver = false
-  fixture.intercept((_, response: ServerResponse) => {
-    if (isOver) return false
-    waiting.push(() => FakeServer.problem(response, 'NOT_FOUND'))
-    return true
-  })
-  const reads = Promise.all(Array.from({ length: 60 }, () => client.get('k')))
-  await until('ten reads are hedged', () => fixture.requests >= 70)
-  await delay(200)
-  assert.equal(fixture.requests, 70, 'the retry budget held ten retries')
-  isOver = true
-  for (const respond of waiting) respond()
-  await reads
-})
-
-test('Without hedges, a read still has time for a second server if the first is silent', async () => {
+test('A read still has time for a second server if the first is silent', async () => {
   await using fixture = await Fixture.start(2, { timeoutMs: 1_000 })
   fixture.set('k', 'v')
   fixture.servers[0]!.intercept = () => true
@@ -368,7 +334,6 @@ test('Without hedges, a read still has time for a second server if the first is 
 
 test('Client sends each call as one request, also if many start together', async () => {
   await using fixture = await Fixture.start(1)
-  fixture.servers[0]!.pipelines = true
   const { client } = fixture
   const keys = Array.from({ length: 20 }, (_, index) => `k${index}`)
   await Promise.all(keys.map((key) => client.put(key, `v ${key}`)))
@@ -408,7 +373,6 @@ test('Client limits its pending operations and connections', async () => {
 
 test('Operations of batches and waiting updates count towards the limit of a client', async () => {
   await using fixture = await Fixture.start(1, { operationsMax: 5 })
-  fixture.servers[0]!.pipelines = true
   const { client } = fixture
   const reads = ['a', 'b', 'c'].map((key) => ({ op: 'get', key }) as const)
   const accepted = [client.batch(reads), client.merge('k', () => 'v'), client.get('s')]
@@ -567,7 +531,7 @@ test('Concurrent updates of one key by many clients all succeed on a saturated s
     return false
   })
   const [clients, updates] = [30, 3]
-  const options = { endpoints: [fixture.servers[0]!.origin], timeoutMs: 60_000, hedges: false }
+  const options = { endpoints: [fixture.servers[0]!.origin], timeoutMs: 60_000 }
   const increment = async (): Promise<void> => {
     await using client = connect(options)
     const each = () => client.update<number>('counter', (held = 0) => held + 1)

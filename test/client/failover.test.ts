@@ -26,7 +26,7 @@ class Pair implements AsyncDisposable {
 
   private constructor(servers: readonly FakeServer[]) {
     this.servers = servers
-    this.client = connect({ endpoints: servers.map(({ origin }) => origin), timeoutMs: 60_000, hedges: false })
+    this.client = connect({ endpoints: servers.map(({ origin }) => origin), timeoutMs: 60_000 })
     for (const server of servers) {
       server.pipelines = true
       server.intercept = async (request, response) =>
@@ -181,7 +181,7 @@ test('StallLimit grows with the usual duration, the body and each move, and stay
 
 /** Returns a client that pipelines to all of `servers`. */
 async function pipeliningClient(servers: readonly ScriptedServer[]): Promise<Client> {
-  const client = connect({ endpoints: servers.map(({ origin }) => origin), timeoutMs: 60_000, hedges: false })
+  const client = connect({ endpoints: servers.map(({ origin }) => origin), timeoutMs: 60_000 })
   const read = () => Promise.all(['a', 'b', 'c', 'd'].map((key) => client.get(key)))
   await until(
     'the client has asked all servers',

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { setTimeout as delay } from 'node:timers/promises'
 import { createAuthority, issueCertificate } from '../../src/cli/node/certificate-authority.ts'
 import { type Client, type ConnectOptions, connect } from '../../src/client/connect.ts'
 import { rejectsWith } from '../support/errors.ts'
@@ -11,12 +12,9 @@ import { type ScriptedRequest, ScriptedServer } from './scripted-server.ts'
 
 const keysOf = (count: number, prefix = 'k'): string[] => Array.from({ length: count }, (_, index) => prefix + index)
 
-/** A call with its own time limit is a request of its own, also behind a proxy. */
-const unbatched = { timeoutMs: 30_000 }
-
 /** Reads all keys at once, and checks that each call gets its own response. */
 async function readAll(client: Client, keys: readonly string[]): Promise<void> {
-  assert.deepEqual(await Promise.all(keys.map(async (key) => (await client.get(key, unbatched))?.text())), keys)
+  assert.deepEqual(await Promise.all(keys.map(async (key) => (await client.get(key))?.text())), keys)
 }
 
 /** Returns a client that has learned whether `server` pipelines. */
@@ -81,6 +79,19 @@ test('Reads that wait behind a late read are repeated on other connections', asy
   assert.equal((await Promise.all(late))[1]?.text(), 'late2')
 })
 
+test('Reads that wait behind a late read keep their place if no connection is free', async () => {
+  await using server = await ScriptedServer.start()
+  await using client = await clientOf(server, { connectionsMax: 1 })
+  server.onRequest = () => {}
+  const reads = readAll(client, keysOf(5))
+  await arrival(server, 5)
+  await delay(200)
+  server.onRequest = (request) => request.respond()
+  for (const request of server.requests) request.respond()
+  await reads
+  assert.equal(server.requests.length, 5)
+})
+
 test('Waiting writes never hold all connections, and those that were not sent have no effect', async () => {
   for (const isProxy of [false, true]) {
     await using server = await ScriptedServer.start()
@@ -90,7 +101,7 @@ test('Waiting writes never hold all connections, and those that were not sent ha
     const failures: Promise<[string, string]>[] = []
     const write = (key: string): void => {
       failures.push(
-        client.put(key, 'v', unbatched).then(
+        client.put(key, 'v').then(
           () => assert.fail(),
           ({ outcome }) => [key, outcome],
         ),

@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { runCommandLine } from '../../src/cli/program.ts'
 import { connect } from '../../src/client/connect.ts'
+import { Endpoint } from '../../src/client/endpoint.ts'
 import { HttpSender } from '../../src/client/http-sender.ts'
 import { FakeTerminal } from '../cli/fake-terminal.ts'
 import { textOf } from '../support/bytes.ts'
@@ -167,7 +168,8 @@ test('No call of a client fails while one node of three is paused, continues, an
 
 test('Client tells a node from nginx and haproxy (slow)', {
   skip: !(programPath('nginx') && programPath('haproxy')) && 'nginx or haproxy is not installed',
-}, async () => {
+}, async (t) => {
+  const learnDepth = t.mock.method(Endpoint.prototype, 'learnDepth')
   await using server = await ServerProcess.start(join(root, 'proxied'), { flags: common })
   const address = `127.0.0.1:${server.ready.port}`
   const keepAlive = 'proxy_http_version 1.1; proxy_set_header Connection "";'
@@ -175,11 +177,12 @@ test('Client tells a node from nginx and haproxy (slow)', {
   await using nginx = await startProxy('nginx', root, `server { listen 8080; keepalive_requests 5; ${location} }`)
   await using haproxy = await startProxy('haproxy', root, `listen a\n bind :8080\n mode http\n server a ${address}`)
   for (const origin of [server.ready.http, nginx.origin, haproxy.origin]) {
-    const limits = { timeoutMs: 60_000, connectionsMax: 8, attemptsMax: 1, pendingMax: 1000, hedges: false }
+    const limits = { timeoutMs: 60_000, connectionsMax: 8, attemptsMax: 1, pendingMax: 1000 }
     const sender = new HttpSender({ endpoints: [origin], ...limits })
     const call = { method: 'PUT', isRead: false, isPipelined: true, accepted: [204], options: {} } as const
     await Promise.all(Array.from({ length: 300 }, (_, key) => sender.call({ ...call, path: `/v1/kv/default/${key}` })))
     sender.close()
-    assert.equal(sender.isBehindProxy, origin !== server.ready.http, origin)
+    const endpoint = learnDepth.mock.calls.at(-1)!.this as Endpoint
+    assert.deepEqual([endpoint.origin, endpoint.depth === 1], [origin, origin !== server.ready.http])
   }
 })
