@@ -187,7 +187,7 @@ test('Any view or buffer works as key and value in every call', async () => {
     const into = new Uint16Array(16)
     assert.equal(store.getInto(form, into), wanted.length, name)
     assert.deepEqual(new Uint8Array(into.buffer, 0, wanted.length), wanted, name)
-    assert.equal(await store.readInto(form, new DataView(into.buffer)), wanted.length, name)
+    assert.equal(store.getInto(form, new DataView(into.buffer)), wanted.length, name)
     const listed = await Array.fromAsync(store.list({ prefix: form }))
     assert.deepEqual(
       listed.map(({ keyBytes, value }) => [keyBytes, value]),

@@ -103,8 +103,10 @@ export function fill(options: TableOptions & { readonly inFlight: number }): Sys
 export async function tableGet(options: TableOptions): Promise<System> {
   const opened = await openCompacted(options)
   const nextKey = opened.data.binaryKeys()
+  const value = new Uint8Array(opened.data.valueBytes)
+  const readLength = (): number => opened.store.getInto(nextKey(), value)
   return {
-    run: () => readRandom(opened, nextKey, 500, { durationMs: options.roundMs }),
+    run: () => readRandom(opened, readLength, 500, { durationMs: options.roundMs }),
     close: () => opened.store.close(),
   }
 }
@@ -114,9 +116,10 @@ export async function coldTableGet(options: ColdGetOptions & { readonly inFlight
   const { reads, inFlight } = options
   const opened = await openCompacted(options)
   const nextKey = opened.data.binaryKeys()
+  const readLength = async (): Promise<number> => (await opened.store.get(nextKey()))?.value.length ?? -1
   const run = (): Promise<Measurement> => {
     dropPageCache(opened.dir)
-    return readRandom(opened, nextKey, inFlight, { calls: Math.ceil(reads / inFlight) })
+    return readRandom(opened, readLength, inFlight, { calls: Math.ceil(reads / inFlight) })
   }
   return { run, close: () => opened.store.close() }
 }
@@ -173,17 +176,13 @@ async function untilCompacted(): Promise<void> {
   throw new Error(`Compaction did not finish within ${compactionTimeoutMs / 1000} s`)
 }
 
-/**
- * Reads random keys in groups. `readInto` returns a promise only when the disk is slow, and each
- * group waits for its promises.
- */
+/** Reads random keys in groups. Each group waits for the promises of its reads. */
 async function readRandom(
-  { store, data }: Opened,
-  nextKey: () => Buffer,
+  { data }: Opened,
+  readLength: () => number | Promise<number>,
   groupSize: number,
   until: Parameters<typeof closedLoop>[0],
 ): Promise<Measurement> {
-  const value = new Uint8Array(data.valueBytes)
   let found = 0
   const count = (length: number): void => {
     if (length === -1) return
@@ -193,7 +192,7 @@ async function readRandom(
   const { calls, perSecond } = await closedLoop(until, 1, () => {
     const pending: Promise<void>[] = []
     for (let read = 0; read < groupSize; read++) {
-      const length = store.readInto(nextKey(), value)
+      const length = readLength()
       if (typeof length === 'number') count(length)
       else pending.push(length.then(count))
     }

@@ -31,5 +31,5 @@ test('The cache adapters and the reads without a promise return the winner of si
   await next.revalidateTag('other')
   assert.deepEqual((await next.get('key', {})).value, page)
   assert.deepEqual(store.getSync('unstorage:key'), new TextEncoder().encode('value'))
-  assert.equal(await store.readInto('unstorage:key', new Uint8Array(8)), 5)
+  assert.equal(store.getInto('unstorage:key', new Uint8Array(8)), 5)
 })

@@ -103,16 +103,15 @@ export async function importCommand(context: CommandContext, sourceName: string)
 
   const { stored, failed, unknown, bytes } = importer.counts
   const elapsedMs = performance.now() - started
-  const { resumeAfter, repeated } = importer
+  const { resumeAfter } = importer
   const isCutShort = failure !== undefined || interruption.signal.aborted
   const failures = failed + seen.invalid
   const { read, expired } = seen
-  const summary = { read, stored, repeated, failed: failures, unknown, expired, skipped, bytes, resumeAfter }
+  const summary = { read, stored, failed: failures, unknown, expired, skipped, bytes, resumeAfter }
   if (output === 'json') {
     await print(terminal.stdout, `${JSON.stringify({ ...summary, elapsedMs: Math.round(elapsedMs) })}\n`)
   } else {
     const parts = [`${formatCount(stored)} records stored`]
-    if (repeated > 0) parts.push(`${formatCount(repeated)} of them replaced an earlier record with the same key`)
     if (failures > 0) parts.push(`${formatCount(failures)} failed`)
     if (unknown > 0) parts.push(`${formatCount(unknown)} with unknown outcome`)
     if (seen.expired > 0) parts.push(`${formatCount(seen.expired)} already expired`)

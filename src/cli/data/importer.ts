@@ -16,7 +16,6 @@ import { Operation, type Transport, type WriteRequest } from '../../api/transpor
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import type { HttpClient } from '../../client/http-client.ts'
 import type { ImportRecord, ImportValue } from './import-record.ts'
-import { SeenKeys } from './seen-keys.ts'
 
 /**
  * Maximum size of a batch. It is large enough to share a sync, and small enough to run several at
@@ -78,9 +77,6 @@ export class Importer {
   readonly #inFlight = new Set<Promise<void>>()
   /** The latest running batch for each key. */
   readonly #underWay = new Map<string, Promise<void>>()
-  readonly #seen = new SeenKeys()
-  /** Number of records whose key occurred before. */
-  repeated = 0
   /** Ordinals of records without a final result, oldest first. */
   readonly #unsettled = new Set<number>()
   #building: Pending[] = []
@@ -111,7 +107,6 @@ export class Importer {
     const isAlone = record.siblings !== undefined
     if (isAlone || this.#buildingBytes + bytes > BATCH_BYTES) await this.#flush()
     this.#check()
-    if (!this.#options.isRestore && this.#seen.note(record.key)) this.repeated++
     this.#unsettled.add(ordinal)
     this.#lastOrdinal = ordinal
     this.#building.push({ ordinal, name, record })

@@ -56,7 +56,6 @@ const pauseMs = 1
 type Attached = {
   readonly runtime: ThreadRuntime
   readonly reads: SynchronousReads
-  readonly promptReads: SynchronousReads
   readonly loop: ThreadLoop
 }
 
@@ -173,27 +172,24 @@ export class EmbeddedStore {
     )
     const { links, bell, buckets, readers, clock } = runtime
     const { shards, hashSeed, member } = init
-    const common = { shards, hashSeed, epochMs: () => clock.epochMs() }
     const readerOf = (shard: number): ShardReader => readers[shard]!
-    let promptReads: SynchronousReads = new LocalReads({ ...common, readerOf })
     let reads: SynchronousReads = new LocalReads({
-      ...common,
+      shards,
+      hashSeed,
+      epochMs: () => clock.epochMs(),
       readerOf: (shard) => runtime.blockingReaderOf(shard),
       pause: () => Atomics.wait(pauseWord, 0, 0, pauseMs),
     })
     if (member !== undefined) {
       const sharedRouting = new SharedRouting(member.replicas)
       const replicasOf = (bucketId: number): number | undefined => buckets.withId(bucketId)?.n
-      const readsOf = (reads: SynchronousReads) =>
-        new MemberReads({ reads, sharedRouting, shards, readerOf, replicasOf })
-      promptReads = readsOf(promptReads)
-      reads = readsOf(reads)
+      reads = new MemberReads({ reads, sharedRouting, shards, readerOf, replicasOf })
       const sharedStatus = new SharedStatus(member.status)
       this.#sharedStatus = sharedStatus
       buckets.isCurrent = () => clock.monotonicMs() < sharedStatus.currentUntilMs
     }
     const loop = new ThreadLoop(links, bell, () => (links.drain(() => true, iterationMsMax) > 0 ? 'worked' : 'idle'))
-    this.#attached = { runtime, reads, promptReads, loop }
+    this.#attached = { runtime, reads, loop }
     links.handle(
       () => {},
       this.runtime.receiveResponse,
@@ -219,7 +215,7 @@ export class EmbeddedStore {
     worker.unref()
   }
 
-  /** @throws CLOSED after `close` has ended, like `coordinator`, `reads` and `promptReads` */
+  /** @throws CLOSED after `close` has ended, like `coordinator` and `reads` */
   get runtime(): ThreadRuntime {
     return this.#parts.runtime
   }
@@ -232,11 +228,6 @@ export class EmbeddedStore {
   /** Reads on this thread. They block it while the disk is read. */
   get reads(): SynchronousReads {
     return this.#parts.reads
-  }
-
-  /** Reads on this thread that fail with NOT_RESIDENT instead of blocking it. */
-  get promptReads(): SynchronousReads {
-    return this.#parts.promptReads
   }
 
   get #parts(): Attached {

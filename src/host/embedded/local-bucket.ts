@@ -49,38 +49,14 @@ export class LocalBucket extends StoreBucket {
    * `getSync`.
    */
   getInto(key: Key, into: BytesLike): number {
-    return this.#getInto(this.#embedded.reads, key, targetOf(into))
-  }
-
-  #getInto(reads: EmbeddedStore['reads'], key: Key, into: Uint8Array): number {
+    const target = targetOf(into)
     const bucket = this.#transport.bucket()
     const keyBytes = typeof key === 'string' ? keyScratch : bytesOfKey(key)
     const bytes = typeof key === 'string' ? this.#keyInto(key) : keyBytes.length
     checkKeyBytes(bytes)
-    const length = reads.getInto(bucket.id, keyBytes, 0, bytes, into)
+    const length = this.#embedded.reads.getInto(bucket.id, keyBytes, 0, bytes, target)
     this.#embedded.counters.call(Operation.get, undefined, 0)
     return length
-  }
-
-  /**
-   * Copies the value of a key like `getInto`, but never blocks the thread. Returns the same number,
-   * or a promise of it if the read needs a slow disk or another node. Do not use `into` until the
-   * promise settles.
-   */
-  readInto(key: Key, into: BytesLike): number | Promise<number> {
-    const target = targetOf(into)
-    try {
-      return this.#getInto(this.#embedded.promptReads, key, target)
-    } catch (error) {
-      if (!(error instanceof SunwiseError) || error.code !== 'NOT_RESIDENT') throw error
-      return this.get(key).then((entry) => {
-        if (entry === undefined) return -1
-        const { value } = entry.values[0]!
-        if (value.length > target.length) return -2 - value.length
-        target.set(value)
-        return value.length
-      })
-    }
   }
 
   /**

@@ -16,19 +16,14 @@ export type LocalReadsOptions = {
   readonly readerOf: (shard: number) => KeyReader
   readonly hashSeed: HashSeed
   readonly epochMs: () => number
-  /**
-   * Blocks the calling thread for about a millisecond. With it, a read waits for a writer that
-   * keeps changing the key. Without it, such a read fails with NOT_RESIDENT.
-   */
-  readonly pause?: () => void
+  /** Blocks the calling thread for about a millisecond, while a writer keeps changing the key. */
+  readonly pause: () => void
 }
 
 /** Values up to this size share a slab, so that returning one allocates only a view. */
 const slabValueBytesMax = 4096
 const slabBytes = 64 * 1024
-/** Rounds of eight tries each, before a read that may not wait fails with NOT_RESIDENT. */
-const promptRoundsMax = 4
-/** Rounds before the thread pauses between them. The writer may be waiting for a CPU. */
+/** Rounds of eight tries before the thread pauses between them. The writer may be waiting for a CPU. */
 const spinningRoundsMax = 100
 /** Number of pauses before the read fails. */
 const pausesMax = 2_000
@@ -63,8 +58,7 @@ export class LocalReads {
    * the winner.
    *
    * @throws SHARD_UNAVAILABLE while the shard recovers; OVERLOADED if a writer changes the key all
-   * the time; NOT_RESIDENT if only the shard thread can read the key, or this thread may not
-   * wait.
+   * the time; NOT_RESIDENT if only the shard thread can read the key.
    */
   get(bucketId: number, key: Uint8Array, keyStart: number, keyEnd: number): Uint8Array | undefined {
     this.#locate(bucketId, key, keyStart, keyEnd)
@@ -146,14 +140,11 @@ export class LocalReads {
 
   /** Call this before each round of a read. */
   #waitFor(round: number): void {
-    if (round < promptRoundsMax) return
-    const { pause } = this.#options
-    if (pause === undefined) throw notResident
     if (round < spinningRoundsMax) return
     if (round >= spinningRoundsMax + pausesMax) {
       throw new SunwiseError('OVERLOADED', 'The key changes faster than it can be read here; try again')
     }
-    pause()
+    this.#options.pause()
   }
 
   #getLarge(

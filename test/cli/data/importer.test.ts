@@ -42,7 +42,6 @@ test('Importer keeps the order of records of the same key with several batches i
         keys.map((key, index) => recordOf(`k${key}`, `${index}`)),
       )
       assert.equal(importer.counts.stored, keys.length)
-      assert.equal(importer.repeated, keys.length - new Set(keys).size)
       assert.equal(importer.resumeAfter, keys.length)
       for (const [key, values] of server.values) {
         assert.equal(values[0]!.value.toString(), String(keys.lastIndexOf(Number(key.slice(1)))))
@@ -191,7 +190,7 @@ test('Importer does not retry a record after a later one of the same key was sto
     ['first', 'second', 'third', 'b'],
     ['third', 'b'],
   ])
-  assert.deepEqual([importer.counts.stored, importer.repeated], [4, 2])
+  assert.equal(importer.counts.stored, 4)
 })
 
 test('Importer aborts when the server refuses records for too long', async () => {

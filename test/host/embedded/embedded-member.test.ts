@@ -77,8 +77,9 @@ test('open() with `join` makes applications members: each serves all keys, and w
   for (const key of keys) {
     const into = new Uint8Array(32)
     for (const store of [here, there]) {
-      assert.equal(await store.readInto(key, into), key.length)
+      assert.equal((await store.get(key))?.text(), key)
       try {
+        assert.equal(store.getInto(key, into), key.length)
         assert.equal(textOf(store.getSync(key)), key)
       } catch (error) {
         assert.ok(hasCode('NOT_RESIDENT')(error), String(error))

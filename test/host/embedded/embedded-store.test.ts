@@ -166,16 +166,13 @@ test('Synchronous reads return values that only a slow disk holds (slow)', { tim
     await store.put(`key ${index}`, new Uint8Array(256 * 1024).fill(index), { timeoutMs: 30_000 })
   }
   const into = new Uint8Array(256 * 1024)
-  let promises = 0
   for (let index = 0; index < count; index++) {
-    const prompt = store.readInto(`key ${index}`, into)
-    if (typeof prompt !== 'number') promises++
-    assert.equal(await prompt, into.length)
+    assert.equal((await store.get(`key ${index}`))?.value.length, into.length)
     assert.equal(store.getSync(`key ${index}`)?.[9], index % 256)
     assert.equal(store.getInto(`key ${index}`, into.fill(0)), into.length)
     assert.equal(into[9], index % 256)
   }
-  assert.ok(promises > 0 && mayWait.mock.callCount() > 0, 'Some values are on the disk only')
+  assert.ok(mayWait.mock.callCount() > 0, 'Some values are on the disk only')
 })
 
 test('open() waits for the lock until its time limit or its signal (slow)', async () => {
