@@ -8,7 +8,7 @@
  *
  *       1 stamp          stamp (stamp.ts)
  *       2 blind          -
- *       4 keeps its id   u64 keepsIdUntilUs
+ *       4 keeps its id   -
  *       8 context        u16 count, count x { u32 actorLow, u32 actorHigh, u64 counter }
  *      16 its cutoff     stamp
  *      32 its dot        one such entry
@@ -61,11 +61,10 @@ const contentTypes = new AsciiStringCache()
 const writer = new ByteWriter(writerBytesKept)
 
 /** Returns the size of an encoded mutation. */
-export function mutationBytes({ operand, contentType, stamp, keepsIdUntilUs, context, condition }: Mutation): number {
+export function mutationBytes({ operand, contentType, stamp, context, condition }: Mutation): number {
   let bytes = MutationAt.type + operand.length
   if (typeCodeOf(contentType) === contentTypeSpelledOut) bytes += contentType.length
   if (stamp !== undefined) bytes += stampBytes
-  if (keepsIdUntilUs > 0) bytes += 8
   if (context !== undefined) bytes += 2 + entryBytes * context.vector.length
   if (context?.cutoff !== undefined) bytes += stampBytes
   if (context?.dot !== undefined) bytes += entryBytes
@@ -100,11 +99,11 @@ function typeCodeOf(contentType: string): number {
   return contentType === '' ? 0 : contentTypeCodeOf(contentType)
 }
 
-function flagsOf({ stamp, isBlind, keepsIdUntilUs, context, condition }: Mutation): number {
+function flagsOf({ stamp, isBlind, isIdKept, context, condition }: Mutation): number {
   return (
     (stamp === undefined ? 0 : Flag.stamp) |
     (isBlind ? Flag.blind : 0) |
-    (keepsIdUntilUs > 0 ? Flag.keepsId : 0) |
+    (isIdKept ? Flag.keepsId : 0) |
     (context === undefined ? 0 : Flag.context) |
     (context?.cutoff === undefined ? 0 : Flag.cutoff) |
     (context?.dot === undefined ? 0 : Flag.dot) |
@@ -114,10 +113,9 @@ function flagsOf({ stamp, isBlind, keepsIdUntilUs, context, condition }: Mutatio
 }
 
 /** The result is valid until the next call. */
-function optionalPartsOf({ stamp, keepsIdUntilUs, context, condition }: Mutation): Uint8Array {
+function optionalPartsOf({ stamp, context, condition }: Mutation): Uint8Array {
   writer.clear(writerBytesKept)
   if (stamp !== undefined) writeStamp(writer, stamp)
-  if (keepsIdUntilUs > 0) writer.u64(keepsIdUntilUs)
   if (context !== undefined) {
     writer.u16(context.vector.length)
     for (const entry of context.vector) writeEntry(entry)
@@ -153,11 +151,11 @@ export function decodeMutation(bytes: Uint8Array, start = 0, end: number = bytes
   const operand = reader.view(operandBytes)
   const stamp = flags & Flag.stamp ? readStamp(reader) : undefined
   const isBlind = (flags & Flag.blind) !== 0
-  const keepsIdUntilUs = flags & Flag.keepsId ? reader.u64() : 0
+  const isIdKept = (flags & Flag.keepsId) !== 0
   const context = flags & Flag.context ? readContext(reader, flags) : undefined
   const condition = flags & conditionFlags ? readCondition(reader, flags) : undefined
   if (reader.failed || reader.remaining !== 0 || kind === undefined || contentType === undefined) return undefined
-  const mutation = { kind, operand, contentType, expiresAtMs, stamp, isBlind, context, condition, keepsIdUntilUs }
+  const mutation = { kind, operand, contentType, expiresAtMs, stamp, isBlind, context, condition, isIdKept }
   const isCanonical =
     flagsOf(mutation) === flags && typeCodeOf(contentType) === typeCode && mutationBytes(mutation) === end - start
   return isCanonical && isValid(mutation) ? mutation : undefined
@@ -175,8 +173,8 @@ function readEntry(reader: ByteReader): ContextEntry {
   return { high: reader.u32(), low, counter: reader.u64() }
 }
 
-function isValid({ stamp, isBlind, keepsIdUntilUs, context }: Mutation): boolean {
-  if (keepsIdUntilUs > 0 && stamp === undefined) return false
+function isValid({ stamp, isBlind, isIdKept, context }: Mutation): boolean {
+  if (isIdKept && stamp === undefined) return false
   // A blind write without a stamp, or below its own cutoff, would replace versions and add none.
   if (isBlind && compareStamps(stamp, context?.cutoff) <= 0) return false
   if (context === undefined) return true

@@ -45,10 +45,10 @@ export type Mutation = {
   /** Only in a strong bucket. */
   readonly condition: Condition | undefined
   /**
-   * The key keeps the id of the stamp until this time, in microseconds since 1970. Meanwhile a
-   * write with that id changes nothing. 0: the id is not kept.
+   * Whether the key keeps the id of the stamp until the horizon has passed the stamp. Meanwhile a
+   * write with that id changes nothing.
    */
-  readonly keepsIdUntilUs: number
+  readonly isIdKept: boolean
 }
 
 export type Condition = {
@@ -133,7 +133,7 @@ export function bareMutation(kind: MutationKind, operand: Uint8Array = deleted.v
     isBlind: false,
     context: undefined,
     condition: undefined,
-    keepsIdUntilUs: 0,
+    isIdKept: false,
   }
 }
 
@@ -190,10 +190,10 @@ export function hasApplied(set: VersionSet, mutation: Mutation): boolean {
   return set.versions.some(isCopy) || keepsId(set, stamp.id)
 }
 
-function withId(set: VersionSet, { stamp, keepsIdUntilUs }: Mutation): VersionSet {
+function withId(set: VersionSet, { stamp, isIdKept }: Mutation): VersionSet {
   // A repeat must not extend the time, or a client could keep an id forever.
-  if (stamp === undefined || keepsIdUntilUs === 0 || keepsId(set, stamp.id)) return set
-  return keepId(set, { timeUs: keepsIdUntilUs, id: stamp.id })
+  if (stamp === undefined || !isIdKept || keepsId(set, stamp.id)) return set
+  return keepId(set, stamp)
 }
 
 /** Returns a context with actors by their indices. Undefined if the actor table is full. */

@@ -26,7 +26,7 @@ const mutations = [
   mutationOf({ contentType: 'a/b', expiresAtMs: 2 ** 42 }),
   mutationOf({ stamp, isBlind: true, contentType: 'text/plain' }),
   mutationOf({ kind: 'delete', operand: new Uint8Array(0), stamp, isBlind: true, context }),
-  mutationOf({ stamp, keepsIdUntilUs: nowUs, context: { ...context, dot: { low: 3, high: 0, counter: 1 } } }),
+  mutationOf({ stamp, isIdKept: true, context: { ...context, dot: { low: 3, high: 0, counter: 1 } } }),
   mutationOf({ stamp, condition: { ifMatch: [stamp], ifNoneMatch: false } }),
   mutationOf({ stamp, condition: { ifMatch: undefined, ifNoneMatch: true } }),
 ].map((mutation) => encodeMutation(mutation).slice())

@@ -211,7 +211,7 @@ test('Shard: the ids of repeated writes are bounded, never refuse a write, and g
   const repeats = Array.from({ length: Limits.keptIdsMax + 10 }, (_, index) => stampAt(nowMs - index, 1000 + index))
   replica.merge({ ...setOf(0, 'value'), keptIds: [ahead, ...repeats] })
   assert.deepEqual(replica.held.keptIds, [ahead, ...repeats.slice(0, Limits.keptIdsMax - 1)], 'The latest ids stay')
-  for (const id of [1, 2, 3]) replica.write({ stamp: stampAt(nowMs, id), keepsIdUntilUs: 1000 * nowMs })
+  for (const id of [1, 2, 3]) replica.write({ stamp: stampAt(nowMs, id), isIdKept: true })
   assert.equal(replica.held.keptIds.length, Limits.keptIdsMax + 1)
   replica.clock.advance(2 * Limits.expiryGraceMs)
   replica.joinStable(nowMs + 1)

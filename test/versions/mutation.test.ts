@@ -85,17 +85,17 @@ test('apply() refuses a context whose actors do not fit into the actor table', (
 })
 
 test('apply() counts a write with a kept id once, even after it was replaced', () => {
-  const write = mutationOf({ stamp: { timeUs: 1, id: 7 }, keepsIdUntilUs: 50 })
+  const write = mutationOf({ stamp: { timeUs: 1, id: 7 }, isIdKept: true })
   const replaced = named(first('0.1', write), '0.2', mutationOf())
-  assert.deepEqual(replaced.keptIds, [{ timeUs: 50, id: 7 }])
-  assert.equal(named(replaced, '0.3', { ...write, stamp: { timeUs: 9, id: 7 }, keepsIdUntilUs: 60 }), replaced)
+  assert.deepEqual(replaced.keptIds, [write.stamp])
+  assert.equal(named(replaced, '0.3', { ...write, stamp: { timeUs: 9, id: 7 } }), replaced)
 })
 
 test('apply() adds only the id if a repeat finds the version of the first attempt', () => {
   const set = first('0.1', create(7))
   assert.equal(named(set, '0.2', create(7)), set)
-  const repeated = named(set, '0.2', create(7, { keepsIdUntilUs: 50 }))
-  assert.deepEqual(repeated, { ...set, keptIds: [{ timeUs: 50, id: 7 }] })
+  const repeated = named(set, '0.2', create(7, { isIdKept: true }))
+  assert.deepEqual(repeated, { ...set, keptIds: [create(7).stamp] })
 })
 
 test('Cutoff: a merge drops earlier blind versions, but never one that was written with a context', () => {
@@ -126,22 +126,22 @@ test('Copies are replaced together, whichever of them the client saw', () => {
 test('A copy that arrives after its write was replaced is recognized by the cutoff or the kept id', () => {
   const withLateCopy = (write: Mutation): string[] => {
     const set = first('0.1', write)
-    return mergedDots(named(set, '0.2', after(set, 8)), first('1.1', { ...write, keepsIdUntilUs: 0 }))
+    return mergedDots(named(set, '0.2', after(set, 8)), first('1.1', { ...write, isIdKept: false }))
   }
   assert.deepEqual(withLateCopy(blind(5)), ['0.2'])
-  assert.deepEqual(withLateCopy(create(7, { keepsIdUntilUs: 50 })), ['0.2'])
+  assert.deepEqual(withLateCopy(create(7, { isIdKept: true })), ['0.2'])
   assert.deepEqual(withLateCopy(create(7)), ['0.2', '1.1'])
 })
 
 test('A copy goes with its write, however far apart the clocks are', () => {
   const copy = first('1.1', mutationOf({ stamp: { timeUs: 5 * 3_600_000_000, id: 6 } }))
-  const replacedWith = (keepsIdUntilUs: number): VersionSet[] => {
-    const set = first('0.1', mutationOf({ stamp: { timeUs: 1, id: 6 }, keepsIdUntilUs }))
+  const replacedWith = (isIdKept: boolean): VersionSet[] => {
+    const set = first('0.1', mutationOf({ stamp: { timeUs: 1, id: 6 }, isIdKept }))
     return [set, named(set, '0.2', after(set, 8))]
   }
-  const [original, replaced] = replacedWith(0)
+  const [original, replaced] = replacedWith(false)
   assert.deepEqual(mergedDots(replaced!, sync(original!, copy)), ['0.2'])
-  assert.deepEqual(mergedDots(replacedWith(50)[1]!, copy), ['0.2'])
+  assert.deepEqual(mergedDots(replacedWith(true)[1]!, copy), ['0.2'])
 })
 
 test('A blind write is no copy of a write with the same id that was not blind', () => {

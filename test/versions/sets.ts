@@ -53,7 +53,7 @@ export function mutationOf(change: Partial<Mutation> = {}): Mutation {
     isBlind: false,
     context: undefined,
     condition: undefined,
-    keepsIdUntilUs: 0,
+    isIdKept: false,
     ...change,
   }
 }

@@ -70,9 +70,9 @@ class StampedWrites {
     const stamp = { timeUs: 1 + (choice % 20), id: 1 + this.#passes.length }
     if (kind === 'read') this.#lastRead = this.#viewOf(state)
     else if (kind === 'put' || kind === 'goOn') {
-      const keepsIdUntilUs = this.#keepsAllIds || choice % 2 === 0 ? 1000 : 0
+      const isIdKept = this.#keepsAllIds || choice % 2 === 0
       const view = kind === 'put' ? this.#lastRead : this.#lastResponse
-      this.#start(replica, view, stamp, { keepsIdUntilUs, kind: choice % 5 === 0 ? 'delete' : 'put' })
+      this.#start(replica, view, stamp, { isIdKept, kind: choice % 5 === 0 ? 'delete' : 'put' })
     } else if (kind === 'firstPass') {
       this.#start(replica, nothingSeen, stamp, { isBlind: true, kind: choice % 7 === 0 ? 'delete' : 'put' })
     } else if (kind === 'secondPass') this.#secondPass(replica, this.#joined(state, other), choice)
@@ -192,7 +192,7 @@ function isReplaced(pass: Pass, history: ReadonlySet<Pass>): boolean {
 
 /** Whether every copy of a pass can be recognized after the others were replaced. */
 function isRecognized({ mutation }: Pass): boolean {
-  return mutation.isBlind || mutation.keepsIdUntilUs > 0
+  return mutation.isBlind || mutation.isIdKept
 }
 
 function keeps({ keptIds }: VersionSet, { stamp }: Pass): boolean {
@@ -261,7 +261,7 @@ const bugs: readonly (readonly [name: string, change: Partial<Components>, shows
   ],
   [
     'a write does not keep its id',
-    { apply: (set, mutation, ...rest) => apply(set, { ...mutation, keepsIdUntilUs: 0 }, ...rest) },
+    { apply: (set, mutation, ...rest) => apply(set, { ...mutation, isIdKept: false }, ...rest) },
     /a replaced write stays/,
   ],
   [

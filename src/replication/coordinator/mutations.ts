@@ -65,7 +65,7 @@ export class Mutations {
       isBlind: false,
       context: undefined,
       condition: conditionOf(options),
-      keepsIdUntilUs: 0,
+      isIdKept: false,
     }
   }
 
@@ -115,7 +115,7 @@ export class Mutations {
       isBlind: isReplicated && context === undefined,
       context,
       condition: undefined,
-      keepsIdUntilUs: mayHaveCopies ? 1000 * Math.floor(stamp!.timeUs / 1000) : 0,
+      isIdKept: mayHaveCopies,
     }
   }
 

@@ -89,16 +89,16 @@ test('Mutations: all nodes give a repeated write the same id, and other writes d
 })
 
 test('Mutations keeps the id of a repeat with a context, and no other', () => {
-  const { clock, replicated, contextOf } = fixture()
-  const [context, nowUs] = [contextOf(1), 1000 * clock.epochMs()]
+  const { replicated, contextOf } = fixture()
+  const context = contextOf(1)
   const options: WriteOptions[] = [
     { id: 5, context },
     { id: 5, isRepeat: true },
     { id: 5, context, isRepeat: true },
   ]
   assert.deepEqual(
-    options.map((each) => replicated(each).keepsIdUntilUs),
-    [0, 0, nowUs],
+    options.map((each) => replicated(each).isIdKept),
+    [false, false, true],
   )
 })
 

@@ -149,7 +149,7 @@ class Run {
       expiresAtMs: Math.floor(expiresAtMs),
       // Records with a cutoff or kept ids stay longer than the trees count them.
       isBlind: random.chance(1, 2),
-      keepsIdUntilUs: random.chance(1, 10) ? 1000 * Math.floor(clock.epochMs()) : 0,
+      isIdKept: random.chance(1, 10),
     } as const
     const durability = random.pick(['os', 'os', 'os', 'sync'] as const)
     const write = writeCommand(random.pick(this.keys), clock.epochMs(), parts, { durability })
