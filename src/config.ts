@@ -116,7 +116,9 @@ export const Limits = {
   holdsMax: 4_096,
   /** Requests that wait for holds in the shard of a single node. Further ones are OVERLOADED. */
   shardHeldBytesMax: 4 * MiB,
-  /** Replaced values that a shard keeps for lists of whole transactions (shard/undo-logs.ts). */
+  /**
+   * Replaced values that a shard keeps for lists of whole transactions (shard/strong/undo-logs.ts).
+   */
   undoBytesMax: 32 * MiB,
   /** A write that leaves at least this many siblings counts as a warning. */
   siblingsWarn: 25,

@@ -63,7 +63,7 @@ import {
   PeerNetwork,
   type Respond,
 } from './replication/replica/peer-network.ts'
-import { Promises } from './replication/replica/promises.ts'
+import { Promises } from './replication/strong/promises.ts'
 import { ReplicaServer } from './replication/replica/replica-server.ts'
 import { Replicas } from './replication/replica/replicas.ts'
 import type { SharedRouting } from './replication/replica/shared-routing.ts'

@@ -1,6 +1,6 @@
 /** The results of quorum reads and lists, before they become responses for a client. */
 import type { VersionSet } from '../versions/version-set.ts'
-import type { CursorPosition } from './coordinator/cursor.ts'
+import type { CursorPosition } from './cursor.ts'
 import type { ListPage, Receipt } from './requests.ts'
 
 /** The versions that a quorum of replicas holds, and the consistency that the read achieved. */

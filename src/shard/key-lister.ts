@@ -26,7 +26,7 @@ import type { PageReads } from '../storage/tables/page-reads.ts'
 import { compareRecordKey } from '../storage/tables/sstable.ts'
 import type { Tables } from '../storage/tables/tables.ts'
 import { type BucketRange, isInRange, startOf } from './key-range.ts'
-import { endOfIdempotencyRecords, isIdempotencyRecordKey } from './reserved-keys.ts'
+import { endOfIdempotencyRecords, isIdempotencyRecordKey } from './strong/reserved-keys.ts'
 import { passEntriesMax } from './sorted-keys-cache.ts'
 
 /** Selects the keys of a page. */

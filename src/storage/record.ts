@@ -160,7 +160,9 @@ export function recordExpiry(u8: Uint8Array, i32: Int32Array, at: number): numbe
   return expiries.includes(0) ? 0 : Math.max(0, ...expiries)
 }
 
-/** Whether the record at `at` is neither a tombstone nor has a key of shard/reserved-keys.ts. */
+/**
+ * Whether the record at `at` is neither a tombstone nor has a key of shard/strong/reserved-keys.ts.
+ */
 export function isClientValue(u8: Uint8Array, at: number): boolean {
   const key = at + recordHeaderBytes
   const isReserved = u8[key] === 0xff && u8[key + 1] === 0xff && u8[key + 2] === 0 && recordKeyBytes(u8, at) > 2

@@ -73,7 +73,7 @@ export type StoreOptions = {
   readonly crc32: Crc32
   readonly logSecret: LogSecret
   readonly hashSeed: HashSeed
-  /** In files that were restored from a member: a term above those of its cluster (shard/steps.ts). */
+  /** In files that were restored from a member: a term above those of its cluster (shard/strong/steps.ts). */
   readonly firstTerm?: number | undefined
   readonly shard: number
   readonly shards: number

@@ -254,7 +254,7 @@ export const bugs: readonly Bug[] = [
     plant: () =>
       wrapFunction(isPurgeableAlone, (original, u8, i32, at) => original(u8, i32, at, Number.POSITIVE_INFINITY)),
     test: {
-      file: 'test/shard/steps.test.ts',
+      file: 'test/shard/strong/steps.test.ts',
       name: 'Steps: an idempotency record lasts its time, wherever it is, and whatever happens to its key',
     },
   },

@@ -10,7 +10,7 @@ import { RingConsumer } from '../../src/base/ring-consumer.ts'
 import { RingProducer } from '../../src/base/ring-producer.ts'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { SipHash } from '../../src/base/siphash.ts'
-import { CursorCodec } from '../../src/replication/coordinator/cursor.ts'
+import { CursorCodec } from '../../src/replication/cursor.ts'
 import {
   decodeActors,
   decodeCounters,

@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { Limits } from '../../src/config.ts'
 import { checkRead, checkTransaction, checkWrite, parseETags } from '../../src/replication/checks.ts'
 import type { TransactionOperation, WriteOptions } from '../../src/replication/requests.ts'
-import { intentKeyOf } from '../../src/shard/reserved-keys.ts'
+import { intentKeyOf } from '../../src/shard/strong/reserved-keys.ts'
 import { bucketOf } from '../support/bucket.ts'
 import { bytesOf } from '../support/bytes.ts'
 

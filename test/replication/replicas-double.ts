@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict'
-import { Promises } from '../../src/replication/replica/promises.ts'
+import { Promises } from '../../src/replication/strong/promises.ts'
 import { Replicas, type ReplicasOptions } from '../../src/replication/replica/replicas.ts'
 import { SimCatalog } from '../sim/sim-catalog.ts'
 

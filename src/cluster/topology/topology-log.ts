@@ -89,7 +89,7 @@ export const topologyLogDefaults: TopologyLogParameters = {
  */
 export const forcedEpochStep = 10_000
 
-/** A term has 23 bits for its epoch (replication/replica/term.ts). The rest is for decided epochs. */
+/** A term has 23 bits for its epoch (replication/strong/term.ts). The rest is for decided epochs. */
 const forcedEpochMax = 8_000_000
 
 /**

@@ -6,8 +6,8 @@
 import { Limits } from '../../config.ts'
 import type { LocalShards } from '../../replication/replica/local-shards.ts'
 import type { Bucket } from '../../replication/requests.ts'
-import { intentKeyOf } from '../../shard/reserved-keys.ts'
-import { StepKind } from '../../shard/step-command.ts'
+import { intentKeyOf } from '../../shard/strong/reserved-keys.ts'
+import { StepKind } from '../../shard/strong/step-command.ts'
 
 const step = { kind: StepKind.finishIntent, term: 0, firstSequence: 0, known: [], items: [] }
 const concurrency = 32

@@ -63,8 +63,8 @@ import type { Quorums } from './quorums.ts'
 import { type Defer, ReadGroups } from './read-groups.ts'
 import { ResponseBuilder } from './response-builder.ts'
 import { SingleReplicaWrite } from './single-replica-write.ts'
-import { StrongRequests } from './strong-requests.ts'
-import { WholeTransactionList } from './whole-transaction-list.ts'
+import { StrongRequests } from '../strong/strong-requests.ts'
+import { WholeTransactionList } from '../strong/whole-transaction-list.ts'
 
 export type CoordinatorOptions = {
   /** Id of this node in its cluster. Undefined if it is in none. */

@@ -10,7 +10,7 @@
 import { ByteWriter } from '../../base/bytes.ts'
 import type { SipHash } from '../../base/siphash.ts'
 import { partitionOfKey, tagOrKeyOf } from '../../cluster/slots.ts'
-import { idempotencyRecordKeyOf } from '../../shard/reserved-keys.ts'
+import { idempotencyRecordKeyOf } from '../../shard/strong/reserved-keys.ts'
 import { encodeMutation } from '../../versions/mutation-codec.ts'
 import { idOfHash } from '../../versions/stamp.ts'
 import type { Operation } from '../../versions/strong/step-codec.ts'

@@ -47,7 +47,7 @@ import { mergePages, type PageRange, type ReplicaPage, readPages } from '../repl
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
 import type { Bucket, Callback, ListOptions, QuorumLevel, Receipt, ReceiptNode } from '../requests.ts'
-import { CursorCodec, type CursorScope } from './cursor.ts'
+import { CursorCodec, type CursorScope } from '../cursor.ts'
 import { LatencyEstimate } from './latency-estimate.ts'
 import { admitReturned } from './quorum-read.ts'
 

@@ -50,7 +50,7 @@ import {
 import { clientCall, type ReplicaReadResponse } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
-import { hasLeader } from '../replica/term.ts'
+import { hasLeader } from '../strong/term.ts'
 import type { Bucket, Callback, QuorumLevel, ReceiptNode } from '../requests.ts'
 import { LatencyEstimate } from './latency-estimate.ts'
 import { NodeMap } from './node-map.ts'

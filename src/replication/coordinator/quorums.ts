@@ -25,11 +25,11 @@ import { termOfRecord } from '../../versions/strong/step.ts'
 import type { VersionSet } from '../../versions/version-set.ts'
 import type { Found, FoundPage } from '../found.ts'
 import { checkLevel, isTransientForRead } from '../quorum.ts'
-import type { Promises } from '../replica/promises.ts'
+import type { Promises } from '../strong/promises.ts'
 import type { HintSink } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
-import { firstTerm } from '../replica/term.ts'
+import { firstTerm } from '../strong/term.ts'
 import type {
   Bucket,
   Callback,

@@ -5,7 +5,7 @@ import type { ReplicaListRequest } from '../../shard/command-codec.ts'
 import { withOutcome } from '../quorum.ts'
 import type { Callback } from '../requests.ts'
 import type { LocalShards, StoredPage } from './local-shards.ts'
-import type { Promises } from './promises.ts'
+import type { Acceptor } from './acceptor.ts'
 import type {
   Call,
   CompareRequest,
@@ -22,13 +22,13 @@ import type {
   WriteRequest,
 } from './replica.ts'
 import { mergeEach } from './replica.ts'
-import { hasLeader, replicaCountOf } from './term.ts'
+import { hasLeader, replicaCountOf } from '../strong/term.ts'
 
 export type OwnReplicaOptions = {
   readonly localShards: Pick<LocalShards, 'write' | 'read' | 'merge' | 'list' | 'compare' | 'isResyncing'>
   readonly hints: Pick<HintSink, 'keep'>
   /** Undefined outside of a cluster, where no request has a term. */
-  readonly promises?: Pick<Promises, 'of' | 'admit' | 'promise'>
+  readonly promises?: Pick<Acceptor, 'of' | 'admit' | 'prepare'>
 }
 
 const nothing = new Uint8Array(0)
@@ -76,18 +76,14 @@ export class OwnReplica implements Replica {
     done: Callback<ReplicaReadResponse & { set: Uint8Array }>,
   ): void {
     const promises = this.#promises!
-    const read = (problem?: SunwiseError): void => {
+    promises.prepare(partition, term, (problem) => {
       if (problem !== undefined) return done(withOutcome(problem, 'none'), undefined)
       this.#shards.read(bucketId, key, timeoutMs, (error, held) => {
         // Read after the record, the promise is at least the one under which that was shown.
         const promised = promises.of(partition, replicaCountOf(term))
         done(error, held && { set: held.set, isDurable: held.isDurable, promised })
       })
-    }
-    if (!hasLeader(term)) return read()
-    const refusal = promises.admit(partition, term)
-    if (refusal === undefined) promises.promise(partition, term, read)
-    else done(refusal, undefined)
+    })
   }
 
   /**

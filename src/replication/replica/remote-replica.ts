@@ -9,7 +9,7 @@ import type { Callback, Receipt } from '../requests.ts'
 import type { LocalShards, StoredPage } from './local-shards.ts'
 import { type PeerCalls, refusedBy } from './peer-calls.ts'
 import type { ForwardResponseMessage, MergeResponseMessage, PeerFailure } from './peer-message.ts'
-import type { Promises } from './promises.ts'
+import type { Acceptor } from './acceptor.ts'
 import type {
   Call,
   CompareRequest,
@@ -34,7 +34,7 @@ export type RemoteReplicaOptions = {
   readonly calls: Pick<PeerCalls, 'request'>
   readonly routing: () => Pick<Routing, 'epoch' | 'epochsAt'>
   /** Learns the terms of other nodes. */
-  readonly promises: Pick<Promises, 'learn' | 'adopt'>
+  readonly promises: Pick<Acceptor, 'learn' | 'adopt'>
   readonly localShards: Pick<LocalShards, 'isResyncing'>
 }
 

@@ -33,7 +33,7 @@ import {
   type ResponseMessage,
   type WriteMessage,
 } from './peer-message.ts'
-import type { Promises } from './promises.ts'
+import type { Acceptor } from './acceptor.ts'
 import { type Call, type LeadRequest, type Led, type MergeResponse, type MergeResult, mergeEach } from './replica.ts'
 import type { Replicas } from './replicas.ts'
 import type { Routing } from './routing.ts'
@@ -45,7 +45,7 @@ export type ReplicaServerOptions = {
   readonly crc32: Crc32
   /** Runs a request to a strong bucket as its leader (../strong/leader.ts). */
   readonly lead: (bucket: Bucket, request: LeadRequest, timeoutMs: number, done: Callback<Led>) => void
-  readonly promises: Pick<Promises, 'highestOf' | 'isLatest'>
+  readonly promises: Pick<Acceptor, 'highestOf' | 'isLatest'>
   readonly bucketOf: (id: number) => Bucket | undefined
   /** Returns a random number that changes with each start of the node. */
   readonly bootId: () => number

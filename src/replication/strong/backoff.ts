@@ -4,7 +4,7 @@
  * partition changes again soon, this node waits twice as long before it calls the next one silent.
  */
 import { Limits } from '../../config.ts'
-import { hasLeader, replicaCountOf } from '../replica/term.ts'
+import { hasLeader, replicaCountOf } from './term.ts'
 
 type Change = { readonly term: number; readonly atMs: number; readonly graceMs: number }
 

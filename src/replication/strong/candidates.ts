@@ -1,7 +1,7 @@
 /** Which replicas may lead a partition, and which one a term names. */
 import { nodesOf } from '../quorum.ts'
 import type { Routing } from '../replica/routing.ts'
-import { epochOf, hasLeader, positionOf, replicaCountOf } from '../replica/term.ts'
+import { epochOf, hasLeader, positionOf, replicaCountOf } from './term.ts'
 
 /** Returns the replicas in the order of their positions, which is the same on every node. */
 export function positionsOf(routing: Routing, partition: number, n: number): readonly string[] {

@@ -40,7 +40,7 @@ import {
   waitsForSuspects,
   withOutcome,
 } from '../quorum.ts'
-import type { Promises } from '../replica/promises.ts'
+import type { Promises } from './promises.ts'
 import { clientCall, type Led } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'

@@ -6,7 +6,8 @@
  * One **step** at a time runs the waiting requests of a bucket in a partition:
  *
  * 1. A majority promises the term, and shows the keys whose records here are not of this term.
- * 2. The shard runs the requests on the latest records, and names the new ones (shard/steps.ts).
+ * 2. The shard runs the requests on the latest records, and names the new ones
+ *    (shard/strong/steps.ts).
  * 3. A majority accepts them. If nothing was written, it only confirms the term.
  *
  * While a partition moves, a majority is one of the old replicas and one of the new. A step that
@@ -31,8 +32,8 @@ import { SunwiseError } from '../../base/errors.ts'
 import { partitionOfKey, slotOfKey } from '../../cluster/slots.ts'
 import { Limits, versionSetBytesMax } from '../../config.ts'
 import type { Clock } from '../../env.ts'
-import { intentKeyOf } from '../../shard/reserved-keys.ts'
-import { type KeyedSet, StepKind, type StepResult } from '../../shard/step-command.ts'
+import { intentKeyOf } from '../../shard/strong/reserved-keys.ts'
+import { type KeyedSet, StepKind, type StepResult } from '../../shard/strong/step-command.ts'
 import { withoutValues } from '../../storage/record.ts'
 import type { ActorRegistry } from '../../versions/actor-registry.ts'
 import { encodeSet } from '../../versions/set-codec.ts'
@@ -43,10 +44,10 @@ import { decodeRequest, keysOfRequest } from '../../versions/strong/step-codec.t
 import type { VersionSet } from '../../versions/version-set.ts'
 import { decodedSet, tooLate, unreachable, withOutcome, wrongEpoch } from '../quorum.ts'
 import { emptySet, type LocalShards, needsBlock } from '../replica/local-shards.ts'
-import { notLeader, type Promises } from '../replica/promises.ts'
+import { notLeader, type Promises } from './promises.ts'
 import type { LeadRequest, Led } from '../replica/replica.ts'
 import type { Routing } from '../replica/routing.ts'
-import { nextTerm } from '../replica/term.ts'
+import { nextTerm } from './term.ts'
 import type { Bucket, Callback, Receipt } from '../requests.ts'
 import { candidatesOf, leaderOf, positionsOf } from './candidates.ts'
 

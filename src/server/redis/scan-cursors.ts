@@ -9,7 +9,7 @@
 import { randomInt } from 'node:crypto'
 import { Limits } from '../../config.ts'
 import { bytesOf, textOf } from '../../redis/binary-text.ts'
-import type { CursorPosition } from '../../replication/coordinator/cursor.ts'
+import type { CursorPosition } from '../../replication/cursor.ts'
 import { UserCache } from './user-cache.ts'
 
 /** What an entry needs besides its key. */

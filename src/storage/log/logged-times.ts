@@ -11,8 +11,8 @@ export type Times = {
    */
   readonly horizonMs: number
   /**
-   * A single node takes the ETags of strong keys from its clock (shard/steps.ts). All so far are
-   * before this time, so that the next run can start above them.
+   * A single node takes the ETags of strong keys from its clock (shard/strong/steps.ts). All so far
+   * are before this time, so that the next run can start above them.
    */
   readonly etagsUntilMs: number
 }

@@ -1,5 +1,5 @@
 /**
- * The requests to an undo log (shard/undo-logs.ts) and their responses. They are the operand and the
+ * The requests to an undo log (shard/strong/undo-logs.ts) and their responses. They are the operand and the
  * value of a mutation of the kind `undo`, and have its version. "bytes" is a u32 length and the bytes.
  *
  *   open    u8 1 | bytes nonce                                  response: the token of the log

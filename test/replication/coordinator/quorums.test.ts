@@ -15,7 +15,7 @@ import type { LocalShards } from '../../../src/replication/replica/local-shards.
 import { PeerCalls } from '../../../src/replication/replica/peer-calls.ts'
 import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { SharedRouting } from '../../../src/replication/replica/shared-routing.ts'
-import { firstTerm } from '../../../src/replication/replica/term.ts'
+import { firstTerm } from '../../../src/replication/strong/term.ts'
 import type { Receipt, WriteOptions } from '../../../src/replication/requests.ts'
 import { Forwards } from '../../../src/replication/strong/forwards.ts'
 import { ActorRegistry } from '../../../src/versions/actor-registry.ts'

@@ -3,8 +3,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { emptySet } from '../../../src/replication/replica/local-shards.ts'
 import { OwnReplica, type OwnReplicaOptions } from '../../../src/replication/replica/own-replica.ts'
-import { Promises } from '../../../src/replication/replica/promises.ts'
-import { firstTerm, nextTerm } from '../../../src/replication/replica/term.ts'
+import { Promises } from '../../../src/replication/strong/promises.ts'
+import { firstTerm, nextTerm } from '../../../src/replication/strong/term.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 
 const floor = firstTerm(1, 3)

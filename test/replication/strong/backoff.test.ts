@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { firstTerm, nextTerm } from '../../../src/replication/replica/term.ts'
+import { firstTerm, nextTerm } from '../../../src/replication/strong/term.ts'
 import { Backoff } from '../../../src/replication/strong/backoff.ts'
 
 test('Backoff: each leader that follows soon gets twice as long, and one after a calm time gets none', () => {

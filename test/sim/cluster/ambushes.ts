@@ -15,7 +15,7 @@
  */
 import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { Channel, dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
-import { hasLeader } from '../../../src/replication/replica/term.ts'
+import { hasLeader } from '../../../src/replication/strong/term.ts'
 import type { ClusterSim } from './cluster-sim.ts'
 import type { SimNode } from './sim-node.ts'
 

@@ -5,7 +5,7 @@
  *     FF FF 00 { number }               the intent of the partition (replication/strong/leader.ts)
  *     FF FF 00 { number } 16 bytes      an idempotency record (versions/strong/responses.ts)
  */
-import { partitionOfKey } from '../cluster/slots.ts'
+import { partitionOfKey } from '../../cluster/slots.ts'
 
 const reserved = [0xff, 0xff, 0x00]
 const digestBytes = 16

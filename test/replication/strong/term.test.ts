@@ -9,7 +9,7 @@ import {
   positionOf,
   replicaCountOf,
   withReplicaCount,
-} from '../../../src/replication/replica/term.ts'
+} from '../../../src/replication/strong/term.ts'
 import { fc } from '../../support/property.ts'
 
 test('Terms are stored and sent to peers: their bits never change', () => {

@@ -6,8 +6,8 @@
  *              | u16 count, count x { bytes key, bytes set } | bytes, until the end
  *   response   u16 count, count x bytes response | { bytes key, bytes set }, until the end
  */
-import { pooledCopyOf } from '../base/byte-pool.ts'
-import { ByteReader, ByteWriter, u64At } from '../base/bytes.ts'
+import { pooledCopyOf } from '../../base/byte-pool.ts'
+import { ByteReader, ByteWriter, u64At } from '../../base/bytes.ts'
 
 export const StepKind = {
   /** Runs the requests in `items` (versions/strong/step-codec.ts). */

@@ -2,8 +2,8 @@
  * Lists a strong bucket so that each transaction shows with all its keys or with none. Backups and
  * exports use it. A page covers a window of partitions:
  *
- * 1. Their leaders open undo logs (shard/undo-logs.ts). Every earlier transaction is then on a
- *    majority of the replicas.
+ * 1. Their leaders open undo logs (shard/strong/undo-logs.ts). Every earlier transaction is then on
+ *    a majority of the replicas.
  * 2. An ordinary list reads a majority. It may show parts of later transactions.
  * 3. The logs say what those transactions replaced, and the page shows that instead. A log responds
  *    only in the term in which it was opened, so no other leader ran a transaction meanwhile.
@@ -30,7 +30,7 @@ import type { ActorTable } from '../../versions/version-set.ts'
 import { badCursor } from '../checks.ts'
 import type { FoundPage } from '../found.ts'
 import type { Bucket, Callback, ListedKey, ListOptions, ListPage, Receipt } from '../requests.ts'
-import { CursorCodec, type CursorPosition, type CursorScope } from './cursor.ts'
+import { CursorCodec, type CursorPosition, type CursorScope } from '../cursor.ts'
 import type { StrongRequests, Undone } from './strong-requests.ts'
 
 export type WholeTransactionListOptions = {

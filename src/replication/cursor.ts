@@ -13,9 +13,9 @@
  * The mac ties a cursor to its list. With another prefix, a loop that deletes what it lists would
  * delete other keys. The page size, the timeout and `r` may differ between pages.
  */
-import { copyOf } from '../../base/bytes.ts'
-import type { SipHash } from '../../base/siphash.ts'
-import type { ListBounds } from '../../shard/key-range.ts'
+import { copyOf } from '../base/bytes.ts'
+import type { SipHash } from '../base/siphash.ts'
+import type { ListBounds } from '../shard/key-range.ts'
 
 const version = 3
 const headBytes = 4

@@ -1,13 +1,13 @@
 /** Holds on a single node, through its coordinator. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Limits } from '../../src/config.ts'
-import type { TransactionOperation, TransactionResponse } from '../../src/replication/requests.ts'
-import type { Hold } from '../../src/versions/strong/holds.ts'
-import { SimClock } from '../sim/sim-clock.ts'
-import { SimDisk } from '../sim/sim-disk.ts'
-import { bytesOf, textOf } from '../support/bytes.ts'
-import { ShardFixture, send, strongBucket } from '../support/shard-fixture.ts'
+import { Limits } from '../../../src/config.ts'
+import type { TransactionOperation, TransactionResponse } from '../../../src/replication/requests.ts'
+import type { Hold } from '../../../src/versions/strong/holds.ts'
+import { SimClock } from '../../sim/sim-clock.ts'
+import { SimDisk } from '../../sim/sim-disk.ts'
+import { bytesOf, textOf } from '../../support/bytes.ts'
+import { ShardFixture, send, strongBucket } from '../../support/shard-fixture.ts'
 
 const key = bytesOf('key')
 const put = (text: string): TransactionOperation => ({ op: 'put', key, value: bytesOf(text) })

@@ -6,20 +6,20 @@
  * That makes a transaction atomic on a single node. In a cluster, repair copies records one by one,
  * so a transaction writes only its intent at first (replication/strong/leader.ts).
  */
-import { keyText, u16At } from '../base/bytes.ts'
-import { SunwiseError } from '../base/errors.ts'
-import { KeyHash } from '../base/key-hash.ts'
-import { slotOfKey } from '../cluster/slots.ts'
-import { leadMsOf } from '../cluster/time/store-clock.ts'
-import { slabWordMask, wordsPerSlabBits } from '../storage/memory/arena.ts'
-import { asViews, encodeRecord, recordBytesOf } from '../storage/record.ts'
-import type { Store } from '../storage/store.ts'
-import type { LoadedBlock } from '../storage/tables/loaded-blocks.ts'
-import { ContentTypes } from '../versions/content-types.ts'
-import { type Content, versionOf } from '../versions/mutation.ts'
-import { decodeSet, encodeSet } from '../versions/set-codec.ts'
-import { compareStamps, laterStamp, type Stamp } from '../versions/stamp.ts'
-import { decodeNote, emptyNote, encodeNote } from '../versions/strong/note.ts'
+import { keyText, u16At } from '../../base/bytes.ts'
+import { SunwiseError } from '../../base/errors.ts'
+import { KeyHash } from '../../base/key-hash.ts'
+import { slotOfKey } from '../../cluster/slots.ts'
+import { leadMsOf } from '../../cluster/time/store-clock.ts'
+import { slabWordMask, wordsPerSlabBits } from '../../storage/memory/arena.ts'
+import { asViews, encodeRecord, recordBytesOf } from '../../storage/record.ts'
+import type { Store } from '../../storage/store.ts'
+import type { LoadedBlock } from '../../storage/tables/loaded-blocks.ts'
+import { ContentTypes } from '../../versions/content-types.ts'
+import { type Content, versionOf } from '../../versions/mutation.ts'
+import { decodeSet, encodeSet } from '../../versions/set-codec.ts'
+import { compareStamps, laterStamp, type Stamp } from '../../versions/stamp.ts'
+import { decodeNote, emptyNote, encodeNote } from '../../versions/strong/note.ts'
 import {
   contentOf,
   needsMoreSpace,
@@ -27,7 +27,7 @@ import {
   runStep,
   type StepInput,
   type StepOutput,
-} from '../versions/strong/step.ts'
+} from '../../versions/strong/step.ts'
 import {
   decodeIntent,
   decodeRequest,
@@ -35,11 +35,11 @@ import {
   type KeyState,
   keysOfRequest,
   type StepRequest,
-} from '../versions/strong/step-codec.ts'
-import { covers, joinVectors, noKeptIds, sync, syncWithDotSet, type VersionSet } from '../versions/version-set.ts'
-import { CommandAt, CommandWord, writeCommandBytes } from './command.ts'
+} from '../../versions/strong/step-codec.ts'
+import { covers, joinVectors, noKeptIds, sync, syncWithDotSet, type VersionSet } from '../../versions/version-set.ts'
+import { CommandAt, CommandWord, writeCommandBytes } from '../command.ts'
 import { intentKeyOf, isReservedKey } from './reserved-keys.ts'
-import { noOrdinal, type ShardClock, type ShardResponses } from './shard-responses.ts'
+import { noOrdinal, type ShardClock, type ShardResponses } from '../shard-responses.ts'
 import { decodeStepCommand, encodeStepResult, type StepCommand, StepKind } from './step-command.ts'
 import { UndoLogs } from './undo-logs.ts'
 

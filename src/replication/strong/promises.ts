@@ -12,8 +12,9 @@ import { ByteReader, ByteWriter } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { Catalog, CatalogEdit, Done } from '../../env.ts'
-import type { Routing } from './routing.ts'
-import { firstTerm, replicaCountOf, withReplicaCount } from './term.ts'
+import type { Acceptor } from '../replica/acceptor.ts'
+import type { Routing } from '../replica/routing.ts'
+import { firstTerm, replicaCountOf, withReplicaCount, hasLeader } from './term.ts'
 
 export type PromisesOptions = {
   readonly catalog: Pick<Catalog, 'get' | 'commit'>
@@ -27,7 +28,7 @@ type Row = { readonly known: Float64Array; stored: Float64Array }
 
 const version = 1
 
-export class Promises {
+export class Promises implements Acceptor {
   readonly #options: PromisesOptions
   readonly #rows = new Map<number, Row>()
   /** Each is a call of a peer or a step, so their limits bound this list. */
@@ -74,6 +75,14 @@ export class Promises {
     this.learn(partition, term)
     const promised = this.of(partition, replicaCountOf(term))
     return promised > term ? notLeader(partition, promised) : undefined
+  }
+
+  /** Promises the term of a read, or fails with NOT_LEADER. Round 0 needs no promise. */
+  prepare(partition: number, term: number, done: Done): void {
+    if (!hasLeader(term)) return done(undefined)
+    const refusal = this.admit(partition, term)
+    if (refusal === undefined) this.promise(partition, term, done)
+    else done(refusal)
   }
 
   /** Calls `done` once this node refuses all lower terms, even after a restart. */

@@ -1,6 +1,6 @@
 /**
  * Runs writes, transactions and linearizable reads in strong buckets. A single node gives them to
- * its shard. A member gives them to their leader (../strong/forwards.ts), except for most reads.
+ * its shard. A member gives them to their leader (./forwards.ts), except for most reads.
  *
  * A read needs no leader if a majority lacks the key, or if it has one record and none of its
  * replicas has promised a later term. Every later leader then starts from that record. A record that
@@ -13,8 +13,8 @@ import { partitionOfKey } from '../../cluster/slots.ts'
 import { wallMsOf } from '../../cluster/time/store-clock.ts'
 import { Limits, versionSetBytesMax } from '../../config.ts'
 import type { Clock } from '../../env.ts'
-import { intentKeyOf } from '../../shard/reserved-keys.ts'
-import { StepKind, type StepResult } from '../../shard/step-command.ts'
+import { intentKeyOf } from '../../shard/strong/reserved-keys.ts'
+import { StepKind, type StepResult } from '../../shard/strong/step-command.ts'
 import { bareMutation, type Mutation, MutationKinds } from '../../versions/mutation.ts'
 import { etagText } from '../../versions/strong/note.ts'
 import { isSettled } from '../../versions/strong/step.ts'
@@ -47,7 +47,7 @@ import type {
   WriteOptions,
   WriteResponse,
 } from '../requests.ts'
-import type { ForwardRequest, ForwardResult, Forwards } from '../strong/forwards.ts'
+import type { ForwardRequest, ForwardResult, Forwards } from './forwards.ts'
 
 export type StrongRequestsOptions = {
   readonly clock: Clock

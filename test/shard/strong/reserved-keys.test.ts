@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { partitionOfKey } from '../../src/cluster/slots.ts'
-import { Limits } from '../../src/config.ts'
-import { idempotencyRecordKeyOf, intentKeyOf, isReservedKey } from '../../src/shard/reserved-keys.ts'
-import { fromHex } from '../support/bytes.ts'
+import { partitionOfKey } from '../../../src/cluster/slots.ts'
+import { Limits } from '../../../src/config.ts'
+import { idempotencyRecordKeyOf, intentKeyOf, isReservedKey } from '../../../src/shard/strong/reserved-keys.ts'
+import { fromHex } from '../../support/bytes.ts'
 
 test('intentKeyOf() returns the first reserved key of each partition, whichever is asked for first', () => {
   // Intents are stored under these keys, so they must never change.

@@ -1,17 +1,17 @@
 /**
  * Lets a list see no part of the transactions that run beside it
- * (replication/coordinator/whole-transaction-list.ts). While a list reads a partition, an **undo
+ * (replication/strong/whole-transaction-list.ts). While a list reads a partition, an **undo
  * log** keeps what each key held before the first transaction changed it. Nothing waits for a list.
  *
  * Steps open, fill and read the logs, so they are in one order with the transactions. A log is only
  * in memory, and is complete only within its term. It is dropped if it is not used, or if the logs
  * grow too large. Its list then learns that it is gone, and reads the partition again.
  */
-import { ByteWriter, copyOf, equalBytes, keyText } from '../base/bytes.ts'
-import { Limits } from '../config.ts'
-import type { KeyState } from '../versions/strong/step-codec.ts'
-import { decodeUndoRequest, encodeUndoPage, UndoKind, type UndoRequest } from '../versions/strong/undo-codec.ts'
-import { compareKeys } from './key-range.ts'
+import { ByteWriter, copyOf, equalBytes, keyText } from '../../base/bytes.ts'
+import { Limits } from '../../config.ts'
+import type { KeyState } from '../../versions/strong/step-codec.ts'
+import { decodeUndoRequest, encodeUndoPage, UndoKind, type UndoRequest } from '../../versions/strong/undo-codec.ts'
+import { compareKeys } from '../key-range.ts'
 
 /** Where and when a step runs. */
 export type UndoScope = { readonly bucketId: number; readonly partition: number; readonly term: number }

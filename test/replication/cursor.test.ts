@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { SipHash } from '../../../src/base/siphash.ts'
-import { Limits } from '../../../src/config.ts'
-import { CursorCodec } from '../../../src/replication/coordinator/cursor.ts'
-import { bytesOf, toHex } from '../../support/bytes.ts'
-import { fc } from '../../support/property.ts'
-import { scale } from '../../tier.ts'
+import { SipHash } from '../../src/base/siphash.ts'
+import { Limits } from '../../src/config.ts'
+import { CursorCodec } from '../../src/replication/cursor.ts'
+import { bytesOf, toHex } from '../support/bytes.ts'
+import { fc } from '../support/property.ts'
+import { scale } from '../tier.ts'
 
 const clusterKey = Uint8Array.from({ length: 16 }, (_, index) => index)
 const codec = new CursorCodec(new SipHash(clusterKey))

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { UndoLogs, type UndoScope } from '../../src/shard/undo-logs.ts'
-import { emptyNote } from '../../src/versions/strong/note.ts'
-import { encodeUndoPage, encodeUndoRequest, UndoKind } from '../../src/versions/strong/undo-codec.ts'
-import { bytesOf, toHex } from '../support/bytes.ts'
+import { UndoLogs, type UndoScope } from '../../../src/shard/strong/undo-logs.ts'
+import { emptyNote } from '../../../src/versions/strong/note.ts'
+import { encodeUndoPage, encodeUndoRequest, UndoKind } from '../../../src/versions/strong/undo-codec.ts'
+import { bytesOf, toHex } from '../../support/bytes.ts'
 
 const scope = { bucketId: 2, partition: 5, term: 7 }
 const open = (logs: UndoLogs, at = scope): Uint8Array =>

@@ -1,12 +1,12 @@
 /** The steps of a single node that wait for a hold (versions/strong/holds.ts), as copies of their frames. */
-import { pad4, u16At } from '../base/bytes.ts'
-import { Limits } from '../config.ts'
-import { Holds, holdKeyOf } from '../versions/strong/holds.ts'
-import { holdAt } from '../versions/strong/step-codec.ts'
-import { CommandAt, CommandWord, writeCommandBytes } from './command.ts'
-import type { ShardClock } from './shard-responses.ts'
+import { pad4, u16At } from '../../base/bytes.ts'
+import { Limits } from '../../config.ts'
+import { Holds, holdKeyOf } from '../../versions/strong/holds.ts'
+import { holdAt } from '../../versions/strong/step-codec.ts'
+import { CommandAt, CommandWord, writeCommandBytes } from '../command.ts'
+import type { ShardClock } from '../shard-responses.ts'
 import { requestWithoutTermAt } from './step-command.ts'
-import type { WaitingCommand } from './waiting-commands.ts'
+import type { WaitingCommand } from '../waiting-commands.ts'
 
 export class HeldSteps {
   readonly #clock: ShardClock

@@ -1,0 +1,16 @@
+import type { SunwiseError } from '../../base/errors.ts'
+import type { Done } from '../../env.ts'
+
+/**
+ * The part of a replica that promises terms to the leaders of strong buckets, like an acceptor in
+ * Paxos. replication/strong/promises.ts implements it, and describes each method.
+ */
+export type Acceptor = {
+  of(partition: number): number
+  highestOf(partition: number): number
+  isLatest(partition: number, term: number): boolean
+  learn(partition: number, term: number): void
+  admit(partition: number, term: number): SunwiseError | undefined
+  prepare(partition: number, term: number, done: Done): void
+  adopt(partition: number, highest: number, done: Done): void
+}
