@@ -21,13 +21,13 @@ const dist = resolve(root, flags.outdir ?? 'dist')
 /** Each group is built by itself. Code that groups share is in `dist/` more than once: splitting it makes many small files. */
 const programGroups = [
   ['main'],
-  ['host/shard-worker'],
-  ['host/threads/job-worker'],
+  ['node/shard-worker'],
+  ['threads/job-worker'],
   ['server/redis/scripts/script-worker'],
 ]
 const adapters = ['keyv', 'lock', 'next', 'rate-limit', 'session', 'unstorage'].map((name) => `adapters/${name}`)
 // The entries of the first group share one class of errors.
-const libraryGroups = [['index', 'client/connect', ...adapters], ['host/embedded/embedded-node']]
+const libraryGroups = [['index', 'client/connect', ...adapters], ['embedded/embedded-node']]
 const isProgramOnly = flags.program === true
 const program = join(dist, 'main.js')
 
@@ -60,7 +60,7 @@ const builds = [...programGroups, ...(isProgramOnly ? [] : libraryGroups)].map((
     splitting: true,
     format: 'esm',
     platform: 'node',
-    // An unsupported Node must be able to parse the entry points, to reach src/host/node-version.ts.
+    // An unsupported Node must be able to parse the entry points, to reach src/os/node-version.ts.
     target: 'node18',
     packages: 'external',
     logLevel: 'warning',

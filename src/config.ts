@@ -722,8 +722,8 @@ const recordOverheadBytes = 64 * KiB
  *
  * Replicas that cannot reach each other can each accept this much. The merged set must still fit
  * into one record on every node, however little memory it has. So the replicas share the capacity
- * of the smallest segment (`segmentBytesOf` in host/memory-plan.ts), which is 1.5 times the limit
- * of a single node. With 5 replicas, each still accepts a value of the maximum size.
+ * of the smallest segment (`segmentBytesOf` in threads/memory-plan.ts), which is 1.5 times the
+ * limit of a single node. With 5 replicas, each still accepts a value of the maximum size.
  */
 export function versionSetBytesMax(valueBytesMax: number, replicas = 1): number {
   const alone = Math.max(4 * valueBytesMax, Limits.transactionBytesDefault)

@@ -1,5 +1,5 @@
 /**
- * The interfaces through which the store reaches the outside world, as types only. `host/` has the
+ * The interfaces through which the store reaches the outside world, as types only. `os/` has the
  * real implementations and `test/sim/` the simulated ones. `test/conformance/` has one test suite
  * per interface, which both must pass.
  *
@@ -11,7 +11,7 @@
  *   the method returns, with an error or undefined.
  * - Buffers passed in belong to the callee until the callback.
  * - Concurrent operations run in any order. To order them, wait for the callback.
- * - Nothing here returns a promise: only `host/` and the layers above it use promises.
+ * - Nothing here returns a promise: only `os/` and the layers above it use promises.
  */
 
 import type { BufferAllocator } from './base/buffer-allocator.ts'

@@ -9,7 +9,7 @@
  * ```
  */
 
-import './host/require-node.ts'
+import './os/require-node.ts'
 import type { StoreState } from './api/bucket.ts'
 import { propertiesOfBucket } from './api/option-checks.ts'
 import type { BucketInfo, BucketProperties, Store } from './api/store.ts'
@@ -17,12 +17,12 @@ import { Updates } from './api/updates.ts'
 import { SunwiseError } from './base/errors.ts'
 import { roundMs } from './base/round-ms.ts'
 import { backupsKeptDefault, ConfigDefaults, Limits } from './config.ts'
-import type { BackupSummary } from './host/backup/backup.ts'
-import { httpOf } from './host/embedded/embedded-http.ts'
-import { memberOf } from './host/embedded/embedded-member.ts'
-import { EmbeddedStore } from './host/embedded/embedded-store.ts'
-import { LocalBucket } from './host/embedded/local-bucket.ts'
-import { LocalTransport } from './host/embedded/local-transport.ts'
+import type { BackupSummary } from './data-directory/backup.ts'
+import { httpOf } from './embedded/embedded-http.ts'
+import { memberOf } from './embedded/embedded-member.ts'
+import { EmbeddedStore } from './embedded/embedded-store.ts'
+import { LocalBucket } from './embedded/local-bucket.ts'
+import { LocalTransport } from './embedded/local-transport.ts'
 import {
   type BackupOptions,
   eventWriterOf,
@@ -30,18 +30,18 @@ import {
   optionsOfBackup,
   optionsOfOpen,
   timeLimitOf,
-} from './host/embedded/open-options.ts'
-import { configOf } from './host/node-config.ts'
-import { checkPinned, realPathOf } from './host/os/pinned-directory.ts'
+} from './embedded/open-options.ts'
+import { configOf } from './node/node-config.ts'
+import { checkPinned, realPathOf } from './os/pinned-directory.ts'
 import type { Bucket as BucketRow } from './replication/requests.ts'
 
 export type * from './api/store.ts'
 export type { Outcome } from './base/errors.ts'
 export type { Durability } from './config.ts'
-export type { BackupProgress, BackupSummary } from './host/backup/backup.ts'
-export type { HttpOptions } from './host/embedded/embedded-http.ts'
-export type { MemberOptions } from './host/embedded/embedded-member.ts'
-export type { ApplicationLogger, BackupOptions, OpenOptions } from './host/embedded/open-options.ts'
+export type { BackupProgress, BackupSummary } from './data-directory/backup.ts'
+export type { HttpOptions } from './embedded/embedded-http.ts'
+export type { MemberOptions } from './embedded/embedded-member.ts'
+export type { ApplicationLogger, BackupOptions, OpenOptions } from './embedded/open-options.ts'
 export type { QuorumLevel, Receipt } from './replication/requests.ts'
 export { LocalBucket, SunwiseError }
 
@@ -159,7 +159,7 @@ export class LocalStore extends LocalBucket implements Store {
     optionsOfBackup.check(options)
     // Before the first `await`, during which the caller may change its working directory.
     const target = realPathOf(directory)
-    const { createBackup } = await import('./host/backup/backup-source.ts')
+    const { createBackup } = await import('./data-directory/backup-source.ts')
     const moved = checkPinned(this.#embedded.directory)
     if (moved !== undefined) throw moved
     return await createBackup({

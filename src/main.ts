@@ -2,8 +2,8 @@
  * The program `sunwise`. Checks Node first: an old one would end with a SyntaxError in the other
  * files.
  */
-import { nodeProblem } from './host/node-version.ts'
-import { compileCacheDirectory } from './server/compile-cache.ts'
+import { nodeProblem } from './os/node-version.ts'
+import { compileCacheDirectory } from './os/compile-cache.ts'
 
 if (nodeProblem === undefined) {
   process.getBuiltinModule('node:module').enableCompileCache(compileCacheDirectory)

@@ -17,7 +17,7 @@ import { digestOf, encodeDelta, encodeTopology } from '../src/cluster/topology/t
 import { topologyLogCodec } from '../src/cluster/topology/topology-log-messages.ts'
 import { acceptorCodec, counterCodec, voteCodec } from '../src/cluster/topology/topology-log-store.ts'
 import { Limits } from '../src/config.ts'
-import { incarnationCodec } from '../src/node.ts'
+import { incarnationCodec } from '../src/replication/member.ts'
 import { peerProgressCodec } from '../src/replication/repair/peer-progress.ts'
 import { type NodeReport, reportCodec } from '../src/replication/repair/reports.ts'
 import { rollbackCodec } from '../src/replication/repair/rollback-messages.ts'

@@ -13,7 +13,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { ErrorTable } from '../src/base/errors.ts'
 import { CONFIG_VARIABLE, type SettingName, SettingTable } from '../src/cli/settings.ts'
-import { isLoopback } from '../src/server/address.ts'
+import { isLoopback } from '../src/os/address.ts'
 import {
   assertFits,
   assertSecure,

@@ -23,7 +23,7 @@ const mayImport: Record<string, readonly string[]> = {
   redis: ['base', 'versions', 'config.ts', 'cluster', 'redis'],
   shard: ['base', 'versions', 'env.ts', 'config.ts', 'storage', 'cluster', 'shard'],
   replication: ['base', 'versions', 'env.ts', 'config.ts', 'storage', 'cluster', 'shard', 'replication'],
-  'node.ts': ['base', 'versions', 'env.ts', 'config.ts', 'storage', 'cluster', 'shard', 'replication', 'node.ts'],
+  'replication/member.ts': ['base', 'versions', 'env.ts', 'config.ts', 'storage', 'cluster', 'shard', 'replication', 'replication/member.ts'],
   server: ['base', 'versions', 'env.ts', 'config.ts', 'storage', 'cluster', 'redis', 'shard', 'replication', 'server'],
 }
 /** Packages without clock, randomness or I/O, which every layer may import. */

@@ -41,7 +41,7 @@ test('An embedded store loads no HTTP server in any thread', async () => {
   writeFileSync(program, code)
   const urls = await modulesOf(program, join(directory, 'data'))
   assert.ok(
-    urls.some((url) => url.endsWith('/src/host/shard-worker.ts')),
+    urls.some((url) => url.endsWith('/src/node/shard-worker.ts')),
     'Modules of worker threads are recorded, too',
   )
   assert.deepEqual(urls.filter(isOfServer), [])
@@ -71,7 +71,7 @@ test('`sunwise get` loads neither a server nor other commands', async () => {
   assert.ok(urls.some((url) => url.endsWith('/src/client/http-client.ts')))
   assert.deepEqual(packagesIn(urls, 'valibot'), [])
   assert.deepEqual(packagesIn(urls, '@peculiar'), [])
-  const others = /\/src\/(host\/(node-host|server)|cli\/\w+\/(start|doctor|export)-command)\.ts$/
+  const others = /\/src\/(node\/(node|server)|cli\/\w+\/(start|doctor|export)-command)\.ts$/
   assert.deepEqual(
     urls.filter((url) => isOfServer(url) || others.test(url)),
     [],

@@ -4,7 +4,7 @@ import { testsOf } from './nearest-tests.ts'
 
 test('npm run t: finds the tests that import a file, nearest first', () => {
   assert.equal(testsOf(['src/base/crc16.ts'])[0], 'test/base/crc16.test.ts')
-  assert.ok(testsOf(['src/node.ts']).length > 0, 'No test is in the same folder')
+  assert.ok(testsOf(['test/conformance/clock-suite.ts']).length > 0, 'No test is in the same folder')
   const ofStore = testsOf(['src/storage/store.ts'])
   const indexOf = (name: string): number => ofStore.indexOf(name)
   assert.ok(

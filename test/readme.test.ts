@@ -31,7 +31,7 @@ import { CONFIG_VARIABLE, resolveSettings, SettingTable } from '../src/cli/setti
 import { Client, connect } from '../src/client/connect.ts'
 import { SECRET_VARIABLES } from '../src/client/credentials.ts'
 import { Limits } from '../src/config.ts'
-import { allMetrics } from '../src/host/metrics/metric-table.ts'
+import { allMetrics } from '../src/monitoring/metrics/metric-table.ts'
 import { LocalBucket, LocalStore, open } from '../src/index.ts'
 import { problemOf } from '../src/server/http/problem.ts'
 import { routes } from '../src/server/http/routes.ts'

@@ -1,6 +1,6 @@
 /**
  * The way from a bucket (bucket.ts) to its data. There are two: the coordinator of this thread
- * (host/embedded/local-transport.ts) and HTTP (client/http-transport.ts).
+ * (embedded/local-transport.ts) and HTTP (client/http-transport.ts).
  *
  * A method may throw instead of returning a rejected promise. It needs the bytes of a key only until
  * it returns. The methods for one key resolve with `resultOf(response)`, which saves the caller a

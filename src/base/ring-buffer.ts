@@ -39,7 +39,7 @@
  *   padding. So a producer can continue once half of the ring buffer is free.
  *
  * The ring buffer itself never blocks and wakes no thread. Its users do, with the bells of
- * host/threads/doorbell.ts:
+ * threads/doorbell.ts:
  *
  *     producer   encode: reserve, write, commit ...
  *                if (producer.publish()) ring the consumer's bell

@@ -17,8 +17,8 @@ export function directoryClient(directory: string, options: Options = {}): HttpC
       asking = undefined
     })
     await asking
-    const { shortPathOf } = await import('../host/directory/directory-lock.ts')
-    const { socketNames } = await import('../host/directory/socket-file.ts')
+    const { shortPathOf } = await import('../data-directory/directory-lock.ts')
+    const { socketNames } = await import('../data-directory/socket-file.ts')
     if (socket.destroyed) return
     const short = shortPathOf(directory)
     // For a path, the system call is made before `connect` returns.
@@ -30,7 +30,7 @@ export function directoryClient(directory: string, options: Options = {}): HttpC
 }
 
 async function askForApi(directory: string): Promise<void> {
-  const { ControlClient } = await import('../host/directory/control-socket.ts')
+  const { ControlClient } = await import('../data-directory/control-socket.ts')
   const node = await ControlClient.connect(directory).catch(() => undefined)
   if (node === undefined) {
     const advice = 'Check the path, start the node, and run this command as its user'

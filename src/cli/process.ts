@@ -50,7 +50,7 @@ if (/--endpoint[= ]\S*@/.test(process.argv.join(' '))) process.title = 'sunwise'
 
 // Loaded only by the commands that need them.
 const startServer: StartServer = async (options) => {
-  const { startServer: start } = await import('../host/server.ts')
+  const { startServer: start } = await import('../node/server.ts')
   return start(options)
 }
 const deepCheck: DeepCheck = async (directory) => {

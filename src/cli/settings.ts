@@ -15,7 +15,7 @@ import { SECRET_VARIABLES, withoutSecrets } from '../client/credentials.ts'
 import { bucketNameRule, isBucketName, isMemberName } from '../cluster/names.ts'
 import type { Compression, Durability } from '../config.ts'
 import { ConfigDefaults, Limits } from '../config.ts'
-import { parsePeerAddress } from '../host/peer/peer-address.ts'
+import { parsePeerAddress } from '../transport/peer-address.ts'
 import type { Address } from './quantity.ts'
 import { parseAddress, parseBytes } from './quantity.ts'
 

@@ -1,4 +1,4 @@
-import { version } from '../host/version.ts'
+import { version } from '../os/version.ts'
 import type { CommandContext } from './command-context.ts'
 import { print } from './terminal.ts'
 

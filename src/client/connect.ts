@@ -14,7 +14,7 @@
  *
  * The client does not cache, merges siblings only in `merge`, and contacts only its endpoints.
  */
-import '../host/require-node.ts'
+import '../os/require-node.ts'
 import { StoreBucket, type StoreState } from '../api/bucket.ts'
 import { OperationLimit } from '../api/operation-limit.ts'
 import { isTimeout, propertiesOfBucket } from '../api/option-checks.ts'

@@ -1,7 +1,7 @@
 /**
  * How a serving thread reaches all serving threads of the cluster, itself included. A message
  * arrives at most once, and those of one thread arrive in order. Nothing is stored.
- * host/threads/thread-broadcasts.ts implements it.
+ * threads/thread-broadcasts.ts implements it.
  */
 import type { Callback } from '../replication/requests.ts'
 

@@ -5,7 +5,7 @@
  */
 import { createServer, type Server, type Socket } from 'node:net'
 import type { Clock, Logger } from '../env.ts'
-import { bindErrorOf } from './address.ts'
+import { bindErrorOf } from '../os/address.ts'
 import type { Admission, Permit } from './admission.ts'
 import { type ClientCounters, Counter } from './client-counters.ts'
 import { PauseDetector } from './pause-detector.ts'

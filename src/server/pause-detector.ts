@@ -9,7 +9,7 @@
  * iteration, and the end of the connection in the iteration after that. So it has caught up after
  * two iterations in a row without a new connection.
  */
-import { onIdleTicks } from './ticker.ts'
+import { onIdleTicks } from '../os/ticker.ts'
 
 /** The shortest stall that counts. The client library leaves a stalled node soon after. */
 export const pauseMsMin = 200

@@ -126,8 +126,8 @@
  *        the set of a key with a single version is left out.
  *
  * The kinds request and response never reach a shard. A serving thread and the node thread of a
- * cluster member exchange them (host/threads/request-link.ts). Neither does a broadcast
- * (host/threads/thread-broadcasts.ts).
+ * cluster member exchange them (threads/request-link.ts). Neither does a broadcast
+ * (threads/thread-broadcasts.ts).
  */
 
 /** First byte of a frame. */

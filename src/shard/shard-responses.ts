@@ -30,7 +30,7 @@ import {
 } from '../versions/version-set.ts'
 import { dotBit, FrameKind, highHalf, setResponseBytes, vectorEntryBytes, writeResponseBytes } from './command.ts'
 
-/** Destination of a shard's responses: ring buffers in the host, arrays in the simulator. */
+/** Destination of a shard's responses: ring buffers in a real node, arrays in the simulator. */
 export type Responses = {
   /**
    * Starts a response of `bytes` to `thread`. Returns undefined if the thread is gone or its queue

@@ -1,6 +1,6 @@
 /**
  * A shard is the only writer of its partitions. It applies the command frames of each key in order,
- * and responds when the records are as durable as requested. It has no thread of its own: the host
+ * and responds when the records are as durable as requested. It has no thread of its own: a worker
  * calls `receive` for each frame, `flush` at the end of an iteration, and `tick`.
  *
  * A write takes these steps: find the newest version set, including staged ones. Apply the mutation
@@ -250,7 +250,7 @@ export class Shard {
   }
 
   #apply(thread: number, u8: Uint8Array, i32: Int32Array, start: number, bytes: number): void {
-    // Each command is progress, however long the iteration takes (host/threads/hang-detector.ts).
+    // Each command is progress, however long the iteration takes (threads/hang-detector.ts).
     this.#control[ControlWord.heartbeat]!++
     this.#waiting.frameBytes = bytes
     this.store.workBytes = 0

@@ -37,7 +37,7 @@ export const diskFull = faultTest(
   'a disk that stays full serves reads, and takes writes when there is space again (sync)',
 )
 export const certificateTest = (name: string) => ({
-  file: 'test/host/peer/peer-certificates.test.ts',
+  file: 'test/transport/peer-certificates.test.ts',
   name: `PeerTransport${name}`,
 })
 export const pinnedShards = {

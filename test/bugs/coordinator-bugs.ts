@@ -63,7 +63,7 @@ export const bugs: readonly Bug[] = [
     name: 'signs contexts on workers with the wrong key',
     plant: () => wrapGetter(SharedRouting, 'clusterKey', (key) => new Uint8Array(key.length)),
     test: {
-      file: 'test/host/member/cluster-member.test.ts',
+      file: 'test/node/member/member-runner.test.ts',
       name: 'Workers serve r=1 reads while node threads are stuck, with contexts valid on all nodes',
     },
   },

@@ -227,7 +227,7 @@ export const bugs: readonly Bug[] = [
     plant: () =>
       wrapFunction(recoverLog, (original, options, ...rest) => original({ ...options, syncedEnd: undefined }, ...rest)),
     test: {
-      file: 'test/host/clean-stop.test.ts',
+      file: 'test/node/clean-stop.test.ts',
       name: 'A log whose newest segment is gone is refused after a clean stop; salvage keeps the rest',
     },
   },

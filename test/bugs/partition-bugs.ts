@@ -1,7 +1,7 @@
 /** Deliberate bugs in the lifecycle of a partition replica: moves, drops, loss and damage. */
 import { ByteReader } from '../../src/base/bytes.ts'
 import { majorityOf } from '../../src/cluster/topology/paxos.ts'
-import { NodeRecord } from '../../src/host/directory/node-record.ts'
+import { NodeRecord } from '../../src/data-directory/node-record.ts'
 import { PartitionReplica } from '../../src/replication/repair/partition-replica.ts'
 import { RepairTracker } from '../../src/replication/repair/repair-tracker.ts'
 import { ReplicaManager } from '../../src/replication/repair/replica-manager.ts'
@@ -224,7 +224,7 @@ export const bugs: readonly Bug[] = [
     name: 'trusts a copied directory',
     plant: () => wrap(NodeRecord, 'putActor', (original, actor) => original(actor, [])),
     test: {
-      file: 'test/host/member/cluster-member.test.ts',
+      file: 'test/node/member/member-runner.test.ts',
       name: 'A member started from a copied directory serves nothing until it has resynced',
     },
   },

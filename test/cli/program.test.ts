@@ -8,7 +8,7 @@ import { type ErrorCode, ErrorTable, SunwiseError } from '../../src/base/errors.
 import type { ExitCode } from '../../src/cli/failure.ts'
 import { writePeerPorts } from '../../src/cli/node/dev-ports.ts'
 import { type Machinery, runCommandLine } from '../../src/cli/program.ts'
-import type { RunningServer, ServerOptions } from '../../src/host/server.ts'
+import type { RunningServer, ServerOptions } from '../../src/node/server.ts'
 import { FakeServer } from '../client/fake-server.ts'
 import { listen } from '../support/listen.ts'
 import { fc } from '../support/property.ts'

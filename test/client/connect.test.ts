@@ -638,7 +638,8 @@ test('The client imports only Node modules and no server code', () => {
   visit(join(root, 'client', 'connect.ts'))
   assert.deepEqual(foreign, [])
   assert.ok(seen.size > 8)
-  assert.ok([...seen].every((file) => !file.includes('/host/')))
+  const ofServer = /^\/(os|transport|server|threads|data-directory|monitoring|node|embedded)\//
+  assert.ok([...seen].every((file) => !ofServer.test(file.slice(root.length))))
 })
 
 test('An invalid request rejects only its own call', async () => {

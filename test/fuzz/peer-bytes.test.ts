@@ -15,7 +15,7 @@ import {
   frameHeaderBytes,
   readU32,
   writeU32,
-} from '../../src/host/peer/frame.ts'
+} from '../../src/transport/frame.ts'
 import {
   decodeHello,
   decodeRefused,
@@ -23,9 +23,9 @@ import {
   encodeHello,
   encodeRefused,
   encodeWelcome,
-} from '../../src/host/peer/handshake.ts'
-import { MessageReader, pieceBytesMin } from '../../src/host/peer/message-reader.ts'
-import { SendQueue } from '../../src/host/peer/send-queue.ts'
+} from '../../src/transport/handshake.ts'
+import { MessageReader, pieceBytesMin } from '../../src/transport/message-reader.ts'
+import { SendQueue } from '../../src/transport/send-queue.ts'
 import { decodePeerMessage, encodePeerMessage, type PeerMessage } from '../../src/replication/replica/peer-message.ts'
 import { fuzz } from './fuzzing.ts'
 

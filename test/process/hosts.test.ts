@@ -8,14 +8,14 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { promisify } from 'node:util'
 import { networkProblem, unshareFlags } from './host-network.ts'
-import type { HostFindings } from './hosts.ts'
+import type { NodeFindings } from './hosts.ts'
 
 test('Three hosts: a disconnected host does not stop the others and catches up when it returns (slow)', async (t) => {
   const problem = networkProblem()
   if (problem !== undefined) return t.skip(problem)
   const words = [...unshareFlags, process.execPath, join(import.meta.dirname, 'hosts.ts')]
   const { stdout, stderr } = await promisify(execFile)('unshare', words, { timeout: 300_000 })
-  const { members, missing, writes, failed, alone } = JSON.parse(stdout) as HostFindings
+  const { members, missing, writes, failed, alone } = JSON.parse(stdout) as NodeFindings
   assert.deepEqual(members, ['10.77.0.11:7071', '10.77.0.12:7071', '10.77.0.13:7071'])
   assert.deepEqual(missing, [0, 0, 0], stderr)
   // A disconnected host resets no connections, so requests to it may wait until their deadline.

@@ -8,14 +8,14 @@
  */
 import { join } from 'node:path'
 import { connect } from '../../src/client/connect.ts'
-import { Authority, writeCertificates } from '../host/peer/certificates.ts'
+import { Authority, writeCertificates } from '../transport/certificates.ts'
 import { textOf } from '../support/bytes.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 import { program, runProcess, TestProcess } from '../support/test-process.ts'
 import { until } from '../support/wait.ts'
 import { ip, makeNetwork } from './host-network.ts'
 
-export type HostFindings = {
+export type NodeFindings = {
   readonly members: readonly string[]
   /** Number of acknowledged writes that were missing at the end, as read through each host. */
   readonly missing: readonly number[]
@@ -59,7 +59,7 @@ const areAllUp = async (host: number): Promise<boolean> => {
   return cluster?.isAtRest === true && members.length === hosts.length && members.every(({ isAlive }) => isAlive)
 }
 
-async function run(): Promise<HostFindings> {
+async function run(): Promise<NodeFindings> {
   const endpoints = hosts.map((host) => `http://${addressOf(host)}:7070`)
   const found = (): Promise<Response> => fetch(`${endpoints[0]}/v1/cluster/init`, { method: 'POST' })
   await until('the cluster is founded', async () => (await found().catch(() => undefined))?.status === 200)

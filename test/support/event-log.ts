@@ -1,8 +1,8 @@
 /** Logs for tests. */
 import { type EventName, messageOf } from '../../src/base/events.ts'
 import type { Logger } from '../../src/env.ts'
-import type { ApplicationLogger } from '../../src/host/embedded/open-options.ts'
-import { EventLog } from '../../src/host/event-log.ts'
+import type { ApplicationLogger } from '../../src/embedded/open-options.ts'
+import { EventLog } from '../../src/monitoring/event-log.ts'
 
 /** Returns the log of a node that passes each message to `take`, or appends it to an array. */
 export function testLog(take: string[] | ((message: string) => void) = []): EventLog {

@@ -1,5 +1,5 @@
 import type { PartitionState } from '../../src/cluster/topology/topology.ts'
-import type { BucketLevels } from '../../src/host/status/impact.ts'
+import type { BucketLevels } from '../../src/monitoring/status/impact.ts'
 import type { NodeReport } from '../../src/replication/repair/reports.ts'
 
 /** Returns the report of a healthy node without work, with some fields replaced. */

@@ -1,7 +1,7 @@
 /** A small Redis client that shows replies as they are, and a node that serves it. */
 import { once } from 'node:events'
 import { connect, type Socket } from 'node:net'
-import { type RunningServer, type ServerOptions, startServer } from '../../src/host/server.ts'
+import { type RunningServer, type ServerOptions, startServer } from '../../src/node/server.ts'
 import { testLog } from './event-log.ts'
 import { temporaryPath } from './temporary-directory.ts'
 

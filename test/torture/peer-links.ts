@@ -10,8 +10,8 @@
  */
 
 import { connect, createServer, type Server, type Socket } from 'node:net'
-import { frameHeaderBytes, readU32 } from '../../src/host/peer/frame.ts'
-import { decodeHello, handshakeBytesMax } from '../../src/host/peer/handshake.ts'
+import { frameHeaderBytes, readU32 } from '../../src/transport/frame.ts'
+import { decodeHello, handshakeBytesMax } from '../../src/transport/handshake.ts'
 import { unusedPort } from '../support/unused-port.ts'
 
 const host = '127.0.0.1'

@@ -6,7 +6,7 @@
  */
 import { SunwiseError } from '../../base/errors.ts'
 import { backupsKeptDefault } from '../../config.ts'
-import { backupNumbers as fileBackupNumbers } from '../../host/backup/backup-manifest.ts'
+import { backupNumbers as fileBackupNumbers } from '../../data-directory/backup-manifest.ts'
 import { type CommandContext, integerFrom, parsedOption } from '../command-context.ts'
 import type { ExitCode } from '../failure.ts'
 import { formatBytes, formatCount, formatDuration } from '../quantity.ts'

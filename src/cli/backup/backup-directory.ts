@@ -1,5 +1,5 @@
 /**
- * The backups of a store in a directory. File backups have another layout (host/backup/).
+ * The backups of a store in a directory. File backups have another layout (data-directory/).
  *
  *   <directory>/
  *     backup-000001/
@@ -23,8 +23,8 @@ import { SunwiseError } from '../../base/errors.ts'
 import { otherFormat } from '../../base/other-format.ts'
 import { flag, hex64, type Infer, oneOf, problemOf, textWhere, uint } from '../../base/shape.ts'
 import { bucketNameRule, isBucketName, isUserName, roles, userNameRule } from '../../cluster/names.ts'
-import { existsReadable } from '../../host/directory/directory-access.ts'
-import { existingParent, makeDirectories } from '../../host/os/make-directory.ts'
+import { existsReadable } from '../../data-directory/directory-access.ts'
+import { existingParent, makeDirectories } from '../../os/make-directory.ts'
 import { openFileSink, syncDirectory } from '../data/exporter.ts'
 
 const formatVersion = 3

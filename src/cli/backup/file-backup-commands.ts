@@ -3,7 +3,7 @@
  * them runs, because client commands do not need it.
  */
 import { SunwiseError } from '../../base/errors.ts'
-import type { BackupProgress } from '../../host/backup/backup.ts'
+import type { BackupProgress } from '../../data-directory/backup.ts'
 import type { CommandContext } from '../command-context.ts'
 import type { ExitCode } from '../failure.ts'
 import { devNodeDirectories } from '../node/dev-ports.ts'
@@ -61,7 +61,7 @@ export async function createFileBackup(
   signal: AbortSignal,
 ): Promise<void> {
   const { terminal, output } = context
-  const { createBackup } = await import('../../host/backup/backup-source.ts')
+  const { createBackup } = await import('../../data-directory/backup-source.ts')
   const { result, elapsedMs } = await followed(context, 'backup', (onProgress) =>
     createBackup({ dataDirectory: directoryOf(context), directory, keep, onProgress, signal }),
   )
@@ -83,7 +83,7 @@ export async function createFileBackup(
 /** Lists the backups in `directory`, oldest first. Returns 1 if one of them is unusable. */
 export async function listFileBackups(context: CommandContext, directory: string): Promise<ExitCode> {
   const { terminal, output } = context
-  const { eachBackup } = await import('../../host/backup/backup-manifest.ts')
+  const { eachBackup } = await import('../../data-directory/backup-manifest.ts')
   let exitCode: ExitCode = 0
   for (const backup of eachBackup(directory)) {
     const { number } = backup
@@ -111,7 +111,7 @@ export async function listFileBackups(context: CommandContext, directory: string
 export async function verifyCommand(context: CommandContext): Promise<ExitCode> {
   const { terminal, output } = context
   const dataDirectory = directoryOf(context)
-  const { checkDirectory } = await import('../../host/backup/directory-check.ts')
+  const { checkDirectory } = await import('../../data-directory/directory-check.ts')
   const aborting = new AbortController()
   const release = terminal.onSignal(() => aborting.abort())
   const { result, elapsedMs } = await followed(context, 'verify', (onProgress) =>
@@ -138,7 +138,7 @@ export async function verifyCommand(context: CommandContext): Promise<ExitCode> 
 /** Checks all files of a backup. Returns 1 if something is damaged. */
 export async function verifyFileBackup(context: CommandContext, directory: string, number: number): Promise<ExitCode> {
   const { terminal, output } = context
-  const { verifyBackup } = await import('../../host/backup/backup.ts')
+  const { verifyBackup } = await import('../../data-directory/backup.ts')
   const { result: findings, elapsedMs } = await followed(context, 'verify', (onProgress) =>
     verifyBackup(directory, number, onProgress),
   )
@@ -158,7 +158,7 @@ export async function verifyFileBackup(context: CommandContext, directory: strin
 export async function restoreFileBackup(context: CommandContext, directory: string, number: number): Promise<void> {
   const { terminal, output } = context
   const dataDirectory = directoryOf(context)
-  const { memberEpochOf, restoreBackup } = await import('../../host/backup/backup.ts')
+  const { memberEpochOf, restoreBackup } = await import('../../data-directory/backup.ts')
   const { result: manifest, elapsedMs } = await followed(context, 'restore', (onProgress) =>
     restoreBackup(directory, number, dataDirectory, onProgress),
   )

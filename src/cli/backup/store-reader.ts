@@ -9,7 +9,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import type { Page, PageRequest } from '../../api/transport.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import type { HttpClient } from '../../client/http-client.ts'
-import { isLoopback } from '../../server/address.ts'
+import { isLoopback } from '../../os/address.ts'
 import { type CommandContext, clientOf, textOption } from '../command-context.ts'
 import { type Row, rowsOf } from '../document.ts'
 

@@ -14,16 +14,16 @@ import { join, resolve } from 'node:path'
 import { json } from 'node:stream/consumers'
 import { messageOf } from '../../base/events.ts'
 import { ConfigDefaults, httpBytesMax, Limits, residentBytesMax } from '../../config.ts'
-import { refuseBackups } from '../../host/backup/backup-manifest.ts'
-import { type ClientSecurity, checkEncryption } from '../../host/client-security.ts'
-import { accessError, checkAccess } from '../../host/directory/directory-access.ts'
-import { holderOf } from '../../host/directory/directory-lock.ts'
-import { NodeRecord } from '../../host/directory/node-record.ts'
-import { segmentBytesOf } from '../../host/memory-plan.ts'
-import { HostClock } from '../../host/os/clock.ts'
-import { machineMemoryBytes } from '../../host/os/machine-memory.ts'
-import { existingParent } from '../../host/os/make-directory.ts'
-import { isLoopback } from '../../server/address.ts'
+import { refuseBackups } from '../../data-directory/backup-manifest.ts'
+import { type ClientSecurity, checkEncryption } from '../../node/client-security.ts'
+import { accessError, checkAccess } from '../../data-directory/directory-access.ts'
+import { holderOf } from '../../data-directory/directory-lock.ts'
+import { NodeRecord } from '../../data-directory/node-record.ts'
+import { segmentBytesOf } from '../../threads/memory-plan.ts'
+import { HostClock } from '../../os/clock.ts'
+import { machineMemoryBytes } from '../../os/machine-memory.ts'
+import { existingParent } from '../../os/make-directory.ts'
+import { isLoopback } from '../../os/address.ts'
 import { listenersOf, type ProtocolName } from '../../server/protocols.ts'
 import { type CommandContext, tlsFilesOf } from '../command-context.ts'
 import type { ExitCode } from '../failure.ts'
@@ -79,7 +79,7 @@ async function checkLock(directory: string): Promise<Verdict> {
   const check = 'lock'
   const holder = existsSync(directory) ? await holderOf(directory) : undefined
   if (holder === undefined) return { check, state: 'ok', detail: lockIsFree }
-  const { ControlClient } = await import('../../host/directory/control-socket.ts')
+  const { ControlClient } = await import('../../data-directory/control-socket.ts')
   const client = await ControlClient.connect(directory)
   client?.close()
   if (client !== undefined) return { check, state: 'ok', detail: `held by a running node, process ${holder}` }
@@ -124,7 +124,7 @@ function checkContent(directory: string): Verdict {
 /** Queries the running server for known damage. Its reads, compactions and scrubs record what they find. */
 async function checkRunning(directory: string): Promise<Verdict> {
   const check = 'tables'
-  const { ControlClient } = await import('../../host/directory/control-socket.ts')
+  const { ControlClient } = await import('../../data-directory/control-socket.ts')
   const client = await ControlClient.connect(directory)
   if (client === undefined) return { check, state: 'ok', detail: 'not known: the server does not respond yet' }
   try {
@@ -145,7 +145,7 @@ async function checkRunning(directory: string): Promise<Verdict> {
 async function checkFormat(directory: string): Promise<Verdict> {
   const check = 'format'
   // Loaded only here, because no other client command needs the engine.
-  const { HostCatalog } = await import('../../host/os/catalog.ts')
+  const { HostCatalog } = await import('../../os/catalog.ts')
   const catalog = await HostCatalog.open(join(directory, 'catalog'))
   try {
     const { identity, log } = NodeRecord.open(catalog, directory)
@@ -219,7 +219,7 @@ async function checkTls(settings: Examined): Promise<Verdict> {
     const advice = 'give --tls-cert and --tls-key from "sunwise cert"'
     return { check, state: 'warning', detail: 'off: data and passwords cross the network unencrypted', advice }
   }
-  const { ReloadingCertificate } = await import('../../host/os/reloading-certificate.ts')
+  const { ReloadingCertificate } = await import('../../os/reloading-certificate.ts')
   const warnings: string[] = []
   const { expiry } = await ReloadingCertificate.read({
     files: tls,

@@ -8,9 +8,9 @@ import { dirname, join as joinPath } from 'node:path'
 import { SunwiseError } from '../../base/errors.ts'
 import { stackOf } from '../../base/events.ts'
 import type { CertificateFiles } from '../../config.ts'
-import { EventLog } from '../../host/event-log.ts'
-import type { RunningServer, ServerOptions } from '../../host/server.ts'
-import { version } from '../../host/version.ts'
+import { EventLog } from '../../monitoring/event-log.ts'
+import type { RunningServer, ServerOptions } from '../../node/server.ts'
+import { version } from '../../os/version.ts'
 import { type CommandContext, tlsFilesOf } from '../command-context.ts'
 import { type ExitCode, exitCodeOf, reportFailure } from '../failure.ts'
 import { formatAddress } from '../quantity.ts'
@@ -151,7 +151,7 @@ async function serve(
       ? undefined
       : {
           openPeers: async (options) => {
-            const { tcpPeers } = await import('../../host/member/tcp-peers.ts')
+            const { tcpPeers } = await import('../../node/member/tcp-peers.ts')
             const { insecure } = settings
             return tcpPeers({ listen: peer, listed: join, advertise, certificates, insecure })(options)
           },

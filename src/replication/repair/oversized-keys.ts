@@ -1,7 +1,7 @@
 /**
  * Tracks the partitions in which this node refused a key of another replica as too large. That
  * happens if the node runs with a lower `--value-max` than the one that accepted the key. Retries
- * cannot succeed, so the operator must learn of it (host/status/problems.ts).
+ * cannot succeed, so the operator must learn of it (monitoring/status/problems.ts).
  */
 import type { Clock } from '../../env.ts'
 import type { RepairTracker } from './repair-tracker.ts'

@@ -30,7 +30,7 @@ const figures = v.record(v.string(), v.number())
 const amount = v.pipe(v.number(), v.finite())
 const text = v.string()
 
-/** What the host adds to a report (host/status/status-monitor.ts). */
+/** What the monitor adds to a report (monitoring/status/status-monitor.ts). */
 const descriptionShape = v.object({
   version: text,
   url: maybe(text),

@@ -52,7 +52,7 @@ export type RollbackCheckOptions = {
    * have no topology: a snapshot may be from before the first founding. Default: false.
    */
   readonly foundsAlone?: boolean
-  /** Added to the log positions of the shards (host/directory/node-record.ts). */
+  /** Added to the log positions of the shards (data-directory/node-record.ts). */
   readonly positionOffset: number
   readonly catalog: Catalog
   readonly clock: Clock

@@ -14,7 +14,7 @@
  *  10 epochs       cluster/topology/epoch-sync.ts
  *  11 ping         no body; cluster/membership/reachability.ts
  *  12 pong         no body; the response to a ping
- *  13 broadcast    host/threads/thread-broadcasts.ts
+ *  13 broadcast    threads/thread-broadcasts.ts
  *  14 diskStall    no body; cluster/membership/stalled-disks.ts
  *
  * In a data message, the sender's progress (replication/repair/run-history.ts) precedes the body:

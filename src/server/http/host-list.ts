@@ -9,7 +9,7 @@
 import { isIP, isIPv6 } from 'node:net'
 import { SunwiseError } from '../../base/errors.ts'
 import { quote } from '../../base/suggestion.ts'
-import { normalAddress } from '../address.ts'
+import { normalAddress } from '../../os/address.ts'
 
 /** The host names that requests may use for a node, with any port. */
 export class HostList {

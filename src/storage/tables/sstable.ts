@@ -128,7 +128,7 @@ export function tableIdOf(text: string): TableId | undefined {
   return { high: Number.parseInt(text.slice(0, 8), 16), low: Number.parseInt(text.slice(8), 16) }
 }
 
-/** Compresses and decompresses blocks. The host provides it, because it depends on the engine. */
+/** Compresses and decompresses blocks. The node provides it, because it depends on the engine. */
 export type BlockCodec = {
   compress(bytes: Uint8Array): Uint8Array
   /**

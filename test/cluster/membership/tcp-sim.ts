@@ -1,5 +1,5 @@
 /**
- * Models the connections of the peer transport (src/host/peer/outbound-connection.ts) for many
+ * Models the connections of the peer transport (src/transport/outbound-connection.ts) for many
  * hosts.
  *
  * Opening a connection takes three round trips: TCP, TLS and hello. A lost segment is retransmitted
@@ -12,7 +12,7 @@
 import type { SeededRandom } from '../../../src/base/seeded-random.ts'
 import { Limits } from '../../../src/config.ts'
 import type { Lane } from '../../../src/env.ts'
-import { StallTimeout } from '../../../src/host/peer/stall-timeout.ts'
+import { StallTimeout } from '../../../src/transport/stall-timeout.ts'
 import { EventQueue } from '../../sim/cluster/event-queue.ts'
 
 const handshakeRoundTrips = 3

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { bindErrorOf, isLoopback } from '../../../src/server/address.ts'
+import { bindErrorOf, isLoopback } from '../../../src/os/address.ts'
 import { HostList } from '../../../src/server/http/host-list.ts'
 
 test('Loopback is localhost, 127/8 and ::1, in any spelling', () => {

@@ -15,8 +15,8 @@ import type { Topology } from '../../../src/cluster/topology/topology.ts'
 import { acceptorCodec } from '../../../src/cluster/topology/topology-log-store.ts'
 import { type Durability, Limits } from '../../../src/config.ts'
 import type { Catalog, Clock } from '../../../src/env.ts'
-import { zstd } from '../../../src/host/os/native-codecs.ts'
-import { Node } from '../../../src/node.ts'
+import { zstd } from '../../../src/os/native-codecs.ts'
+import { Member } from '../../../src/replication/member.ts'
 import { runProgram } from '../../../src/redis/program.ts'
 import { Coordinator } from '../../../src/replication/coordinator/coordinator.ts'
 import { readResyncList, resyncAllEdit } from '../../../src/replication/repair/resync-list.ts'
@@ -108,7 +108,7 @@ const noBuckets: KnownBuckets = { live: new Set(), below: 0 }
 
 /** State that lives as long as the process. */
 type Run = {
-  readonly node: Node
+  readonly node: Member
   readonly time: TimeAgreement
   readonly clock: Clock
   readonly links: SimShards
@@ -219,7 +219,7 @@ export class SimNode {
   }
 
   /** The node. It must be up. */
-  get node(): Node {
+  get node(): Member {
     assert.ok(this.#run !== undefined, `${this.name} is up`)
     return this.#run.node
   }
@@ -288,7 +288,7 @@ export class SimNode {
       hashSeed,
       durability: this.#options.durability,
     }
-    const node: Node = new Node({
+    const node: Member = new Member({
       ...common,
       crc32,
       nodeId: this.nodeId,
@@ -606,7 +606,7 @@ export class SimNode {
   }
 
   /** Runs an action on the node's thread, now or at the end of its pause. */
-  act(action: (node: Node) => void): void {
+  act(action: (node: Member) => void): void {
     const run = this.#run
     if (run === undefined) return
     this.#whenAwake(run, () => {
@@ -619,7 +619,7 @@ export class SimNode {
    * Passes a client's request to the node. The time that a request waits during a pause counts
    * towards its timeout. Requests that have timed out are dropped, like in the host.
    */
-  request(timeoutMs: number, action: (node: Node, leftMs: number) => void): void {
+  request(timeoutMs: number, action: (node: Member, leftMs: number) => void): void {
     const { events } = this.#options
     const endMs = events.nowMs + timeoutMs
     this.act((node) => {

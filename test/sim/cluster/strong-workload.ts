@@ -12,7 +12,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { SunwiseError } from '../../../src/base/errors.ts'
 import type { TopologyBucket } from '../../../src/cluster/topology/topology.ts'
 import { Limits } from '../../../src/config.ts'
-import type { Node } from '../../../src/node.ts'
+import type { Member } from '../../../src/replication/member.ts'
 import type {
   ReadResponse,
   TransactionOperation,
@@ -306,7 +306,7 @@ export class StrongWorkload {
 
 /** Passes a request to a node, and translates the response for the history. */
 function send(
-  node: Node,
+  node: Member,
   { bucket: { id }, request }: Pending,
   options: TransactionOptions,
   done: (response: Response | SunwiseError) => void,

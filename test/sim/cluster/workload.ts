@@ -21,7 +21,7 @@
 
 import { SunwiseError } from '../../../src/base/errors.ts'
 import { refusal, type TopologyBucket } from '../../../src/cluster/topology/topology.ts'
-import type { Node } from '../../../src/node.ts'
+import type { Member } from '../../../src/replication/member.ts'
 import type {
   BatchOperation,
   BatchOptions,
@@ -316,7 +316,7 @@ export class Workload {
     })
   }
 
-  #call(node: Node, attempt: Attempt, common: BatchOptions, done: (results: readonly BatchResult[]) => void): void {
+  #call(node: Member, attempt: Attempt, common: BatchOptions, done: (results: readonly BatchResult[]) => void): void {
     const { coordinator } = node
     const operations = attempt.drawn.map((each) => this.#operationOf(each, attempt))
     const fail = (error: SunwiseError): void => done(operations.map(({ op }) => ({ op, error })))

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { nativeCrc32 as crc32 } from '../../../src/host/os/native-codecs.ts'
+import { nativeCrc32 as crc32 } from '../../../src/os/native-codecs.ts'
 import {
   endsInMarker,
   groupBytes,

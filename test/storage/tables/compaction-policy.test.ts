@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { CompactionThrottle } from '../../../src/host/threads/compaction-throttle.ts'
+import { CompactionThrottle } from '../../../src/threads/compaction-throttle.ts'
 import {
   type Compaction,
   type CompactionParameters,

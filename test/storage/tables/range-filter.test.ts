@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { nativeCrc32 } from '../../../src/host/os/native-codecs.ts'
+import { nativeCrc32 } from '../../../src/os/native-codecs.ts'
 import { endOfPrefix, successorOf } from '../../../src/shard/key-range.ts'
 import { mayHaveKeysIn } from '../../../src/storage/tables/range-filter.ts'
 import { readTableMeta } from '../../../src/storage/tables/sstable-meta.ts'

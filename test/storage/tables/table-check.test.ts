@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { nativeCrc32 as crc32 } from '../../../src/host/os/native-codecs.ts'
+import { nativeCrc32 as crc32 } from '../../../src/os/native-codecs.ts'
 import { MetaWord } from '../../../src/storage/tables/sstable.ts'
 import { blockOffset, readTableFoot, readTableMeta } from '../../../src/storage/tables/sstable-meta.ts'
 import { checkTable, type TableCheck } from '../../../src/storage/tables/table-check.ts'

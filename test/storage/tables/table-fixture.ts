@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { zstdCompressSync, zstdDecompressSync } from 'node:zlib'
 import { KeyHash } from '../../../src/base/key-hash.ts'
 import type { DiskFile } from '../../../src/env.ts'
-import { nativeCrc32 as crc32 } from '../../../src/host/os/native-codecs.ts'
+import { nativeCrc32 as crc32 } from '../../../src/os/native-codecs.ts'
 import type { ActorId } from '../../../src/storage/log/log-control.ts'
 import {
   decodeRecord,

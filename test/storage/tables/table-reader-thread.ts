@@ -3,8 +3,8 @@
  * must succeed and return the value of one of the tables.
  */
 import { parentPort, workerData } from 'node:worker_threads'
-import { HostDisk } from '../../../src/host/os/disk.ts'
-import { nativeCrc32 } from '../../../src/host/os/native-codecs.ts'
+import { HostDisk } from '../../../src/os/disk.ts'
+import { nativeCrc32 } from '../../../src/os/native-codecs.ts'
 import { decodeRecord } from '../../../src/storage/record.ts'
 import { TableFinder } from '../../../src/storage/tables/table-finder.ts'
 import type { TableMemory } from '../../../src/storage/tables/table-view.ts'

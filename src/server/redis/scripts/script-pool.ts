@@ -7,7 +7,7 @@
 import type { Piscina } from 'piscina'
 import { SunwiseError } from '../../../base/errors.ts'
 import { Limits } from '../../../config.ts'
-import { moduleUrl, workerOptions } from '../../worker-options.ts'
+import { moduleUrl, workerOptions } from '../../../os/worker-options.ts'
 import type { Missing, Task, TaskResult } from './task.ts'
 
 /** The index of the job that ran too long. The results of all jobs of its task are lost. */

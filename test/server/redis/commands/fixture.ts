@@ -1,7 +1,7 @@
 /** What the tests of server commands share. */
 import assert from 'node:assert/strict'
 import { after, before, type TestContext } from 'node:test'
-import type { ServerOptions } from '../../../../src/host/server.ts'
+import type { ServerOptions } from '../../../../src/node/server.ts'
 import { type Resp, RespClient, startRedisServer } from '../../../support/redis.ts'
 
 /** Starts one node for the tests of a file. Returns a function that connects to it until the test ends. */

@@ -1,0 +1,157 @@
+/**
+ * Checks all data in a data directory: every block of every table, and the logs if no node runs on
+ * it. A running node pins its tables during the check. Its logs change too fast to be checked from
+ * outside.
+ */
+import { SunwiseError } from '../base/errors.ts'
+import { Limits } from '../config.ts'
+import { tableIdOf } from '../storage/tables/sstable.ts'
+import { readTableMeta } from '../storage/tables/sstable-meta.ts'
+import { tableFileName } from '../storage/tables/table-catalog.ts'
+import { checkTable, checkWithin } from '../storage/tables/table-check.ts'
+import type { TableRow, TableStats } from '../storage/tables/table-manifest.ts'
+import { checkLogsOf, type LogFinding } from './log-check.ts'
+import { tablesDirectory } from './reshard.ts'
+import { HostDisk } from '../os/disk.ts'
+import { nativeCrc32, zstd } from '../os/native-codecs.ts'
+import type { BackupProgress, BackupSource } from './backup.ts'
+import { openSource } from './backup-source.ts'
+
+export type DirectoryCheck = {
+  readonly tables: number
+  readonly records: number
+  readonly bytes: number
+  /** Results for the log of each shard. Undefined if a node is running. */
+  readonly logs: readonly LogFinding[] | undefined
+  /** One line for each problem found, with its file. Empty if there is none. */
+  readonly findings: readonly string[]
+}
+
+/**
+ * Reads all of a data directory. Rejects if there is none, or if its node cannot pin its files.
+ */
+export async function checkDirectory(
+  dataDirectory: string,
+  onProgress: (progress: BackupProgress) => void,
+  signal?: AbortSignal,
+): Promise<DirectoryCheck> {
+  const opened = await openSource(dataDirectory)
+  try {
+    const { source, isOffline, cleanEnds, missingLogs } = opened
+    const inTables = await checkTables(source, onProgress, signal)
+    const findings = [...inTables.findings]
+    const logs = isOffline ? await checkLogsOf(source.directory, source.log, cleanEnds, missingLogs) : undefined
+    for (const { shard, error } of logs ?? [])
+      if (error !== undefined) findings.push(`log of shard ${shard}: ${error.message}`)
+    return { ...inTables, logs, findings }
+  } finally {
+    await opened.close()
+  }
+}
+
+/**
+ * Reads every pinned table. Regularly checks that the node still pins them. Without these checks
+ * the node would release them after a timeout. A table that it then removed would look damaged.
+ */
+export async function checkTables(
+  source: BackupSource,
+  onProgress: (progress: BackupProgress) => void,
+  signal?: AbortSignal,
+  checkIntervalMs: number = Limits.backupSilenceMs / 10,
+): Promise<Omit<DirectoryCheck, 'logs'>> {
+  await source.releaseLogs()
+  const disk = new HostDisk(source.directory)
+  const tables = statsOf(source.shards)
+  const rows = source.shards.flatMap((shard) => shard.rows)
+  const bytesTotal = tables.reduce((sum, { fileBytes }) => sum + fileBytes, 0)
+  const findings: string[] = []
+  let [records, bytes, files] = [0, 0, 0]
+  let checkedMs = performance.now()
+  for (const stats of tables) {
+    let read = 0
+    const own = rows.filter(({ tableId }) => tableId === stats.tableId)
+    const check = checkOne(disk, stats, own, (portion) => {
+      if (signal?.aborted === true) throw new SunwiseError('ABORTED', 'The check was aborted', { outcome: 'none' })
+      read += portion
+      onProgress({ bytes: bytes + read, bytesTotal, files })
+    })
+    findings.push(...check.findings)
+    records += check.records
+    bytes += stats.fileBytes
+    files++
+    onProgress({ bytes, bytesTotal, files })
+    await new Promise((resolve) => setImmediate(resolve))
+    if (performance.now() - checkedMs < checkIntervalMs) continue
+    await source.check()
+    checkedMs = performance.now()
+  }
+  await source.check()
+  return { tables: files, records, bytes, findings }
+}
+
+/**
+ * Checks the size and metadata of every table, which is quick. Adds the damage that the catalog
+ * knows of. No node may run on `directory`.
+ */
+export async function checkTablesQuickly(directory: string): Promise<{ tables: number; findings: readonly string[] }> {
+  const opened = await openSource(directory)
+  try {
+    const disk = new HostDisk(opened.source.directory)
+    const tables = statsOf(opened.source.shards)
+    const findings = tables.flatMap((stats) => {
+      const path = pathOf(stats)
+      try {
+        const file = disk.openNow(path)
+        try {
+          const size = file.sizeNow()
+          if (size !== stats.fileBytes) return [`${path}: it has ${size} bytes instead of ${stats.fileBytes}`]
+          readTableMeta(file, tableIdOf(stats.tableId), nativeCrc32)
+          return []
+        } finally {
+          file.close()
+        }
+      } catch (error) {
+        return [`${path}: ${messageOf(error)}`]
+      }
+    })
+    return { tables: tables.length, findings: [...new Set([...findings, ...opened.noted])] }
+  } finally {
+    await opened.close()
+  }
+}
+
+function checkOne(
+  disk: HostDisk,
+  stats: TableStats,
+  rows: readonly TableRow[],
+  throttle: (bytes: number) => void,
+): { readonly records: number; readonly findings: readonly string[] } {
+  const path = pathOf(stats)
+  try {
+    const file = disk.openNow(path)
+    try {
+      const tableId = tableIdOf(stats.tableId)
+      const check = checkTable({ file, tableId, crc32: nativeCrc32, codec: zstd, throttle })
+      const { records, findings } = checkWithin(check, rows)
+      const lines = findings.map(({ detail }) => `${path}: ${detail}`)
+      if (check.findings.length === 0 && records !== stats.records) {
+        lines.push(`${path}: it has ${records} records, and the catalog says ${stats.records}`)
+      }
+      return { records, findings: lines }
+    } finally {
+      file.close()
+    }
+  } catch (error) {
+    if (error instanceof SunwiseError && error.code === 'ABORTED') throw error
+    return { records: 0, findings: [`${path}: ${messageOf(error)}`] }
+  }
+}
+
+/** Returns each table once. Several shards may use parts of the same table. */
+function statsOf(shards: readonly { readonly stats: readonly TableStats[] }[]): TableStats[] {
+  return [...new Map(shards.flatMap(({ stats }) => stats.map((each) => [each.tableId, each] as const))).values()]
+}
+
+const pathOf = ({ tableId }: TableStats): string => `${tablesDirectory}/${tableFileName(tableId)}`
+
+const messageOf = (error: unknown): string => (error instanceof Error ? error.message : String(error))

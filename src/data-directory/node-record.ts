@@ -1,0 +1,253 @@
+/**
+ * What a node stores about itself in its catalog. The rows are JSON: there are few, they are small,
+ * and people may have to read them.
+ *
+ *   identity      { format, nodeId, clusterId, clusterKey (base64) }
+ *                 written at the first start, and again when the node joins a cluster
+ *   log           { generation, shards, segmentBytes, secret: { low, high },
+ *                 retired: [generation ...], positionOffset }
+ *   actor         { low, high, device, inode, catalogInode, catalogBornMs }
+ *                 the incarnation that names this node's writes
+ *   unsynced      { since }
+ *                 present while acknowledged writes may not be on stable storage
+ *   ends          { generation, ends: [{ sequence, bytes } ...] }
+ *                 the end of each shard's log, present from a clean stop to the next start
+ *   file/PATH     a file of the log: log-files.ts
+ *   row/, table/, flushed/
+ *                 tables: storage/tables/table-manifest.ts, storage/tables/table-catalog.ts
+ *   buckets/NAME  { id, consistency, n, r, w, ... }
+ *                 on a cluster member a copy of the topology's buckets, for backups
+ *   bucketId      { next }
+ *   users         { users: [{ name, role, ... }], tokens: [{ id, user, ... }] }
+ *                 on a cluster member a copy, like the buckets. It has hashes, but no secrets
+ *   restored      { firstEpoch, mayHaveIntents }   present if the files come from a member's backup
+ *   joining       {}   present once the node was configured to join a cluster
+ *   member        {}   present once the node was a member of its cluster
+ *   lost          partitions that may lack data: replication/repair/resync-list.ts
+ *   runs          this node's latest runs: replication/repair/run-history.ts
+ *   progress      what it has seen of other members: replication/repair/peer-progress.ts
+ *   time          the store time and its lead: cluster/time/time-agreement.ts
+ *   topology/     the topology log of a member: cluster/topology/topology-log-store.ts
+ */
+
+import { SunwiseError } from '../base/errors.ts'
+import { otherFormat } from '../base/other-format.ts'
+import { timeRowKey } from '../cluster/time/time-agreement.ts'
+import type { Metadata, TopologyBucket } from '../cluster/topology/topology.ts'
+import { noUsers, type UserSet } from '../cluster/topology/users.ts'
+import type { Catalog, CatalogEdit } from '../env.ts'
+import type { LogPosition, LogSecret } from '../storage/log/log-group.ts'
+
+/**
+ * Format version of data directories and their backups. Raise it with any format on disk, so that
+ * data of another version is refused before anything reads or changes it.
+ */
+export const directoryFormatVersion = 12
+
+export type Identity = {
+  readonly format: number
+  readonly nodeId: string
+  readonly clusterId: string
+  readonly clusterKey: string
+}
+
+export type LogRow = {
+  readonly generation: number
+  readonly shards: number
+  readonly segmentBytes: number
+  /** Seals the log groups of all generations: see storage/log/log-group.ts. */
+  readonly secret: LogSecret
+  /** Generations that a newer one replaced. Their files may still exist. */
+  readonly retired: readonly number[]
+  /**
+   * Added to the sum of the shards' log positions, so that it continues from earlier generations.
+   * Absent in the first generation.
+   */
+  readonly positionOffset?: number
+}
+
+export type ActorRow = {
+  readonly low: number
+  readonly high: number
+  /** Device and inode of the data directory. Other numbers mean a copy or a restore. */
+  readonly device: number
+  readonly inode: number
+  /** Inode and birth time of the catalog file. Other values mean a restore. */
+  readonly catalogInode: number
+  readonly catalogBornMs: number
+}
+
+export type RestoredRow = {
+  /**
+   * Above the epochs of the old cluster. The terms of strong records begin with an epoch, so later
+   * writes and a new cluster must start there.
+   */
+  readonly firstEpoch: number
+  /** The node has not started yet (./finish-intents.ts). */
+  readonly mayHaveIntents: boolean
+}
+
+export const topologyRowKey = 'topology/topology'
+
+const encode = (value: unknown): Uint8Array => new TextEncoder().encode(JSON.stringify(value))
+
+/** Reads and writes the rows. A write is durable when its promise resolves. */
+export class NodeRecord {
+  readonly #catalog: Catalog
+
+  constructor(catalog: Catalog) {
+    this.#catalog = catalog
+  }
+
+  /** @throws DIRECTORY_UNUSABLE if the data directory has another format version */
+  static open(catalog: Catalog, directory: string): NodeRecord {
+    const record = new NodeRecord(catalog)
+    const { identity } = record
+    if (identity === undefined || identity.format === directoryFormatVersion) return record
+    throw otherFormat(`the data directory "${directory}"`, identity.format, directoryFormatVersion)
+  }
+
+  get identity(): Identity | undefined {
+    return this.#read<Identity>('identity')
+  }
+
+  get log(): LogRow | undefined {
+    return this.#read<LogRow>('log')
+  }
+
+  get actor(): ActorRow | undefined {
+    return this.#read<ActorRow>('actor')
+  }
+
+  get isUnsynced(): boolean {
+    return this.#catalog.get('unsynced') !== undefined
+  }
+
+  /**
+   * Returns where each shard's log of this generation ended at the last clean stop. Returns
+   * undefined if the last stop was not clean.
+   */
+  cleanEnds(generation: number): readonly LogPosition[] | undefined {
+    const row = this.#read<{ generation: number; ends: LogPosition[] }>('ends')
+    return row?.generation === generation ? row.ends : undefined
+  }
+
+  metadata(): Metadata {
+    const buckets = this.#catalog.scan('buckets/').map(([, bytes]) => this.#parse<TopologyBucket>('buckets', bytes))
+    return {
+      buckets: buckets.sort((a, b) => a.id - b.id),
+      // Ids are assigned in order and never reused.
+      nextBucketId: this.#read<{ next: number }>('bucketId')?.next ?? 1,
+      ...(this.#read<UserSet>('users') ?? noUsers),
+    }
+  }
+
+  putIdentity(identity: Identity): Promise<void> {
+    return this.#commit([{ op: 'put', key: 'identity', value: encode(identity) }])
+  }
+
+  /** Whether the node has a cluster topology. */
+  get isMember(): boolean {
+    return this.#catalog.get(topologyRowKey) !== undefined
+  }
+
+  get restored(): RestoredRow | undefined {
+    return this.#read<RestoredRow>('restored')
+  }
+
+  putRestored(row: RestoredRow): Promise<void> {
+    return this.#commit([{ op: 'put', key: 'restored', value: encode(row) }])
+  }
+
+  get isJoining(): boolean {
+    return this.#catalog.get('joining') !== undefined
+  }
+
+  /** Whether the node was ever a member in its topology. */
+  get wasMember(): boolean {
+    return this.#catalog.get('member') !== undefined
+  }
+
+  putMember(): Promise<void> {
+    return this.#commit([{ op: 'put', key: 'member', value: encode({}) }])
+  }
+
+  /** Stores the identity of a node that was configured to join a cluster. */
+  putJoining(identity: Identity): Promise<void> {
+    return this.#commit([
+      { op: 'put', key: 'identity', value: encode(identity) },
+      { op: 'put', key: 'joining', value: encode({}) },
+    ])
+  }
+
+  /** Stores the difference between two states of the metadata. */
+  replaceMetadata(before: Metadata, { buckets, nextBucketId: next, users, tokens }: Metadata): Promise<void> {
+    const names = new Set(buckets.map(({ name }) => name))
+    const gone = before.buckets.filter(({ name }) => !names.has(name))
+    const unchanged = new Set(before.buckets)
+    const changed = buckets.filter((bucket) => !unchanged.has(bucket))
+    const hasSameUsers = users === before.users && tokens === before.tokens
+    return this.#commit([
+      ...gone.map(({ name }) => ({ op: 'delete' as const, key: `buckets/${name}` })),
+      ...changed.map((bucket) => ({ op: 'put' as const, key: `buckets/${bucket.name}`, value: encode(bucket) })),
+      { op: 'put', key: 'bucketId', value: encode({ next }) },
+      ...(hasSameUsers ? [] : [{ op: 'put' as const, key: 'users', value: encode({ users, tokens }) }]),
+    ])
+  }
+
+  /** Writes the log row and other edits in one commit. */
+  putLog(log: LogRow, edits: readonly CatalogEdit[] = []): Promise<void> {
+    return this.#commit([...edits, { op: 'put', key: 'log', value: encode(log) }])
+  }
+
+  /** Writes the actor row and other edits in one commit. */
+  putActor(actor: ActorRow, edits: readonly CatalogEdit[] = []): Promise<void> {
+    return this.#commit([...edits, { op: 'put', key: 'actor', value: encode(actor) }])
+  }
+
+  noteUnsynced(sinceMs: number): Promise<void> {
+    return this.#commit([{ op: 'put', key: 'unsynced', value: encode({ since: sinceMs }) }])
+  }
+
+  /** Records a clean stop: all data is on stable storage, and the logs end at `ends`. */
+  noteCleanStop(generation: number, ends: readonly LogPosition[]): Promise<void> {
+    return this.#commit([
+      { op: 'delete', key: 'unsynced' },
+      { op: 'put', key: 'ends', value: encode({ generation, ends }) },
+    ])
+  }
+
+  clearEnds(): Promise<void> {
+    return this.#commit([{ op: 'delete', key: 'ends' }])
+  }
+
+  #read<Row>(key: string): Row | undefined {
+    const bytes = this.#catalog.get(key)
+    return bytes === undefined ? undefined : this.#parse<Row>(key, bytes)
+  }
+
+  #parse<Row>(key: string, bytes: Uint8Array): Row {
+    try {
+      return JSON.parse(new TextDecoder().decode(bytes)) as Row
+    } catch (cause) {
+      throw new SunwiseError('CATALOG_CORRUPT', `Cannot read row "${key}" of the catalog; restore a backup`, { cause })
+    }
+  }
+
+  #commit(edits: readonly CatalogEdit[]): Promise<void> {
+    return new Promise((resolve, reject) => {
+      this.#catalog.commit(edits, (error) => (error === undefined ? resolve() : reject(error)))
+    })
+  }
+}
+
+/**
+ * Whether a backup copies this row unchanged. Rows that identify an incarnation are left out, and
+ * table rows come from the shards. A restore takes only the epoch from the topology.
+ */
+export function isOwnRow(key: string): boolean {
+  return (
+    ['identity', 'log', 'bucketId', 'users', 'restored', timeRowKey, topologyRowKey].includes(key) ||
+    key.startsWith('buckets/')
+  )
+}

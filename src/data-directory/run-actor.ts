@@ -1,0 +1,71 @@
+/**
+ * The actor that names this run's writes, and the catalog's note that acknowledged writes may not
+ * be on stable storage.
+ */
+
+import type { ActorId } from '../storage/log/log-control.ts'
+import type { ToThread } from '../threads/messages.ts'
+import { randomWords } from './data-directory.ts'
+import type { ActorRow, NodeRecord } from './node-record.ts'
+
+export class RunActor {
+  readonly #record: NodeRecord
+  readonly #broadcast: (message: ToThread) => void
+  readonly row: ActorRow
+  #isUnsyncedNoted: boolean
+  #noting: Promise<void> | undefined
+  /**
+   * Whether the files may have been rolled back, so that other nodes have later writes by this
+   * actor.
+   */
+  mayBeStale: boolean
+  /** The change in progress. */
+  #change: Promise<void> | undefined
+
+  constructor(record: NodeRecord, row: ActorRow, mayBeStale: boolean, broadcast: (message: ToThread) => void) {
+    this.mayBeStale = mayBeStale
+    this.#record = record
+    this.#broadcast = broadcast
+    this.row = row
+    this.#isUnsyncedNoted = record.isUnsynced
+  }
+
+  /** Whether the catalog durably notes that unsynced writes may exist. */
+  get isUnsyncedNoted(): boolean {
+    return this.#isUnsyncedNoted
+  }
+
+  /** Resolves when the note is durable. All calls share one commit. */
+  noteUnsynced(): Promise<void> {
+    this.#noting ??= this.#note()
+    return this.#noting
+  }
+
+  async #note(): Promise<void> {
+    if (this.#isUnsyncedNoted) return
+    await this.#record.noteUnsynced(Date.now())
+    this.#isUnsyncedNoted = true
+    this.#broadcast({ type: 'unsyncedNoted' })
+  }
+
+  /** Changes the actor, unless `stale` was already replaced. */
+  async replace(stale: ActorId): Promise<void> {
+    if (stale.low === this.row.low && stale.high === this.row.high) await this.change()
+  }
+
+  /** Takes a new actor. Resolves when it is in use. Concurrent calls share one change. */
+  change(): Promise<void> {
+    this.#change ??= this.#take().finally(() => {
+      this.#change = undefined
+    })
+    return this.#change
+  }
+
+  async #take(): Promise<void> {
+    const row = { ...this.row, ...randomWords() }
+    await this.#record.putActor(row)
+    Object.assign(this.row, row)
+    this.mayBeStale = false
+    this.#broadcast({ type: 'actor', low: row.low, high: row.high })
+  }
+}

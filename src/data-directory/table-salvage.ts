@@ -1,0 +1,92 @@
+/**
+ * Removes damaged partitions of tables from the catalog, so that the rest can be served. Every
+ * table is read completely. A table with nothing left is renamed. Old values and deleted keys in
+ * older tables may then reappear. That is why a salvage takes a new actor and logs what it removed.
+ */
+import { SunwiseError } from '../base/errors.ts'
+import { Limits } from '../config.ts'
+import type { CatalogEdit, Logger } from '../env.ts'
+import { tableIdOf } from '../storage/tables/sstable.ts'
+import { loadTables, tableFileName } from '../storage/tables/table-catalog.ts'
+import { checkTable, type TableCheck } from '../storage/tables/table-check.ts'
+import { damageEdit } from '../storage/tables/table-health.ts'
+import { type RowPart, rowEdits, statsKey } from '../storage/tables/table-manifest.ts'
+import type { HostCatalog } from '../os/catalog.ts'
+import type { HostDisk } from '../os/disk.ts'
+import { nativeCrc32, zstd } from '../os/native-codecs.ts'
+import { partitionsOf, tablesDirectory } from './reshard.ts'
+
+/** Suffix of an abandoned table's file. The program ignores such files. */
+const asideSuffix = '.damaged'
+
+/**
+ * Removes damaged data from the catalog. No shard may be running. Rejects with the error of the
+ * catalog or the disk.
+ */
+export async function salvageTables(
+  catalog: HostCatalog,
+  disk: HostDisk,
+  shards: number,
+  logger: Logger,
+): Promise<void> {
+  const checks = new Map<string, TableCheck>()
+  const edits: CatalogEdit[] = []
+  const named = new Set<string>()
+  for (let shard = 0; shard < shards; shard++) {
+    const { rows: before, stats } = loadTables(catalog, shard, partitionsOf(shard, shards))
+    const remove: RowPart[] = []
+    for (const row of before.rows) {
+      const check = checks.get(row.tableId) ?? checkFile(disk, row.tableId)
+      checks.set(row.tableId, check)
+      for (const finding of check.findings) {
+        const firstPartition = Math.max(row.firstPartition, finding.firstPartition)
+        const endPartition = Math.min(row.endPartition, finding.endPartition)
+        if (firstPartition >= endPartition) continue
+        remove.push({ ...row, firstPartition, endPartition })
+        const { records } = stats.get(row.tableId)!
+        const all =
+          finding.endPartition >= Limits.partitions
+            ? `all of its ${records} records`
+            : `its records in partition ${firstPartition}`
+        const lost = `${finding.detail}; ${all} of shard ${shard} are lost`
+        logger.emit('salvage.skipped', { path: pathOf(row.tableId), lost })
+      }
+    }
+    const after = before.apply({ remove, add: [] })
+    edits.push(...rowEdits(shard, before, after))
+    for (const tableId of after.tableIds()) named.add(tableId)
+    for (const tableId of before.tableIds()) edits.push(damageEdit(shard, tableId, []))
+  }
+  const lost = [...checks.keys()].filter((tableId) => !named.has(tableId))
+  for (const tableId of lost) edits.push({ op: 'delete', key: statsKey(tableId) })
+  if (edits.length === 0) return
+  await new Promise<void>((resolve, reject) => {
+    catalog.commit(edits, (error) => (error === undefined ? resolve() : reject(error)))
+  })
+  const present = new Set(disk.listNow(tablesDirectory))
+  for (const tableId of lost) {
+    if (!present.has(tableFileName(tableId))) continue
+    const path = pathOf(tableId)
+    await new Promise<void>((resolve, reject) => {
+      disk.rename(path, `${path}${asideSuffix}`, (error) => (error === undefined ? resolve() : reject(error)))
+    })
+    logger.emit('salvage.renamed', { path, to: `${path}${asideSuffix}` })
+  }
+}
+
+function checkFile(disk: HostDisk, tableId: string): TableCheck {
+  try {
+    const file = disk.openNow(pathOf(tableId))
+    try {
+      return checkTable({ file, tableId: tableIdOf(tableId), crc32: nativeCrc32, codec: zstd, throttle: () => {} })
+    } finally {
+      file.close()
+    }
+  } catch (error) {
+    if (!(error instanceof SunwiseError)) throw error
+    // Salvage removes unreadable tables too.
+    return { records: 0, findings: [{ detail: error.message, firstPartition: 0, endPartition: Limits.partitions }] }
+  }
+}
+
+const pathOf = (tableId: string): string => `${tablesDirectory}/${tableFileName(tableId)}`

@@ -1,0 +1,64 @@
+/** Messages between an application's thread and the node thread of its embedded store. */
+import type { Config } from '../config.ts'
+import type { LoggedEvent } from '../monitoring/event-log.ts'
+import type { TcpPeersOptions } from '../node/member/tcp-peers.ts'
+import type { PinnedDirectory } from '../os/pinned-directory.ts'
+import type { ServerOptions } from '../node/server.ts'
+import type { AdminRequest, ErrorMessage, ThreadInit, ToThread } from '../threads/messages.ts'
+
+/** How the store takes part in a cluster. */
+export type EmbeddedMember = {
+  readonly peers: TcpPeersOptions
+  /**
+   * Addresses of members to join. If empty, the store founds a cluster, or continues in the one
+   * that its data belongs to.
+   */
+  readonly join: readonly string[]
+  readonly name: string | undefined
+  readonly zone: string
+  readonly weight: number | undefined
+  readonly isStaged: boolean
+  readonly replaces: string | undefined
+}
+
+/** How the store serves HTTP. */
+export type EmbeddedHttp = Pick<
+  ServerOptions,
+  'http' | 'tls' | 'behindTlsProxy' | 'adminFile' | 'allowedHosts' | 'insecure'
+>
+
+/** `cluster` is undefined if the store runs alone. */
+export type EmbeddedData = {
+  readonly config: Config
+  readonly cluster: EmbeddedMember | undefined
+  readonly http: EmbeddedHttp | undefined
+  readonly joinTimeoutMs: number
+}
+
+/** Initial data for the application's thread. */
+export type Started = {
+  readonly init: ThreadInit
+  readonly directory: PinnedDirectory
+  readonly nodeId: string
+  readonly recoveredRecords: number
+  /** Undefined unless the store is a cluster member. */
+  readonly peerAddress: string | undefined
+  /** Undefined unless the store serves HTTP. */
+  readonly url: string | undefined
+}
+
+export type FromNode =
+  | ({ readonly type: 'started' } & Started)
+  | { readonly type: 'startFailed'; readonly error: ErrorMessage }
+  | { readonly type: 'fatal'; readonly error: ErrorMessage }
+  | { readonly type: 'stopped'; readonly error: ErrorMessage | undefined }
+  | { readonly type: 'logged'; readonly event: LoggedEvent }
+  /** Says what a start waits for. The log has the same line. */
+  | { readonly type: 'waiting'; readonly line: string }
+  | ToThread
+
+/** `stop` also aborts a start in progress. */
+export type ToNode =
+  | { readonly type: 'admin'; readonly id: number; readonly request: AdminRequest }
+  | { readonly type: 'metadataTaken'; readonly version: number }
+  | { readonly type: 'stop' }

@@ -1,0 +1,87 @@
+/** A bucket of an embedded store. It adds the reads on the calling thread to the common calls. */
+import { StoreBucket, type StoreState } from '../api/bucket.ts'
+import type { Key } from '../api/store.ts'
+import { SunwiseError } from '../base/errors.ts'
+import { type BytesLike, bytesOfBuffer, bytesOfKey, malformedText } from '../base/to-bytes.ts'
+import { Limits } from '../config.ts'
+import { Operation } from '../server/client-counters.ts'
+import type { EmbeddedStore } from './embedded-store.ts'
+import type { LocalTransport } from './local-transport.ts'
+
+const encoder = new TextEncoder()
+/** Scratch buffer for the keys of synchronous reads. */
+const keyScratch = new Uint8Array(3 * Limits.keyBytesMax)
+
+/** A bucket of a store in this process. It can also read on the calling thread. */
+export class LocalBucket extends StoreBucket {
+  readonly #embedded: EmbeddedStore
+  readonly #transport: LocalTransport
+
+  /** @internal Use `open` and `bucket` instead. */
+  constructor(store: StoreState<LocalTransport>, name: string) {
+    const transport = store.transportOf(name)
+    super(store, name, transport)
+    this.#embedded = transport.embedded
+    this.#transport = transport
+  }
+
+  /**
+   * Returns a copy of a key's value, or undefined if it has none. Of siblings it returns the winner.
+   * If the key is not in memory, the call blocks the thread while it reads the disk.
+   *
+   * @throws SHARD_UNAVAILABLE while the key's shard recovers, and NOT_RESIDENT if only other nodes
+   *   of the cluster hold the key
+   */
+  getSync(key: Key): Uint8Array | undefined {
+    const bucket = this.#transport.bucket()
+    const keyBytes = typeof key === 'string' ? keyScratch : bytesOfKey(key)
+    const bytes = typeof key === 'string' ? this.#keyInto(key) : keyBytes.length
+    checkKeyBytes(bytes)
+    const value = this.#embedded.reads.get(bucket.id, keyBytes, 0, bytes)
+    this.#embedded.counters.call(Operation.get, undefined, 0)
+    return value
+  }
+
+  /**
+   * Copies the value of a key into `into` without allocating. Returns the length of the value, or
+   * -1 if the key has none. If `into` is too small, returns `-2 - length`. Up to three bytes after
+   * the value may be set to zero, because whole words are copied. Throws the same errors as
+   * `getSync`.
+   */
+  getInto(key: Key, into: BytesLike): number {
+    const target = targetOf(into)
+    const bucket = this.#transport.bucket()
+    const keyBytes = typeof key === 'string' ? keyScratch : bytesOfKey(key)
+    const bytes = typeof key === 'string' ? this.#keyInto(key) : keyBytes.length
+    checkKeyBytes(bytes)
+    const length = this.#embedded.reads.getInto(bucket.id, keyBytes, 0, bytes, target)
+    this.#embedded.counters.call(Operation.get, undefined, 0)
+    return length
+  }
+
+  /**
+   * Encodes a string key into the scratch buffer. Returns its length, or a number above the limit
+   * if it is too long.
+   */
+  #keyInto(key: string): number {
+    if (key.length > Limits.keyBytesMax) return Limits.keyBytesMax + 1
+    for (let index = 0; index < key.length; index++) {
+      const code = key.charCodeAt(index)
+      if (code >= 0x80) {
+        if (!key.isWellFormed()) throw malformedText('key', 'BAD_KEY')
+        return encoder.encodeInto(key, keyScratch).written
+      }
+      keyScratch[index] = code
+    }
+    return key.length
+  }
+}
+
+function targetOf(into: BytesLike): Uint8Array {
+  return into instanceof Uint8Array && into.length > 0 ? into : bytesOfBuffer(into, 'target', 'BAD_REQUEST')
+}
+
+function checkKeyBytes(bytes: number): void {
+  if (bytes >= 1 && bytes <= Limits.keyBytesMax) return
+  throw new SunwiseError('BAD_KEY', `Cannot use a key of ${bytes} bytes: it must have 1 to ${Limits.keyBytesMax}`)
+}

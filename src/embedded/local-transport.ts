@@ -1,0 +1,207 @@
+/** Passes the requests of a bucket to the coordinator of this thread. */
+import type { Found, WriteResponse } from '../api/results.ts'
+import type { Key } from '../api/store.ts'
+import {
+  type BatchRequest,
+  type Committed,
+  noOptions,
+  type Operation,
+  type OperationResult,
+  type Page,
+  type PageRequest,
+  type ReadRequest,
+  type TransactionRequest,
+  type TransactionStep,
+  type Transport,
+  unchanged,
+  type WriteKind,
+  type WriteRequest,
+} from '../api/transport.ts'
+import { type Outcome, SunwiseError } from '../base/errors.ts'
+import { bytesOfKey } from '../base/to-bytes.ts'
+import { isBucketName } from '../cluster/names.ts'
+import { checkQuorum } from '../replication/quorum.ts'
+import type {
+  BatchOperation,
+  BatchResult,
+  Bucket,
+  Callback,
+  TransactionOperation,
+  TransactionResponse,
+  WriteOptions,
+} from '../replication/requests.ts'
+import { Operation as Counted } from '../server/client-counters.ts'
+import { parseContext } from '../server/http/request-fields.ts'
+import type { EmbeddedStore } from './embedded-store.ts'
+
+const ownedKey: WriteOptions = Object.freeze({ ownsKey: true })
+const copiedKey: WriteOptions = Object.freeze({})
+
+export class LocalTransport implements Transport {
+  readonly embedded: EmbeddedStore
+  readonly #name: string
+  /** The bucket's row in version `#foundVersion` of the bucket table. */
+  #found: Bucket | undefined
+  #foundVersion = -1
+
+  constructor(embedded: EmbeddedStore, name: string) {
+    this.embedded = embedded
+    this.#name = name
+  }
+
+  get<Result>(key: Key, request: ReadRequest, resultOf: (found: Found, key: Key) => Result): Promise<Result> {
+    return new Promise((resolve, reject) => {
+      const { r, timeoutMs, signal } = request
+      const options = request === noOptions ? noOptions : { r, timeoutMs }
+      const bucket = this.bucket()
+      const bytes = bytesOfKey(key)
+      const { counters } = this.embedded
+      const startedAtMs = counters.beginCall()
+      const done: Callback<Found> = (error, found) => {
+        counters.call(Counted.get, error, startedAtMs)
+        return error === undefined ? resolve(resultOf(found!, key)) : reject(error)
+      }
+      this.embedded.coordinator.get(bucket, bytes, options, signal === undefined ? done : abortable(signal, done))
+    })
+  }
+
+  has(key: Key, request: ReadRequest): Promise<boolean> {
+    return this.get(key, request, ({ values }) => values.length > 0)
+  }
+
+  write<Result>(
+    op: WriteKind,
+    key: Key,
+    value: Uint8Array | undefined,
+    request: WriteRequest,
+    resultOf: (response: WriteResponse) => Result,
+  ): Promise<Result> {
+    return new Promise((resolve, reject) => {
+      const options = writeOptionsOf(request, typeof key === 'string')
+      this.embedded.coordinator.mutate(
+        this.bucket(),
+        { op, key: bytesOfKey(key), value, options },
+        this.#settling(Counted[op], request, resultOf, resolve, reject),
+      )
+    })
+  }
+
+  batch(operations: readonly Operation[], request: BatchRequest): Promise<readonly OperationResult[]> {
+    return new Promise((resolve, reject) => {
+      const { r, w, sloppy, durability, timeoutMs, signal } = request
+      const converted = operations.map((operation) => new CoordinatorOperation(operation) as BatchOperation)
+      const options = { r, w, sloppy, durability, timeoutMs, signal }
+      const bucket = this.bucket()
+      checkQuorum('r', r, bucket)
+      checkQuorum('w', w, bucket)
+      const counted = (results: readonly BatchResult[]): readonly OperationResult[] => {
+        this.embedded.counters.batch(results)
+        return results
+      }
+      const done = this.#settling(Counted.batch, request, counted, resolve, reject)
+      this.embedded.coordinator.batch(bucket, converted, options, done)
+    })
+  }
+
+  transaction(steps: readonly TransactionStep[], request: TransactionRequest): Promise<Committed> {
+    return new Promise((resolve, reject) => {
+      const { timeoutMs, signal, idempotencyKey } = request
+      this.embedded.coordinator.transact(
+        this.bucket(),
+        steps.map((step) => new CoordinatorOperation(step) as TransactionOperation),
+        { timeoutMs, signal, idempotencyKey },
+        this.#settling(Counted.transaction, request, ({ results }: TransactionResponse) => results, resolve, reject),
+      )
+    })
+  }
+
+  list(request: PageRequest): Promise<Page> {
+    return new Promise((resolve, reject) => {
+      const { cursor, signal: _signal, ...others } = request
+      const options = { ...others, cursor: cursor as Uint8Array | undefined }
+      this.embedded.coordinator.list(
+        this.bucket(),
+        options,
+        this.#settling(Counted.list, request, unchanged<Page>, resolve, reject),
+      )
+    })
+  }
+
+  /** Returns the bucket's row. @throws SunwiseError if it has none, or the store is closed */
+  bucket(): Bucket {
+    const { failure, runtime } = this.embedded
+    if (failure !== undefined) throw failure
+    const { buckets } = runtime
+    if (this.#found !== undefined && this.#foundVersion === buckets.version) return this.#found
+    const bucket = buckets.find(this.#name)
+    this.#found = bucket
+    this.#foundVersion = buckets.version
+    if (!isBucketName(this.#name)) throw new SunwiseError('BAD_BUCKET', `"${this.#name}" is not a valid bucket name`)
+    if (bucket === undefined) throw buckets.missing(this.#name)
+    return bucket
+  }
+
+  /** Returns a callback that counts the call and settles its promise. @throws ABORTED */
+  #settling<Response, Result>(
+    operation: number,
+    { signal }: ReadRequest,
+    resultOf: (response: Response) => Result,
+    resolve: (result: Result) => void,
+    reject: (error: SunwiseError) => void,
+  ): Callback<Response> {
+    const { counters } = this.embedded
+    const startedAtMs = counters.beginCall()
+    const done: Callback<Response> = (error, response) => {
+      counters.call(operation, error, startedAtMs)
+      return error === undefined ? resolve(resultOf(response!)) : reject(error)
+    }
+    return signal === undefined ? done : abortable(signal, done)
+  }
+}
+
+function writeOptionsOf(request: WriteRequest, ownsKey: boolean): WriteOptions {
+  if (request === noOptions) return ownsKey ? ownedKey : copiedKey
+  return {
+    ownsKey,
+    w: request.w,
+    sloppy: request.sloppy,
+    timeoutMs: request.timeoutMs,
+    context: request.context === undefined ? undefined : parseContext(request.context),
+    ifMatch: request.ifMatch,
+    ifNoneMatch: request.ifNoneMatch,
+    ttlMs: request.ttlMs,
+    expiresAtMs: request.expiresAtMs,
+    contentType: request.contentType,
+    durability: request.durability,
+    idempotencyKey: request.idempotencyKey,
+    signal: request.signal,
+  }
+}
+
+/** A class instead of an object literal, for the reason given in single-replica-write.ts. */
+class CoordinatorOperation {
+  readonly op: TransactionStep['op']
+  readonly key: Uint8Array
+  readonly value: Uint8Array | undefined
+  readonly options: WriteOptions | undefined
+
+  constructor({ op, key, value, write }: TransactionStep) {
+    this.op = op
+    this.key = bytesOfKey(key)
+    this.value = value
+    this.options = op === 'get' ? undefined : writeOptionsOf(write, true)
+  }
+}
+
+/** Also calls `done` when `signal` aborts. @throws ABORTED if it has aborted already */
+function abortable<Response>(signal: AbortSignal, done: Callback<Response>): Callback<Response> {
+  const aborted = (outcome: Outcome): SunwiseError =>
+    new SunwiseError('ABORTED', 'The caller aborted the request', { outcome, cause: signal.reason })
+  if (signal.aborted) throw aborted('none')
+  const onAbort = (): void => done(aborted('unknown'), undefined)
+  signal.addEventListener('abort', onAbort, { once: true })
+  return (error, response) => {
+    signal.removeEventListener('abort', onAbort)
+    done(error, response)
+  }
+}

@@ -1,0 +1,141 @@
+/** Options of `open` and `backup`, and the checks of their names. */
+import { SunwiseError } from '../base/errors.ts'
+import { OptionValidator } from '../base/option-validator.ts'
+import type { Compression, Durability } from '../config.ts'
+import type { BackupProgress } from '../data-directory/backup.ts'
+import type { LoggedEvent } from '../monitoring/event-log.ts'
+import type { HttpOptions } from './embedded-http.ts'
+import type { MemberOptions } from './embedded-member.ts'
+
+/** Pino, winston, `console` or a similar logger. `fields` has `event`, the name of the event. */
+export type ApplicationLogger = {
+  info(fields: object, message: string): void
+  warn(fields: object, message: string): void
+  error(fields: object, message: string): void
+}
+
+export type OpenOptions = MemberOptions &
+  HttpOptions & {
+    /** Data directory. It is created if absent. Only one process can use it at a time. */
+    readonly dir: string
+    /**
+     * Number of shard worker threads. Default: one per core. It can be changed without losing data.
+     */
+    readonly shards?: number
+    /** Memory budget in bytes for data in memory, ring buffers, caches and queues. Default 1 GiB. */
+    readonly memoryBytes?: number
+    /** When a write is acknowledged. Default `sync`: after fdatasync. */
+    readonly durability?: Durability
+    /** Time between syncs with `interval` durability, in milliseconds. Default 100. */
+    readonly syncIntervalMs?: number
+    /** Maximum size of a value in bytes. Default 1 MiB, at most 16 MiB. */
+    readonly valueBytesMax?: number
+    /**
+     * Compression of data on disk that does not fit in memory. Default `none`. `zstd` needs less disk
+     * space, but makes reads slower.
+     */
+    readonly compression?: Compression
+    /**
+     * Rate at which tables are checked for damage, in bytes per second. Default 4 MiB. 0 turns it
+     * off.
+     */
+    readonly scrubBytesPerSecond?: number
+    /**
+     * Rate at which a cluster member repairs and moves replicas, in bytes per second. Default 32 MiB.
+     */
+    readonly repairBytesPerSecond?: number
+    /**
+     * Receives the store's events, such as a full disk or a member that is down. Default: no log, but
+     * a member that has to wait says so on stderr.
+     */
+    readonly logger?: ApplicationLogger
+    /**
+     * Time to wait while another process uses the directory, in milliseconds. Default 0: `open`
+     * rejects at once with DIRECTORY_LOCKED.
+     */
+    readonly lockTimeoutMs?: number
+    /** Aborts the start. */
+    readonly signal?: AbortSignal
+  }
+
+export type BackupOptions = {
+  /** Number of backups to keep in the directory, including this one. Default 7. */
+  readonly keep?: number
+  readonly onProgress?: (progress: BackupProgress) => void
+  /** Aborts the backup. */
+  readonly signal?: AbortSignal
+}
+
+export const optionsOfBackup = new OptionValidator<BackupOptions>({ keep: true, onProgress: true, signal: true })
+export const optionsOfOpen = new OptionValidator<OpenOptions>(
+  {
+    dir: true,
+    shards: true,
+    memoryBytes: true,
+    durability: true,
+    syncIntervalMs: true,
+    valueBytesMax: true,
+    compression: true,
+    scrubBytesPerSecond: true,
+    repairBytesPerSecond: true,
+    logger: true,
+    lockTimeoutMs: true,
+    signal: true,
+    joinTimeoutMs: true,
+    peer: true,
+    join: true,
+    advertise: true,
+    name: true,
+    zone: true,
+    weight: true,
+    staged: true,
+    replaces: true,
+    peerCertificates: true,
+    insecure: true,
+    http: true,
+    tls: true,
+    behindTlsProxy: true,
+    adminFile: true,
+    allowedHosts: true,
+  },
+  {
+    timeoutMs: 'joinTimeoutMs',
+    log: 'logger',
+    dataDir: 'dir',
+    directory: 'dir',
+    memory: 'memoryBytes',
+    syncInterval: 'syncIntervalMs',
+    valueMax: 'valueBytesMax',
+    scrubRate: 'scrubBytesPerSecond',
+    repairRate: 'repairBytesPerSecond',
+    peerCert: 'peerCertificates',
+    tlsCert: 'tls',
+  },
+  'BAD_CONFIG',
+)
+
+/** Returns the function that passes an event to the application's logger. @throws BAD_CONFIG */
+export function eventWriterOf(logger: ApplicationLogger | undefined): ((event: LoggedEvent) => void) | undefined {
+  if (logger === undefined) return undefined
+  if (![logger?.info, logger?.warn, logger?.error].every((method) => typeof method === 'function'))
+    throw new SunwiseError('BAD_CONFIG', "The option 'logger' needs the methods info, warn and error, as pino has them")
+  // Winston is known by its transports. It takes one object, with the message among the fields.
+  const isWinston = 'transports' in logger
+  return ({ level, event, node, message, fields }) => {
+    const all = { event, node, ...(fields as object) }
+    // Other loggers may take their first argument for the message, and turn it into text.
+    Object.defineProperty(all, 'toString', { value: () => message })
+    try {
+      const result: unknown = Reflect.apply(logger[level], logger, isWinston ? [{ ...all, message }] : [all, message])
+      if (result instanceof Promise) result.catch(() => {})
+    } catch {
+      // A broken log must not stop the store, and there is no other place to report it.
+    }
+  }
+}
+
+/** Returns a time limit of `open`, which may be Infinity. @throws BAD_CONFIG */
+export function timeLimitOf(name: string, limitMs: number): number {
+  if (typeof limitMs === 'number' && limitMs >= 0) return limitMs
+  throw new SunwiseError('BAD_CONFIG', `The option '${name}' is ${limitMs}; expected a number of milliseconds`)
+}

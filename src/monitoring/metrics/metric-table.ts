@@ -1,0 +1,441 @@
+/**
+ * Every metric of a node. A new metric is one row here: `/metrics` and the page in the docs follow.
+ *
+ * The node thread reads all rows, except those of `shard`. Each shard thread reads these itself,
+ * and publishes their values in its control block.
+ */
+import { getHeapStatistics } from 'node:v8'
+import { assert } from '../../base/assert.ts'
+import { errorNumberOf } from '../../base/errors.ts'
+import { type MemberState, memberStates } from '../../cluster/membership/messages.ts'
+import { type Impact, impactOperations } from '../../cluster/status.ts'
+import { movesLeft } from '../../cluster/topology/moves.ts'
+import type { Member } from '../../replication/member.ts'
+import { repairKinds } from '../../replication/repair/repair-budget.ts'
+import {
+  type ClientTotals,
+  Counter,
+  durationBoundsMs,
+  embeddedProtocol,
+  type OperationName,
+  operationNames,
+  results,
+} from '../../server/client-counters.ts'
+import type { Shard } from '../../shard/shard.ts'
+import { keysIn } from '../../storage/bucket-usage.ts'
+import { ControlWord, ShardState, shardMetricsOf, WriteRefusal } from '../../storage/shard-memory.ts'
+import type { DiskReserve } from '../../storage/space/disk-reserve.ts'
+import { residentBytes } from '../../os/resident-memory.ts'
+import type { PeerTraffic } from '../../transport/peer-counters.ts'
+import { version } from '../../os/version.ts'
+import { type Histogram, type Metric, rowsOf } from './metric.ts'
+
+export type MetricSources = {
+  /** The control block of each shard. */
+  readonly controls: readonly SharedArrayBuffer[]
+  readonly clients: readonly ClientTotals[]
+  readonly disk: Pick<DiskReserve, 'isFull' | 'freeBytes' | 'reserveBytes'>
+  readonly isDiskStalled: boolean
+  readonly memoryBytesMax: number
+  readonly impacts: readonly Impact[]
+  readonly crashes: number
+  readonly droppedBroadcasts: number
+  readonly certificateExpiryMs: Readonly<Record<'clients' | 'peers', number | undefined>>
+  /** Only in a cluster, and only once the node has a topology. */
+  readonly member: Member | undefined
+  readonly peers: PeerTraffic | undefined
+}
+
+const byProtocol = { name: 'protocol', of: (totals: ClientTotals) => totals.protocol }
+const byShard = { name: 'shard', of: (_: unknown, index: number) => String(index) }
+
+const node = rowsOf((sources: MetricSources) => [sources])
+const cluster = rowsOf(({ member }: MetricSources) => [member])
+const peers = rowsOf((sources: MetricSources) => [sources.peers])
+const protocol = rowsOf(({ clients }: MetricSources) => clients, byProtocol)
+const listener = rowsOf(
+  ({ clients }: MetricSources) => clients.filter((each) => each.protocol !== embeddedProtocol),
+  byProtocol,
+)
+const control = rowsOf(({ controls }: MetricSources) => controls.map((memory) => new Int32Array(memory)), byShard)
+const published = rowsOf(({ controls }: MetricSources) => controls.map(shardMetricsOf), byShard)
+
+/** The rows of `shard`, in the order of their values in a control block. */
+const shardRows: { readonly name: string; readonly read: (shard: Shard) => number }[] = []
+
+function shard(name: string, help: string, read: (shard: Shard) => number): Metric<MetricSources> {
+  const index = shardRows.push({ name, read }) - 1
+  return published(name, help, (values) => values[index])
+}
+
+const droppedHints = { full: 'droppedFull', old: 'droppedOld', moved: 'droppedMoved' } as const
+
+/** The metrics, by their section in the docs. */
+export const metricTable = {
+  Clients: [
+    node(
+      'sunwise_failing_keys_ratio',
+      'Share of the keys for which an operation lacks replicas, in the bucket where it is largest',
+      ({ impacts }, { operation }) => impacts.find(({ operations }) => operations.includes(operation))?.share ?? 0,
+      { operation: impactOperations },
+    ),
+    node(
+      'sunwise_failing_buckets',
+      'Buckets in which an operation lacks replicas for some keys. The status names them',
+      ({ impacts }, { operation }) =>
+        impacts.flatMap(({ operations, buckets }) => (operations.includes(operation) ? buckets : [])).length,
+      { operation: impactOperations },
+    ),
+    protocol(
+      'sunwise_requests_total',
+      'Completed requests',
+      (totals, { operation, result }) => totals.requests(operation, result),
+      { operation: operationNames, result: results },
+    ),
+    protocol(
+      'sunwise_batch_operations_total',
+      'Operations within batches',
+      (totals, { operation, result }) => totals.inBatches(operation, result),
+      { operation: ['get', 'put', 'delete'], result: results },
+    ),
+    protocol(
+      'sunwise_request_duration_seconds',
+      'Time from the arrival of a request to its response',
+      (totals, { operation }) => durationsOf(totals, operation),
+      { operation: operationNames },
+    ),
+    protocol(
+      'sunwise_request_errors_total',
+      'Requests that ended with an error',
+      (totals, { code }) => totals.errors(code),
+      { code: [...errorNumberOf.keys()] },
+    ),
+    listener('sunwise_request_bytes_total', 'Bytes of request bodies', (totals) => totals.of(Counter.requestBytes)),
+    listener('sunwise_response_bytes_total', 'Bytes of response bodies', (totals) => totals.of(Counter.responseBytes)),
+    listener(
+      'sunwise_requests_malformed_total',
+      'Requests that could not be parsed, or did not arrive in time',
+      (totals) => totals.of(Counter.malformed),
+    ),
+    listener('sunwise_requests_abandoned_total', 'Requests whose client disconnected before the response', (totals) =>
+      totals.of(Counter.abandoned),
+    ),
+    listener('sunwise_requests_handed_over_total', 'Requests that did not take the fast path', (totals) =>
+      totals.of(Counter.handedOver),
+    ),
+    listener('sunwise_connections', 'Open connections of clients', (totals) => totals.of(Counter.connections)),
+    listener('sunwise_connections_accepted_total', 'Connections accepted', (totals) =>
+      totals.of(Counter.connectionsAccepted),
+    ),
+    listener('sunwise_connections_dropped_total', 'Connections refused or closed at a limit', (totals) =>
+      totals.of(Counter.connectionsDropped),
+    ),
+    node('sunwise_auth_failures_total', 'Requests with a wrong password or token', ({ clients }) =>
+      clients.reduce((sum, totals) => sum + totals.of(Counter.authFailures), 0),
+    ),
+    node(
+      'sunwise_broadcasts_dropped_total',
+      'Messages of pub/sub dropped because a thread or member fell behind',
+      ({ droppedBroadcasts }) => droppedBroadcasts,
+    ),
+  ],
+  Node: [
+    node('sunwise_build_info', 'Always 1, with the version as a label', () => 1, { version: [version] }),
+    node(
+      'sunwise_certificate_expiry_timestamp_seconds',
+      'When the certificate in use expires',
+      ({ certificateExpiryMs }, { use }) => certificateExpiryMs[use] && certificateExpiryMs[use] / 1000,
+      { use: ['clients', 'peers'] },
+    ),
+    node('sunwise_disk_full', '1 if the disk is full, and writes that add data are refused', ({ disk }) =>
+      Number(disk.isFull),
+    ),
+    node('sunwise_disk_stalled', '1 if the disk hangs or is very slow', ({ isDiskStalled }) => Number(isDiskStalled)),
+    node('sunwise_disk_free_bytes', 'Free bytes of the file system of the data directory', ({ disk }) =>
+      Number.isFinite(disk.freeBytes) ? disk.freeBytes : undefined,
+    ),
+    node(
+      'sunwise_disk_reserve_bytes',
+      'Bytes kept for flushes and compactions on a full disk',
+      ({ disk }) => disk.reserveBytes,
+    ),
+    node(
+      'sunwise_memory_limit_bytes',
+      'Resident memory to plan for: --memory plus the runtime, without an application',
+      ({ memoryBytesMax }) => memoryBytesMax,
+    ),
+    node('sunwise_shard_crashes_total', 'Crashes of shard threads', ({ crashes }) => crashes),
+    node('process_resident_memory_bytes', 'Resident memory of the process', () => residentBytes()),
+    node('process_cpu_seconds_total', 'Processor time of all threads', () => cpuSeconds()),
+    node('process_start_time_seconds', 'When the process started', () => Math.round(performance.timeOrigin / 1000)),
+    node('nodejs_heap_used_bytes', 'JavaScript heap of the node thread', () => getHeapStatistics().used_heap_size),
+  ],
+  Storage: [
+    control('sunwise_shard_up', '1 if the shard serves', (words) =>
+      Number(Atomics.load(words, ControlWord.state) === ShardState.up),
+    ),
+    shard('sunwise_shard_keys', 'Estimated number of keys that are neither deleted nor expired', ({ store }) =>
+      keysIn(store.options.memory.usage),
+    ),
+    shard(
+      'sunwise_shard_disk_bytes',
+      'Bytes of the tables and of the live part of the commit log',
+      ({ store }) => store.log.liveBytes + store.tables.fileBytes,
+    ),
+    shard(
+      'sunwise_shard_write_refusal',
+      '0 if writes are accepted, 1 if memory is full, 2 if the disk is full',
+      ({ store }) => WriteRefusal[store.budget.writeRefusal ?? 'none'],
+    ),
+    shard('sunwise_shard_writes_total', 'Write commands received', ({ counts }) => counts.writes),
+    shard(
+      'sunwise_shard_refused_full_total',
+      'Writes refused because memory was full',
+      ({ counts }) => counts.refusedFull,
+    ),
+    shard(
+      'sunwise_shard_sibling_warnings_total',
+      'Writes that left many siblings',
+      ({ counts }) => counts.siblingWarnings,
+    ),
+    shard(
+      'sunwise_shard_thread_reads_total',
+      'Reads that had to query the shard thread',
+      ({ counts }) => counts.shardThreadReads,
+    ),
+    shard(
+      'sunwise_shard_expired_total',
+      'Records in memory whose expired values were removed',
+      ({ store }) => store.purger.expired,
+    ),
+    shard('sunwise_shard_log_groups_total', 'Groups written to the commit log', ({ store }) => store.log.groups),
+    shard('sunwise_shard_log_syncs_total', 'Syncs of the commit log', ({ store }) => store.log.syncs),
+    shard('sunwise_shard_log_bytes_total', 'Bytes written to the commit log', ({ store }) => store.log.bytesWritten),
+    shard('sunwise_shard_segments', 'Memory segments in use', ({ store }) => store.log.segmentsUsed),
+    shard('sunwise_shard_recycled_segments_total', 'Memory segments recycled', ({ store }) => store.recycler.segments),
+    shard(
+      'sunwise_shard_live_bytes',
+      'Bytes of records in memory that are not superseded',
+      ({ store }) => store.live.bytes,
+    ),
+    shard(
+      'sunwise_shard_records',
+      'Records in memory and in tables, including overwritten, expired and deleted ones that are not purged yet',
+      ({ store }) => store.index.entries + store.tables.storedRecords,
+    ),
+    shard(
+      'sunwise_shard_index_entries',
+      'Keys in the hash table, including deleted ones',
+      ({ store }) => store.index.entries,
+    ),
+    shard('sunwise_shard_index_bytes', 'Bytes of the hash table', ({ store }) => store.index.bytesUsed),
+    shard('sunwise_shard_tables', 'Tables', ({ store }) => store.tables.tableCount),
+    shard('sunwise_shard_table_bytes', 'Bytes of tables on disk', ({ store }) => store.tables.fileBytes),
+    shard(
+      'sunwise_shard_table_index_bytes',
+      'Bytes of the indexes and filters of tables in memory',
+      ({ store }) => store.tables.bytesUsed - store.tables.cacheBytes,
+    ),
+    shard(
+      'sunwise_shard_table_cache_bytes',
+      'Capacity of the caches for tables',
+      ({ store }) => store.tables.cacheBytes,
+    ),
+    shard(
+      'sunwise_shard_table_slow_reads_total',
+      'Table blocks read asynchronously because the disk was slow',
+      ({ store }) => store.tables.reads.loads,
+    ),
+    shard(
+      'sunwise_shard_table_runs',
+      'Greatest number of tables that one lookup may visit',
+      ({ store }) => store.tables.runs,
+    ),
+    shard('sunwise_shard_flushes_total', 'Tables written from memory', ({ store }) => store.tables.flushes),
+    shard(
+      'sunwise_shard_flushed_bytes_total',
+      'Bytes of tables written from memory',
+      ({ store }) => store.tables.bytesFlushed,
+    ),
+    shard('sunwise_shard_compactions_total', 'Compactions of tables', ({ store }) => store.tables.compactions),
+    shard(
+      'sunwise_shard_compacted_bytes_total',
+      'Bytes of tables written by compactions',
+      ({ store }) => store.tables.bytesCompacted,
+    ),
+    shard(
+      'sunwise_shard_compaction_debt_ratio',
+      'How far compaction is behind. Writes stall at 1',
+      ({ store }) => store.tables.debt,
+    ),
+    shard(
+      'sunwise_shard_compactions_over_limit',
+      'Compactions skipped because the result would exceed the maximum table size',
+      ({ store }) => store.tables.compactionsOverLimit,
+    ),
+    shard(
+      'sunwise_shard_tables_damaged',
+      'Damaged tables. Reads of their keys may fail with TABLE_CORRUPT',
+      ({ store }) => store.tables.damagedTables,
+    ),
+    shard(
+      'sunwise_shard_tables_checked_bytes_total',
+      'Bytes of tables checked for damage',
+      ({ store }) => store.tables.scrubber.bytesChecked,
+    ),
+    shard(
+      'sunwise_shard_scrub_passes_total',
+      'Completed checks of all tables for damage',
+      ({ store }) => store.tables.scrubPasses,
+    ),
+    shard(
+      'sunwise_shard_tree_checks_total',
+      'Hash trees of partitions checked against the data',
+      ({ store }) => store.partitions.trees.checks,
+    ),
+    shard(
+      'sunwise_shard_tree_differences_total',
+      'Hash trees that did not match the data, because of a bug or damage',
+      ({ store }) => store.partitions.trees.differences,
+    ),
+  ],
+  Cluster: [
+    cluster(
+      'sunwise_cluster_members',
+      'Members of the cluster, as this node sees them',
+      (member, { state }) => membersIn(member, state),
+      { state: memberStates },
+    ),
+    cluster(
+      'sunwise_cluster_member_failures_total',
+      'Times that a member became suspect, or was declared dead',
+      (member, { state }) => member.membership.failures[state],
+      { state: ['suspect', 'dead'] },
+    ),
+    cluster('sunwise_cluster_epoch', 'Epoch of the topology that this node uses', (member) => member.topology!.epoch),
+    cluster('sunwise_cluster_moves_left', 'Partitions whose replicas, or only their order, have yet to change', (member) =>
+      movesLeft(member.topology!),
+    ),
+    cluster(
+      'sunwise_left_over_partitions',
+      'Partitions that this node no longer owns and is still handing over',
+      (member) => member.replicaManager.leftOver.length,
+    ),
+    cluster(
+      'sunwise_oversized_partitions',
+      'Partitions with a key that is too large for the --value-max of this node',
+      (member) => member.oversized.countPartitions(),
+    ),
+    cluster(
+      'sunwise_clock_offset_seconds',
+      'How far the clocks of the other nodes are ahead of this node',
+      (member) => member.clockSync.offsetMs / 1000,
+    ),
+    cluster(
+      'sunwise_exchanges_total',
+      'Finished comparisons of a partition with another replica',
+      (member) => member.exchanges.ended,
+    ),
+    cluster(
+      'sunwise_exchanges_partial_total',
+      'Comparisons that left work for the next comparison',
+      (member) => member.exchanges.partial,
+    ),
+    cluster(
+      'sunwise_exchanges_differing_total',
+      'Comparisons that found a difference',
+      (member) => member.exchanges.differing,
+    ),
+    cluster(
+      'sunwise_exchange_keys_repaired_total',
+      'Keys that differed between replicas and were repaired',
+      (member) => member.exchanges.keysRepaired,
+    ),
+    cluster(
+      'sunwise_repair_pairs_dirty',
+      'Partitions waiting for a priority comparison with another replica',
+      (member) => member.repairs.dirtyCount,
+    ),
+    cluster(
+      'sunwise_repair_bytes_total',
+      'Bytes charged to the repair budget',
+      (member, { kind }) => member.repairBudget.used[kind],
+      { kind: repairKinds },
+    ),
+    cluster('sunwise_hints', 'Hints that wait for their node', (member) => member.hints.count),
+    cluster('sunwise_hint_bytes', 'Bytes of the hint budget in use', (member) => member.hints.bytes),
+    cluster('sunwise_hints_kept_total', 'Hints stored for unreachable nodes', (member) => member.hints.counters.kept),
+    cluster('sunwise_hints_delivered_total', 'Hints delivered to their node', (member) => member.hints.counters.delivered),
+    cluster(
+      'sunwise_hints_dropped_total',
+      'Hints dropped and left to repair',
+      (member, { reason }) => member.hints.counters[droppedHints[reason]],
+      { reason: ['full', 'old', 'moved'] },
+    ),
+    cluster(
+      'sunwise_peer_messages_malformed_total',
+      'Messages of other nodes that could not be read',
+      (member) => member.malformed,
+    ),
+    peers('sunwise_peers_connected', 'Nodes that this node is connected to', ({ connected }) => connected),
+    peers('sunwise_peer_queue_bytes', 'Bytes that wait to be sent to other nodes', ({ queueBytes }) => queueBytes),
+    peers('sunwise_peer_sent_bytes_total', 'Bytes sent to other nodes', ({ counters }) => counters.bytesSent),
+    peers(
+      'sunwise_peer_received_bytes_total',
+      'Bytes received from other nodes',
+      ({ counters }) => counters.bytesReceived,
+    ),
+    peers('sunwise_peer_messages_sent_total', 'Messages sent to other nodes', ({ counters }) => counters.messagesSent),
+    peers(
+      'sunwise_peer_messages_received_total',
+      'Messages received from other nodes',
+      ({ counters }) => counters.messagesReceived,
+    ),
+    peers(
+      'sunwise_peer_messages_refused_total',
+      'Messages refused because the send queue was full',
+      ({ counters }) => counters.messagesRefused,
+    ),
+    peers(
+      'sunwise_peer_messages_dropped_total',
+      'Messages that were lost with their connection',
+      ({ counters }) => counters.messagesDropped,
+    ),
+    peers('sunwise_peer_connects_total', 'Connections established to other nodes', ({ counters }) => counters.connects),
+    peers(
+      'sunwise_peer_disconnects_total',
+      'Connections to other nodes that closed or failed',
+      ({ counters }) => counters.disconnects,
+    ),
+  ],
+} satisfies Record<string, readonly Metric<MetricSources>[]>
+
+export const allMetrics: readonly Metric<MetricSources>[] = Object.values(metricTable).flat()
+
+/** Publishes the metrics of a shard in `values` (`shardMetricsOf`). Runs on the shard's thread. */
+export function publishShardMetrics(own: Shard, values: Float64Array): void {
+  assert(shardRows.length <= values.length, 'The control block must have space for all metrics')
+  for (let index = 0; index < shardRows.length; index++) values[index] = shardRows[index]!.read(own)
+}
+
+/** Returns the sum of a `shard` row over these control blocks. */
+export function sumOverShards(name: string, controls: readonly SharedArrayBuffer[]): number {
+  const index = shardRows.findIndex((row) => row.name === name)
+  assert(index >= 0, 'The name must be that of a shard row')
+  return controls.reduce((sum, memory) => sum + shardMetricsOf(memory)[index]!, 0)
+}
+
+/** Counts only members. A removed node that has stopped would otherwise count as dead forever. */
+function membersIn({ topology, reachability }: Member, state: MemberState): number {
+  return topology!.members.filter(({ nodeId }) => (reachability.stateOf(nodeId) ?? 'dead') === state).length
+}
+
+function durationsOf(totals: ClientTotals, operation: OperationName): Histogram {
+  const { counts, sumMs } = totals.durations(operation)
+  return { bounds: durationBoundsMs.map((boundMs) => boundMs / 1000), counts, sum: Math.round(sumMs * 1e6) / 1e9 }
+}
+
+function cpuSeconds(): number {
+  const { user, system } = process.cpuUsage()
+  return (user + system) / 1e6
+}

@@ -1,0 +1,201 @@
+/**
+ * Handles the queries of operators about a cluster, and proposes their changes. `Member` does the
+ * actual work, and pure functions build the documents.
+ */
+
+import { SunwiseError } from '../../base/errors.ts'
+import type { ClusterChange, ClusterLeaders, ClusterQuery, RedisAddress } from '../../cluster/admin-requests.ts'
+import { barredError } from '../../cluster/topology/barred-voters.ts'
+import { commitStaged, stage, unstage } from '../../cluster/topology/change-plan.ts'
+import { isAliveOrJoining } from '../../cluster/topology/moves.ts'
+import { majorityOf } from '../../cluster/topology/paxos.ts'
+import type { ChangeDone, TopologyChange } from '../../cluster/topology/proposals.ts'
+import { hasCredentials, type Requester } from '../../cluster/topology/requester.ts'
+import { errorOfRefusal, isRefusal, memberLabel, type Refusal, type Topology } from '../../cluster/topology/topology.ts'
+import { changeMembers, forceRemove, type MemberChange, type NewMember } from '../../cluster/topology/transitions.ts'
+import type { Logger } from '../../env.ts'
+import type { Member } from '../../replication/member.ts'
+import type { GatheredReports } from '../../replication/repair/reports.ts'
+import type { Callback } from '../../replication/requests.ts'
+import { describeChange, logChanges, requesterName } from '../../monitoring/change-events.ts'
+import { forcePlanDocument, planDocument, silentOf } from './cluster-plan.ts'
+import { blockedPart, clusterDocument, keyDocument, ringDocument } from './cluster-report.ts'
+import { memberChangeOf } from './member-change.ts'
+import { waitingNodesOf } from './member-names.ts'
+
+export type ClusterAdminOptions = {
+  readonly nodeId: string
+  readonly logger: Logger
+  /** Refuses a requester that may not change a topology. */
+  readonly check: (topology: Topology, requester: Requester | undefined) => Refusal | undefined
+  /**
+   * Returns the peer protocol version used with the node at an address. Undefined while not
+   * connected.
+   */
+  readonly protocolWith: (address: string) => number | undefined
+  readonly redisAddressOf: (nodeId: string) => RedisAddress | undefined
+  /** Returns the member entry with which this node would join. */
+  readonly self: () => NewMember
+}
+
+/** Proposes a change for the requester, and responds with the outcome. */
+type Propose = (apply: TopologyChange) => void
+
+/** Every method requires a `node` that has a topology. */
+export class ClusterAdmin {
+  readonly #options: ClusterAdminOptions
+
+  constructor(options: ClusterAdminOptions) {
+    this.#options = options
+  }
+
+  query(member: Member, query: ClusterQuery, done: Callback<unknown>): void {
+    const topology = member.topology!
+    const isAlive = (nodeId: string): boolean => member.isAlive(nodeId)
+    const known = { isAlive, protocolWith: this.#options.protocolWith }
+    switch (query.about) {
+      case 'cluster':
+        return done(undefined, clusterDocument(topology, this.#options.nodeId, known, member.barredVoters))
+      case 'ring':
+        return done(undefined, ringDocument(topology))
+      case 'key': {
+        const bucket = member.bucket(query.bucketId)
+        if (bucket === undefined)
+          return done(new SunwiseError('BUCKET_NOT_FOUND', 'The bucket no longer exists'), undefined)
+        const { key } = query
+        return member.quorums.inspect(bucket, key, (error, inspected) => {
+          if (inspected === undefined) done(error, undefined)
+          else done(undefined, keyDocument(topology, bucket, key, isAlive, inspected))
+        })
+      }
+      case 'plan':
+        return this.#plan(member, undefined, done)
+      case 'leaders':
+        return done(undefined, this.#leaders(member, query.n))
+    }
+  }
+
+  #leaders(member: Member, n: number): ClusterLeaders {
+    const { epoch, members, partitions } = member.topology!
+    const { nodeId: self, redisAddressOf } = this.#options
+    const alive = new Set([self, ...members.map(({ nodeId }) => nodeId).filter((nodeId) => member.isAlive(nodeId))])
+    const nodes = [...alive].flatMap((nodeId) => {
+      const address = redisAddressOf(nodeId)
+      return address === undefined ? [] : { nodeId, ...address }
+    })
+    const serving = new Set(nodes.map(({ nodeId }) => nodeId))
+    const candidates = partitions.map((_, partition) => member.leadersOf(partition, n))
+    const leaders = candidates.map((nodeIds) => nodeIds.find((nodeId) => serving.has(nodeId)) ?? self)
+    return { epoch, nodes, leaders, replicas: Math.min(...candidates.map(({ length }) => length)) }
+  }
+
+  /** Responds with the effects of the given changes. Default: those that are planned. */
+  #plan(member: Member, changes: readonly MemberChange[] | undefined, done: Callback<unknown>): void {
+    const { bytesPerSecond } = member.repairBudget
+    const isAlive = (nodeId: string): boolean => member.isAlive(nodeId)
+    const respond = (reports: GatheredReports): void => {
+      const topology = member.topology!
+      done(undefined, planDocument({ topology, reports, isAlive, bytesPerSecond }, changes ?? topology.staged))
+    }
+    // The waiting nodes receive most of the data, so their disks matter most.
+    member.gather({}, respond, waitingNodesOf(member.topology!))
+  }
+
+  /** Handles every change except `init`. */
+  change(member: Member, change: ClusterChange, requester: Requester | undefined, done: Callback<unknown>): void {
+    const topology = member.topology!
+    const isAlive = (nodeId: string): boolean => member.isAlive(nodeId)
+    const changed: ChangeDone = (outcome) => {
+      const event = [
+        'cluster.changed',
+        { change: describeChange(change, topology), by: requesterName(requester) },
+      ] as const
+      if (outcome.type !== 'refused')
+        logChanges(this.#options.logger, [event], outcome.type === 'failed' ? outcome.error : undefined)
+      if (outcome.type === 'refused') return done(errorOfRefusal(outcome.refusal), undefined)
+      if (outcome.type === 'failed') return done(outcome.error, undefined)
+      done(undefined, {
+        epoch: outcome.topology.epoch,
+        ...blockedPart(outcome.topology, isAliveOrJoining(topology, isAlive)),
+      })
+    }
+    const { check } = this.#options
+    // This is the only check of the changes that bypass the voters.
+    const refused = check(topology, requester)
+    if (refused !== undefined) return done(errorOfRefusal(refused), undefined)
+    const propose: Propose = (apply) =>
+      member.requestChange((before) => check(before, requester) ?? apply(before), changed)
+    switch (change.type) {
+      case 'member':
+        return this.#changeMember(member, topology, change, requester, propose, done, changed)
+      case 'recover':
+        return this.#recover(member, changed)
+      case 'commit':
+        return propose((before) => commitStaged(before, change.plan))
+      case 'clear':
+        return propose((before) => unstage(before, change.nodeId))
+      case 'repair':
+        this.#options.logger.emit('cluster.changed', { change: 'repair', by: requesterName(requester) })
+        return member.gather({ startsRepair: true }, (reports) =>
+          done(undefined, { epoch: topology.epoch, silent: silentOf(topology, reports) }),
+        )
+    }
+  }
+
+  #changeMember(
+    member: Member,
+    topology: Topology,
+    { intent, mode }: ClusterChange & { readonly type: 'member' },
+    requester: Requester | undefined,
+    propose: Propose,
+    done: Callback<unknown>,
+    changed: ChangeDone,
+  ): void {
+    const isAlive = (nodeId: string): boolean => member.isAlive(nodeId)
+    if (intent.type === 'remove' && intent.force) {
+      const bypassesVoters = lacksMajority(member, intent.nodeId)
+      if (bypassesVoters && hasCredentials(requester)) return done(bypassRefused(topology, intent.nodeId), undefined)
+      if (mode === 'preview') return done(undefined, forcePlanDocument(topology, intent.nodeId, isAlive))
+      const apply: TopologyChange = (before) => forceRemove(before, intent.nodeId)
+      return bypassesVoters ? member.topologyLog.force(apply, changed) : propose(apply)
+    }
+    const own = { ...this.#options.self(), acceptor: member.topologyLog.acceptor }
+    const context = { own, isAlive }
+    const resolve = (before: Topology): MemberChange | Refusal => memberChangeOf(before, intent, context)
+    if (mode === 'preview') {
+      const wanted = resolve(topology)
+      if (!isRefusal(wanted)) return this.#plan(member, [wanted], done)
+      return done(errorOfRefusal(wanted), undefined)
+    }
+    propose((before) => {
+      const wanted = resolve(before)
+      if (isRefusal(wanted)) return wanted
+      return mode === 'stage' && wanted.type !== 'stay' ? stage(before, wanted) : changeMembers(before, [wanted])
+    })
+  }
+
+  #recover({ barredVoters, topologyLog }: Member, done: ChangeDone): void {
+    if (barredVoters?.canRecover === true) return topologyLog.recover(done)
+    const needless = 'Nothing to recover: no barred voter keeps the cluster from changing. See "sunwise status"'
+    done({ type: 'failed', error: barredVoters ? barredError(barredVoters) : new SunwiseError('CONFLICT', needless) })
+  }
+}
+
+/** Returns whether too few voters can vote on the removal of a node. */
+function lacksMajority(member: Member, removed: string): boolean {
+  const { voters } = member.topology!
+  const { barred } = member.topologyLog
+  const able = voters.filter((voter) => voter !== removed && member.isAlive(voter) && !barred.includes(voter))
+  return able.length < majorityOf(voters.length)
+}
+
+/**
+ * Only the voters know whether credentials still hold. The other nodes would adopt a forced epoch
+ * with this node's users, so a revoked token could undo its own revocation.
+ */
+function bypassRefused({ members }: Topology, nodeId: string): SunwiseError {
+  const name = memberLabel(members, nodeId)
+  const why = 'this node reaches no majority of the voters, so it cannot tell whether your credentials were revoked'
+  const advice = `Run this on the host of a surviving node: sunwise cluster remove ${name} --force --data-dir DIR`
+  return new SunwiseError('FORBIDDEN', `Cannot remove ${name} by force over the network: ${why}. ${advice}`)
+}

@@ -1,0 +1,141 @@
+/**
+ * Connects a member to epoch-sync.ts. It lets changes of the topology wait for the other members,
+ * and holds back requests while this member catches up with changes that it may have missed.
+ */
+import { SunwiseError } from '../../base/errors.ts'
+import { catchUpMs, EpochSync } from '../../cluster/topology/epoch-sync.ts'
+import type { ChangeOutcome, TopologyChange } from '../../cluster/topology/proposals.ts'
+import { memberLabel } from '../../cluster/topology/topology.ts'
+import { Limits } from '../../config.ts'
+import type { Clock } from '../../env.ts'
+import type { Member } from '../../replication/member.ts'
+import { tooLate } from '../../replication/quorum.ts'
+import { Channel, framed } from '../../replication/replica/peer-network.ts'
+import type { Callback, DataRequest } from '../../replication/requests.ts'
+import { decodeMessage, encodeMessage } from '../../threads/request-codec.ts'
+import { signalOf } from '../../threads/request-link.ts'
+
+export type EpochGateOptions = {
+  readonly nodeId: string
+  /** Must have a topology. */
+  readonly member: Member
+  readonly clock: Clock
+  /** Returns the latest epoch that all threads of this node use. */
+  readonly appliedEpoch: () => number
+  /** Returns the version of the users against which all threads check requests. */
+  readonly usersVersion: () => number
+  readonly send: (address: string, bytes: Uint8Array) => void
+}
+
+/** `unconfirmed`: names of the members that may not apply the change yet. */
+export type SpreadChange = { readonly outcome: ChangeOutcome; readonly unconfirmed: readonly string[] }
+
+type Deferred = { readonly untilMs: number; readonly release: () => void }
+
+export class EpochGate {
+  readonly sync: EpochSync
+  readonly #options: EpochGateOptions
+  #deferred: Deferred[] = []
+  #heldBytes = 0
+
+  constructor(options: EpochGateOptions) {
+    this.#options = options
+    const { member } = options
+    const addressOf = (nodeId: string): string =>
+      member.membership.addressOf(nodeId) ?? member.topology!.members.find((each) => each.nodeId === nodeId)!.address
+    this.sync = new EpochSync({
+      ...options,
+      topology: () => member.topology!,
+      isAlive: (nodeId) => member.isAlive(nodeId),
+      isSuspect: (nodeId) => member.reachability.isSuspect(nodeId),
+      send: (nodeId, bytes) => options.send(addressOf(nodeId), framed(Channel.epochs, bytes)),
+      noteEpoch: (epoch, nodeId) => member.topologyLog.noteEpoch(epoch, addressOf(nodeId)),
+    })
+  }
+
+  get isCatchingUp(): boolean {
+    return this.sync.isCatchingUp(this.#options.clock.monotonicMs())
+  }
+
+  /** Number of requests and changes that are held back. */
+  get deferredCount(): number {
+    return this.#deferred.length
+  }
+
+  /**
+   * Changes the topology. Resolves when every reachable member applies the change. A change that
+   * was made before waits too, because its first caller may still be waiting.
+   */
+  async change(apply: TopologyChange): Promise<SpreadChange> {
+    const { member, clock } = this.#options
+    // A refusal would otherwise be based on an outdated topology.
+    if (this.isCatchingUp) await new Promise<void>((release) => this.#hold(catchUpMs, release))
+    const outcome = await new Promise<ChangeOutcome>((resolve) => member.requestChange(apply, resolve))
+    const isMade = outcome.type === 'decided' || (outcome.type === 'refused' && outcome.refusal.refused === 'NO_CHANGE')
+    if (!isMade) return { outcome, unconfirmed: [] }
+    const others = await new Promise<readonly string[]>((resolve) =>
+      this.sync.waitForMembers(member.topology!.epoch, clock.monotonicMs(), resolve),
+    )
+    return { outcome, unconfirmed: others.map((nodeId) => memberLabel(member.topology!.members, nodeId)) }
+  }
+
+  /** Runs a client's request with the current settings of its bucket. */
+  run(request: DataRequest, done: Callback<unknown>): void {
+    if (this.isCatchingUp) return this.#runLater(request, done)
+    const { member } = this.#options
+    // The sender's copy of the bucket may be older or newer than the topology.
+    const bucket = member.bucket(request.bucketId)
+    if (bucket === undefined) done(new SunwiseError('BUCKET_NOT_FOUND', 'The bucket was deleted'), undefined)
+    else member.coordinator.coordinate(bucket, request, done)
+  }
+
+  #runLater(request: DataRequest, done: Callback<unknown>): void {
+    const { member, clock, usersVersion } = this.#options
+    const checkedWith = usersVersion()
+    const bytes = encodeMessage(request)
+    if (this.#deferred.length >= Limits.pendingRequestsMax || this.#heldBytes + bytes.length > Limits.pendingBytesMax) {
+      const message = 'Too many requests are waiting while this node catches up with its cluster; try again'
+      return done(new SunwiseError('OVERLOADED', message, { outcome: 'none' }), undefined)
+    }
+    this.#heldBytes += bytes.length
+    // The caller may reuse the memory of the request.
+    const copy = decodeMessage(bytes, 0, bytes.length) as DataRequest
+    Object.assign(copy.options, { signal: signalOf(request) })
+    const { timeoutMs = Limits.timeoutMsDefault } = copy.options
+    const beganMs = clock.monotonicMs()
+    // Leave half of the time for the request itself.
+    this.#hold(timeoutMs / 2, () => {
+      Object.assign(copy.options, { timeoutMs: Math.floor(timeoutMs - (clock.monotonicMs() - beganMs)) })
+      const bucket = member.bucket(copy.bucketId)
+      if (copy.options.timeoutMs! < 1) done(tooLate(), undefined)
+      else if (usersVersion() !== checkedWith) done(usersChanged(), undefined)
+      else if (bucket === undefined) done(bucketReplaced(), undefined)
+      else member.coordinator.coordinate(bucket, copy, done)
+    })
+  }
+
+  #hold(limitMs: number, release: () => void): void {
+    this.#deferred.push({ untilMs: this.#options.clock.monotonicMs() + limitMs, release })
+  }
+
+  /** Called every 20 to 100 ms. */
+  tick(nowMs: number): void {
+    this.sync.tick(nowMs)
+    if (this.#deferred.length === 0) return
+    const untilMs = this.isCatchingUp ? nowMs : Number.POSITIVE_INFINITY
+    const due = this.#deferred.filter((deferred) => deferred.untilMs <= untilMs)
+    this.#deferred = this.#deferred.filter((deferred) => deferred.untilMs > untilMs)
+    if (this.#deferred.length === 0) this.#heldBytes = 0
+    for (const { release } of due) release()
+  }
+}
+
+/** A bucket of the same name may exist again, and a retry finds it. */
+function bucketReplaced(): SunwiseError {
+  return new SunwiseError('NOT_READY', 'The bucket was deleted or replaced while this node was away; try again')
+}
+
+/** The credentials of a request that was held back may have been revoked. A retry checks them. */
+function usersChanged(): SunwiseError {
+  return new SunwiseError('NOT_READY', 'The users have changed while this node was away; try again')
+}

@@ -1,0 +1,205 @@
+/** Finds the problems of a member and of its cluster, and collects the reports for the status. */
+import { SunwiseError } from '../../base/errors.ts'
+import type { RedisAddress } from '../../cluster/admin-requests.ts'
+import { compareNames } from '../../cluster/names.ts'
+import { quorumsMissing } from '../../cluster/topology/replica-sets.ts'
+import type { Topology, TopologyMember } from '../../cluster/topology/topology.ts'
+import type { Clock } from '../../env.ts'
+import type { Member } from '../../replication/member.ts'
+import type { Backlog, GatheredReports, NodeReport } from '../../replication/repair/reports.ts'
+import { type ImpactInput, isImpaired, type NodeCondition, unimpaired } from '../../monitoring/status/impact.ts'
+import { type DatedFinding, dated, type Finding, listOf } from '../../monitoring/status/problems.ts'
+import type { MemberView, NodesView } from '../../monitoring/status/status-monitor.ts'
+import { partitionCountsOf } from './cluster-report.ts'
+import type { MemberSettings } from './member-lifecycle.ts'
+import type { MemberStatus } from './shared-status.ts'
+
+export type MemberObserverOptions = {
+  readonly wanted: Pick<MemberSettings, 'name'>
+  readonly nodeId: string
+  readonly clock: Clock
+  readonly address: () => string | undefined
+  /** Returns undefined until the node may show its cluster to clients. */
+  readonly member: () => Member | undefined
+  readonly memberStatus: () => MemberStatus
+  readonly waitsFor: () => string
+  /** Whether another node has a different topology for the current epoch. */
+  readonly isForked: () => boolean
+}
+
+/** How often, and from how many members, reports are collected: for the metrics, and in case they go down. */
+const refresh = { intervalMs: 10_000, impairedIntervalMs: 2_000, members: 4 }
+/** A node that misses two requests within this time has been down since the first. */
+const continuityMs = 5_000
+
+export class MemberObserver implements MemberView {
+  readonly #options: MemberObserverOptions
+  readonly clock: Clock
+  /** The latest report of each member, oldest first. */
+  readonly #lastReports = new Map<string, NodeReport>()
+  /** The members that were down since their latest report. They may have restarted with other addresses. */
+  readonly #outdated = new Set<string>()
+  #nextRefreshMs = 0
+  #shown: { readonly atMs: number; readonly findings: readonly DatedFinding[] } = { atMs: 0, findings: [] }
+
+  constructor(options: MemberObserverOptions) {
+    this.#options = options
+    this.clock = options.clock
+  }
+
+  get #own(): TopologyMember | undefined {
+    return this.#options.member()?.topology?.members.find(({ nodeId }) => nodeId === this.#options.nodeId)
+  }
+
+  get name(): string {
+    return this.#own?.name ?? this.#options.wanted.name ?? this.#options.nodeId
+  }
+
+  get address(): string | undefined {
+    return this.#options.address()
+  }
+
+  get isStarting(): boolean {
+    const own = this.#own
+    const isRegistered = own?.acceptor !== undefined && own.name === (this.#options.wanted.name ?? own.name)
+    return own !== undefined && (!isRegistered || this.#options.memberStatus() !== 'member')
+  }
+
+  get backlogs(): readonly Backlog[] {
+    return this.#options.member()?.backlogs.latest ?? []
+  }
+
+  get resyncing(): readonly number[] {
+    const held = this.#options.member()?.replicaManager.held ?? []
+    return held.filter(({ isResyncing }) => isResyncing).map(({ partition }) => partition)
+  }
+
+  lastKnown(own: NodeCondition): Omit<ImpactInput, 'buckets'> | undefined {
+    const member = this.#options.member()
+    if (member === undefined) return undefined
+    const { members, partitions } = member.topology!
+    const nodes = members.map(({ nodeId }) => {
+      if (nodeId === this.#options.nodeId) return { nodeId, report: own }
+      return { nodeId, report: member.isAlive(nodeId) ? (this.#currentReportOf(nodeId) ?? unimpaired) : undefined }
+    })
+    return { partitions, nodes }
+  }
+
+  findings(): readonly Finding[] {
+    const member = this.#options.member()
+    const memberStatus = this.#options.memberStatus()
+    const { name } = this
+    if (memberStatus === 'removed') return [{ kind: 'removed', node: name }]
+    if (member === undefined || this.#own === undefined)
+      return [{ kind: 'waiting', node: name, detail: `it is ${this.#options.waitsFor()}` }]
+    const own: readonly (Finding | false)[] = [
+      this.#options.isForked() && { kind: 'forked', node: name },
+      member.oversized.countPartitions() > 0 && { kind: 'keyTooLarge', node: name },
+      member.clockSync.isSkewed && { kind: 'clock', node: name, detail: offsetText(member.clockSync.offsetMs) },
+    ]
+    // A node that has just started has not heard from the others yet.
+    const ofCluster = memberStatus === 'member' ? this.#clusterFindings(member, (nodeId) => member.isAlive(nodeId)) : []
+    return [...own.filter((finding) => finding !== false), ...ofCluster]
+  }
+
+  tick(): void {
+    const member = this.#options.member()
+    if (member === undefined) return
+    const members = new Set(member.topology!.members.map(({ nodeId }) => nodeId))
+    for (const nodeId of this.#lastReports.keys()) if (!members.has(nodeId)) this.#lastReports.delete(nodeId)
+    for (const nodeId of this.#outdated) if (!members.has(nodeId)) this.#outdated.delete(nodeId)
+    for (const nodeId of members) if (!member.isAlive(nodeId)) this.#outdated.add(nodeId)
+    const unknown = [...members].filter((nodeId) => this.#currentReportOf(nodeId) === undefined && member.isAlive(nodeId))
+    if (unknown.length === 0 && this.clock.monotonicMs() < this.#nextRefreshMs) return
+    const isAnyImpaired = [...members].some((nodeId) => isImpaired(this.#currentReportOf(nodeId)))
+    this.#nextRefreshMs = this.clock.monotonicMs() + (isAnyImpaired ? refresh.impairedIntervalMs : refresh.intervalMs)
+    const oldest = [...unknown, ...this.#lastReports.keys()].filter((nodeId) => member.isAlive(nodeId))
+    member.reports.gather(oldest.slice(0, refresh.members), {}, (reports) => this.#remember(reports))
+  }
+
+  async gather(
+    sinceMs: number | undefined,
+    known: readonly DatedFinding[],
+    alone: () => NodesView,
+  ): Promise<NodesView> {
+    const member = this.#options.member()
+    if (member === undefined) return alone()
+    // The members as of the request: one that joins meanwhile was not asked, and is not down.
+    const topology = member.topology!
+    const { members, partitions, epoch, staged } = topology
+    const reports = await gatherAt(member, sinceMs)
+    this.#remember(reports)
+    const atMs = this.clock.epochMs()
+    const earlier = atMs - this.#shown.atMs < continuityMs ? [...known, ...this.#shown.findings] : known
+    const findings = dated(
+      this.#clusterFindings(member, (nodeId) => reports.has(nodeId), topology),
+      earlier,
+      atMs,
+    )
+    this.#shown = { atMs, findings }
+    const held = partitionCountsOf(topology)
+    const nodes = members.map(({ nodeId, name = nodeId, state, address, zone }) => {
+      const [report, lastReport] = [reports.get(nodeId), this.#lastReports.get(nodeId)]
+      return { name, nodeId, state, address, zone, partitions: held.get(nodeId) ?? 0, report, lastReport }
+    })
+    const moving = partitions.filter(({ old, new: added }) => added !== old)
+    return {
+      node: this.name,
+      epoch,
+      partitions,
+      nodes: members.some(({ nodeId }) => nodeId === this.#options.nodeId) ? nodes : [...nodes, ...alone().nodes],
+      findings,
+      receivers: new Set(moving.flatMap(({ old, new: added }) => added.filter((nodeId) => !old.includes(nodeId)))),
+      planned: staged.length,
+    }
+  }
+
+  /** Returns where Redis clients reach another member, if that is known. */
+  redisAddressOf(nodeId: string): RedisAddress | undefined {
+    return this.#currentReportOf(nodeId)?.redis
+  }
+
+  #currentReportOf(nodeId: string): NodeReport | undefined {
+    return this.#outdated.has(nodeId) ? undefined : this.#lastReports.get(nodeId)
+  }
+
+  #remember(reports: GatheredReports): void {
+    for (const [nodeId, report] of reports) {
+      this.#outdated.delete(nodeId)
+      this.#lastReports.delete(nodeId)
+      this.#lastReports.set(nodeId, { ...report, samples: undefined, events: undefined })
+    }
+  }
+
+  #clusterFindings(member: Member, isUp: (nodeId: string) => boolean, topology: Topology = member.topology!): Finding[] {
+    const down = topology.members.flatMap(({ nodeId, name = nodeId }) => (isUp(nodeId) ? [] : name))
+    const missing = down.length === 0 ? 0 : quorumsMissing(topology, isUp)
+    const keys =
+      missing === topology.partitions.length ? 'all keys' : `${missing} of ${topology.partitions.length} partitions`
+    const barred = member.barredVoters
+    const findings: readonly (Finding | false)[] = [
+      missing > 0 && {
+        kind: 'noQuorum',
+        detail: `${this.name} cannot reach ${listOf(down.toSorted(compareNames))}, so reads and writes at a quorum fail for ${keys}`,
+      },
+      barred !== undefined && { kind: 'barred', detail: barred.why },
+      ...down.map((name) => ({ kind: 'down', node: name }) as const),
+    ]
+    return findings.filter((finding) => finding !== false)
+  }
+}
+
+/** Rejects if the node stops meanwhile, because its requests then never time out. */
+function gatherAt(member: Member, sinceMs: number | undefined): Promise<GatheredReports> {
+  const { promise, resolve, reject } = Promise.withResolvers<GatheredReports>()
+  const stopped = (): void => reject(new SunwiseError('NOT_READY', 'Cannot gather the status: the node is stopping'))
+  const timer = setTimeout(stopped, continuityMs).unref()
+  member.gather({ sinceMs }, resolve)
+  return promise.finally(() => clearTimeout(timer))
+}
+
+/** `offsetMs`: how far the clocks of the other nodes are ahead. */
+function offsetText(offsetMs: number): string {
+  const seconds = Math.abs(offsetMs) / 1000
+  return `${seconds < 10 ? seconds.toFixed(1) : Math.round(seconds)} s ${offsetMs < 0 ? 'ahead of' : 'behind'}`
+}

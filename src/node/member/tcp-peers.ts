@@ -1,0 +1,67 @@
+/** Connects a cluster member to other nodes over the network. */
+
+import type { CertificateFiles } from '../../config.ts'
+import { HostClock } from '../../os/clock.ts'
+import { HostRandom } from '../../os/random.ts'
+import { findAdvertisedAddress } from '../../transport/advertised-address.ts'
+import type { PeerAddress } from '../../transport/peer-address.ts'
+import { PeerTransport } from '../../transport/peer-transport.ts'
+import type { OpenPeers } from './member-runner.ts'
+
+export type TcpPeersOptions = {
+  /**
+   * Listening address. If undefined, advertised-address.ts determines it from `listed`, which is
+   * then required.
+   */
+  readonly listen: PeerAddress | undefined
+  /** Address where other nodes reach this one. Empty if it is the listening address. */
+  readonly advertise?: string
+  /** Addresses of the cluster's nodes, possibly including this one. */
+  readonly listed?: readonly string[]
+  /** Undefined: connections are neither encrypted nor authenticated. */
+  readonly certificates?: CertificateFiles | undefined
+  /** Allows addresses other than loopback without certificates. */
+  readonly insecure?: boolean
+}
+
+export function tcpPeers(options: TcpPeersOptions): OpenPeers {
+  const { listed = [], certificates, insecure = false } = options
+  return async ({ nodeId, clusterId, received, returned, lost, foundOtherCluster, logger }) => {
+    const { listen, advertise } = await findAdvertisedAddress(options.listen, options.advertise ?? '', listed)
+    const transport = await PeerTransport.listen({
+      nodeId,
+      clusterId,
+      ...listen,
+      ...(advertise === '' ? {} : { advertised: advertise }),
+      certificates,
+      insecure,
+      clock: new HostClock(),
+      random: new HostRandom(),
+      receive: received,
+      returned,
+      lost,
+      foundOtherCluster,
+      logger,
+    })
+    return {
+      address: transport.address,
+      send: (address, bytes, lane) => transport.send(address, bytes, lane),
+      traffic: () => {
+        const peers = transport.peers()
+        const connected = peers.filter(({ isConnected }) => isConnected).length
+        const queueBytes = peers.reduce((sum, peer) => sum + peer.queueBytes, 0)
+        return {
+          connected,
+          queueBytes,
+          counters: transport.counters,
+          certificateExpiryMs: transport.certificateExpiryMs,
+        }
+      },
+      queueBytesOf: (address) => transport.queueBytesOf(address),
+      protocolWith: (address) => transport.protocolWith(address),
+      hasDuplicateAt: (address) => transport.hasDuplicateAt(address),
+      setCluster: (id) => transport.setCluster(id),
+      close: () => transport.close(),
+    }
+  }
+}

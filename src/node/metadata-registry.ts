@@ -1,0 +1,203 @@
+/**
+ * Manages the metadata on the node thread: buckets, users and tokens. A change gets a response once
+ * the catalog has it and all threads use it. A single node decides changes itself. A cluster decides
+ * them in its topology.
+ */
+import { SunwiseError } from '../base/errors.ts'
+import type { EventOf } from '../base/events.ts'
+import type { BucketProperties } from '../cluster/topology/buckets.ts'
+import { bucketInForce, withBucket, withBuiltInBuckets, withoutBucket } from '../cluster/topology/buckets.ts'
+import { checkRequester, type Requester } from '../cluster/topology/requester.ts'
+import {
+  errorOfRefusal,
+  isRefusal,
+  type Metadata,
+  type MetadataChange,
+  type Refusal,
+  refusal,
+} from '../cluster/topology/topology.ts'
+import {
+  isSameUsers,
+  type UserChange,
+  type UserChangeResult,
+  type UserSet,
+  usersAfter,
+} from '../cluster/topology/users.ts'
+import type { Logger } from '../env.ts'
+import type { Bucket } from '../replication/requests.ts'
+import { logChanges, metadataEvents } from '../monitoring/change-events.ts'
+import type { NodeRecord } from '../data-directory/node-record.ts'
+import type { ThreadMetadata } from '../threads/messages.ts'
+
+/** `unconfirmed`: names of the members that may not apply the change yet. */
+export type Decision = { readonly refusal: Refusal | undefined; readonly unconfirmed: readonly string[] }
+
+export class MetadataRegistry {
+  readonly #record: NodeRecord
+  readonly #valueBytesMax: number
+  readonly #changed: (metadata: ThreadMetadata) => Promise<void>
+  readonly #logger: Logger
+  #stored: Metadata
+  #usersVersion = 0
+  /** Resolves when all changes so far have been stored, or have failed. */
+  #queue: Promise<unknown> = Promise.resolve()
+
+  /**
+   * Decides a change, and resolves when the registry has adopted it. A cluster member replaces this
+   * function.
+   */
+  decide: (change: MetadataChange) => Promise<Decision> = async (change) => ({
+    refusal: await this.#apply(change),
+    unconfirmed: [],
+  })
+
+  /** `changed` sends the metadata to all threads, and resolves when all of them use it. */
+  constructor(
+    record: NodeRecord,
+    valueBytesMax: number,
+    changed: (metadata: ThreadMetadata) => Promise<void>,
+    logger: Logger,
+  ) {
+    this.#record = record
+    this.#logger = logger
+    this.#valueBytesMax = valueBytesMax
+    this.#changed = changed
+    this.#stored = record.metadata()
+  }
+
+  /** The metadata as threads use it. Each bucket has the value size limit currently in force. */
+  get inForce(): ThreadMetadata {
+    const { buckets, nextBucketId, users, tokens } = this.#stored
+    return {
+      buckets: buckets.map((bucket) => bucketInForce(bucket, this.#valueBytesMax)),
+      bucketsBelow: nextBucketId,
+      users,
+      tokens,
+      usersVersion: this.#usersVersion,
+    }
+  }
+
+  /** The metadata, with the properties of buckets that were requested. */
+  get stored(): Metadata {
+    return this.#stored
+  }
+
+  /** Once true, this stays true. */
+  get hasUsers(): boolean {
+    return this.#stored.users.length > 0
+  }
+
+  /** Incremented at each change of users or tokens. */
+  get usersVersion(): number {
+    return this.#usersVersion
+  }
+
+  async ensureBuiltInBuckets(): Promise<void> {
+    await this.#apply((before) => {
+      const after = withBuiltInBuckets(before)
+      return after === before ? refusal('NO_CHANGE', 'The built-in buckets exist') : after
+    })
+  }
+
+  async putBucket(
+    name: string,
+    properties: BucketProperties,
+    requester?: Requester,
+  ): Promise<{ bucket: Bucket; created: boolean }> {
+    // Check only a newly requested limit. A stored limit that is now too large is capped instead.
+    const { valueBytesMax } = properties
+    if ((valueBytesMax ?? 0) > this.#valueBytesMax) {
+      const problem = `valueBytesMax=${valueBytesMax}: it must be 1 to ${this.#valueBytesMax}`
+      throw new SunwiseError('BAD_BUCKET', `Invalid bucket ${problem}`)
+    }
+    const isNamed = (bucket: { readonly name: string }): boolean => bucket.name === name
+    let [created, buckets] = [false, this.#stored.buckets]
+    await this.#change(requester, (before) => {
+      const after = withBucket(before, name, properties)
+      created = !before.buckets.some(isNamed)
+      buckets = (isRefusal(after) ? before : after).buckets
+      return after
+    })
+    return { bucket: bucketInForce(buckets.find(isNamed)!, this.#valueBytesMax), created }
+  }
+
+  async deleteBucket(name: string, requester?: Requester): Promise<void> {
+    await this.#change(requester, (before) => withoutBucket(before, name))
+  }
+
+  async changeUsers(change: UserChange, requester?: Requester): Promise<UserChangeResult> {
+    let created = false
+    const unconfirmed = await this.#change(requester, (before) => {
+      const present = this.#usersOf(before)
+      created = change.type === 'putUser' && !present.users.some(({ name }) => name === change.name)
+      return usersAfter(present, change)
+    })
+    return { created, unconfirmed }
+  }
+
+  /** Stores an admin on this node alone, before it serves or reaches a cluster. */
+  async putFirstAdmin(name: string, passwordHash: string): Promise<void> {
+    const present = this.#stored
+    const refused = await this.#apply((before) =>
+      usersAfter(before, { type: 'putUser', name, role: 'admin', passwordHash }),
+    )
+    if (refused !== undefined) throw errorOfRefusal(refused)
+    logChanges(this.#logger, metadataEvents(present, this.#stored, undefined))
+  }
+
+  /** Gives the users of this node to a cluster that has none. */
+  async proposeOwnUsers(): Promise<void> {
+    await this.#change(undefined, (before) =>
+      before.users.length > 0 ? refusal('NO_CHANGE', 'The cluster already has users') : this.#usersOf(before),
+    )
+  }
+
+  /** Replaces the metadata by what the cluster agreed on. */
+  async adopt(agreed: Metadata): Promise<void> {
+    await this.#apply(() => ({ buckets: agreed.buckets, nextBucketId: agreed.nextBucketId, ...this.#usersOf(agreed) }))
+  }
+
+  /** Refuses a requester that may not change a state with these users. */
+  check(agreed: UserSet, requester: Requester | undefined): Refusal | undefined {
+    return checkRequester(this.#usersOf(agreed), requester)
+  }
+
+  /** A node keeps its own users while its cluster has none, because it must never become open. */
+  #usersOf(agreed: UserSet): UserSet {
+    const { users, tokens } = agreed.users.length > 0 ? agreed : this.#stored
+    return { users, tokens }
+  }
+
+  async #change(requester: Requester | undefined, change: MetadataChange): Promise<Decision['unconfirmed']> {
+    // A cluster may apply the change to several states. The last one counts.
+    let events: readonly EventOf[] = []
+    const { refusal: refused, unconfirmed } = await this.decide((before) => {
+      const changed = this.check(before, requester) ?? change(before)
+      events = isRefusal(changed) ? [] : metadataEvents(before, { ...before, ...changed }, requester)
+      return changed
+    }).catch((error: SunwiseError) => {
+      logChanges(this.#logger, events, error)
+      throw error
+    })
+    if (refused === undefined) logChanges(this.#logger, events)
+    if (refused !== undefined && refused.refused !== 'NO_CHANGE') throw errorOfRefusal(refused)
+    return unconfirmed
+  }
+
+  #apply(change: MetadataChange): Promise<Refusal | undefined> {
+    const result = this.#queue.then(async () => {
+      const before = this.#stored
+      const changed = change(before)
+      if (isRefusal(changed)) return changed
+      const after = { ...before, ...changed }
+      const hasOtherUsers = !isSameUsers(before, after)
+      await this.#record.replaceMetadata(before, after)
+      this.#stored = after
+      if (hasOtherUsers) this.#usersVersion++
+      await this.#changed(this.inForce)
+      return undefined
+    })
+    this.#queue = result.catch(() => undefined)
+    return result
+  }
+}

@@ -1,0 +1,64 @@
+/** Completes and checks the settings of a node. */
+import { availableParallelism } from 'node:os'
+import { SunwiseError } from '../base/errors.ts'
+import { type Compression, type Config, ConfigDefaults, Limits } from '../config.ts'
+import { shardsCarriedBy } from '../threads/memory-plan.ts'
+import { machineMemoryBytes } from '../os/machine-memory.ts'
+import { realPathOf } from '../os/pinned-directory.ts'
+
+/** Returns the number of shards for the setting `0`: one per core, if memory allows. */
+function defaultShards(options: Pick<Config, 'memoryBytes' | 'valueBytesMax'>): number {
+  return Math.max(1, Math.min(Limits.shardsMax, availableParallelism(), shardsCarriedBy(options)))
+}
+
+/** Adds defaults to the user's settings and checks them. @throws BAD_CONFIG */
+export function configOf(
+  options: Omit<Config, 'segmentBytes' | 'shards' | 'compression' | 'scrubBytesPerSecond' | 'repairBytesPerSecond'> & {
+    readonly shards: number
+    readonly segmentBytes?: number
+    readonly compression?: Compression | undefined
+    readonly scrubBytesPerSecond?: number | undefined
+    readonly repairBytesPerSecond?: number | undefined
+  },
+): Config {
+  const check = (isGood: boolean, what: string): void => {
+    if (!isGood) throw new SunwiseError('BAD_CONFIG', `Cannot start: ${what}`)
+  }
+  check(!('Deno' in globalThis), 'the store does not run on Deno. Use Node, or connect to a server with sunwise/client')
+  check(typeof options.directory === 'string' && options.directory !== '', 'the data directory must be a path')
+  check(Number.isSafeInteger(options.memoryBytes) && options.memoryBytes > 0, 'memory must be a number of bytes')
+  const machineBytes = machineMemoryBytes()
+  if (options.memoryBytes > machineBytes) {
+    const [wanted, present, advised] = [options.memoryBytes, machineBytes, 0.8 * machineBytes].map(
+      (bytes) => `${Math.floor(bytes / 2 ** 20)}mb`,
+    )
+    check(
+      false,
+      `--memory ${wanted} is more than the ${present} that the machine or the container has; use at most --memory ${advised}`,
+    )
+  }
+  check(
+    Number.isInteger(options.valueBytesMax) &&
+      options.valueBytesMax >= 1 &&
+      options.valueBytesMax <= Limits.valueBytesMax,
+    `the largest value must be 1 to ${Limits.valueBytesMax} bytes`,
+  )
+  const shards = options.shards === 0 ? defaultShards(options) : options.shards
+  check(
+    Number.isInteger(shards) && shards >= 1 && shards <= Limits.shardsMax,
+    `shards must be 1 to ${Limits.shardsMax}`,
+  )
+  check(options.syncIntervalMs >= 1 && options.syncIntervalMs <= 60_000, 'the sync interval must be 1 to 60000 ms')
+  const compression = options.compression ?? ConfigDefaults.compression
+  check(compression === 'none' || compression === 'zstd', 'compression must be none or zstd')
+  const scrubBytesPerSecond = options.scrubBytesPerSecond ?? ConfigDefaults.scrubBytesPerSecond
+  check(scrubBytesPerSecond >= 0 && scrubBytesPerSecond <= 2 ** 30, 'the scrub rate must be 0 to 1 GiB per second')
+  const repairBytesPerSecond = options.repairBytesPerSecond ?? ConfigDefaults.repairBytesPerSecond
+  check(
+    repairBytesPerSecond >= 2 ** 20 && repairBytesPerSecond <= 2 ** 40,
+    'the repair rate must be 1 MiB to 1 TiB per second',
+  )
+  const { segmentBytes = 0 } = options
+  const directory = realPathOf(options.directory)
+  return { ...options, directory, shards, compression, scrubBytesPerSecond, repairBytesPerSecond, segmentBytes }
+}

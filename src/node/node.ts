@@ -1,0 +1,751 @@
+/**
+ * The node thread. It owns the catalog, the data directory and the shard workers
+ * (shard-workers.ts). It runs jobs and catalog commits for the workers, and stops the node after a
+ * fatal error. This file serves no data.
+ *
+ * Start: lock the directory, read the catalog, and keep or replace the actor. If the number of
+ * shards changed, rewrite the log for the new shards. Then reserve all shared memory, start the
+ * workers, and wait until each has recovered.
+ */
+
+import { randomBytes } from 'node:crypto'
+import { existsSync } from 'node:fs'
+import { hostname } from 'node:os'
+import { join } from 'node:path'
+import type { Worker } from 'node:worker_threads'
+import { assert } from '../base/assert.ts'
+import { SunwiseError } from '../base/errors.ts'
+import { shardOfPartition } from '../cluster/slots.ts'
+import { StoreClock } from '../cluster/time/store-clock.ts'
+import { TimeAgreement } from '../cluster/time/time-agreement.ts'
+import { anonymous } from '../cluster/topology/requester.ts'
+import { type Config, residentBytesMax, shardHeapBytesMax } from '../config.ts'
+import type { Catalog } from '../env.ts'
+import { readResyncList } from '../replication/repair/resync-list.ts'
+import { SharedRouting } from '../replication/replica/shared-routing.ts'
+import type { ServerCertificate } from '../server/tls-acceptor.ts'
+import type { ActorId } from '../storage/log/log-control.ts'
+import { segmentsOnDisk } from '../storage/log/log-recovery.ts'
+import { ControlWord, createShardMemory, planShard, type ShardMemory } from '../storage/shard-memory.ts'
+import { reserveBytesOf } from '../storage/space/disk-reserve.ts'
+import { flushBytesOf } from '../storage/space/flusher.ts'
+import { commitTables, loadTables, missingTables, notedDamage } from '../storage/tables/table-catalog.ts'
+import { ViewWord } from '../storage/tables/table-view.ts'
+import { BackupLease } from '../data-directory/backup-lease.ts'
+import { refuseBackups } from '../data-directory/backup-manifest.ts'
+import { type ControlSocket, openControlSocket } from '../data-directory/control-socket.ts'
+import {
+  loadActor,
+  loadIdentity,
+  makeDirectory,
+  missingLogParts,
+  prepareLog,
+  prepareTables,
+  refuseLostCatalog,
+  refuseMember,
+  refuseSalvage,
+} from '../data-directory/data-directory.ts'
+import { acquireDirectoryLock, type DirectoryLock } from '../data-directory/directory-lock.ts'
+import { listedLogFiles, missingLog } from '../data-directory/log-files.ts'
+import { type ActorRow, type Identity, isOwnRow, type LogRow, NodeRecord } from '../data-directory/node-record.ts'
+import { logDirectoryOf, partitionsOf, tablesDirectory } from '../data-directory/reshard.ts'
+import { RunActor } from '../data-directory/run-actor.ts'
+import { checkTableMemory } from '../data-directory/table-memory-check.ts'
+import { salvageTables } from '../data-directory/table-salvage.ts'
+import type { EventLog } from '../monitoring/event-log.ts'
+import { SharedStatus } from './member/shared-status.ts'
+import { compactionThreads, shardBudgetOf, youngHeapMiB } from '../threads/memory-plan.ts'
+import { MetadataRegistry } from './metadata-registry.ts'
+import { NodeMetrics } from '../monitoring/metrics/node-metrics.ts'
+import { HostCatalog } from '../os/catalog.ts'
+import { catalogFileName } from '../os/catalog-file.ts'
+import { HostClock } from '../os/clock.ts'
+import { HostDisk } from '../os/disk.ts'
+import { DiskMonitor } from '../os/disk-monitor.ts'
+import { checkPinned, type PinnedDirectory } from '../os/pinned-directory.ts'
+import { ShardThreads } from './shard-threads.ts'
+import { StatusMonitor } from '../monitoring/status/status-monitor.ts'
+import { CompactionThrottle } from '../threads/compaction-throttle.ts'
+import { JobPool } from '../threads/job-pool.ts'
+import type {
+  AdminRequest,
+  FromThread,
+  MemberInit,
+  ServingInit,
+  ShardInit,
+  ThreadInit,
+  ToThread,
+  WorkerData,
+} from '../threads/messages.ts'
+import { MetadataBroadcast } from '../threads/metadata-broadcast.ts'
+import { type BellPort, frontEndThread, type Mailbox, type ShardWorker, ShardWorkers } from '../threads/shard-workers.ts'
+import { createBroadcastMemory, droppedBroadcastsOf } from '../threads/thread-broadcasts.ts'
+import { errorMessageOf, workerFailure } from '../threads/thread-errors.ts'
+import { applicationThread, type Link, threadOfShard } from '../threads/thread-links.ts'
+
+export type NodeOptions = {
+  readonly config: Config
+  /** Left out if the node has no listeners. */
+  readonly serving?: Omit<ServingInit, 'nodeId' | 'warnings'>
+  /** The node thread listens (member-runner.ts) instead of the workers. Default: false. */
+  readonly listensItself?: boolean
+  /**
+   * Whether a thread 0 joins the ring buffers: the application's thread of an embedded store, or
+   * the node thread of a cluster member.
+   */
+  readonly frontEnd: boolean
+  /**
+   * Whether the node is or becomes a member of a cluster (member-runner.ts). Workers then send
+   * requests to the member. Default: false, the node serves alone.
+   */
+  readonly isMember?: boolean
+  readonly salvage: boolean
+  readonly logger: EventLog
+  /** Called at most once, when the node has to stop. */
+  readonly onFatal: (error: SunwiseError) => void
+}
+
+const superviseMs = 500
+
+export class Node {
+  readonly #options: NodeOptions
+  readonly #lock: DirectoryLock
+  readonly #disk: HostDisk
+  readonly #catalog: HostCatalog
+  readonly #record: NodeRecord
+  identity: Identity
+  readonly #actor: RunActor
+  readonly #logRow: LogRow
+  readonly metadata: MetadataRegistry
+  readonly metrics: NodeMetrics
+  readonly status: StatusMonitor
+  readonly time: TimeAgreement
+  readonly #jobs: JobPool
+  readonly #compactionThrottle = new CompactionThrottle()
+  readonly #broadcastMemory = createBroadcastMemory()
+  readonly #diskMonitor: DiskMonitor
+  #slowReads = 0
+  /** Seed of the hash tables in memory. */
+  readonly hashSeed = { low: randomBytes(4).readUInt32LE(), high: randomBytes(4).readUInt32LE() }
+  readonly #threads: ShardThreads
+  readonly #workers = new ShardWorkers({
+    createMemory: (shard) => this.#createMemory(shard),
+    startThread: (shard, links) => this.#startThread(shard, links),
+    receive: (shard, message, respond) => this.#receive(shard, message, respond),
+    changed: () => this.#metadataBroadcast.settle(),
+    beforeRestart: (cause) => this.#beforeRestart(cause),
+    logger: { emit: (name, fields) => this.logger.emit(name, fields) },
+    onFatal: (cause) => this.#fatal(cause),
+  })
+  readonly #metadataBroadcast = new MetadataBroadcast(this.#workers.all, (message) => this.#workers.broadcast(message))
+  /** Shared memory of a cluster member, the same for all workers. */
+  readonly #member: Omit<MemberInit, 'nodeId'> | undefined
+  /** Resolves when all commits of table rows so far have ended. */
+  #tablesCommitted: Promise<void> = Promise.resolve()
+  #control: ControlSocket | undefined
+  #backupLease: BackupLease | undefined
+  #isFatal = false
+  #mayLackWrites = false
+  /** Version of the metadata that the application of a member uses. Undefined: there is none. */
+  #applicationMetadata: number | undefined
+  #supervisor: NodeJS.Timeout | undefined
+
+  private constructor(
+    options: NodeOptions,
+    lock: DirectoryLock,
+    catalog: HostCatalog,
+    record: NodeRecord,
+    identity: Identity,
+    actor: ActorRow,
+    isActorKept: boolean,
+    logRow: LogRow,
+    threads: ShardThreads,
+  ) {
+    this.#options = options
+    this.#lock = lock
+    this.#disk = new HostDisk(lock.directory)
+    this.#catalog = catalog
+    this.#record = record
+    this.identity = identity
+    // Files without a topology may be a snapshot from before a cluster, which has later writes.
+    const mayBeStale = options.isMember === true && isActorKept
+    this.#actor = new RunActor(record, actor, mayBeStale, (message) => this.#workers.broadcast(message))
+    this.#logRow = logRow
+    this.#threads = threads
+    this.time = new TimeAgreement(new StoreClock(new HostClock()), catalog, options.logger)
+    if (options.isMember !== true) this.time.tick(true)
+    this.#jobs = new JobPool(lock.directory)
+    this.#diskMonitor = this.#makeDiskWatch()
+    this.metadata = new MetadataRegistry(
+      record,
+      options.config.valueBytesMax,
+      (metadata) => this.#metadataBroadcast.broadcast(metadata),
+      options.logger,
+    )
+    this.metrics = new NodeMetrics(options.config.shards, () => ({
+      controls: this.memories.map(({ control }) => control),
+      disk: this.#diskMonitor.space,
+      isDiskStalled: this.isDiskStalled,
+      memoryBytesMax: residentBytesMax(options.config.memoryBytes),
+      crashes: this.crashes,
+      impacts: () => this.status.impacts(),
+      droppedBroadcasts: droppedBroadcastsOf(this.#broadcastMemory),
+    }))
+    this.status = new StatusMonitor({
+      nodeId: identity.nodeId,
+      memories: () => this.memories,
+      buckets: () => this.metadata.inForce.buckets,
+      metrics: this.metrics,
+      isDiskStalled: () => this.isDiskStalled,
+      time: this.time,
+      logger: options.logger,
+    })
+    const status = SharedStatus.create()
+    const replicas = new SharedArrayBuffer(SharedRouting.bytes)
+    this.#member = options.isMember === true ? { status, replicas } : undefined
+  }
+
+  /**
+   * Opens the directory and starts all shards. Rejects with a coded error, and then nothing stays
+   * running or locked.
+   */
+  static async start(options: NodeOptions): Promise<Node> {
+    const { config } = options
+    makeDirectory(config.directory)
+    refuseBackups(config.directory)
+    const lock = await acquireDirectoryLock(config.directory)
+    const threads = new ShardThreads({
+      maxYoungGenerationSizeMb: youngHeapMiB(config, options.serving !== undefined && options.listensItself !== true),
+      maxOldGenerationSizeMb: shardHeapBytesMax(config) / 2 ** 20,
+    })
+    threads.prepare(config.shards)
+    let catalog: HostCatalog | undefined
+    let node: Node | undefined
+    try {
+      const disk = new HostDisk(lock.directory)
+      if (!disk.listNow('').includes('catalog')) refuseLostCatalog(disk, config.directory, true)
+      catalog = await HostCatalog.open(join(config.directory, 'catalog'))
+      const record = NodeRecord.open(catalog, config.directory)
+      if (record.log === undefined) refuseLostCatalog(disk, config.directory, false)
+      if (options.isMember !== true) refuseMember(record, config.directory)
+      else if (options.salvage) refuseSalvage(record, config.directory)
+      const identity = await loadIdentity(record)
+      // Members may share a host, so only a node on its own can go by the name of its host.
+      options.logger.identify(options.isMember === true ? identity.nodeId : hostname())
+      const before = record.actor
+      const wasInterrupted =
+        before !== undefined && record.log !== undefined && record.cleanEnds(record.log.generation) === undefined
+      const actor = await loadActor(record, config.directory, options.salvage, options.logger)
+      const shortage = checkTableMemory(catalog, record.log?.shards ?? 0, config, options.frontEnd)
+      if (shortage !== undefined) options.logger.emit('memory.low', { reason: shortage })
+      const logRow = await prepareLog(catalog, record, disk, config, options.salvage, options.logger)
+      prepareTables(catalog, disk)
+      if (options.salvage) {
+        await salvageTables(catalog, disk, logRow.shards, options.logger)
+      }
+      const isActorKept = before?.low === actor.low && before.high === actor.high
+      node = new Node(options, lock, catalog, record, identity, actor, isActorKept, logRow, threads)
+      node.#mayLackWrites = before !== undefined && !isActorKept
+      await node.metadata.ensureBuiltInBuckets()
+      if (config.durability !== 'sync') await node.#actor.noteUnsynced()
+      await node.#startWorkers()
+      if (wasInterrupted) options.logger.emit('node.recovered', { records: node.recoveredRecords })
+      if (record.restored?.mayHaveIntents) await record.putRestored({ ...record.restored, mayHaveIntents: false })
+      await record.clearEnds()
+      node.#control = await node.#openControl()
+      return node
+    } catch (error) {
+      if (node !== undefined) {
+        await node.#control?.close()
+        await node.#terminateAll()
+      }
+      await threads.close()
+      await catalog?.close()
+      await lock.release()
+      throw error instanceof SunwiseError
+        ? error
+        : new SunwiseError('INTERNAL', `Cannot start the node: ${String(error)}`, { cause: error })
+    }
+  }
+
+  get directory(): PinnedDirectory {
+    return this.#lock.directory
+  }
+
+  get logger(): EventLog {
+    return this.#options.logger
+  }
+
+  get shards(): number {
+    return this.#logRow.shards
+  }
+
+  get recoveredRecords(): number {
+    return this.#workers.all.reduce((sum, shard) => sum + shard.recoveredRecords, 0)
+  }
+
+  get memories(): readonly ShardMemory[] {
+    return this.#workers.memories
+  }
+
+  /** Whether the disk hangs or is very slow. */
+  get isDiskStalled(): boolean {
+    return this.#diskMonitor.isStalled
+  }
+
+  /** Worker crashes since the start. */
+  get crashes(): number {
+    return this.#workers.crashes
+  }
+
+  /** Settings for the threads that listen. */
+  get serving(): ServingInit | undefined {
+    const { serving } = this.#options
+    return serving && { ...serving, nodeId: this.identity.nodeId, warnings: this.status.warnings }
+  }
+
+  /** Reasons to send requests to another node. Empty when all shards serve. */
+  get problems(): string[] {
+    const down = this.#workers.all.filter((shard) => !shard.isUp).map((shard) => `shard ${shard.shard} is recovering`)
+    return this.#workers.isStopping ? [...down, 'the node is stopping'] : down
+  }
+
+  /**
+   * Connects the front end and returns what its thread needs. `mailbox` gets all later messages.
+   */
+  attachFrontEnd(mailbox: Mailbox): { readonly init: ThreadInit; readonly transfer: readonly BellPort[] } {
+    assert(this.#options.frontEnd, 'The node must have been started with a front end')
+    const links = this.#workers.attachFrontEnd(mailbox)
+    return { init: this.#init(frontEndThread, links), transfer: links.map((link) => link.port!) }
+  }
+
+  /**
+   * Connects an application whose store is a cluster member. Its requests go to the node thread,
+   * which is the front end.
+   */
+  attachApplication(mailbox: Mailbox): {
+    readonly init: ThreadInit
+    readonly transfer: readonly BellPort[]
+  } {
+    assert(this.#member !== undefined, 'The node must be a member')
+    this.#applicationMetadata = this.#metadataBroadcast.version
+    const application = this.#workers.attachApplication(mailbox)
+    return { init: this.#init(applicationThread, [application]), transfer: [application.port!] }
+  }
+
+  /** Notes that the application uses this version of the metadata. */
+  applicationTookMetadata(version: number): void {
+    if (this.#applicationMetadata !== undefined) this.#applicationMetadata = version
+  }
+
+  /** Whether the application of a member, if there is one, uses the latest metadata. */
+  get hasApplicationMetadata(): boolean {
+    return (this.#applicationMetadata ?? this.#metadataBroadcast.version) === this.#metadataBroadcast.version
+  }
+
+  /** Changes buckets or users, or gathers the status, for another thread. */
+  async admin(request: AdminRequest): Promise<unknown> {
+    if (request.op === 'metrics') return this.metrics.render()
+    const { requester } = request
+    if (request.op === 'status') return this.status.gather(request.sinceMs, requester)
+    if (request.op === 'putBucket') return this.metadata.putBucket(request.name, request.properties, requester)
+    if (request.op === 'deleteBucket') return this.metadata.deleteBucket(request.name, requester)
+    if (requester?.name !== anonymous.name) return this.metadata.changeUsers(request.change, requester)
+    // Otherwise any client of an open store could lock its owner out.
+    const advice = 'Add the first admin on the host of a node: sunwise user add NAME --role admin --data-dir DIR'
+    throw new SunwiseError('CONFLICT', `Cannot change users over the network while the store has none. ${advice}`)
+  }
+
+  // For the cluster member (member-runner.ts).
+
+  /** The catalog, where the member keeps its own rows too. Only this thread writes it. */
+  get catalog(): Catalog {
+    return this.#catalog
+  }
+
+  /** Whether the node has no data: neither log records nor tables. */
+  get isEmpty(): boolean {
+    return this.recoveredRecords === 0 && this.#catalog.scan('row/').length === 0
+  }
+
+  /**
+   * Identifies the data directory: a copy has another value. The device number is left out because
+   * it can change when the machine restarts. So is the birth time, which some file systems do not
+   * really record.
+   */
+  get directoryId(): string {
+    return `${this.#actor.row.inode} ${this.#actor.row.catalogInode}`
+  }
+
+  /** See `LogRow.positionOffset`. */
+  get positionOffset(): number {
+    return this.#logRow.positionOffset ?? 0
+  }
+
+  /** The actor that names new writes. It can change during a run. */
+  get actor(): ActorId {
+    return this.#actor.row
+  }
+
+  /**
+   * Keeps the actor. Call this once it is certain that no other member has seen a higher counter
+   * for it.
+   */
+  trustActor(): void {
+    this.#actor.mayBeStale = false
+    for (const { control } of this.memories) Atomics.store(new Int32Array(control), ControlWord.needsNewActor, 0)
+  }
+
+  /**
+   * Whether acknowledged writes may have been lost since the last run. This run then has a new
+   * actor.
+   */
+  get mayLackWrites(): boolean {
+    return this.#mayLackWrites
+  }
+
+  /** Whether the catalog has the topology of a cluster. */
+  get hasTopology(): boolean {
+    return this.#record.isMember
+  }
+
+  /** Whether the node was ever configured to join a cluster. It may not have joined yet. */
+  /** The epoch in which a cluster begins if this node founds it. */
+  get firstEpoch(): number {
+    return this.#record.restored?.firstEpoch ?? 1
+  }
+
+  get isJoining(): boolean {
+    return this.#record.isJoining
+  }
+
+  /** Serves HTTP in the data directory. The cluster member replaces this, to serve on this thread. */
+  serveApi = async (serving: ServingInit): Promise<void> => {
+    if (this.#member !== undefined) throw new SunwiseError('NOT_READY', 'The node is starting; try again')
+    await this.#workers.serveApi(serving)
+  }
+
+  /** Where the member publishes its state for the workers (shared-status.ts). */
+  get statusMemory(): SharedArrayBuffer {
+    return this.#member!.status
+  }
+
+  /** Where the member publishes which reads the workers may respond themselves. */
+  get sharedRouting(): SharedRouting {
+    return new SharedRouting(this.#member!.replicas)
+  }
+
+  /** Whether the node was ever a member. If it no longer is, it was removed from its cluster. */
+  get wasMember(): boolean {
+    return this.#record.wasMember
+  }
+
+  /** Records that the node is a member. Durable when the promise resolves. */
+  noteMember(): Promise<void> {
+    return this.#record.putMember()
+  }
+
+  /** Adopts the id and the key of the cluster to join. Durable when the promise resolves. */
+  async joinCluster(clusterId: string, clusterKey: Uint8Array): Promise<void> {
+    const identity = { ...this.identity, clusterId, clusterKey: Buffer.from(clusterKey).toString('base64') }
+    await this.#record.putJoining(identity)
+    this.identity = identity
+  }
+
+  /** Returns the files that were deleted under the running node. */
+  #missingFiles(): string[] {
+    const catalogPath = `catalog/${catalogFileName}`
+    return [
+      ...(existsSync(join(this.directory.path, catalogPath)) ? [] : [catalogPath]),
+      ...missingLogParts(this.#catalog, this.#disk, this.#logRow),
+      ...missingTables(this.#catalog, this.#disk, tablesDirectory).map((name) => `${tablesDirectory}/${name}`),
+    ]
+  }
+
+  /** @throws LOG_CORRUPT if a part of the log was deleted under the running node */
+  #checkLogFiles(): void {
+    const missing = missingLogParts(this.#catalog, this.#disk, this.#logRow)
+    if (missing.length > 0) throw missingLog(this.directory.path, missing)
+  }
+
+  #openControl(): Promise<ControlSocket> {
+    const node = this
+    const lease = new BackupLease({
+      get problem() {
+        return node.problems[0]
+      },
+      get crashes() {
+        return node.crashes
+      },
+      pinShards: async () => {
+        this.#checkLogFiles()
+        return await this.#workers.pin()
+      },
+      // Shards that are down pin nothing, and neither do their restarted workers.
+      releaseShards: (what) => this.#workers.sendToWorkers({ type: 'release', what }),
+      describe: () => ({
+        nodeId: this.identity.nodeId,
+        log: this.#logRow,
+        isMember: this.#record.isMember,
+        rows: this.#catalog.scan('').filter(([key]) => isOwnRow(key)),
+      }),
+      damage: () => notedDamage(this.#catalog),
+    })
+    this.#backupLease = lease
+    return openControlSocket(this.directory, {
+      pin: () => lease.pin(),
+      damage: () => [...this.#missingFiles().map((path) => `${path}: it is missing`), ...lease.damage()],
+      serveApi: async () => {
+        const { servingOf } = await import('./serving.ts')
+        await this.serveApi(
+          this.serving ?? {
+            ...servingOf(this.#options.config),
+            nodeId: this.identity.nodeId,
+            warnings: this.status.warnings,
+          },
+        )
+      },
+    })
+  }
+
+  /** See `ShardWorkers.listen`. */
+  listen(certificate: ServerCertificate | undefined): Promise<void> {
+    return this.#workers.listen(certificate)
+  }
+
+  /** Makes the workers use another certificate for new connections of clients. */
+  setCertificate(certificate: ServerCertificate): void {
+    this.#workers.setCertificate(certificate)
+  }
+
+  /**
+   * Refuses new requests. Resolves when the requests in progress have ended, or after `graceMs`.
+   */
+  drain(graceMs: number): Promise<void> {
+    return this.#workers.drain(graceMs)
+  }
+
+  /** Stops cleanly: syncs all acknowledged writes, then records the clean stop in the catalog. */
+  async close(): Promise<void> {
+    this.#workers.beginStop()
+    await this.#control?.close()
+    // Supervision continues. Otherwise a worker that hangs now would block the stop forever.
+    const ends = await this.#workers.close()
+    await this.#terminateAll()
+    await new Promise<void>((resolve) => this.time.save(resolve))
+    if (ends !== undefined) await this.#record.noteCleanStop(this.#logRow.generation, ends)
+    await this.#catalog.close()
+    await this.#lock.release()
+    if (this.#workers.stopFailure !== undefined) throw this.#workers.stopFailure
+  }
+
+  async #startWorkers(): Promise<void> {
+    await this.#workers.start(this.shards)
+    this.status.tick()
+    this.#supervisor = setInterval(() => this.#supervise(), superviseMs)
+  }
+
+  #createMemory(shard: number): ShardMemory {
+    const { generation, segmentBytes } = this.#logRow
+    const onDisk = segmentsOnDisk(this.#disk, logDirectoryOf(generation, shard), segmentBytes)
+    const memory = createShardMemory(planShard(this.#budget(), segmentBytes, onDisk))
+    this.#diskMonitor.show(memory)
+    if (this.#actor.mayBeStale) new Int32Array(memory.control)[ControlWord.needsNewActor] = 1
+    return memory
+  }
+
+  #makeDiskWatch(): DiskMonitor {
+    const { config, logger } = this.#options
+    return new DiskMonitor({
+      directory: this.directory,
+      reserveBytes: reserveBytesOf(flushBytesOf(this.#budget(), this.#logRow.segmentBytes), config.memoryBytes),
+      memories: () => this.memories,
+      logger,
+      catalogTimer: this.#catalog.timer,
+      probe: () => this.#workers.sendToWorkers({ type: 'probeDisk' }),
+      becameFull: () => {
+        this.#backupLease?.diskIsFull()
+        // The disk may be full from the start, before there is a status.
+        if (this.#supervisor !== undefined) this.status.tick()
+      },
+    })
+  }
+
+  #budget(): number {
+    return shardBudgetOf(this.#options.config, this.#options.frontEnd)
+  }
+
+  #init(thread: number, links: readonly Link[]): ThreadInit {
+    return {
+      thread,
+      shards: this.shards,
+      memories: this.memories,
+      counterMemory: this.metrics.counterMemory,
+      broadcastMemory: this.#broadcastMemory,
+      clockMemory: this.time.clock.memory,
+      links,
+      hashSeed: this.hashSeed,
+      clusterKey: Buffer.from(this.identity.clusterKey, 'base64'),
+      durability: this.#options.config.durability,
+      unsyncedNoted: this.#actor.isUnsyncedNoted,
+      member: this.#member && { ...this.#member, nodeId: this.identity.nodeId },
+      ...this.metadata.inForce,
+    }
+  }
+
+  #startThread(shard: ShardWorker, links: readonly Link[]): Worker {
+    const { config } = this.#options
+    const data: WorkerData = {
+      init: this.#init(threadOfShard(shard.shard), links),
+      shard: {
+        shard: shard.shard,
+        directory: this.directory,
+        logDirectory: logDirectoryOf(this.#logRow.generation, shard.shard),
+        logFiles: listedLogFiles(this.#catalog),
+        logSecret: this.#logRow.secret,
+        budgetBytes: this.#budget(),
+        memoryBytes: config.memoryBytes,
+        compactionThreads: compactionThreads(),
+        actor: { low: this.#actor.row.low, high: this.#actor.row.high },
+        restored: this.#record.restored,
+        syncIntervalMs: config.syncIntervalMs,
+        compression: config.compression,
+        scrubBytesPerSecond: config.scrubBytesPerSecond / this.shards,
+        syncedEnd: this.#record.cleanEnds(this.#logRow.generation)?.[shard.shard],
+        tables: this.#tablesOf(shard.shard),
+        resyncList: readResyncList(this.#catalog).filter((each) => shardOfPartition(each, this.shards) === shard.shard),
+        serving: this.#options.listensItself === true ? undefined : this.serving,
+      },
+    }
+    shard.metadataTaken = this.#metadataBroadcast.version
+    return this.#threads.start(data, links)
+  }
+
+  #tablesOf(shard: number): ShardInit['tables'] {
+    const { rows, stats, ...others } = loadTables(this.#catalog, shard, partitionsOf(shard, this.shards))
+    return { rows: rows.rows, stats: [...stats.values()], ...others }
+  }
+
+  #receive(shard: ShardWorker, message: FromThread, respond: (message: ToThread) => void): void {
+    switch (message.type) {
+      case 'job':
+        this.#runJob(message, respond)
+        return
+      case 'tableCommit':
+        this.#commitTables(shard.shard, message, respond)
+        return
+      case 'event':
+        this.logger.emit(message.name, message.fields)
+        return
+      case 'metadataTaken':
+        shard.metadataTaken = message.version
+        this.#metadataBroadcast.settle()
+        return
+      case 'unsyncedWanted':
+        void this.#actor.noteUnsynced().catch((error: unknown) => this.#fatal(error))
+        return
+      case 'actorIsStale':
+        void this.#actor.replace(message).catch((error: unknown) => this.#fatal(error))
+        return
+      case 'admin':
+        void this.#carryOut(message.id, message.request).then(respond)
+        return
+      default:
+    }
+  }
+
+  #runJob({ id, kind, input }: FromThread & { type: 'job' }, respond: (message: ToThread) => void): void {
+    this.#jobs.run(kind, input, (error, output) => {
+      this.#diskMonitor.jobEnded(error)
+      respond({ type: 'jobDone', id, error: error && errorMessageOf(error), output })
+    })
+  }
+
+  /**
+   * Commits rows of a shard's tables. Commits run one after the other, because each is checked
+   * against the result of the one before.
+   */
+  #commitTables(
+    shard: number,
+    { id, edits, unnamed }: FromThread & { type: 'tableCommit' },
+    respond: (message: ToThread) => void,
+  ): void {
+    const commit = (): Promise<void> =>
+      new Promise((resolve) => {
+        commitTables(this.#catalog, this.shards, shard, edits, unnamed, (error, orphans) => {
+          resolve()
+          // Whether the rows were written is unknown until the catalog is reopened. A shard cannot
+          // safely assume either outcome.
+          if (error?.code === 'DISK_FAILED') return this.#fatal(error)
+          if (error?.code === 'DISK_FULL') this.#diskMonitor.noteDiskFull()
+          respond({ type: 'tableCommitted', id, error: error && errorMessageOf(error), orphans })
+        })
+      })
+    this.#tablesCommitted = this.#tablesCommitted.then(commit).catch((error: unknown) => this.#fatal(error))
+  }
+
+  async #carryOut(id: number, request: AdminRequest): Promise<ToThread> {
+    const [outcome] = await Promise.allSettled([this.admin(request)])
+    return outcome.status === 'fulfilled'
+      ? { type: 'adminResponse', id, error: undefined, result: outcome.value }
+      : { type: 'adminResponse', id, error: errorMessageOf(outcome.reason), result: undefined }
+  }
+
+  // Supervision.
+
+  #supervise(): void {
+    // Without its lock, a second process could open the directory, and the two would destroy it.
+    const moved = checkPinned(this.directory)
+    if (moved !== undefined) return this.#fatal(moved)
+    const nowMs = performance.now()
+    if (this.#member === undefined) this.time.tick(true)
+    this.#throttleJobs()
+    this.#diskMonitor.tick()
+    this.metrics.tick(nowMs)
+    this.status.tick()
+    this.#workers.checkHangs(nowMs)
+  }
+
+  /** Sets the rate of background jobs according to how much they delay requests. */
+  #throttleJobs(): void {
+    let debt = 0
+    let lateMs = 0
+    let slowReads = 0
+    for (const { memory, isUp } of this.#workers.all) {
+      if (!isUp) continue
+      const control = new Int32Array(memory.control)
+      debt = Math.max(debt, Atomics.load(control, ControlWord.debtPermille) / 1000)
+      lateMs = Math.max(lateMs, Atomics.load(control, ControlWord.lateUs) / 1000)
+      slowReads += Atomics.load(new Int32Array(memory.tables.control), ViewWord.slowReads)
+    }
+    // A restarted shard counts from 0 again.
+    const since = Math.max(0, slowReads - this.#slowReads)
+    this.#slowReads = slowReads
+    this.#jobs.setRate(this.#compactionThrottle.next({ debt, slowReads: since, lateMs }))
+  }
+
+  async #beforeRestart(cause: Error): Promise<void> {
+    // After a failed fsync it is unknown which pages are on disk. Writes of this actor may be lost.
+    if (cause instanceof SunwiseError && cause.code === 'DISK_FAILED') await this.#actor.change()
+    // Let the commits of the crashed worker end before its successor reads the catalog.
+    await this.#tablesCommitted
+    this.#checkLogFiles()
+  }
+
+  #fatal(cause: unknown): void {
+    if (this.#isFatal || this.#workers.isStopping) return
+    this.#isFatal = true
+    clearInterval(this.#supervisor)
+    const error = checkPinned(this.directory) ?? workerFailure(cause)
+    void this.#terminateAll().finally(() => {
+      this.#options.onFatal(error)
+      this.#workers.failWaits(error)
+    })
+  }
+
+  async #terminateAll(): Promise<void> {
+    clearInterval(this.#supervisor)
+    await Promise.all([this.#workers.terminate(), this.#jobs.close(), this.#diskMonitor.close()])
+    await this.#tablesCommitted
+  }
+}

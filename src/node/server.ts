@@ -1,0 +1,202 @@
+/**
+ * A server: a node with a list of listeners for clients. Its shard workers listen, or the node
+ * thread if the node is a cluster member with one shard. The caller's thread, normally the main
+ * thread, becomes the node thread.
+ */
+import { setFlagsFromString } from 'node:v8'
+import type { Compression, Durability } from '../config.ts'
+import { probeBinds } from '../os/address.ts'
+import { listenersOf } from '../server/protocols.ts'
+import {
+  allowsOpenStore,
+  type ClientSecurity,
+  checkEncryption,
+  readClientCertificate,
+  usersNeeded,
+} from './client-security.ts'
+import type { EventLog } from '../monitoring/event-log.ts'
+import { limitMainHeap } from '../threads/heap-limits.ts'
+import { initCommandIn, lacksUsers } from './member/bootstrap-messages.ts'
+import type { MemberRunner, MemberRunnerOptions, OpenPeers } from './member/member-runner.ts'
+import type { MemberStatus } from './member/shared-status.ts'
+import { configOf } from './node-config.ts'
+import { Node } from './node.ts'
+import { servingOf } from './serving.ts'
+
+export type ServerOptions = ClientSecurity & {
+  readonly directory: string
+  readonly http: { readonly host: string; readonly port: number }
+  /** Address for Redis clients. If left out, the server serves none. */
+  readonly redis?: ServerOptions['http'] | undefined
+  /** 0: one per core. */
+  readonly shards: number
+  readonly memoryBytes: number
+  readonly durability: Durability
+  readonly syncIntervalMs: number
+  readonly valueBytesMax: number
+  readonly compression?: Compression | undefined
+  /**
+   * Rate at which tables are checked for damage, bytes per second. Default 4 MiB, 0 for no checks.
+   */
+  readonly scrubBytesPerSecond?: number | undefined
+  /** Maximum rate of repair traffic between replicas, bytes per second. Default 32 MiB. */
+  readonly repairBytesPerSecond?: number | undefined
+  /** File with the first admin (admin-file.ts). */
+  readonly adminFile?: string | undefined
+  /** Names that clients may send as Host, besides localhost and the server's address. */
+  readonly allowedHosts?: readonly string[] | undefined
+  /** Time for the warm-up (http/warm-up.ts), during which `/readyz` returns 503. Default: 0. */
+  readonly warmUpMs?: number | undefined
+  /** Makes the node a cluster member. If left out, the node serves alone. */
+  readonly cluster?: ClusterOptions | undefined
+  /** Keeps the readable part of a damaged log, under a new actor. */
+  readonly salvage?: boolean | undefined
+  readonly logger: EventLog
+  /** Called at most once, when the server can no longer serve. */
+  readonly onFatal: (error: Error) => void
+}
+
+export type ClusterOptions = {
+  /** Opens the address where other nodes reach this one. */
+  readonly openPeers: OpenPeers
+  /**
+   * Addresses of members to join. If empty, the node continues in the cluster of its data, or
+   * founds one.
+   */
+  readonly join: readonly string[]
+  /** The node's name. */
+  readonly name?: string | undefined
+  /** The node's zone. Replicas of a key are placed in different zones if there are enough. */
+  readonly zone: string
+  /** The node's share of the data, relative to other nodes. */
+  readonly weight?: number | undefined
+  /** Whether joining waits until an operator commits the plan. */
+  readonly isStaged?: boolean | undefined
+  /** Name or id of the member to replace. */
+  readonly replaces?: string | undefined
+  readonly tuning?: MemberRunnerOptions['tuning']
+}
+
+export type RunningServer = {
+  /** The address on which it serves HTTP. */
+  readonly address: { readonly host: string; readonly port: number }
+  /** Undefined if it serves no Redis clients. */
+  readonly redisAddress: RunningServer['address'] | undefined
+  readonly nodeId: string
+  readonly shards: number
+  readonly recoveredRecords: number
+  /** Address for other nodes. Undefined if the node serves alone. */
+  readonly peerAddress: string | undefined
+  /**
+   * Resolves when the node serves. For a cluster member that is when it has joined. Rejects if it
+   * cannot join.
+   */
+  readonly joined: Promise<void>
+  /**
+   * The node's membership, `removed` after an operator removed it. Undefined if the node serves
+   * alone.
+   */
+  readonly memberStatus: MemberStatus | undefined
+  /**
+   * Refuses new requests. Settles when the requests in progress have ended, at the latest after
+   * `graceMs`.
+   */
+  drain(graceMs: number): Promise<void>
+  /** Stops cleanly. Everything acknowledged is on stable storage afterwards. */
+  close(): Promise<void>
+}
+
+/** Starts a server. Rejects with a coded error, and then nothing stays running. */
+export function startServer(options: ServerOptions): Promise<RunningServer> {
+  // After one burst, V8 would allocate all later request objects in the old generation, where they
+  // keep garbage alive. The embedded library does not set this, because it does not own its process.
+  setFlagsFromString('--no-allocation-site-pretenuring')
+  if (options.cluster !== undefined) limitMainHeap(options.memoryBytes)
+  return startListeningNode(options, false)
+}
+
+/** Starts a server. If it `isEmbedded`, the caller connects an application to it (embedded-node.ts). */
+export async function startListeningNode(
+  options: ServerOptions,
+  isEmbedded: boolean,
+): Promise<RunningServer & { readonly node: Node; readonly member: MemberRunner | undefined }> {
+  checkEncryption(options)
+  const certificate = options.tls && (await readClientCertificate(options.tls, options.logger))
+  // Binds each port exclusively first. With SO_REUSEPORT alone, a second process could share the
+  // port and silently receive half of the requests.
+  const listeners = await probeBinds(listenersOf<ServerOptions['http']>(options))
+  const redis = listeners.find(({ protocol }) => protocol === 'redis')
+  const { host, port } = listeners.find(({ protocol }) => protocol === 'http')!
+  const config = configOf(options)
+  const initCommand = initCommandIn(config.directory)
+  const listensItself = options.cluster !== undefined && config.shards === 1
+  const node = await Node.start({
+    config,
+    serving: servingOf(config, {
+      listeners,
+      allowedHosts: options.allowedHosts ?? [],
+      allowsOpenStore: allowsOpenStore(options),
+      warmUpMs: options.warmUpMs ?? 0,
+    }),
+    listensItself,
+    frontEnd: isEmbedded || options.cluster !== undefined,
+    isMember: options.cluster !== undefined,
+    salvage: options.salvage ?? false,
+    logger: options.logger,
+    onFatal: options.onFatal,
+  })
+  if (certificate !== undefined) node.metrics.clientCertificateExpiryMs = certificate.expiryMs
+  node.status.http = { scheme: certificate === undefined ? 'http' : 'https', host, port }
+  node.status.redis = listeners.find(({ protocol }) => protocol === 'redis')
+  let member: MemberRunner | undefined
+  let stopWatching: (() => void) | undefined
+  const isLocked = (): boolean => !allowsOpenStore(options) && !node.metadata.hasUsers
+  node.status.lacksUsers = () => member?.memberStatus === 'member' && isLocked()
+  try {
+    const { cluster, adminFile, logger, onFatal } = options
+    const joins = (cluster?.join.length ?? 0) > 0
+    if (adminFile !== undefined) {
+      const { applyAdminFile } = await import('./admin-file.ts')
+      await applyAdminFile(node, adminFile, joins)
+    }
+    // A node that joins gets the users of its cluster. Until it has some, it accepts nobody.
+    if (isLocked() && !joins) throw usersNeeded(options)
+    if (cluster !== undefined) {
+      const { MemberRunner } = await import('./member/member-runner.ts')
+      member = await MemberRunner.start({ ...cluster, initCommand, node, config, onFatal })
+    }
+    const serving = listensItself ? member! : node
+    await serving.listen(certificate?.current())
+    stopWatching = certificate?.watch((changed) => serving.setCertificate(changed))
+    member?.joined.then(
+      () => isLocked() && logger.emit('users.missing', { reason: lacksUsers }),
+      () => {},
+    )
+  } catch (error) {
+    await member?.close()
+    await node.close()
+    throw error
+  }
+  return {
+    node,
+    member,
+    address: { host, port },
+    redisAddress: redis && { host: redis.host, port: redis.port },
+    nodeId: node.identity.nodeId,
+    shards: node.shards,
+    recoveredRecords: node.recoveredRecords,
+    peerAddress: member?.address,
+    joined: member?.joined ?? Promise.resolve(),
+    get memberStatus() {
+      return member?.memberStatus
+    },
+    drain: async (graceMs) => {
+      await Promise.all([member?.drain(graceMs), node.drain(graceMs)])
+    },
+    close: async () => {
+      stopWatching?.()
+      await member?.close()
+      await node.close()
+    },
+  }
+}

@@ -1,0 +1,351 @@
+/**
+ * Entry point of a shard worker: one shard, a coordinator and, in a server, listeners for clients.
+ * Every event of the thread ends in an iteration of its loop. An iteration drains the ring buffers,
+ * flushes the shard and publishes the responses.
+ */
+
+import { once } from 'node:events'
+import { parentPort, workerData } from 'node:worker_threads'
+import { assert } from '../base/assert.ts'
+import { SunwiseError } from '../base/errors.ts'
+import { stackOf } from '../base/events.ts'
+import { partitionOfSlot } from '../cluster/slots.ts'
+import type { Logger } from '../env.ts'
+import { runProgram } from '../redis/program.ts'
+import { firstTerm } from '../replication/strong/term.ts'
+import { protocols } from '../server/protocols.ts'
+import { idleTickMs, Ticker } from '../os/ticker.ts'
+import { Shard } from '../shard/shard.ts'
+import { isRetired, type KnownBuckets, retiresMore } from '../storage/known-buckets.ts'
+import type { ActorId } from '../storage/log/log-control.ts'
+import { ControlWord, ShardState, shardMetricsOf } from '../storage/shard-memory.ts'
+import { TableManifest } from '../storage/tables/table-manifest.ts'
+import { UsageEstimator } from '../storage/usage-estimator.ts'
+import { finishIntents } from '../data-directory/finish-intents.ts'
+import { ShardDisk } from '../data-directory/log-files.ts'
+import { partitionsOf, tablesDirectory } from '../data-directory/reshard.ts'
+import { DirectoryApi } from './directory-api.ts'
+import { publishShardMetrics } from '../monitoring/metrics/metric-table.ts'
+import { DiskProbe } from '../os/disk-probe.ts'
+import { DiskTimer, diskTimerWordsOf } from '../os/disk-timer.ts'
+import { GroupCommit } from '../os/group-commit.ts'
+import { nativeCrc32, zstd } from '../os/native-codecs.ts'
+import { HostRandom } from '../os/random.ts'
+import { runDelayFile } from '../os/run-delay.ts'
+import type { ThreadListeners, ThreadListenersOptions } from './thread-listeners.ts'
+import type {
+  ErrorMessage,
+  FromThread,
+  ListenMode,
+  ServingInit,
+  ThreadInit,
+  ToThread,
+  WorkerData,
+  WorkerStart,
+} from '../threads/messages.ts'
+import { RemoteJobs } from '../threads/remote-jobs.ts'
+import { iterationMsMax, ThreadLoop } from '../threads/thread-loop.ts'
+import { ThreadRuntime } from '../threads/thread-runtime.ts'
+
+const tickMs = 20
+/** After this many ticks without writes or background work, a shard sleeps until its next event. */
+const quietTicksMin = 20
+/** A sleeping shard still ticks, for its heartbeat and for work that time alone makes due. */
+const asleepTickMs = 500
+
+assert(parentPort !== null, 'A shard worker must run in a worker thread')
+const port = parentPort
+// See shard-threads.ts.
+const [{ init, shard: own }] = (await once((workerData as WorkerStart).data, 'message')) as [WorkerData]
+const post = (message: FromThread): void => port.postMessage(message)
+const describe = (error: unknown): ErrorMessage =>
+  error instanceof SunwiseError
+    ? { code: error.code, message: error.message }
+    : { code: 'INTERNAL', message: error instanceof Error ? (error.stack ?? error.message) : String(error) }
+
+/** Loads while the log is read, and so do the protocols. Embedded stores load none of it. */
+const listenerCode = own.serving && import('./thread-listeners.ts')
+for (const { protocol } of own.serving?.listeners ?? []) void protocols[protocol]()
+
+function knownBuckets(init: Pick<ThreadInit, 'buckets' | 'bucketsBelow'>): KnownBuckets {
+  return { live: new Set(init.buckets.map((bucket) => bucket.id as number)), below: init.bucketsBelow }
+}
+
+const memory = init.memories[own.shard]!
+const control = new Int32Array(memory.control)
+Atomics.store(control, ControlWord.runDelayFile, runDelayFile())
+// Responses to clients need Buffers. Small ones come from Node's pool.
+const runtime = new ThreadRuntime(init, post, Buffer.allocUnsafe)
+let buckets = knownBuckets(init)
+const controls = init.memories.map((shared) => new Int32Array(shared.control))
+let listeners: ThreadListeners | undefined
+/** Settles when the attempt to listen has ended. */
+let listening: Promise<void> | undefined
+const directoryApi = new DirectoryApi()
+let closing: (() => void) | undefined
+/** A new actor that arrived during recovery. */
+let nextActor: ActorId | undefined
+
+const logger: Logger = { emit: (name, fields) => post({ type: 'event', name, fields }) }
+const jobs = new RemoteJobs(post)
+const diskTimer = new DiskTimer(diskTimerWordsOf(memory.control))
+const diskProbe = new DiskProbe(own.directory, diskTimer)
+const shard = new Shard(
+  {
+    disk: new ShardDisk(own.directory, own.logFiles, (edits, done) => jobs.commit(edits, [], done), {
+      timer: diskTimer,
+      // A thread that listens must serve reads, `/readyz` and the status while a sync hangs.
+      maySyncInline: own.serving === undefined,
+    }),
+    directory: own.logDirectory,
+    memory,
+    budgetBytes: own.budgetBytes,
+    memoryBytes: own.memoryBytes,
+    crc32: nativeCrc32,
+    logSecret: own.logSecret,
+    hashSeed: init.hashSeed,
+    firstTerm: own.restored && firstTerm(own.restored.firstEpoch, 0),
+    shard: own.shard,
+    shards: init.shards,
+    actor: own.actor,
+    preallocate: init.durability === 'sync',
+    syncIntervalMs: own.syncIntervalMs,
+    syncedEnd: own.syncedEnd,
+    partitionOfSlot,
+    runProgram,
+    isRetiredBucket: (bucketId) => isRetired(buckets, bucketId),
+    resyncList: own.resyncList,
+    tables: {
+      directory: tablesDirectory,
+      jobs,
+      idleThreads: () =>
+        own.compactionThreads - controls.reduce((sum, each) => sum + each[ControlWord.runningCompactions]!, 0),
+      random: new HostRandom(),
+      codec: zstd,
+      rows: TableManifest.from(partitionsOf(own.shard, init.shards), own.tables.rows),
+      stats: new Map(own.tables.stats.map((stats) => [stats.tableId, stats])),
+      flushedThrough: own.tables.flushedThrough,
+      damaged: own.tables.damaged,
+      scrubBytesPerSecond: own.scrubBytesPerSecond,
+      commit: (edits, unnamed, done) => jobs.commit(edits, unnamed, done),
+      reader: init.thread,
+      readPolicy: runtime.readPolicy,
+      compresses: own.compression === 'zstd',
+      buckets: () => buckets,
+      report: ({ code, message: error }) =>
+        code === 'TABLE_CORRUPT'
+          ? logger.emit('storage.damaged', { shard: own.shard, error })
+          : logger.emit('storage.error', { shard: own.shard, code, error }),
+    },
+  },
+  runtime.clock,
+  runtime.links,
+  {
+    unsyncedWanted: () => post({ type: 'unsyncedWanted' }),
+    actorIsStale: () => {
+      const { actor, actors } = shard.store
+      post({ type: 'actorIsStale', low: actors.lowOf(actor), high: actors.highOf(actor) })
+    },
+    resumed: () => loop.schedule(),
+    failed: (error) => post({ type: 'failed', error: describe(error) }),
+    programFailed: (thrown) => logger.emit('node.error', { what: 'A Redis command failed', error: stackOf(thrown) }),
+  },
+)
+shard.unsyncedNoted = init.unsyncedNoted
+
+const groupCommit = new GroupCommit()
+/** Whether recovery has ended. Before that the shard takes no commands. */
+let isServing = false
+const loop = new ThreadLoop(runtime.links, runtime.bell, () => {
+  if (!isServing) return 'idle'
+  if (dueMs === asleepTickMs) wake()
+  const wasBlocked = !shard.canAccept
+  const messages = runtime.links.drain(() => shard.canAccept, iterationMsMax)
+  const { openRecords, mustSync } = shard.store
+  const mayStayOpen = shard.canAccept && closing === undefined
+  if (mayStayOpen && groupCommit.staysOpen(messages, openRecords, mustSync, performance.now())) return 'worked'
+  shard.flush()
+  // Writers wait for a free segment, so recycle now instead of at the next tick.
+  if (!shard.canAccept && !shard.waitsForOthers) shard.tick()
+  Atomics.add(control, ControlWord.heartbeat, 1)
+  if (closing !== undefined && shard.isIdle) closing()
+  // While the shard accepts nothing, its commands stay in the ring buffers. Keep looping, unless
+  // the shard waits for a job, a read or a delay.
+  if (!shard.canAccept) return shard.waitsForOthers ? 'blocked' : 'worked'
+  return messages > 0 || wasBlocked ? 'worked' : 'idle'
+})
+runtime.links.handle(
+  (thread, u8, i32, start, bytes) => shard.receive(thread, u8, i32, start, bytes),
+  (u8, i32, start) => {
+    control[ControlWord.heartbeat]!++
+    runtime.receiveResponse(u8, i32, start)
+  },
+  loop.schedule,
+)
+runtime.connect(init)
+
+const usage = new UsageEstimator(shard.store)
+const metrics = shardMetricsOf(memory.control)
+/** At most the sync interval, so that the first write after an idle period is synced in time too. */
+const idleMs = Math.max(tickMs, Math.min(idleTickMs, own.syncIntervalMs))
+let lastTickMs = 0
+let dueMs = tickMs
+let lastWrites = 0
+let quietTicks = 0
+const ticker = new Ticker(() => {
+  const nowMs = performance.now()
+  // After a pause of the process, responses that came in time may still be in the ring buffers.
+  // Take them all before requests are checked for timeouts.
+  const isLate = nowMs - lastTickMs > dueMs + 4 * tickMs
+  control[ControlWord.lateUs] = Math.max(0, Math.round((nowMs - lastTickMs - dueMs) * 1000))
+  lastTickMs = nowMs
+  const messages = runtime.links.drain(() => shard.canAccept, isLate ? Number.POSITIVE_INFINITY : iterationMsMax)
+  shard.tick()
+  usage.step(nowMs, runtime.clock.epochMs())
+  publishShardMetrics(shard, metrics)
+  runtime.tick()
+  Atomics.add(control, ControlWord.heartbeat, 1)
+  const isIdle = messages === 0 && !runtime.isWaiting && shard.isIdle && shard.store.isDurableOncePublished
+  // Frames that a tick sends schedule an iteration themselves. A stop needs an iteration that
+  // finds the shard idle.
+  if (!isIdle || closing !== undefined) loop.schedule()
+  quietTicks = shard.counts.writes === lastWrites && shard.store.isAtRest ? quietTicks + 1 : 0
+  lastWrites = shard.counts.writes
+  dueMs = !isIdle ? tickMs : quietTicks < quietTicksMin ? idleMs : asleepTickMs
+  return dueMs
+})
+
+function wake(): void {
+  lastTickMs = performance.now()
+  dueMs = idleMs
+  ticker.wake(dueMs)
+}
+
+function beginService(): void {
+  isServing = true
+  usage.step(performance.now(), runtime.clock.epochMs())
+  publishShardMetrics(shard, metrics)
+  lastTickMs = performance.now()
+  ticker.wake(dueMs)
+  loop.schedule()
+}
+
+Atomics.store(control, ControlWord.state, ShardState.recovering)
+shard.store.recover(
+  (records) => {
+    Atomics.store(control, ControlWord.recovered, records)
+    Atomics.add(control, ControlWord.heartbeat, 1)
+  },
+  (error, log) => {
+    if (error !== undefined || log === undefined) {
+      post({ type: 'failed', error: describe(error) })
+      return
+    }
+    if (nextActor !== undefined) shard.store.changeActor(nextActor)
+    Atomics.store(control, ControlWord.state, ShardState.up)
+    beginService()
+    const { records, bytes, droppedBytes } = log
+    const ready = (): void => post({ type: 'ready', records, logBytes: bytes, droppedBytes })
+    if (own.restored?.mayHaveIntents !== true) return ready()
+    const { firstPartition, endPartition } = partitionsOf(own.shard, init.shards)
+    const partitions = Array.from({ length: endPartition - firstPartition }, (_, index) => firstPartition + index)
+    finishIntents(runtime.localShards, init.buckets, partitions).then(ready, (failure) =>
+      post({ type: 'failed', error: describe(failure) }),
+    )
+  },
+)
+
+async function listen(mode: ListenMode): Promise<ThreadListeners> {
+  assert(own.serving !== undefined, 'The workers of this node must serve clients')
+  const { startListeners } = await listenerCode!
+  return startListeners({ ...listenerOptionsOf(own.serving), thread: own.shard }, mode)
+}
+
+function listenerOptionsOf(serving: ServingInit): Omit<ThreadListenersOptions, 'thread'> {
+  return {
+    serving,
+    runtime,
+    statusMemory: init.member?.status,
+    logger,
+  }
+}
+
+port.on('message', (message: ToThread) => {
+  if (message.type === 'metadata') {
+    const before = buckets
+    buckets = knownBuckets(message)
+    // A new bucket alone retires no data.
+    if (retiresMore(before, buckets)) shard.store.reclaimRetired()
+  }
+  if (message.type === 'unsyncedNoted') shard.unsyncedNoted = true
+  if (message.type === 'shardMemory') controls[message.shard] = new Int32Array(message.memory.control)
+  if (runtime.receive(message)) {
+    if (message.type === 'metadata') post({ type: 'metadataTaken', version: message.version })
+    loop.schedule()
+    return
+  }
+  switch (message.type) {
+    case 'jobDone':
+      jobs.jobDone(message.id, message.error, message.output)
+      loop.schedule()
+      return
+    case 'tableCommitted':
+      jobs.committed(message.id, message.error, message.orphans)
+      loop.schedule()
+      return
+    case 'actor':
+      nextActor = { low: message.low, high: message.high }
+      if (Atomics.load(control, ControlWord.state) === ShardState.up) shard.store.changeActor(nextActor)
+      return
+    case 'listen':
+      listening = listen(message).then(
+        (started) => {
+          listeners = started
+          post({ type: 'listening', reusePort: started.reusePort })
+        },
+        (error: unknown) => post({ type: 'listenFailed', error: describe(error) }),
+      )
+      return
+    case 'serveApi':
+      directoryApi.serve(listenerOptionsOf(message.serving), own.directory.path).then(
+        () => post({ type: 'servesApi', error: undefined }),
+        (error: unknown) => post({ type: 'servesApi', error: describe(error) }),
+      )
+      return
+    case 'certificate':
+      void listening?.then(() => listeners?.setCertificate(message.certificate))
+      return
+    case 'drain':
+      Promise.all([listeners?.drain(message.graceMs), directoryApi.drain(message.graceMs)]).then(
+        () => post({ type: 'drained' }),
+        (error: unknown) => post({ type: 'failed', error: describe(error) }),
+      )
+      return
+    case 'probeDisk':
+      void diskProbe.run()
+      return
+    case 'pin':
+      shard.store.pin.begin((error, pinned) => {
+        post({ type: 'pinned', error: error === undefined ? undefined : describe(error), pinned })
+      })
+      loop.schedule()
+      return
+    case 'release':
+      if (message.what === 'log') shard.store.pin.releaseLog()
+      else shard.store.pin.end()
+      loop.schedule()
+      return
+    case 'close':
+      void directoryApi.drain(0)
+      shard.store.pin.end()
+      closing = () => {
+        closing = undefined
+        loop.stop()
+        shard.store.close((error, end) => {
+          if (error !== undefined) post({ type: 'failed', error: describe(error) })
+          else post({ type: 'closed', end })
+        })
+      }
+      loop.schedule()
+  }
+})

@@ -1,0 +1,125 @@
+/**
+ * Implements `Jobs` with piscina. Flushes have their own thread, because writers wait for them.
+ * They never queue behind a compaction, which may take seconds. Ingests use it too, because flushes
+ * wait for them. Threads start with the first job and end after a while without jobs.
+ */
+import type { Piscina } from 'piscina'
+import { SunwiseError } from '../base/errors.ts'
+import { Limits } from '../config.ts'
+import type { Jobs } from '../env.ts'
+import { moduleUrl, workerOptions } from '../os/worker-options.ts'
+import { compactionThreads } from './memory-plan.ts'
+import { isShortage } from '../os/resource-limits.ts'
+import type { JobRate } from './compaction-throttle.ts'
+import { JobControl, type JobResult, type JobTask } from './job-task.ts'
+import { errorOf } from './thread-errors.ts'
+
+const idleMs = 10_000
+/** Time that cancelled jobs have to stop. */
+const closeMs = 2_000
+/** Pause before the next attempt after a thread could not start. */
+const threadIdleMs = 1_000
+
+export class JobPool implements Jobs {
+  readonly #directory: JobTask['directory']
+  readonly #control = new SharedArrayBuffer(12)
+  #urgent: Promise<Piscina> | undefined
+  #background: Promise<Piscina> | undefined
+  readonly #running = new Set<Promise<void>>()
+  #isClosed = false
+
+  /** `directory` is the root of the jobs' disk. */
+  constructor(directory: JobTask['directory']) {
+    this.#directory = directory
+  }
+
+  run(kind: string, input: unknown, done: (error: SunwiseError | undefined, output: unknown) => void): void {
+    if (this.#isClosed) return done(new SunwiseError('CLOSED', 'The node is stopping'), undefined)
+    if (this.#running.size >= Limits.jobsMax) {
+      return done(
+        new SunwiseError('OVERLOADED', `Cannot queue job "${kind}": ${Limits.jobsMax} jobs are already pending`),
+        undefined,
+      )
+    }
+    const isThrottled = kind !== 'flush' && kind !== 'ingest'
+    if (isThrottled) this.#background ??= makePool(compactionThreads())
+    else this.#urgent ??= makePool(1)
+    const pool = isThrottled ? this.#background! : this.#urgent!
+    const task: JobTask = { kind, input, directory: this.#directory, control: this.#control, isThrottled }
+    const result: Promise<JobResult> = pool.then((threads) => threads.run(task, { name: 'runJob' }))
+    const running = result.then(
+      ({ error, output }) => {
+        done(error && errorOf(error), output)
+      },
+      (cause: unknown) => {
+        const code = this.#isClosed ? 'CLOSED' : isShortage(cause) ? 'OVERLOADED' : 'INTERNAL'
+        done(new SunwiseError(code, `Job "${kind}" got no response: ${String(cause)}`, { cause }), undefined)
+      },
+    )
+    this.#running.add(running)
+    void running.finally(() => this.#running.delete(running))
+  }
+
+  /** Sets the rate of each thread that runs throttled jobs. */
+  setRate({ bytesPerSecond, pauses }: JobRate): void {
+    const control = new Int32Array(this.#control)
+    Atomics.store(control, JobControl.kibPerSecond, Math.ceil(bytesPerSecond / 1024))
+    Atomics.store(control, JobControl.isHurried, pauses ? 0 : 1)
+  }
+
+  /** Cancels running jobs and ends the threads. */
+  async close(): Promise<void> {
+    this.#isClosed = true
+    const control = new Int32Array(this.#control)
+    Atomics.store(control, JobControl.cancelled, 1)
+    Atomics.notify(control, JobControl.cancelled)
+    let timer: NodeJS.Timeout | undefined
+    const late = new Promise<void>((resolve) => {
+      timer = setTimeout(resolve, closeMs)
+    })
+    await Promise.race([Promise.all(this.#running), late])
+    clearTimeout(timer)
+    await Promise.all([this.#urgent, this.#background].map(async (pool) => (await pool)?.destroy()))
+  }
+}
+
+/** Loads piscina with the first job. A short-lived store runs no jobs. */
+async function makePool(maxThreads: number): Promise<Piscina> {
+  const { Piscina } = await import('piscina')
+  const pool = new Piscina({
+    filename: moduleUrl('job-worker', import.meta.url).href,
+    ...workerOptions(),
+    minThreads: 0,
+    maxThreads,
+    idleTimeout: idleMs,
+    maxQueue: Limits.jobsMax,
+    concurrentTasksPerWorker: 1,
+    // Jobs keep their data in buffers, so a third of the usual young generation is enough.
+    resourceLimits: { maxYoungGenerationSizeMb: 4 },
+  })
+  startThreadsAgain(pool)
+  return pool
+}
+
+/**
+ * Starts a thread again after one failed to start, for example without free file descriptors. The
+ * pool starts threads only when it gets a new job, so queued jobs could otherwise wait forever.
+ */
+function startThreadsAgain(pool: Piscina): void {
+  let isDue = false
+  let earlier: AbortController | undefined
+  pool.on('error', () => {
+    if (isDue) return
+    isDue = true
+    setTimeout(() => {
+      isDue = false
+      earlier?.abort()
+      const own = new AbortController()
+      earlier = own
+      const ended = (): void => {
+        if (earlier === own) earlier = undefined
+      }
+      pool.run(undefined, { name: 'runNothing', signal: own.signal }).then(ended, ended)
+    }, threadIdleMs).unref()
+  })
+}

@@ -1,0 +1,95 @@
+/**
+ * Runs in a thread of the job pool. It runs one job at a time and may block on the disk. A
+ * compaction or check gives way to the threads that serve requests: it has a lower priority, works
+ * in short bursts, and has a rate limit.
+ *
+ * Flushes and ingests only work in bursts, because writers and moves wait for them. With a lower
+ * priority they would hardly run while requests keep all cores busy.
+ */
+import { readlinkSync } from 'node:fs'
+import { setPriority } from 'node:os'
+import { PoolingAllocator } from '../base/buffer-allocator.ts'
+import { SunwiseError } from '../base/errors.ts'
+import { slotInPartition } from '../cluster/slots.ts'
+import { Limits } from '../config.ts'
+import type { JobWorld } from '../env.ts'
+import { type CompactionInput, type CompactionOutput, compact } from '../storage/tables/compaction.ts'
+import { type FlushInput, type FlushOutput, flush, type StorageTools } from '../storage/tables/flush.ts'
+import { type IngestInput, type IngestOutput, ingest } from '../storage/tables/ingest.ts'
+import { checkTableFile, type TableCheck, type TableCheckInput } from '../storage/tables/table-check.ts'
+import { HostDisk } from '../os/disk.ts'
+import { nativeCrc32, zstd } from '../os/native-codecs.ts'
+import { JobBursts } from './compaction-throttle.ts'
+import { JobControl, type JobResult, type JobTask } from './job-task.ts'
+
+const tools: StorageTools = { crc32: nativeCrc32, codec: zstd }
+
+/** The jobs of the pool, by kind. */
+const jobs: Readonly<Record<string, (input: never, world: JobWorld) => unknown>> = {
+  flush: (input: FlushInput, world: JobWorld): FlushOutput => flush(input, world, tools),
+  ingest: (input: IngestInput, world: JobWorld): IngestOutput => ingest(input, world, tools, slotInPartition),
+  check: (input: TableCheckInput, world: JobWorld): TableCheck => checkTableFile(input, world, tools),
+  compact: (input: CompactionInput, world: JobWorld): CompactionOutput => compact(input, world, tools),
+}
+
+const niceness = 10
+const memory = new PoolingAllocator(Limits.jobMemoryBytes)
+let isPriorityLowered = false
+
+/** Lowers the priority of this thread. Only Linux has priorities per thread. */
+function lowerPriority(): void {
+  if (isPriorityLowered) return
+  isPriorityLowered = true
+  try {
+    const thread = Number(readlinkSync('/proc/thread-self').split('/').at(-1))
+    if (Number.isSafeInteger(thread)) setPriority(thread, niceness)
+  } catch {
+    // On other systems, or without permission, jobs compete with the other threads.
+  }
+}
+
+/** Runs a task. The pool calls this function by its name. */
+export function runJob(task: JobTask): JobResult {
+  if (task.isThrottled) lowerPriority()
+  const job = jobs[task.kind]
+  if (job === undefined)
+    return { error: { code: 'INTERNAL', message: `There is no job "${task.kind}"` }, output: undefined }
+  try {
+    return { error: undefined, output: job(task.input as never, worldOf(task)) }
+  } catch (error) {
+    if (error instanceof SunwiseError) {
+      return { error: { code: error.code, message: error.message }, output: undefined }
+    }
+    const message = error instanceof Error ? (error.stack ?? error.message) : String(error)
+    return {
+      error: { code: 'INTERNAL', message: `Job "${task.kind}" failed unexpectedly: ${message}` },
+      output: undefined,
+    }
+  } finally {
+    memory.end()
+  }
+}
+
+/** An empty job that only makes the pool start a thread. */
+export function runNothing(): void {}
+
+function worldOf({ directory, control, isThrottled }: JobTask): JobWorld {
+  const words = new Int32Array(control)
+  const bursts = new JobBursts(isThrottled, performance.now())
+  return {
+    disk: new HostDisk(directory),
+    memory,
+    throttle: (bytes) => {
+      const bytesPerSecond = Atomics.load(words, JobControl.kibPerSecond) * 1024
+      const pauses = Atomics.load(words, JobControl.isHurried) === 0
+      const pauseMs = bursts.pauseMs(bytes, performance.now(), { bytesPerSecond, pauses })
+      if (pauseMs === 0) return
+      // Cancelling the job ends this wait.
+      Atomics.wait(words, JobControl.cancelled, 0, pauseMs)
+      bursts.resume(performance.now())
+    },
+    get isCancelled() {
+      return Atomics.load(words, JobControl.cancelled) === 1
+    },
+  }
+}

@@ -1,0 +1,209 @@
+/**
+ * Messages between the node thread and the threads that it manages, over their worker ports. They
+ * are rare administrative messages, sent as structured clones. Data never travels here.
+ */
+
+import type { MessagePort } from 'node:worker_threads'
+import type { ErrorCode, Outcome } from '../base/errors.ts'
+import type { EventName, FieldsOf } from '../base/events.ts'
+import type { HashSeed } from '../base/key-hash.ts'
+import type { BucketProperties } from '../cluster/topology/buckets.ts'
+import type { Requester } from '../cluster/topology/requester.ts'
+import type { UserChange, UserSet } from '../cluster/topology/users.ts'
+import type { Compression, Durability } from '../config.ts'
+import type { CatalogEdit } from '../env.ts'
+import type { Bucket } from '../replication/requests.ts'
+import type { CounterMemory } from '../server/client-counters.ts'
+import type { ListenOptions } from '../server/listener.ts'
+import type { ProtocolName } from '../server/protocols.ts'
+import type { ServerLimits } from '../server/services.ts'
+import type { ServerCertificate } from '../server/tls-acceptor.ts'
+import type { PinnedShard } from '../storage/file-pin.ts'
+import type { LogPosition, LogSecret } from '../storage/log/log-group.ts'
+import type { ShardMemory } from '../storage/shard-memory.ts'
+import type { DamageById } from '../storage/tables/table-health.ts'
+import type { TableRow, TableStats } from '../storage/tables/table-manifest.ts'
+import type { PinnedDirectory } from '../os/pinned-directory.ts'
+import type { Link } from './thread-links.ts'
+
+/** An error that crosses a thread boundary. */
+export type ErrorMessage = { readonly code: ErrorCode; readonly message: string; readonly outcome?: Outcome }
+
+/** The buckets, users and tokens, of which each serving thread has a copy. */
+export type ThreadMetadata = UserSet & {
+  readonly buckets: readonly Bucket[]
+  /** Upper bound of all bucket ids assigned so far (exclusive). */
+  readonly bucketsBelow: number
+  /** Changes only with the users or tokens. */
+  readonly usersVersion: number
+}
+
+/** Initial data of every thread that serves requests. */
+export type ThreadInit = ThreadMetadata & {
+  readonly thread: number
+  readonly shards: number
+  readonly memories: readonly ShardMemory[]
+  readonly counterMemory: CounterMemory
+  /** Format: thread-broadcasts.ts. */
+  readonly broadcastMemory: SharedArrayBuffer
+  /** Format: cluster/time/store-clock.ts. */
+  readonly clockMemory: SharedArrayBuffer
+  readonly links: readonly Link[]
+  readonly hashSeed: HashSeed
+  readonly clusterKey: Uint8Array
+  readonly durability: Durability
+  /** The catalog notes that acknowledged writes may not be on stable storage yet. */
+  readonly unsyncedNoted: boolean
+  /** Undefined if the node is in no cluster. */
+  readonly member: MemberInit | undefined
+}
+
+/** Additional initial data of a shard worker. */
+export type ShardInit = {
+  readonly shard: number
+  readonly directory: PinnedDirectory
+  /** This shard's log directory, relative to the data directory. */
+  readonly logDirectory: string
+  /** The log files that the catalog lists. */
+  readonly logFiles: readonly string[]
+  readonly logSecret: LogSecret
+  readonly budgetBytes: number
+  /** Memory of the whole node. */
+  readonly memoryBytes: number
+  /** Number of threads that compact for all shards. */
+  readonly compactionThreads: number
+  readonly actor: { readonly low: number; readonly high: number }
+  /** Undefined unless the files were restored from a member (../data-directory/node-record.ts). */
+  readonly restored: { readonly firstEpoch: number; readonly mayHaveIntents: boolean } | undefined
+  readonly syncIntervalMs: number
+  readonly compression: Compression
+  /** This shard's part of the node's rate. */
+  readonly scrubBytesPerSecond: number
+  /** End of the log after a clean stop. Undefined if the last stop was not clean. */
+  readonly syncedEnd: LogPosition | undefined
+  /** Catalog data about this shard's tables. */
+  readonly tables: {
+    readonly rows: readonly TableRow[]
+    readonly stats: readonly TableStats[]
+    readonly flushedThrough: number
+    readonly damaged: DamageById
+  }
+  /** Partitions of this shard that may lack writes known to other nodes. */
+  readonly resyncList: readonly number[]
+  /** Undefined if the worker does not listen. */
+  readonly serving: ServingInit | undefined
+}
+
+/** Shared memory in which the node thread shows the state of the cluster to all workers. */
+export type MemberInit = {
+  readonly nodeId: string
+  /** Formats: shared-status.ts and replication/replica/shared-routing.ts. */
+  readonly status: SharedArrayBuffer
+  readonly replicas: SharedArrayBuffer
+}
+
+/** Settings of a thread that listens for clients. */
+export type ServingInit = {
+  /** The ports are known to be free. */
+  readonly listeners: readonly { readonly protocol: ProtocolName; readonly host: string; readonly port: number }[]
+  /** The command that founds a cluster at this node, for messages. */
+  readonly initCommand: string
+  readonly nodeId: string
+  /** A `SharedText` with the warnings of `/readyz`, one per line. */
+  readonly warnings: SharedArrayBuffer
+  readonly limits: ServerLimits
+  readonly allowedHosts: readonly string[]
+  /** Shared memory of the authenticators. */
+  readonly loginMemory: SharedArrayBuffer
+  /** Whether a store without users serves everybody (client-security.ts). */
+  readonly allowsOpenStore: boolean
+  /** Time for the warm-up of a listener. 0 for none. */
+  readonly warmUpMs: number
+}
+
+/** How all listeners of a thread listen. */
+export type ListenMode = Pick<ListenOptions, 'reusePort' | 'certificate'>
+
+/** What the thread of a shard is created with. Its `WorkerData` comes later, through `data`. */
+export type WorkerStart = { readonly shard: number; readonly data: MessagePort }
+export type WorkerData = { readonly init: ThreadInit; readonly shard: ShardInit }
+
+export type ToThread =
+  | { readonly type: 'connect'; readonly link: Link }
+  | { readonly type: 'shardDown'; readonly shard: number }
+  | { readonly type: 'shardMemory'; readonly shard: number; readonly memory: ShardMemory }
+  | { readonly type: 'unsyncedNoted' }
+  | { readonly type: 'actor'; readonly low: number; readonly high: number }
+  | ({ readonly type: 'metadata'; readonly version: number } & ThreadMetadata)
+  | {
+      readonly type: 'adminResponse'
+      readonly id: number
+      readonly error: ErrorMessage | undefined
+      readonly result: unknown
+    }
+  | {
+      readonly type: 'jobDone'
+      readonly id: number
+      readonly error: ErrorMessage | undefined
+      readonly output: unknown
+    }
+  | {
+      readonly type: 'tableCommitted'
+      readonly id: number
+      readonly error: ErrorMessage | undefined
+      readonly orphans: readonly string[]
+    }
+  | ({ readonly type: 'listen' } & ListenMode)
+  /** Serve HTTP in the data directory. The response is `servesApi`. */
+  | { readonly type: 'serveApi'; readonly serving: ServingInit }
+  | { readonly type: 'certificate'; readonly certificate: ServerCertificate }
+  | { readonly type: 'drain'; readonly graceMs: number }
+  | { readonly type: 'close' }
+  /** Pin the files that a backup copies. The response is `pinned`. */
+  | { readonly type: 'pin' }
+  /** Asks a shard to time one write and sync (disk-probe.ts). */
+  | { readonly type: 'probeDisk' }
+  /** Release pinned files: only the log, once it is copied, or everything. */
+  | { readonly type: 'release'; readonly what: 'log' | 'all' }
+
+export type AdminRequest = { readonly requester?: Requester | undefined } & (
+  | { readonly op: 'putBucket'; readonly name: string; readonly properties: BucketProperties }
+  | { readonly op: 'deleteBucket'; readonly name: string }
+  | { readonly op: 'changeUsers'; readonly change: UserChange }
+  | { readonly op: 'metrics' }
+  | { readonly op: 'status'; readonly sinceMs: number | undefined }
+)
+
+export type FromThread =
+  | {
+      readonly type: 'ready'
+      readonly records: number
+      readonly logBytes: number
+      readonly droppedBytes: number
+    }
+  | { readonly type: 'failed'; readonly error: ErrorMessage }
+  /** The thread uses this version of the metadata from now on. */
+  | { readonly type: 'metadataTaken'; readonly version: number }
+  | { readonly type: 'unsyncedWanted' }
+  /**
+   * The actor must be replaced: clients or other nodes have seen writes by it that are missing
+   * here.
+   */
+  | { readonly type: 'actorIsStale'; readonly low: number; readonly high: number }
+  | { readonly type: 'listening'; readonly reusePort: boolean }
+  | { readonly type: 'listenFailed'; readonly error: ErrorMessage }
+  | { readonly type: 'servesApi'; readonly error: ErrorMessage | undefined }
+  | { readonly type: 'drained' }
+  | { readonly type: 'pinned'; readonly error: ErrorMessage | undefined; readonly pinned: PinnedShard | undefined }
+  /** Everything is on stable storage, and the log ends at `end`. */
+  | { readonly type: 'closed'; readonly end: LogPosition }
+  | { readonly type: 'admin'; readonly id: number; readonly request: AdminRequest }
+  | { readonly type: 'job'; readonly id: number; readonly kind: string; readonly input: unknown }
+  | {
+      readonly type: 'tableCommit'
+      readonly id: number
+      readonly edits: readonly CatalogEdit[]
+      readonly unnamed: readonly string[]
+    }
+  /** For the node's log. */
+  | { readonly type: 'event'; readonly name: EventName; readonly fields: FieldsOf<EventName> }

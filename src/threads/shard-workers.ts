@@ -1,0 +1,496 @@
+/**
+ * The shard workers of a node: one thread each, with ring buffers between every two threads.
+ * Restarts workers that crash or hang, however often: a client may have found a bug, and must not be
+ * able to end the process with it. The node stops only if a shard cannot recover from its log, or if its
+ * storage fails too often within a short time.
+ *
+ * To restart a shard:
+ * 1. Mark it down. Readers and coordinators return 503 from then on.
+ * 2. Wait until its thread has ended.
+ * 3. Create new memory and new ring buffers, and tell every thread.
+ * 4. Start a thread that recovers the shard from its log.
+ */
+
+import type { Worker } from 'node:worker_threads'
+import { SunwiseError } from '../base/errors.ts'
+import { createRing } from '../base/ring-buffer.ts'
+import { Limits } from '../config.ts'
+import type { Logger } from '../env.ts'
+import type { ServerCertificate } from '../server/tls-acceptor.ts'
+import type { PinnedShard } from '../storage/file-pin.ts'
+import type { LogPosition } from '../storage/log/log-group.ts'
+import { ControlWord, type ShardMemory, ShardState } from '../storage/shard-memory.ts'
+import { pinWords } from '../storage/tables/table-view.ts'
+import { diskTimerWordsOf, isBlockedOnDisk } from '../os/disk-timer.ts'
+import { isShortage } from '../os/resource-limits.ts'
+import { runDelayMs } from '../os/run-delay.ts'
+import { createBellPorts } from './doorbell.ts'
+import { HangDetector } from './hang-detector.ts'
+import type { FromThread, ListenMode, ServingInit, ToThread } from './messages.ts'
+import { PendingMessages } from './pending-messages.ts'
+import { errorOf, workerFailure } from './thread-errors.ts'
+import { applicationThread, type Link, threadOfShard } from './thread-links.ts'
+
+export type BellPort = ReturnType<typeof createBellPorts>[number]
+
+/** Receives messages for a worker or for the embedder's thread. */
+export type Mailbox = { post(message: ToThread, transfer: readonly BellPort[]): void }
+
+export type ShardWorker = {
+  readonly shard: number
+  /** The thread. Undefined between its crash and the start of its successor. */
+  worker: Worker | undefined
+  memory: ShardMemory
+  isUp: boolean
+  /** Whether the worker has closed its shard cleanly. Later errors of its thread are ignored. */
+  hasEnded: boolean
+  recoveredRecords: number
+  /** Version of the metadata that the worker uses. */
+  metadataTaken: number
+  hangWatch: HangDetector
+}
+
+/** What the workers need from the node. */
+export type ShardWorkersOptions = {
+  /** Creates the memory of a shard, at its first start and at each restart. */
+  readonly createMemory: (shard: number) => ShardMemory
+  /** Starts the shard's thread with its current memory and these ring buffers. */
+  readonly startThread: (shard: ShardWorker, links: readonly Link[]) => Worker
+  /**
+   * Handles a message of a worker. Responses to a worker that has ended are dropped, because its
+   * successor uses the same request ids again.
+   */
+  readonly receive: (shard: ShardWorker, message: FromThread, respond: (message: ToThread) => void) => void
+  /** Called when a worker is no longer up. */
+  readonly changed: () => void
+  /** Called after a crashed thread has ended, before its successor starts. */
+  readonly beforeRestart: (cause: Error) => Promise<void>
+  readonly logger: Logger
+  /** Called when the node has to stop, possibly more than once. */
+  readonly onFatal: (cause: unknown) => void
+}
+
+/** Thread 0: the embedder's thread, or the node thread of a cluster member. */
+export const frontEndThread = 0
+/** If two checks are further apart, the node thread itself was paused. */
+const ownPauseMs = 2000
+/**
+ * Delay before another attempt to start a shard when the system has no descriptor or thread left.
+ */
+const shortageRetryMs = 2000
+
+export class ShardWorkers {
+  readonly #options: ShardWorkersOptions
+  readonly #shards: ShardWorker[] = []
+  readonly #awaited = new PendingMessages()
+  #frontEnd: Mailbox | undefined
+  #application: Mailbox | undefined
+  #listen: ListenMode | undefined
+  readonly #failureTimesMs: number[] = []
+  readonly #restarting = new Set<ShardWorker>()
+  #lastCheckMs = 0
+  #isStopping = false
+  #stopFailure: SunwiseError | undefined
+  /** Worker crashes since the start. */
+  crashes = 0
+
+  constructor(options: ShardWorkersOptions) {
+    this.#options = options
+  }
+
+  /** All workers, ordered by shard number. */
+  get all(): readonly ShardWorker[] {
+    return this.#shards
+  }
+
+  get memories(): readonly ShardMemory[] {
+    return this.#shards.map((shard) => shard.memory)
+  }
+
+  /** Whether the node is stopping. Workers that crash now are not restarted. */
+  get isStopping(): boolean {
+    return this.#isStopping
+  }
+
+  /**
+   * The error of a worker that crashed while the node was stopping. The stop is then not a clean
+   * one.
+   */
+  get stopFailure(): SunwiseError | undefined {
+    return this.#stopFailure
+  }
+
+  /**
+   * Starts all workers. Resolves when all shards have recovered, and rejects if one of them fails.
+   */
+  async start(count: number): Promise<void> {
+    for (let shard = 0; shard < count; shard++) {
+      this.#shards.push({
+        shard,
+        worker: undefined,
+        memory: this.#options.createMemory(shard),
+        isUp: false,
+        hasEnded: false,
+        recoveredRecords: 0,
+        metadataTaken: 0,
+        hangWatch: new HangDetector(),
+      })
+    }
+    const links = this.#shards.map(() => [] as Link[])
+    for (const a of this.#shards) {
+      for (const b of this.#shards) {
+        if (a.shard > b.shard) continue
+        const [first, second] = connectPair(threadOfShard(a.shard), threadOfShard(b.shard))
+        links[a.shard]!.push(first)
+        if (a !== b) links[b.shard]!.push(second)
+      }
+    }
+    const ready = this.#shards.map((shard) => this.#awaited.next(shard.shard, 'ready'))
+    for (const shard of this.#shards) this.#startThread(shard, links[shard.shard]!)
+    await Promise.all(ready)
+    this.#lastCheckMs = performance.now()
+  }
+
+  /** Connects thread 0 to every shard. `mailbox` gets all later messages. */
+  attachFrontEnd(mailbox: Mailbox): readonly Link[] {
+    this.#frontEnd = mailbox
+    return this.#shards.map((shard) => {
+      const [front, worker] = connectPair(frontEndThread, threadOfShard(shard.shard))
+      this.#post(shard, { type: 'connect', link: worker }, [worker.port!])
+      return front
+    })
+  }
+
+  /** Connects an application's thread to thread 0, which handles all its requests. */
+  attachApplication(mailbox: Mailbox): Link {
+    this.#application = mailbox
+    const [application, node] = connectPair(applicationThread, frontEndThread)
+    this.#frontEnd!.post({ type: 'connect', link: node }, [node.port!])
+    return application
+  }
+
+  /** Sends a message to all threads. */
+  broadcast(message: ToThread): void {
+    for (const shard of this.#shards) this.#post(shard, message)
+    this.#frontEnd?.post(message, [])
+    this.#application?.post(message, [])
+  }
+
+  /** Sends a message to all workers that are up. */
+  sendToWorkers(message: ToThread): void {
+    for (const shard of this.#shards) if (shard.isUp) this.#post(shard, message)
+  }
+
+  /**
+   * Makes every shard pin its files for a backup. A shard that has pinned files already reports the
+   * current ones. Rejects if a shard is down or crashes.
+   */
+  async pin(): Promise<readonly PinnedShard[]> {
+    const down = this.#shards.find(({ isUp }) => !isUp)
+    if (down !== undefined) {
+      throw new SunwiseError('SHARD_UNAVAILABLE', `Cannot pin the files: shard ${down.shard} is not running; try again`)
+    }
+    const outcomes = this.#shards.map((shard) => this.#awaited.next(shard.shard, 'pinned'))
+    this.sendToWorkers({ type: 'pin' })
+    return (await Promise.all(outcomes)).map(({ error, pinned }) => {
+      if (pinned === undefined) throw errorOf(error!)
+      return pinned
+    })
+  }
+
+  /** Makes every worker start its listeners, or only shard 0 if the system cannot share a port. */
+  async listen(certificate: ServerCertificate | undefined): Promise<void> {
+    const count = this.#shards.length
+    this.#listen = { certificate, reusePort: count > 1 }
+    const first = await this.#startListening(this.#shards[0]!)
+    if (count > 1 && !first.reusePort) {
+      this.#options.logger.emit('listener.unshared', {})
+      this.#listen = { certificate, reusePort: false }
+      return
+    }
+    await Promise.all(this.#shards.slice(1).map((shard) => this.#startListening(shard)))
+  }
+
+  /** Makes shard 0 serve HTTP in the data directory, unless it does. Rejects if the shard is down. */
+  async serveApi(serving: ServingInit): Promise<void> {
+    const first = this.#shards[0]!
+    if (!first.isUp || this.#isStopping)
+      throw new SunwiseError('NOT_READY', 'The node is recovering or stopping; try again')
+    const outcome = this.#awaited.next(first.shard, 'servesApi')
+    this.#post(first, { type: 'serveApi', serving })
+    const { error } = await outcome
+    if (error !== undefined) throw errorOf(error)
+  }
+
+  /** Gives another certificate to the workers that listen, and to those that replace them. */
+  setCertificate(certificate: ServerCertificate): void {
+    this.#listen = { ...this.#listen!, certificate }
+    for (const shard of this.#shards) this.#post(shard, { type: 'certificate', certificate })
+  }
+
+  /** Finds and restarts workers that hang. Called regularly. */
+  checkHangs(nowMs: number): void {
+    // If the node thread itself was paused, old heartbeats prove nothing.
+    const wasPaused = nowMs - this.#lastCheckMs > ownPauseMs
+    this.#lastCheckMs = nowMs
+    for (const shard of this.#shards) {
+      const control = new Int32Array(shard.memory.control)
+      const runDelayFile = Atomics.load(control, ControlWord.runDelayFile)
+      // A thread cannot be ended inside a disk call, and its successor would wait for the same disk.
+      const waitsForDisk = !this.#isStopping && isBlockedOnDisk(diskTimerWordsOf(shard.memory.control))
+      if (wasPaused || waitsForDisk || shard.worker === undefined || runDelayFile === 0) {
+        shard.hangWatch = new HangDetector()
+        continue
+      }
+      const heartbeat = Atomics.load(control, ControlWord.heartbeat)
+      const stuckMs = shard.hangWatch.stuckMs(heartbeat, nowMs, runDelayMs(runDelayFile))
+      if (stuckMs > Limits.workerHangMs)
+        this.#crashed(shard, shard.worker, new Error(`it was unresponsive for ${Math.round(stuckMs / 1000)} s`))
+    }
+  }
+
+  /** Turns off restarts of crashed workers. */
+  beginStop(): void {
+    this.#isStopping = true
+  }
+
+  /**
+   * Refuses new requests. Resolves when the requests in progress have ended, or soon after
+   * `graceMs`.
+   */
+  async drain(graceMs: number): Promise<void> {
+    this.beginStop()
+    const drained = this.#shards.filter(({ isUp }) => isUp).map(({ shard }) => this.#awaited.next(shard, 'drained'))
+    this.sendToWorkers({ type: 'drain', graceMs })
+    await Promise.race([
+      Promise.allSettled(drained),
+      new Promise((resolve) => setTimeout(resolve, graceMs + 1000).unref()),
+    ])
+  }
+
+  /**
+   * Makes all workers write what is left and close their shards. Resolves with the end of each
+   * shard's log, or undefined unless all closed cleanly. A worker that crashes or hangs does not
+   * block this, as long as `checkHangs` is called.
+   */
+  async close(): Promise<readonly LogPosition[] | undefined> {
+    this.beginStop()
+    const closed = this.#shards.filter(({ isUp }) => isUp).map(({ shard }) => this.#awaited.next(shard, 'closed'))
+    this.sendToWorkers({ type: 'close' })
+    const ends = (await Promise.allSettled(closed)).flatMap((outcome) =>
+      outcome.status === 'fulfilled' ? [outcome.value.end] : [],
+    )
+    return ends.length === this.#shards.length ? ends : undefined
+  }
+
+  /** Ends all threads at once. */
+  async terminate(): Promise<void> {
+    this.beginStop()
+    const workers = this.#shards.flatMap(({ worker }) => (worker === undefined ? [] : [worker]))
+    for (const shard of this.#shards) {
+      shard.worker = undefined
+      shard.isUp = false
+    }
+    this.#options.changed()
+    await Promise.all(workers.map((worker) => worker.terminate()))
+  }
+
+  /**
+   * Rejects everything that waits for a worker's message, such as a start that waits for a
+   * listener.
+   */
+  failWaits(error: SunwiseError): void {
+    this.#awaited.rejectAll(error)
+  }
+
+  #post(shard: ShardWorker, message: ToThread, transfer: readonly BellPort[] = []): void {
+    shard.worker?.postMessage(message, [...transfer])
+  }
+
+  async #startListening(shard: ShardWorker): Promise<FromThread & { readonly type: 'listening' }> {
+    const listening = this.#awaited.next(shard.shard, 'listening')
+    this.#post(shard, { type: 'listen', ...this.#listen! })
+    return await listening
+  }
+
+  #startThread(shard: ShardWorker, links: readonly Link[]): void {
+    const worker = this.#options.startThread(shard, links)
+    shard.worker = worker
+    const respond = (message: ToThread): void => {
+      if (shard.worker === worker) this.#post(shard, message)
+    }
+    worker.on('message', (message: FromThread) => {
+      if (shard.worker === worker) this.#receive(shard, message, respond)
+    })
+    worker.on('error', (error) => this.#crashed(shard, worker, workerFailure(error)))
+    worker.on('exit', (code) => this.#crashed(shard, worker, new Error(`it exited with code ${code}`)))
+  }
+
+  #receive(shard: ShardWorker, message: FromThread, respond: (message: ToThread) => void): void {
+    switch (message.type) {
+      case 'ready':
+        this.#ready(shard, message)
+        break
+      case 'failed':
+        this.#crashed(shard, shard.worker!, errorOf(message.error))
+        return
+      case 'listenFailed':
+        this.#awaited.reject(shard.shard, errorOf(message.error))
+        return
+      case 'closed':
+        shard.hasEnded = true
+        break
+      case 'listening':
+      case 'servesApi':
+      case 'drained':
+      case 'pinned':
+        break
+      default:
+        this.#options.receive(shard, message, respond)
+        return
+    }
+    this.#awaited.receive(shard.shard, message)
+  }
+
+  #ready(shard: ShardWorker, message: FromThread & { readonly type: 'ready' }): void {
+    const { logger } = this.#options
+    shard.isUp = true
+    shard.recoveredRecords = message.records
+    if (message.droppedBytes > 0) logger.emit('storage.tornTail', { shard: shard.shard, bytes: message.droppedBytes })
+    if (this.#restarting.delete(shard)) logger.emit('shard.restarted', { shard: shard.shard })
+  }
+
+  /** Handles a worker that failed, exited or hangs, once per thread. */
+  #crashed(shard: ShardWorker, worker: Worker, cause: Error): void {
+    if (shard.worker !== worker) return
+    shard.worker = undefined
+    const wasUp = shard.isUp
+    shard.isUp = false
+    this.#options.changed()
+    if (this.#isStopping) {
+      this.#crashedWhileStopping(shard, worker, cause)
+      return
+    }
+    Atomics.store(new Int32Array(shard.memory.control), ControlWord.state, ShardState.down)
+    Atomics.add(new Int32Array(shard.memory.control), ControlWord.viewVersion, 1)
+    if (!wasUp && this.#awaited.reject(shard.shard, workerFailure(cause))) {
+      // The first start failed. Another one would fail the same way.
+      void worker.terminate()
+      return
+    }
+    this.crashes++
+    // Commands must not wait for this shard.
+    for (const type of ['pinned', 'servesApi'] as const) this.#awaited.reject(shard.shard, workerFailure(cause), type)
+    this.#options.logger.emit('shard.crashed', { shard: shard.shard, error: cause.message, isRestarted: true })
+    this.#restarting.add(shard)
+    this.broadcast({ type: 'shardDown', shard: shard.shard })
+    if (isStorageFailure(cause) && this.#countFailure() >= Limits.storageFailuresMax) {
+      const message =
+        `The storage of the shards failed ${Limits.storageFailuresMax} times within ` +
+        `${Limits.storageFailureWindowMs / 1000} s, last: ${cause.message}; check the disk, then restart the node`
+      void worker.terminate()
+      this.#options.onFatal(new SunwiseError('WORKERS_FAILED', message, { cause }))
+      return
+    }
+    void this.#restart(shard, worker, cause).catch(this.#options.onFatal)
+  }
+
+  /** Notes a failure of storage, and returns the number of recent ones. */
+  #countFailure(): number {
+    const nowMs = performance.now()
+    const timesMs = this.#failureTimesMs
+    timesMs.push(nowMs)
+    while (timesMs[0]! < nowMs - Limits.storageFailureWindowMs) timesMs.shift()
+    return timesMs.length
+  }
+
+  #crashedWhileStopping(shard: ShardWorker, worker: Worker, cause: Error): void {
+    void worker.terminate()
+    if (shard.hasEnded) return
+    const error = workerFailure(cause)
+    this.#stopFailure ??= error
+    this.#options.logger.emit('shard.crashed', { shard: shard.shard, error: cause.message, isRestarted: false })
+    this.#awaited.reject(shard.shard, error)
+    this.broadcast({ type: 'shardDown', shard: shard.shard })
+  }
+
+  /** Replaces the thread of a shard. Retries while descriptors or threads are short, or the new thread crashes. */
+  async #restart(shard: ShardWorker, worker: Worker, cause: Error): Promise<void> {
+    await this.#persist(shard, () => this.#replace(shard, worker, cause))
+    const { worker: successor } = shard
+    if (successor === undefined || this.#listen === undefined) return
+    if (!this.#listen.reusePort && shard.shard !== 0) return
+    await this.#persist(shard, async () => {
+      if (shard.worker === successor) await this.#startListening(shard)
+    })
+  }
+
+  async #persist(shard: ShardWorker, act: () => Promise<void>): Promise<void> {
+    for (let attempt = 1; ; attempt++) {
+      try {
+        return await act()
+      } catch (error) {
+        if (this.#isStopping) return
+        const hasCrashedAgain = error instanceof SunwiseError && !isStorageFailure(error)
+        if (!isShortage(error) && !hasCrashedAgain) throw error
+        this.#options.logger.emit('shard.waiting', { shard: shard.shard, attempt, error: workerFailure(error).message })
+        await new Promise((resolve) => setTimeout(resolve, shortageRetryMs).unref())
+      }
+    }
+  }
+
+  async #replace(shard: ShardWorker, worker: Worker, cause: Error): Promise<void> {
+    await worker.terminate()
+    await this.#options.beforeRestart(cause)
+    if (this.#isStopping) return
+    const thread = threadOfShard(shard.shard)
+    this.#unpin(thread)
+    shard.memory = this.#options.createMemory(shard.shard)
+    const replaced: ToThread = { type: 'shardMemory', shard: shard.shard, memory: shard.memory }
+    const links: Link[] = []
+    for (const other of this.#shards) {
+      const [mine, theirs] = connectPair(thread, threadOfShard(other.shard))
+      links.push(mine)
+      if (other === shard) continue
+      this.#post(other, replaced)
+      this.#post(other, { type: 'connect', link: theirs }, [theirs.port!])
+    }
+    if (this.#frontEnd !== undefined) {
+      const [mine, theirs] = connectPair(thread, frontEndThread)
+      links.push(mine)
+      this.#frontEnd.post(replaced, [])
+      this.#frontEnd.post({ type: 'connect', link: theirs }, [theirs.port!])
+    }
+    this.#application?.post(replaced, [])
+    this.#startThread(shard, links)
+    await this.#awaited.next(shard.shard, 'ready')
+  }
+
+  /** Clears the table pins of an ended thread, so that tables can be closed. */
+  #unpin(thread: number): void {
+    for (const { memory } of this.#shards) Atomics.store(new Int32Array(memory.tables.pins), thread * pinWords, 0)
+  }
+}
+
+/** A worker reports a failure of its storage with a code. Anything else is a bug, a hang or a full heap. */
+function isStorageFailure(cause: Error): boolean {
+  return cause instanceof SunwiseError && cause.code !== 'INTERNAL'
+}
+
+/**
+ * Creates the ring buffers between two threads and returns both ends. A thread's ring buffer to
+ * itself needs no bell.
+ */
+function connectPair(a: number, b: number): [Link, Link] {
+  const toB = createRing(Limits.ringBytes)
+  if (a === b) {
+    const link: Link = { peer: a, outgoing: toB, incoming: toB, port: undefined }
+    return [link, link]
+  }
+  const toA = createRing(Limits.ringBytes)
+  const [portA, portB] = createBellPorts()
+  return [
+    { peer: b, outgoing: toB, incoming: toA, port: portA },
+    { peer: a, outgoing: toA, incoming: toB, port: portB },
+  ]
+}

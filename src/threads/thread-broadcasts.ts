@@ -1,0 +1,268 @@
+/**
+ * Carries broadcasts (server/broadcasts.ts) between threads and between members. The sender writes
+ * to each thread of its node that listens. In a cluster, the node thread relays the message to all
+ * other members, whose node threads pass it to their listening threads. Responses take the same way
+ * back. A packet is the same in a ring buffer and on the network:
+ *
+ *   0 u8 FrameKind.broadcast or Channel.broadcast   1 u8 type   2 u32 id   6 u32 number of parts
+ *   10 { u32 bytes, part }
+ *
+ * The id 0 asks for no response. Broadcasts share their queues with data, so they are dropped and
+ * counted long before a queue is full. Between threads, a packet that its sender waits for has more
+ * space: senders limit those themselves, and other users' data must not displace them.
+ */
+import { randomInt } from 'node:crypto'
+import { pooledBytes } from '../base/byte-pool.ts'
+import { ByteReader, copyBytes, copyOf, pad4 } from '../base/bytes.ts'
+import { SunwiseError } from '../base/errors.ts'
+import { Limits } from '../config.ts'
+import { Channel } from '../replication/replica/peer-network.ts'
+import type { Callback } from '../replication/requests.ts'
+import type { BroadcastListener, Broadcasts, Parts } from '../server/broadcasts.ts'
+import { FrameKind } from '../shard/command.ts'
+import { type ThreadLinks, threadOfShard } from './thread-links.ts'
+
+/** The other members, as the node thread reaches them. */
+export type BroadcastPeers = {
+  members(): readonly { readonly address: string; readonly isAlive: boolean }[]
+  queueBytesOf(address: string): number
+  send(address: string, packet: Uint8Array): boolean
+}
+
+export type ThreadBroadcastsOptions = {
+  readonly thread: number
+  readonly shards: number
+  readonly isMember: boolean
+  /** From `createBroadcastMemory`. */
+  readonly memory: SharedArrayBuffer
+  readonly links: Pick<ThreadLinks, 'beginTo' | 'commitTo' | 'beginResponse' | 'commitResponse' | 'queueBytesOf'>
+}
+
+/** `deliver` is for one thread, `spread` for all threads of a member, `relay` for all other members. */
+const PacketType = { deliver: 1, spread: 2, relay: 3, response: 4, responseTooLarge: 5 } as const
+type Packet = { readonly type: number; readonly id: number; readonly parts: Parts }
+
+/** Collects the responses to one message. */
+type Gathering = {
+  readonly id: number
+  readonly parts: Uint8Array[]
+  /** Of all responses. It is infinite if one of them was too large. */
+  bytes: number
+  /** Responses that have not arrived yet. */
+  missing: number
+  timer: NodeJS.Timeout | undefined
+  readonly done: (parts: Parts | undefined) => void
+}
+
+const nodeThread = 0
+const headBytes = 10
+const awaitedQueueBytesMax = Limits.ringOutboxBytesMax / 2
+const idMax = 2 ** 32 - 1
+/** The shared memory has the number of dropped packets, then for each thread whether it listens. */
+const droppedWord = 0
+const listensWord = 1
+
+export function createBroadcastMemory(): SharedArrayBuffer {
+  return new SharedArrayBuffer(4 * (listensWord + threadOfShard(Limits.shardsMax) + 1))
+}
+
+/** Returns how many packets the threads of a node have dropped. */
+export function droppedBroadcastsOf(memory: SharedArrayBuffer): number {
+  return Atomics.load(new Uint32Array(memory), droppedWord)
+}
+
+export class ThreadBroadcasts implements Broadcasts {
+  /** Set on the node thread of a cluster member. */
+  peers: BroadcastPeers | undefined
+  readonly #options: ThreadBroadcastsOptions
+  readonly #shared: Uint32Array
+  readonly #gatherings = new Map<number, Gathering>()
+  /** Random, so that a restarted thread or node does not take old responses for its own. */
+  #lastId = randomInt(idMax)
+  #listener: BroadcastListener | undefined
+
+  constructor(options: ThreadBroadcastsOptions) {
+    this.#options = options
+    this.#shared = new Uint32Array(options.memory)
+    // A crashed thread with the same number may have listened.
+    this.listen(undefined)
+  }
+
+  listen(listener: BroadcastListener | undefined): void {
+    this.#listener = listener
+    Atomics.store(this.#shared, listensWord + this.#options.thread, listener === undefined ? 0 : 1)
+  }
+
+  send(message: Parts, awaited: 'node' | 'cluster', done: Callback<Parts>): void {
+    if (bytesOf(message) > Limits.broadcastBytesMax) return done(tooLarge('REQUEST_TOO_LARGE', 'message'), undefined)
+    const gathering = this.#begin((parts) =>
+      parts === undefined ? done(tooLarge('RESPONSE_LIMIT', 'response'), undefined) : done(undefined, parts),
+    )
+    if (gathering === undefined)
+      return done(new SunwiseError('OVERLOADED', 'Too many messages are waiting for responses; try again'), undefined)
+    if (this.#options.isMember) this.#toMembers(message, awaited === 'cluster' ? gathering : undefined)
+    this.#toThreads(message, gathering)
+    this.#wait(gathering, awaited === 'cluster' ? 3 : 1)
+  }
+
+  /** Handles a frame of another thread. */
+  readonly receive = (caller: number, u8: Uint8Array, start: number, bytes: number): void => {
+    const { links } = this.#options
+    this.#handle(new ByteReader(u8, start + 1, start + bytes), (response) => {
+      const frameBytes = pad4(bytesOf(response.parts))
+      const target = this.#admits(links.queueBytesOf(caller), true)
+        ? links.beginResponse(caller, frameBytes)
+        : undefined
+      if (target === undefined) return
+      write(target.u8, target.start, FrameKind.broadcast, response)
+      links.commitResponse(caller)
+    })
+  }
+
+  /** Handles a message of another member, with its channel byte. */
+  receivePeer(address: string, bytes: Uint8Array): void {
+    this.#handle(new ByteReader(bytes, 1), (response) => this.#toMember(address, peerMessageOf(response)))
+  }
+
+  #handle(reader: ByteReader, sendBack: (response: Packet) => void): void {
+    const packet = read(reader)
+    if (packet === undefined) return this.#countDrop()
+    const { type, id, parts } = packet
+    if (type === PacketType.response || type === PacketType.responseTooLarge) return this.#take(packet)
+    const respond: Gathering['done'] = (response) =>
+      sendBack({ type: response ? PacketType.response : PacketType.responseTooLarge, id, parts: response ?? [] })
+    const gathering = id === 0 ? undefined : this.#begin(respond)
+    if (type === PacketType.deliver) this.#deliver(parts, gathering)
+    else if (type === PacketType.spread) this.#toThreads(parts, gathering)
+    else this.#toMembers(parts, gathering)
+    if (gathering !== undefined) this.#wait(gathering, type === PacketType.relay ? 2 : 1)
+  }
+
+  #deliver(message: Parts, gathering: Gathering | undefined): void {
+    const response = this.#listener?.(message)
+    if (response !== undefined && gathering !== undefined) add(gathering, response)
+  }
+
+  #toThreads(parts: Parts, gathering: Gathering | undefined): void {
+    for (let thread = 0; thread < threadOfShard(this.#options.shards); thread++) {
+      if (thread !== this.#options.thread && Atomics.load(this.#shared, listensWord + thread) === 1)
+        this.#toThread(thread, PacketType.deliver, parts, gathering)
+    }
+    this.#deliver(parts, gathering)
+  }
+
+  #toThread(thread: number, type: number, parts: Parts, gathering: Gathering | undefined): void {
+    const { links } = this.#options
+    const hasSpace = this.#admits(links.queueBytesOf(thread), gathering !== undefined)
+    const target = hasSpace ? links.beginTo(thread, pad4(bytesOf(parts))) : undefined
+    if (target === undefined) return
+    write(target.u8, target.start, FrameKind.broadcast, { type, id: gathering?.id ?? 0, parts })
+    links.commitTo(thread)
+    if (gathering !== undefined) gathering.missing++
+  }
+
+  #toMembers(parts: Parts, gathering: Gathering | undefined): void {
+    if (this.#options.thread !== nodeThread) return this.#toThread(nodeThread, PacketType.relay, parts, gathering)
+    let message: Uint8Array | undefined
+    for (const { address, isAlive } of this.peers?.members() ?? []) {
+      // A member that seems down may have just returned, and have listeners already.
+      if (!isAlive && gathering !== undefined) continue
+      message ??= peerMessageOf({ type: PacketType.spread, id: gathering?.id ?? 0, parts })
+      if (this.#toMember(address, message) && gathering !== undefined) gathering.missing++
+    }
+  }
+
+  #toMember(address: string, message: Uint8Array): boolean {
+    return this.#admits(this.peers!.queueBytesOf(address), false) && this.peers!.send(address, message)
+  }
+
+  #admits(queueBytes: number, isAwaitedByThread: boolean): boolean {
+    const hasSpace = queueBytes <= (isAwaitedByThread ? awaitedQueueBytesMax : Limits.broadcastQueueBytesMax)
+    if (!hasSpace) this.#countDrop()
+    return hasSpace
+  }
+
+  #countDrop(): void {
+    Atomics.add(this.#shared, droppedWord, 1)
+  }
+
+  /** Returns undefined if too many messages wait. */
+  #begin(done: Gathering['done']): Gathering | undefined {
+    if (this.#gatherings.size >= Limits.broadcastsWaitingMax) return undefined
+    this.#lastId = (this.#lastId % idMax) + 1
+    return { id: this.#lastId, parts: [], bytes: headBytes, missing: 0, timer: undefined, done }
+  }
+
+  /** Each hop waits longer than the next, so that one silent thread does not hide the others. */
+  #wait(gathering: Gathering, hops: number): void {
+    if (gathering.missing === 0) return this.#finish(gathering)
+    this.#gatherings.set(gathering.id, gathering)
+    gathering.timer = setTimeout(() => this.#finish(gathering), hops * Limits.broadcastHopMs).unref()
+  }
+
+  #take({ type, id, parts }: Packet): void {
+    const gathering = this.#gatherings.get(id)
+    if (gathering === undefined) return
+    if (type === PacketType.responseTooLarge) gathering.bytes = Number.POSITIVE_INFINITY
+    const copies = parts.map((part) => copyOf(part))
+    add(gathering, copies)
+    if (--gathering.missing === 0) this.#finish(gathering)
+  }
+
+  #finish({ id, timer, bytes, parts, done }: Gathering): void {
+    clearTimeout(timer)
+    this.#gatherings.delete(id)
+    done(bytes > Limits.broadcastBytesMax ? undefined : parts)
+  }
+}
+
+function add(gathering: Gathering, response: Parts): void {
+  gathering.bytes += bytesOf(response) - headBytes
+  if (gathering.bytes <= Limits.broadcastBytesMax) for (const part of response) gathering.parts.push(part)
+}
+
+function tooLarge(code: 'REQUEST_TOO_LARGE' | 'RESPONSE_LIMIT', what: string): SunwiseError {
+  return new SunwiseError(code, `Cannot pass on a ${what} of more than ${Limits.broadcastBytesMax} bytes`)
+}
+
+/** Returns the size of a packet with these parts. */
+function bytesOf(parts: Parts): number {
+  let bytes = headBytes
+  for (const part of parts) bytes += 4 + part.length
+  return bytes
+}
+
+function peerMessageOf(packet: Packet): Uint8Array {
+  const message = pooledBytes(bytesOf(packet.parts))
+  write(message, 0, Channel.broadcast, packet)
+  return message
+}
+
+function write(u8: Uint8Array, start: number, firstByte: number, { type, id, parts }: Packet): void {
+  u8[start] = firstByte
+  u8[start + 1] = type
+  putU32(u8, start + 2, id)
+  putU32(u8, start + 6, parts.length)
+  let at = start + headBytes
+  for (const part of parts) {
+    putU32(u8, at, part.length)
+    copyBytes(part, 0, u8, at + 4, part.length)
+    at += 4 + part.length
+  }
+}
+
+function putU32(u8: Uint8Array, at: number, value: number): void {
+  for (let index = 0; index < 4; index++) u8[at + index] = value >>> (8 * index)
+}
+
+/** Returns undefined for a malformed packet. Its parts are views of the input. */
+function read(reader: ByteReader): Packet | undefined {
+  if (reader.remaining > Limits.broadcastBytesMax) return undefined
+  const type = reader.u8()
+  const id = reader.u32()
+  const parts: Uint8Array[] = []
+  for (let count = reader.u32(); count > 0 && !reader.failed; count--) parts.push(reader.view())
+  return reader.failed || type < PacketType.deliver || type > PacketType.responseTooLarge
+    ? undefined
+    : { type, id, parts }
+}

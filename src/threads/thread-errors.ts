@@ -1,0 +1,19 @@
+/** Converts errors for messages between threads. A structured clone would lose the error's code. */
+import { SunwiseError } from '../base/errors.ts'
+import type { ErrorMessage } from './messages.ts'
+
+/** Returns the cause of a thread's failure as an error with a code. */
+export function workerFailure(cause: unknown): SunwiseError {
+  if (cause instanceof SunwiseError) return cause
+  const message = cause instanceof Error ? cause.message : String(cause)
+  return new SunwiseError('INTERNAL', `A shard worker failed: ${message}`, { cause })
+}
+
+export function errorMessageOf(error: unknown): ErrorMessage {
+  if (error instanceof SunwiseError) return { code: error.code, message: error.message, outcome: error.outcome }
+  return { code: 'INTERNAL', message: `The node failed unexpectedly: ${String(error)}` }
+}
+
+export function errorOf({ code, message, outcome }: ErrorMessage): SunwiseError {
+  return new SunwiseError(code, message, outcome === undefined ? {} : { outcome })
+}

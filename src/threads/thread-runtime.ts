@@ -1,0 +1,219 @@
+/**
+ * The parts that every serving thread has, in shard workers and in the embedded front end: links,
+ * readers of all shards' memory, a coordinator, and the tables of buckets and users.
+ */
+import type { SunwiseError } from '../base/errors.ts'
+import type { ClusterRequests } from '../cluster/admin-requests.ts'
+import { StoreClock } from '../cluster/time/store-clock.ts'
+import { Coordinator } from '../replication/coordinator/coordinator.ts'
+import type { Quorums } from '../replication/coordinator/quorums.ts'
+import { standalone } from '../replication/coordinator/standalone.ts'
+import { LocalShards } from '../replication/replica/local-shards.ts'
+import { SharedRouting } from '../replication/replica/shared-routing.ts'
+import type { Coordinate } from '../replication/requests.ts'
+import { FrameKind } from '../shard/command.ts'
+import { MemtableReader } from '../storage/memory/memtable-reader.ts'
+import type { Allocate } from '../storage/record.ts'
+import type { ShardMemory } from '../storage/shard-memory.ts'
+import { ShardReader } from '../storage/shard-reader.ts'
+import { InlineReadPolicy, type ReadPolicy } from '../storage/tables/inline-read-policy.ts'
+import { TableFinder } from '../storage/tables/table-finder.ts'
+import { HostClock } from '../os/clock.ts'
+import { deviceBytesRead } from '../os/device-reads.ts'
+import { HostDisk } from '../os/disk.ts'
+import { nativeCrc32, zstd } from '../os/native-codecs.ts'
+import { HostRandom } from '../os/random.ts'
+import { AdminCalls } from './admin-calls.ts'
+import { BucketTable } from './bucket-table.ts'
+import { Doorbell } from './doorbell.ts'
+import type { FromThread, ThreadInit, ToThread } from './messages.ts'
+import { type NodeCall, RequestLink } from './request-link.ts'
+import { ThreadBroadcasts } from './thread-broadcasts.ts'
+import { ThreadLinks, threadOfShard } from './thread-links.ts'
+import { UserTable } from './user-table.ts'
+
+const weakOrder = process.arch === 'arm64'
+
+export class ThreadRuntime {
+  readonly clock: StoreClock
+  /**
+   * Decides whether this thread may wait for table reads. All shards share it, since their tables
+   * are on the same disk.
+   */
+  readonly readPolicy: InlineReadPolicy = new InlineReadPolicy(new HostClock(), deviceBytesRead)
+  readonly bell: Doorbell = new Doorbell()
+  readonly links: ThreadLinks
+  readonly coordinator: Coordinator
+  /** Undefined if the node is in no cluster. */
+  readonly cluster: ClusterRequests | undefined
+  readonly localShards: LocalShards
+  /** Set on a standalone node. */
+  readonly #quorums: Quorums | undefined
+  /** Set in a cluster member, except on its node thread. */
+  readonly #toNode: RequestLink | undefined
+  readonly buckets: BucketTable
+  readonly users: UserTable
+  readonly adminCalls: AdminCalls
+  readonly broadcasts: ThreadBroadcasts
+  readonly readers: ShardReader[]
+  readonly #memories: ShardMemory[]
+  readonly #blockingReaders: (ShardReader | undefined)[] = []
+  readonly #thread: number
+  readonly counterMemory: ThreadInit['counterMemory']
+  #metrics: Promise<string> | undefined
+  readonly #blockingReadPolicy: ReadPolicy = {
+    mayWait: () => true,
+    begin: () => this.readPolicy.begin(),
+    end: (startMs, bytes) => this.readPolicy.end(startMs, bytes),
+  }
+  /** The root does not matter: tables are read through handles that the shards opened. */
+  readonly #disk = new HostDisk('/')
+
+  /**
+   * `allocate` provides the memory for values and contexts in results. The node thread of a cluster
+   * member passes `nodeCall`, because it needs no link to itself.
+   */
+  constructor(init: ThreadInit, post: (message: FromThread) => void, allocate: Allocate, nodeCall?: NodeCall) {
+    this.clock = new StoreClock(new HostClock(), init.clockMemory)
+    this.#thread = init.thread
+    this.counterMemory = init.counterMemory
+    this.#memories = [...init.memories]
+    this.readers = init.memories.map((memory) => this.#readerOf(memory, this.readPolicy))
+    this.links = new ThreadLinks(init.shards, this.bell, (shard) => this.readers[shard]!.isUp)
+    this.adminCalls = new AdminCalls(post)
+    this.buckets = new BucketTable(init.buckets, this.adminCalls)
+    this.users = new UserTable(init, this.adminCalls)
+    const { clock, links } = this
+    const { member, hashSeed, clusterKey, durability } = init
+    this.broadcasts = new ThreadBroadcasts({
+      thread: init.thread,
+      shards: init.shards,
+      links,
+      isMember: member !== undefined,
+      memory: init.broadcastMemory,
+    })
+    links.onBroadcast = this.broadcasts.receive
+    // On the node thread the ring buffers belong to the `Member`, which gets all their responses.
+    const shards = nodeCall === undefined ? links : new ThreadLinks(init.shards, this.bell, () => false)
+    const readerOf = (shard: number): ShardReader => this.readers[shard]!
+    this.localShards = new LocalShards({ clock, shards, hashSeed, readerOf, isStandalone: member === undefined })
+    const own = { clock, random: new HostRandom(), localShards: this.localShards, durability, allocate }
+    if (member === undefined) {
+      const single = standalone({ ...own, clusterKey })
+      this.#quorums = single.quorums
+      this.coordinator = new Coordinator({ ...own, ...single })
+      return
+    }
+    if (nodeCall === undefined) this.#toNode = new RequestLink(links, clock)
+    const callNode = nodeCall ?? this.#toNode!.request
+    const sharedRouting = new SharedRouting(member.replicas)
+    this.coordinator = new Coordinator({
+      ...own,
+      member: member.nodeId,
+      sharedRouting,
+      defer: process.nextTick,
+      nodeThread: callNode as Coordinate,
+    })
+    this.cluster = {
+      query: (query, done) => callNode({ op: 'query', query }, done),
+      change: (change, requester, done) => callNode({ op: 'change', change, requester }, done),
+    }
+  }
+
+  /** Whether a request of this thread waits for its response. */
+  get isWaiting(): boolean {
+    this.coordinator.flush()
+    const others = (this.#quorums ?? this.#toNode)?.pendingCount ?? 0
+    return this.localShards.pendingCount + others + this.adminCalls.waitingCount > 0
+  }
+
+  /** Handles a response of a shard or of the node thread. */
+  readonly receiveResponse = (u8: Uint8Array, i32: Int32Array, start: number): void => {
+    if (u8[start] === FrameKind.response) this.#toNode?.receive(u8, i32, start)
+    else this.localShards.receive(u8, i32, start)
+  }
+
+  /**
+   * Gets the metrics from the node thread. Concurrent callers share one call, so that many scrapes
+   * cannot crowd out changes of users.
+   */
+  metrics(): Promise<string> {
+    this.#metrics ??= new Promise<string>((resolve, reject) =>
+      this.adminCalls.send<string>({ op: 'metrics' }, (error, text) => (error ? reject(error) : resolve(text!))),
+    ).finally(() => {
+      this.#metrics = undefined
+    })
+    return this.#metrics
+  }
+
+  /** Fails requests whose deadline has passed. */
+  tick(): void {
+    this.localShards.tick()
+    this.#quorums?.tick()
+    this.#toNode?.tick()
+  }
+
+  /** Fails all requests, because the store is closing or has failed. */
+  close(error: SunwiseError): void {
+    this.coordinator.flush()
+    this.localShards.close()
+    this.#toNode?.close()
+    this.adminCalls.fail(error)
+  }
+
+  /**
+   * Returns a reader of a shard for synchronous calls. It blocks this thread however slow the disk
+   * is.
+   */
+  blockingReaderOf(shard: number): ShardReader {
+    const reader = this.#blockingReaders[shard]
+    if (reader !== undefined) return reader
+    const made = this.#readerOf(this.#memories[shard]!, this.#blockingReadPolicy)
+    this.#blockingReaders[shard] = made
+    return made
+  }
+
+  #readerOf(memory: ShardMemory, readPolicy: ReadPolicy): ShardReader {
+    const finder = new TableFinder({
+      disk: this.#disk,
+      memory: memory.tables,
+      crc32: nativeCrc32,
+      codec: zstd,
+      reader: this.#thread,
+      readPolicy,
+    })
+    return new ShardReader(new MemtableReader(memory, weakOrder), finder)
+  }
+
+  /** Connects the links. Call this after the thread's loop has set the bell's callback. */
+  connect(init: ThreadInit): void {
+    for (const link of init.links) this.links.connect(link)
+  }
+
+  /** Handles messages that are the same for every thread. Returns false for all others. */
+  receive(message: ToThread): boolean {
+    switch (message.type) {
+      case 'connect':
+        this.links.connect(message.link)
+        return true
+      case 'shardDown':
+        this.links.disconnect(threadOfShard(message.shard))
+        this.localShards.shardDown(message.shard)
+        return true
+      case 'shardMemory':
+        this.readers[message.shard] = this.#readerOf(message.memory, this.readPolicy)
+        this.#memories[message.shard] = message.memory
+        this.#blockingReaders[message.shard] = undefined
+        return true
+      case 'metadata':
+        this.buckets.replace(message.buckets)
+        this.users.replace(message)
+        return true
+      case 'adminResponse':
+        this.adminCalls.settle(message.id, message.error, message.result)
+        return true
+      default:
+        return false
+    }
+  }
+}

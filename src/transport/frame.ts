@@ -1,0 +1,193 @@
+/**
+ * Frames between nodes. A frame is written in one piece. Numbers are little-endian.
+ *
+ *   0  u32 magic "SWn1"
+ *   4  u32 crc32 of everything that follows
+ *   8  u8  version: the negotiated one; 0 for hello, welcome and refused, whose format is fixed
+ *   9  u8  type
+ *   10 u16 flags: 0, none are defined
+ *   12 u32 length of the payload
+ *   16 payload, by type:
+ *        hello, welcome, refused   handshake.ts
+ *        messages      any number of entries: u32 length, then the bytes; if bit 31 of the length
+ *                      is set, the message continues in the next entry
+ *        ping, pong    u32 sequence number
+ *        response      a short message from the dialed node, in response to one on this connection
+ *
+ * A frame is used only after its checksum has been verified. No memory is allocated for lengths
+ * above the limit. The decoder accepts any bytes, in any pieces, and never throws. It stops at the
+ * first error, because it cannot find the next frame.
+ */
+
+import { assert } from '../base/assert.ts'
+import type { ByteBudget } from '../base/byte-budget.ts'
+import { crc32 } from '../os/native-codecs.ts'
+
+export const frameHeaderBytes = 16
+/**
+ * Protocol versions that this program supports. Two nodes use the highest version that both
+ * support.
+ */
+export const protocolVersions = { lowest: 14, highest: 14 } as const
+/** Maximum length of a response on the connection of a message. The ack of a probe must fit. */
+export const responseBytesMax = 2048
+
+export const FrameType = {
+  hello: 1,
+  welcome: 2,
+  refused: 3,
+  messages: 4,
+  ping: 5,
+  pong: 6,
+  response: 7,
+} as const
+const typeMax = 7
+const handshakeTypeMax = 3
+const magic = 0x316e5753
+
+/** Errors in the data of a peer. */
+export type FrameFault = 'magic' | 'version' | 'type' | 'flags' | 'length' | 'checksum' | 'content' | 'memory'
+
+/**
+ * Handles one whole frame. The payload is `bytes[start, end)`, which does not change afterwards.
+ * Returning a fault stops the decoder.
+ */
+export type TakeFrame = (type: number, bytes: Uint8Array, start: number, end: number) => FrameFault | undefined
+
+/**
+ * Writes the header and checksum of a frame. Its payload must be in `bytes`, from
+ * `frameHeaderBytes` to `end`.
+ */
+export function sealFrame(bytes: Uint8Array, end: number, version: number, type: number): void {
+  assert(end >= frameHeaderBytes && end <= bytes.length, 'A frame must have a header and lie within its buffer')
+  writeU32(bytes, 0, magic)
+  bytes[8] = version
+  bytes[9] = type
+  bytes[10] = 0
+  bytes[11] = 0
+  writeU32(bytes, 12, end - frameHeaderBytes)
+  writeU32(bytes, 4, crc32(bytes.subarray(8, end)))
+}
+
+export function encodeFrame(version: number, type: number, payload: Uint8Array): Uint8Array {
+  const bytes = new Uint8Array(frameHeaderBytes + payload.length)
+  bytes.set(payload, frameHeaderBytes)
+  sealFrame(bytes, bytes.length, version, type)
+  return bytes
+}
+
+/** Splits the data of a connection into frames. */
+export class FrameDecoder {
+  /** Expected version of the next frames. 0 until the handshake is done. */
+  version = 0
+  /** Maximum payload length. */
+  payloadBytesMax: number
+  readonly #budget: ByteBudget
+  /** A partly received frame, and the number of bytes received. */
+  #buffered: Uint8Array = new Uint8Array(frameHeaderBytes)
+  #heldBytes = 0
+  #reservedBytes = 0
+  #isEnded = false
+
+  constructor(payloadBytesMax: number, budget: ByteBudget) {
+    this.payloadBytesMax = payloadBytesMax
+    this.#budget = budget
+  }
+
+  /** Stops decoding and releases the partly received frame. */
+  end(): void {
+    this.#isEnded = true
+    this.#forget()
+  }
+
+  /** Decodes the next bytes, which must not change afterwards. Returns the first error, if any. */
+  push(chunk: Uint8Array, take: TakeFrame): FrameFault | undefined {
+    let at = 0
+    while (at < chunk.length && !this.#isEnded) {
+      const left = chunk.length - at
+      let fault: FrameFault | undefined
+      if (this.#heldBytes === 0 && left >= frameHeaderBytes) {
+        fault = this.#headFault(chunk, at)
+        const bytes = frameHeaderBytes + readU32(chunk, at + 12)
+        if (fault === undefined && left >= bytes) {
+          fault = frameFault(chunk, at, at + bytes, take)
+          at += bytes
+        } else if (fault === undefined) {
+          fault = this.#hold(bytes)
+          at += this.#gather(chunk, at)
+        }
+      } else {
+        at += this.#gather(chunk, at)
+        fault = this.#gathered(take)
+      }
+      if (fault !== undefined) {
+        this.end()
+        return fault
+      }
+    }
+    return undefined
+  }
+
+  #headFault(bytes: Uint8Array, at: number): FrameFault | undefined {
+    if (readU32(bytes, at) !== magic) return 'magic'
+    const type = bytes[at + 9]!
+    if (type === 0 || type > typeMax) return 'type'
+    if (bytes[at + 8] !== (type <= handshakeTypeMax ? 0 : this.version)) return 'version'
+    if (bytes[at + 10] !== 0 || bytes[at + 11] !== 0) return 'flags'
+    return readU32(bytes, at + 12) > this.payloadBytesMax ? 'length' : undefined
+  }
+
+  /** Allocates memory for a whole frame of this size. */
+  #hold(bytes: number): FrameFault | undefined {
+    if (!this.#budget.tryReserve(bytes, 0)) return 'memory'
+    this.#reservedBytes += bytes
+    const buffered = new Uint8Array(bytes)
+    buffered.set(this.#buffered.subarray(0, this.#heldBytes))
+    this.#buffered = buffered
+    return undefined
+  }
+
+  #gather(chunk: Uint8Array, at: number): number {
+    const bytes = Math.min(chunk.length - at, this.#buffered.length - this.#heldBytes)
+    this.#buffered.set(chunk.subarray(at, at + bytes), this.#heldBytes)
+    this.#heldBytes += bytes
+    return bytes
+  }
+
+  #gathered(take: TakeFrame): FrameFault | undefined {
+    if (this.#heldBytes < this.#buffered.length) return undefined
+    if (this.#reservedBytes === 0) {
+      const fault = this.#headFault(this.#buffered, 0)
+      if (fault !== undefined) return fault
+      const bytes = frameHeaderBytes + readU32(this.#buffered, 12)
+      if (bytes > frameHeaderBytes) return this.#hold(bytes)
+    }
+    // The callback may keep views of this memory, so it is not reused.
+    const buffered = this.#buffered
+    this.#forget()
+    return frameFault(buffered, 0, buffered.length, take)
+  }
+
+  #forget(): void {
+    this.#budget.release(this.#reservedBytes)
+    this.#reservedBytes = 0
+    this.#buffered = new Uint8Array(frameHeaderBytes)
+    this.#heldBytes = 0
+  }
+}
+
+function frameFault(bytes: Uint8Array, start: number, end: number, take: TakeFrame): FrameFault | undefined {
+  if (crc32(bytes.subarray(start + 8, end)) !== readU32(bytes, start + 4)) return 'checksum'
+  return take(bytes[start + 9]!, bytes, start + frameHeaderBytes, end)
+}
+
+export function writeU32(bytes: Uint8Array, at: number, value: number): void {
+  bytes[at] = value
+  bytes[at + 1] = value >>> 8
+  bytes[at + 2] = value >>> 16
+  bytes[at + 3] = value >>> 24
+}
+
+export function readU32(bytes: Uint8Array, at: number): number {
+  return (bytes[at]! | (bytes[at + 1]! << 8) | (bytes[at + 2]! << 16) | (bytes[at + 3]! << 24)) >>> 0
+}

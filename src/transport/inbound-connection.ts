@@ -1,0 +1,216 @@
+/**
+ * An incoming connection. The other node identifies itself and then sends messages. Its data is not
+ * trusted: the first invalid byte closes the connection. If the peer does not read its responses,
+ * this node stops reading from it.
+ */
+
+import type { Socket } from 'node:net'
+import { plainBytes } from '../base/bytes.ts'
+import { Limits } from '../config.ts'
+import type { Respond } from '../replication/replica/peer-network.ts'
+import { encodeFrame, FrameDecoder, type FrameFault, FrameType, frameHeaderBytes, responseBytesMax } from './frame.ts'
+import {
+  commonVersion,
+  decodeHello,
+  encodeRefused,
+  encodeWelcome,
+  type HandshakeRefusal,
+  type Hello,
+  handshakeBytesMax,
+  identityMismatch,
+  versionMismatch,
+} from './handshake.ts'
+import { MessageReader } from './message-reader.ts'
+import type { PeerContext } from './peer-context.ts'
+import type { PeerProblem } from './peer-counters.ts'
+
+const unreadBytesMax = 16 * 1024
+/** A peer that runs pings its bulk connection, and closes its idle probe connection, before this. */
+const silenceMsMax = {
+  bulk: Limits.peerPingMs + 2 * Limits.peerDeadMs,
+  probe: Limits.peerProbeIdleMs + Limits.peerDeadMs,
+} as const
+
+export class InboundConnection {
+  readonly #context: PeerContext
+  readonly #socket: Socket
+  readonly #admit: (connection: InboundConnection, hello: Hello) => HandshakeRefusal | undefined
+  readonly #decoder: FrameDecoder
+  readonly #messages: MessageReader
+  readonly #openedMs: number
+  #heardMs: number
+  #isEnded = false
+  /** Time at which `renew` ended this side of the connection. */
+  #leftMs = Number.POSITIVE_INFINITY
+  /** Reading is paused until the previous connection has ended. */
+  #isPaused = false
+  /** The peer's hello. Undefined until the peer is admitted. */
+  peer: Hello | undefined
+
+  /** `admit` is called after all other checks and may refuse the peer. */
+  constructor(
+    context: PeerContext,
+    socket: Socket,
+    admit: (connection: InboundConnection, hello: Hello) => HandshakeRefusal | undefined,
+  ) {
+    this.#context = context
+    this.#socket = socket
+    this.#admit = admit
+    this.#decoder = new FrameDecoder(handshakeBytesMax, context.receiveBudget)
+    this.#messages = new MessageReader(Limits.peerMessageBytesMax, context.receiveBudget)
+    this.#openedMs = context.nowMs()
+    this.#heardMs = this.#openedMs
+    socket.setNoDelay(true)
+    socket.on('error', () => socket.destroy())
+    socket.on('close', () => this.#end())
+    socket.on('drain', () => this.#isPaused || socket.resume())
+    socket.on('data', (chunk: Buffer) => this.#take(plainBytes(chunk)))
+  }
+
+  /** Time at which the peer last sent anything. */
+  get heardMs(): number {
+    return this.#heardMs
+  }
+
+  tick(nowMs: number): void {
+    if (this.peer === undefined) {
+      if (nowMs - this.#openedMs > Limits.peerHandshakeMs) this.close('handshakeTimeout')
+    } else if (nowMs - this.#heardMs > silenceMsMax[this.peer.lane]) this.close('dead')
+    else if (nowMs - this.#leftMs > Limits.peerHandshakeMs) this.close('overstays')
+  }
+
+  /**
+   * Asks the peer to open a new connection. Messages on this one are still received until it ends.
+   */
+  renew(): void {
+    if (this.#isEnded || this.#leftMs < Number.POSITIVE_INFINITY) return
+    this.#leftMs = this.#context.nowMs()
+    this.#socket.end()
+  }
+
+  /**
+   * Whether the peer was asked to open a new connection, while this one may still have unread
+   * messages.
+   */
+  get isLeft(): boolean {
+    return !this.#isEnded && this.#leftMs < Number.POSITIVE_INFINITY
+  }
+
+  /**
+   * Pauses reading until the previous connection has ended, so that all messages arrive in the
+   * order in which they were sent.
+   */
+  follow(before: InboundConnection): void {
+    this.#isPaused = true
+    this.#socket.pause()
+    before.#socket.once('close', () => {
+      this.#isPaused = false
+      this.#socket.resume()
+    })
+  }
+
+  /** Closes the connection. Counts and logs `problem` if there is one. */
+  close(problem?: PeerProblem): void {
+    // A refused connection may still be open to deliver the reason. It has been counted already.
+    if (problem !== undefined && !this.#isEnded) {
+      this.#context.counters.count('in', problem)
+      if (problem !== 'replaced') this.#context.warn(this.peer?.address ?? this.#remote(), problem)
+    }
+    this.#end()
+    this.#socket.destroy()
+  }
+
+  #end(): void {
+    this.#isEnded = true
+    this.#decoder.end()
+    this.#messages.end()
+  }
+
+  #take(bytes: Uint8Array): void {
+    if (this.#isEnded) return
+    const { counters, nowMs } = this.#context
+    counters.bytesReceived += bytes.length
+    this.#heardMs = nowMs()
+    const fault = this.#decoder.push(bytes, (type, frame, start, end) => {
+      counters.framesReceived++
+      return this.#takeFrame(type, frame, start, end)
+    })
+    if (fault !== undefined) this.close(fault)
+  }
+
+  #takeFrame(type: number, frame: Uint8Array, start: number, end: number): FrameFault | undefined {
+    if (this.peer === undefined) return type === FrameType.hello ? this.#takeHello(frame.subarray(start, end)) : 'type'
+    if (type === FrameType.messages) return this.#takeMessages(frame, start, end)
+    if (type !== FrameType.ping) return 'type'
+    if (end - start !== 4) return 'content'
+    this.#write(encodeFrame(this.#decoder.version, FrameType.pong, frame.subarray(start, end)))
+    if (this.#socket.writableLength > unreadBytesMax) this.#socket.pause()
+    return undefined
+  }
+
+  /** Created once per connection, because it is passed along with every message. */
+  readonly #response: Respond = (message) => {
+    const isRead = this.#socket.writableLength <= unreadBytesMax
+    if (this.#isEnded || !this.#socket.writable || !isRead || message.length > responseBytesMax) return false
+    this.#write(encodeFrame(this.#decoder.version, FrameType.response, message))
+    return true
+  }
+
+  #takeMessages(frame: Uint8Array, start: number, end: number): FrameFault | undefined {
+    const { receive, counters } = this.#context
+    const from = this.peer!
+    return this.#messages.read(frame, start, end, (message) => {
+      counters.messagesReceived++
+      receive(from, message, this.#response)
+    })
+  }
+
+  #takeHello(payload: Uint8Array): FrameFault | undefined {
+    const hello = decodeHello(payload)
+    if (hello === undefined) return 'content'
+    const { nodeId, address, clusterId, isProven, versions, counters } = this.#context
+    const self = { nodeId, clusterId: clusterId() }
+    const isSelf = hello.nodeId === nodeId && hello.address === address()
+    if (isSelf) counters.selfGreetings++
+    const version = commonVersion(versions, hello.versions)
+    if (version === undefined) {
+      this.#refuse('version', versionMismatch(versions, hello.versions))
+      return undefined
+    }
+    const reason =
+      identityMismatch(self, hello) ?? (isProven(this.#socket, hello.nodeId) ? this.#admit(this, hello) : 'certificate')
+    if (reason !== undefined) {
+      this.#refuse(reason, undefined, isSelf)
+      return undefined
+    }
+    this.peer = hello
+    this.#decoder.version = version
+    this.#decoder.payloadBytesMax = Limits.peerFrameBytesMax - frameHeaderBytes
+    this.#write(encodeFrame(0, FrameType.welcome, encodeWelcome({ ...self, version })))
+    return undefined
+  }
+
+  /** Sends the reason to the peer and closes the connection. `isSelf`: this node dialed itself. */
+  #refuse(reason: HandshakeRefusal, more?: string, isSelf = false): void {
+    const { counters, warn, versions } = this.#context
+    counters.count('in', reason)
+    if (!isSelf) warn(this.#remote(), reason, more)
+    this.#end()
+    const frame = encodeFrame(0, FrameType.refused, encodeRefused({ reason, versions }))
+    this.#socket.end(frame)
+    // Keep the connection open briefly, so that the peer can read the reason. Incoming data is
+    // discarded.
+    setTimeout(() => this.#socket.destroy(), Limits.lingerMs).unref()
+  }
+
+  #write(frame: Uint8Array): void {
+    if (!this.#socket.writable) return
+    this.#context.counters.framesSent++
+    this.#context.counters.bytesSent += frame.length
+    this.#socket.write(frame)
+  }
+
+  #remote(): string {
+    return `${this.#socket.remoteAddress}`
+  }
+}

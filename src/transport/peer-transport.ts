@@ -1,0 +1,407 @@
+/**
+ * Exchanges messages with other nodes. Implements `Network` over TCP, on one port (frame.ts,
+ * handshake.ts).
+ *
+ * Each node dials the nodes that it sends to. A connection carries messages in one direction, and
+ * short responses in the other. The bulk lane and the probe lane have separate connections and
+ * limits. All queues are bounded (config.ts). Data from a peer is checked before it is used, and
+ * the first error closes the connection.
+ *
+ * With certificates (peer-certificates.ts), all connections use TLS, and only nodes of the cluster
+ * are admitted. Without certificates, nothing is encrypted or authenticated. Such a node listens on
+ * addresses other than loopback only if its operator allows it.
+ */
+
+import type { Socket } from 'node:net'
+import { ByteBudget } from '../base/byte-budget.ts'
+import { SunwiseError } from '../base/errors.ts'
+import { type CertificateFiles, Limits } from '../config.ts'
+import type { Clock, Lane, Logger, Network, Random } from '../env.ts'
+import type { Peer, Respond } from '../replication/replica/peer-network.ts'
+import { isLoopback } from '../os/address.ts'
+import { onIdleTicks } from '../os/ticker.ts'
+import type { ReloadingCertificate } from '../os/reloading-certificate.ts'
+import { DnsResolver } from './dns-resolver.ts'
+import { protocolVersions } from './frame.ts'
+import type { HandshakeRefusal, Hello, Versions } from './handshake.ts'
+import { InboundConnection } from './inbound-connection.ts'
+import { OutboundConnection } from './outbound-connection.ts'
+import { formatPeerAddress, parsePeerAddress } from './peer-address.ts'
+import { readPeerCertificates } from './peer-certificates.ts'
+import type { PeerContext } from './peer-context.ts'
+import { PeerCounters } from './peer-counters.ts'
+import { PeerSockets } from './peer-sockets.ts'
+import { peerProblemText } from './peer-warnings.ts'
+
+export type PeerTransportOptions = {
+  /** Sixteen lower-case hexadecimal digits. */
+  readonly nodeId: string
+  /** Same format as `nodeId`. Undefined until the node has joined a cluster. */
+  readonly clusterId?: string | undefined
+  readonly host: string
+  /** 0 takes any free port. */
+  readonly port: number
+  /** `host:port` where other nodes reach this one, if it differs from the listening address. */
+  readonly advertised?: string | undefined
+  readonly certificates?: CertificateFiles | undefined
+  /** Allows addresses other than loopback without certificates. */
+  readonly insecure: boolean
+  /** Supported protocol versions. Default: those of this program. */
+  readonly versions?: Versions
+  readonly clock: Clock
+  readonly random: Random
+  /**
+   * Called with each message (peer-context.ts). The bytes do not change, but may be part of a larger
+   * buffer. Copy them if you retain them.
+   */
+  readonly receive: (from: Peer, message: Uint8Array, respond: Respond | undefined) => void
+  /**
+   * Called with each accepted message that never left this process, because the other node was
+   * unreachable.
+   */
+  readonly returned?: (address: string, message: Uint8Array) => void
+  /**
+   * Called when a connection was lost (peer-context.ts). Messages sent to the address may not have
+   * arrived.
+   */
+  readonly lost?: (address: string) => void
+  /** Called after each attempt to reach an address where a node of another cluster responds. */
+  readonly foundOtherCluster?: (address: string) => void
+  /**
+   * Called with the reason why this node does not talk to a peer. The same text is repeated at most
+   * once a minute.
+   */
+  readonly logger: Logger
+}
+
+/** State of the bulk connection to one address. */
+export type PeerStatus = {
+  readonly address: string
+  readonly nodeId: string | undefined
+  readonly isConnected: boolean
+  /** Protocol version. Undefined while not connected. */
+  readonly version: number | undefined
+  readonly queueBytes: number
+  readonly roundTripMs: number | undefined
+}
+
+const linksMax = { bulk: Limits.peerAddressesMax, probe: Limits.peerProbeConnectionsOutMax } as const
+const inboundMax = { bulk: Limits.peerConnectionsMax, probe: Limits.peerProbeConnectionsInMax } as const
+
+export class PeerTransport implements Network {
+  readonly counters = new PeerCounters()
+  readonly #options: PeerTransportOptions
+  readonly #context: PeerContext
+  /** Outgoing connections by address. */
+  readonly #links = { bulk: new Map<string, OutboundConnection>(), probe: new Map<string, OutboundConnection>() }
+  /**
+   * Incoming connections: unidentified ones, oldest first, and identified ones by lane and node.
+   */
+  readonly #unidentified = new Set<InboundConnection>()
+  readonly #inbound = { bulk: new Map<string, InboundConnection>(), probe: new Map<string, InboundConnection>() }
+  /** Incoming connections that are ending, whose peers have already opened new ones. */
+  readonly #leaving = new Set<InboundConnection>()
+  readonly #sockets: PeerSockets
+  readonly #certificates: ReloadingCertificate | undefined
+  #stopTicks: (() => void) | undefined
+  #clusterId: string | undefined
+  #address = ''
+  #port = 0
+  #isClosing = false
+  #nextCertificatesMs = 0
+
+  private constructor(options: PeerTransportOptions, certificates: ReloadingCertificate | undefined) {
+    this.#options = options
+    this.#clusterId = options.clusterId
+    this.#certificates = certificates
+    const { clock, random, receive, nodeId, logger, versions = protocolVersions } = options
+    const names = new DnsResolver(random, {
+      failed: (name, why) => logger.emit('peer.unresolved', { host: name, reason: why }),
+      moved: (name) => {
+        for (const [address, link] of this.#links.probe) if (parsePeerAddress(address)?.host === name) link.renew()
+      },
+    })
+    const warn: PeerContext['warn'] = (address, problem, more) =>
+      logger.emit('peer.failed', { address, reason: peerProblemText(problem, more) })
+    this.#sockets = new PeerSockets({
+      certificates,
+      accepted: (socket) => this.#accept(socket),
+      unproven: (direction, where, why) => {
+        this.counters.count(direction, 'tls')
+        warn(where, 'tls', why)
+      },
+    })
+    this.#context = {
+      nodeId,
+      versions,
+      address: () => this.#address,
+      clusterId: () => this.#clusterId,
+      nowMs: () => clock.monotonicMs(),
+      random,
+      counters: this.counters,
+      sendBudget: new ByteBudget(Limits.peerQueueBytesAllMax),
+      receiveBudget: new ByteBudget(Limits.peerReceiveBytesAllMax),
+      dial: (address, lane, ready) =>
+        this.#sockets.dial(address, lane === 'probe' ? names.lookupCached : names.lookup, ready),
+      isProven: (socket, id) => this.#sockets.isProven(socket, id),
+      receive: (from, message, respond) => {
+        if (this.#isClosing) return
+        this.#links.bulk.get(from.address)?.heard()
+        this.#links.probe.get(from.address)?.heard()
+        receive(from, message, respond)
+      },
+      returned: (address, message) => {
+        if (!this.#isClosing) options.returned?.(address, message)
+      },
+      lost: (address) => {
+        if (!this.#isClosing) options.lost?.(address)
+      },
+      foundOtherCluster: (address) => options.foundOtherCluster?.(address),
+      warn,
+    }
+  }
+
+  /** Rejects with ADDRESS_REFUSED, ADDRESS_IN_USE or BAD_CONFIG. */
+  static async listen(options: PeerTransportOptions): Promise<PeerTransport> {
+    const { host, advertised, certificates: files, nodeId, clock, logger } = options
+    if (!options.insecure && files === undefined && !isLoopback(host)) {
+      const message = `Anybody who reaches ${host} could act as a node: give --peer-cert, --peer-key and --peer-ca from "sunwise cert" (\`peerCertificates\` in the library), or --insecure in a lab`
+      throw new SunwiseError('ADDRESS_REFUSED', message)
+    }
+    const isId = (id: string): boolean => /^[0-9a-f]{16}$/.test(id) && !/^0+$/.test(id)
+    if (!isId(options.nodeId) || (options.clusterId !== undefined && !isId(options.clusterId)))
+      throw new SunwiseError('BAD_CONFIG', 'Node and cluster ids must be sixteen lower-case hexadecimal digits')
+    if (advertised !== undefined && parsePeerAddress(advertised) === undefined)
+      throw new SunwiseError('BAD_CONFIG', `"${advertised}" is not a valid node address; give host:port`)
+    if (advertised === undefined && /^(0\.0\.0\.0|\[?::\]?)$/.test(host))
+      throw new SunwiseError(
+        'BAD_CONFIG',
+        `Other nodes cannot connect to ${host}: set --advertise to an address that they can reach`,
+      )
+    const certificates = files && (await readPeerCertificates(files, nodeId, { clock, logger }))
+    const transport = new PeerTransport(options, certificates)
+    await transport.#open()
+    return transport
+  }
+
+  /** Address where other nodes reach this one, `host:port`. */
+  get address(): string {
+    return this.#address
+  }
+
+  get port(): number {
+    return this.#port
+  }
+
+  /**
+   * Queues a copy of a message for an address. Returns false if it was not accepted: the queue is
+   * full, the message is too long, or the address was unreachable a moment ago.
+   */
+  send(address: string, bytes: Uint8Array, lane: Lane): boolean {
+    return this.#linkTo(address, lane)?.send(bytes) ?? false
+  }
+
+  /** Returns the bytes that wait on the bulk lane to an address. */
+  queueBytesOf(address: string): number {
+    return this.#links.bulk.get(address)?.queueBytes ?? 0
+  }
+
+  /** Sets the node's cluster. Closes connections with nodes of other clusters. */
+  setCluster(clusterId: string): void {
+    this.#clusterId = clusterId
+    const isOther = (id: string | undefined): boolean => id !== undefined && id !== clusterId
+    for (const connection of this.#allInbound()) if (isOther(connection.peer?.clusterId)) connection.close('cluster')
+    for (const link of this.#allLinks()) if (link.isUp && isOther(link.peerClusterId)) link.close()
+  }
+
+  /** Returns the state of all addresses that this node sends bulk messages to. */
+  peers(): PeerStatus[] {
+    return [...this.#links.bulk.values()].map((link) => ({
+      address: link.address,
+      nodeId: link.peerNodeId,
+      isConnected: link.isUp,
+      version: link.version,
+      queueBytes: link.queueBytes,
+      roundTripMs: link.roundTripMs,
+    }))
+  }
+
+  /**
+   * Returns the protocol version used with the node at an address. Undefined while not connected.
+   */
+  protocolWith(address: string): number | undefined {
+    return this.#links.bulk.get(address)?.version ?? this.#links.probe.get(address)?.version
+  }
+
+  /**
+   * Returns whether another process with this node's id responds at an address. One of the two then
+   * runs on a copy of the other's directory.
+   */
+  hasDuplicateAt(address: string): Promise<boolean> {
+    return new Promise((resolve) => {
+      const link = this.#linkTo(address, 'bulk')
+      if (link === undefined) resolve(false)
+      else link.findDuplicateNode(resolve)
+    })
+  }
+
+  /** When the certificate in use expires, if there is one. */
+  get certificateExpiryMs(): number | undefined {
+    return this.#certificates?.expiry.getTime()
+  }
+
+  /** Checks timeouts of connections and renews certificates. Called by a timer. */
+  tick(): void {
+    const nowMs = this.#context.nowMs()
+    for (const link of this.#allLinks()) link.tick(nowMs)
+    for (const connection of this.#allInbound()) connection.tick(nowMs)
+    if (this.#certificates === undefined || nowMs < this.#nextCertificatesMs) return
+    this.#nextCertificatesMs = nowMs + Limits.certificateReloadMs
+    this.#renew(this.#certificates)
+  }
+
+  /**
+   * Accepts no more messages, sends the queued ones for at most `graceMs`, and closes all
+   * connections.
+   */
+  async close(graceMs = 1_000): Promise<void> {
+    if (this.#isClosing) return
+    this.#isClosing = true
+    const links = this.#allLinks()
+    await within(graceMs, Promise.all(links.map((link) => new Promise<void>((resolve) => link.drained(resolve)))))
+    for (const link of links) link.end()
+    const closed = this.#sockets.closed()
+    for (const connection of this.#allInbound()) connection.close()
+    await within(Math.min(graceMs, 200), closed)
+    for (const link of links) link.close()
+    this.#stopTicks?.()
+    this.#sockets.destroyAll()
+    await this.#sockets.stopListening()
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close()
+  }
+
+  async #open(): Promise<void> {
+    const { host, port, advertised } = this.#options
+    this.#port = await this.#sockets.listen(host, port)
+    this.#address = advertised ?? formatPeerAddress({ host, port: this.#port })
+    // Run after pending input. After a pause of this process, responses may be waiting, and their
+    // peers are not dead.
+    this.#stopTicks = onIdleTicks(() => setImmediate(() => this.tick()))
+  }
+
+  /**
+   * Reads the certificate files again. If they have changed, uses them and replaces all
+   * connections.
+   */
+  async #renew(certificates: ReloadingCertificate): Promise<void> {
+    if (!(await certificates.reload())) return
+    this.counters.renewals++
+    this.#sockets.renew()
+    for (const link of this.#allLinks()) link.renew()
+    for (const connection of this.#admittedInbound()) connection.renew()
+  }
+
+  #allLinks(): readonly OutboundConnection[] {
+    return [...this.#links.bulk.values(), ...this.#links.probe.values()]
+  }
+
+  #admittedInbound(): readonly InboundConnection[] {
+    return [...this.#inbound.bulk.values(), ...this.#inbound.probe.values()]
+  }
+
+  #allInbound(): readonly InboundConnection[] {
+    return [...this.#unidentified, ...this.#admittedInbound(), ...this.#leaving]
+  }
+
+  #accept(socket: Socket): void {
+    if (this.#isClosing) return void socket.destroy()
+    const connection = new InboundConnection(this.#context, socket, (which, hello) => this.#admit(which, hello))
+    const [oldest] = this.#unidentified
+    if (
+      oldest !== undefined &&
+      (this.#unidentified.size >= Limits.peerUnidentifiedMax || this.#sockets.isTooMany(socket))
+    ) {
+      this.#unidentified.delete(oldest)
+      oldest.close('unidentified')
+    }
+    this.#unidentified.add(connection)
+    socket.once('close', () => {
+      this.#unidentified.delete(connection)
+      this.#leaving.delete(connection)
+      const { peer } = connection
+      if (peer !== undefined && this.#inbound[peer.lane].get(peer.nodeId) === connection)
+        this.#inbound[peer.lane].delete(peer.nodeId)
+    })
+  }
+
+  /**
+   * Decides whether to admit a peer that has identified itself. A peer that connects again has lost
+   * its previous connection, even if this side has not noticed.
+   */
+  #admit(connection: InboundConnection, hello: Hello): HandshakeRefusal | undefined {
+    if (this.#isClosing) return 'closing'
+    const inbound = this.#inbound[hello.lane]
+    const before = inbound.get(hello.nodeId)
+    if (before === undefined && inbound.size >= inboundMax[hello.lane]) {
+      if (hello.lane === 'bulk') return 'full'
+      const [nodeId, oldest] = [...inbound].reduce((a, b) => (b[1].heardMs < a[1].heardMs ? b : a))
+      inbound.delete(nodeId)
+      oldest.close()
+    }
+    this.#unidentified.delete(connection)
+    inbound.set(hello.nodeId, connection)
+    if (before?.isLeft === true && this.#leaving.size < Limits.peerConnectionsMax) {
+      this.#leaving.add(before)
+      connection.follow(before)
+    } else before?.close('replaced')
+    // If another node had this address before, messages for the new node must not go to the old
+    // one.
+    for (const link of [this.#links.bulk.get(hello.address), this.#links.probe.get(hello.address)]) {
+      if (link?.isUp === true && link.peerNodeId !== hello.nodeId) link.renew()
+    }
+    return undefined
+  }
+
+  #linkTo(address: string, lane: Lane): OutboundConnection | undefined {
+    if (this.#isClosing) return undefined
+    const links = this.#links[lane]
+    const found = links.get(address)
+    if (found !== undefined) return found
+    if (parsePeerAddress(address) === undefined || (links.size >= linksMax[lane] && !this.#evictLink(lane)))
+      return undefined
+    const link = new OutboundConnection(this.#context, address, lane)
+    links.set(address, link)
+    return link
+  }
+
+  /**
+   * Closes and forgets the least recently used link, but no bulk link with queued messages. Returns
+   * false if there is none.
+   */
+  #evictLink(lane: Lane): boolean {
+    let oldest: OutboundConnection | undefined
+    for (const link of this.#links[lane].values()) {
+      if (lane === 'bulk' && link.queueBytes > 0) continue
+      if (oldest === undefined || link.usedMs < oldest.usedMs) oldest = link
+    }
+    if (oldest === undefined) return false
+    this.#links[lane].delete(oldest.address)
+    oldest.close()
+    return true
+  }
+}
+
+/** Waits for `work`, but at most `limitMs`. */
+async function within(limitMs: number, work: Promise<unknown>): Promise<void> {
+  let timer: NodeJS.Timeout | undefined
+  await Promise.race([
+    work,
+    new Promise((resolve) => {
+      timer = setTimeout(resolve, limitMs)
+    }),
+  ])
+  clearTimeout(timer)
+}

@@ -1,0 +1,20 @@
+/**
+ * How long a probe connection may go without a response before it counts as stalled. It starts
+ * below the timeout of a probe, so that the second ping of a probe gets a new connection. It grows
+ * on a slow path, where a connection would otherwise be replaced before it is ever established.
+ */
+import { Limits } from '../config.ts'
+
+export class StallTimeout {
+  ms: number = Limits.peerProbeStallMsMin
+
+  /** Call this when a connection has stalled. */
+  expired(): void {
+    this.ms = Math.min(2 * this.ms, Limits.peerProbeStallMsMax)
+  }
+
+  /** Call this with each measured round trip. */
+  measured(roundTripMs: number): void {
+    this.ms = Math.min(Math.max(2 * roundTripMs, Limits.peerProbeStallMsMin), Limits.peerProbeStallMsMax)
+  }
+}

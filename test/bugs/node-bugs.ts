@@ -1,0 +1,135 @@
+/** Deliberate bugs in threads, the data directory, the peer transport and the client. */
+
+import { crc32 } from 'node:zlib'
+import { stateOf } from '../../src/api/update-write.ts'
+import { HttpConnection } from '../../src/client/http-connection.ts'
+import { WriteNumbers } from '../../src/client/write-numbers.ts'
+import { loadActor } from '../../src/data-directory/data-directory.ts'
+import { isOwnRow } from '../../src/data-directory/node-record.ts'
+import { FrameDecoder, frameHeaderBytes, writeU32 } from '../../src/transport/frame.ts'
+import { isCertificateFor } from '../../src/transport/peer-certificates.ts'
+import type { Bug } from './bug.ts'
+import { certificateTest, clientTest, topologyRegression } from './catchers.ts'
+import { overriding, wrap, wrapFunction } from './inject.ts'
+
+export const bugs: readonly Bug[] = [
+  {
+    name: 'keeps its actor after unsynced writes may have been lost',
+    plant: () =>
+      wrapFunction(loadActor, (original, record, ...rest) =>
+        original(overriding(record, { isUnsynced: false }), ...rest),
+      ),
+    test: {
+      file: 'test/process/incarnation.test.ts',
+      name: 'Node: after a run with os, then kill, its actor is new',
+    },
+  },
+  {
+    name: 'does not pad the end of a ring buffer',
+    patch: {
+      file: 'src/base/ring-producer.ts',
+      find: 'index: number, kind: number, bytes: number): void {',
+      replace: '$& if (kind === FrameKind.padding) return;',
+    },
+    test: {
+      file: 'test/base/ring-buffer.test.ts',
+      name: 'A ring buffer behaves as a queue for any run of reservations, publications, drains, throws and sleeps',
+    },
+  },
+  {
+    name: 'sends old responses to a restarted thread',
+    patch: {
+      file: 'src/threads/thread-links.ts',
+      find: 'const target = this.#peers[thread]?.caller',
+      replace: 'return this.beginTo(thread, bytes); $&',
+    },
+    test: {
+      file: 'test/threads/thread-links.test.ts',
+      name: 'ThreadLinks drops responses to a peer that has restarted',
+    },
+  },
+  {
+    name: 'reports a shard without a thread as up',
+    patch: {
+      file: 'src/threads/thread-links.ts',
+      find: 'isUp(shard: number): boolean {',
+      replace: '$& return this.#isShardUp(shard);',
+    },
+    test: {
+      file: 'test/threads/thread-links-door.test.ts',
+      name: 'ThreadLinks: a shard that is down takes nothing, and its successor nothing that was meant for it',
+    },
+  },
+  {
+    name: 'ignores the checksum of a catalog row',
+    patch: { file: 'src/os/catalog.ts', find: 'if (row.length < checksumBytes', replace: 'return value; $&' },
+    test: {
+      file: 'test/os/catalog.test.ts',
+      name: 'HostCatalog: a corrupt row is CATALOG_CORRUPT, never a wrong value',
+    },
+  },
+  {
+    name: 'keeps the actor of the original in a backup',
+    plant() {
+      wrapFunction(isOwnRow, (original, key) => key === 'actor' || original(key))
+      wrapFunction(loadActor, async (original, record, ...rest) => record.actor ?? original(record, ...rest))
+    },
+    test: {
+      file: 'test/data-directory/backup.test.ts',
+      name: 'Store.backup() contains every write acknowledged before it, despite concurrent writes',
+    },
+  },
+  {
+    name: 'accepts the certificate of another node',
+    plant: () => wrapFunction(isCertificateFor, () => true),
+    test: certificateTest(': a node with the certificate of another node is refused in both directions'),
+  },
+  {
+    name: 'queues gossip behind bulk data',
+    patch: { file: 'src/transport/peer-transport.ts', find: 'lane)?.send(bytes)', replace: "'bulk')?.send(bytes)" },
+    test: {
+      file: 'test/transport/peer-liveness.test.ts',
+      name: 'PeerTransport with certificates: who is alive is heard past all that waits to be sent',
+    },
+  },
+  {
+    name: 'lets a key forget the response to a write that is still open',
+    plant: () =>
+      wrap(WriteNumbers, 'open', (original, key) => {
+        const number = original(key)
+        return Object.assign(number, { openFrom: number.sequence })
+      }),
+    test: {
+      file: 'test/client/failover.test.ts',
+      name: 'Client numbers its writes, and tells each key from which number on it still waits',
+    },
+  },
+  {
+    name: 'reports a write on a broken connection as not applied',
+    plant: () =>
+      wrap(HttpConnection, 'add', (original, attempt) =>
+        original(Object.defineProperty(attempt, 'outcome', { value: 'none' })),
+      ),
+    test: clientTest('Client.update() does not retry a write whose outcome is unknown'),
+  },
+  {
+    name: 'reports a failed retry as not applied',
+    patch: { file: 'src/client/http-sender.ts', find: 'request.isUnsure ? unsure(error) : error', replace: 'error' },
+    test: clientTest('Client reports a write as unknown if its repeat fails'),
+  },
+  {
+    name: 'updates a key without a precondition',
+    plant: () => wrapFunction(stateOf, (original, found) => ({ ...original(found), guard: {} })),
+    test: clientTest('Client.update() retries after conflicting writes until its deadline'),
+  },
+  {
+    name: 'ignores the checksum of a frame',
+    plant: () =>
+      wrap(FrameDecoder, 'push', (original, chunk, take) => {
+        const sealed = Uint8Array.from(chunk)
+        if (sealed.length >= frameHeaderBytes) writeU32(sealed, 4, crc32(sealed.subarray(8)))
+        return original(sealed, take)
+      }),
+    test: topologyRegression('gossip with a flipped bit. Every single-bit error is detected'),
+  },
+]

@@ -1,0 +1,109 @@
+/** Everything that opens a data directory or a backup refuses another format, and changes nothing. */
+import assert from 'node:assert/strict'
+import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { crc32 } from 'node:zlib'
+import { examine } from '../../src/cli/node/doctor-command.ts'
+import { ConfigDefaults } from '../../src/config.ts'
+import { restoreBackup, verifyBackup } from '../../src/data-directory/backup.ts'
+import { decodeManifest, encodeManifest, manifestName } from '../../src/data-directory/backup-manifest.ts'
+import { createBackup } from '../../src/data-directory/backup-source.ts'
+import { checkDirectory } from '../../src/data-directory/directory-check.ts'
+import { directoryFormatVersion, NodeRecord } from '../../src/data-directory/node-record.ts'
+import { Node } from '../../src/node/node.ts'
+import { HostCatalog } from '../../src/os/catalog.ts'
+import { open } from '../../src/index.ts'
+import { logFormatVersion } from '../../src/storage/log/log-group.ts'
+import { tableFormatVersion } from '../../src/storage/tables/sstable.ts'
+import { rowFormatVersion, statsFormatVersion } from '../../src/storage/tables/table-manifest.ts'
+import { dotSetFormatVersion } from '../../src/versions/dot-set.ts'
+import { setFormatVersion } from '../../src/versions/set-codec.ts'
+import { testLog } from '../support/event-log.ts'
+import { temporaryDirectory } from '../support/temporary-directory.ts'
+
+const root = temporaryDirectory()
+const otherFormats = [directoryFormatVersion - 1, directoryFormatVersion + 1]
+const memory = 96 * 2 ** 20
+const onProgress = (): void => {}
+
+const refusalOf = (format: number) => ({
+  code: 'DIRECTORY_UNUSABLE',
+  message: new RegExp(
+    `has format ${format}, .* format ${directoryFormatVersion}\\. .*"sunwise export".*"sunwise import"`,
+  ),
+})
+
+/** Returns the checksum of each file but the locks. */
+function contentOf(directory: string): Record<string, number> {
+  const paths = readdirSync(directory, { recursive: true, withFileTypes: true })
+    .filter((entry) => entry.isFile() && !entry.name.startsWith('lock.'))
+    .map((entry) => join(entry.parentPath, entry.name))
+  return Object.fromEntries(paths.map((path) => [path, crc32(readFileSync(path))]))
+}
+
+async function newDataDirectory(name: string): Promise<string> {
+  const directory = join(root, name)
+  const store = await open({ dir: directory })
+  await store.put('key', 'value')
+  await store.close()
+  return directory
+}
+
+async function setFormat(directory: string, format: number): Promise<void> {
+  const catalog = await HostCatalog.open(join(directory, 'catalog'))
+  const record = new NodeRecord(catalog)
+  await record.putIdentity({ ...record.identity!, format })
+  await catalog.close()
+}
+
+test('A data directory of an older or newer format is refused everywhere, and stays unchanged', async () => {
+  const directory = await newDataDirectory('data')
+  const config = { ...ConfigDefaults, directory, shards: 2, memoryBytes: 2 * memory }
+  const start = { config, frontEnd: false, salvage: false, logger: testLog(assert.fail), onFatal: assert.fail }
+  for (const format of otherFormats) {
+    await setFormat(directory, format)
+    const before = contentOf(directory)
+    const refusal = refusalOf(format)
+    await assert.rejects(Node.start(start), refusal)
+    await assert.rejects(Node.start({ ...start, salvage: true }), refusal)
+    await assert.rejects(Node.start({ ...start, isMember: true }), refusal)
+    await assert.rejects(open({ dir: directory }), refusal)
+    await assert.rejects(checkDirectory(directory, onProgress), refusal)
+    const backups = join(root, 'never')
+    await assert.rejects(createBackup({ dataDirectory: directory, directory: backups, keep: 1, onProgress }), refusal)
+    assert.equal(existsSync(backups), false)
+    const settings = { dataDir: directory, http: { host: '127.0.0.1', port: 0 }, memory, shards: 1 }
+    const verdict = (await examine(settings, () => assert.fail('The logs must not be read'))).at(-1)!
+    assert.equal(verdict.state, 'bad')
+    assert.match(verdict.detail, refusal.message)
+    assert.deepEqual(contentOf(directory), before)
+  }
+})
+
+test('A backup of an older or newer format is not restored, verified or pruned', async () => {
+  const directory = join(root, 'backups')
+  const backup = { dataDirectory: await newDataDirectory('source'), directory, keep: 1, onProgress }
+  await createBackup(backup)
+  const path = join(directory, manifestName(1))
+  const manifest = decodeManifest(readFileSync(path, 'utf8'), path)
+  for (const format of otherFormats) {
+    writeFileSync(path, encodeManifest(Object.assign({ format }, manifest)))
+    const before = contentOf(directory)
+    const restored = join(root, 'restored')
+    await assert.rejects(restoreBackup(directory, 1, restored, onProgress), refusalOf(format))
+    await assert.rejects(verifyBackup(directory, 1, onProgress), refusalOf(format))
+    await assert.rejects(createBackup(backup), refusalOf(format))
+    assert.equal(existsSync(restored), false)
+    assert.deepEqual(contentOf(directory), before)
+  }
+})
+
+test('The format version of the data directory is raised with the version of any of its files', () => {
+  const parts = [logFormatVersion, tableFormatVersion, rowFormatVersion, statsFormatVersion]
+  assert.deepEqual(
+    { directory: directoryFormatVersion, parts: [...parts, setFormatVersion, dotSetFormatVersion] },
+    { directory: 12, parts: [6, 6, 1, 5, 4, 1] },
+    'Raise directoryFormatVersion too, then update both here',
+  )
+})

@@ -1,0 +1,27 @@
+import assert from 'node:assert/strict'
+import { existsSync } from 'node:fs'
+import { availableParallelism } from 'node:os'
+import { test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { Worker } from 'node:worker_threads'
+import { runDelayMs } from '../../src/os/run-delay.ts'
+
+const isReported = existsSync('/proc/thread-self/schedstat')
+
+test('runDelayMs() grows while threads compete for processors, but not while this thread sleeps', {
+  skip: !isReported,
+}, async () => {
+  const busy = Array.from({ length: availableParallelism() }, () => new Worker('for (;;);', { eval: true }))
+  try {
+    const before = runDelayMs()
+    const endMs = performance.now() + 10_000
+    while (runDelayMs() - before < 5 && performance.now() < endMs);
+    assert.ok(runDelayMs() - before >= 5)
+  } finally {
+    await Promise.all(busy.map((worker) => worker.terminate()))
+  }
+  const before = runDelayMs()
+  assert.ok(before > 0 && runDelayMs(-1) === 0)
+  await sleep(200)
+  assert.ok(runDelayMs() - before < 100)
+})
