@@ -19,12 +19,7 @@ const root = join(import.meta.dirname, '..')
 const { values: flags } = parseArgs({ options: { program: { type: 'boolean' }, outdir: { type: 'string' } } })
 const dist = resolve(root, flags.outdir ?? 'dist')
 /** Each group is built by itself. Code that groups share is in `dist/` more than once: splitting it makes many small files. */
-const programGroups = [
-  ['main'],
-  ['node/shard-worker'],
-  ['threads/job-worker'],
-  ['server/redis/scripts/script-worker'],
-]
+const programGroups = [['main'], ['node/shard-worker'], ['threads/job-worker'], ['server/redis/scripts/script-worker']]
 const adapters = ['keyv', 'lock', 'next', 'rate-limit', 'session', 'unstorage'].map((name) => `adapters/${name}`)
 // The entries of the first group share one class of errors.
 const libraryGroups = [['index', 'client/connect', ...adapters], ['embedded/embedded-node']]

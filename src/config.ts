@@ -738,6 +738,6 @@ export function transactionBytesMax(valueBytesMax: number, spareBytes = 0): numb
 /**
  * The largest JSON of one key, as a line of an export or with the rest of a page. Its merged
  * versions can have 1.5 times `versionSetBytesMax`, and JSON at most doubles a value
- * (base/json-text.ts).
+ * (base/control-characters.ts).
  */
 export const keyJsonBytesMax = 3 * versionSetBytesMax(Limits.valueBytesMax) + 64 * MiB

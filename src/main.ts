@@ -2,8 +2,9 @@
  * The program `sunwise`. Checks Node first: an old one would end with a SyntaxError in the other
  * files.
  */
-import { nodeProblem } from './os/node-version.ts'
+
 import { compileCacheDirectory } from './os/compile-cache.ts'
+import { nodeProblem } from './os/node-version.ts'
 
 if (nodeProblem === undefined) {
   process.getBuiltinModule('node:module').enableCompileCache(compileCacheDirectory)

@@ -8,7 +8,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { noId } from '../src/base/hex-id.ts'
+import { noId } from '../src/base/ids.ts'
 import { admissionCodec } from '../src/cluster/membership/admission.ts'
 import { clockCodec } from '../src/cluster/time/clock-sync.ts'
 import { epochSyncCodec } from '../src/cluster/topology/epoch-sync.ts'

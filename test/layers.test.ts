@@ -1,8 +1,8 @@
 /**
  * Checks the layers of the source code (src/ARCHITECTURE.md). A file imports only from its own
- * layer and lower ones. Neither files nor folders import each other in circles. Below `server/`
- * there is no clock, timer, randomness, promise or `node:` import. Otherwise the simulator would
- * not be deterministic.
+ * layer and lower ones. Neither files nor folders import each other in circles. The core has no
+ * clock, timer, randomness, promise or `node:` import. Otherwise the simulator would not be
+ * deterministic.
  */
 import assert from 'node:assert/strict'
 import { readdirSync, readFileSync } from 'node:fs'
@@ -12,24 +12,44 @@ import { test } from 'node:test'
 const root = join(import.meta.dirname, '..', 'src')
 const files = (readdirSync(root, { recursive: true }) as string[]).filter((name) => /\.tsx?$/.test(name)).sort()
 
-/** The layers from low to high, and what each may import. Higher layers may import anything. */
-const mayImport: Record<string, readonly string[]> = {
-  base: ['base'],
+const basics = ['base', 'env.ts', 'config.ts']
+/** The layers of the deterministic core from low to high, and the other layers that each may import. */
+const coreMayImport: Record<string, readonly string[]> = {
+  base: [],
   'env.ts': ['base'],
   'config.ts': ['base'],
-  versions: ['base', 'config.ts', 'versions'],
-  storage: ['base', 'versions', 'env.ts', 'config.ts', 'storage'],
-  cluster: ['base', 'versions', 'env.ts', 'config.ts', 'cluster'],
-  redis: ['base', 'versions', 'config.ts', 'cluster', 'redis'],
-  shard: ['base', 'versions', 'env.ts', 'config.ts', 'storage', 'cluster', 'shard'],
-  replication: ['base', 'versions', 'env.ts', 'config.ts', 'storage', 'cluster', 'shard', 'replication'],
-  'replication/member.ts': ['base', 'versions', 'env.ts', 'config.ts', 'storage', 'cluster', 'shard', 'replication', 'replication/member.ts'],
-  server: ['base', 'versions', 'env.ts', 'config.ts', 'storage', 'cluster', 'redis', 'shard', 'replication', 'server'],
+  versions: ['base', 'config.ts'],
+  cluster: [...basics, 'versions'],
+  storage: [...basics, 'versions'],
+  redis: ['base', 'config.ts', 'versions', 'cluster'],
+  shard: [...basics, 'versions', 'cluster', 'storage'],
+  replication: [...basics, 'versions', 'cluster', 'storage', 'shard'],
 }
+const core = Object.keys(coreMayImport)
+/** All layers from low to high. Every file and folder directly in src/ needs a row. */
+const mayImport: Record<string, readonly string[]> = {
+  ...coreMayImport,
+  os: [...basics, 'storage'],
+  transport: [...basics, 'replication', 'os'],
+  api: [...basics, 'versions', 'cluster', 'replication'],
+  server: [...core, 'os', 'api'],
+  threads: [...core, 'os', 'server'],
+  'data-directory': [...core, 'os', 'threads'],
+  monitoring: [...core, 'os', 'transport', 'server'],
+  node: [...core, 'os', 'transport', 'server', 'threads', 'data-directory', 'monitoring'],
+  client: [...basics, 'versions', 'cluster', 'replication', 'os', 'api'],
+  embedded: [...core, 'os', 'transport', 'api', 'server', 'threads', 'data-directory', 'monitoring', 'node'],
+  'index.ts': [...core, 'os', 'api', 'data-directory', 'node', 'embedded'],
+  adapters: ['base', 'config.ts', 'api'],
+  console: ['base', 'config.ts', 'cluster'],
+  cli: [...core, 'os', 'transport', 'api', 'server', 'threads', 'data-directory', 'monitoring', 'node', 'client'],
+  'main.ts': ['os', 'cli'],
+}
+const layers = Object.keys(mayImport)
 /** Packages without clock, randomness or I/O, which every layer may import. */
 const purePackages = ['valibot', '@msgpack/msgpack']
 const top = (path: string): string => path.split('/')[0] ?? path
-const isPure = (path: string): boolean => top(path) in mayImport && top(path) !== 'server'
+const isPure = (path: string): boolean => core.includes(top(path))
 
 /** Comments and string contents removed, so that words in prose do not count. */
 function codeOf(text: string): string {
@@ -47,12 +67,25 @@ function importsOf(path: string): string[] {
     .filter((target) => !purePackages.includes(target))
 }
 
+test('Layers: every entry of src/ has a row, which names only lower layers', () => {
+  assert.deepEqual(new Set(files.map(top)), new Set(layers))
+  for (const [index, layer] of layers.entries()) {
+    const lower = layers.slice(0, index)
+    for (const other of mayImport[layer]!) assert.ok(lower.includes(other), `${other} is not below ${layer}`)
+  }
+})
+
+test('Layers: the drawing in ARCHITECTURE.md shows all layers in their order', () => {
+  const drawing = readFileSync(join(root, 'ARCHITECTURE.md'), 'utf8').split('```')[1]!
+  const drawn = [...drawing.matchAll(/^\| +([\w.-]+)/gm)].map(([, name]) => name)
+  assert.deepEqual(drawn, layers.toReversed())
+})
+
 test('Layers: every import is from the same layer or a lower one', () => {
   assert.ok(files.length > 5)
   const wrong: string[] = []
   for (const file of files) {
-    const allowed = mayImport[top(file)]
-    if (allowed === undefined) continue
+    const allowed = [top(file), ...(mayImport[top(file)] ?? [])]
     for (const target of importsOf(file)) {
       const isAllowed = target.startsWith('.') ? allowed.includes(top(join(dirname(file), target))) : !isPure(file)
       if (!isAllowed) wrong.push(`${file} imports ${target}`)
@@ -96,7 +129,7 @@ test('Layers: the subfolders of a folder do not import each other in circles', (
   for (const folder of uses.keys()) visit(folder, [])
 })
 
-test('Layers: no clock, timer, randomness or promise below server/', () => {
+test('Layers: no clock, timer, randomness or promise in the core', () => {
   const banned: [RegExp, string][] = [
     [/\bDate\b/, 'the wall clock'],
     [/\bperformance\b/, 'the monotonic clock'],
@@ -106,7 +139,7 @@ test('Layers: no clock, timer, randomness or promise below server/', () => {
     [/\bqueueMicrotask\b|\bnextTick\b/, 'a microtask'],
     [/\bPromise\b|\bawait\b|\basync\b/, 'a promise'],
     [/\bprocess\b/, 'the process'],
-    [/\bBuffer\b/, 'Buffer, which stays in host/'],
+    [/\bBuffer\b/, 'Buffer, which only Node has'],
     [/\bconsole\b/, 'the console'],
     [/\bAtomics\.wait(Async)?\b/, 'blocking'],
   ]
@@ -118,16 +151,9 @@ test('Layers: no clock, timer, randomness or promise below server/', () => {
   assert.deepEqual(wrong, [])
 })
 
-test('Layers: only server/, host/ and entry files import node: modules and packages', () => {
-  const entries = ['index.ts', 'main.ts', 'adapters', 'cli', 'client', 'console', 'host', 'server']
-  const wrong = files
-    .filter((file) => !entries.includes(top(file)))
-    .flatMap((file) =>
-      importsOf(file)
-        .filter((target) => !target.startsWith('.'))
-        .map((target) => `${file}: ${target}`),
-    )
-  assert.deepEqual(wrong, [])
+test('Layers: api/ imports no package, and no module of Node that does I/O', () => {
+  for (const file of files.filter((each) => top(each) === 'api'))
+    for (const target of importsOf(file)) assert.match(target, /^(\.|node:buffer$)/, file)
 })
 
 test('Layers: adapters use only the public interface of a store, and no package', () => {

@@ -4,12 +4,11 @@
  */
 import { copyOf } from '../base/bytes.ts'
 import { SunwiseError, withOutcome } from '../base/errors.ts'
-import { checkIdempotencyKey } from '../base/idempotency-key.ts'
 import { ownBytesOfKey } from '../base/to-bytes.ts'
 import { Limits } from '../config.ts'
-import { incrementOperand, writeKinds } from '../server/write-kinds.ts'
 import { safeSuffix } from '../versions/counter.ts'
 import { type BatchSource, LongBatch } from './batches.ts'
+import { checkIdempotencyKey } from './idempotency-key.ts'
 import type { OperationLimit } from './operation-limit.ts'
 import {
   checkFunction,
@@ -75,6 +74,7 @@ import {
 import type { Replacement } from './update-write.ts'
 import type { Updates } from './updates.ts'
 import { contentTypeOf, encodeValue } from './value-encoding.ts'
+import { incrementOperand, writeKinds } from './write-kinds.ts'
 
 /** Keys in the first page of a list with values, whose sizes are not known yet. */
 const FIRST_PAGE_KEYS = 16

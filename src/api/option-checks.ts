@@ -2,12 +2,12 @@
  * Checks the options of every call, for the library and the client. An unknown option is refused
  * with a suggestion.
  */
+
+import { roundMs } from '../base/duration.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { OptionValidator } from '../base/option-validator.ts'
-import { roundMs } from '../base/round-ms.ts'
 import { quote } from '../base/suggestion.ts'
 import { Limits } from '../config.ts'
-import { writeKinds } from '../server/write-kinds.ts'
 import type {
   BatchOperation,
   BatchOptions,
@@ -24,6 +24,7 @@ import type {
   TransactionOptions,
   UpdateOptions,
 } from './store.ts'
+import { writeKinds } from './write-kinds.ts'
 
 /** Maps option names from HTTP, the command line and other stores to ours, for suggestions. */
 const elsewhere = { deadline: 'timeoutMs', timeout: 'timeoutMs', ttl: 'ttlMs' }

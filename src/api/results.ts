@@ -4,8 +4,8 @@
 import { SunwiseError } from '../base/errors.ts'
 import { quote } from '../base/suggestion.ts'
 import { bytesOfKey } from '../base/to-bytes.ts'
-import { textOfBytes } from '../client/key-bytes.ts'
 import type { Receipt } from '../replication/requests.ts'
+import { textOfBytes } from './key-bytes.ts'
 import type { Entry, Key, ListedEntry, ListedKey, StoredValue, Written } from './store.ts'
 
 /** Contexts are bytes in this process and text in HTTP requests. */

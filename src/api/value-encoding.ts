@@ -5,9 +5,9 @@
  */
 import { SunwiseError } from '../base/errors.ts'
 import { type BytesLike, bytesOfValue, isBytesLike } from '../base/to-bytes.ts'
-import { textOfBytes } from '../client/key-bytes.ts'
 import { DefaultType } from '../versions/content-types.ts'
 import { parseCounter } from '../versions/counter.ts'
+import { textOfBytes } from './key-bytes.ts'
 import { quotedKey, ValueResult } from './results.ts'
 import type { Key, StoredValue, Value } from './store.ts'
 

@@ -1,4 +1,7 @@
-/** Keeps untrusted text from controlling a terminal, or from forging lines of a log. */
+/**
+ * Finds and escapes control characters. In untrusted text they could control a terminal, forge
+ * lines of a log, or inflate JSON.
+ */
 
 /**
  * Characters that control a terminal instead of being shown: control characters, line separators,
@@ -17,4 +20,15 @@ export function escapeLine(text: string): string {
           return `\\u${character.charCodeAt(unit).toString(16).padStart(4, '0')}`
         }).join(''),
   )
+}
+
+// biome-ignore lint/suspicious/noControlCharactersInRegex: these are the characters to find
+const longEscapes = /[\x00-\x08\x0b\x0c\x0e-\x1f]/
+
+/**
+ * Returns whether a value is sent as a JSON string instead of base64. JSON needs six bytes for a
+ * control character other than a tab or a line break. Without them, a text at most doubles.
+ */
+export function isPlainText(text: string): boolean {
+  return !longEscapes.test(text)
 }

@@ -173,3 +173,14 @@ export function withOutcome(error: SunwiseError, outcome: 'partial' | 'unknown')
   if (error.outcome === outcome) return error
   return new SunwiseError(code, message, { outcome, cause: error, ...(extra === undefined ? {} : { extra }) })
 }
+
+/**
+ * Returns the error for data of an older or newer format. Sunwise reads only the formats that it
+ * writes. `what` names the data, with its path.
+ */
+export function otherFormat(what: string, found: number | string, supported: number | string): SunwiseError {
+  const message =
+    `Cannot use ${what}: it has format ${found}, and this version of Sunwise reads only format ${supported}. ` +
+    'Run "sunwise export" with the version that wrote it, then "sunwise import" with this version on a new directory'
+  return new SunwiseError('DIRECTORY_UNUSABLE', message)
+}

@@ -1,7 +1,10 @@
 /**
- * Branded number types, so that the compiler catches a thread id passed as a bucket id.
+ * Ids and times. Their number types are branded, so that the compiler catches a thread id passed as
+ * a bucket id. The id of a node or a cluster is sixteen hexadecimal digits. Messages and files
+ * store it as a little-endian u64.
  */
 import { assert } from './assert.ts'
+import type { ByteReader, ByteWriter } from './bytes.ts'
 
 declare const brand: unique symbol
 type Branded<Base, Name extends string> = Base & { readonly [brand]: Name }
@@ -18,4 +21,21 @@ export type MonotonicMs = Branded<number, 'MonotonicMs'>
 export function bucketIdOf(value: number): BucketId {
   assert(Number.isInteger(value) && value >= 0 && value <= 0xffffffff, 'A bucket id must be a u32')
   return value as BucketId
+}
+
+/** Represents a missing id. No node or cluster has it. */
+export const noId = '0000000000000000'
+
+export function idOf(low: number, high: number): string {
+  return high.toString(16).padStart(8, '0') + low.toString(16).padStart(8, '0')
+}
+
+export function writeId(writer: ByteWriter, id: string): void {
+  writer.u32(Number.parseInt(id.slice(8), 16))
+  writer.u32(Number.parseInt(id.slice(0, 8), 16))
+}
+
+export function readId(reader: ByteReader): string {
+  const low = reader.u32()
+  return idOf(low, reader.u32())
 }

@@ -5,7 +5,7 @@
  */
 import * as v from 'valibot'
 import { copyOf } from './bytes.ts'
-import { noId } from './hex-id.ts'
+import { noId } from './ids.ts'
 
 /** The deeply read-only type of a shape's values. `Bytes` replaces the type of byte arrays. */
 export type Infer<Shape extends v.GenericSchema, Bytes = Uint8Array> = Immutable<v.InferOutput<Shape>, Bytes>

@@ -2,14 +2,15 @@
  * The operations of one batch and their results, over all attempts. If a node responds but fails
  * some operations for lack of replicas, only those are sent again.
  */
+
+import { keyMember, valueMember } from '../api/key-bytes.ts'
 import type { Committed, Operation, OperationResult, TransactionStep } from '../api/transport.ts'
+import { roundMs } from '../base/duration.ts'
 import { SunwiseError } from '../base/errors.ts'
-import { roundMs } from '../base/round-ms.ts'
 import { bytesOfKey } from '../base/to-bytes.ts'
 import { decodeIncrement } from '../versions/counter.ts'
 import { type Call, type Remainder, unsure } from './call.ts'
 import { entryIn, errorOfProblem, errorOfStatus, isObject, parseJson } from './http-response.ts'
-import { keyMember, valueMember } from './key-bytes.ts'
 import type { HttpResponse } from './response-parser.ts'
 import type { WriteNumber, WriteNumbers } from './write-numbers.ts'
 

@@ -1,6 +1,7 @@
 /** A request as callers describe it, and the parts of its text that depend on no server. */
+
+import { refusalCodes } from '../api/write-kinds.ts'
 import { SunwiseError } from '../base/errors.ts'
-import { refusalCodes } from '../server/write-kinds.ts'
 import type { HttpResponse } from './response-parser.ts'
 
 /** The limits of a request. */

@@ -10,6 +10,7 @@
  * The client does not merge siblings, cache, batch on its own, or follow redirects.
  */
 import { StoreBucket, type StoreState } from '../api/bucket.ts'
+import { bucketSegment, keyTarget } from '../api/key-bytes.ts'
 import type { Bucket } from '../api/store.ts'
 import { Updates } from '../api/updates.ts'
 import type { ClusterChangeName, ClusterSubject } from '../cluster/admin-requests.ts'
@@ -19,7 +20,6 @@ import type { Tunnel } from './http-connection.ts'
 import { type Json, parseJson } from './http-response.ts'
 import { type CallOptions, HttpSender } from './http-sender.ts'
 import { HttpTransport } from './http-transport.ts'
-import { bucketSegment, keyTarget } from './key-bytes.ts'
 
 /** Default maximum of connections. */
 const CONNECTIONS_MAX = 64

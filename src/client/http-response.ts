@@ -3,12 +3,12 @@
  * problem document. Checks every field, because the response may come from another program.
  */
 
+import { textOfBytes } from '../api/key-bytes.ts'
 import type { Found, PlainValue, WriteResponse } from '../api/results.ts'
 import { plainBytes } from '../base/bytes.ts'
 import { type ErrorCode, ErrorTable, type Outcome, SunwiseError } from '../base/errors.ts'
 import { plainETag } from '../base/etag.ts'
 import type { Receipt } from '../replication/requests.ts'
-import { textOfBytes } from './key-bytes.ts'
 import type { HttpResponse } from './response-parser.ts'
 
 /** A JSON object with unchecked members. */

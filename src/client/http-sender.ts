@@ -22,9 +22,9 @@
  * A call costs one promise and no timer. One timer of the sender checks all calls in progress.
  */
 import { checkTimeout } from '../api/option-checks.ts'
+import { roundMs } from '../base/duration.ts'
 import { type ErrorCode, type Outcome, SunwiseError } from '../base/errors.ts'
 import { checkSignal } from '../base/option-validator.ts'
-import { roundMs } from '../base/round-ms.ts'
 import { Limits } from '../config.ts'
 import { type Call, type CallOptions, headerLinesOf, unsure } from './call.ts'
 import type { Credentials, Environment } from './credentials.ts'

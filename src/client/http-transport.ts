@@ -1,4 +1,6 @@
 /** Sends the requests of a bucket to the HTTP API, each as one call of the sender. */
+
+import { bucketSegment, bytesOfKey, keyTarget } from '../api/key-bytes.ts'
 import type { Key } from '../api/store.ts'
 import {
   type BatchRequest,
@@ -15,15 +17,14 @@ import {
   type WriteKind,
   type WriteRequest,
 } from '../api/transport.ts'
+import { writeKinds } from '../api/write-kinds.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { plainETag } from '../base/etag.ts'
-import { writeKinds } from '../server/write-kinds.ts'
 import { decodeIncrement } from '../versions/counter.ts'
 import { BatchRun, committedIn, rowOf, ttlOf } from './batch-run.ts'
 import type { CallHeaders } from './call.ts'
 import { bytesIn, entryIn, isObject, parseJson, stringIn } from './http-response.ts'
 import type { HttpSender } from './http-sender.ts'
-import { bucketSegment, bytesOfKey, keyTarget } from './key-bytes.ts'
 import { epochOf, foundIn, type KeyResponse, writtenIn } from './key-response.ts'
 import type { HttpResponse } from './response-parser.ts'
 

@@ -15,12 +15,11 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import * as v from 'valibot'
-import { SunwiseError } from '../base/errors.ts'
-import { otherFormat } from '../base/other-format.ts'
+import { otherFormat, SunwiseError } from '../base/errors.ts'
 import { hex64, type Infer, problemOf, textWhere, u32, uint } from '../base/shape.ts'
+import { crc32 } from '../os/native-codecs.ts'
 import { existsReadable } from './directory-access.ts'
 import { directoryFormatVersion } from './node-record.ts'
-import { crc32 } from '../os/native-codecs.ts'
 
 /** Marker file in a data directory while a backup is restored to it. */
 export const restoringName = 'RESTORING'

@@ -13,22 +13,17 @@ import { dirname, join, resolve, sep } from 'node:path'
 import { SunwiseError } from '../base/errors.ts'
 import { decodeTopology } from '../cluster/topology/topology-codec.ts'
 import { forcedEpochStep } from '../cluster/topology/topology-log.ts'
-import { type PinnedShard, pinnedRows } from '../storage/file-pin.ts'
-import { segmentFileName } from '../storage/log/commit-log.ts'
-import { tableIdOf } from '../storage/tables/sstable.ts'
-import { tableFileName } from '../storage/tables/table-catalog.ts'
-import { checkWithin, type TableCheck, type TableCheckInput } from '../storage/tables/table-check.ts'
-import { newClusterId } from './data-directory.ts'
-import { acquireDirectoryLock } from './directory-lock.ts'
-import { relistLogFiles } from './log-files.ts'
-import { type LogRow, NodeRecord, topologyRowKey } from './node-record.ts'
-import { logDirectoryOf, partitionsOf, tablesDirectory } from './reshard.ts'
 import { HostCatalog } from '../os/catalog.ts'
 import { diskError, HostDisk } from '../os/disk.ts'
 import { inheritOwner } from '../os/file-owner.ts'
 import { makeDirectories } from '../os/make-directory.ts'
 import { crc32 } from '../os/native-codecs.ts'
 import { realPathOf } from '../os/pinned-directory.ts'
+import { type PinnedShard, pinnedRows } from '../storage/file-pin.ts'
+import { segmentFileName } from '../storage/log/commit-log.ts'
+import { tableIdOf } from '../storage/tables/sstable.ts'
+import { tableFileName } from '../storage/tables/table-catalog.ts'
+import { checkWithin, type TableCheck, type TableCheckInput } from '../storage/tables/table-check.ts'
 import { JobPool } from '../threads/job-pool.ts'
 import {
   type BackupFile,
@@ -42,6 +37,11 @@ import {
   readManifest,
   restoringName,
 } from './backup-manifest.ts'
+import { newClusterId } from './data-directory.ts'
+import { acquireDirectoryLock } from './directory-lock.ts'
+import { relistLogFiles } from './log-files.ts'
+import { type LogRow, NodeRecord, topologyRowKey } from './node-record.ts'
+import { logDirectoryOf, partitionsOf, tablesDirectory } from './reshard.ts'
 
 /** The files to back up, pinned by a running node or in an unused directory (backup-source.ts). */
 export type BackupSource = {

@@ -5,17 +5,17 @@
  */
 import { SunwiseError } from '../base/errors.ts'
 import { Limits } from '../config.ts'
+import { HostDisk } from '../os/disk.ts'
+import { nativeCrc32, zstd } from '../os/native-codecs.ts'
 import { tableIdOf } from '../storage/tables/sstable.ts'
 import { readTableMeta } from '../storage/tables/sstable-meta.ts'
 import { tableFileName } from '../storage/tables/table-catalog.ts'
 import { checkTable, checkWithin } from '../storage/tables/table-check.ts'
 import type { TableRow, TableStats } from '../storage/tables/table-manifest.ts'
-import { checkLogsOf, type LogFinding } from './log-check.ts'
-import { tablesDirectory } from './reshard.ts'
-import { HostDisk } from '../os/disk.ts'
-import { nativeCrc32, zstd } from '../os/native-codecs.ts'
 import type { BackupProgress, BackupSource } from './backup.ts'
 import { openSource } from './backup-source.ts'
+import { checkLogsOf, type LogFinding } from './log-check.ts'
+import { tablesDirectory } from './reshard.ts'
 
 export type DirectoryCheck = {
   readonly tables: number

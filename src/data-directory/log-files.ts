@@ -8,10 +8,10 @@
  */
 import { SunwiseError } from '../base/errors.ts'
 import type { Catalog, CatalogEdit, Disk, Done } from '../env.ts'
-import { segmentFileName } from '../storage/log/commit-log.ts'
-import { listSegments } from '../storage/log/log-recovery.ts'
 import { HostDisk, type HostDiskOptions } from '../os/disk.ts'
 import type { PinnedDirectory } from '../os/pinned-directory.ts'
+import { segmentFileName } from '../storage/log/commit-log.ts'
+import { listSegments } from '../storage/log/log-recovery.ts'
 
 const prefix = 'file/'
 const newFileBytesMin = 512

@@ -30,8 +30,7 @@
  *   topology/     the topology log of a member: cluster/topology/topology-log-store.ts
  */
 
-import { SunwiseError } from '../base/errors.ts'
-import { otherFormat } from '../base/other-format.ts'
+import { otherFormat, SunwiseError } from '../base/errors.ts'
 import { timeRowKey } from '../cluster/time/time-agreement.ts'
 import type { Metadata, TopologyBucket } from '../cluster/topology/topology.ts'
 import { noUsers, type UserSet } from '../cluster/topology/users.ts'

@@ -6,10 +6,10 @@
 import { SunwiseError } from '../base/errors.ts'
 import { firstPartitionOfShard, partitionOfSlot, shardOfPartition } from '../cluster/slots.ts'
 import type { Catalog, Disk, Done, Logger } from '../env.ts'
+import { nativeCrc32 } from '../os/native-codecs.ts'
 import { type Resharded, reshardLogs } from '../storage/log/log-resharder.ts'
 import { reshardTables } from '../storage/tables/table-catalog.ts'
 import type { PartitionRange } from '../storage/tables/table-manifest.ts'
-import { nativeCrc32 } from '../os/native-codecs.ts'
 import { relistLogFiles } from './log-files.ts'
 import type { LogRow, NodeRecord } from './node-record.ts'
 

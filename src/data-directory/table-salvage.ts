@@ -6,14 +6,14 @@
 import { SunwiseError } from '../base/errors.ts'
 import { Limits } from '../config.ts'
 import type { CatalogEdit, Logger } from '../env.ts'
+import type { HostCatalog } from '../os/catalog.ts'
+import type { HostDisk } from '../os/disk.ts'
+import { nativeCrc32, zstd } from '../os/native-codecs.ts'
 import { tableIdOf } from '../storage/tables/sstable.ts'
 import { loadTables, tableFileName } from '../storage/tables/table-catalog.ts'
 import { checkTable, type TableCheck } from '../storage/tables/table-check.ts'
 import { damageEdit } from '../storage/tables/table-health.ts'
 import { type RowPart, rowEdits, statsKey } from '../storage/tables/table-manifest.ts'
-import type { HostCatalog } from '../os/catalog.ts'
-import type { HostDisk } from '../os/disk.ts'
-import { nativeCrc32, zstd } from '../os/native-codecs.ts'
 import { partitionsOf, tablesDirectory } from './reshard.ts'
 
 /** Suffix of an abandoned table's file. The program ignores such files. */

@@ -2,8 +2,8 @@
 import type { Config } from '../config.ts'
 import type { LoggedEvent } from '../monitoring/event-log.ts'
 import type { TcpPeersOptions } from '../node/member/tcp-peers.ts'
-import type { PinnedDirectory } from '../os/pinned-directory.ts'
 import type { ServerOptions } from '../node/server.ts'
+import type { PinnedDirectory } from '../os/pinned-directory.ts'
 import type { AdminRequest, ErrorMessage, ThreadInit, ToThread } from '../threads/messages.ts'
 
 /** How the store takes part in a cluster. */

@@ -9,9 +9,9 @@ import { EventLog } from '../monitoring/event-log.ts'
 import { initCommandIn } from '../node/member/bootstrap-messages.ts'
 import type { MemberRunner } from '../node/member/member-runner.ts'
 import { Node } from '../node/node.ts'
-import { formatPeerAddress } from '../transport/peer-address.ts'
 import type { ClusterOptions } from '../node/server.ts'
 import { errorMessageOf } from '../threads/thread-errors.ts'
+import { formatPeerAddress } from '../transport/peer-address.ts'
 import type { EmbeddedData, EmbeddedMember, FromNode, Started, ToNode } from './embedded-messages.ts'
 
 assert(parentPort !== null, 'The node of an embedded store must run in a worker thread')

@@ -6,9 +6,9 @@ import { SunwiseError } from '../base/errors.ts'
 import { type KeyPairFiles, Limits } from '../config.ts'
 import type { Logger } from '../env.ts'
 import { isLoopback } from '../os/address.ts'
+import { HostClock } from '../os/clock.ts'
 import { type Addresses, listenersOf } from '../server/protocols.ts'
 import type { ServerCertificate } from '../server/tls-acceptor.ts'
-import { HostClock } from '../os/clock.ts'
 
 export type ClientSecurity = Addresses<{ readonly host: string }> & {
   /** Turns on TLS for clients. */

@@ -23,10 +23,10 @@ import {
   type UserSet,
   usersAfter,
 } from '../cluster/topology/users.ts'
-import type { Logger } from '../env.ts'
-import type { Bucket } from '../replication/requests.ts'
-import { logChanges, metadataEvents } from '../monitoring/change-events.ts'
 import type { NodeRecord } from '../data-directory/node-record.ts'
+import type { Logger } from '../env.ts'
+import { logChanges, metadataEvents } from '../monitoring/change-events.ts'
+import type { Bucket } from '../replication/requests.ts'
 import type { ThreadMetadata } from '../threads/messages.ts'
 
 /** `unconfirmed`: names of the members that may not apply the change yet. */

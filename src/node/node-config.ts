@@ -2,9 +2,9 @@
 import { availableParallelism } from 'node:os'
 import { SunwiseError } from '../base/errors.ts'
 import { type Compression, type Config, ConfigDefaults, Limits } from '../config.ts'
-import { shardsCarriedBy } from '../threads/memory-plan.ts'
 import { machineMemoryBytes } from '../os/machine-memory.ts'
 import { realPathOf } from '../os/pinned-directory.ts'
+import { shardsCarriedBy } from '../threads/memory-plan.ts'
 
 /** Returns the number of shards for the setting `0`: one per core, if memory allows. */
 function defaultShards(options: Pick<Config, 'memoryBytes' | 'valueBytesMax'>): number {

@@ -20,17 +20,6 @@ import { StoreClock } from '../cluster/time/store-clock.ts'
 import { TimeAgreement } from '../cluster/time/time-agreement.ts'
 import { anonymous } from '../cluster/topology/requester.ts'
 import { type Config, residentBytesMax, shardHeapBytesMax } from '../config.ts'
-import type { Catalog } from '../env.ts'
-import { readResyncList } from '../replication/repair/resync-list.ts'
-import { SharedRouting } from '../replication/replica/shared-routing.ts'
-import type { ServerCertificate } from '../server/tls-acceptor.ts'
-import type { ActorId } from '../storage/log/log-control.ts'
-import { segmentsOnDisk } from '../storage/log/log-recovery.ts'
-import { ControlWord, createShardMemory, planShard, type ShardMemory } from '../storage/shard-memory.ts'
-import { reserveBytesOf } from '../storage/space/disk-reserve.ts'
-import { flushBytesOf } from '../storage/space/flusher.ts'
-import { commitTables, loadTables, missingTables, notedDamage } from '../storage/tables/table-catalog.ts'
-import { ViewWord } from '../storage/tables/table-view.ts'
 import { BackupLease } from '../data-directory/backup-lease.ts'
 import { refuseBackups } from '../data-directory/backup-manifest.ts'
 import { type ControlSocket, openControlSocket } from '../data-directory/control-socket.ts'
@@ -52,21 +41,29 @@ import { logDirectoryOf, partitionsOf, tablesDirectory } from '../data-directory
 import { RunActor } from '../data-directory/run-actor.ts'
 import { checkTableMemory } from '../data-directory/table-memory-check.ts'
 import { salvageTables } from '../data-directory/table-salvage.ts'
+import type { Catalog } from '../env.ts'
 import type { EventLog } from '../monitoring/event-log.ts'
-import { SharedStatus } from './member/shared-status.ts'
-import { compactionThreads, shardBudgetOf, youngHeapMiB } from '../threads/memory-plan.ts'
-import { MetadataRegistry } from './metadata-registry.ts'
 import { NodeMetrics } from '../monitoring/metrics/node-metrics.ts'
+import { StatusMonitor } from '../monitoring/status/status-monitor.ts'
 import { HostCatalog } from '../os/catalog.ts'
 import { catalogFileName } from '../os/catalog-file.ts'
 import { HostClock } from '../os/clock.ts'
 import { HostDisk } from '../os/disk.ts'
 import { DiskMonitor } from '../os/disk-monitor.ts'
 import { checkPinned, type PinnedDirectory } from '../os/pinned-directory.ts'
-import { ShardThreads } from './shard-threads.ts'
-import { StatusMonitor } from '../monitoring/status/status-monitor.ts'
+import { readResyncList } from '../replication/repair/resync-list.ts'
+import { SharedRouting } from '../replication/replica/shared-routing.ts'
+import type { ServerCertificate } from '../server/tls-acceptor.ts'
+import type { ActorId } from '../storage/log/log-control.ts'
+import { segmentsOnDisk } from '../storage/log/log-recovery.ts'
+import { ControlWord, createShardMemory, planShard, type ShardMemory } from '../storage/shard-memory.ts'
+import { reserveBytesOf } from '../storage/space/disk-reserve.ts'
+import { flushBytesOf } from '../storage/space/flusher.ts'
+import { commitTables, loadTables, missingTables, notedDamage } from '../storage/tables/table-catalog.ts'
+import { ViewWord } from '../storage/tables/table-view.ts'
 import { CompactionThrottle } from '../threads/compaction-throttle.ts'
 import { JobPool } from '../threads/job-pool.ts'
+import { compactionThreads, shardBudgetOf, youngHeapMiB } from '../threads/memory-plan.ts'
 import type {
   AdminRequest,
   FromThread,
@@ -78,10 +75,19 @@ import type {
   WorkerData,
 } from '../threads/messages.ts'
 import { MetadataBroadcast } from '../threads/metadata-broadcast.ts'
-import { type BellPort, frontEndThread, type Mailbox, type ShardWorker, ShardWorkers } from '../threads/shard-workers.ts'
+import {
+  type BellPort,
+  frontEndThread,
+  type Mailbox,
+  type ShardWorker,
+  ShardWorkers,
+} from '../threads/shard-workers.ts'
 import { createBroadcastMemory, droppedBroadcastsOf } from '../threads/thread-broadcasts.ts'
 import { errorMessageOf, workerFailure } from '../threads/thread-errors.ts'
 import { applicationThread, type Link, threadOfShard } from '../threads/thread-links.ts'
+import { SharedStatus } from './member/shared-status.ts'
+import { MetadataRegistry } from './metadata-registry.ts'
+import { ShardThreads } from './shard-threads.ts'
 
 export type NodeOptions = {
   readonly config: Config

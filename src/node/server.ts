@@ -5,8 +5,10 @@
  */
 import { setFlagsFromString } from 'node:v8'
 import type { Compression, Durability } from '../config.ts'
+import type { EventLog } from '../monitoring/event-log.ts'
 import { probeBinds } from '../os/address.ts'
 import { listenersOf } from '../server/protocols.ts'
+import { limitMainHeap } from '../threads/heap-limits.ts'
 import {
   allowsOpenStore,
   type ClientSecurity,
@@ -14,13 +16,11 @@ import {
   readClientCertificate,
   usersNeeded,
 } from './client-security.ts'
-import type { EventLog } from '../monitoring/event-log.ts'
-import { limitMainHeap } from '../threads/heap-limits.ts'
 import { initCommandIn, lacksUsers } from './member/bootstrap-messages.ts'
 import type { MemberRunner, MemberRunnerOptions, OpenPeers } from './member/member-runner.ts'
 import type { MemberStatus } from './member/shared-status.ts'
-import { configOf } from './node-config.ts'
 import { Node } from './node.ts'
+import { configOf } from './node-config.ts'
 import { servingOf } from './serving.ts'
 
 export type ServerOptions = ClientSecurity & {

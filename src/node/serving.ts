@@ -2,8 +2,8 @@
 import type { Config } from '../config.ts'
 import { createLoginMemory } from '../server/auth/verified-passwords.ts'
 import { serverLimitsOf } from '../server/services.ts'
-import { initCommandIn } from './member/bootstrap-messages.ts'
 import type { ServingInit } from '../threads/messages.ts'
+import { initCommandIn } from './member/bootstrap-messages.ts'
 
 export type Serving = Omit<ServingInit, 'nodeId' | 'warnings'>
 

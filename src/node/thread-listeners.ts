@@ -2,7 +2,10 @@
 
 import { SharedText } from '../base/shared-text.ts'
 import { wallClockOf } from '../cluster/time/store-clock.ts'
+import { listenAtName, socketNames } from '../data-directory/socket-file.ts'
 import type { Logger } from '../env.ts'
+import { DescriptorGuard } from '../os/resource-limits.ts'
+import { version } from '../os/version.ts'
 import { Admission } from '../server/admission.ts'
 import { Authenticator } from '../server/auth/authenticator.ts'
 import { Caller } from '../server/auth/caller.ts'
@@ -11,13 +14,10 @@ import { ListQueue } from '../server/list-queue.ts'
 import { protocols } from '../server/protocols.ts'
 import { Scheduler } from '../server/scheduler.ts'
 import type { ProtocolServer, Services } from '../server/services.ts'
-import { listenAtName, socketNames } from '../data-directory/socket-file.ts'
-import { lacksUsers, waitsForCluster } from './member/bootstrap-messages.ts'
-import { type MemberStatus, SharedStatus } from './member/shared-status.ts'
-import { DescriptorGuard } from '../os/resource-limits.ts'
 import type { ListenMode, ServingInit } from '../threads/messages.ts'
 import type { ThreadRuntime } from '../threads/thread-runtime.ts'
-import { version } from '../os/version.ts'
+import { lacksUsers, waitsForCluster } from './member/bootstrap-messages.ts'
+import { type MemberStatus, SharedStatus } from './member/shared-status.ts'
 
 export type ThreadListenersOptions = {
   readonly serving: ServingInit

@@ -29,6 +29,9 @@ import { TopologyLog } from '../cluster/topology/topology-log.ts'
 import { CatalogTopologyLogStore } from '../cluster/topology/topology-log-store.ts'
 import { type Durability, Limits } from '../config.ts'
 import type { Catalog, Clock, Crc32, Logger, Network, Random, Shards } from '../env.ts'
+import type { ActorId } from '../storage/log/log-control.ts'
+import type { Allocate } from '../storage/record.ts'
+import type { KeyReader } from '../storage/shard-reader.ts'
 import { Coordinator } from './coordinator/coordinator.ts'
 import { Quorums } from './coordinator/quorums.ts'
 import type { Defer } from './coordinator/read-groups.ts'
@@ -40,12 +43,7 @@ import { OversizedKeys } from './repair/oversized-keys.ts'
 import { RepairBudget } from './repair/repair-budget.ts'
 import { RepairTracker } from './repair/repair-tracker.ts'
 import { ReplicaManager } from './repair/replica-manager.ts'
-import {
-  type GatheredReports,
-  type NodeDescription,
-  type ReportRequest,
-  Reports,
-} from './repair/reports.ts'
+import { type GatheredReports, type NodeDescription, type ReportRequest, Reports } from './repair/reports.ts'
 import { ResyncList } from './repair/resync-list.ts'
 import { RollbackCheck } from './repair/rollback-check.ts'
 import { StabilityRounds } from './repair/stability-rounds.ts'
@@ -63,7 +61,6 @@ import {
   PeerNetwork,
   type Respond,
 } from './replica/peer-network.ts'
-import { Promises } from './strong/promises.ts'
 import { ReplicaServer } from './replica/replica-server.ts'
 import { Replicas } from './replica/replicas.ts'
 import type { SharedRouting } from './replica/shared-routing.ts'
@@ -72,9 +69,7 @@ import type { Bucket } from './requests.ts'
 import { candidatesOf, leaderOf } from './strong/candidates.ts'
 import { Forwards } from './strong/forwards.ts'
 import { Leader } from './strong/leader.ts'
-import type { ActorId } from '../storage/log/log-control.ts'
-import type { Allocate } from '../storage/record.ts'
-import type { KeyReader } from '../storage/shard-reader.ts'
+import { Promises } from './strong/promises.ts'
 
 export type MemberOptions = {
   readonly nodeId: string

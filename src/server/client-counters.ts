@@ -13,10 +13,11 @@
  * A reader may see a count that is slightly old. On 64-bit machines it never sees a half-written
  * one.
  */
+
+import { writeKindNames } from '../api/write-kinds.ts'
 import { assert } from '../base/assert.ts'
 import { type ErrorCode, ErrorTable, errorNumberOf, type SunwiseError } from '../base/errors.ts'
 import type { BatchResult } from '../replication/requests.ts'
-import { writeKindNames } from './write-kinds.ts'
 
 /** Stands for the calls of an application that has opened the store itself. */
 export const embeddedProtocol = 'embedded'

@@ -26,8 +26,8 @@ import type { PageReads } from '../storage/tables/page-reads.ts'
 import { compareRecordKey } from '../storage/tables/sstable.ts'
 import type { Tables } from '../storage/tables/tables.ts'
 import { type BucketRange, isInRange, startOf } from './key-range.ts'
-import { endOfIdempotencyRecords, isIdempotencyRecordKey } from './strong/reserved-keys.ts'
 import { passEntriesMax } from './sorted-keys-cache.ts'
+import { endOfIdempotencyRecords, isIdempotencyRecordKey } from './strong/reserved-keys.ts'
 
 /** Selects the keys of a page. */
 export type KeySearch = BucketRange & {

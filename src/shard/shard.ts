@@ -53,7 +53,6 @@ import {
 } from '../versions/version-set.ts'
 import { Backlog } from './backlog.ts'
 import { CommandAt, CommandFlag, CommandWord, FrameKind, joinHalves, writeCommandBytes } from './command.ts'
-import { HeldSteps } from './strong/held-steps.ts'
 import { isHintValue, mergeHintValues } from './hint-record.ts'
 import { Lists } from './lists.ts'
 import { PartitionCommands } from './partition-commands.ts'
@@ -67,6 +66,7 @@ import {
   ShardResponses,
 } from './shard-responses.ts'
 import { publishStatistics } from './shard-statistics.ts'
+import { HeldSteps } from './strong/held-steps.ts'
 import { type RunProgram, Steps } from './strong/steps.ts'
 import { WaitingCommands } from './waiting-commands.ts'
 

@@ -7,11 +7,11 @@ import type { Piscina } from 'piscina'
 import { SunwiseError } from '../base/errors.ts'
 import { Limits } from '../config.ts'
 import type { Jobs } from '../env.ts'
-import { moduleUrl, workerOptions } from '../os/worker-options.ts'
-import { compactionThreads } from './memory-plan.ts'
 import { isShortage } from '../os/resource-limits.ts'
+import { moduleUrl, workerOptions } from '../os/worker-options.ts'
 import type { JobRate } from './compaction-throttle.ts'
 import { JobControl, type JobResult, type JobTask } from './job-task.ts'
+import { compactionThreads } from './memory-plan.ts'
 import { errorOf } from './thread-errors.ts'
 
 const idleMs = 10_000

@@ -12,7 +12,7 @@
  * The decoders accept any bytes and never throw.
  */
 import { ByteReader, ByteWriter } from '../base/bytes.ts'
-import { noId, readId, writeId } from '../base/hex-id.ts'
+import { noId, readId, writeId } from '../base/ids.ts'
 import { Limits } from '../config.ts'
 import type { Lane } from '../env.ts'
 import { parsePeerAddress } from './peer-address.ts'

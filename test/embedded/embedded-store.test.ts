@@ -113,8 +113,7 @@ test('When the node thread ends during close(), all pending calls settle', {
 })
 
 test('A program passed to node -e can open a store and run jobs', { timeout: 120_000 }, async () => {
-  const source = (...path: string[]): string =>
-    JSON.stringify(join(import.meta.dirname, '..', '..', 'src', ...path))
+  const source = (...path: string[]): string => JSON.stringify(join(import.meta.dirname, '..', '..', 'src', ...path))
   const program = `
     import { open } from ${source('index.ts')}
     import { JobPool } from ${source('threads', 'job-pool.ts')}

@@ -7,6 +7,7 @@ import { crc32 } from 'node:zlib'
 import { ByteBudget } from '../../src/base/byte-budget.ts'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
 import { decodeMessage, encodeMessage, type MembershipMessage } from '../../src/cluster/membership/messages.ts'
+import { decodePeerMessage, encodePeerMessage, type PeerMessage } from '../../src/replication/replica/peer-message.ts'
 import {
   encodeFrame,
   FrameDecoder,
@@ -26,7 +27,6 @@ import {
 } from '../../src/transport/handshake.ts'
 import { MessageReader, pieceBytesMin } from '../../src/transport/message-reader.ts'
 import { SendQueue } from '../../src/transport/send-queue.ts'
-import { decodePeerMessage, encodePeerMessage, type PeerMessage } from '../../src/replication/replica/peer-message.ts'
 import { fuzz } from './fuzzing.ts'
 
 const equal = (a: Uint8Array, b: Uint8Array): boolean => Buffer.compare(a, b) === 0

@@ -7,8 +7,8 @@ import { cpSync, lstatSync, readdirSync, readFileSync, rmSync, truncateSync, wri
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { checkLogs } from '../../src/data-directory/log-check.ts'
-import { startServer } from '../../src/node/server.ts'
 import { open } from '../../src/index.ts'
+import { startServer } from '../../src/node/server.ts'
 import { testLog } from '../support/event-log.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 

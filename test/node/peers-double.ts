@@ -3,8 +3,8 @@
  * address is cut off.
  */
 import type { OpenPeers } from '../../src/node/member/member-runner.ts'
-import { PeerCounters } from '../../src/transport/peer-counters.ts'
 import type { Peer, Respond } from '../../src/replication/replica/peer-network.ts'
+import { PeerCounters } from '../../src/transport/peer-counters.ts'
 
 type Received = Parameters<OpenPeers>[0]['received']
 

@@ -5,8 +5,8 @@ import { test } from 'node:test'
 import { restoreBackup } from '../../src/data-directory/backup.ts'
 import { createBackup } from '../../src/data-directory/backup-source.ts'
 import { checkDirectory } from '../../src/data-directory/directory-check.ts'
-import { makeDirectories } from '../../src/os/make-directory.ts'
 import { open } from '../../src/index.ts'
+import { makeDirectories } from '../../src/os/make-directory.ts'
 import { temporaryDirectory } from '../support/temporary-directory.ts'
 
 const nobody = 65_534

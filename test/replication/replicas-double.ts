@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
-import { Promises } from '../../src/replication/strong/promises.ts'
 import { Replicas, type ReplicasOptions } from '../../src/replication/replica/replicas.ts'
+import { Promises } from '../../src/replication/strong/promises.ts'
 import { SimCatalog } from '../sim/sim-catalog.ts'
 
 /** Returns the replicas as `self` sees them. `shards` has only the calls that the test expects. */

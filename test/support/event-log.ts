@@ -1,7 +1,7 @@
 /** Logs for tests. */
 import { type EventName, messageOf } from '../../src/base/events.ts'
-import type { Logger } from '../../src/env.ts'
 import type { ApplicationLogger } from '../../src/embedded/open-options.ts'
+import type { Logger } from '../../src/env.ts'
 import { EventLog } from '../../src/monitoring/event-log.ts'
 
 /** Returns the log of a node that passes each message to `take`, or appends it to an array. */

@@ -6,6 +6,7 @@ import { SunwiseError } from '../../src/base/errors.ts'
 import type { EpochMs, MonotonicMs } from '../../src/base/ids.ts'
 import { Limits } from '../../src/config.ts'
 import type { FrameTarget } from '../../src/env.ts'
+import type { Callback, WriteOptions } from '../../src/replication/requests.ts'
 import {
   cancelWaitMs,
   containingBugs,
@@ -14,7 +15,6 @@ import {
   requestServer,
   signalOf,
 } from '../../src/threads/request-link.ts'
-import type { Callback, WriteOptions } from '../../src/replication/requests.ts'
 import { fc } from '../support/property.ts'
 
 /** Both ends of a link. A frame is overwritten once it was read, as in a ring buffer. */

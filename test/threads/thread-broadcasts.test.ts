@@ -2,13 +2,9 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { SunwiseError } from '../../src/base/errors.ts'
 import { Limits } from '../../src/config.ts'
-import {
-  createBroadcastMemory,
-  droppedBroadcastsOf,
-  ThreadBroadcasts,
-} from '../../src/threads/thread-broadcasts.ts'
 import { bytesOf, textOf } from '../../src/redis/binary-text.ts'
 import { Channel } from '../../src/replication/replica/peer-network.ts'
+import { createBroadcastMemory, droppedBroadcastsOf, ThreadBroadcasts } from '../../src/threads/thread-broadcasts.ts'
 
 /** Members a, b and c, each with a node thread and two workers. Threads are named like `b1`. */
 class Cluster {

@@ -7,9 +7,9 @@ import { test } from 'node:test'
 import { setImmediate as nextIteration } from 'node:timers/promises'
 import { createRing } from '../../src/base/ring-buffer.ts'
 import { Limits } from '../../src/config.ts'
+import { FrameKind } from '../../src/shard/command.ts'
 import { createBellPorts, Doorbell } from '../../src/threads/doorbell.ts'
 import { type Link, ThreadLinks, threadOfShard } from '../../src/threads/thread-links.ts'
-import { FrameKind } from '../../src/shard/command.ts'
 import { until } from '../support/wait.ts'
 
 type Received = { readonly from: number; readonly kind: number; readonly payload: number }

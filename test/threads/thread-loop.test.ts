@@ -4,10 +4,10 @@ import { test } from 'node:test'
 import { setImmediate as nextIteration } from 'node:timers/promises'
 import { createRing } from '../../src/base/ring-buffer.ts'
 import { Limits } from '../../src/config.ts'
+import { FrameKind } from '../../src/shard/command.ts'
 import { createBellPorts, Doorbell } from '../../src/threads/doorbell.ts'
 import { ThreadLinks, threadOfShard } from '../../src/threads/thread-links.ts'
 import { ThreadLoop } from '../../src/threads/thread-loop.ts'
-import { FrameKind } from '../../src/shard/command.ts'
 import { until } from '../support/wait.ts'
 
 /** A worker driven by a ThreadLoop, and a front end driven by the test. */

@@ -5,14 +5,14 @@
  */
 import { open } from 'node:fs/promises'
 import type { Readable } from 'node:stream'
+import { checkIdempotencyKey } from '../../api/idempotency-key.ts'
+import { keyMember, textOfBytes, valueMember } from '../../api/key-bytes.ts'
 import type { PlainValue, WriteResponse } from '../../api/results.ts'
 import type { ClearOptions, ListedEntry, ListedKey } from '../../api/store.ts'
 import { unchanged, type WriteRequest } from '../../api/transport.ts'
+import { incrementOperand } from '../../api/write-kinds.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { checkIdempotencyKey } from '../../base/idempotency-key.ts'
-import { keyMember, textOfBytes, valueMember } from '../../client/key-bytes.ts'
 import { Limits } from '../../config.ts'
-import { incrementOperand } from '../../server/write-kinds.ts'
 import { DefaultType } from '../../versions/content-types.ts'
 import {
   type CommandContext,

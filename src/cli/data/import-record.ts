@@ -15,11 +15,11 @@
  * Nothing is guessed: unknown members, unpaired surrogates and invalid base64 are refused.
  */
 
+import { keyMember, textOfBytes, valueMember } from '../../api/key-bytes.ts'
 import type { PlainValue } from '../../api/results.ts'
 import { durationExpected, isExpiryMs, parseDurationMs } from '../../base/duration.ts'
 import { suggestionFor } from '../../base/suggestion.ts'
 import { isObject } from '../../client/http-response.ts'
-import { keyMember, textOfBytes, valueMember } from '../../client/key-bytes.ts'
 import { Limits } from '../../config.ts'
 
 export type ImportValue = {

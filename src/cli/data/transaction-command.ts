@@ -4,10 +4,10 @@
  */
 import { readFile } from 'node:fs/promises'
 import { text } from 'node:stream/consumers'
+import { checkIdempotencyKey } from '../../api/idempotency-key.ts'
+import { keyMember, valueMember } from '../../api/key-bytes.ts'
 import { type Committed, noOptions, Operation, type TransactionStep } from '../../api/transport.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { checkIdempotencyKey } from '../../base/idempotency-key.ts'
-import { keyMember, valueMember } from '../../client/key-bytes.ts'
 import { Limits } from '../../config.ts'
 import { transactionOperationOf } from '../../server/http/batch-operation.ts'
 import { type CommandContext, clientOf, textOption } from '../command-context.ts'

@@ -22,7 +22,7 @@
 
 import { assert } from '../../base/assert.ts'
 import { ByteReader, ByteWriter } from '../../base/bytes.ts'
-import { readId, writeId } from '../../base/hex-id.ts'
+import { readId, writeId } from '../../base/ids.ts'
 
 export const membershipVersion = 1
 export const memberStates = ['alive', 'suspect', 'dead', 'left'] as const

@@ -19,7 +19,7 @@
 import * as v from 'valibot'
 import { ByteReader, ByteWriter, copyOf, isSameBytes } from '../../base/bytes.ts'
 import { Codec } from '../../base/codec.ts'
-import { idOf } from '../../base/hex-id.ts'
+import { idOf } from '../../base/ids.ts'
 import { bytes as binary, hex64, type Infer, isEqual, u32 } from '../../base/shape.ts'
 import { SipHash } from '../../base/siphash.ts'
 import { Limits } from '../../config.ts'

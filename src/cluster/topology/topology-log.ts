@@ -33,7 +33,7 @@
  */
 import { assert } from '../../base/assert.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { noId } from '../../base/hex-id.ts'
+import { noId } from '../../base/ids.ts'
 import { Limits } from '../../config.ts'
 import type { Random } from '../../env.ts'
 import { majorityOf } from './paxos.ts'

@@ -10,6 +10,8 @@ import { errorNumberOf } from '../../base/errors.ts'
 import { type MemberState, memberStates } from '../../cluster/membership/messages.ts'
 import { type Impact, impactOperations } from '../../cluster/status.ts'
 import { movesLeft } from '../../cluster/topology/moves.ts'
+import { residentBytes } from '../../os/resident-memory.ts'
+import { version } from '../../os/version.ts'
 import type { Member } from '../../replication/member.ts'
 import { repairKinds } from '../../replication/repair/repair-budget.ts'
 import {
@@ -25,9 +27,7 @@ import type { Shard } from '../../shard/shard.ts'
 import { keysIn } from '../../storage/bucket-usage.ts'
 import { ControlWord, ShardState, shardMetricsOf, WriteRefusal } from '../../storage/shard-memory.ts'
 import type { DiskReserve } from '../../storage/space/disk-reserve.ts'
-import { residentBytes } from '../../os/resident-memory.ts'
 import type { PeerTraffic } from '../../transport/peer-counters.ts'
-import { version } from '../../os/version.ts'
 import { type Histogram, type Metric, rowsOf } from './metric.ts'
 
 export type MetricSources = {
@@ -313,8 +313,10 @@ export const metricTable = {
       { state: ['suspect', 'dead'] },
     ),
     cluster('sunwise_cluster_epoch', 'Epoch of the topology that this node uses', (member) => member.topology!.epoch),
-    cluster('sunwise_cluster_moves_left', 'Partitions whose replicas, or only their order, have yet to change', (member) =>
-      movesLeft(member.topology!),
+    cluster(
+      'sunwise_cluster_moves_left',
+      'Partitions whose replicas, or only their order, have yet to change',
+      (member) => movesLeft(member.topology!),
     ),
     cluster(
       'sunwise_left_over_partitions',
@@ -365,7 +367,11 @@ export const metricTable = {
     cluster('sunwise_hints', 'Hints that wait for their node', (member) => member.hints.count),
     cluster('sunwise_hint_bytes', 'Bytes of the hint budget in use', (member) => member.hints.bytes),
     cluster('sunwise_hints_kept_total', 'Hints stored for unreachable nodes', (member) => member.hints.counters.kept),
-    cluster('sunwise_hints_delivered_total', 'Hints delivered to their node', (member) => member.hints.counters.delivered),
+    cluster(
+      'sunwise_hints_delivered_total',
+      'Hints delivered to their node',
+      (member) => member.hints.counters.delivered,
+    ),
     cluster(
       'sunwise_hints_dropped_total',
       'Hints dropped and left to repair',

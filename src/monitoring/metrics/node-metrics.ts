@@ -1,5 +1,6 @@
 /** The figures of a node, on its node thread: as Prometheus text, as they are now, and over time. */
 import type { NodeFigures, StatusSample } from '../../cluster/status.ts'
+import { residentBytes } from '../../os/resident-memory.ts'
 import {
   ClientTotals,
   type CounterMemory,
@@ -7,7 +8,6 @@ import {
   embeddedProtocol,
 } from '../../server/client-counters.ts'
 import { protocols } from '../../server/protocols.ts'
-import { residentBytes } from '../../os/resident-memory.ts'
 import { History } from './history.ts'
 import { renderMetrics } from './metric.ts'
 import { allMetrics, type MetricSources, sumOverShards } from './metric-table.ts'

@@ -279,7 +279,8 @@ export class MemberLifecycle {
     else if (name !== undefined && !this.#isSettled) this.#takeName(member, name, nowMs)
     if (this.#status === 'member') return
     this.#admittedMs ??= nowMs
-    const canServe = this.#isCurrent(member) && quorumsMissing(member.topology!, (nodeId) => member.isAlive(nodeId)) === 0
+    const canServe =
+      this.#isCurrent(member) && quorumsMissing(member.topology!, (nodeId) => member.isAlive(nodeId)) === 0
     if (!canServe && nowMs < this.#admittedMs + reachMs) return
     const { logger, noteMember } = this.#options
     this.#warnOfPlacement(own)

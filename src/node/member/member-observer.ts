@@ -5,11 +5,11 @@ import { compareNames } from '../../cluster/names.ts'
 import { quorumsMissing } from '../../cluster/topology/replica-sets.ts'
 import type { Topology, TopologyMember } from '../../cluster/topology/topology.ts'
 import type { Clock } from '../../env.ts'
-import type { Member } from '../../replication/member.ts'
-import type { Backlog, GatheredReports, NodeReport } from '../../replication/repair/reports.ts'
 import { type ImpactInput, isImpaired, type NodeCondition, unimpaired } from '../../monitoring/status/impact.ts'
 import { type DatedFinding, dated, type Finding, listOf } from '../../monitoring/status/problems.ts'
 import type { MemberView, NodesView } from '../../monitoring/status/status-monitor.ts'
+import type { Member } from '../../replication/member.ts'
+import type { Backlog, GatheredReports, NodeReport } from '../../replication/repair/reports.ts'
 import { partitionCountsOf } from './cluster-report.ts'
 import type { MemberSettings } from './member-lifecycle.ts'
 import type { MemberStatus } from './shared-status.ts'
@@ -109,7 +109,9 @@ export class MemberObserver implements MemberView {
     for (const nodeId of this.#lastReports.keys()) if (!members.has(nodeId)) this.#lastReports.delete(nodeId)
     for (const nodeId of this.#outdated) if (!members.has(nodeId)) this.#outdated.delete(nodeId)
     for (const nodeId of members) if (!member.isAlive(nodeId)) this.#outdated.add(nodeId)
-    const unknown = [...members].filter((nodeId) => this.#currentReportOf(nodeId) === undefined && member.isAlive(nodeId))
+    const unknown = [...members].filter(
+      (nodeId) => this.#currentReportOf(nodeId) === undefined && member.isAlive(nodeId),
+    )
     if (unknown.length === 0 && this.clock.monotonicMs() < this.#nextRefreshMs) return
     const isAnyImpaired = [...members].some((nodeId) => isImpaired(this.#currentReportOf(nodeId)))
     this.#nextRefreshMs = this.clock.monotonicMs() + (isAnyImpaired ? refresh.impairedIntervalMs : refresh.intervalMs)
@@ -171,7 +173,11 @@ export class MemberObserver implements MemberView {
     }
   }
 
-  #clusterFindings(member: Member, isUp: (nodeId: string) => boolean, topology: Topology = member.topology!): Finding[] {
+  #clusterFindings(
+    member: Member,
+    isUp: (nodeId: string) => boolean,
+    topology: Topology = member.topology!,
+  ): Finding[] {
     const down = topology.members.flatMap(({ nodeId, name = nodeId }) => (isUp(nodeId) ? [] : name))
     const missing = down.length === 0 ? 0 : quorumsMissing(topology, isUp)
     const keys =

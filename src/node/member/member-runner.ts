@@ -36,6 +36,9 @@ import { changeMetadata, create, foundedWith, type NewMember } from '../../clust
 import { isSameUsers } from '../../cluster/topology/users.ts'
 import type { Config } from '../../config.ts'
 import type { Logger, Network } from '../../env.ts'
+import { nativeCrc32 } from '../../os/native-codecs.ts'
+import { HostRandom } from '../../os/random.ts'
+import { idleTickMs, Ticker } from '../../os/ticker.ts'
 import { Member, type MemberOptions } from '../../replication/member.ts'
 import {
   admissionMessage,
@@ -44,21 +47,18 @@ import {
   type Peer,
   type Respond,
 } from '../../replication/replica/peer-network.ts'
-import { idleTickMs, Ticker } from '../../os/ticker.ts'
 import type { ServerCertificate } from '../../server/tls-acceptor.ts'
-import { DirectoryApi } from '../directory-api.ts'
-import type { Decision } from '../metadata-registry.ts'
-import type { Node } from '../node.ts'
-import { nativeCrc32 } from '../../os/native-codecs.ts'
-import { HostRandom } from '../../os/random.ts'
-import type { PeerTraffic } from '../../transport/peer-counters.ts'
-import type { ThreadListeners, ThreadListenersOptions } from '../thread-listeners.ts'
 import type { FromThread, ServingInit, ToThread } from '../../threads/messages.ts'
 import { containingBugs, type NodeCall, requestServer } from '../../threads/request-link.ts'
 import { errorMessageOf } from '../../threads/thread-errors.ts'
 import { applicationThread } from '../../threads/thread-links.ts'
 import { iterationMsMax, ThreadLoop } from '../../threads/thread-loop.ts'
 import { ThreadRuntime } from '../../threads/thread-runtime.ts'
+import type { PeerTraffic } from '../../transport/peer-counters.ts'
+import { DirectoryApi } from '../directory-api.ts'
+import type { Decision } from '../metadata-registry.ts'
+import type { Node } from '../node.ts'
+import type { ThreadListeners, ThreadListenersOptions } from '../thread-listeners.ts'
 import { waitsForCluster } from './bootstrap-messages.ts'
 import { ClusterAdmin } from './cluster-admin.ts'
 import { isAtRest } from './cluster-report.ts'
@@ -345,9 +345,7 @@ export class MemberRunner {
 
   get #hasOthers(): boolean {
     const { nodeId } = this.#options.node.identity
-    return (
-      this.topology?.members.some((each) => each.nodeId !== nodeId && this.#member!.isAlive(each.nodeId)) ?? false
-    )
+    return this.topology?.members.some((each) => each.nodeId !== nodeId && this.#member!.isAlive(each.nodeId)) ?? false
   }
 
   /**

@@ -57,14 +57,14 @@ import type {
   WriteResponse,
 } from '../requests.ts'
 import type { Forwards } from '../strong/forwards.ts'
+import { StrongRequests } from '../strong/strong-requests.ts'
+import { WholeTransactionList } from '../strong/whole-transaction-list.ts'
 import { type BatchTarget, runBatch } from './batch.ts'
 import { Mutations } from './mutations.ts'
 import type { Quorums } from './quorums.ts'
 import { type Defer, ReadGroups } from './read-groups.ts'
 import { ResponseBuilder } from './response-builder.ts'
 import { SingleReplicaWrite } from './single-replica-write.ts'
-import { StrongRequests } from '../strong/strong-requests.ts'
-import { WholeTransactionList } from '../strong/whole-transaction-list.ts'
 
 export type CoordinatorOptions = {
   /** Id of this node in its cluster. Undefined if it is in none. */

@@ -8,17 +8,17 @@
  */
 import type { ByteBudget } from '../../base/byte-budget.ts'
 import { SunwiseError } from '../../base/errors.ts'
+import { LatencyEstimate } from '../../base/latency-estimate.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import { Limits } from '../../config.ts'
 import type { Clock } from '../../env.ts'
 import { stalledLast } from '../quorum.ts'
 import { decodeDigestList } from '../replica/digest-list.ts'
-import type { Promises } from '../strong/promises.ts'
 import { type ConfirmResponse, clientCall } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
 import type { Bucket, Callback, Confirmed, DigestCheck, ReceiptNode } from '../requests.ts'
-import { LatencyEstimate } from './latency-estimate.ts'
+import type { Promises } from '../strong/promises.ts'
 
 export type DigestChecksOptions = {
   /** This node. */

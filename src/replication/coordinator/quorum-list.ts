@@ -31,6 +31,7 @@
 
 import { copyOf, equalBytes } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
+import { LatencyEstimate } from '../../base/latency-estimate.ts'
 import { SipHash } from '../../base/siphash.ts'
 import { partitionOfSlot, slotOfTag } from '../../cluster/slots.ts'
 import { Limits } from '../../config.ts'
@@ -40,6 +41,7 @@ import type { ActorRegistry } from '../../versions/actor-registry.ts'
 import { decodeSet } from '../../versions/set-codec.ts'
 import { liveVersions, sync, type VersionSet } from '../../versions/version-set.ts'
 import { badCursor, isRangeList } from '../checks.ts'
+import { CursorCodec, type CursorScope } from '../cursor.ts'
 import type { Found, FoundPage } from '../found.ts'
 import { acksNeeded, isTransientForRead, retryDelayMs, suspectWaitMs } from '../quorum.ts'
 import type { StoredPage } from '../replica/local-shards.ts'
@@ -47,8 +49,6 @@ import { mergePages, type PageRange, type ReplicaPage, readPages } from '../repl
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
 import type { Bucket, Callback, ListOptions, QuorumLevel, Receipt, ReceiptNode } from '../requests.ts'
-import { CursorCodec, type CursorScope } from '../cursor.ts'
-import { LatencyEstimate } from './latency-estimate.ts'
 import { admitReturned } from './quorum-read.ts'
 
 export type QuorumListOptions = {

@@ -23,6 +23,7 @@
 import type { ByteBudget } from '../../base/byte-budget.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { IntMap } from '../../base/int-map.ts'
+import { LatencyEstimate } from '../../base/latency-estimate.ts'
 import { partitionOfKey } from '../../cluster/slots.ts'
 import type { Durability } from '../../config.ts'
 import type { Clock } from '../../env.ts'
@@ -50,9 +51,8 @@ import {
 import { clientCall, type ReplicaReadResponse } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
-import { hasLeader } from '../strong/term.ts'
 import type { Bucket, Callback, QuorumLevel, ReceiptNode } from '../requests.ts'
-import { LatencyEstimate } from './latency-estimate.ts'
+import { hasLeader } from '../strong/term.ts'
 import { NodeMap } from './node-map.ts'
 
 export type QuorumReadsOptions = {

@@ -25,11 +25,9 @@ import { termOfRecord } from '../../versions/strong/step.ts'
 import type { VersionSet } from '../../versions/version-set.ts'
 import type { Found, FoundPage } from '../found.ts'
 import { checkLevel, isTransientForRead } from '../quorum.ts'
-import type { Promises } from '../strong/promises.ts'
 import type { HintSink } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
-import { firstTerm } from '../strong/term.ts'
 import type {
   Bucket,
   Callback,
@@ -42,6 +40,8 @@ import type {
   WriteOptions,
 } from '../requests.ts'
 import type { Majorities, TermKey } from '../strong/leader.ts'
+import type { Promises } from '../strong/promises.ts'
+import { firstTerm } from '../strong/term.ts'
 import { DigestChecks } from './digest-checks.ts'
 import { type InspectedReplica, KeyInspector } from './key-inspector.ts'
 import { Postponed } from './postponed.ts'

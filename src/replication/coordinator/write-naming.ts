@@ -7,12 +7,12 @@
 import type { ByteBudget } from '../../base/byte-budget.ts'
 import type { SunwiseError } from '../../base/errors.ts'
 import { IntMap } from '../../base/int-map.ts'
+import { LatencyEstimate } from '../../base/latency-estimate.ts'
 import type { Clock } from '../../env.ts'
 import { concernsOneReplica, isTransient, nodesOf, quorumNotMet, stalledLast } from '../quorum.ts'
 import { clientCall, type ReplicaWriteResponse, type WriteRequest } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
-import { LatencyEstimate } from './latency-estimate.ts'
 
 export type WriteNamingOptions = {
   /** This node. */

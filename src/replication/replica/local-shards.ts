@@ -41,7 +41,12 @@ import {
   replicaListSize,
   type WriteCommand,
 } from '../../shard/command-codec.ts'
-import { decodeStepResult, encodeStepCommand, type StepCommand, type StepResult } from '../../shard/strong/step-command.ts'
+import {
+  decodeStepResult,
+  encodeStepCommand,
+  type StepCommand,
+  type StepResult,
+} from '../../shard/strong/step-command.ts'
 import type { ActorId } from '../../storage/log/log-control.ts'
 import { ReadResult } from '../../storage/memory/memtable-reader.ts'
 import { EntryReader } from '../../storage/page-entries.ts'

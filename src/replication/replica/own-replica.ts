@@ -4,8 +4,8 @@ import { CompareVerb } from '../../shard/command.ts'
 import type { ReplicaListRequest } from '../../shard/command-codec.ts'
 import { withOutcome } from '../quorum.ts'
 import type { Callback } from '../requests.ts'
-import type { LocalShards, StoredPage } from './local-shards.ts'
 import type { Acceptor } from './acceptor.ts'
+import type { LocalShards, StoredPage } from './local-shards.ts'
 import type {
   Call,
   CompareRequest,
@@ -22,13 +22,12 @@ import type {
   WriteRequest,
 } from './replica.ts'
 import { mergeEach } from './replica.ts'
-import { hasLeader, replicaCountOf } from '../strong/term.ts'
 
 export type OwnReplicaOptions = {
   readonly localShards: Pick<LocalShards, 'write' | 'read' | 'merge' | 'list' | 'compare' | 'isResyncing'>
   readonly hints: Pick<HintSink, 'keep'>
   /** Undefined outside of a cluster, where no request has a term. */
-  readonly promises?: Pick<Acceptor, 'of' | 'admit' | 'prepare'>
+  readonly promises?: Pick<Acceptor, 'promisedFor' | 'admit' | 'prepare'>
 }
 
 const nothing = new Uint8Array(0)
@@ -80,7 +79,7 @@ export class OwnReplica implements Replica {
       if (problem !== undefined) return done(withOutcome(problem, 'none'), undefined)
       this.#shards.read(bucketId, key, timeoutMs, (error, held) => {
         // Read after the record, the promise is at least the one under which that was shown.
-        const promised = promises.of(partition, replicaCountOf(term))
+        const promised = promises.promisedFor(partition, term)
         done(error, held && { set: held.set, isDurable: held.isDurable, promised })
       })
     })

@@ -6,10 +6,10 @@
 import { SunwiseError } from '../../base/errors.ts'
 import type { ReplicaListRequest } from '../../shard/command-codec.ts'
 import type { Callback, Receipt } from '../requests.ts'
+import type { Acceptor } from './acceptor.ts'
 import type { LocalShards, StoredPage } from './local-shards.ts'
 import { type PeerCalls, refusedBy } from './peer-calls.ts'
 import type { ForwardResponseMessage, MergeResponseMessage, PeerFailure } from './peer-message.ts'
-import type { Acceptor } from './acceptor.ts'
 import type {
   Call,
   CompareRequest,

@@ -14,6 +14,7 @@ import { hasNote } from '../../versions/set-codec.ts'
 import { isSameDigest, readDigest } from '../../versions/version-set.ts'
 import { bucketNotHere, decodedSet, isTransient, nodesOf, type ReplicaRefusal, tooLate, wrongEpoch } from '../quorum.ts'
 import type { Bucket, Callback } from '../requests.ts'
+import type { Acceptor } from './acceptor.ts'
 import { decodeDigestList } from './digest-list.ts'
 import type { HintCredit } from './hint-credit.ts'
 import { type LocalShards, needsBlock, upTo } from './local-shards.ts'
@@ -33,7 +34,6 @@ import {
   type ResponseMessage,
   type WriteMessage,
 } from './peer-message.ts'
-import type { Acceptor } from './acceptor.ts'
 import { type Call, type LeadRequest, type Led, type MergeResponse, type MergeResult, mergeEach } from './replica.ts'
 import type { Replicas } from './replicas.ts'
 import type { Routing } from './routing.ts'

@@ -40,7 +40,6 @@ import {
   waitsForSuspects,
   withOutcome,
 } from '../quorum.ts'
-import type { Promises } from './promises.ts'
 import { clientCall, type Led } from '../replica/replica.ts'
 import type { Replicas } from '../replica/replicas.ts'
 import type { Routing } from '../replica/routing.ts'
@@ -49,6 +48,7 @@ import { StallWatch } from '../stall-watch.ts'
 import { Backoff } from './backoff.ts'
 import { candidatesOf, leaderOf } from './candidates.ts'
 import type { Leader, Majorities } from './leader.ts'
+import type { Promises } from './promises.ts'
 
 export type ForwardsOptions = {
   /** This node. */

@@ -44,12 +44,12 @@ import { decodeRequest, keysOfRequest } from '../../versions/strong/step-codec.t
 import type { VersionSet } from '../../versions/version-set.ts'
 import { decodedSet, tooLate, unreachable, withOutcome, wrongEpoch } from '../quorum.ts'
 import { emptySet, type LocalShards, needsBlock } from '../replica/local-shards.ts'
-import { notLeader, type Promises } from './promises.ts'
 import type { LeadRequest, Led } from '../replica/replica.ts'
 import type { Routing } from '../replica/routing.ts'
-import { nextTerm } from './term.ts'
 import type { Bucket, Callback, Receipt } from '../requests.ts'
 import { candidatesOf, leaderOf, positionsOf } from './candidates.ts'
+import { notLeader, type Promises } from './promises.ts'
+import { nextTerm } from './term.ts'
 
 /** A key in one term. */
 export type TermKey = {

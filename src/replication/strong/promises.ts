@@ -14,7 +14,7 @@ import { Limits } from '../../config.ts'
 import type { Catalog, CatalogEdit, Done } from '../../env.ts'
 import type { Acceptor } from '../replica/acceptor.ts'
 import type { Routing } from '../replica/routing.ts'
-import { firstTerm, replicaCountOf, withReplicaCount, hasLeader } from './term.ts'
+import { firstTerm, hasLeader, replicaCountOf, withReplicaCount } from './term.ts'
 
 export type PromisesOptions = {
   readonly catalog: Pick<Catalog, 'get' | 'commit'>
@@ -75,6 +75,11 @@ export class Promises implements Acceptor {
     this.learn(partition, term)
     const promised = this.of(partition, replicaCountOf(term))
     return promised > term ? notLeader(partition, promised) : undefined
+  }
+
+  /** Returns the promise with which `term` is compared: the one for its number of replicas. */
+  promisedFor(partition: number, term: number): number {
+    return this.of(partition, replicaCountOf(term))
   }
 
   /** Promises the term of a read, or fails with NOT_LEADER. Round 0 needs no promise. */

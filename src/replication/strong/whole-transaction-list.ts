@@ -28,9 +28,9 @@ import type { KeyState } from '../../versions/strong/step-codec.ts'
 import { decodeUndoPage, UndoKind, type UndoRequest } from '../../versions/strong/undo-codec.ts'
 import type { ActorTable } from '../../versions/version-set.ts'
 import { badCursor } from '../checks.ts'
+import { CursorCodec, type CursorPosition, type CursorScope } from '../cursor.ts'
 import type { FoundPage } from '../found.ts'
 import type { Bucket, Callback, ListedKey, ListOptions, ListPage, Receipt } from '../requests.ts'
-import { CursorCodec, type CursorPosition, type CursorScope } from '../cursor.ts'
 import type { StrongRequests, Undone } from './strong-requests.ts'
 
 export type WholeTransactionListOptions = {

@@ -11,12 +11,13 @@
  * `key64` and `context` are base64url, `value64` is padded base64. `key` and `value` stand for the
  * UTF-8 bytes of the text. A string with an unpaired surrogate is refused.
  */
+
+import { checkIdempotencyKey } from '../../api/idempotency-key.ts'
+import { incrementOperand, writeKindNames, writeKinds } from '../../api/write-kinds.ts'
 import { durationExpected, isExpiryMs } from '../../base/duration.ts'
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
-import { checkIdempotencyKey } from '../../base/idempotency-key.ts'
 import { quote, suggest } from '../../base/suggestion.ts'
 import type { BatchOperation, TransactionOperation, WriteOptions } from '../../replication/requests.ts'
-import { incrementOperand, writeKindNames, writeKinds } from '../write-kinds.ts'
 import { decodeBase64, decodeBase64Url } from './base64.ts'
 import { checkNumbering, isWriteId, parseTtlMs, writeIdRule } from './query.ts'
 import { checkContentType, parseContext } from './request-fields.ts'

@@ -7,13 +7,14 @@
  * The values in one response are limited to `Limits.responseBytesMax` bytes. Further reads get
  * RESPONSE_LIMIT, and the client can repeat them. The first key is returned whatever its size.
  */
+
+import { incrementDescriptions, writeKinds } from '../../api/write-kinds.ts'
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { checkQuorum } from '../../replication/quorum.ts'
 import type { BatchOperation, BatchResult, TransactionOperation } from '../../replication/requests.ts'
 import type { Caller } from '../auth/caller.ts'
 import { Operation } from '../client-counters.ts'
-import { incrementDescriptions, writeKinds } from '../write-kinds.ts'
 import { authorize, forbidden, withCaller } from './access.ts'
 import { batchOperationOf, operationNames } from './batch-operation.ts'
 import type { Front } from './front.ts'

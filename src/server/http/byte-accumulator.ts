@@ -6,7 +6,7 @@
  *
  * Memory of copied chunks is freed at once if nothing else uses it.
  */
-import { freeBuffer } from '../free-buffer.ts'
+import { freeBuffer } from '../../os/free-memory.ts'
 
 /**
  * Returns how much memory to reserve after `bytes` of `announcedBytes` have arrived. It grows with

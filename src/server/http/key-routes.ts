@@ -5,14 +5,15 @@
  * Contexts and preconditions are separate. `Sunwise-Context` names the versions that a write
  * replaces, and never makes it fail. `If-Match` and `If-None-Match` can.
  */
+
+import { checkIdempotencyKey } from '../../api/idempotency-key.ts'
+import { incrementOperand, writeKinds } from '../../api/write-kinds.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { checkIdempotencyKey } from '../../base/idempotency-key.ts'
+import { freeBuffer } from '../../os/free-memory.ts'
 import { checkQuorum } from '../../replication/quorum.ts'
 import type { Bucket, ReadOptions, ReadResponse, WriteOptions, WriteResponse } from '../../replication/requests.ts'
 import type { WriteKind } from '../../versions/mutation.ts'
 import { Operation } from '../client-counters.ts'
-import { freeBuffer } from '../free-buffer.ts'
-import { incrementOperand, writeKinds } from '../write-kinds.ts'
 import { forbidden, refuse } from './access.ts'
 import type { Front } from './front.ts'
 import type { HttpRequest } from './http-request.ts'

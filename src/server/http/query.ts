@@ -7,13 +7,13 @@
  * wrong guess would list other keys.
  */
 
+import { incrementDescriptions } from '../../api/write-kinds.ts'
 import { durationExpected, formatDurationMs, parseDurationMs, parseTimeoutMs } from '../../base/duration.ts'
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import { quote, suggest } from '../../base/suggestion.ts'
 import { type Durability, Limits } from '../../config.ts'
 import type { QuorumLevel } from '../../replication/requests.ts'
 import type { IncrementFields } from '../../versions/counter.ts'
-import { incrementDescriptions } from '../write-kinds.ts'
 import { decodeBase64Url } from './base64.ts'
 import { base64url, duration, quorum, type Schema, ttl, writeId } from './schemas.ts'
 import { decodePercent } from './target.ts'

@@ -2,9 +2,10 @@
  * The declaration of a route. Each route is declared once, beside its handler. The declaration
  * gives the access rule, the schemas that validate requests, and the OpenAPI document.
  */
+
+import { refusalCodes } from '../../api/write-kinds.ts'
 import type { ErrorCode } from '../../base/errors.ts'
 import type { Action } from '../auth/caller.ts'
-import { refusalCodes } from '../write-kinds.ts'
 import { refuse } from './access.ts'
 import type { RequestHeaderName, ResponseHeaderName } from './header-names.ts'
 import type { NodeRequest } from './node-request.ts'

@@ -4,7 +4,7 @@
  * control characters that JSON would inflate. Otherwise it is base64 (`value64`).
  */
 import { isUtf8 } from 'node:buffer'
-import { isPlainText } from '../../base/json-text.ts'
+import { isPlainText } from '../../base/control-characters.ts'
 import type { ReadResponse, Receipt, StoredValue, WriteResponse } from '../../replication/requests.ts'
 import { bufferOf, encodeBase64, encodeBase64Url } from './base64.ts'
 import { isHeaderText } from './request-fields.ts'

@@ -3,8 +3,9 @@
  * all. Body and response are those of a batch, with one more operation: `check`. A faulty or failed
  * operation fails the whole request, and the problem has its index as `operation`.
  */
+
+import { checkIdempotencyKey } from '../../api/idempotency-key.ts'
 import { SunwiseError } from '../../base/errors.ts'
-import { checkIdempotencyKey } from '../../base/idempotency-key.ts'
 import { Limits } from '../../config.ts'
 import type { TransactionOperation } from '../../replication/requests.ts'
 import { Operation } from '../client-counters.ts'

@@ -8,10 +8,10 @@
 import { SunwiseError } from '../../base/errors.ts'
 import { stackOf } from '../../base/events.ts'
 import { anonymous } from '../../cluster/topology/requester.ts'
+import { countDropped } from '../../os/free-memory.ts'
 import { isError, Refusal, type Reply, replyBytes } from '../../redis/reply.ts'
 import { mayPipeline, tooManyRequests } from '../admission.ts'
 import { Operation } from '../client-counters.ts'
-import { countDropped } from '../free-buffer.ts'
 import { permissionRefusal } from './calls.ts'
 import type { Call, Client, Command } from './client.ts'
 import {

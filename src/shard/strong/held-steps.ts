@@ -5,8 +5,8 @@ import { Holds, holdKeyOf } from '../../versions/strong/holds.ts'
 import { holdAt } from '../../versions/strong/step-codec.ts'
 import { CommandAt, CommandWord, writeCommandBytes } from '../command.ts'
 import type { ShardClock } from '../shard-responses.ts'
-import { requestWithoutTermAt } from './step-command.ts'
 import type { WaitingCommand } from '../waiting-commands.ts'
+import { requestWithoutTermAt } from './step-command.ts'
 
 export class HeldSteps {
   readonly #clock: ShardClock

@@ -38,8 +38,8 @@ import {
 } from '../../versions/strong/step-codec.ts'
 import { covers, joinVectors, noKeptIds, sync, syncWithDotSet, type VersionSet } from '../../versions/version-set.ts'
 import { CommandAt, CommandWord, writeCommandBytes } from '../command.ts'
-import { intentKeyOf, isReservedKey } from './reserved-keys.ts'
 import { noOrdinal, type ShardClock, type ShardResponses } from '../shard-responses.ts'
+import { intentKeyOf, isReservedKey } from './reserved-keys.ts'
 import { decodeStepCommand, encodeStepResult, type StepCommand, StepKind } from './step-command.ts'
 import { UndoLogs } from './undo-logs.ts'
 

@@ -10,8 +10,7 @@
  *   nothing. With `salvage` it continues after the damage, and reports what was lost.
  */
 
-import { SunwiseError } from '../../base/errors.ts'
-import { otherFormat } from '../../base/other-format.ts'
+import { otherFormat, SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import type { Disk, DiskFile } from '../../env.ts'
 import type { Arena } from '../memory/arena.ts'

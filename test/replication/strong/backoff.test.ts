@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { firstTerm, nextTerm } from '../../../src/replication/strong/term.ts'
 import { Backoff } from '../../../src/replication/strong/backoff.ts'
+import { firstTerm, nextTerm } from '../../../src/replication/strong/term.ts'
 
 test('Backoff: each leader that follows soon gets twice as long, and one after a calm time gets none', () => {
   const backoff = new Backoff()

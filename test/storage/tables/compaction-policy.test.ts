@@ -6,7 +6,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { CompactionThrottle } from '../../../src/threads/compaction-throttle.ts'
 import {
   type Compaction,
   type CompactionParameters,
@@ -32,6 +31,7 @@ import {
   type TableRow,
   type TableStats,
 } from '../../../src/storage/tables/table-manifest.ts'
+import { CompactionThrottle } from '../../../src/threads/compaction-throttle.ts'
 import { fc } from '../../support/property.ts'
 import { scale } from '../../tier.ts'
 import { defaultStats } from './default-stats.ts'

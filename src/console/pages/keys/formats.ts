@@ -1,5 +1,5 @@
 /** The formats in which a value is shown and edited. */
-import { isPlainText } from '../../../base/json-text.ts'
+import { isPlainText } from '../../../base/control-characters.ts'
 import { type Bytes, decodeUtf8, hexLines, parseHex, utf8Of } from './bytes.ts'
 import { compactJson, jsonProblem, parseJson, prettyJson } from './json.ts'
 

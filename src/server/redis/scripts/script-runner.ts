@@ -11,6 +11,7 @@
  */
 import { SunwiseError } from '../../../base/errors.ts'
 import { Limits } from '../../../config.ts'
+import { countDropped } from '../../../os/free-memory.ts'
 import { bytesOf } from '../../../redis/binary-text.ts'
 import { Refusal } from '../../../redis/reply.ts'
 import type {
@@ -21,7 +22,6 @@ import type {
   TransactionResponse,
 } from '../../../replication/requests.ts'
 import type { Content } from '../../../versions/mutation.ts'
-import { countDropped } from '../../free-buffer.ts'
 import type { Services } from '../../services.ts'
 import { commonSlotOf } from '../slots.ts'
 import { quoted } from './script.ts'

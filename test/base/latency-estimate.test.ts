@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { LatencyEstimate } from '../../../src/replication/coordinator/latency-estimate.ts'
+import { LatencyEstimate } from '../../src/base/latency-estimate.ts'
 
 test('LatencyEstimate: estimates the 95th percentile within its bounds', () => {
   const estimate = new LatencyEstimate()

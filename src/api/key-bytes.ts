@@ -3,8 +3,8 @@
  * safe, and otherwise in base64. All conversions are lossless.
  */
 import { isUtf8 } from 'node:buffer'
+import { isPlainText } from '../base/control-characters.ts'
 import { SunwiseError } from '../base/errors.ts'
-import { isPlainText } from '../base/json-text.ts'
 import { quote } from '../base/suggestion.ts'
 import { type BytesLike, bytesOfKey as bytesOfAnyKey } from '../base/to-bytes.ts'
 import { bucketNameRule, isBucketName } from '../cluster/names.ts'

@@ -1,5 +1,5 @@
-import { SunwiseError } from './errors.ts'
-import { quote } from './suggestion.ts'
+import { SunwiseError } from '../base/errors.ts'
+import { quote } from '../base/suggestion.ts'
 
 /** Returns the idempotency key of a write, if it has one. @throws SunwiseError `BAD_REQUEST` */
 export function checkIdempotencyKey(text: unknown): string | undefined {

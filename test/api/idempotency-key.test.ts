@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { checkIdempotencyKey } from '../../src/base/idempotency-key.ts'
+import { checkIdempotencyKey } from '../../src/api/idempotency-key.ts'
 
 test('checkIdempotencyKey() quotes a bad string, and names the type of any other value', () => {
   assert.equal(checkIdempotencyKey('42'), '42')

@@ -1,9 +1,8 @@
 /**
- * Frees the memory of input and output early. V8 lets 64 MB of such memory accumulate in each thread before it
- * collects any, and large requests or many connections reach that quickly.
+ * Frees memory outside the heap early. V8 lets 64 MB of input and output accumulate in each thread
+ * before it collects any, and large requests or many connections reach that quickly.
  */
 import type { Socket } from 'node:net'
-import { requestCollection } from '../base/gc-pressure.ts'
 
 /** Freeing smaller buffers is not worth the call. */
 const releasedBytesMin = 16 * 1024
@@ -33,4 +32,20 @@ export function countDropped(bytes: number): void {
   if (droppedBytes < droppedBytesMax) return
   requestCollection(droppedBytes)
   droppedBytes = 0
+}
+
+/** V8 starts a collection when about this much memory outside the heap is new. */
+const pressureBytesMin = 128 * 1024 * 1024
+
+/**
+ * Tells the garbage collector that `bytes` outside the heap are no longer used. Only a collection
+ * frees a SharedArrayBuffer, but V8 does not count its size, so a quiet application may have none
+ * for minutes. V8 does count an ArrayBuffer. This one is never touched, so it takes no memory.
+ */
+export function requestCollection(bytes: number): void {
+  try {
+    void new ArrayBuffer(Math.max(bytes, pressureBytesMin))
+  } catch {
+    // V8 has collected all garbage before it refuses an allocation.
+  }
 }
