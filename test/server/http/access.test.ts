@@ -269,13 +269,13 @@ test('A streamed list ends when its token is revoked', async () => {
   const { id, secret } = users.add('ada', 'read')
   coordinator.holding = true
   const fields = `Host: localhost\r\nAccept: application/x-ndjson\r\nAuthorization: Bearer ${secret}\r\nConnection: close`
-  const received = harness.raw([`GET /v1/kv/mine?values=1 HTTP/1.1\r\n${fields}\r\n\r\n`])
+  const received = harness.raw([`GET /v1/kv/mine?values=1&limit=100 HTTP/1.1\r\n${fields}\r\n\r\n`])
   await until('the first page is requested', () => coordinator.held.length === 1)
   users.apply({ type: 'revokeToken', id })
   coordinator.holding = false
   coordinator.held[0]!()
   const text = await received
-  assert.ok(text.includes('"{k}100"') && !text.includes('"{k}199"'))
+  assert.ok(text.includes('"{k}100"') && !text.includes('"{k}199"'), text)
   assert.equal(problemCodeOf(text), 'UNAUTHENTICATED')
   assert.ok(!text.endsWith('0\r\n\r\n'), 'The response does not look complete')
   assert.equal(coordinator.lists, 1)
