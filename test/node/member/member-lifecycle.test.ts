@@ -90,7 +90,7 @@ test('A node suggests founding a cluster only after a listed node responded and 
   const member = { topology: founded, topologyLog: { acceptor: '0000000000000007' }, change: () => {} }
   lifecycle.tick(member as unknown as Member, 25_000)
   assert.equal(said.length, 3, said.join('\n'))
-  assert.match(said[0]!, /^waiting for a cluster of 10\.0\.0\.1:7071: no other member responds yet/)
+  assert.match(said[0]!, /^waiting for a cluster of 10\.0\.0\.1:7071: no other node responds yet/)
   assert.match(said[1]!, /sunwise cluster init$/)
   assert.equal(said[2], 'waiting for 10.0.0.1:7071 to let this node join the cluster')
   assert.deepEqual(
