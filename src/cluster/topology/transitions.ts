@@ -183,7 +183,11 @@ function changedMembers(topology: Topology, members: Members, change: MemberChan
     case 'leave':
       return left(topology, members, change.nodeId, change.isDown ?? false)
     case 'replace': {
-      const without = left(topology, members, change.leaver, change.isDown ?? false)
+      // A node repeats its request if the response to the first one was late.
+      const isRepeat = members.some(
+        ({ nodeId, replaces }) => nodeId === change.joiner.nodeId && replaces === change.leaver,
+      )
+      const without = isRepeat ? members : left(topology, members, change.leaver, change.isDown ?? false)
       return 'refused' in without ? without : joined(topology, without, change.joiner, change.leaver)
     }
     case 'stay':

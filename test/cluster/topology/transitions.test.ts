@@ -248,7 +248,9 @@ test('Topology: a forced removal aborts moves, unless the new replicas are alrea
 
 test('Topology: invalid changes are refused and change nothing', () => {
   const three = clusterOf(3)
+  const replacement = { type: 'replace', leaver: idOf(1), joiner: memberOf(5) } as const
   const refusals: [string, Change][] = [
+    ['MEMBER_EXISTS', (before) => changeMembers(before, [replacement, replacement])],
     ['MEMBER_EXISTS', (before) => changeMembers(before, [joinOf(1)])],
     ['MEMBER_UNKNOWN', (before) => changeMembers(before, [leaveOf(6)])],
     ['MEMBER_LEAVING', (before) => changeMembers(before, [leaveOf(1), leaveOf(1)])],
