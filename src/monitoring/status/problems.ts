@@ -6,7 +6,7 @@ type Wording = {
   /** `who` lists the nodes, and `are` is "is" or "are". */
   readonly message: (words: { readonly who: string; readonly are: string; readonly detail: string }) => string
   /** Default: the detail of the finding. A function gets what a command should name as the node. */
-  readonly advice?: string | ((node: string) => string)
+  readonly advice?: string | ((node: string, detail: string) => string)
 }
 
 /** Causes come before their effects, because the summary names the first problem. */
@@ -53,8 +53,10 @@ const wordings = {
   down: {
     severity: 'warning',
     message: ({ who, are }) => `${who} ${are} down`,
-    advice: (node) =>
-      `Check the process and the network. Only if a node is lost for good: sunwise cluster remove ${node}`,
+    advice: (node, detail) =>
+      detail === 'replaced'
+        ? 'The replacement has begun. A replaced node leaves the cluster once the new one has its data'
+        : `Check the process and the network. Only if a node is lost for good: sunwise cluster remove ${node}`,
   },
   diskStalled: {
     severity: 'warning',
@@ -154,7 +156,7 @@ export function worstFirst(findings: readonly DatedFinding[]): DatedFinding[] {
 export function problemOf({ kind, node, detail = '', sinceMs }: DatedFinding, names = [node ?? '']): Problem {
   const { severity, message, advice = detail }: Wording = wordings[kind]
   const words = { who: listOf(names), are: names.length === 1 ? 'is' : 'are', detail }
-  const remedy = typeof advice === 'string' ? advice : advice(names.length === 1 ? words.who : 'NODE')
+  const remedy = typeof advice === 'string' ? advice : advice(names.length === 1 ? words.who : 'NODE', detail)
   return { kind, severity, node, sinceMs, message: message(words), advice: capitalized(remedy) }
 }
 

@@ -178,7 +178,7 @@ export class MemberObserver implements MemberView {
     isUp: (nodeId: string) => boolean,
     topology: Topology = member.topology!,
   ): Finding[] {
-    const down = topology.members.flatMap(({ nodeId, name = nodeId }) => (isUp(nodeId) ? [] : name))
+    const down = downFindings(topology, isUp)
     const missing = down.length === 0 ? 0 : quorumsMissing(topology, isUp)
     const keys =
       missing === topology.partitions.length ? 'all keys' : `${missing} of ${topology.partitions.length} partitions`
@@ -186,13 +186,21 @@ export class MemberObserver implements MemberView {
     const findings: readonly (Finding | false)[] = [
       missing > 0 && {
         kind: 'noQuorum',
-        detail: `${this.name} cannot reach ${listOf(down.toSorted(compareNames))}, so reads and writes at a quorum fail for ${keys}`,
+        detail: `${this.name} cannot reach ${listOf(down.map(({ node }) => node).sort(compareNames))}, so reads and writes at a quorum fail for ${keys}`,
       },
       barred !== undefined && { kind: 'barred', detail: barred.why },
-      ...down.map((name) => ({ kind: 'down', node: name }) as const),
+      ...down,
     ]
     return findings.filter((finding) => finding !== false)
   }
+}
+
+/** Returns a finding for each member that is down. Its detail says whether another node replaces it. */
+export function downFindings({ members }: Topology, isUp: (nodeId: string) => boolean): (Finding & { node: string })[] {
+  const replaced = new Set(members.map(({ replaces }) => replaces))
+  return members.flatMap(({ nodeId, name = nodeId }) =>
+    isUp(nodeId) ? [] : { kind: 'down', node: name, detail: replaced.has(nodeId) ? 'replaced' : '' },
+  )
 }
 
 /** Rejects if the node stops meanwhile, because its requests then never time out. */

@@ -1,0 +1,18 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { Topology } from '../../../src/cluster/topology/topology.ts'
+import { changeMembers } from '../../../src/cluster/topology/transitions.ts'
+import { problemOf } from '../../../src/monitoring/status/problems.ts'
+import { downFindings } from '../../../src/node/member/member-observer.ts'
+import { clusterOf, idOf, memberOf } from '../../cluster/topology/topology-fixture.ts'
+
+test('The status stops suggesting the removal of a lost node once its replacement has begun', () => {
+  const adviceIn = (topology: Topology): string => {
+    const [finding] = downFindings(topology, (nodeId) => nodeId !== idOf(1))
+    return problemOf({ ...finding!, sinceMs: 0 }).advice
+  }
+  const before = clusterOf(3)
+  assert.match(adviceIn(before), /sunwise cluster remove/)
+  const after = changeMembers(before, [{ type: 'replace', leaver: idOf(1), isDown: true, joiner: memberOf(5) }])
+  assert.match(adviceIn(after as Topology), /^The replacement has begun/)
+})
