@@ -366,13 +366,14 @@ export class CheckedNode {
   #end(end: ProcessEnd): void {
     // Acknowledgements from before a crash count. Errors that the crash caused reach no client.
     for (const write of this.#pending.splice(0)) if (write.result.response !== undefined) this.#checkWrite(write)
-    const hasFailed = this.hasFailedShard && !this.disk.hasCrashed
+    const hasFailed = !this.disk.hasCrashed && this.hasFailedShard
     if (hasFailed) this.count('shardsFailed')
     if (hasFailed && this.#options.dropsCaches) this.disk.dropCaches()
     // Writes that were not synced may be lost. A new actor prevents reuse of their dots.
     if (hasFailed || (end !== 'stop' && this.#hasUnsyncedWrites)) this.#actor++
     this.count({ stop: 'stops', process: 'kills', power: 'powerCuts' }[end])
-    for (const { store } of this.fixture.shards) {
+    // A power cut in the first start can come before there is a fixture.
+    for (const { store } of this.fixture?.shards ?? []) {
       this.count('recycled', store.recycler.segments)
       this.count('flushes', store.tables.flushes)
       this.count('compactions', store.tables.compactions)
