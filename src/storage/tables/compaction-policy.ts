@@ -313,25 +313,30 @@ class CompactionPicker {
     const scheduled = count > runsWanted ? schedule(stack, 'crowded', count - runsWanted) : undefined
     // Estimates of dead bytes differ between neighbours. They must not cut a scheduled slice short.
     if (scheduled !== undefined && isJoining && joined.reason !== 'dead') return scheduled
-    const hasRecords = !this.#isEmpty(partition)
-    if (hasRecords && this.#isDead(stack, partition, this.#parameters.deadShareMax * ease)) {
+    const usesEstimates = !this.#isPassive(partition)
+    if (usesEstimates && this.#isDead(stack, partition, this.#parameters.deadShareMax * ease)) {
       // The stack that has waited longest goes first, because it keeps the oldest files on disk.
       const age = 1 / (2 + stack.at(-1)!.sequence)
       return { ...whole(stack, 'dead'), weight: (scheduled?.weight ?? weights.dead) + age }
     }
     if (scheduled !== undefined) return scheduled
     if (!this.#state.isIdle) return this.#state.hasDropped ? this.#rewriting(stack, isJoining) : undefined
-    return (hasRecords ? this.#settling(stack, partition, ease) : undefined) ?? this.#rewriting(stack, isJoining)
+    return (usesEstimates ? this.#settling(stack, partition, ease) : undefined) ?? this.#rewriting(stack, isJoining)
   }
 
-  #isEmpty(partition: number): boolean {
+  /**
+   * Whether a partition has no records, and so only follows its neighbours. On a full disk there is
+   * no minimum slice. Compacting such a partition is then cheap, and releases the files of its rows.
+   */
+  #isPassive(partition: number): boolean {
+    if (this.#parameters.sliceBytesMin === 0) return false
     return this.#rows.rowsOf(partition).every((row) => isEmptyIn(statsOf(this.#stats, row), partition))
   }
 
   /** If the neighbour `at` has no records, returns its rows of the ages that `candidate` compacts. */
   #emptyNeighbour(partition: number, candidate: Candidate, at: number): Candidate | undefined {
     const isBusy = this.#busySequence(partition) !== undefined || this.#busySequence(at) !== undefined
-    if (candidate.reason === 'rewrite' || isBusy || !this.#isEmpty(at)) return undefined
+    if (candidate.reason === 'rewrite' || isBusy || !this.#isPassive(at)) return undefined
     const stack = this.#rows.rowsOf(partition)
     const sequenceMin = candidate.oldest === stack.length - 1 ? 0 : stack[candidate.oldest]!.sequence
     return { ...candidate, oldest: this.#rows.rowsOf(at).findLastIndex(({ sequence }) => sequence >= sequenceMin) }
