@@ -34,7 +34,7 @@ export type SoakOptions = {
 }
 
 /** A slow machine gets less data. The report says how much. */
-const fillMsMax = 400_000
+const fillMsMax = (durationMs: number): number => Math.max(150_000, durationMs / 8)
 const sampleMsMax = 10_000
 const pollMs = 1000
 /** A join that outlasts the load gets this much more time. */
@@ -53,7 +53,7 @@ export async function runSoak(options: SoakOptions): Promise<Recording> {
     const workload = new Workload()
     const startMs = performance.now()
     const endpoints = cluster.nodes.map(({ origin }) => origin)
-    const records = await workload.fill(endpoints, options.records, fillMsMax)
+    const records = await workload.fill(endpoints, options.records, fillMsMax(options.durationMs))
     options.print(
       `Wrote ${records} of ${options.records} records in ${Math.round((performance.now() - startMs) / 1000)} s`,
     )
