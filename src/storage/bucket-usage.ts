@@ -34,7 +34,7 @@ export function readUsage(memory: SharedArrayBuffer): BucketUsage[] {
   })
 }
 
-/** Returns the keys of all buckets. */
+/** Returns the total number of keys in all buckets. */
 export function keysIn(memory: SharedArrayBuffer): number {
   const values = new Float64Array(memory)
   let keys = 0

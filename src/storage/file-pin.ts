@@ -1,7 +1,7 @@
 /**
- * What a backup copies of one shard: the state that a crash at one moment would leave. While a
- * shard is pinned, no segment of its log is retired and no table file is removed. Everything named
- * here therefore stays as it is.
+ * Pins the files that a backup copies from one shard. They hold the state that a crash at one
+ * moment would leave. While a shard is pinned, no segment of its log is retired and no table file
+ * is removed. Everything named here therefore stays as it is.
  */
 import { SunwiseError } from '../base/errors.ts'
 import type { Disk } from '../env.ts'
@@ -33,8 +33,8 @@ export type PinnedSegment = {
 }
 
 /**
- * The log is on stable storage up to these lengths. Everything acknowledged before the pin is in
- * it or in the tables.
+ * The files of a pinned shard. The log is on stable storage up to the lengths in `segments`. Every
+ * write acknowledged before the pin is in the log or in the tables.
  */
 export type PinnedShard = {
   readonly segments: readonly PinnedSegment[]

@@ -3,7 +3,7 @@
  * thread does not know yet must be kept.
  */
 
-/** Can be posted between threads. */
+/** The bucket ids that a thread knows, as plain data that can be posted between threads. */
 export type KnownBuckets = {
   readonly live: ReadonlySet<number>
   /** Ids are assigned in order. Ids from this one on are not known yet. */

@@ -1,7 +1,7 @@
 /**
- * What the log records about a shard besides its data: actors, counters, the dot sets of replicated
- * partitions, dropped partitions, and two times. The head of each segment repeats all of
- * it, so that older segments can be retired. Recovery restores it from there.
+ * Writes and restores the metadata in a shard's log: actors, counters, the dot sets of replicated
+ * partitions, dropped partitions, and the times of logged-times.ts. The head of each segment
+ * repeats all of it, so that older segments can be retired. Recovery restores it from there.
  */
 import { SunwiseError } from '../base/errors.ts'
 import { Limits } from '../config.ts'

@@ -21,10 +21,10 @@
  *        content type, padded to 4
  *        value, padded to 4
  *
- * This is the simple form: one version, whose dot is the whole vector, and whose stamp is the
- * cutoff if it is blind. It keeps no ids and has no note. All other records lack the flag
- * `simple`. Their flag `expiry` means that some version expires, and `tombstone` that no version is
- * live. Their fields from 13 on are:
+ * This is the simple form: one version, whose dot is the whole vector, and whose stamp is the set's
+ * last blind stamp if the version is blind. It has no dedup ids and no key metadata. All other
+ * records lack the flag `simple`. Their flag `expiry` means that some version expires, and
+ * `tombstone` that no version is live. Their fields from 13 on are:
  *
  *     13 u8 1: has a cutoff that no version has as its stamp   14 u16 versionCount
  *     16 u16 vectorCount   18 u16 keptIdCount   20 u32 noteBytes
@@ -62,14 +62,17 @@ export const RecordFlag = {
 export const recordHeaderBytes = 24
 const paddingShift = 4
 const versionHeaderBytes = 16
-/** Says in the flags of a simple record to be encoded that its stamp is short. It is not stored. */
+/**
+ * Tells the encoder of a simple record to write a short stamp: a time in milliseconds, without an
+ * id. The flag itself is not stored.
+ */
 const shortStampFlag = 0x100
 /** A short stamp holds the times from 2019 to 2054. Others need a whole stamp. */
 const timeHighBase = 364
 
 const timeHighOf = (timeMs: number): number => Math.floor(timeMs / 0x1_0000_0000) - timeHighBase
 
-/** Returns the flag with which a simple record holds a stamp that is not blind. */
+/** Returns the flag that selects how a simple record stores a non-blind stamp: short or whole. */
 export function stampFlagOf({ timeUs, id }: Stamp): number {
   const timeMs = timeUs / 1000
   const high = timeHighOf(timeMs)
@@ -141,7 +144,7 @@ function stampWordOf(u8: Uint8Array, at: number): number {
   return (at + keyEndPadded(u8, at) + (u8[at + 12]! & RecordFlag.expiry ? 8 : 0)) >>> 2
 }
 
-/** Whether the record at `at` has a value to show at `nowMs`. */
+/** Whether the record at `at` has a value that a read would return at `nowMs`. */
 export function isLiveRecord(u8: Uint8Array, i32: Int32Array, at: number, nowMs: number): boolean {
   const flags = u8[at + 12]!
   if (flags & RecordFlag.tombstone) return false
@@ -174,7 +177,7 @@ export function recordFlags(u8: Uint8Array, at: number): number {
   return u8[at + 12]!
 }
 
-/** Returns how many ids of writes the record at `at` keeps. */
+/** Returns the number of dedup ids in the record at `at`. */
 export function recordKeptIdCount(u8: Uint8Array, at: number): number {
   return recordFlags(u8, at) & RecordFlag.simple ? 0 : u8[at + 18]! | (u8[at + 19]! << 8)
 }
@@ -183,7 +186,7 @@ export function recordVersionCount(u8: Uint8Array, at: number): number {
   return recordFlags(u8, at) & RecordFlag.simple ? 1 : u16At(u8, at + 14)
 }
 
-/** Whether the record at `at` has a note, so that it is of a strong bucket. */
+/** Whether the record at `at` has key metadata, which only records of strong buckets have. */
 export function recordHasNote(u8: Uint8Array, at: number): boolean {
   return (recordFlags(u8, at) & RecordFlag.simple) === 0 && u32At(u8, at + 20) !== 0
 }
@@ -299,7 +302,7 @@ function isSimpleSet(set: VersionSet): boolean {
   return version.actor === entry.actor && version.counter === entry.counter
 }
 
-/** Returns the cutoff of a set, unless it is the stamp of one of its versions. */
+/** Returns the last blind stamp of a set, unless it is the stamp of one of its versions. */
 function ownCutoffOf({ versions, cutoff }: VersionSet): Stamp | undefined {
   return cutoff === undefined || versions.some(({ isBlind }) => isBlind) ? undefined : cutoff
 }
@@ -523,9 +526,10 @@ export function decodeRecord(
 }
 
 /**
- * Returns the time that the horizon (versions/stability.ts) must pass before a record can be purged,
- * in milliseconds since 1970: the latest of its expiries, its cutoff, its kept ids and its note. It is
- * infinite if a value never expires. Unlike `decodeRecord`, this function allocates nothing.
+ * Returns the time that the horizon (versions/stability.ts) must pass before a record can be
+ * purged, in milliseconds since 1970: the latest of its expiries, its last blind stamp, its dedup
+ * ids and the times in its key metadata. It is infinite if a value never expires. Unlike
+ * `decodeRecord`, this function allocates nothing.
  */
 export function purgeTimeMs(u8: Uint8Array, i32: Int32Array, at: number): number {
   const flags = u8[at + 12]!
@@ -546,7 +550,7 @@ export function purgeTimeMs(u8: Uint8Array, i32: Int32Array, at: number): number
   return recordHasNote(u8, at) ? Math.max(latestMs, notePurgeTimeMs(u8, field)) : latestMs
 }
 
-/** The same for one version, whose expiry and stamp start at `field`. */
+/** Like `purgeTimeMs`, for one version, whose expiry and stamp start at `field`. */
 function purgeTimeOfVersion(u8: Uint8Array, field: number, flags: number): number {
   const expires = (flags & RecordFlag.expiry) !== 0
   const cutoffMs = flags & RecordFlag.blind ? Math.floor(u64At(u8, field + (expires ? 8 : 0)) / 1000) : 0

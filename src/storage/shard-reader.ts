@@ -6,8 +6,8 @@
  *
  * A compaction drops records that are deleted in memory, which can uncover an older record in
  * another table. So a search of the tables counts only if their view is the same as before memory
- * was read. Otherwise the read starts again. The version of the thread's previous search proves
- * that, and costs a read from memory nothing.
+ * was read. Otherwise the read starts again. The reader compares the view's version with that of
+ * the thread's previous search, so the check adds no cost to a read that ends in memory.
  *
  * A read that would block on a slow disk returns `notResident`. The caller then loads the block
  * through `tables`, and repeats the read with it.
@@ -29,7 +29,10 @@ export type KeyReader = Pick<
   'isUp' | 'mayHoldUnsynced' | 'recoveredPosition' | 'syncedPosition' | 'actors' | 'neededBytes' | 'readValue'
 > & {
   readRecord: ShardReader['readRecord']
-  /** Loads the block that a read needs after `notResident`. Without it, only the shard can. */
+  /**
+   * Loads the block that a read needs after `notResident`. If undefined, only the shard thread can
+   * finish such a read.
+   */
   readonly tables?: BlockLoader
   /** See PartitionFlags. */
   isResyncing?(partition: number): boolean

@@ -73,7 +73,10 @@ export type StoreOptions = {
   readonly crc32: Crc32
   readonly logSecret: LogSecret
   readonly hashSeed: HashSeed
-  /** In files that were restored from a member: a term above those of its cluster (shard/strong/steps.ts). */
+  /**
+   * Set if the files were restored from a cluster member: a term above all terms of that cluster
+   * (shard/strong/steps.ts).
+   */
   readonly firstTerm?: number | undefined
   readonly shard: number
   readonly shards: number
@@ -101,10 +104,10 @@ export type StoreEvents = {
 }
 
 /**
- * Size of the open group, in bytes, at which the shard thread should flush before it accepts more.
+ * Size of the open group, in bytes, at which the shard thread should commit before it accepts more.
  */
 const openBytesMax = Limits.openGroupBytesMax
-/** The flusher or the recycler takes a step whenever this share of a segment has been written. */
+/** The flusher or the recycler runs whenever this share of a segment has been written. */
 const pacingShare = 1 / 128
 
 export class Store {
@@ -128,7 +131,7 @@ export class Store {
   #log: CommitLog | undefined
   /** Actors that the log names. */
   readonly actors: LogActors
-  /** Index of this run's actor among them. */
+  /** Index of this run's actor in `actors`. */
   actor = 0
   readonly times = new LoggedTimes()
   /** Staged records with ordinals below this one are in the log. */
@@ -140,7 +143,7 @@ export class Store {
   #lastIntervalSyncMs = 0
 
   readonly tables: Tables
-  /** Exists once the store has recovered. */
+  /** The flusher exists only once the store has recovered. */
   #flusher!: Flusher
 
   /** Computes what a record adds to hash trees. */
@@ -149,7 +152,7 @@ export class Store {
   readonly passes: PartitionPasses
   /** Partitions that have replicas on other nodes, or have moved there. */
   readonly partitions: ShardPartitions
-  /** Tables that transfers bring. */
+  /** Stores the data of incoming transfers as tables. */
   readonly ingests: Ingests
 
   readonly recycler: Recycler
@@ -254,7 +257,7 @@ export class Store {
     return !isScanning && !isFreeing
   }
 
-  /** Whether the shard thread may accept more commands now. If not, it must flush first. */
+  /** Whether the shard thread may accept more commands now. If not, it must commit first. */
   get canAccept(): boolean {
     const log = this.log
     if (log.failure !== undefined) return true
@@ -568,7 +571,7 @@ export class Store {
     return true
   }
 
-  // Stage it.
+  // Stage the new record.
 
   /**
    * Stages the record encoded at `address`. Its key must be the one that `find` last looked for.
@@ -581,7 +584,7 @@ export class Store {
     return ordinal
   }
 
-  // Flush the open group to the log, and sync it if needed.
+  // Commit the open group to the log, and sync it if needed.
 
   /**
    * Writes the open group and publishes what is durable enough: see the file header. Call it at the
@@ -606,7 +609,7 @@ export class Store {
     this.#advance()
   }
 
-  /** Notes that all staged records and all partition metadata are written to the log. */
+  /** Marks all staged records and all partition metadata as written to the log. */
   #noteWritten(): void {
     this.#written = this.staged.end
     this.partitions.noteWritten()
@@ -817,7 +820,7 @@ export class Store {
   // Work in the background.
 
   /**
-   * Does background work in small steps: interval syncs, expiry, recycling, retries after a full
+   * Does background work in small slices: interval syncs, expiry, recycling, retries after a full
    * disk. Call `flush` afterwards. Versions that expired before `removalMs` are removed
    * permanently.
    */
@@ -832,7 +835,8 @@ export class Store {
       if (log.unsyncedSegments > 0 && !log.syncing) this.sync()
     }
     log.prepare()
-    // A compaction may use a new horizon before the next write.
+    // Log the times now, because a compaction may purge by the new horizon before the next write
+    // logs it.
     if (!this.times.areLogged && this.logControl(() => encodeTimes(this.times.current))) this.times.noteLogged()
     this.purger.step(monotonicMs, removalMs)
     this.partitions.trees.tick(monotonicMs)
@@ -887,7 +891,7 @@ export class Store {
     this.#wasFull = isFull
   }
 
-  /** Removes the records of deleted buckets from the index, a few chunks per step. */
+  /** Removes the records of deleted buckets from the index, a few chunks per tick. */
   reclaimRetired(): void {
     this.partitions.trees.clear()
     this.purger.scanForRetired()

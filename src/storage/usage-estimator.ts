@@ -19,7 +19,9 @@ type EstimatedStore = Pick<Store, 'options' | 'arena' | 'index' | 'live' | 'stag
 /** Sums over a sample: of all its records, and of those that still count. */
 type Tally = { keys: number; bytes: number; readonly live: BucketUsage }
 
-/** Records sampled in memory, and in the tables of each bucket. A step ends after this much work. */
+/**
+ * Records sampled in memory, and in the tables of each bucket. A tick ends after this much work.
+ */
 const samplesMax = 2048
 /** The pause between two rounds grows with their work, which limits their share of the thread. */
 const pause = { msMin: 500, msPerSample: 0.5 }
@@ -138,7 +140,7 @@ function count(tally: Tally, bytes: number, expiresAtMs: number, isNewest: boole
   tally.live.ttlSumMs += expiresAtMs - nowMs
 }
 
-/** Adds the share of `all` to `usage` that still counts in a sample of it. */
+/** Adds `all` to `usage`, scaled by the share of its sample that is still live. */
 function extrapolate(usage: BucketUsage, all: Omit<BucketSample, 'samples'>, { keys, bytes, live }: Tally): void {
   usage.keys += (all.keys * live.keys) / keys
   usage.bytes += (all.bytes * live.bytes) / bytes

@@ -66,7 +66,10 @@ export type RetiredSegment = { readonly segment: number; readonly sequence: numb
 type LiveSegment = {
   readonly segment: number
   readonly sequence: number
-  /** End of its last group, set when it is full. Later bytes may look like groups but are stale. */
+  /**
+   * End of the segment's last group, set when the segment is full. Later bytes may look like groups
+   * but are stale.
+   */
   bytes: number
   file: DiskFile | undefined
 }
@@ -86,7 +89,8 @@ export class CommitLog {
   readonly #options: CommitLogOptions
   readonly #live: LiveSegment[]
   /**
-   * Taken from the front. Segments used before come first, so that unused memory stays untouched.
+   * Free segments, taken from the front. Segments used before come first, so that unused memory
+   * stays untouched.
    */
   readonly #free: number[] = []
   #freedWhilePinned: number[] = []
@@ -508,7 +512,7 @@ export class CommitLog {
     if (this.#isRemoving || this.#isPinned || this.#isLowOnSpace || this.#allocated.size <= freeFilesKept) return
     const segment = this.#allocated.values().next().value!
     const position = this.#free.indexOf(segment)
-    // The file may be on its way to becoming the spare.
+    // The segment is not in the free list while its file is being prepared as the spare.
     if (position < 0) return
     this.#free.splice(position, 1)
     this.#allocated.delete(segment)
@@ -516,7 +520,7 @@ export class CommitLog {
     // After an error the file may stay, and is reused later.
     this.#options.disk.remove(`${this.#options.directory}/${segmentFileName(segment)}`, () => {
       this.#isRemoving = false
-      // Behind the segments that have files, and before those whose memory is untouched.
+      // Insert the segment after the free segments that have files, and before the never used ones.
       this.#free.splice(this.#free.findLastIndex((each) => this.#allocated.has(each)) + 1, 0, segment)
     })
   }

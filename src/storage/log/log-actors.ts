@@ -85,23 +85,23 @@ export class LogActors implements ActorTable {
     return this.#defined
   }
 
-  /** The open group defines all actors. */
+  /** Call when the definitions of all actors have been appended to the open group. */
   define(): void {
     this.#defined = this.#count
   }
 
-  /** The log defines all actors, even if the open group is dropped. */
+  /** Marks all actors as defined in the log, even if the open group is dropped later. */
   definePermanently(): void {
     this.#defined = this.#count
     this.#safe = this.#count
   }
 
-  /** The open group was written. */
+  /** Call when the open group was written. Its actor definitions can no longer be dropped. */
   noteWritten(): void {
     this.#safe = this.#defined
   }
 
-  /** The open group was dropped. */
+  /** Call when the open group was dropped. Its actors must be defined again. */
   dropUnwritten(): void {
     this.#defined = this.#safe
   }

@@ -97,16 +97,16 @@ type LoadedFile = {
   logBytes: number
   /** Highest sequence found anywhere in the file. */
   sequenceSeen: number
-  /** Sequence of its retirement marker, or -1. */
+  /** Sequence of the file's retirement marker, or -1. */
   retired: number
-  /** Sequence of its second retirement marker, or -1. */
+  /** Sequence of the file's second retirement marker, or -1. */
   retiredBefore: number
   /**
-   * Sequence in its first header, whether or not the checksum is right. -1 if there is no header.
-   * Infinite if the header contains the rest of a marker: a newer segment began here.
+   * Sequence in the file's first header, whether or not the checksum is right. -1 if there is no
+   * header. Infinite if the header contains the rest of a marker: a newer segment began here.
    */
   claimed: number
-  /** Whether it starts with a torn marker or a torn group. */
+  /** Whether the file starts with a torn marker or a torn group. */
   isTorn: boolean
 }
 
@@ -621,19 +621,19 @@ class Recovery {
     this.#note({ sequence: groupSyncedSequence(i32, at), bytes: groupSyncedBytes(i32, at) })
   }
 
-  /** Notes that the log was on stable storage up to here. */
+  /** Raises the position up to which the log is known to have been on stable storage. */
   #note(synced: LogPosition): void {
     if (isBefore(this.#synced, synced)) this.#synced = synced
   }
 
-  /** Notes the synced positions in all valid headers of a segment. */
+  /** Collects the synced positions in all valid headers of a segment. */
   #noteSynced(loaded: LoadedFile): void {
     this.#scan(loaded, 0, loaded.sequence)
   }
 
   /**
-   * Notes the headers of all valid groups from `from` on, and the highest sequence. `sequence` -1
-   * accepts groups of any segment.
+   * Collects the synced positions of all valid groups from `from` on, and the highest sequence.
+   * `sequence` -1 accepts groups of any segment.
    */
   #scan(loaded: LoadedFile, from: number, sequence: number): void {
     const { arena } = this.#options

@@ -121,7 +121,7 @@ class LogResharder {
   readonly #tracked = new Map<number, DotSet>()
   /** Partitions that this node dropped and has not been assigned again. */
   readonly #dropped = new Set<number>()
-  /** The latest times of the old shards. */
+  /** The latest logged times (logged-times.ts) of all old shards. */
   #times = noTimes
   #records = 0
   #oldPosition = 0

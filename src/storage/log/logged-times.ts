@@ -11,8 +11,8 @@ export type Times = {
    */
   readonly horizonMs: number
   /**
-   * A single node takes the ETags of strong keys from its clock (shard/strong/steps.ts). All so far
-   * are before this time, so that the next run can start above them.
+   * A single node takes the ETags of strong keys from its clock (shard/strong/steps.ts). All ETags
+   * issued so far are before this time, so that the next run can start above them.
    */
   readonly etagsUntilMs: number
 }
@@ -48,30 +48,30 @@ export class LoggedTimes {
     this.#current = joinTimes(this.#current, { ...noTimes, horizonMs })
   }
 
-  /** Notes that the next record has an ETag of this time. */
+  /** Keeps `etagsUntilMs` above `timeMs`. Call before logging a record whose ETag has that time. */
   noteETag(timeMs: number): void {
     if (timeMs < this.#current.etagsUntilMs) return
     this.#current = { ...this.#current, etagsUntilMs: (Math.floor(timeMs / stepMs) + 1) * stepMs }
   }
 
-  /** Notes times of an earlier run, read from the log. */
+  /** Restores the times of an earlier run, read from the log. */
   replay(times: Times): void {
     this.#current = joinTimes(this.#current, times)
     this.noteLogged()
     this.noteWritten()
   }
 
-  /** Notes that the open group has the current times. */
+  /** Call when the current times have been appended to the open group. */
   noteLogged(): void {
     this.#logged = this.#current
   }
 
-  /** Notes that the open group was written. */
+  /** Call when the open group was written. */
   noteWritten(): void {
     this.#written = this.#logged
   }
 
-  /** Notes that the open group was lost. */
+  /** Call when the open group was dropped. The times in that group must be logged again. */
   dropUnwritten(): void {
     this.#logged = this.#written
   }

@@ -6,8 +6,8 @@
  * A partition whose only replica is here has all its writes and needs no dot set. Before the first
  * version from another node arrives, it gets a dot set that covers those writes. From then on, a
  * dot enters the dot set only when its version is published. The dot set must never be ahead of the
- * data: a dot that the dot set covers but the data lacks counts as replaced, and late copies are
- * dropped.
+ * data: a dot that the dot set covers but the data lacks counts as replaced, and its version is
+ * dropped if it arrives later.
  *
  * All of this is written to the head of every log segment (log-control.ts) and restored from the
  * log. Dot sets that do not fit there are left out. Such a dot set lags, which is safe.
@@ -164,7 +164,7 @@ export class PartitionDotSets {
     return Math.max(this.#others.get(partition)?.get(actor) ?? 0, this.#dotSets[partition]?.top(actor) ?? 0)
   }
 
-  /** Notes a record read from the log during recovery. */
+  /** Restores the dots of a record that recovery read from the log. */
   noteReplayed(partition: number, u8: Uint8Array, i32: Int32Array, at: number): void {
     if (recordBucket(i32, at) === hintBucketId) return
     const dotSet = this.#dotSets[partition]

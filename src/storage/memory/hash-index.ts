@@ -78,7 +78,7 @@ export class HashIndex {
   readonly #chunks: readonly Int32Array[]
   readonly #chunksMax: number
   #chunkDepth: Uint8Array
-  /** Number of chunks ever taken, and those of them that were returned. */
+  /** Number of chunks ever allocated. `#freeChunks` lists the chunks that were freed since. */
   #chunkCount = 0
   readonly #freeChunks: number[] = []
   #directoryTop = 16

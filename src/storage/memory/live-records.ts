@@ -8,7 +8,7 @@ import { Limits } from '../../config.ts'
 import { isClientValue, RecordFlag, recordBucket, recordBytesAt } from '../record.ts'
 import { type Arena, slabWordMask, wordsPerSlabBits } from './arena.ts'
 
-/** The values of clients in one bucket, and the part of them that has an expiry. */
+/** Counts the client values in one bucket, in total and for the values that expire. */
 export type ValueCounts = { keys: number; bytes: number; expiringKeys: number; expiringBytes: number }
 
 const noValues = (): ValueCounts => ({ keys: 0, bytes: 0, expiringKeys: 0, expiringBytes: 0 })

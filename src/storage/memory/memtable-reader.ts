@@ -1,15 +1,15 @@
 /**
  * Lock-free reads of a shard's memory from any thread. A read hashes the key, probes the index,
- * copies the record, and checks the stamps again (see hash-index.ts for their meaning). The copy is
- * valid only if four stamps are the same as before the probe: the shard's view version, the
- * partition's structure version, the home bucket's version, and the generation of the record's
- * segment. After eight failed tries the caller must query the shard thread.
+ * copies the record, and checks the version counters again (see hash-index.ts for their meaning).
+ * The copy is valid only if four counters are the same as before the probe: the shard's view
+ * version, the partition's structure version, the home bucket's version, and the generation of the
+ * record's segment. After eight failed tries the caller must query the shard thread.
  *
  * Memory order. A call of `Atomics` costs as much as ten plain loads, so a read makes only two. The
  * first loads the generation before the record is read. The second starts the final check after the
  * copy. The compiler moves no load across either call: values loaded before the first one are used
  * in a branch or stored in a field at once. x86 processors keep loads in order. On others
- * (`weakOrder`), every stamp is read with `Atomics.load`. The final check there uses
+ * (`weakOrder`), every counter is read with `Atomics.load`. The final check there uses
  * read-modify-write operations, because a plain load may be delayed past an acquire.
  */
 import { copyWords, pad4 } from '../../base/bytes.ts'
@@ -53,7 +53,7 @@ export class MemtableReader {
   /** Number of retries, for statistics. */
   retries = 0
 
-  // Stamps and position from the last probe.
+  // Version counters and position from the last probe.
   #bucketView: Int32Array
   #bucketWord = 0
   #bucketVersion = 0
@@ -228,8 +228,8 @@ export class MemtableReader {
   }
 
   /**
-   * Reads all stamps, then looks for the key. Returns the slab of its record and sets the position
-   * fields, or returns a ReadResult.
+   * Reads all version counters, then looks for the key. Returns the slab of its record and sets the
+   * position fields, or returns a ReadResult.
    */
   #probe(
     partition: number,
@@ -333,8 +333,8 @@ export class MemtableReader {
   }
 
   /**
-   * Whether all stamps are the same as in the probe. What was read since is then consistent, and
-   * was current at some moment.
+   * Whether all version counters are the same as in the probe. What was read since is then
+   * consistent, and was current at some moment.
    */
   #isUnchanged(partition: number): boolean {
     if (this.#weakOrder) {

@@ -14,10 +14,10 @@
  *                          ways touch no memory
  *
  * Each set replaces pieces by CLOCK (Corbato, 1968): the hand skips pieces that were used since its
- * last pass. A reader notes the stamp, copies what it needs, and then checks that the stamp has not
- * changed. Until then, any length that it reads may be torn. A thread that cannot lock a set does
- * not wait: it bypasses the cache. A thread that dies while it fills a frame therefore costs one
- * set, until the shard gets new memory.
+ * last pass. A reader remembers the stamp, copies what it needs, and then checks that the stamp has
+ * not changed. Until then, any length that it reads may be torn. A thread that cannot lock a set
+ * does not wait: it bypasses the cache. A thread that dies while it fills a frame therefore costs
+ * one set, until the shard gets new memory.
  *
  * If the data is larger than the cache, most pieces are read only once. So only one piece in
  * `admitOneIn` may evict another. Pieces that are read often still get in, and the others cost no

@@ -12,8 +12,8 @@
  * Only new keys must be reported, with `add`. It appends their hashes to a leaf, and the next
  * search moves them to their places.
  *
- * A hash that occurs twice in a leaf may lead to another key than the one whose place it has. Such
- * a leaf is rare. Each search then reads and sorts all of it.
+ * If two keys of a leaf have the same hash, a lookup cannot tell which key belongs to which
+ * position. Such a leaf is rare. Each search then reads and sorts the whole leaf.
  *
  * A pass over the hash table builds the order in slices, between which writes continue. Hashes do
  * not follow the order of keys, so the first slices are a fair sample. So leaves are split early,
@@ -50,13 +50,13 @@ type Entry = { readonly hash: number; readonly address: number; head: number }
 /** Maximum number of hashes in a leaf, at the start of the pass and at its end. */
 const leafHashesMin = 32
 const leafHashesMax = 512
-/** Memory of an order in bytes, without its leaves. */
+/** Memory of a `SortedKeys` in bytes, without its leaves. */
 const orderBytes = 512
-/** Memory of a leaf in bytes: its key and objects, and all of it. */
+/** Bytes of a leaf's key and objects. `leafBytes` adds the hashes and heads of a full leaf. */
 const leafObjectBytes = 512
 const bytesPerHash = 8
 const leafBytes = leafHashesMax * bytesPerHash + leafObjectBytes
-/** Placing one new hash in a leaf costs as much as sorting this many. */
+/** Placing one new hash in a leaf costs as much as sorting this many hashes. */
 const insertionCost = 8
 /**
  * Bytes of a key that are compared at once as a number. They must fit into the 53 bits of a double.
@@ -70,7 +70,7 @@ const keptShare = 3 / 4
 const leafHashesFilled = leafHashesMax * keptShare
 const noKey = new Uint8Array(0)
 
-/** Returns the expected memory of an order in bytes, if leaves are two thirds full. */
+/** Returns the expected memory of a `SortedKeys` in bytes, if leaves are two thirds full. */
 export const orderBytesOf = (keys: number): number =>
   orderBytes + leafObjectBytes + (keys * leafBytes) / (leafHashesMax * (2 / 3))
 
@@ -78,7 +78,7 @@ export class SortedKeys {
   readonly partition: number
   readonly #arena: Arena
   readonly #index: HashIndex
-  /** Keys before this one are left out. Undefined: none are. */
+  /** Lower bound of the keys that are kept in order. Undefined if there is no lower bound. */
   #from: KeyPosition | undefined
   readonly #leaves: Leaf[]
   /**
@@ -445,7 +445,7 @@ function leafUpTo(last: KeyPosition | undefined, capacity: number): Leaf {
   return { last, hashes, heads, prefix: { bucketId: 0, key: noKey }, shared: 0, count: 0, sorted: 0 }
 }
 
-/** Makes space for `count` hashes in a leaf, and for some more. */
+/** Makes space for `count` hashes in a leaf, plus some spare capacity. */
 function reserve(leaf: Leaf, count: number): void {
   if (count <= leaf.hashes.length) return
   const hashes = new Int32Array(Math.min(leafHashesMax, count + (count >>> 2) + 8))

@@ -1,6 +1,6 @@
 /**
  * Partitions that this node has dropped, because other nodes have all of their data. Only hints in
- * them are still valid here (shard/hint-record.ts). The data is removed in steps:
+ * them are still valid here (shard/hint-record.ts). The data is removed in phases:
  *
  *   logged     the log records the drop (log-control.ts, kind 7). A power cut may still undo that,
  *              so the data stays.
@@ -10,7 +10,7 @@
  *   cutting    only tables have data left. A compaction removes everything but hints (tables.ts).
  *   gone       nothing is left
  *
- * From the first step on, the partition has no dot set and takes no writes. The head of each log
+ * From the first phase on, the partition has no dot set and takes no writes. The head of each log
  * segment lists it, so a restart continues, and old tables or log records bring nothing back. A
  * node can be given the partition again only when the old data is gone. It then starts with an
  * empty dot set, like any new replica.
@@ -51,7 +51,7 @@ type PendingDrop = {
 }
 
 /**
- * Records checked per step. Each chunk counts as a few more, even if it is empty, since a node that
+ * Records checked per tick. Each chunk counts as a few more, even if it is empty, since a node that
  * leaves drops all partitions at once.
  */
 const recordsPerStep = 4096
@@ -122,7 +122,7 @@ export class DroppedPartitions {
     this.#isDropped[partition] = 1
   }
 
-  /** Notes that only the hints of a partition remain in tables. */
+  /** Ends a drop. Call when only the hints of a partition remain in tables. */
   cut(partition: number): void {
     this.#pendingDrops.delete(partition)
   }

@@ -1,6 +1,6 @@
 /**
  * Turns the chunks of transfers (replication/repair/transfers.ts) into tables of a shard. An ingest
- * takes these steps, and only one at a time is between `writing` and `settling`:
+ * goes through these phases, and only one ingest at a time is between `writing` and `settling`:
  *
  *   receiving    collects chunks in shared memory
  *   waiting      for its turn, for a flush, and a while if compactions are behind
@@ -76,15 +76,15 @@ type Ingest = {
   readonly dotSets: Map<number, DotSet | undefined>
   done: Done | undefined
   prepared: PreparedFlush | undefined
-  /** The end of the log and of the staged records that the step waits for. */
+  /** The log position and staged ordinal that must be synced and published to end `settling`. */
   syncTarget: { readonly position: number; readonly ordinal: number } | undefined
   unmerged: Uint32Array
 }
 
 /**
- * Above this compaction debt, tables follow each other after a pause that grows with the debt.
- * Writers slow down at twice as much (space/memory-budget.ts), so they can keep the debt above it
- * forever. Ingests therefore stop only where writers do.
+ * Above this compaction debt, ingests pause between two tables, and the pause grows with the debt.
+ * Client writes slow down only at twice this debt (space/memory-budget.ts), so they can keep the
+ * debt above this value forever. Ingests therefore stop only when client writes stop too.
  */
 const debtEasy = 0.25
 const pauseMsMax = 2000
@@ -93,9 +93,11 @@ const noBytes = new Uint8Array(0)
 
 export class Ingests {
   readonly #store: IngestingStore
-  /** By id, the oldest first. */
+  /** Ingests in progress by id, oldest first. */
   readonly #ingests = new Map<number, Ingest>()
-  /** Stays until it has settled, even if it was discarded. */
+  /**
+   * The ingest whose table is being stored. Stays set until `settling` ends, even after `discard`.
+   */
   #active: Ingest | undefined
   /** Buffers are reused, because shared memory is freed only after every thread has collected it. */
   #spare: Uint8Array[] = []
@@ -109,7 +111,7 @@ export class Ingests {
     this.#store = store
   }
 
-  /** Whether a table is on its way into the catalog. No flush may begin meanwhile. */
+  /** Whether a table is being written or committed to the catalog. No flush may begin meanwhile. */
   get isWriting(): boolean {
     return this.#active !== undefined && this.#active.step !== 'settling'
   }
@@ -120,8 +122,8 @@ export class Ingests {
   }
 
   /**
-   * Adds chunk number `index` to an ingest. The first one begins it. The chunks of a partition come
-   * in order. Returns whether the ingest has enough for a table.
+   * Adds chunk number `index` to an ingest. The first chunk begins the ingest. The chunks of a
+   * partition come in order. Returns whether the ingest has enough for a table.
    *
    * @throws NOT_READY
    */
@@ -147,7 +149,8 @@ export class Ingests {
 
   #begin(id: number): void {
     this.discard(id)
-    // The command that ends an ingest may have found the queue full.
+    // Evict the oldest ingest. The command that should have ended it may have been lost to a full
+    // queue.
     if (this.#ingests.size >= 2 * Limits.ingestsMax) this.discard(this.#ingests.keys().next().value!)
     this.#ingests.set(id, {
       id,
@@ -175,8 +178,8 @@ export class Ingests {
   }
 
   /**
-   * Returns the next entries that the table does not have, after the u32 id of their bucket. An
-   * empty result ends the ingest.
+   * Returns the next entries that the table does not have, prefixed with the u32 id of their
+   * bucket. An empty result ends the ingest.
    *
    * @throws NOT_READY
    */
@@ -226,7 +229,10 @@ export class Ingests {
     if (this.#spare.length > 0 && nowMs - this.#usedMs > spareIdleMs) this.#spare = []
   }
 
-  /** Takes the steps that are possible now. Call it at the end of each iteration, and after a sync. */
+  /**
+   * Advances the ingests through their phases as far as possible. Call it at the end of each
+   * iteration, and after a sync.
+   */
   advance(): void {
     if (this.#isAdvancing || (this.#active === undefined && this.#ingests.size === 0)) return
     this.#isAdvancing = true
@@ -284,7 +290,8 @@ export class Ingests {
     // A log without space must not keep the partitions out of exchanges after the caller gave up.
     const isAbandoned = ingest.done === undefined && staged.published === staged.end
     if (!this.#hasSynced(ingest) && !isAbandoned && log.failure === undefined) return
-    // Writes that were staged before the commit did not know that they hide records of the table.
+    // Writes that were staged before the commit may hide records of the new table. The hash trees
+    // were not notified of that, so they must be rebuilt.
     this.#dropTrees(ingest)
     if (log.failure !== undefined) return this.#fail(ingest, log.failure)
     this.#store.announcePosition()

@@ -158,9 +158,10 @@ export class PartitionPass {
   }
 
   /**
-   * Notes that a record was published in memory. `gone` is the record that it replaced there. If
-   * there was none, `hidden` is the address of an in-memory copy of the table record that it now
-   * hides. Either may be 0. `isCopy` says that the record only copies what the store already had.
+   * Updates the pass after a record was published in memory. `gone` is the record that it replaced
+   * there. If there was none, `hidden` is the address of an in-memory copy of the table record that
+   * it now hides. Either may be 0. `isCopy` says that the record only copies what the store already
+   * had.
    */
   published(hash: number, address: number, gone: number, hidden: number, isCopy: boolean): void {
     if (isCopy && (gone !== 0 || this.#isDone)) return
@@ -170,7 +171,7 @@ export class PartitionPass {
     if (isBehind) this.#add(address)
   }
 
-  /** Notes that a record will leave memory because a table has it now. */
+  /** Updates the pass before a record leaves memory because a table has it now. */
   flushed(hash: number, address: number): void {
     if (this.#isDone) return
     if (hash >>> 0 < this.#hashEnd) this.#remove(address)

@@ -77,8 +77,8 @@ export class PartitionPasses {
   }
 
   /**
-   * Notes that entries of a hash table chunk will be removed, because tables have their records
-   * now. `isGone` is 1 for each segment that they are in.
+   * Notifies the passes before entries of a hash table chunk are removed, because tables have their
+   * records now. `isGone` is 1 for each segment that they are in.
    */
   flushed(partition: number, position: number, isGone: Uint8Array): void {
     const inFlight = this.#followed[partition]?.filter(({ isDone }) => !isDone) ?? []
@@ -126,7 +126,7 @@ export class PartitionPasses {
     else this.#step(pass, records)
   }
 
-  /** Returns how many of the records are left. */
+  /** Advances a pass by up to `records` records, and returns the unused part of that budget. */
   #step(pass: PartitionPass, records: number): number {
     const most = this.#fetched === pass ? Math.min(fetchedRecords, records) : records
     this.#fetched = undefined

@@ -94,7 +94,7 @@ export class PartitionTrees {
   }
 
   /**
-   * Notes that all replicas of a partition have the writes in `stable`, which only grows. Removes
+   * Call when all replicas of a partition have the writes in `stable`, which only grows. Removes
    * what may now be forgotten from the tree.
    */
   joinStable(partition: number, stable: Stable): void {

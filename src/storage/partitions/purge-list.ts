@@ -6,7 +6,7 @@
  * because that needs no search for the first one. Both become stable together, so both leave the
  * tree or neither does. Such pairs are dropped when memory runs short.
  *
- *   entry, i32:   0 length of the entry in words | leaf << 16   1, 2 lanes
+ *   entry, i32:   0 length of the entry in words | leaf << 16   1, 2 hash halves
  *                 3, 4 expiry in ms (low, high; 0: a tombstone)
  *                 5.. three words for each write that must be stable: actor, counter (low, high)
  *
@@ -38,7 +38,9 @@ export class PurgeList {
     return this.#words.byteLength
   }
 
-  /** Notes that these lanes stay in the tree until everything that `condition` names is stable. */
+  /**
+   * Adds an entry for a record's hash. The hash stays in the tree until the purge condition is met.
+   */
   add(leaf: number, low: number, high: number, { vector, expiresAtMs }: PurgeCondition): void {
     if (expiresAtMs >= this.#wholeBeforeMs) return
     const length = headWords + writeWords * vector.length
@@ -147,7 +149,7 @@ export class PurgeList {
   }
 }
 
-/** Returns 53 of the 64 bits of two lanes. */
+/** Packs 53 bits of a 64-bit hash, given as two halves, into one number. */
 function nameOf(low: number, high: number): number {
   return (high >>> 11) * 0x1_0000_0000 + (low >>> 0)
 }

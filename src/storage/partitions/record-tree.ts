@@ -40,7 +40,7 @@ export class RecordTree implements RecordCollector {
   }
 
   /**
-   * Notes that all replicas have the writes in `stable`, and removes what may now be purged.
+   * Removes the records that may be purged now that all replicas have the writes in `stable`.
    * Returns false if the list of those records is incomplete: rebuild the tree.
    */
   growStable(stable: Stable): boolean {

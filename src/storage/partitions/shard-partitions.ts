@@ -1,11 +1,11 @@
 /**
  * A shard's side of replicated partitions: their dot sets, hash trees, resyncs and drops. It
  * carries out what the state machine decides (replication/repair/partition-replica.ts). State that
- * must survive a crash are written to the log before the shard acts on them.
+ * must survive a crash is written to the log before the shard acts on it.
  *
- * The shard takes one step by itself: it starts a resync of a partition that may have lost data.
- * That empties the dot set, so that missing data never looks deleted. A resync is only in memory.
- * Each start begins it again for partitions that the catalog lists as damaged or to resync.
+ * The shard makes one decision by itself: it starts a resync of a partition that may have lost
+ * data. That empties the dot set, so that missing data never looks deleted. A resync is only in
+ * memory. Each start begins it again for partitions that the catalog lists as damaged or to resync.
  */
 
 import type { SunwiseError } from '../../base/errors.ts'
@@ -47,7 +47,8 @@ export class ShardPartitions {
   readonly dropped: DroppedPartitions
   readonly salvageable = new Set<number>()
   /**
-   * Each partition's resync generation. It tells exchanges from before a loss from those after it.
+   * Each partition's resync generation. The generation distinguishes exchanges that began before a
+   * data loss from exchanges that began after it.
    */
   readonly #resyncGenerations = new Map<number, number>()
   /** Partitions that had writes before a resync emptied their dot sets. */
@@ -77,7 +78,7 @@ export class ShardPartitions {
     this.#flags = new PartitionFlags(memory.tables.control)
   }
 
-  /** The open group was written. */
+  /** Call when the open log group was written. Its partition changes can no longer be undone. */
   noteWritten(): void {
     this.#undo.length = 0
   }
@@ -209,7 +210,7 @@ export class ShardPartitions {
     this.#replacedDotSets.delete(partition)
     this.trees.drop(partition)
     if (this.dotSets.isReset(partition)) this.wantsActor = true
-    // The log position only grows, even over restarts.
+    // Derive the generation from the log position, which keeps growing across restarts.
     this.#resyncGenerations.set(partition, (this.#store.log.position + ++this.#resets) % 0x7fff_ffff || 1)
     this.#flags.setResyncing(partition, true)
   }

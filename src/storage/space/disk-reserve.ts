@@ -1,8 +1,8 @@
 /**
  * Keeps a reserve on the disk that all shards of a node share, watches the free bytes, and tells
  * the shards whether data may grow (disk-space.ts decides). There is one per node, on the node
- * thread. It has no timer: the owner calls `tick` regularly, and `met` when something failed with
- * DISK_FULL.
+ * thread. It has no timer: the owner calls `tick` regularly, and `noteDiskFull` when something
+ * failed with DISK_FULL.
  *
  * The reserve is a file of zeros beside the logs and tables. It holds no data, so a start may find
  * it complete, partial or missing.

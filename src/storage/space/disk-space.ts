@@ -86,7 +86,7 @@ export class DiskSpace {
     return this.#wantedBytes
   }
 
-  /** Notes a DISK_FULL error. Growth is refused, even if some space remains. */
+  /** Handles a DISK_FULL error. Growth is refused, even if some space remains. */
   noteDiskFull(nowMs: number): void {
     if (!this.#isFull) {
       const isSoon = nowMs - this.#normalSinceMs < calmMs
@@ -117,18 +117,18 @@ export class DiskSpace {
     return undefined
   }
 
-  /** The reserve file was removed. */
+  /** Call when the reserve file was removed. */
   noteReleased(): void {
     this.#mustRelease = false
     this.#allocatedBytes = 0
   }
 
-  /** The reserve file has `wantedBytes`, and is durable. */
+  /** Call when the reserve file has `wantedBytes`, and is durable. */
   noteAllocated(): void {
     this.#allocatedBytes = this.#wantedBytes
   }
 
-  /** There was no space for the reserve. */
+  /** Call when there was no space for the reserve. */
   noteAllocationFailed(nowMs: number): void {
     this.#isFull = true
     this.#backoffMs = Math.min(backoffMs.max, this.#backoffMs * 2)
@@ -146,7 +146,8 @@ export class DiskSpace {
 }
 
 /**
- * Returns space to flush and to compact this much data. A power of 2, so that it rarely changes.
+ * Returns the disk space needed to flush and compact `dataBytes`, rounded up to a power of 2 so
+ * that the result rarely changes.
  */
 function reserveBytesFor(dataBytes: number): number {
   return dataBytes < dataBytesMin ? 0 : 2 ** Math.ceil(Math.log2(2 * dataBytes))

@@ -75,7 +75,7 @@ export class Flusher {
   #syncTarget: LogPosition = { sequence: 0, bytes: 0 }
   #sweepPartition = 0
   #sweepPosition = 0
-  /** Size of that partition's directory at the last visit. */
+  /** Size of the index directory of the partition being swept, at the last visit. */
   #sweepSize = 0
   #retireAfter = 0
   #retryAtMs = 0
@@ -151,7 +151,7 @@ export class Flusher {
     // Without free segments there is no space for recycling. This happens after a start with less
     // memory.
     if (!this.#store.index.hasCapacity() || log.segmentsUsed >= allowed) return true
-    // Otherwise neither would free memory, and writers would wait forever.
+    // If the recycler cannot free memory, a flush must. Otherwise writers would wait forever.
     if (!this.#store.recycler.willHelp) return true
     const live = segments.reduce((sum, segment) => sum + this.#store.live.bytesOf(segment), 0)
     return live >= liveShareMin * segments.length * this.#store.arena.segmentBytes
@@ -172,7 +172,7 @@ export class Flusher {
 
   /**
    * There may be new space on the disk. Retries a flush that failed with DISK_FULL on the next
-   * step.
+   * tick.
    */
   retrySpace(): void {
     this.#isSpaceWanted = false
@@ -181,9 +181,7 @@ export class Flusher {
     this.#retryPauseMs = retryMs.first
   }
 
-  /**
-   * Advances the machine. Call it every 20 to 100 ms, and more often the more is written.
-   */
+  /** Advances the state machine. Call it every 20 to 100 ms, and more often the more is written. */
   step(monotonicMs: number): void {
     const { log } = this.#store
     this.#nowMs = monotonicMs
@@ -260,7 +258,8 @@ export class Flusher {
   #begin(): void {
     const { log } = this.#store
     const tables = this.#tables
-    // The table of the ingest would be the newer one, and hide what this flush writes.
+    // Wait for the ingest. Its table could otherwise become the newer one, and hide what this flush
+    // writes.
     if (this.#store.ingests.isWriting) return
     // One more run would make reads too slow. Writers wait until some runs are compacted.
     if (tables.runs >= runsMax) return
@@ -287,7 +286,7 @@ export class Flusher {
     if (log.failure !== undefined) return
     if (isBefore(log.syncedEnd, this.#syncTarget) && log.hasUnsynced) {
       if (!log.syncing) this.#store.sync()
-      // If the sync has already ended, the next step continues.
+      // If the sync has already ended, the next tick continues.
       return
     }
     this.#phase = 'committing'
@@ -314,7 +313,7 @@ export class Flusher {
     }
     if (!this.#store.hasSuccessor()) return
     log.retireOldest((error) => {
-      // The next step retries if the marker could not be written yet. Any other error has failed
+      // The next tick retries if the marker could not be written yet. Any other error has failed
       // the log.
       if (error === undefined) this.#retire()
     })

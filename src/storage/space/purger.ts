@@ -1,10 +1,11 @@
 /**
- * Purges deleted and expired keys from memory, and the records of deleted buckets. It scans the index
- * in laps, a few chunks per step. The more such keys are written, the faster it scans.
+ * Purges deleted and expired keys from memory, and the records of deleted buckets. It scans the
+ * index in laps, a few chunks per tick. The more such keys are written, the faster it scans.
  *
- * A record that nobody needs any more (../purgeable.ts) leaves the index. Its bytes are then garbage,
- * which no flush writes and the recycler frees. If a table may have an older version of the key, the
- * record must stay to hide that version. It only loses its values, and a compaction purges it later.
+ * A record that no client or replica needs any more (../purgeable.ts) leaves the index. Its bytes
+ * are then garbage, which no flush writes and the recycler frees. If a table may have an older
+ * version of the key, the record must stay to hide that version. It only loses its values, and a
+ * compaction purges it later.
  *
  * A purged record stays in the log until its segment is retired, so a restart brings it back. That is
  * harmless as long as later versions of the key also pass through the log: see `isInLog`.
@@ -53,7 +54,10 @@ export type PurgedStore = {
 
 /** The unit of work is a visit to one entry of the index. These are the costs of other work. */
 const cost = { chunk: 16, dueRecord: 8 } as const
-/** Work of one step. Each tombstone or expiring record that was written since the last step adds to it. */
+/**
+ * Work budget of one tick. Each tombstone or expiring record that was written since the last tick
+ * raises the budget by `perRecord`.
+ */
 const work = { least: 4096, perRecord: 32, most: 65_536 } as const
 /** Pause after a lap. It doubles while laps find nothing and no such records are written. */
 const pauseMs = { first: 1_000, max: 16_000 } as const
@@ -69,7 +73,10 @@ export class Purger {
   #lapEndedMs = Number.NEGATIVE_INFINITY
   #pauseMs: number = pauseMs.first
   #hasRetired = false
-  /** How far the log was synced at `atMs`, and at least `keptMs` before that. */
+  /**
+   * Two samples of the log's synced position: `latest` from `atMs`, and `earlier` from at least
+   * `keptMs` before that.
+   */
   #synced = { atMs: Number.NEGATIVE_INFINITY, latest: logStart, earlier: logStart }
   #transientSeen = 0
   /** By partition: the sequence of the log's newest segment when a record was last purged. */
@@ -100,7 +107,7 @@ export class Purger {
     return this.#purgedIn[partition]! >= Math.max(1, (log.oldest ?? log.writtenEnd).sequence)
   }
 
-  /** Notes that the log no longer brings back any record of a partition, because it was dropped. */
+  /** Call when a partition was dropped. A restart then restores none of its purged records. */
   forget(partition: number): void {
     this.#purgedIn[partition] = 0
   }
@@ -177,13 +184,14 @@ export class Purger {
     if (store.options.isRetiredBucket(bucketId)) return store.remove(address, hash)
     if (partitions.isDropped(partition)) return
     const hasValues = (recordFlags(u8, at) & RecordFlag.tombstone) === 0
-    // A sole replica logs a tombstone first. So the value stays away if its clock is set back.
+    // A sole replica first replaces the expired value with a tombstone in the log. Otherwise the
+    // value could reappear after the node's clock is set back.
     if (hasValues && !partitions.isCompared(partition)) return this.#expire(partition, address, hash, epochMs)
     const hidesTable = store.mayBeInTables(partition, bucketId, u8, at + recordHeaderBytes, recordKeyBytes(u8, at))
     if ((hidesTable && !hasValues) || !this.isDead(partition, u8, i32, at, epochMs)) return
     if (hidesTable) return this.#expire(partition, address, hash, Number.POSITIVE_INFINITY)
     // A running flush may be writing an older version. And the delete of an absent key counts as
-    // durable, so a tombstone must be synced before it goes.
+    // durable, so a tombstone must be synced before it is purged.
     if (store.isFlushing || !store.log.isBefore(address, this.#synced.earlier)) return
     this.purge(partition, address, hash)
     this.#pauseMs = pauseMs.first

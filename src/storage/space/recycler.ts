@@ -2,7 +2,7 @@
  * Reclaims the memory of overwritten records first in, first out, as in a log-structured file
  * system (Rosenblum and Ousterhout, 1992). A pass copies the live records of the oldest segment to
  * the end of the log, except those that can be purged (purger.ts). The segment is retired once the
- * copies are durable and visible. The work of a step grows with the bytes that clients write.
+ * copies are durable and visible. The work of a tick grows with the bytes that clients write.
  *
  *   idle       segments are not running low, or there is too little garbage
  *   copying    a pass copies the groups of the oldest segment
@@ -64,8 +64,8 @@ const garbageShareMin = 0.1
 /** A shard is quiet if clients need longer than this to write one segment. */
 const quietAfterMs = 60_000
 /**
- * Bytes that a step visits for each byte that clients wrote. Up to half of a recycled segment is live
- * (flusher.ts), so a factor of two would only just keep up.
+ * Bytes that a tick visits for each byte that clients wrote. Up to half of a recycled segment is
+ * live (flusher.ts), so a factor of two would only just keep up.
  */
 const visitedPerWritten = 4
 const bytesPerStep = { least: 256 * 1024, most: 2 * 1024 * 1024 } as const
@@ -86,8 +86,8 @@ export class Recycler {
   /** Garbage at the start of a lap that gained almost nothing. -1: the last lap was useful. */
   #poorGarbageBytes = -1
   /**
-   * The segment is retired when records below this ordinal are on stable storage. -1: the pass is
-   * not that far.
+   * The segment is retired when records below this ordinal are on stable storage. -1: no pass has
+   * finished copying.
    */
   #retireAfter = -1
 
@@ -142,7 +142,10 @@ export class Recycler {
     return monotonicMs - this.#sinceMs > quietAfterMs
   }
 
-  /** Continues the current pass, or starts one if it is needed. Clients wrote `writtenBytes` since the last step. */
+  /**
+   * Continues the current pass, or starts one if it is needed. Clients wrote `writtenBytes` since
+   * the last tick.
+   */
   step(epochMs: number, writtenBytes: number, monotonicMs: number): void {
     const { log } = this.#store
     // On a full disk, the files of free segments are the only space that the log can count on.
@@ -235,7 +238,8 @@ export class Recycler {
       store.remove(address, hash)
       return true
     }
-    // An ingest may be writing a newer version, which this record would hide after a crash.
+    // Do not purge during an ingest, which may be writing a newer version of the key. A crash would
+    // restore the purged record from the log, where it would hide that version.
     const isDead = !store.isFlushing && store.purger.isDead(partition, u8, i32, at, epochMs)
     if (isDead && !store.mayBeInTables(partition, bucketId, u8, keyStart, keyBytes)) {
       store.purger.purge(partition, address, hash)
@@ -250,9 +254,7 @@ export class Recycler {
     return true
   }
 
-  /**
-   * Notes that the staged records from `from` on are lost. Copies among them must be made again.
-   */
+  /** Call when the staged records from `from` on are lost. Copies among them must be made again. */
   forget(from: number): void {
     if (this.#retireAfter > from) this.#retireAfter = -1
     // Restart an unfinished pass.

@@ -29,8 +29,8 @@ export class WriteThrottle {
   #lastBytes = 0
 
   /**
-   * Notes that `bytes` have been written in total by `nowMs`. `pressure` is 0 (none) to 1. Returns
-   * whether the next writes must wait.
+   * Updates the throttle with the total `bytes` written by `nowMs`. `pressure` is 0 (none) to 1.
+   * Returns whether the next writes must wait.
    */
   isBehind(pressure: number, bytes: number, nowMs: number): boolean {
     this.#measure(pressure, bytes, nowMs)

@@ -77,7 +77,7 @@ export type CompactionParameters = {
   readonly runsLate: number
   /** A stack with this share of dead bytes is compacted whole, also while flushes go on. */
   readonly deadShareMax: number
-  /** The same threshold while the shard is idle. */
+  /** Replaces `deadShareMax` while the shard is idle. */
   readonly idleDeadShareMax: number
   /**
    * While idle, newer runs are compacted with the next one once they reach this share of its size.
@@ -138,14 +138,17 @@ const flushesMin = 3
 const excessShareMax = 7 / 8
 /** A slice exists twice on disk while it is compacted, so it takes at most this share of a shard. */
 const sliceShareMax = 1 / 8
-/** No slice is cut below this size for that reason: many small compactions cost more than they save. */
+/**
+ * `sliceShareMax` never cuts a slice below this size: many small compactions cost more than they
+ * save.
+ */
 const smallSliceBytes = 16 * MiB
 
 /** Partitions in which a compaction is in progress. */
 export type BusyRange = PartitionRange & {
   /**
-   * Largest sequence of its inputs. Newer runs of these partitions may be compacted meanwhile. If
-   * undefined, the partitions are left alone.
+   * Largest sequence of the compaction's inputs. Newer runs of these partitions may be compacted
+   * meanwhile. If undefined, the partitions are left alone.
    */
   readonly newestSequence?: number
 }
@@ -202,7 +205,7 @@ export type Compaction = PartitionRange & {
 /** A compaction that a partition needs: rows `newest` to `oldest` of its stack. */
 type Candidate = {
   readonly reason: CompactionReason
-  /** The greatest weight goes first. */
+  /** Priority of the candidate. The greatest weight is compacted first. */
   readonly weight: number
   readonly newest: number
   readonly oldest: number
@@ -333,7 +336,10 @@ class CompactionPicker {
     return this.#rows.rowsOf(partition).every((row) => isEmptyIn(statsOf(this.#stats, row), partition))
   }
 
-  /** If the neighbour `at` has no records, returns its rows of the ages that `candidate` compacts. */
+  /**
+   * If the neighbouring partition `at` has no records, returns a candidate for its rows in the same
+   * range of sequences as `candidate`.
+   */
   #emptyNeighbour(partition: number, candidate: Candidate, at: number): Candidate | undefined {
     const isBusy = this.#busySequence(partition) !== undefined || this.#busySequence(at) !== undefined
     if (candidate.reason === 'rewrite' || isBusy || !this.#isPassive(at)) return undefined

@@ -40,8 +40,8 @@ export type CompactionSchedulerOptions = {
   /** The shard's control block. It shows how many compactions are running. */
   readonly control: Int32Array
   /**
-   * Number of threads free to start another compaction. Without it a shard runs one compaction at a
-   * time.
+   * Number of threads free to start another compaction. If undefined, a shard runs one compaction
+   * at a time.
    */
   readonly idleThreads: (() => number) | undefined
   /**
@@ -109,7 +109,7 @@ export class CompactionScheduler {
    * Running compactions. No two overlap in both partitions and age, so they may end in any order.
    */
   readonly #inFlight = new Set<Compaction>()
-  /** The time and the horizons of its partitions when a compaction began. */
+  /** For each compaction: when it began, and the horizons of its partitions at that time. */
   readonly #began = new WeakMap<Compaction, { readonly epochMs: number; readonly horizonsMs: number[] }>()
   #lastFlushMs = Number.NEGATIVE_INFINITY
   #nextPickMs = 0
@@ -170,7 +170,7 @@ export class CompactionScheduler {
     return this.#isDiskFull && (!this.isIdle || (this.#mayHaveWork && !this.#failedForSpace))
   }
 
-  /** Notes that the rows, or what is known of their tables, have changed. */
+  /** Call when the rows, or what is known of their tables, have changed. */
   changed(): void {
     this.#mayHaveWork = true
   }
@@ -184,7 +184,7 @@ export class CompactionScheduler {
     this.#tooLarge.length = 0
   }
 
-  /** Retries compactions that lacked disk space at the next `look`. */
+  /** Retries compactions that lacked disk space at the next `update`. */
   retrySpace(): void {
     if (!this.#failedForSpace) return
     this.#failedForSpace = false
@@ -194,7 +194,7 @@ export class CompactionScheduler {
     this.#retryPauseMs = retryMs.first
   }
 
-  /** Notes the state of the disk. Returns whether another compaction may start now. */
+  /** Takes the state of the disk. Returns whether another compaction may start now. */
   update(monotonicMs: number, { isLowOnSpace, isFull }: DiskState): boolean {
     const readsMemory = isFull || this.#hasNoRecentFlush(monotonicMs)
     if (readsMemory) this.#handleDeletions(monotonicMs, isFull)
@@ -323,7 +323,8 @@ export class CompactionScheduler {
     const isFutile =
       outputs.some(({ purgeTimes }) => purgeableShare(purgeTimes, horizonMs) > 0) &&
       outputs.reduce((sum, { fileBytes }) => sum + fileBytes, 0) > futileShare * compaction.inputBytes &&
-      // Otherwise a replica is away, and the records must go soon after its return.
+      // A lagging horizon means that a replica is down. The attempt then does not count as futile,
+      // so that the records are purged soon after the replica returns.
       horizonsMs.every((each) => each > epochMs - horizonLagMsMax)
     const counts = this.#futilePurges.subarray(compaction.firstPartition, compaction.endPartition)
     const count = isFutile ? Math.min(Math.min(...counts) + 1, purgeDelaysMs.length - 1) : 0
@@ -333,7 +334,7 @@ export class CompactionScheduler {
   }
 
   /**
-   * Notes that a compaction job has succeeded. Allows larger compactions again and resets the retry
+   * Call when a compaction job has succeeded. Allows larger compactions again and resets the retry
    * pause.
    */
   wrote(): void {
@@ -341,13 +342,13 @@ export class CompactionScheduler {
     this.#sliceBytes = Math.min(compactionDefaults.sliceBytesMax, this.#sliceBytes * 2)
   }
 
-  /** Notes that a compaction is committed. */
+  /** Call when a compaction is committed. */
   ended(compaction: Compaction): void {
     this.#inFlight.delete(compaction)
     this.#show()
   }
 
-  /** Notes that a compaction has failed. */
+  /** Call when a compaction has failed. */
   failed(compaction: Compaction, { code }: SunwiseError, monotonicMs: number): void {
     this.#inFlight.delete(compaction)
     this.#show()

@@ -31,8 +31,8 @@ import { BucketSource } from './table-sources.ts'
 
 export type CompactionInput = {
   /**
-   * Newest first. A table can hold records outside its run. They were already compacted into
-   * another table, and must not be read again.
+   * The input runs, newest first. A table can hold records outside its run. They were already
+   * compacted into another table, and must not be read again.
    */
   readonly runs: readonly {
     readonly path: string

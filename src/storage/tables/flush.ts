@@ -194,7 +194,7 @@ export class SegmentScanner {
   #isPurgeable(): boolean {
     const { u8, i32, at } = this
     if (this.#stable !== undefined) return isPurgeable(u8, i32, at, this.#stable)
-    // A flush has no clock, so a tombstone that keeps ids stays until a compaction.
+    // A flush has no clock, so a tombstone with dedup ids stays until a compaction.
     return isPurgeableAlone(u8, i32, at, 0)
   }
 

@@ -29,16 +29,16 @@ import { flushReader } from './table-view.ts'
 export type Chunk = {
   readonly partition: number
   readonly bucketId: number
-  /** The CRC-32 of its bytes, from the node that sent them. */
+  /** The CRC-32 of the chunk's bytes, from the node that sent them. */
   readonly checksum: number
-  /** Where it is in `bytes`. */
+  /** The chunk's position in `Received.bytes`. */
   readonly start: number
   readonly end: number
 }
 
-/** What a partition has seen when the job starts. */
+/** The writes that a partition has seen when the job starts. */
 export type SeenWrites = {
-  /** Encoded. */
+  /** The partition's dot set, encoded. */
   readonly dotSet: Uint8Array
   /** The counter of the next write of this run's actor. */
   readonly nextCounter: number
@@ -48,7 +48,7 @@ export type SeenWrites = {
 
 /** What an ingest has received, and what the shard knows about its partitions. */
 export type Received = {
-  /** In shared memory. */
+  /** The entries of all chunks, in shared memory. */
   readonly bytes: Uint8Array
   /** Ordered by partition, bucket and key. */
   readonly chunks: readonly Chunk[]
@@ -69,9 +69,9 @@ export type IngestInput = Received & {
 }
 
 export type IngestOutput = {
-  /** Durable. Undefined if no key was new. */
+  /** The new table, already on stable storage. Undefined if no key was new. */
   readonly table: WrittenTable | undefined
-  /** Where the entries start that the table does not have, in the order of the chunks. */
+  /** Offsets of the entries that were left out of the table, in the order of the chunks. */
   readonly unmerged: Uint32Array
 }
 
@@ -199,7 +199,10 @@ class IngestJob {
     }
   }
 
-  /** Looks into memory first, like any reader: a record leaves it only after a table has it. */
+  /**
+   * Whether the shard may already have a key. Looks into memory first, like any reader, because a
+   * record leaves memory only after a table has it.
+   */
   #mayHold({ partition, bucketId }: Chunk, start: number, end: number): boolean {
     const { bytes } = this.#input
     this.#hash.update(bucketId, bytes, start, end)

@@ -34,7 +34,7 @@ const slowReadsMax = 2
 const backoffFactor = 50
 const backoffMsMin = 5
 
-/** One per thread and disk. */
+/** Decides from the duration of recent reads. There is one instance per thread and disk. */
 export class InlineReadPolicy implements ReadPolicy {
   readonly #clock: Clock
   readonly #deviceBytes: () => number | undefined

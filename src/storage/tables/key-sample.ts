@@ -24,7 +24,7 @@ import { MetaWord } from './sstable.ts'
 export type SampledKey = {
   readonly partition: number
   readonly bytes: number
-  /** 0: never. */
+  /** When the value expires. 0 if it never does. */
   readonly expiresAtMs: number
   readonly key: Uint8Array
 }
@@ -33,7 +33,7 @@ export type BucketSample<Key = SampledKey> = { keys: number; bytes: number; samp
 
 const entryBytes = 22
 const sampleHeaderBytes = 16
-/** Limits the samples of a table. Each bucket keeps one sample even beyond it. */
+/** Maximum size of a table's samples. Each bucket keeps one sample even beyond this limit. */
 const sampleBytesMax = 8192
 
 const sizeOf = (samples: readonly SampledKey[]): number =>

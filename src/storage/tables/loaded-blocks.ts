@@ -17,7 +17,10 @@ export type LoadedBlock = {
 
 export const noBlocks: readonly LoadedBlock[] = []
 
-/** The size fits most blocks. The number covers the reads that are usually pending at a time. */
+/**
+ * Size and maximum number of pooled buffers. The size fits most blocks, and the number covers the
+ * reads that are usually pending at a time.
+ */
 const spareBytes = 8 * 1024
 const spareMax = 128
 const spare: ArrayBuffer[] = []

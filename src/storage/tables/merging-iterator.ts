@@ -6,7 +6,7 @@
  *
  * The iterator drops records of deleted buckets. It turns versions past expiry and grace into
  * tombstones. If the iterator covers all older data, it drops tombstones too, because nothing older
- * can reappear. It removes kept ids whose time has passed, and keeps a tombstone that has others.
+ * can reappear. It removes expired dedup ids, and keeps a tombstone that still has unexpired ones.
  */
 import { expire, forgetIds, type VersionSet } from '../../versions/version-set.ts'
 import type { ReplicatedPartitions } from '../log/partition-dot-sets.ts'
@@ -40,17 +40,17 @@ export type RecordSource = {
 
 export type MergeInput = {
   readonly source: RecordSource
-  /** Maps its actor indices to the output's. Undefined if they are the same. */
+  /** Maps the source's actor indices to the output's. Undefined if they are the same. */
   readonly actorIndices: Uint16Array | undefined
 }
 
 /** An input that uses memory only while the iterator is in its partitions. */
 export type LateMergeInput = {
-  /** Its first partition. */
+  /** The input's first partition. */
   readonly fromPartition: number
-  /** Called once, before its first record is needed. */
+  /** Called once, before the input's first record is needed. */
   open(): MergeInput
-  /** Called once, after its last record. */
+  /** Called once, after the input's last record. */
   close(): void
 }
 

@@ -6,11 +6,12 @@ import { isDue } from '../purgeable.ts'
 
 /** The **transient** records of a table are its tombstones, and the records whose values all expire. */
 export type PurgeTimes = {
-  /** Their share of the bytes of all records, from 0 to `purgeShareUnit`. */
+  /** The transient records' share of the bytes of all records, from 0 to `purgeShareUnit`. */
   readonly share: number
   /**
-   * Quantiles of their `purgeTimeMs` (../record.ts), by bytes and in ascending order. Each is the latest
-   * time of an equal part of them. Empty if there are none.
+   * Quantiles of the transient records' `purgeTimeMs` (../record.ts), in ascending order. The
+   * records are divided into parts of equal size in bytes, and each entry is the latest time of one
+   * part. Empty if there are no transient records.
    */
   readonly timesMs: readonly number[]
 }

@@ -146,7 +146,7 @@ export class TableIterator {
     return true
   }
 
-  /** Releases its memory. The iterator must not be used afterwards. */
+  /** Releases the iterator's buffers. The iterator must not be used afterwards. */
   close(): void {
     this.#memory.release(this.#portionU8)
   }

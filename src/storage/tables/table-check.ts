@@ -20,7 +20,7 @@ import type { PartitionRange } from './table-manifest.ts'
 
 export type TableCheckOptions = {
   readonly file: DiskFile
-  /** Undefined: accept any table. */
+  /** The id that the table must have. Undefined: accept any id. */
   readonly tableId: TableId | undefined
   readonly crc32: Crc32
   readonly codec: BlockCodec | undefined
@@ -94,7 +94,7 @@ export function checkTable({ file, tableId, crc32, codec, throttle, memory }: Ta
   const lastKey = new Uint8Array(Limits.storedKeyBytesMax)
   let lastKeyBytes = 0
   let from = firstPartition
-  /** Notes damage in a partition. The check continues with the next one. */
+  /** Reports damage in a partition. The check continues with the next one. */
   const note = (detail: string, partition: number): void => {
     findings.push({ detail, firstPartition: partition, endPartition: partition + 1 })
     from = partition + 1

@@ -167,7 +167,8 @@ export class TableFinder {
    * `seek` throws if the read has failed.
    *
    * The view is not pinned meanwhile, so the table may be closed and its handle reused. Whatever is
-   * read then does no harm: no later search visits a table with that opening.
+   * read then does no harm: the block is tagged with the table's `opening` number, which no other
+   * table gets.
    */
   load(done: (loaded: LoadedBlock) => void): void {
     const { handle, opening, block, offset, bytes } = this.wanted

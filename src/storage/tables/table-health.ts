@@ -53,7 +53,7 @@ export class TableHealth {
   constructor(damaged: DamageById, scrubBytesPerSecond: number, random: Random) {
     for (const [tableId, damage] of damaged) {
       this.#damage.set(tableId, damage)
-      // Its file may have been restored meanwhile.
+      // Check the table again, because its file may have been restored meanwhile.
       this.#suspects.add(tableId)
     }
     this.#rate = scrubBytesPerSecond / 1000
@@ -82,15 +82,15 @@ export class TableHealth {
   }
 
   /**
-   * Notes that a read found damage or an error in a table. It will be checked soon, unless its
-   * damage is known.
+   * Call when a read found damage or an error in a table. The table will be checked soon, unless
+   * its damage is known.
    */
   suspect(tableId: string): void {
     if (!this.#damage.has(tableId) && !this.#failed.has(tableId)) this.#suspects.add(tableId)
   }
 
   /**
-   * Notes that a compaction found damage or an error in a table. Compactions avoid known damage, so
+   * Call when a compaction found damage or an error in a table. Compactions avoid known damage, so
    * this damage is new.
    */
   noteNewDamage(tableId: string): void {
@@ -143,7 +143,7 @@ export class TableHealth {
     return isKnown ? undefined : damage
   }
 
-  /** Notes that a table could not be read. After the second time, returns the damage to record. */
+  /** Call when a table could not be read. After the second time, returns the damage to record. */
   failed(tableId: string, fileBytes: number, error: SunwiseError, nowMs: number): readonly Damage[] | undefined {
     this.#done(tableId, fileBytes, nowMs)
     if (!this.#failed.has(tableId)) {
@@ -163,8 +163,8 @@ export class TableHealth {
   }
 
   /**
-   * Notes that a table was opened as unreadable. It remains unreadable until the next start, even
-   * if its file is restored.
+   * Ends the check of a table that was opened as unreadable. The table remains unreadable until the
+   * next start, even if its file is restored.
    */
   stays(tableId: string): void {
     this.#suspects.delete(tableId)

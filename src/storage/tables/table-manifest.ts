@@ -254,7 +254,7 @@ export class TableManifest {
    * array.
    */
   readonly #stacks: readonly (readonly TableRow[])[]
-  /** Computed at the first use. */
+  /** Caches the result of `runs`. */
   #runs: number | undefined
 
   private constructor(range: PartitionRange, sorted: readonly TableRow[], stacks: readonly (readonly TableRow[])[]) {

@@ -27,7 +27,7 @@ export function indexBytesMax(budgetBytes: number): number {
   return Math.max(indexBytesMin, Math.floor(budgetBytes * Limits.tableIndexShare))
 }
 
-/** Returns the address space reserved for them, in bytes. */
+/** Returns the address space reserved for table filters and indexes, in bytes. */
 export function indexBytesReserved(budgetBytes: number): number {
   return Math.max(reservedBytesMin, budgetBytes)
 }

@@ -41,7 +41,7 @@ export type ReadExtent = {
 }
 
 export type SourceOptions = ReadExtent & {
-  /** With these, no read blocks for long, and the sources may end early. */
+  /** If set, no read blocks for long, and the sources may end early. */
   readonly reads?: PageReads | undefined
   /** Where buffers come from. The sources do not release them. */
   readonly memory?: BufferAllocator

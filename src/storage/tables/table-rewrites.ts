@@ -26,7 +26,7 @@ export type RewrittenPartitions = {
   readonly dropped: {
     /** Partitions that have moved to other nodes. Tables should keep only their hints. */
     readonly inTables: readonly number[]
-    /** Notes that a dropped partition has no data left in tables except hints. */
+    /** Called when a dropped partition has no data left in tables except hints. */
     cut(partition: number): void
   }
 }

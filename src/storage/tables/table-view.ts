@@ -108,7 +108,7 @@ export type OpenTable = {
   readonly file: DiskFile
   readonly slot: number
   readonly slab: number
-  /** Its memory in the slab, in bytes. */
+  /** Offset and size of the table's memory in the slab, in bytes. */
   readonly start: number
   readonly bytes: number
   readonly actors: readonly ActorId[]

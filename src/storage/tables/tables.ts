@@ -59,8 +59,8 @@ export type TablesOptions = {
   readonly directory: string
   readonly jobs: Jobs
   /**
-   * Number of threads free to start another compaction. Without it a shard runs one compaction at a
-   * time.
+   * Number of threads free to start another compaction. If undefined, a shard runs one compaction
+   * at a time.
    */
   readonly idleThreads?: (() => number) | undefined
   readonly random: Random
@@ -122,7 +122,7 @@ export type TabledStore = DeletionsSource & {
 export type PreparedFlush = {
   readonly tableId: string
   readonly table: WrittenTable | undefined
-  /** Estimated share of its bytes that replaces records of older tables. */
+  /** Estimated share of the table's bytes that replaces records of older tables. */
   readonly deadShare: number
 }
 
@@ -426,7 +426,7 @@ export class Tables {
     })
   }
 
-  /** Retries what failed for lack of disk space at the next step. */
+  /** Retries what failed for lack of disk space at the next tick. */
   retrySpace(): void {
     this.#schedule.retrySpace()
   }
@@ -439,7 +439,7 @@ export class Tables {
   }
 
   /**
-   * Removes old tables, checks for damage and starts compactions, in small steps. Call it every 20
+   * Removes old tables, checks for damage and starts compactions, in small slices. Call it every 20
    * to 100 ms.
    */
   step(monotonicMs: number, epochMs: number, removalMs: number, diskState: DiskState): void {
@@ -447,7 +447,9 @@ export class Tables {
     this.scrubber.step(monotonicMs)
     const mayCompact = this.#schedule.update(monotonicMs, diskState)
     if (this.#health.hasSuspects || !mayCompact) return
-    // A flushed tombstone would seem to delete its own copy in the table, and then leave memory too.
+    // Wait until the flushed records have left the index. Otherwise a compaction would find a
+    // flushed tombstone in memory and drop its copy from the table. The sweep would then remove the
+    // tombstone from memory too, and the delete would be lost.
     if (this.#schedule.readsMemory && this.#store.hasFlushedRecords) return
     const whole = this.#rewrites.next(monotonicMs, diskState.isLowOnSpace ? diskState.freeBytes : undefined)
     if (whole !== undefined) {
