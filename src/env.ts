@@ -20,8 +20,8 @@ import type { EventName, FieldsOf } from './base/events.ts'
 import type { EpochMs, MonotonicMs } from './base/ids.ts'
 
 /**
- * Time. It advances only between calls into the core, so two readings within one call may be equal
- * and are never far apart.
+ * The source of time. Time advances only between calls into the core, so two readings within one
+ * call may be equal and are never far apart.
  */
 export type Clock = {
   /** Monotonic milliseconds with fractions, for deadlines and durations. */
@@ -175,8 +175,8 @@ export type Catalog = {
 }
 
 /**
- * Each lane has its own connections. The probe lane carries the small messages of the failure
- * detector, so that they never wait behind data. Everything else uses the bulk lane.
+ * The priority of a message. Each priority has its own connections. `probe` is for the small
+ * messages of the failure detector, so that they never wait behind data. Everything else is `bulk`.
  */
 export type Lane = 'bulk' | 'probe'
 
@@ -188,7 +188,7 @@ export type Network = {
   /**
    * Queues a message. It arrives once, twice or not at all. Returns false if the queue of that
    * address is full, and then does not send the message. A `write` request to a replica must never
-   * arrive twice, because the replica would name it twice.
+   * arrive twice, because the replica would assign two dots to the write.
    */
   send(address: string, bytes: Uint8Array, lane: Lane): boolean
 }

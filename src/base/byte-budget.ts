@@ -25,7 +25,8 @@ export class ByteBudget {
   }
 
   /**
-   * Like `fits`, but an unused budget admits any size, so that no request is too large for good.
+   * Like `fits`, but an unused budget admits any size, so that no request is refused forever
+   * because of its size.
    */
   admits(bytes: number): boolean {
     return this.#bytes === 0 || this.fits(bytes)
@@ -34,7 +35,7 @@ export class ByteBudget {
   /**
    * Reserves bytes for a holder that has `heldBytes` already. Returns false and reserves nothing if
    * the holder would then have more than is free now. So a holder that never releases its memory
-   * does not starve those that need little.
+   * does not starve the holders that need little.
    */
   tryReserve(bytes: number, heldBytes: number): boolean {
     if (!this.fits(heldBytes + bytes)) return false

@@ -8,7 +8,10 @@
 import { copyBytes, copyOf } from './bytes.ts'
 
 const blockBytes = 64 * 1024
-/** A sixteenth of a block, which bounds the space lost at a block's end. */
+/**
+ * Size of the largest pooled array. It is a sixteenth of a block, which bounds the space lost at a
+ * block's end.
+ */
 const pooledBytesMax = 4 * 1024
 /** Wasting fewer bytes than this is cheaper than a copy. */
 const smallBytes = 256

@@ -297,12 +297,19 @@ export function u64At(bytes: Uint8Array, at: number): number {
   return u32At(bytes, at + 4) * 0x1_0000_0000 + u32At(bytes, at)
 }
 
-/** Arguments of one call. Many more would overflow the stack. */
+/**
+ * Maximum number of bytes passed to one `String.fromCharCode` call. Each byte is an argument, and
+ * many more arguments would overflow the stack.
+ */
 const textPieceBytes = 8192
 
-/** Converts a key or any other bytes to a string, one character per byte. It can be the key of a Map. */
+/**
+ * Converts a key or any other bytes to a string, one character per byte. The result can be the key
+ * of a Map.
+ */
 export function keyText(key: Uint8Array): string {
-  // A longer text would be a chain of pieces, which a Map must join before it can hash it.
+  // Concatenate only short keys. V8 stores a longer concatenation as a chain of pieces, which a Map
+  // must flatten before it can hash the string.
   if (key.length > 12 && key.length <= textPieceBytes)
     return String.fromCharCode.apply(null, key as unknown as number[])
   let text = ''

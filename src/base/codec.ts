@@ -71,10 +71,10 @@ export class Codec<Shape extends v.GenericSchema> {
 
 function unpack(body: Uint8Array): unknown {
   try {
-    // A decoder that is kept would keep its last input alive.
+    // Use a new decoder each time. A reused decoder would keep its last input in memory.
     return new Decoder().decode(body)
   } catch {
-    // A key is `__proto__`.
+    // The library throws if a map has the key `__proto__`.
     return undefined
   }
 }

@@ -167,7 +167,10 @@ export function outcomeOf(number: number): Outcome {
   return number === 0 ? 'none' : number === 1 ? 'partial' : 'unknown'
 }
 
-/** Returns the error of one step as that of a call whose earlier steps have written. */
+/**
+ * Returns `error` with another outcome. Use it when part of a call fails after earlier parts have
+ * written, or may have.
+ */
 export function withOutcome(error: SunwiseError, outcome: 'partial' | 'unknown'): SunwiseError {
   const { code, message, extra } = error
   if (error.outcome === outcome) return error

@@ -19,9 +19,12 @@ type Traits = {
    * up, because the last line about it must be true.
    */
   readonly isSummed?: true
-  /** It says what the node waits for now. Repeats get no sum, which could come after the wait has ended. */
+  /**
+   * The event says what the node is waiting for now. Its repeats get no summary line, because that
+   * line could appear after the wait has ended.
+   */
   readonly isReminder?: true
-  /** It may name buckets or users. */
+  /** The event may name buckets or users, so only admins may read it over the network. */
   readonly isForAdmins?: true
 }
 
@@ -68,7 +71,10 @@ function duration(ms: number): string {
 const free = ({ freeBytes, directory }: { freeBytes: number; directory: string }): string =>
   `${Math.floor(freeBytes / 2 ** 20)} MiB are free in "${directory}"`
 
-/** Returns the four events of long-running work. `doing` says what it does, `count` what it counts. */
+/**
+ * Returns the four events of long-running work. `doing` says what the work does, and `count` is the
+ * unit of its progress.
+ */
 function taskRows(what: string, doing: string, count: string) {
   return {
     started: info(`${what} began`, (f: { left: number }) => `Started ${doing}: ${f.left} ${count}`),
@@ -414,12 +420,15 @@ export function messageOf<Name extends EventName>(name: Name, fields: FieldsOf<N
   return (EventTable[name] as EventRow).text(fields as never)
 }
 
-/** Whether only an admin of all buckets may see the event over the network. So is an unknown one. */
+/**
+ * Whether only an admin of all buckets may see the event over the network. Unknown events are also
+ * restricted to admins.
+ */
 export function isForAdmins(name: string): boolean {
   return !Object.hasOwn(EventTable, name) || EventTable[name as EventName].isForAdmins === true
 }
 
-/** Returns what an event says about something that was thrown: the stack of a bug. */
+/** Returns the text to log for a thrown value: the stack trace, if the value has one. */
 export function stackOf(thrown: unknown): string {
   return thrown instanceof Error ? (thrown.stack ?? thrown.message) : String(thrown)
 }

@@ -1,6 +1,6 @@
 /**
- * A 64-bit hash of a stored key (bucket id and key bytes) as two 32-bit lanes. The in-memory index
- * uses a random seed per process, which prevents hash flooding. Both lanes are similar to
+ * A 64-bit hash of a stored key (bucket id and key bytes) as two 32-bit halves. The in-memory index
+ * uses a random seed per process, which prevents hash flooding. Both halves are similar to
  * MurmurHash3 (Appleby, public domain) and share one pass over the key. Bloom filters, hash trees
  * and placement use fixed seeds. Their results are stored or compared between nodes, so the
  * algorithm must never change.
@@ -10,7 +10,7 @@ export type HashSeed = { readonly low: number; readonly high: number }
 
 /**
  * Holds the latest result, because returning two numbers would allocate. Each caller needs its own
- * instance. The lanes are signed: a field with unsigned values would hold a boxed double.
+ * instance. The halves are signed: a field with unsigned values would hold a boxed double.
  */
 export class KeyHash {
   low = 0

@@ -12,11 +12,14 @@ const samplesMax = 128
 /** Number of new samples after which the estimate is recomputed. */
 const refreshEvery = 32
 const percentile = 0.95
-/** Used until there is an estimate. */
+/** The hedging delay until there are enough samples for an estimate. */
 const firstMs = 50
-/** Anything shorter is timer noise. */
+/** Lower bound of the estimate. Anything shorter is timer noise. */
 const leastMs = 2
-/** Bounds what a silent node adds to a request, even after a time of slow responses. */
+/**
+ * Upper bound of the estimate. It limits the delay that an unresponsive node adds to a request,
+ * even after a period of slow responses.
+ */
 const mostMs = 150
 
 export class LatencyEstimate {

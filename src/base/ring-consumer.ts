@@ -34,7 +34,7 @@ export type RingConsumerOptions = {
  */
 export type RingHandler = (u8: Uint8Array, i32: Int32Array, start: number, bytes: number) => unknown
 
-/** The result of a handler that leaves the further messages to the next `drain`. */
+/** A handler returns this to stop `drain`. The remaining messages wait for the next call. */
 export const stopDrain: unique symbol = Symbol('stopDrain')
 
 /** The reading side of a ring buffer. Allocates only for messages larger than a frame. */

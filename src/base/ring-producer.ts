@@ -191,9 +191,9 @@ export class RingProducer {
   }
 
   /**
-   * Asks the consumer to ring when half of the ring is free. Call it after `reserve` returned -1
-   * and after `publish`. Returns true if half is free already: no bell will ring, and either any
-   * frame fits or `publish` can move more of the outbox into the ring buffer.
+   * Asks the consumer to ring the producer's bell when half of the ring is free. Call it after
+   * `reserve` returned -1 and after `publish`. Returns true if half is free already: no bell will
+   * ring, and either any frame fits or `publish` can move more of the outbox into the ring buffer.
    */
   requestSpace(): boolean {
     Atomics.store(this.#header, HeaderWord.producerWaits, 1)

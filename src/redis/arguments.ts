@@ -1,4 +1,7 @@
-/** Parses the arguments that many Redis commands share. Each function throws Redis's own refusal. */
+/**
+ * Parses the arguments that many Redis commands share. Each function throws a Refusal with the same
+ * error text as Redis.
+ */
 import { Limits } from '../config.ts'
 import { parseCounter } from '../versions/counter.ts'
 import type { Args } from './command.ts'
@@ -31,10 +34,10 @@ export function cursorOf(text: string): number {
 }
 
 export type ScanOptions = {
-  /** Undefined: everything matches. */
+  /** The pattern of the MATCH option. Undefined if everything matches. */
   pattern: string | undefined
   count: number
-  /** In lower case. */
+  /** The argument of the TYPE option, in lower case. */
   type: string | undefined
   hasValues: boolean
 }
@@ -59,7 +62,10 @@ export function scanOptionsOf(args: Args, first: number, ownOption?: 'type' | 'n
   return options
 }
 
-/** Returns names of commands or sections in lower case. Refuses more than any client needs. */
+/**
+ * Returns the distinct names of commands or sections in `args`, in lower case. Throws a Refusal if
+ * there are far more names than any client needs.
+ */
 export function distinctNamesOf(args: Args): Set<string> {
   const work = new WorkMeter(Limits.redisLightStepsMax)
   for (const name of args) work.spendOnLookup(name)

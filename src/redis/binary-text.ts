@@ -7,14 +7,17 @@ import { keyText } from '../base/bytes.ts'
 
 export const textOf: (bytes: Uint8Array) => string = keyText
 
-/** The result is pooled memory (base/byte-pool.ts). */
+/** Converts binary text to bytes. The result is pooled memory (base/byte-pool.ts). */
 export function bytesOf(text: string): Uint8Array {
   const bytes = pooledBytes(text.length)
   for (let index = 0; index < text.length; index++) bytes[index] = text.charCodeAt(index)
   return bytes
 }
 
-/** Returns a copy of an argument. The argument itself keeps all input alive that arrived with it. */
+/**
+ * Returns a copy of an argument. Use it for text that is kept: an argument is a slice of the
+ * connection's input, and would keep all of that input in memory.
+ */
 export function keptTextOf(text: string): string {
   return textOf(bytesOf(text))
 }

@@ -16,7 +16,10 @@ const quote = 0x22
 const backslash = 0x5c
 const encoder = new TextEncoder()
 
-/** Returns the mark before an item other than the first. The items of a hash alternate between field and value. */
+/**
+ * Returns the separator before an item other than the first. The items of a hash alternate between
+ * field and value.
+ */
 const separatorOf = (type: CollectionType, index: number): string => (type === 'hash' && index % 2 === 1 ? ':' : ',')
 
 export function encodeHash(hash: ReadonlyMap<string, string>): Uint8Array {
@@ -107,7 +110,8 @@ function skipSpace(bytes: Uint8Array, start: number): number {
 /** Resolves the escapes of a JSON string in binary text. */
 function unescaped(text: string): string | undefined {
   try {
-    // Afterwards, an escaped "é" would look like the byte E9. So it becomes UTF-8 first.
+    // Convert `\u` escapes to UTF-8 bytes first. After `JSON.parse`, an escaped "é" could not be
+    // told from the single byte E9.
     const binary = text.includes('\\u') ? text.replace(escapes, binaryOfEscape) : text
     const item: string = JSON.parse(`"${binary}"`)
     return /[\u0100-\uffff]/.test(item) ? undefined : item

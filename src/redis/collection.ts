@@ -1,4 +1,7 @@
-/** A decoded hash or set. All commands of a run share it, so it is decoded once and encoded once. */
+/**
+ * A decoded hash or set. All commands that run together share it, so it is decoded once and encoded
+ * once.
+ */
 import { type CollectionType, decodeItems, encodedBytesOf, encodeHash, encodeSet } from './collection-json.ts'
 import { Refusal } from './reply.ts'
 import { Steps, type WorkMeter } from './work.ts'
@@ -15,7 +18,7 @@ export class Collection {
   /** Size of the encoded fields, each with a comma. Undefined until the first edit needs it. */
   #fieldBytes: number | undefined
 
-  /** Decodes a stored value. Without one, the collection is empty. @throws Refusal */
+  /** Decodes a stored value. If `value` is undefined, the collection is empty. @throws Refusal */
   constructor(type: CollectionType, value: Uint8Array | undefined, work: WorkMeter) {
     this.type = type
     this.#work = work
@@ -56,7 +59,10 @@ export class Collection {
     return [...this.#fields.values()]
   }
 
-  /** Returns what the collection would be after an edit. It changes only when `apply` is called. */
+  /**
+   * Returns the field count and encoded size that the collection would have after an edit. The
+   * collection changes only when `apply` is called.
+   */
   plan(edit: Edit): { readonly size: number; readonly bytes: number; readonly apply: () => void } {
     let { size } = this
     let fieldBytes = this.#countBytes()
@@ -76,7 +82,10 @@ export class Collection {
     return { size, bytes: fieldBytes + 1, apply }
   }
 
-  /** Pays for one call of `encode`, which itself cannot fail. `bytes` is the size of its result. */
+  /**
+   * Charges the work meter for one call of `encode` in advance, because `encode` must not fail.
+   * `bytes` is the size of the encoded collection.
+   */
   payForEncoding(size: number, bytes: number): void {
     this.#work.spend(Steps.member * size * (this.type === 'hash' ? 2 : 1) + 2 * Steps.byte * bytes)
   }

@@ -30,30 +30,36 @@ export type CommandGroup =
   | 'scripting'
 
 export type Declaration = {
-  /** In lower case. A subcommand is named like `client|setname`. */
+  /** The command's name in lower case. A subcommand is named like `client|setname`. */
   readonly name: string
   readonly group: CommandGroup
-  /** The number of `Args`. A negative one is a minimum: -2 means two or more. */
+  /** The number of `Args`. A negative arity is a minimum: -2 means two or more. */
   readonly arity: number
-  /** The lowest role that may run it, in the bucket of the selected database. `anyone` needs no login. */
+  /**
+   * The lowest role that may run the command, in the bucket of the selected database. `anyone`
+   * needs no login.
+   */
   readonly role: Role | 'anyone'
   readonly keys?: KeyPositions
   /** The arguments after the name, as in `key value [NX | XX]`. */
   readonly syntax: string
-  /** One sentence for the reference page. A second one says what differs from Redis. */
+  /**
+   * One sentence for the reference page. An optional second sentence says what differs from Redis.
+   */
   readonly summary: string
 }
 
 /**
- * A command that depends on nothing but its keys. It runs wherever they are: a write in the step of
- * their leader (program.ts), a read on the thread of its connection, or either within a script.
+ * A command that depends on nothing but its keys. A write runs in a step of the keys' leader
+ * (program.ts), and a read runs on the thread of its connection. Both can also run within a script.
  */
 export type DataCommand = Declaration & {
   readonly role: 'read' | 'write'
   readonly keys: KeyPositions
   /**
-   * Allows keys of several slots, and is then not atomic. A `read` gets all its keys. A write runs
-   * once for each slot with the arguments of its keys, and replies with the `sum`, or with `ok`.
+   * If set, the command accepts keys of several slots, but is not atomic across slots. A `read`
+   * gets all its keys. A write runs once for each slot with the arguments of its keys, and replies
+   * with the `sum`, or with `ok`.
    */
   readonly acrossSlots?: 'read' | 'sum' | 'ok'
   /** The command only reads, removes data or changes an expiry. */
@@ -65,7 +71,10 @@ export function hasArity({ arity }: Declaration, args: Args): boolean {
   return arity < 0 ? args.length >= -arity : args.length === arity
 }
 
-/** Returns the keys of a command. An invalid count gives none, and the command's handler refuses it. */
+/**
+ * Returns the keys of a command. Returns no keys if the key count is invalid. The command's handler
+ * then refuses the command.
+ */
 export function keysOf({ keys }: Declaration, args: Args): readonly string[] {
   if (keys === oneKey) return [args[1]!]
   const found: string[] = []

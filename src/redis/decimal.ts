@@ -1,6 +1,7 @@
 /**
- * The arithmetic of INCRBYFLOAT. Redis adds in the `long double` of its machine and prints 17 decimal
- * places. Here the sum is exact before it is rounded to 17 places, so 0.1 + 0.2 is 0.3, as there.
+ * The arithmetic of INCRBYFLOAT. Redis adds in the `long double` of its machine and prints 17
+ * decimal places. Here the sum is exact before it is rounded to 17 places, so 0.1 + 0.2 is 0.3, as
+ * in Redis.
  */
 import { Refusal } from './reply.ts'
 import { Steps, type WorkMeter } from './work.ts'
@@ -33,7 +34,10 @@ export function decimalOf(text: string, refusal: Refusal = notAFloat): Decimal {
 
 const overflow = new Refusal('ERR increment would produce NaN or Infinity')
 
-/** Returns the sum without an exponent and without trailing zeros. A short text can have thousands of digits. */
+/**
+ * Returns the sum without an exponent and without trailing zeros. The work is metered, because a
+ * short operand with an exponent can expand to thousands of digits.
+ */
 export function sumText(work: WorkMeter, a: Decimal, b: Decimal): string {
   if (a === 'infinite' || b === 'infinite') throw overflow
   const exponent = Math.min(a.exponent, b.exponent, -places)

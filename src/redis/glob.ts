@@ -8,7 +8,7 @@ import { Steps, type WorkMeter } from './work.ts'
 export function matchesGlob(pattern: string, text: string, work: Pick<WorkMeter, 'spend'>): boolean {
   let patternAt = 0
   let textAt = 0
-  // Only the latest star is retried: it can take whatever an earlier one could.
+  // Backtrack only to the latest `*`, which can match any text that an earlier `*` could.
   let afterStar = -1
   let starEnd = 0
   while (textAt < text.length) {

@@ -8,11 +8,15 @@ import { Refusal, type Reply, replyBytes } from './reply.ts'
 import { hashContentType, setContentType, typeOf, wrongType } from './values.ts'
 import { Steps, WorkMeter } from './work.ts'
 
-/** Runs a command whose arity is right. @throws Refusal, and then nothing changes. */
+/**
+ * Runs a command whose arity has been checked. If it throws a Refusal, the command changes nothing.
+ */
 export type Handler = (keyspace: Keyspace, args: readonly string[]) => Reply
 
 export type KeyspaceOptions = {
-  /** Milliseconds since 1970. It is the same for all commands. */
+  /**
+   * The current time in milliseconds since 1970. All commands of the keyspace see the same time.
+   */
   readonly nowMs: number
   /** How far `nowMs` and the expiries of keys are ahead of the times in commands. Default: 0. */
   readonly leadMs?: number
@@ -39,15 +43,18 @@ export class Keyspace {
   readonly nowMs: number
   readonly leadMs: number
   readonly valueBytesMax: number
-  /** All commands share it, because nothing else runs on the thread between them. */
+  /** All commands share one work meter, because nothing else runs on the thread between them. */
   readonly work: WorkMeter
   readonly #options: KeyspaceOptions
-  /** What finished commands have changed, and what the running one has. Created on demand. */
+  /**
+   * The changes of finished commands, and in `#pending` those of the running command. Both maps are
+   * created on demand.
+   */
   #changes: Map<string, Content | undefined> | undefined
   #pending: Map<string, Content | undefined> | undefined
-  /** Apply the running command's edits of collections. */
+  /** Functions that apply the running command's edits to collections, once the command succeeds. */
   #pendingEdits: (() => void)[] | undefined
-  /** The decoded form of the keys that have one. */
+  /** The hashes and sets that have been decoded, by key. */
   #collections: Map<string, Collection> | undefined
   #random: SeededRandom | undefined
 
@@ -66,8 +73,9 @@ export class Keyspace {
   }
 
   /**
-   * Runs a command whose arity is right. It changes nothing if its reply is an error. If `work` is
-   * exhausted afterwards, the caller must drop the changes of a transaction or script.
+   * Runs a command whose arity has been checked. The command changes nothing if its reply is an
+   * error. If `work` is exhausted afterwards, the caller must drop the changes of a transaction or
+   * script.
    */
   run(
     command: { readonly run: Handler },
@@ -95,7 +103,10 @@ export class Keyspace {
     else for (const [key, content] of this.#pending) this.#changes.set(key, content)
   }
 
-  /** Drops the decoded form of a key, unless its next content is an edit of it, or has only another expiry. */
+  /**
+   * Drops a key's decoded collection if `next` replaces the value. An edit of the collection or a
+   * new expiry keeps it valid.
+   */
   #forgetReplaced(key: string, next: Content | undefined): void {
     if (!this.#collections!.has(key) || next?.value === notEncoded) return
     if (next?.value !== this.#committed(key)?.value) this.#collections!.delete(key)
@@ -111,7 +122,7 @@ export class Keyspace {
     this.#changes!.set(key, { ...content, value: this.#collections!.get(key)!.encode() })
   }
 
-  // For the handlers of commands. A handler pays for the bytes of a value that it looks at.
+  // Methods for command handlers. A handler charges `work` for the value bytes that it reads.
 
   /** Returns the type and the expiry of a key. Unlike `get`, it never encodes a collection. */
   headOf(key: string): Head | undefined {
@@ -134,7 +145,7 @@ export class Keyspace {
     return content
   }
 
-  /** Undefined deletes the key. So does a value that has expired. */
+  /** Sets the content of a key. Content that is undefined or has expired deletes the key. */
   set(key: string, content: Content | undefined): void {
     if (content !== undefined) this.checkSize(content.value.length)
     const isExpired = content !== undefined && content.expiresAtMs !== 0 && content.expiresAtMs <= this.nowMs
@@ -142,7 +153,10 @@ export class Keyspace {
     this.#pending.set(key, isExpired ? undefined : content)
   }
 
-  /** Like `set`, for a value that comes from the store instead of the request. It pays for writing it once. */
+  /**
+   * Like `set`, for a value that comes from the store instead of the request. Charges the work
+   * meter for writing the value, unless an earlier command already writes the same value.
+   */
   rewrite(key: string, content: Content): void {
     if (this.#changes?.get(key)?.value !== content.value) this.work.spend(Steps.byte * content.value.length)
     this.set(key, content)
@@ -166,7 +180,10 @@ export class Keyspace {
     return collection
   }
 
-  /** Edits a collection when the running command has succeeded. Without fields, the key is deleted. */
+  /**
+   * Edits a collection when the running command has succeeded. If no fields remain, the key is
+   * deleted.
+   */
   edit(key: string, type: CollectionType, edit: Edit): void {
     const collection = this.getCollection(key, type)
     const { size, bytes, apply } = collection.plan(edit)
@@ -201,7 +218,10 @@ export class Keyspace {
     return this.#random
   }
 
-  /** Every read of a key passes here. The value may be `notEncoded`. */
+  /**
+   * Returns the current content of a key. Every read goes through this method. The value may be
+   * `notEncoded`.
+   */
   protected find(key: string): Content | undefined {
     return this.#pending?.has(key) ? this.#pending.get(key) : this.#committed(key)
   }

@@ -1,7 +1,8 @@
 /**
- * A program is data commands on keys of one slot, as the operand of one mutation. The leader runs it
- * within a step (versions/strong/step.ts), so it is atomic, and a repeat of it counts once. The layers
- * between know no Redis commands. It has the version of the peer message. Little-endian:
+ * A command sequence is a list of data commands on keys of one slot, sent as the operand of one
+ * mutation. The leader runs the sequence within a step (versions/strong/step.ts), so it is atomic,
+ * and a retry is applied only once. The layers in between know nothing about Redis commands. The
+ * version of the peer message covers this format. Little-endian:
  *
  *   program   u8 RESP version | u8 flags | u32 seed | u32 valueBytesMax
  *             | commands, each { u32 count, count x { u32 length, argument } }
@@ -24,9 +25,12 @@ export type Program = {
   readonly version: RespVersion
   readonly seed: number
   readonly valueBytesMax: number
-  /** The commands are neighbours in a pipeline, and no transaction. See `runCommands`. */
+  /**
+   * The commands come from a pipeline, not a transaction, so the run may stop after any of them.
+   * See `runCommands`.
+   */
   readonly mayStop: boolean
-  /** It has waited for its turn among heavy work. See `stepsMaxOf`. */
+  /** The sequence has waited for its turn as heavy work, so it gets the higher work limit. */
   readonly isHeavy: boolean
   readonly calls: readonly { readonly command: DataCommand; readonly args: Args }[]
 }
@@ -34,7 +38,9 @@ export type Program = {
 const Flag = { mayStop: 1, isHeavy: 2 } as const
 const headBytes = 10
 const writerBytesKept = 64 * 1024
-/** A reply of this size fits, however large the earlier ones of its program are. */
+/**
+ * A reply up to this size is always allowed, however large the earlier replies of its sequence are.
+ */
 const smallReplyBytes = 1024
 const writer = new ByteWriter()
 
@@ -86,7 +92,10 @@ export function decodeProgram(bytes: Uint8Array): Program | undefined {
   return isValid ? { version, seed, valueBytesMax, mayStop, isHeavy: (flags & Flag.isHeavy) !== 0, calls } : undefined
 }
 
-/** Commands first run with a small limit. Those that exceed it are heavy (server/redis/heavy-work.ts). */
+/**
+ * Returns the work limit of a run. Commands first run with a small limit. If they exceed it, they
+ * run again as heavy work (server/redis/heavy-work.ts).
+ */
 export const stepsMaxOf = (isHeavy: boolean): number => (isHeavy ? Limits.redisStepsMax : Limits.redisLightStepsMax)
 
 /**
@@ -105,7 +114,8 @@ export function runCommands(keyspace: Keyspace, { calls, mayStop }: Pick<Program
     const reply = keyspace.run(command, args, Math.max(smallReplyBytes, Limits.redisReplyBytesMax - bytes))
     if (work.isExhausted) return mayStop ? replies : []
     if (replies.push(reply) === calls.length) break
-    // The first command has decoded the value, so the next ones are often cheap.
+    // Do not count the first command's work: it decodes the value, which makes later commands
+    // cheap.
     if (replies.length === 1) stepsOfFirst = work.steps
     bytes += replyBytes(reply)
     if (mayStop && work.steps - stepsOfFirst + bytes > Limits.redisLightStepsMax) break
@@ -136,7 +146,7 @@ export function runProgram(
   return { changes, output: pooledCopyOf(writer.written), workSteps: keyspace.work.steps }
 }
 
-/** Returns the replies in a program's output. They are views of it. */
+/** Returns the replies in the output of a command sequence, as views of `output`. */
 export function repliesIn(output: Uint8Array): Reply[] {
   const reader = new ByteReader(output)
   const replies: Reply[] = []

@@ -23,7 +23,7 @@ export type TypedReply =
   /** Several replies to one command, one after another. */
   | { readonly type: 'several'; readonly items: readonly Reply[] }
   | { readonly type: 'nullArray' }
-  /** Already in the version of its connection. */
+  /** A reply that is already encoded in the RESP version of its connection. */
   | { readonly type: 'encoded'; readonly bytes: Uint8Array }
 
 export const status = (text: string): TypedReply => ({ type: 'status', text })
@@ -32,7 +32,10 @@ export const setOf = (items: readonly Reply[]): TypedReply => ({ type: 'set', it
 export const ok = status('OK')
 export const nullArray: TypedReply = { type: 'nullArray' }
 
-/** A command's refusal. Handlers throw it. It is no `Error`, because a stack trace is expensive. */
+/**
+ * A command's refusal. Handlers throw it. It does not extend `Error`, because a stack trace is
+ * expensive.
+ */
 export class Refusal implements ErrorReply {
   readonly type = 'error'
   readonly text: string
@@ -47,7 +50,7 @@ export function isError(reply: Reply): reply is ErrorReply {
   return (reply as TypedReply | null)?.type === 'error'
 }
 
-/** What a reply needs besides its content, at most. */
+/** Maximum bytes that the encoding of a reply adds to its content. */
 const headBytes = 24
 
 /** Returns an upper bound of the size of an encoded reply. */
@@ -91,7 +94,7 @@ function writeTyped(writer: ByteWriter, reply: TypedReply, version: RespVersion)
       return writer.raw(reply.bytes)
     case 'status':
     case 'error':
-      // The text may quote a client, who must not be able to end the line.
+      // Replace line breaks: the text may quote a client's input, which must not end the line.
       return writeLine(writer, Mark[reply.type], reply === ok ? 'OK' : reply.text.replace(/[\r\n]/g, ' '))
     case 'nullArray':
       return writer.rawText(version === 2 ? '*-1\r\n' : '_\r\n')

@@ -4,14 +4,14 @@
  *     *2 CRLF $3 CRLF GET CRLF $1 CRLF k CRLF     an array of bulk strings
  *     GET "k" CRLF                                inline, as people type it
  *
- * Memory follows what has arrived, never an announced length. No byte is parsed twice, except in a
- * line that is not complete.
+ * Memory grows with the bytes received, never with a length that the client announces. No byte is
+ * parsed twice, except in a line that is not complete.
  */
 import { Limits } from '../config.ts'
 import type { Args } from './command.ts'
 import { Refusal } from './reply.ts'
 
-/** An argument counts as this many bytes more, because each is an object. */
+/** Overhead that each argument adds to a command's size, because each is an object on the heap. */
 const argumentBytes = 32
 const inlineBytesMax = 64 * 1024
 const lengthDigitsMax = 10
@@ -25,10 +25,10 @@ export class RequestParser {
   commandBytes = 0
   #input = ''
   #at = 0
-  /** The arguments so far of an incomplete array, and how many it lacks. */
+  /** The parsed arguments of an incomplete array. `#left` is the number of missing arguments. */
   #args: string[] | undefined
   #left = 0
-  /** Parsing is in vain until this many bytes are unread. */
+  /** The parser cannot continue until this many unread bytes are available. */
   #neededBytes = 1
   /** Empty lines and empty arrays since the latest command. */
   #emptyCommands = 0
@@ -51,8 +51,8 @@ export class RequestParser {
   }
 
   /**
-   * Returns the next command, or undefined if it is not complete. After a Refusal the connection must
-   * close. A command of more than `bytesMax` is one.
+   * Returns the next command, or undefined if it is not complete. After a Refusal the connection
+   * must close. A command of more than `bytesMax` gets a Refusal.
    */
   next(bytesMax: number): Args | Refusal | undefined {
     while (this.#input.length - this.#at >= this.#neededBytes) {
@@ -111,7 +111,7 @@ export class RequestParser {
     return args
   }
 
-  /** Reads a line with a mark and a number, and skips it if it is valid. */
+  /** Parses a length line such as `*2` or `$3`, and moves past the line if it is valid. */
   #length(): number {
     const input = this.#input
     const first = this.#at + 1
@@ -145,7 +145,10 @@ export class RequestParser {
 const word = /[ \t\r]*(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|([^ \t\r"']+))(?![^ \t\r])/sy
 const escapes: Readonly<Record<string, string>> = { n: '\n', r: '\r', t: '\t', b: '\b', a: '\x07' }
 
-/** Splits an inline command. Returns undefined if a quote is not closed, or text follows one. */
+/**
+ * Splits an inline command. Returns undefined if a quote is not closed, or text directly follows a
+ * closing quote.
+ */
 function wordsOf(line: string): string[] | undefined {
   const words: string[] = []
   let end = 0

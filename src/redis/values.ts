@@ -17,7 +17,10 @@ export function typeOf({ contentType }: Pick<Content, 'contentType'>): ValueType
   return contentType === setContentType ? 'set' : 'string'
 }
 
-/** Returns a string with a content type under which HTTP clients show it well. */
+/**
+ * Returns the content for a Redis string. Its content type tells HTTP clients whether the value is
+ * text or binary.
+ */
 export function stringContent(value: Uint8Array, expiresAtMs: number): Content {
   return { expiresAtMs, contentType: isUtf8(value) ? 'text/plain; charset=utf-8' : 'application/octet-stream', value }
 }

@@ -1,8 +1,9 @@
 /**
  * Counts the work of Redis commands in **steps**. A step takes about as long as looking at one byte.
  *
- * Code pays before it works, so a command that is too large is refused early. It pays for whatever
- * the size of its request does not bound: stored values, members, repeats and searches.
+ * A handler charges the meter before it does the work, so a command that is too large is refused
+ * early. It charges for all work that the size of its request does not bound: stored values,
+ * members, repeats and searches.
  */
 import { Limits } from '../config.ts'
 import { Refusal } from './reply.ts'
@@ -34,7 +35,7 @@ const hashedLengthMax = 16_383
 const comparedBytesPerStep = 32
 
 export class WorkMeter {
-  /** The steps that were paid for. */
+  /** The work charged so far. */
   steps = 0
   /** Whether `spend` has refused some work. */
   isExhausted = false
@@ -52,7 +53,10 @@ export class WorkMeter {
     this.steps += steps
   }
 
-  /** Pays for a lookup in a `Map` or a `Set`. A very long name may be compared with all others of its kind. */
+  /**
+   * Charges for a lookup in a `Map` or a `Set`. Names longer than `hashedLengthMax` may collide, so
+   * each is charged for a comparison with all earlier long names.
+   */
   spendOnLookup({ length }: string): void {
     const comparisons = length > hashedLengthMax ? this.#unhashed++ : 0
     this.spend(Steps.member + Math.floor(((1 + comparisons) * length) / comparedBytesPerStep))

@@ -1,16 +1,18 @@
 /**
  * Lets users take turns at a shard, once small commands cause much work there.
  *
- * A `touch` has 100 bytes, and may rewrite a megabyte. The limits on bytes in flight do not bound
- * such work. So the shard charges each command for its **excess**: the work, in bytes, beyond what
- * the size of its frame explains. Ordinary commands have none, and run straight from the ring buffers.
+ * A `touch` command has 100 bytes, and may rewrite a megabyte. The limits on bytes in flight do not
+ * bound such work. So the shard charges each command for its **excess**: the work, in bytes, beyond
+ * what the size of its frame explains. Ordinary commands have none, and run straight from the ring
+ * buffers.
  *
  * When the excess reaches `Limits.shardTurnBytes`, new commands are copied into one queue per user.
  * A command without a user counts for its bucket. The queues take turns until all are empty, and
  * the shard reads its ring buffers after each full turn.
  *
  * A small read may have a response of megabytes. So a queue whose last command had an excess also
- * waits until earlier responses have left. They would fill the memory, and delay those of others.
+ * waits until earlier responses have been sent. Otherwise its responses would fill the memory, and
+ * delay the responses to other users.
  *
  * Commands with the same key hash stay in order, also if their users differ (as in waiting-commands.ts).
  */
@@ -20,7 +22,7 @@ import { CommandWord, FrameKind } from './command.ts'
 import type { ShardClock } from './shard-responses.ts'
 import type { WaitingCommand } from './waiting-commands.ts'
 
-/** The work that is no excess: this much for each command, and a multiple of its frame. */
+/** A command's work counts as excess only beyond `freeBytes` plus a multiple of its frame size. */
 const freeBytes = 8 * 1024
 const freeBytesPerFrameByte = 4
 /** A turn also ends after this time. */
@@ -41,9 +43,11 @@ export type BacklogShard = {
 export class Backlog {
   readonly #clock: ShardClock
   readonly #shard: BacklogShard
-  /** By user or bucket, in the order of their turns. */
+  /** The queues by user or bucket, in the order of their turns. */
   readonly #queues = new Map<number, Queue>()
-  /** By key hash: the queue that has its commands, and the last of them. */
+  /**
+   * By key hash: the queue that holds the key's waiting commands, and the last of these commands.
+   */
   readonly #keys = new Map<number, { readonly queue: Queue; readonly last: WaitingCommand }>()
   #bytes = 0
   #excessBytes = 0
@@ -67,7 +71,10 @@ export class Backlog {
     this.#excessBytes = Math.max(0, this.#excessBytes + workBytes - freeBytes - freeBytesPerFrameByte * frameBytes)
   }
 
-  /** Says whether a command may run now. It `waits` as a copy, unless its queue is `full`. */
+  /**
+   * Decides whether a command may run now. `waits`: a copy of the command was queued. `full`: its
+   * queue has no space, and the caller must refuse the command.
+   */
   admit(thread: number, u8: Uint8Array, i32: Int32Array, start: number, bytes: number): 'runs' | 'waits' | 'full' {
     if ((this.#bytes === 0 && this.#excessBytes < Limits.shardTurnBytes) || !takesTurns(u8[start]!)) return 'runs'
     const word = start >>> 2
@@ -95,7 +102,7 @@ export class Backlog {
     this.#excessBytes = 0
     for (const [id, queue] of [...this.#queues]) {
       if (isOver()) return
-      // It keeps its place.
+      // A queue that is not ready keeps its place in the order of turns.
       if (!this.#isReady(queue)) continue
       while (this.#isReady(queue)) {
         this.#runFirst(queue)
@@ -106,7 +113,10 @@ export class Backlog {
     }
   }
 
-  /** A queue stops at a cold key, because all commands that wait for a block run at once when it arrives. */
+  /**
+   * Whether the first command of a queue may run. A queue stops at a cold key, because all commands
+   * that wait for a block run at once when it arrives.
+   */
   #isReady({ commands: [first], hadExcess }: Queue): boolean {
     if (first === undefined || this.#shard.isCold(first.i32[CommandWord.hash]!)) return false
     return !hadExcess || this.#shard.unsentBytesOf(first.thread) < Limits.shardTurnBytes
@@ -124,7 +134,10 @@ export class Backlog {
   }
 }
 
-/** Whether a command is about keys of a bucket. Lists limit their own work. */
+/**
+ * Whether commands of this kind go through the backlog. Lists do not, because they limit their own
+ * work.
+ */
 function takesTurns(kind: number): boolean {
   return kind === FrameKind.write || kind === FrameKind.step || kind === FrameKind.merge || kind === FrameKind.get
 }

@@ -24,7 +24,9 @@ export type WriteCommand = {
   /** Maximum combined size of the key's versions, in bytes. */
   readonly versionSetBytesMax: number
   readonly durability: Durability
-  /** The user whose turn the write takes (backlog.ts). Default: that of its bucket. */
+  /**
+   * The user who is charged for the write's work (backlog.ts). If undefined, the bucket is charged.
+   */
   readonly user?: string | undefined
 }
 
@@ -206,7 +208,7 @@ export function encodeHintListCommand(
 
 /** A request for a replica's keys, in order. Includes dead keys unless `sole` is set. */
 export type ReplicaListRequest = KeySelection & {
-  /** In ascending order. `after` applies to the first one. */
+  /** The partitions to list, in ascending order. `after` applies to the first one. */
   readonly partitions: readonly number[]
   readonly bucketId: number
   readonly limit: number

@@ -172,7 +172,7 @@ export const CommandFlag = {
    * leaves a tombstone even if there was no value.
    */
   replicated: 1,
-  /** Of a merge: the response says whether this replica knows more than the command. */
+  /** Only for a merge: the response says whether this replica knows more than the command. */
   checked: 2,
 } as const
 
@@ -209,7 +209,10 @@ export const ResyncStep = { none: 0, end: 1, salvage: 2, discard: 3 } as const
 /** Offsets of the small fields in the header of a write, read, merge or hint command, in bytes. */
 export const CommandAt = { flags: 1, slot: 2, keyBytes: 20, durability: 22 } as const
 
-/** Positions of its other fields, in words. The kinds of commands use words 7 and 8 differently. */
+/**
+ * Positions of the other fields of that header, in words. The kinds of commands use words 7 and 8
+ * differently.
+ */
 export const CommandWord = {
   requestId: 1,
   bucketId: 2,

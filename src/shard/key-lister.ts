@@ -119,7 +119,8 @@ export class KeyLister {
       resident = isReverse
         ? this.#inReverseOrder(order, range, limit, withDead)
         : this.#inOrder(order, range, limit, withDead)
-    // Dead keys end a search in an order early. A pass keeps a small partition in one page.
+    // A search in the key order stops early at too many dead keys. For a small partition, fall back
+    // to a full pass, so that the partition still fits into one page.
     const isCut = resident?.through !== undefined && resident.records.length < limit
     if (resident === undefined || (isCut && this.#index.entriesOf(partition) <= passEntriesMax))
       resident = this.#inPartition(partition, range, limit, withDead)
@@ -163,13 +164,16 @@ export class KeyLister {
       if (last === undefined || last.bucketId > bucketId) break
       if (high !== undefined && compareTo(last, bucketId, high, 0, high.length) >= 0) break
       const isEnough = records.length >= limit || visits >= 2 * residentMax
-      // The order may end before the partition does.
+      // A truncated key order may end before the partition does.
       if (isEnough || leaf + 1 === order.leaves) return { records, visits, through: last.key }
     }
     return { records, visits: order.lookups - lookups, through: undefined }
   }
 
-  /** Ends with the greatest key of a leaf, because the least one of a leaf is not known. */
+  /**
+   * Searches a key order backwards. A partial result ends with the greatest key of a leaf, because
+   * a leaf does not store its least key.
+   */
   #inReverseOrder(order: SortedKeys, range: KeySearch, limit: number, withDead: boolean): Resident {
     const { bucketId, low } = range
     const high = startOf(range)
@@ -180,7 +184,7 @@ export class KeyLister {
     for (let leaf = first; leaf >= 0; leaf--) {
       const last = order.lastOf(leaf)
       if (last !== undefined && compareTo(last, bucketId, low, 0, low.length) < 0) break
-      // The order may begin after the partition does.
+      // A truncated key order may begin after the partition does.
       const isEnd =
         records.length >= limit || visits >= 2 * residentMax || (leaf === 0 && !order.includes(bucketId, low))
       const found = this.#inLeaf(order, leaf, range, withDead)
@@ -227,7 +231,7 @@ function mergeOptions(inputs: readonly MergeInput[], isReverse: boolean): Mergin
   return { inputs, isReverse, nowMs: 0, graceMs: 0, dropsTombstones: false, isRetiredBucket: never }
 }
 
-/** Returns the factor that turns the order of keys into that of the search. */
+/** Returns the factor for key comparisons: 1 for an ascending search, -1 for a descending one. */
 const signOf = ({ isReverse }: BucketRange): number => (isReverse ? -1 : 1)
 
 /** Whether the record's bucket and key are in the range. */
@@ -274,7 +278,8 @@ function mergePage(
       else if (through !== undefined && sign * compareBytes(u8, keyStart, keyEnd, through, 0, through.length) > 0) break
     } else if (own === undefined) break
     const first = order <= 0 ? own! : tables!
-    // A partition may have many idempotency records, which would fill the pages of a merged list.
+    // Skip all idempotency records at once. A partition may have many of them, which would fill the
+    // pages of a merged list.
     if (range.withDead && !range.isReverse && isIdempotencyRecord(first)) {
       return { records, visits, stoppedAt: endOfIdempotencyRecords(partition) }
     }
@@ -292,7 +297,10 @@ function mergePage(
   return { records, visits, stoppedAt: records.length < range.limit ? through : undefined }
 }
 
-/** Only the records of strong buckets have a note. An available bucket may have any key. */
+/**
+ * Checks both the key and the presence of key metadata, which only strong buckets have. In an
+ * available bucket, a client may use a key that looks reserved.
+ */
 function isIdempotencyRecord({ u8, at }: Pick<ListedRecord, 'u8' | 'at'>): boolean {
   const keyStart = at + recordHeaderBytes
   return isIdempotencyRecordKey(u8, keyStart, keyStart + recordKeyBytes(u8, at)) && recordHasNote(u8, at)

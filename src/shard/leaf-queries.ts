@@ -11,7 +11,7 @@ import { LeafKeys } from './leaf-keys.ts'
 
 type Done = (error: SunwiseError | undefined, keys: LeafKeys) => void
 type Query = {
-  /** The partition and its leaves, in the order of the query. */
+  /** Identifies the query: the partition and its leaves, in the order of the query. */
   readonly name: string
   readonly keys: LeafKeys
   readonly pass: PartitionPass

@@ -55,7 +55,7 @@ const visitsPerPartition = 20
 const visitsPerFetch = 500
 /** Maximum records checked for one response, over all iterations. */
 const visitsPerResponseMax = 50_000
-/** Lists that fetch blocks at the same time. Each may hold a few hundred KiB. */
+/** Maximum number of lists that fetch blocks at the same time. Each may hold a few hundred KiB. */
 const fetchesMax = 16
 const emptyBytes = new Uint8Array(0)
 /** Size of the reused buffer for responses to replicas. It is larger than a page of a transfer. */
@@ -191,7 +191,8 @@ export class Lists {
     const { partitions, bucketId, limit, prefix, bounds, nowMs, isMerged } = wanted
     const usedMs = monotonicMs()
     let { after } = wanted
-    // One object serves all partitions, because most of them may cost only a seek.
+    // Reuse one search object for all partitions. Most partitions may need only a seek, so an
+    // allocation for each would be a large part of the cost.
     const { bytesMax } = wanted
     const search = { bucketId, nowMs, withDead: isMerged, limit, visitsMax, bytesMax }
     let range = Object.assign(rangeOf(wanted), search)
@@ -213,7 +214,8 @@ export class Lists {
         this.#orders.make(partition, range, () => this.#queue.push(wanted))
         return visited
       }
-      // A list without a prefix takes the keys that its pass visits, and gains little from an order.
+      // Build a key order only for a list with a prefix. Without a prefix, the list returns most
+      // keys that a pass visits, so an order would save little.
       if (order === undefined && prefix.length > 0) {
         order = this.#orders.makeNow(partition, usedMs)
         if (order !== undefined) visited += store.index.entriesOf(partition)

@@ -48,7 +48,7 @@ export type ShardClock = {
   monotonicMs(): number
   /** The time used to remove expired values permanently, if it differs from `epochMs`. */
   removalMs?(): number
-  /** See cluster/time/store-clock.ts for these two. */
+  /** See cluster/time/store-clock.ts for the next two methods. */
   leadMsAt?(epochMs: number): number
   noteHorizon?(horizonMs: number): void
 }
@@ -59,12 +59,12 @@ export const noOrdinal = -1
 export const readOrdinal = -2
 /**
  * What a response says about the key's record: a summary for the client, nothing, the whole set, or
- * the set without its values. Or it has bytes that were encoded before.
+ * the set without its values. With `bytes`, the caller has already encoded the response.
  */
 export const ResponseForm = { summary: 0, nothing: 1, set: 2, outline: 3, bytes: 4 } as const
 /**
  * Added to a form if the key had a live value before the command. Only deletes, and merges that
- * respond with an outline, find that out.
+ * respond with the causal context, find that out.
  */
 export const hadValueFlag = 0x80
 const emptyBytes = new Uint8Array(0)
@@ -82,8 +82,8 @@ export class ShardResponses {
   readonly #request = new Uint32Array(pendingMax)
   readonly #address = new Uint32Array(pendingMax)
   /**
-   * The write made the last version of this actor. The node may have a new actor when the response
-   * is sent. -1: the write made no version.
+   * The actor under which each write made its version. It is stored because the node may switch to
+   * a new actor before the response is sent. -1: the write made no version.
    */
   readonly #actor = new Int32Array(pendingMax)
   readonly #error = new Uint16Array(pendingMax)
@@ -92,7 +92,7 @@ export class ShardResponses {
   readonly #form = new Uint8Array(pendingMax)
   /** The responses of the form `bytes`, by their position. */
   readonly #bytes = new Map<number, Uint8Array>()
-  /** Their size. */
+  /** Total size of the responses in `#bytes`. */
   #waitingBytes = 0
   #head = 0
   #tail = 0
@@ -200,8 +200,8 @@ export class ShardResponses {
   }
 
   /**
-   * The shard names no write with a stamp before this time, in milliseconds since 1970. A tombstone
-   * that would defeat such a write may be gone (versions/stability.ts).
+   * The shard assigns no dot to a write with a stamp before this time, in milliseconds since 1970.
+   * A tombstone that would defeat such a write may be gone (versions/stability.ts).
    */
   get closedMs(): number {
     return Math.max(this.#store.times.current.horizonMs, Math.floor(this.#clock.epochMs()) - Limits.stampAgeMsMax)
@@ -235,7 +235,8 @@ export class ShardResponses {
     }
     const set =
       form === ResponseForm.outline ? encodeSet(this.#store.setAt(address, withoutValues), actors) : emptyBytes
-    // Only the horizon counts here. Otherwise one fast clock would push all stamps into the future.
+    // Report the horizon instead of `closedMs`, which also depends on this node's clock. Otherwise
+    // one fast clock would push all stamps into the future.
     this.bytes(thread, requestId, set, durable, times.current.horizonMs, hadValue)
   }
 

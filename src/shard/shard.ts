@@ -87,16 +87,19 @@ export type ShardEvents = {
   readonly resumed: () => void
   /** The log failed permanently. The shard must be rebuilt from its files. */
   readonly failed: (error: SunwiseError) => void
-  /** A Redis program threw, which is a bug. Its request fails and changes nothing. */
+  /** A Redis command sequence threw, which is a bug. Its request fails and changes nothing. */
   readonly programFailed: (thrown: unknown) => void
 }
 
 /** Counter of records that are not versions of their partition. */
 const noCounter = 0
 const emptyBytes = new Uint8Array(0)
-/** Time that one iteration spends on steps that waited for a hold. */
+/** Maximum time that one iteration spends on steps that waited for a slot lock. */
 const resumeMsMax = 2
-/** The work that a millisecond of a step counts as. A Redis command may compute much with few bytes. */
+/**
+ * Converts the duration of a step to bytes of work for the backlog. Time counts too, because a
+ * Redis command may compute for long on few bytes.
+ */
 const workBytesPerMs = 128 * 1024
 
 export class Shard {
@@ -151,7 +154,8 @@ export class Shard {
       fail: (thread, requestId, errorNumber) => this.#responses.failedRead(thread, requestId, errorNumber),
       resumed: events.resumed,
     })
-    // A time that is not confirmed must not become a horizon.
+    // Attest the removal time, because a clock reading that is not confirmed must not become a
+    // horizon.
     const epochMs = (): number => clock.removalMs?.() ?? clock.epochMs()
     this.#partitions = new PartitionCommands(this.store, this.#responses, epochMs, (thread, requestId, error) =>
       this.#refuse(thread, requestId, error),
@@ -237,7 +241,10 @@ export class Shard {
     }
   }
 
-  /** Applies the steps whose holds have ended, as far as the shard accepts frames and has time. */
+  /**
+   * Applies the steps that waited for a slot lock and may run now, as far as the shard accepts
+   * frames and has time.
+   */
   #resumeHeld(): void {
     if (this.#held.isEmpty) return
     const untilMs = this.#clock.monotonicMs() + resumeMsMax
@@ -300,7 +307,8 @@ export class Shard {
    * durable.
    */
   flush(): void {
-    // Only here, right after the ring buffers were read. A tick would take all space that becomes free.
+    // Run the backlog only here, right after the ring buffers were read. If `tick` ran it too, the
+    // backlog would take all space that becomes free, and starve new commands.
     this.#backlog.runTurn()
     this.store.keepPace()
     this.#flush()
@@ -389,7 +397,7 @@ export class Shard {
     const isDelete = kind === MutationKinds.delete.code
     const isOverwrite = (isDelete || kind === MutationKinds.put.code) && u16At(u8, at + MutationAt.flags) === 0
     let old = this.store.find(partition, hash, bucketId, u8, keyStart, keyBytes)
-    // Only the overwrite of a sole replica can do without the key's record in the tables.
+    // Load the key's record from the tables. Only an overwrite on a sole replica does not need it.
     if (old === 0 && (isReplicated || !isOverwrite)) {
       old = this.#fetch(thread, requestId, u8, i32, start, partition, hash, bucketId, keyStart, keyBytes, isDelete)
       if (old < 0) return
@@ -456,7 +464,9 @@ export class Shard {
     )
   }
 
-  /** Returns the time for a value of a sole replica. The next call changes the result. */
+  /**
+   * Returns the stamp that gives a sole replica's value its time. The next call reuses the object.
+   */
   #stampNow(): Stamp {
     this.#timeStamp.timeUs = 1000 * Math.floor(this.#clock.epochMs())
     return this.#timeStamp
@@ -491,7 +501,7 @@ export class Shard {
     }
   }
 
-  /** Whether a write or a step may assign dots now. If not, it has been refused. */
+  /** Whether a write or a step may assign dots now. If not, this method has sent the refusal. */
   #mayName(thread: number, i32: Int32Array, start: number, partition: number): boolean {
     const word = start >>> 2
     const requestId = i32[word + CommandWord.requestId]! >>> 0
@@ -550,8 +560,8 @@ export class Shard {
     // Check this even if nothing will be written. Later writes must not get counters that the
     // client's context already covers.
     if (this.#isCounterKnown(dot.counter, set, mutation)) return this.#refuseStale(thread, requestId)
-    // A stamp before the closed time is not applied. The response has that time, so the receiver
-    // can take a later stamp.
+    // A write with a stamp before `closedMs` is not applied. The response has that time, so the
+    // receiver can take a later stamp.
     const isClosed = isReplicated && (mutation.stamp?.timeUs ?? 0) < 1000 * this.#responses.closedMs
     const next = isClosed ? set : apply(set, mutation, dot, this.store.actors, this.#stampNow())
     if (next === 'OVERLOADED') {
@@ -610,14 +620,17 @@ export class Shard {
     return bytes > this.store.recordBytesMax ? 'VALUE_TOO_LARGE' : undefined
   }
 
-  /** Removes the kept ids that no late write or retry needs any longer. */
+  /** Removes the dedup ids that no late write or retry needs any longer. */
   #withoutOldIds(set: VersionSet, partition: number): VersionSet {
     if (set.keptIds.length === 0) return set
     const beforeMs = this.store.partitions.stableMsOf(partition) ?? this.#clock.epochMs()
     return forgetIds(set, 1000 * beforeMs, Limits.keptIdsMax)
   }
 
-  /** Refuses a write because of what the key holds. The response shows that, so it waits for it. */
+  /**
+   * Refuses a write because of what the key holds. The response reveals the key's ETag, so it waits
+   * until the key's record is published.
+   */
   #refuseWithETag(thread: number, requestId: number, old: number, code: ErrorCode): void {
     this.#responses.whenPublished(thread, requestId, noOrdinal, old, errorNumberOf.get(code)!, true)
   }
@@ -642,7 +655,8 @@ export class Shard {
     const at = (address & slabWordMask) << 2
     const bucketId = i32[word + CommandWord.bucketId]! >>> 0
     encodeRecord(arena.u8[slab]!, arena.i32[slab]!, at, slot, bucketId, u8, start + writeCommandBytes, keyBytes, set)
-    // Readers of a strong key count on every replica that shows its record.
+    // Always sync a strong record. A reader counts every replica that returns the record towards
+    // its majority, so a crash must not undo the record.
     const sync = set.note !== undefined || this.#mustSync(u8[start + CommandAt.durability]!)
     const ordinal = this.store.stage(address, i32[word + CommandWord.hash]! >>> 0, sync)
     this.#responses.whenPublished(thread, requestId, ordinal, address, 0, sync, form, writer)
@@ -700,7 +714,8 @@ export class Shard {
     const knowsMore = (u8[start + CommandAt.flags]! & CommandFlag.checked) !== 0 && !agreesWith(next, sent)
     const formFlag = knowsMore && hasValue(local, this.#clock.epochMs()) ? hadValueFlag : 0
     const form = knowsMore ? ResponseForm.outline | formFlag : ResponseForm.nothing
-    // An id is kept even without versions. Otherwise a repeated delete would remove newer values.
+    // A set with dedup ids is stored even if it has no versions. Otherwise a repeated delete would
+    // remove newer values.
     const isNothingToDo = next === local || (old === 0 && next.versions.length === 0 && next.keptIds.length === 0)
     if (isNothingToDo && this.#mayStayAsItIs(old, u8[start + CommandAt.durability]!)) {
       const isDurable = old === 0 || this.store.isDurableOncePublished
@@ -712,7 +727,8 @@ export class Shard {
       const message = `Cannot merge versions of ${bytes} bytes: a segment holds at most ${this.store.recordBytesMax}`
       return this.#refuse(thread, requestId, new SunwiseError('VERSION_SET_TOO_LARGE', message))
     }
-    // Reads and deletes of a strong bucket wait for such records, so a full disk must take them.
+    // Even a full disk must accept a strong record that belongs to a transaction, or whose value
+    // does not grow. Reads and deletes cannot finish until such records are replicated.
     const isNeeded =
       next.note !== undefined &&
       theirs === undefined &&
@@ -870,7 +886,7 @@ export class Shard {
   }
 
   /**
-   * Whether the key is absent, or has one version of this run's actor and keeps no ids. An
+   * Whether the key is absent, or has one version of this run's actor and no dedup ids. An
    * overwrite can then ignore the old record.
    */
   #isPlain(address: number): boolean {
@@ -945,7 +961,10 @@ function isDeleted({ versions }: VersionSet): boolean {
   return versions.every(({ tombstone }) => tombstone)
 }
 
-/** Returns the actor whose last version an earlier attempt of the mutation made, or -1. */
+/**
+ * Returns the actor under which an earlier attempt of the mutation was applied, if that version is
+ * still the actor's last one in the set. Otherwise returns -1.
+ */
 function actorOfWrite({ versions }: VersionSet, { stamp }: Mutation): ActorIndex {
   const made = versions.find((version) => version.stamp?.id === stamp?.id)
   return made !== undefined && versions.findLast(({ actor }) => actor === made.actor) === made ? made.actor : -1

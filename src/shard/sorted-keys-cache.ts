@@ -7,7 +7,8 @@
  * bound, it is truncated, and a list needs a new order for the remaining keys.
  *
  * A small partition gets an order at once when a list seeks a prefix in it, but only from free
- * memory. Lists visit partitions in a cycle, so each would drop the orders that the next one needs.
+ * memory. Lists visit partitions in a cycle, so evicting for small partitions would always drop the
+ * orders that are needed next.
  */
 import { Limits } from '../config.ts'
 import type { Arena } from '../storage/memory/arena.ts'
@@ -74,7 +75,10 @@ export class SortedKeysCache {
     return made.order
   }
 
-  /** Returns a new order of a small partition, or undefined if it does not pay or does not fit. */
+  /**
+   * Returns a new order of a small partition, or undefined if the partition is too small to gain
+   * from one, or free memory is short.
+   */
   makeNow(partition: number, nowMs: number): SortedKeys | undefined {
     const entries = this.#index.entriesOf(partition)
     if (entries <= tinyEntriesMax || this.#bytes + orderBytesOf(entries) > this.#bytesMax) return undefined
@@ -94,7 +98,8 @@ export class SortedKeysCache {
       same.waiting.push(done)
       return
     }
-    // An existing order that does not cover the range was cut short. The next one starts with it.
+    // If the partition has an order that does not cover the range, that order was truncated. The
+    // new order then begins where the range starts.
     const isSmall = orderBytesOf(this.#index.entriesOf(partition)) <= this.#bytesMax
     const isWhole = isSmall && !this.#made.has(partition)
     const { bucketId, isReverse } = range
@@ -138,7 +143,7 @@ export class SortedKeysCache {
     for (const { order } of this.#made.values()) this.#bytes += order.bytes
   }
 
-  /** Frees memory for an order. Cuts it short if nothing else can be dropped. */
+  /** Frees memory for an order. Truncates the order if nothing else can be dropped. */
   #keepWithin({ order, isReverse }: Directed): void {
     this.#countBytes()
     for (const [partition, other] of this.#made) {

@@ -17,7 +17,10 @@ export type WaitingCommand = { readonly thread: number; readonly u8: Uint8Array;
 
 type ColdKey = {
   readonly hash: number
-  /** Size of its first block, an estimate of the work of each command. */
+  /**
+   * Size of the first block that is read for the key. It estimates the work of each waiting
+   * command.
+   */
   readonly blockBytes: number
   readonly commands: WaitingCommand[]
   readonly loaded: LoadedBlock[]
@@ -27,7 +30,7 @@ type ColdKey = {
 export type Continuation = {
   /** Applies a command. It can call `park` or `waitForBlock` again. */
   readonly apply: (command: WaitingCommand) => void
-  /** Some commands on a cold key were applied, outside an iteration. */
+  /** Called after commands on a cold key were applied, outside an iteration. */
   readonly resumed: () => void
 }
 

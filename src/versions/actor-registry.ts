@@ -10,7 +10,7 @@ export const registeredActorsMax = 65_535
 export class ActorRegistry implements ActorTable {
   readonly #low: number[] = []
   readonly #high: number[] = []
-  /** By the high half of the id, then by the low one. */
+  /** Actor indices by the high half of the actor's id, then by the low half. */
   readonly #indexOf = new Map<number, Map<number, ActorIndex>>()
 
   /**

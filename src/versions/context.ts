@@ -23,8 +23,8 @@
  * the siblings (version-set.ts: shownToWriter). A vector entry for the written version would also
  * cover earlier siblings of the same actor.
  *
- * The cutoff: a write replaces the blind versions up to this stamp, even if its replica has them
- * under other dots.
+ * The last blind stamp: a write replaces the blind versions up to this stamp, even if its replica
+ * has them under other dots.
  *
  * The token is not encrypted: it holds only write counts and a time. It does not expire.
  */

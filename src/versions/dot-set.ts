@@ -6,7 +6,7 @@
  *     actor a:  base 7, dots 9 10 13            1 2 3 4 5 6 7 . 9 10 . . 13
  *
  * If the dot set covers a dot but the replica lacks its version, that version has been replaced. So
- * a replica can forget deleted keys entirely and still refuse late copies of them
+ * a replica can forget deleted keys entirely and still refuse their versions when these arrive late
  * (`syncWithDotSet`). The difference of two dot sets names the writes that one replica has and the
  * other lacks.
  *

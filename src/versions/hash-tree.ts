@@ -3,18 +3,18 @@
  * of (key, dots) of all its keys. Two replicas compare their roots, then the children of each node
  * that differs. So the traffic is proportional to the number of leaves that differ.
  *
- * A leaf is the sum of its hashes, each lane modulo 2^32, and a node is the sum of its children. So
+ * A leaf is the sum of its hashes, each half modulo 2^32, and a node is the sum of its children. So
  * a write subtracts the key's old hash and adds the new one, without reading the leaf's other keys.
  * It uses sums and not XOR, because a hash that is added twice must not cancel out. (Riak's TicTac
- * trees use XOR of 4 bytes. Cassandra builds chained trees by reading all data.) There are two
- * lanes of 32 bits, so one in 2^64 random differences goes unnoticed.
+ * trees use XOR of 4 bytes. Cassandra builds chained trees by reading all data.) A hash has two
+ * halves of 32 bits, so one in 2^64 random differences goes unnoticed.
  *
  *   node 0        root                 children of node n: 16 n + 1 to 16 n + 16
  *   node 1        first of 16
  *   node 17       first of 256
  *   node 273      first of 4096 leaves
  *
- *   words of the memory: low and high lane of node 0, of node 1, and so on
+ *   words of the memory: low and high half of node 0, of node 1, and so on
  *
  * An empty tree has no memory of its own: all empty trees share one array of zeros. A node may hold
  * a thousand partitions of which few have data, and pays only for those few.
@@ -65,7 +65,7 @@ export class HashTree {
     this.add(leaf, -low | 0, -high | 0)
   }
 
-  /** The lanes of a node. */
+  /** Returns the low half of a node's hash. `high` returns the other half. */
   low(node: number): number {
     return this.#words[2 * node]!
   }
@@ -75,7 +75,8 @@ export class HashTree {
   }
 
   /**
-   * Returns the lanes of all children of these inner nodes, in order, to be sent for comparison.
+   * Returns the hash halves of all children of these inner nodes, in order, to be sent for
+   * comparison.
    */
   children(nodes: readonly number[]): Int32Array {
     const lanes = new Int32Array(2 * treeArity * nodes.length)

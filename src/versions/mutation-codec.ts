@@ -1,6 +1,6 @@
 /**
- * The binary form of a mutation (mutation.ts). Shard commands and peer messages carry it, and it
- * has the version of the peer message. Little-endian, at any offset:
+ * The binary form of a mutation (mutation.ts). Shard commands and peer messages carry it, and the
+ * version of the peer message covers this format. Little-endian, at any offset:
  *
  *     0 u8  kind: MutationKinds   1 u8 content type code (content-types.ts)   2 u16 flags
  *     4 u32 operandBytes   8 u64 expiresAtMs   16 u8 typeBytes: 0 unless the type is spelled out
@@ -112,7 +112,9 @@ function flagsOf({ stamp, isBlind, isIdKept, context, condition }: Mutation): nu
   )
 }
 
-/** The result is valid until the next call. */
+/**
+ * Encodes the stamp, context and condition of a mutation. The result is valid until the next call.
+ */
 function optionalPartsOf({ stamp, context, condition }: Mutation): Uint8Array {
   writer.clear(writerBytesKept)
   if (stamp !== undefined) writeStamp(writer, stamp)
@@ -175,7 +177,8 @@ function readEntry(reader: ByteReader): ContextEntry {
 
 function isValid({ stamp, isBlind, isIdKept, context }: Mutation): boolean {
   if (isIdKept && stamp === undefined) return false
-  // A blind write without a stamp, or below its own cutoff, would replace versions and add none.
+  // A blind write without a stamp, or whose stamp is not after the last blind stamp of its context,
+  // would replace versions and add none.
   if (isBlind && compareStamps(stamp, context?.cutoff) <= 0) return false
   if (context === undefined) return true
   const isDot = ({ counter }: ContextEntry): boolean => counter > 0 && counter <= counterMax

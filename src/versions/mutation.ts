@@ -1,9 +1,10 @@
 /**
  * A client's write as one value, and what it does to the version set of its key. The node that
- * receives the write encodes it (mutation-codec.ts), and a shard applies it. The code between them
- * knows no kinds of writes.
+ * receives the write encodes it (mutation-codec.ts), and a shard applies it. The code in between
+ * treats all kinds of writes alike.
  *
- * In a strong bucket a step runs it (strong/step.ts). In an available bucket it replaces:
+ * In a strong bucket a step runs the mutation (strong/step.ts). In an available bucket, the
+ * mutation replaces these versions:
  *
  *   context  isBlind
  *   yes      no       what the context covers
@@ -39,14 +40,14 @@ export type Mutation = {
   readonly expiresAtMs: number
   /** Undefined for most writes to a sole replica. */
   readonly stamp: Stamp | undefined
-  /** Requires a stamp. */
+  /** The client gave no context, so the write is ordered by its stamp. `stamp` must then be set. */
   readonly isBlind: boolean
   readonly context: Context | undefined
-  /** Only in a strong bucket. */
+  /** The precondition of the write. Only strong buckets support one. */
   readonly condition: Condition | undefined
   /**
-   * Whether the key keeps the id of the stamp until the horizon has passed the stamp. Meanwhile a
-   * write with that id changes nothing.
+   * Whether the key keeps the stamp's id as a dedup id, until the horizon has passed the stamp.
+   * Meanwhile a write with that id changes nothing.
    */
   readonly isIdKept: boolean
 }
@@ -62,15 +63,15 @@ export type Condition = {
 export type Content = Pick<Version, 'expiresAtMs' | 'contentType' | 'value'>
 
 type Kind = {
-  /** Sent to peers. */
+  /** Identifies the kind in encoded mutations, which are sent to peers. */
   readonly code: number
-  /** It works in available buckets, too. There `held` is always undefined. */
+  /** The kind also works in available buckets. There, `next` never receives the current value. */
   readonly isAvailable?: true
-  /** It never changes the key. */
+  /** The mutation never changes the key. */
   readonly isRead?: true
   /** The mutation may need more space, so full replicas may refuse it under any leader. */
   readonly mayGrow?: true
-  /** Its result has the key's value. */
+  /** The mutation's result includes the key's value. */
   readonly returnsValue?: true
   /**
    * Returns the key's next value, or undefined for none, or why the mutation fails. Returns `held`
@@ -108,9 +109,14 @@ const kinds = {
       }
     },
   },
-  /** Reads and writes any keys of its request (redis/program.ts). Its output is the value of its result. */
+  /**
+   * A Redis command sequence (redis/program.ts), which may read and write all keys of its request.
+   * The replies are returned as the value of the result.
+   */
   program: { code: 7, mayGrow: true, returnsValue: true, next: (held) => held },
-  /** Asks an undo log of the key's partition (strong/undo-codec.ts). Clients cannot send it. */
+  /**
+   * A request to an undo log of the key's partition (strong/undo-codec.ts). Clients cannot send it.
+   */
   undo: { code: 255, isRead: true, next: (held) => held },
 } as const satisfies Record<string, Kind>
 
@@ -173,7 +179,8 @@ export function apply(
   const version = versionOf(content, dot, stamp ?? (content && timeStamp), isBlind)
   if (isBlind && context === undefined) {
     // A first pass replaces nothing by dots, because it may yet lose to an older write with a later
-    // stamp. If it would not stand alone, a second pass follows, and this one need not be stored.
+    // stamp. If the new version would have siblings, a second pass follows, so the first pass need
+    // not be stored.
     const added = add(set, version)
     return added !== set && added.versions.length === 1 ? withId(added, mutation) : set
   }
@@ -181,7 +188,10 @@ export function apply(
   return seen === undefined ? 'OVERLOADED' : withId(add(replace(set, seen), version), mutation)
 }
 
-/** Whether the set has a version that this mutation made, or keeps its id. */
+/**
+ * Whether the set has a version that this mutation made, or has the mutation's id among its dedup
+ * ids.
+ */
 export function hasApplied(set: VersionSet, mutation: Mutation): boolean {
   const { stamp, isBlind } = mutation
   if (stamp === undefined) return false
@@ -191,7 +201,7 @@ export function hasApplied(set: VersionSet, mutation: Mutation): boolean {
 }
 
 function withId(set: VersionSet, { stamp, isIdKept }: Mutation): VersionSet {
-  // A repeat must not extend the time, or a client could keep an id forever.
+  // A retry must not extend the life of the dedup id, or a client could keep the id stored forever.
   if (stamp === undefined || !isIdKept || keepsId(set, stamp.id)) return set
   return keepId(set, stamp)
 }

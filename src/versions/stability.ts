@@ -7,7 +7,8 @@
  * The **horizon** does the same for times. A version that expired before it has expired by every
  * replica's clock. And no write with a stamp before it can still appear: the replicas refuse such
  * stamps (`Limits.stampAgeMsMax`), and the dots that they assigned earlier are stable. A tombstone
- * stays until the horizon has passed its cutoff and its kept ids, because they defeat late writes.
+ * stays until the horizon has passed its last blind stamp and its dedup ids, because they defeat
+ * late writes.
  *
  * The set of stable writes only grows, and is valid for all replicas. So two replicas merge their
  * stable sets before they compare their data. Then both count the same versions in their hash

@@ -12,7 +12,7 @@ import type { ByteReader, ByteWriter } from '../base/bytes.ts'
 export type Stamp = {
   /** Microseconds since 1970. */
   readonly timeUs: number
-  /** Random, below 2^53. */
+  /** Identifies the write: a random number below 2^53. */
   readonly id: number
 }
 

@@ -15,15 +15,16 @@
  * write that it has seen, and blind versions before it are dropped. A stamp never removes a version
  * that was written with a context. Only dots do that.
  *
- * **Copies.** If a replica is slow, or a client repeats a write, two replicas may each give the
- * same write a dot. These copies are shown once and replaced together. A copy may also arrive after
- * the others were replaced. The set recognizes it by its cutoff or, if the write had a context, by
- * `keptIds`. If no replica kept the id, the order of merges decides whether such a copy stays as a
- * sibling. Replicas still converge, because a dot that one of them dropped is dropped by all.
+ * **Duplicates.** If a replica is slow, or a client repeats a write, two replicas may each give the
+ * same write a dot. These duplicates are returned once and replaced together. A duplicate may also
+ * arrive after the others were replaced. The set recognizes it by its last blind stamp or, if the
+ * write had a context, by `keptIds`. If no replica kept the id, the order of merges decides whether
+ * such a duplicate stays as a sibling. Replicas still converge, because a dot that one of them
+ * dropped is dropped by all.
  *
  * Invariants:
  *
- * - The stamp of every blind version is the cutoff.
+ * - The stamp of every blind version is the last blind stamp.
  * - The vector covers every dot of the versions.
  * - Versions are sorted by (actor, counter) and vectors by actor, each once.
  * - A counter is 1 to 2^48 - 1.
@@ -91,17 +92,22 @@ export type VersionSet = {
    */
   readonly keptIds: readonly Stamp[]
   /**
-   * Only in strong buckets: what the write of the cutoff knows about the key (strong/note.ts). It
-   * outlives that write's value, and goes when a later cutoff replaces it.
+   * The encoded key metadata (strong/note.ts), only in strong buckets. It belongs to the write with
+   * the last blind stamp, outlives that write's value, and is replaced by the next blind write.
    */
   readonly note?: Uint8Array
 }
 
-/** The writes that someone has seen of a key, and that a write of theirs replaces. */
+/**
+ * The writes of a key that a client or replica has seen. A write with this context replaces them.
+ */
 export type Seen = {
   readonly vector: Vector
   readonly cutoff: Stamp | undefined
-  /** Kept outside the vector, where it would also cover earlier writes of the same actor. */
+  /**
+   * One more write that was seen. It is kept outside the vector, where it would also cover earlier
+   * writes of the same actor.
+   */
   readonly dot?: VectorEntry | undefined
 }
 
@@ -111,7 +117,7 @@ export type DotCover = { covers(actor: ActorIndex, counter: number): boolean }
 /** A 64-bit digest as two u32 halves. Only the empty set has 0, 0. */
 export type Digest = { readonly low: number; readonly high: number }
 
-/** The size of a note without its writers. */
+/** The encoded size of key metadata with an empty reply cache. */
 export const noteHeadBytes = 41
 
 export const noKeptIds: readonly Stamp[] = Object.freeze([])
@@ -185,7 +191,10 @@ function compareDots(a: VectorEntry, b: VectorEntry): number {
   return a.actor !== b.actor ? a.actor - b.actor : a.counter - b.counter
 }
 
-/** Whether two versions come from the same write. Nodes with any clocks may have stamped them. */
+/**
+ * Whether two versions come from the same write. Their times may differ, because different nodes
+ * may have stamped them.
+ */
 export function areCopies(a: Version, b: Version): boolean {
   if (a.stamp === undefined || b.stamp === undefined) return a === b
   if (a.stamp.id !== b.stamp.id || a.isBlind !== b.isBlind) return false
@@ -194,7 +203,7 @@ export function areCopies(a: Version, b: Version): boolean {
   return a.stamp.id !== noId || a === b
 }
 
-/** Whether the set keeps the id of a write. */
+/** Whether the id of a write is among the set's dedup ids. */
 export function keepsId({ keptIds }: VersionSet, id: number): boolean {
   return keptIds.some((kept) => kept.id === id)
 }
@@ -208,9 +217,9 @@ function hasReplaced(set: VersionSet, version: Version): boolean {
 }
 
 /**
- * Returns the set without the writes that were seen. It then covers them, even those that it never
- * held. The exception is `seen.dot`: a vector cannot name it without all earlier writes of its
- * actor.
+ * Returns the set without the writes that a context covers. The set's vector then covers them, even
+ * those that it never held. The exception is `seen.dot`: a vector cannot name it without all
+ * earlier writes of its actor.
  */
 export function replace(set: VersionSet, { vector, cutoff, dot }: Seen): VersionSet {
   const seen = set.versions.filter(
@@ -229,8 +238,8 @@ export function replace(set: VersionSet, { vector, cutoff, dot }: Seen): Version
 }
 
 /**
- * Returns the set with a new version, whose dot must be new. A blind version replaces the blind
- * ones, unless it is not later than the cutoff: then it is not added.
+ * Returns the set with a new version, whose dot must be new. A blind version replaces the other
+ * blind versions if its stamp is after the last blind stamp. Otherwise it is not added.
  */
 export function add(set: VersionSet, version: Version): VersionSet {
   const { actor, counter, stamp, isBlind } = version
@@ -245,15 +254,15 @@ export function add(set: VersionSet, version: Version): VersionSet {
   return { versions, vector, cutoff: isBlind ? stamp : set.cutoff, keptIds: set.keptIds }
 }
 
-/** Returns the set that also keeps the id of a write, until `kept.timeUs`. */
+/** Returns the set with one more dedup id. */
 export function keepId(set: VersionSet, kept: Stamp): VersionSet {
   const keptIds = joinKeptIds(set.keptIds, [kept])
   return keptIds === set.keptIds ? set : { ...set, keptIds }
 }
 
 /**
- * Returns the set without the ids that were to be kept until before `beforeUs`. Of the others, it
- * keeps the latest `countMax`.
+ * Returns the set without the dedup ids that expire before `beforeUs`. Keeps at most the latest
+ * `countMax` of the other ids.
  */
 export function forgetIds(set: VersionSet, beforeUs: number, countMax: number): VersionSet {
   if (set.keptIds.length === 0) return set
@@ -300,7 +309,8 @@ export function shownToWriter(set: VersionSet, written: Version | undefined, rep
     const covered = Math.min(counter, unseen - 1, counterOf(replaced.vector, actor))
     if (covered > 0) vector.push({ actor, counter: covered })
   }
-  // The vector covers what an unseen blind version replaced, so the cutoff is just below it.
+  // The vector covers what an unseen blind version replaced, so the context's last blind stamp is
+  // just before that version's stamp.
   const blind = others.find(({ isBlind }) => isBlind)?.stamp
   const below = blind === undefined ? set.cutoff : stampBefore(blind)
   const cutoff = compareStamps(below, replaced.cutoff) <= 0 ? below : replaced.cutoff
@@ -409,7 +419,7 @@ export function agreesWith(merged: VersionSet, sent: VersionSet): boolean {
   )
 }
 
-/** Whether a version has a value to show at `nowMs`. At `expiresAtMs` itself it has expired. */
+/** Whether a version has a value to return at `nowMs`. At `expiresAtMs` itself it has expired. */
 export function isLive(version: Version, nowMs: number): boolean {
   return !version.tombstone && (version.expiresAtMs === 0 || version.expiresAtMs > nowMs)
 }
@@ -419,14 +429,14 @@ export function modifiedAtMsOf(version: Version | undefined): number | undefined
   return version?.stamp === undefined || version.tombstone ? undefined : Math.floor(version.stamp.timeUs / 1000)
 }
 
-/** Whether a read of the set would show a value. */
+/** Whether a read of the set would return a value. */
 export function hasValue({ versions }: VersionSet, nowMs: number): boolean {
   return versions.some((version) => isLive(version, nowMs))
 }
 
 /**
- * Returns the versions that are neither tombstones nor expired, in the order of the set. Of copies
- * it returns one with the earliest stamp, so that every node shows the same.
+ * Returns the versions that are neither tombstones nor expired, in the order of the set. Among
+ * duplicates of one write it picks the earliest stamp, so that every node returns the same version.
  */
 export function liveVersions({ versions }: VersionSet, nowMs: number): readonly Version[] {
   if (versions.length === 1 && isLive(versions[0]!, nowMs)) return versions
@@ -438,7 +448,7 @@ export function liveVersions({ versions }: VersionSet, nowMs: number): readonly 
 /**
  * Turns each version that expired at least `graceMs` ago into a tombstone with the same dot. The
  * grace period allows for clocks that differ: a replica that is ahead must not destroy what another
- * one still shows.
+ * replica still returns.
  */
 export function expire(set: VersionSet, nowMs: number, graceMs: number): VersionSet {
   const isOver = (version: Version): boolean =>
@@ -465,7 +475,7 @@ function compareForWin(a: Version, b: Version, actors: ActorTable): number {
 }
 
 /**
- * Returns a copy in the order in which siblings are shown, which is the same on every node. A
+ * Returns a copy in the order in which siblings are returned, which is the same on every node. A
  * client that takes only one gets the first.
  */
 export function winnerFirst(versions: readonly Version[], actors: ActorTable): Version[] {
@@ -473,12 +483,13 @@ export function winnerFirst(versions: readonly Version[], actors: ActorTable): V
 }
 
 /**
- * Returns the live versions that a read shows, winner first. Of those that were written without a
- * context it shows one, so their writers never cause siblings. With `ignoresContexts` that goes for
- * all versions.
+ * Returns the live versions for the response to a read, winner first. Only one of the versions that
+ * were written without a context is included, so such writes never cause siblings. With
+ * `ignoresContexts`, only one version is returned at all.
  *
- * The cutoff already leaves one blind version. But a value that a sole replica wrote without a
- * context is not blind, and stays beside a blind version until the second pass of that write.
+ * The last blind stamp already leaves one blind version. But a value that a sole replica wrote
+ * without a context is not blind, and stays beside a blind version until the second pass of that
+ * write.
  */
 export function shownVersions(
   set: VersionSet,
@@ -540,7 +551,8 @@ export function addDotDigest(
  * with a probability of 2^-64. Clients do not choose dots, so they cannot force a collision.
  *
  * The digest does not include the values, because a dot names one write. Nor does it include the
- * vector, the cutoff and the kept ids, which no read shows. The digest is a sum over the dots.
+ * vector, the last blind stamp and the dedup ids, which no read returns. The digest is a sum over
+ * the dots.
  */
 export function digest(set: Pick<VersionSet, 'versions'>, actors: ActorTable): Digest {
   const sum = { low: 0, high: 0 }

@@ -47,7 +47,7 @@ export function remove(keyspace: Keyspace, key: string, type: CollectionType, fi
   return edit.size
 }
 
-/** Pays for putting stored items into a reply, and returns them. */
+/** Charges the work meter for putting stored items into a reply, and returns them. */
 export function replied({ work }: Keyspace, items: readonly string[]): readonly string[] {
   for (const { length } of items) work.spend(Steps.member + Steps.byte * length)
   return items
@@ -61,7 +61,10 @@ export function sampleCountOf(text: string): number {
   return Number(count)
 }
 
-/** Returns up to `count` different items at random. A negative count allows repeats, and is exact. */
+/**
+ * Returns up to `count` different items at random. A negative count allows repeats, and returns
+ * exactly `-count` items.
+ */
 export function sampleOf<Item>(keyspace: Keyspace, items: Item[], count: number): Item[] {
   if (count >= items.length || items.length === 0) return items
   const { random } = keyspace
@@ -80,7 +83,10 @@ export function sampleOf<Item>(keyspace: Keyspace, items: Item[], count: number)
   })
 }
 
-/** Returns all matches at once, as Redis does for small values. A page would cost as much as the whole. */
+/**
+ * Returns all matches at once, as Redis does for small values. One page would cost as much, because
+ * the whole collection must be decoded.
+ */
 export function scan(keyspace: Keyspace, args: Args, type: CollectionType): Reply {
   cursorOf(args[2]!)
   const collection = keyspace.getCollection(args[1]!, type)

@@ -27,7 +27,7 @@ function expiryOf({ nowMs, leadMs }: Keyspace, args: Args, form: TimeForm, time:
   const { unitMs, isRelative } = timeForms[form]
   const atMs = time * unitMs + (isRelative ? nowMs : leadMs)
   if (atMs > nowMs ? !isExpiryMs(atMs) : time * unitMs < -(2 ** 63)) throw invalidTime(args)
-  // 0 would mean never.
+  // Return at least 1, because an expiry of 0 means that the key never expires.
   return Math.max(atMs, 1)
 }
 

@@ -6,7 +6,10 @@ import { ok, Refusal, status } from '../reply.ts'
 import { typeOf } from '../values.ts'
 import { commandsOf } from './group.ts'
 
-/** It never reads a value, so that it works in available buckets. */
+/**
+ * Deletes keys and counts those that existed. Never reads a value, so that the command also works
+ * in available buckets.
+ */
 function remove(keyspace: Keyspace, args: Args): number {
   let count = 0
   for (let at = 1; at < args.length; at++) {

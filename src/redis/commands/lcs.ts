@@ -6,7 +6,7 @@ import { mapOf, Refusal, type Reply } from '../reply.ts'
 import { typeOf } from '../values.ts'
 import { Steps } from '../work.ts'
 
-/** Bytes that follow each other in both strings. */
+/** A run of consecutive bytes that both strings contain. */
 type Match = { aStart: number; bStart: number; length: number }
 
 export function lcs(keyspace: Keyspace, args: Args): Reply {
@@ -47,10 +47,14 @@ function stringAt(keyspace: Keyspace, key: string): Uint8Array {
   return held.value
 }
 
-/** Returns the last match first. Of several longest subsequences, it chooses the same as Redis. */
+/**
+ * Returns the matches of the longest common subsequence, last match first. Of several longest
+ * subsequences, it chooses the same as Redis.
+ */
 function matchesOf(a: Uint8Array, b: Uint8Array): Match[] {
   const width = b.length + 1
-  // The result's length for each pair of prefixes. The limit on work keeps it far below 2^16.
+  // The length of the longest common subsequence for each pair of prefixes. The limit on work keeps
+  // it far below 2^16.
   const lengths = new Uint16Array((a.length + 1) * width)
   for (let row = 1; row <= a.length; row++) {
     for (let column = 1, at = row * width + 1; column < width; column++, at++) {

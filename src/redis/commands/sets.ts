@@ -29,7 +29,10 @@ function move(keyspace: Keyspace, args: Args): number {
   return 1
 }
 
-/** Parses an integer of at least `min`. Redis has one text for both mistakes. */
+/**
+ * Parses an integer of at least `min`. As in Redis, a non-integer and a too small integer get the
+ * same error text.
+ */
 function integerFrom(min: number, text: string, problem: string): number {
   const refusal = new Refusal(`ERR ${problem}`)
   const integer = integerOf(text, refusal)
@@ -52,7 +55,10 @@ function randomMembers(keyspace: Keyspace, args: Args): Reply {
   return args.length === 2 ? (chosen[0] ?? null) : chosen
 }
 
-/** Returns the members of a result. A key may be named many times, but is in `others` only once. */
+/**
+ * Combines sets, and returns the members of the result. A key may be named many times, but is in
+ * `others` only once.
+ */
 type Operation = (keyspace: Keyspace, first: Collection, others: readonly Collection[]) => string[]
 
 const intersect: Operation = (_, first, others) => {
@@ -72,7 +78,10 @@ const unite: Operation = ({ work }, first, others) => {
   return [...members]
 }
 
-/** Its work follows the sum of the sizes. To look up each member in each set would take their product. */
+/**
+ * Computes the set difference. The work grows with the sum of the sets' sizes. Looking up each
+ * member in each other set would cost members times sets.
+ */
 const subtract: Operation = ({ work }, first, others) => {
   const all = first.fields()
   for (const member of all) work.spendOnLookup(member)

@@ -1,11 +1,11 @@
 /**
- * Lets a list see no part of the transactions that run beside it
- * (replication/strong/whole-transaction-list.ts). While a list reads a partition, an **undo
- * log** keeps what each key held before the first transaction changed it. Nothing waits for a list.
+ * Hides concurrent transactions from a list, so that it never sees part of one
+ * (replication/strong/whole-transaction-list.ts). While a list reads a partition, an **undo log**
+ * keeps what each key held before the first transaction changed it. Nothing waits for a list.
  *
- * Steps open, fill and read the logs, so they are in one order with the transactions. A log is only
- * in memory, and is complete only within its term. It is dropped if it is not used, or if the logs
- * grow too large. Its list then learns that it is gone, and reads the partition again.
+ * Steps open, fill and read the logs, which orders these operations with the transactions. A log is
+ * only in memory, and is complete only within its term. It is dropped if it is not used, or if the
+ * logs grow too large. Its list then learns that the log is gone, and reads the partition again.
  */
 import { ByteWriter, copyOf, equalBytes, keyText } from '../../base/bytes.ts'
 import { Limits } from '../../config.ts'
@@ -13,7 +13,7 @@ import type { KeyState } from '../../versions/strong/step-codec.ts'
 import { decodeUndoRequest, encodeUndoPage, UndoKind, type UndoRequest } from '../../versions/strong/undo-codec.ts'
 import { compareKeys } from '../key-range.ts'
 
-/** Where and when a step runs. */
+/** The bucket, partition and term of a step. */
 export type UndoScope = { readonly bucketId: number; readonly partition: number; readonly term: number }
 
 type UndoLog = {
@@ -33,7 +33,7 @@ const responseBytesMax = 256 * 1024
 const idleMsMax = 60_000
 
 export class UndoLogs {
-  /** By bucket and partition. */
+  /** The open logs by bucket and partition. */
   readonly #logs = new Map<number, UndoLog[]>()
   readonly #bytesMax: number
   #bytes = 0
@@ -57,7 +57,7 @@ export class UndoLogs {
     return undefined
   }
 
-  /** Notes that transactions change some keys. `before` returns what they hold until then. */
+  /** Saves the old states of keys that transactions are changing. `before` returns these states. */
   note(scope: UndoScope, before: () => readonly KeyState[]): void {
     const logs = this.#logs.get(placeOf(scope))
     if (logs === undefined) return
@@ -84,7 +84,8 @@ export class UndoLogs {
   }
 
   #open(scope: UndoScope, nonce: Uint8Array, nowMs: number): Uint8Array {
-    // A late copy of this request must not open a log under the token of one that was lost.
+    // The term and a counter make the token unique. Otherwise a late duplicate of this request
+    // could open an empty log under the token of a log that was dropped.
     const writer = new ByteWriter(32)
     writer.raw(nonce)
     writer.u64(scope.term)
@@ -99,7 +100,8 @@ export class UndoLogs {
   }
 
   #read(log: UndoLog, { prefix, after, upTo }: UndoRequest): Uint8Array | undefined {
-    // It is the repeat of an earlier page, whose keys are forgotten.
+    // Refuse a repeated request for an earlier page: the log has already forgotten that page's
+    // keys.
     if (log.after !== undefined && (after === undefined || isAfter(log.after, after))) return undefined
     log.after = after
     const wanted: KeyState[] = []

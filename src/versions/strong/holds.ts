@@ -1,31 +1,38 @@
 /**
- * A **hold** makes the other requests for a slot wait, while a node reads keys, computes, and writes
- * them on condition of their ETags. It only keeps that condition from failing. Safety never depends
- * on it, so it is neither stored nor replicated, and ends by itself after `Limits.holdMs`.
+ * A **slot lock** makes the other requests for a slot wait, while a node reads keys, computes, and
+ * writes them on condition of their ETags. The lock only keeps that condition from failing. Safety
+ * never depends on the lock, so it is neither stored nor replicated, and it expires after
+ * `Limits.holdMs`.
  *
- * Requests wait in the order of their arrival, also those that ask for the next hold. The table is
- * where requests get their order: in a leader, and in the shard of a single node.
+ * Requests wait in the order of their arrival, including requests that want the lock next. The
+ * table of locks lives where requests are ordered: in a leader, and in the shard of a single node.
  */
 import { Limits } from '../../config.ts'
 
-/** What a request does to the hold with this id: it takes it, or is the last to run under it. */
+/**
+ * A request's use of the slot lock with this id. With `ends`, the request is the last to run under
+ * the lock, and releases it. Otherwise the request acquires the lock.
+ */
 export type Hold = { readonly id: number; readonly ends: boolean }
 
 type Waiter<Request> = { readonly request: Request; readonly hold: Hold | undefined; readonly deadlineMs: number }
 
 type Slot<Request> = {
-  /** Undefined once the hold has ended. */
+  /** Id of the current lock. Undefined once the lock is released or has expired. */
   holder: number | undefined
   untilMs: number
   waiters: Waiter<Request>[]
 }
 
-/** Returns the number under which `Holds` knows a slot of a bucket. */
+/** Returns the key of a bucket's slot in the table of locks. */
 export function holdKeyOf(bucketId: number, slot: number): number {
   return bucketId * Limits.slots + slot
 }
 
-/** The owner limits the bytes of the requests that wait, and gives each the time by its monotonic clock. */
+/**
+ * The locked slots and their waiting requests. The caller must limit the bytes of waiting requests.
+ * All times are on the caller's monotonic clock.
+ */
 export class Holds<Request> {
   readonly #slots = new Map<number, Slot<Request>>()
   /** The keys of the slots without a holder. */
@@ -35,7 +42,9 @@ export class Holds<Request> {
     return this.#slots.size === 0
   }
 
-  /** Returns whether a request may run now. If not, the owner refuses it or calls `wait`. */
+  /**
+   * Returns whether a request may run now. If not, the caller refuses the request or calls `wait`.
+   */
   admits(key: number, hold: Hold | undefined, nowMs: number): boolean {
     const slot = this.#slots.get(key)
     if (slot === undefined) {
@@ -52,7 +61,8 @@ export class Holds<Request> {
   /** Keeps a request that was not admitted, until `next` returns it. */
   wait(key: number, hold: Hold | undefined, deadlineMs: number, request: Request): void {
     const slot = this.#slots.get(key)!
-    // A sender repeats a request that waits long. Nobody would end a second hold with its id.
+    // A sender retries a request that waits long. The duplicate must not acquire the lock again,
+    // because the sender would release it only once.
     const isRepeat = hold?.ends === false && slot.waiters.some((other) => other.hold?.id === hold.id)
     slot.waiters.push({ request, hold: isRepeat ? undefined : hold, deadlineMs })
   }
@@ -72,7 +82,7 @@ export class Holds<Request> {
     return undefined
   }
 
-  /** Ends the holds whose time is over. */
+  /** Releases the locks that have expired. */
   expire(nowMs: number): void {
     for (const [key, slot] of this.#slots) if (slot.untilMs <= nowMs) this.#end(key, slot)
   }

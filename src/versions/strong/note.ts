@@ -1,15 +1,17 @@
 /**
- * What a key of a strong bucket keeps beside its value. Its record is one blind version, whose stamp
- * is the leader's term and a sequence within that term. So the later record wins every merge, and
- * takes its note along. Little-endian, with the version of the set (../set-codec.ts):
+ * The metadata that a key of a strong bucket keeps beside its value. The key's record is one blind
+ * version, whose stamp is the leader's term and a sequence within that term. So the later record
+ * wins every merge, together with its metadata. The version of the set format (../set-codec.ts)
+ * covers this layout. Little-endian:
  *
  *     0 u64 keptUntilMs   8 stamp etag   24 u64 modifiedAtMs   32 u64 forgottenMs
  *    40 u8 1: in a transaction
  *    41 writers, each { u64 id, u8 1: keyed, u64 openFrom, u64 timeMs, u16 count,
  *                       count x { u64 sequence, u32 responseBytes, response (step-codec.ts) } }
  *
- * The writers make a repeated request count once: it finds its first response here. A tombstone
- * stays until `keptUntilMs` for them, and for `forgottenMs`, which a fast clock may have set.
+ * The writers form the reply cache: a retried request finds its first response there, and is not
+ * applied again. A tombstone stays until `keptUntilMs`, to preserve the reply cache and also
+ * `forgottenMs`, which a fast clock may have set to a future time.
  */
 import { pooledCopyOf } from '../../base/byte-pool.ts'
 import { ByteReader, ByteWriter, u64At } from '../../base/bytes.ts'
@@ -18,23 +20,28 @@ import { readStamp, type Stamp, writeStamp } from '../stamp.ts'
 import { digestText, noteHeadBytes } from '../version-set.ts'
 
 export type NoteHead = {
-  /** The term and the sequence of the last change. A step that keeps the value keeps them. */
+  /**
+   * The term and the sequence of the last change. A step that only rewrites the record leaves the
+   * ETag unchanged.
+   */
   readonly etag: Stamp
   readonly modifiedAtMs: number
   /** The responses to requests of this time or earlier may be forgotten. */
   readonly forgottenMs: number
-  /** A transaction wrote the key, and its other keys may not be written yet. */
+  /** A transaction wrote the key, and the transaction's other keys may not be written yet. */
   readonly isInTransaction: boolean
 }
 
-/** The responses that a client or node may still ask for. */
+/**
+ * The cached responses of one writer, which is a client or node that may still retry its requests.
+ */
 export type WriterResponses = {
   readonly id: number
-  /** The note is that of an idempotency record, and the id is the fingerprint of its request. */
+  /** The entry belongs to an idempotency record, and `id` is the fingerprint of the request. */
   readonly isKeyed: boolean
   /** The writer has ended all its requests with lower sequences. */
   readonly openFrom: number
-  /** When its latest request was received, in milliseconds since 1970. */
+  /** When the writer's latest request was received, in milliseconds since 1970. */
   readonly timeMs: number
   readonly responses: readonly { readonly sequence: number; readonly response: Uint8Array }[]
 }
@@ -54,18 +61,18 @@ const writer = new ByteWriter()
 
 /** Returns until when a writer's responses must be kept, in milliseconds since 1970. */
 export function neededUntilMs({ isKeyed, timeMs }: WriterResponses): number {
-  // Twice the time for repeats allows for clocks that differ.
+  // Keep responses for twice the retry period, to allow for clocks that differ.
   return timeMs + (isKeyed ? Limits.idempotencyMs : 2 * Limits.repeatMsMax)
 }
 
-/** Returns the size of an encoded note. */
+/** Returns the size of encoded key metadata. */
 export function noteBytes({ writers }: Note): number {
   let bytes = noteHeadBytes
   for (const each of writers) bytes += writerBytes(each)
   return bytes
 }
 
-/** Returns the size of a writer in an encoded note. */
+/** Returns the encoded size of one writer's entry in the reply cache. */
 export function writerBytes({ responses }: WriterResponses): number {
   let bytes = 27
   for (const { response } of responses) bytes += 12 + response.length
@@ -98,9 +105,9 @@ export function keptUntilMsOf(note: Uint8Array): number {
 }
 
 /**
- * Returns the time that the horizon must pass before the note at `at` can be purged. All clocks are
- * then past `keptUntilMs`. The horizon itself is past the time of every request that the note knows,
- * so leaders refuse their repeats (responses.ts).
+ * Returns the time that the horizon must pass before the key metadata at `at` can be purged. All
+ * clocks are then past `keptUntilMs`. The horizon itself is past the time of every request that the
+ * reply cache has seen, so leaders refuse their repeats (responses.ts).
  */
 export function notePurgeTimeMs(bytes: Uint8Array, at = 0): number {
   return Math.max(u64At(bytes, at) - Limits.expiryGraceMs, u64At(bytes, at + 32))
@@ -112,7 +119,7 @@ export function decodeNoteHead(note: Uint8Array): NoteHead {
   return { etag, modifiedAtMs: reader.u64(), forgottenMs: reader.u64(), isInTransaction: reader.u8() === 1 }
 }
 
-/** Never throws. The responses are views of `note`. */
+/** Decodes key metadata, and never throws. The cached responses are views of the input. */
 export function decodeNote(note: Uint8Array): Note {
   const { etag, modifiedAtMs, forgottenMs, isInTransaction } = decodeNoteHead(note)
   const reader = new ByteReader(note, noteHeadBytes)

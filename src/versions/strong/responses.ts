@@ -1,22 +1,26 @@
 /**
- * Finds and stores responses in the note of a record, so that a repeated request counts once (Lee et
- * al., "Implementing Linearizability at Large Scale and Low Latency", SOSP 2015). There are two places:
+ * Finds and stores responses in the reply cache of a record, so that a retried request is applied
+ * only once (Lee et al., "Implementing Linearizability at Large Scale and Low Latency", SOSP 2015).
+ * There are two places:
  *
  * - A request that a client or a node has numbered stores its response in the first key that it may
  *   change. That costs no further record, but the key has only a few KiB for all writers.
- * - A request with an idempotency key stores its response in an **idempotency record**, which commits
- *   with the request's keys. That record is a tombstone with a note. So no list or count includes it,
- *   and it is purged when its response is no longer needed.
+ * - A request with an idempotency key stores its response in an **idempotency record**, which
+ *   commits with the request's keys. That record is a tombstone with key metadata. So no list or
+ *   count includes it, and it is purged when its response is no longer needed.
  *
- * A clock or a limit decides when a response is forgotten, but not whether that is safe. The note says
- * up to which time it has forgotten, and a request that is no later is refused.
+ * Responses are evicted by age and by size, but safety depends on neither. The key metadata stores
+ * the time of the latest evicted request (`forgottenMs`). A request from that time or earlier may
+ * already have run, so it is refused.
  */
 import type { ErrorCode } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { type Note, neededUntilMs, type WriterResponses, writerBytes } from './note.ts'
 import { encodeResponse, type Writer } from './step-codec.ts'
 
-/** Returns the response to a request that was not run. Another attempt of it may have been. */
+/**
+ * Returns the response to a request that was not run. Another attempt of the request may have run.
+ */
 export function refusal(code: ErrorCode, closedMs = 0): Uint8Array {
   return encodeResponse({ code, isFinal: false, operation: 0, etag: undefined, closedMs })
 }
@@ -25,8 +29,8 @@ const notStored = refusal('RESPONSE_LIMIT').slice()
 
 /**
  * Returns the response to a request that must not run, because it has run or may have. `closedMs`:
- * records with the responses up to this time may have been purged. It is undefined on a single
- * node, where nobody but a client repeats a request.
+ * records with the responses up to this time may have been purged. `closedMs` is undefined on a
+ * single node, where only a client repeats a request.
  */
 export function earlierResponse(note: Note, writer: Writer, closedMs: number | undefined): Uint8Array | undefined {
   const isKeyed = writer.recordKey !== undefined
@@ -40,22 +44,23 @@ export function earlierResponse(note: Note, writer: Writer, closedMs: number | u
   const forgottenMs = Math.max(note.forgottenMs, closedMs ?? 0)
   const firstMs = writer.timeMs - (isRepeat ? Limits.repeatMsMax : 0)
   if (firstMs > forgottenMs) return undefined
-  // A first attempt comes again with a later time. A busy key forgets more writers meanwhile, so that
-  // time must be later than those of all its writers.
+  // If this was the first attempt, the sender retries with a time after the one in this refusal. A
+  // busy key evicts more writers meanwhile, so return the latest time of all its writers.
   return refusal('NOT_READY', latestMsOf(note.writers, forgottenMs))
 }
 
-/** Returns the note without the responses that nobody needs at `nowMs`. */
+/** Returns the key metadata without the cached responses that have expired at `nowMs`. */
 export function withoutOldResponses(note: Note, nowMs: number): Note {
   return without(note, (each) => neededUntilMs(each) < nowMs)
 }
 
 /**
- * Returns the note without the writers that exceed its size, those that wrote longest ago. It keeps
- * the writers in `active`, whose responses have not been sent yet, and that of an idempotency record.
+ * Evicts the least recent writers until the reply cache is within its size limits. Keeps the
+ * writers in `active`, whose responses have not been sent yet, and the writer of an idempotency
+ * record.
  *
- * Every write of a key stores the whole note again, so clients that have left must not make it large.
- * The latest few writers may be busy clients with many open requests, and get more space.
+ * Every write of a key stores the whole reply cache again, so clients that have left must not make
+ * it large. The latest few writers may be busy clients with many open requests, and get more space.
  */
 export function withoutExcessResponses(note: Note, active: ReadonlySet<number>): Note {
   const { writers } = note
@@ -82,7 +87,10 @@ function latestMsOf(writers: readonly WriterResponses[], leastMs: number): numbe
   return writers.reduce((latestMs, { timeMs }) => Math.max(latestMs, timeMs), leastMs)
 }
 
-/** Returns the note that also has the response to a request, or OVERLOADED if its writer has too many open. */
+/**
+ * Returns the key metadata with a response added to its reply cache. Returns OVERLOADED if the
+ * responses to the writer's open requests would exceed their size limit.
+ */
 export function withResponse(note: Note, writer: Writer, response: Uint8Array): Note | 'OVERLOADED' {
   const { id, sequence } = writer
   const isKeyed = writer.recordKey !== undefined

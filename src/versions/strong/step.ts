@@ -5,7 +5,7 @@
  * In a cluster, a record of an earlier term may have reached only a minority, and could still lose
  * to another. So a step writes every such record that it reads again, in its own term. A request
  * with several keys waits for a later step until that is done. An idempotency record counts as one
- * of its keys.
+ * of the request's keys.
  */
 import { keyText } from '../../base/bytes.ts'
 import type { ErrorCode } from '../../base/errors.ts'
@@ -30,15 +30,21 @@ export type StepInput = {
   readonly term: number | undefined
   /** Returns an ETag above all earlier ones. */
   readonly nextETag: () => Stamp
-  /** Decides expiry. Milliseconds since 1970. */
+  /** The time that decides which values have expired, in milliseconds since 1970. */
   readonly nowMs: number
-  /** Records with the responses to requests up to this time may have been purged. Only with a term. */
+  /**
+   * Records with the responses to requests up to this time may have been purged. Undefined on a
+   * single node.
+   */
   readonly closedMs: number | undefined
   /** Maximum size of several written records together. */
   readonly bytesMax: number
   /** Returns what a key of the requests holds before the step. */
   readonly setOf: (key: Uint8Array) => VersionSet
-  /** Runs the operand of a mutation of the kind `program`. Keys are `keyText`. Undefined: it is malformed. */
+  /**
+   * Runs an encoded Redis command sequence. Keys are in the form of `keyText`. Returns undefined if
+   * the operand is malformed.
+   */
   readonly program?: (
     operand: Uint8Array,
     nowMs: number,
@@ -49,15 +55,18 @@ export type StepInput = {
 }
 
 export type ProgramOutput = {
-  /** The next values of keys. Undefined deletes one. */
+  /** The next values of keys. Undefined deletes the key. */
   readonly changes: ReadonlyMap<string, Content | undefined>
   readonly output: Uint8Array
-  /** Its work (redis/work.ts). */
+  /** The work that the commands took (redis/work.ts). */
   readonly workSteps: number
 }
 
 export type StepOutput = {
-  /** To the first requests, encoded. The others were not run. */
+  /**
+   * The encoded responses, in the order of the requests. Requests beyond the last response were not
+   * run.
+   */
   readonly responses: readonly Uint8Array[]
   readonly writes: readonly KeyState[]
   /** The writes must apply together or not at all. */
@@ -67,11 +76,11 @@ export type StepOutput = {
 /** A key during a step. */
 type Entry = {
   state: KeyState
-  /** Its record is of an earlier term. */
+  /** The key's record was written in an earlier term. */
   readonly isStale: boolean
-  /** Its record must be written, even if no request changes it. */
+  /** The key's record must be written, even if no request changes it. */
   readonly mustWrite: boolean
-  /** Size of its record without key, value and note. */
+  /** Size of the key's record without the key, the value and the key metadata. */
   readonly overheadBytes: number
 }
 
@@ -86,7 +95,8 @@ export function runStep(input: StepInput, requests: readonly StepRequest[]): Ste
   const responses: Uint8Array[] = []
   let responseBytes = 0
   for (const request of requests) {
-    // The shard serves nobody else during a step, and a leader whose step takes long gives up.
+    // Keep the step short: the shard serves no other request meanwhile, and a leader whose step
+    // takes too long ends its term.
     if (responseBytes > Limits.transactionResponseBytesMax || step.workSteps > Limits.redisLightStepsMax) break
     const response = step.run(request, responses.length === 0)
     if (response === undefined) break
@@ -105,7 +115,10 @@ export function isSettled({ versions, note }: VersionSet, nowMs: number): boolea
   return !versions.some((version) => hasExpired(version, nowMs))
 }
 
-/** Returns the term of a record. Nothing that a later leader finds can precede an absent one. */
+/**
+ * Returns the term of a record. An absent record counts as having the highest term, because no
+ * later leader can find an older state of the key.
+ */
 export function termOfRecord({ versions, cutoff }: VersionSet): number {
   return versions.length === 0 ? Number.MAX_SAFE_INTEGER : (cutoff?.timeUs ?? 0)
 }
@@ -115,14 +128,17 @@ export function contentOf({ versions }: VersionSet): Content | undefined {
   return versions[0]?.tombstone === false ? versions[0] : undefined
 }
 
-/** Whether a key's next value needs more space. A full disk refuses only that, although notes grow, too. */
+/**
+ * Whether a key's next value needs more space. A full disk refuses only such writes, although other
+ * writes may grow the key metadata.
+ */
 export function needsMoreSpace(set: VersionSet, next: Content | undefined): boolean {
   return next !== undefined && next.value.length > (contentOf(set)?.value.length ?? -1)
 }
 
 class Step {
   isAtomic = false
-  /** Of its programs. */
+  /** Total work of the Redis command sequences in this step. */
   workSteps = 0
   readonly #input: StepInput
   readonly #entries = new Map<string, Entry>()
@@ -151,12 +167,14 @@ class Step {
     const entries = keysOfRequest(request).map((key) => this.#entryOf(key))
     const hasSeveralKeys = entries.some((entry) => entry !== entries[0])
     if (hasSeveralKeys && this.#writesStale(entries)) return undefined
-    // The idempotency record stores the response, or else the first key that the request may change.
+    // The response is cached in the idempotency record if there is one. Otherwise it is cached in
+    // the first key that the request may change.
     const home = entries[operations.length] ?? entries[operations.findIndex(isWrite)]
     if (hasSeveralKeys && home === undefined && this.#wouldOrderWrites(entries)) return undefined
     const changes: Changes = new Map()
     for (const entry of entries) if (entry.mustWrite) changes.set(entry, entry.state)
-    // The next reader of this key need not ask the leader.
+    // Rewrite the record to clear `isInTransaction`, so that the next reader need not ask the
+    // leader.
     if (!hasSeveralKeys && this.#input.term !== undefined && entries[0]!.state.note.isInTransaction) {
       changes.set(entries[0]!, entries[0]!.state)
     }
@@ -188,7 +206,10 @@ class Step {
     return entry
   }
 
-  /** Returns whether some of the keys are of an earlier term. Writes as many of them as fit. */
+  /**
+   * Rewrites the records of earlier terms in this term, as many as fit into the step. Returns
+   * whether there were any such records.
+   */
   #writesStale(entries: readonly Entry[]): boolean {
     const stale = entries.filter((entry) => entry.isStale && !this.#written.has(entry))
     for (const entry of stale) this.#commit(new Map([[entry, entry.state]]))
@@ -196,8 +217,9 @@ class Step {
   }
 
   /**
-   * Whether a read of these keys would show some writes of this step before the others. Replicas may
-   * get them in another order, and show that one to other readers.
+   * Whether a read of these keys would show some writes of this step before the others. Replicas
+   * may receive the writes in another order, and other readers would then see a contradicting
+   * order.
    */
   #wouldOrderWrites(entries: readonly Entry[]): boolean {
     return this.#input.term !== undefined && !this.isAtomic && entries.some((entry) => this.#written.has(entry))
@@ -210,7 +232,8 @@ class Step {
     if ('code' in results) applied.clear()
     const response = encodeResponse(results)
     if (home !== undefined && request.writer !== undefined) {
-      // A failure is stored, too. Otherwise an attempt on a deposed leader could apply after it.
+      // A failure is cached too. Otherwise an attempt on a deposed leader could take effect after
+      // the client saw the failure.
       const state = applied.get(home) ?? home.state
       const note = withResponse(state.note, request.writer, response)
       if (typeof note === 'string') return refusal(note)
@@ -238,7 +261,7 @@ class Step {
       }
       const note = this.#set(entry, content, applied)
       const shown = kind.returnsValue && content
-      // One value is always readable.
+      // The first value is exempt from the limit, so that any single value can be read.
       if (shown && shownBytes > 0 && shownBytes + shown.value.length > Limits.transactionResponseBytesMax) {
         return failure('RESPONSE_LIMIT', index, entry.state)
       }
@@ -254,7 +277,10 @@ class Step {
     return results
   }
 
-  /** Returns the output of a program. Undefined if it is malformed, or uses other keys than `entries`. */
+  /**
+   * Returns the output of a Redis command sequence. Undefined if it is malformed, or uses other
+   * keys than `entries`.
+   */
   #runProgram(operand: Uint8Array, entries: readonly Entry[], applied: Changes): Uint8Array | undefined {
     let hasOtherKeys = false
     const entryOf = (key: string): Entry => {
@@ -271,7 +297,10 @@ class Step {
     return hasOtherKeys ? undefined : result?.output
   }
 
-  /** Adds a key's next value to `applied`, unless it is the same. Returns its note. */
+  /**
+   * Adds a key's next value to `applied`, unless the value is unchanged. Returns the key's
+   * metadata.
+   */
   #set(entry: Entry, content: Content | undefined, applied: Changes): Note {
     const { nextETag, nowMs } = this.#input
     const { key, content: held, note: before } = applied.get(entry) ?? entry.state
@@ -279,7 +308,7 @@ class Step {
     const { forgottenMs, isInTransaction, writers } = before
     const modifiedAtMs = content?.value === held?.value ? before.modifiedAtMs : nowMs
     const note = { etag: nextETag(), modifiedAtMs, forgottenMs, isInTransaction, writers }
-    // A write that was long under way brings a value that has already expired.
+    // The value of a delayed write may already have expired. The key is then deleted.
     applied.set(entry, { key, content: content && hasExpired(content, nowMs) ? undefined : content, note })
     return note
   }
@@ -288,7 +317,8 @@ class Step {
   #commit(changes: Changes): boolean {
     let bytes = this.#bytes
     for (const [entry, state] of changes) bytes += bytesOf(entry, state) - (this.#written.get(entry) ?? 0)
-    // One record always fits, because its bucket may have had a higher limit.
+    // A single record is exempt from the limit, because it may have been written when its bucket
+    // had a higher one.
     if (bytes > this.#input.bytesMax && this.#written.size + changes.size > 1) return false
     this.#bytes = bytes
     for (const [entry, state] of changes) {
@@ -299,7 +329,7 @@ class Step {
   }
 }
 
-/** Returns a result that is about no key. */
+/** Returns a result that only carries `value`, without the ETag or times of a key. */
 function resultWith(value: Uint8Array | undefined): OperationResult {
   const shown = value && { contentType: '', value }
   return { existed: false, etag: undefined, modifiedAtMs: undefined, expiresAtMs: 0, shown }
@@ -309,7 +339,7 @@ function hasExpired({ expiresAtMs }: Content, nowMs: number): boolean {
   return expiresAtMs !== 0 && expiresAtMs <= nowMs
 }
 
-/** `etag` is undefined if the key has no value. */
+/** Whether a key matches a precondition. `etag` is undefined if the key has no value. */
 function holds(condition: Condition | undefined, etag: Stamp | undefined): boolean {
   if (condition === undefined) return true
   const { ifMatch, ifNoneMatch } = condition

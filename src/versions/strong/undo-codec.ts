@@ -1,6 +1,7 @@
 /**
- * The requests to an undo log (shard/strong/undo-logs.ts) and their responses. They are the operand and the
- * value of a mutation of the kind `undo`, and have its version. "bytes" is a u32 length and the bytes.
+ * The requests to an undo log (shard/strong/undo-logs.ts) and their responses. They are the operand
+ * and the value of a mutation of the kind `undo`, so the mutation's format version covers them.
+ * "bytes" is a u32 length and the bytes.
  *
  *   open    u8 1 | bytes nonce                                  response: the token of the log
  *   read    u8 2 | bytes token | bytes prefix, after, upTo      response: u8 1: cut | keys, as in an
@@ -15,19 +16,24 @@ export const UndoKind = { open: 1, read: 2, close: 3 } as const
 
 export type UndoRequest = {
   readonly kind: number
-  /** The token of a log. To open one, random bytes that become part of its token. */
+  /**
+   * The token of a log. In a request to open a log: random bytes that become part of the new token.
+   */
   readonly token: Uint8Array
   readonly prefix?: Uint8Array | undefined
-  /** The list has passed this key, so the log forgets it and all before it. */
+  /** The list has passed this key, so the log forgets this key and all earlier keys. */
   readonly after?: Uint8Array | undefined
-  /** Undefined: all further keys. The log closes unless the response is cut. */
+  /**
+   * The last key to return. If undefined, all remaining keys are returned, and the log closes
+   * unless the response is truncated.
+   */
   readonly upTo?: Uint8Array | undefined
 }
 
 export type UndoPage = {
   /** What the keys held before transactions changed them, in the order of the keys. */
   readonly states: readonly KeyState[]
-  /** There are more after the last one. */
+  /** The response is truncated: the log has more keys after the last one in `states`. */
   readonly isCut: boolean
 }
 
