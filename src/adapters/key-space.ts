@@ -14,7 +14,8 @@ export type AdapterOptions = {
 export type KeySpace = { readonly bucket: Bucket; readonly prefix: string }
 
 /**
- * Returns the bucket and the prefix of an adapter. `others` names its further options.
+ * Returns the bucket and the prefix of an adapter. `others` lists the adapter's own additional
+ * options.
  *
  * @throws BAD_CONFIG if `store` is no store, or an option is unknown
  */
@@ -33,7 +34,7 @@ export function keySpaceOf(
   return { bucket: store.bucket(options.bucket ?? defaults.bucket), prefix: options.prefix ?? defaults.prefix }
 }
 
-/** Other packages pass times that are over or longer than a store accepts. */
+/** Limits a time to live to the range that a store accepts. Other packages may pass any number. */
 export function clampTtl(ttlMs: number): number {
   return ttlMs > Limits.ttlMsMax ? Number.POSITIVE_INFINITY : Math.max(1, Math.ceil(ttlMs))
 }

@@ -21,7 +21,7 @@ export function keyvAdapter(store: Store, options: AdapterOptions = {}): KeyvAda
 class KeyvAdapter extends EventEmitter {
   /** Keyv 5 offers `iterator()` only for the dialects that it knows, and treats them all alike. */
   readonly opts = { dialect: 'etcd' }
-  /** Keyv sets it. */
+  /** Keyv assigns this field when it is given the adapter. */
   namespace: string | undefined
   readonly #bucket: Bucket
   readonly #prefix: string
@@ -86,7 +86,10 @@ class KeyvAdapter extends EventEmitter {
     for await (const entry of this.#bucket.list({ prefix })) yield [entry.key.slice(prefix.length), dataOf(entry)]
   }
 
-  /** The namespace is escaped, so that clearing `a` leaves `a:b`. */
+  /**
+   * Returns the key in the store. The namespace is escaped, so that clearing the namespace `a` does
+   * not delete the keys of `a:b`.
+   */
   #keyOf(key: string): string {
     return `${this.#prefix}${encodeURIComponent(this.namespace ?? '')}:${key}`
   }
@@ -96,7 +99,10 @@ export type { KeyvAdapter }
 
 const expiryOf = (ttl: number | undefined) => (typeof ttl === 'number' ? { ttlMs: clampTtl(ttl) } : {})
 
-/** Returns the winner, which is enough for a cache. Keyv passes text, or an object without serialization. */
+/**
+ * Returns the first sibling, which is enough for a cache. Keyv stores text, or an object if its
+ * serialization is turned off.
+ */
 function dataOf(entry: ListedEntry | undefined): unknown {
   const stored = entry?.values[0]
   return stored?.contentType === 'application/json' ? stored.json() : stored?.text()

@@ -8,8 +8,9 @@
  * ```
  *
  * The key holds a random id of its owner. Any write can fail with an unknown outcome, and can apply
- * later. So each write has a condition, and after a failure a read tells whose the key is. A late
- * write can therefore keep a lock taken for one more lease, but never changes that of another owner.
+ * later. So each write has a condition, and after a failure a read tells which owner has the key. A
+ * late write can therefore keep a lock taken for one more lease, but never changes the lease of
+ * another owner.
  */
 import { randomUUID } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -29,7 +30,7 @@ export type LockOptions = AdapterOptions & {
 
 const ttlMsMin = 100
 const ttlMsMax = 86_400_000
-/** The holder trusts this part of a lease. The rest allows for clocks that differ. */
+/** The share of a lease that the holder relies on. The rest is a margin for clocks that differ. */
 const trustedShare = 0.9
 const pauseMsMax = 250
 const releaseAttemptsMax = 3
@@ -98,7 +99,7 @@ class Lease {
   readonly #bucket: Bucket
   readonly #key: string
   readonly #owner = randomUUID()
-  /** Short enough for a second attempt within the lease. */
+  /** Options of each request. The timeout is short enough for a second attempt within the lease. */
   readonly #call: { readonly timeoutMs: number }
   /** The ETag from the latest write. Undefined if that failed. */
   #etag: string | undefined
@@ -142,7 +143,10 @@ class Lease {
     })
   }
 
-  /** Repeats a write until its condition holds. It fails only after a late write of this owner. */
+  /**
+   * Repeats a conditional write until it succeeds. Returns false if this owner no longer has the
+   * key. While it has the key, only one of its own delayed writes can fail the condition.
+   */
   async #whileOwned(write: (etag: string) => Promise<boolean>): Promise<boolean> {
     for (;;) {
       let etag = this.#etag
@@ -205,7 +209,10 @@ class Lock implements AsyncDisposable {
     return this.#released
   }
 
-  /** Releases the lock. The work is done by then, so a failure is only a warning of the process. */
+  /**
+   * Releases the lock. The protected work is done by then, so a failure only emits a process
+   * warning.
+   */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.release().catch((error: unknown) => {
       process.emitWarning(`The lock "${this.name}" stays taken until its lease expires: ${String(error)}`)

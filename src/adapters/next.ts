@@ -18,9 +18,11 @@ import type { Bucket, Store, StoredValue } from '../api/store.ts'
 import { type AdapterOptions, clampTtl, keySpaceOf } from './key-space.ts'
 
 const dayMs = 86_400_000
-/** Next.js never deletes an entry, not even those of old builds. */
+/**
+ * Maximum time to live of an entry. Next.js never deletes entries, not even those of old builds.
+ */
 const entryMsMax = 30 * dayMs
-/** A revalidation must outlive the entries from before it. */
+/** Time to live of a revalidation, which must outlive all entries that were created before it. */
 const tagMs = entryMsMax + dayMs
 
 /** The clock that Next.js uses for its entries. */
@@ -29,7 +31,10 @@ const nowMs = (): number => performance.timeOrigin + performance.now()
 /** `expire` is the time in seconds for which stale entries may still be served. */
 type Durations = { readonly expire?: number | undefined }
 
-/** Entries up to `staleAtMs` are stale, and expire at `deadlineMs`. Those up to `expiredAtMs` have. */
+/**
+ * Entries created up to `staleAtMs` are stale, and expire at `deadlineMs`. Entries created up to
+ * `expiredAtMs` have already expired.
+ */
 type Revalidation = { readonly staleAtMs: number; readonly deadlineMs: number; readonly expiredAtMs: number }
 
 type Stored<Content> = { readonly content: Content; readonly tags: readonly string[]; readonly createdAtMs: number }
@@ -47,7 +52,10 @@ const revalidationsOf = (values: readonly StoredValue[]) => values.map((value) =
 class TaggedCache {
   readonly #bucket: Bucket
   readonly #prefix: string
-  /** Next.js aborts a prerender that reads the time or a random number, as a store may. */
+  /**
+   * Runs calls to the store outside of the render's context. The store may read the time or a
+   * random number, and Next.js aborts a prerender that does so.
+   */
   readonly #outsideRender = AsyncLocalStorage.snapshot()
 
   constructor(store: Store, options: AdapterOptions) {

@@ -27,7 +27,10 @@ async function count(bucket: Bucket, key: string, windowMs: number): Promise<Cou
   return { total: Math.max(1, total), expiresAtMs }
 }
 
-/** Takes a request back. Its window may be over, which must not give the next one a credit. */
+/**
+ * Subtracts a request from a counter. The request's window may be over, so a counter that falls
+ * below zero is corrected. Otherwise the next window would allow an extra request.
+ */
 async function refund(bucket: Bucket, key: string): Promise<Count | undefined> {
   const add = (by: number) => ifConditionHolds(bucket.increment(key, by, { ifMatch: '*' }))
   const counted = await add(-1)

@@ -7,8 +7,8 @@
  * ```
  *
  * A request that was running during a logout cannot bring the session back. In a strong bucket,
- * conditions prevent that. An available bucket has none. There a logout leaves a record without a
- * session, which wins over all its siblings.
+ * conditions prevent that. An available bucket has no conditions. There a logout leaves a record
+ * without a session, which wins over all its siblings.
  */
 import type { Bucket, Store, StoredValue } from '../api/store.ts'
 import { type AdapterOptions, clampTtl, hasCode, ifConditionHolds, keySpaceOf, serverErrorOf } from './key-space.ts'
@@ -28,7 +28,7 @@ type SessionData = {
 /** The counters order siblings: a new login wins over a change, and a change over a touch. */
 type SessionRecord = { readonly session: SessionData | null; readonly logins: number; readonly changes: number }
 
-/** Returns the record that counts, or undefined if the session is absent or destroyed. */
+/** Returns the winning sibling, or undefined if the session is absent or destroyed. */
 function liveRecordOf(records: readonly SessionRecord[]): (SessionRecord & { session: SessionData }) | undefined {
   if (records.some(({ session }) => session === null)) return undefined
   return records.toSorted((a, b) => b.logins - a.logins || b.changes - a.changes)[0] as ReturnType<typeof liveRecordOf>
@@ -98,7 +98,7 @@ class Sessions {
   async destroy(id: string): Promise<void> {
     const key = this.#prefix + id
     await this.#byConsistency(
-      // The condition only makes an available bucket refuse.
+      // The condition is only there to detect an available bucket, which refuses conditions.
       () => ifConditionHolds(this.#bucket.delete(key, { ifMatch: '*' })),
       async () => {
         const session = (await this.get(id)) ?? {}
@@ -127,7 +127,10 @@ class Sessions {
     return clampTtl(cookie?.expires ? new Date(cookie.expires).getTime() - Date.now() : this.#ttlMs)
   }
 
-  /** The first refused call tells that the bucket is an available one. */
+  /**
+   * Runs the function that fits the bucket's consistency. Assumes a strong bucket until a call
+   * fails with NEEDS_STRONG_BUCKET.
+   */
   async #byConsistency(strong: () => Promise<unknown>, available: () => Promise<unknown>): Promise<unknown> {
     try {
       if (!this.#isAvailable) return await strong()
@@ -182,7 +185,7 @@ export function expressSessionStore<Base extends object>(
       settle(sessions.get(id), callback)
     }
     set(id: string, session: object, callback?: Callback): void {
-      // Applications also copy a session to another id, which creates one.
+      // Applications also copy a session object to another id, which creates a new session.
       const isKnown = stored.has(session) && (session as { id?: string }).id === id
       const write = isKnown ? sessions.save(id, session) : sessions.create(id, session)
       settle(

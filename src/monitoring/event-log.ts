@@ -26,13 +26,13 @@ export type LoggedEvent = {
   readonly fields: EventFields
 }
 
-/** Occurrences that were not written yet, and one of them. */
+/** The number of occurrences that were not logged yet, and one of them as an example. */
 type Repeats = { count: number; readonly logged: LoggedEvent }
 
 /** The occurrences of one event within the current period. */
 type Period = {
   readonly byMessage: Map<string, Repeats>
-  /** Those that found `byMessage` full. */
+  /** The occurrences whose messages did not fit into `byMessage`. */
   others?: Repeats
   readonly beganMs: number
   readonly timer: NodeJS.Timeout
@@ -62,12 +62,12 @@ export class EventLog implements Logger {
     this.#node = name
   }
 
-  /** What the node is called. */
+  /** The name of this node in the log. */
   get node(): string | undefined {
     return this.#node
   }
 
-  /** Sets what the node is called, unless the operator gave it a name for this run. */
+  /** Sets the name of this node in the log, unless the operator gave it a name for this run. */
   identify(label: string): void {
     this.#node = this.#givenName ?? label
   }
@@ -91,7 +91,7 @@ export class EventLog implements Logger {
     return this.#recent.filter(({ atMs }) => atMs > sinceMs)
   }
 
-  /** Writes the sums that are still due. Call this before the node ends. */
+  /** Logs the pending summaries of repeated events. Call this before the node stops. */
   flush(): void {
     for (const name of [...this.#periods.keys()]) this.#endPeriod(name)
   }
@@ -107,7 +107,7 @@ export class EventLog implements Logger {
     return period
   }
 
-  /** Writes the sums of a period. Returns the messages that were repeated in it. */
+  /** Logs the summaries of a period's repeated events. Returns the messages that were repeated. */
   #endPeriod(name: EventName): Period['byMessage'] {
     const { byMessage, others, beganMs, timer } = this.#periods.get(name)!
     this.#periods.delete(name)

@@ -75,7 +75,7 @@ export class DiskMonitor {
     else this.#reserve.tick(performance.now())
   }
 
-  /** Notes a DISK_FULL error, which is more reliable than the number of free bytes. */
+  /** Records a DISK_FULL error, which is more reliable than the number of free bytes. */
   noteDiskFull(): void {
     this.#reserve.noteDiskFull(performance.now())
   }

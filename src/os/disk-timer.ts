@@ -1,6 +1,6 @@
 /**
- * Times the disk calls of one thread, and shows the slow ones in shared memory. The node thread
- * reads that memory, so it notices a call even while the call blocks its own thread.
+ * Times the disk calls of one thread, and publishes the slow ones in shared memory. The node thread
+ * reads that memory, so it notices a call even while the call blocks the calling thread.
  */
 import { Limits } from '../config.ts'
 import { ControlWord } from '../storage/shard-memory.ts'

@@ -54,7 +54,10 @@ import { runDelayMs } from './run-delay.ts'
 const zeros = new Uint8Array(1024 * 1024)
 const fileMode = 0o600
 const directoryMode = 0o700
-/** One for all disks of the thread, because an inline read delays the reads of all of them. */
+/**
+ * All disks of a thread share one scheduler, because an inline read delays the reads of all of
+ * them.
+ */
 const readScheduler = new ReadScheduler(() => performance.now())
 
 /** Converts a file system error to a coded error. */

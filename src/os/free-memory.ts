@@ -24,8 +24,9 @@ const droppedBytesMax = 16 * 1024 * 1024
 let droppedBytes = 0
 
 /**
- * Counts a value that was read for a refused response. Others may still use it, so only a collection
- * can free it. Refusals are fast, and would fill the memory before V8 starts one.
+ * Counts the bytes of a value that was read for a response that was then refused. Other requests
+ * may still use the value, so only a garbage collection can free it. Refusals are fast, and would
+ * fill the memory before V8 starts a collection by itself.
  */
 export function countDropped(bytes: number): void {
   droppedBytes += bytes
@@ -40,7 +41,8 @@ const pressureBytesMin = 128 * 1024 * 1024
 /**
  * Tells the garbage collector that `bytes` outside the heap are no longer used. Only a collection
  * frees a SharedArrayBuffer, but V8 does not count its size, so a quiet application may have none
- * for minutes. V8 does count an ArrayBuffer. This one is never touched, so it takes no memory.
+ * for minutes. V8 does count an ArrayBuffer. The ArrayBuffer allocated here is never touched, so it
+ * takes no memory.
  */
 export function requestCollection(bytes: number): void {
   try {

@@ -5,16 +5,18 @@
  *
  * Inline durations exclude the time that the thread waited for a CPU (run-delay.ts). On the pool
  * that time cannot be separated, so on a busy machine most syncs look slow there. Switching back to
- * inline therefore needs weaker evidence: if few were slow, or if some were fast. If an inline
- * period ends early, the next attempt waits longer.
+ * inline therefore needs weaker evidence: it is enough that few syncs were slow, or that some were
+ * fast. If an inline period ends early, the next attempt waits longer.
  */
 
 const durationsKept = 128
 const slowMs = 1
 const fastMs = 0.5
-/** Inline is tried again if at most this many of the latest 128 pool syncs were slow, */
+/** Inline syncs are tried again if at most this many of the latest 128 pool syncs were slow. */
 const slowOnPoolMax = 8
-/** or if at least this many were fast. */
+/**
+ * Inline syncs are also tried again if at least this many of the latest 128 pool syncs were fast.
+ */
 const fastOnPoolMin = 16
 /** Number of pool syncs before the next inline attempt. */
 const patienceMin = durationsKept

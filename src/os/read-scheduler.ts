@@ -22,14 +22,17 @@ export type ScheduledRead = {
 const groupReadsMax = 16
 const inlineBytesMax = 64 * 1024
 /**
- * An inline read may take `readMs`. Any more is paid from a credit. Faster reads earn a little
- * credit, because even a fast device stalls now and then.
+ * The time that an inline read may take. Any excess is subtracted from a credit. Faster reads add a
+ * little to the credit, because even a fast device stalls now and then.
  */
 const readMs = 0.25
 const earnedMsMax = 0.05
 const creditMsStart = 1
 const creditMsMax = 20
-/** Without credit, all reads use the pool for this many times the debt and the new credit. */
+/**
+ * When the credit is used up, all reads use the pool for a while. That time is this factor times
+ * the amount that brings the credit back to `creditMsStart`.
+ */
 const backoffFactor = 50
 
 export class ReadScheduler {

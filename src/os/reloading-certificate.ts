@@ -91,7 +91,7 @@ export class ReloadingCertificate {
    * it logs unusable files, and an expiry that is near. Call it every `Limits.certificateReloadMs`.
    */
   async reload(): Promise<boolean> {
-    // A file system that hangs must not collect reads.
+    // Reads must not pile up while the file system hangs.
     if (this.#isReloading) return false
     this.#isReloading = true
     try {

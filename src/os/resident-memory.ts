@@ -10,7 +10,7 @@ export function residentBytes(): number {
   try {
     latestBytes = process.memoryUsage.rss()
   } catch {
-    // A figure for operators must not end the node.
+    // The value is only a metric, so failing to read it must not stop the node.
   }
   return latestBytes
 }

@@ -25,7 +25,10 @@ import type { PeerContext } from './peer-context.ts'
 import type { PeerProblem } from './peer-counters.ts'
 
 const unreadBytesMax = 16 * 1024
-/** A peer that runs pings its bulk connection, and closes its idle probe connection, before this. */
+/**
+ * Maximum silence on a connection. Within this time, a live peer pings its bulk connection, and
+ * closes its idle probe connection.
+ */
 const silenceMsMax = {
   bulk: Limits.peerPingMs + 2 * Limits.peerDeadMs,
   probe: Limits.peerProbeIdleMs + Limits.peerDeadMs,

@@ -17,14 +17,14 @@
  * the connection never ends in the middle of a message. The link connects again when the other side
  * has closed the connection, too, and sends what was queued meanwhile. So no message is lost.
  *
- * A link of the probe lane prefers a new connection to waiting. It never backs off, and a ping
- * follows its messages. If that ping or a step of the handshake is overdue (stall-timeout.ts), the
+ * A link with probe priority prefers a new connection to waiting. It never backs off, and a ping
+ * follows its messages. If that ping or a phase of the handshake is overdue (stall-timeout.ts), the
  * next message drops the connection and its queue, and dials again. TCP doubles its pause after
  * each lost packet, so after a partition the old connection may stay silent for minutes.
  *
- * A link of the bulk lane is more patient, because a new connection loses its messages. It is
- * replaced early only if the peer fell silent on all connections, is heard again, and still does
- * not respond on this one.
+ * A link with bulk priority waits longer, because replacing a connection loses its messages. The
+ * connection is replaced early only if the peer fell silent on all connections, is heard again, and
+ * still does not respond on this one.
  */
 
 import type { Socket } from 'node:net'
@@ -65,7 +65,7 @@ export class OutboundConnection {
   /** Time at which the current state began, and time at which the link last came up. */
   #sinceMs = 0
   #upMs = 0
-  /** Time at which the last step of opening or ending the connection began. */
+  /** Time at which the last phase of opening or ending the connection began. */
   #stepMs = 0
   readonly #stallTimeout = new StallTimeout()
   #failures = 0
@@ -461,7 +461,7 @@ export class OutboundConnection {
     for (const message of back) returned(this.address, message)
     const isGone = wasUp || this.#isPeerStateUnknown
     this.#isPeerStateUnknown = false
-    // Requests use only the bulk lane, so only its loss matters to their senders.
+    // Requests use only the bulk connection, so only its loss matters to their senders.
     if (isGone && this.#lane === 'bulk') lost(this.address)
   }
 

@@ -35,8 +35,9 @@ export function readPeerCertificates(
 }
 
 /**
- * OpenSSL checks only the usage for the holder's side of one connection. That would let the holder
- * of a certificate for clients' connections receive the data of every node that dials it.
+ * Returns whether a certificate allows both sides of a connection. OpenSSL checks only the side
+ * that the holder has in this connection. The holder of a server certificate meant for clients
+ * could then receive the data of every node that dials it.
  */
 function isForNodes({ keyUsage }: X509Certificate): boolean {
   return keyUsage === undefined || nodeUsages.every((usage) => keyUsage.includes(usage))

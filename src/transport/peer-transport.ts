@@ -3,7 +3,7 @@
  * handshake.ts).
  *
  * Each node dials the nodes that it sends to. A connection carries messages in one direction, and
- * short responses in the other. The bulk lane and the probe lane have separate connections and
+ * short responses in the other. The two priorities, bulk and probe, have separate connections and
  * limits. All queues are bounded (config.ts). Data from a peer is checked before it is used, and
  * the first error closes the connection.
  *
@@ -68,7 +68,7 @@ export type PeerTransportOptions = {
   /** Called after each attempt to reach an address where a node of another cluster responds. */
   readonly foundOtherCluster?: (address: string) => void
   /**
-   * Called with the reason why this node does not talk to a peer. The same text is repeated at most
+   * Receives the reason why this node does not talk to a peer. The same text is repeated at most
    * once a minute.
    */
   readonly logger: Logger
@@ -95,7 +95,8 @@ export class PeerTransport implements Network {
   /** Outgoing connections by address. */
   readonly #links = { bulk: new Map<string, OutboundConnection>(), probe: new Map<string, OutboundConnection>() }
   /**
-   * Incoming connections: unidentified ones, oldest first, and identified ones by lane and node.
+   * Incoming connections: unidentified ones, oldest first, and identified ones by priority and
+   * node.
    */
   readonly #unidentified = new Set<InboundConnection>()
   readonly #inbound = { bulk: new Map<string, InboundConnection>(), probe: new Map<string, InboundConnection>() }
@@ -201,7 +202,7 @@ export class PeerTransport implements Network {
     return this.#linkTo(address, lane)?.send(bytes) ?? false
   }
 
-  /** Returns the bytes that wait on the bulk lane to an address. */
+  /** Returns the bytes that wait on the bulk connection to an address. */
   queueBytesOf(address: string): number {
     return this.#links.bulk.get(address)?.queueBytes ?? 0
   }

@@ -1,7 +1,8 @@
 /**
- * How long a probe connection may go without a response before it counts as stalled. It starts
- * below the timeout of a probe, so that the second ping of a probe gets a new connection. It grows
- * on a slow path, where a connection would otherwise be replaced before it is ever established.
+ * How long a probe connection may go without a response before it counts as stalled. This timeout
+ * starts below the timeout of a probe, so that the second ping of a probe gets a new connection. It
+ * grows on a slow path, where a connection would otherwise be replaced before it is ever
+ * established.
  */
 import { Limits } from '../config.ts'
 

@@ -11,7 +11,10 @@ type Props = {
   isDangerous?: boolean
   isWide?: boolean
   canSubmit?: boolean
-  /** The dialog shows an error that this throws. It stays open until its parent removes it. */
+  /**
+   * Called by the main button. If it throws, the dialog shows the error. The dialog stays open
+   * until its parent removes it.
+   */
   onSubmit?(): unknown
   onClose(): void
   children: ComponentChildren

@@ -7,7 +7,7 @@ const eventsPerNodeMax = 500
 export type NodeHistory = {
   readonly samples: readonly StatusSample[]
   readonly events: readonly StatusEvent[]
-  /** Nothing is missing up to this time, on the clock of the node. */
+  /** The history is complete up to this time, on the clock of the node. */
   readonly completeMs: number
 }
 
@@ -27,7 +27,8 @@ export function extendHistory(history: History, status: ClusterStatus, sinceMs: 
   return new Map(
     status.nodes.map(({ nodeId, liveness, samples = [], events = [], startedMs = 0 }) => {
       const known = history.get(nodeId) ?? empty
-      // In the second case the response would leave a gap, which the next poll avoids.
+      // Skip a response that starts after the end of the known history, because it would leave a
+      // gap. The next poll asks for an earlier start.
       if (liveness === 'down' || sinceMs > known.completeMs) return [nodeId, known]
       const join = <Item extends { atMs: number }>(old: readonly Item[], received: readonly Item[]): Item[] => [
         ...old.filter(({ atMs }) => atMs <= known.completeMs || atMs < startedMs),

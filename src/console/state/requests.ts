@@ -2,7 +2,7 @@
 import { useEffect, useState } from 'preact/hooks'
 
 export type Load<Value> = {
-  /** Stays during `reload`, but not when the inputs change. */
+  /** The loaded value. It is kept during `reload`, and cleared when the inputs change. */
   readonly value: Value | undefined
   readonly error: Error | undefined
   readonly isLoading: boolean

@@ -5,7 +5,7 @@ import { extendHistory, type History, sinceMsOf } from './history.ts'
 import { Shared, useShared } from './shared.ts'
 
 const pollMs = 1000
-/** A paused node accepts connections, and never responds. */
+/** Timeout of a poll. A paused node accepts connections, but never responds. */
 const timeoutMs = 4000
 /** The first response has ten minutes of samples, which takes a while on a slow network. */
 const firstTimeoutMs = 15_000

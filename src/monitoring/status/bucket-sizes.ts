@@ -16,7 +16,8 @@ type SizesInput = Omit<ImpactInput, 'nodes'> & {
 /** Divides what the nodes hold by how many times they cover the ring, so that each key counts once. */
 export function bucketSizesOf({ partitions, buckets, nodes, receivers }: SizesInput): BucketSize[] {
   const up = nodes.flatMap(({ nodeId, report }) => (report === undefined ? [] : { nodeId, ...report }))
-  // The other nodes hold more or less than the topology says.
+  // Prefer nodes whose data matches the topology. During a move or a resync, a node holds more or
+  // less than its share.
   const settled = up.filter(
     ({ nodeId, impaired, backlogs }) =>
       !receivers.has(nodeId) &&

@@ -24,7 +24,10 @@ export type ImpactInput = {
 export const unimpaired: NodeCondition = { findings: [], impaired: { offline: [], full: [], resyncing: [] } }
 
 const Fault = { offline: 1, full: 2, resyncing: 4, stalled: 8 } as const
-/** The faults with which a replica does not respond to an operation. Memory serves reads without the disk. */
+/**
+ * For each operation, the faults that keep a replica from responding. Reads can be served from
+ * memory, without the disk.
+ */
 const silencing = {
   read: Fault.offline,
   write: Fault.offline | Fault.stalled | Fault.full,
@@ -42,7 +45,8 @@ export function isImpaired(report: NodeCondition | undefined): boolean {
 export function impactsOf({ partitions, buckets, nodes }: ImpactInput): Impact[] {
   const faults = new Map(nodes.map(({ nodeId, report }) => [nodeId, faultsOf(report, partitions.length)]))
   const members = [...faults.keys()]
-  // With all nodes well, only a number of replicas can be out of reach.
+  // If all nodes are healthy, a request can fail only if a numeric `r` or `w` exceeds the number of
+  // replicas.
   const atRisk = nodes.some(({ report }) => isImpaired(report))
     ? buckets
     : buckets.filter(({ r, w }) => typeof r === 'number' || typeof w === 'number')
@@ -97,7 +101,8 @@ function succeeds(
   const groups = ackGroups(partition, n)
   const writers = nodesOf(groups)
   const responding = (nodes: readonly string[]): string[] => nodes.filter((node) => !has(node, silencing[operation]))
-  // A request has its partition resynced first and waits for that, which needs all other replicas.
+  // A request for a resyncing partition moves that resync to the front and waits for it. The resync
+  // can end only if all other replicas are online.
   const canResync = !writers.some((node) => has(node, Fault.offline))
   const withAllData = (nodes: readonly string[]): number =>
     responding(nodes).filter((node) => canResync || !has(node, Fault.resyncing)).length

@@ -5,7 +5,10 @@ type Wording = {
   readonly severity: Problem['severity']
   /** `who` lists the nodes, and `are` is "is" or "are". */
   readonly message: (words: { readonly who: string; readonly are: string; readonly detail: string }) => string
-  /** Default: the detail of the finding. A function gets what a command should name as the node. */
+  /**
+   * What the operator should do. Default: the detail of the finding. A function gets the text that
+   * stands for the node in a suggested command.
+   */
   readonly advice?: string | ((node: string, detail: string) => string)
 }
 
@@ -15,8 +18,8 @@ const wordings = {
   noQuorum: {
     severity: 'critical',
     message: ({ detail }) => detail,
-    // One missed probe can cause this, and a forced removal would then split the cluster in two.
-    // `cluster remove` names `--force` when it is refused.
+    // Do not advise a forced removal: one missed probe can cause this problem, and the removal
+    // would then split the cluster in two. `cluster remove` mentions `--force` when it is refused.
     advice: 'Start the missing nodes, or check the network',
   },
   noUsers: {
@@ -140,7 +143,7 @@ export function isSameProblem(a: Finding, b: Finding): boolean {
   return a.kind === b.kind && a.node === b.node
 }
 
-/** Dates each finding to its earliest entry in `known`, or to now. */
+/** Adds a start time to each finding: that of its earliest entry in `known`, or else now. */
 export function dated(found: readonly Finding[], known: readonly DatedFinding[], nowMs: number): DatedFinding[] {
   return found.map((finding) => {
     const earlier = known.filter((other) => isSameProblem(finding, other))
@@ -162,7 +165,7 @@ export function problemOf({ kind, node, detail = '', sinceMs }: DatedFinding, na
 
 const namesMax = 5
 
-/** Returns "a", "a and b", or "a, b and c". Counts the names that are too many. */
+/** Returns "a", "a and b", or "a, b and c". A long list ends with the number of omitted names. */
 export function listOf(names: readonly string[]): string {
   const shown =
     names.length > namesMax ? [...names.slice(0, namesMax - 1), `${names.length - namesMax + 1} more`] : names

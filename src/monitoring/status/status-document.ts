@@ -35,7 +35,7 @@ export type ClusterView = Pick<ImpactInput, 'partitions' | 'buckets'> & {
 
 /** A task counts as stalled after this time without progress, with a known cause and without one. */
 const stalledAfterMs = { explained: 5_000, unexplained: 60_000 }
-/** The problems with which a node refuses data that it should hold. */
+/** The problems that make a node refuse data that it should hold. */
 const refusals: readonly string[] = ['diskFull', 'memoryFull', 'keyTooLarge']
 
 /** The problems whose effect on requests `impactsOf` works out. */
@@ -85,7 +85,7 @@ export function statusDocument(unsorted: ClusterView, atMs: number): ClusterStat
     const detail = `${about}, but this has stalled: ${listOf(waitsOn)}`
     return [{ kind: 'stalled', detail, sinceMs: progressMsOf(groups[index]!) }]
   })
-  // An impact says more than that some requests fail.
+  // Leave out `requestsFail`, because the impacts say more precisely which requests fail.
   const explained = (): DatedFinding[] => [
     ...causes.filter(({ kind }) => kind !== 'requestsFail'),
     ...unreportedCauses(view, impacts, atMs),
@@ -148,7 +148,7 @@ function nodeStatusOf(
   const known = report ?? lastReport
   const figures = known?.figures as NodeFigures | undefined
   return {
-    // First, because a peer chooses their names.
+    // The figures come first. A peer chooses their names, and must not overwrite the fields below.
     ...figures,
     ...node,
     liveness: report === undefined ? 'down' : 'up',
@@ -166,7 +166,7 @@ function progressMsOf(parts: readonly Backlog[]): number {
   return Math.max(...parts.map(({ progressMs }) => progressMs))
 }
 
-/** Combines the parts that the nodes have of one task. */
+/** Combines the backlogs that several nodes report for the same task. */
 function taskOf(parts: readonly Backlog[], view: ClusterView, findings: readonly DatedFinding[], atMs: number): Task {
   const { kind, target } = parts[0]!
   // Every node counts all moves, so those are not added up. The ring shows the serving node's epoch.
@@ -226,7 +226,7 @@ function moversOf(nodes: readonly NodeView[]): string[] {
   return nodes.flatMap(({ name, state }) => (state === 'joining' || state === 'leaving' ? `${name} is ${state}` : []))
 }
 
-/** Returns what keeps a healthy cluster from being at rest. */
+/** Describes the background work and the changes that are under way in a healthy cluster. */
 function activitiesOf({ nodes, epoch }: ClusterView, tasks: readonly Task[]): string[] {
   const starting = startingOf(nodes).map(({ name }) => `${name} is starting`)
   const work = tasks.map(({ kind, node, about }) => (kind === 'hints' && node ? `${node} is catching up` : about))
@@ -248,7 +248,7 @@ function healthySummary({ nodes, planned }: ClusterView, activities: readonly st
   return `All is well: ${listOf([up, ...activities])}.${plan}`
 }
 
-/** Says what fails, then all its causes, then their cures. */
+/** Returns a summary that says what fails, then all its causes, then the advice for them. */
 function impactSummary(
   view: ClusterView,
   impacts: readonly Impact[],
@@ -265,7 +265,7 @@ function impactSummary(
     // The serving node may be the one that is cut off.
     return { ...problemOf(noQuorum), message: `${view.node} cannot reach ${listOf(names)}` }
   })
-  // All causes hold together since the latest of them began.
+  // The impact began when the last of its causes did.
   const times = causes.flatMap(({ kind, sinceMs }) => (kind === 'levelTooHigh' ? [] : sinceMs))
   const why = problems.map(({ message }) => message).join(', and ')
   const cause = times.length > 0 ? `Since ${timeOf(Math.max(...times), atMs)}, ${why}` : capitalized(why)

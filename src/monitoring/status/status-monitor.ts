@@ -45,14 +45,17 @@ export type StatusMonitorOptions = {
   readonly logger: Pick<EventLog, 'emit' | 'node' | 'recentEvents'>
 }
 
-/** The monitor adds the buckets that the user may see. */
+/** A view of the cluster without buckets. The monitor adds the buckets that the user may see. */
 export type NodesView = Omit<ClusterView, 'buckets'>
 
 /** What a cluster member adds to the status (node/member/member-observer.ts). */
 export type MemberView = {
   readonly name: string
   readonly address: string | undefined
-  /** Corrected if the clock of this machine is far off, so that all nodes give the same times. */
+  /**
+   * The clock for the times in the status. It is corrected if the clock of this machine is far off,
+   * so that all nodes give the same times.
+   */
   readonly clock: Clock
   readonly isStarting: boolean
   /** The partitions in which this node may lack data. */
@@ -68,9 +71,12 @@ export type MemberView = {
   gather(sinceMs: number | undefined, known: readonly DatedFinding[], alone: () => NodesView): Promise<NodesView>
 }
 
-/** `/readyz` has reasons for these, or they are not about this node. Other code logs or counts them. */
+/**
+ * Problems that are not warnings of `/readyz`: it reports them as reasons for not being ready, or
+ * they are not about this node. Other code logs or counts them.
+ */
 const unwarned: readonly ProblemKind[] = ['waiting', 'noUsers', 'shardDown', 'removed', 'down', 'requestsFail']
-/** The code that meets these problems logs them, with more detail. */
+/** Problems that the monitor does not log, because the code that detects them logs more detail. */
 const unlogged: readonly ProblemKind[] = [
   ...unwarned,
   'diskFull',
@@ -202,7 +208,8 @@ export class StatusMonitor {
 
   #historySince(sinceMs: number): Pick<NodeDescription, 'samples' | 'events'> {
     const { metrics, logger } = this.#options
-    // Both have the time of this machine, even if that is far off.
+    // Samples and events have the time of this machine, which may be far off. Convert it to the
+    // corrected time.
     const offsetMs = 1000 * Math.round((this.#nowMs - Date.now()) / 1000)
     return {
       samples: metrics.samples(sinceMs - offsetMs).map((sample) => ({ ...sample, atMs: sample.atMs + offsetMs })),

@@ -26,7 +26,10 @@ export function callOf(client: Client, args: Args): Call | Refusal {
   return permissionRefusal(client, command) ?? longKeyRefusal(keys) ?? { command, args, keys }
 }
 
-/** The store would refuse such a key too, but a table of very long keys is slow (redis/work.ts). */
+/**
+ * Refuses keys that are too long. The store would refuse them too, but only after they were put
+ * into a hash table, which is slow for very long keys (redis/work.ts).
+ */
 function longKeyRefusal(keys: readonly string[]): Refusal | undefined {
   for (const key of keys) if (key.length > Limits.keyBytesMax) return refusalOf(checkKey(bytesOf(key)))
   return undefined
@@ -49,7 +52,10 @@ export function permissionRefusal(
   return new Refusal(`NOPERM User ${caller.name} has no permissions to run the '${name}' command: ${needs}`)
 }
 
-/** Ends a long command before its next part. @throws unless the client is still connected, and has the role. */
+/**
+ * Called before each part of a long command.
+ * @throws unless the client is still connected, and its user still has the role
+ */
 export function checkStillAllowed(
   { signal, caller, database: selected }: Client,
   role: Role,

@@ -40,7 +40,7 @@ export type Client = ScheduledConnection & {
     'localAddress' | 'localPort' | 'remoteAddress' | 'remotePort' | 'destroy'
   >
   readonly signal: ClientSignal
-  /** By the monotonic clock. */
+  /** When the client connected, on the monotonic clock. */
   readonly connectedAtMs: number
   readonly activeAtMs: number
   version: RespVersion
@@ -48,9 +48,15 @@ export type Client = ScheduledConnection & {
   name: string
   libraryName: string
   libraryVersion: string
-  /** Undefined until the client has logged in, if the store has users. It has the user's rights of this moment. */
+  /**
+   * The user, with its current rights. Undefined until the client has logged in, if the store has
+   * users.
+   */
   readonly caller: Caller | undefined
-  /** Channels and patterns. While it is above 0, RESP2 allows only the commands with `isForSubscribers`. */
+  /**
+   * Number of subscribed channels and patterns. While there are any, RESP2 allows only the commands
+   * with `isForSubscribers`.
+   */
   subscriptions: number
   /** Undefined unless the client has sent MULTI or WATCH. */
   transaction: Transaction | undefined
@@ -73,9 +79,9 @@ export type Transaction = {
   /** A command was refused, so EXEC must fail. */
   isSpoiled: boolean
   readonly watched: Watched[]
-  /** Its bytes in `Admission.bodies`. */
+  /** The memory of the transaction, reserved in `Admission.bodies`. */
   readonly memory: Reservation
-  /** Its entry in the client's `resets`. */
+  /** Discards the transaction. This function is registered in the client's `resets`. */
   readonly reset: () => void
 }
 
@@ -83,16 +89,23 @@ export type Transaction = {
 export type Watched = { readonly database: number; readonly key: string; readonly etag: string | undefined }
 
 /**
- * A command that needs more than its keys. Without keys it runs alone: after all earlier commands of
- * its connection, and before all later ones. With keys it is in order with the commands of their slot.
+ * A command that needs more than its keys. Without keys it runs alone: after all earlier commands
+ * of its connection, and before all later ones. With keys it is ordered among the commands of their
+ * slot.
  */
 export type ServerCommand = Declaration & {
-  /** Within MULTI it is normally queued. It may also run at once, or be refused. */
+  /** Whether the command runs at once or is refused within MULTI. By default it is queued. */
   readonly inTransaction?: 'runs' | 'refused'
   readonly isForSubscribers?: true
-  /** Such commands on one slot apply in the order of their `serve`, so a pipeline starts them together. */
+  /**
+   * Set if such commands on one slot apply in the order in which `serve` was called. A pipeline can
+   * then start one without waiting for the previous one.
+   */
   readonly keepsOrder?: true
-  /** Arity and role are already checked. It may throw or reject with a Refusal or a SunwiseError. */
+  /**
+   * Runs the command, whose arity and role are already checked. May throw or reject with a Refusal
+   * or a SunwiseError.
+   */
   readonly serve: (client: Client, args: Args) => Reply | Promise<Reply>
 }
 

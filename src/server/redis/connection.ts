@@ -35,7 +35,10 @@ import { commonSlotOf } from './slots.ts'
 
 /** Input and replies of a connection up to this size need no space in the thread's budgets. */
 const smallBytesMax = 128 * 1024
-/** After a pause, the end of the connection may wait behind this much input. */
+/**
+ * Maximum input to read ahead after a pause of the process, to see whether the client has closed
+ * the connection meanwhile.
+ */
 const catchUpBytesMax = 512 * 1024
 const commandBytesMaxWithoutLogin = 16 * 1024
 const outputBytesKept = 16 * 1024
@@ -78,21 +81,30 @@ export class Connection implements Client, ProtocolConnection {
   #isAdvancing = false
   /** Whether the turn ended before the next command could start. */
   #wasInterrupted = false
-  /** It waits for the end of a pause. */
+  /**
+   * Whether commands wait until the thread has read the input that arrived during a pause of the
+   * process.
+   */
   #isCatchingUp = false
-  /** The input so far may be older than its client's patience. */
+  /**
+   * Whether the buffered input waited through so long a pause that its client may have timed out.
+   * Writes in that input are refused.
+   */
   #isLate = false
   #hasEnded = false
   /** No further command starts, and the connection closes after the last reply. */
   #isClosing = false
-  /** What is reserved in the thread's budgets. */
+  /** Memory for input and for replies that is reserved in the thread's budgets. */
   readonly #inputMemory: Reservation
   readonly #replyMemory: Reservation
-  /** Whether so much of the latest flush waits in the socket that it counts towards a limit. */
+  /**
+   * Whether the latest flush left so many bytes in the socket that they count towards a memory
+   * limit.
+   */
   #awaitsSocket = false
   /** Memory of the messages that wait for the connection's turn. Commands and replies wait behind them. */
   #deferredBytes = 0
-  /** When the socket last took a write completely, or had none to take. */
+  /** When the socket last completed a write, or had nothing to write. */
   #writtenAtMs: number
 
   constructor(server: RedisServer, id: number, socket: Socket, permit: Permit) {
@@ -106,7 +118,8 @@ export class Connection implements Client, ProtocolConnection {
     this.#inputMemory = new Reservation(server.services.admission.bodies)
     this.#replyMemory = new Reservation(server.services.admission.responses)
     this.#login = new Login(authenticator, socket.remoteAddress, () => {
-      // What it has subscribed to or queued may no longer be allowed.
+      // The user's rights have changed, and may no longer allow its subscriptions or queued
+      // commands.
       if (this.subscriptions > 0 || this.transaction !== undefined) socket.destroy()
     })
     this.#pipeline = new Pipeline(this, this.#onReply)
@@ -137,7 +150,7 @@ export class Connection implements Client, ProtocolConnection {
       this.quit()
       throw tooManyConnections
     }
-    // Its subscriptions would outlive the rights of the user who made them.
+    // After a change of user, the subscriptions would outlive the rights of the user who made them.
     if (this.subscriptions > 0 && this.caller?.name !== before) this.quit()
   }
 
@@ -145,7 +158,10 @@ export class Connection implements Client, ProtocolConnection {
     this.#login.logOut()
   }
 
-  /** Tells the permit who the user is now. Returns false, and logs out, if that has too many connections. */
+  /**
+   * Updates the permit with the current user. Returns false, and logs out, if that user has too
+   * many connections.
+   */
   #followLogin(): boolean {
     const { caller } = this
     if (caller !== undefined && this.#permit.logIn(caller.name)) return true
@@ -218,7 +234,10 @@ export class Connection implements Client, ProtocolConnection {
     if (!this.socket.destroyed && !this.#scheduler.mayWork(this)) this.socket.pause()
   }
 
-  /** During a pause the client may have given up, and written the same keys elsewhere (pause-detector.ts). */
+  /**
+   * Delays commands after a pause of the process, until pending input is read. The client may have
+   * timed out meanwhile, and written the same keys elsewhere (pause-detector.ts).
+   */
   #catchUp(): void {
     this.#isCatchingUp = true
     this.server.listener.pauses.whenCaughtUp((pausedMs) => {
@@ -229,7 +248,10 @@ export class Connection implements Client, ProtocolConnection {
     })
   }
 
-  /** A client may close its side and then read. One that has gone must not have its commands applied much later. */
+  /**
+   * Handles the end of the input. A client may close its side and still read replies, so its
+   * commands continue for a moment. Then they are aborted, because the client may be gone.
+   */
   #onEnd(): void {
     this.#hasEnded = true
     this.#scheduler.advance(this)
@@ -262,7 +284,7 @@ export class Connection implements Client, ProtocolConnection {
     if (this.#isAdvancing || this.signal.aborted) return
     this.#isAdvancing = true
     while (this.#startNext());
-    // Otherwise more commands may join the lanes in the next turn.
+    // After an interrupted turn, wait: more commands may join the slot queues in the next turn.
     if (!this.#wasInterrupted) this.#pipeline.startLanes()
     this.#isAdvancing = false
   }
@@ -308,7 +330,7 @@ export class Connection implements Client, ProtocolConnection {
     }
     if (!this.#permit.hasRequestsLeft) return this.#dismiss(tooManyCommands)
     this.#permit.countRequest()
-    // From here on the pipeline or the transaction counts the command.
+    // From here on, the pipeline or the transaction accounts for the command's memory.
     this.#inputMemory.release()
     const bytes = this.#parser.commandBytes
     // A pending login must not keep the input alive that it arrived with.
@@ -409,7 +431,7 @@ export class Connection implements Client, ProtocolConnection {
     if (output.length > 0 && socket.writable) {
       this.server.services.counters.add(Counter.responseBytes, output.length)
       const isFirst = socket.writableLength === 0
-      // Pieces show that a slow client makes progress.
+      // Write in pieces, so that each completed piece shows that a slow client makes progress.
       for (let at = 0; at < output.length; at += smallBytesMax) {
         const piece = Buffer.from(output.written.subarray(at, at + smallBytesMax))
         socket.write(piece, this.#onWritten)
@@ -430,14 +452,17 @@ export class Connection implements Client, ProtocolConnection {
     this.#scheduler.add(this)
   }
 
-  /** What does not fit in the thread's budget counts as a buffer. */
+  /**
+   * Reserves memory for unsent replies. If the thread's budget has no space, they count as buffers
+   * of the connection.
+   */
   #reserveReplies(): void {
     const bytes = this.#unsentBytes
     if (bytes <= smallBytesMax || this.user === undefined) this.#replyMemory.release()
     else if (!this.#replyMemory.resize(this.user, bytes)) this.#countBuffers()
   }
 
-  // The end.
+  // Closing.
 
   /** Further input is discarded for a moment, or the kernel would reset the connection and drop the replies. */
   #close(): void {
@@ -448,7 +473,10 @@ export class Connection implements Client, ProtocolConnection {
     socket.end(() => setTimeout(() => socket.destroy(), Limits.lingerMs).unref())
   }
 
-  /** A busy client is never idle. So no further command starts, and it may send again all that have no reply. */
+  /**
+   * Closes the connection after the running commands, because a busy client would never be idle. No
+   * further command starts, so the client can safely resend all commands without a reply.
+   */
   closeIfIdle(): void {
     this.#isClosing = true
     this.#scheduler.advance(this)

@@ -2,7 +2,7 @@
  * Runs data commands on the store:
  *
  *   reads                 fetch the keys, and run on this thread
- *   with a write          travel to the leader of their slot as one program (redis/program.ts)
+ *   with a write          travel to the leader of their slot as a sequence (redis/program.ts)
  *   in several slots      are split, if the command allows that
  *   in available buckets  become puts and deletes, if they do not depend on a value
  *   heavy ones            change nothing at first, and run again when it is their turn (heavy-work.ts)
@@ -29,11 +29,17 @@ export type DataCall = Call<DataCommand>
 export type Run = {
   readonly calls: readonly DataCall[]
   readonly watched: readonly Watched[]
-  /** They are no transaction, so only the first ones run if they are much work (redis/program.ts: runCommands). */
+  /**
+   * Whether the run may stop early if the commands are much work. False for a transaction, whose
+   * commands must all run (redis/program.ts: runCommands).
+   */
   readonly mayStop: boolean
 }
 
-/** Gets one reply for each command that has run, or why none has. A watched key that has changed is PRECONDITION_FAILED. */
+/**
+ * Receives one reply for each command that has run, or the reason why none has run. That reason is
+ * PRECONDITION_FAILED if a watched key has changed.
+ */
 export type Replied = (replies: readonly Reply[] | Refusal) => void
 
 const noOptions = {}
@@ -44,7 +50,9 @@ export const partsMax = 64
 
 export const isDataCall = (call: Call): call is DataCall => 'run' in call.command
 
-/** Runs commands on keys of one slot, in order and as of one moment. Calls `done` once, possibly at once. */
+/**
+ * Runs commands on keys of one slot, in order and atomically. Calls `done` once, possibly at once.
+ */
 export function runInSlot(client: Client, run: Run, done: Replied): void {
   attempt(client, run, false, (replies) => {
     if (!isTooMuchWork(run, replies)) return done(replies)
@@ -140,7 +148,7 @@ function runReads(
   }
 }
 
-/** Reads keys: as of one moment if they have one slot, and there are not too many for that. */
+/** Reads keys. The read is atomic if they share a slot and fit into one transaction. */
 async function fetch(
   client: Client,
   bucket: Bucket,
@@ -248,7 +256,7 @@ async function writeAvailable(client: Client, bucket: Bucket, run: Run, isHeavy:
   return replies
 }
 
-// Any keys.
+// Commands with keys in any slots.
 
 /** Runs one command, whichever slots its keys have. Rejects with a Refusal or a SunwiseError. */
 export async function runAnywhere(client: Client, call: DataCall): Promise<Reply> {
@@ -271,7 +279,7 @@ export async function runAnywhere(client: Client, call: DataCall): Promise<Reply
   return command.acrossSlots === 'sum' ? sum : ok
 }
 
-/** Returns the error of a command whose keys are not where they should be. */
+/** Returns the error of a command whose keys cannot be found in its arguments. */
 function refusalOfArguments(client: Client, { command, args }: DataCall): Reply {
   return new Keyspace(optionsOf(client, false, () => undefined)).run(command, args)
 }
@@ -321,7 +329,10 @@ function partlyWritten(thrown: unknown): Refusal {
   return new Refusal(`UNKNOWN Some keys may be written, but not all: ${refusal.text}`)
 }
 
-/** Runs some items at a time, and lets other clients go between them. Rejects when all that began have ended. */
+/**
+ * Runs `partsMax` items at a time, and lets other clients run between these parts. After a failure,
+ * waits for the items that have started, and then rejects.
+ */
 async function inParts<Item>(
   client: Client,
   role: 'read' | 'write',
@@ -337,7 +348,9 @@ async function inParts<Item>(
   }
 }
 
-/** Runs one step of a command: at once if the thread's turn has time left, and else in a later turn. */
+/**
+ * Runs one part of a command: at once if the thread's turn has time left, and else in a later turn.
+ */
 export async function inTurn<Result>(client: Client, step: () => Result | Promise<Result>): Promise<Result> {
   const { scheduler } = client.server.services
   if (scheduler.mayWork(client)) return step()

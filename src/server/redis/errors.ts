@@ -22,7 +22,10 @@ const words: Readonly<Partial<Record<ErrorCode, string>>> = {
   DISK_FULL: 'OOM',
 }
 
-/** Cluster clients send a command again after TRYAGAIN. No client knows UNKNOWN, so none repeats it. */
+/**
+ * Returns the first word of the Redis error. Cluster clients send a command again after TRYAGAIN.
+ * No client knows UNKNOWN, so none retries after it.
+ */
 function wordOf({ code, outcome, retryable }: SunwiseError): string {
   return outcome === 'none' ? (words[code] ?? (retryable ? 'TRYAGAIN' : 'ERR')) : 'UNKNOWN'
 }

@@ -19,11 +19,14 @@ import type { ClientSignal } from '../../replication/requests.ts'
 const pauseShare = 1 / 4
 const pauseMsMax = 100
 
-/** A part of `Client` (client.ts). */
+/** The fields of `Client` (client.ts) that this file needs. */
 type Sender = { readonly signal: ClientSignal; readonly caller: { readonly name: string } | undefined }
 
 export class HeavyWork {
-  /** By user: resolves when its latest command has ended. The connections limit how many wait. */
+  /**
+   * For each user, a promise that resolves when the user's latest heavy command has ended. The
+   * connections limit how many commands wait.
+   */
   readonly #latest = new Map<string, Promise<void>>()
   #latestStart: Promise<void> = Promise.resolve()
 

@@ -31,7 +31,7 @@ export class Login {
     return this.#caller
   }
 
-  /** Rejects with a SunwiseError, and then the earlier login stays. */
+  /** Logs in. On failure, rejects with a SunwiseError and keeps the earlier login. */
   async logIn(secret: Secret): Promise<void> {
     const authenticator = this.#authenticator
     const { version, anonymous } = authenticator

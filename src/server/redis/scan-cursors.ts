@@ -12,7 +12,7 @@ import { bytesOf, textOf } from '../../redis/binary-text.ts'
 import type { CursorPosition } from '../../replication/cursor.ts'
 import { UserCache } from './user-cache.ts'
 
-/** What an entry needs besides its key. */
+/** Memory of an entry besides its key. */
 const entryBytes = 128
 
 /** `after` is binary text. */
@@ -24,7 +24,7 @@ export class ScanCursors {
     ({ after }) => entryBytes + after.length,
   )
 
-  /** Returns the cursor of a position. At the limit, it forgets old ones. */
+  /** Returns a new cursor for a position. Evicts old cursors if the table is full. */
   add(user: string, database: number, { partition, after }: CursorPosition): number {
     if (after === undefined) return partition
     const cursor = randomInt(1, 2 ** 53 / Limits.partitions) * Limits.partitions + partition
@@ -32,7 +32,10 @@ export class ScanCursors {
     return cursor
   }
 
-  /** Returns the position of a cursor, and forgets it. If it `isLost`, that is the start of its partition. */
+  /**
+   * Returns the position of a cursor, and forgets the cursor. For an unknown cursor, returns the
+   * start of its partition and sets `isLost`.
+   */
   take(user: string, database: number, cursor: number): { readonly start: CursorPosition; readonly isLost: boolean } {
     const partition = cursor % Limits.partitions
     const entry = this.#entries.get(user, cursor)

@@ -22,7 +22,7 @@ export const Kind = { channel: 0, pattern: 1, shardChannel: 2 } as const
 export type Kind = (typeof Kind)[keyof typeof Kind]
 export const Operation = { publish: 0, count: 1, list: 2 } as const
 
-/** A part of `Client` (client.ts). */
+/** The fields of `Client` (client.ts) that this file needs. */
 export type Subscriber = {
   readonly user: string | undefined
   readonly version: RespVersion
@@ -32,25 +32,31 @@ export type Subscriber = {
   pushLater(message: Reply, bytes: number): void
 }
 
-/** The names of one client, by kind. */
+/** The channels and patterns to which one client has subscribed, by kind. */
 type Held = { readonly user: string; readonly names: readonly Set<string>[]; bytes: number; readonly reset: () => void }
 
 /** Memory of a subscription besides its name. */
 const overheadBytes = 256
 /** Bytes of one message that are copied to subscribers without a break. */
 const sentAtOnceBytesMax = 4 * 1024 * 1024
-/** A message is never refused: `checkCapacity` has limited what its patterns can cost. */
+/**
+ * A work meter without a limit. `checkCapacity` has already limited the cost of all patterns, so a
+ * message is never refused.
+ */
 const paidBySubscription = { spend: () => {} }
 
 export class Subscriptions {
   readonly #broadcasts: Pick<Broadcasts, 'listen'>
-  /** By kind, then by name. */
+  /** The subscribers by kind, then by channel or pattern. */
   readonly #subscribers = Object.values(Kind).map(() => new Map<string, Set<Subscriber>>())
   readonly #held = new Map<Subscriber, Held>()
   readonly #memory = new SharedBudget(Limits.redisSubscriptionBytesAllMax)
-  /** What one message can cost at most, if it is matched against all patterns. */
+  /** The budget for the worst-case work of matching one message against all patterns. */
   readonly #comparisons = new SharedBudget(Limits.redisChannelComparisonsMax)
-  /** How many clients of each user have a pattern. A user pays for it once. */
+  /**
+   * How many clients of each user have subscribed to a pattern. The pattern counts only once
+   * against the user's budget.
+   */
   readonly #patternUses = new Map<string, number>()
 
   constructor(broadcasts: Pick<Broadcasts, 'listen'>) {
@@ -61,7 +67,10 @@ export class Subscriptions {
     return [...(this.#held.get(client)?.names[kind] ?? [])]
   }
 
-  /** Returns the count in replies. Redis counts channels and patterns together, and shard channels apart. */
+  /**
+   * Returns the number of subscriptions that replies report. Redis counts channels and patterns
+   * together, and shard channels apart.
+   */
   countOf(client: Subscriber, kind: Kind): number {
     const shardChannels = this.#held.get(client)?.names[Kind.shardChannel]?.size ?? 0
     return kind === Kind.shardChannel ? shardChannels : client.subscriptions - shardChannels
@@ -162,7 +171,10 @@ export class Subscriptions {
 class Delivery {
   count = 0
   readonly #payload: Uint8Array
-  /** Outlives the broadcast. */
+  /**
+   * A copy of the payload for deferred deliveries, which happen after the broadcast's bytes are
+   * gone.
+   */
   #copy: Uint8Array | undefined
 
   constructor(payload: Uint8Array) {
@@ -178,7 +190,7 @@ class Delivery {
         encoded[client.version] ??= encode({ type: 'push', items: [...head, payload] }, client.version)
         client.push(encoded[client.version]!)
       } else {
-        // All share the copy, so its memory counts once.
+        // All subscribers share the copy, so its memory counts once.
         const bytes = this.#copy === undefined ? payload.length : 0
         this.#copy ??= copyOf(payload)
         client.pushLater({ type: 'push', items: [...head, this.#copy] }, bytes)
@@ -197,7 +209,10 @@ function memoryOf(name: string): number {
   return overheadBytes + name.length
 }
 
-/** Returns the most that matching a channel can cost. The part after a star is tried at each of its bytes. */
+/**
+ * Returns the worst-case number of comparisons for matching a channel against a pattern. The part
+ * after a star is tried at each byte of the channel.
+ */
 function comparisonsOf(name: string): number {
   const afterStar = name.includes('*') ? name.length - name.indexOf('*') - 1 : 0
   return memoryOf(name) + afterStar * Limits.redisChannelBytesMax

@@ -1,6 +1,7 @@
 /**
- * A cache with separate entries for each user, and one limit for all. At the limit, the user that has the
- * most bytes loses its oldest entry. So a user cannot displace the entries of one that has fewer.
+ * A cache with separate entries for each user, and one limit for all. At the limit, the user that
+ * has the most bytes loses its oldest entry. So a user cannot displace the entries of a user with
+ * fewer bytes.
  */
 
 type Entries<Key, Value> = { bytes: number; readonly byKey: Map<Key, Value> }

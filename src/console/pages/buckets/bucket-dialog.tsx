@@ -35,7 +35,8 @@ export function BucketDialog({ before, onDone, onClose }: Props) {
   const isStrong = chosen.consistency === 'strong'
   const bucket: Bucket = isStrong ? { ...chosen, ...strong, r: chosen.r === 'one' ? 'one' : 'quorum' } : chosen
   const { name, ...properties } = bucket
-  // Sending the others would undo a concurrent change, and would pin the server's size limit.
+  // Send only the changed properties. Sending the others would undo a concurrent change, and would
+  // store the server's current size limit as the bucket's own.
   const changes = Object.entries(properties).filter(
     ([property, value]) => value !== 0 && value !== (before ?? defaults)[property as keyof Bucket],
   )

@@ -2,7 +2,9 @@ import { Icon } from '../../components/icon.tsx'
 import { useStatus } from '../../state/status.ts'
 import { type Bucket, guaranteesOf } from './guarantees.ts'
 
-/** With `before`, it also shows the guarantees that a change ends. */
+/**
+ * Lists the guarantees of a bucket. With `before`, also shows the guarantees that a change ends.
+ */
 export function GuaranteeList({ bucket, before }: { bucket: Bucket; before?: Bucket | undefined }) {
   const nodes =
     useStatus()?.nodes.filter(({ state }) => state === 'standalone' || state === 'normal').length || bucket.n

@@ -17,7 +17,7 @@ type Props = {
 
 /** Equal lines that stay visible on each side of a fold. */
 const contextLines = 3
-/** Colours take several elements per line, in every column. */
+/** Maximum number of lines with syntax colours, which take several elements per line and column. */
 const coloredLinesMax = 200
 
 export function DifferenceRows({ rows, format, selection, isLocked, onToggle }: Props) {

@@ -35,7 +35,10 @@ const pageKeys = 100
 const bytesOf = (text: string | undefined, base64: string | undefined): Bytes =>
   text === undefined ? decodeBase64(base64!) : utf8Of(text)
 
-/** Returns one page, sorted. Only the values show which keys have siblings. The node bounds their size. */
+/**
+ * Returns one sorted page of keys. It also fetches the values, because only they show which keys
+ * have siblings. The node limits the size of the page.
+ */
 export async function listKeys(bucket: string, prefix: string, cursor: string | undefined, signal: AbortSignal) {
   const query = { prefix64: key64Of(parseKey(prefix)) || undefined, cursor, limit: pageKeys, values: 1 }
   const page = await getJson<{ keys: JsonKey[]; cursor?: string }>(`/v1/kv/${bucket}`, { query, signal })
@@ -84,7 +87,10 @@ function conditionsOf({ bucket }: Target, { context, etag }: Version): Record<st
 /** `ttl` replaces `expiresAtMs`. It is a duration, `none`, or empty for the bucket's default. */
 export type NewValue = StoredValue & { readonly ttl?: string | undefined }
 
-/** Replaces the values of `read`, or any value without it. Returns whether the key has siblings afterwards. */
+/**
+ * Replaces the values of `read`, or all values if `read` is undefined. Returns whether the key has
+ * siblings afterwards.
+ */
 export async function writeKey(target: Target, read: Version | undefined, value: NewValue): Promise<boolean> {
   const { bytes, contentType, expiresAtMs } = value
   // Without `none`, a value that never expired would get the bucket's time to live.

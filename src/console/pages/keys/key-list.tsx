@@ -32,7 +32,7 @@ function moveFocus(event: KeyboardEvent): void {
 type Props = {
   bucket: string
   selected: string | undefined
-  /** Counts the writes of this page. */
+  /** Number of writes that the user has made on this page. The list reloads when it changes. */
   changes: number
 }
 

@@ -40,13 +40,14 @@ function StrongFacts({ version: { etag, receipt } }: { version: Version }) {
 
 export function KeyView({ target, onChange }: { target: Target; onChange(): void }) {
   const { params } = useRoute()
-  // A new round drops all edits, so a draft is never saved with a context that is newer than it.
+  // Raising `round` reads the key again and drops all edits. So a draft is never saved with the
+  // context of a later read.
   const [round, setRound] = useState(0)
   const read = useLoad((signal) => readKey(target, signal), [round])
   const [mode, setMode] = useState<'view' | 'edit' | 'delete'>('view')
   const [notice, setNotice] = useState<string>()
   const heading = useRef<HTMLHeadingElement>(null)
-  // On a phone this view hides the list, and the focus with it.
+  // On a phone this view hides the list, which had the focus. So move the focus to the heading.
   useLayoutEffect(() => void (matchMedia('(max-width: 1000px)').matches && heading.current!.focus()), [])
   const mayWrite = may('write', target.bucket.name)
   const isStrong = target.bucket.consistency === 'strong'

@@ -44,7 +44,7 @@ export function Replicas(props: Props) {
 function ReplicaCard({ target, round }: Props) {
   const load = useLoad((signal) => explainKey(target, signal), [round])
   const { value } = load
-  // Right after a write, the last replica may not have it yet. Follow until it has.
+  // Right after a write, the last replica may still lack it. Reload until the replicas agree.
   useEffect(() => {
     if (value === undefined || agree(value.versions)) return
     const timer = setTimeout(load.reload, followMs)

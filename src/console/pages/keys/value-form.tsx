@@ -167,7 +167,7 @@ function firstDraftOf(bytes: Bytes): Draft | undefined {
   return { format, text: draftOf(bytes, format) }
 }
 
-/** Edits the only value of a key, or its first one. */
+/** Edits the value of a key without siblings, or creates the value of a new key. */
 export function ValueEditor(props: KeyProps & { onCancel(): void }) {
   const stored = props.version.values[0]
   const [source, setSource] = useState(stored?.bytes ?? new Uint8Array())

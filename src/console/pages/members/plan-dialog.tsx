@@ -27,7 +27,7 @@ export function PlanDialog({ preview, inputs, onSubmit, children, ...dialog }: P
   const members = useStatus()?.nodes.map(({ nodeId, state, liveness }) => [nodeId, state, liveness])
   const { value: plan, error } = useLoad(preview, [inputs, members])
   const risks = plan?.risks?.map(({ why }) => why) ?? []
-  // The consent is for these risks, and does not cover one that appears later.
+  // The risks that the user has accepted. A risk that appears later needs new consent.
   const [accepted, setAccepted] = useState<string>()
   const isAccepted = risks.length === 0 || accepted === risks.join()
   const consent = (

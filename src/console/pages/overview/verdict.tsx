@@ -6,7 +6,7 @@ import { capitalized, formatDuration, formatTime, sentence } from '../../format.
 /** The summary of the status, and then the impacts and problems that it leaves out. */
 export function Verdict({ status: { health, summary, impacts, problems, nodes, atMs } }: { status: ClusterStatus }) {
   const sentences = summary.split(/(?<=\.) /)
-  // The headline has the impact and its cause. The cure follows.
+  // The headline has the impact and its cause. The remaining sentences are advice.
   const rest = sentences.splice(
     1 +
       Math.max(
@@ -15,7 +15,7 @@ export function Verdict({ status: { health, summary, impacts, problems, nodes, a
       ),
   )
   const headline = sentences.join(' ')
-  // A headline about several nodes has only one time, so each of them keeps its row.
+  // A headline about several nodes gives only one start time, so their problems stay in the list.
   const others = problems.filter(
     ({ kind, message }) => kind !== 'noQuorum' && !headline.toLowerCase().includes(message.toLowerCase()),
   )

@@ -12,11 +12,17 @@ export type RingDocument = {
 }
 
 export type RingNode = Pick<NodeStatus, 'nodeId' | 'name' | 'liveness' | 'condition'> & {
-  /** Whether it still receives writes that it missed. The status does not say in which partitions. */
+  /**
+   * Whether the node is still receiving writes that it missed. The status does not say in which
+   * partitions.
+   */
   readonly isBehind?: boolean
 }
 
-/** `planned` and `copying`: the node's move has yet to begin, or to end. `leaving`: it will delete it. */
+/**
+ * `planned`: the move to this node has not begun. `copying`: the move is running. `leaving`: the
+ * node will delete its replica.
+ */
 export type ReplicaState = 'held' | 'behind' | 'planned' | 'copying' | 'leaving' | 'down'
 export type Replica = { readonly node: RingNode; readonly state: ReplicaState }
 

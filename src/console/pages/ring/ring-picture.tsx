@@ -24,7 +24,7 @@ const keySteps: Readonly<Record<string, number>> = {
 type Props = {
   partitions: readonly Partition[]
   shown: Partition | undefined
-  /** The replicas of other nodes fade. */
+  /** The highlighted node. The replicas of other nodes fade. */
   chosenNodeId: string | undefined
   onPoint(id: number | undefined): void
   onSelect(id: number | undefined): void

@@ -4,7 +4,7 @@ import type { Partition, PartitionState } from './partitions.ts'
 
 type Description = { state: PartitionState; tone: Tone; title: string; meaning: string }
 
-/** Best first. */
+/** The states of a partition, healthiest first. */
 export const partitionStates: readonly Description[] = [
   { state: 'healthy', tone: 'ok', title: 'Healthy', meaning: 'All replicas are up' },
   { state: 'moving', tone: 'busy', title: 'Moving', meaning: 'Replicas change' },

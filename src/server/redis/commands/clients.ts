@@ -30,7 +30,10 @@ function addressOf(host = '', port = 0): string {
   return `${host.includes(':') ? `[${host}]` : host}:${port}`
 }
 
-/** redis-py fails without these fields. `sub` counts patterns too, and memory is not counted by connection. */
+/**
+ * Fields that are always 0, but without which redis-py fails. Patterns are counted in `sub`, and
+ * memory is not counted by connection.
+ */
 const uncounted = { psub: 0, qbuf: 0, 'qbuf-free': 0, 'argv-mem': 0, obl: 0, oll: 0, omem: 0, 'tot-mem': 0 }
 
 function fieldsOf(client: Client) {

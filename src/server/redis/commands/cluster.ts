@@ -15,7 +15,7 @@ import { linesOf } from './info.ts'
 
 const slotsPerPartition = Limits.slots / Limits.partitions
 
-/** `ranges` has the first and the last slot of each. */
+/** A node as cluster clients see it. Each of its `ranges` is a first and a last slot. */
 type Master = RedisAddress & { readonly id: string; readonly isSelf: boolean; readonly ranges: [number, number][] }
 
 /** Clients expect 40 hexadecimal digits. */

@@ -26,7 +26,10 @@ function entryOf(command: Command): Entry {
   return { name: command.name, command, subcommands: [] }
 }
 
-/** Returns the entries that the arguments name, or else all. Each is there once, which limits the reply. */
+/**
+ * Returns the entries that the arguments name, or else all. Repeated names are ignored, which
+ * limits the size of the reply.
+ */
 function namedEntriesOf(client: Client, args: Args): (Entry | undefined)[] {
   const entries = entriesOf(client)
   if (args.length <= 2) return [...entries.values()]

@@ -95,7 +95,10 @@ const lightChannelBytesMax = Limits.redisChannelBytesMax / 8
 
 const messageBytesOf = ([, channel, message]: Args): number => channel!.length + message!.length
 
-/** Messages beyond a user's share wait for their turn, because a full queue would drop those of others. */
+/**
+ * Returns whether a PUBLISH must wait for its turn: if its channel is long, or its user has too
+ * many bytes in flight. A full queue would drop the messages of other users.
+ */
 function mustWait(client: Client, kind: Kind, args: Args): boolean {
   if (kind === Kind.channel && args[1]!.length > lightChannelBytesMax) return true
   return !client.server.publishing.fits(client.user ?? '', messageBytesOf(args))

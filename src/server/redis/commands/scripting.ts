@@ -35,7 +35,7 @@ function scriptCallOf(client: Client, [name, source, count, ...rest]: Args): Scr
   const isBySha = /^evalsha/i.test(name!)
   const script = isBySha ? server.scriptCache.find(user, source!.toLowerCase()) : scriptOf(source!)
   if (script === undefined) throw noScript
-  // The next command of a pipeline may already name it.
+  // Cache the script now, because the next command of a pipeline may be an EVALSHA for it.
   if (!isBySha) server.scriptCache.add(user, script)
   const isReadOnly = /_ro$/i.test(name!)
   if (isReadOnly && script.writes) throw new Refusal('ERR Can not execute a script with write flag using *_ro command.')
@@ -44,7 +44,7 @@ function scriptCallOf(client: Client, [name, source, count, ...rest]: Args): Scr
   return { script, keys, args: rest.slice(keyCount), access, lacksChannels: caller?.may('write') !== true }
 }
 
-/** Runs scripts and data commands on keys of one slot as of one moment. Returns a reply for each. */
+/** Runs scripts and data commands atomically on keys of one slot. Returns a reply for each. */
 async function runJob(
   client: Client,
   calls: Job['calls'],
@@ -76,7 +76,10 @@ async function runJob(
   })
 }
 
-/** By connection: resolves when the messages of its scripts so far are published. */
+/**
+ * For each connection, a promise that resolves when the messages of its earlier scripts are
+ * published.
+ */
 const published = new WeakMap<Client, Promise<void>>()
 
 /** Publishes one message at a time, as a client would. A script may have thousands, and each can be much work. */

@@ -89,8 +89,9 @@ async function memoryUsage(client: Client, args: Args): Promise<Reply> {
 }
 
 /**
- * Returns how many nodes have every acknowledged write of the database on disk. A write is only
- * acknowledged then, so there is nothing to wait for. An available bucket promises none.
+ * Returns how many nodes have every acknowledged write of the database on disk. A strong write is
+ * acknowledged only when a majority has it, so there is nothing to wait for. Returns 0 for an
+ * available bucket, which has no such guarantee.
  */
 async function durableCopiesOf(client: Client, args: Args): Promise<number> {
   for (const count of args.slice(1, -1)) integerOf(count)

@@ -1,7 +1,7 @@
 /**
- * MULTI, EXEC and WATCH. The data commands of a transaction are one program, and so atomic. If it has
- * scripts, they are one job with these (scripting.ts). Its other commands, such as PUBLISH, run after
- * that.
+ * MULTI, EXEC and WATCH. The data commands of a transaction run as one command sequence, which
+ * makes them atomic. If the transaction has scripts, its scripts and data commands run as one job
+ * (scripting.ts). Its other commands, such as PUBLISH, run after that.
  *
  * A transaction that cannot be atomic is refused. If its bucket has `nonAtomicMulti` and it watches no
  * key, its commands run one after another instead.
@@ -53,7 +53,7 @@ export function endTransaction(client: Client): void {
   client.transaction = undefined
 }
 
-/** Returns why a transaction cannot keep this many bytes more, or else reserves them. */
+/** Reserves more memory for a transaction. Returns a refusal if that would exceed a limit. */
 function reserve({ user }: Client, { memory }: Transaction, bytes: number): Refusal | undefined {
   if (memory.amount + bytes > Limits.redisRequestBytesMax) {
     return new Refusal(`ERR a transaction may have at most ${Limits.redisRequestBytesMax} bytes; split it`)
@@ -64,7 +64,10 @@ function reserve({ user }: Client, { memory }: Transaction, bytes: number): Refu
   return undefined
 }
 
-/** After MULTI, returns the reply to a command of this size. Returns undefined if the command runs now. */
+/**
+ * Queues a command of `bytes` after MULTI, and returns its reply. Returns undefined if the command
+ * must run now instead.
+ */
 export function queueInTransaction(client: Client, call: Call | Refusal, bytes: number): Reply | undefined {
   const { transaction } = client
   if (transaction?.queued === undefined) return undefined
@@ -81,7 +84,10 @@ export function queueInTransaction(client: Client, call: Call | Refusal, bytes: 
   return refusal ?? queued
 }
 
-/** Returns a copy. The arguments themselves keep all input alive that arrived with them. */
+/**
+ * Returns a copy of a call. The original arguments would keep all input that arrived with them in
+ * memory.
+ */
 function keptCallOf({ command, args: given }: Call): Call {
   const args = given.map(keptTextOf)
   return { command, args, keys: keysOf(command, args) }
@@ -89,7 +95,9 @@ function keptCallOf({ command, args: given }: Call): Call {
 
 const isInProgram = (call: Call): boolean => isScriptCall(call) || (isDataCall(call) && call.keys.length > 0)
 
-/** Whether a command depends on the data or the scripts, but cannot be part of a program. */
+/**
+ * Whether a command depends on the data or the scripts, but cannot be part of a command sequence.
+ */
 function isOutsideProgram(call: Call, hasScripts: boolean): boolean {
   const { role, group } = call.command
   if (isDataCall(call) || isScriptCall(call) || role === 'monitor') return false

@@ -27,11 +27,14 @@ const bufferOf = (text: string): Buffer => Buffer.from(text, 'latin1')
 const wrapperBytes = bufferOf(wrapper)
 const malformed = new Refusal('ERR The script has run, but its reply is malformed')
 
-/** It may keep traces of its scripts, so it must serve only one user in one bucket. */
+/**
+ * An engine's memory may keep data of earlier scripts, so it must serve only one user in one
+ * bucket.
+ */
 export class Engine {
   readonly #sandbox = new Sandbox()
 
-  /** The most heap that a script has used. It stays resident. */
+  /** The largest heap that any script has used. That memory stays resident. */
   get heapBytes(): number {
     return this.#sandbox.heapBytes
   }
@@ -66,7 +69,10 @@ const lineIn = {
   3: /(?:[-+,(][^\r\n]*|:-?\d+|_|#[tf]|([$=*%~])(\d+))\r\n/y,
 }
 
-/** Anything else would let a script forge the replies to later commands, which a proxy may give to others. */
+/**
+ * Returns whether the text is exactly one reply. Otherwise a script could forge the replies to
+ * later commands, which a proxy may pass to other clients.
+ */
 function isOneReply(text: string, mode: Evaluation['mode']): boolean {
   const line = lineIn[mode === 3 ? 3 : 2]
   let at = 0
@@ -86,7 +92,7 @@ function isOneReply(text: string, mode: Evaluation['mode']): boolean {
 /** `command` is the one whose error has ended the script, if any. */
 function errorOf({ sha, body }: Script, line: number, message: string, [name, key]: Args): Refusal {
   if (line < 0) return compileError(message)
-  // A tail call is usually the last statement.
+  // The line is unknown after a tail call. Use the last line, where a tail call usually is.
   const where = `user_script:${line || body.trimEnd().split('\n').length}`
   const text = message.replace(
     /^ERR .*__RLUA_E__:global-read:(.*)$/s,

@@ -31,7 +31,7 @@ type Exports = {
   eval_with_args(result: number, code: number, codeBytes: number, args: number, argsBytes: number, keys: number): void
 }
 
-/** The compiler has these types only together with those of browsers. */
+/** TypeScript declares `WebAssembly` only in its library for browsers. */
 declare const WebAssembly: {
   Module: { new (bytes: Uint8Array): object; imports(module: object): { readonly name: string }[] }
   Instance: new (module: object, imports: object) => { readonly exports: Exports }
@@ -44,9 +44,12 @@ declare const WebAssembly: {
 const stackBytes = 4 * 1024 * 1024
 /** Covers what the allocator has written behind the stack. */
 const heapStartBytes = 16 * 1024
-/** Time limits scripts (script-pool.ts). A script could catch the error of a limit on instructions. */
+/**
+ * Effectively no limit, because a script could catch the error of a limit on instructions. Scripts
+ * are limited by time instead (script-pool.ts).
+ */
 const instructionsMax = 0x7fff_ffff
-/** Lua passes no more values to a function. */
+/** Maximum number of values that Lua passes to a function. */
 const argumentsMax = 8000
 const bulkType = 2
 /** Thrown for C's `longjmp`, with which Lua raises its errors. */
@@ -58,7 +61,10 @@ const forbiddenImports = Object.fromEntries(
 )
 
 export class Sandbox {
-  /** The most heap that a script has used. The engine reports it, so it serves only to save memory. */
+  /**
+   * The largest heap that any script has used. The untrusted instance reports this number, so use
+   * it only to save memory, never to enforce a limit.
+   */
   heapBytes = 0
   readonly #lua: Exports
   readonly #memory: Buffer
@@ -128,7 +134,7 @@ export class Sandbox {
       host_sha1hex: (result: number, address: number, length: number) =>
         this.#respond(result, Buffer.from(hash('sha1', this.#view(address, length)))),
       host_redis_props: (result: number) => this.#view(result, 8).fill(0),
-      // The log of a node never has keys or values.
+      // Discard `redis.log`, because the log of a node must never contain keys or values.
       host_redis_log: () => {},
       _emscripten_throw_longjmp: () => {
         throw longJump

@@ -8,7 +8,7 @@ import { Limits } from '../../../config.ts'
 import { UserCache } from '../user-cache.ts'
 import type { Script } from './script.ts'
 
-/** Without `add` or `remove`, it removes all scripts of the user. */
+/** A change of the cache. A change without `add` or `remove` removes all scripts of the user. */
 type Change = { readonly user: string; readonly add?: Script; readonly remove?: string }
 
 const overheadBytes = 256
@@ -45,7 +45,10 @@ export class ScriptCache {
     this.#change({ user })
   }
 
-  /** A client may already have the reply to a change whose message the event loop has not delivered. */
+  /**
+   * Applies pending changes from other threads. A client may already have the reply to a change
+   * whose message the event loop has not delivered yet.
+   */
   #catchUp(): void {
     // Node takes a channel here, although its types do not say so.
     const port = this.#channel as unknown as MessagePort

@@ -12,7 +12,10 @@ const noChannels = new Refusal("NOPERM The user executing the script can't publi
 const tooManyMessages = new Refusal(`ERR a script may publish at most ${Limits.scriptMessagesBytesMax} bytes`)
 const messageOverheadBytes = 64
 
-/** A script often passes such an error on, so each names its command. The texts begin as in Redis. */
+/**
+ * Returns an error that names its command, because scripts often pass errors on to the client. The
+ * texts begin as in Redis.
+ */
 const refusalOf = (text: string, [name]: Args): Refusal => new Refusal(`${text}: ${quoted(name!)}`)
 const wrongArity = (args: Args): Refusal =>
   refusalOf('ERR Wrong number of args calling Redis command from script', args)
@@ -23,7 +26,10 @@ const writeProblems = {
   forbidden: "NOPERM The user executing the script lacks the role write, and can't run this command",
 }
 
-/** Ends a script that needs keys which are not in the copy. It runs again with them. */
+/**
+ * Thrown to abort a script that needs keys which were not read. The script then runs again with
+ * them.
+ */
 export class MissingKeys {
   readonly keys: readonly string[]
 
@@ -85,7 +91,7 @@ export class ScriptCommands {
     }
   }
 
-  /** The number of receivers is not known yet. */
+  /** Queues a message until the commit. So the reply cannot have the real number of receivers. */
   #publish(args: Args): Reply {
     if (this.#script.lacksChannels) return noChannels
     this.#messageBytes += messageOverheadBytes + args[1]!.length + args[2]!.length

@@ -1,8 +1,9 @@
 /**
  * The threads in which the scripts of one serving thread run. They start with the first script.
  *
- * Nothing in Lua can interrupt a pattern that backtracks, so a script that runs too long ends with its
- * thread. Its time is counted in ticks: a pause of the process is not the script's fault.
+ * Nothing in Lua can interrupt a pattern that backtracks, so the thread of a script that runs too
+ * long is terminated. The script's time is counted in timer ticks, so that a pause of the process
+ * does not count against it.
  */
 import type { Piscina } from 'piscina'
 import { SunwiseError } from '../../../base/errors.ts'
@@ -22,7 +23,7 @@ export class ScriptPool {
   #threads: Promise<Piscina> | undefined
   #started: Promise<unknown> | undefined
 
-  /** Resolves when a thread has loaded Lua, so that no slot is held while it loads. */
+  /** Resolves when a thread has loaded Lua, so that no slot is locked while Lua loads. */
   start(): Promise<unknown> {
     this.#started ??= this.run(emptyTask)
     return this.#started
@@ -47,7 +48,7 @@ export class ScriptPool {
     try {
       return await threads.run({ ...task, running }, { name: 'runTask', signal: abort.signal })
     } catch (cause) {
-      // That may have been the only thread.
+      // The failed thread may have been the only one, so `start` must wait for a new thread.
       this.#started = undefined
       if (abort.signal.aborted && job > 0) return { stopped: job - 1 }
       if (abort.signal.aborted) throw new SunwiseError('OVERLOADED', 'No thread was free for the script; try again')
@@ -69,7 +70,8 @@ async function makePool(): Promise<Piscina> {
     idleTimeout: idleMs,
     resourceLimits: { maxYoungGenerationSizeMb: 4, maxOldGenerationSizeMb: 256 },
   })
-  // A thread could not start. The next task starts another, and those that wait have a deadline.
+  // A thread could not start. The next task starts another thread, and waiting tasks have a
+  // deadline.
   pool.on('error', () => {})
   return pool
 }

@@ -1,13 +1,15 @@
 /**
  * Runs scripts atomically. The jobs of one user that wait for one slot on this thread form a **batch**:
  *
- * 1. One transaction reads their keys with the ETags, and holds the slot (versions/strong/holds.ts).
+ * 1. One transaction reads their keys with the ETags, and locks the slot
+ *    (versions/strong/holds.ts).
  * 2. The pool runs the jobs on that copy.
  *    If the first job needs a key that it has not declared, steps 1 and 2 are repeated with that key.
- * 3. One transaction writes their changes if no key has another ETag by then, and ends the hold.
+ * 3. One transaction writes their changes if no key's ETag has changed by then, and releases the
+ *    lock.
  *
- * Only that condition makes a script atomic. If it fails, the batch runs again. A batch whose commit
- * has an unknown outcome never does.
+ * Only that condition makes a script atomic. If it fails, the batch runs again. A batch whose
+ * commit has an unknown outcome never runs again.
  */
 import { SunwiseError } from '../../../base/errors.ts'
 import { Limits } from '../../../config.ts'
@@ -34,13 +36,16 @@ export type Submission = {
   readonly database: number
   /** Submissions with the same user, database and queue run in order. They have keys of the same slot. */
   readonly queue: string
-  /** Creates the bucket if the job may write. Otherwise there may be none. */
+  /**
+   * Returns the bucket, and creates it if the job may write. A job that only reads may find no
+   * bucket.
+   */
   readonly bucketOf: () => Promise<Bucket | undefined>
   readonly job: Job
   /** The declared and the watched keys. Each is named once. */
   readonly keys: readonly string[]
   readonly mayWrite: boolean
-  /** If one of these has another ETag, the job fails with PRECONDITION_FAILED. */
+  /** The watched keys. If the ETag of one has changed, the job fails with PRECONDITION_FAILED. */
   readonly watched: readonly { readonly key: string; readonly etag: ETag | undefined }[]
   /** Throws if the client has gone, or its user has lost the rights for the job. */
   readonly check: () => void
@@ -48,23 +53,32 @@ export type Submission = {
 
 type Waiting = Submission & {
   readonly deadlineMs: number
-  /** It was in a batch that was refused, perhaps because of another job. */
+  /**
+   * Whether the job gets a batch to itself. Set after its batch was refused, perhaps because of
+   * another job.
+   */
   runsAlone: boolean
-  /** The undeclared keys that its latest run has found. */
+  /** The undeclared keys that the job needed in its latest run. */
   undeclared: readonly string[]
   hasEnded: boolean
   readonly resolve: (result: JobResult) => void
   readonly reject: (error: unknown) => void
 }
 
-/** Keys as of one moment. Those without a value have no ETag. */
+/** A consistent snapshot of keys. Keys without a value have no ETag. */
 type Copy = { readonly contents: Map<string, Content | undefined>; readonly etags: Map<string, ETag>; bytes: number }
 
-/** Each round of a batch has the same time and random numbers, because a key may depend on them. */
+/**
+ * The time and the random seed of a batch. They stay the same when it runs again with more keys,
+ * because a script may compute the name of a key from them.
+ */
 type Fixed = { readonly seed: number; readonly originMs: number; nowMs?: number }
 
 const batchJobsMax = 256
-/** A batch that must wait for a thread drops a larger copy, and reads its keys again when it has one. */
+/**
+ * Maximum size of the snapshot that a batch keeps while it waits for a thread. A larger one is
+ * dropped, and read again when a thread is free.
+ */
 const waitingCopyBytesMax = 256 * 1024
 const tooLong = new Refusal(`ERR The script was stopped after ${Limits.scriptMsMax} ms, and changed nothing`)
 
@@ -73,11 +87,14 @@ type RunnerServices = Pick<Services, 'coordinator' | 'clock' | 'limits' | 'authe
 export class ScriptRunner {
   readonly #services: RunnerServices
   readonly #pool = new ScriptPool()
-  /** The connections limit what waits here. */
+  /** The waiting jobs of each queue. The connections limit their number. */
   readonly #queues = new Map<string, Waiting[]>()
   readonly #batches = new Turns(Limits.scriptSlotsMax)
   readonly #threads = new Turns(Limits.scriptThreadsMax)
-  /** Jobs without declared keys have no common queue. One user must not line up many holds for a slot. */
+  /**
+   * Runs jobs without declared keys one at a time, once their slot is known. They share no queue,
+   * so one user could otherwise line up many locks for a slot.
+   */
   readonly #foundSlots = new Turns(Limits.scriptSlotsMax, 1)
 
   constructor(services: RunnerServices) {
@@ -173,7 +190,8 @@ export class ScriptRunner {
           return await this.#foundSlots.take(slot, () => this.#runBatch(jobs, first, fixed))
         }
         const ran = batch.slice(0, outcome.results.length)
-        // A client that has given up may have written the keys elsewhere since. A late job may still commit.
+        // Do not commit for a client that has gone: it may have written the keys elsewhere since. A
+        // job that has only passed its deadline may still commit.
         if (this.#stillWanted(ran, Number.NEGATIVE_INFINITY).length < ran.length) return
         // The scripts have computed their expiries from the time before a jump, so they must run again.
         if (Math.abs(this.#originMs() - fixed.originMs) > Limits.clockOffsetMsMax) return
@@ -186,7 +204,7 @@ export class ScriptRunner {
         return finish(ran, outcome.results)
       }
     } finally {
-      // If this is lost, the hold ends by itself.
+      // Release the slot lock. If this request is lost, the lock expires.
       const check = (key: string): TransactionOperation[] => [{ op: 'check', key: bytesOf(key), options: {} }]
       if (heldKey !== undefined) void this.#transact(bucket!, check(heldKey), ending)
     }
@@ -227,7 +245,7 @@ export class ScriptRunner {
     // Only the leader decides that a value has expired, whatever the clock of this node says.
     for (const content of contents.values()) if (content?.expiresAtMs) nowMs = Math.min(nowMs, content.expiresAtMs - 1)
     const valueBytesMax = bucket?.valueBytesMax ?? limits.valueBytesMax
-    // After a change of the users, the name may be that of another person.
+    // The version is part of the owner, because a user's name may be reused for another person.
     const owner = `${first.user} ${first.database} ${authenticator.version}`
     const jobs = batch.map(({ job }) => job)
     const outcome = await this.#pool.run({ owner, jobs, contents, seed: fixed.seed, nowMs, valueBytesMax })
@@ -247,7 +265,9 @@ export class ScriptRunner {
   }
 }
 
-/** Returns the first jobs of a queue, as many as one transaction takes beside these other keys. */
+/**
+ * Returns the first jobs of a queue, as many as fit into one transaction together with `otherKeys`.
+ */
 function batchOf(queue: readonly Waiting[], otherKeys: readonly string[]): readonly Waiting[] {
   const first = queue[0]
   const keys = new Set(otherKeys)
@@ -314,7 +334,10 @@ function failCommit(batch: readonly Waiting[], error: SunwiseError): void {
   if (error.code !== 'PRECONDITION_FAILED' || error.outcome !== 'none') failBatch(batch, error)
 }
 
-/** One job must not fail the others, for example with an invalid key. So they try again, each by itself. */
+/**
+ * Handles the failure of a batch. One job must not fail the others, for example with an invalid
+ * key. So the jobs of a refused batch run again, each by itself.
+ */
 function failBatch(batch: readonly Waiting[], thrown: unknown): void {
   const isRefused = thrown instanceof SunwiseError && thrown.outcome === 'none' && !thrown.retryable
   for (const waiting of batch) {

@@ -22,7 +22,7 @@ const outOfMemory = 'ERR The script ran out of memory or stack, and changed noth
 const enginesMax = 8
 const engineBytesMax = 2 * 1024 * 1024
 
-/** By owner. The least recently used is first. */
+/** The cached engines by owner, least recently used first. */
 const engines = new Map<string, Engine>()
 
 export function runTask(task: WatchedTask): TaskResult | Missing {
@@ -40,7 +40,7 @@ export function runTask(task: WatchedTask): TaskResult | Missing {
     const result = runJob(job, engine, keyspace, contents)
     Atomics.store(running, 0, 0)
     keepIfSmall(owner, engine)
-    // A later job asks again when it is the first.
+    // Only the first job can ask for missing keys. A later job runs again in the next task.
     if (result instanceof MissingKeys) return results.length > 0 ? { results, changes } : { missing: result.keys }
     results.push(result)
     if (typeof result.replies !== 'string') for (const [key, content] of keyspace.changes) changes.set(key, content)
@@ -85,7 +85,10 @@ function runJob(
   return { replies, messages }
 }
 
-/** A reply may have views of large buffers, which would be copied whole to the other thread. */
+/**
+ * Encodes a reply for the serving thread. A reply may have views of large buffers, which would
+ * otherwise be copied whole.
+ */
 function encoded(reply: Reply, version: RespVersion): Reply {
   if (isError(reply)) return reply
   const writer = new ByteWriter()

@@ -4,18 +4,21 @@ import { Limits } from '../../../config.ts'
 import { Refusal } from '../../../redis/reply.ts'
 
 export type Script = {
-  /** The SHA-1 of its text. */
+  /** The SHA-1 of the script's text. */
   readonly sha: string
   /** Binary text. A shebang is replaced by an empty line. */
   readonly body: string
-  /** What its shebang declares. Undefined if it has none. */
+  /** Whether the script's shebang allows writes. Undefined without a shebang. */
   readonly writes: boolean | undefined
 }
 
 /** Only `no-writes` has an effect. */
 const knownFlags = new Set(['no-writes', 'allow-oom', 'allow-stale', 'no-cluster', 'allow-cross-slot-keys', ''])
 
-/** The result keeps no input alive. @throws Refusal */
+/**
+ * Parses a script. Copies its text, so that the connection's input can be freed.
+ * @throws Refusal
+ */
 export function scriptOf(source: string): Script {
   if (source.length > Limits.scriptBytesMax) {
     throw new Refusal(`ERR the script has ${source.length} bytes, and the limit is ${Limits.scriptBytesMax}`)

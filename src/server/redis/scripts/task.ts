@@ -35,7 +35,7 @@ export type Task = {
 export type WatchedTask = Task & { readonly running: Int32Array }
 
 export type JobResult = {
-  /** One for each call. A text is the error of a job that was stopped. */
+  /** One reply for each call, or the error message of a job that was stopped. */
   readonly replies: readonly Reply[] | string
   /** The PUBLISH commands to run after the commit. */
   readonly messages: readonly Args[]
@@ -45,7 +45,7 @@ export type JobResult = {
 export type Missing = { readonly missing: readonly string[] }
 
 export type TaskResult = {
-  /** Of the first jobs, at least one. The others were not run. */
+  /** The results of the jobs that ran, at least one. The task's remaining jobs were not run. */
   readonly results: readonly JobResult[]
   /** The new value of each changed key. Undefined: it was deleted. */
   readonly changes: ReadonlyMap<string, Content | undefined>

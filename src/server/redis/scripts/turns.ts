@@ -1,6 +1,7 @@
 /**
- * Limits how many tasks run at a time, and shares these places among users. One user never has all of
- * them. A free place goes to the user with the fewest, and among equals to the one that has waited longest.
+ * Limits how many tasks run at a time. Each running task takes one place, and one user never gets
+ * all places. A free place goes to the user with the fewest running tasks, and among equals to the
+ * user that has waited longest.
  */
 import { Limits } from '../../../config.ts'
 
@@ -9,7 +10,7 @@ export class Turns {
   #free: number
   /** The number of places of each user that has any. */
   readonly #running = new Map<string, number>()
-  /** The caller limits what waits here. */
+  /** The waiting tasks of each user. The caller limits their number. */
   readonly #waiting = new Map<string, (() => void)[]>()
 
   /** `userPlacesMax` must be at least 1. */
