@@ -1,6 +1,6 @@
 /**
  * Runs a batch of any length as requests within the server's limits, one after another. Only the
- * operations of one request's worth are encoded at a time.
+ * operations of one request are encoded at a time.
  *
  * A read that does not fit into its response is sent again. It must not see a later write of the
  * batch, so a write that follows a read of its key waits for a later round.
@@ -9,17 +9,24 @@ import { SunwiseError, withOutcome } from '../base/errors.ts'
 import { Limits } from '../config.ts'
 import type { Operation, OperationResult } from './transport.ts'
 
-/** The operations of a batch, and the way to their bucket. */
+/** The operations of a batch, and the functions that send them to their bucket. */
 export type BatchSource = {
   readonly length: number
-  /** With `isDelayed`, the operation shares no bytes with the application. @throws SunwiseError */
+  /**
+   * Returns the encoded operation. With `isDelayed`, copies its bytes, which the application may
+   * reuse before they are sent.
+   * @throws SunwiseError
+   */
   operationAt(index: number, isDelayed: boolean): Operation
   send(operations: readonly Operation[], timeoutMs: number): Promise<readonly OperationResult[]>
   /** Sends a write that is too large for a batch. */
   sendAlone(operation: Operation, timeoutMs: number): Promise<OperationResult>
 }
 
-/** The JSON of an operation's names, numbers, content type and idempotency key is smaller. */
+/**
+ * Upper bound for the JSON of an operation's field names, numbers, content type and idempotency
+ * key.
+ */
 const fieldsBytes = 2048
 
 /** Returns the most bytes that an operation needs in a request. JSON escapes enlarge texts. */
@@ -39,7 +46,7 @@ export class LongBatch<Result> {
   #progressMs = performance.now()
   #requests = 0
   #mayHaveWritten = false
-  /** Set when the batch has ended early. It is the result of all remaining operations. */
+  /** The result of all operations that were not sent. Set when the batch has ended early. */
   #unsent: OperationResult | undefined
 
   constructor(
@@ -71,7 +78,10 @@ export class LongBatch<Result> {
     return this.#results
   }
 
-  /** Returns the next operations that fit into one request, or one that fits into none. */
+  /**
+   * Returns the next operations that fit into one request. An operation that is too large for any
+   * batch is returned alone.
+   */
   #partFrom(start: number): Operation[] {
     const end = Math.min(this.#source.length, start + Limits.batchOperationsMax)
     const part: Operation[] = []
@@ -99,7 +109,8 @@ export class LongBatch<Result> {
         else this.#results[start + index] = this.#resultOf(results[at]!, key)
       }
       open = [...again, ...open.slice(countMax)]
-      // The server would read more values only to drop them.
+      // Send only as many operations as fitted into the last response. The server would read
+      // further values only to drop them.
       countMax = again.length === 0 ? 2 * countMax : Math.max(1, sent.length - again.length)
     } while (open.length > 0)
   }
@@ -124,7 +135,7 @@ export class LongBatch<Result> {
     } catch (error) {
       if (isFirst || !(error instanceof SunwiseError)) throw error
       if (isCancelled(error)) throw this.#mayHaveWritten ? withOutcome(error, 'unknown') : error
-      // The caller needs the results of the earlier requests.
+      // Do not throw, because the caller needs the results of the earlier requests.
       this.#stop(error.code, error.message)
       return operations.map(() => ({ error }))
     }

@@ -1,4 +1,7 @@
-/** One call of `update` or `merge`. It ends at its own time limit or signal, whatever it waits for. */
+/**
+ * One call of `update` or `merge`. The call ends at its own time limit or signal, even while it
+ * waits for other calls.
+ */
 import { type ErrorCode, SunwiseError } from '../base/errors.ts'
 import { type Found, quotedKey } from './results.ts'
 import type { CallOptions, Entry, GetOptions, MergeOptions, NextValue, Written } from './store.ts'
@@ -15,9 +18,9 @@ export type UpdatedBucket = {
 
 export type UpdateRequest = {
   readonly bucket: UpdatedBucket
-  /** Must not change. */
+  /** The bytes of the key must not change while the call is pending. */
   readonly key: string | Uint8Array
-  /** Gets the decoded values of the key. */
+  /** The application's function, which gets the decoded values of the key. */
   readonly next: (values: readonly unknown[]) => NextValue
   readonly needsStrongBucket: boolean
   readonly options: MergeOptions
@@ -26,16 +29,16 @@ export type UpdateRequest = {
 
 export class PendingUpdate {
   readonly request: UpdateRequest
-  /** By `performance.now()`. */
+  /** When the call times out, on the clock of `performance.now()`. */
   readonly deadlineMs: number
   /** The result for the caller. */
   readonly result: Promise<Entry | undefined>
   isSettled = false
-  /** Its write has been sent and has no response yet. */
+  /** Whether this call's write has been sent and has no response yet. */
   isWriting = false
-  /** Whether its write may be sent together with those of other calls. */
+  /** Whether this call's write may be sent in one transaction with the writes of other calls. */
   mayShareWrite: boolean
-  /** Number of its attempts in which another writer came first. */
+  /** Number of attempts that failed because another writer changed the key first. */
   conflicts = 0
   readonly #resolvers = Promise.withResolvers<Entry | undefined>()
   readonly #timer: ReturnType<typeof setTimeout>
@@ -46,7 +49,8 @@ export class PendingUpdate {
     this.request = request
     this.deadlineMs = performance.now() + request.timeoutMs
     this.result = this.#resolvers.promise
-    // A transaction has no levels. An expiry in the past would hide the value from the next call.
+    // A transaction cannot carry these replication options. And an `expiresAtMs` in the past would
+    // remove the value that the next call builds on.
     this.mayShareWrite = (r ?? w ?? sloppy ?? durability ?? expiresAtMs) === undefined
     this.#onSettled = onSettled
     this.#timer = setTimeout(() => this.timeOut(), request.timeoutMs)

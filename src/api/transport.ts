@@ -1,6 +1,6 @@
 /**
- * The way from a bucket (bucket.ts) to its data. There are two: the coordinator of this thread
- * (embedded/local-transport.ts) and HTTP (client/http-transport.ts).
+ * The interface through which a bucket (bucket.ts) reaches its data. It has two implementations:
+ * the coordinator of this thread (embedded/local-transport.ts) and HTTP (client/http-transport.ts).
  *
  * A method may throw instead of returning a rejected promise. It needs the bytes of a key only until
  * it returns. The methods for one key resolve with `resultOf(response)`, which saves the caller a
@@ -56,7 +56,7 @@ export type TransactionRequest = Checked<TransactionOptions>
 
 export type TransactionStep = Operation<Operation['op'] | 'check'>
 
-/** The results of a transaction: one for each step, in order. */
+/** The results of a transaction: one for each operation, in order. */
 export type Committed = readonly (
   | Exclude<OperationResult, { readonly error: SunwiseError }>
   | { readonly op: 'check' }
@@ -95,7 +95,7 @@ export interface Transport {
   ): Promise<Result>
   /** Returns one result per operation, in order. Rejects only if the whole batch failed. */
   batch(operations: readonly Operation[], request: BatchRequest): Promise<readonly OperationResult[]>
-  /** If a step fails, the error has its index as `extra.operation`. */
+  /** If an operation fails, the error has its index as `extra.operation`. */
   transaction(steps: readonly TransactionStep[], request: TransactionRequest): Promise<Committed>
   list(request: PageRequest): Promise<Page>
 }

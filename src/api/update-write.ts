@@ -10,7 +10,7 @@ type Expiry = Pick<PutOptions, 'ttlMs' | 'expiresAtMs'>
 
 /** A key as a read has found it, or as it will be after some writes. */
 export type KeyState = {
-  /** The winner is first. */
+  /** The values of the key, the winning sibling first. */
   readonly values: readonly PlainValue[]
   /** The options with which the next write keeps the expiry. */
   readonly expiry: Expiry

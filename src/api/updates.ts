@@ -1,8 +1,8 @@
 /**
  * Implements `update` and `merge`. The calls of one store wait in a queue for each key. An attempt
  * reads the key, calls the application's function, and writes the result. In a strong bucket the
- * write has a condition, and another attempt follows if that fails. Elsewhere it has the context of
- * the read. The receipt of the read tells the kind of the bucket.
+ * write has a condition, and another attempt follows if that fails. In an available bucket the
+ * write has the context of the read. The receipt of the read tells the kind of the bucket.
  *
  * In a strong bucket, one attempt serves many waiting calls. Each function gets the result of the one
  * before it, and one transaction writes all results. Otherwise a busy key would serve only one call
@@ -31,7 +31,7 @@ type Decision = {
 
 /** Runs the updates and merges of one store. */
 export class Updates {
-  /** By bucket and key. Only keys with calls in progress have a queue. */
+  /** The queues by bucket and key. Only keys with calls in progress have one. */
   readonly #queues = new Map<string, UpdateQueue>()
 
   /** Runs one call. See `Bucket.update` and `Bucket.merge`. @throws BAD_TIMEOUT, ABORTED */
@@ -100,7 +100,8 @@ class UpdateQueue {
     // A write that cannot finish in time would turn a known failure into an unknown outcome.
     const lateMs = performance.now() + 2 * Math.min(readMs, this.#writeMs)
     for (const { call, write } of decisions) if (write !== undefined && call.deadlineMs <= lateMs) call.timeOut()
-    // The decisions after that of a call that has ended depend on a write that must not be sent.
+    // If a call has ended, its write must not be sent. The later decisions build on that write, so
+    // they are dropped too.
     const ended = decisions.findIndex(({ call, write }) => call.isSettled && write !== undefined)
     const isWritten = await this.#commit(ended === -1 ? decisions : decisions.slice(0, ended), found)
     if (!isWritten) await pause(first, performance.now() - beganMs)
@@ -134,7 +135,8 @@ class UpdateQueue {
 async function read(call: PendingUpdate): Promise<Found> {
   const { bucket, key, options } = call.request
   const found = await bucket.find(key, { ...call.limits, ...(options.r === undefined ? {} : { r: options.r }) })
-  // A function that returns undefined would act on an old value, unnoticed by any condition.
+  // Repeat a stale read with a quorum. If the function returns undefined, nothing is written, so no
+  // condition would reveal that it saw an old value.
   return found.receipt.linearizable === false ? await bucket.find(key, { ...call.limits, r: 'quorum' }) : found
 }
 
@@ -171,7 +173,7 @@ async function decide(calls: readonly PendingUpdate[], found: Found, budgetMs: n
   return decisions
 }
 
-/** Sends the writes of some calls. It has the longest of their time limits. */
+/** Sends the writes of several calls as one request, with the longest of their time limits. */
 async function send(calls: readonly PendingUpdate[], writes: readonly Replacement[]): Promise<readonly Written[]> {
   const { request, limits } = calls[0]!
   const timeoutMs = Math.max(...calls.map((call) => call.limits.timeoutMs))

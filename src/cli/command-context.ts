@@ -44,7 +44,7 @@ export function clientOf(context: CommandContext, connectionsMax = 8): HttpClien
   return new HttpClient({ endpoint, bucket, timeoutMs: timeout, connectionsMax, credentials, environment })
 }
 
-/** Returns whether it is open which of several nodes gets a request of `clientOf`. */
+/** Returns whether a request of `clientOf` may go to any of several nodes. */
 export function hasSeveralNodes(context: CommandContext): boolean {
   return textOption(context, 'dataDir') === undefined && context.settings.endpoint.length > 1
 }

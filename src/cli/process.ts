@@ -26,8 +26,8 @@ const terminal: Terminal = {
   },
   serveOthers: () => {
     servesOthers = true
-    // Node waits for a terminal, so Ctrl-S or a frozen SSH session would stop the server at its next
-    // line. It has no public method for this.
+    // Make the output non-blocking, for which Node has no public method. Writes to a terminal block
+    // by default, so Ctrl-S or a frozen SSH session would stop the server at its next line.
     for (const stream of [process.stdout, process.stderr].filter(({ isTTY }) => isTTY))
       (stream as { _handle?: { setBlocking?(isBlocking: boolean): void } })._handle?.setBlocking?.(false)
   },

@@ -34,8 +34,8 @@ export type Call = {
   /** The key of the request, used to find a server that holds it. */
   readonly key?: Uint8Array | undefined
   /**
-   * Requests of one class take similar times. A request without a class never leaves a server for
-   * being slow.
+   * Requests of one class take similar times. A request without a class is never moved away from a
+   * slow server.
    */
   readonly latencyClass?: LatencyClass
   /** Statuses that count as success. */
@@ -53,7 +53,10 @@ export type Remainder = { readonly call: Call; readonly error: SunwiseError }
 
 export type LatencyClass = 'get' | 'write' | 'batch' | 'list'
 
-/** Returns the error of an attempt that follows one which may have been applied. */
+/**
+ * Returns the error with outcome `unknown`, for a request whose earlier attempt may have been
+ * applied. Refusals from a key's reply cache apply to all attempts, and stay unchanged.
+ */
 export function unsure(error: SunwiseError): SunwiseError {
   if (error.outcome !== 'none' || refusalCodes.includes(error.code)) return error
   const { code, message, extra, cause } = error
@@ -61,7 +64,10 @@ export function unsure(error: SunwiseError): SunwiseError {
   return new SunwiseError(code, text, { outcome: 'unknown', cause, ...(extra === undefined ? {} : { extra }) })
 }
 
-/** Most time that the server's deadline leaves for its error to reach the client, in milliseconds. */
+/**
+ * Maximum margin between the server's deadline and the client's, in milliseconds. It lets the
+ * server's error reach the client in time.
+ */
 const RESPONSE_MARGIN_MS = 250
 
 /**

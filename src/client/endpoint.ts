@@ -6,8 +6,8 @@
  * other request has a connection to itself, and so has a large value. A connection whose oldest
  * request is late takes no new ones. Neither reads nor the other requests can take all connections.
  *
- * Writes that cannot be repeated have their own connections, so that a connection of the others can
- * be reset at any time without failing a call.
+ * Writes that cannot be repeated have their own connections, so that a connection with repeatable
+ * writes can be reset at any time without failing a call.
  *
  * Proxies serve the requests of a connection one by one. So connections are shared only after the
  * server has said that it runs them concurrently, in headers that proxies remove.
@@ -27,12 +27,12 @@ const LATE_MS = { least: 50, factor: 3, most: 1000 } as const
  * starts this many at once. Further ones would wait there, before their time limit begins.
  */
 const PIPELINE_MAX = { requests: 256, bytes: 256 * 1024 } as const
-/** Connections of one lane until it is known whether the server pipelines. */
+/** Maximum connections of one pool until it is known whether the server pipelines. */
 const FIRST_CONNECTIONS_MAX = 2
 /** A connection that was idle for longer is not used, because the server may be closing it. */
 const IDLE_MS_MAX = 25_000
 
-/** Requests of one kind, and those of them that wait for a connection. */
+/** The pool for one kind of request, with the requests that wait for a connection. */
 class Lane {
   readonly queue = new LinkedList<Attempt>()
   usualMs = 0
@@ -76,7 +76,7 @@ export class Endpoint {
   readonly #writes = new Lane(true, false)
   readonly #others = new Lane(false, false)
   readonly #lanes = [this.#gets, this.#repeatedGets, this.#writes, this.#others]
-  /** The lane that is served first. It rotates, so that no lane starves. */
+  /** The pool that is served first. This index rotates, so that no pool starves. */
   #firstLane = 0
   #isScheduled = false
 
@@ -172,7 +172,7 @@ export class Endpoint {
 
   /**
    * Reports the gets that wait behind late requests. Closes late connections without callers, and
-   * those with an abandoned write, which the server must not start any more.
+   * connections with an abandoned write, which the server must not start any more.
    */
   checkConnections(nowMs: number): void {
     for (const connection of this.#connections) {
@@ -216,7 +216,7 @@ export class Endpoint {
     this.#isScheduled = false
     const nowMs = performance.now()
     const lanes = this.#lanes
-    // Each lane fills one connection per turn, until no lane makes progress.
+    // Each pool fills one connection per turn, until no pool makes progress.
     for (let turn = this.#firstLane, stalled = 0; stalled < lanes.length; turn = (turn + 1) % lanes.length) {
       if (this.#fillConnection(lanes[turn]!, nowMs)) {
         stalled = 0
@@ -225,7 +225,9 @@ export class Endpoint {
     }
   }
 
-  /** Moves waiting requests of a lane to one connection, and sends them. Returns whether any moved. */
+  /**
+   * Moves waiting requests of a pool to one connection, and sends them. Returns whether any moved.
+   */
   #fillConnection(lane: Lane, nowMs: number): boolean {
     const { queue } = lane
     if (queue.size === 0) return false
@@ -244,7 +246,7 @@ export class Endpoint {
     return true
   }
 
-  /** Returns a busy connection of the lane that can take more requests. */
+  /** Returns a busy connection of the pool that can take more requests. */
   #sharedConnection(lane: Lane, depth: number, nowMs: number): HttpConnection | undefined {
     for (const connection of this.#connections) {
       if (connection.lane !== lane || connection.size === 0 || isFull(connection, depth)) continue
@@ -253,7 +255,7 @@ export class Endpoint {
     return undefined
   }
 
-  /** Returns an idle or a new connection, or undefined if the lane may not have another one. */
+  /** Returns an idle or a new connection, or undefined if the pool may not have another one. */
   #freeConnection(lane: Lane, nowMs: number): HttpConnection | undefined {
     let idle: HttpConnection | undefined
     let open = 0

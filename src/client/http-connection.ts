@@ -25,7 +25,7 @@ export const PIPELINED_BODY_BYTES_MAX = 64 * 1024
 /** All connections without TLS read into this buffer. The parser copies what it keeps. */
 let readBuffer: Buffer | undefined
 
-/** A way to a server that has no network address. It carries no TLS. */
+/** Connects to a server that has no network address. A tunnel does not use TLS. */
 export type Tunnel = {
   /** Names the server in errors. */
   readonly name: string
@@ -49,7 +49,10 @@ export type Target = {
   commonLines: string
 }
 
-/** One transmission of a call. After one of its first three methods, or a cancel, none is called. */
+/**
+ * One transmission of a call. The first three methods each end the attempt. No method is called
+ * after the attempt has ended or was cancelled.
+ */
 export abstract class Attempt {
   previous: Attempt | undefined = undefined
   next: Attempt | undefined = undefined
@@ -80,7 +83,7 @@ export abstract class Attempt {
    * `outcome` says whether the server may have processed it.
    */
   abstract displaced(outcome: Outcome): void
-  /** This read waits behind a late request, and another connection is free for it. */
+  /** Called when this read waits behind a late request while another connection is free. */
   abstract blocked(nowMs: number): void
   /**
    * Returns whether the attempt may use `connection`, or another one if that is undefined. If not,
@@ -88,7 +91,7 @@ export abstract class Attempt {
    */
   abstract mayUse(connection: HttpConnection | undefined): boolean
 
-  /** What a failure without a response did to the data. */
+  /** The outcome to report if the attempt fails without a response. */
   get outcome(): Outcome {
     return this.call.isRead || !this.isSent ? 'none' : 'unknown'
   }
@@ -102,7 +105,7 @@ export abstract class Attempt {
   }
 }
 
-/** The requests that a connection carries at the moment, and how long they usually take. */
+/** The pool whose requests a connection carries at the moment, with their usual duration. */
 export type Lane = { usualMs: number }
 
 export class HttpConnection {
@@ -124,7 +127,7 @@ export class HttpConnection {
   /** Cancelled attempts in `#sent`, and the writes among them. */
   #abandoned = 0
   #abandonedWrites = 0
-  /** The latest time limit of those writes. */
+  /** The latest deadline of the abandoned writes. */
   #abandonedUntilMs = 0
 
   /** Calls `onChange` when the connection can take more requests than before, or has closed. */
@@ -183,8 +186,9 @@ export class HttpConnection {
   }
 
   /**
-   * Whether an abandoned write is worth repeating the others for. One that has timed out is not, if
-   * they are repeats already: each timeout would send them to an overloaded server once more.
+   * Returns whether to reset the connection so that the server drops an abandoned write. A reset
+   * makes the client resend all other requests. So there is no reset if the write has timed out and
+   * some of those are retries already: each timeout would send them to an overloaded server again.
    */
   needsReset(nowMs: number): boolean {
     if (!this.hasAbandonedWrite) return false

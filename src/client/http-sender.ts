@@ -41,7 +41,7 @@ export type { Call, CallOptions }
 
 /** Bounds of the random pause before a retry. It doubles each time. */
 const RETRY_PAUSE_MS = { first: 50, max: 2_000 } as const
-/** Time that a retry at another server needs at most, in order to be worth starting. */
+/** With this much time left, a retry at another server is always worth starting. */
 const RETRY_MS_MAX = 500
 /** Longest wait for a connection if another server can be tried. */
 const CONNECT_MS_MAX = 1_000
@@ -96,12 +96,14 @@ class Request {
   asideAt: Endpoint | undefined = undefined
   isSettled = false
   attempts = 0
-  /** How many servers it has left because they made no progress. */
+  /** Number of times that this request has moved away from a server that made no progress. */
   moves = 0
   attempt: RequestAttempt | undefined = undefined
   /** When a request without an attempt is retried. */
   retryAtMs = NEVER
-  /** The servers that have failed, since all of them last had their turn. */
+  /**
+   * The servers at which this request has failed. The list starts over once all servers were tried.
+   */
   tried: Endpoint[] | undefined = undefined
   /** Whether an earlier attempt may have been applied. */
   isUnsure = false
@@ -398,7 +400,7 @@ export class HttpSender {
     // A certificate that is refused concerns only one server.
     const isOfServer = error.code === 'BAD_CONFIG' && response === undefined && isElsewhere
     const mayRepeat = call.isRead || call.isRepeatable === true || error.outcome === 'none'
-    // Only a smaller request would pass.
+    // A retry would exceed the response limit again. Only a smaller request can succeed.
     const isLasting = error.code === 'RESPONSE_LIMIT'
     const isOver = !mayRepeat || !(error.retryable || isOfServer) || isLasting
     let pauseMs = Math.random() * Math.min(RETRY_PAUSE_MS.max, RETRY_PAUSE_MS.first * 2 ** request.attempts)
@@ -412,7 +414,8 @@ export class HttpSender {
     // unknown outcome.
     const leastMs = Math.min(2 * (nowMs - attempt.startedAtMs), isElsewhere ? (call.isRead ? 0 : RETRY_MS_MAX) : NEVER)
     if (isOver || request.attempts >= this.#options.attemptsMax || nowMs + pauseMs + leastMs >= request.deadlineMs) {
-      // The reason that a server gave says more than a last attempt that was short, or met a dead server.
+      // Prefer the error of an earlier attempt, in which a server gave a reason. The last attempt
+      // may have had little time, or have reached no server.
       const isUnreached = error.code === 'NOT_READY' && response === undefined
       const isSilence = (error.code === 'TIMEOUT' || isUnreached) && error.outcome === 'none'
       return this.#fail(request, isSilence ? (request.refusal ?? error) : error)
@@ -457,7 +460,7 @@ export class HttpSender {
     written?.checkConnections(performance.now())
   }
 
-  /** Ends a request that no server has ended. */
+  /** Fails a request on the client's side, without a response from a server. */
   #interrupt(request: Request, code: ErrorCode, message: string, cause?: unknown): void {
     this.#fail(request, new SunwiseError(code, message, { outcome: request.attempt?.outcome ?? 'none', cause }))
   }
@@ -557,7 +560,7 @@ export class HttpSender {
     if (attempt.outcome !== 'none' && (call.isRepeatable !== true || request.isPastRepeats(nowMs))) return false
     // A large response makes progress while its bytes arrive.
     const sinceMs = Math.max(startedAtMs, attempt.sentAtMs, connection?.usedAtMs ?? 0)
-    // A slow kind of read need not find out by itself what other requests have shown already.
+    // Use the shortest limit for a read if other requests have already opened the server's circuit.
     const isKnownBad = call.isRead && endpoint.circuit.isOpen && request.moves === 0
     const limitMs = isKnownBad ? LEAST_STALL_MS : this.#stallLimit.limitMs(kind, request.bytes, request.moves)
     if (nowMs - sinceMs < limitMs) return false
@@ -575,7 +578,7 @@ export class HttpSender {
   /** Gives up an attempt at a server that has stalled, and starts the next one elsewhere. */
   #move(attempt: RequestAttempt, nowMs: number): void {
     const { request, call, endpoint, connection, outcome } = attempt
-    // A batch or a list may be slow because of its size.
+    // Only a request for one key proves a stall. A batch or a list may be slow because of its size.
     if (call.isPipelined && endpoint.progressAtMs[call.latencyClass!] < nowMs - LEAST_STALL_MS)
       endpoint.circuit.stalled(nowMs)
     else endpoint.circuit.failed(nowMs)
@@ -659,7 +662,7 @@ export class HttpSender {
 
 const abortMessage = 'The caller aborted the request'
 
-/** Reduces a request to the part that its response has failed. Returns the error of that part. */
+/** Reduces a request to the operations that failed in its response. Returns their error. */
 function keepRemainder(request: Request, response: HttpResponse): SunwiseError | undefined {
   try {
     const remainder = request.call.remainder!(response, request.isUnsure)

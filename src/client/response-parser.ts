@@ -40,14 +40,14 @@ export class HttpResponse {
   /** Whether the server closes the connection. It then processes no later request. */
   isLast: boolean
   readonly #head: string
-  /** The match of `usualHead`. */
+  /** The result of matching the head against `usualHead`. */
   readonly #usual: RegExpExecArray | null
   #lowerHead: string | undefined = undefined
 
   /** `head` is the status line and the headers, without the last line break. */
   constructor(head: string) {
     this.#head = head
-    // The pattern ignores case, which only the names of headers may do.
+    // The pattern ignores case for the names of headers, but `HTTP` must be in upper case.
     this.#usual = head.startsWith('HTTP') ? usualHead.exec(head) : null
     this.status = head.charCodeAt(9) * 100 + head.charCodeAt(10) * 10 + head.charCodeAt(11) - 111 * 0x30
     const connection = this.header('connection')

@@ -5,15 +5,21 @@
  */
 import type { LatencyClass } from './call.ts'
 
-/** Above `pauseMsMin` of the server, which must notice every pause that makes a client leave. */
+/**
+ * Minimum wait before a request moves to another server. It exceeds the server's `pauseMsMin`, so
+ * that the server notices every pause that makes a client leave.
+ */
 export const LEAST_STALL_MS = 250
 /** A request waits this many times its limit at a server that makes progress with other requests. */
 export const STUCK_FACTOR = 4
 /** Multiple of the usual duration, for slow disks and distant servers. */
 const USUAL_FACTOR = 3
-/** A body may travel this slowly. */
+/** The slowest expected transfer rate. A large body extends the limit accordingly. */
 const BYTES_PER_MS = 1000
-/** After this many moves of one request, all servers are probably slow. It then stays. */
+/**
+ * After this many moves of one request, all servers are probably slow, and the request stays where
+ * it is.
+ */
 const MOVES_MAX = 2
 /**
  * Least limit for the last move of a write. In a strong bucket, all healthy servers are silent while

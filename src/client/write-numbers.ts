@@ -1,7 +1,8 @@
 /**
- * Numbers the writes of one client, so that a repeat counts once. A key in a strong bucket stores
- * the response to each numbered write. Each write also tells from which number on the client still
- * waits, and the key forgets the responses before it. A hot key thus stores only the open ones.
+ * Numbers the writes of one client, so that a retried write is applied only once. A key in a strong
+ * bucket keeps the response to each numbered write in its reply cache. Each write also carries the
+ * lowest number that the client still waits for, and the key drops the responses below it. So a hot
+ * key stores only the responses that are still needed.
  */
 import { slotOfKey } from '../cluster/slots.ts'
 import { LinkedList } from './linked-list.ts'
@@ -33,7 +34,10 @@ export class WriteNumber {
 export class WriteNumbers {
   readonly #writeId = 1 + Math.floor(Math.random() * (Number.MAX_SAFE_INTEGER - 1))
   #sequence = 0
-  /** The open writes by slot, oldest first. A slow write so holds back no key of another slot. */
+  /**
+   * The open writes of each slot, oldest first. With one list per slot, a slow write does not keep
+   * the keys of other slots from dropping their cached responses.
+   */
   readonly #open = new Map<number, LinkedList<WriteNumber>>()
 
   /** Numbers a write of `key`. The caller must close it when it sends no further attempt. */
@@ -50,7 +54,10 @@ export class WriteNumbers {
     return number
   }
 
-  /** The empty list stays, which costs less than making it again. There are 16,384 slots. */
+  /**
+   * Marks a write as finished. An empty list is kept, which is cheaper than creating it again.
+   * There are at most 16,384 lists.
+   */
   close(number: WriteNumber): void {
     this.#open.get(number.slot)!.remove(number)
   }

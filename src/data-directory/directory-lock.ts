@@ -234,7 +234,7 @@ function probeHolder(directory: string, path: string, name: string): Promise<str
   })
 }
 
-/** Handles every connection with the process id. Returns the set of open connections. */
+/** Responds to every connection with the process id. Returns the set of open connections. */
 function respondWithProcessId(server: Server): Set<Socket> {
   const open = new Set<Socket>()
   server.on('connection', (socket) => {

@@ -1,6 +1,6 @@
 /**
- * The actor that names this run's writes, and the catalog's note that acknowledged writes may not
- * be on stable storage.
+ * The actor under which this run assigns dots, and the catalog's flag that acknowledged writes may
+ * not be on stable storage.
  */
 
 import type { ActorId } from '../storage/log/log-control.ts'
@@ -30,12 +30,15 @@ export class RunActor {
     this.#isUnsyncedNoted = record.isUnsynced
   }
 
-  /** Whether the catalog durably notes that unsynced writes may exist. */
+  /** Whether the catalog durably records that unsynced writes may exist. */
   get isUnsyncedNoted(): boolean {
     return this.#isUnsyncedNoted
   }
 
-  /** Resolves when the note is durable. All calls share one commit. */
+  /**
+   * Records in the catalog that unsynced writes may exist, and resolves when that is durable. All
+   * calls share one commit.
+   */
   noteUnsynced(): Promise<void> {
     this.#noting ??= this.#note()
     return this.#noting

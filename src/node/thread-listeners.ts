@@ -61,7 +61,7 @@ export async function startListeners(options: ThreadListenersOptions, mode: List
       reusePort &&= address.reusePort
     }
   } catch (error) {
-    // A restarted worker tries again, and would then listen twice.
+    // Close the listeners that have started, or the next attempt would listen twice.
     await drain(0)
     throw error
   }
@@ -122,7 +122,6 @@ function servicesOf(
   const warnings = (): string[] => (sharedWarnings.read() ?? '').split('\n').filter(Boolean)
   const descriptors = new DescriptorGuard('client')
   const descriptorsMax = Math.floor(descriptors.numbersMax / runtime.readers.length)
-  // A restarted node checks whether it can keep its actor. A write meanwhile forces a new one.
   return {
     authenticator: new Authenticator({
       users: runtime.users,

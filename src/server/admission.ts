@@ -85,9 +85,9 @@ export class Admission {
   }
 
   /**
-   * Returns the permit of a new connection. If the thread is full, or `lacksDescriptor`, it takes the
-   * place of the oldest one without a login. Returns undefined if there is none. `onClosed` is called if
-   * a limit closes the connection.
+   * Returns the permit of a new connection. If the thread is full, or `lacksDescriptor`, the new
+   * connection replaces the oldest connection without a login. Returns undefined if there is none.
+   * `onClosed` is called if a limit closes the connection.
    */
   admit(socket: Socket, lacksDescriptor: boolean, onClosed: () => void): Permit | undefined {
     const isFull = this.connections.used + this.strangers.count >= this.options.limits.connectionsMax
@@ -98,9 +98,12 @@ export class Admission {
 
 /** The connections without a login, and their memory. */
 class Strangers {
-  /** Oldest first. */
+  /** The memory of each connection, oldest first. */
   readonly #bytesOf = new Map<Permit, number>()
-  /** Those that hold much input, and have not logged in with their first request. Oldest first. */
+  /**
+   * The connections that hold much input, and have not logged in with their first request. Oldest
+   * first.
+   */
   readonly #large = new Set<Permit>()
   bytes = 0
 
@@ -127,7 +130,7 @@ class Strangers {
     this.#large.delete(permit)
   }
 
-  /** Returns false if there is none. */
+  /** Closes the oldest connection without a login. Returns false if there is none. */
   closeOldest(): boolean {
     const oldest = this.#bytesOf.keys().next().value
     oldest?.close()
@@ -156,11 +159,14 @@ export class Permit {
     this.#awaitLogin()
   }
 
-  /** Returns false, and changes nothing, if the user has its share of the connections already. */
+  /**
+   * Counts the connection for a user. Returns false, and changes nothing, if the user already has
+   * its full share of the connections.
+   */
   logIn(user: string): boolean {
     if (user === this.user || this.#isReleased) return true
     const { connections } = this.#admission
-    // Clients without users have nobody to leave a share to.
+    // In a store without users, all clients are anonymous and may use all connections.
     if (user !== anonymous.name && !connections.admits(user, 1)) return false
     this.#leave()
     connections.reserve(user, 1)

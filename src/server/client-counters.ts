@@ -67,7 +67,10 @@ const errorsAt = durationsAt + operationNames.length * durationStride
 /** Whole cache lines of 128 bytes, so that threads share none. */
 const blockLength = 16 * Math.ceil((errorsAt + Object.keys(ErrorTable).length + 1) / 16)
 
-/** A prime, so that an application that alternates operations has all of them timed. */
+/**
+ * Only one in this many calls is timed. The number is prime, so that an application that alternates
+ * operations has all of them timed.
+ */
 const callsPerTimedCall = 17
 
 /** Returns the index in `results`. Every error has a status, whatever the protocol. */

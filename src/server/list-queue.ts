@@ -13,7 +13,7 @@ type Waiting = { readonly sinceMs: number; readonly start: (waitedMs: number) =>
 export class ListQueue {
   readonly #coordinator: Pick<DataRequests, 'list'>
   readonly #runningMax: number
-  /** Has only users with a running page. */
+  /** The running and waiting pages of each user. Only users with a running page have an entry. */
   readonly #byUser = new Map<string, { running: number; isStarting: boolean; readonly waiting: Waiting[] }>()
 
   /** `threads` is the number of the node's threads that serve clients. */

@@ -58,7 +58,7 @@ export class Listener {
   readonly pauses: PauseDetector
   /** Whether the listener is stopping. Connections then close after their last response. */
   isDraining = false
-  /** Grows with each connection and each read. A stop waits until it stands still. */
+  /** Counts connections and reads. A stop waits until this number no longer grows. */
   arrivals = 0
   readonly #options: ListenerOptions
   readonly #protocol: Protocol

@@ -3,8 +3,8 @@
  *
  * Connections work in **turns**, one in each iteration of the event loop. A turn ends after
  * `Limits.turnMs`, however many connections have input. So the thread's shard, its timers and its
- * heartbeat always get to run. A connection asks `mayWork` before each step, such as one command.
- * The step in progress is never interrupted, so each step needs a limit of its own.
+ * heartbeat always get to run. A connection asks `mayWork` before each unit of work, such as one
+ * command. A unit is never interrupted, so each needs a limit of its own.
  *
  * Connections wait in queues, which get equal parts of a turn. Each user has two: one for its heavy
  * connections and one for the others. All connections without a login count as one user. So many
@@ -15,7 +15,7 @@
  * between its own read and write therefore takes longer than one that follows another request.
  * Under low load, batching only adds latency, so connections are served immediately.
  *
- * If a step of a connection throws, that connection is closed, and the thread goes on.
+ * If the work of a connection throws, that connection is closed, and the thread goes on.
  */
 import { stackOf } from '../base/events.ts'
 import { Limits } from '../config.ts'
@@ -31,13 +31,13 @@ const acceptingTurnMs = 0.5
  * new connections arrive, or they would be closed while they wait.
  */
 const strangersPerTurnMin = 8
-/** A connection is heavy if it needed more than this the last time. */
+/** A connection counts as heavy if it took longer than this when it was last served. */
 const lightMsMax = 1
 
 export type ScheduledConnection = {
   /** Undefined until the connection has logged in. */
   readonly user: string | undefined
-  /** Only the scheduler uses it. */
+  /** The connection's scheduling state, which only the scheduler uses. */
   readonly schedule: Schedule
   readonly socket: { destroy(): void }
   /** Starts the requests that have arrived, while `mayWork` allows it. */
@@ -84,9 +84,12 @@ export class Scheduler {
   readonly #queues = new Map<string | undefined, { readonly light: Queue; readonly heavy: Queue }>()
   /** The queues that have connections, in the order in which they are served. */
   readonly #round: Queue[] = []
-  /** No step begins after this time. */
+  /** No work begins after this time. */
   #untilMs = 0
-  /** This connection gets one step even if the time is over, so that each turn makes progress. */
+  /**
+   * This connection gets one unit of work even if the time is over, so that each turn makes
+   * progress.
+   */
   #entitled: ScheduledConnection | undefined
   #turnMs: number = Limits.turnMs
   #isTurnPending = false
@@ -97,7 +100,10 @@ export class Scheduler {
     this.#logger = logger
   }
 
-  /** Returns whether a connection may take one more step now. If not, it is served in a later turn. */
+  /**
+   * Returns whether a connection may do one more unit of work now. If not, it is served in a later
+   * turn.
+   */
   mayWork(connection: ScheduledConnection): boolean {
     if (this.#entitled === connection) {
       this.#entitled = undefined
@@ -109,7 +115,8 @@ export class Scheduler {
       this.add(connection)
       return false
     }
-    // No connection waits, so a turn begins here. The pending one marks the end of this iteration.
+    // No connection waits, so begin a turn now. Also request the next turn, which marks the end of
+    // this event loop iteration.
     this.#untilMs = nowMs + Limits.turnMs
     this.#requestTurn()
     return true
@@ -145,7 +152,10 @@ export class Scheduler {
     this.#turnMs = acceptingTurnMs
   }
 
-  /** Runs a task later, as one step of a connection. It also runs if the connection closes first. */
+  /**
+   * Runs a task later, as one unit of a connection's work. The task also runs if the connection
+   * closes first.
+   */
   defer(connection: ScheduledConnection, task: () => void): void {
     connection.schedule.tasks.push(task)
     this.add(connection)
@@ -183,7 +193,10 @@ export class Scheduler {
     if (round.length > 0) this.#requestTurn()
   }
 
-  /** Serves each connection of a queue at most once, until the time is over. Returns the time. */
+  /**
+   * Serves each connection of a queue at most once, until the time is over. Returns the current
+   * time.
+   */
   #serveQueue(queue: Queue, startMs: number): number {
     let nowMs = startMs
     let left = queue.length
@@ -201,7 +214,7 @@ export class Scheduler {
     return nowMs
   }
 
-  /** Runs the tasks of a connection, and starts its requests. Returns the time. */
+  /** Runs the tasks of a connection, and starts its requests. Returns the current time. */
   #start(connection: ScheduledConnection, startMs: number): number {
     const { schedule } = connection
     const { tasks } = schedule
@@ -211,7 +224,8 @@ export class Scheduler {
     this.#entitled = undefined
     const nowMs = this.#clock.monotonicMs()
     schedule.isHeavy = nowMs - startMs > lightMsMax
-    // Only now can it join a queue again. If it has more requests, `advance` finds the time over.
+    // Only now may the connection join a queue again. If it has more requests, its `advance` finds
+    // that the time is over, and queues it.
     schedule.isQueued = false
     if (tasks.length > 0) this.add(connection)
     return nowMs

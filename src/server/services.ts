@@ -53,10 +53,10 @@ export function serverLimitsOf(config: Pick<Config, 'memoryBytes' | 'shards' | '
   }
 }
 
-/** What requests use. All listeners of a thread share it. */
+/** The services that requests use. All listeners of a thread share them. */
 export type RequestServices = Pick<ListenerOptions, 'clock' | 'logger' | 'admission' | 'scheduler'> & {
   readonly coordinator: DataRequests
-  /** Lists reach the coordinator through it. */
+  /** The queue through which lists reach the coordinator. */
   readonly lists: ListQueue
   readonly buckets: BucketAdmin
   readonly users: UserAdmin

@@ -12,13 +12,16 @@ import { assert } from '../base/assert.ts'
 import { anonymous } from '../cluster/topology/requester.ts'
 import { Limits } from '../config.ts'
 
-/** How many times the free part a user may hold. */
+/** A user may hold at most this multiple of the amount that stays free. */
 const heldPerFree = Limits.userShare / (1 - Limits.userShare)
 
 export class SharedBudget {
   readonly max: number
   #used = 0
-  /** Keeps entries of 0 for a while, so that a request does not add and remove one. */
+  /**
+   * The amount that each user holds. Entries of 0 are kept for a while, so that not every request
+   * adds and removes one.
+   */
   readonly #held = new Map<string, { amount: number }>()
   /** The entry of the latest user, which most calls ask for. */
   #latestUser: string | undefined
@@ -44,8 +47,9 @@ export class SharedBudget {
   }
 
   /**
-   * Like `fits`, but admits any amount for a user that holds nothing else, unless the budget is used
-   * up. So no request is too large for good. `own` is what the same request holds already.
+   * Like `fits`, but admits any amount for a user that holds nothing else, unless the budget is
+   * used up. So even the largest request is admitted eventually. `own` is what the same request
+   * holds already.
    */
   admits(user: string, amount: number, own = 0): boolean {
     return this.fits(user, amount) || (this.heldBy(user) === own && this.#used - own < this.max)
@@ -77,7 +81,10 @@ export class SharedBudget {
   }
 }
 
-/** The part of a budget that one connection or transaction holds. It follows a change of the user. */
+/**
+ * The part of a budget that one connection or transaction holds. If the connection's user changes,
+ * the next `resize` moves the amount to the new user.
+ */
 export class Reservation {
   readonly #budget: SharedBudget
   #user = anonymous.name

@@ -51,7 +51,7 @@ function contextOptionsOf({ cert, key }: ServerCertificate): SecureContextOption
 
 export class TlsAcceptor {
   readonly #profile: TlsProfile
-  /** Never listens. */
+  /** Runs only the handshakes. This server never listens on a port. */
   readonly #server: Server
   /** Sockets in their handshake, by their addresses. */
   readonly #handshakes = new Map<string, Accepted>()
@@ -78,7 +78,10 @@ export class TlsAcceptor {
     this.#server.on('tlsClientError', (_, socket) => socket.destroy())
   }
 
-  /** Starts the handshake. Closes the socket if that fails or meets a stop. The permit limits its time. */
+  /**
+   * Starts the handshake. Closes the socket if the handshake fails or the listener stops meanwhile.
+   * The permit limits the handshake's time.
+   */
   accept(socket: Socket, permit: Permit): ProtocolConnection {
     const accepted: Accepted = { socket, permit, connection: undefined }
     socket.once('readable', () => this.#readHello(accepted, noBytes))

@@ -11,7 +11,10 @@ import type { AdminCalls } from './admin-calls.ts'
 export class BucketTable implements BucketAdmin {
   /** Incremented at each change. Code that caches a bucket must then look it up again. */
   version = 0
-  /** Returns false if the node may have missed changes in its cluster. A member replaces it. */
+  /**
+   * Returns false if the node may have missed changes in its cluster. A cluster member replaces
+   * this function.
+   */
   isCurrent: () => boolean = () => true
   #byName: Map<string, Bucket>
   #byId: Map<number, Bucket>

@@ -35,7 +35,10 @@ const headBytes = 16
 const graceMs = 2000
 /** A change of the cluster takes several rounds between its voters. */
 const changeMs = 60_000
-/** After a pause, the time in which a sender notices that its clients have gone, and says so. */
+/**
+ * How long a write waits after a pause of the process. In this time its sender can notice that the
+ * client has gone, and cancel it.
+ */
 export const cancelWaitMs = 150
 const noMessage = new Uint8Array(0)
 
@@ -141,7 +144,8 @@ export function requestServer(
     if (signal !== undefined) options.signal = signal
     // The time in the ring buffer counts towards the deadline.
     const waitedMs = (Math.floor(clock.monotonicMs()) - i32[(start >> 2) + 3]!) | 0
-    // After a pause, the client may have repeated the write elsewhere, and made later ones.
+    // After a pause, the client may have retried the write at another node, and then written the
+    // key again.
     const mayBeStale = waitedMs >= pauseMsMin && signal !== undefined && isWrite(request)
     if (waitedMs > 0) {
       options.timeoutMs = timeoutOf(request) - waitedMs - (mayBeStale ? cancelWaitMs : 0)

@@ -46,7 +46,7 @@ type Packet = { readonly type: number; readonly id: number; readonly parts: Part
 type Gathering = {
   readonly id: number
   readonly parts: Uint8Array[]
-  /** Of all responses. It is infinite if one of them was too large. */
+  /** Total size of the responses. Infinite if one of them was too large. */
   bytes: number
   /** Responses that have not arrived yet. */
   missing: number
@@ -84,7 +84,7 @@ export class ThreadBroadcasts implements Broadcasts {
   constructor(options: ThreadBroadcastsOptions) {
     this.#options = options
     this.#shared = new Uint32Array(options.memory)
-    // A crashed thread with the same number may have listened.
+    // Clear the shared flag, which a crashed thread with the same number may have left set.
     this.listen(undefined)
   }
 
@@ -165,7 +165,8 @@ export class ThreadBroadcasts implements Broadcasts {
     if (this.#options.thread !== nodeThread) return this.#toThread(nodeThread, PacketType.relay, parts, gathering)
     let message: Uint8Array | undefined
     for (const { address, isAlive } of this.peers?.members() ?? []) {
-      // A member that seems down may have just returned, and have listeners already.
+      // Skip a member that seems down only if its response would be awaited. It may have just
+      // returned, and have listeners already.
       if (!isAlive && gathering !== undefined) continue
       message ??= peerMessageOf({ type: PacketType.spread, id: gathering?.id ?? 0, parts })
       if (this.#toMember(address, message) && gathering !== undefined) gathering.missing++
@@ -186,14 +187,17 @@ export class ThreadBroadcasts implements Broadcasts {
     Atomics.add(this.#shared, droppedWord, 1)
   }
 
-  /** Returns undefined if too many messages wait. */
+  /** Starts to collect the responses to a message. Returns undefined if too many messages wait. */
   #begin(done: Gathering['done']): Gathering | undefined {
     if (this.#gatherings.size >= Limits.broadcastsWaitingMax) return undefined
     this.#lastId = (this.#lastId % idMax) + 1
     return { id: this.#lastId, parts: [], bytes: headBytes, missing: 0, timer: undefined, done }
   }
 
-  /** Each hop waits longer than the next, so that one silent thread does not hide the others. */
+  /**
+   * Limits the wait for responses. Each hop waits longer than the next, so that one silent thread
+   * does not cause the responses of the others to be lost.
+   */
   #wait(gathering: Gathering, hops: number): void {
     if (gathering.missing === 0) return this.#finish(gathering)
     this.#gatherings.set(gathering.id, gathering)

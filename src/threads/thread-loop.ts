@@ -3,7 +3,7 @@
  * for a moment, then announces sleep and waits for the bell. Polling takes a few microseconds,
  * while a wake through the event loop takes 30 to 80. Sockets and timers run between iterations.
  *
- * A thread whose frames have to wait for other threads does not Keep looping, because those threads
+ * A thread whose frames have to wait for other threads does not keep looping, because those threads
  * may need the CPU. It checks again after `blockedRetryMs`, or when something schedules an
  * iteration.
  */

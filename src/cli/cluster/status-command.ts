@@ -30,7 +30,10 @@ export async function statusCommand(context: CommandContext): Promise<ExitCode> 
   return status.health === 'ok' || (status.health === 'busy' && waitMs === undefined) ? 0 : unwell
 }
 
-/** Returns a failure that may pass, such as that of a node that restarts, instead of rejecting. */
+/**
+ * Reads the status. Returns a transient error, such as that of a restarting node, instead of
+ * rejecting.
+ */
 function tryStatus(client: HttpClient): Promise<ClusterStatus | SunwiseError> {
   return readStatus(client).catch((error: unknown) => {
     if (error instanceof SunwiseError && error.retryable) return error
@@ -38,7 +41,9 @@ function tryStatus(client: HttpClient): Promise<ClusterStatus | SunwiseError> {
   })
 }
 
-/** Returns the first status without problems and work, or else the one at the end of the time. */
+/**
+ * Polls until the status shows no problems and no work. After `limitMs`, returns the latest status.
+ */
 async function waitForRest(client: HttpClient, limitMs: number): Promise<ClusterStatus> {
   const endMs = performance.now() + limitMs
   for (;;) {
@@ -51,7 +56,10 @@ async function waitForRest(client: HttpClient, limitMs: number): Promise<Cluster
   }
 }
 
-/** Redraws a terminal. Other readers get a new status whenever its sentence or its work changes. */
+/**
+ * Shows the status continuously. A terminal is redrawn. A pipe or a file gets a new status whenever
+ * the summary or the work changes.
+ */
 async function watch(context: CommandContext, client: HttpClient): Promise<ExitCode> {
   const { terminal, output } = context
   const redraws = output === 'text' && terminal.stdout.isTTY === true && terminal.environment['TERM'] !== 'dumb'
@@ -92,7 +100,7 @@ function statusText(
       heads,
       nodes.map((node) => [node.name, stateOf(node), ago(node.sinceMs), ...factsOf(node)]),
     ),
-    // The first sentence says all about a single problem.
+    // A single problem needs no list, because the summary describes it.
     (problems.length > 1 ? problems : [])
       .map(({ severity, message, sinceMs, advice }) => `${severity} for ${ago(sinceMs)}: ${message}\n  ${advice}\n`)
       .join(''),

@@ -7,11 +7,14 @@ import { partitionOfKey } from '../../cluster/slots.ts'
 import { Limits } from '../../config.ts'
 import { exportLine } from './import-record.ts'
 
-/** A larger partition is written while it is listed, and cannot be listed again. */
+/**
+ * Maximum size of a partition that is buffered. A larger one is written while it is listed, so its
+ * list cannot be restarted.
+ */
 const HELD_BYTES = 64 * 1024 * 1024
 /** Approximate heap size of a listed key, without its bytes. */
 const HELD_KEY_BYTES = 400
-/** How often one partition is listed again. */
+/** Maximum number of times that the list of one partition is restarted. */
 const RESTARTS = 5
 
 /** The output of an export. Either `complete` or `abandon` ends it. */
@@ -86,7 +89,7 @@ export async function exportRecords(
 /** Holds back the keys of the partition that is being listed, because it may have to be listed again. */
 class HeldPartition {
   #partition = -1
-  /** Undefined once they were too large to hold. */
+  /** The buffered keys. Undefined once the partition has exceeded the size limit. */
   #keys: Page['keys'][number][] | undefined = []
   #bytes = 0
   #restarted = { partition: -1, times: 0 }
@@ -94,7 +97,7 @@ class HeldPartition {
   /** Takes the keys of a page, and returns those that may be written. */
   exchange({ keys, cursor }: Page): Page['keys'] {
     const released: Page['keys'][] = []
-    // Only strong buckets lack contexts.
+    // A context means an available bucket, which has no transactions and needs no buffering.
     if (keys[0]?.response?.context !== undefined) return keys
     for (const listed of keys) {
       const partition = partitionOfKey(listed.key)
@@ -113,7 +116,10 @@ class HeldPartition {
     return released.flat()
   }
 
-  /** Forgets an interrupted partition, and returns the cursor at its start. Otherwise it throws. */
+  /**
+   * Drops the keys of an interrupted partition, and returns the cursor at its start. Throws if the
+   * list cannot be restarted.
+   */
   restart(error: unknown): string {
     if (!(error instanceof SunwiseError) || error.code !== 'LIST_INTERRUPTED') throw error
     const { partition, cursor } = error.extra as { readonly partition: number; readonly cursor: string }

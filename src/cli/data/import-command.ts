@@ -21,13 +21,16 @@ const PROBLEMS_SHOWN = 10
 const RETRY_MS = 60_000
 
 async function openSource(context: CommandContext, name: string, client: HttpClient): Promise<ImportSource> {
-  // Any URL goes there, because the error of a missing file would show its password.
+  // Treat any URL as a Redis server. The error for a missing file would show the URL's password.
   if (!name.includes('://')) return openFileSource(context, name)
   const { openRedisSource } = await import('./redis-source.ts')
   return openRedisSource(context, name, client)
 }
 
-/** Users know that some types are not copied. A script must not go on without any other key. */
+/**
+ * Returns whether a skipped key makes the import fail. Users expect that unsupported types are not
+ * copied, but a script must notice if a key is missing for another reason.
+ */
 const isUnexpected = (reason: string): boolean => !reason.startsWith('type ')
 
 /** Runs an import. Prints the summary on stderr as text, or on stdout as JSON. */
@@ -77,7 +80,7 @@ export async function importCommand(context: CommandContext, sourceName: string)
     } else if (item.kind === 'skipped') {
       const text = `skipped ${source.nameOf(ordinal, item.key)}: ${item.reason}`
       if (isUnexpected(item.reason)) showProblem(text)
-      // The first key of each type is an example.
+      // Print the first skipped key of each type as an example.
       else if (skipped[item.reason] === undefined) progress.note(text)
       skipped[item.reason] = (skipped[item.reason] ?? 0) + 1
     }

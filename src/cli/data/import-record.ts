@@ -30,7 +30,7 @@ export type ImportValue = {
   readonly expiresAtMs?: number | undefined
 }
 
-/** A value to store under a key, and the values that lose against it. */
+/** A key with its winning value and its other siblings. */
 export type ImportRecord = ImportValue & {
   readonly key: Uint8Array
   readonly siblings?: readonly ImportValue[] | undefined

@@ -19,7 +19,10 @@ export type RedisServer = {
   /** Both are empty without a login. */
   readonly username: string
   readonly password: string
-  /** Turns on TLS. It is the host of the URL, also for other primaries of its cluster. */
+  /**
+   * The name that the server's certificate must have, or undefined without TLS. This is the host of
+   * the URL, also for the other primaries of its cluster.
+   */
   readonly tlsName: string | undefined
 }
 
@@ -60,7 +63,9 @@ export class RedisConnection implements Disposable {
   readonly #server: RedisServer
   readonly #socket: Socket
   readonly #replies: ReplyReader
-  /** Replies are read in order. Once this rejects, all later ones do. */
+  /**
+   * The latest pending reply. Replies are read in order, so once one rejects, all later ones do.
+   */
   #lastReply: Promise<unknown> = Promise.resolve()
 
   private constructor(server: RedisServer, socket: Socket) {
@@ -109,7 +114,7 @@ export class RedisConnection implements Disposable {
     this.#socket.destroy()
   }
 
-  /** The commands of one tick leave together. */
+  /** Sends a command. The commands of one event loop tick go out in one write. */
   #send(words: readonly Buffer[]): void {
     const socket = this.#socket
     socket.cork()

@@ -130,7 +130,10 @@ export class EpochGate {
   }
 }
 
-/** A bucket of the same name may exist again, and a retry finds it. */
+/**
+ * Returns the error for a request whose bucket was deleted. A new bucket of the same name may
+ * exist, which a retry finds.
+ */
 function bucketReplaced(): SunwiseError {
   return new SunwiseError('NOT_READY', 'The bucket was deleted or replaced while this node was away; try again')
 }

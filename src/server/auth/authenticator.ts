@@ -27,7 +27,7 @@ export type AuthenticatorOptions = {
   readonly users: UserLookup
   /** Whether a store without users serves everybody: the listener is on loopback, or `--insecure`. */
   readonly allowsOpenStore: boolean
-  /** The caller of all requests, if the listener's address is proof enough. */
+  /** The caller of all requests, if reaching the listener already proves who the client is. */
   readonly soleCaller?: Caller | undefined
   /** From `createLoginMemory`. All threads of a node share it. */
   readonly memory: SharedArrayBuffer
@@ -65,7 +65,10 @@ export class Authenticator {
     shareHashLock(this.#verified.hashLock)
   }
 
-  /** Changes with the users. A `Caller` may be reused only while it stays the same. */
+  /**
+   * A number that changes whenever the users do. A `Caller` may be reused only while it stays the
+   * same.
+   */
   get version(): number {
     return this.#users.version
   }
@@ -131,7 +134,8 @@ export class Authenticator {
     const hash = this.#users.find(secret.name)?.passwordHash ?? decoyHash
     const id = this.#fingerprintOf(secret, hash, source).toString('base64')
     const same = this.#attempts.get(id)
-    // The queue limits new attempts. This limit must not, or copies of one guess would keep them out.
+    // This limit applies only to requests that join an existing attempt. Otherwise many requests
+    // with the same guess could keep new attempts out. The queue limits new attempts.
     if (same !== undefined && this.#waiting >= Limits.loginRequestsMax) return this.#refuseUnchecked(source, done)
     this.#waiting++
     if (same !== undefined) return void same.waiters.push(done)
@@ -146,7 +150,8 @@ export class Authenticator {
 
   async #checkAll(): Promise<void> {
     this.#isChecking = true
-    // The attempt is chosen under the lock, so that a better one can arrive while this waits.
+    // Choose the attempt only once the lock is held, because one with a higher priority may arrive
+    // during the wait.
     while (this.#queue.length > 0) await withHashLock(() => this.#checkNext())
     this.#isChecking = false
   }
@@ -157,7 +162,7 @@ export class Authenticator {
     const attempt = queue.takeFirst()
     if (attempt === undefined) return
     const { secret, hash, source } = attempt
-    // Another source or another thread may have paid for the hash.
+    // The password may already be verified for another source or thread, which saves the hash.
     const proof = this.#fingerprintOf(secret, hash)
     try {
       if (!this.#verified.has(proof) && !(await matchesHash(secret.password, hash))) return this.#reject(attempt)

@@ -14,7 +14,7 @@ export class Caller {
 
   readonly name: string
   readonly role: Role
-  /** Goes with the changes that the caller requests. */
+  /** Identifies the caller in the changes that it requests. */
   readonly requester: Requester
   readonly #rank: number
   readonly #buckets: ReadonlySet<string> | undefined

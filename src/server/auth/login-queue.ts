@@ -23,8 +23,8 @@ export type Login = {
 type Entry<T> = { readonly login: T; readonly source: Tally; readonly name: Tally; readonly sinceMs: number }
 
 /**
- * Returns the source of an address. For IPv6 it is the /64, because one host often has a whole one.
- * A source is its own source.
+ * Returns the source under which an address is counted. For IPv6 that is its /64 network, because
+ * one host often has a whole one. Passing a source returns it unchanged.
  */
 export function sourceOf(remoteAddress: string | undefined): string {
   const address = remoteAddress?.split('%')[0] ?? ''
@@ -37,7 +37,7 @@ export function sourceOf(remoteAddress: string | undefined): string {
 
 export class LoginQueue<T extends Login> {
   readonly #nowMs: () => number
-  /** In the order of their last use. */
+  /** The tallies, least recently used first. */
   readonly #tallies = new Map<string, Tally>()
   readonly #entries: Entry<T>[] = []
 

@@ -14,7 +14,7 @@ import { Limits } from '../../config.ts'
 
 type Cost = { readonly ln: number; readonly r: number; readonly p: number }
 
-/** 32 MiB, and about a tenth of a second. */
+/** The cost of new hashes: 32 MiB, and about a tenth of a second. */
 const currentCost: Cost = { ln: 15, r: 8, p: 1 }
 const saltBytes = 16
 const keyBytes = 32
@@ -24,10 +24,16 @@ const lockPollMs = 4
 /** The lock expires, because its holder may be a thread that has crashed. */
 const lockLeaseNs = 10_000_000_000n
 
-/** Holds the end of the current lease in `process.hrtime`, or 0. Like the pool, it is global. */
+/**
+ * When the current lease of the lock ends, in `process.hrtime`, or 0 if the lock is free. The lock
+ * is global, like libuv's thread pool.
+ */
 let lock: BigInt64Array = new BigInt64Array(1)
 let releasedAtMs = Number.NEGATIVE_INFINITY
-/** New passwords wait in a row, so that only one of them competes with logins for the lock. */
+/**
+ * New passwords are hashed one after another, so that only one of them competes with logins for the
+ * lock.
+ */
 let lastNewHash: Promise<unknown> = Promise.resolve()
 let newHashes = 0
 
@@ -71,13 +77,15 @@ export async function hashPassword(password: string): Promise<string> {
   return formatHash(salt, await key)
 }
 
-/** @throws SunwiseError `BAD_USER` if the password is too short, too long or has controls */
+/**
+ * @throws SunwiseError `BAD_USER` if the password is too short, too long or has control characters
+ */
 export function checkNewPassword(password: string): void {
   const { passwordCharactersMin: least, passwordBytesMax: most } = Limits
   if ([...password].length < least || Buffer.byteLength(password) > most) {
     throw new SunwiseError('BAD_USER', `A password needs at least ${least} characters and at most ${most} bytes`)
   }
-  // RFC 7617 forbids controls, and a lone surrogate has no form in UTF-8.
+  // RFC 7617 forbids control characters, and a lone surrogate has no form in UTF-8.
   if (/[\p{Cc}\p{Cs}]/u.test(password)) {
     throw new SunwiseError('BAD_USER', 'A password must be valid Unicode without control characters')
   }

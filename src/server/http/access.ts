@@ -40,7 +40,8 @@ export function authorize(
   const { authorization = '' } = request.fields
   const isKnown = credentials.known(request.fields.authorization, remoteAddress) !== undefined
   if (!isKnown) connection.permit.logOut()
-  // Refusals are delayed, and come one by one. A client with a full pipeline would wait too long.
+  // Refuse a token at once if it was just refused on this connection. Each checked refusal is
+  // delayed, so a client with a full pipeline would otherwise wait too long.
   const refused = connection.refusedToken
   if (refused?.authorization === authorization && !isKnown) return fail(refused.error)
   credentials.verify(request.fields.authorization, remoteAddress, (error, caller) => {
@@ -54,7 +55,7 @@ export function authorize(
         connection.dismiss()
         throw tooManyConnections
       }
-      // The body was held back until now.
+      // The connection did not read the body before the login, so schedule it again.
       if (wasStranger) request.front.scheduler.add(connection)
       const bucket = segment === undefined ? undefined : bucketNameOf(segment)
       if (!caller.may(action, bucket)) throw forbidden(caller, action, bucket)

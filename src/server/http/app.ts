@@ -75,7 +75,8 @@ function onRequest(routed: FastifyRequest, reply: FastifyReply, proceed: () => v
   } catch (thrown) {
     return fail(thrown)
   }
-  // Without a login it would soon be closed, perhaps just when the next health check arrives.
+  // Close the connection after the response. Without a login it would soon be closed anyway,
+  // perhaps just when the next health check arrives.
   if (route?.access === 'public' && request.connection.user === undefined) request.connection.dismiss()
   ifAllowed(routed, route?.access ?? 'monitor', proceed, fail)
 }
@@ -128,7 +129,8 @@ export function createFastify(served: readonly Route[]): FastifyInstance {
     exposeHeadRoutes: false,
     rewriteUrl: (incoming) => routedPathOf(incoming) + /\?.*|$/.exec(incoming.url ?? '')![0],
     routerOptions: {
-      // Node refuses longer targets. Shorter ones get an error that names their fault.
+      // Node itself refuses longer targets. The router must accept all others, so that they get an
+      // error that names their fault.
       maxParamLength: Limits.headerBytesMax,
       // The validator parses the query, because it knows the parameters of the route.
       querystringParser: (text) => ({ text }),

@@ -64,7 +64,8 @@ export class BudgetQueue {
   }
 
   #tryReserve({ user, bytes, operations }: Need): boolean {
-    // A request may only wait for another one here, because only `end` lets it begin.
+    // The user's first request here ignores the limit on operations. Only `end` wakes a waiting
+    // request, so it may wait only if another request of its user is running here.
     const hasOperations = this.#budget.heldBy(user) === 0 || mayPipeline(this.#requests, user, operations)
     if (!hasOperations || !this.#budget.admits(user, bytes + requestBytes)) return false
     this.#budget.reserve(user, bytes + requestBytes)

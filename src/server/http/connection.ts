@@ -5,8 +5,9 @@
  *     any other request, and any other bytes         -> handover.ts -> Node's parser -> app.ts
  *
  * A request is handed over when all earlier responses were sent, and nothing after it starts before
- * its response. So it is in order with all keys. Then the connection returns to the fast path.
- * The fast path refuses nothing itself, so that each refusal is written once.
+ * its response. So it is ordered with the requests for all keys. Then the connection returns to the
+ * fast path. The fast path refuses nothing itself, so that each refusal is implemented in only one
+ * place.
  *
  * The scheduler decides when input is parsed (scheduler.ts). The permit limits a connection without
  * a login, and the memory of any connection (admission.ts).
@@ -59,9 +60,15 @@ export const HttpTimeoutDefaults = {
 
 /** The connection stops reading while this much input waits behind the current chunk. */
 const backlogBytesMax = 64 * 1024
-/** The same after a pause, when a reset may wait behind all that a client has pipelined. */
+/**
+ * The limit on waiting input after a pause of the process. It is higher, because a reset may wait
+ * behind all that a client has pipelined.
+ */
 const catchUpBytesMax = 512 * 1024
-/** A request in more pieces goes to Node's parser, which does not start again with each piece. */
+/**
+ * A request that arrives in more pieces than this goes to Node's parser. The fast parser starts
+ * over with each piece, and Node's does not.
+ */
 const piecesMax = 8
 
 type Handle = { readonly writeQueueSize?: number; readonly _parent?: Handle }
@@ -115,13 +122,21 @@ export class Connection implements ProtocolConnection, HandoverConnection {
   #maySkipLine = false
   /** Whether the fast path waits for the rest of a request. */
   #needsInput = false
-  /** Set while the end of the input waits behind requests: the time from which they count as given up. */
+  /**
+   * Set if the client closed its side while its requests waited for their turn. From this time on,
+   * they count as abandoned.
+   */
   #endsAtMs: number | undefined
   #isCatchingUp = false
   #isDismissed = false
-  /** False for a client that came while the node was shedding clients. It may have no other node. */
+  /**
+   * Whether the connection may be closed to send its client to another node. False if the client
+   * connected while the node was already shedding clients, because it may have no other node.
+   */
   #mayBeShed = false
-  /** Bytes that were discarded since the last response. -1 before it. */
+  /**
+   * Bytes of input that were discarded after the final response. -1 until the connection closes.
+   */
   #lingerBytes = -1
   /** Traffic at the latest tick, and when it last changed. */
   #traffic = 0
@@ -205,7 +220,8 @@ export class Connection implements ProtocolConnection, HandoverConnection {
 
   /** The client has gone, or has only closed its side and still waits for the responses. */
   #onEnd(): void {
-    // The end can come right behind requests that wait for their turn. Nobody gives up that soon.
+    // A client may close its side right after its requests, while they still wait for their turn.
+    // No client times out that soon, so they do not count as abandoned yet.
     if (this.schedule.isQueued && !this.#isCatchingUp) this.#endsAtMs = this.#input.arrivedAtMs + pauseMsMin
     else this.#end()
     this.#front.scheduler.advance(this)
@@ -276,7 +292,8 @@ export class Connection implements ProtocolConnection, HandoverConnection {
     if (head === 'other') return this.#handOver()
     if (head !== 'incomplete' && input.start + head.headBytes + head.bodyBytes <= input.chunk.length)
       return this.#startFast(head) || this.#handOver()
-    // Before a login, only the other path can check the credentials ahead of the body.
+    // Before a login, hand the request over: only fastify's path can check a password before the
+    // body has arrived.
     if (this.#pieces >= piecesMax || (head !== 'incomplete' && !this.#logsIn(head))) return this.#handOver()
     if (input.join()) {
       this.#pieces++
@@ -405,7 +422,7 @@ export class Connection implements ProtocolConnection, HandoverConnection {
       if (nowMs - this.#awaitedSinceMs >= limitMs || silentMs >= idleMs)
         handover.fail('REQUEST_TIMEOUT', 'The request did not arrive in time')
     } else if (nowMs - this.#awaitedSinceMs >= this.#timeouts.checkMs) {
-      // The other path accounts for the memory of a slow request.
+      // Hand a slow request over to fastify's path, which accounts for its memory.
       this.#pieces = piecesMax
       this.#front.scheduler.advance(this)
     }

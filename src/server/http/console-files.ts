@@ -29,7 +29,7 @@ export function consoleFile(name: ConsoleFileName): Promise<ConsoleFile> {
 async function load(name: ConsoleFileName): Promise<ConsoleFile> {
   const plain = await contentOf(name)
   const { gzip } = await import('node:zlib')
-  // Weak, because both encodings have it.
+  // The ETag is weak, because the plain and the compressed file share it.
   const etag = `W/"${createHash('sha256').update(plain).digest('hex').slice(0, 16)}"`
   return { plain, gzipped: await promisify(gzip)(plain, { level: 9 }), etag }
 }

@@ -8,7 +8,10 @@ import type { Caller } from '../auth/caller.ts'
 /** The `WWW-Authenticate` header of a response with status 401. */
 export const challenge = 'Basic realm="Sunwise", charset="UTF-8", Bearer realm="Sunwise"'
 
-/** `addresses` are those that proved a password. A token is valid from any address. */
+/**
+ * An accepted header. `addresses` are the addresses from which its password was verified. Undefined
+ * for a token, which is valid from any address.
+ */
 type Accepted = { readonly caller: Caller; readonly addresses: Set<string | undefined> | undefined }
 
 export class HttpCredentials {
@@ -99,7 +102,7 @@ function secretOf(authorization: string): Secret | undefined {
   const isValid = colon !== -1 && isUtf8(bytes) && bytes.toString('base64').startsWith(value)
   const name = bytes.toString('utf8', 0, colon)
   const password = bytes.toString('utf8', colon + 1)
-  // The bytes are part of a pool that lives on.
+  // Erase the password, because the bytes are part of Node's long-lived buffer pool.
   bytes.fill(0)
   return isValid ? { type: 'password', name, password } : undefined
 }

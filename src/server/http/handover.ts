@@ -86,9 +86,9 @@ function faultOf({ code }: ParserError, firstLineBytes: number): [ErrorCode, str
 export class Handover extends Duplex {
   readonly #front: Front
   readonly #connection: HandoverConnection
-  /** Whether Node has the next byte of the input, or is responding to a request. */
+  /** Whether the next input belongs to Node's parser, or a response to its request is pending. */
   isActive = false
-  /** The request that Node has, once its headers are complete. */
+  /** The request that was handed over, once its headers are complete. */
   request: NodeRequest | undefined
   /** Bytes of the request before its first line break. */
   firstLineBytes = 0
@@ -161,7 +161,7 @@ export class Handover extends Duplex {
     return this.needsInput && !awaitsLogin && !this.isPaused() && this.writable
   }
 
-  /** Node's parser would skip any number of them. */
+  /** Limits the empty lines before a request. Node's parser would skip any number of them. */
   #hasTooManyEmptyLines(piece: Buffer): boolean {
     for (let at = 0; at < piece.length && this.#emptyLineBytes >= 0; at++) {
       if (piece[at] !== lineFeed && piece[at] !== carriageReturn) this.#emptyLineBytes = -1
@@ -173,7 +173,8 @@ export class Handover extends Duplex {
   #endOfPiece({ chunk, start }: InputQueue): number {
     if (this.#bodyBytesLeft > 0) {
       const end = Math.min(chunk.length, start + this.#bodyBytesLeft)
-      // With one more byte, Node finds the error before the request is applied.
+      // If garbage follows the body, pass on one byte of it. Node then finds the error before the
+      // request is applied.
       return end < chunk.length && !canBeginRequest(chunk[end]) ? end + 1 : end
     }
     // An empty line may have begun in the previous piece.
@@ -190,7 +191,8 @@ export class Handover extends Duplex {
     request.queuedMs = this.#queuedMs
     this.request = request
     this.#front.counters.add(Counter.handedOver)
-    // The request may wait before its access is checked, and must not count as a stranger meanwhile.
+    // The request may wait before its access is checked. Log in now if possible, so that the limits
+    // for connections without a login do not apply meanwhile.
     const caller = this.#front.credentials.known(request.fields.authorization, request.remoteAddress)
     if (caller !== undefined) this.#connection.permit.logIn(caller.name)
     const { contentLength = '0', transferEncoding } = request.fields

@@ -43,7 +43,10 @@ export type RequestConnection = ScheduledConnection & {
   refusedToken: { readonly authorization: string; readonly error: SunwiseError } | undefined
   /** Starts no further request, and closes the connection after the pending responses. */
   dismiss(): void
-  /** Whether the connection closes after the pending responses. Decides that during a stop. */
+  /**
+   * Returns whether the connection closes after the pending responses. During a stop, this call
+   * makes that decision.
+   */
   isClosing(): boolean
 }
 
@@ -113,7 +116,10 @@ export abstract class HttpRequest {
     return this.#user ?? anonymous.name
   }
 
-  /** Logs the connection in as the request's user. Returns false if that has too many connections. */
+  /**
+   * Logs the connection in as the request's user. Returns false if that user has too many
+   * connections.
+   */
   logIn(requester: Requester): boolean {
     this.requester = requester
     this.#user ??= requester.name
@@ -238,7 +244,7 @@ export abstract class HttpRequest {
   /**
    * Starts a write, unless its client may have given it up and written the key elsewhere. That is
    * so if the client has disconnected, or if its timeout passed behind earlier requests or during a
-   * pause of this thread (pause-detector.ts). The latter also drops the requests of the connection
+   * pause of this thread (pause-detector.ts). A pause also drops the requests of the connection
    * that have not started.
    */
   unlessAbandoned(proceed: () => void): void {
@@ -278,7 +284,8 @@ export abstract class HttpRequest {
     // Without Cache-Control, a cache may keep a 200, 300 or 404 for a time of its own choice.
     headers.push('Sunwise-Request-Id', this.requestId, 'Cache-Control', 'no-cache')
     // Browsers send no Sec-Fetch-Site over plain HTTP to other machines, so `checkRequest` cannot
-    // refuse a page that embeds a value. Errors have these fields too, or it could tell them apart.
+    // refuse a page that embeds a value. Errors have these fields too, or the page could tell an
+    // error from a value.
     if (this.safe) headers.push('Cross-Origin-Resource-Policy', 'same-origin', 'X-Frame-Options', 'DENY')
     return true
   }

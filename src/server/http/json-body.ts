@@ -32,7 +32,8 @@ export function bodySchema(properties: ObjectSchema['properties'], required: rea
 
 /** Names the field at fault, but never shows its value, which may be a password. */
 function errorOf(schema: ObjectSchema, faults: readonly ErrorObject[]): SunwiseError {
-  // A misspelled field is both unknown and missing. The first has the better advice.
+  // A misspelled field causes two errors: unknown and missing. Prefer "unknown", which suggests the
+  // right name.
   const { keyword, params, instancePath } = faults.find((each) => each.keyword === 'additionalProperties') ?? faults[0]!
   const refuse = (property: string, detail: string, code: ErrorCode = 'UNPROCESSABLE'): SunwiseError =>
     new SunwiseError(code, detail, { extra: { property: property.slice(0, 64) } })

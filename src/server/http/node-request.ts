@@ -64,7 +64,7 @@ export class NodeRequest extends HttpRequest {
     const { budgetQueue } = this.front
     const need = { user: this.user, bytes, operations }
     let isReserved = true
-    // Runs twice if `act` throws after it has ended.
+    // This function is called twice if `act` calls it and then throws.
     const ended = (): void => {
       if (!isReserved) return
       isReserved = false

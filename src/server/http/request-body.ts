@@ -147,7 +147,7 @@ export function readBody(request: NodeRequest, bytesMax: number, tooLarge: Error
 function ignore(): void {}
 
 /**
- * Reads a whole body and passes it to `take`, which owns its memory. Handles the request if the
+ * Reads a whole body and passes it to `take`, which owns its memory. Responds with the error if the
  * body is refused.
  */
 export function collectBody(

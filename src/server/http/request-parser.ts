@@ -6,9 +6,10 @@
  *     CRLF
  *     body                    only for PUT, with exactly one Content-Length
  *
- * It refuses nothing. Whatever it does not accept goes to Node's parser, from the first byte of the
- * request on. So each request has one parser, and no two parsers can disagree on where it ends.
- * That includes all fields that change the framing or the life of the connection.
+ * This parser refuses nothing. Whatever it does not accept goes to Node's parser, from the first
+ * byte of the request on. So each request has one parser, and no two parsers can disagree on where
+ * it ends. Node's parser also gets all requests with fields that change the framing or the life of
+ * the connection.
  */
 import { Limits } from '../../config.ts'
 import { RequestFields } from './request-fields.ts'
@@ -77,8 +78,8 @@ export class RequestParser {
 }
 
 /**
- * Returns whether a request can begin with this byte, if there is one. If none can begin behind a
- * body, its Content-Length was too short, and the value must not be stored without its end.
+ * Returns whether a request can begin with this byte, if there is one. If the byte after a body
+ * cannot, the Content-Length was too short, and the truncated value must not be stored.
  */
 export function canBeginRequest(byte: number | undefined): boolean {
   return byte === undefined || (byte >= 0x41 && byte <= 0x5a) || byte === 0x0d || byte === 0x0a

@@ -1,6 +1,6 @@
 /**
  * A text response of unknown length. Text is collected into parts of 64 KiB. Each part waits until
- * the one before was sent (backpressure), and each is a step for the scheduler, so that no
+ * the one before was sent (backpressure), and each is a unit of work for the scheduler, so that no
  * response occupies the thread. A response that fits into one part is sent with its length, like
  * any other.
  *
