@@ -394,7 +394,7 @@ function operandOf(by: number | undefined, { min, max }: IncrementOptions): Uint
   checkInteger('amount', by)
   checkInteger('min', min)
   checkInteger('max', max)
-  return incrementOperand({ by: `${by ?? 1}${safeSuffix}`, min, max })
+  return incrementOperand(`${by ?? 1}${safeSuffix}`, { min, max })
 }
 
 function checkInteger(name: string, value: number | undefined): void {

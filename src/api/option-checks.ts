@@ -8,6 +8,7 @@ import { SunwiseError } from '../base/errors.ts'
 import { OptionValidator } from '../base/option-validator.ts'
 import { quote } from '../base/suggestion.ts'
 import { Limits } from '../config.ts'
+import { type CallName, type OperationName, type OptionNameIn, optionsIn } from '../replication/request-options.ts'
 import type {
   BatchOperation,
   BatchOptions,
@@ -24,40 +25,28 @@ import type {
   TransactionOptions,
   UpdateOptions,
 } from './store.ts'
-import { writeKinds } from './write-kinds.ts'
+import { writeKindNames } from './write-kinds.ts'
 
 /** Maps option names from HTTP, the command line and other stores to ours, for suggestions. */
 const elsewhere = { deadline: 'timeoutMs', timeout: 'timeoutMs', ttl: 'ttlMs' }
-const call = { timeoutMs: true, signal: true } as const
-const write = { ...call, w: true, sloppy: true, durability: true } as const
-const value = { ttlMs: true, expiresAtMs: true, contentType: true } as const
-const preconditions = { context: true, ifMatch: true, idempotencyKey: true } as const
-const range = { prefix: true, gt: true, gte: true, lt: true, lte: true } as const
-const remove = { ...write, ...preconditions } as const
 
-export const optionsOfGet = new OptionValidator<GetOptions>({ ...call, r: true }, elsewhere)
-export const optionsOfPut = new OptionValidator<PutOptions>({ ...remove, ...value, ifNoneMatch: true }, elsewhere)
-export const optionsOfDelete = new OptionValidator<DeleteOptions>(remove, elsewhere)
-export const optionsOfUpdate = new OptionValidator<UpdateOptions>({ ...call, ...value }, elsewhere)
-export const optionsOfMerge = new OptionValidator<MergeOptions>({ ...write, ...value, r: true }, elsewhere)
-export const optionsOfBatch = new OptionValidator<BatchOptions>({ ...write, r: true }, elsewhere)
-export const optionsOfTouch = new OptionValidator<TouchOptions>(
-  { ...call, ifMatch: true, idempotencyKey: true },
-  elsewhere,
-)
-export const optionsOfIncrement = new OptionValidator<IncrementOptions>(
-  { ...call, ifMatch: true, idempotencyKey: true, ttlMs: true, expiresAtMs: true, min: true, max: true },
-  elsewhere,
-)
-export const optionsOfTransaction = new OptionValidator<TransactionOptions>(
-  { ...call, idempotencyKey: true },
-  elsewhere,
-)
-export const optionsOfClear = new OptionValidator<ClearOptions>({ ...write, ...range, r: true }, elsewhere)
-export const optionsOfList = new OptionValidator<ListOptions>(
-  { ...call, ...range, r: true, reverse: true, limit: true, values: true },
-  elsewhere,
-)
+const setOf = (names: readonly string[]): Record<string, true> => Object.fromEntries(names.map((name) => [name, true]))
+
+/** Returns the options of a call. Its type makes the compiler find an option that the table lacks. */
+const namesOf = <Call extends CallName>(call: Call) =>
+  setOf(optionsIn('calls', call).map(({ name }) => name)) as Record<OptionNameIn<'calls', Call>, true>
+
+export const optionsOfGet = new OptionValidator<GetOptions>(namesOf('get'), elsewhere)
+export const optionsOfPut = new OptionValidator<PutOptions>(namesOf('put'), elsewhere)
+export const optionsOfDelete = new OptionValidator<DeleteOptions>(namesOf('delete'), elsewhere)
+export const optionsOfUpdate = new OptionValidator<UpdateOptions>(namesOf('update'), elsewhere)
+export const optionsOfMerge = new OptionValidator<MergeOptions>(namesOf('merge'), elsewhere)
+export const optionsOfBatch = new OptionValidator<BatchOptions>(namesOf('batch'), elsewhere)
+export const optionsOfTouch = new OptionValidator<TouchOptions>(namesOf('touch'), elsewhere)
+export const optionsOfIncrement = new OptionValidator<IncrementOptions>(namesOf('increment'), elsewhere)
+export const optionsOfTransaction = new OptionValidator<TransactionOptions>(namesOf('transaction'), elsewhere)
+export const optionsOfClear = new OptionValidator<ClearOptions>(namesOf('clear'), elsewhere)
+export const optionsOfList = new OptionValidator<ListOptions>(namesOf('list'), elsewhere)
 /**
  * Accepts `name`, which has no effect, so that a result of `buckets` can be changed and passed
  * back.
@@ -79,16 +68,19 @@ export const propertiesOfBucket = new OptionValidator<BucketInfo>(
   elsewhere,
 )
 
-const validatorOf = (fields: readonly string[]) =>
-  new OptionValidator<object>(Object.fromEntries(fields.map((name) => [name, true])), elsewhere)
-const fieldsOfCheck = ['key', 'ifMatch', 'ifNoneMatch']
-const checkValidator = validatorOf(fieldsOfCheck)
-const operationValidators: ReadonlyMap<string, OptionValidator<object>> = new Map([
-  ['get', validatorOf(['op', 'key'])],
-  ...Object.entries(writeKinds).map(
-    ([op, { fields }]) => [op, validatorOf(['op', ...fieldsOfCheck, 'idempotencyKey', ...fields])] as const,
-  ),
-])
+function validatorOf(op: OperationName, ownFields: readonly string[]): OptionValidator<object> {
+  // The client gives each write its identity.
+  const options = optionsIn('operations', op).filter(({ type }) => type !== 'identity')
+  return new OptionValidator<object>(setOf([...ownFields, ...options.map(({ name }) => name)]), elsewhere)
+}
+
+const checkValidator = validatorOf('check', ['key'])
+const operationValidators: ReadonlyMap<string, OptionValidator<object>> = new Map(
+  (['get', ...writeKindNames] as const).map((op) => [
+    op,
+    validatorOf(op, op === 'put' ? ['op', 'key', 'value'] : ['op', 'key']),
+  ]),
+)
 
 /**
  * @throws BAD_REQUEST if the operation or one of its fields is unknown

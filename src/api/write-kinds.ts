@@ -4,13 +4,11 @@
  */
 import { type ErrorCode, SunwiseError } from '../base/errors.ts'
 import { quote } from '../base/suggestion.ts'
-import { amountOf, encodeIncrement, type IncrementFields, parseCounter } from '../versions/counter.ts'
+import { amountOf, amountRule, encodeIncrement, integerRule, parseCounter } from '../versions/counter.ts'
 import type { WriteKind } from '../versions/mutation.ts'
 
 export type WriteKindRow = {
   readonly method: 'PUT' | 'DELETE' | 'POST'
-  /** The fields of an operation in the library, besides its key and conditions. */
-  readonly fields: readonly string[]
   /** Whether a key without a value is left as it is, which HTTP reports as 404. */
   readonly needsValue?: true
   /** The errors with which the key's value can refuse the write, besides a failed condition. */
@@ -18,35 +16,27 @@ export type WriteKindRow = {
 }
 
 export const writeKinds: Readonly<Record<WriteKind, WriteKindRow>> = {
-  put: { method: 'PUT', fields: ['value', 'context', 'ttlMs', 'expiresAtMs', 'contentType'] },
-  delete: { method: 'DELETE', fields: ['context'] },
-  touch: { method: 'POST', fields: ['ttlMs', 'expiresAtMs'], needsValue: true },
+  put: { method: 'PUT' },
+  delete: { method: 'DELETE' },
+  touch: { method: 'POST', needsValue: true },
   increment: {
     method: 'POST',
-    fields: ['by', 'min', 'max', 'ttlMs', 'expiresAtMs'],
     refusals: ['NOT_AN_INTEGER', 'INTEGER_OVERFLOW', 'OUT_OF_BOUNDS'],
   },
 }
 
 export const writeKindNames = Object.keys(writeKinds) as readonly WriteKind[]
 
-const integerRule = 'a signed 64-bit integer'
-const amountRule = `${integerRule}, optionally followed by ",safe" to limit the total to 53 bits`
-
-/** Describes the fields of an increment in the OpenAPI document. */
-export const incrementDescriptions: Readonly<Record<keyof IncrementFields, string>> = {
-  by: `The amount of an increment: ${amountRule}`,
-  min: `An increment that would lower the total below this fails with OUT_OF_BOUNDS. It is ${integerRule}`,
-  max: `An increment that would raise the total above this fails with OUT_OF_BOUNDS. It is ${integerRule}`,
-}
-
 /**
  * Checks the fields of an increment, and returns its operand. Each field is text or a safe integer.
  * The default amount is 1.
  * @throws BAD_REQUEST
  */
-export function incrementOperand(given: { readonly [Name in keyof IncrementFields]?: unknown }): Uint8Array {
-  const by = integerText('amount', given.by, amountOf, amountRule) ?? '1'
+export function incrementOperand(
+  amount: unknown,
+  given: { readonly min?: unknown; readonly max?: unknown },
+): Uint8Array {
+  const by = integerText('amount', amount, amountOf, amountRule) ?? '1'
   const min = integerText('min', given.min, parseCounter, integerRule)
   const max = integerText('max', given.max, parseCounter, integerRule)
   if (min !== undefined && max !== undefined && BigInt(min) > BigInt(max)) {

@@ -5,12 +5,12 @@
 
 import { keyMember, valueMember } from '../api/key-bytes.ts'
 import type { Committed, Operation, OperationResult, TransactionStep } from '../api/transport.ts'
-import { roundMs } from '../base/duration.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { bytesOfKey } from '../base/to-bytes.ts'
 import { decodeIncrement } from '../versions/counter.ts'
 import { type Call, type Remainder, unsure } from './call.ts'
 import { entryIn, errorOfProblem, errorOfStatus, isObject, parseJson } from './http-response.ts'
+import { withOptions } from './option-formats.ts'
 import type { HttpResponse } from './response-parser.ts'
 import type { WriteNumber, WriteNumbers } from './write-numbers.ts'
 
@@ -118,12 +118,6 @@ function partsToRepeat(parts: readonly Part[]): Part[] {
   return parts.toReversed().filter(isRepeated).reverse()
 }
 
-/** Formats a time to live. Passes on anything that is not a number, for the server to refuse. */
-export function ttlOf(ttlMs: number | undefined): string | undefined {
-  if (typeof ttlMs !== 'number') return ttlMs
-  return ttlMs === Number.POSITIVE_INFINITY ? 'none' : `${roundMs(ttlMs)}ms`
-}
-
 function numberedRowOf({ operation, number }: Part): object {
   const row = rowOf(operation)
   if (number === undefined) return row
@@ -133,18 +127,12 @@ function numberedRowOf({ operation, number }: Part): object {
 
 /** Returns the JSON form of an operation. */
 export function rowOf({ op, key, value, write }: TransactionStep): object {
-  return {
+  const row = {
     op,
     ...keyMember(typeof key === 'string' && key.isWellFormed() ? key : bytesOfKey(key)),
     ...(value === undefined ? {} : op === 'increment' ? decodeIncrement(value) : valueMember(value)),
-    ttl: ttlOf(write.ttlMs),
-    expiresAtMs: write.expiresAtMs,
-    contentType: write.contentType,
-    context: write.context,
-    ifMatch: write.ifMatch,
-    ifNoneMatch: write.ifNoneMatch,
-    idempotencyKey: write.idempotencyKey,
   }
+  return withOptions(row, write)
 }
 
 /** Reads the response to a transaction. @throws SunwiseError if it is unreadable or incomplete */

@@ -2,30 +2,30 @@
 
 import { bucketSegment, bytesOfKey, keyTarget } from '../api/key-bytes.ts'
 import type { Key } from '../api/store.ts'
-import {
-  type BatchRequest,
-  type Committed,
-  noOptions,
-  type Operation,
-  type OperationResult,
-  type Page,
-  type PageRequest,
-  type ReadRequest,
-  type TransactionRequest,
-  type TransactionStep,
-  type Transport,
-  type WriteKind,
-  type WriteRequest,
+import type {
+  BatchRequest,
+  Committed,
+  Operation,
+  OperationResult,
+  Page,
+  PageRequest,
+  ReadRequest,
+  TransactionRequest,
+  TransactionStep,
+  Transport,
+  WriteKind,
+  WriteRequest,
 } from '../api/transport.ts'
 import { writeKinds } from '../api/write-kinds.ts'
 import { SunwiseError } from '../base/errors.ts'
 import { plainETag } from '../base/etag.ts'
 import { decodeIncrement } from '../versions/counter.ts'
-import { BatchRun, committedIn, rowOf, ttlOf } from './batch-run.ts'
+import { BatchRun, committedIn, rowOf } from './batch-run.ts'
 import type { CallHeaders } from './call.ts'
 import { bytesIn, entryIn, isObject, parseJson, stringIn } from './http-response.ts'
 import type { HttpSender } from './http-sender.ts'
 import { epochOf, foundIn, type KeyResponse, writtenIn } from './key-response.ts'
+import { queryOf } from './option-formats.ts'
 import type { HttpResponse } from './response-parser.ts'
 
 const accepted = {
@@ -58,13 +58,13 @@ export class HttpTransport implements Transport {
     request: ReadRequest & { readonly siblings?: 'winner' | undefined },
     resultOf: (found: KeyResponse, key: Key) => Result,
   ): Promise<Result> {
-    const query = `${queryOf(request)}${parameter('siblings', request.siblings)}`
+    const query = queryOf('get', request)
     return this.#read(key, query, request).then((response) => resultOf(foundIn(this.#noted(response)), key))
   }
 
   /** Does not use HEAD, whose errors have no problem document. */
   async has(key: Key, request: ReadRequest): Promise<boolean> {
-    const response = this.#noted(await this.#read(key, `${queryOf(request)}&values=0`, request))
+    const response = this.#noted(await this.#read(key, `${queryOf('get', request)}&values=0`, request))
     return response.status === 204 || foundIn(response).values.length > 0
   }
 
@@ -96,7 +96,8 @@ export class HttpTransport implements Transport {
     const { method, needsValue } = writeKinds[op]
     const body = op === 'put' ? value : undefined
     const bodyHeaders = contentType === undefined ? bytesHeaders : { 'content-type': contentType }
-    const path = this.#pathOf(key, op === 'increment' ? queryOf(request) + queryOfIncrement(value!) : queryOf(request))
+    const query = queryOf(op, request)
+    const path = this.#pathOf(key, op === 'increment' ? query + queryOfIncrement(value!) : query)
     const headers = headersOf(request, body === undefined ? noHeaders : bodyHeaders)
     const { writeNumbers } = this.#sender
     const number = writeNumbers.open(bytes)
@@ -127,7 +128,7 @@ export class HttpTransport implements Transport {
   }
 
   async batch(operations: readonly Operation[], request: BatchRequest): Promise<readonly OperationResult[]> {
-    const path = `/v1/batch/${bucketSegment(this.#name)}?${queryOf(request)}`
+    const path = `/v1/batch/${bucketSegment(this.#name)}?${queryOf('batch', request)}`
     const common = { path, headers: headersOf(request, jsonHeaders), options: request }
     using run = new BatchRun(operations, common, this.#sender.writeNumbers)
     await this.#sender.call(run.call()).catch((error: SunwiseError) => run.fail(error))
@@ -138,7 +139,7 @@ export class HttpTransport implements Transport {
 
   async transaction(steps: readonly TransactionStep[], request: TransactionRequest): Promise<Committed> {
     const isRead = steps.every(({ op }) => op === 'get' || op === 'check')
-    const path = `/v1/transaction/${bucketSegment(this.#name)}?${queryOf(request)}`
+    const path = `/v1/transaction/${bucketSegment(this.#name)}?${queryOf('transaction', request)}`
     const key = steps[0] && bytesOfKey(steps[0].key)
     const { writeNumbers } = this.#sender
     const number = isRead ? undefined : writeNumbers.open(key!)
@@ -163,21 +164,15 @@ export class HttpTransport implements Transport {
   }
 
   async list(request: PageRequest): Promise<Page> {
-    const { prefix, limit, values, cursor } = request
-    const query = [
-      queryOf(request, ''),
-      // With percent-encoding, the longest prefix and its cursor would exceed a proxy's 8 KiB.
-      parameter('prefix64', base64Of(prefix) || undefined),
-      ...(['gt', 'gte', 'lt', 'lte'] as const).map((name) => parameter(`${name}64`, base64Of(request[name]))),
-      parameter('reverse', request.reverse === true ? 1 : undefined),
-      parameter('limit', limit),
-      parameter('values', values ? 1 : undefined),
-      parameter('wholeTransactions', request.wholeTransactions ? 1 : undefined),
-      parameter('cursor', cursor as string | undefined),
-    ]
+    const { prefix, values } = request
+    const query = queryOf(
+      'list',
+      { ...request, prefix: prefix?.length ? prefix : undefined, values: values || undefined },
+      '',
+    )
     const response = await this.#sender.call({
       method: 'GET',
-      path: `/v1/kv/${bucketSegment(this.#name)}?${query.join('').slice(1)}`,
+      path: `/v1/kv/${bucketSegment(this.#name)}?${query.slice(1)}`,
       headers: { accept: 'application/json' },
       isRead: true,
       latencyClass: 'list',
@@ -215,30 +210,9 @@ export class HttpTransport implements Transport {
   }
 }
 
-/** Appends the options of a request to `start`. The sender adds the timeout. */
-function queryOf(request: ReadRequest & WriteRequest, start = 'receipt=1'): string {
-  if (request === noOptions) return start
-  const { sloppy } = request
-  return (
-    start +
-    parameter('r', request.r) +
-    parameter('w', request.w) +
-    parameter('durability', request.durability) +
-    parameter('sloppy', sloppy === undefined ? undefined : sloppy ? 1 : 0) +
-    parameter('ttl', ttlOf(request.ttlMs)) +
-    parameter('expiresAtMs', request.expiresAtMs)
-  )
-}
-
 function queryOfIncrement(operand: Uint8Array): string {
   const { by, min, max } = decodeIncrement(operand)
-  return `&increment=${by}${parameter('min', min)}${parameter('max', max)}`
-}
-
-const base64Of = (key: Uint8Array | undefined): string | undefined => key && Buffer.from(key).toString('base64url')
-
-function parameter(name: string, value: string | number | undefined): string {
-  return value === undefined ? '' : `&${name}=${encodeURIComponent(value)}`
+  return `&increment=${by}${min === undefined ? '' : `&min=${min}`}${max === undefined ? '' : `&max=${max}`}`
 }
 
 /** Returns `others` with the headers for the preconditions of a request. */

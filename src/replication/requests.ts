@@ -51,6 +51,26 @@ export type BatchOptions = {
   readonly user?: string | undefined
 }
 
+/** Identifies a write over all its attempts, so that a repeat counts once. */
+export type WriteIdentity = {
+  /** A random id of the client, from 1 to 2^53 - 1. With `sequence` it identifies the write. */
+  readonly id: number
+  /** The client's number for this write, the same in all its attempts. Default: 0. */
+  readonly sequence?: number | undefined
+  /**
+   * The client no longer waits for its writes to this key with lower sequences. A strong bucket
+   * forgets their responses, and refuses them if they still arrive. Default: 0.
+   */
+  readonly openFrom?: number | undefined
+  /**
+   * When the client made its first attempt, by its own clock, in ms since 1970. With it, no clock can
+   * make a repeat count twice in a strong bucket.
+   */
+  readonly issuedAtMs?: number | undefined
+  /** An earlier attempt, at most `Limits.repeatMsMax` ago, may have been applied. */
+  readonly isRepeat?: boolean | undefined
+}
+
 export type WriteOptions = {
   readonly w?: QuorumLevel | undefined
   /**
@@ -83,31 +103,16 @@ export type WriteOptions = {
   readonly durability?: Durability | undefined
   /** The bytes of `key` never change, so the coordinator may keep them instead of a copy. */
   readonly ownsKey?: boolean | undefined
-  /** A random id of the client, from 1 to 2^53 - 1. With `sequence` it names the write. */
-  readonly id?: number | undefined
-  /** The client's number for this write, the same in all its attempts. Default: 0. */
-  readonly sequence?: number | undefined
-  /**
-   * The client no longer waits for its writes to this key with lower sequences. A strong bucket
-   * forgets their responses, and refuses them if they still arrive. Default: 0.
-   */
-  readonly openFrom?: number | undefined
-  /**
-   * When the client made its first attempt, by its own clock, in ms since 1970. With it, no clock can
-   * make a repeat count twice in a strong bucket.
-   */
-  readonly issuedAtMs?: number | undefined
-  /** An earlier attempt, at most `Limits.repeatMsMax` ago, may have been applied. */
-  readonly isRepeat?: boolean | undefined
+  readonly identity?: WriteIdentity | undefined
   /**
    * For `Limits.idempotencyMs`, an equal request with this text gets the first response, and any other
    * gets IDEMPOTENCY_KEY_REUSED. Its scope is `user`, the bucket and the tag, or the key if that has no
-   * tag. It has 1 to 255 visible ASCII characters, needs a strong bucket, and takes precedence over `id`.
+   * tag. It has 1 to 255 visible ASCII characters, needs a strong bucket, and overrides `identity`.
    */
   readonly idempotencyKey?: string | undefined
   /**
-   * The name of the user. It is the scope of `id` and `idempotencyKey`, and users take turns at a busy
-   * shard. Undefined or empty: no user has logged in.
+   * The name of the user. It is the scope of `identity` and `idempotencyKey`, and users take turns
+   * at a busy shard. Undefined or empty: no user has logged in.
    */
   readonly user?: string | undefined
   /** Ignored for an operation of a batch, which uses the batch's signal. */
@@ -116,10 +121,7 @@ export type WriteOptions = {
   readonly beganMs?: number | undefined
 }
 
-export type TransactionOptions = Pick<
-  WriteOptions,
-  'timeoutMs' | 'signal' | 'id' | 'sequence' | 'openFrom' | 'issuedAtMs' | 'isRepeat' | 'idempotencyKey' | 'user'
-> & {
+export type TransactionOptions = Pick<WriteOptions, 'timeoutMs' | 'signal' | 'identity' | 'idempotencyKey' | 'user'> & {
   /** Makes other requests for the slot wait from this transaction on, or ends that. */
   readonly hold?: Hold | undefined
 }

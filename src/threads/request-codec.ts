@@ -39,7 +39,8 @@ const Name = { end: 0, spelled: 1, first: 2 } as const
 /** Frequent property names. Others work too, but take longer. */
 const names = `op bucketId key value options r w timeoutMs context ttlMs contentType ownsKey response values etag
   expiresAtMs siblings receipt acks replicas sloppy durable epoch repaired nodes node isFallback isDurable
-  id signal digests needed areSame checks neverGrows linearizable user`.split(/\s+/)
+  id signal digests needed areSame checks neverGrows linearizable user
+  identity sequence openFrom issuedAtMs isRepeat`.split(/\s+/)
 const codeOfName = new Map(names.map((name, index) => [name, Name.first + index]))
 /** A signal is not plain data. Only its presence is encoded (request-link.ts). */
 const signalCode = codeOfName.get('signal')

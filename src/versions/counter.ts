@@ -88,3 +88,7 @@ export function incremented(value: Uint8Array | undefined, operand: Uint8Array):
   const fits = by.endsWith(safeSuffix) ? total >= -safeMax && total <= safeMax : isInRange(total)
   return fits ? bytesOf(String(total)) : 'INTEGER_OVERFLOW'
 }
+
+/** What `parseCounter` and `amountOf` accept, for errors and documents. */
+export const integerRule = 'a signed 64-bit integer'
+export const amountRule = `${integerRule}, optionally followed by "${safeSuffix}" to limit the total to 53 bits`

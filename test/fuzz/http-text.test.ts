@@ -10,7 +10,7 @@ import { isBucketName } from '../../src/cluster/names.ts'
 import { Limits } from '../../src/config.ts'
 import { decodeBase64, decodeBase64Url } from '../../src/server/http/base64.ts'
 import { HostList } from '../../src/server/http/host-list.ts'
-import { parseQuery, type QueryName } from '../../src/server/http/query.ts'
+import { parseQuery } from '../../src/server/http/query.ts'
 import {
   acceptsLines,
   checkContentType,
@@ -91,7 +91,7 @@ fuzz('keys and bucket names in a path are decoded or refused with their code', (
   }
 })
 
-const queryNames: readonly QueryName[] = [
+const queryNames: readonly string[] = [
   'r',
   'w',
   'ttl',

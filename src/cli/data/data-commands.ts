@@ -217,7 +217,7 @@ export async function touchCommand(context: CommandContext, argument: string): P
 export async function incrementCommand(context: CommandContext, argument: string, by?: string): Promise<void> {
   const key = keyOf(context, argument)
   const request = { ...writeRequestOf(context), ttlMs: durationOption(context, 'ttl', '--ttl') }
-  const operand = incrementOperand({ by, min: textOption(context, 'min'), max: textOption(context, 'max') })
+  const operand = incrementOperand(by, { min: textOption(context, 'min'), max: textOption(context, 'max') })
   await using client = clientOf(context)
   const written = await client.transport().write('increment', key, operand, request, unchanged)
   if (context.output === 'text') await print(context.terminal.stdout, `${textOfBytes(written.value!)}\n`)

@@ -78,23 +78,25 @@ export class Mutations {
     operations: readonly Operation[],
     requested: readonly TransactionOperation[],
   ): Writer | undefined {
-    const { id, sequence = 0, openFrom = 0, isRepeat = false, idempotencyKey, user = '' } = options
-    if ((id ?? idempotencyKey) === undefined || !operations.some(isWrite)) return undefined
+    const { identity, idempotencyKey, user = '' } = options
+    if ((identity ?? idempotencyKey) === undefined || !operations.some(isWrite)) return undefined
     const { clock, mac } = this.#options
     const nowMs = Math.floor(clock.epochMs())
+    const isRepeat = identity?.isRepeat === true
     if (idempotencyKey !== undefined) {
       const recordKey = recordKeyOf(mac(), user, idempotencyKey, operations[0]!.key)
       const fingerprint = fingerprintOf(mac(), operations, requested)
       return { id: fingerprint, recordKey, sequence: 0, openFrom: 0, timeMs: nowMs, isRepeat }
     }
+    const { id, sequence = 0, openFrom = 0, issuedAtMs: clientMs } = identity!
     // No repeat has a later time than the first attempt, whichever clocks the nodes have. So a key
     // that has forgotten that attempt refuses the repeat.
     // The lead may have grown since the first attempt, so a repeat uses the earlier one.
     const earlierLeadMs = isRepeat ? clock.leadMsAt?.(nowMs - earlierLeadAgeMs) : undefined
     const leadMs = Math.min(leadMsOf(clock), earlierLeadMs ?? Number.POSITIVE_INFINITY)
-    const issuedAtMs = Math.min(options.issuedAtMs === undefined ? nowMs : options.issuedAtMs + leadMs, timeMsMax / 2)
+    const issuedAtMs = Math.min(clientMs === undefined ? nowMs : clientMs + leadMs, timeMsMax / 2)
     const timeMs = isRepeat ? issuedAtMs : Math.max(nowMs, issuedAtMs)
-    return { id: this.#scopedId(id!, user), recordKey: undefined, sequence, openFrom, timeMs, isRepeat }
+    return { id: this.#scopedId(id, user), recordKey: undefined, sequence, openFrom, timeMs, isRepeat }
   }
 
   #mutationOf(bucket: Bucket, write: WriteOperation, isReplicated: boolean): Mutation | SunwiseError {
@@ -102,10 +104,10 @@ export class Mutations {
     const given = options.context && this.#contextIn(bucket, key, options.context)
     if (given instanceof SunwiseError) return given
     const context = bucket.conflict === 'lww' ? undefined : given
-    const needsStamp = isReplicated || (context !== undefined && (op === 'put' || options.id !== undefined))
+    const needsStamp = isReplicated || (context !== undefined && (op === 'put' || options.identity !== undefined))
     const stamp = needsStamp ? this.#stampOf(options, context && options.context) : undefined
     // The first attempt of a repeated write may still arrive. If it is blind, its stamp makes it lose.
-    const mayHaveCopies = isReplicated && options.isRepeat === true && context !== undefined
+    const mayHaveCopies = isReplicated && options.identity?.isRepeat === true && context !== undefined
     return {
       kind: op,
       operand: value,
@@ -127,9 +129,10 @@ export class Mutations {
     return { timeUs: this.#lastUs, id: this.#idOf(options, context) }
   }
 
-  #idOf({ id, sequence = 0, user = '' }: WriteOptions, context: Uint8Array | undefined): number {
+  #idOf({ identity, user = '' }: WriteOptions, context: Uint8Array | undefined): number {
     const { random } = this.#options
-    if (id === undefined) return idOfHash({ low: random.u32(), high: random.u32() })
+    if (identity === undefined) return idOfHash({ low: random.u32(), high: random.u32() })
+    const { id, sequence = 0 } = identity
     // The difference wraps around, so that it is a safe integer above 0 for any numbers of a client.
     return this.#scopedId(id - sequence + (id > sequence ? 0 : Number.MAX_SAFE_INTEGER), user, context)
   }

@@ -214,7 +214,7 @@ export class Quorums implements Majorities {
       sloppy: options.sloppy ?? bucket.sloppy,
       durability: options.durability ?? bucket.durability ?? this.#options.durability,
       deadlineMs: this.#deadline(options.timeoutMs),
-      isRepeat: options.isRepeat === true,
+      isRepeat: options.identity?.isRepeat === true,
       signal: options.signal,
       beganMs: options.beganMs,
     }

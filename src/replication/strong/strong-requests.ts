@@ -161,7 +161,7 @@ export class StrongRequests {
   #run(bucket: Bucket, request: ForwardRequest, deadlineMs: number, options: TransactionOptions, done: Done): void {
     const { forwards, localShards, clock } = this.#options
     const { key } = request.operations[0]!
-    const isRepeat = options.isRepeat === true
+    const isRepeat = options.identity?.isRepeat === true
     const offsetMs = request.operations.some(setsExpiry) ? clock.epochMs() - clock.monotonicMs() : undefined
     const responded: Callback<ForwardResult> = (error, result) => {
       if (result === undefined) return done(error)

@@ -13,46 +13,110 @@
  */
 
 import { checkIdempotencyKey } from '../../api/idempotency-key.ts'
-import { incrementOperand, writeKindNames, writeKinds } from '../../api/write-kinds.ts'
+import { incrementOperand, writeKindNames } from '../../api/write-kinds.ts'
 import { durationExpected, isExpiryMs } from '../../base/duration.ts'
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import { quote, suggest } from '../../base/suggestion.ts'
+import { type OperationName, optionsIn, type RequestOption } from '../../replication/request-options.ts'
 import type { BatchOperation, TransactionOperation, WriteOptions } from '../../replication/requests.ts'
 import { decodeBase64, decodeBase64Url } from './base64.ts'
-import { checkNumbering, isWriteId, parseTtlMs, writeIdRule } from './query.ts'
+import { identityOf, isWriteId, parseTtlMs, writeIdRule } from './query.ts'
 import { checkContentType, parseContext } from './request-fields.ts'
+import * as schemas from './schemas.ts'
 import { checkKeyBytes } from './target.ts'
 
-const fieldsOfKey = ['op', 'key', 'key64'] as const
-const fieldsOfCheck = [...fieldsOfKey, 'ifMatch', 'ifNoneMatch']
-/** The fields that JSON spells differently from the library. */
-const jsonNames: Readonly<Record<string, readonly string[]>> = { value: ['value', 'value64'], ttlMs: ['ttl'] }
+type FieldType = {
+  /** Describes the field in the OpenAPI document. */
+  readonly schema: schemas.Schema
+  /** Parses a value that is not undefined. @throws SunwiseError */
+  readonly parse: (value: unknown, name: string) => unknown
+}
+
+/** How JSON spells each type of option. */
+const fieldTypes = {
+  context: { schema: schemas.base64url, parse: (value, name) => parseContext(textOf(value, name, 'BAD_CONTEXT')!) },
+  etags: { schema: { oneOf: [schemas.text, schemas.listOf(schemas.text)] }, parse: etagsOf },
+  star: {
+    schema: { const: '*' },
+    parse: (value, name) => (value === '*' ? value : refuse(`The field ${name} is not "*"`)),
+  },
+  ttl: { schema: schemas.ttl, parse: ttlMsOf },
+  expiry: { schema: schemas.integer, parse: expiryOf },
+  contentType: { schema: schemas.text, parse: (value, name) => checkContentType(textOf(value, name, 'BAD_REQUEST')!) },
+  // `incrementOperand` checks the parts of an increment together.
+  counter: { schema: { oneOf: [{ type: 'integer' }, schemas.text] }, parse: (value) => value },
+  idempotencyKey: { schema: schemas.text, parse: (value) => checkIdempotencyKey(value) },
+  identity: {
+    schema: schemas.writeId,
+    parse: (value, name) => (isWriteId(value) ? value : refuse(`The field ${name} is not ${writeIdRule}`)),
+  },
+} satisfies Readonly<Record<string, FieldType>>
+
+const allOptions = optionsIn('operations')
+/** An option that a whole transaction takes is not a field of its operations. */
+const transactionOptions = allOptions.filter(({ calls, routes }) => !(calls ?? routes)?.includes('transaction'))
+const batchOperations = ['get', ...writeKindNames] as const
+const transactionOperations = [...batchOperations, 'check'] as const
+
+/** Whether a field is a write option by itself, and not a part of the operand or the identity. */
+const isWriteOption = ({ type }: RequestOption): boolean => type !== 'counter' && type !== 'identity'
+
+/** The parsers of options by their JSON names. `option` is undefined for a field that is only checked. */
+const parsers = new Map(
+  allOptions.map((each) => [
+    each.http,
+    { option: isWriteOption(each) ? each.name : undefined, parse: fieldTypes[each.type].parse },
+  ]),
+)
+/** Copies of this object give the options of all operations one shape. */
+const noWriteOptions = Object.fromEntries(
+  [...allOptions.filter(isWriteOption).map(({ name }) => name), 'identity'].map((name) => [name, undefined]),
+)
 
 /** The valid fields of each operation. */
 type FieldTable = ReadonlyMap<unknown, readonly string[]>
 
-const fieldsOfWrites = (common: readonly string[]) =>
-  writeKindNames.map(
-    (op) => [op, [...common, ...writeKinds[op].fields.flatMap((name) => jsonNames[name] ?? name)]] as const,
-  )
-const batchFields: FieldTable = new Map<string, readonly string[]>([
-  ['get', fieldsOfKey],
-  ...fieldsOfWrites([...fieldsOfCheck, 'idempotencyKey', 'writeId', 'sequence', 'openFrom', 'issuedAtMs']),
-])
-const transactionFields: FieldTable = new Map<string, readonly string[]>([
-  ['get', fieldsOfKey],
-  ...fieldsOfWrites(fieldsOfCheck),
-  ['check', fieldsOfCheck],
-])
+function fieldTableOf(names: readonly OperationName[], options: typeof allOptions): FieldTable {
+  const fieldsOf = (op: OperationName): string[] => [
+    'op',
+    'key',
+    'key64',
+    ...(op === 'put' ? ['value', 'value64'] : []),
+    ...options.filter(({ operations }) => operations!.includes(op)).map(({ http }) => http),
+  ]
+  return new Map(names.map((op) => [op, fieldsOf(op)]))
+}
 
-export const operationNames: readonly string[] = ['get', ...writeKindNames]
+function schemaOf(id: string, names: readonly OperationName[], options: typeof allOptions): schemas.Schema {
+  const { text, base64, base64url } = schemas
+  const fields: Record<string, schemas.Schema> = {
+    op: { enum: names },
+    key: text,
+    key64: base64url,
+    value: text,
+    value64: base64,
+  }
+  for (const { http, type, description } of options)
+    fields[http] = { ...fieldTypes[type].schema, ...(description && { description }) }
+  return schemas.named(id, schemas.object(fields, ['op']))
+}
+
+const batchFields = fieldTableOf(batchOperations, allOptions)
+const transactionFields = fieldTableOf(transactionOperations, transactionOptions)
+
+export const batchOperationSchema = schemaOf('BatchOperation', batchOperations, allOptions)
+/** A context is parsed only so that its refusal can say that strong buckets have none. */
+export const transactionOperationSchema = schemaOf(
+  'TransactionOperation',
+  transactionOperations,
+  transactionOptions.filter(({ name }) => name !== 'context'),
+)
 
 function refuse(detail: string, code: ErrorCode = 'UNPROCESSABLE'): never {
   throw new SunwiseError(code, detail)
 }
 
-function textOf(object: Readonly<Record<string, unknown>>, name: string, code: ErrorCode): string | undefined {
-  const value = object[name]
+function textOf(value: unknown, name: string, code: ErrorCode): string | undefined {
   if (value === undefined) return undefined
   if (typeof value !== 'string') refuse(`The field ${name} is not a string`, code)
   if (!value.isWellFormed()) refuse(`The field ${name} has an unpaired surrogate, which UTF-8 cannot encode`, code)
@@ -60,8 +124,8 @@ function textOf(object: Readonly<Record<string, unknown>>, name: string, code: E
 }
 
 function keyOf(object: Readonly<Record<string, unknown>>): Uint8Array {
-  const key = textOf(object, 'key', 'BAD_KEY')
-  const key64 = textOf(object, 'key64', 'BAD_KEY')
+  const key = textOf(object['key'], 'key', 'BAD_KEY')
+  const key64 = textOf(object['key64'], 'key64', 'BAD_KEY')
   if ((key === undefined) === (key64 === undefined))
     refuse('The operation needs exactly one of key and key64', 'BAD_KEY')
   const bytes = key === undefined ? decodeBase64Url(key64!) : Buffer.from(key)
@@ -71,8 +135,8 @@ function keyOf(object: Readonly<Record<string, unknown>>): Uint8Array {
 }
 
 function putValueOf(object: Readonly<Record<string, unknown>>, valueBytesMax: number): Uint8Array {
-  const value = textOf(object, 'value', 'UNPROCESSABLE')
-  const value64 = textOf(object, 'value64', 'UNPROCESSABLE')
+  const value = textOf(object['value'], 'value', 'UNPROCESSABLE')
+  const value64 = textOf(object['value64'], 'value64', 'UNPROCESSABLE')
   if ((value === undefined) === (value64 === undefined)) refuse('A put needs exactly one of value and value64')
   const bytes = value === undefined ? decodeBase64(value64!) : Buffer.from(value)
   if (bytes === undefined) refuse('The field value64 is not base64 with padding')
@@ -99,39 +163,21 @@ function expiryOf(value: unknown): number {
   return refuse('The field expiresAtMs is not a number of milliseconds since 1970', 'BAD_TTL')
 }
 
-function numberOf(object: Readonly<Record<string, unknown>>, name: string): number | undefined {
-  const value = object[name]
-  return value === undefined || isWriteId(value) ? value : refuse(`The field ${name} is not ${writeIdRule}`)
+function etagsOf(value: unknown, name: string): WriteOptions['ifMatch'] {
+  if (typeof value === 'string') return value === '*' ? value : [value]
+  if (Array.isArray(value) && value.every((tag) => typeof tag === 'string')) return value
+  return refuse(`The field ${name} is not "*", an etag or a list of etags`)
 }
 
 function writeOptionsOf(object: Readonly<Record<string, unknown>>, isRepeat: boolean): WriteOptions {
-  const context = textOf(object, 'context', 'BAD_CONTEXT')
-  const contentType = textOf(object, 'contentType', 'BAD_REQUEST')
-  const { ifMatch, ifNoneMatch, ttl, expiresAtMs, idempotencyKey } = object
-  const writeId = numberOf(object, 'writeId')
-  const sequence = numberOf(object, 'sequence')
-  const openFrom = numberOf(object, 'openFrom')
-  checkNumbering({ writeId, sequence, openFrom, isRepeat: false })
-  if (ifNoneMatch !== undefined && ifNoneMatch !== '*') refuse('The field ifNoneMatch is not "*"')
-  let tags: readonly string[] | '*' | undefined
-  if (ifMatch === '*') tags = '*'
-  else if (typeof ifMatch === 'string') tags = [ifMatch]
-  else if (Array.isArray(ifMatch) && ifMatch.every((tag): tag is string => typeof tag === 'string')) tags = ifMatch
-  else if (ifMatch !== undefined) refuse('The field ifMatch is not "*", an etag or a list of etags')
-  return {
-    context: context === undefined ? undefined : parseContext(context),
-    ifMatch: tags,
-    ifNoneMatch: ifNoneMatch === undefined ? undefined : '*',
-    ttlMs: ttl === undefined ? undefined : ttlMsOf(ttl),
-    ...(expiresAtMs === undefined ? {} : { expiresAtMs: expiryOf(expiresAtMs) }),
-    contentType: contentType === undefined ? undefined : checkContentType(contentType),
-    idempotencyKey: checkIdempotencyKey(idempotencyKey),
-    id: writeId,
-    sequence,
-    openFrom,
-    issuedAtMs: numberOf(object, 'issuedAtMs'),
-    isRepeat: (isRepeat && writeId !== undefined) || undefined,
+  const options: Record<string, unknown> = { ...noWriteOptions }
+  for (const name in object) {
+    const parser = parsers.get(name)
+    const value = parser?.parse(object[name], name)
+    if (parser?.option !== undefined) options[parser.option] = value
   }
+  options['identity'] = identityOf(object, isRepeat && object['writeId'] !== undefined)
+  return options
 }
 
 /**
@@ -174,5 +220,5 @@ function operationOf(
     refuse('A check needs exactly one of ifMatch and ifNoneMatch')
   }
   if (op === 'check') return { op, key, options }
-  return op === 'increment' ? { op, key, value: incrementOperand(object), options } : { op, key, options }
+  return op === 'increment' ? { op, key, value: incrementOperand(object['by'], object), options } : { op, key, options }
 }

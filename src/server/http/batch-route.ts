@@ -8,7 +8,7 @@
  * RESPONSE_LIMIT, and the client can repeat them. The first key is returned whatever its size.
  */
 
-import { incrementDescriptions, writeKinds } from '../../api/write-kinds.ts'
+import { writeKinds } from '../../api/write-kinds.ts'
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
 import { checkQuorum } from '../../replication/quorum.ts'
@@ -16,7 +16,7 @@ import type { BatchOperation, BatchResult, TransactionOperation } from '../../re
 import type { Caller } from '../auth/caller.ts'
 import { Operation } from '../client-counters.ts'
 import { authorize, forbidden, withCaller } from './access.ts'
-import { batchOperationOf, operationNames } from './batch-operation.ts'
+import { batchOperationOf, batchOperationSchema } from './batch-operation.ts'
 import type { Front } from './front.ts'
 import { responseHeaders } from './header-names.ts'
 import { slowClientsDetail } from './http-request.ts'
@@ -24,11 +24,12 @@ import { JsonElements } from './json-elements.ts'
 import { findBucket } from './key-routes.ts'
 import type { NodeRequest } from './node-request.ts'
 import { problemOf, problemOfError, problemSchema } from './problem.ts'
+import { parametersOf } from './query.ts'
 import { checkBodyEncoding, readBody } from './request-body.ts'
 import { acceptsLines, mediaTypeOf } from './request-fields.ts'
 import { ResponseStream } from './response-stream.ts'
 import { type Route, type RouteInput, writeErrors } from './route.ts'
-import { base64, base64url, integer, listOf, named, object, text, ttl, versionMembers, writeId } from './schemas.ts'
+import { integer, listOf, named, object, text, versionMembers } from './schemas.ts'
 import { readMembers, receiptMembers, valueBytesOf, writeMembers } from './stored-value.ts'
 
 /** An operation has a dozen fields and a list of etags as members. */
@@ -140,40 +141,6 @@ const receipt = object(
   },
   ['acks', 'replicas', 'sloppy', 'durable', 'epoch'],
 )
-/** The fields that an operation has both in a batch and in a transaction. */
-export const operationFields = {
-  op: { enum: operationNames },
-  key: text,
-  key64: base64url,
-  value: text,
-  value64: base64,
-  ttl,
-  expiresAtMs: integer,
-  contentType: text,
-  ifMatch: { oneOf: [text, { type: 'array', items: text }] },
-  ifNoneMatch: { const: '*' },
-  ...Object.fromEntries(
-    Object.entries(incrementDescriptions).map(([field, description]) => [
-      field,
-      { oneOf: [{ type: 'integer' }, text], description },
-    ]),
-  ),
-}
-const operationSchema = named(
-  'BatchOperation',
-  object(
-    {
-      ...operationFields,
-      context: base64url,
-      idempotencyKey: text,
-      writeId,
-      sequence: writeId,
-      openFrom: writeId,
-      issuedAtMs: writeId,
-    },
-    ['op'],
-  ),
-)
 export const resultSchema = named(
   'BatchResult',
   object(
@@ -201,11 +168,11 @@ export const batchRoute: Route = {
   // Each write also needs `write`.
   access: 'read',
   summary: 'Runs up to 1,000 operations. Not atomic',
-  query: ['timeout', 'r', 'w', 'sloppy', 'durability', 'receipt', 'repeat'],
+  query: parametersOf('batch'),
   headers: ['Content-Type', 'Accept'],
   streamedBody: {
-    'application/json': { ...listOf(operationSchema), maxItems: Limits.batchOperationsMax },
-    [lineType]: operationSchema,
+    'application/json': { ...listOf(batchOperationSchema), maxItems: Limits.batchOperationsMax },
+    [lineType]: batchOperationSchema,
   },
   responses: {
     200: {

@@ -12,7 +12,7 @@ import { encodeBase64Url } from './base64.ts'
 import { findBucket } from './key-routes.ts'
 import { listOptionsOf, requestPage } from './list-route.ts'
 import type { NodeRequest } from './node-request.ts'
-import { type Query, rangeParameters } from './query.ts'
+import { parametersOf, type Query } from './query.ts'
 import { jsonResponse, type Route, respondWith, writeErrors } from './route.ts'
 import { base64url, flag, integer, object } from './schemas.ts'
 
@@ -22,7 +22,7 @@ export const clearRoute: Route = {
   path: '/v1/kv/{bucket}',
   access: 'write',
   summary: 'Deletes all keys with a prefix. Not atomic',
-  query: [...rangeParameters, 'cursor', 'r', 'w', 'sloppy', 'durability', 'timeout'],
+  query: parametersOf('clear'),
   responses: {
     200: jsonResponse(
       'The number of deleted keys. Unless it is complete, repeat the request with the cursor',

@@ -18,6 +18,7 @@ import { documents } from './cluster-schemas.ts'
 import { bodySchema } from './json-body.ts'
 import { findBucket } from './key-routes.ts'
 import type { NodeRequest } from './node-request.ts'
+import { parametersOf } from './query.ts'
 import { jsonResponse, type Route, responding } from './route.ts'
 import { flag, type Schema } from './schemas.ts'
 import { KeyDecoder } from './target.ts'
@@ -55,7 +56,7 @@ const explainKey: Route = {
   // The response shows whether the key has values, and their etags.
   access: 'read',
   summary: 'Returns where a key is stored, and what each replica has',
-  query: ['key64'],
+  query: parametersOf('inspect'),
   responses: { 200: jsonResponse('The partition and replicas of the key', documents.explanation) },
   errors: [...errors, 'BAD_KEY', 'BUCKET_NOT_FOUND'],
   handle(request, { params, query }) {

@@ -18,7 +18,7 @@ import { forbidden, refuse } from './access.ts'
 import type { Front } from './front.ts'
 import type { HttpRequest } from './http-request.ts'
 import type { NodeRequest } from './node-request.ts'
-import { checkNumbering, keyParameters, parseQuery, type Query } from './query.ts'
+import { identityOf, keyParameters, parseQuery, type Query } from './query.ts'
 import { checkBodyEncoding, collectBody } from './request-body.ts'
 import { checkContentType, parseContext, parseEntityTags } from './request-fields.ts'
 import { octetStream, pushContentType, pushReceipt, pushVersion, siblingsJson, valueBytesOf } from './stored-value.ts'
@@ -66,7 +66,7 @@ function writeOptionsOf(
     }
     ifNoneMatch = '*'
   }
-  checkNumbering(query)
+  const identity = identityOf(query, query.isRepeat)
   return {
     w: query.w,
     sloppy: query.sloppy,
@@ -79,11 +79,7 @@ function writeOptionsOf(
     contentType,
     durability: query.durability,
     ownsKey,
-    id: query.writeId,
-    sequence: query.sequence,
-    openFrom: query.openFrom,
-    issuedAtMs: query.issuedAtMs,
-    isRepeat: query.isRepeat || undefined,
+    identity,
     idempotencyKey: checkIdempotencyKey(fields.idempotencyKey),
     user: request.requester.name || undefined,
     signal: request.connection.signal,
@@ -128,7 +124,7 @@ export function parseKeyOperation(request: HttpRequest): KeyOperation {
   const query = parseQuery(target, questionMark, keyParameters[route])
   const op = route === 'post' ? kindOfPost(request, query) : route
   request.operation = Operation[op]
-  const operand = op === 'increment' ? incrementOperand(query) : undefined
+  const operand = op === 'increment' ? incrementOperand(query.increment, query) : undefined
   const bucket = findBucket(front, target.slice(keyPathStart.length, slash))
   if (safe) checkQuorum('r', query.r, bucket)
   else checkQuorum('w', query.w, bucket)
@@ -145,7 +141,7 @@ function kindOfPost({ fields }: HttpRequest, query: Readonly<Query>): WriteKind 
   if ((fields.contentLength ?? '0') !== '0' || fields.transferEncoding !== undefined) {
     throw new SunwiseError('BAD_REQUEST', 'A POST to a key takes no body; use PUT to write a value')
   }
-  if (query.by !== undefined) return 'increment'
+  if (query.increment !== undefined) return 'increment'
   if ((query.min ?? query.max) !== undefined) {
     throw new SunwiseError('BAD_REQUEST', 'The parameters min and max limit an increment; add the parameter increment')
   }
@@ -232,7 +228,7 @@ function respondToWrite(
     return request.respond(200, headers, response.value)
   }
   // The repeat of a numbered write may have changed nothing, so the key may have another value than the body.
-  const isStored = response.siblings === 1 && !options.isRepeat
+  const isStored = response.siblings === 1 && !query.isRepeat
   const returnsValue = value !== undefined && isStored && prefersRepresentation(request.fields.prefer)
   if (!returnsValue || !request.reserveResponse(value.length)) return request.respond(204, headers, undefined)
   headers.push('Preference-Applied', 'return=representation')

@@ -16,7 +16,7 @@ import { slowClientsDetail } from './http-request.ts'
 import { findBucket } from './key-routes.ts'
 import type { NodeRequest } from './node-request.ts'
 import { errorOf, problemOfError } from './problem.ts'
-import { type Query, rangeParameters } from './query.ts'
+import { parametersOf, type Query } from './query.ts'
 import { acceptsLines } from './request-fields.ts'
 import { ResponseStream } from './response-stream.ts'
 import { type Route, readErrors } from './route.ts'
@@ -85,7 +85,7 @@ export const listRoute: Route = {
   path: '/v1/kv/{bucket}',
   access: 'read',
   summary: 'Lists keys, as a page or as a stream of lines',
-  query: [...rangeParameters, 'reverse', 'limit', 'cursor', 'values', 'wholeTransactions', 'r', 'timeout'],
+  query: parametersOf('list'),
   headers: ['Accept'],
   responses: {
     200: {
@@ -122,7 +122,7 @@ export function listOptionsOf(query: Readonly<Query>, limit: number, cursor: Uin
     reverse,
     cursor,
     limit,
-    wholeTransactions: query.wholeTransactions,
+    wholeTransactions: query.wholeTransactions === true,
     values: query.values === true,
     r,
     timeoutMs,

@@ -5,6 +5,7 @@ import { reasonsNotReady } from '../services.ts'
 import { documents } from './cluster-schemas.ts'
 import type { NodeRequest } from './node-request.ts'
 import { pipelineDepthMax } from './pipeline.ts'
+import { parametersOf } from './query.ts'
 import { jsonResponse, type Route, responding, respondWith } from './route.ts'
 import { flag, integer, listOf, named, object, text } from './schemas.ts'
 
@@ -59,7 +60,7 @@ export const nodeRoutes: readonly Route[] = [
     path: '/v1/status',
     access: 'monitor',
     summary: 'Returns the health, problems, tasks and figures of all nodes',
-    query: ['since'],
+    query: parametersOf('status'),
     responses: { 200: jsonResponse('The status, as this node sees it', documents.status) },
     errors: ['OVERLOADED'],
     handle: (request, { query }) => request.front.status(query.sinceMs, request.requester, responding(request)),

@@ -112,7 +112,7 @@ function sharedKindOf({ op, options, query }: KeyOperation): SharedKind | undefi
   if (op !== 'increment' || (options.ifMatch ?? options.ifNoneMatch) !== undefined) return undefined
   if ((query.min ?? query.max) === undefined) return op
   // The buyers of a stock may pass each other, but not the increment that fills it.
-  return query.by!.startsWith('-') ? 'boundedDown' : 'boundedUp'
+  return query.increment!.startsWith('-') ? 'boundedDown' : 'boundedUp'
 }
 
 const conflict = (a: FastRequest, b: FastRequest): boolean =>

@@ -7,120 +7,25 @@
  * wrong guess would list other keys.
  */
 
-import { incrementDescriptions } from '../../api/write-kinds.ts'
 import { durationExpected, formatDurationMs, parseDurationMs, parseTimeoutMs } from '../../base/duration.ts'
 import { type ErrorCode, SunwiseError } from '../../base/errors.ts'
 import { quote, suggest } from '../../base/suggestion.ts'
-import { type Durability, Limits } from '../../config.ts'
-import type { QuorumLevel } from '../../replication/requests.ts'
-import type { IncrementFields } from '../../versions/counter.ts'
+import { Limits } from '../../config.ts'
+import { type CallName, type OptionNameIn, type OptionTable, optionsIn } from '../../replication/request-options.ts'
+import type { QuorumLevel, WriteIdentity } from '../../replication/requests.ts'
 import { decodeBase64Url } from './base64.ts'
 import { base64url, duration, quorum, type Schema, ttl, writeId } from './schemas.ts'
 import { decodePercent } from './target.ts'
 
-/** The parameters whose values are keys, or parts of keys. */
-type KeyName = 'prefix' | 'gt' | 'gte' | 'lt' | 'lte'
+type ParameterOption = OptionNameIn<'routes'>
+type Parsers = typeof parameterTypes
 
-/** Every query parameter of the API. */
-export type QueryName =
-  | 'increment'
-  | 'min'
-  | 'max'
-  | 'r'
-  | 'w'
-  | 'ttl'
-  | 'expiresAtMs'
-  | 'timeout'
-  | 'siblings'
-  | 'key64'
-  | 'sloppy'
-  | 'receipt'
-  | 'durability'
-  | KeyName
-  | `${KeyName}64`
-  | 'reverse'
-  | 'limit'
-  | 'cursor'
-  | 'values'
-  | 'wholeTransactions'
-  | 'since'
-  | 'writeId'
-  | 'sequence'
-  | 'openFrom'
-  | 'issuedAtMs'
-  | 'repeat'
-
-/** The parameters of one request. Missing ones are undefined, or false for flags. */
+/** The parameters of one request, by their names in the table. A missing flag is false. */
 export type Query = {
-  r: QuorumLevel | undefined
-  w: QuorumLevel | undefined
-  /** Infinity for `ttl=none`: the value never expires, even if the bucket has a default. */
-  ttlMs: number | undefined
-  expiresAtMs: number | undefined
-  timeoutMs: number | undefined
-  siblings: 'winner' | 'all' | undefined
-  key64: boolean
-  sloppy: boolean | undefined
-  receipt: boolean
-  durability: Durability | undefined
-  prefix: Uint8Array | undefined
-  gt: Uint8Array | undefined
-  gte: Uint8Array | undefined
-  lt: Uint8Array | undefined
-  lte: Uint8Array | undefined
-  reverse: boolean
-  limit: number | undefined
-  cursor: Uint8Array | undefined
-  values: boolean | undefined
-  wholeTransactions: boolean
-  sinceMs: number | undefined
-  writeId: number | undefined
-  sequence: number | undefined
-  openFrom: number | undefined
-  issuedAtMs: number | undefined
-  isRepeat: boolean
-  /** The parameters `increment`, `min` and `max`, not yet checked. */
-  by: string | undefined
-  min: string | undefined
-  max: string | undefined
+  [Name in ParameterOption]: OptionTable[Name]['type'] extends 'flag'
+    ? boolean
+    : ReturnType<Parsers[OptionTable[Name]['type']]['parse']> | undefined
 }
-
-function emptyQuery(): Query {
-  return {
-    r: undefined,
-    w: undefined,
-    ttlMs: undefined,
-    expiresAtMs: undefined,
-    timeoutMs: undefined,
-    siblings: undefined,
-    key64: false,
-    sloppy: undefined,
-    receipt: false,
-    durability: undefined,
-    prefix: undefined,
-    gt: undefined,
-    gte: undefined,
-    lt: undefined,
-    lte: undefined,
-    reverse: false,
-    limit: undefined,
-    cursor: undefined,
-    values: undefined,
-    wholeTransactions: false,
-    sinceMs: undefined,
-    writeId: undefined,
-    sequence: undefined,
-    openFrom: undefined,
-    issuedAtMs: undefined,
-    isRepeat: false,
-    by: undefined,
-    min: undefined,
-    max: undefined,
-  }
-}
-
-/** The query of a request without parameters. */
-export const noQuery: Readonly<Query> = Object.freeze(emptyQuery())
 
 function refuse(code: ErrorCode, name: string, text: string, expected: string): never {
   throw new SunwiseError(code, `The parameter ${name}=${quote(text)} is not ${expected}`)
@@ -183,20 +88,19 @@ function writeIdOf(name: string, text: string): number {
 }
 
 /**
- * Checks that the parameters or fields that number a write fit together.
+ * Returns the identity that the parameters or fields of a write give it, if any.
  * @throws SunwiseError `BAD_REQUEST`
  */
-export function checkNumbering({
-  writeId,
-  sequence,
-  openFrom,
-  isRepeat,
-}: Pick<Query, 'writeId' | 'sequence' | 'openFrom' | 'isRepeat'>): void {
+export function identityOf(
+  { writeId, sequence, openFrom, issuedAtMs }: Partial<Query>,
+  isRepeat: boolean,
+): WriteIdentity | undefined {
   let problem: string | undefined
   if (writeId === undefined && isRepeat) problem = 'The parameter repeat needs the writeId of the first attempt'
   else if (writeId === undefined && sequence !== undefined) problem = 'A sequence needs the writeId of its client'
   else if ((openFrom ?? 0) > (sequence ?? 0)) problem = 'openFrom needs a sequence that is at least as high'
   if (problem !== undefined) throw new SunwiseError('BAD_REQUEST', problem)
+  return writeId === undefined ? undefined : { id: writeId, sequence, openFrom, issuedAtMs, isRepeat }
 }
 
 function flagOf(name: string, text: string): boolean {
@@ -212,258 +116,102 @@ function bytesOf(name: string, text: string): Uint8Array {
     : scratch.slice(0, bytes)
 }
 
-type Parameter = {
+function bytesOfBase64(name: string, text: string): Uint8Array {
+  const bytes = decodeBase64Url(text)
+  if (bytes !== undefined && bytes.length <= Limits.keyBytesMax) return bytes
+  return refuse('BAD_KEY', name, text, `base64url of at most ${Limits.keyBytesMax} bytes`)
+}
+
+function limitOf(name: string, text: string): number {
+  const limit = naturalOf(text)
+  if (limit !== undefined && limit >= 1 && limit <= Limits.listLimitMax) return limit
+  return refuse('BAD_REQUEST', name, text, `a number from 1 to ${Limits.listLimitMax}`)
+}
+
+function cursorOf(name: string, text: string): Uint8Array {
+  const cursor = text.length === 0 ? undefined : decodeBase64Url(text)
+  return cursor ?? refuse('BAD_CURSOR', name, text, 'a cursor returned by a list')
+}
+
+type ParameterType<Value = unknown> = {
   /** Describes the parameter in the OpenAPI document. */
   readonly schema: Schema
-  /** Parses the raw text into `query`. @throws SunwiseError */
-  assign(query: Query, text: string, name: string): void
+  /** Parses the raw text. @throws SunwiseError */
+  readonly parse: (name: string, text: string) => Value
 }
 
-/** Declares a parameter for a key, and its form in base64url. */
-function parametersOfKey<Name extends KeyName>(
-  field: Name,
-  description: string,
-): Record<Name | `${Name}64`, Parameter> {
-  const text: Parameter = {
-    schema: { type: 'string', description },
-    assign(query, text, name) {
-      query[field] = bytesOf(name, text)
-    },
-  }
-  const base64: Parameter = {
-    schema: { ...base64url, description: `The same as base64url, instead of ${field}` },
-    assign(query, text, name) {
-      const bytes = decodeBase64Url(text)
-      if (bytes === undefined || bytes.length > Limits.keyBytesMax) {
-        refuse('BAD_KEY', name, text, `base64url of at most ${Limits.keyBytesMax} bytes`)
-      }
-      query[field] = bytes
-    },
-  }
-  return { [field]: text, [`${field}64`]: base64 } as Record<Name | `${Name}64`, Parameter>
-}
-
-const boundRule = 'this percent-encoded key. It needs a prefix with a whole {tag}'
-
-/** Declares a part of an increment. key-routes.ts checks the parts together. */
-function parameterOfIncrement(field: keyof IncrementFields): Parameter {
+function oneOf<const Words extends readonly string[]>(...words: Words): ParameterType<Words[number]> {
+  const expected = `${words.slice(0, -1).join(', ')} or ${words.at(-1)}`
   return {
-    schema: { type: 'string', description: incrementDescriptions[field] },
-    assign(query, text) {
-      query[field] = text
-    },
+    schema: { enum: words },
+    parse: (name, text) => (words.includes(text) ? text : refuse('BAD_REQUEST', name, text, expected)),
   }
 }
 
-/** The declaration of every parameter, for both paths. */
-export const queryParameters: Readonly<Record<QueryName, Parameter>> = {
-  increment: parameterOfIncrement('by'),
-  min: parameterOfIncrement('min'),
-  max: parameterOfIncrement('max'),
-  r: {
-    schema: { ...quorum, description: 'Replicas that must respond to a read' },
-    assign(query, text, name) {
-      query.r = parseQuorum(name, text)
-    },
-  },
-  w: {
-    schema: { ...quorum, description: 'Replicas that must acknowledge a write' },
-    assign(query, text, name) {
-      query.w = parseQuorum(name, text)
-    },
-  },
-  ttl: {
-    schema: {
-      ...ttl,
-      description:
-        'Time to live with its unit (250ms, 30s, 5m, 2h, 7d); none disables expiry, even if the bucket has a default',
-    },
-    assign(query, text) {
-      query.ttlMs = parseTtlMs(text)
-    },
-  },
-  expiresAtMs: {
-    schema: {
-      type: 'integer',
-      description: 'When the value expires, in milliseconds since 1970; an alternative to ttl',
-    },
-    assign(query, text, name) {
-      // Fewer digits would be seconds, and the value would expire at once.
-      if (!/^[1-9]\d{11,12}$/.test(text)) refuse('BAD_TTL', name, text, 'milliseconds since 1970')
-      query.expiresAtMs = Number(text)
-    },
-  },
-  timeout: {
-    schema: {
-      ...duration,
-      description: `Time limit with its unit; the default is ${formatDurationMs(Limits.timeoutMsDefault)}`,
-    },
-    assign(query, text, name) {
-      query.timeoutMs = durationMsOf('BAD_TIMEOUT', name, text, Limits.timeoutMsMax, parseTimeoutMs(text))
-    },
-  },
-  siblings: {
-    schema: {
-      enum: ['winner', 'all'],
-      description:
-        'winner returns only the deterministic winner among siblings; all always returns a list, with status 200',
-    },
-    assign(query, text, name) {
-      if (text !== 'winner' && text !== 'all') refuse('BAD_REQUEST', name, text, 'winner or all')
-      query.siblings = text
-    },
-  },
-  key64: {
-    schema: {
-      const: '1',
-      description: 'The key in the path is base64url. Use it for keys that a client or a proxy may rewrite',
-    },
-    assign(query, text, name) {
-      query.key64 = flagOf(name, text)
-    },
-  },
-  sloppy: {
-    schema: {
-      enum: ['0', '1'],
-      description:
-        'Whether other nodes may act as fallbacks for unreachable replicas; defaults to the setting of the bucket',
-    },
-    assign(query, text, name) {
-      if (text !== '0' && text !== '1') refuse('BAD_REQUEST', name, text, '0 or 1')
-      query.sloppy = text === '1'
-    },
-  },
-  receipt: {
-    schema: {
-      const: '1',
-      description: 'Reports which nodes responded, as JSON in the Sunwise-Receipt header or in each result of a batch',
-    },
-    assign(query, text, name) {
-      query.receipt = flagOf(name, text)
-    },
-  },
-  durability: {
-    schema: {
-      enum: ['sync', 'interval', 'os'],
-      description:
-        'When the write is acknowledged. sync: after fdatasync. interval: after write, with a periodic fdatasync. os: after write',
-    },
-    assign(query, text, name) {
-      if (text !== 'sync' && text !== 'interval' && text !== 'os') {
-        refuse('BAD_REQUEST', name, text, 'sync, interval or os')
-      }
-      query.durability = text
-    },
-  },
-  ...parametersOfKey('prefix', 'Only keys that begin with these percent-encoded bytes'),
-  ...parametersOfKey('gt', `Only keys after ${boundRule}`),
-  ...parametersOfKey('gte', `Only keys from ${boundRule}`),
-  ...parametersOfKey('lt', `Only keys before ${boundRule}`),
-  ...parametersOfKey('lte', `Only keys up to ${boundRule}`),
-  reverse: {
-    schema: { const: '1', description: 'Lists the greatest key first. It needs a prefix with a whole {tag}' },
-    assign(query, text, name) {
-      query.reverse = flagOf(name, text)
-    },
-  },
-  limit: {
-    schema: {
-      type: 'integer',
-      minimum: 1,
-      maximum: Limits.listLimitMax,
-      description: `Maximum number of keys; the default is ${Limits.listLimitDefault} for a page, and unlimited for a stream`,
-    },
-    assign(query, text, name) {
-      const limit = naturalOf(text)
-      if (limit === undefined || limit < 1 || limit > Limits.listLimitMax) {
-        refuse('BAD_REQUEST', name, text, `a number from 1 to ${Limits.listLimitMax}`)
-      }
-      query.limit = limit
-    },
-  },
-  cursor: {
-    schema: { ...base64url, description: 'Cursor of the previous page. Repeat the other parameters with it' },
-    assign(query, text, name) {
-      const cursor = text.length === 0 ? undefined : decodeBase64Url(text)
-      query.cursor = cursor ?? refuse('BAD_CURSOR', name, text, 'a cursor returned by a list')
-    },
-  },
-  values: {
-    schema: {
-      enum: ['0', '1'],
-      description: 'With 1, a list also returns values, etags and contexts. With 0, a read returns only its headers',
-    },
-    assign(query, text, name) {
-      if (text !== '0' && text !== '1') refuse('BAD_REQUEST', name, text, '0 or 1')
-      query.values = text === '1'
-    },
-  },
-  wholeTransactions: {
-    schema: { enum: ['0', '1'], description: 'With 1, a list shows each transaction with all its keys or with none' },
-    assign(query, text, name) {
-      if (text !== '0' && text !== '1') refuse('BAD_REQUEST', name, text, '0 or 1')
-      query.wholeTransactions = text === '1'
-    },
-  },
-  since: {
-    schema: { type: 'integer', description: 'Adds the samples and events after this time, in milliseconds since 1970' },
-    assign(query, text, name) {
-      if (!/^\d{1,15}$/.test(text)) refuse('BAD_REQUEST', name, text, 'milliseconds since 1970')
-      query.sinceMs = Number(text)
-    },
-  },
-  // Not a header: the fast path parses the headers of a connection again only when they change.
-  writeId: {
-    schema: {
-      ...writeId,
-      description: 'A random id of this write, or with sequence of its client. The same in all attempts',
-    },
-    assign(query, text, name) {
-      query.writeId = writeIdOf(name, text)
-    },
-  },
-  sequence: {
-    schema: { ...writeId, description: 'The number of this write among those with the same writeId' },
-    assign(query, text, name) {
-      query.sequence = writeIdOf(name, text)
-    },
-  },
-  openFrom: {
-    schema: { ...writeId, description: 'The client no longer waits for its writes to this key with lower sequences' },
-    assign(query, text, name) {
-      query.openFrom = writeIdOf(name, text)
-    },
-  },
-  issuedAtMs: {
-    schema: { ...writeId, description: "The time of the first attempt by the client's clock, in ms since 1970" },
-    assign(query, text, name) {
-      query.issuedAtMs = writeIdOf(name, text)
-    },
-  },
-  repeat: {
-    schema: { const: '1', description: 'An earlier attempt with the same writeId and sequence may have been applied' },
-    assign(query, text, name) {
-      query.isRepeat = flagOf(name, text)
-    },
-  },
+function epochMs(digits: RegExp, code: ErrorCode): ParameterType<number> {
+  return {
+    schema: { type: 'integer' },
+    parse: (name, text) => (digits.test(text) ? Number(text) : refuse(code, name, text, 'milliseconds since 1970')),
+  }
 }
 
-export const numberingParameters = ['writeId', 'sequence', 'openFrom', 'issuedAtMs', 'repeat'] as const
+const bit = oneOf('0', '1')
 
-const ofEveryWrite = ['timeout', 'key64', 'receipt', ...numberingParameters] as const
+/** How a query spells each type of option. */
+const parameterTypes = {
+  flag: { schema: { const: '1' }, parse: flagOf },
+  boolean: { schema: bit.schema, parse: (name, text) => bit.parse(name, text) === '1' },
+  quorum: { schema: quorum, parse: parseQuorum },
+  durability: oneOf('sync', 'interval', 'os'),
+  siblings: oneOf('winner', 'all'),
+  timeout: {
+    schema: duration,
+    parse: (name, text) => durationMsOf('BAD_TIMEOUT', name, text, Limits.timeoutMsMax, parseTimeoutMs(text)),
+  },
+  ttl: { schema: ttl, parse: (_name, text) => parseTtlMs(text) },
+  // Fewer digits would be seconds, and the value would expire at once.
+  expiry: epochMs(/^[1-9]\d{11,12}$/, 'BAD_TTL'),
+  time: epochMs(/^\d{1,15}$/, 'BAD_REQUEST'),
+  // `incrementOperand` checks the parts of an increment together.
+  counter: { schema: { type: 'string' }, parse: (_name, text) => text },
+  identity: { schema: writeId, parse: writeIdOf },
+  key: { schema: { type: 'string' }, parse: bytesOf },
+  limit: { schema: { type: 'integer', minimum: 1, maximum: Limits.listLimitMax }, parse: limitOf },
+  cursor: { schema: base64url, parse: cursorOf },
+} satisfies Readonly<Record<string, ParameterType>>
 
-/** The parameters of the requests for single keys. */
+type Parameter = ParameterType & { readonly option: ParameterOption }
+
+/** Returns the parameters of a route, or of all routes. A key has a second one in base64url. */
+function parametersByName(route?: CallName): ReadonlyMap<string, Parameter> {
+  const parameters = new Map<string, Parameter>()
+  for (const { name: option, http, type, description } of optionsIn('routes', route)) {
+    const { schema, parse } = parameterTypes[type]
+    parameters.set(http, { option, schema: { ...schema, description }, parse })
+    if (type !== 'key') continue
+    const schema64 = { ...base64url, description: `The same as base64url, instead of ${http}` }
+    parameters.set(`${http}64`, { option, schema: schema64, parse: bytesOfBase64 })
+  }
+  return parameters
+}
+
+export const queryParameters = parametersByName()
+
+/** Returns the names of the parameters of a route. */
+export const parametersOf = (route: CallName): readonly string[] => [...parametersByName(route).keys()]
+
+/** The parameters of the requests for single keys. Those of an increment include those of a touch. */
 export const keyParameters = {
-  get: ['r', 'timeout', 'siblings', 'values', 'key64', 'receipt'],
-  put: [...ofEveryWrite, 'w', 'sloppy', 'durability', 'ttl', 'expiresAtMs'],
-  delete: [...ofEveryWrite, 'w', 'sloppy', 'durability'],
-  post: [...ofEveryWrite, 'ttl', 'expiresAtMs', 'increment', 'min', 'max'],
-} as const satisfies Readonly<Record<string, readonly QueryName[]>>
+  get: parametersOf('get'),
+  put: parametersOf('put'),
+  delete: parametersOf('delete'),
+  post: parametersOf('increment'),
+}
 
-/** The parameters that select the keys of a list. */
-export const rangeParameters = (['prefix', 'gt', 'gte', 'lt', 'lte'] as const).flatMap(
-  (name) => [name, `${name}64`] as const,
-)
+/** The query of a request without parameters. It is not frozen, because that makes copies slow. */
+export const noQuery = Object.fromEntries(
+  optionsIn('routes').map(({ name, type }) => [name, type === 'flag' ? false : undefined]),
+) as Readonly<Query>
 
 /**
  * Parses the parameters after the `?` at `questionMark`, which is -1 if there are none. `allowed`
@@ -471,28 +219,27 @@ export const rangeParameters = (['prefix', 'gt', 'gte', 'lt', 'lte'] as const).f
  * @throws SunwiseError `BAD_REQUEST`, or the code of the parameter (`BAD_QUORUM`, `BAD_TTL`,
  * `BAD_TIMEOUT`, `BAD_KEY`, `BAD_CURSOR`)
  */
-export function parseQuery(target: string, questionMark: number, allowed: readonly QueryName[]): Readonly<Query> {
+export function parseQuery(target: string, questionMark: number, allowed: readonly string[]): Readonly<Query> {
   if (questionMark === -1 || questionMark === target.length - 1) return noQuery
-  const query = emptyQuery()
-  const seen: string[] = []
+  const query: Record<ParameterOption, unknown> = { ...noQuery }
   for (let start = questionMark + 1; start <= target.length; ) {
     const ampersand = target.indexOf('&', start)
     const end = ampersand === -1 ? target.length : ampersand
     const equals = target.indexOf('=', start)
     const nameEnd = equals === -1 || equals > end ? end : equals
     const name = target.slice(start, nameEnd)
-    const known = allowed.find((candidate) => candidate === name)
+    const known = allowed[allowed.indexOf(name)]
     if (known === undefined) {
       throw new SunwiseError(
         'BAD_REQUEST',
         `The query parameter ${quote(name)} is not supported by this route${suggest(name, allowed)}`,
       )
     }
-    const slot = known.endsWith('64') ? known.slice(0, -2) : known
-    if (seen.includes(slot)) throw new SunwiseError('BAD_REQUEST', `The query parameter ${quote(name)} is given twice`)
-    seen.push(slot)
-    queryParameters[known].assign(query, nameEnd === end ? '' : target.slice(nameEnd + 1, end), known)
+    const { option, parse } = queryParameters.get(known)!
+    if (query[option] !== noQuery[option])
+      throw new SunwiseError('BAD_REQUEST', `The query parameter ${quote(name)} is given twice`)
+    query[option] = parse(known, nameEnd === end ? '' : target.slice(nameEnd + 1, end))
     start = end + 1
   }
-  return query
+  return query as Query
 }

@@ -3,7 +3,7 @@ import type { FastifySchema, FastifySchemaCompiler } from 'fastify'
 import { SunwiseError } from '../../base/errors.ts'
 import { bucketNameRule, isUserName, userNameRule } from '../../cluster/names.ts'
 import { Limits } from '../../config.ts'
-import { parseQuery, type QueryName, queryParameters } from './query.ts'
+import { parseQuery, queryParameters } from './query.ts'
 import type { Route } from './route.ts'
 import { type ObjectSchema, object, type Schema, text } from './schemas.ts'
 import { bucketNameOf } from './target.ts'
@@ -42,7 +42,7 @@ export function urlOf({ path }: Route): string {
 /** Returns the schemas of a route's path and query. */
 export function requestSchemaOf({ path, query = [], isProbe }: Route): FastifySchema {
   const params = [...path.matchAll(/\{(\w+)\}/g)].map(([, name]) => [name, pathParameters[name!]!.schema])
-  const parameters = query.map((name) => [name, queryParameters[name].schema])
+  const parameters = query.map((name) => [name, queryParameters.get(name)!.schema])
   return {
     params: object(Object.fromEntries(params)),
     ...(isProbe ? {} : { querystring: object(Object.fromEntries(parameters)) }),
@@ -57,7 +57,7 @@ export const compileValidator: FastifySchemaCompiler<ObjectSchema> = ({ schema, 
   const names = Object.keys(schema.properties)
   const parse = (raw: Readonly<Record<string, string>>): unknown =>
     httpPart === 'querystring'
-      ? parseQuery(`?${raw['text'] ?? ''}`, 0, names as QueryName[])
+      ? parseQuery(`?${raw['text'] ?? ''}`, 0, names)
       : Object.fromEntries(names.map((name) => [name, pathParameters[name]!.parse(raw[name === 'key' ? '*' : name]!)]))
   return (raw) => {
     try {

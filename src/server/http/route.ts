@@ -9,7 +9,7 @@ import type { Action } from '../auth/caller.ts'
 import { refuse } from './access.ts'
 import type { RequestHeaderName, ResponseHeaderName } from './header-names.ts'
 import type { NodeRequest } from './node-request.ts'
-import type { Query, QueryName } from './query.ts'
+import type { Query } from './query.ts'
 import type { ObjectSchema, Schema } from './schemas.ts'
 
 /**
@@ -46,7 +46,8 @@ export type Route<Body = unknown> = {
    * parameters against caches, and haproxy uses OPTIONS. A probe accepts all of that.
    */
   readonly isProbe?: true
-  readonly query?: readonly QueryName[]
+  /** From `parametersOf`. */
+  readonly query?: readonly string[]
   readonly headers?: readonly RequestHeaderName[]
   /** A small JSON object, which is read and validated before the handler runs. */
   readonly body?: ObjectSchema

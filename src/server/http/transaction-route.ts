@@ -10,21 +10,16 @@ import { Limits } from '../../config.ts'
 import type { TransactionOperation } from '../../replication/requests.ts'
 import { Operation } from '../client-counters.ts'
 import { authorize } from './access.ts'
-import { transactionOperationOf } from './batch-operation.ts'
-import { bytesExpected, elementLimits, operationFields, resultSchema, writeResults } from './batch-route.ts'
+import { transactionOperationOf, transactionOperationSchema } from './batch-operation.ts'
+import { bytesExpected, elementLimits, resultSchema, writeResults } from './batch-route.ts'
 import { JsonElements } from './json-elements.ts'
 import { findBucket } from './key-routes.ts'
 import type { NodeRequest } from './node-request.ts'
-import { checkNumbering, numberingParameters } from './query.ts'
+import { identityOf, parametersOf } from './query.ts'
 import { checkBodyEncoding, readBody } from './request-body.ts'
 import { mediaTypeOf } from './request-fields.ts'
 import { type Route, type RouteInput, writeErrors } from './route.ts'
-import { listOf, named, object } from './schemas.ts'
-
-const operationSchema = named(
-  'TransactionOperation',
-  object({ ...operationFields, op: { enum: [...operationFields.op.enum, 'check'] } }, ['op']),
-)
+import { listOf } from './schemas.ts'
 
 export const transactionRoute: Route = {
   operationId: 'transaction',
@@ -33,9 +28,11 @@ export const transactionRoute: Route = {
   // A transaction that writes also needs `write`.
   access: 'read',
   summary: 'Runs operations on keys with one {tag} in a strong bucket, all or none',
-  query: ['timeout', 'receipt', ...numberingParameters],
+  query: parametersOf('transaction'),
   headers: ['Content-Type', 'Idempotency-Key'],
-  streamedBody: { 'application/json': { ...listOf(operationSchema), maxItems: Limits.transactionOperationsMax } },
+  streamedBody: {
+    'application/json': { ...listOf(transactionOperationSchema), maxItems: Limits.transactionOperationsMax },
+  },
   responses: {
     200: {
       description: 'All operations were applied. One result per operation',
@@ -59,20 +56,13 @@ function handleTransaction(request: NodeRequest, { params, query }: RouteInput<u
   const { front, fields } = request
   request.operation = Operation.transaction
   const bucket = findBucket(front, params.bucket)
-  checkNumbering(query)
+  const identity = identityOf(query, query.isRepeat)
   checkBodyEncoding(request)
   if (mediaTypeOf(fields.contentType) !== 'application/json') {
     throw new SunwiseError('UNSUPPORTED_MEDIA_TYPE', 'A transaction must be application/json: an array of operations')
   }
-  const { timeoutMs, writeId: id, sequence, openFrom, issuedAtMs, isRepeat } = query
-  const identity = {
-    id,
-    sequence,
-    openFrom,
-    issuedAtMs,
-    isRepeat,
-    idempotencyKey: checkIdempotencyKey(fields.idempotencyKey),
-  }
+  const { timeoutMs } = query
+  const idempotencyKey = checkIdempotencyKey(fields.idempotencyKey)
   const valueBytesMax = Math.min(front.limits.valueBytesMax, bucket.valueBytesMax)
   const operations: TransactionOperation[] = []
   const elements = new JsonElements('array', elementLimits, (element) =>
@@ -83,7 +73,13 @@ function handleTransaction(request: NodeRequest, { params, query }: RouteInput<u
       new SunwiseError(code, message, { outcome: 'none', extra: { ...extra, operation: operations.length } }),
     )
   const run = (): void => {
-    const options = { ...identity, user: request.requester.name, timeoutMs, signal: request.connection.signal }
+    const options = {
+      identity,
+      idempotencyKey,
+      user: request.requester.name,
+      timeoutMs,
+      signal: request.connection.signal,
+    }
     request.whenCapacityIsFree(bytesExpected(front, operations), 1, timeoutMs, (ended) =>
       front.coordinator.transact(bucket, operations, options, (failure, response) => {
         try {

@@ -72,13 +72,13 @@ test('Mutations: all nodes give a repeated write the same id, and other writes d
     const { replicated, contextOf } = fixture(undefined, node)
     const [first, second] = [contextOf(1), contextOf(2)]
     const repeatable: WriteOptions[] = [
-      { id: 5 },
-      { id: 5, context: first },
-      { id: 5, context: second },
-      { id: 6, context: first },
-      { id: 5, user: 'ada' },
-      { id: 5, user: 'ada', context: first },
-      { id: 5, user: 'bob' },
+      { identity: { id: 5 } },
+      { identity: { id: 5 }, context: first },
+      { identity: { id: 5 }, context: second },
+      { identity: { id: 6 }, context: first },
+      { identity: { id: 5 }, user: 'ada' },
+      { identity: { id: 5 }, user: 'ada', context: first },
+      { identity: { id: 5 }, user: 'bob' },
     ]
     return [{}, {}, ...repeatable].map((options) => replicated(options).stamp!.id)
   }
@@ -92,9 +92,9 @@ test('Mutations keeps the id of a repeat with a context, and no other', () => {
   const { replicated, contextOf } = fixture()
   const context = contextOf(1)
   const options: WriteOptions[] = [
-    { id: 5, context },
-    { id: 5, isRepeat: true },
-    { id: 5, context, isRepeat: true },
+    { identity: { id: 5 }, context },
+    { identity: { id: 5, isRepeat: true } },
+    { identity: { id: 5, isRepeat: true }, context },
   ]
   assert.deepEqual(
     options.map((each) => replicated(each).isIdKept),
@@ -105,7 +105,7 @@ test('Mutations keeps the id of a repeat with a context, and no other', () => {
 test('Mutations: a sole replica gets a stamp only if the write has a context', () => {
   const { alone, contextOf } = fixture()
   const context = contextOf(1)
-  const made = [{}, { id: 5 }, { context }, { id: 5, context }].map((each) => alone(each))
+  const made = [{}, { identity: { id: 5 } }, { context }, { identity: { id: 5 }, context }].map((each) => alone(each))
   assert.deepEqual(
     made.map(({ stamp }) => stamp !== undefined),
     [false, false, true, true],
@@ -139,9 +139,9 @@ test('Mutations: no clock makes the repeat of a numbered write run again in a st
   for (const [client, first, leader, second] of offsetsMs.flatMap((a) =>
     offsetsMs.flatMap((b) => offsetsMs.flatMap((c) => offsetsMs.map((d) => [a, b, c, d] as const))),
   )) {
-    const options = { id: 7, sequence: 1, openFrom: 1, issuedAtMs: nowMs + client }
-    const stored = withResponse(emptyNote, nodeAt(first).writerOf(options, puts, [])!, Uint8Array.of(0)) as Note
-    const repeat = nodeAt(second).writerOf({ ...options, isRepeat: true }, puts, [])!
+    const identity = { id: 7, sequence: 1, openFrom: 1, issuedAtMs: nowMs + client }
+    const stored = withResponse(emptyNote, nodeAt(first).writerOf({ identity }, puts, [])!, Uint8Array.of(0)) as Note
+    const repeat = nodeAt(second).writerOf({ identity: { ...identity, isRepeat: true } }, puts, [])!
     const response = earlierResponse(withoutOldResponses(stored, nowMs + leader), repeat, 0)
     assert.ok(response !== undefined, `offsets ${[client, first, leader, second]}`)
   }
@@ -150,12 +150,14 @@ test('Mutations: no clock makes the repeat of a numbered write run again in a st
 test('Mutations: a request that changes nothing has no writer, so a reader leaves no stored response', () => {
   const { mutations } = fixture()
   const reads = [operationOf('get', 'key'), operationOf('check', 'key')]
-  assert.equal(mutations.writerOf({ id: 7, idempotencyKey: 'once' }, reads, []), undefined)
+  assert.equal(mutations.writerOf({ identity: { id: 7 }, idempotencyKey: 'once' }, reads, []), undefined)
 })
 
 test('Mutations: two users who send the same id are two writers of a strong key', () => {
   const { mutations } = fixture()
-  const ids = [undefined, 'ada', 'bob', 'ada'].map((user) => mutations.writerOf({ id: 7, user }, puts, [])!.id)
+  const ids = [undefined, 'ada', 'bob', 'ada'].map(
+    (user) => mutations.writerOf({ identity: { id: 7 }, user }, puts, [])!.id,
+  )
   assert.deepEqual([new Set(ids).size, ids[1]], [3, ids[3]])
 })
 
@@ -163,7 +165,7 @@ test('Mutations: any numbers of a client give different ids, which a stamp can s
   const { replicated } = fixture()
   const numbers = [1, 2, 2 ** 52, Number.MAX_SAFE_INTEGER - 1, Number.MAX_SAFE_INTEGER]
   for (const id of numbers) {
-    const ids = numbers.map((sequence) => replicated({ id, sequence }).stamp!.id)
+    const ids = numbers.map((sequence) => replicated({ identity: { id, sequence } }).stamp!.id)
     assert.ok(new Set(ids).size === ids.length && ids.every((each) => Number.isSafeInteger(each) && each > 0), `${ids}`)
   }
 })

@@ -8,15 +8,15 @@ const path = '/v1/kv/default/k'
 const json = { 'Content-Type': 'application/json' }
 
 const identityOf = (options: unknown): unknown[] => {
-  const { id, isRepeat, idempotencyKey } = options as WriteOptions
-  return [id, isRepeat, idempotencyKey]
+  const { identity, idempotencyKey } = options as WriteOptions
+  return [identity?.id, identity?.isRepeat, idempotencyKey]
 }
 
 testEveryPath('A write passes its id, its repeat flag and its Idempotency-Key to the coordinator', async (start) => {
   await using harness = await start()
   const { coordinator } = harness
   await harness.call('PUT', `${path}?writeId=9007199254740991`, { body: 'v' })
-  assert.deepEqual(identityOf(coordinator.lastOptions), [Number.MAX_SAFE_INTEGER, undefined, undefined])
+  assert.deepEqual(identityOf(coordinator.lastOptions), [Number.MAX_SAFE_INTEGER, false, undefined])
   await harness.call('DELETE', `${path}?writeId=7&repeat=1`, { headers: { 'Idempotency-Key': 'order-1' } })
   assert.deepEqual(identityOf(coordinator.lastOptions), [7, true, 'order-1'])
 

@@ -216,7 +216,7 @@ test('Steps: on a full disk, reads, deletes and failed conditions go on, and val
   run.clock.advance(1)
   run.fillDisk()
   assert.deepEqual([run.write(a, 'longer'), run.write('new', '')], ['DISK_FULL', 'DISK_FULL'])
-  assert.equal(run.write(a, '11', { ifNoneMatch: '*', id: 5 }), 'PRECONDITION_FAILED')
+  assert.equal(run.write(a, '11', { ifNoneMatch: '*', identity: { id: 5 } }), 'PRECONDITION_FAILED')
   run.write(b, undefined, { idempotencyKey: 'once' })
   assert.equal(run.values(a, b, c), '1 - -')
 })
@@ -237,11 +237,11 @@ test('Steps: the ETags of a single node grow across a purge, a restart or reshar
 
 test('Steps: a single node takes the writes of clients after its clock was set back', () => {
   const run = new Run()
-  run.write(a, '1', { id: 1 })
+  run.write(a, '1', { identity: { id: 1 } })
   run.clock.advance(3 * Limits.repeatMsMax)
-  run.write(a, '2', { id: 2 })
+  run.write(a, '2', { identity: { id: 2 } })
   run.clock.jumpEpoch(-86_400_000)
-  run.write(a, '3', { id: 3 })
+  run.write(a, '3', { identity: { id: 3 } })
   assert.equal(run.values(a), '3')
 })
 

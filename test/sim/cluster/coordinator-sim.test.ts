@@ -298,7 +298,7 @@ test('Coordinator: a write takes 4 peer messages on a replica, and 6 on another 
       return response
     }
     counted('A put', 'first', {})
-    const { context } = counted('A put with an id', 'second', { id: 1 + sim.nodes.indexOf(at) })
+    const { context } = counted('A put with an id', 'second', { identity: { id: 1 + sim.nodes.indexOf(at) } })
     counted('A put with a context', 'third', { context })
     // This one needs a second pass, because a stamp does not replace a write with a context.
     client.put(at, 'key', 'fourth')

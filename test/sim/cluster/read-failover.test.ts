@@ -83,7 +83,7 @@ test('Coordinator: with two full disks a write names them, and reads go on', () 
   assert.ok(message!.includes(`${first.nodeId} cannot store the newer version (DISK_FULL)`), message!)
   assert.deepEqual(client.values(free, 'key', 'one'), ['failed'])
   // A repeated put reads first, but its client cannot lower r.
-  const { error } = client.attempt(free, 'key', 'value', { id: 7, isRepeat: true })
+  const { error } = client.attempt(free, 'key', 'value', { identity: { id: 7, isRepeat: true } })
   assert.match(error!.message, /^Cannot write to 2 .* cannot store the newer version .* See "sunwise status"$/)
 })
 

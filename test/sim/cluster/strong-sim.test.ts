@@ -292,7 +292,7 @@ test('Strong buckets: a batch that its client repeated elsewhere does not go on 
   const { sim, client, leader, second, third } = simCluster('paused batch')
   const operationsOf = (isRepeat: boolean) =>
     [1, 2].map((sequence) => {
-      const options = { id: 7, sequence, openFrom: 1, issuedAtMs, isRepeat }
+      const options = { identity: { id: 7, sequence, openFrom: 1, issuedAtMs, isRepeat } }
       return { op: 'increment', key: Buffer.from('{key}count'), value: Buffer.from('1'), options } as const
     })
   const issuedAtMs = Math.floor(second.clock.epochMs())

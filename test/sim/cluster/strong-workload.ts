@@ -37,7 +37,7 @@ type Pending = {
   readonly client: Client
   readonly bucket: TopologyBucket
   readonly request: StrongRequest
-  readonly name: Pick<TransactionOptions, 'id' | 'sequence' | 'idempotencyKey'>
+  readonly name: Pick<TransactionOptions, 'identity' | 'idempotencyKey'>
   /** `ClusterSim.leaps.length` when it began. */
   readonly leaps: number
   attempts: number
@@ -182,7 +182,8 @@ export class StrongWorkload {
     }
     const number = this.history.requests.push(request)
     const sequence = ++library.lastSequence
-    const names = [{}, { id: library.id, sequence }, { id: library.id, sequence }, { idempotencyKey: `key${number}` }]
+    const identity = { id: library.id, sequence }
+    const names = [{}, { identity }, { identity }, { idempotencyKey: `key${number}` }]
     const name = this.#features.has('retries') && operations.some(isWrite) ? random.pick(names) : {}
     library.open.add(sequence)
     const end = (): void => {
@@ -229,8 +230,12 @@ export class StrongWorkload {
       if (isRepeat && !this.#isRemembered(pending)) return
       request.unsettled++
       request.receivedAt = events.nowMs
-      const numbering = name.id === undefined ? {} : { openFrom: Math.min(name.sequence!, ...client.library.open) }
-      send(node, pending, { ...name, ...numbering, isRepeat, signal, timeoutMs: leftMs }, (response) => {
+      const identity = name.identity && {
+        ...name.identity,
+        openFrom: Math.min(name.identity.sequence!, ...client.library.open),
+        isRepeat,
+      }
+      send(node, pending, { ...name, identity, signal, timeoutMs: leftMs }, (response) => {
         sim.note('s', request.label, response instanceof SunwiseError ? response.code : response.kind, 0)
         if (response instanceof SunwiseError) {
           if (response.outcome === 'none') request.unsettled--
@@ -255,8 +260,8 @@ export class StrongWorkload {
   }
 
   #mayRepeat(pending: Pending): boolean {
-    const { id, idempotencyKey } = pending.name
-    return (id ?? idempotencyKey) !== undefined && pending.attempts < attemptsMax && this.#isRemembered(pending)
+    const { identity, idempotencyKey } = pending.name
+    return (identity ?? idempotencyKey) !== undefined && pending.attempts < attemptsMax && this.#isRemembered(pending)
   }
 
   /** Whether a repeat is in time by the clocks of all nodes (docs/guarantees.md). */

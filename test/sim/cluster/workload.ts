@@ -341,7 +341,10 @@ export class Workload {
     const key = bytesOf(drawn.key)
     if (drawn.write === undefined) return { op: 'get', key }
     const { kind, id } = drawn.write
-    const options = repeats > 0 && drawn.options.id !== undefined ? { ...drawn.options, isRepeat: true } : drawn.options
+    const options =
+      repeats > 0 && drawn.options.identity !== undefined
+        ? { ...drawn.options, identity: { id, isRepeat: true } }
+        : drawn.options
     return kind === 'put' ? { op: kind, key, value: this.#valueOf(id), options } : { op: kind, key, options }
   }
 
@@ -446,7 +449,7 @@ export class Workload {
       w: this.#drawLevel(space),
       context: known?.context,
       ttlMs,
-      ...(hasId ? { id: write.id, user: random.chance(1, 2) ? 'ada' : undefined } : {}),
+      ...(hasId ? { identity: { id: write.id }, user: random.chance(1, 2) ? 'ada' : undefined } : {}),
       ...(this.#features.has('levels') && random.chance(1, 8) ? { sloppy: true } : {}),
     }
     return { key, write, options, isRepeated: hasId && random.chance(3, 4) }

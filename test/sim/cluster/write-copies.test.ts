@@ -48,13 +48,13 @@ for (const kind of ['blind write', 'write with a context'] as const) {
       const { sim, client, replicas, other, context } = simCluster('repeated')
       const [first, second] = replicas
       const signal = { aborted: false }
-      const options = { id: 7, context: kind === 'blind write' ? undefined : context }
+      const options = { identity: { id: 7 }, context: kind === 'blind write' ? undefined : context }
       const at = firstAttempt === 'on one replica' ? first : other
       if (firstAttempt !== 'complete') for (const node of sim.nodes) sim.network.clog(at.name, node.name, 1200)
       client.begin(at, 'key', 'once', { ...options, signal })
       sim.pass(250)
       signal.aborted = true
-      const repeated = client.put(second, 'key', 'once', { ...options, isRepeat: true })
+      const repeated = client.put(second, 'key', 'once', { ...options, identity: { id: 7, isRepeat: true } })
       assert.equal(repeated.siblings, 1, firstAttempt)
       assert.deepEqual(client.values(second, 'key'), ['once'], firstAttempt)
       if (firstAttempt === 'complete') assert.equal(client.held(second, 'key'), 'once', 'The repeat adds no copy')
