@@ -7,10 +7,11 @@ import assert from 'node:assert/strict'
 import { after, test } from 'node:test'
 import { SeededRandom } from '../../src/base/seeded-random.ts'
 import { connect } from '../../src/client/connect.ts'
-import type { Call, Operation, Result } from '../linearizability/model.ts'
+import type { Result } from '../linearizability/model.ts'
 import { History, type WriteRecord } from '../sim/cluster/history.ts'
+import { StrongHistory, type StrongOperation, type StrongRequest } from '../sim/cluster/strong-history.ts'
+import { keysOf, sumOf } from '../sim/cluster/strong-tasks.ts'
 import { until } from '../support/wait.ts'
-import { StrongHistory } from '../torture/strong-history.ts'
 import { agreedObservation, defaultSpace } from '../torture/torture-clients.ts'
 import { TortureRun } from '../torture/torture-run.ts'
 import type { TorturedNode } from '../torture/tortured-cluster.ts'
@@ -67,33 +68,41 @@ test('The torture checker finds lost writes, revived deletes, false outcomes and
 })
 
 test('The torture checker finds a changed sum, two holders of a lock, a falling token and a stale read', () => {
-  const callOf = (startedAt: number, operations: readonly Operation[], ...results: readonly Result[]): Call => ({
+  const requestOf = (
+    startedAt: number,
+    operations: readonly StrongOperation[],
+    ...results: readonly Result[]
+  ): StrongRequest => ({
     operations,
-    outcome: { kind: 'ok', results },
+    bucket: 'strong',
+    label: 'client',
+    response: { kind: 'ok', results },
+    unsettled: 1,
+    receivedAt: startedAt,
     startedAt,
     endedAt: startedAt + 1,
   })
-  const check = (parts: Partial<StrongHistory>) => () => Object.assign(new StrongHistory(), parts).check()
+  const check = (parts: Partial<StrongHistory>) => () => Object.assign(new StrongHistory(), parts).check({ apartMs: 0 })
   const get = { op: 'get', key: 'key' } as const
   const put = { op: 'put', key: 'key', value: 'value' } as const
 
+  const getAccounts = keysOf('transfers', 0).map((key) => ({ ...get, key }))
   const audit = (...values: readonly (string | null)[]) =>
-    check({ audits: [callOf(0, [get], ...values.map((value) => ({ value })))] })
-  assert.doesNotThrow(audit('-5', '5', null))
-  assert.throws(audit('-5', null, null), { message: /^sum/ })
+    sumOf(requestOf(0, getAccounts, ...values.map((value) => ({ value }))))
+  assert.equal(audit('-5', '5', null), 0)
+  assert.equal(audit('-5', null, null), -5)
 
   const hold = (token: string, fromMs: number, untilMs: number) => ({
-    key: 'key',
     token,
-    call: callOf(fromMs, [put]),
-    untilMs,
+    acquired: requestOf(fromMs, [{ ...put, ttlMs: 1000 }]),
+    released: requestOf(untilMs, [{ op: 'delete', key: 'key' }]),
   })
-  assert.doesNotThrow(check({ holds: [hold('b', 10, 15), hold('a', 0, 5)] }))
-  assert.throws(check({ holds: [hold('a', 0, 15), hold('b', 10, 20)] }), { message: /^lock/ })
-  assert.throws(check({ holds: [hold('b', 0, 5), hold('a', 10, 15)] }), { message: /^fencing/ })
-  assert.throws(check({ holds: [hold('a', 0, 5), hold('a', 10, 15)] }), { message: /^fencing/ })
+  assert.doesNotThrow(check({ leases: [hold('b', 10, 15), hold('a', 0, 5)] }))
+  assert.throws(check({ leases: [hold('a', 0, 15), hold('b', 10, 20)] }), { message: /^two holders/ })
+  assert.throws(check({ leases: [hold('b', 0, 5), hold('a', 10, 15)] }), { message: /^fencing/ })
+  assert.throws(check({ leases: [hold('a', 0, 5), hold('a', 10, 15)] }), { message: /^fencing/ })
 
-  const read = (value: string | null) => check({ calls: [callOf(0, [put]), callOf(10, [get], { value })] })
+  const read = (value: string | null) => check({ requests: [requestOf(0, [put]), requestOf(10, [get], { value })] })
   assert.doesNotThrow(read('value'))
   assert.throws(read(null), { message: /^not linearizable/ })
 })

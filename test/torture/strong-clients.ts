@@ -1,7 +1,6 @@
 /**
  * Clients of the bucket `strong` under fault injection: half of them use the client library, half
- * plain HTTP. They work on registers, counters, bank accounts and a lock, and record every call
- * (strong-history.ts).
+ * plain HTTP. They run the same tasks as in the simulator (test/sim/cluster/strong-tasks.ts).
  *
  * Each unknown outcome makes the check of its key more expensive. So the clients move to a new
  * *generation* of keys every few seconds, and only sometimes return to an earlier one.
@@ -10,18 +9,18 @@ import { Agent } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
 import { type Client, connect } from '../../src/client/connect.ts'
-import type { Call, Operation, Result } from '../linearizability/model.ts'
-import { HistoryViolation } from '../sim/cluster/history.ts'
+import { type Call, isWrite } from '../linearizability/model.ts'
+import { type Clocks, HistoryViolation } from '../sim/cluster/history.ts'
+import { StrongHistory, type StrongOperation, type StrongRequest } from '../sim/cluster/strong-history.ts'
+import { get, keysOf, sumOf, taskKinds, tasks } from '../sim/cluster/strong-tasks.ts'
 import { Load } from '../support/load.ts'
-import { StrongHistory } from './strong-history.ts'
-import { httpSender, librarySender, type Sender, type StrongOperation } from './strong-senders.ts'
+import { httpSender, isCheck, librarySender, type Sender } from './strong-senders.ts'
 import type { TorturedCluster } from './tortured-cluster.ts'
 
 const generationMs = 4_000
-const thinkMsMax = 100
+const thinkMsMax = 60
 /** All keys with the same tag are in one partition. */
 const tags = 4
-const accounts = 4
 /** Some values expire before they are read, others outlive the run. */
 const ttlsMs = [100, 1_000, 36_000_000]
 /** A lease lasts this much longer than the clocks can differ. */
@@ -55,6 +54,7 @@ type Caller = { readonly name: string; readonly random: SeededRandom; readonly s
 
 export class StrongClients {
   readonly history = new StrongHistory()
+  readonly clocks: Clocks
   readonly #options: StrongClientsOptions
   readonly #agent = new Agent({ keepAlive: true })
   readonly #libraries: Client[] = []
@@ -66,6 +66,7 @@ export class StrongClients {
 
   constructor(options: StrongClientsOptions) {
     this.#options = options
+    this.clocks = { apartMs: options.apartMs + clockErrorMs }
     this.#beganMs = options.nowMs()
   }
 
@@ -73,7 +74,9 @@ export class StrongClients {
     const callers = Array.from({ length: clients }, (_, index) =>
       index % 2 === 0 ? this.#newCaller(`http ${index}`) : this.#newCaller(`library ${index}`, this.#library(index)),
     )
-    this.#load = new Load(clients, (client) => this.#step(callers[client]!).catch((error) => this.#errors.push(error)))
+    this.#load = new Load(clients, (client) =>
+      this.#runTask(callers[client]!).catch((error) => this.#errors.push(error)),
+    )
   }
 
   /** Resolves when every client has its last outcome. */
@@ -85,20 +88,20 @@ export class StrongClients {
 
   /** Reads every key once more and judges the history. All faults must have ended. */
   async check(): Promise<void> {
-    const { calls } = this.history
-    const caller = this.#newCaller(`final ${calls.length}`)
+    const { requests } = this.history
+    const caller = this.#newCaller(`final ${requests.length}`)
     // The readers share this iterator.
-    const keys = new Set(calls.flatMap(({ operations }) => operations.map(({ key }) => key))).values()
+    const keys = new Set(requests.flatMap(({ operations }) => operations.map(({ key }) => key))).values()
     const read = async (): Promise<void> => {
       for (const key of keys) {
-        for (let tries = 1; !resultsOf(await this.#call(caller, [{ op: 'get', key }])); tries++) {
+        for (let tries = 1; (await this.#call(caller, [get(key)])).response?.kind !== 'ok'; tries++) {
           if (tries === finalTriesMax) throw new HistoryViolation(`stuck: ${key} cannot be read without any fault`)
           await sleep(20)
         }
       }
     }
     await Promise.all(Array.from({ length: finalReaders }, read)).finally(() => this.#agent.destroy())
-    this.history.check()
+    this.history.check(this.clocks)
     if (this.#errors.length > 0) throw this.#errors[0]
   }
 
@@ -120,108 +123,55 @@ export class StrongClients {
     return { name, random, send: library ? librarySender(library, options) : httpSender(cluster, this.#agent, options) }
   }
 
-  async #step(caller: Caller): Promise<void> {
-    const { round, nowMs } = this.#options
+  async #runTask(caller: Caller): Promise<void> {
+    const { round, nowMs, apartMs, stats } = this.#options
     const { random } = caller
-    await sleep(random.fraction() * thinkMsMax)
     const latest = Math.floor((nowMs() - this.#beganMs) / generationMs)
     const generation = random.chance(1, 8) ? random.below(latest + 1) : latest
-    const keyOf = (name: string, tag: number): string => `{s${(generation + tag) % tags}}${round}/${generation}/${name}`
-    const draw = random.below(10)
-    if (draw < 4) return this.#useRegister(caller, keyOf('register', draw % 3))
-    if (draw < 6) return this.#count(caller, keyOf('counter', draw), draw === 4 ? undefined : random.pick(ttlsMs))
-    if (draw < 8) return this.#transfer(caller, keyOf('account', 0))
-    return this.#holdLock(caller, keyOf('lock', 1))
-  }
-
-  /** Writes blindly, or reads and then writes if the key has not changed. */
-  async #useRegister(caller: Caller, key: string): Promise<void> {
-    const { random } = caller
-    let condition: Pick<Operation, 'ifMatch' | 'ifNoneMatch'> = {}
-    if (random.chance(3, 4)) {
-      const [found] = resultsOf(await this.#call(caller, [{ op: 'get', key }])) ?? []
-      if (found === undefined || random.chance(1, 4)) return
-      condition = unchanged(found)
-    }
-    const ifMatch = condition.ifMatch && condition
-    const draw = random.below(8)
-    const ttlMs = random.pick(ttlsMs)
-    if (draw === 0) await this.#call(caller, [{ op: 'delete', key, ...ifMatch }])
-    else if (draw === 1) await this.#call(caller, [{ op: 'touch', key, ttlMs, ...ifMatch }])
-    else
-      await this.#call(caller, [
-        { op: 'put', key, value: `${++this.#values}`, ...condition, ...(draw === 2 && { ttlMs }) },
-      ])
-  }
-
-  async #count(caller: Caller, key: string, ttlMs: number | undefined): Promise<void> {
-    const increment = { op: 'increment', key, by: 1, ...(ttlMs !== undefined && { ttlMs }) } as const
-    await this.#call(caller, [caller.random.chance(1, 5) ? { op: 'get', key } : increment])
-  }
-
-  /** Reads all accounts, moves an amount between two, and reads these one by one. */
-  async #transfer(caller: Caller, bank: string): Promise<void> {
-    const { random } = caller
-    const keys = random.shuffle(Array.from({ length: accounts }, (_, index) => `${bank}${index}`))
-    const audit = await this.#call(
-      caller,
-      keys.map((key) => ({ op: 'get', key })),
-    )
-    const balances = resultsOf(audit)
-    if (balances === undefined) return
-    this.history.audits.push(audit)
-    const amount = random.between(1, 100)
-    const changes = [-amount, amount].map((by, index) => ({ key: keys[index]!, by, found: balances[index]! }))
-    const operations: StrongOperation[] = random.chance(1, 4)
-      ? changes.map(({ key, by }) => ({ op: 'increment', key, by }))
-      : [
-          ...changes.map(({ key, found }) => ({ op: 'check', key, ...unchanged(found) }) as const),
-          ...changes.map(({ key, by, found }) => ({ op: 'put', key, value: `${Number(found.value) + by}` }) as const),
-        ]
-    if (resultsOf(await this.#call(caller, operations))) this.#options.stats.transfers++
-    else for (const { key } of changes) await this.#call(caller, [{ op: 'get', key }])
-  }
-
-  /** Takes the lock, may renew it, and releases it. */
-  async #holdLock(caller: Caller, key: string): Promise<void> {
-    const { apartMs, nowMs, stats } = this.#options
-    const { name, random } = caller
-    const ttlMs = apartMs + leaseMs
-    const call = await this.#call(caller, [{ op: 'put', key, value: name, ttlMs, ifNoneMatch: '*' }])
-    const token = resultsOf(call)?.[0]?.etag
-    if (token !== undefined) {
+    const kind = random.pick(taskKinds)
+    const tag = (generation + taskKinds.indexOf(kind)) % tags
+    const task = tasks[kind]({
+      random,
+      keys: keysOf(kind, tag).map((key) => `${key}/${round}/${generation}`),
+      newValue: () => `v${++this.#values}`,
+      drawTtl: () => (random.chance(1, 3) ? random.pick(ttlsMs) : undefined),
+      deletePercent: 15,
+      leases: this.history.leases,
+      leasesMs: [apartMs + leaseMs],
+      usesChecks: random.chance(1, 2),
+    })
+    for (let next = task.next(); !next.done; ) {
       await sleep(random.fraction() * thinkMsMax)
-      if (random.chance(1, 3)) await this.#call(caller, [{ op: 'touch', key, ttlMs, ifMatch: [token] }])
-      this.history.holds.push({ key, token, call, untilMs: Math.min(nowMs(), call.startedAt + leaseMs - clockErrorMs) })
-      stats.holds++
+      const request = await this.#call(caller, next.value)
+      const write = request.response?.kind === 'ok' ? request.operations.find(isWrite) : undefined
+      if (kind === 'transfers' && write !== undefined) stats.transfers++
+      if (kind === 'locks' && write?.op === 'put') stats.holds++
+      next = task.next(request)
     }
-    // After an unknown outcome, now or earlier, the client may have the lock without knowing it.
-    const [found] = resultsOf(await this.#call(caller, [{ op: 'get', key }])) ?? []
-    if (found?.value === name) await this.#call(caller, [{ op: 'delete', key, ...unchanged(found) }])
   }
 
-  async #call({ name, send }: Caller, requested: readonly StrongOperation[]): Promise<Call> {
+  async #call({ name, send }: Caller, drawn: readonly StrongOperation[]): Promise<StrongRequest> {
     const { nowMs, stats } = this.#options
-    const errorMs = this.#options.apartMs + clockErrorMs
+    // The library takes the checks of a transaction first.
+    const operations = [...drawn.filter(isCheck), ...drawn.filter((operation) => !isCheck(operation))]
     const startedAt = nowMs()
-    const outcome = await send(requested)
+    const outcome = await send(operations)
     const endedAt = nowMs()
-    // A paused node may compute the expiry of an abandoned write at any later time.
-    const stampedAt = outcome.kind === 'unknown' ? Infinity : endedAt
-    const operations = requested.map(({ ttlMs, ...operation }) =>
-      ttlMs === undefined
-        ? operation
-        : { ...operation, expiry: { earliest: startedAt + ttlMs - errorMs, latest: stampedAt + ttlMs + errorMs } },
-    )
-    const call = { label: name, operations, outcome, startedAt, endedAt }
-    this.history.calls.push(call)
+    const request: StrongRequest = {
+      bucket: 'strong',
+      label: name,
+      operations,
+      startedAt,
+      endedAt,
+      // A paused node may compute the expiry of an abandoned write at any later time.
+      receivedAt: outcome.kind === 'unknown' ? Infinity : endedAt,
+      unsettled: outcome.kind === 'failed' ? 0 : 1,
+      response: outcome.kind === 'ok' || outcome.kind === 'refused' ? outcome : undefined,
+    }
+    this.history.requests.push(request)
     stats[outcome.kind]++
-    return call
+    const sum = sumOf(request) ?? 0
+    if (sum !== 0) throw new HistoryViolation(`sum: the balances add up to ${sum}: ${JSON.stringify(request)}`)
+    return request
   }
 }
-
-const resultsOf = ({ outcome }: Call): readonly Result[] | undefined =>
-  outcome.kind === 'ok' ? outcome.results : undefined
-
-/** Returns the condition that a key is still as it was found. */
-const unchanged = ({ etag }: Result) => (etag === undefined ? ({ ifNoneMatch: '*' } as const) : { ifMatch: [etag] })

@@ -13,9 +13,8 @@ import {
 } from '../../src/client/connect.ts'
 import { isWrite, type Operation, type Outcome, type Result } from '../linearizability/model.ts'
 import { type HttpResponse, requestAt } from '../process/server-process.ts'
+import type { StrongOperation } from '../sim/cluster/strong-history.ts'
 import type { TorturedCluster } from './tortured-cluster.ts'
-
-export type StrongOperation = Operation & { readonly ttlMs?: number | undefined }
 
 /** Makes all attempts of one call. Several operations are a transaction, with its checks first. */
 export type Sender = (operations: readonly StrongOperation[]) => Promise<Outcome>
@@ -39,7 +38,7 @@ export function librarySender(client: Client, { random, onError }: SenderOptions
     const waitMs = patienceOf(random)
     const signal = waitMs < patienceMs ? { signal: AbortSignal.timeout(waitMs) } : {}
     try {
-      const results = await callLibrary(client, operations, { timeoutMs: patienceMs, ...signal })
+      const results = await callLibrary(client, operations.map(withTouchTtl), { timeoutMs: patienceMs, ...signal })
       return { kind: 'ok', results: results.map((result, index) => resultOfLibrary(operations[index]!, result)) }
     } catch (error) {
       if (!(error instanceof SunwiseError)) throw error
@@ -53,7 +52,13 @@ export function librarySender(client: Client, { random, onError }: SenderOptions
   }
 }
 
-const isCheck = ({ op }: Operation): boolean => op === 'check'
+/** A touch without a TTL makes a value permanent. Library and HTTP require that it says so. */
+const withTouchTtl = (operation: StrongOperation): StrongOperation =>
+  operation.op === 'touch' ? { ...operation, ttlMs: operation.ttlMs ?? Infinity } : operation
+
+const ttlTextOf = (ttlMs: number): string => (ttlMs === Infinity ? 'none' : `${ttlMs}ms`)
+
+export const isCheck = ({ op }: Operation): boolean => op === 'check'
 
 async function callLibrary(
   client: Client,
@@ -61,7 +66,8 @@ async function callLibrary(
   limits: { readonly timeoutMs: number },
 ): Promise<readonly TransactionResult[]> {
   const bucket = client.bucket('strong')
-  if (operations.length > 1) {
+  // Outside a transaction, only a put takes `ifNoneMatch`.
+  if (operations.length > 1 || operations.some(({ op, ifNoneMatch }) => op !== 'put' && ifNoneMatch)) {
     const checks = operations.filter(isCheck).map(({ op: _, ...check }) => check as Check)
     const results = await bucket.transaction(checks, operations.slice(checks.length) as TransactionOperation[], limits)
     return [...checks.map(() => ({})), ...results]
@@ -92,7 +98,7 @@ export function httpSender(cluster: TorturedCluster, agent: Agent, { random, onE
   const writeId = random.between(1, 2 ** 30)
   let sequence = 0
   return async (operations) => {
-    const { method, path, body, headers } = requestOf(operations)
+    const { method, path, body, headers } = requestOf(operations.map(withTouchTtl))
     const identity = operations.some(isWrite) ? random.pick(['number', 'key', undefined] as const) : undefined
     sequence++
     const number = identity === 'number' ? `&writeId=${writeId}&sequence=${sequence}&openFrom=${sequence}` : ''
@@ -128,13 +134,15 @@ const methods = { get: 'GET', check: 'GET', put: 'PUT', delete: 'DELETE', touch:
 function requestOf(operations: readonly StrongOperation[]): HttpRequest {
   let query = `?timeout=${timeoutMs}ms`
   if (operations.length > 1) {
-    const body = JSON.stringify(operations.map(({ ttlMs, ...fields }) => ({ ...fields, ttl: ttlMs && `${ttlMs}ms` })))
+    const body = JSON.stringify(
+      operations.map(({ ttlMs, ...fields }) => ({ ...fields, ttl: ttlMs && ttlTextOf(ttlMs) })),
+    )
     const headers = { 'content-type': 'application/json' }
     return { method: 'POST', path: `/v1/transaction/strong${query}`, body, headers }
   }
   const operation = operations[0]!
   const { op, key, ttlMs, ifMatch, ifNoneMatch } = operation
-  if (ttlMs !== undefined) query += `&ttl=${ttlMs}ms`
+  if (ttlMs !== undefined) query += `&ttl=${ttlTextOf(ttlMs)}`
   if (op === 'increment') query += `&increment=${operation.by}`
   const headers: Record<string, string> = {}
   if (ifMatch !== undefined) headers['if-match'] = ifMatch === '*' ? '*' : ifMatch.map((tag) => `"${tag}"`).join(', ')

@@ -1,7 +1,7 @@
 /**
- * Clients of a cluster under fault injection. They write, read and delete through any node, mostly
- * with the context of their last read. They give up some writes early, and repeat some at other
- * nodes. They record each operation and its outcome (test/sim/cluster/history.ts).
+ * Sends the tasks of available buckets (test/sim/cluster/available-tasks.ts) over HTTP to any node of
+ * a cluster under fault injection. Clients give up some writes early, and repeat some at other nodes.
+ * They record each operation and its outcome (test/sim/cluster/history.ts).
  *
  * They rely on the outcome that an error reports: after `none`, the write must not have had any
  * effect.
@@ -10,11 +10,17 @@
 import { Agent } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { SeededRandom } from '../../src/base/seeded-random.ts'
-import type { QuorumLevel, Receipt } from '../../src/replication/requests.ts'
+import type { Receipt } from '../../src/replication/requests.ts'
 import { type HttpResponse, problemOf, requestAt } from '../process/server-process.ts'
 import { acksAt, acksOf } from '../sim/cluster/acks.ts'
 import {
-  type Context,
+  type AvailableTaskContext,
+  type ClientMemory,
+  drawTask,
+  type ReadTask,
+  type WriteTask,
+} from '../sim/cluster/available-tasks.ts'
+import {
   type History,
   HistoryViolation,
   type Observation,
@@ -49,19 +55,6 @@ export type FinalObservation = Observation & { readonly shown: readonly number[]
 
 /** One in this many clients reads from a single replica. */
 const weakReadersOneIn = 3
-
-type Seen = { readonly context: string | undefined; readonly response: Context }
-
-/** The request of a write, for all its attempts. */
-type WriteRequest = {
-  readonly write: WriteRecord
-  readonly level: QuorumLevel
-  readonly query: string
-  readonly headers: Readonly<Record<string, string>>
-  readonly body: string | undefined
-  /** How a repeat is recognized. Undefined: the client does not repeat the write. */
-  readonly hasId: boolean
-}
 
 /** Totals of all rounds. */
 export type ClientStats = { writes: number; acked: number; none: number; unknown: number; reads: number }
@@ -112,59 +105,39 @@ export class TortureClients {
   /** Returns a function that sends the next request of a client. */
   #newClient(client: number, random: SeededRandom): () => Promise<void> {
     const { cluster, keys, history, nowMs } = this.#options
-    const seen = new Map<string, Seen>()
-    // Several clients share each key, and each client returns to keys that it has seen.
-    const own = keys.filter((_, position) => (position + client) % 3 === 0)
-    const readsOneReplica = client % weakReadersOneIn === 0
+    const context: AvailableTaskContext = {
+      random,
+      history,
+      nowMs,
+      client: { seen: new Map(), key: '' },
+      space: defaultSpace,
+      // Several clients share each key, and each client returns to keys that it has seen.
+      keys: keys.filter((_, position) => (position + client) % 3 === 0),
+      hotKeys: [],
+      hasFeature: (feature) => feature === 'retries' || (feature === 'weakReads' && client % weakReadersOneIn === 0),
+      drawLevel: () => (random.chance(1, 8) ? random.pick(['one', 'all'] as const) : undefined),
+      drawTtl: () => (random.chance(1, 12) ? random.pick(ttlsMs) : undefined),
+      mix: {},
+    }
     return async () => {
       await sleep(random.fraction() * thinkMsMax)
-      const { up } = cluster
-      const key = random.pick(own)
-      const draw = random.below(100)
-      const level = random.chance(1, 8) ? random.pick(['one', 'all'] as const) : 'quorum'
-      if (up.length === 0) return
-      const at = random.pick(up)
-      const known = seen.get(key)
-      if (draw < 45 || (known === undefined && draw < 70)) {
-        const found = await this.#read(at, key, readsOneReplica ? 'one' : level)
-        if (found !== undefined) seen.set(key, found)
-        return
-      }
-      seen.delete(key)
-      const isBlind = draw >= 70 && draw % 2 === 0
-      const kind = draw < 90 ? 'put' : 'delete'
-      const ttlMs = kind === 'put' && random.chance(1, 12) ? random.pick(ttlsMs) : undefined
-      const { context, response } = isBlind ? {} : (known ?? {})
-      const beganMs = nowMs()
-      const write = history.begin({
-        space: defaultSpace,
-        key,
-        kind,
-        context: context ? response : undefined,
-        ttlMs,
-        beganMs,
-      })
-      const hasId = random.chance(2, 3)
-      await this.#write(at, random, {
-        write,
-        level,
-        hasId,
-        query: `&w=${level}${ttlMs === undefined ? '' : `&ttl=${ttlMs}ms`}${hasId ? `&writeId=${write.id}` : ''}`,
-        headers: context === undefined ? {} : { 'sunwise-context': context },
-        body: kind === 'put' ? textOf(write.id, `client ${client} through ${at.name}`) : undefined,
-      })
+      if (cluster.up.length === 0) return
+      const at = random.pick(cluster.up)
+      const task = drawTask(context)
+      if (task.write === undefined) await this.#read(at, task, context.client)
+      else await this.#write(at, random, task, `client ${client} through ${at.name}`)
     }
   }
 
-  async #read(at: TorturedNode, key: string, level: QuorumLevel): Promise<Seen | undefined> {
+  async #read(at: TorturedNode, { key, r: level = 'quorum' }: ReadTask, { seen }: ClientMemory): Promise<void> {
     const { history, nowMs, stats } = this.#options
     const beganMs = nowMs()
     const response = await this.#sendRequest(at, 'GET', `${pathOf(key)}&r=${level}&siblings=all`, undefined, {})
     const endedMs = nowMs()
-    if (response === undefined || typeof response === 'string') return undefined
+    if (response === undefined || typeof response === 'string') return
     if (response.status !== 200 && response.status !== 404) {
       this.#refused(response)
-      return undefined
+      return
     }
     stats.reads++
     const values = shownIn(response, history, key)
@@ -181,7 +154,9 @@ export class TortureClients {
       isRead,
     }
     history.observations.push(observation)
-    return { context: contextOf(response), response: observation }
+    const context = headerOf(response, 'sunwise-context')
+    if (context === undefined) seen.delete(key)
+    else seen.set(key, { context: Buffer.from(context, 'base64url'), response: observation })
   }
 
   /** These nodes have lost their disks. A write that only one of them had acknowledged may be gone. */
@@ -191,17 +166,21 @@ export class TortureClients {
     }
   }
 
-  /** Sends a write. If it has an id, repeats it at any node while its outcome is unknown. */
-  async #write(first: TorturedNode, random: SeededRandom, request: WriteRequest): Promise<void> {
+  /** Sends a write. Repeats some writes at any node while their outcome is unknown. */
+  async #write(first: TorturedNode, random: SeededRandom, task: WriteTask, writer: string): Promise<void> {
     const { cluster, history, stats } = this.#options
-    const { write, query, body, hasId } = request
+    const { write, options, isRepeated } = task
+    const { w = 'quorum', ttlMs, identity, context } = options
+    const query = `&w=${w}${ttlMs === undefined ? '' : `&ttl=${ttlMs}ms`}${identity ? `&writeId=${identity.id}` : ''}`
+    const headers = context === undefined ? {} : { 'sunwise-context': Buffer.from(context).toString('base64url') }
+    const body = write.kind === 'put' ? textOf(write.id, writer) : undefined
     const method = write.kind === 'put' ? 'PUT' : 'DELETE'
     stats.writes++
     for (let repeats = 0, at = first; ; repeats++) {
       const path = `${pathOf(write.key)}${query}&receipt=1${repeats > 0 ? '&repeat=1' : ''}`
       const waitMs = random.chance(1, impatientOneIn) ? random.between(1, impatienceMsMax) : patienceMs
-      this.#record(request, await this.#sendRequest(at, method, path, body, request.headers, waitMs))
-      const mayRepeat = hasId && repeats < repeatsMax
+      this.#record(task, await this.#sendRequest(at, method, path, body, headers, waitMs))
+      const mayRepeat = isRepeated && repeats < repeatsMax
       if (write.outcome !== 'maybe' || !mayRepeat || cluster.up.length === 0) break
       at = random.pick(cluster.up)
       history.repeat(write)
@@ -209,7 +188,10 @@ export class TortureClients {
     stats[write.outcome === 'maybe' ? 'unknown' : write.outcome]++
   }
 
-  #record({ write, level, hasId }: WriteRequest, response: HttpResponse | 'unsent' | undefined): void {
+  #record(
+    { write, options: { w: level = 'quorum', identity } }: WriteTask,
+    response: HttpResponse | 'unsent' | undefined,
+  ): void {
     const { history, nowMs } = this.#options
     write.stampedMs = nowMs() + (response === undefined ? noticeMs : 0)
     if (response === undefined) return
@@ -229,7 +211,7 @@ export class TortureClients {
     if (acks < majority) return
     write.acks = acks
     // A write that reads first has only the replicas of that read as witnesses.
-    const witnesses = Math.min(acksAt(level, defaultSpace), hasId ? majority : acks)
+    const witnesses = Math.min(acksAt(level, defaultSpace), identity === undefined ? acks : majority)
     write.witnesses = witnesses < majority ? 0 : witnesses
   }
 
@@ -335,8 +317,6 @@ function headerOf(response: HttpResponse, name: string): string | undefined {
   const value = response.headers[name]
   return typeof value === 'string' ? value : undefined
 }
-
-const contextOf = (response: HttpResponse): string | undefined => headerOf(response, 'sunwise-context')
 
 function receiptOf(response: HttpResponse): Pick<Receipt, 'acks' | 'replicas' | 'sloppy' | 'nodes'> {
   const whole = headerOf(response, 'sunwise-receipt')

@@ -175,7 +175,7 @@ export class TortureRun implements AsyncDisposable {
       this.#settled.push({ history, observations })
       this.#strong.push(strong)
       const counts = `${history.writes.length} writes, ${history.observations.length} reads`
-      this.say(`round ${round} is right: ${counts}, ${strong.history.calls.length} strong calls`)
+      this.say(`round ${round} is right: ${counts}, ${strong.history.requests.length} strong calls`)
     } catch (error) {
       this.#violated(error)
       const plain = (_: string, value: unknown): unknown => (value instanceof Set ? [...value] : value)
@@ -223,8 +223,8 @@ export class TortureRun implements AsyncDisposable {
   }
 
   /** Writes one call per line, for `grep`. A `latest` of null is Infinity. */
-  #keepCalls(round: number, { history }: StrongClients): void {
-    const lines = history.calls.map((call) => `${JSON.stringify(call)}\n`)
+  #keepCalls(round: number, { history, clocks }: StrongClients): void {
+    const lines = history.calls(clocks).map((call) => `${JSON.stringify(call)}\n`)
     writeFileSync(join(this.cluster.directory, `round-${round}-strong.jsonl`), lines.join(''))
   }
 

@@ -1,6 +1,7 @@
 /**
  * Records the requests of clients to strong buckets, and has the linearizability checker judge them.
- * It knows every response that a node gave, even if the client had stopped waiting.
+ * In the simulator, the history has every response that a node gave, even if the client had
+ * stopped waiting.
  */
 import { checkLinearizable } from '../../linearizability/checker.ts'
 import type { Call, Operation, Outcome } from '../../linearizability/model.ts'
@@ -37,14 +38,21 @@ const roundingMs = 2
 export class StrongHistory {
   readonly requests: StrongRequest[] = []
   readonly leases: Lease[] = []
+  readonly #limits: { readonly stepsMax?: number }
 
-  /** @throws HistoryViolation */
+  constructor(limits: { readonly stepsMax?: number } = {}) {
+    this.#limits = limits
+  }
+
+  /** Returns the requests in the form that the checker takes. */
+  calls(clocks: Clocks): Call[] {
+    return this.requests.map((request) => callOf(request, clocks))
+  }
+
+  /** @throws HistoryViolation, also if the checker cannot decide */
   check(clocks: Clocks): void {
     this.#checkLeases(clocks)
-    const verdict = checkLinearizable(
-      this.requests.map((request) => callOf(request, clocks)),
-      { stepsMax: 300_000 },
-    )
+    const verdict = checkLinearizable(this.calls(clocks), this.#limits)
     if (verdict.kind === 'linearizable') return
     throw new HistoryViolation(`${verdict.kind === 'violation' ? 'not linearizable' : 'undecided'}: ${verdict.report}`)
   }
@@ -55,14 +63,16 @@ export class StrongHistory {
       Math.min(released?.startedAt ?? Infinity, earliestExpiry(acquired, acquired.operations[0]!.ttlMs!, clocks))
     const byLock = Map.groupBy(this.leases, ({ acquired }) => `${acquired.bucket}/${acquired.operations[0]!.key}`)
     for (const [lock, leases] of byLock) {
-      const held = leases.filter((lease) => lease.acquired.endedAt < endOf(lease))
-      held.sort((a, b) => a.acquired.endedAt - b.acquired.endedAt)
-      for (const [index, lease] of held.entries()) {
-        const before = held[index - 1]
-        if (before === undefined) continue
-        const both = `${before.acquired.label} and ${lease.acquired.label} at ${lease.acquired.endedAt.toFixed(1)} ms`
-        if (lease.acquired.endedAt < endOf(before)) throw new HistoryViolation(`two holders: ${lock} has ${both}`)
-        if (lease.token <= before.token) throw new HistoryViolation(`fencing token: ${lock} did not grow for ${both}`)
+      // In the order of their tokens, each holder must get the lock after all earlier ones had it.
+      leases.sort((a, b) => (a.token < b.token ? -1 : 1))
+      for (const [index, { token, acquired }] of leases.entries()) {
+        for (const earlier of leases.slice(0, index)) {
+          const both = (): string =>
+            `${earlier.acquired.label} and ${acquired.label} at ${acquired.endedAt.toFixed(1)} ms`
+          if (token === earlier.token || acquired.endedAt < earlier.acquired.startedAt)
+            throw new HistoryViolation(`fencing token: ${lock} did not grow for ${both()}`)
+          if (acquired.endedAt < endOf(earlier)) throw new HistoryViolation(`two holders: ${lock} has ${both()}`)
+        }
       }
     }
   }

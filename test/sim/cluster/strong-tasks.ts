@@ -1,6 +1,8 @@
 /**
  * What the clients of strong buckets do. A task yields the operations of one request after the
- * other, and gets each request back when the client has its response or has given up.
+ * other, and gets each request back when the client has its response or has given up. Two drivers
+ * run the tasks: the simulator (strong-workload.ts) and the torture run
+ * (test/torture/strong-clients.ts).
  */
 import type { SeededRandom } from '../../../src/base/seeded-random.ts'
 import type { Result } from '../../linearizability/model.ts'
@@ -21,9 +23,11 @@ export type TaskContext = {
   readonly drawTtl: () => number | undefined
   readonly deletePercent: number
   readonly leases: Lease[]
+  /** The possible durations of a lease, in ascending order. */
+  readonly leasesMs: readonly number[]
+  /** Whether a transfer states its conditions as separate checks instead of in its puts. */
+  readonly usesChecks?: boolean
 }
-
-const leasesMs = [100, 400, 1500]
 
 /** The names of the keys that each kind of task uses under one tag. */
 const keyNames: Record<TaskKind, readonly string[]> = {
@@ -70,7 +74,7 @@ export const tasks: Record<TaskKind, (context: TaskContext) => Task> = {
   },
 
   /** An account that does not exist has a balance of 0, so the sum is always 0. */
-  *transfers({ random, keys }) {
+  *transfers({ random, keys, usesChecks }) {
     const accounts = random.shuffle([...keys])
     if (random.chance(1, 3)) {
       for (const key of accounts) yield [get(key)]
@@ -83,15 +87,15 @@ export const tasks: Record<TaskKind, (context: TaskContext) => Task> = {
     const seen = resultsOf(yield accounts.map(get))
     if (seen === undefined) return
     const amount = random.between(1, 99)
-    yield [-amount, amount].map((change, index) => ({
-      op: 'put',
-      key: accounts[index]!,
-      value: String(Number(seen[index]!.value) + change),
-      ...asSeen(seen[index]!),
-    }))
+    const puts = [-amount, amount].map(
+      (change, index) =>
+        ({ op: 'put', key: accounts[index]!, value: String(Number(seen[index]!.value) + change) }) as const,
+    )
+    const checks = puts.map(({ key }, index) => ({ op: 'check', key, ...asSeen(seen[index]!) }) as const)
+    yield usesChecks ? [...checks, ...puts] : puts.map((put, index) => ({ ...put, ...asSeen(seen[index]!) }))
   },
 
-  *locks({ random, keys, newValue, leases }) {
+  *locks({ random, keys, newValue, leases, leasesMs }) {
     const key = keys[0]!
     const acquired = yield [{ op: 'put', key, value: newValue(), ifNoneMatch: '*', ttlMs: random.pick(leasesMs) }]
     let token = resultsOf(acquired)?.[0]?.etag

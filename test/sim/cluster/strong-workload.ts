@@ -54,6 +54,7 @@ const impatiencesMs = [2, 30, 400]
 const repeatPausesMs = [1, 50, 800]
 const attemptsMax = 4
 const ttlsMs = [50, 300, 1500, 6000]
+const leasesMs = [100, 400, 1500]
 const clientsPerLibrary = 3
 const decoder = new TextDecoder()
 
@@ -73,7 +74,7 @@ export function strongKeysOf(options: ClusterSimOptions): readonly string[] {
 }
 
 export class StrongWorkload {
-  readonly history = new StrongHistory()
+  readonly history = new StrongHistory({ stepsMax: 300_000 })
   readonly #sim: ClusterSim
   readonly #features: ReadonlySet<Feature>
   readonly #libraries: Library[] = []
@@ -142,6 +143,7 @@ export class StrongWorkload {
       drawTtl: () => (this.#features.has('ttl') && random.chance(1, 3) ? random.pick(ttlsMs) : undefined),
       deletePercent: options.deletePercent ?? 25,
       leases: this.history.leases,
+      leasesMs,
     })
     this.#continue(client, random.pick(this.#buckets), task, task.next())
   }

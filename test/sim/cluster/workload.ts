@@ -1,7 +1,7 @@
 /**
  * The clients of a simulated cluster. Each client runs one operation after the other at any running
  * node, and records in the history what it did and saw. Clients read, write and delete keys of one
- * bucket. The features of a run add more:
+ * bucket (available-tasks.ts). The features of a run add more:
  *
  *   buckets         buckets of all kinds are created and deleted, and their names are reused
  *   ttl             some values expire
@@ -28,13 +28,20 @@ import type {
   BatchResult,
   QuorumLevel,
   Receipt,
-  WriteOptions,
 } from '../../../src/replication/requests.ts'
 import { deleteBucket, putBucket } from '../../cluster/topology/bucket-changes.ts'
 import { bytesOf } from '../../support/bytes.ts'
 import { acksAt, acksOf } from './acks.ts'
+import {
+  type AvailableTaskContext,
+  type ClientMemory,
+  drawTask,
+  drawWriteTask,
+  type ReadTask,
+  type WriteTask,
+} from './available-tasks.ts'
 import type { ClusterSim } from './cluster-sim.ts'
-import type { Context, Space, WriteRecord } from './history.ts'
+import type { Space } from './history.ts'
 import type { SimNode } from './sim-node.ts'
 import { taskKinds } from './strong-tasks.ts'
 
@@ -52,39 +59,19 @@ export const featureKinds = [
 export const otherFeatureKinds = ['weakReads', 'ownResponses', 'streaks', ...taskKinds] as const
 export type Feature = (typeof featureKinds)[number] | (typeof otherFeatureKinds)[number]
 
-/** The last response that a client received for a key. */
-type Seen = {
-  readonly context: Uint8Array | undefined
-  /** The response as the history knows it. */
-  readonly response: Context
-  /** It is the response to a write, and counted other values. */
-  readonly hasUnseenSiblings?: boolean
-}
-
-type Client = {
+type Client = ClientMemory & {
   readonly index: number
   /**
    * A subset of all keys, so that the client often returns to keys that it has seen. Several
    * clients share each key.
    */
   readonly keys: readonly string[]
-  /** By key, as named in the history. */
-  readonly seen: Map<string, Seen>
-  /** The last key that the client used. */
-  key: string
 }
 
 /** One operation of a client, for all its attempts. */
-type Drawn = DrawnRead | DrawnWrite
+type Drawn = ReadTask | DrawnWrite
 
-type DrawnRead = { readonly key: string; readonly r: QuorumLevel | undefined; readonly write?: undefined }
-
-type DrawnWrite = {
-  readonly key: string
-  readonly write: WriteRecord
-  readonly options: WriteOptions
-  /** Whether the client repeats the write if it fails. */
-  readonly isRepeated: boolean
+type DrawnWrite = WriteTask & {
   /** The latest attempt. Results of earlier ones no longer change the history. */
   attempt?: Attempt
 }
@@ -125,7 +112,6 @@ const hedgeMsLeast = 100
 /** A write takes about this long without faults. */
 const calmWriteMs = 2
 const hotKeys = 2
-const deletePercentDefault = 25
 const usualKeys = 32
 const keyShares = 4
 const operationsPerBatch = 6
@@ -200,7 +186,7 @@ export class Workload {
     for (const key of keys) {
       const at = node ?? this.#sim.anyServing()
       if (at === undefined) return
-      const drawn = this.#drawWrite(client, bucket, key, 'delete', undefined)
+      const drawn = drawWriteTask(this.#taskContext(client, bucket), key, 'delete')
       const attempt = this.#newAttempt(client, bucket, [drawn], at, 0)
       this.#beginAttempt(drawn, attempt, timeoutsMs[0]!)
       this.#send(attempt, timeoutsMs[0]!, (results) => this.#take(attempt, results))
@@ -216,7 +202,7 @@ export class Workload {
     }
     const bucket = this.#bucketAt(at)
     const count = this.#features.has('batches') && random.chance(1, 8) ? random.between(2, operationsPerBatch) : 1
-    const drawn = Array.from({ length: count }, () => this.#draw(client, bucket))
+    const drawn = Array.from({ length: count }, () => drawTask(this.#taskContext(client, bucket)))
     this.#run(this.#newAttempt(client, bucket, drawn, at, 0))
   }
 
@@ -327,7 +313,7 @@ export class Workload {
       return coordinator.batch(bucket, operations, common, (error, results) => (error ? fail(error) : done(results!)))
     const operation = operations[0]!
     if (operation.op === 'get') {
-      const { r } = attempt.drawn[0] as DrawnRead
+      const { r } = attempt.drawn[0] as ReadTask
       return coordinator.get(bucket, operation.key, { ...common, r }, (error, response) =>
         error ? fail(error) : done([{ op: 'get', response: response! }]),
       )
@@ -377,30 +363,26 @@ export class Workload {
     return buckets.length === 1 || random.chance(1, 2) ? buckets[0]! : random.pick(buckets)
   }
 
-  #draw(client: Client, bucket: TopologyBucket): Drawn {
-    const { random } = this.#sim
+  #taskContext(client: Client, bucket: TopologyBucket): AvailableTaskContext {
+    const { random, history, events, options, keys } = this.#sim
     const space = this.spaceOf(bucket)
-    const last = client.seen.get(space.prefix + client.key)
-    // The context of such a response may name a write that the next replica has not received yet.
-    if (this.#features.has('streaks') && last?.hasUnseenSiblings === true && random.chance(3, 4))
-      return this.#drawWrite(client, bucket, client.key, 'put', last)
-    const isMostlyBlind = this.#features.has('blindWrites')
-    const usual = space.prefix === '' ? client.keys : this.#sim.keysOf(bucket)
-    const keys = isMostlyBlind && random.chance(1, 2) ? this.#sim.keys.slice(0, hotKeys) : usual
-    // Often use the same key again at another node, which may lack the last write.
-    const key = usual.includes(client.key) && random.chance(1, 2) ? client.key : random.pick(keys)
-    client.key = key
-    const known = client.seen.get(space.prefix + key)
-    const { hasOnlyContexts = false, hasNoContexts = false, readsOneIn = 1 } = this.#sim.options
-    const isBlind = hasNoContexts || (!hasOnlyContexts && random.chance(isMostlyBlind ? 6 : 2, 10))
-    const mustRead = hasOnlyContexts && known === undefined
-    if (mustRead || random.chance(known === undefined && !isBlind ? 8 : 4, 10 * readsOneIn))
-      return { key, r: this.#features.has('weakReads') ? 'one' : this.#drawLevel(space) }
-    const kind = random.chance(this.#sim.options.deletePercent ?? deletePercentDefault, 100) ? 'delete' : 'put'
-    return this.#drawWrite(client, bucket, key, kind, isBlind ? undefined : known)
+    return {
+      random,
+      history,
+      nowMs: () => events.nowMs,
+      client,
+      space,
+      bucketTtlMs: bucket.ttlMs,
+      keys: space.prefix === '' ? client.keys : this.#sim.keysOf(bucket),
+      hotKeys: keys.slice(0, hotKeys),
+      hasFeature: (feature) => this.#features.has(feature),
+      drawLevel: () => this.#drawLevel(space),
+      drawTtl: () => this.#drawTtl(),
+      mix: options,
+    }
   }
 
-  #takeRead(attempt: Attempt, { key, r }: DrawnRead, result: BatchResult, after: ReadonlySet<number>): void {
+  #takeRead(attempt: Attempt, { key, r }: ReadTask, result: BatchResult, after: ReadonlySet<number>): void {
     const { history, events } = this.#sim
     const { client, bucket, beganMs, drawn } = attempt
     const space = this.spaceOf(bucket)
@@ -422,37 +404,6 @@ export class Workload {
   /** Returns a value that ends with the write id. Leading spaces make it large. */
   #valueOf(id: number): Uint8Array {
     return bytesOf(String(id).padStart(this.#sim.options.valueBytes ?? valueBytesDefault))
-  }
-
-  #drawWrite(
-    client: Client,
-    bucket: TopologyBucket,
-    key: string,
-    kind: 'put' | 'delete',
-    known: Seen | undefined,
-  ): DrawnWrite {
-    const { history, events, random } = this.#sim
-    const space = this.spaceOf(bucket)
-    const ttlMs = kind === 'put' ? this.#drawTtl() : undefined
-    const lifetimeMs = kind === 'put' ? (ttlMs ?? bucket.ttlMs) : undefined
-    const write = history.begin({
-      space,
-      key: space.prefix + key,
-      kind,
-      context: known?.response,
-      ttlMs: lifetimeMs === Infinity ? undefined : lifetimeMs,
-      beganMs: events.nowMs,
-    })
-    client.seen.delete(write.key)
-    const hasId = this.#features.has('retries') && random.chance(3, 4)
-    const options: WriteOptions = {
-      w: this.#drawLevel(space),
-      context: known?.context,
-      ttlMs,
-      ...(hasId ? { identity: { id: write.id }, user: random.chance(1, 2) ? 'ada' : undefined } : {}),
-      ...(this.#features.has('levels') && random.chance(1, 8) ? { sloppy: true } : {}),
-    }
-    return { key, write, options, isRepeated: hasId && random.chance(3, 4) }
   }
 
   #takeWrite(attempt: Attempt, drawn: DrawnWrite, result: BatchResult): void {
