@@ -20,8 +20,10 @@ export const Limits = {
   partitions: 1024,
   /** Partitions of the largest cluster: one per slot. */
   partitionsMax: 16384,
-  /** Maximum replicas of a partition, and so the largest `n` of a bucket. */
+  /** Maximum replicas of a partition, and so the highest replication factor. */
   replicasMax: 5,
+  /** The replication factor of a new cluster. */
+  replicationFactorDefault: 3,
   /**
    * Members of a cluster. Further nodes cannot join. Placement takes a few milliseconds for several
    * hundred members.

@@ -55,7 +55,6 @@ export const propertiesOfBucket = new OptionValidator<BucketInfo>(
   {
     name: true,
     consistency: true,
-    n: true,
     r: true,
     w: true,
     sloppy: true,

@@ -299,7 +299,7 @@ export type Update<Content = unknown> = (value: Content | undefined) => NextValu
 export type Merge<Content = unknown> = (values: Content[]) => NextValue
 
 /**
- * Properties of a bucket. Omitted ones stay unchanged. `consistency`, `n` and `conflict` cannot be
+ * Properties of a bucket. Omitted ones stay unchanged. `consistency` and `conflict` cannot be
  * changed later.
  */
 export type BucketProperties = {
@@ -308,8 +308,6 @@ export type BucketProperties = {
    * needs a majority of its replicas. It refuses weaker properties, except `r: 'one'`.
    */
   readonly consistency?: 'available' | 'strong'
-  /** Replicas of each key. */
-  readonly n?: number
   readonly r?: QuorumLevel
   readonly w?: QuorumLevel
   readonly sloppy?: boolean

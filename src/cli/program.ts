@@ -383,7 +383,6 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
       '--consistency <kind>',
       'available (default), or strong for locks, counters and transactions. It cannot be changed later',
     )
-    .option('--n <count>', 'number of replicas of each key. It cannot be changed later')
     .option('--r <level>', 'replicas that must respond to a read: one, quorum, all or a number')
     .option('--w <level>', 'replicas that must confirm a write')
     .option('--sloppy', 'other nodes may accept writes for all replicas but one')
@@ -499,6 +498,11 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     'remove a node that is down and will not come back',
     ofChanges('clusterRemoveCommand'),
   ).option('--force', 'remove the node even if it had the only copy of some writes')
+  addCluster(
+    'replicas [count]',
+    'show or set the number of replicas of each key',
+    ofChanges('clusterReplicasCommand'),
+  ).option(...yes)
   addCluster(
     'plan',
     'show the planned changes, how much data they move, and their risks',

@@ -34,6 +34,8 @@ export type ChangeMode = (typeof changeModes)[number]
 /** A change of the cluster that an operator requests. */
 export type ClusterChange =
   | { readonly type: 'member'; readonly intent: MemberIntent; readonly mode: ChangeMode }
+  /** Sets the number of replicas of each key. */
+  | { readonly type: 'replicas'; readonly replicationFactor: number; readonly mode: ChangeMode }
   /** Founds a cluster at this node, which must be waiting for one. */
   | { readonly type: 'init' }
   /** Gives barred voters their votes back, without the members that are down. */
@@ -46,18 +48,18 @@ export type ClusterChange =
   | { readonly type: 'repair' }
 
 /** The last part of the path of each cluster change. */
-export type ClusterChangeName = MemberIntent['type'] | 'init' | 'recover' | 'commit' | 'clear'
+export type ClusterChangeName = MemberIntent['type'] | 'replicas' | 'init' | 'recover' | 'commit' | 'clear'
 
 /** A query about the cluster. */
 export type ClusterQuery =
   | { readonly about: 'cluster' | 'ring' | 'plan' }
   | { readonly about: 'key'; readonly bucketId: number; readonly key: Uint8Array }
-  | { readonly about: 'leaders'; readonly n: number }
+  | { readonly about: 'leaders' }
 
 /** Where clients of the Redis protocol reach a node. */
 export type RedisAddress = { readonly host: string; readonly port: number }
 
-/** Where Redis clients should send their commands for a strong bucket with `n` replicas. */
+/** Where Redis clients should send their commands for strong buckets. */
 export type ClusterLeaders = {
   readonly epoch: number
   /** The members that are alive and serve the protocol, and the queried node. */

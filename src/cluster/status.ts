@@ -143,6 +143,8 @@ export type ClusterStatus = {
   readonly node: string
   /** Epoch of the topology. 0 outside a cluster. */
   readonly epoch: number
+  /** The replicas that a key has if there are enough nodes. */
+  readonly replicationFactor: number
   readonly health: Health
   /** That all is well, or else what fails for clients, why and since when, and what to do. */
   readonly summary: string

@@ -15,7 +15,7 @@
  *   file/PATH     a file of the log: log-files.ts
  *   row/, table/, flushed/
  *                 tables: storage/tables/table-manifest.ts, storage/tables/table-catalog.ts
- *   buckets/NAME  { id, consistency, n, r, w, ... }
+ *   buckets/NAME  { id, consistency, r, w, ... }
  *                 on a cluster member a copy of the topology's buckets, for backups
  *   bucketId      { next }
  *   users         { users: [{ name, role, ... }], tokens: [{ id, user, ... }] }
@@ -34,6 +34,7 @@ import { otherFormat, SunwiseError } from '../base/errors.ts'
 import { timeRowKey } from '../cluster/time/time-agreement.ts'
 import type { Metadata, TopologyBucket } from '../cluster/topology/topology.ts'
 import { noUsers, type UserSet } from '../cluster/topology/users.ts'
+import { Limits } from '../config.ts'
 import type { Catalog, CatalogEdit } from '../env.ts'
 import type { LogPosition, LogSecret } from '../storage/log/log-group.ts'
 
@@ -41,7 +42,7 @@ import type { LogPosition, LogSecret } from '../storage/log/log-group.ts'
  * Format version of data directories and their backups. Raise it with any format on disk, so that
  * data of another version is refused before anything reads or changes it.
  */
-export const directoryFormatVersion = 12
+export const directoryFormatVersion = 13
 
 export type Identity = {
   readonly format: number
@@ -134,6 +135,8 @@ export class NodeRecord {
   metadata(): Metadata {
     const buckets = this.#catalog.scan('buckets/').map(([, bytes]) => this.#parse<TopologyBucket>('buckets', bytes))
     return {
+      // A member takes the factor from its topology.
+      replicationFactor: Limits.replicationFactorDefault,
       buckets: buckets.sort((a, b) => a.id - b.id),
       // Ids are assigned in order and never reused.
       nextBucketId: this.#read<{ next: number }>('bucketId')?.next ?? 1,

@@ -182,8 +182,7 @@ export class EmbeddedStore {
     })
     if (member !== undefined) {
       const sharedRouting = new SharedRouting(member.replicas)
-      const replicasOf = (bucketId: number): number | undefined => buckets.withId(bucketId)?.n
-      reads = new MemberReads({ reads, sharedRouting, shards, readerOf, replicasOf })
+      reads = new MemberReads({ reads, sharedRouting, shards, readerOf })
       const sharedStatus = new SharedStatus(member.status)
       this.#sharedStatus = sharedStatus
       buckets.isCurrent = () => clock.monotonicMs() < sharedStatus.currentUntilMs

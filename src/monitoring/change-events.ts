@@ -83,6 +83,7 @@ function rightsOf({ role, buckets }: Metadata['users'][number]): string {
 
 /** Returns a change of the cluster in the words of its command. */
 export function describeChange(change: ClusterChange, { members }: Topology): string {
+  if (change.type === 'replicas') return `replicas ${change.replicationFactor}`
   if (change.type !== 'member') return change.type
   const { intent, mode } = change
   const words = [intent.type === 'join' ? 'add' : intent.type]

@@ -69,7 +69,7 @@ export class MetadataRegistry {
   get inForce(): ThreadMetadata {
     const { buckets, nextBucketId, users, tokens } = this.#stored
     return {
-      buckets: buckets.map((bucket) => bucketInForce(bucket, this.#valueBytesMax)),
+      buckets: buckets.map((bucket) => bucketInForce(bucket, this.#valueBytesMax, this.#stored.replicationFactor)),
       bucketsBelow: nextBucketId,
       users,
       tokens,
@@ -118,7 +118,10 @@ export class MetadataRegistry {
       buckets = (isRefusal(after) ? before : after).buckets
       return after
     })
-    return { bucket: bucketInForce(buckets.find(isNamed)!, this.#valueBytesMax), created }
+    return {
+      bucket: bucketInForce(buckets.find(isNamed)!, this.#valueBytesMax, this.#stored.replicationFactor),
+      created,
+    }
   }
 
   async deleteBucket(name: string, requester?: Requester): Promise<void> {
@@ -154,7 +157,8 @@ export class MetadataRegistry {
 
   /** Replaces the metadata by what the cluster agreed on. */
   async adopt(agreed: Metadata): Promise<void> {
-    await this.#apply(() => ({ buckets: agreed.buckets, nextBucketId: agreed.nextBucketId, ...this.#usersOf(agreed) }))
+    const { replicationFactor, buckets, nextBucketId } = agreed
+    await this.#apply(() => ({ replicationFactor, buckets, nextBucketId, ...this.#usersOf(agreed) }))
   }
 
   /** Refuses a requester that may not change a state with these users. */
@@ -184,7 +188,7 @@ export class MetadataRegistry {
     return unconfirmed
   }
 
-  #apply(change: MetadataChange): Promise<Refusal | undefined> {
+  #apply(change: (before: Metadata) => Partial<Metadata> | Refusal): Promise<Refusal | undefined> {
     const result = this.#queue.then(async () => {
       const before = this.#stored
       const changed = change(before)

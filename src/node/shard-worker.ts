@@ -104,7 +104,7 @@ const shard = new Shard(
     crc32: nativeCrc32,
     logSecret: own.logSecret,
     hashSeed: init.hashSeed,
-    firstTerm: own.restored && firstTerm(own.restored.firstEpoch, 0),
+    firstTerm: own.restored && firstTerm(own.restored.firstEpoch),
     shard: own.shard,
     shards: init.shards,
     actor: own.actor,

@@ -136,14 +136,15 @@ function checkStrongWrite(bucket: Bucket, key: Uint8Array, { w, context }: Write
 }
 
 function checkStrong(
-  { name, n }: Bucket,
+  { name, replicationFactor }: Bucket,
   key: Uint8Array,
   level: QuorumLevel | undefined,
   use: 'r' | 'w',
 ): SunwiseError | undefined {
   if (isReservedKey(key))
     return new SunwiseError('BAD_KEY', 'In a strong bucket, no key may begin with the bytes FF FF 00')
-  if (level === undefined || acksNeeded(level, n) <= acksNeeded('quorum', n)) return undefined
+  if (level === undefined || acksNeeded(level, replicationFactor) <= acksNeeded('quorum', replicationFactor))
+    return undefined
   return new SunwiseError('BAD_QUORUM', `Cannot use ${use}=${level} in the strong bucket "${name}": it uses majorities`)
 }
 
@@ -203,14 +204,14 @@ function isDuration(durationMs: number, maxMs: number): boolean {
   return typeof durationMs === 'number' && durationMs > 0 && durationMs <= maxMs
 }
 
-/** Checks a timeout, and a quorum level against the bucket's `n`. */
+/** Checks a timeout, and a quorum level against the replication factor. */
 function checkCall(
   level: QuorumLevel | undefined,
-  { n }: Bucket,
+  { replicationFactor }: Bucket,
   name: 'r' | 'w',
   timeoutMs: number | undefined,
 ): SunwiseError | undefined {
-  return checkTimeout(timeoutMs) ?? checkLevel(level ?? 'one', n, n, name)
+  return checkTimeout(timeoutMs) ?? checkLevel(level ?? 'one', replicationFactor, replicationFactor, name)
 }
 
 export function checkTimeout(timeoutMs: number | undefined): SunwiseError | undefined {

@@ -607,9 +607,9 @@ export class Member {
   }
 
   /** Returns the replicas that may lead a partition. The leader of the highest known term is first. */
-  leadersOf(partition: number, n: number): readonly string[] {
-    const candidates = candidatesOf(this.#routing!, partition, n)
-    const leader = leaderOf(this.#routing!, partition, this.promises.of(partition, n))
+  leadersOf(partition: number): readonly string[] {
+    const candidates = candidatesOf(this.#routing!, partition)
+    const leader = leaderOf(this.#routing!, partition, this.promises.of(partition))
     return candidates.toSorted((a, b) => Number(b === leader) - Number(a === leader))
   }
 
@@ -768,8 +768,11 @@ export class Member {
     this.wake()
     // No thread may respond under the old epoch once this node acts under the new one.
     sharedRouting.clear()
-    if (topology.buckets !== before?.buckets)
-      this.#buckets = new Map(topology.buckets.map((bucket) => [bucket.id, bucketInForce(bucket, valueBytesMax)]))
+    const { buckets, replicationFactor } = topology
+    if (buckets !== before?.buckets || replicationFactor !== before.replicationFactor)
+      this.#buckets = new Map(
+        buckets.map((bucket) => [bucket.id, bucketInForce(bucket, valueBytesMax, replicationFactor)]),
+      )
     this.#routing = new TopologyRouting(topology, this.#options.nodeId, this.reachability, this.stalledDisks)
     this.#noteMembers(topology)
     this.#leader.retain((id) => this.#buckets.has(id))

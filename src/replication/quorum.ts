@@ -1,38 +1,43 @@
 /** Computes quorums, and the errors of requests that miss them. All functions are pure. */
+
 import { type ErrorCode, type Outcome, SunwiseError } from '../base/errors.ts'
+import { acksNeeded } from '../cluster/topology/replica-sets.ts'
 import type { ActorRegistry } from '../versions/actor-registry.ts'
 import { decodeSet } from '../versions/set-codec.ts'
 import type { VersionSet } from '../versions/version-set.ts'
 import type { Routing } from './replica/routing.ts'
 import type { Bucket, QuorumLevel } from './requests.ts'
 
-/** Returns how many of `replicas` copies a level requires. `quorum` is a majority. */
-export function acksNeeded(level: QuorumLevel, replicas: number): number {
-  if (level === 'one') return 1
-  if (level === 'quorum') return Math.floor(replicas / 2) + 1
-  if (level === 'all') return replicas
-  return level
-}
+export { acksNeeded }
 
 /**
- * Checks a level against a bucket's `n` and the current number of replicas.
+ * Checks a level against the replication factor and the current number of replicas.
  *
- * @returns BAD_QUORUM if a number is not from 1 to n. QUORUM_NOT_MET (outcome none) if it exceeds
- * the current number of replicas.
+ * @returns BAD_QUORUM if a number is not from 1 to the factor. QUORUM_NOT_MET (outcome none) if it
+ * exceeds the current number of replicas.
  */
-export function checkLevel(level: QuorumLevel, n: number, replicas: number, name: 'r' | 'w'): SunwiseError | undefined {
+export function checkLevel(
+  level: QuorumLevel,
+  replicationFactor: number,
+  replicas: number,
+  name: 'r' | 'w',
+): SunwiseError | undefined {
   if (level === 'one' || level === 'quorum' || level === 'all') return undefined
-  if (!Number.isInteger(level) || level < 1 || level > n) {
+  if (!Number.isInteger(level) || level < 1 || level > replicationFactor) {
     return new SunwiseError(
       'BAD_QUORUM',
-      `Cannot use ${name}=${level}: it must be an integer from 1 to the bucket's n, ${n}`,
+      `Cannot use ${name}=${level}: it must be an integer from 1 to the number of replicas, ${replicationFactor}`,
     )
   }
   if (level > replicas) {
-    return new SunwiseError('QUORUM_NOT_MET', `Cannot reach ${name}=${level}: ${replicas} of ${n} replicas exist now`, {
-      outcome: 'none',
-      extra: { needed: level, replicas },
-    })
+    return new SunwiseError(
+      'QUORUM_NOT_MET',
+      `Cannot reach ${name}=${level}: ${replicas} of ${replicationFactor} replicas exist now`,
+      {
+        outcome: 'none',
+        extra: { needed: level, replicas },
+      },
+    )
   }
   return undefined
 }
@@ -42,9 +47,13 @@ export function nodesOf(groups: readonly (readonly string[])[]): readonly string
   return groups.length === 1 ? groups[0]! : [...new Set(groups.flat())]
 }
 
-/** @throws BAD_QUORUM if a request needs more replicas than the bucket has */
-export function checkQuorum(name: 'r' | 'w', level: QuorumLevel | undefined, { n }: Pick<Bucket, 'n'>): void {
-  const error = level === undefined ? undefined : checkLevel(level, n, n, name)
+/** @throws BAD_QUORUM if a request needs more replicas than the replication factor */
+export function checkQuorum(
+  name: 'r' | 'w',
+  level: QuorumLevel | undefined,
+  { replicationFactor }: Pick<Bucket, 'replicationFactor'>,
+): void {
+  const error = level === undefined ? undefined : checkLevel(level, replicationFactor, replicationFactor, name)
   if (error !== undefined) throw error
 }
 

@@ -8,17 +8,16 @@
  * `done` is called exactly once, possibly before the method returns, with either an error or a
  * response.
  */
+
 import type { SunwiseError } from '../base/errors.ts'
-import type { BucketId } from '../base/ids.ts'
-import type { BucketProperties } from '../cluster/topology/buckets.ts'
+import type { BucketInForce, BucketProperties } from '../cluster/topology/buckets.ts'
 import type { Requester } from '../cluster/topology/requester.ts'
-import type { TopologyBucket } from '../cluster/topology/topology.ts'
 import type { Durability } from '../config.ts'
 import type { WriteKind } from '../versions/mutation.ts'
 import type { Hold } from '../versions/strong/holds.ts'
 
 /** A bucket as requests use it (cluster/topology/buckets.ts: bucketInForce). */
-export type Bucket = TopologyBucket & { readonly id: BucketId; readonly valueBytesMax: number }
+export type Bucket = BucketInForce
 
 /** `one`, `quorum` (majority), `all` (current replicas), or a number of replicas. */
 export type QuorumLevel = 'one' | 'quorum' | 'all' | number
@@ -385,7 +384,7 @@ export type BucketAdmin = {
   /** Returns the error for a name that `find` does not know. */
   missing(name: string): SunwiseError
   all(): readonly Bucket[]
-  /** Creates the bucket or changes its properties. `n`, `conflict` and `consistency` are immutable: CONFLICT. */
+  /** Creates the bucket or changes its properties. `conflict` and `consistency` are immutable: CONFLICT. */
   put(
     name: string,
     properties: BucketProperties,

@@ -12,10 +12,8 @@ import { stages } from '../../src/cluster/topology/topology.ts'
 import { TopologyLog } from '../../src/cluster/topology/topology-log.ts'
 import { TopologyLogVoter } from '../../src/cluster/topology/topology-log-voter.ts'
 import { forceRemove } from '../../src/cluster/topology/transitions.ts'
-import { Limits } from '../../src/config.ts'
 import type { Bug } from './bug.ts'
 import {
-  bucketsTest,
   topologyCase,
   topologyLogAgrees,
   topologyLogCrashes,
@@ -164,10 +162,15 @@ export const bugs: readonly Bug[] = [
     test: topologyLogTest('messages go to the current addresses of members that have moved'),
   },
   {
-    name: 'ignores buckets with fewer replicas in a move',
+    name: 'lets the remaining replicas skip catching up when a list gets shorter',
     plant: () =>
-      wrapFunction(workOf, (original, partition, nodeId) => original(partition, nodeId, [Limits.replicasMax])),
-    test: bucketsTest('a bucket with fewer replicas loses no keys when a node leaves'),
+      wrapFunction(workOf, (original, partition, nodeId) =>
+        partition.stage === 'streaming' && partition.old.includes(nodeId) ? undefined : original(partition, nodeId),
+      ),
+    test: {
+      file: 'test/cluster/topology/moves.test.ts',
+      name: 'workOf(): if a list gets shorter, the remaining replicas catch up with a majority',
+    },
   },
   {
     name: 'votes after losing its votes',
@@ -213,9 +216,10 @@ export const bugs: readonly Bug[] = [
   {
     name: 'fills a new replica from only one old replica',
     plant: () =>
-      wrapFunction(workOf, (original, partition, ...rest) =>
-        original(partition, ...rest)?.map((work) => (partition.stage === 'streaming' ? { ...work, needed: 1 } : work)),
-      ),
+      wrapFunction(workOf, (original, partition, ...rest) => {
+        const work = original(partition, ...rest)
+        return work && partition.stage === 'streaming' ? { ...work, needed: 1 } : work
+      }),
     test: {
       file: 'test/cluster/topology/moves.test.ts',
       name: 'workOf(): a new replica compares its data with a majority of the old replicas',
@@ -230,7 +234,7 @@ export const bugs: readonly Bug[] = [
     name: 'removes a down member that may hold the only copy',
     patch: {
       file: 'src/cluster/topology/transitions.ts',
-      find: 'const missing = isDown',
+      find: 'if (isDown && mayHoldOnlyCopy(',
       replace: 'isDown = false; $&',
     },
     test: topologyRegression('reconfiguration in a partition. Where a majority is gone, changes must be forced'),

@@ -284,9 +284,9 @@ export const bugs: readonly Bug[] = [
       withOptions(QuorumList, ({ routing }) => ({
         routing: () =>
           overriding(routing(), {
-            readersOf: (partition, n) =>
+            readersOf: (partition) =>
               routing()
-                .readersOf(partition, n)
+                .readersOf(partition)
                 .filter((node) => routing().isAlive(node)),
           }),
       })),

@@ -75,8 +75,8 @@ const found: readonly Omit<Bug, 'test'>[] = [
     name: 'needs a majority of only one group during a move',
     plant: () => {
       const isAccepting = during(Quorums, 'accept')
-      wrap(TopologyRouting, 'writersOf', function (original, partition, n) {
-        return isAccepting() ? [this.readersOf(partition, n)] : original(partition, n)
+      wrap(TopologyRouting, 'writersOf', function (original, partition) {
+        return isAccepting() ? [this.readersOf(partition)] : original(partition)
       })
     },
     foundBySeed: 8,

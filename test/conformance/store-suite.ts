@@ -180,8 +180,8 @@ export function storeSuite(name: string, open: () => Promise<Store>): void {
 
   storeTest('buckets have keys and properties of their own', async (store) => {
     const made = await store.putBucket('carts', { ttlMs: 3_600_000, durability: 'os' })
-    const { name, ttlMs, durability, n, conflict } = made
-    assert.deepEqual([name, ttlMs, durability, n, conflict], ['carts', 3_600_000, 'os', 3, 'siblings'])
+    const { name, ttlMs, durability, conflict } = made
+    assert.deepEqual([name, ttlMs, durability, conflict], ['carts', 3_600_000, 'os', 'siblings'])
     const all = await store.buckets()
     assert.deepEqual(
       all.find((bucket) => bucket.name === 'carts'),
@@ -195,7 +195,7 @@ export function storeSuite(name: string, open: () => Promise<Store>): void {
     await carts.put('bucket/key', 'for ever', { ttlMs: Number.POSITIVE_INFINITY })
     assert.equal((await carts.get('bucket/key'))!.expiresAtMs, undefined)
     assert.equal((await store.putBucket('carts', { ...made, ttlMs: null })).ttlMs, null)
-    await rejectsWith(store.putBucket('carts', { n: 2 }), 'CONFLICT', 'none')
+    await rejectsWith(store.putBucket('carts', { conflict: 'lww' }), 'CONFLICT', 'none')
     await store.deleteBucket('carts')
     await rejectsWith(carts.get('bucket/key'), 'BUCKET_NOT_FOUND', 'none')
     await rejectsWith(store.deleteBucket('default'), 'CONFLICT', 'none')

@@ -164,19 +164,19 @@ describe('siblings in the console', () => {
 
 describe('buckets in the console', () => {
   const plain: Bucket = {
-    ...{ name: 'b', consistency: 'available', n: 3, r: 'quorum', w: 'quorum', sloppy: false },
+    ...{ name: 'b', consistency: 'available', r: 'quorum', w: 'quorum', sloppy: false },
     ...{ conflict: 'siblings', durability: null, ttl: null, valueBytesMax: 1, nonAtomicMulti: false },
   }
-  const risks = (changed: Partial<Bucket>, nodes = 3) =>
-    guaranteesOf({ ...plain, ...changed }, nodes).flatMap(({ topic, isRisk }) => (isRisk ? [topic] : []))
+  const risks = (changed: Partial<Bucket>, nodes = 3, factor = 3) =>
+    guaranteesOf({ ...plain, ...changed }, nodes, factor).flatMap(({ topic, isRisk }) => (isRisk ? [topic] : []))
 
   it('warns of what a bucket gives up', () => {
     assert.deepEqual(risks({}), [])
     assert.deepEqual(risks({ r: 'one' }), ['Reads'])
-    assert.deepEqual(risks({ n: 4, r: 2, w: 2 }, 5), ['Reads', 'Conflicts'])
+    assert.deepEqual(risks({ r: 2, w: 2 }, 5, 4), ['Reads', 'Conflicts'])
     assert.deepEqual(risks({ sloppy: true }), ['Reads'])
     assert.deepEqual(risks({ sloppy: true }, 4), ['Reads', 'Conflicts'])
-    assert.deepEqual(risks({ n: 1, sloppy: true }), ['Reads', 'Failures', 'Durability'])
+    assert.deepEqual(risks({ sloppy: true }, 3, 1), ['Reads', 'Failures', 'Durability'])
     assert.deepEqual(risks({ r: 'one', w: 'all' }), ['Failures'])
     assert.deepEqual(risks({ conflict: 'lww', durability: 'os' }), ['Conflicts', 'Durability'])
   })
@@ -184,16 +184,16 @@ describe('buckets in the console', () => {
   it('tells what a strong bucket guarantees', () => {
     const strong = { consistency: 'strong', durability: 'sync' } as const
     assert.deepEqual([risks(strong), risks({ ...strong, r: 'one' })], [[], ['Reads']])
-    const [reads, , conflicts] = guaranteesOf({ ...plain, ...strong }, 3)
+    const [reads, , conflicts] = guaranteesOf({ ...plain, ...strong }, 3, 3)
     assert.match(`${reads!.text} ${conflicts!.text}`, /linearizable.*no siblings/)
   })
 
   it('counts only the replicas that the nodes can hold', () => {
-    assert.equal(guaranteesOf(plain, 5)[1]!.text, 'Reads and writes work with 1 of 3 replicas down.')
-    assert.equal(guaranteesOf(plain, 2)[1]!.text, 'Reads and writes need every replica.')
+    assert.equal(guaranteesOf(plain, 5, 3)[1]!.text, 'Reads and writes work with 1 of 3 replicas down.')
+    assert.equal(guaranteesOf(plain, 2, 3)[1]!.text, 'Reads and writes need every replica.')
     const acceptsElsewhere = (nodes: number) =>
-      /Other nodes/.test(guaranteesOf({ ...plain, sloppy: true }, nodes)[1]!.text)
+      /Other nodes/.test(guaranteesOf({ ...plain, sloppy: true }, nodes, 3)[1]!.text)
     assert.deepEqual([3, 4].map(acceptsElsewhere), [false, true])
-    assert.match(guaranteesOf({ ...plain, w: 3 }, 2)[1]!.text, /^Writes fail/)
+    assert.match(guaranteesOf({ ...plain, w: 3 }, 2, 3)[1]!.text, /^Writes fail/)
   })
 })

@@ -1,4 +1,5 @@
 /** Tests applications as cluster members, with real threads, files and sockets in one process. */
+
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
@@ -6,6 +7,7 @@ import { test } from 'node:test'
 import { runCommandLine } from '../../src/cli/program.ts'
 import { type LocalStore, type OpenOptions, open } from '../../src/index.ts'
 import { FakeTerminal } from '../cli/fake-terminal.ts'
+import { succeed } from '../cli/run-command.ts'
 import { textOf } from '../support/bytes.ts'
 import { hasCode } from '../support/errors.ts'
 import { applicationLogger } from '../support/event-log.ts'
@@ -70,7 +72,10 @@ test('open() with `join` makes applications members: each serves all keys, and w
   assert.equal(terminal.errorText, 'user root added\n')
 
   // With one replica per key, its owner reads synchronously. The other member has to query.
-  await second.putBucket('single', { n: 1, r: 1, w: 1 })
+  await succeed(`cluster replicas 1 --yes --data-dir ${join(root, 'second')}`)
+  await succeed(`status --wait 2m --data-dir ${join(root, 'second')}`)
+  await assert.rejects(first.get('before', { r: 2 }), hasCode('BAD_QUORUM'))
+  await second.putBucket('single', { r: 1, w: 1 })
   const [here, there] = [first.bucket('single'), second.bucket('single')]
   let requested = 0
   for (const key of keys) await there.put(key, key)

@@ -159,7 +159,7 @@ fuzz('messages about keys of any bytes are read as they would be written, or not
   const ack = { isDurable: true, isResyncing: true, closedMs: 1.7e12 }
   const messages: readonly PeerMessage[] = [
     { ...head, type: 'read', bucketId: 1, key, wantsSet: true },
-    { ...head, type: 'confirm', bucketId: 1, n: 3, digests: key },
+    { ...head, type: 'confirm', bucketId: 1, digests: key },
     { ...head, type: 'confirmResponse', failure: undefined, isDurable: true, areSame: key },
     { ...head, type: 'write', bucketId: 1, versionSetBytesMax: 9, durability: 'sync', key, mutation: key },
     { ...head, ...ack, type: 'writeResponse', failure: undefined, set: key },

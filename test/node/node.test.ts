@@ -175,7 +175,7 @@ test('Node.admin() applies bucket changes durably and one at a time', async () =
   await node.admin({ op: 'deleteBucket', name: 'b' })
   await rejectsWith(node.admin({ op: 'deleteBucket', name: 'b' }), 'BUCKET_NOT_FOUND')
   await rejectsWith(node.admin({ op: 'deleteBucket', name: 'default' }), 'CONFLICT')
-  await rejectsWith(node.admin({ op: 'putBucket', name: 'd', properties: { n: 6 } }), 'BAD_BUCKET')
+  await rejectsWith(node.admin({ op: 'putBucket', name: 'd', properties: { w: 6 } }), 'BAD_BUCKET')
   await node.close()
   const names = await rowsOf(directory, (record) => record.metadata().buckets.map(({ name }) => name))
   assert.deepEqual(names.sort(), ['a', 'c', 'default', 'strong'])

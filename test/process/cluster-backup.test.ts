@@ -92,7 +92,7 @@ test('A backup of five nodes under load survives the death of its endpoint, and 
   const fresh = await found('new', 2)
   const restored = await succeed(`backup restore ${backups} --endpoint ${fresh.endpoints.join()} --timeout 30s -o json`)
   t.diagnostic(`restore: ${restored.output.trim()}`)
-  assert.match(restored.errors, /bucket default has n=3, but only 2 copies/)
+  assert.match(restored.errors, /keys have only 2 of 3 replicas/)
   const store = held.use(connect({ endpoints: fresh.endpoints, timeoutMs: 30_000 }))
   let count = 0
   for await (const { key, values } of store.list({ prefix: 'k' })) {

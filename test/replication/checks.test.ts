@@ -8,8 +8,8 @@ import { intentKeyOf } from '../../src/shard/strong/reserved-keys.ts'
 import { bucketOf } from '../support/bucket.ts'
 import { bytesOf } from '../support/bytes.ts'
 
-const available = bucketOf({ n: 3 })
-const strong = bucketOf({ n: 3, consistency: 'strong' })
+const available = bucketOf({ replicationFactor: 3 })
+const strong = bucketOf({ replicationFactor: 3, consistency: 'strong' })
 const key = bytesOf('{tag}a')
 const value = bytesOf('value')
 const get: TransactionOperation = { op: 'get', key }
@@ -21,7 +21,7 @@ test('Checks: conditions, touch and transactions need a strong bucket, also with
     checkWrite(bucket, 'touch', key, value, { ttlMs: 1 }),
     checkTransaction(bucket, [get], {}),
   ]
-  for (const problem of [available, bucketOf({ n: 1 })].flatMap(problemsIn)) {
+  for (const problem of [available, bucketOf({ replicationFactor: 1 })].flatMap(problemsIn)) {
     assert.equal(problem?.code, 'NEEDS_STRONG_BUCKET')
     assert.match(problem.message, /use the bucket "strong"/)
   }

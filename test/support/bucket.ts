@@ -9,5 +9,6 @@ export const bucketOf = (parts: Partial<Bucket> = {}): Bucket => ({
   name: 'default',
   ...newBucketProperties,
   valueBytesMax: Limits.valueBytesDefault,
+  replicationFactor: Limits.replicationFactorDefault,
   ...parts,
 })

@@ -20,7 +20,7 @@ export function partitionsOn(...replicas: readonly (readonly string[])[]): Parti
   return replicas.map((old) => ({ stage: 'stable', old, new: old, since: 0, minEpoch: 0 }))
 }
 
-const levels = { n: 3, r: 'quorum', w: 'quorum', sloppy: false } as const
+const levels = { r: 'quorum', w: 'quorum', sloppy: false } as const
 export const builtInLevels: readonly [BucketLevels, BucketLevels] = [
   { id: 1, name: 'default', consistency: 'available', ...levels },
   { id: 2, name: 'strong', consistency: 'strong', ...levels },

@@ -45,7 +45,7 @@ import {
 } from './sim-store.ts'
 
 /** A bucket with one replica. */
-export const bucketOf = (parts: Partial<Bucket> = {}): Bucket => anyBucketOf({ n: 1, ...parts })
+export const bucketOf = (parts: Partial<Bucket> = {}): Bucket => anyBucketOf({ replicationFactor: 1, ...parts })
 
 export const clusterKey = new Uint8Array(16).fill(3)
 

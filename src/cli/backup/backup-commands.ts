@@ -61,10 +61,12 @@ function summaryOf(number: number, manifest: Manifest) {
 }
 
 /** Returns what a backup may lack because a replica was not read, or undefined. */
-function warningOf({ buckets }: Manifest): string | undefined {
+function warningOf({ buckets, replicationFactor }: Manifest): string | undefined {
   const affected = buckets.filter(({ read }) => read === 'quorum').map(({ settings }) => settings)
   if (affected.length === 0) return undefined
-  const weak = affected.filter(({ n, w, sloppy }) => sloppy || w === 'one' || (typeof w === 'number' && w < n / 2))
+  const weak = affected.filter(
+    ({ w, sloppy }) => sloppy || w === 'one' || (typeof w === 'number' && w < replicationFactor / 2),
+  )
   const names = weak.length === 0 ? '' : ` These buckets write that way: ${weak.map(({ name }) => name).join(', ')}`
   return (
     'warning: not all replicas responded, so a majority was read. The backup may lack writes that were sloppy, ' +

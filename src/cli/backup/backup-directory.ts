@@ -26,7 +26,7 @@ import { existsReadable } from '../../data-directory/directory-access.ts'
 import { existingParent, makeDirectories } from '../../os/make-directory.ts'
 import { openFileSink, syncDirectory } from '../data/exporter.ts'
 
-const formatVersion = 3
+const formatVersion = 4
 const manifestName = 'manifest.json'
 const backupPattern = /^backup-(\d{6,9})$/
 const partPattern = /^[0-9a-f]{16}\.part$/
@@ -41,7 +41,6 @@ const bucketShape = v.object({
   settings: v.object({
     name: textWhere(isBucketName, `use ${bucketNameRule}`),
     consistency: oneOf(['available', 'strong']),
-    n: uint,
     r: level,
     w: level,
     sloppy: flag,
@@ -65,6 +64,7 @@ const manifestShape = v.object({
   createdMs: uint,
   /** Id of the cluster, or of a node outside a cluster. */
   storeId: v.string(),
+  replicationFactor: uint,
   buckets: v.array(bucketShape),
   /** As `GET /v1/backup/users` shows them. */
   users: v.array(

@@ -64,7 +64,7 @@ export async function createBackup(
           )
           const { records, largestValueBytes, bytes } = current.counts
           // A majority of two replicas is both.
-          const read = Math.min(settings.n, store.nodes) <= 2 ? 'all' : reader.level
+          const read = Math.min(store.replicationFactor, store.nodes) <= 2 ? 'all' : reader.level
           buckets.push({ settings, read, records, largestValueBytes, bytes, sha256 })
         } catch (error) {
           if (!(error instanceof SunwiseError) || error.code !== 'BUCKET_NOT_FOUND') throw error
@@ -73,7 +73,14 @@ export async function createBackup(
       }
     }
     const { users, tokens } = await readUsers()
-    const manifest = { createdMs, storeId: store.id, buckets, users, tokens }
+    const manifest = {
+      createdMs,
+      storeId: store.id,
+      replicationFactor: store.replicationFactor,
+      buckets,
+      users,
+      tokens,
+    }
     const number = await completeBackup(part, manifest)
     await pruneBackups(directory, keep)
     return { number, manifest }

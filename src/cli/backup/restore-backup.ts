@@ -3,6 +3,7 @@
  * buckets with their keys, and last the users, so that applications cannot log in too early. Every
  * step can be repeated.
  */
+
 import { SunwiseError } from '../../base/errors.ts'
 import type { HttpClient } from '../../client/http-client.ts'
 import { type CommandContext, clientOf } from '../command-context.ts'
@@ -22,7 +23,7 @@ import {
   readBucketFile,
   totalsOf,
 } from './backup-directory.ts'
-import { patienceMsOf, storeFactsOf } from './store-reader.ts'
+import { patienceMsOf, type StoreFacts, storeFactsOf } from './store-reader.ts'
 
 const CONCURRENCY = 4
 /** Number of refused keys that are named. Further ones are only counted. */
@@ -68,7 +69,7 @@ export async function restoreBackup(context: CommandContext, backup: Backup): Pr
   const serverMax = await client.valueBytesMax()
   checkBuckets(manifest, present, serverMax)
   if (options['overwrite'] !== true) await checkEmpty(client, present)
-  const { nodes } = await storeFactsOf(client)
+  const store = await storeFactsOf(client)
   const [damage] = await verifyBackup(context, backup)
   if (damage !== undefined) throw damage
 
@@ -78,11 +79,8 @@ export async function restoreBackup(context: CommandContext, backup: Backup): Pr
     terminal.exit(1)
   })
   try {
-    for (const [index, { settings }] of manifest.buckets.entries()) {
-      // An operator chooses another n by creating the bucket beforehand.
-      const n = present.find(({ name }) => name === settings.name)?.n ?? settings.n
-      await restore.restoreBucket(index, n, nodes, serverMax)
-    }
+    for (const index of manifest.buckets.keys()) await restore.restoreBucket(index, store, serverMax)
+    for (const warning of replicaWarningsOf(manifest.replicationFactor, store)) restore.note(`warning: ${warning}`)
     await restore.restoreUsers(manifest, presentUsers)
     return restore.counts
   } catch (error) {
@@ -159,17 +157,18 @@ class Restore {
     this.#progress.stop()
   }
 
-  async restoreBucket(index: number, n: number, nodes: number, serverMax: number): Promise<void> {
+  async restoreBucket(index: number, store: StoreFacts, serverMax: number): Promise<void> {
     const bucket = this.#backup.manifest.buckets[index]!
     const { name, valueBytesMax, ...settings } = bucket.settings
     const put = async (properties: Row) => (await this.#client.putBucket(name, properties)).bucket as BucketSettings
-    const capped = (level: string | number) => (typeof level === 'number' ? Math.min(level, n) : level)
-    let limit = (await put({ ...settings, n, r: capped(settings.r), w: capped(settings.w) })).valueBytesMax
+    const capped = (level: string | number) =>
+      typeof level === 'number' ? Math.min(level, store.replicationFactor) : level
+    let limit = (await put({ ...settings, r: capped(settings.r), w: capped(settings.w) })).valueBytesMax
     // Values may be older than the bucket's limit. A limit equal to the server's is not pinned.
     if (limit < serverMax) limit = (await put({ valueBytesMax: serverMax })).valueBytesMax
     await this.#restoreKeys(index)
     if (limit !== Math.min(valueBytesMax, serverMax)) await put({ valueBytesMax: Math.min(valueBytesMax, serverMax) })
-    for (const warning of warningsOf(bucket, n, nodes, serverMax)) this.note(`warning: bucket ${name} ${warning}`)
+    for (const warning of warningsOf(bucket, store, serverMax)) this.note(`warning: bucket ${name} ${warning}`)
   }
 
   async #restoreKeys(index: number): Promise<void> {
@@ -234,15 +233,27 @@ class Restore {
   }
 }
 
+/** Yields why restored keys have another number of replicas than `before`. A restore never sets it. */
+function* replicaWarningsOf(before: number, { nodes, replicationFactor: factor }: StoreFacts): Generator<string> {
+  if (nodes === 1) return
+  if (factor !== before) yield `the number of replicas is ${factor}, and was ${before}; see "sunwise cluster replicas"`
+  if (factor > nodes) yield `keys have only ${nodes} of ${factor} replicas until the cluster has ${factor} nodes`
+}
+
 /** Yields how a restored bucket differs from the old one, or cannot work as it did. */
-function* warningsOf({ settings }: BackedUpBucket, n: number, nodes: number, serverMax: number): Generator<string> {
-  if (n !== settings.n) yield `exists with n=${n}, which it keeps; it had n=${settings.n}`
-  if (n > nodes && nodes > 1) yield `has n=${n}, but only ${nodes} copies of each key until the cluster has ${n} nodes`
+function* warningsOf(
+  { settings }: BackedUpBucket,
+  { nodes, replicationFactor }: StoreFacts,
+  serverMax: number,
+): Generator<string> {
   for (const name of ['r', 'w'] as const) {
     const level = settings[name]
-    if (typeof level !== 'number' || Math.min(level, n) <= nodes) continue
+    if (typeof level !== 'number') continue
+    const capped = Math.min(level, replicationFactor)
+    if (capped < level) yield `gets ${name}=${capped}, the number of replicas; it had ${name}=${level}`
+    if (capped <= nodes) continue
     const advice = `add nodes, or run "sunwise bucket create ${settings.name} --${name} quorum"`
-    yield `needs ${name}=${level} nodes, and the store has ${nodes}; ${advice}`
+    yield `needs ${name}=${capped} nodes, and the store has ${nodes}; ${advice}`
   }
   if (settings.valueBytesMax > serverMax) yield `takes values up to ${formatBytes(serverMax)} only; see --value-max`
 }

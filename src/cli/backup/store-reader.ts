@@ -5,10 +5,12 @@
  * Lists read all replicas, so they see even a write that only one replica has acknowledged. Once that
  * fails, they read a majority, which has every write that a majority has acknowledged.
  */
+
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Page, PageRequest } from '../../api/transport.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import type { HttpClient } from '../../client/http-client.ts'
+import { Limits } from '../../config.ts'
 import { isLoopback } from '../../os/address.ts'
 import { type CommandContext, clientOf, textOption } from '../command-context.ts'
 import { type Row, rowsOf } from '../document.ts'
@@ -22,6 +24,7 @@ export type StoreFacts = {
   /** Id of the cluster, or of a node outside a cluster. */
   readonly id: string
   readonly nodes: number
+  readonly replicationFactor: number
   readonly areAllUp: boolean
 }
 
@@ -32,11 +35,17 @@ export async function storeFactsOf(client: HttpClient): Promise<StoreFacts> {
     return {
       id: String(cluster['clusterId']),
       nodes: members.length,
+      replicationFactor: Number(cluster['replicationFactor']),
       areAllUp: members.every(({ isAlive }) => isAlive),
     }
   } catch (error) {
     if (!(error instanceof SunwiseError) || error.code !== 'CONFLICT') throw error
-    return { id: String(((await client.version()) as Row)['nodeId']), nodes: 1, areAllUp: true }
+    return {
+      id: String(((await client.version()) as Row)['nodeId']),
+      nodes: 1,
+      replicationFactor: Limits.replicationFactorDefault,
+      areAllUp: true,
+    }
   }
 }
 

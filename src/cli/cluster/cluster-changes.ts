@@ -5,10 +5,11 @@
  *
  * A node is given by its name, its id, a prefix of its id, or its address.
  */
+
 import { SunwiseError } from '../../base/errors.ts'
 import { shellWord } from '../../base/suggestion.ts'
 import type { HttpClient } from '../../client/http-client.ts'
-import { type CommandContext, clientOf, hasSeveralNodes } from '../command-context.ts'
+import { type CommandContext, clientOf, hasSeveralNodes, integerFrom } from '../command-context.ts'
 import { blockedText, type Row, rowsOf, show } from '../document.ts'
 import { formatBytes, formatCount, formatDuration } from '../quantity.ts'
 import { note, readLine, styled } from '../terminal.ts'
@@ -143,6 +144,19 @@ export async function clusterAdjustCommand(context: CommandContext, node: string
     ...(zone === undefined ? {} : { zone: context.settings.zone }),
   }
   await change(context, client, 'adjust', body, `${name} is adjusted`)
+}
+
+/** Shows or sets the replication factor. */
+export async function clusterReplicasCommand(context: CommandContext, count: string | undefined): Promise<void> {
+  await using client = clientOf(context)
+  if (count === undefined) {
+    const { replicationFactor } = (await client.cluster('cluster')) as Row
+    return await show(context, { replicationFactor }, () => `${replicationFactor}\n`)
+  }
+  const replicationFactor = integerFrom(1)(count)
+  if (replicationFactor === undefined)
+    throw new SunwiseError('BAD_CONFIG', `Cannot set the number of replicas to "${count}": give a positive integer`)
+  await change(context, client, 'replicas', { replicationFactor }, `the number of replicas is ${replicationFactor}`)
 }
 
 function changeText({ type, nodeId, leaver, joiner, address, weight, zone }: Row, { nameOf }: NodeNames): string {

@@ -6,7 +6,6 @@ import {
   clientOf,
   durabilityOption,
   durationOption,
-  integerFrom,
   levelOption,
   parsedOption,
   textOption,
@@ -26,7 +25,6 @@ export async function bucketListCommand(context: CommandContext): Promise<void> 
     const columns = [
       'name',
       'consistency',
-      'n',
       'r',
       'w',
       'sloppy',
@@ -48,7 +46,6 @@ export async function bucketCreateCommand(context: CommandContext, name: string)
   const ttlMs = ttl === 'none' ? undefined : durationOption(context, 'ttl', '--ttl')
   const properties = {
     consistency: textOption(context, 'consistency'),
-    n: parsedOption(context, 'n', '--n', integerFrom(1), 'a positive integer'),
     r: levelOption(context, 'r', '--r'),
     w: levelOption(context, 'w', '--w'),
     sloppy: typeof options['sloppy'] === 'boolean' ? options['sloppy'] : undefined,

@@ -5,7 +5,7 @@ import { isEqual, problemOf } from '../../base/shape.ts'
 import { hintBucketId, Limits } from '../../config.ts'
 import { builtInBucketNames, strongBucketName } from '../names.ts'
 import { isRefusal, type Refusal, refusal, type Topology, type TopologyBucket } from './topology.ts'
-import { bucketPropertiesShape, bucketShape, levelRule } from './topology-shapes.ts'
+import { bucketPropertiesShape, bucketShape } from './topology-shapes.ts'
 
 type Properties = Omit<TopologyBucket, 'id' | 'name'>
 
@@ -28,14 +28,19 @@ export type BucketSet = Pick<Topology, 'buckets' | 'nextBucketId'>
 /** Adds the buckets that always exist, if they are missing. */
 export function withBuiltInBuckets(set: BucketSet): BucketSet {
   return builtInBucketNames.reduce((before, name) => {
-    const after = withBucket(before, name, name === strongBucketName ? { consistency: 'strong' } : {})
+    const { buckets, nextBucketId } = before
+    const after = withBucket(
+      { buckets, nextBucketId, replicationFactor: Limits.replicationFactorDefault },
+      name,
+      name === strongBucketName ? { consistency: 'strong' } : {},
+    )
     return isRefusal(after) ? before : after
   }, set)
 }
 
 /** Creates a bucket or changes its properties. */
 export function withBucket(
-  { buckets, nextBucketId }: BucketSet,
+  { buckets, nextBucketId, replicationFactor }: BucketSet & Pick<Topology, 'replicationFactor'>,
   name: string,
   properties: BucketProperties,
 ): BucketSet | Refusal {
@@ -64,15 +69,15 @@ export function withBucket(
       `Cannot make the ${present.consistency} bucket "${name}" ${bucket.consistency}: ${advice}`,
     )
   }
-  const problem = bucketProblem(bucket)
+  const problem = problemOf(bucketShape, bucket) ?? combinationProblem(bucket, replicationFactor)
   if (problem !== undefined) return refusal('BAD_BUCKET', `Invalid bucket ${problem}`)
   if (present === undefined) {
     return { buckets: [...buckets, bucket], nextBucketId: nextBucketId + 1 }
   }
-  if (bucket.n !== present.n || bucket.conflict !== present.conflict) {
+  if (bucket.conflict !== present.conflict) {
     return refusal(
       'BUCKET_IMMUTABLE',
-      `Cannot change n or conflict of bucket "${name}": create another bucket and copy the keys`,
+      `Cannot change the property conflict of bucket "${name}": create another bucket and copy the keys`,
     )
   }
   if (isEqual(bucketShape, bucket, present))
@@ -89,13 +94,23 @@ export function withoutBucket({ buckets, nextBucketId }: BucketSet, name: string
   return { buckets: buckets.filter((bucket) => bucket.name !== name), nextBucketId }
 }
 
+/** A bucket together with the limits that the server and the cluster set for its requests. */
+export type BucketInForce = TopologyBucket & {
+  readonly id: BucketId
+  readonly valueBytesMax: number
+  /** The cluster's setting, which limits `r` and `w`. Only the routing knows a key's replicas. */
+  readonly replicationFactor: number
+}
+
 /** Returns a bucket as requests use it: its value size limit is capped at the server's. */
 export function bucketInForce(
   bucket: TopologyBucket,
   serverBytesMax: number,
-): TopologyBucket & { readonly id: BucketId; readonly valueBytesMax: number } {
+  replicationFactor: number,
+): BucketInForce {
   return {
     ...bucket,
+    replicationFactor,
     id: bucketIdOf(bucket.id),
     valueBytesMax: Math.min(bucket.valueBytesMax ?? serverBytesMax, serverBytesMax),
   }
@@ -110,14 +125,11 @@ export function withProperties<Bucket extends object>(bucket: Bucket, properties
   return { ...bucket, ...Object.fromEntries(requested.map(([name, value]) => [name, value ?? cleared(name)])) }
 }
 
-/** Returns what is wrong with a bucket, or undefined. */
-export function bucketProblem(bucket: TopologyBucket): string | undefined {
-  return problemOf(bucketShape, bucket) ?? combinationProblem(bucket)
-}
-
-/** Returns which property of a bucket contradicts another one, or undefined. */
-export function combinationProblem(bucket: TopologyBucket): string | undefined {
-  return bucket.consistency === 'strong' ? strongProblem(bucket) : levelProblem(bucket)
+/** Returns which property of a bucket contradicts another one or the replication factor, if any. */
+export function combinationProblem(bucket: TopologyBucket, replicationFactor: number): string | undefined {
+  if (bucket.consistency === 'strong') return strongProblem(bucket)
+  const level = levelAbove(bucket, replicationFactor)
+  return level && `${level}: it must be at most the number of replicas, ${replicationFactor}`
 }
 
 function strongProblem({ r, w, sloppy, conflict, durability = 'sync' }: TopologyBucket): string | undefined {
@@ -130,7 +142,8 @@ function strongProblem({ r, w, sloppy, conflict, durability = 'sync' }: Topology
   return durability === 'sync' ? undefined : problem(`durability=${durability}`, 'always syncs')
 }
 
-function levelProblem({ n, r, w }: TopologyBucket): string | undefined {
-  if (typeof r === 'number' && r > n) return `r=${r}: ${levelRule}`
-  return typeof w === 'number' && w > n ? `w=${w}: ${levelRule}` : undefined
+/** Returns a level of the bucket that needs more than `replicas`, as a text like `w=3`. */
+export function levelAbove({ r, w }: TopologyBucket, replicas: number): string | undefined {
+  if (typeof r === 'number' && r > replicas) return `r=${r}`
+  return typeof w === 'number' && w > replicas ? `w=${w}` : undefined
 }

@@ -8,25 +8,32 @@
  * `planOf` computes the effect of changes before they are made: how much each node would hold, what
  * would move, and what the risks are.
  */
+
 import { Limits } from '../../config.ts'
 import { type Overload, overloadsOf } from './fair-shares.ts'
 import { blockedMovesOf, isAliveOrJoining } from './moves.ts'
-import { readSet } from './replica-sets.ts'
+import { acksNeeded, readSet } from './replica-sets.ts'
 import {
-  copiesOf,
   nextOf,
   nodesOfChange,
   type PartitionState,
   placedMembers,
   type Refusal,
   refusal,
-  replicaCountsOf,
   type StagedChange,
   type StagedMember,
   type Topology,
+  type TopologyBucket,
 } from './topology.ts'
 import { digestOfStaged } from './topology-codec.ts'
-import { changedFrom, changeMembers, type MemberChange, membersAfter, type NewMember } from './transitions.ts'
+import {
+  changedFrom,
+  changeMembers,
+  changeReplicationFactor,
+  type MemberChange,
+  membersAfter,
+  type NewMember,
+} from './transitions.ts'
 
 /** All changes can be staged, except the cancellation of a removal. */
 export type StageableChange = Exclude<MemberChange, { readonly type: 'stay' }>
@@ -103,8 +110,12 @@ export type NodeShare = {
 }
 
 export type RiskCode =
-  /** Fewer nodes are left than a bucket wants replicas. */
+  /** Fewer nodes are left than the replication factor. */
   | 'TOO_FEW_NODES'
+  /** Keys would have fewer replicas, because the replication factor is lowered. */
+  | 'FEWER_REPLICAS'
+  /** The reads of a bucket would no longer be sure to reach a replica of each write. */
+  | 'NO_QUORUM_OVERLAP'
   /** The replicas of a key would be in fewer zones than now. */
   | 'FEWER_ZONES'
   /** The nodes of a small zone would hold more than their weights say. */
@@ -140,7 +151,46 @@ export function planOf(
 ): ChangePlan | Refusal {
   const before = withMovesEnded(changedFrom(topology, changes))
   const after = changes.length === 0 ? before : changeMembers(before, changes)
+  return 'refused' in after ? after : planBetween(before, after, isAlive)
+}
+
+/** Returns the effect of another replication factor, or why it is refused. */
+export function planOfReplicationFactor(
+  topology: Topology,
+  replicationFactor: number,
+  isAlive: (nodeId: string) => boolean,
+): ChangePlan | Refusal {
+  const before = withMovesEnded(topology)
+  const after = changeReplicationFactor(before, replicationFactor)
   if ('refused' in after) return after
+  const plan = planBetween(before, after, isAlive)
+  return { ...plan, risks: [...replicationFactorRisks(before, replicationFactor), ...plan.risks] }
+}
+
+function replicationFactorRisks(before: Topology, factor: number): readonly Risk[] {
+  const risks: Risk[] = []
+  const nodes = placedMembers(before).length
+  if (factor > nodes) {
+    const why = `Keys get only ${nodes} of ${factor} replicas until the cluster has ${factor} nodes`
+    risks.push({ risk: 'TOO_FEW_NODES', why })
+  }
+  if (factor < before.replicationFactor) {
+    const spare = factor - acksNeeded('quorum', factor)
+    const effect = factor === 1 ? 'a lost disk loses its keys' : `a quorum works with ${spare || 'none'} of them down`
+    const why = `The replicas of each key drop from ${before.replicationFactor} to ${factor}: ${effect}`
+    risks.push({ risk: 'FEWER_REPLICAS', why })
+  }
+  const overlaps = ({ r, w }: TopologyBucket, replicas: number): boolean =>
+    acksNeeded(r, replicas) + acksNeeded(w, replicas) > replicas
+  for (const bucket of before.buckets) {
+    if (!overlaps(bucket, before.replicationFactor) || overlaps(bucket, factor)) continue
+    const why = `Bucket "${bucket.name}" has r=${bucket.r} and w=${bucket.w}: with ${factor} replicas, its reads may miss acknowledged writes`
+    risks.push({ risk: 'NO_QUORUM_OVERLAP', why })
+  }
+  return risks
+}
+
+function planBetween(before: Topology, after: Topology, isAlive: (nodeId: string) => boolean): ChangePlan {
   const nodes = sharesOf(before, after)
   const replicasToMove = nodes.reduce((sum, { receives }) => sum + receives, 0)
   return { nodes, replicasToMove, risks: risksOf(before, after, nodes, isAlive) }
@@ -159,16 +209,6 @@ export function forceRisks(topology: Topology, nodeId: string): readonly Risk[] 
   }
   if (oneOfTwo > 0) {
     const why = `${oneOfTwo} of ${partitions.length} partitions have one other replica: writes that it missed are lost`
-    risks.push({ risk: 'DATA_LOSS', why })
-  }
-  for (const n of replicaCountsOf(topology).filter((count) => count <= 2)) {
-    const first = held.filter((list) => list.length > n && list.slice(0, n).includes(nodeId)).length
-    if (first === 0) continue
-    const whose =
-      n === 1
-        ? 'to no other node: writes that were not copied later are lost'
-        : 'to only one other node: writes that it missed are lost'
-    const why = `In ${first} of ${partitions.length} partitions, buckets with n=${n} write ${whose}`
     risks.push({ risk: 'DATA_LOSS', why })
   }
   const why = `Writes that only ${nodeId} has are lost`
@@ -207,13 +247,13 @@ function risksOf(
   isAlive: (nodeId: string) => boolean,
 ): readonly Risk[] {
   const risks: Risk[] = []
-  const copies = copiesOf(after)
+  const copies = after.replicationFactor
   // A joining member does not count: if its join is cancelled, nothing is lost.
   const present = before.members.filter(({ state }) => state === 'normal')
   const left = placedMembers(after)
   if (left.length < copies && left.length < present.length) {
     const why =
-      `Only ${left.length} of ${present.length} nodes would be left: a bucket needs ${copies} replicas, ` +
+      `Only ${left.length} of ${present.length} nodes would be left: the cluster is set to ${copies} replicas, ` +
       `but its keys would have ${left.length}`
     risks.push({ risk: 'TOO_FEW_NODES', why })
   }
@@ -239,7 +279,7 @@ function risksOf(
 }
 
 function overloadsIn(topology: Topology): readonly Overload[] {
-  return overloadsOf(placedMembers(topology), copiesOf(topology), topology.partitions.length)
+  return overloadsOf(placedMembers(topology), topology.replicationFactor, topology.partitions.length)
 }
 
 /** Returns a risk for each zone whose nodes would receive partitions, and be more overloaded than now. */

@@ -5,7 +5,6 @@ import { defaultBucketName } from '../names.ts'
 import { combinationProblem } from './buckets.ts'
 import {
   compareMembers,
-  copiesOf,
   isSameList,
   nodesOfChange,
   placedMembers,
@@ -66,11 +65,11 @@ function checkStaged({ staged, members }: Topology, problems: string[]): void {
   }
 }
 
-function checkBuckets({ buckets, nextBucketId }: Topology, problems: string[]): void {
+function checkBuckets({ buckets, nextBucketId, replicationFactor }: Topology, problems: string[]): void {
   if (new Set(buckets.map(({ name }) => name)).size !== buckets.length) problems.push('Two buckets have the same name')
   if (!buckets.some(({ name }) => name === defaultBucketName)) problems.push('The default bucket is missing')
   for (const [index, bucket] of buckets.entries()) {
-    const problem = combinationProblem(bucket)
+    const problem = combinationProblem(bucket, replicationFactor)
     if (problem !== undefined) problems.push(`Bucket ${bucket.id} has ${problem}`)
     if (bucket.id < 1 || bucket.id >= nextBucketId)
       problems.push(`Bucket ${bucket.id} has an id that was never assigned`)
@@ -82,7 +81,7 @@ function checkPartitions(topology: Topology, problems: string[]): void {
   const { partitions, members, epoch, batch, isPlanDue } = topology
   const ids = new Set(members.map(({ nodeId }) => nodeId))
   const placed = new Set(placedMembers(topology).map(({ nodeId }) => nodeId))
-  const copies = Math.min(copiesOf(topology), placed.size)
+  const copies = Math.min(topology.replicationFactor, placed.size)
   let moving = 0
   for (const [index, partition] of partitions.entries()) {
     const { old, new: planned, stage, since, minEpoch } = partition

@@ -14,9 +14,6 @@
  *   cleanUp    also, every node that has lost the partition has handed over its data to a majority
  *              of the new replicas. A node that does not respond does so when it comes back
  *
- * If a bucket's n is less than the length of the preference lists, these conditions must also hold
- * for the first n nodes of each list (moves.ts).
- *
  * A node responds to the driver at once, and again when it has made progress. So a stage takes only
  * as long as its work. The driver repeats its queries only because messages may be lost.
  *
@@ -44,7 +41,7 @@ import {
   workOf,
 } from './moves.ts'
 import type { ChangeDone, TopologyChange } from './proposals.ts'
-import { type PartitionState, replicaCountsOf, type Stage, type Topology } from './topology.ts'
+import type { PartitionState, Stage, Topology } from './topology.ts'
 import { finish } from './transitions.ts'
 
 export type MoveDriverOptions = {
@@ -163,20 +160,19 @@ export class MoveDriver {
     const { batch } = topology
     if (batch === 0) return this.#begin(topology, moving, nowMs)
     const from = stageOfMoves(topology)
-    const counts = replicaCountsOf(topology)
     // Only some of the planned partitions are moving now.
     const concerned = moving.filter(({ stage }) => stage !== 'stable')
     const hasCopiedMuch = this.#reported.values().some((each) => each.epoch === topology.epoch && each.hasCopiedMuch)
     this.#batchSize.trackMoves(topology, concerned.length, hasCopiedMuch, nowMs)
     const isResponsive = this.#responsiveNodes(topology)
-    if (canRollBack(from) && concerned.some((partition) => missingOf(partition, counts, isResponsive).length > 0)) {
+    if (canRollBack(from) && concerned.some((partition) => missingOf(partition, isResponsive).length > 0)) {
       this.#silentSinceMs ??= nowMs
       if (nowMs - this.#silentSinceMs >= this.#parameters.abortAfterMs) this.#change((each) => abortMoves(each, batch))
       return
     }
     this.#silentSinceMs = undefined
     const isReady = (partition: PartitionState): boolean =>
-      this.#isPassed(partition, counts, isResponsive) && this.#isDone(topology, partition, counts, isResponsive)
+      this.#isPassed(partition, isResponsive) && this.#isDone(topology, partition, isResponsive)
     if (concerned.every(isReady)) this.#change((each) => advanceMoves(each, { batch, from }))
   }
 
@@ -187,14 +183,13 @@ export class MoveDriver {
   #begin(topology: Topology, planned: readonly PartitionState[], nowMs: number): void {
     this.#silentSinceMs = undefined
     const size = this.#batchSize.next(nowMs)
-    const counts = replicaCountsOf(topology)
     const isResponsive = this.#responsiveNodes(topology)
-    const canMove = (partition: PartitionState): boolean => missingOf(partition, counts, isResponsive).length === 0
+    const canMove = (partition: PartitionState): boolean => missingOf(partition, isResponsive).length === 0
     const silent = topology.members.flatMap(({ nodeId }) => (isResponsive(nodeId) ? [] : [nodeId])).join()
     if (this.#stuck?.topology === topology && this.#stuck.silent === silent) return
     const able = planned.filter(canMove)
     this.#stuck = able.length === 0 ? { topology, silent } : undefined
-    if (able.length === 0 || !able.every((partition) => this.#isPassed(partition, counts, isResponsive))) return
+    if (able.length === 0 || !able.every((partition) => this.#isPassed(partition, isResponsive))) return
     this.#change((each) => beginMoves(each, size, canMove))
   }
 
@@ -214,22 +209,17 @@ export class MoveDriver {
   }
 
   /** Whether no request can succeed at a stage before the current one. */
-  #isPassed(partition: PartitionState, counts: readonly number[], isResponsive: (nodeId: string) => boolean): boolean {
+  #isPassed(partition: PartitionState, isResponsive: (nodeId: string) => boolean): boolean {
     const { since, old, new: added } = partition
     const goesBy = (nodeId: string): boolean => (this.#reported.get(nodeId)?.epoch ?? 0) >= since
     const isThere = (nodeId: string): boolean => goesBy(nodeId) || !isResponsive(nodeId)
-    return old.every(isThere) && added.every(isThere) && isMajorityAt(partition, counts, goesBy)
+    return old.every(isThere) && added.every(isThere) && isMajorityAt(partition, goesBy)
   }
 
   /** Whether the nodes of a partition have done the work of the current stage. */
-  #isDone(
-    topology: Topology,
-    partition: PartitionState,
-    counts: readonly number[],
-    isResponsive: (nodeId: string) => boolean,
-  ): boolean {
+  #isDone(topology: Topology, partition: PartitionState, isResponsive: (nodeId: string) => boolean): boolean {
     return [...partition.old, ...partition.new].every((nodeId) => {
-      if (workOf(partition, nodeId, counts) === undefined) return true
+      if (workOf(partition, nodeId) === undefined) return true
       const reported = this.#reported.get(nodeId)
       if (reported !== undefined && reported.epoch === topology.epoch && reported.isDone) return true
       return partition.stage === 'cleanUp' && !isResponsive(nodeId)

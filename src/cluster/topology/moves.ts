@@ -6,11 +6,8 @@
  * topology.ts together. The next batch starts when this one has ended. A step names the batch and
  * the stage that it starts from. So two drivers at once, or a late one, cannot skip a stage.
  *
- * Before a step, nodes have work to do (`workOf`). A bucket uses the first n of a list of replicas.
- * So the conditions of a move are checked separately for each n in use. For example, with n = 1 a
- * single node has the data. If the first n are the same nodes before and after, nothing moves for
- * those buckets, and the driver waits for no node. At every stage their requests go to the same
- * nodes.
+ * Before a step, nodes have work to do (`workOf`). If a list only changes its order, no data moves,
+ * and the driver waits for no node. At every stage, requests then go to the same nodes.
  */
 
 import { assert } from '../../base/assert.ts'
@@ -18,6 +15,7 @@ import type { Infer } from '../../base/shape.ts'
 import { Limits } from '../../config.ts'
 import type { moveProgressShape } from './move-messages.ts'
 import { majorityOf } from './paxos.ts'
+import { isSameSet } from './replica-sets.ts'
 import {
   isSettled,
   nextOf,
@@ -25,7 +23,6 @@ import {
   planned,
   type Refusal,
   refusal,
-  replicaCountsOf,
   type Stage,
   stages,
   type Topology,
@@ -140,28 +137,18 @@ function atStage(partition: PartitionState, stage: Stage, epoch: number): Partit
   return { ...partition, stage, since: epoch, minEpoch: partition.since }
 }
 
-/** The node must exchange data with `needed` of the `others`. It must do all of its entries. */
+/** The node must exchange data with `needed` of the `others`. */
 export type MoveWork = { readonly others: readonly string[]; readonly needed: number }
 
-/**
- * Returns what the current stage requires of one replica besides the barrier, or undefined.
- * `counts`: the distinct n of all buckets.
- */
-export function workOf(
-  partition: PartitionState,
-  nodeId: string,
-  counts: readonly number[],
-): readonly MoveWork[] | undefined {
+/** Returns what the current stage requires of one replica besides the barrier, or undefined. */
+export function workOf(partition: PartitionState, nodeId: string): MoveWork | undefined {
   const { stage, old, new: added } = partition
-  if (stage === 'streaming') {
-    const work = listsToCatchUp(partition, nodeId, counts).map((list) => ({
-      others: list.filter((other) => other !== nodeId),
-      needed: majorityOf(list.length) - (list.includes(nodeId) ? 1 : 0),
-    }))
-    return work.length === 0 ? undefined : work
+  if (stage === 'streaming' && catchesUp(partition, nodeId)) {
+    const others = old.filter((other) => other !== nodeId)
+    return { others, needed: majorityOf(old.length) - (old.includes(nodeId) ? 1 : 0) }
   }
   if (stage === 'cleanUp' && old.includes(nodeId) && !added.includes(nodeId))
-    return [{ others: added, needed: majorityOf(added.length) }]
+    return { others: added, needed: majorityOf(added.length) }
   return undefined
 }
 
@@ -170,87 +157,42 @@ export function workOf(
  * earlier stage can then no longer succeed. At `cleanUp` the old lists no longer count: the next
  * stage reads and writes the same nodes.
  */
-export function isMajorityAt(
-  partition: PartitionState,
-  counts: readonly number[],
-  isThere: (nodeId: string) => boolean,
-): boolean {
+export function isMajorityAt(partition: PartitionState, isThere: (nodeId: string) => boolean): boolean {
   const { stage, old, new: added } = partition
-  return counts.every((n) => {
-    if (!isChanged(partition, n)) return true
-    return (stage === 'cleanUp' || hasMajority(old, n, isThere)) && hasMajority(added, n, isThere)
-  })
+  if (isSameSet(old, added)) return true
+  return (stage === 'cleanUp' || hasMajority(old, isThere)) && hasMajority(added, isThere)
 }
 
 /**
  * Returns the unreachable nodes that block a partition's move: nodes that must catch up, and nodes
  * in a replica list that has no reachable majority. Such a node may hold data that no other has.
  */
-export function missingOf(
-  partition: PartitionState,
-  counts: readonly number[],
-  isResponsive: (nodeId: string) => boolean,
-): readonly string[] {
+export function missingOf(partition: PartitionState, isResponsive: (nodeId: string) => boolean): readonly string[] {
   const { stage, old, new: added } = partition
   if (old.every(isResponsive) && added.every(isResponsive)) return []
-  const changed = counts.filter((n) => isChanged(partition, n))
+  if (isSameSet(old, added)) return []
   const isFilled = stage !== 'stable' && !canRollBack(stage)
   const isNeeded = (nodeId: string): boolean =>
-    changed.some(
-      (n) =>
-        (isAmong(added, n, nodeId) && !hasMajority(added, n, isResponsive)) ||
-        (stage !== 'cleanUp' && isAmong(old, n, nodeId) && !hasMajority(old, n, isResponsive)) ||
-        (!isFilled && catchesUp(partition, n, nodeId)),
-    )
+    (added.includes(nodeId) && !hasMajority(added, isResponsive)) ||
+    (stage !== 'cleanUp' && old.includes(nodeId) && !hasMajority(old, isResponsive)) ||
+    (!isFilled && catchesUp(partition, nodeId))
   const nodes = [...old, ...added.filter((nodeId) => !old.includes(nodeId))]
   return nodes.filter((nodeId) => !isResponsive(nodeId) && isNeeded(nodeId))
 }
 
 /**
- * Returns the lists of old replicas that a node must catch up with before reads go to the new ones.
- * It may lack writes that a quorum of such a list accepted.
+ * Whether a node must catch up with a majority of the old replicas before reads go to the new ones.
+ * Every added node must. If the list gets shorter, so do its quorums. Then the remaining nodes must
+ * too, because they may lack writes that a quorum of the longer list accepted.
  */
-function listsToCatchUp(
-  partition: PartitionState,
-  nodeId: string,
-  counts: readonly number[],
-): readonly (readonly string[])[] {
-  const longest = Math.max(partition.old.length, partition.new.length)
-  const lengths = new Set(counts.map((n) => Math.min(n, longest)))
-  return [...lengths].filter((n) => catchesUp(partition, n, nodeId)).map((n) => partition.old.slice(0, n))
+function catchesUp({ old, new: added }: PartitionState, nodeId: string): boolean {
+  return added.includes(nodeId) && (added.length < old.length || !old.includes(nodeId))
 }
 
-/**
- * Whether a node must catch up for buckets with n replicas. A node that is new among the first n
- * may have been further back in the list, without data of these buckets. If the list gets shorter,
- * so do its quorums. Then the remaining nodes may lack writes that a quorum of the longer list
- * accepted.
- */
-function catchesUp({ old, new: added }: PartitionState, n: number, nodeId: string): boolean {
-  const isShorter = added.length < Math.min(n, old.length)
-  return isAmong(added, n, nodeId) && (isShorter || !isAmong(old, n, nodeId))
-}
-
-// The functions below run for all partitions between two batches, so they create no lists.
-
-/** Whether the first n are different nodes after the move, in whatever order. */
-function isChanged({ old, new: added }: PartitionState, n: number): boolean {
-  return (
-    Math.min(n, old.length) !== Math.min(n, added.length) ||
-    !added.every((nodeId, at) => at >= n || isAmong(old, n, nodeId))
-  )
-}
-
-function isAmong(list: readonly string[], n: number, nodeId: string): boolean {
-  const at = list.indexOf(nodeId)
-  return at !== -1 && at < n
-}
-
-function hasMajority(list: readonly string[], n: number, isCounted: (nodeId: string) => boolean): boolean {
-  const length = Math.min(n, list.length)
+function hasMajority(list: readonly string[], isCounted: (nodeId: string) => boolean): boolean {
   let count = 0
-  for (let at = 0; at < length; at++) if (isCounted(list[at]!)) count++
-  return count * 2 > length
+  for (const nodeId of list) if (isCounted(nodeId)) count++
+  return count * 2 > list.length
 }
 
 export type MoveProgress = Infer<typeof moveProgressShape>
@@ -268,10 +210,9 @@ export function blockedMovesOf(
   topology: Topology,
   isResponsive: (nodeId: string) => boolean,
 ): BlockedMoves | undefined {
-  const counts = replicaCountsOf(topology)
   const missing = topology.partitions
     .filter((partition) => !isSettled(partition) || partition.stage !== 'stable')
-    .map((partition) => missingOf(partition, counts, isResponsive))
+    .map((partition) => missingOf(partition, isResponsive))
     .filter((nodes) => nodes.length > 0)
   if (missing.length === 0) return undefined
   const nodes = [...new Set(missing.flat())].sort()
@@ -296,13 +237,12 @@ export function waitsOf(
   reported: ReadonlyMap<string, MoveProgress>,
   isResponsive: (nodeId: string) => boolean,
 ): readonly string[] {
-  const counts = replicaCountsOf(topology)
   const isAwaited = (partition: PartitionState, nodeId: string): boolean => {
-    if (!isResponsive(nodeId)) return missingOf(partition, counts, isResponsive).includes(nodeId)
+    if (!isResponsive(nodeId)) return missingOf(partition, isResponsive).includes(nodeId)
     const progress = reported.get(nodeId)
     if (progress === undefined || progress.epoch < partition.since) return true
     const isDone = progress.epoch === topology.epoch && progress.isDone
-    return workOf(partition, nodeId, counts) !== undefined && !isDone
+    return workOf(partition, nodeId) !== undefined && !isDone
   }
   const waits = new Set<string>()
   for (const partition of topology.partitions) {

@@ -12,8 +12,7 @@
  * reads. Two stages apart this fails: a coordinator at `stable` would not write to the new
  * replicas, which one at `writeBothReadNew` reads.
  */
-import { Limits } from '../../config.ts'
-import type { PartitionState, Topology } from './topology.ts'
+import type { PartitionState, Topology, TopologyBucket } from './topology.ts'
 
 /**
  * `stability`: all nodes that may hold data of the partition. A tombstone must have reached them
@@ -21,12 +20,17 @@ import type { PartitionState, Topology } from './topology.ts'
  */
 export type ReplicaUse = 'read' | 'write' | 'stability'
 
-/**
- * Returns the replicas that reads go to: the first `n` of a list, as a bucket uses it. A reader
- * merges the responses of R of them.
- */
-export function readSet({ stage, old, new: added }: PartitionState, n: number = Limits.replicasMax): readonly string[] {
-  return (stage === 'writeBothReadNew' || stage === 'cleanUp' ? added : old).slice(0, n)
+/** Returns how many of `replicas` copies a level requires. `quorum` is a majority. */
+export function acksNeeded(level: TopologyBucket['r'], replicas: number): number {
+  if (level === 'one') return 1
+  if (level === 'quorum') return Math.floor(replicas / 2) + 1
+  if (level === 'all') return replicas
+  return level
+}
+
+/** Returns the replicas that reads go to. A reader merges the responses of R of them. */
+export function readSet({ stage, old, new: added }: PartitionState): readonly string[] {
+  return stage === 'writeBothReadNew' || stage === 'cleanUp' ? added : old
 }
 
 /**
@@ -34,30 +38,23 @@ export function readSet({ stage, old, new: added }: PartitionState, n: number = 
  * from each group, where W depends on the length of the group. Two groups of the same nodes count
  * as one.
  */
-export function ackGroups(partition: PartitionState, n: number = Limits.replicasMax): readonly (readonly string[])[] {
-  const { stage } = partition
-  const old = partition.old.slice(0, n)
-  const added = partition.new.slice(0, n)
+export function ackGroups({ stage, old, new: added }: PartitionState): readonly (readonly string[])[] {
   if (stage === 'stable') return [old]
   if (stage === 'cleanUp') return [added]
   return isSameSet(old, added) ? [old] : [old, added]
 }
 
 /** Returns the nodes that a request goes to. The read replicas come first. */
-export function replicasOf(
-  partition: PartitionState,
-  purpose: ReplicaUse,
-  n: number = Limits.replicasMax,
-): readonly string[] {
-  const readers = readSet(partition, n)
+export function replicasOf(partition: PartitionState, purpose: ReplicaUse): readonly string[] {
+  const readers = readSet(partition)
   switch (purpose) {
     case 'read':
       return readers
     case 'write':
-      return [...new Set([...readers, ...ackGroups(partition, n).flat()])]
+      return [...new Set([...readers, ...ackGroups(partition).flat()])]
     default: {
       const { stage, old, new: added } = partition
-      return stage === 'stable' ? readers : [...new Set([...readers, ...old.slice(0, n), ...added.slice(0, n)])]
+      return stage === 'stable' ? readers : [...new Set([...readers, ...old, ...added])]
     }
   }
 }

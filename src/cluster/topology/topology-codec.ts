@@ -27,7 +27,7 @@ import { invariantsOf } from './invariants.ts'
 import { isSameList, type PartitionState, stages, type Topology, type TopologyMember } from './topology.ts'
 import { topologyShape } from './topology-shapes.ts'
 
-const version = 8
+const version = 9
 const tableShape = binary(0, Limits.topologyBytesMax)
 const fieldsShape = v.partial(topologyShape)
 

@@ -52,15 +52,13 @@ export const stagedChangeShape = v.variant('type', [
 ])
 
 const replicaCount = integer(1, Limits.replicasMax)
-export const levelRule = 'it must be one, quorum, all, or 1 to n'
+const levelRule = 'it must be one, quorum, all, or 1 to the number of replicas'
 const level = v.union([oneOf(['one', 'quorum', 'all']), replicaCount], levelRule)
 
 /** What users can set for a bucket, with the defaults for a new one. */
 export const bucketPropertiesShape = v.object({
   /** In a `strong` bucket a leader orders the writes of a key (replication/strong/). */
   consistency: v.optional(oneOf(['available', 'strong']), 'available'),
-  /** Replicas of each key. */
-  n: v.optional(replicaCount, 3),
   /** Read quorum: `one`, `quorum` (majority), `all` (current replicas), or a number of replicas. */
   r: v.optional(level, 'quorum'),
   /** Write quorum, like `r`. */
@@ -116,6 +114,11 @@ export const topologyShape = v.object({
   members: list(memberShape, Limits.clusterMembersMax),
   /** The members that decide the next epoch. */
   voters: list(hexId, 5),
+  /**
+   * The number of replicas that each partition should have. A partition has another number until it
+   * has moved, or while there are too few members. Quorums count the replicas that it has.
+   */
+  replicationFactor: replicaCount,
   /** Ordered by id. */
   buckets: list(bucketShape, Limits.bucketsMax),
   /** Lower ids without a bucket are retired: all nodes drop their data. */
@@ -129,8 +132,8 @@ export const topologyShape = v.object({
   /** The epoch in which the current moves began, or 0 without moves. All are at the same stage. */
   batch: u32,
   /**
-   * Members or buckets have changed since `batch` began. The remaining moves are planned again when
-   * the current ones end.
+   * The members or the replication factor have changed since `batch` began. The remaining moves are
+   * planned again when the current ones end.
    */
   isPlanDue: flag,
   /** Ids of the changes that made the latest epochs. The last one made the current epoch. */

@@ -47,7 +47,7 @@ export type Stage = (typeof stages)[number]
 
 export type PartitionState = {
   readonly stage: Stage
-  /** Preference lists, the coordinator first. A bucket uses the first n of a list. */
+  /** Preference lists, the coordinator first. */
   readonly old: readonly string[]
   readonly new: readonly string[]
   /**
@@ -64,9 +64,9 @@ export type Topology = Infer<typeof topologyShape> & {
 }
 
 /** The part of a topology that a node outside a cluster has too, and that each thread copies. */
-export type Metadata = Pick<Topology, 'buckets' | 'nextBucketId' | 'users' | 'tokens'>
+export type Metadata = Pick<Topology, 'replicationFactor' | 'buckets' | 'nextBucketId' | 'users' | 'tokens'>
 /** Returns the fields that change. */
-export type MetadataChange = (before: Metadata) => Partial<Metadata> | Refusal
+export type MetadataChange = (before: Metadata) => Partial<Omit<Metadata, 'replicationFactor'>> | Refusal
 
 /** Returns the member with this name, unless it is leaving. */
 export function memberNamed(members: readonly TopologyMember[], name: string): TopologyMember | undefined {
@@ -93,19 +93,6 @@ export function compareMembers(a: TopologyMember, b: TopologyMember): number {
 /** Returns the members that data is placed on: those that are not leaving. */
 export function placedMembers({ members }: Pick<Topology, 'members'>): readonly TopologyMember[] {
   return members.filter(({ state }) => state !== 'leaving')
-}
-
-/** Returns the length of preference lists: the greatest n of a bucket. */
-export function copiesOf({ buckets }: Pick<Topology, 'buckets'>): number {
-  return buckets.reduce((most, { n }) => Math.max(most, n), 1)
-}
-
-/**
- * Returns the distinct n of all buckets, at most five. Checks that depend only on a bucket's n run
- * once for each of these.
- */
-export function replicaCountsOf({ buckets }: Pick<Topology, 'buckets'>): readonly number[] {
-  return [...new Set(buckets.map(({ n }) => n))]
 }
 
 /**
@@ -159,8 +146,8 @@ export function nextOf(topology: Topology, changed: Partial<Topology>): Topology
 }
 
 /**
- * Plans where each partition goes, for the current members and buckets. Moves in progress are left
- * alone: they end as planned, and the new plan is made then.
+ * Plans where each partition goes, for the current members and replication factor. Moves in
+ * progress are left alone: they end as planned, and the new plan is made then.
  */
 export function planned(topology: Topology): Topology {
   if (topology.batch !== 0) return topology.isPlanDue ? topology : { ...topology, isPlanDue: true }
@@ -169,7 +156,7 @@ export function planned(topology: Topology): Topology {
     topology.members.flatMap(({ nodeId, replaces }) => (replaces === undefined ? [] : [[replaces, nodeId] as const])),
   )
   const before = topology.partitions.map(({ old }) => old.map((nodeId) => heirs.get(nodeId) ?? nodeId))
-  const lists = placeReplicas(placedMembers(topology), copiesOf(topology), before, topology.partitions.length)
+  const lists = placeReplicas(placedMembers(topology), topology.replicationFactor, before, topology.partitions.length)
   const partitions = topology.partitions.map((partition, index) => {
     const list = isSameList(lists[index]!, partition.old) ? partition.old : lists[index]!
     return isSameList(list, partition.new) ? partition : { ...partition, new: list }
@@ -203,6 +190,8 @@ export type RefusalCode =
   | 'NOTHING_STAGED'
   | 'PLAN_CHANGED'
   | 'TOO_MANY_CHANGES'
+  /** The replication factor is out of range, or below the `r` or `w` of a bucket. */
+  | 'BAD_REPLICATION_FACTOR'
   | 'BAD_BUCKET'
   | 'BUCKET_IMMUTABLE'
   | 'BUCKET_NEEDED'

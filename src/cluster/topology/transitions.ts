@@ -8,12 +8,11 @@
  */
 import { assert } from '../../base/assert.ts'
 import { Limits } from '../../config.ts'
-import { withBuiltInBuckets } from './buckets.ts'
+import { levelAbove, withBuiltInBuckets } from './buckets.ts'
 import { memberProblem } from './invariants.ts'
 import { canRollBack, movesLeft, rolledBack, stageOfMoves } from './moves.ts'
 import { readSet, replicasOf } from './replica-sets.ts'
 import {
-  copiesOf,
   electableMembers,
   type Metadata,
   type MetadataChange,
@@ -24,10 +23,8 @@ import {
   planned,
   type Refusal,
   refusal,
-  replicaCountsOf,
   type StagedChange,
   type Topology,
-  type TopologyBucket,
   type TopologyMember,
   votersOf,
 } from './topology.ts'
@@ -61,7 +58,7 @@ export type MemberChange =
   | { readonly type: 'stay'; readonly nodeId: string }
 
 /** The metadata is that of the founding node. The built-in buckets are added if they are missing. */
-export type Creation = Partial<Metadata> & {
+export type Creation = Partial<Omit<Metadata, 'replicationFactor'>> & {
   readonly clusterId: string
   readonly member: NewMember
   /** A power of two up to 16384. */
@@ -83,11 +80,14 @@ export function create(creation: Creation): Topology | Refusal {
   if (problem !== undefined) return refusal('BAD_MEMBER', `Cannot create a cluster with invalid node ${problem}`)
   const founder: TopologyMember = { ...member, state: 'normal' }
   const list = [member.nodeId]
+  // The founder's buckets may come from a cluster with more replicas.
+  const levels = buckets.flatMap(({ r, w }) => [r, w]).filter((level) => typeof level === 'number')
   return {
     clusterId: creation.clusterId,
     epoch,
     members: [founder],
     voters: votersOf([founder]),
+    replicationFactor: Math.max(Limits.replicationFactorDefault, ...levels),
     ...withBuiltInBuckets({ buckets, nextBucketId }),
     users,
     tokens,
@@ -219,13 +219,11 @@ function left(topology: Topology, members: Members, nodeId: string, isDown: bool
   const leaver = members.find((member) => member.nodeId === nodeId)
   if (leaver === undefined) return refusal('MEMBER_UNKNOWN', `Cannot let ${nodeId} leave: it is not a member`)
   if (leaver.state === 'leaving') return refusal('MEMBER_LEAVING', `Cannot let ${nodeId} leave: it is already leaving`)
-  const missing = isDown ? bucketThatMisses(topology, nodeId) : undefined
-  if (missing !== undefined) {
+  if (isDown && mayHoldOnlyCopy(topology, nodeId)) {
     return refusal(
       'FORCE_NEEDED',
       `Cannot remove ${nodeId} while it is down: ` +
-        `it may hold the only copy of some writes to bucket "${missing.name}". Start it, ` +
-        'or use force and lose them',
+        'it may hold the only copy of some writes. Start it, or use force and lose them',
     )
   }
   // If this node was replacing another member, that member still leaves.
@@ -242,18 +240,11 @@ function stayed(members: Members, nodeId: string): Members | Refusal {
   })
 }
 
-/**
- * Returns a bucket that could lose writes without this node. In some partition, the other replicas
- * do not form a majority and may lack writes.
- */
-function bucketThatMisses(topology: Topology, nodeId: string): TopologyBucket | undefined {
-  const isMissed = ({ stage, old, new: added }: PartitionState, n: number): boolean =>
-    (stage === 'stable' ? [old] : [old, added])
-      .map((list) => list.slice(0, n))
-      .some((list) => list.length <= 2 && list.includes(nodeId))
-  const { partitions, buckets } = topology
-  const missed = replicaCountsOf(topology).find((n) => partitions.some((partition) => isMissed(partition, n)))
-  return buckets.find(({ n }) => n === missed)
+/** Returns whether, in some partition, the other replicas form no majority and so may lack writes. */
+function mayHoldOnlyCopy({ partitions }: Topology, nodeId: string): boolean {
+  return partitions.some(({ stage, old, new: added }) =>
+    (stage === 'stable' ? [old] : [old, added]).some((list) => list.length <= 2 && list.includes(nodeId)),
+  )
 }
 
 function nameTaken(members: Members, { nodeId, name }: TopologyMember): Refusal | undefined {
@@ -343,12 +334,31 @@ export function finish(topology: Topology): Topology | Refusal {
   return nextOf(topology, { members: stayed, staged: stagedWithout(topology, gone) })
 }
 
-/** Changes buckets or users. Makes a new plan if that makes preference lists longer or shorter. */
+/** Changes buckets or users. */
 export function changeMetadata(topology: Topology, change: MetadataChange): Topology | Refusal {
   const changed = change(topology)
-  if ('refused' in changed) return changed
-  const next = nextOf(topology, changed)
-  return copiesOf(next) === copiesOf(topology) ? next : planned(next)
+  return 'refused' in changed ? changed : nextOf(topology, changed)
+}
+
+/**
+ * Sets the number of replicas of each partition. This only plans longer or shorter replica lists.
+ * Partitions reach them by ordinary moves, so read and write quorums overlap at every stage.
+ */
+export function changeReplicationFactor(topology: Topology, replicationFactor: number): Topology | Refusal {
+  const cannot = `Cannot set the number of replicas to ${replicationFactor}`
+  if (!Number.isInteger(replicationFactor) || replicationFactor < 1 || replicationFactor > Limits.replicasMax)
+    return refusal('BAD_REPLICATION_FACTOR', `${cannot}: it must be 1 to ${Limits.replicasMax}`)
+  if (replicationFactor === topology.replicationFactor)
+    return refusal('NO_CHANGE', `${cannot}: that is the current number`)
+  for (const bucket of topology.buckets) {
+    const level = levelAbove(bucket, replicationFactor)
+    if (level !== undefined)
+      return refusal(
+        'BAD_REPLICATION_FACTOR',
+        `${cannot}: bucket "${bucket.name}" has ${level}. Change the bucket first`,
+      )
+  }
+  return planned(nextOf(topology, { replicationFactor }))
 }
 
 function memberOf(

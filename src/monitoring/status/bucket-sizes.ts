@@ -24,22 +24,20 @@ export function bucketSizesOf({ partitions, buckets, nodes, receivers }: SizesIn
       impaired.offline.length + impaired.resyncing.length === 0 &&
       !backlogs.some(({ kind }) => kind === 'leftOver'),
   )
-  const sizes = [...Map.groupBy(buckets, ({ n }) => n)].flatMap(([n, same]) => {
-    const replicas = partitions.flatMap((partition) => readSet(partition, n))
-    const copiesOn = (some: typeof up): number => {
-      const nodeIds = new Set(some.map(({ nodeId }) => nodeId))
-      return replicas.filter((nodeId) => nodeIds.has(nodeId)).length / partitions.length
-    }
-    const counted = copiesOn(settled) >= 1 ? settled : up
-    const copies = copiesOn(counted)
-    if (!(copies > 0)) return []
-    const sums = sumUsage(counted.flatMap(({ usage }) => usage))
-    return same.map(({ id, name }) => {
-      const { keys, bytes, expiring, ttlSumMs } = sums.get(id) ?? noUsage(id)
-      const once = (amount: number): number => Math.round(amount / copies)
-      const meanTtlMs = expiring > 0 ? Math.round(ttlSumMs / expiring) : 0
-      return { name, keys: once(keys), bytes: once(bytes), expiringKeys: once(expiring), meanTtlMs }
-    })
+  const replicas = partitions.flatMap((partition) => readSet(partition))
+  const copiesOn = (some: typeof up): number => {
+    const nodeIds = new Set(some.map(({ nodeId }) => nodeId))
+    return replicas.filter((nodeId) => nodeIds.has(nodeId)).length / partitions.length
+  }
+  const counted = copiesOn(settled) >= 1 ? settled : up
+  const copies = copiesOn(counted)
+  if (!(copies > 0)) return []
+  const sums = sumUsage(counted.flatMap(({ usage }) => usage))
+  const sizes = buckets.map(({ id, name }) => {
+    const { keys, bytes, expiring, ttlSumMs } = sums.get(id) ?? noUsage(id)
+    const once = (amount: number): number => Math.round(amount / copies)
+    const meanTtlMs = expiring > 0 ? Math.round(ttlSumMs / expiring) : 0
+    return { name, keys: once(keys), bytes: once(bytes), expiringKeys: once(expiring), meanTtlMs }
   })
   return sizes.sort((a, b) => compareNames(a.name, b.name))
 }

@@ -10,7 +10,7 @@ import type { NodeReport } from '../../replication/repair/reports.ts'
 import type { Bucket } from '../../replication/requests.ts'
 import { listOf } from './problems.ts'
 
-export type BucketLevels = Pick<Bucket, 'name' | 'consistency' | 'n' | 'r' | 'w' | 'sloppy'> & { readonly id: number }
+export type BucketLevels = Pick<Bucket, 'name' | 'consistency' | 'r' | 'w' | 'sloppy'> & { readonly id: number }
 export type NodeCondition = Pick<NodeReport, 'findings' | 'impaired'>
 
 export type ImpactInput = {
@@ -50,7 +50,7 @@ export function impactsOf({ partitions, buckets, nodes }: ImpactInput): Impact[]
   const atRisk = nodes.some(({ report }) => isImpaired(report))
     ? buckets
     : buckets.filter(({ r, w }) => typeof r === 'number' || typeof w === 'number')
-  const alike = groupsOf(atRisk, ({ consistency, n, r, w, sloppy }) => [consistency, n, r, w, sloppy].join())
+  const alike = groupsOf(atRisk, ({ consistency, r, w, sloppy }) => [consistency, r, w, sloppy].join())
   const parts = alike.flatMap((same) => {
     const failures = impactOperations.map((operation) => {
       const failing = [...partitions.keys()].filter((id) => {
@@ -93,12 +93,12 @@ function faultsOf(report: NodeCondition | undefined, partitions: number): Uint8A
 
 function succeeds(
   operation: ImpactOperation,
-  { consistency, n, r, w, sloppy }: BucketLevels,
+  { consistency, r, w, sloppy }: BucketLevels,
   partition: PartitionState,
   members: readonly string[],
   has: (nodeId: string, faults: number) => boolean,
 ): boolean {
-  const groups = ackGroups(partition, n)
+  const groups = ackGroups(partition)
   const writers = nodesOf(groups)
   const responding = (nodes: readonly string[]): string[] => nodes.filter((node) => !has(node, silencing[operation]))
   // A request for a resyncing partition moves that resync to the front and waits for it. The resync
@@ -109,7 +109,7 @@ function succeeds(
   const hasMajority = (group: readonly string[]): boolean => 2 * withAllData(group) > group.length
   if (consistency === 'strong' && (operation !== 'read' || (r !== 'one' && r !== 1))) return groups.every(hasMajority)
   if (operation === 'read') {
-    const readers = readSet(partition, n)
+    const readers = readSet(partition)
     return withAllData(readers) >= acksNeeded(r, readers.length)
   }
   const fallbacks = sloppy ? responding(members).filter((node) => !writers.includes(node)).length : 0

@@ -25,6 +25,7 @@ export type NodeView = Pick<NodeStatus, 'name' | 'nodeId' | 'state' | 'address' 
 export type ClusterView = Pick<ImpactInput, 'partitions' | 'buckets'> & {
   readonly node: string
   readonly epoch: number
+  readonly replicationFactor: number
   readonly nodes: readonly NodeView[]
   /** The problems that no node reports about itself. */
   readonly findings: readonly DatedFinding[]
@@ -99,6 +100,7 @@ export function statusDocument(unsorted: ClusterView, atMs: number): ClusterStat
     atMs,
     node: view.node,
     epoch: view.epoch,
+    replicationFactor: view.replicationFactor,
     health: impacts.length > 0 ? 'critical' : (problems[0]?.severity ?? (activities.length > 0 ? 'busy' : 'ok')),
     summary:
       impacts.length > 0

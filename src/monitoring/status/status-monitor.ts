@@ -186,7 +186,16 @@ export class StatusMonitor {
     const held: PartitionState = { stage: 'stable', old: [nodeId], new: [nodeId], since: 0, minEpoch: 0 }
     const partitions = new Array<PartitionState>(this.member === undefined ? Limits.partitions : 0).fill(held)
     const self = { name: this.#name, nodeId, state, zone: '', partitions: partitions.length, report } as const
-    return { node: this.#name, epoch: 0, nodes: [self], partitions, findings: [], receivers: new Set(), planned: 0 }
+    return {
+      node: this.#name,
+      epoch: 0,
+      replicationFactor: Limits.replicationFactorDefault,
+      nodes: [self],
+      partitions,
+      findings: [],
+      receivers: new Set(),
+      planned: 0,
+    }
   }
 
   #impaired(): NodeDescription['impaired'] {

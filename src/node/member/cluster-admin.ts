@@ -6,19 +6,25 @@
 import { SunwiseError } from '../../base/errors.ts'
 import type { ClusterChange, ClusterLeaders, ClusterQuery, RedisAddress } from '../../cluster/admin-requests.ts'
 import { barredError } from '../../cluster/topology/barred-voters.ts'
-import { commitStaged, stage, unstage } from '../../cluster/topology/change-plan.ts'
+import { commitStaged, planOfReplicationFactor, stage, unstage } from '../../cluster/topology/change-plan.ts'
 import { isAliveOrJoining } from '../../cluster/topology/moves.ts'
 import { majorityOf } from '../../cluster/topology/paxos.ts'
 import type { ChangeDone, TopologyChange } from '../../cluster/topology/proposals.ts'
 import { hasCredentials, type Requester } from '../../cluster/topology/requester.ts'
 import { errorOfRefusal, isRefusal, memberLabel, type Refusal, type Topology } from '../../cluster/topology/topology.ts'
-import { changeMembers, forceRemove, type MemberChange, type NewMember } from '../../cluster/topology/transitions.ts'
+import {
+  changeMembers,
+  changeReplicationFactor,
+  forceRemove,
+  type MemberChange,
+  type NewMember,
+} from '../../cluster/topology/transitions.ts'
 import type { Logger } from '../../env.ts'
 import { describeChange, logChanges, requesterName } from '../../monitoring/change-events.ts'
 import type { Member } from '../../replication/member.ts'
 import type { GatheredReports } from '../../replication/repair/reports.ts'
 import type { Callback } from '../../replication/requests.ts'
-import { forcePlanDocument, planDocument, silentOf } from './cluster-plan.ts'
+import { forcePlanDocument, type PlanContext, planDocument, silentOf } from './cluster-plan.ts'
 import { blockedPart, clusterDocument, keyDocument, ringDocument } from './cluster-report.ts'
 import { memberChangeOf } from './member-change.ts'
 import { waitingNodesOf } from './member-names.ts'
@@ -69,13 +75,13 @@ export class ClusterAdmin {
         })
       }
       case 'plan':
-        return this.#plan(member, undefined, done)
+        return this.#plan(member, (context) => planDocument(context, context.topology.staged), done)
       case 'leaders':
-        return done(undefined, this.#leaders(member, query.n))
+        return done(undefined, this.#leaders(member))
     }
   }
 
-  #leaders(member: Member, n: number): ClusterLeaders {
+  #leaders(member: Member): ClusterLeaders {
     const { epoch, members, partitions } = member.topology!
     const { nodeId: self, redisAddressOf } = this.#options
     const alive = new Set([self, ...members.map(({ nodeId }) => nodeId).filter((nodeId) => member.isAlive(nodeId))])
@@ -84,18 +90,18 @@ export class ClusterAdmin {
       return address === undefined ? [] : { nodeId, ...address }
     })
     const serving = new Set(nodes.map(({ nodeId }) => nodeId))
-    const candidates = partitions.map((_, partition) => member.leadersOf(partition, n))
+    const candidates = partitions.map((_, partition) => member.leadersOf(partition))
     const leaders = candidates.map((nodeIds) => nodeIds.find((nodeId) => serving.has(nodeId)) ?? self)
     return { epoch, nodes, leaders, replicas: Math.min(...candidates.map(({ length }) => length)) }
   }
 
-  /** Responds with the effects of the given changes. Default: those that are planned. */
-  #plan(member: Member, changes: readonly MemberChange[] | undefined, done: Callback<unknown>): void {
+  /** Responds with the effects of a change, once the nodes have reported their sizes. */
+  #plan(member: Member, documentOf: (context: PlanContext) => unknown, done: Callback<unknown>): void {
     const { bytesPerSecond } = member.repairBudget
     const isAlive = (nodeId: string): boolean => member.isAlive(nodeId)
     const respond = (reports: GatheredReports): void => {
       const topology = member.topology!
-      done(undefined, planDocument({ topology, reports, isAlive, bytesPerSecond }, changes ?? topology.staged))
+      done(undefined, documentOf({ topology, reports, isAlive, bytesPerSecond }))
     }
     // The waiting nodes receive most of the data, so their disks matter most.
     member.gather({}, respond, waitingNodesOf(member.topology!))
@@ -128,6 +134,15 @@ export class ClusterAdmin {
     switch (change.type) {
       case 'member':
         return this.#changeMember(member, topology, change, requester, propose, done, changed)
+      case 'replicas': {
+        const { replicationFactor, mode } = change
+        if (mode === 'now') return propose((before) => changeReplicationFactor(before, replicationFactor))
+        return this.#plan(
+          member,
+          (context) => planDocument(context, [], planOfReplicationFactor(context.topology, replicationFactor, isAlive)),
+          done,
+        )
+      }
       case 'recover':
         return this.#recover(member, changed)
       case 'commit':
@@ -164,7 +179,7 @@ export class ClusterAdmin {
     const resolve = (before: Topology): MemberChange | Refusal => memberChangeOf(before, intent, context)
     if (mode === 'preview') {
       const wanted = resolve(topology)
-      if (!isRefusal(wanted)) return this.#plan(member, [wanted], done)
+      if (!isRefusal(wanted)) return this.#plan(member, (planContext) => planDocument(planContext, [wanted]), done)
       return done(errorOfRefusal(wanted), undefined)
     }
     propose((before) => {

@@ -4,10 +4,10 @@
  */
 
 import { compareNames } from '../../cluster/names.ts'
-import { blockedRisks, forceRisks, planOf, type Risk } from '../../cluster/topology/change-plan.ts'
+import { blockedRisks, type ChangePlan, forceRisks, planOf, type Risk } from '../../cluster/topology/change-plan.ts'
 import { durationMsOf } from '../../cluster/topology/move-driver.ts'
 import { movesLeft } from '../../cluster/topology/moves.ts'
-import { isRefusal, type Topology } from '../../cluster/topology/topology.ts'
+import { isRefusal, type Refusal, type Topology } from '../../cluster/topology/topology.ts'
 import { digestOfStaged } from '../../cluster/topology/topology-codec.ts'
 import { forceRemove, type MemberChange } from '../../cluster/topology/transitions.ts'
 import type { GatheredReports } from '../../replication/repair/reports.ts'
@@ -29,6 +29,7 @@ export type PlanContext = {
 export function planDocument(
   { topology, reports, isAlive, bytesPerSecond }: PlanContext,
   changes: readonly MemberChange[],
+  plan: ChangePlan | Refusal = planOf(topology, changes, isAlive),
 ): Record<string, unknown> {
   const head = {
     epoch: topology.epoch,
@@ -37,7 +38,6 @@ export function planDocument(
     movesLeft: movesLeft(topology),
     silent: silentOf(topology, reports),
   }
-  const plan = planOf(topology, changes, isAlive)
   if (isRefusal(plan)) return { ...head, isPossible: false, ...explainedWithNames(plan, topology) }
   const replicaBytes = replicaBytesOf(topology, reports)
   const bytesOf = (replicas: number): number | null =>

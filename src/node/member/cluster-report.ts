@@ -42,6 +42,7 @@ export function clusterDocument(
     movesLeft: movesLeft(topology),
     ...blockedPart(topology, known.isAlive),
     partitions: topology.partitions.length,
+    replicationFactor: topology.replicationFactor,
     voters: topology.voters,
     ...(barred === undefined ? {} : { barred: { voters: barred.voters, why: barred.why } }),
     members: nodesOf(topology, known),
@@ -86,8 +87,8 @@ export function keyDocument(
   const slot = slotOfKey(key, 0, key.length)
   const partition = partitionOfSlot(slot)
   const state = topology.partitions[partition]!
-  const readers = readSet(state, bucket.n)
-  const groups = ackGroups(state, bucket.n)
+  const readers = readSet(state)
+  const groups = ackGroups(state)
   const describe = (nodeId: string): Record<string, unknown> => ({ nodeId, isAlive: isAlive(nodeId) })
   return {
     epoch: topology.epoch,

@@ -148,6 +148,7 @@ export class MemberObserver implements MemberView {
     return {
       node: this.name,
       epoch,
+      replicationFactor: topology.replicationFactor,
       partitions,
       nodes: members.some(({ nodeId }) => nodeId === this.#options.nodeId) ? nodes : [...nodes, ...alone().nodes],
       findings,

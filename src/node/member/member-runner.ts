@@ -24,13 +24,7 @@ import { stackOf } from '../../base/events.ts'
 import { Admission, type ClusterIdentity } from '../../cluster/membership/admission.ts'
 import { wallClockOf } from '../../cluster/time/store-clock.ts'
 import { unevennessWarning } from '../../cluster/topology/fair-shares.ts'
-import {
-  copiesOf,
-  type Metadata,
-  type MetadataChange,
-  memberLabel,
-  type Topology,
-} from '../../cluster/topology/topology.ts'
+import { type Metadata, type MetadataChange, memberLabel, type Topology } from '../../cluster/topology/topology.ts'
 import { decodeTopology } from '../../cluster/topology/topology-codec.ts'
 import { changeMetadata, create, foundedWith, type NewMember } from '../../cluster/topology/transitions.ts'
 import { isSameUsers } from '../../cluster/topology/users.ts'
@@ -581,7 +575,11 @@ export class MemberRunner {
     this.#lifecycle.adopt(topology)
     const { metadata, logger, identity } = this.#options.node
     logger.identify(this.#lifecycle.ownIn(topology)?.name ?? identity.nodeId)
-    if ((['buckets', 'users', 'tokens'] as const).some((field) => topology[field] !== this.#metadata?.[field])) {
+    if (
+      (['replicationFactor', 'buckets', 'users', 'tokens'] as const).some(
+        (field) => topology[field] !== this.#metadata?.[field],
+      )
+    ) {
       this.#metadata = topology
       this.#metadataAdopted = metadata.adopt(topology)
       this.#metadataAdopted.catch((error: unknown) => this.#fail(error))
@@ -595,7 +593,7 @@ export class MemberRunner {
       this.#appliedUsersVersion = metadata.usersVersion
     }
     this.#metadataAdopted.then(noteAdopted, () => {})
-    const warning = unevennessWarning(topology.members.length, copiesOf(topology))
+    const warning = unevennessWarning(topology.members.length, topology.replicationFactor)
     if (warning !== undefined && warning !== this.#unevenness) logger.emit('cluster.uneven', { reason: warning })
     this.#unevenness = warning
   }

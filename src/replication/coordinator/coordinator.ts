@@ -158,7 +158,8 @@ export class Coordinator implements DataRequests {
   #writeAlone(bucket: Bucket, write: WriteOperation, done: Callback<WriteResponse>): void {
     const { key, options = noOptions } = write
     const { localShards, sharedRouting, durability } = this.#options
-    const mutation = checkLevel(options.w ?? bucket.w, bucket.n, 1, 'w') ?? this.#mutations.alone(bucket, write)
+    const mutation =
+      checkLevel(options.w ?? bucket.w, bucket.replicationFactor, 1, 'w') ?? this.#mutations.alone(bucket, write)
     if (mutation instanceof SunwiseError) return done(mutation, undefined)
     const command = {
       bucketId: bucket.id,
@@ -231,7 +232,7 @@ export class Coordinator implements DataRequests {
     if (linearizable && !isSettled(set, clock.epochMs())) return false
     const response =
       bucket.consistency === 'strong'
-        ? this.#responses.ofStrong(set, this.#responses.ownReceipt(routeWord, bucket.n, true, 0), linearizable)
+        ? this.#responses.ofStrong(set, this.#responses.ownReceipt(routeWord, true, 0), linearizable)
         : this.#responses.ofOwnReplica(bucket, key, partition, set, reader, routeWord)
     if (needed === 1) {
       done(undefined, response)
@@ -241,20 +242,20 @@ export class Coordinator implements DataRequests {
     const term = linearizable ? Math.max(1, termOfRecord(set)) : 0
     const digest = readDigest(set, reader.actors, linearizable)
     const read = { key: pooledCopyOf(key), digest, term, response, r: options.r, done }
-    this.#readGroups!.add(bucket, sharedRouting.readersAt(partition, bucket.n), needed, options.timeoutMs, read)
+    this.#readGroups!.add(bucket, sharedRouting.readersAt(partition), needed, options.timeoutMs, read)
     return true
   }
 
   /** Returns how many replicas must agree on a read. Undefined if it cannot join a group. */
   #neededInGroup(routeWord: number, bucket: Bucket, options: ReadOptions): number | undefined {
     if (this.#readGroups?.isFull !== false) return undefined
-    const replicas = replicasInRoute(routeWord, bucket.n)
+    const replicas = replicasInRoute(routeWord)
     const needed = acksNeeded(isLinearizable(bucket, options) ? 'quorum' : (options.r ?? bucket.r), replicas)
     return needed > 1 && needed <= replicas ? needed : undefined
   }
 
   #mayReadHere(routeWord: number, bucket: Bucket, options: ReadOptions): boolean {
-    const replicas = replicasInRoute(routeWord, bucket.n)
+    const replicas = replicasInRoute(routeWord)
     // Other holders may be taking over, even if they are no readers yet.
     if (isLinearizable(bucket, options) && !isSoleHolder(routeWord)) return false
     return replicas > 0 && (acksNeeded(options.r ?? bucket.r, replicas) === 1 || isLinearizable(bucket, options))
@@ -312,14 +313,15 @@ export class Coordinator implements DataRequests {
       const problem = checkRead(bucket, key, options)
       return problem === undefined ? this.#strong!.get(bucket, key, options, done) : done(problem, undefined)
     }
-    const problem = checkRead(bucket, key, options) ?? checkLevel(options.r ?? bucket.r, bucket.n, 1, 'r')
+    const problem =
+      checkRead(bucket, key, options) ?? checkLevel(options.r ?? bucket.r, bucket.replicationFactor, 1, 'r')
     if (problem !== undefined) return done(problem, undefined)
     const { localShards, sharedRouting, quorums } = this.#options
     const ownKey = pooledCopyOf(key)
     localShards.readInShard(bucket.id, key, true, options.timeoutMs ?? Limits.timeoutMsDefault, (error, held) => {
       const set = error ?? decodedSet(held!.set, quorums!.actors)
       if (set instanceof SunwiseError) return done(set, undefined)
-      const receipt = this.#responses.ownReceipt(sharedRouting.at(partitionOfKey(ownKey)), 1, held!.isDurable, 0)
+      const receipt = this.#responses.ownReceipt(sharedRouting.at(partitionOfKey(ownKey)), held!.isDurable, 0)
       done(undefined, this.#responses.ofFound(bucket, ownKey, { set, receipt }, quorums!.actors))
     })
   }

@@ -72,7 +72,7 @@ export class DigestChecks {
       bucket,
       request,
       deadlineMs: nowMs + (options.timeoutMs ?? Limits.timeoutMsDefault),
-      readers: routing().readersOf(partitionOfKey(decodeDigestList(digests, 1)![0]!.key), bucket.n),
+      readers: routing().readersOf(partitionOfKey(decodeDigestList(digests, 1)![0]!.key)),
       asked: [self],
       waitingCount: 0,
       hedgeAtMs: nowMs + this.#latency.hedgeMs,
@@ -108,7 +108,7 @@ export class DigestChecks {
     asked.push(node)
     check.waitingCount++
     const sentMs = clock.monotonicMs()
-    const confirm = { epoch: request.epoch, bucketId: bucket.id, n: bucket.n, digests: request.digests }
+    const confirm = { epoch: request.epoch, bucketId: bucket.id, digests: request.digests }
     replicas.remote(node).confirm(confirm, clientCall(clock, deadlineMs), (_error, response) => {
       check.waitingCount--
       if (!this.#checks.has(check)) return
@@ -136,7 +136,7 @@ export class DigestChecks {
     // The serving thread cannot see the promises of this node's own replica.
     if (bucket.consistency === 'strong') {
       for (const [at, { key, term }] of decodeDigestList(request.digests)!.entries())
-        if (!this.#options.promises!.isLatest(partitionOfKey(key), bucket.n, term)) areSame[at] = 0
+        if (!this.#options.promises!.isLatest(partitionOfKey(key), term)) areSame[at] = 0
     }
     const durable = nodes.every(({ isDurable }) => isDurable)
     const receipt = { acks: nodes.length, replicas: readers.length, sloppy: false, durable, epoch, nodes }

@@ -14,8 +14,6 @@ export type MemberReadsOptions = {
   readonly sharedRouting: Pick<SharedRouting, 'at'>
   readonly shards: number
   readonly readerOf: (shard: number) => KeyReader
-  /** Returns the number of replicas of a bucket. Undefined: no bucket has this id. */
-  readonly replicasOf: (bucketId: number) => number | undefined
 }
 
 export class MemberReads {
@@ -29,7 +27,7 @@ export class MemberReads {
   get(bucketId: number, key: Uint8Array, keyStart: number, keyEnd: number): Uint8Array | undefined {
     const partition = partitionOfSlot(slotOfKey(key, keyStart, keyEnd))
     for (;;) {
-      const routeWord = this.#routeWordOf(bucketId, partition)
+      const routeWord = this.#routeWordOf(partition)
       const value = this.#options.reads.get(bucketId, key, keyStart, keyEnd)
       if (this.#options.sharedRouting.at(partition) === routeWord) return value
     }
@@ -39,7 +37,7 @@ export class MemberReads {
   getInto(bucketId: number, key: Uint8Array, keyStart: number, keyEnd: number, into: Uint8Array): number {
     const partition = partitionOfSlot(slotOfKey(key, keyStart, keyEnd))
     for (;;) {
-      const routeWord = this.#routeWordOf(bucketId, partition)
+      const routeWord = this.#routeWordOf(partition)
       const result = this.#options.reads.getInto(bucketId, key, keyStart, keyEnd, into)
       if (this.#options.sharedRouting.at(partition) === routeWord) return result
     }
@@ -49,10 +47,10 @@ export class MemberReads {
    * Returns the routing word for a partition that this node may respond from. If the word differs
    * after the read, the data may have been dropped meanwhile, and the caller repeats the read.
    */
-  #routeWordOf(bucketId: number, partition: number): number {
-    const { sharedRouting, replicasOf, readerOf, shards } = this.#options
+  #routeWordOf(partition: number): number {
+    const { sharedRouting, readerOf, shards } = this.#options
     const routeWord = sharedRouting.at(partition)
-    const isHere = replicasInRoute(routeWord, replicasOf(bucketId) ?? 0) > 0
+    const isHere = replicasInRoute(routeWord) > 0
     if (!isHere || readerOf(shardOfPartition(partition, shards)).isResyncing?.(partition) === true) throw notHere()
     return routeWord
   }

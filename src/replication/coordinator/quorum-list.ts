@@ -272,10 +272,10 @@ export class QuorumList {
     list.againAtMs = this.#options.clock.monotonicMs() + retryDelayMs
   }
 
-  #readOf({ bucket, level, slow }: List, partition: number): PartitionRead {
+  #readOf({ level, slow }: List, partition: number): PartitionRead {
     const { self } = this.#options
     const routing = this.#options.routing()
-    const readers = routing.readersOf(partition, bucket.n)
+    const readers = routing.readersOf(partition)
     const others: string[] = []
     let unreachable = noNodes
     // Querying this node's own replica is cheapest.

@@ -180,7 +180,7 @@ export class QuorumReads {
   ): void {
     const routing = this.#options.routing()
     const partition = partitionOfKey(key)
-    const readers = inTerm?.group ?? routing.readersOf(partition, bucket.n)
+    const readers = inTerm?.group ?? routing.readersOf(partition)
     const needed = acksNeeded(level, readers.length)
     const { self } = this.#options
     const reachable = readers.filter((node) => (node === self || routing.isAlive(node)) && !without.includes(node))
@@ -265,9 +265,9 @@ export class QuorumReads {
     this.read(bucket, key, level, deadlineMs, read.done, { isPatient, without })
   }
 
-  #areEnoughLeft({ partition, bucket, level }: Read, without: readonly string[]): boolean {
+  #areEnoughLeft({ partition, level }: Read, without: readonly string[]): boolean {
     const routing = this.#options.routing()
-    const readers = routing.readersOf(partition, bucket.n)
+    const readers = routing.readersOf(partition)
     const isLeft = (node: string): boolean =>
       !without.includes(node) && (node === this.#options.self || routing.isAlive(node))
     return readers.filter(isLeft).length >= acksNeeded(level, readers.length)
@@ -456,7 +456,7 @@ export class QuorumReads {
   #readFull(id: number, read: Read): void {
     const { bucket, key, partition, level, deadlineMs, done, isPatient } = read
     const full = [...read.without, ...read.failed]
-    const readers = this.#options.routing().readersOf(partition, bucket.n)
+    const readers = this.#options.routing().readersOf(partition)
     const without = readers.filter((node) => !full.includes(node))
     if (read.isOfFull || !this.#areEnoughLeft(read, without))
       return this.#end(id, read, tooFullToAgree(read, this.#options))

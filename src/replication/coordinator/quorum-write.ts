@@ -130,10 +130,10 @@ export class QuorumWrites {
 
   /** Coordinates a write. `done` is called once. */
   write(request: QuorumWrite, done: Callback<WriteResult>): void {
-    const { bucket, key, mutation: bytes, level, sloppy, isRepeat } = request
+    const { key, mutation: bytes, level, sloppy, isRepeat } = request
     const routing = this.#options.routing()
     const partition = partitionOfKey(key)
-    const groups = routing.writersOf(partition, bucket.n)
+    const groups = routing.writersOf(partition)
     const nowMs = this.#stalls.now()
     const { beganMs = nowMs } = request
     // Fallbacks can hold a write, but only a replica can name it.
@@ -172,8 +172,8 @@ export class QuorumWrites {
 
   /** Reads a quorum. A write that can do without a quorum reads one replica if none responds soon. */
   #read(write: Write, deadlineMs: number, done: Callback<Found>): void {
-    const { bucket, level, sloppy } = write.request
-    const replicas = this.#options.routing().readersOf(write.partition, bucket.n).length
+    const { level, sloppy } = write.request
+    const replicas = this.#options.routing().readersOf(write.partition).length
     const needsQuorum = !sloppy && acksNeeded(level, replicas) >= acksNeeded('quorum', replicas)
     if (needsQuorum) return this.#readAt('quorum', write, deadlineMs, done)
     const nowMs = this.#options.clock.monotonicMs()
@@ -200,9 +200,11 @@ export class QuorumWrites {
   #name(write: Write, preferred?: string): void {
     const { request, partition, bytes } = write
     const { bucket, key, durability, deadlineMs } = request
-    const nodes = this.#naming.replicasOf(partition, bucket.n)
+    const nodes = this.#naming.replicasOf(partition)
     if (preferred !== undefined) nodes.sort((a, b) => Number(b === preferred) - Number(a === preferred))
-    const setBytesMax = versionSetBytesMax(bucket.valueBytesMax, bucket.n)
+    // After the factor was lowered, a partition keeps its replicas until it has moved.
+    const replicas = Math.max(bucket.replicationFactor, this.#options.routing().writersOf(partition)[0]!.length)
+    const setBytesMax = versionSetBytesMax(bucket.valueBytesMax, replicas)
     const call = { partition, bucketId: bucket.id, key, mutation: bytes, versionSetBytesMax: setBytesMax, durability }
     this.#naming.name(call, nodes, deadlineMs, ({ node, response, mayHaveCopies }) => {
       if (mayHaveCopies && write.outcome === 'none') write.outcome = 'unknown'

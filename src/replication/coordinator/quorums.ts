@@ -136,7 +136,7 @@ export class Quorums implements Majorities {
     if (problem !== undefined) return done(problem, undefined)
     const deadlineMs = this.#deadline(options.timeoutMs)
     const partition = partitionOfKey(key)
-    const groups = (): readonly (readonly string[])[] => [this.#options.routing().readersOf(partition, bucket.n)]
+    const groups = (): readonly (readonly string[])[] => [this.#options.routing().readersOf(partition)]
     this.#postponed.whenReachable({ groups, fallbacks: () => [], level, heldBytes: key.length, deadlineMs }, () =>
       this.#reads.read(bucket, key, level, deadlineMs, done),
     )
@@ -153,14 +153,14 @@ export class Quorums implements Majorities {
   readMajority(bucket: Bucket, key: Uint8Array, deadlineMs: number, done: Callback<Found>): void {
     const { routing } = this.#options
     const partition = partitionOfKey(key)
-    const groups = (): readonly (readonly string[])[] => routing().writersOf(partition, bucket.n)
+    const groups = (): readonly (readonly string[])[] => routing().writersOf(partition)
     this.#postponed.whenReachable(
       { groups, fallbacks: () => [], level: 'quorum', heldBytes: key.length, deadlineMs },
       () => {
         // During a move, the next leader may read only the other group.
         if (groups().length > 1) return done(undefined, undefined)
         const stageEpoch = routing().changedAt(partition)
-        const inTerm = { term: firstTerm(stageEpoch, bucket.n), group: routing().readersOf(partition, bucket.n) }
+        const inTerm = { term: firstTerm(stageEpoch), group: routing().readersOf(partition) }
         const responded: Callback<Found> = (error, found) => {
           // The leader waits for replicas that are not ready, and follows the topology meanwhile.
           if (found === undefined) return done(isTransientForRead(error) ? undefined : error, undefined)
@@ -226,14 +226,14 @@ export class Quorums implements Majorities {
     )
   }
 
-  #whenWritable({ bucket, key, mutation, level, sloppy, deadlineMs }: QuorumWrite, begin: () => void): void {
+  #whenWritable({ key, mutation, level, sloppy, deadlineMs }: QuorumWrite, begin: () => void): void {
     const { routing } = this.#options
     const partition = partitionOfKey(key)
-    const groups = (): readonly (readonly string[])[] => routing().writersOf(partition, bucket.n)
+    const groups = (): readonly (readonly string[])[] => routing().writersOf(partition)
     // Fallbacks are of no use without a replica that names the write.
     const fallbacks = (): readonly string[] =>
       sloppy && groups().some((group) => group.some((node) => routing().isAlive(node)))
-        ? routing().fallbacksOf(partition, bucket.n, groups()[0]![0]!)
+        ? routing().fallbacksOf(partition, groups()[0]![0]!)
         : []
     const heldBytes = key.length + mutation.length
     this.#postponed.whenReachable({ groups, fallbacks, level, heldBytes, deadlineMs }, begin)
@@ -244,9 +244,9 @@ export class Quorums implements Majorities {
     if (typeof level !== 'number') return undefined
     const routing = this.#options.routing()
     const partition = partitionOfKey(key)
-    const groups = name === 'r' ? [routing.readersOf(partition, bucket.n)] : routing.writersOf(partition, bucket.n)
+    const groups = name === 'r' ? [routing.readersOf(partition)] : routing.writersOf(partition)
     const replicas = Math.min(...groups.map((group) => group.length))
-    return checkLevel(level, bucket.n, replicas, name)
+    return checkLevel(level, bucket.replicationFactor, replicas, name)
   }
 
   /**

@@ -70,7 +70,7 @@ export class ResponseBuilder {
     routeWord: number,
   ): ReadResponse {
     const values = this.#valuesOf(bucket, set, reader.actors)
-    const receipt = this.ownReceipt(routeWord, bucket.n, !reader.mayHoldUnsynced, values.length)
+    const receipt = this.ownReceipt(routeWord, !reader.mayHoldUnsynced, values.length)
     return this.#readResponse(bucket.id, key, partition, set, reader.actors, values, receipt)
   }
 
@@ -168,9 +168,9 @@ export class ResponseBuilder {
     return shownVersions(set, canExpire ? this.#options.clock.epochMs() : 0, actors, conflict === 'lww')
   }
 
-  /** Returns the receipt for a response of this node alone, in a bucket with `n` replicas. */
-  ownReceipt(routeWord: number, n: number, durable: boolean, siblings: number): Receipt {
-    return this.#receipt(epochInRoute(routeWord), replicasInRoute(routeWord, n), durable, siblings)
+  /** Returns the receipt for a response of this node alone. */
+  ownReceipt(routeWord: number, durable: boolean, siblings: number): Receipt {
+    return this.#receipt(epochInRoute(routeWord), replicasInRoute(routeWord), durable, siblings)
   }
 
   #receipt(epoch: number, replicas: number, durable: boolean, siblings: number): Receipt {

@@ -83,7 +83,7 @@ class SummaryResponse implements WriteResponse {
     const first = word + writeResponseBytes / 4
     this.siblings = u8[start + 8]! | (u8[start + 9]! << 8)
     this.expiresAtMs = write.responses.wallMs(joinHalves(i32[word + 6]!, i32[word + 7]!))
-    this.receipt = write.responses.ownReceipt(write.routeWord, 1, u8[start + 10] === 1, this.siblings)
+    this.receipt = write.responses.ownReceipt(write.routeWord, u8[start + 10] === 1, this.siblings)
     this.#write = write
     this.#isPresent = (u8[start + 11]! & 1) !== 0
     this.existed = write.isDelete ? (u8[start + 11]! & 2) !== 0 : undefined

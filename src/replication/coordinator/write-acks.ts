@@ -106,10 +106,10 @@ export class WriteAcks {
     done: Callback<Acked>,
   ): void {
     const { clock, budget, defer } = this.#options
-    const { key, bucket, term, deadlineMs } = target
+    const { key, term, deadlineMs } = target
     const routing = this.#options.routing()
     const partition = partitionOfKey(key)
-    const writers = routing.writersOf(partition, bucket.n)
+    const writers = routing.writersOf(partition)
     const bytes = key.length + set.length
     const isChecked = check !== undefined
     const isFirst = this.#open.length === 0
@@ -218,9 +218,9 @@ export class WriteAcks {
   #miss(group: WriteGroup, node: string): void {
     group.missed.set(node, true)
     if (!group.sloppy || group.hasResponded) return
-    const { acks, waiting, refusedFallbacks, writes, bucket } = group
+    const { acks, waiting, refusedFallbacks, writes } = group
     const routing = this.#options.routing()
-    for (const fallback of stalledLast(routing.fallbacksOf(writes[0]!.partition, bucket.n, node), routing)) {
+    for (const fallback of stalledLast(routing.fallbacksOf(writes[0]!.partition, node), routing)) {
       if (acks.has(fallback) || waiting.has(fallback) || refusedFallbacks.has(fallback)) continue
       if (!routing.isAlive(fallback) || !this.#send(group, fallback, node)) continue
       waiting.set(fallback, node)
@@ -275,7 +275,7 @@ export class WriteAcks {
     for (const node of group.resendAtMs.nodes()) {
       if (group.resendAtMs.get(node)! > nowMs) continue
       group.resendAtMs.delete(node)
-      const isReplica = nodesOf(routing.writersOf(group.writes[0]!.partition, group.bucket.n)).includes(node)
+      const isReplica = nodesOf(routing.writersOf(group.writes[0]!.partition)).includes(node)
       if (isReplica && routing.isAlive(node) && this.#send(group, node, undefined)) continue
       group.waiting.delete(node)
       this.#miss(group, node)
@@ -294,7 +294,7 @@ export class WriteAcks {
         // The current replicas must have the write, not the earlier ones.
         for (const alone of this.#split(group)) {
           alone.epoch = routing.epoch
-          alone.writers = routing.writersOf(alone.writes[0]!.partition, alone.bucket.n)
+          alone.writers = routing.writersOf(alone.writes[0]!.partition)
           this.#spread(alone)
           this.#evaluate(alone)
         }

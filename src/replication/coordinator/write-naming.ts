@@ -60,12 +60,12 @@ export class WriteNaming {
   }
 
   /** Returns the reachable replicas of a partition, in the order in which they are asked. */
-  replicasOf(partition: number, n: number): string[] {
+  replicasOf(partition: number): string[] {
     const { self } = this.#options
     const routing = this.#options.routing()
-    const writers = nodesOf(routing.writersOf(partition, n))
+    const writers = nodesOf(routing.writersOf(partition))
     const nodes = writers.includes(self) ? [self] : []
-    for (const group of [routing.readersOf(partition, n), writers]) {
+    for (const group of [routing.readersOf(partition), writers]) {
       for (const node of group) if (!nodes.includes(node) && routing.isAlive(node)) nodes.push(node)
     }
     return stalledLast(nodes, routing)

@@ -290,14 +290,11 @@ export class AntiEntropy {
   #peerFor({ partition, work, since, isHandingOver }: WantedPartition): string | undefined {
     const { tracker } = this.#options
     const isCompared = (peer: string): boolean => tracker.exchangedIn(partition, peer, isHandingOver) >= since
-    for (const { others, needed } of work) {
-      const left = others.filter((peer) => !isCompared(peer))
-      if (others.length - left.length >= needed) continue
-      const alive = left.filter((peer) => this.#mayTry(partition, peer))
-      // Vary the choice, because exchanges with the first peer may keep failing.
-      if (alive.length > 0) return alive[this.#begun % alive.length]
-    }
-    return undefined
+    const left = work.others.filter((peer) => !isCompared(peer))
+    if (work.others.length - left.length >= work.needed) return undefined
+    const alive = left.filter((peer) => this.#mayTry(partition, peer))
+    // Vary the choice, because exchanges with the first peer may keep failing.
+    return alive.length > 0 ? alive[this.#begun % alive.length] : undefined
   }
 
   #mayTry(partition: number, peer: string): boolean {

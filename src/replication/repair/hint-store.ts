@@ -466,7 +466,7 @@ export class HintStore implements HintSink {
     const bucket = this.#options.bucketOf(bucketId)
     if (bucket === undefined) return []
     const partition = partitionOfKey(key)
-    return nodesOf(this.#options.routing().writersOf(partition, bucket.n))
+    return nodesOf(this.#options.routing().writersOf(partition))
   }
 
   #isReplica(hint: Hint, node: string): boolean {

@@ -65,8 +65,8 @@ export type ReplicaInputs = {
   readonly exchangedIn: (partition: number, peer: string, isSent: boolean) => number
 }
 
-/** The part of a topology that concerns every replica. `counts` are the buckets' replica counts. */
-export type TopologySummary = Pick<Topology, 'epoch' | 'members'> & { readonly counts: readonly number[] }
+/** The part of a topology that concerns every replica. */
+export type TopologySummary = Pick<Topology, 'epoch' | 'members'>
 
 /**
  * How a dot set starts: it covers all data here, covers nothing, or covers nothing and is
@@ -77,7 +77,7 @@ export type InitialDotSet = 'all' | 'nothing' | 'resync'
 /** Exchanges that a move or hand-over waits for. Only those since epoch `since` count. */
 export type WantedPartition = {
   readonly partition: number
-  readonly work: readonly MoveWork[]
+  readonly work: MoveWork
   readonly since: number
   /** Whether the other nodes must get this node's data. Otherwise this node must get theirs. */
   readonly isHandingOver: boolean
@@ -165,7 +165,7 @@ export class PartitionReplica {
     this.others = holders.filter((other) => other !== self)
     this.#isNew = !assignment.old.includes(self) && !readSet(assignment).includes(self)
     if (!this.isAlone && !this.isTracked) this.initialDotSet = this.#chooseInitialDotSet()
-    const work = this.isAlone ? undefined : workOf(assignment, self, topology.counts)
+    const work = this.isAlone ? undefined : workOf(assignment, self)
     const isHandingOver = assignment.stage === 'cleanUp'
     this.wanted = work && { partition: this.partition, work, since: assignment.since, isHandingOver }
   }
@@ -283,11 +283,9 @@ export class PartitionReplica {
    * rule the dead node could never be replaced: its replacement waits for whole replicas.
    */
   canResyncWithout(dead: string): boolean {
-    const { counts } = this.#topology
     if (!this.#isBeingRemoved(dead) || this.#inputs.isAlive(dead)) return false
     const isWhole = (peer: string): boolean => this.hasResyncedFrom(peer) && this.#resync!.sources.get(peer)!.isWhole
-    return counts
-      .flatMap((count) => [this.#assignment.old.slice(0, count), this.#assignment.new.slice(0, count)])
+    return [this.#assignment.old, this.#assignment.new]
       .filter((group) => group.includes(dead))
       .every((group) => group.filter(isWhole).length > group.length - majorityOf(group.length))
   }
@@ -296,7 +294,7 @@ export class PartitionReplica {
 
   #handOverSince(since: number): void {
     const others = replicasOf(this.#assignment, 'write')
-    const work = [{ others, needed: majorityOf(others.length) }]
+    const work = { others, needed: majorityOf(others.length) }
     this.wanted = { partition: this.partition, work, since, isHandingOver: true }
   }
 
@@ -305,7 +303,7 @@ export class PartitionReplica {
     if (this.wanted === undefined) return true
     const { work, since, isHandingOver } = this.wanted
     const isDone = (peer: string): boolean => this.#inputs.exchangedIn(this.partition, peer, isHandingOver) >= since
-    return work.every(({ others, needed }) => others.filter(isDone).length >= needed)
+    return work.others.filter(isDone).length >= work.needed
   }
 
   /** Goes from `leaving` to `gone` if the data was handed over. Returns whether it did. */

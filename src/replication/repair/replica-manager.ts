@@ -9,7 +9,7 @@
  * The class has no thread: `adopt` and `tick` drive it.
  */
 import type { MoveProgress } from '../../cluster/topology/moves.ts'
-import { replicaCountsOf, type Topology } from '../../cluster/topology/topology.ts'
+import type { Topology } from '../../cluster/topology/topology.ts'
 import { Limits } from '../../config.ts'
 import { CompareVerb, ResyncStep, Trace } from '../../shard/command.ts'
 import type { LocalShards } from '../replica/local-shards.ts'
@@ -84,11 +84,10 @@ export class ReplicaManager implements ComparedPartitions {
   adopt(topology: Topology): void {
     const { localShards } = this.#options
     this.#topology = topology
-    const topologySummary = { epoch: topology.epoch, members: topology.members, counts: replicaCountsOf(topology) }
     for (const [partition, assignment] of topology.partitions.entries()) {
       const each = this.replicaOf(partition)
       const wasAlone = each.isAlone
-      each.adopt(assignment, topologySummary)
+      each.adopt(assignment, topology)
       // Any thread may have written to a partition that this node held alone.
       if (each.initialDotSet === 'all' || (wasAlone && each.initialDotSet !== undefined)) localShards.touch(partition)
     }

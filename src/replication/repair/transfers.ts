@@ -295,18 +295,17 @@ export class Transfers {
       const { partition, sourceIndex } = transfer
       const cursor = reached.get(transfer) ?? transfer.cursor!
       if (this.#transfers.get(partition) !== transfer || failed.has(transfer)) continue
-      const bucket = this.#bucketFrom(cursor.bucketId, partition)
+      const bucket = this.#bucketFrom(cursor.bucketId)
       if (bucket === undefined) {
         reached.set(transfer, undefined)
         continue
       }
-      const from = this.#pick(this.#sourcesOf(partition, bucket), sourceIndex)
+      const from = this.#pick(this.#sourcesOf(partition), sourceIndex)
       const after = bucket.id === cursor.bucketId ? cursor.after : undefined
       if (from !== undefined) return this.#request(stream, from, { bucketId: bucket.id, after })
-      // If no other node has the bucket, this counts as a failure, and the exchange brings the
-      // other buckets. If its replicas are down, the transfer waits, since an exchange could not
-      // continue either.
-      const readers = routing().readersOf(partition, bucket.n)
+      // If no other node serves the partition, this counts as a failure. If the other replicas are
+      // down, the transfer waits, since an exchange could not continue either.
+      const readers = routing().readersOf(partition)
       if (readers.every((node) => node === self)) failed.add(transfer)
       else transfer.notBeforeMs = clock.monotonicMs() + pauseMs
     }
@@ -345,27 +344,17 @@ export class Transfers {
     })
   }
 
-  /**
-   * Returns the next bucket to fill. Skips a bucket that this node will not hold while its replicas
-   * are down.
-   */
-  #bucketFrom(id: number, partition: number): Bucket | undefined {
-    const { self, routing } = this.#options
-    for (const bucket of this.#options.buckets()) {
-      if (bucket.id < id) continue
-      const isOwn = routing()
-        .writersOf(partition, bucket.n)
-        .some((group) => group.includes(self))
-      if (isOwn || this.#sourcesOf(partition, bucket).length > 0) return bucket
-    }
+  /** Returns the next bucket to fill. */
+  #bucketFrom(id: number): Bucket | undefined {
+    for (const bucket of this.#options.buckets()) if (bucket.id >= id) return bucket
     return undefined
   }
 
-  /** Returns the other live replicas that serve reads of a bucket. They have all its data. */
-  #sourcesOf(partition: number, { n }: Bucket): readonly string[] {
+  /** Returns the other live replicas that serve reads of a partition. They have all its data. */
+  #sourcesOf(partition: number): readonly string[] {
     const { self, routing } = this.#options
     return routing()
-      .readersOf(partition, n)
+      .readersOf(partition)
       .filter((node) => node !== self && routing().isAlive(node))
   }
 

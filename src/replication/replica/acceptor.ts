@@ -6,9 +6,9 @@ import type { Done } from '../../env.ts'
  * Paxos. replication/strong/promises.ts implements it, and describes each method.
  */
 export type Acceptor = {
-  promisedFor(partition: number, term: number): number
+  of(partition: number): number
   highestOf(partition: number): number
-  isLatest(partition: number, n: number, term: number): boolean
+  isLatest(partition: number, term: number): boolean
   learn(partition: number, term: number): void
   admit(partition: number, term: number): SunwiseError | undefined
   prepare(partition: number, term: number, done: Done): void

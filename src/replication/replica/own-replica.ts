@@ -27,7 +27,7 @@ export type OwnReplicaOptions = {
   readonly localShards: Pick<LocalShards, 'write' | 'read' | 'merge' | 'list' | 'compare' | 'isResyncing'>
   readonly hints: Pick<HintSink, 'keep'>
   /** Undefined outside of a cluster, where no request has a term. */
-  readonly promises?: Pick<Acceptor, 'promisedFor' | 'admit' | 'prepare'>
+  readonly promises?: Pick<Acceptor, 'of' | 'admit' | 'prepare'>
 }
 
 const nothing = new Uint8Array(0)
@@ -79,7 +79,7 @@ export class OwnReplica implements Replica {
       if (problem !== undefined) return done(withOutcome(problem, 'none'), undefined)
       this.#shards.read(bucketId, key, timeoutMs, (error, held) => {
         // Read after the record, the promise is at least the one under which that was shown.
-        const promised = promises.promisedFor(partition, term)
+        const promised = promises.of(partition)
         done(error, held && { set: held.set, isDurable: held.isDurable, promised })
       })
     })

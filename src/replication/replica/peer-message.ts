@@ -21,7 +21,7 @@
  *   20 failure | u32 bootId | u8 flags: 1 the set, 2 durable, 4 term | u32 digestLow
  *      | u32 digestHigh | (1) set | (4) u64 promised
  * 13 confirm  say which of these keys have the same digest here
- *   20 u32 bucketId   24 u8 n   25 digests (digest-list.ts)
+ *   20 u32 bucketId   24 digests (digest-list.ts)
  * 14 confirmResponse
  *   20 failure | u8 flags: 1 durable | verdicts: for each key u8, 1 if it is the same
  * 11 write    name this write
@@ -184,7 +184,6 @@ export type ReadResponseMessage = Head & {
 export type ConfirmMessage = Head & {
   readonly type: 'confirm'
   readonly bucketId: number
-  readonly n: number
   readonly digests: Uint8Array
 }
 export type ConfirmResponseMessage = Head & {
@@ -451,7 +450,6 @@ export function encodeNumbered(
       break
     case 'confirm':
       writer.u32(message.bucketId)
-      writer.u8(message.n)
       writer.bytes(message.digests)
       break
     case 'confirmResponse':
@@ -631,9 +629,8 @@ function readBody(reader: ByteReader, type: number, head: Head): PeerMessage | u
     }
     case PeerMessageType.confirm: {
       const bucketId = reader.u32()
-      const n = reader.u8()
-      if (!isBucket(bucketId) || n < 1 || n > Limits.replicasMax) return undefined
-      return { requestId, epoch, minEpoch, timeoutMs, type: 'confirm', bucketId, n, digests: reader.view() }
+      if (!isBucket(bucketId)) return undefined
+      return { requestId, epoch, minEpoch, timeoutMs, type: 'confirm', bucketId, digests: reader.view() }
     }
     case PeerMessageType.confirmResponse: {
       const failure = readFailure(reader)

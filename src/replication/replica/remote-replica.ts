@@ -79,14 +79,13 @@ export class RemoteReplica implements Replica {
   }
 
   /** Compares the digests of a group of keys. */
-  confirm({ epoch, bucketId, n, digests }: ConfirmRequest, call: Call, done: Callback<ConfirmResponse>): void {
+  confirm({ epoch, bucketId, digests }: ConfirmRequest, call: Call, done: Callback<ConfirmResponse>): void {
     const message = {
       type: 'confirm',
       epoch,
       minEpoch: epoch,
       timeoutMs: call.timeoutMs,
       bucketId,
-      n,
       digests,
     } as const
     this.#options.calls.request(this.#node, message, call, done)

@@ -170,11 +170,7 @@ export class ReplicaServer {
     }
     // A move has copied every strong record that a majority accepted. What else a former replica
     // has may be older than a tombstone that is gone.
-    if (
-      term === undefined &&
-      hasNote(set) &&
-      !nodesOf(routing().writersOf(partition, Limits.replicasMax)).includes(from)
-    ) {
+    if (term === undefined && hasNote(set) && !nodesOf(routing().writersOf(partition)).includes(from)) {
       return done(undefined, { isDurable: true })
     }
     replicas.own.merge({ partition, bucketId, key, set, isChecked, durability, hintFor, term }, call, done)
@@ -221,7 +217,7 @@ export class ReplicaServer {
   }
 
   /** Never waits for the shard or for a slow disk. Such keys are left to full reads. */
-  #confirm(from: string, { requestId, epoch, bucketId, n, digests }: ConfirmMessage): void {
+  #confirm(from: string, { requestId, epoch, bucketId, digests }: ConfirmMessage): void {
     const { self, localShards, promises } = this.#options
     const routing = this.#options.routing()
     if (epoch !== routing.epoch) return this.#fail(from, { type: 'confirm', requestId }, wrongEpoch())
@@ -230,12 +226,12 @@ export class ReplicaServer {
     let isDurable = true
     for (const [at, { key, digest: expected, term }] of list.entries()) {
       const partition = partitionOfKey(key)
-      if (!routing.readersOf(partition, n).includes(self)) continue
+      if (!routing.readersOf(partition).includes(self)) continue
       const set = localShards.readNow(partition, bucketId, key, withoutValues)
       const reader = localShards.readerOf(partition)
       if (set === undefined || set === needsBlock) continue
       if (!isSameDigest(readDigest(set, reader.actors, term !== 0), expected)) continue
-      if (term === 0 || promises.isLatest(partition, n, term)) areSame[at] = 1
+      if (term === 0 || promises.isLatest(partition, term)) areSame[at] = 1
       if (reader.mayHoldUnsynced) isDurable = false
     }
     const type = 'confirmResponse'

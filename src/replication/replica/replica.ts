@@ -100,8 +100,6 @@ export type ConfirmRequest = {
   /** A replica at another epoch fails with WRONG_EPOCH. */
   readonly epoch: number
   readonly bucketId: number
-  /** The bucket's number of replicas. */
-  readonly n: number
   /** Encoded (digest-list.ts). */
   readonly digests: Uint8Array
 }

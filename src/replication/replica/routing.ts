@@ -4,21 +4,18 @@ import type { Epochs } from '../../cluster/topology/replica-sets.ts'
 export type Routing = {
   /** Epoch of the topology. Every message carries it. */
   readonly epoch: number
-  /**
-   * Returns the replicas that serve reads of a partition, for a bucket with `n` replicas. Those in
-   * this node's zone come first.
-   */
-  readersOf(partition: number, n: number): readonly string[]
+  /** Returns the replicas that serve reads of a partition. Those in this node's zone come first. */
+  readersOf(partition: number): readonly string[]
   /**
    * Returns groups of replicas. A write must reach its level in each group. While a partition
    * moves, its old and its new replicas are separate groups. Otherwise there is one.
    */
-  writersOf(partition: number, n: number): readonly (readonly string[])[]
+  writersOf(partition: number): readonly (readonly string[])[]
   /**
    * Returns other nodes that may keep writes for the unreachable replica `missing`. Those in its
    * zone come first. Otherwise they are in ring order.
    */
-  fallbacksOf(partition: number, n: number, missing: string): readonly string[]
+  fallbacksOf(partition: number, missing: string): readonly string[]
   /** Returns whether this node can reach a node now. It can always reach itself. */
   isAlive(node: string): boolean
   /** Returns whether a node cannot be reached now, but is not known to be down. */

@@ -5,11 +5,10 @@
  *
  *   0 u8[16] key of the cluster, for contexts: written before any partition is published
  *  16 u32 for each partition, 0: query the node thread
- *       bits 0-2   rank of this node among the replicas that serve reads, from 1 on
- *       bits 3-5   number of these replicas
- *       bit 6      the cluster has no other member, and no other node ever held the partition
- *       bits 7-31  epoch of the topology
- * then u32 for each partition and each n: a bit for each of the first n replicas that serve reads
+ *       bits 0-2   number of replicas that serve reads. This node is one of them
+ *       bit 3      the cluster has no other member, and no other node ever held the partition
+ *       bits 4-31  epoch of the topology
+ * then u32 for each partition: a bit for each replica that serves reads
  *
  * One word describes a partition, so no reader sees half of an update. All words are cleared before
  * the node adopts another epoch. A reader checks the word before and after its read. If it is the
@@ -24,13 +23,13 @@ import { Limits } from '../../config.ts'
 const keyBytes = 16
 const countBits = 3
 const countMask = 2 ** countBits - 1
-const soleBit = 1 << (2 * countBits)
-const epochShift = 2 * countBits + 1
+const soleBit = 1 << countBits
+const epochShift = countBits + 1
 const epochBits = 32 - epochShift
 const firstEpoch = 1
 
 export class SharedRouting {
-  static readonly bytes = keyBytes + 4 * Limits.partitions * (1 + Limits.replicasMax)
+  static readonly bytes = keyBytes + 2 * 4 * Limits.partitions
   readonly #key: Uint8Array
   readonly #words: Uint32Array
   readonly #readers: Uint32Array
@@ -50,7 +49,7 @@ export class SharedRouting {
   static ofOne(clusterKey: Uint8Array, epoch: number): SharedRouting {
     const sharedRouting = new SharedRouting()
     sharedRouting.clusterKey = clusterKey
-    sharedRouting.#fixed = wordOf(epoch, true, 1, 1)
+    sharedRouting.#fixed = wordOf(epoch, true, 1)
     return sharedRouting
   }
 
@@ -69,11 +68,11 @@ export class SharedRouting {
   }
 
   /**
-   * Returns a number that is equal for partitions with the same replicas, in a bucket with `n` of
-   * them. It only serves to group reads, and may be outdated or equal for others, too.
+   * Returns a number that is equal for partitions with the same replicas. It only serves to
+   * group reads, and may be outdated or equal for others, too.
    */
-  readersAt(partition: number, n: number): number {
-    return this.#readers[partition * Limits.replicasMax + n - 1]! | 0
+  readersAt(partition: number): number {
+    return this.#readers[partition]! | 0
   }
 
   /** Clears the shared routing. Readers query the node thread about every partition. */
@@ -90,26 +89,20 @@ export class SharedRouting {
     const bits = new Map(members.map(({ nodeId }, index) => [nodeId, 1 << index]))
     for (const [partition, state] of partitions.entries()) {
       const readers = readSet(state)
-      const rank = 1 + readers.indexOf(self)
-      const isPublished = rank > 0 && epoch < 2 ** epochBits && isWhole(partition)
-      if (rank > 0 && !isPublished) isAll = false
-      for (let at = 0, mask = 0; isPublished && at < Limits.replicasMax; at++) {
-        if (at < readers.length) mask |= bits.get(readers[at]!) ?? 0
-        this.#readers[partition * Limits.replicasMax + at] = mask
-      }
+      const isReader = readers.includes(self)
+      const isPublished = isReader && epoch < 2 ** epochBits && isWhole(partition)
+      if (isReader && !isPublished) isAll = false
+      if (isPublished) this.#readers[partition] = readers.reduce((mask, nodeId) => mask | (bits.get(nodeId) ?? 0), 0)
       const isSole = members.length === 1 && readers.length === 1 && state.since === firstEpoch
-      Atomics.store(this.#words, partition, isPublished ? wordOf(epoch, isSole, readers.length, rank) : 0)
+      Atomics.store(this.#words, partition, isPublished ? wordOf(epoch, isSole, readers.length) : 0)
     }
     return isAll
   }
 }
 
-/**
- * Returns how many replicas serve reads of a bucket with `n` replicas, or 0 if this node is not one
- * of them.
- */
-export function replicasInRoute(word: number, n: number): number {
-  return (word & countMask) <= n ? Math.min(n, (word >>> countBits) & countMask) : 0
+/** Returns how many replicas serve reads, or 0 if this node is not one of them. */
+export function replicasInRoute(word: number): number {
+  return word & countMask
 }
 
 export function epochInRoute(word: number): number {
@@ -120,6 +113,6 @@ export function isSoleHolder(word: number): boolean {
   return (word & soleBit) !== 0
 }
 
-function wordOf(epoch: number, isSole: boolean, readers: number, rank: number): number {
-  return ((epoch << epochShift) | (isSole ? soleBit : 0) | (readers << countBits) | rank) >>> 0
+function wordOf(epoch: number, isSole: boolean, readers: number): number {
+  return ((epoch << epochShift) | (isSole ? soleBit : 0) | readers) >>> 0
 }

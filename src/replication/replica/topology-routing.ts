@@ -9,13 +9,10 @@ import {
   replicasOf,
 } from '../../cluster/topology/replica-sets.ts'
 import type { Topology } from '../../cluster/topology/topology.ts'
-import { Limits } from '../../config.ts'
 import type { Routing } from './routing.ts'
 
 /** Which nodes this one can reach (reachability.ts). */
 type PeersAlive = Pick<Routing, 'isAlive' | 'isSuspect'>
-
-const cacheKeysOfPartition = Limits.replicasMax + 1
 
 export class TopologyRouting implements Routing {
   readonly topology: Topology
@@ -25,7 +22,7 @@ export class TopologyRouting implements Routing {
   readonly #zones: ReadonlyMap<string, string>
   /** For each partition, all members in ring order starting at that partition. */
   readonly #clockwise = new Map<number, readonly string[]>()
-  /** Results by partition and `n`. They are cached because nearly every request needs them. */
+  /** Results by partition. They are cached because nearly every request needs them. */
   readonly #readers = new Map<number, readonly string[]>()
   readonly #writers = new Map<number, readonly (readonly string[])[]>()
 
@@ -41,14 +38,13 @@ export class TopologyRouting implements Routing {
     return this.topology.epoch
   }
 
-  readersOf(partition: number, n: number): readonly string[] {
-    const cacheKey = partition * cacheKeysOfPartition + n
-    const known = this.#readers.get(cacheKey)
+  readersOf(partition: number): readonly string[] {
+    const known = this.#readers.get(partition)
     if (known !== undefined) return known
-    const readers = readSet(this.topology.partitions[partition]!, n)
+    const readers = readSet(this.topology.partitions[partition]!)
     const near = readers.filter((node) => this.#isNear(node))
     const order = [...near, ...readers.filter((node) => !near.includes(node))]
-    this.#readers.set(cacheKey, order)
+    this.#readers.set(partition, order)
     return order
   }
 
@@ -56,17 +52,16 @@ export class TopologyRouting implements Routing {
     return this.#zones.get(node) === this.#zones.get(this.#self)
   }
 
-  writersOf(partition: number, n: number): readonly (readonly string[])[] {
-    const cacheKey = partition * cacheKeysOfPartition + n
-    const known = this.#writers.get(cacheKey)
+  writersOf(partition: number): readonly (readonly string[])[] {
+    const known = this.#writers.get(partition)
     if (known !== undefined) return known
-    const groups = ackGroups(this.topology.partitions[partition]!, n)
-    this.#writers.set(cacheKey, groups)
+    const groups = ackGroups(this.topology.partitions[partition]!)
+    this.#writers.set(partition, groups)
     return groups
   }
 
-  fallbacksOf(partition: number, n: number, missing: string): readonly string[] {
-    const writers = replicasOf(this.topology.partitions[partition]!, 'write', n)
+  fallbacksOf(partition: number, missing: string): readonly string[] {
+    const writers = replicasOf(this.topology.partitions[partition]!, 'write')
     const others = this.#clockwiseFrom(partition).filter((nodeId) => !writers.includes(nodeId))
     const isNear = (nodeId: string): boolean => this.#zones.get(nodeId) === this.#zones.get(missing)
     return [...others.filter(isNear), ...others.filter((nodeId) => !isNear(nodeId))]

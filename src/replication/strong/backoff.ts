@@ -3,8 +3,7 @@
  * every leader seems silent, none would finish its first step. So each time that the leader of a
  * partition changes again soon, this node waits twice as long before it calls the next one silent.
  */
-import { Limits } from '../../config.ts'
-import { hasLeader, replicaCountOf } from './term.ts'
+import { hasLeader } from './term.ts'
 
 type Change = { readonly term: number; readonly atMs: number; readonly graceMs: number }
 
@@ -13,18 +12,17 @@ const graceMs = { least: 200, most: 3200 } as const
 const calmMs = 10_000
 
 export class Backoff {
-  /** The latest term that a request met, by `n` and partition. */
+  /** The latest term that a request met, by partition. */
   readonly #changes = new Map<number, Change>()
 
   /** Returns whether the leader of `term`, the highest known, must be given more time. */
   protects(partition: number, term: number, nowMs: number): boolean {
-    const id = replicaCountOf(term) * Limits.partitions + partition
-    let change = this.#changes.get(id)
+    let change = this.#changes.get(partition)
     if (change?.term !== term) {
       const isSoon = change !== undefined && hasLeader(change.term) && hasLeader(term) && nowMs - change.atMs < calmMs
       const nextMs = isSoon ? Math.min(graceMs.most, Math.max(graceMs.least, 2 * change!.graceMs)) : 0
       change = { term, atMs: nowMs, graceMs: nextMs }
-      this.#changes.set(id, change)
+      this.#changes.set(partition, change)
     }
     return nowMs < change.atMs + change.graceMs
   }

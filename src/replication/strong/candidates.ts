@@ -1,17 +1,17 @@
 /** Which replicas may lead a partition, and which one a term names. */
 import { nodesOf } from '../quorum.ts'
 import type { Routing } from '../replica/routing.ts'
-import { epochOf, hasLeader, positionOf, replicaCountOf } from './term.ts'
+import { epochOf, hasLeader, positionOf } from './term.ts'
 
 /** Returns the replicas in the order of their positions, which is the same on every node. */
-export function positionsOf(routing: Routing, partition: number, n: number): readonly string[] {
-  return nodesOf(routing.writersOf(partition, n))
+export function positionsOf(routing: Routing, partition: number): readonly string[] {
+  return nodesOf(routing.writersOf(partition))
 }
 
 /** Returns the replicas that may lead, the preferred one first. A replica that is still being filled may not. */
-export function candidatesOf(routing: Routing, partition: number, n: number): readonly string[] {
-  const readers = routing.readersOf(partition, n)
-  return positionsOf(routing, partition, n).filter((node) => readers.includes(node))
+export function candidatesOf(routing: Routing, partition: number): readonly string[] {
+  const readers = routing.readersOf(partition)
+  return positionsOf(routing, partition).filter((node) => readers.includes(node))
 }
 
 /**
@@ -20,7 +20,6 @@ export function candidatesOf(routing: Routing, partition: number, n: number): re
  */
 export function leaderOf(routing: Routing, partition: number, term: number): string | undefined {
   if (epochOf(term) !== routing.changedAt(partition)) return undefined
-  const n = replicaCountOf(term)
-  const leader = hasLeader(term) ? positionsOf(routing, partition, n)[positionOf(term)] : undefined
-  return leader ?? candidatesOf(routing, partition, n)[0]
+  const leader = hasLeader(term) ? positionsOf(routing, partition)[positionOf(term)] : undefined
+  return leader ?? candidatesOf(routing, partition)[0]
 }

@@ -190,9 +190,9 @@ export class Forwards {
   }
 
   /** Whether another node has become the leader since the latest attempt. */
-  #isOvertaken({ attempt, partition, bucket }: Forward): boolean {
+  #isOvertaken({ attempt, partition }: Forward): boolean {
     const { promises, routing } = this.#options
-    const term = promises.of(partition, bucket.n)
+    const term = promises.of(partition)
     return attempt !== undefined && term > attempt.term && leaderOf(routing(), partition, term) !== attempt.node
   }
 
@@ -200,16 +200,16 @@ export class Forwards {
     return !this.#options.routing().isAlive(node) || this.#options.reachability.isOverdue(node)
   }
 
-  #avoids({ partition, bucket }: Forward, node: string): boolean {
+  #avoids({ partition }: Forward, node: string): boolean {
     const routing = this.#options.routing()
-    return this.#seemsSilent(node) || isBypassed(node, routing.writersOf(partition, bucket.n), 'quorum', routing)
+    return this.#seemsSilent(node) || isBypassed(node, routing.writersOf(partition), 'quorum', routing)
   }
 
   /** Whether a node is the leader, and so new that it must not be displaced yet. */
-  #isProtected({ partition, bucket, failing }: Forward, node: string): boolean {
+  #isProtected({ partition, failing }: Forward, node: string): boolean {
     if (node === failing) return false
     const { promises, routing, clock } = this.#options
-    const term = promises.of(partition, bucket.n)
+    const term = promises.of(partition)
     return this.#backoff.protects(partition, term, clock.monotonicMs()) && leaderOf(routing(), partition, term) === node
   }
 
@@ -232,7 +232,7 @@ export class Forwards {
     // Its client may have repeated it elsewhere during a stall, so long ago that the key has forgotten.
     if (forward.askedMs !== undefined && this.#stalls.isCatchingUp(forward.askedMs))
       return this.#wait(forward, tooLate())
-    const groups = routing.writersOf(partition, bucket.n)
+    const groups = routing.writersOf(partition)
     const minority = unreachable(groups, 'quorum', routing)
     if (minority !== undefined) {
       const mayWait = clock.monotonicMs() < forward.beganMs + suspectWaitMs || forward.unknown > 0
@@ -240,7 +240,7 @@ export class Forwards {
         ? this.#wait(forward, minority)
         : this.#fail(forward, minority)
     }
-    const term = promises.of(partition, bucket.n)
+    const term = promises.of(partition)
     const choice = this.#choose(forward, term)
     if (choice === undefined) return this.#wait(forward, forward.failure)
     const { node, silent } = choice
@@ -266,14 +266,14 @@ export class Forwards {
   /** Returns the replica to ask, and those that it may displace. */
   #choose(forward: Forward, term: number): { readonly node: string; readonly silent: readonly string[] } | undefined {
     const { self } = this.#options
-    const { partition, bucket } = forward
+    const { partition } = forward
     const routing = this.#options.routing()
     const leader = leaderOf(routing, partition, term)
     if (leader === undefined) return undefined
     if (this.#isProtected(forward, leader)) return routing.isAlive(leader) ? { node: leader, silent: [] } : undefined
     const isSilent = (node: string): boolean => forward.silent.includes(node) || this.#avoids(forward, node)
     if (!isSilent(leader)) return { node: leader, silent: forward.silent }
-    const candidates = candidatesOf(routing, partition, bucket.n)
+    const candidates = candidatesOf(routing, partition)
     const others = candidates.filter((node) => !isSilent(node))
     // All nodes learn of a stalled disk, so they can choose the same successor.
     const node = others.find((other) => other !== self || routing.isStalled(leader)) ?? others[0]
@@ -292,17 +292,16 @@ export class Forwards {
     if (led !== undefined) return this.#respond(forward, led)
     if (forward.attempt !== attempt) return
     const failure = error!
-    const { partition, bucket } = forward
+    const { partition } = forward
     forward.failure = failure
     if (failure.code === 'TIMEOUT' && failure.outcome === 'none' && !forward.seemedLate) {
       forward.seemedLate = true
       if (this.#options.clock.monotonicMs() < forward.deadlineMs) return this.#attempt(forward)
     }
-    if (failure.code === 'NOT_LEADER' && this.#options.promises.of(partition, bucket.n) > attempt.term)
-      this.#attempt(forward)
+    if (failure.code === 'NOT_LEADER' && this.#options.promises.of(partition) > attempt.term) this.#attempt(forward)
     else if (failure.code === 'NOT_LEADER' || (isTransient(failure) && ++forward.transients < transientsMax))
       this.#wait(forward, failure)
-    else if (concernsOneReplica(failure) && !isFullEverywhere(forward, failure)) {
+    else if (concernsOneReplica(failure) && !isFullEverywhere(forward, failure, this.#options.routing())) {
       if (forward.silent.includes(attempt.node)) forward.failing = attempt.node
       this.#tryAnother(forward, attempt.node)
     } else this.#fail(forward, failure)
@@ -356,11 +355,17 @@ export class Forwards {
 }
 
 /** Whether further leaders would find no majority with capacity either. */
-function isFullEverywhere({ silent, bucket, mayGrow }: Forward, { code, extra }: SunwiseError): boolean {
+function isFullEverywhere(
+  { silent, bucket, partition, mayGrow }: Forward,
+  { code, extra }: SunwiseError,
+  routing: Routing,
+): boolean {
+  // After the factor was lowered, a partition keeps its replicas until it has moved.
+  const replicas = Math.max(bucket.replicationFactor, routing.readersOf(partition).length)
   // Full replicas keep refusing what a failed write has left with their leader. As leaders they
   // complete or defeat it, so reads and deletes turn to them.
-  if (extra?.['refusals'] !== undefined) return mayGrow || silent.length + 1 >= bucket.n
-  return lacksCapacity(code) && silent.length + 1 >= Math.min(2, bucket.n)
+  if (extra?.['refusals'] !== undefined) return mayGrow || silent.length + 1 >= replicas
+  return lacksCapacity(code) && silent.length + 1 >= Math.min(2, replicas)
 }
 
 function timedOut({ attempt, failure, partition }: Forward): SunwiseError {

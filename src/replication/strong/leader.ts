@@ -153,7 +153,7 @@ const resendMsMin = 300
 
 export class Leader {
   readonly #options: LeaderOptions
-  /** The latest term by `n` and partition, and the queues by bucket and partition. */
+  /** The latest term by partition, and the queues by bucket and partition. */
   readonly #terms = new Map<number, Term>()
   readonly #queues = new Map<number, Queue>()
   readonly #runs = new Set<Run>()
@@ -184,7 +184,7 @@ export class Leader {
       return done(new SunwiseError('UNPROCESSABLE', 'The request is malformed'), undefined)
     }
     promises.learn(partition, term)
-    const problem = majorities.refusal(request.length) ?? this.#takeTerm(partition, bucket.n, silent)
+    const problem = majorities.refusal(request.length) ?? this.#takeTerm(partition, silent)
     if (problem !== undefined) return done(problem, undefined)
     majorities.budget.enter(request.length)
     const queue = this.#queueOf(bucket, partition)
@@ -230,11 +230,11 @@ export class Leader {
   #whyHopeless({ queue, term, deadlineMs, diskMs = 0 }: Run, nowMs: number): SunwiseError | undefined {
     if (deadlineMs <= nowMs) return new SunwiseError('TIMEOUT', 'The replicas did not respond before the deadline')
     const routing = this.#options.routing()
-    if (diskMs > diskMsMax && !term.isPatient && candidatesOf(routing, queue.partition, queue.bucket.n).length > 2) {
+    if (diskMs > diskMsMax && !term.isPatient && candidatesOf(routing, queue.partition).length > 2) {
       term.hasHung = true
       return new SunwiseError('SHARD_UNAVAILABLE', 'The disk or the shard of the leader hangs')
     }
-    return unreachable(routing.writersOf(queue.partition, queue.bucket.n), 'quorum', routing)
+    return unreachable(routing.writersOf(queue.partition), 'quorum', routing)
   }
 
   /** Forgets the queues of deleted buckets. */
@@ -245,28 +245,27 @@ export class Leader {
   // Terms.
 
   /** Returns the term in which this node leads now, if any. */
-  #termOf(partition: number, n: number): Term | undefined {
-    const term = this.#terms.get(n * Limits.partitions + partition)
-    return term?.hasEnded === false && term.number === this.#options.promises.of(partition, n) ? term : undefined
+  #termOf(partition: number): Term | undefined {
+    const term = this.#terms.get(partition)
+    return term?.hasEnded === false && term.number === this.#options.promises.of(partition) ? term : undefined
   }
 
   /** Makes this node the leader if it should be. Otherwise returns why it is not. */
-  #takeTerm(partition: number, n: number, silent: readonly string[]): SunwiseError | undefined {
+  #takeTerm(partition: number, silent: readonly string[]): SunwiseError | undefined {
     const { self, promises, localShards } = this.#options
     if (localShards.isResyncing(partition)) {
       return new SunwiseError('RESYNCING', `Partition ${partition} may lack data on this node and is being repaired`)
     }
-    if (this.#termOf(partition, n) !== undefined) return undefined
+    if (this.#termOf(partition) !== undefined) return undefined
     const routing = this.#options.routing()
-    const promised = promises.of(partition, n)
+    const promised = promises.of(partition)
     const leader = leaderOf(routing, partition, promised)
-    if (leader === undefined || !candidatesOf(routing, partition, n).includes(self)) return wrongEpoch()
+    if (leader === undefined || !candidatesOf(routing, partition).includes(self)) return wrongEpoch()
     if (leader !== self && !silent.includes(leader)) return notLeader(partition, promised)
-    const number = nextTerm(promised, positionsOf(routing, partition, n).indexOf(self))
+    const number = nextTerm(promised, positionsOf(routing, partition).indexOf(self))
     promises.learn(partition, number)
-    const id = n * Limits.partitions + partition
-    const isPatient = this.#terms.get(id)?.hasHung === true
-    this.#terms.set(id, { number, nextSequence: 1, hasEnded: false, isPatient, hasHung: false })
+    const isPatient = this.#terms.get(partition)?.hasHung === true
+    this.#terms.set(partition, { number, nextSequence: 1, hasEnded: false, isPatient, hasHung: false })
     return undefined
   }
 
@@ -283,10 +282,9 @@ export class Leader {
   #runNext(queue: Queue): void {
     if (queue.running !== undefined || queue.waiting.length === 0) return
     const { clock, promises } = this.#options
-    const { partition, bucket } = queue
-    const term = this.#termOf(partition, bucket.n)
-    if (term === undefined)
-      return this.#refuse(queue.waiting.splice(0), notLeader(partition, promises.of(partition, bucket.n)))
+    const { partition } = queue
+    const term = this.#termOf(partition)
+    if (term === undefined) return this.#refuse(queue.waiting.splice(0), notLeader(partition, promises.of(partition)))
     const nowMs = clock.monotonicMs()
     const deadlineMs = Math.max(nowMs + Limits.timeoutMsDefault, queue.waiting[0]!.deadlineMs)
     const run: Run = {
@@ -371,7 +369,7 @@ export class Leader {
   #prepare(run: Run, keys: readonly Uint8Array[], next: (known: readonly KeyedSet[]) => void): void {
     const { localShards, majorities } = this.#options
     const { bucket, partition } = run.queue
-    const groups = this.#options.routing().writersOf(partition, bucket.n)
+    const groups = this.#options.routing().writersOf(partition)
     if (groups.length === 1 && groups[0]!.length === 1) return next([])
     const reads: KeyRead[] = []
     for (const key of keys.length === 1 ? keys : new Map(keys.map((each) => [keyText(each), each])).values()) {
@@ -491,9 +489,9 @@ export class Leader {
   /** Returns whether a run goes on. Fails it after an error, or if its term is over. */
   #continues(run: Run, error?: SunwiseError): boolean {
     if (!this.#runs.has(run)) return false
-    const { partition, bucket } = run.queue
-    const isOver = this.#termOf(partition, bucket.n) !== run.term
-    const failure = isOver ? notLeader(partition, this.#options.promises.of(partition, bucket.n)) : error
+    const { partition } = run.queue
+    const isOver = this.#termOf(partition) !== run.term
+    const failure = isOver ? notLeader(partition, this.#options.promises.of(partition)) : error
     if (failure !== undefined) this.#fail(run, failure)
     return failure === undefined
   }

@@ -1,10 +1,9 @@
 /**
- * A term is the time of one leader of a partition, for the buckets with one `n`. Terms are numbers
- * below 2^53, and a later term has a higher one:
+ * A term is the time of one leader of a partition. Terms are numbers below 2^53, and
+ * a later term has a higher one:
  *
  *   bits 30-52  the epoch in which the partition entered its stage
- *   bits 7-29   round, from 1 on
- *   bits 4-6    n
+ *   bits 4-29   round, from 1 on
  *   bits 0-3    the leader's position among the replicas of that stage
  *
  * So no two nodes take the same term, and every stage of a move begins above all earlier terms.
@@ -12,11 +11,11 @@
  */
 
 const stageUnit = 2 ** 30
-const roundUnit = 2 ** 7
+const roundUnit = 2 ** 4
 
 /** Returns round 0 of the stage that began in `epoch`. */
-export function firstTerm(epoch: number, n: number): number {
-  return epoch * stageUnit + (n << 4)
+export function firstTerm(epoch: number): number {
+  return epoch * stageUnit
 }
 
 /** Returns the term in the round after `term` that the replica at `position` may lead. */
@@ -32,15 +31,11 @@ export function hasLeader(term: number): boolean {
   return term % stageUnit >= roundUnit
 }
 
-export function replicaCountOf(term: number): number {
-  return (term % roundUnit) >>> 4
-}
-
 export function positionOf(term: number): number {
-  return term % 16
+  return term % roundUnit
 }
 
-/** Returns the same round for the buckets with another `n`. */
-export function withReplicaCount(term: number, n: number): number {
-  return term + ((n - replicaCountOf(term)) << 4)
+/** Returns a term above those of all leaders in the round of `term`. No replica has its position. */
+export function endOfRound(term: number): number {
+  return term - positionOf(term) + roundUnit - 1
 }

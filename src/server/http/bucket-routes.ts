@@ -17,7 +17,6 @@ const path = '/v1/buckets/{bucket}'
 /** `null` resets `durability` and `ttl` to the server's setting. */
 const properties = {
   consistency: { enum: ['available', 'strong'], description: 'available or strong' },
-  n: positiveInteger,
   r: quorum,
   w: quorum,
   sloppy: flag,
@@ -38,7 +37,6 @@ function bucketJson(bucket: Bucket): Record<string, unknown> {
   return {
     name: bucket.name,
     consistency: bucket.consistency,
-    n: bucket.n,
     r: bucket.r,
     w: bucket.w,
     sloppy: bucket.sloppy,

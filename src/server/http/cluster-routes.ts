@@ -74,6 +74,7 @@ type Fields = {
   readonly force?: boolean
   readonly weight?: number
   readonly zone?: string
+  readonly replicationFactor: number
   readonly mode?: ChangeMode
   readonly plan?: string
 }
@@ -92,6 +93,12 @@ const fieldSchemas: Readonly<Record<keyof Fields, Schema>> = {
     type: 'string',
     pattern: `^[A-Za-z0-9._-]{0,${Limits.zoneBytesMax}}$`,
     description: `up to ${Limits.zoneBytesMax} of A-Z a-z 0-9 . _ -`,
+  },
+  replicationFactor: {
+    type: 'integer',
+    minimum: 1,
+    maximum: Limits.replicasMax,
+    description: `an integer from 1 to ${Limits.replicasMax}`,
   },
   mode: { enum: changeModes, description: changeModes.join(', ') },
   plan: { type: 'string', pattern: '^[0-9a-f]{16}$', description: 'the "plan" value from /v1/cluster/plan' },
@@ -187,6 +194,14 @@ export const clusterRoutes: readonly Route[] = [
     required: ['nodeId'],
     optional: ['force', 'mode'],
     changeOf: ({ nodeId, force = false, mode }) => memberChange({ type: 'remove', nodeId, force }, mode),
+  }),
+  changeRoute({
+    operationId: 'setReplicationFactor',
+    name: 'replicas',
+    summary: 'Sets the number of replicas of each key',
+    required: ['replicationFactor'],
+    optional: ['mode'],
+    changeOf: ({ replicationFactor, mode = 'now' }) => ({ type: 'replicas', replicationFactor, mode }),
   }),
   changeRoute({
     operationId: 'recoverCluster',

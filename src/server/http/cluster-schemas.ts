@@ -33,6 +33,7 @@ const cluster = named(
       movesLeft: integer,
       blocked,
       partitions: integer,
+      replicationFactor: integer,
       voters: { type: 'array', items: text },
       barred: object({ voters: { type: 'array', items: text }, why: text }, ['voters', 'why']),
       members: { type: 'array', items: node },
@@ -97,6 +98,7 @@ const statusFields = {
   atMs: integer,
   node: text,
   epoch: integer,
+  replicationFactor: integer,
   health: { enum: healthLevels },
   summary: text,
   impacts: rows(

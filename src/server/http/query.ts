@@ -32,13 +32,16 @@ function refuse(code: ErrorCode, name: string, text: string, expected: string): 
 }
 
 /**
- * Parses a quorum level. The caller has to check that a number is at most the bucket's n.
+ * Parses a quorum level. The caller has to check that a number is at most the
+ * replication factor.
  * @throws SunwiseError `BAD_QUORUM`
  */
 export function parseQuorum(name: string, text: string): QuorumLevel {
   if (text === 'one' || text === 'quorum' || text === 'all') return text
   const level = naturalOf(text)
-  return level !== undefined && level >= 1 ? level : refuse('BAD_QUORUM', name, text, 'one, quorum, all or 1 to n')
+  return level !== undefined && level >= 1
+    ? level
+    : refuse('BAD_QUORUM', name, text, 'one, quorum, all or a number of replicas')
 }
 
 /** Parses up to nine decimal digits. Returns undefined for other text. */

@@ -23,7 +23,6 @@ import { succeed, sunwise } from '../run-command.ts'
 
 const settings = {
   name: 'default',
-  n: 3,
   r: 'quorum',
   w: 'one',
   sloppy: false,
@@ -46,7 +45,7 @@ async function startMember(keys: number, clusterId = 'c1') {
     onData: undefined as FakeServer['intercept'],
     lists: () => server.requests.filter(({ path }) => path === '/v1/kv/default').map(({ query }) => query),
   })
-  server.clusterDocument = { clusterId, members: Array(3).fill({ isAlive: true }) }
+  server.clusterDocument = { clusterId, replicationFactor: 3, members: Array(3).fill({ isAlive: true }) }
   server.intercept = (request, response) => {
     const documents: Record<string, object> = {
       '/v1/status': { nodes: member.urls.map((url) => ({ url })) },

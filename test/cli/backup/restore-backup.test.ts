@@ -55,7 +55,7 @@ test('A restore brings back settings, siblings, expiry and users, and can be rep
   await store.put('large', randomBytes(3_000_000), { ttlMs: 3_600_000 })
   await store.put('deleted', 'x')
   await store.delete('deleted')
-  await store.putBucket('carts', { n: 5, w: 'all', sloppy: true, durability: 'os', ttlMs: 7_200_000 })
+  await store.putBucket('carts', { w: 'all', sloppy: true, durability: 'os', ttlMs: 7_200_000 })
   const carts = store.bucket('carts')
   await carts.put('forever', 'x'.repeat(500), { ttlMs: Number.POSITIVE_INFINITY })
   await carts.put('expiring', { a: 1 })

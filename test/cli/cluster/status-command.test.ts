@@ -22,6 +22,7 @@ const db1: NodeStatus = { ...bare, ...figures, name: 'db1', zone: 'west', versio
 const db2: NodeStatus = { ...bare, name: 'db2', zone: '', liveness: 'down', sinceMs: atMs - 12_000 }
 const well: ClusterStatus = {
   atMs,
+  replicationFactor: 3,
   node: 'db1',
   epoch: 7,
   health: 'ok',

@@ -8,6 +8,7 @@ import {
   commitStaged,
   forceRisks,
   planOf,
+  planOfReplicationFactor,
   type StageableChange,
   stage,
   unstage,
@@ -21,7 +22,18 @@ import { Limits } from '../../../src/config.ts'
 import { putBucket } from './bucket-changes.ts'
 import { movedReplicas } from './moved-replicas.ts'
 import { isAtRest } from './step-invariants.ts'
-import { clusterOf, created, idOf, joinOf, memberOf, nextMove, settled, stepped, walk } from './topology-fixture.ts'
+import {
+  clusterOf,
+  created,
+  idOf,
+  joinOf,
+  memberOf,
+  nextMove,
+  settled,
+  stepped,
+  walk,
+  withFactor,
+} from './topology-fixture.ts'
 
 const leave = (node: number): StageableChange => ({ type: 'leave', nodeId: idOf(node) })
 const isUp = (): boolean => true
@@ -87,13 +99,24 @@ test('planOf() reports the risks of a change', () => {
   )
 })
 
+test('planOfReplicationFactor() counts the new replicas, and reports the risks', () => {
+  const four = clusterOf(4)
+  const planAt = (topology: Topology, factor: number) => planOfReplicationFactor(topology, factor, isUp) as ChangePlan
+  assert.deepEqual([planAt(four, 4).replicasToMove, risksOf(planAt(four, 4))], [16, []])
+  assert.deepEqual(risksOf(planAt(four, 5)), ['TOO_FEW_NODES'])
+  assert.deepEqual(risksOf(planAt(four, 2)), ['FEWER_REPLICAS'])
+  const numeric = stepped(four, (topology) => putBucket(topology, 'pairs', { r: 2, w: 2 }))
+  assert.deepEqual(risksOf(planAt(numeric, 4)), ['NO_QUORUM_OVERLAP'])
+  assert.ok(isRefusal(planAt(numeric, 1)))
+})
+
 test('forceRisks() reports which data may be lost with a node', () => {
   assert.match(forceRisks(created(), idOf(0))[0]!.why, /16 of 16 partitions have their only replica on/)
   assert.match(forceRisks(clusterOf(2), idOf(1))[0]!.why, /16 of 16 partitions have one other replica/)
   assert.match(forceRisks(clusterOf(3), idOf(1))[0]!.why, /Writes that only .* has are lost/)
-  const few = stepped(clusterOf(3), (topology) => putBucket(topology, 'cache', { n: 1 }))
+  const few = withFactor(clusterOf(3), 1)
   const first = few.partitions.filter(({ old }) => old[0] === idOf(1)).length
-  assert.match(forceRisks(few, idOf(1))[0]!.why, new RegExp(`In ${first} of 16 partitions, buckets with n=1`))
+  assert.match(forceRisks(few, idOf(1))[0]!.why, new RegExp(`^${first} of 16 partitions have their only replica`))
 })
 
 const codeOf = (outcome: Topology | Refusal): string => (isRefusal(outcome) ? outcome.refused : 'accepted')

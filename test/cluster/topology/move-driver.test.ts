@@ -5,15 +5,13 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { defaultBucketName } from '../../../src/cluster/names.ts'
 import { MoveDriver } from '../../../src/cluster/topology/move-driver.ts'
 import { beginMoves, type MoveProgress, movesLeft, stageOfMoves, waitsOf } from '../../../src/cluster/topology/moves.ts'
 import { isSettled, type Topology } from '../../../src/cluster/topology/topology.ts'
 import { changeMembers, forceRemove } from '../../../src/cluster/topology/transitions.ts'
 import { Limits } from '../../../src/config.ts'
-import { putBucket } from './bucket-changes.ts'
 import { isAtRest } from './step-invariants.ts'
-import { clusterOf, idOf, joinOf, stepped } from './topology-fixture.ts'
+import { clusterOf, idOf, joinOf, stepped, withFactor } from './topology-fixture.ts'
 
 /** The drivers of all members. Messages arrive and changes are decided immediately. */
 class Drivers {
@@ -145,9 +143,9 @@ test('MoveDriver restarts with small batches after an abort or a change of drive
   assert.deepEqual(drivers.batches.slice(5), [64])
 })
 
-/** Five nodes with a bucket of one replica per key, and a sixth node that joins. */
+/** Five nodes with one replica per key, and a sixth node that joins. */
 function joining(): Topology {
-  const five = stepped(clusterOf(5, 64), (before) => putBucket(before, 'cache', { n: 1 }))
+  const five = withFactor(clusterOf(5, 64), 1)
   return stepped(five, (before) => changeMembers(before, [joinOf(5)]))
 }
 
@@ -186,26 +184,5 @@ test('MoveDriver aborts a batch blocked by a dead node, or finishes it after a f
     drivers.topology = stepped(drivers.topology, (before) => forceRemove(before, dead))
     drivers.settle()
     assert.ok(isAtRest(drivers.topology), stage)
-  }
-})
-
-test('MoveDriver reads each bucket a bounded number of times, however many partitions move', () => {
-  let polls = 0
-  const planned = joining()
-  const buckets = Array.from({ length: Limits.bucketsMax }, (_, index) => ({
-    ...planned.buckets[0]!,
-    id: index + 1,
-    name: index === 0 ? defaultBucketName : `bucket-${index}`,
-    get n() {
-      polls++
-      return 3 - (index % 3)
-    },
-  }))
-  const drivers = new Drivers({ ...planned, buckets, nextBucketId: buckets.length + 1 })
-  for (const stage of ['writeBothReadOld', 'streaming', 'writeBothReadNew', 'cleanUp']) {
-    polls = 0
-    while (stageOfMoves(drivers.topology) !== stage) drivers.tick()
-    // This includes the reads by the checks of this test.
-    assert.ok(polls < 20 * buckets.length, `${polls} looks`)
   }
 })

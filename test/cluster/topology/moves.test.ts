@@ -78,32 +78,32 @@ const moving = (stage: PartitionState['stage']): PartitionState => ({
 })
 
 test('workOf(): a new replica compares its data with a majority of the old replicas', () => {
-  assert.deepEqual(workOf(moving('streaming'), 'd', [3]), [{ others: ['a', 'b', 'c'], needed: 2 }])
-  for (const nodeId of ['a', 'b', 'c']) assert.equal(workOf(moving('streaming'), nodeId, [3]), undefined)
+  assert.deepEqual(workOf(moving('streaming'), 'd'), { others: ['a', 'b', 'c'], needed: 2 })
+  for (const nodeId of ['a', 'b', 'c']) assert.equal(workOf(moving('streaming'), nodeId), undefined)
+})
+
+test('workOf(): if a list gets shorter, the remaining replicas catch up with a majority', () => {
+  assert.deepEqual(workOf({ ...moving('streaming'), new: ['a'] }, 'a'), { others: ['b', 'c'], needed: 1 })
 })
 
 test('workOf(): a removed replica hands its data to a majority of the new replicas', () => {
-  assert.deepEqual(workOf(moving('cleanUp'), 'c', [3]), [{ others: ['a', 'b', 'd'], needed: 2 }])
-  for (const nodeId of ['a', 'b', 'd']) assert.equal(workOf(moving('cleanUp'), nodeId, [3]), undefined)
+  assert.deepEqual(workOf(moving('cleanUp'), 'c'), { others: ['a', 'b', 'd'], needed: 2 })
+  for (const nodeId of ['a', 'b', 'd']) assert.equal(workOf(moving('cleanUp'), nodeId), undefined)
 })
 
-test('missingOf() lists an unreachable node only if a moving bucket has no majority without it', () => {
+test('missingOf() lists an unreachable node only if a moving partition has no majority without it', () => {
   const without =
     (...silent: string[]) =>
     (nodeId: string): boolean =>
       !silent.includes(nodeId)
   const planned = moving('stable')
-  assert.deepEqual(missingOf(planned, [3], without('c')), [])
-  assert.deepEqual(missingOf(planned, [3], without('b', 'c')), ['b', 'c'])
-  assert.deepEqual(missingOf(planned, [3], without('d')), ['d'], 'The move needs the new replica')
-  assert.deepEqual(missingOf(planned, [1, 2, 3], without('a')), [], 'The first two stay as they are')
+  assert.deepEqual(missingOf(planned, without('c')), [])
+  assert.deepEqual(missingOf(planned, without('b', 'c')), ['b', 'c'])
+  assert.deepEqual(missingOf(planned, without('d')), ['d'], 'The move needs the new replica')
   const swapped: PartitionState = { ...planned, new: ['b', 'a', 'c'] }
-  assert.deepEqual(missingOf(swapped, [2, 3], without('a', 'b')), [], 'Reordering replicas moves no data')
-  assert.deepEqual(missingOf(swapped, [1, 3], without('a')), ['a'])
-  assert.deepEqual(missingOf({ ...swapped, stage: 'writeBothReadNew' }, [1, 3], without('a')), ['a'])
-  assert.deepEqual(
-    missingOf({ ...swapped, stage: 'cleanUp' }, [1, 3], without('a')),
-    [],
-    'The old replica is no longer read',
-  )
+  assert.deepEqual(missingOf(swapped, without('a', 'b')), [], 'Reordering replicas moves no data')
+  const single: PartitionState = { ...planned, old: ['a'], new: ['b'] }
+  assert.deepEqual(missingOf(single, without('a')), ['a'])
+  assert.deepEqual(missingOf({ ...single, stage: 'writeBothReadNew' }, without('a')), ['a'])
+  assert.deepEqual(missingOf({ ...single, stage: 'cleanUp' }, without('a')), [], 'The old replica is no longer read')
 })

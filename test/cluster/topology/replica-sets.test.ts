@@ -37,13 +37,10 @@ test('Replica sets: each stage of a move has its own read, write and ack sets', 
   ])
 })
 
-test('Replica sets: a bucket uses the first n replicas, and one ack group if both lists match', () => {
-  const partition = at('streaming', 'abc', 'bad')
-  assert.deepEqual(readSet(partition, 2), ['a', 'b'])
-  assert.deepEqual(ackGroups(partition, 1), [['a'], ['b']])
-  assert.deepEqual(ackGroups(partition, 2), [['a', 'b']])
-  assert.deepEqual(replicasOf(partition, 'write', 1), ['a', 'b'])
-  assert.deepEqual(ackGroups(at('streaming', 'a', 'abc'), 3), [['a'], ['a', 'b', 'c']])
+test('Replica sets: a move has one ack group only if both lists have the same nodes', () => {
+  assert.deepEqual(ackGroups(at('streaming', 'ab', 'ba')), [['a', 'b']])
+  assert.deepEqual(ackGroups(at('streaming', 'a', 'abc')), [['a'], ['a', 'b', 'c']])
+  assert.deepEqual(ackGroups(at('streaming', 'abc', 'a')), [['a', 'b', 'c'], ['a']])
 })
 
 test('checkEpochs(): a replica accepts requests only from its own and adjacent stages', () => {

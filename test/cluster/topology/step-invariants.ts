@@ -25,13 +25,10 @@ export function stepInvariantsOf(before: Topology, after: Topology): readonly st
   if (after.epoch !== before.epoch + 1) problems.push(`Epoch ${after.epoch} follows ${before.epoch}`)
   if (after.partitions.length !== before.partitions.length) problems.push('The number of partitions has changed')
   if (after.nextBucketId < before.nextBucketId) problems.push('Bucket ids would be reused')
-  for (const { id, consistency, n, conflict, name } of before.buckets) {
+  for (const { id, consistency, conflict, name } of before.buckets) {
     const same = after.buckets.find((bucket) => bucket.id === id)
-    if (
-      same !== undefined &&
-      (same.consistency !== consistency || same.n !== n || same.conflict !== conflict || same.name !== name)
-    )
-      problems.push(`Bucket ${id} changed its n, conflict or name`)
+    if (same !== undefined && (same.consistency !== consistency || same.conflict !== conflict || same.name !== name))
+      problems.push(`Bucket ${id} changed its consistency, conflict or name`)
   }
   const stayed = new Set(after.members.map(({ nodeId }) => nodeId))
   const gone = new Set(before.members.map(({ nodeId }) => nodeId).filter((nodeId) => !stayed.has(nodeId)))

@@ -22,7 +22,7 @@ import {
   encodeTopology,
 } from '../../../src/cluster/topology/topology-codec.ts'
 import { bucketShape, memberShape } from '../../../src/cluster/topology/topology-shapes.ts'
-import { changeMembers, finish } from '../../../src/cluster/topology/transitions.ts'
+import { changeMembers, changeReplicationFactor, finish } from '../../../src/cluster/topology/transitions.ts'
 import { Limits } from '../../../src/config.ts'
 import { fuzz } from '../../fuzz/fuzzing.ts'
 import { scale } from '../../tier.ts'
@@ -83,7 +83,7 @@ test('Topology codec: one declared field of a bucket is checked, compared, encod
 })
 
 test('Topology codec: the longest lists and texts fit the limits of the codec', () => {
-  const base = created(2)
+  const base = { ...created(2), replicationFactor: 1 }
   const longest = {
     name: 'n'.repeat(Limits.memberNameBytesMax),
     address: 'a'.repeat(Limits.memberAddressBytesMax),
@@ -99,7 +99,7 @@ test('Topology codec: the longest lists and texts fit the limits of the codec', 
   const limits = { durability: 'interval', ttlMs: Limits.ttlMsMax, valueBytesMax: Limits.valueBytesMax } as const
   const buckets = Array.from({ length: Limits.bucketsMax }, (_, index) => {
     const name = index === 0 ? 'default' : String(index).padEnd(Limits.bucketNameBytesMax, 'b')
-    return { ...base.buckets[0]!, ...limits, n: 1, id: index + 1, name }
+    return { ...base.buckets[0]!, ...limits, id: index + 1, name }
   })
   const staged = Array.from({ length: Limits.stagedChangesMax }, (_, node) => {
     return { type: 'replace', leaver: idOf(node), isDown: true, joiner: nodeOf(members.length + node) } as const
@@ -214,7 +214,7 @@ fuzz('a delta makes the topology that it names, or is refused', () => {
   const before = clusterOf(3)
   const digest = digestOf(before)
   const afters = [
-    stepped(before, (topology) => putBucket(topology, 'x', { n: 5 })),
+    stepped(before, (topology) => changeReplicationFactor(topology, 5)),
     stepped(before, (topology) => changeMembers(topology, [joinOf(3)])),
     settled(
       stepped(before, (topology) => changeMembers(topology, [{ type: 'leave', nodeId: before.members[1]!.nodeId }])),

@@ -8,6 +8,7 @@ import { abortMoves, advanceMoves, beginMoves, stageOfMoves } from '../../../src
 import { isRefusal, type Refusal, signed, type Topology } from '../../../src/cluster/topology/topology.ts'
 import {
   changeMembers,
+  changeReplicationFactor,
   create,
   finish,
   forceRemove,
@@ -77,6 +78,11 @@ export function clusterOf(nodes: number, partitions = 16, zones = 1): Topology {
   return joins.length === 0 ? first : settled(stepped(first, (before) => changeMembers(before, joins)))
 }
 
+/** Returns the cluster at rest with another replication factor. */
+export function withFactor(topology: Topology, factor: number): Topology {
+  return settled(stepped(topology, (before) => changeReplicationFactor(before, factor)))
+}
+
 /** Two members, one of them joining, one partition of each kind, and staged changes. */
 export function goldenTopology(): Topology {
   const joined = stepped(created(2), (before) =>
@@ -95,7 +101,7 @@ export function goldenTopology(): Topology {
   ] as const
   const tokens = [{ id: '0102030405060708', user: 'app', description: 'd', createdAtMs: 5, hash: 't' }]
   const waiting = { ...moving, members, staged, users, tokens }
-  return given(putBucket(waiting, 'x', { n: 2, w: 1, conflict: 'lww', durability: 'os', ttlMs: 1000 }))
+  return given(putBucket(waiting, 'x', { w: 1, conflict: 'lww', durability: 'os', ttlMs: 1000 }))
 }
 
 /** Returns the topology with the acceptor ids of its members. */
@@ -132,9 +138,10 @@ export function drawnChange(topology: Topology, random: SeededRandom, nodes = 7)
       return (before) => changeMembers(before, [{ type: 'leave', nodeId }, other])
     }
     case 6: {
-      const n = random.between(1, 5)
+      const factor = random.between(1, 5)
       const sloppy = random.chance(1, 2)
-      return (before) => putBucket(before, bucket, { n, sloppy })
+      return (before) =>
+        sloppy ? putBucket(before, bucket, { w: factor, sloppy }) : changeReplicationFactor(before, factor)
     }
     case 7:
       return (before) => deleteBucket(before, bucket)

@@ -227,7 +227,7 @@ export class TopologyLogSim {
     this.namedOutcomes.set(name, undefined)
     const { boot } = node
     node.topologyLog.change(
-      (before) => putBucket(before, name, { n: 1 }),
+      (before) => putBucket(before, name, {}),
       (outcome) => {
         assert.equal(this.namedOutcomes.get(name), undefined, `${name} gets two responses`)
         assert.equal(node.boot, boot, 'A node responded after its crash')

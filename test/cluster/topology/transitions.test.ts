@@ -20,6 +20,7 @@ import {
 } from '../../../src/cluster/topology/topology.ts'
 import {
   changeMembers,
+  changeReplicationFactor,
   create,
   finish,
   forceRemove,
@@ -43,6 +44,7 @@ import {
   settled,
   stepped,
   walk,
+  withFactor,
 } from './topology-fixture.ts'
 
 const codeOf = (outcome: Topology | Refusal): string => (isRefusal(outcome) ? outcome.refused : 'accepted')
@@ -64,10 +66,10 @@ test('Topology: a cluster of one has all partitions, and the built-in buckets', 
   assert.deepEqual(topology.voters, [idOf(0)])
   assert.ok(isAtRest(topology))
   assert.deepEqual(
-    topology.buckets.map(({ id, name, n, consistency }) => ({ id, name, n, consistency })),
+    topology.buckets.map(({ id, name, consistency }) => ({ id, name, consistency })),
     [
-      { id: 1, name: 'default', n: 3, consistency: 'available' },
-      { id: 2, name: 'strong', n: 3, consistency: 'strong' },
+      { id: 1, name: 'default', consistency: 'available' },
+      { id: 2, name: 'strong', consistency: 'strong' },
     ],
   )
   assert.equal(codeOf(create({ clusterId, member: { nodeId: 'x', address: 'a' } })), 'BAD_MEMBER')
@@ -221,12 +223,12 @@ test('Topology: the dead half of a two-node cluster is removed only by force', (
   assert.equal(codeOf(forceRemove(two, idOf(6))), 'MEMBER_UNKNOWN')
 })
 
-test('Topology: a down node needs a forced removal if a bucket has no majority without it', () => {
-  for (const n of [1, 2, 4]) {
-    const five = settled(stepped(clusterOf(5, 64), (before) => putBucket(before, 'cache', { n })))
+test('Topology: a down node needs a forced removal if a partition has no majority without it', () => {
+  for (const factor of [1, 2, 4]) {
+    const five = withFactor(clusterOf(5, 64), factor)
     const outcome = changeMembers(five, [leaveOf(4, true)])
-    assert.equal(codeOf(outcome), n <= 2 ? 'FORCE_NEEDED' : 'accepted')
-    if (isRefusal(outcome)) assert.match(outcome.why, /to bucket "cache"/)
+    assert.equal(codeOf(outcome), factor <= 2 ? 'FORCE_NEEDED' : 'accepted')
+    if (isRefusal(outcome)) assert.match(outcome.why, /only copy/)
     assert.equal(codeOf(changeMembers(five, [leaveOf(4)])), 'accepted')
   }
 })
@@ -272,13 +274,13 @@ test('Topology: invalid changes are refused and change nothing', () => {
     ['BUCKET_IMMUTABLE', (before) => putBucket(before, 'default', { consistency: 'strong' })],
     ['BUCKET_IMMUTABLE', (before) => putBucket(before, 'strong', { consistency: 'available' })],
     ['BUCKET_UNKNOWN', (before) => deleteBucket(before, 'x')],
-    ['BUCKET_IMMUTABLE', (before) => putBucket(before, 'default', { n: 2 })],
+    ['BUCKET_IMMUTABLE', (before) => putBucket(before, 'default', { consistency: 'strong' })],
     ['BUCKET_IMMUTABLE', (before) => putBucket(before, 'default', { conflict: 'lww' })],
     ['BAD_BUCKET', (before) => putBucket(before, 'a b', {})],
-    ['BAD_BUCKET', (before) => putBucket(before, 'x', { n: 6 })],
-    ['BAD_BUCKET', (before) => putBucket(before, 'x', { n: 2, r: 3 })],
+    ['BAD_BUCKET', (before) => putBucket(before, 'x', { w: 6 })],
+    ['BAD_BUCKET', (before) => putBucket(before, 'x', { r: 4 })],
     ['BAD_BUCKET', (before) => putBucket(before, 'x', { ttlMs: 0 })],
-    ['NO_CHANGE', (before) => putBucket(before, 'default', { n: 3 })],
+    ['NO_CHANGE', (before) => putBucket(before, 'default', { r: 'quorum' })],
   ]
   const before = JSON.stringify(three)
   for (const [code, change] of refusals) assert.equal(codeOf(change(three)), code)
@@ -333,12 +335,25 @@ test('Topology: bucket ids are never reused, and the number of buckets is limite
   assert.equal(codeOf(putBucket(topology, 'one-more', {})), 'TOO_MANY_BUCKETS')
 })
 
-test('Topology: a bucket with more replicas extends the replica lists until it is deleted', () => {
-  const before = clusterOf(6, 64)
-  const longer = settled(stepped(before, (topology) => putBucket(topology, 'wide', { n: 5 })))
-  assert.ok(longer.partitions.every(({ old }) => old.length === 5))
-  const shorter = settled(stepped(longer, (topology) => deleteBucket(topology, 'wide')))
-  assert.ok(shorter.partitions.every(({ old }) => old.length === 3))
+test('Topology: the replication factor sets the length of the replica lists', () => {
+  let topology = clusterOf(6, 64)
+  for (const factor of [5, 1, 3]) {
+    topology = withFactor(topology, factor)
+    assert.ok(topology.partitions.every(({ old }) => old.length === factor))
+  }
+  assert.equal(codeOf(changeReplicationFactor(topology, 3)), 'NO_CHANGE')
+  for (const factor of [0, 1.5, 6])
+    assert.equal(codeOf(changeReplicationFactor(topology, factor)), 'BAD_REPLICATION_FACTOR')
+})
+
+test('Topology: the replication factor is never below the r or w of a bucket', () => {
+  for (const level of [{ r: 4 }, { w: 4 }]) {
+    const topology = stepped(withFactor(created(), 5), (before) => putBucket(before, 'x', level))
+    assert.equal(codeOf(changeReplicationFactor(topology, 4)), 'accepted')
+    assert.equal(codeOf(changeReplicationFactor(topology, 3)), 'BAD_REPLICATION_FACTOR')
+    const { clusterId, buckets, nextBucketId } = topology
+    assert.equal(given(create({ clusterId, buckets, nextBucketId, member: memberOf(0) })).replicationFactor, 4)
+  }
 })
 
 test('votersOf() takes the first 1, 3 or 5 by join order, one of each zone first', () => {

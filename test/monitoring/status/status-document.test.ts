@@ -22,7 +22,11 @@ function statusOf(cases: Readonly<Record<string, Case | 'down'>> = {}, view: Par
   })
   const findings = names.flatMap((node) => (cases[node] === 'down' ? ({ kind: 'down', node, sinceMs } as const) : []))
   const receivers = new Set(['id of db3'])
-  const data = { partitions: partitionsOn(nodes.map(({ nodeId }) => nodeId)), buckets: builtInLevels }
+  const data = {
+    partitions: partitionsOn(nodes.map(({ nodeId }) => nodeId)),
+    buckets: builtInLevels,
+    replicationFactor: 3,
+  }
   return statusDocument({ ...data, node: 'db1', epoch: 1, nodes, findings, receivers, planned: 0, ...view }, nowMs)
 }
 

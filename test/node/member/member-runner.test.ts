@@ -162,7 +162,7 @@ test('A standalone node keeps its data and contexts when it becomes a cluster of
     assert.equal(put.status, 204)
     context = put.headers['sunwise-context'] as string
     assert.equal(
-      (await request(server, 'PUT', '/v1/buckets/two', '{"n":2}', { 'content-type': 'application/json' })).status,
+      (await request(server, 'PUT', '/v1/buckets/two', '{}', { 'content-type': 'application/json' })).status,
       201,
     )
     assert.equal((await request(server, 'PUT', '/v1/kv/two/key', 'also kept')).status, 204)
@@ -353,7 +353,12 @@ test('Each batch result reports its acks and whether fallbacks were used (slow)'
   // With two shards the workers serve HTTP, so results cross threads.
   const [first, ...others] = await found({ started, peers }, ['acks-a', 'acks-b', 'acks-c'], [2])
   const json = { 'content-type': 'application/json' }
-  assert.equal((await request(first!, 'PUT', '/v1/buckets/pairs', '{"n":2}', json)).status, 201)
+  assert.equal((await request(first!, 'POST', '/v1/cluster/replicas', '{"replicationFactor":2}', json)).status, 200)
+  await until(
+    'the data has moved',
+    async () => JSON.parse((await request(first!, 'GET', '/v1/cluster')).body.toString()).isAtRest,
+  )
+  assert.equal((await request(first!, 'PUT', '/v1/buckets/pairs', '{}', json)).status, 201)
   await until('the bucket is known', async () => (await request(others[0]!, 'GET', '/v1/buckets/pairs')).status === 200)
   const keys = Array.from({ length: 20 }, (_, index) => `key${index}`)
   type Result = { readonly status: number; readonly acks?: string; readonly sloppy?: true; readonly receipt?: Receipt }
@@ -574,7 +579,7 @@ test('Nodes join by themselves, serve every key and share all buckets (slow)', a
     const response = await request(third, 'PUT', `${pathOf('w3')}?w=3`, 'x')
     return response.status === 204 && response.headers['sunwise-acks'] === '3/3'
   })
-  const bucket = await request(second, 'PUT', '/v1/buckets/shared', '{"n":3}', { 'content-type': 'application/json' })
+  const bucket = await request(second, 'PUT', '/v1/buckets/shared', '{}', { 'content-type': 'application/json' })
   assert.equal(bucket.status, 201, bucket.body.toString())
   for (const server of servers) {
     await until('the bucket is known', async () => (await request(server, 'GET', '/v1/buckets/shared')).status === 200)

@@ -14,7 +14,7 @@ const bucket: Bucket = {
   id: bucketIdOf(1),
   name: 'default',
   consistency: 'available',
-  n: 1,
+  replicationFactor: 1,
   r: 'one',
   w: 'one',
   sloppy: false,

@@ -225,7 +225,9 @@ const refusals: readonly Refused[] = [
     'w=2 of 3 where there is one replica',
     'QUORUM_NOT_MET',
     (c) =>
-      send<WriteResponse>((done) => c.mutate(bucketOf({ n: 3 }), { op: 'put', key, value, options: { w: 2 } }, done)),
+      send<WriteResponse>((done) =>
+        c.mutate(bucketOf({ replicationFactor: 3 }), { op: 'put', key, value, options: { w: 2 } }, done),
+      ),
   ],
   ...[0, -5, Number.NaN, Number.POSITIVE_INFINITY, Limits.timeoutMsMax + 1].flatMap((timeoutMs): Refused[] => [
     [`get in ${timeoutMs} ms`, 'BAD_TIMEOUT', (c) => send<ReadResponse>((d) => c.get(bucket, key, { timeoutMs }, d))],
@@ -416,7 +418,7 @@ test('Coordinator.batch(): a read after a write of its key is refused if its lev
     { op: 'get', key },
   ] as const
   const { response } = fixture.wait<readonly BatchResult[]>((done) =>
-    fixture.coordinator.batch({ ...bucketOf(), n: 3 }, operations, { r: 2 }, done),
+    fixture.coordinator.batch({ ...bucketOf(), replicationFactor: 3 }, operations, { r: 2 }, done),
   )
   assert.deepEqual(
     response!.map((result) => ('error' in result ? result.error.code : result.op)),

@@ -22,7 +22,7 @@ function accepted(mutation: Mutation | SunwiseError): Mutation {
   return mutation
 }
 
-function fixture(bucket = bucketOf({ n: 3 }), seed = 'node') {
+function fixture(bucket = bucketOf({ replicationFactor: 3 }), seed = 'node') {
   const clock = new SimClock()
   const responses = new ResponseBuilder({ member: 'a', clock, sharedRouting: { clusterKey: new Uint8Array(16) } })
   const mutations = new Mutations({ clock, random: new SeededRandom(seed), mac: () => responses.mac })
@@ -55,13 +55,13 @@ test('Mutations: a replicated write is blind without a context, and an lww bucke
     options.map((each) => replicated(each).isBlind),
     [true, false],
   )
-  const ofLww = fixture(bucketOf({ n: 3, conflict: 'lww' })).replicated({ context })
+  const ofLww = fixture(bucketOf({ replicationFactor: 3, conflict: 'lww' })).replicated({ context })
   assert.deepEqual([ofLww.isBlind, ofLww.context], [true, undefined])
 })
 
 test('Mutations refuses the context of another key, also in an lww bucket', () => {
   for (const conflict of ['siblings', 'lww'] as const) {
-    const { attempt, contextOf } = fixture(bucketOf({ n: 3, conflict }))
+    const { attempt, contextOf } = fixture(bucketOf({ replicationFactor: 3, conflict }))
     const refusal = attempt({ context: contextOf(1, Buffer.from('other')) })
     assert.ok(refusal instanceof SunwiseError && refusal.code === 'BAD_CONTEXT')
   }
@@ -114,7 +114,7 @@ test('Mutations: a sole replica gets a stamp only if the write has a context', (
 })
 
 test("Mutations: a time of expiry comes before the write's ttl, and that before the bucket's", () => {
-  const { clock, replicated } = fixture(bucketOf({ n: 3, ttlMs: 100 }))
+  const { clock, replicated } = fixture(bucketOf({ replicationFactor: 3, ttlMs: 100 }))
   const nowMs = clock.epochMs()
   const options: WriteOptions[] = [
     {},

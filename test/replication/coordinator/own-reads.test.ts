@@ -75,7 +75,7 @@ class Fixture {
     return this.sharedRouting.publish(topologyOf(epoch, replicas), self, () => true)
   }
 
-  read(options: ReadOptions = { r: 1 }, bucket = bucketOf({ n: 3 })): ReadResponse | undefined {
+  read(options: ReadOptions = { r: 1 }, bucket = bucketOf({ replicationFactor: 3 })): ReadResponse | undefined {
     let found: ReadResponse | undefined
     this.coordinator.get(bucket, key, options, (_, response) => {
       found = response
@@ -98,7 +98,7 @@ test('A worker responds r=one reads with a receipt of epoch, replicas and durabi
   }
   assert.deepEqual(fixture.read()?.receipt, receipt)
   assert.deepEqual(fixture.read({ r: 'one', timeoutMs: 5 })?.receipt, receipt)
-  assert.deepEqual(fixture.read({}, bucketOf({ n: 3, r: 'one' }))?.receipt, receipt)
+  assert.deepEqual(fixture.read({}, bucketOf({ replicationFactor: 3, r: 'one' }))?.receipt, receipt)
   assert.equal(fixture.read()?.receipt, fixture.read()?.receipt, 'The receipt object is reused')
   fixture.reader.mayHoldUnsynced = false
   assert.equal(fixture.read()?.receipt.durable, true)
@@ -118,12 +118,6 @@ test('A worker leaves reads that need other replicas to the node thread', () => 
     fixture.sent.map(({ options }) => options),
     others,
   )
-  assert.equal(
-    fixture.read({ r: 1 }, bucketOf({ n: 1 })),
-    undefined,
-    'The second replica is not read when the bucket has n = 1',
-  )
-  assert.equal(fixture.read({ r: 1 }, bucketOf({ n: 2 }))?.receipt.replicas, 2)
   for (const result of [ReadResult.contended, ReadResult.notResident, ReadResult.unavailable]) {
     fixture.result = result
     assert.equal(fixture.read(), undefined)
@@ -153,7 +147,7 @@ test('A worker does not respond from partitions that are incomplete, moved away 
 
 test('A worker sends a batch whole to the node thread, unless this replica can respond to all of it', () => {
   const fixture = new Fixture()
-  const one = bucketOf({ n: 3, r: 'one' })
+  const one = bucketOf({ replicationFactor: 3, r: 'one' })
   const get = { op: 'get', key } as const
   const isHere = (bucket: Bucket, operations: readonly BatchOperation[], options: ReadOptions): boolean => {
     let hasResponse = false
@@ -168,23 +162,16 @@ test('A worker sends a batch whole to the node thread, unless this replica can r
   }
   assert.equal(isHere(one, [get, get], { timeoutMs: 5 }), true)
   assert.equal(isHere(one, [get, { op: 'delete', key }], {}), false)
-  assert.equal(isHere(bucketOf({ n: 3 }), [get], {}), false)
+  assert.equal(isHere(bucketOf({ replicationFactor: 3 }), [get], {}), false)
   fixture.sharedRouting.clear()
   assert.equal(isHere(one, [get], {}), false)
 })
 
 test('SharedRouting publishes epochs up to the largest that fits, and nothing beyond', () => {
   const { sharedRouting } = new Fixture()
-  const last = 2 ** 25 - 1
+  const last = 2 ** 28 - 1
   sharedRouting.publish(topologyOf(last, [second, third, self]), self, () => true)
-  assert.deepEqual(
-    [
-      epochInRoute(sharedRouting.at(0)),
-      replicasInRoute(sharedRouting.at(0), 3),
-      replicasInRoute(sharedRouting.at(0), 2),
-    ],
-    [last, 3, 0],
-  )
+  assert.deepEqual([epochInRoute(sharedRouting.at(0)), replicasInRoute(sharedRouting.at(0))], [last, 3])
   sharedRouting.publish(topologyOf(last + 1, [self]), self, () => true)
   assert.equal(sharedRouting.at(0), 0)
 })

@@ -83,7 +83,7 @@ function fixture(self: string, replicas: readonly string[] = ['a', 'b', 'c'], pe
   const forwards = new Forwards({
     ...options,
     reachability: { requested: () => {}, isOverdue: () => false },
-    promises: { of: (_partition, n) => firstTerm(1, n) },
+    promises: { of: () => firstTerm(1) },
     leader: { lead: () => assert.fail('This node is no leader') },
     majorities: quorums,
   })

@@ -107,7 +107,11 @@ export class WriteFixture {
 
   /** Returns the target of a quorum write that may take 5 s. */
   target(changes: Partial<WriteTarget> = {}): WriteTarget {
-    const [bucket, key, deadlineMs] = [bucketOf({ n: 3 }), Buffer.from('key'), this.clock.monotonicMs() + 5000]
+    const [bucket, key, deadlineMs] = [
+      bucketOf({ replicationFactor: 3 }),
+      Buffer.from('key'),
+      this.clock.monotonicMs() + 5000,
+    ]
     return { bucket, key, level: 'quorum', sloppy: false, durability: 'sync', deadlineMs, ...changes }
   }
 

@@ -23,7 +23,7 @@ function start(self: string, timeoutMs = 5000) {
   const note = ({ node, response, mayHaveCopies }: Named) =>
     results.push([response instanceof SunwiseError ? response.code : node, mayHaveCopies])
   const mutation = new Uint8Array(100)
-  naming.name({ ...request, mutation }, naming.replicasOf(0, 3), fixture.clock.monotonicMs() + timeoutMs, note)
+  naming.name({ ...request, mutation }, naming.replicasOf(0), fixture.clock.monotonicMs() + timeoutMs, note)
   return { fixture, writes: fixture.writes, naming, results, mutation: new WeakRef(mutation) }
 }
 
@@ -34,9 +34,9 @@ test('WriteNaming prefers its own replica, then those that serve reads, and skip
     ['d', 'a', 'c'],
   ]
   const naming = new WriteNaming(fixture)
-  assert.deepEqual(naming.replicasOf(0, 3), ['c', 'b', 'a', 'd'])
+  assert.deepEqual(naming.replicasOf(0), ['c', 'b', 'a', 'd'])
   fixture.suspects.add('b')
-  assert.deepEqual(naming.replicasOf(0, 3), ['c', 'a', 'd'])
+  assert.deepEqual(naming.replicasOf(0), ['c', 'a', 'd'])
 })
 
 test('WriteNaming asks one replica, and charges the budget until it responds', () => {

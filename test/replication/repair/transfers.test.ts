@@ -96,9 +96,8 @@ class Fixture {
       bucketOf: (id) => bucketOf({ id: id as never }),
       routing: () => ({
         epoch: 5,
-        // The only replica of a bucket with n = 1 is on n1.
-        readersOf: (_partition, n) => (n === 1 ? ['n1'] : replicaNodes),
-        writersOf: (_partition, n) => (n === 1 ? [['n1']] : [replicaNodes, [self, 'n1']]),
+        readersOf: () => replicaNodes,
+        writersOf: () => [replicaNodes, [self, 'n1']],
         fallbacksOf: () => [],
         isAlive: (node) => this.alive.has(node),
         isSuspect: () => false,
@@ -108,7 +107,7 @@ class Fixture {
         accepts: () => true,
         holds: () => true,
       }),
-      buckets: () => [bucketOf({ id: 1 as never }), bucketOf({ id: 4 as never, n: 1 })],
+      buckets: () => [bucketOf({ id: 1 as never }), bucketOf({ id: 4 as never })],
       budget: new RepairBudget(this.clock, 1e9),
       durability: 'sync',
     })
@@ -187,7 +186,7 @@ class Fixture {
   }
 }
 
-test('Transfers: fills a new partition bucket by bucket from the replicas of each bucket', () => {
+test('Transfers: fills a new partition bucket by bucket', () => {
   const fixture = new Fixture()
   fixture.transfers.adopt(topologyAt('writeBothReadOld', 4))
   assert.equal(fixture.pass(1000).requested.length, 0, 'No transfer begins before all writes reach the new replica')
@@ -201,7 +200,7 @@ test('Transfers: fills a new partition bucket by bucket from the replicas of eac
   assert.deepEqual(fixture.stored, [...keys.map((key) => `1 ${key}`), ...keys.map((key) => `4 ${key}`)])
   assert.deepEqual(
     fixture.requested.map(({ to, bucketId }) => `${bucketId} ${to}`),
-    [...Array(4).fill('1 n0'), ...Array(4).fill('4 n1')],
+    [...Array(4).fill('1 n0'), ...Array(4).fill('4 n0')],
   )
   // Neither the same stage again nor the next stage repeats the transfer.
   fixture.transfers.adopt(topologyAt('streaming', 5))
@@ -270,18 +269,6 @@ test('Transfers: retries refused chunks, and leaves the rest to exchanges if all
   fixture.transfers.adopt(topologyAt('streaming', 12))
   fixture.pass(60_000)
   assert.ok(fixture.transfers.isCopying(partition))
-})
-
-test('Transfers: an unreachable bucket that this node will not hold does not block the transfer', () => {
-  const fixture = new Fixture()
-  fixture.alive.delete('n1')
-  fixture.transfers.adopt(topologyAt('streaming', 5))
-  fixture.pass(1000)
-  assert.equal(fixture.transfers.isCopying(partition), false)
-  assert.deepEqual(
-    fixture.stored,
-    keys.map((key) => `1 ${key}`),
-  )
 })
 
 test('Transfers: each resync gets one transfer', () => {

@@ -7,7 +7,7 @@ import { Promises } from '../../../src/replication/strong/promises.ts'
 import { firstTerm, nextTerm } from '../../../src/replication/strong/term.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 
-const floor = firstTerm(1, 3)
+const floor = firstTerm(1)
 const first = nextTerm(floor, 0)
 const second = nextTerm(first, 1)
 const ofKey = { partition: 7, bucketId: 2, key: Uint8Array.of(1) }

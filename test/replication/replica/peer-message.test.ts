@@ -108,7 +108,7 @@ const arbitraryMessage = fc
       set: fc.option(bytes, { nil: undefined }),
       promised: term,
     }),
-    fc.record({ ...head, type: fc.constant('confirm'), bucketId, n: fc.integer({ min: 1, max: 5 }), digests: bytes }),
+    fc.record({ ...head, type: fc.constant('confirm'), bucketId, digests: bytes }),
     fc.record({ ...head, type: fc.constant('confirmResponse'), failure, isDurable: fc.boolean(), areSame: bytes }),
     fc.record({
       ...head,
@@ -314,8 +314,8 @@ test('encodePeerMessage() is the protocol between nodes: its bytes never change'
     expected('02', '07000000 01 00 0000 01000000 aa'),
   )
   assert.equal(
-    hexOf({ ...common, type: 'confirm', bucketId: 7, n: 3, digests: Uint8Array.of(0xaa) }),
-    expected('0d', '07000000 03 01000000 aa'),
+    hexOf({ ...common, type: 'confirm', bucketId: 7, digests: Uint8Array.of(0xaa) }),
+    expected('0d', '07000000 01000000 aa'),
   )
   assert.equal(
     hexOf({ ...common, type: 'confirmResponse', failure: undefined, isDurable: true, areSame: Uint8Array.of(1, 0) }),

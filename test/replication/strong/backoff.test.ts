@@ -5,7 +5,7 @@ import { firstTerm, nextTerm } from '../../../src/replication/strong/term.ts'
 
 test('Backoff: each leader that follows soon gets twice as long, and one after a calm time gets none', () => {
   const backoff = new Backoff()
-  let term = firstTerm(1, 3)
+  let term = firstTerm(1)
   let nowMs = 0
   const graceOfNext = (afterMs: number): number => {
     term = nextTerm(term, 0)

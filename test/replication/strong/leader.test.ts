@@ -65,7 +65,7 @@ function leaderFixture() {
   return { sent, write, responses: () => responses }
 }
 
-const strong = (id: number): Bucket => bucketOf({ id: bucketIdOf(id), n: 1, consistency: 'strong' })
+const strong = (id: number): Bucket => bucketOf({ id: bucketIdOf(id), replicationFactor: 1, consistency: 'strong' })
 
 test('Leader: large records of small requests wait for the window of their own bucket', () => {
   const { sent, write, responses } = leaderFixture()

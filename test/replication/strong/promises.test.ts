@@ -8,7 +8,7 @@ import { firstTerm, nextTerm } from '../../../src/replication/strong/term.ts'
 import { SimCatalog } from '../../sim/sim-catalog.ts'
 import { toHex } from '../../support/bytes.ts'
 
-const floor = firstTerm(1, 3)
+const floor = firstTerm(1)
 const first = nextTerm(floor, 0)
 const second = nextTerm(first, 1)
 
@@ -40,7 +40,7 @@ test('Promises: a promise is confirmed only once it is stored, and waiting promi
   assert.deepEqual([results, catalog.commits], [['1', '1', '2', '3'], 2])
   fixture.promise(3, first)
   assert.deepEqual([results.length, catalog.pending], [5, 0], 'A stored promise costs nothing')
-  assert.deepEqual([fixture.restart().of(3, 3), fixture.restart().of(4, 3)], [first, floor])
+  assert.deepEqual([fixture.restart().of(3), fixture.restart().of(4)], [first, floor])
 })
 
 test('Promises: a term that was only learned, or whose commit failed, is stored before it is promised', () => {
@@ -50,7 +50,7 @@ test('Promises: a term that was only learned, or whose commit failed, is stored 
   for (const stored of [floor, first]) {
     fixture.promise(1, first)
     fixture.catalog.drain()
-    assert.equal(fixture.restart().of(1, 3), stored)
+    assert.equal(fixture.restart().of(1), stored)
   }
   assert.deepEqual(fixture.results, ['DISK_FULL', '1'])
 })
@@ -62,38 +62,36 @@ test('Promises: nothing is stored or promised before the rollback mark has advan
   assert.deepEqual([fixture.results, fixture.catalog.pending], [['DISK_FAILED'], 0])
 })
 
-test('Promises.admit() refuses earlier terms and earlier stages, separately for each partition and n', () => {
+test('Promises.admit() refuses earlier terms and earlier stages, separately for each partition', () => {
   const fixture = new Fixture()
   const laterThan = (partition: number, term: number) => fixture.promises.admit(partition, term)?.extra?.['term']
   assert.deepEqual([laterThan(1, second), laterThan(1, second), laterThan(1, first)], [undefined, undefined, second])
-  assert.deepEqual([laterThan(2, first), laterThan(1, nextTerm(firstTerm(1, 5), 0))], [undefined, undefined])
+  assert.equal(laterThan(2, first), undefined)
   assert.equal(fixture.promises.highestOf(1), second)
   fixture.epoch++
-  assert.equal(laterThan(1, second), firstTerm(2, 3))
+  assert.equal(laterThan(1, second), firstTerm(2))
 })
 
-test('Promises.adopt() durably refuses every leader of that round, for every n', () => {
+test('Promises.adopt() durably refuses every leader of that round', () => {
   const fixture = new Fixture()
   fixture.promises.adopt(1, second, (error) => fixture.results.push(error?.code ?? 'adopted'))
   assert.equal(fixture.results.length, 0)
   fixture.catalog.drain()
   assert.deepEqual(fixture.results, ['adopted'])
   const promises = fixture.restart()
-  for (let n = 1; n <= Limits.replicasMax; n++) {
-    const last = nextTerm(nextTerm(firstTerm(1, n), 0), 2 * n - 1)
-    assert.equal(promises.admit(1, last)?.code, 'NOT_LEADER')
-    assert.equal(promises.admit(1, nextTerm(last, 0)), undefined)
-  }
+  const last = nextTerm(first, 2 * Limits.replicasMax - 1)
+  assert.equal(promises.admit(1, last)?.code, 'NOT_LEADER')
+  assert.equal(promises.admit(1, nextTerm(last, 0)), undefined)
 })
 
 test('Promises: a row has exactly these bytes, and a damaged one stops the node', () => {
   const fixture = new Fixture()
   fixture.promise(1, second)
   fixture.catalog.drain()
-  const row = fixture.catalog.get('promises/3')!
-  assert.equal(toHex(row), `01${'00'.repeat(8)}3101004000000000${'00'.repeat(8 * (Limits.partitions - 2))}`)
-  for (const value of [row.with(0, 2), row.slice(0, -1), Uint8Array.of(...row, 0), row.with(8, 0xff)]) {
-    fixture.catalog.commit([{ op: 'put', key: 'promises/3', value }], assert.ifError)
+  const row = fixture.catalog.get('promises')!
+  assert.equal(toHex(row), `02${'00'.repeat(8)}2100004000000000${'00'.repeat(8 * (Limits.partitions - 2))}`)
+  for (const value of [row.with(0, 1), row.slice(0, -1), Uint8Array.of(...row, 0), row.with(8, 0xff)]) {
+    fixture.catalog.commit([{ op: 'put', key: 'promises', value }], assert.ifError)
     fixture.catalog.drain()
     assert.throws(() => fixture.restart(), { code: 'CATALOG_CORRUPT' })
   }

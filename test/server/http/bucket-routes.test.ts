@@ -9,7 +9,6 @@ test('Buckets are created, read, changed, listed and deleted', async () => {
   const put = (properties: unknown) =>
     harness.call('PUT', '/v1/buckets/carts', { body: JSON.stringify(properties), headers: json })
   const created = await put({
-    n: 3,
     r: 'one',
     w: 2,
     sloppy: true,
@@ -24,7 +23,6 @@ test('Buckets are created, read, changed, listed and deleted', async () => {
   const bucket = {
     name: 'carts',
     consistency: 'available',
-    n: 3,
     r: 'one',
     w: 2,
     sloppy: true,
@@ -45,7 +43,7 @@ test('Buckets are created, read, changed, listed and deleted', async () => {
     (all['buckets'] as { name: string }[]).map(({ name }) => name),
     ['default', 'carts'],
   )
-  assert.equal((await put({ n: 2 })).status, 409)
+  assert.equal((await put({ conflict: 'siblings' })).status, 409)
   assert.equal((await harness.call('DELETE', '/v1/buckets/carts')).status, 204)
   assert.equal((await harness.json('DELETE', '/v1/buckets/carts'))['code'], 'BUCKET_NOT_FOUND')
   assert.equal((await harness.json('GET', '/v1/buckets/carts'))['code'], 'BUCKET_NOT_FOUND')
@@ -62,9 +60,9 @@ test('A bucket without properties has the defaults', async () => {
 test('Invalid bucket properties, names and content types are refused with their own codes', async () => {
   await using harness = await Harness.start()
   const bad: [unknown, string | undefined][] = [
-    [{ n: 0 }, 'n'],
-    [{ n: 1.5 }, 'n'],
-    [{ n: '3' }, 'n'],
+    [{ valueBytesMax: 0 }, 'valueBytesMax'],
+    [{ valueBytesMax: 1.5 }, 'valueBytesMax'],
+    [{ valueBytesMax: '3' }, 'valueBytesMax'],
     [{ r: 'some' }, 'r'],
     [{ w: 0 }, 'w'],
     [{ sloppy: 1 }, 'sloppy'],
@@ -72,7 +70,7 @@ test('Invalid bucket properties, names and content types are refused with their 
     [{ conflict: 'last' }, 'conflict'],
     [{ durability: 'never' }, 'durability'],
     [{ valueBytesMax: -1 }, 'valueBytesMax'],
-    [{ nn: 1 }, 'nn'],
+    [{ n: 3 }, 'n'],
     [[], undefined],
     [null, undefined],
     ['text', undefined],
@@ -85,11 +83,11 @@ test('Invalid bucket properties, names and content types are refused with their 
   const put = (body: string, headers: Record<string, string> = json) =>
     harness.json('PUT', '/v1/buckets/b', { body, headers })
   assert.equal((await put('{"ttl":60000}'))['code'], 'BAD_TTL')
-  assert.equal((await put('{"n":1e999}'))['code'], 'UNPROCESSABLE')
-  assert.equal((await put('{"n":1,"n":2}'))['code'], 'BAD_REQUEST')
+  assert.equal((await put('{"valueBytesMax":1e999}'))['code'], 'UNPROCESSABLE')
+  assert.equal((await put('{"valueBytesMax":1,"valueBytesMax":2}'))['code'], 'BAD_REQUEST')
   assert.equal((await put('{"__proto__":{}}'))['code'], 'UNPROCESSABLE')
   assert.equal((await put('{}', {}))['code'], 'UNSUPPORTED_MEDIA_TYPE')
-  assert.equal((await put(`{"n":${' '.repeat(70_000)}1}`))['code'], 'REQUEST_TOO_LARGE')
+  assert.equal((await put(`{"valueBytesMax":${' '.repeat(70_000)}1}`))['code'], 'REQUEST_TOO_LARGE')
   assert.equal((await harness.json('PUT', '/v1/buckets/a%20b'))['code'], 'BAD_BUCKET')
   assert.equal((await harness.json('PUT', `/v1/buckets/${'b'.repeat(129)}`))['code'], 'BAD_BUCKET')
   assert.equal((await harness.json('GET', '/v1/buckets/b?x=1'))['code'], 'BAD_REQUEST')

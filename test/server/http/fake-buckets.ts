@@ -38,8 +38,8 @@ export class FakeBuckets implements BucketAdmin {
       done(undefined, { bucket: this.#create(name, properties), created: true })
       return
     }
-    if (properties.n !== undefined && properties.n !== present.n) {
-      done(new SunwiseError('CONFLICT', 'n cannot change'), undefined)
+    if (properties.conflict !== undefined && properties.conflict !== present.conflict) {
+      done(new SunwiseError('CONFLICT', 'conflict cannot change'), undefined)
       return
     }
     const bucket = withProperties(present, properties)

@@ -58,6 +58,7 @@ export function limitsFor(valueBytesMax: number): ServerLimits {
 const emptyStatus = {
   node: 'n1',
   epoch: 0,
+  replicationFactor: 3,
   health: 'ok',
   impacts: [],
   buckets: [],

@@ -142,14 +142,14 @@ test('Buckets: deleting a bucket removes all its data, and a new one of the same
   }
 })
 
-test('Buckets: a bucket with fewer replicas loses no keys when a node leaves (slow)', () => {
+test('Buckets: a cluster with one or two replicas loses no keys when a node leaves (slow)', () => {
   const scattered = Array.from({ length: 200 }, (_, index) => `{${index}}key`)
-  for (const n of [1, 2]) {
+  for (const replicationFactor of [1, 2]) {
     // No exchanges during this test.
-    const quiet = { nodes: 5, exchangePauseMs: 1e9 }
-    const { client, sim } = simCluster(`fewer ${n}`, { ...quiet, keys: scattered })
+    const quiet = { nodes: 5, replicationFactor, exchangePauseMs: 1e9 }
+    const { client, sim } = simCluster(`fewer ${replicationFactor}`, { ...quiet, keys: scattered })
     const [at] = sim.nodes
-    const few = create(client, at!, { n })
+    const few = create(client, at!, {})
     for (const key of scattered) few.put(at!, key, 'value', { w: 'all' })
     decide(client, at!, (topology) => changeMembers(topology, [{ type: 'leave', nodeId: idOf('n4') }]))
     assert.ok(
@@ -157,7 +157,7 @@ test('Buckets: a bucket with fewer replicas loses no keys when a node leaves (sl
       sim.explain(),
     )
     const missing = scattered.filter((key) => few.values(at!, key, 'one').length === 0)
-    assert.deepEqual(missing, [], `n=${n}`)
+    assert.deepEqual(missing, [], `${replicationFactor} replicas`)
     sim.dispose()
   }
 })

@@ -94,7 +94,14 @@ test('ClusterSim: no acknowledged write is lost when one node loses its disk or 
 test('ClusterSim: with one replica per key, a lost disk may lose writes that were already read (slow)', () => {
   const keys = Array.from({ length: 60 }, (_, index) => `{tag${index % 4}}key${index}`)
   for (let seed = 0; seed < 12 * scale; seed++)
-    run({ seed: `alone ${seed}`, nodes: 3, n: 1, keys, faults: ['lostDisk', 'oldSnapshot'], features: [] })
+    run({
+      seed: `alone ${seed}`,
+      nodes: 3,
+      replicationFactor: 1,
+      keys,
+      faults: ['lostDisk', 'oldSnapshot'],
+      features: [],
+    })
 })
 
 test('ClusterSim: quorum reads miss nothing after one node detects that it lost data (slow)', () => {

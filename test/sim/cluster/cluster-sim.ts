@@ -20,7 +20,12 @@ import {
   votersOf,
 } from '../../../src/cluster/topology/topology.ts'
 import { encodeTopology } from '../../../src/cluster/topology/topology-codec.ts'
-import { changeMembers, type MemberChange, type NewMember } from '../../../src/cluster/topology/transitions.ts'
+import {
+  changeMembers,
+  changeReplicationFactor,
+  type MemberChange,
+  type NewMember,
+} from '../../../src/cluster/topology/transitions.ts'
 import { type Durability, Limits } from '../../../src/config.ts'
 import { PeerMessageType } from '../../../src/replication/replica/peer-message.ts'
 import { Channel, dataBodyStart } from '../../../src/replication/replica/peer-network.ts'
@@ -85,6 +90,11 @@ export const imageKinds = ['oldImage', 'rollback'] as const
 export const copyKinds = ['newDisks'] as const
 /** Not a fault: members join and leave, and partitions of the whole cluster move. */
 export const changeKinds = ['members'] as const
+/**
+ * Not a fault: the replication factor changes. The history of available buckets still counts the
+ * first factor. So their clients must use only majorities, which overlap at any factor.
+ */
+export const factorKinds = ['replicas'] as const
 /** Moves partitions that clients use to other replicas. Much faster than a change of members. */
 export const moveKinds = ['moves'] as const
 /**
@@ -117,6 +127,7 @@ export type FaultKind = (
   | typeof imageKinds
   | typeof copyKinds
   | typeof changeKinds
+  | typeof factorKinds
   | typeof moveKinds
   | typeof outageKinds
 )[number]
@@ -126,14 +137,14 @@ export type ClusterSimOptions = {
   readonly nodes: number
   readonly operations: number
   readonly faults: readonly FaultKind[]
-  /** Maximum number of membership changes. Default: as many as faults are drawn. */
+  /** Maximum number of changes of members or replicas. Default: as many as faults are drawn. */
   readonly changesMax?: number
-  /** Replicas per key. Default: 3, or the number of nodes if that is lower. */
-  readonly n?: number
+  /** Replicas per key at the start. Default: 3, or the number of nodes if that is lower. */
+  readonly replicationFactor?: number
   /** With `strong`, the clients are those of strong-workload.ts. Default: available. */
   readonly consistency?: 'available' | 'strong'
-  /** Adds a second bucket of the same kind, with fewer replicas. */
-  readonly otherN?: number
+  /** Adds a second bucket of the same kind. */
+  readonly hasOtherBucket?: boolean
   /** Number of tags that the keys of strong buckets have. Default: 1. */
   readonly tags?: number
   /** Maximum time that a node's commit to its catalog takes. Default: it ends at once. */
@@ -297,7 +308,7 @@ export class ClusterSim {
       id: bucketId,
       name: 'default',
       consistency: options.consistency ?? 'available',
-      n: Math.min(options.n ?? 3, options.nodes),
+      replicationFactor: Math.min(options.replicationFactor ?? 3, options.nodes),
       r: 'quorum',
       w: options.w ?? 'quorum',
       sloppy: options.sloppy ?? false,
@@ -320,8 +331,7 @@ export class ClusterSim {
     this.listers = new Listers(this)
     const names = Array.from({ length: options.nodes }, (_, index) => `n${index}`)
     const members = names.slice(0, options.members ?? names.length)
-    const others =
-      options.otherN === undefined ? [] : [{ ...this.bucket, id: otherBucketId, name: 'other', n: options.otherN }]
+    const others = options.hasOtherBucket !== true ? [] : [{ ...this.bucket, id: otherBucketId, name: 'other' }]
     this.#founds = topologyOf(members, [this.bucket, ...others], (name) => this.#zoneOf(name))
     for (const name of names) {
       this.nodes.push(
@@ -457,8 +467,8 @@ export class ClusterSim {
   }
 
   /** Returns the replicas of a key, preferred first. */
-  replicasOf(key: string, n = this.bucket.n): readonly SimNode[] {
-    return readSet(this.topology.partitions[partitionOf(key)]!, n).map((nodeId) => this.#byName.get(nameOf(nodeId))!)
+  replicasOf(key: string): readonly SimNode[] {
+    return readSet(this.topology.partitions[partitionOf(key)]!).map((nodeId) => this.#byName.get(nameOf(nodeId))!)
   }
 
   /** Returns the state of the partition of a key, including a move. */
@@ -489,7 +499,7 @@ export class ClusterSim {
 
   /** Whether partitions move in this run. */
   get hasMoves(): boolean {
-    return [...changeKinds, ...moveKinds].some((kind) => this.options.faults.includes(kind))
+    return [...changeKinds, ...factorKinds, ...moveKinds].some((kind) => this.options.faults.includes(kind))
   }
 
   /** Whether quorums surely see the writes that quorums acknowledged. */
@@ -510,7 +520,7 @@ export class ClusterSim {
   mustServe(at: SimNode): boolean {
     const { faults } = this.options
     const hasOneFault = faults.includes('oneNode') && faults.every((kind) => kind === 'oneNode' || kind === 'offset')
-    return hasOneFault && this.bucket.n >= 3 && at !== this.nodes[this.#victim]
+    return hasOneFault && this.topology.replicationFactor >= 3 && at !== this.nodes[this.#victim]
   }
 
   /** Records that a request for a majority failed. That is a violation at a node that must serve. */
@@ -632,11 +642,13 @@ export class ClusterSim {
         replicas,
       })
     }
+    // The history would take two replicas for a majority.
+    if (this.replicasOf(key).length > Math.max(3, space.copies)) return
     const isStable = (node: SimNode): boolean =>
       node.node.topology?.epoch === topology.epoch && topology.partitions[partitionOf(key)]!.stage === 'stable'
     // After a rollback, a node has old data until it serves.
     const mayBeOld = (node: SimNode): boolean => this.#isRollingBack && node.nodeId === this.victimId
-    for (const node of this.replicasOf(key, bucket.n)) {
+    for (const node of this.replicasOf(key)) {
       node.inspect(ofBucket, bytesOf(key), (bytes) => {
         if (sets.size === 0) this.#noteDots(ofBucket, key, bytes)
         const set = decodeSet(bytes, 0, bytes.length, this.#actors.indexOf)
@@ -783,6 +795,9 @@ export class ClusterSim {
       case 'members':
         this.#changeSome()
         break
+      case 'replicas':
+        this.#changeFactor()
+        break
       case 'moves':
         this.#moveSome()
         break
@@ -894,7 +909,7 @@ export class ClusterSim {
       const member = present.at(-1)
       if (kind === 'join' && other !== undefined) {
         changes.push({ type: 'join', ...this.#joiner(others.pop()!) })
-      } else if (kind === 'leave' && member !== undefined && stay > this.bucket.n) {
+      } else if (kind === 'leave' && member !== undefined && stay > this.topology.replicationFactor) {
         changes.push({ type: 'leave', nodeId: idOf(present.pop()!) })
         stay--
       } else if (kind === 'replace' && other !== undefined && member !== undefined) {
@@ -907,6 +922,20 @@ export class ClusterSim {
     if (changes.length === 0 || this.#changesRequested >= (this.options.changesMax ?? Infinity)) return
     this.#changesRequested++
     this.changeMembers(changes)
+  }
+
+  /** Sets another replication factor, even while partitions still move for the previous one. */
+  #changeFactor(): void {
+    if (this.#changesRequested >= (this.options.changesMax ?? Infinity)) return
+    this.#changesRequested++
+    const factors = Array.from({ length: Limits.replicasMax }, (_, index) => index + 1)
+    const factor = this.random.pick(factors.filter((each) => each !== this.topology.replicationFactor))
+    this.anyServing()?.act((node) =>
+      node.change(
+        (before) => changeReplicationFactor(before, factor),
+        () => {},
+      ),
+    )
   }
 
   /** Moves partitions that clients use to other replicas, unless some already move. */
@@ -1241,7 +1270,7 @@ export class ClusterSim {
       )
     const sum = (of: (node: SimNode['node']) => number): number =>
       this.nodes.reduce((total, { node }) => total + of(node), 0)
-    for (let before = -1; this.bucket.n > 1; ) {
+    for (let before = -1; this.topology.replicationFactor > 1; ) {
       const differing = sum(({ exchanges }) => exchanges.differing)
       if (differing === before) break
       before = differing
@@ -1368,7 +1397,7 @@ export class ClusterSim {
     const { nowMs } = this.events
     const actors = new ActorRegistry()
     return this.#locations().flatMap(({ bucket, key }) =>
-      this.replicasOf(key, bucket.n).map((node) => {
+      this.replicasOf(key).map((node) => {
         const space = this.workload.spaceOf(bucket)
         const bytes = this.held(node, key, bucket.id)
         this.#noteDots(bucket.id, key, bytes)
@@ -1444,7 +1473,7 @@ export function nameOf(nodeId: string): string {
   return `n${Number.parseInt(nodeId, 16) - 1}`
 }
 
-/** Returns a stable topology of these nodes. Each partition is on `n` consecutive nodes. */
+/** Returns a stable topology of these nodes. Each partition is on consecutive nodes. */
 function topologyOf(names: readonly string[], buckets: readonly Bucket[], zoneOf: (name: string) => string): Topology {
   const members = names.map((name) => ({
     nodeId: idOf(name),
@@ -1461,7 +1490,8 @@ function topologyOf(names: readonly string[], buckets: readonly Bucket[], zoneOf
     epoch: 1,
     members,
     voters: votersOf(members),
-    buckets: buckets.map((bucket) => ({ ...bucket, valueBytesMax: undefined })),
+    replicationFactor: buckets[0]!.replicationFactor,
+    buckets: buckets.map(({ replicationFactor: _, ...bucket }) => ({ ...bucket, valueBytesMax: undefined })),
     nextBucketId: bucketId + buckets.length,
     users: [],
     tokens: [],
@@ -1469,7 +1499,7 @@ function topologyOf(names: readonly string[], buckets: readonly Bucket[], zoneOf
     batch: 0,
     isPlanDue: false,
     partitions: Array.from({ length: Limits.partitions }, (_, partition) => {
-      const copies = Math.min(buckets[0]!.n, members.length)
+      const copies = Math.min(buckets[0]!.replicationFactor, members.length)
       const list = Array.from(
         { length: copies },
         (_, location) => members[(partition + location) % names.length]!.nodeId,

@@ -155,7 +155,7 @@ test('Read groups: a replica does not confirm a strong record once it has promis
     const [at, ...others] = fixture.nodes
     const partition = partitionOfKey(Buffer.from('key0'))
     for (const { node } of isOwn ? [at] : others)
-      node.promises.learn(partition, nextTerm(node.promises.of(partition, 3), 0))
+      node.promises.learn(partition, nextTerm(node.promises.of(partition), 0))
     assert.deepEqual(fixture.read(at, ['key0', 'key1']).map(textOf), ['old', 'old'])
     assert.ok(fixture.readKeys.includes('key0') && !fixture.readKeys.includes('key1'), fixture.readKeys.join())
   }

@@ -310,7 +310,7 @@ test('Regression: reconfiguration in a partition. In every shape, nodes agree an
 })
 
 test('Regression: reconfiguration in a partition. Where a majority is gone, changes must be forced', () => {
-  const client = simCluster('majority gone', { n: 2 })
+  const client = simCluster('majority gone', { replicationFactor: 2 })
   const { sim } = client
   const [last, second, third] = sim.nodes
   const key = '{gone}key'

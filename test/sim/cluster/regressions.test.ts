@@ -115,7 +115,12 @@ test('Regression: kv679 fallbacks. An old clock from a fallback does not undo la
 })
 
 test('Regression: kv679 fallbacks, the other order. A primary that lost its disk loses no write', () => {
-  const client = simCluster('fallback order', { nodes: 5, n: 2, sloppy: true, exchangePauseMs: neverMs })
+  const client = simCluster('fallback order', {
+    nodes: 5,
+    replicationFactor: 2,
+    sloppy: true,
+    exchangePauseMs: neverMs,
+  })
   const { sim } = client
   const [first, second] = sim.replicasOf(key)
   const [one, two, three] = sim.nodes.filter((node) => !sim.replicasOf(key).includes(node))

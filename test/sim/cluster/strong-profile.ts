@@ -17,15 +17,21 @@ function some(random: SeededRandom, kinds: readonly FaultKind[], most: number): 
 }
 
 const mixed: Theme = (random) => {
-  const n = random.pick([1, 2, 3, 3, 3, 5])
+  const replicationFactor = random.pick([1, 2, 3, 3, 3, 5])
   const faults = some(random, [...faultKinds, 'late', 'lag', 'leap', 'strand', 'bounce'], 5)
-  const otherN = n > 1 && random.chance(1, 2) ? { otherN: random.between(1, n - 1) } : {}
-  return { nodes: random.between(Math.max(n, 3), 5), n, ...otherN, faults, tags: 2 }
+  const hasOtherBucket = random.chance(1, 2)
+  return {
+    nodes: random.between(Math.max(replicationFactor, 3), 5),
+    replicationFactor,
+    hasOtherBucket,
+    faults,
+    tags: 2,
+  }
 }
 
 /** Leaders change all the time, in the middle of their steps. */
 function elections(random: SeededRandom, faults: readonly FaultKind[]): ReturnType<Theme> {
-  const size = random.pick([{ nodes: 3 }, { nodes: 3 }, { nodes: 4 }, { nodes: 5, n: 5 }])
+  const size = random.pick([{ nodes: 3 }, { nodes: 3 }, { nodes: 4 }, { nodes: 5, replicationFactor: 5 }])
   return { ...size, faults: [...faults, random.pick(['bounce', 'bounce', 'mute', 'lag', 'shard', 'delay'])] }
 }
 
@@ -38,7 +44,7 @@ const tornSteps: Theme = (random) => ({
 
 const moves: Theme = (random) => ({
   nodes: random.between(5, 6),
-  ...random.pick([{}, {}, { n: 1 }, { otherN: 1 }]),
+  ...random.pick([{}, {}, { replicationFactor: 1 }, { hasOtherBucket: true }]),
   faults: ['moves', 'moves', ...some(random, ['strand', 'depose', 'mute', 'bounce', 'lag', 'partition', 'kill'], 2)],
 })
 
@@ -51,9 +57,21 @@ const members: Theme = (random) => ({
   faults: ['members', ...some(random, ['strand', 'tear', 'depose', 'kill', 'partition'], 2)],
 })
 
+/** The replication factor changes, so every partition moves. */
+const replicas: Theme = (random) => ({
+  ...members(random),
+  members: 5,
+  faults: ['replicas', ...some(random, ['strand', 'tear', 'depose', 'kill', 'partition'], 2)],
+})
+
 /** One node loses its disk, or gets an old one, within the limits of docs/guarantees.md. */
 const disks: Theme = (random) => ({
-  ...random.pick([{ nodes: 3 }, { nodes: 3 }, { nodes: 3, otherN: 2 }, { nodes: 5, n: 5, otherN: 3 }]),
+  ...random.pick([
+    { nodes: 3 },
+    { nodes: 3 },
+    { nodes: 3, hasOtherBucket: true },
+    { nodes: 5, replicationFactor: 5, hasOtherBucket: true },
+  ]),
   faults: [
     random.pick(['lostDisk', 'oldSnapshot', 'oldSnapshot', 'rollback', 'rollback', 'lostPages']),
     ...some(random, ['strand', 'depose', 'mute', 'mute', 'lag'], 3),
@@ -96,7 +114,9 @@ const wrongClocks: Theme = (random) => ({
 
 /** The themes of the seeds, in turn. */
 const themes: readonly Theme[] = [deposals, mixed, moves, disks, tornSteps, oneFault, relapses, amnesia, moves, purges]
-const membersOneIn = 50
+/** The themes that move every partition, by the remainder of the seed. */
+const slowThemes: Readonly<Record<number, Theme>> = { 48: members, 49: replicas }
+const slowOneIn = 50
 const clocksOneIn = 30
 
 /** Returns one of the seeds whose clocks jump. */
@@ -107,7 +127,7 @@ export function clockSeedOf(index: number): string {
 export function strongProfileOf(seed: string, operations: number): ClusterSimOptions {
   const random = new SeededRandom(`profile ${seed}`)
   const number = Number(seed.slice(strongPrefix.length))
-  const theme = number % membersOneIn === membersOneIn - 2 ? members : (themes[number % themes.length] ?? mixed)
+  const theme = slowThemes[number % slowOneIn] ?? themes[number % themes.length] ?? mixed
   const { faults, ...themed } = (seed === clockSeedOf(Math.floor(number / clocksOneIn)) ? wrongClocks : theme)(random)
   const offsetMsMax = themed.usesStoreTime === true ? 0 : random.pick([0, 5, 240])
   return {

@@ -132,7 +132,7 @@ test('Strong buckets: a term that only the receiver of a request knows does not 
 
 test('Strong buckets: a node that can send but hears nothing does not depose the leader', () => {
   const { sim, client, leader, second, third } = simCluster('deaf')
-  const termAt = ({ node }: SimNode): number => node.promises.of(partitionOfKey(Buffer.from(key)), 3)
+  const termAt = ({ node }: SimNode): number => node.promises.of(partitionOfKey(Buffer.from(key)))
   const term = termAt(leader)
   for (const other of [leader, second]) sim.network.cut(other.name, third.name)
   // Its requests to the second replica would make that one take over.
@@ -335,13 +335,13 @@ test('Strong buckets: a write waits for a hold until its commit, or for a second
   sim.pass(100)
   assert.deepEqual(client.values(leader, key), ['waiting'])
 
-  const term = leader.node.promises.of(partitionOfKey(get.key), 3)
+  const term = leader.node.promises.of(partitionOfKey(get.key))
   transact(get, 2, false)
   second.kill()
   const beganMs = sim.events.nowMs
   client.put(third, key, 'later')
   assert.ok(Math.abs(sim.events.nowMs - beganMs - Limits.holdMs) < 200, `${sim.events.nowMs - beganMs} ms`)
-  assert.equal(leader.node.promises.of(partitionOfKey(get.key), 3), term)
+  assert.equal(leader.node.promises.of(partitionOfKey(get.key)), term)
 })
 
 test('Strong buckets: replicas send no idempotency records for a list', () => {

@@ -8,7 +8,13 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { abortMoves, movesLeft, stageOfMoves } from '../../../src/cluster/topology/moves.ts'
 import { isSettled, type PartitionState, type Stage } from '../../../src/cluster/topology/topology.ts'
-import { changeMembers, forceRemove, type MemberChange } from '../../../src/cluster/topology/transitions.ts'
+import {
+  changeMembers,
+  changeReplicationFactor,
+  forceRemove,
+  type MemberChange,
+} from '../../../src/cluster/topology/transitions.ts'
+import { decodePeerMessage } from '../../../src/replication/replica/peer-message.ts'
 import { putBucket } from '../../cluster/topology/bucket-changes.ts'
 import { ClusterSim, type ClusterSimOptions, idOf } from './cluster-sim.ts'
 import { Channel, EpochWatch, tap } from './message-tap.ts'
@@ -129,14 +135,10 @@ test('Topology cases: a move to a dead node aborts after a minute, and completes
 })
 
 test('Topology cases: a dead node delays only moves of data it alone holds, and no key is lost', () => {
-  const client = simCluster('alone', { nodes: 5, members: 4 })
+  const client = simCluster('alone', { replicationFactor: 1, nodes: 5, members: 4 })
   const { sim } = client
-  const requested = requestChange(sim.nodes[0]!, (topology) => putBucket(topology, 'cache', { n: 1 }))
-  assert.ok(sim.passUntil(() => requested.outcome !== undefined, 30_000))
-  sim.pass(200)
-  const cache = client.of('cache')
   const keys = keysOf(40)
-  for (const key of keys) cache.put(sim.nodes[0]!, key, key)
+  for (const key of keys) client.put(sim.nodes[0]!, key, key)
   const dead = sim.nodes[2]!
   dead.kill()
   sim.passUntilNoticed()
@@ -153,7 +155,7 @@ test('Topology cases: a dead node delays only moves of data it alone holds, and 
   assert.ok(movesLeft(sim.topology) > 0)
   dead.start()
   rest(client)
-  for (const key of keys) assert.deepEqual(cache.values(sim.nodes[4]!, key), [key])
+  for (const key of keys) assert.deepEqual(client.values(sim.nodes[4]!, key), [key])
 })
 
 test('Topology cases: a forced removal during a move loses no quorum writes', () => {
@@ -294,3 +296,31 @@ test('Topology cases: concurrent changes at different nodes apply once each, wit
   )
   load.checkAll(sim.nodes[4]!)
 })
+
+for (const consistency of ['available', 'strong'] as const) {
+  test(`Topology cases: a lower replication factor keeps ${consistency} writes that a replica missed (slow)`, () => {
+    const client = simCluster('lower', { nodes: 3, consistency, exchangePauseMs: 1e9 })
+    const { sim } = client
+    const [first, , behind] = sim.nodes as [SimNode, SimNode, SimNode]
+    const keys = keysOf(120)
+    // No write or hint reaches this replica, so only the move can bring it the keys.
+    const mend = tap(sim, ({ channel, to, body }) => {
+      return (
+        channel !== Channel.data ||
+        to !== behind.name ||
+        !['merge', 'write', 'lead'].includes(decodePeerMessage(body)!.type)
+      )
+    })
+    for (const key of keys) client.put(first, key, key)
+    requestChange(first, (topology) => changeReplicationFactor(topology, 1))
+    until(client, 'writeBothReadNew')
+    const moved = keys.filter((key) => sim.replicasOf(key).length === 1 && sim.replicasOf(key)[0] === behind)
+    assert.ok(moved.length > 0)
+    sim.pass(200)
+    for (const key of moved) assert.deepEqual(client.values(behind, key, 'one'), [key])
+    mend()
+    rest(client)
+    for (const key of keys) assert.deepEqual(client.values(first, key), [key])
+    sim.dispose()
+  })
+}

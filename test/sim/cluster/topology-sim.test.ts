@@ -32,6 +32,28 @@ test('ClusterSim: membership changes under all faults lose no writes and undo no
   assert.ok(epochs > 10 * scale, `${epochs} epochs`)
 })
 
+for (const consistency of ['available', 'strong'] as const) {
+  test(`ClusterSim: ${consistency} buckets keep their guarantees while the replication factor changes (slow)`, () => {
+    let changed = 0
+    for (let seed = firstSeed; seed < firstSeed + 2 * scale; seed++) {
+      const sim = start(`replicas ${seed}`, {
+        consistency,
+        nodes: 5,
+        operations: 600,
+        clients: 8,
+        thinkMsMax: 2000,
+        features: consistency === 'strong' ? ['registers', 'transfers', 'retries'] : [],
+        faults: ['replicas', 'kill', 'partition', 'lag'],
+        changesMax: 4,
+      })
+      assert.deepEqual(sim.run().violations, [], `seed replicas ${seed}`)
+      if (sim.topology.partitions.some(({ since }) => since > 1)) changed++
+      sim.dispose()
+    }
+    assert.ok(changed > 0)
+  })
+}
+
 test('ClusterSim: sweep seeds with one membership change break no guarantee (slow)', () => {
   let changed = 0
   for (let seed = firstSeed; seed < firstSeed + 3 * scale; seed++) {

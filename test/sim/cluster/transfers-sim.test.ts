@@ -26,7 +26,15 @@ class Fixture {
   onChunk = (_entries: Uint8Array): void => {}
 
   constructor(seed: string, options: Partial<ClusterSimOptions>, valueBytes = 4000) {
-    const sim = new ClusterSim({ seed, nodes: 3, members: 2, n: 3, operations: 0, faults: [], ...options })
+    const sim = new ClusterSim({
+      seed,
+      nodes: 3,
+      members: 2,
+      replicationFactor: 3,
+      operations: 0,
+      faults: [],
+      ...options,
+    })
     this.sim = sim
     this.client = new SimClient(sim).start()
     for (const key of keys) this.client.put(sim.nodes[0]!, key, paddedOf(key).slice(0, valueBytes), { w: 'all' })
@@ -105,7 +113,7 @@ test('Transfers: a new node that loses power continues after its last table (slo
 })
 
 test('Transfers: another replica continues where a killed one stopped (slow)', () => {
-  const fixture = new Fixture('sender', { ...slow, nodes: 4, members: 3, n: 4 })
+  const fixture = new Fixture('sender', { ...slow, nodes: 4, members: 3, replicationFactor: 4 })
   const { sim, chunks } = fixture
   fixture.join()
   fixture.until(() => chunks.length === 2)

@@ -146,11 +146,16 @@ export class Workload {
   }
 
   /** Returns the guarantees of a bucket. */
-  spaceOf({ id, n, conflict }: Pick<TopologyBucket, 'id' | 'n' | 'conflict'>): Space {
+  spaceOf({ id, conflict }: Pick<TopologyBucket, 'id' | 'conflict'>): Space {
     const present = this.#spaces.get(id)
     if (present !== undefined) return present
     const prefix = id === this.#sim.bucket.id ? '' : `${id}/`
-    const space: Space = { prefix, copies: n, lastWriteWins: conflict === 'lww', deletionMs: Infinity }
+    const space: Space = {
+      prefix,
+      copies: this.#sim.bucket.replicationFactor,
+      lastWriteWins: conflict === 'lww',
+      deletionMs: Infinity,
+    }
     this.#spaces.set(id, space)
     return space
   }
@@ -513,9 +518,7 @@ export class Workload {
       return
     }
     if (this.#bucketsMade++ >= fleetingMax) return
-    const n = random.between(1, this.#sim.bucket.n)
     const properties = {
-      n,
       r: random.pick(['quorum', 'one', 'all'] as const),
       w: random.pick(['quorum', 'one', 'all'] as const),
       conflict: random.pick(['siblings', 'lww'] as const),

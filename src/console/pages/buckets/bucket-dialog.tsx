@@ -1,17 +1,18 @@
 /** Creates or changes a bucket, and shows what it will guarantee while the user chooses. */
+
 import { useState } from 'preact/hooks'
 import { bucketNameRule, isBucketName } from '../../../cluster/names.ts'
 import { Limits } from '../../../config.ts'
 import { request, sendJson } from '../../api.ts'
 import { Dialog } from '../../components/dialog.tsx'
 import { Field } from '../../components/field.tsx'
+import { useStatus } from '../../state/status.ts'
 import { GuaranteeList } from './guarantee-list.tsx'
 import type { Bucket } from './guarantees.ts'
 
 const defaults: Bucket = {
   name: '',
   consistency: 'available',
-  n: 3,
   r: 'quorum',
   w: 'quorum',
   sloppy: false,
@@ -24,7 +25,7 @@ const defaults: Bucket = {
 
 /** A strong bucket allows no other values of these properties, except `r: 'one'`. */
 const strong = { r: 'quorum', w: 'quorum', sloppy: false, conflict: 'siblings', durability: 'sync' } as const
-const immutable: readonly (keyof Bucket)[] = ['consistency', 'n', 'conflict']
+const immutable: readonly (keyof Bucket)[] = ['consistency', 'conflict']
 
 type Props = { before: Bucket | undefined; onDone(text: string): void; onClose(): void }
 
@@ -64,7 +65,8 @@ export function BucketDialog({ before, onDone, onClose }: Props) {
       ))}
     </select>
   )
-  const levels = ['one', 'quorum', 'all', ...countsUpTo(bucket.n)] as const
+  const replicationFactor = useStatus()?.replicationFactor ?? Limits.replicationFactorDefault
+  const levels = ['one', 'quorum', 'all', ...countsUpTo(replicationFactor)] as const
   return (
     <Dialog
       isWide
@@ -86,9 +88,6 @@ export function BucketDialog({ before, onDone, onClose }: Props) {
       <div class="fields">
         <Field label="Consistency" hint="Cannot change later.">
           {choice('consistency', ['available', 'strong'], ['Available', 'Strong'])}
-        </Field>
-        <Field label="Replicas (n)" hint="Cannot change later.">
-          {choice('n', countsUpTo(Limits.replicasMax))}
         </Field>
         <Field label="Read quorum (r)">{choice('r', isStrong ? ['one', 'quorum'] : levels)}</Field>
         {!isStrong && (

@@ -55,9 +55,9 @@ export function BucketsPage() {
 }
 
 function BucketCard({ bucket, open }: { bucket: Bucket; open(opened: Opened): void }) {
-  const { name, consistency, n, r, w, sloppy, conflict, valueBytesMax, nonAtomicMulti } = bucket
+  const { name, consistency, r, w, sloppy, conflict, valueBytesMax, nonAtomicMulti } = bucket
   const writes = consistency === 'strong' ? [] : [`w = ${w}`, ...(sloppy ? ['sloppy'] : []), conflict]
-  const properties = [consistency, `n = ${n}`, `r = ${r}`, ...writes, ...(nonAtomicMulti ? ['non-atomic MULTI'] : [])]
+  const properties = [consistency, `r = ${r}`, ...writes, ...(nonAtomicMulti ? ['non-atomic MULTI'] : [])]
   return (
     <section class="card" aria-label={name}>
       <header class="card-header">

@@ -1,3 +1,4 @@
+import { Limits } from '../../../config.ts'
 import { Icon } from '../../components/icon.tsx'
 import { useStatus } from '../../state/status.ts'
 import { type Bucket, guaranteesOf } from './guarantees.ts'
@@ -6,12 +7,14 @@ import { type Bucket, guaranteesOf } from './guarantees.ts'
  * Lists the guarantees of a bucket. With `before`, also shows the guarantees that a change ends.
  */
 export function GuaranteeList({ bucket, before }: { bucket: Bucket; before?: Bucket | undefined }) {
+  const status = useStatus()
+  const replicationFactor = status?.replicationFactor ?? Limits.replicationFactorDefault
   const nodes =
-    useStatus()?.nodes.filter(({ state }) => state === 'standalone' || state === 'normal').length || bucket.n
-  const earlier = guaranteesOf(before ?? bucket, nodes)
+    status?.nodes.filter(({ state }) => state === 'standalone' || state === 'normal').length || replicationFactor
+  const earlier = guaranteesOf(before ?? bucket, nodes, replicationFactor)
   return (
     <dl class="guarantees">
-      {guaranteesOf(bucket, nodes).map(({ topic, text, isRisk }, at) => (
+      {guaranteesOf(bucket, nodes, replicationFactor).map(({ topic, text, isRisk }, at) => (
         <div key={topic} class={isRisk ? 'warning' : 'ok'}>
           <dt>
             <Icon name={isRisk ? 'warning' : 'check'} />

@@ -6,7 +6,6 @@ export type Level = 'one' | 'quorum' | 'all' | number
 export type Bucket = {
   readonly name: string
   readonly consistency: 'available' | 'strong'
-  readonly n: number
   readonly r: Level
   readonly w: Level
   readonly sloppy: boolean
@@ -75,8 +74,8 @@ function durability(bucket: Bucket, w: number): Statement {
 }
 
 /** `nodes`: the number of nodes that hold data. A key cannot have more replicas than that. */
-export function guaranteesOf(bucket: Bucket, nodes: number): readonly Guarantee[] {
-  const replicas = Math.min(bucket.n, nodes)
+export function guaranteesOf(bucket: Bucket, nodes: number, replicationFactor: number): readonly Guarantee[] {
+  const replicas = Math.min(replicationFactor, nodes)
   const [r, w] = [countOf(bucket.r, replicas), countOf(bucket.w, replicas)]
   const expiry = bucket.ttl === null ? 'Values do not expire' : `Values expire after ${bucket.ttl}`
   // A sloppy write needs a node that is no replica of the key.

@@ -1,6 +1,8 @@
 /** One dialog for each command of `sunwise cluster` that changes members. */
+
 import type { ComponentChildren } from 'preact'
 import { useState } from 'preact/hooks'
+import { Limits } from '../../../config.ts'
 import { getJson } from '../../api.ts'
 import { Dialog } from '../../components/dialog.tsx'
 import { Field } from '../../components/field.tsx'
@@ -159,6 +161,28 @@ export function ReplaceDialog({ member, joiners, ...props }: MemberProps & { joi
             <option key={joiner.nodeId} value={joiner.nodeId}>
               {labelOf(joiner)}
             </option>
+          ))}
+        </select>
+      </Field>
+    </ChangeDialog>
+  )
+}
+
+export function ReplicasDialog({ cluster, ...props }: DialogProps & { cluster: Cluster }) {
+  const [replicationFactor, setFactor] = useState(cluster.replicationFactor)
+  return (
+    <ChangeDialog
+      {...props}
+      title="Change the number of replicas"
+      submitLabel="Change replicas"
+      name="replicas"
+      body={{ replicationFactor }}
+      canStage={false}
+    >
+      <Field label="Replicas of each key" hint="Applies to all buckets. The cluster keeps serving while data moves.">
+        <select value={replicationFactor} onChange={({ currentTarget }) => setFactor(Number(currentTarget.value))}>
+          {Array.from({ length: Limits.replicasMax }, (_, index) => (
+            <option value={index + 1}>{index + 1}</option>
           ))}
         </select>
       </Field>

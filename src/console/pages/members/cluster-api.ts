@@ -25,6 +25,7 @@ export type StagedChange =
 export type Cluster = {
   readonly epoch: number
   readonly partitions: number
+  readonly replicationFactor: number
   readonly members: readonly Member[]
   readonly planned: readonly StagedChange[]
   readonly barred?: { readonly why: string }

@@ -24,6 +24,7 @@ import {
   JoinDialog,
   RemoveDialog,
   ReplaceDialog,
+  ReplicasDialog,
   StayDialog,
 } from './change-dialogs.tsx'
 import { byName, type Cluster, changeCluster, describeChange, joinerOf, type Member, nameOf } from './cluster-api.ts'
@@ -79,6 +80,9 @@ export function MembersPage() {
   const { value } = cluster
   const actions = value && may('admin') && (
     <>
+      <Button onClick={() => open((props) => <ReplicasDialog {...props} cluster={value} />)}>
+        Replicas: {value.replicationFactor}
+      </Button>
       <Button icon="refresh" onClick={() => open(confirming('repair'))}>
         Repair
       </Button>

@@ -3,14 +3,12 @@
  * point at the leaders only to save a hop. Every node is a master without replicas.
  */
 import type { ClusterLeaders, RedisAddress } from '../../../cluster/admin-requests.ts'
-import { strongBucketName } from '../../../cluster/names.ts'
 import { slotOfKey } from '../../../cluster/slots.ts'
 import { Limits } from '../../../config.ts'
 import { bytesOf } from '../../../redis/binary-text.ts'
 import { mapOf, ok, type Reply } from '../../../redis/reply.ts'
 import type { Client, ServerCommand } from '../client.ts'
 import { settled } from '../data-calls.ts'
-import { findBucket } from '../databases.ts'
 import { linesOf } from './info.ts'
 
 const slotsPerPartition = Limits.slots / Limits.partitions
@@ -23,17 +21,15 @@ function redisIdOf(nodeId: string): string {
   return nodeId.padEnd(40, '0')
 }
 
-/** Returns the leaders of the selected database. Outside of a cluster, that is this node. */
+/** Returns the leaders of the partitions. Outside of a cluster, that is this node. */
 export async function leadersOf(client: Client): Promise<ClusterLeaders> {
-  const { cluster, nodeId, buckets } = client.server.services
+  const { cluster, nodeId } = client.server.services
   if (cluster === undefined) {
     const { localAddress = '', localPort: port = 0 } = client.socket
     const nodes = [{ nodeId, host: localAddress.replace(/^::ffff:/, ''), port }]
     return { epoch: 0, nodes, leaders: Array(Limits.partitions).fill(nodeId), replicas: 1 }
   }
-  const bucket = findBucket(client) ?? buckets.find(strongBucketName)
-  if (bucket === undefined) throw buckets.missing(strongBucketName)
-  return (await settled<unknown>((done) => cluster.query({ about: 'leaders', n: bucket.n }, done))) as ClusterLeaders
+  return (await settled<unknown>((done) => cluster.query({ about: 'leaders' }, done))) as ClusterLeaders
 }
 
 async function mastersOf(client: Client): Promise<{ readonly epoch: number; readonly masters: readonly Master[] }> {
