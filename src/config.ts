@@ -66,8 +66,8 @@ export const Limits = {
   runHistoryMax: 64,
   /** Maximum size of an encoded topology. The largest valid one takes 1.9 MiB. */
   topologyBytesMax: 2 * MiB,
-  /** Staged member changes that can wait for an operator to commit them. */
-  stagedChangesMax: 64,
+  /** Nodes that can wait for an operator to add them. */
+  waitingNodesMax: 64,
   /** Topology changes that can wait on one node. Further ones get 503 OVERLOADED. */
   topologyChangesPendingMax: 64,
   /** Longest key. A longer one is 400 BAD_KEY. */

@@ -198,7 +198,7 @@ const limitTexts: { readonly [Name in keyof typeof Limits]: string | undefined }
   runHistoryMax: undefined,
   topologyBytesMax: undefined,
   replicationFactorDefault: undefined,
-  stagedChangesMax: undefined,
+  waitingNodesMax: undefined,
   topologyChangesPendingMax: undefined,
   keyBytesMax: 'Length of a key. An empty or longer key: `BAD_KEY`',
   hintTargetBytesMax: undefined,

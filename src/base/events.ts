@@ -206,7 +206,7 @@ export const EventTable = {
       `Founded the cluster ${f.clusterId} with ${f.members} ${f.members === 1 ? 'member' : 'members'}`,
   ),
   'cluster.changed': info(
-    'an operator changed the members or the plan, or requested a repair',
+    'an operator changed the members or the number of replicas, or requested a repair',
     (f: By & { change: string }) => `Accepted the command "${f.change}", by ${f.by}`,
     forAdmins,
   ),

@@ -35,7 +35,7 @@ const serverSettings = [
   'name',
   'zone',
   'weight',
-  'staged',
+  'manualJoin',
   'replaces',
   'peerCert',
   'peerKey',
@@ -442,7 +442,7 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     .action(() => cluster.error(`error: unknown command 'status'. Use "sunwise status"`))
   addCluster(
     'members',
-    'show the ids, addresses, weights and votes of the members',
+    'show the ids, addresses, weights and votes of the members, and the waiting nodes',
     ofClusters('clusterMembersCommand'),
   )
   addCluster(
@@ -471,45 +471,31 @@ function buildProgram(terminal: Terminal, machinery: Machinery, done: (code: Exi
     ofChanges('clusterRecoverCommand'),
     cluster,
   )
-  const yes = ['--yes', 'accept the risks without asking'] as const
   const addChange = (name: string, description: string, run: Action): Command =>
     addCluster(name, description, run)
-      .option('--staged', 'only add the change to the plan')
-      .option(...yes)
+      .option('--dry-run', 'show what would move and the risks, and change nothing')
+      .option('--yes', 'accept the risks without asking')
   addChange(
-    'add [node]',
-    'add a waiting node. Without a name, add the node at --endpoint',
+    'add [nodes...]',
+    'add waiting nodes. Without a name, add the node at --endpoint',
     ofChanges('clusterAddCommand'),
   ).alias('join')
   addChange(
-    'leave <node>',
-    'remove a running node after it has sent its data to the others',
+    'leave <nodes...>',
+    'remove running nodes after they have sent their data to the others',
     ofChanges('clusterLeaveCommand'),
   )
-  addCluster('stay <node>', 'cancel the removal or replacement of a node', ofChanges('clusterStayCommand')).option(
-    ...yes,
-  )
+  addChange('stay <node>', 'cancel the removal or replacement of a node', ofChanges('clusterStayCommand'))
   addChange('replace <node> <by>', 'replace a node with a waiting one', ofChanges('clusterReplaceCommand'))
   addChange('adjust <node>', 'change the weight or the zone of a node', ofChanges('clusterAdjustCommand'))
     .option('--weight <number>', 'share of the data, relative to the other nodes')
     .option('--zone <name>', 'failure domain of the node, such as its rack')
   addChange(
-    'remove <node>',
-    'remove a node that is down and will not come back',
+    'remove <nodes...>',
+    'remove nodes that are down and will not come back, or waiting nodes',
     ofChanges('clusterRemoveCommand'),
-  ).option('--force', 'remove the node even if it had the only copy of some writes')
-  addCluster(
-    'replicas [count]',
-    'show or set the number of replicas of each key',
-    ofChanges('clusterReplicasCommand'),
-  ).option(...yes)
-  addCluster(
-    'plan',
-    'show the planned changes, how much data they move, and their risks',
-    ofChanges('clusterPlanCommand'),
-  )
-  addCluster('commit', 'apply the planned changes', ofChanges('clusterCommitCommand')).option(...yes)
-  addCluster('clear [node]', 'drop the planned changes, or those of one node', ofChanges('clusterClearCommand'))
+  ).option('--force', 'remove one node even if it had the only copy of some writes')
+  addChange('replicas [count]', 'show or set the number of replicas of each key', ofChanges('clusterReplicasCommand'))
   add(
     'repair',
     'compare all replicas, repair differences, and wait until that is done',

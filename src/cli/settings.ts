@@ -36,7 +36,7 @@ export type SettingValues = {
   readonly name: string
   readonly zone: string
   readonly weight: number
-  readonly staged: boolean
+  readonly manualJoin: boolean
   readonly replaces: string
   readonly peerCert: string
   readonly peerKey: string
@@ -252,11 +252,11 @@ export const SettingTable: { readonly [Name in SettingName]: Setting<SettingValu
     fallback: undefined,
     parse: parseWeight,
   },
-  staged: {
-    flag: '--staged',
+  manualJoin: {
+    flag: '--manual-join',
     argument: undefined,
-    env: 'SUNWISE_STAGED',
-    help: 'with --join: wait until an operator runs "cluster commit"',
+    env: 'SUNWISE_MANUAL_JOIN',
+    help: 'with --join: wait until an operator runs "cluster add"',
     expected: 'true or false',
     fallback: 'false',
     parse: parseBoolean,

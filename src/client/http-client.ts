@@ -141,7 +141,7 @@ export class HttpClient {
 
   /** Returns one of the server's documents about the cluster. */
   async cluster(about: ClusterSubject | 'status', options: CallOptions = {}): Promise<unknown> {
-    const path = about === 'plan' ? '/v1/cluster/plan' : `/v1/${about}`
+    const path = `/v1/${about}`
     return parseJson((await this.#sender.call({ method: 'GET', path, isRead: true, accepted: [200], options })).body)
   }
 

@@ -5,17 +5,19 @@ import type { Requester } from './topology/requester.ts'
 /**
  * A change of the members that an operator requests:
  *
- *   join      the node that gets the request, or one that waits to be admitted
- *   leave     the node hands over its data; if it is still joining, the join is cancelled
+ *   join      waiting nodes, or else the node that gets the request
+ *   leave     the nodes hand over their data; a join that is in progress is cancelled
  *   stay      cancels a leave
- *   remove    the node is down and will not come back; `force`: even if it may have the only copy
+ *   remove    the nodes are down for good, or only wait to be added. `force` removes one member,
+ *             even if it may have the only copy
  *   replace   `by`, which waits to be admitted, takes the place of the node
  *   adjust    changes the node's share of the data, or its zone
  */
 export type MemberIntent =
-  | { readonly type: 'join'; readonly nodeId?: string | undefined }
-  | { readonly type: 'leave' | 'stay'; readonly nodeId: string }
-  | { readonly type: 'remove'; readonly nodeId: string; readonly force: boolean }
+  | { readonly type: 'join'; readonly nodeIds?: readonly string[] | undefined }
+  | { readonly type: 'leave'; readonly nodeIds: readonly string[] }
+  | { readonly type: 'stay'; readonly nodeId: string }
+  | { readonly type: 'remove'; readonly nodeIds: readonly string[]; readonly force: boolean }
   | { readonly type: 'replace'; readonly nodeId: string; readonly by: string }
   | {
       readonly type: 'adjust'
@@ -24,11 +26,8 @@ export type MemberIntent =
       readonly zone?: string | undefined
     }
 
-/**
- * `now` makes the change. `stage` adds it to the plan, which `commit` applies as a whole. `preview`
- * changes nothing and returns the expected effects.
- */
-export const changeModes = ['now', 'stage', 'preview'] as const
+/** `now` makes the change. `preview` changes nothing and returns the expected effects. */
+export const changeModes = ['now', 'preview'] as const
 export type ChangeMode = (typeof changeModes)[number]
 
 /** A change of the cluster that an operator requests. */
@@ -40,19 +39,15 @@ export type ClusterChange =
   | { readonly type: 'init' }
   /** Gives barred voters their votes back, without the members that are down. */
   | { readonly type: 'recover' }
-  /** Applies the planned changes. `plan` identifies the plan that the operator reviewed. */
-  | { readonly type: 'commit'; readonly plan: string | undefined }
-  /** Drops all planned changes, or only the change of one node. */
-  | { readonly type: 'clear'; readonly nodeId: string | undefined }
   /** Starts to compare all replicas now. */
   | { readonly type: 'repair' }
 
 /** The last part of the path of each cluster change. */
-export type ClusterChangeName = MemberIntent['type'] | 'replicas' | 'init' | 'recover' | 'commit' | 'clear'
+export type ClusterChangeName = MemberIntent['type'] | 'replicas' | 'init' | 'recover'
 
 /** A query about the cluster. */
 export type ClusterQuery =
-  | { readonly about: 'cluster' | 'ring' | 'plan' }
+  | { readonly about: 'cluster' | 'ring' }
   | { readonly about: 'key'; readonly bucketId: number; readonly key: Uint8Array }
   | { readonly about: 'leaders' }
 

@@ -35,9 +35,9 @@ export type MemberOptions = {
   /** Share of the data relative to other members, 0.01 to 100. Default: 1. */
   readonly weight?: number
   /**
-   * Waits until an operator has reviewed and committed the plan, instead of taking data at once.
+   * Waits until an operator runs `sunwise cluster add`, instead of taking data at once.
    */
-  readonly staged?: boolean
+  readonly manualJoin?: boolean
   /** Name or id of a member that will not come back. This store takes its place. */
   readonly replaces?: string
   /** PEM files with which nodes authenticate each other. Required on any address but loopback. */
@@ -52,12 +52,13 @@ const weightMax = 100
 /** @internal Returns undefined if the store runs alone. @throws BAD_CONFIG */
 export function memberOf(options: MemberOptions): EmbeddedMember | undefined {
   const { peer, join = [], advertise = '', name, zone = '', weight, peerCertificates, insecure = false } = options
-  const { staged: isStaged = false, replaces } = options
+  const { manualJoin: isManualJoin = false, replaces } = options
   const fail = (what: string): never => {
     throw new SunwiseError('BAD_CONFIG', `Cannot open the store as a member: ${what}`)
   }
   if (peer === undefined && join.length === 0) {
-    const hasPlacement = advertise !== '' || zone !== '' || weight !== undefined || isStaged || replaces !== undefined
+    const hasPlacement =
+      advertise !== '' || zone !== '' || weight !== undefined || isManualJoin || replaces !== undefined
     return hasPlacement || peerCertificates !== undefined ? fail('give `peer` or `join`, too') : undefined
   }
   const listen =
@@ -72,7 +73,7 @@ export function memberOf(options: MemberOptions): EmbeddedMember | undefined {
   if (weight !== undefined && !(weight >= weightMin && weight <= weightMax)) {
     fail(`weight must be ${weightMin} to ${weightMax}`)
   }
-  if (join.length === 0 && (isStaged || replaces !== undefined)) fail('`staged` and `replaces` require `join`')
+  if (join.length === 0 && (isManualJoin || replaces !== undefined)) fail('`manualJoin` and `replaces` require `join`')
   // The files are read again later. Symbolic links stay, because a renewal re-points them.
   const fileOf = (path: string): string =>
     typeof path === 'string' ? resolve(path) : fail('`peerCertificates` needs the paths certificate, key and authority')
@@ -87,7 +88,7 @@ export function memberOf(options: MemberOptions): EmbeddedMember | undefined {
     name,
     zone,
     weight,
-    isStaged,
+    isManualJoin,
     replaces,
   }
 }

@@ -17,7 +17,7 @@ export type EmbeddedMember = {
   readonly name: string | undefined
   readonly zone: string
   readonly weight: number | undefined
-  readonly isStaged: boolean
+  readonly isManualJoin: boolean
   readonly replaces: string | undefined
 }
 

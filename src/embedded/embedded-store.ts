@@ -249,7 +249,7 @@ export class EmbeddedStore {
 
   /** Moves this node's data to the other nodes. Resolves when the node is no longer a member. */
   async leave(): Promise<void> {
-    const intent = { type: 'leave', nodeId: this.nodeId } as const
+    const intent = { type: 'leave', nodeIds: [this.nodeId] } as const
     await this.#ofMember((member, done) => member.change({ type: 'member', intent, mode: 'now' }, undefined, done))
     while (this.#sharedStatus!.memberStatus !== 'removed') {
       if (this.#failure !== undefined) throw this.#failure

@@ -88,7 +88,7 @@ export const optionsOfOpen = new OptionValidator<OpenOptions>(
     name: true,
     zone: true,
     weight: true,
-    staged: true,
+    manualJoin: true,
     replaces: true,
     peerCertificates: true,
     insecure: true,

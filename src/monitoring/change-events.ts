@@ -82,15 +82,17 @@ function rightsOf({ role, buckets }: Metadata['users'][number]): string {
 }
 
 /** Returns a change of the cluster in the words of its command. */
-export function describeChange(change: ClusterChange, { members }: Topology): string {
+export function describeChange(change: ClusterChange, topology: Topology): string {
   if (change.type === 'replicas') return `replicas ${change.replicationFactor}`
   if (change.type !== 'member') return change.type
-  const { intent, mode } = change
+  const { intent } = change
+  const nodes = [...topology.members, ...topology.waiting]
   const words = [intent.type === 'join' ? 'add' : intent.type]
-  if (intent.nodeId !== undefined) words.push(memberLabel(members, intent.nodeId))
-  if (intent.type === 'replace') words.push(`with ${memberLabel(members, intent.by)}`)
+  for (const nodeId of 'nodeId' in intent ? [intent.nodeId] : (intent.nodeIds ?? []))
+    words.push(memberLabel(nodes, nodeId))
+  if (intent.type === 'replace') words.push(`with ${memberLabel(nodes, intent.by)}`)
   if (intent.type === 'remove' && intent.force) words.push('--force')
   if (intent.type === 'adjust' && intent.weight !== undefined) words.push(`--weight ${intent.weight}`)
   if (intent.type === 'adjust' && intent.zone !== undefined) words.push(`--zone ${intent.zone}`)
-  return [...words, ...(mode === 'stage' ? ['(planned)'] : [])].join(' ')
+  return words.join(' ')
 }

@@ -70,8 +70,8 @@ export type ClusterOptions = {
   readonly zone: string
   /** The node's share of the data, relative to other nodes. */
   readonly weight?: number | undefined
-  /** Whether joining waits until an operator commits the plan. */
-  readonly isStaged?: boolean | undefined
+  /** Whether joining waits until an operator adds the node. */
+  readonly isManualJoin?: boolean | undefined
   /** Name or id of the member to replace. */
   readonly replaces?: string | undefined
   readonly tuning?: MemberRunnerOptions['tuning']

@@ -120,7 +120,7 @@ browserTest(
 
 browserTest('Console: shows the plan and the risks before members change (slow)', async ({ page, open, node }) => {
   const dialog = page.getByRole('dialog')
-  type Cluster = { planned: unknown[]; members: { name: string; nodeId: string; state: string; weight: number }[] }
+  type Cluster = { members: { name: string; nodeId: string; state: string; weight: number }[] }
   const cluster = () => node.json<Cluster>('GET', '/v1/cluster')
   const third = async () => (await cluster()).members.find(({ name }) => name === 'db3')!
   await open('/#/members')
@@ -133,22 +133,19 @@ browserTest('Console: shows the plan and the risks before members change (slow)'
   await page.keyboard.press('Escape')
   assert.equal((await third()).state, 'normal')
 
+  await button(page, 'Replicas: 3').click()
+  await dialog.getByLabel('Replicas of each key').selectOption('2')
+  await dialog.getByText('drop from 3 to 2').waitFor()
+  assert.ok(await button(page, 'Change replicas').isDisabled())
+  await page.keyboard.press('Escape')
+
   await button(page, 'Adjust db3').click()
   await dialog.getByLabel('Weight').fill('1.01')
-  await dialog.getByLabel('Only add it to the plan').check()
-  await button(page, 'Add to plan').click()
-  await button(page, 'Review and commit').click()
-  await dialog.getByText('db3 gets weight 1.01').waitFor()
+  await dialog.getByText('No risks found').waitFor()
   const { nodeId, weight } = await third()
   assert.equal(weight, 1)
-  await node.json('POST', '/v1/cluster/adjust', { nodeId, weight: 1.02, mode: 'stage' })
-  await button(page, 'Commit plan').click()
-  await dialog.getByText('it has changed since it was shown').waitFor()
-  await page.keyboard.press('Escape')
-  await button(page, 'Review and commit').click()
-  await dialog.getByText('db3 gets weight 1.02').waitFor()
-  await button(page, 'Commit plan').click()
-  await page.getByText('Planned changes').waitFor({ state: 'detached' })
-  assert.equal((await third()).weight, 1.02)
+  await button(page, 'Adjust node').click()
+  await page.getByText('The change is committed').waitFor()
+  assert.equal((await third()).weight, 1.01)
   await node.json('POST', '/v1/cluster/adjust', { nodeId, weight: 1 })
 })

@@ -2,7 +2,6 @@
 
 import { Membership } from '../../src/cluster/membership/membership.ts'
 import { Reachability } from '../../src/cluster/membership/reachability.ts'
-import { commitStaged } from '../../src/cluster/topology/change-plan.ts'
 import { MoveDriver } from '../../src/cluster/topology/move-driver.ts'
 import { advanceMoves, canRollBack, stageOfMoves, workOf } from '../../src/cluster/topology/moves.ts'
 import { majorityOf, Proposer } from '../../src/cluster/topology/paxos.ts'
@@ -13,13 +12,7 @@ import { TopologyLog } from '../../src/cluster/topology/topology-log.ts'
 import { TopologyLogVoter } from '../../src/cluster/topology/topology-log-voter.ts'
 import { forceRemove } from '../../src/cluster/topology/transitions.ts'
 import type { Bug } from './bug.ts'
-import {
-  topologyCase,
-  topologyLogAgrees,
-  topologyLogCrashes,
-  topologyLogTest,
-  topologyRegression,
-} from './catchers.ts'
+import { topologyCase, topologyLogAgrees, topologyLogCrashes, topologyLogTest, topologyRegression } from './catchers.ts'
 import { withOptions, wrap, wrapFunction } from './inject.ts'
 
 export const bugs: readonly Bug[] = [
@@ -102,14 +95,6 @@ export const bugs: readonly Bug[] = [
     test: {
       file: 'test/cluster/topology/change-plan.test.ts',
       name: 'Taking back: a reverted join or leave restores the members and aborts unread moves',
-    },
-  },
-  {
-    name: 'commits a plan that has changed since it was shown',
-    plant: () => wrapFunction(commitStaged, (original, topology) => original(topology)),
-    test: {
-      file: 'test/cluster/topology/change-plan.test.ts',
-      name: 'Staging: a commit fails if the plan has changed since it was shown',
     },
   },
   {

@@ -587,7 +587,7 @@ test('start reports that the node was removed from its cluster', async () => {
     'b:7071',
     '--weight',
     '0.5',
-    '--staged',
+    '--manual-join',
   ]
   for (const [memberStatus, output, expected] of [
     ['removed', 'text', / node=n1 peer=a:7071 member=removed shards=2 /],
@@ -606,7 +606,7 @@ test('start reports that the node was removed from its cluster', async () => {
       name: undefined,
       zone: '',
       weight: 0.5,
-      isStaged: true,
+      isManualJoin: true,
       replaces: undefined,
     })
     fake.options.onFatal(new SunwiseError('CLOSED', 'The test is over'))
@@ -614,11 +614,11 @@ test('start reports that the node was removed from its cluster', async () => {
   }
 })
 
-test('start accepts member options only with --join or --peer, and --staged only with --join', async () => {
+test('start accepts member options only with --join or --peer, and --manual-join only with --join', async () => {
   for (const [words, expected] of [
     [['--weight', '2'], /give --join or --peer, too/],
-    [['--staged'], /give --join or --peer, too/],
-    [['--peer', '127.0.0.1:0', '--staged'], /give --join, too/],
+    [['--manual-join'], /give --join or --peer, too/],
+    [['--peer', '127.0.0.1:0', '--manual-join'], /give --join, too/],
   ] as const) {
     const fake = { calls: [] as string[], release: () => {} } as Fake
     const terminal = new FakeTerminal()

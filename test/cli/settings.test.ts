@@ -19,7 +19,7 @@ const samples: { readonly [Name in SettingName]: readonly [string, unknown] } = 
   name: ['db1', 'db1'],
   zone: ['rack-1', 'rack-1'],
   weight: ['1.5', 1.5],
-  staged: ['1', true],
+  manualJoin: ['1', true],
   replaces: ['0123456789abcdef', '0123456789abcdef'],
   peerCert: ['node.pem', 'node.pem'],
   peerKey: ['node.key', 'node.key'],

@@ -98,7 +98,7 @@ const atRest = (server: RunningServer, members: number): Promise<void> =>
 const seesAll = (server: RunningServer): Promise<void> =>
   until('it sees all members', async () => !/ down /.test(await sunwise(server, 'cluster members')))
 
-test('A node joins by plan and commit, is removed by force, and rejoins only on command (slow)', async () => {
+test('A node joins after a preview, is removed by force, and rejoins only on command (slow)', async () => {
   await using cluster = new Operated()
   const a = await cluster.start('a', [])
   await a.joined
@@ -106,30 +106,24 @@ test('A node joins by plan and commit, is removed by force, and rejoins only on 
     const response = await requestAt(a.address.port, false, 'PUT', pathOf(`key ${index}`), `value ${index}`)
     assert.equal(response.status, 204)
   }
-  assert.equal(await sunwise(a, 'cluster plan'), 'nothing is planned\n')
-  const b = await cluster.start('b', ['a:1'], { isStaged: true, weight: 0.5 })
+  const b = await cluster.start('b', ['a:1'], { isManualJoin: true, weight: 0.5 })
   await until('b waits', () => cluster.log.some((line) => line.startsWith('b: waiting for approval to join')))
   assert.equal(await isReady(b), false)
   await seesAll(b)
-  const plan = await get(b, '/v1/cluster/plan')
+  const plan = JSON.parse(await sunwise(b, 'cluster add b:1 --dry-run -o json')) as Document
   const [join] = plan['changes'] as readonly Document[]
   assert.deepEqual(join, { type: 'join', nodeId: b.nodeId, address: 'b:1', weight: 0.5, zone: '' })
   assert.deepEqual([plan['replicasToMove'], plan['isSafe'], plan['risks']], [1024, true, []])
   assert.ok((plan['bytesToMove'] as number) > 0 && (plan['etaMs'] as number) > 0)
-  assert.match(
-    await sunwise(a, 'status --wait 1m'),
-    /^All is well: the node is up\. Planned changes wait/,
-    'Nothing moves',
-  )
-  await sunwise(a, 'cluster commit')
+  assert.match(await sunwise(a, 'status --wait 1m'), /^All is well: the node is up\. New nodes wait/, 'Nothing moves')
+  await sunwise(a, 'cluster add b:1')
   await b.joined
   assert.equal(b.memberStatus, 'member')
   await atRest(a, 2)
   assert.equal(await isReady(b), true)
 
   assert.match(await sunwise(a, 'cluster leave b:1', 2), /risk: Only 1 of 2 nodes would be left.*\n.*pass --yes/)
-  await sunwise(a, `cluster leave ${b.nodeId} --staged`)
-  await sunwise(a, 'cluster clear b:1')
+  await sunwise(a, `cluster leave ${b.nodeId} --dry-run`)
   assert.equal((await get(a, '/v1/cluster'))['isAtRest'], true, 'Nothing was changed')
   await cluster.stop('b')
   await until('it is missed', async () => / down /.test(await sunwise(a, 'cluster members')))
@@ -181,13 +175,12 @@ test('Three nodes report tasks, repair on demand, change weights and zones, and 
     const { zone, weight, state } = members.find((node) => node['nodeId'] === nodeId)!
     return [zone, weight, state]
   }
-  await sunwise(a, 'cluster adjust rb:1 --weight 2 --staged')
-  await sunwise(a, 'cluster adjust rb:1 --zone three --staged')
+  await sunwise(a, 'cluster adjust rb:1 --weight 2 --zone three --dry-run')
   assert.deepEqual(await placementOf(b.nodeId), ['two', 1, 'normal'])
-  await sunwise(b, 'cluster commit --yes')
+  await sunwise(b, 'cluster adjust rb:1 --weight 2 --zone three --yes')
   await until('that is known', async () => (await placementOf(b.nodeId))[1] === 2)
-  const d = await cluster.start('rd', ['ra:1'], { isStaged: true, zone: 'two' })
-  await until('d waits', async () => ((await get(a, '/v1/cluster'))['planned'] as readonly unknown[]).length === 1)
+  const d = await cluster.start('rd', ['ra:1'], { isManualJoin: true, zone: 'two' })
+  await until('d waits', async () => ((await get(a, '/v1/cluster'))['waiting'] as readonly unknown[]).length === 1)
   assert.match(await sunwise(a, 'cluster replace rb:1 ra:1 --yes', 4), /Node \w+ is not waiting to join/)
   await sunwise(a, 'cluster replace rb:1 rd:1 --yes')
   await sunwise(a, 'cluster stay rb:1 --yes')

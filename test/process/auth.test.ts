@@ -131,7 +131,7 @@ test('no password and no token appears in logs, responses, metrics, files or ps 
   bodies.push(`{"role":"read","pasword":"${password}"}`, `{"role":"read","password":"${password}\\n"}`, password)
   for (const body of bodies) await send('PUT', '/v1/users/bob', body, { ...root, 'content-type': 'application/json' })
   for (const { status } of responses.slice(1)) assert.ok(status >= 400 && status < 500, `status ${status}`)
-  for (const path of ['/v1/users', '/v1/tokens', '/v1/cluster', '/v1/ring', '/v1/cluster/plan', '/metrics'])
+  for (const path of ['/v1/users', '/v1/tokens', '/v1/cluster', '/v1/ring', '/metrics'])
     responses.push(await manage(server, 'GET', path))
   const ps = await runProcess(['ps', 'eww', '-o', 'args', '-p', String(server.pid)])
   assert.match(ps.stdout, /--admin-file/)

@@ -33,11 +33,19 @@ test('The logs explain a join that stalls on a full disk, and a node that is kil
 
   const paths = { data: join(root, 'n3'), orders: join(root, 'orders') }
   const flags = [...flagsOf('n3'), '--peer', '127.0.0.1:0', '--join', first.ready.peer!, '--weight', '0.2']
-  const third = held.use(new ServerProcess(paths.data, { flags: [...flags, '--staged'], env: faultEnvironment(paths) }))
+  const third = held.use(
+    new ServerProcess(paths.data, { flags: [...flags, '--manual-join'], env: faultEnvironment(paths) }),
+  )
   await logged(third, 'node.waiting', /waiting for approval/)
   await giveOrder(paths.orders, 0, 'full 600000')
-  assert.equal((await first.request('POST', '/v1/cluster/commit')).status, 200)
-  await logged(first, 'cluster.changed', /"commit", by \(anonymous\)/)
+  const waiting = async () => JSON.parse((await first.request('GET', '/v1/cluster')).body.toString()).waiting
+  await until('the first node lists the waiting one', async () => (await waiting()).length === 1)
+  const body = JSON.stringify({ nodeIds: [(await waiting())[0].nodeId] })
+  assert.equal(
+    (await first.request('POST', '/v1/cluster/join', body, { 'content-type': 'application/json' })).status,
+    200,
+  )
+  await logged(first, 'cluster.changed', /"add \w+", by \(anonymous\)/)
   await logged(second, 'member.joining', /is joining/)
   await logged(second, 'moves.started', /\d+ partitions/)
   await logged(third, 'disk.full', /Free some space/)

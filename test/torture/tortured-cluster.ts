@@ -235,7 +235,7 @@ export class TorturedCluster implements AsyncDisposable {
   async leave(node: TorturedNode): Promise<void> {
     const { nodeId } = node
     await this.#until(`${node.name} may leave`, async () => {
-      const response = await this.request(node, 'POST', '/v1/cluster/leave', { nodeId })
+      const response = await this.request(node, 'POST', '/v1/cluster/leave', { nodeIds: [nodeId] })
       // 409: the node is already leaving, because an earlier response was lost.
       return response?.status === 200 || response?.status === 409
     })

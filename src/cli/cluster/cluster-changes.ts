@@ -1,7 +1,7 @@
 /**
- * `cluster init|add|leave|stay|replace|remove|adjust|plan|commit|clear|recover`: changes the members
- * of a cluster. Each change is previewed first. If it has risks, it needs a confirmation, typed or
- * given by `--yes`. With `--staged`, a change is only added to the plan, for `commit`.
+ * `cluster init|add|leave|stay|replace|remove|adjust|replicas|recover`: changes a cluster.
+ * Each change is previewed first. If it has risks, it needs a confirmation, typed or
+ * given by `--yes`. `--dry-run` only prints the preview.
  *
  * A node is given by its name, its id, a prefix of its id, or its address.
  */
@@ -26,6 +26,17 @@ async function nodeOf(
   return { nodeId, name: names.nameOf(nodeId) }
 }
 
+/** Returns the ids of the nodes that the words name, and their comma-separated names. */
+async function nodesOf(
+  client: HttpClient,
+  words: readonly string[],
+  preferred?: 'waiting' | 'normal',
+): Promise<{ readonly nodeIds: readonly string[]; readonly names: string }> {
+  const names = await NodeNames.of(client)
+  const nodeIds = [...new Set(words.map((word) => names.idOf(word, preferred)))]
+  return { nodeIds, names: nodeIds.map(names.nameOf).join(', ') }
+}
+
 /**
  * Shows the risks of a change and asks for a confirmation. @throws SunwiseError `BAD_CONFIG`
  * without one
@@ -45,7 +56,7 @@ async function confirm(context: CommandContext, plan: Row): Promise<void> {
 
 type Change = Parameters<HttpClient['changeCluster']>[0]
 
-/** Makes or stages a change and prints the result. */
+/** Makes or previews a change and prints the result. */
 async function change(
   context: CommandContext,
   client: HttpClient,
@@ -53,10 +64,15 @@ async function change(
   body: Row,
   done: string,
 ): Promise<void> {
-  const isStaged = context.options['staged'] === true
-  if (!isStaged) await confirm(context, (await client.changeCluster(name, { ...body, mode: 'preview' })) as Row)
-  const changed = (await client.changeCluster(name, { ...body, mode: isStaged ? 'stage' : 'now' })) as Row
-  const next = isStaged ? 'planned; review it with "cluster plan"' : 'see "sunwise status" for progress'
+  const plan = (await client.changeCluster(name, { ...body, mode: 'preview' })) as Row
+  if (context.options['dryRun'] === true) {
+    if (plan['isPossible'] !== true) throw new SunwiseError('CONFLICT', String(plan['why']))
+    const names = await NodeNames.of(client)
+    return await show(context, plan, () => planText(plan, names))
+  }
+  await confirm(context, plan)
+  const changed = (await client.changeCluster(name, { ...body, mode: 'now' })) as Row
+  const next = 'see "sunwise status" for progress'
   await show(
     context,
     changed,
@@ -84,22 +100,22 @@ export async function clusterRecoverCommand(context: CommandContext): Promise<vo
   await show(context, changed, () => `the barred voters vote again from epoch ${changed['epoch']} on; ${next}\n`)
 }
 
-/** Adds a waiting node, or the node at the endpoint. */
-export async function clusterAddCommand(context: CommandContext, node: string | undefined): Promise<void> {
-  if (node === undefined && hasSeveralNodes(context)) {
+/** Adds waiting nodes, or the node at the endpoint. */
+export async function clusterAddCommand(context: CommandContext, ...nodes: string[]): Promise<void> {
+  if (nodes.length === 0 && hasSeveralNodes(context)) {
     throw new SunwiseError('BAD_CONFIG', 'Cannot tell which node should join: name it, or give only its --endpoint')
   }
   await using client = clientOf(context)
-  if (node === undefined) return await change(context, client, 'join', {}, 'the node joins')
-  const { nodeId, name } = await nodeOf(client, node, 'waiting')
-  await change(context, client, 'join', { nodeId }, `${name} joins`)
+  if (nodes.length === 0) return await change(context, client, 'join', {}, 'the node joins')
+  const { nodeIds, names } = await nodesOf(client, nodes, 'waiting')
+  await change(context, client, 'join', { nodeIds }, `${names} ${nodeIds.length === 1 ? 'joins' : 'join'}`)
 }
 
-/** Lets a node hand over its data and leave. */
-export async function clusterLeaveCommand(context: CommandContext, node: string): Promise<void> {
+/** Lets nodes hand over their data and leave. */
+export async function clusterLeaveCommand(context: CommandContext, ...nodes: string[]): Promise<void> {
   await using client = clientOf(context)
-  const { nodeId, name } = await nodeOf(client, node, 'normal')
-  await change(context, client, 'leave', { nodeId }, `${name} leaves`)
+  const { nodeIds, names } = await nodesOf(client, nodes, 'normal')
+  await change(context, client, 'leave', { nodeIds }, `${names} ${nodeIds.length === 1 ? 'leaves' : 'leave'}`)
 }
 
 /** Cancels the removal or replacement of a node. */
@@ -122,13 +138,13 @@ export async function clusterReplaceCommand(context: CommandContext, node: strin
   )
 }
 
-/** Removes a node that is down and will not come back. */
-export async function clusterRemoveCommand(context: CommandContext, node: string): Promise<void> {
+/** Removes nodes that are down and will not come back, or waiting nodes. */
+export async function clusterRemoveCommand(context: CommandContext, ...nodes: string[]): Promise<void> {
   await using client = clientOf(context)
   // If two nodes share the name, guessing could lose the wrong one's data.
-  const { nodeId, name } = await nodeOf(client, node)
+  const { nodeIds, names } = await nodesOf(client, nodes)
   const force = context.options['force'] === true
-  await change(context, client, 'remove', { nodeId, force }, `${name} will be removed`)
+  await change(context, client, 'remove', { nodeIds, force }, `${names} will be removed`)
 }
 
 /** Changes the weight or the zone of a node. */
@@ -159,28 +175,13 @@ export async function clusterReplicasCommand(context: CommandContext, count: str
   await change(context, client, 'replicas', { replicationFactor }, `the number of replicas is ${replicationFactor}`)
 }
 
-function changeText({ type, nodeId, leaver, joiner, address, weight, zone }: Row, { nameOf }: NodeNames): string {
-  const zoneText = zone === '' || zone === undefined ? '' : ` in zone ${zone}`
-  switch (type) {
-    case 'join':
-      return `${nameOf(nodeId)} joins (${address}, weight ${weight}${zoneText})`
-    case 'replace': {
-      const next = joiner as Row
-      return `${nameOf(next['nodeId'])} (${next['address']}) replaces ${nameOf(leaver)}`
-    }
-    case 'adjust':
-      return `${nameOf(nodeId)} gets weight ${weight}${zoneText}`
-    default:
-      return `${nameOf(nodeId)} leaves`
-  }
-}
-
-/** `namesRisks` is false if `confirm` will show them. */
-function planText(plan: Row, names: NodeNames, namesRisks = true): string {
-  const changes = rowsOf(plan, 'changes')
-  if (changes.length === 0) return 'nothing is planned\n'
-  const head = `${changes.map((each) => `${changeText(each, names)}\n`).join('')}`
-  if (plan['isPossible'] !== true) return `${head}\ncannot be committed now: ${plan['why']}\n`
+function planText(plan: Row, names: NodeNames): string {
+  const verdict =
+    rowsOf(plan, 'risks')
+      .map(({ why }) => `risk: ${why}\n`)
+      .join('') || 'no risks found\n'
+  // The preview of a forced removal, or of removing a waiting node, has only risks.
+  if (plan['nodes'] === undefined) return verdict
   const nodes = rowsOf(plan, 'nodes').map(({ nodeId, before, after, receives, bytes }) => [
     names.nameOf(nodeId),
     String(before),
@@ -191,36 +192,7 @@ function planText(plan: Row, names: NodeNames, namesRisks = true): string {
   const { replicasToMove, bytesToMove, etaMs } = plan
   const bytes = typeof bytesToMove === 'number' ? `, about ${formatBytes(bytesToMove)}` : ''
   const time = typeof etaMs === 'number' ? ` in about ${formatDuration(etaMs)}` : ''
-  const risks = rowsOf(plan, 'risks').map(({ why }) => `risk: ${why}\n`)
-  const verdict = risks.length === 0 ? 'no risks found\n' : namesRisks ? risks.join('') : ''
   const table = textTable(['node', 'partitions', 'then', 'to receive', 'bytes'], nodes)
   const moves = `${formatCount(Number(replicasToMove))} partition replicas move${bytes}${time}`
-  return `${head}\n${table}\n${moves}\n${verdict}`
-}
-
-/** Shows the effects of the planned changes. */
-export async function clusterPlanCommand(context: CommandContext): Promise<void> {
-  await using client = clientOf(context)
-  const plan = (await client.cluster('plan')) as Row
-  const names = await NodeNames.of(client)
-  await show(context, plan, () => planText(plan, names))
-}
-
-/** Makes the planned changes, unless the plan has changed since it was shown. */
-export async function clusterCommitCommand(context: CommandContext): Promise<void> {
-  await using client = clientOf(context)
-  const plan = (await client.cluster('plan')) as Row
-  if (context.output === 'text') note(context.terminal, planText(plan, await NodeNames.of(client), false).trimEnd())
-  await confirm(context, plan)
-  const changed = (await client.changeCluster('commit', { plan: plan['plan'] })) as Row
-  const text = `committed in epoch ${changed['epoch']}; see "sunwise status" for progress\n`
-  await show(context, changed, () => `${text}${blockedText(changed)}`)
-}
-
-/** Drops all planned changes, or those of one node. */
-export async function clusterClearCommand(context: CommandContext, node: string | undefined): Promise<void> {
-  await using client = clientOf(context)
-  const body = node === undefined ? {} : { nodeId: (await nodeOf(client, node, 'waiting')).nodeId }
-  const changed = (await client.changeCluster('clear', body)) as Row
-  await show(context, changed, () => `dropped from the plan in epoch ${changed['epoch']}\n${blockedText(changed)}`)
+  return `${table}\n${moves}\n${verdict}`
 }

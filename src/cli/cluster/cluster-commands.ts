@@ -15,7 +15,7 @@ function membersTable(members: readonly Row[]): string {
     zone === '' ? '-' : String(zone),
     String(weight),
     String(state),
-    isAlive === true ? 'up' : 'down',
+    state === 'waiting' ? '-' : isAlive === true ? 'up' : 'down',
     isVoter === true ? 'yes' : 'no',
     String(partitions),
     protocol === undefined ? '-' : String(protocol),
@@ -23,11 +23,12 @@ function membersTable(members: readonly Row[]): string {
   return textTable(['name', 'id', 'address', 'zone', 'weight', 'state', 'is', 'votes', 'partitions', 'protocol'], rows)
 }
 
-/** Shows the members. */
+/** Shows the members and the waiting nodes. */
 export async function clusterMembersCommand(context: CommandContext): Promise<void> {
   await using client = clientOf(context)
   const document = await client.cluster('cluster')
-  await show(context, document, () => membersTable(rowsOf(document, 'members')))
+  const waiting = rowsOf(document, 'waiting').map((node) => ({ ...node, state: 'waiting', partitions: 0 }))
+  await show(context, document, () => membersTable([...rowsOf(document, 'members'), ...waiting]))
 }
 
 /**

@@ -3,7 +3,7 @@ import { SunwiseError } from '../../base/errors.ts'
 import type { HttpClient } from '../../client/http-client.ts'
 import { type Row, rowsOf } from '../document.ts'
 
-/** `state` is that of a member, or `waiting` for a node whose join is planned. */
+/** `state` is that of a member, or `waiting` for a node that waits to be added. */
 type Node = { readonly nodeId: string; readonly name?: string; readonly address: string; readonly state: string }
 
 export class NodeNames {
@@ -15,9 +15,7 @@ export class NodeNames {
 
   /** `cluster` is the document of `/v1/cluster`. */
   constructor(cluster: Row) {
-    const waiting: readonly Row[] = rowsOf(cluster, 'planned')
-      .filter(({ type }) => type === 'join' || type === 'replace')
-      .map((change) => ({ ...((change['joiner'] as Row | undefined) ?? change), state: 'waiting' }))
+    const waiting: readonly Row[] = rowsOf(cluster, 'waiting').map((node) => ({ ...node, state: 'waiting' }))
     this.#nodes = [...rowsOf(cluster, 'members'), ...waiting].map((node) => node as Node)
   }
 
@@ -45,7 +43,7 @@ export class NodeNames {
     if (found.length === 1) return found[0]!.nodeId
     const quoted = JSON.stringify(word)
     if (found.length === 0)
-      throw new SunwiseError('CONFLICT', `There is no node ${quoted}: see "sunwise status" and "sunwise cluster plan"`)
+      throw new SunwiseError('CONFLICT', `There is no node ${quoted}: see "sunwise cluster members"`)
     const ids = found.map(({ nodeId, state }) => `${nodeId} (${state})`).join(', ')
     throw new SunwiseError('CONFLICT', `More than one node matches ${quoted}. Give one of these ids: ${ids}`)
   }

@@ -72,12 +72,12 @@ function commonWords({ options, settings }: CommandContext, count: number): stri
 }
 
 function checkSettings({ settings }: CommandContext, count: number): void {
-  const { peer, advertise, name, zone, staged, replaces, dataDir } = settings
-  const isOwn = settings.join.length > 0 || staged || [advertise, name, zone, replaces].some((text) => text !== '')
+  const { peer, advertise, name, zone, manualJoin, replaces, dataDir } = settings
+  const isOwn = settings.join.length > 0 || manualJoin || [advertise, name, zone, replaces].some((text) => text !== '')
   if (peer !== undefined || isOwn)
     throw new SunwiseError(
       'BAD_CONFIG',
-      '--nodes cannot be combined with --peer, --join, --staged, --replaces, --advertise, --name or --zone: ' +
+      '--nodes cannot be combined with --peer, --join, --manual-join, --replaces, --advertise, --name or --zone: ' +
         'use "sunwise start" for those',
     )
   for (const protocol of ['http', 'redis'] as const) {

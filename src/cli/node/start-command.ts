@@ -96,18 +96,18 @@ async function serve(
       'BAD_CONFIG',
       `"${dataDir}" has the data of ${nodes.length} nodes: run them with dev --nodes ${nodes.length}, or give another --data-dir`,
     )
-  const { peer, advertise, join, name, zone, weight, staged, replaces } = settings
+  const { peer, advertise, join, name, zone, weight, manualJoin, replaces } = settings
   const certificates = certificatesOf(settings)
   const hasPlacement = weight !== undefined || [advertise, zone, replaces].some(isSet)
-  const isForMembers = hasPlacement || staged || certificates !== undefined
+  const isForMembers = hasPlacement || manualJoin || certificates !== undefined
   const isMember = peer !== undefined || join.length > 0
   if (!isMember && isForMembers)
     throw new SunwiseError(
       'BAD_CONFIG',
-      '--staged, --replaces, --advertise, --zone, --weight and --peer-cert are for members of a cluster: give --join or --peer, too',
+      '--manual-join, --replaces, --advertise, --zone, --weight and --peer-cert are for members of a cluster: give --join or --peer, too',
     )
-  if (staged && join.length === 0)
-    throw new SunwiseError('BAD_CONFIG', '--staged is for nodes that join a cluster: give --join, too')
+  if (manualJoin && join.length === 0)
+    throw new SunwiseError('BAD_CONFIG', '--manual-join is for nodes that join a cluster: give --join, too')
   terminal.serveOthers()
   const logger = new EventLog(logWriter(terminal, settings.logFormat), name === '' ? undefined : name)
   const logFailure = (error: unknown): void => {
@@ -159,7 +159,7 @@ async function serve(
           name: name === '' ? undefined : name,
           zone,
           weight,
-          isStaged: staged,
+          isManualJoin: manualJoin,
           replaces: replaces === '' ? undefined : replaces,
         },
     logger,

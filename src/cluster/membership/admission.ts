@@ -23,7 +23,7 @@ import { Codec } from '../../base/codec.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { bytes as binary, flag, hexId, type Infer, maybe } from '../../base/shape.ts'
 import type { Random } from '../../env.ts'
-import { stagedMemberShape } from '../topology/topology-shapes.ts'
+import { nodeShape } from '../topology/topology-shapes.ts'
 import type { NewMember } from '../topology/transitions.ts'
 
 export const clusterKeyBytes = 16
@@ -34,7 +34,7 @@ const identityShape = v.object({ clusterId: hexId, clusterKey: binary(clusterKey
 export type ClusterIdentity = Infer<typeof identityShape>
 
 /** The name, weight and zone of a founding member. */
-const placementShape = v.pick(stagedMemberShape, ['name', 'weight', 'zone'])
+const placementShape = v.pick(nodeShape, ['name', 'weight', 'zone'])
 export type FounderPlacement = Infer<typeof placementShape>
 
 /**

@@ -1,17 +1,10 @@
 /** What must hold for every topology. The decoder (topology-codec.ts) rejects any other. */
-import { problemOf } from '../../base/shape.ts'
+import { type Infer, problemOf } from '../../base/shape.ts'
 import { Limits } from '../../config.ts'
 import { defaultBucketName } from '../names.ts'
 import { combinationProblem } from './buckets.ts'
-import {
-  compareMembers,
-  isSameList,
-  nodesOfChange,
-  placedMembers,
-  type StagedMember,
-  type Topology,
-} from './topology.ts'
-import { stagedMemberShape, topologyShape } from './topology-shapes.ts'
+import { compareMembers, isSameList, placedMembers, type Topology } from './topology.ts'
+import { nodeShape, topologyShape } from './topology-shapes.ts'
 import { userProblems } from './users.ts'
 
 /** Returns the violations in a topology; empty if it is valid. */
@@ -23,7 +16,7 @@ export function invariantsOf(topology: Topology): readonly string[] {
   if (length < 1 || length > Limits.partitionsMax || (length & (length - 1)) !== 0)
     problems.push(`There are ${length} partitions`)
   checkMembers(topology, problems)
-  checkStaged(topology, problems)
+  checkWaiting(topology, problems)
   checkBuckets(topology, problems)
   problems.push(...userProblems(topology))
   checkPartitions(topology, problems)
@@ -31,8 +24,8 @@ export function invariantsOf(topology: Topology): readonly string[] {
 }
 
 /** Returns what is wrong with a member's own fields, or undefined. */
-export function memberProblem(member: StagedMember): string | undefined {
-  return problemOf(stagedMemberShape, member)
+export function memberProblem(member: Infer<typeof nodeShape>): string | undefined {
+  return problemOf(nodeShape, member)
 }
 
 function checkMembers({ members, voters, epoch }: Topology, problems: string[]): void {
@@ -53,16 +46,10 @@ function checkMembers({ members, voters, epoch }: Topology, problems: string[]):
     if (ids.get(voter)?.state !== 'normal') problems.push(`Voter ${voter} is not a normal member`)
 }
 
-function checkStaged({ staged, members }: Topology, problems: string[]): void {
-  const nodes = staged.flatMap(nodesOfChange)
-  if (new Set(nodes).size !== nodes.length) problems.push('A node is in two staged changes')
-  for (const change of staged) {
-    const joiner = change.type === 'join' ? change : change.type === 'replace' ? change.joiner : undefined
-    for (const nodeId of nodesOfChange(change)) {
-      const isMember = members.some((member) => member.nodeId === nodeId)
-      if (isMember === (nodeId === joiner?.nodeId)) problems.push(`A change is staged that ${nodeId} cannot make`)
-    }
-  }
+function checkWaiting({ waiting, members }: Topology, problems: string[]): void {
+  const ids = new Set(waiting.map(({ nodeId }) => nodeId))
+  if (ids.size !== waiting.length) problems.push('A waiting node is listed twice')
+  for (const { nodeId } of members) if (ids.has(nodeId)) problems.push(`Member ${nodeId} waits to be added`)
 }
 
 function checkBuckets({ buckets, nextBucketId, replicationFactor }: Topology, problems: string[]): void {

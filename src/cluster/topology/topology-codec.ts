@@ -27,7 +27,7 @@ import { invariantsOf } from './invariants.ts'
 import { isSameList, type PartitionState, stages, type Topology, type TopologyMember } from './topology.ts'
 import { topologyShape } from './topology-shapes.ts'
 
-const version = 9
+const version = 10
 const tableShape = binary(0, Limits.topologyBytesMax)
 const fieldsShape = v.partial(topologyShape)
 
@@ -44,7 +44,6 @@ const deltaShape = v.object({
 
 const wholeCodec = new Codec(version, v.object({ ...topologyShape.entries, partitions: tableShape }))
 const deltaCodec = new Codec(version, deltaShape)
-const fieldsCodec = new Codec(version, fieldsShape)
 /** Not secret: the digest tells topologies apart, but proves nothing. */
 const digestKey = new TextEncoder().encode('sunwise topology')
 
@@ -119,11 +118,6 @@ export function digestOfBytes(bytes: Uint8Array): string {
   hash.update(bytes, 0, bytes.length)
   hash.finish()
   return idOf(hash.low, hash.high)
-}
-
-/** Returns a digest of the staged changes, to detect that they have changed. */
-export function digestOfStaged({ staged }: Pick<Topology, 'staged'>): string {
-  return digestOfBytes(fieldsCodec.encode({ staged }))
 }
 
 /** Encodes the difference between a topology and a later one of the same cluster. */

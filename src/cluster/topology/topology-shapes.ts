@@ -11,8 +11,8 @@ import { bucketNameRule, isBucketName, isMemberName, isUserName, roles, userName
 const isWeight = (weight: unknown): boolean =>
   typeof weight === 'number' && weight >= 0.01 && weight <= 100 && Math.round(weight * 100) / 100 === weight
 
-/** A node that is planned to join. */
-export const stagedMemberShape = v.object({
+/** The fields that members and waiting nodes share. */
+export const nodeShape = v.object({
   nodeId: hexId,
   address: text(1, Limits.memberAddressBytesMax),
   /** Its share of the data, relative to other members: a whole number of hundredths. */
@@ -28,7 +28,7 @@ export const stagedMemberShape = v.object({
 })
 
 export const memberShape = v.object({
-  ...stagedMemberShape.entries,
+  ...nodeShape.entries,
   /** The epoch in which it became a member. */
   joinedAt: u32,
   /**
@@ -40,16 +40,12 @@ export const memberShape = v.object({
   replaces: maybe(hexId),
 })
 
-/**
- * A change of members that waits for an operator to commit it (change-plan.ts). `isDown`: the
- * member cannot hand over its data.
- */
-export const stagedChangeShape = v.variant('type', [
-  v.object({ type: v.literal('join'), ...stagedMemberShape.entries }),
-  v.object({ type: v.literal('leave'), nodeId: hexId, isDown: flag }),
-  v.object({ type: v.literal('replace'), leaver: hexId, isDown: flag, joiner: stagedMemberShape }),
-  v.object({ type: v.literal('adjust'), ...v.pick(stagedMemberShape, ['nodeId', 'weight', 'zone']).entries }),
-])
+/** A node that joins when an operator adds it (waiting-nodes.ts). */
+export const waitingNodeShape = v.object({
+  ...nodeShape.entries,
+  /** The member whose place the node has asked for. */
+  replaces: maybe(hexId),
+})
 
 const replicaCount = integer(1, Limits.replicasMax)
 const levelRule = 'it must be one, quorum, all, or 1 to the number of replicas'
@@ -127,8 +123,8 @@ export const topologyShape = v.object({
   users: list(userShape, Limits.usersMax),
   /** In the order of their creation. */
   tokens: list(tokenShape, Limits.tokensMax),
-  /** Planned changes of members. An operator commits them together. No node is in two of them. */
-  staged: list(stagedChangeShape, Limits.stagedChangesMax),
+  /** The nodes that wait for an operator to add them. None is a member. */
+  waiting: list(waitingNodeShape, Limits.waitingNodesMax),
   /** The epoch in which the current moves began, or 0 without moves. All are at the same stage. */
   batch: u32,
   /**

@@ -29,17 +29,10 @@ import { SunwiseError } from '../../base/errors.ts'
 import type { Infer } from '../../base/shape.ts'
 import { Limits } from '../../config.ts'
 import { placeReplicas } from './placement.ts'
-import type {
-  bucketShape,
-  memberShape,
-  stagedChangeShape,
-  stagedMemberShape,
-  topologyShape,
-} from './topology-shapes.ts'
+import type { bucketShape, memberShape, topologyShape, waitingNodeShape } from './topology-shapes.ts'
 
 export type TopologyMember = Infer<typeof memberShape>
-export type StagedMember = Infer<typeof stagedMemberShape>
-export type StagedChange = Infer<typeof stagedChangeShape>
+export type WaitingNode = Infer<typeof waitingNodeShape>
 export type TopologyBucket = Infer<typeof bucketShape>
 
 export const stages = ['stable', 'writeBothReadOld', 'streaming', 'writeBothReadNew', 'cleanUp'] as const
@@ -74,15 +67,8 @@ export function memberNamed(members: readonly TopologyMember[], name: string): T
 }
 
 /** Returns the name of a member for people, or its id if it has none. */
-export function memberLabel(members: readonly TopologyMember[], nodeId: string): string {
+export function memberLabel(members: readonly (TopologyMember | WaitingNode)[], nodeId: string): string {
   return members.find((member) => member.nodeId === nodeId)?.name ?? nodeId
-}
-
-/** Returns the nodes that a change of members affects. */
-export function nodesOfChange(
-  change: { readonly nodeId: string } | { readonly leaver: string; readonly joiner: { readonly nodeId: string } },
-): readonly string[] {
-  return 'leaver' in change ? [change.leaver, change.joiner.nodeId] : [change.nodeId]
 }
 
 /** Orders members by the epoch in which they joined, then by id. */
@@ -186,10 +172,7 @@ export type RefusalCode =
   | 'FORCE_NEEDED'
   /** The topology is already in the requested state. */
   | 'NO_CHANGE'
-  /** No change is staged, or the staged changes are not those that the operator has seen. */
-  | 'NOTHING_STAGED'
-  | 'PLAN_CHANGED'
-  | 'TOO_MANY_CHANGES'
+  | 'TOO_MANY_WAITING'
   /** The replication factor is out of range, or below the `r` or `w` of a bucket. */
   | 'BAD_REPLICATION_FACTOR'
   | 'BAD_BUCKET'

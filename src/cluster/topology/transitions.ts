@@ -18,12 +18,10 @@ import {
   type MetadataChange,
   memberNamed,
   nextOf,
-  nodesOfChange,
   type PartitionState,
   planned,
   type Refusal,
   refusal,
-  type StagedChange,
   type Topology,
   type TopologyMember,
   votersOf,
@@ -31,7 +29,6 @@ import {
 
 export type NewMember = {
   readonly nodeId: string
-  /** Staged members have none. */
   readonly name?: string
   readonly address: string
   readonly weight?: number
@@ -91,7 +88,7 @@ export function create(creation: Creation): Topology | Refusal {
     ...withBuiltInBuckets({ buckets, nextBucketId }),
     users,
     tokens,
-    staged: [],
+    waiting: [],
     batch: 0,
     isPlanDue: false,
     partitions: Array.from({ length: partitions }, () => settledAt(list, epoch)),
@@ -115,7 +112,7 @@ export function foundedWith(founded: Topology, others: readonly NewMember[]): To
 
 /**
  * Lets members join, leave, replace one another or change, all in one step and with one plan.
- * Staged changes of the same nodes are dropped. A cancelled join or removal also rolls back the
+ * Waiting nodes that join no longer wait. A cancelled join or removal also rolls back the
  * moves in progress, unless their new replicas already serve reads. Such moves finish first.
  */
 export function changeMembers(topology: Topology, changes: readonly MemberChange[]): Topology | Refusal {
@@ -123,8 +120,8 @@ export function changeMembers(topology: Topology, changes: readonly MemberChange
   if ('refused' in members) return members
   if (members === topology.members)
     return refusal('NO_CHANGE', 'Cannot change the members: the request changes nothing')
-  const staged = stagedWithout(topology, changes.flatMap(nodesOfChange))
-  return planned(nextOf(changedFrom(topology, changes), { members, staged }))
+  const waiting = topology.waiting.filter(({ nodeId }) => !members.some((member) => member.nodeId === nodeId))
+  return planned(nextOf(changedFrom(topology, changes), { members, waiting }))
 }
 
 /**
@@ -157,12 +154,6 @@ export function membersAfter(topology: Topology, changes: readonly MemberChange[
 }
 
 type Members = readonly TopologyMember[]
-
-/** Returns the staged changes that affect none of these nodes. */
-function stagedWithout({ staged }: Topology, nodes: readonly string[]): readonly StagedChange[] {
-  const left = staged.filter((change) => !nodesOfChange(change).some((nodeId) => nodes.includes(nodeId)))
-  return left.length === staged.length ? staged : left
-}
 
 function takesBack({ members }: Topology, change: MemberChange): boolean {
   const isJoining = (nodeId: string): boolean =>
@@ -302,7 +293,7 @@ export function forceRemove(topology: Topology, nodeId: string): Topology | Refu
     return back.new.includes(nodeId) ? { ...back, new: back.old } : back
   })
   const batch = partitions.some(({ stage }) => stage !== 'stable') ? topology.batch : 0
-  return planned(nextOf(topology, { members, partitions, staged: stagedWithout(topology, [nodeId]), batch }))
+  return planned(nextOf(topology, { members, partitions, batch }))
 }
 
 /**
@@ -330,8 +321,7 @@ export function finish(topology: Topology): Topology | Refusal {
   const stayed = members
     .filter(({ state }) => state !== 'leaving')
     .map((member) => ({ ...member, state: 'normal' as const, replaces: undefined }))
-  const gone = members.flatMap(({ nodeId, state }) => (state === 'leaving' ? [nodeId] : []))
-  return nextOf(topology, { members: stayed, staged: stagedWithout(topology, gone) })
+  return nextOf(topology, { members: stayed })
 }
 
 /** Changes buckets or users. */

@@ -29,9 +29,9 @@ export type ClusterView = Pick<ImpactInput, 'partitions' | 'buckets'> & {
   readonly nodes: readonly NodeView[]
   /** The problems that no node reports about itself. */
   readonly findings: readonly DatedFinding[]
-  /** The nodes that moves bring data to, and the number of changes that wait for a commit. */
+  /** The nodes that moves bring data to, and the number of nodes that wait to be added. */
   readonly receivers: ReadonlySet<string>
-  readonly planned: number
+  readonly waiting: number
 }
 
 /** A task counts as stalled after this time without progress, with a known cause and without one. */
@@ -241,13 +241,13 @@ function startingOf(nodes: readonly NodeView[]): NodeView[] {
   return nodes.filter(({ state, report }) => state === 'normal' && report?.isStarting)
 }
 
-function healthySummary({ nodes, planned }: ClusterView, activities: readonly string[]): string {
-  const plan = planned === 0 ? '' : ' Planned changes wait for a commit: sunwise cluster plan'
+function healthySummary({ nodes, waiting }: ClusterView, activities: readonly string[]): string {
+  const advice = waiting === 0 ? '' : ' New nodes wait to be added: sunwise cluster members'
   const ready = nodes.length - startingOf(nodes).length
   if (ready < nodes.length)
-    return `${ready} of ${nodes.length} nodes ${ready === 1 ? 'is' : 'are'} ready: ${listOf(activities)}.${plan}`
+    return `${ready} of ${nodes.length} nodes ${ready === 1 ? 'is' : 'are'} ready: ${listOf(activities)}.${advice}`
   const up = nodes.length === 1 ? 'the node is up' : `all ${nodes.length} nodes are up`
-  return `All is well: ${listOf([up, ...activities])}.${plan}`
+  return `All is well: ${listOf([up, ...activities])}.${advice}`
 }
 
 /** Returns a summary that says what fails, then all its causes, then the advice for them. */

@@ -194,7 +194,7 @@ export class StatusMonitor {
       partitions,
       findings: [],
       receivers: new Set(),
-      planned: 0,
+      waiting: 0,
     }
   }
 

@@ -6,7 +6,7 @@
 import { SunwiseError } from '../../base/errors.ts'
 import type { ClusterChange, ClusterLeaders, ClusterQuery, RedisAddress } from '../../cluster/admin-requests.ts'
 import { barredError } from '../../cluster/topology/barred-voters.ts'
-import { commitStaged, planOfReplicationFactor, stage, unstage } from '../../cluster/topology/change-plan.ts'
+import { planOfReplicationFactor } from '../../cluster/topology/change-plan.ts'
 import { isAliveOrJoining } from '../../cluster/topology/moves.ts'
 import { majorityOf } from '../../cluster/topology/paxos.ts'
 import type { ChangeDone, TopologyChange } from '../../cluster/topology/proposals.ts'
@@ -19,6 +19,7 @@ import {
   type MemberChange,
   type NewMember,
 } from '../../cluster/topology/transitions.ts'
+import { dropWaiting, isWaiting } from '../../cluster/topology/waiting-nodes.ts'
 import type { Logger } from '../../env.ts'
 import { describeChange, logChanges, requesterName } from '../../monitoring/change-events.ts'
 import type { Member } from '../../replication/member.ts'
@@ -26,8 +27,7 @@ import type { GatheredReports } from '../../replication/repair/reports.ts'
 import type { Callback } from '../../replication/requests.ts'
 import { forcePlanDocument, type PlanContext, planDocument, silentOf } from './cluster-plan.ts'
 import { blockedPart, clusterDocument, keyDocument, ringDocument } from './cluster-report.ts'
-import { memberChangeOf } from './member-change.ts'
-import { waitingNodesOf } from './member-names.ts'
+import { memberChangesOf } from './member-change.ts'
 
 export type ClusterAdminOptions = {
   readonly nodeId: string
@@ -74,8 +74,6 @@ export class ClusterAdmin {
           else done(undefined, keyDocument(topology, bucket, key, isAlive, inspected))
         })
       }
-      case 'plan':
-        return this.#plan(member, (context) => planDocument(context, context.topology.staged), done)
       case 'leaders':
         return done(undefined, this.#leaders(member))
     }
@@ -104,7 +102,7 @@ export class ClusterAdmin {
       done(undefined, documentOf({ topology, reports, isAlive, bytesPerSecond }))
     }
     // The waiting nodes receive most of the data, so their disks matter most.
-    member.gather({}, respond, waitingNodesOf(member.topology!))
+    member.gather({}, respond, member.topology!.waiting)
   }
 
   /** Handles every change except `init`. */
@@ -145,10 +143,6 @@ export class ClusterAdmin {
       }
       case 'recover':
         return this.#recover(member, changed)
-      case 'commit':
-        return propose((before) => commitStaged(before, change.plan))
-      case 'clear':
-        return propose((before) => unstage(before, change.nodeId))
       case 'repair':
         this.#options.logger.emit('cluster.changed', { change: 'repair', by: requesterName(requester) })
         return member.gather({ startsRepair: true }, (reports) =>
@@ -167,25 +161,32 @@ export class ClusterAdmin {
     changed: ChangeDone,
   ): void {
     const isAlive = (nodeId: string): boolean => member.isAlive(nodeId)
+    if (intent.type === 'remove' && intent.nodeIds.some((nodeId) => isWaiting(topology, nodeId))) {
+      if (mode === 'now') return propose((before) => dropWaiting(before, intent.nodeIds))
+      const dropped = dropWaiting(topology, intent.nodeIds)
+      if (isRefusal(dropped)) return done(errorOfRefusal(dropped), undefined)
+      return done(undefined, { epoch: topology.epoch, isPossible: true, isSafe: true, risks: [] })
+    }
     if (intent.type === 'remove' && intent.force) {
-      const bypassesVoters = lacksMajority(member, intent.nodeId)
-      if (bypassesVoters && hasCredentials(requester)) return done(bypassRefused(topology, intent.nodeId), undefined)
-      if (mode === 'preview') return done(undefined, forcePlanDocument(topology, intent.nodeId, isAlive))
-      const apply: TopologyChange = (before) => forceRemove(before, intent.nodeId)
+      const nodeId = intent.nodeIds[0]!
+      const bypassesVoters = lacksMajority(member, nodeId)
+      if (bypassesVoters && hasCredentials(requester)) return done(bypassRefused(topology, nodeId), undefined)
+      if (mode === 'preview') return done(undefined, forcePlanDocument(topology, nodeId, isAlive))
+      const apply: TopologyChange = (before) => forceRemove(before, nodeId)
       return bypassesVoters ? member.topologyLog.force(apply, changed) : propose(apply)
     }
     const own = { ...this.#options.self(), acceptor: member.topologyLog.acceptor }
     const context = { own, isAlive }
-    const resolve = (before: Topology): MemberChange | Refusal => memberChangeOf(before, intent, context)
+    const resolve = (before: Topology): readonly MemberChange[] | Refusal => memberChangesOf(before, intent, context)
     if (mode === 'preview') {
       const wanted = resolve(topology)
-      if (!isRefusal(wanted)) return this.#plan(member, (planContext) => planDocument(planContext, [wanted]), done)
+      if (!isRefusal(wanted)) return this.#plan(member, (planContext) => planDocument(planContext, wanted), done)
       return done(errorOfRefusal(wanted), undefined)
     }
     propose((before) => {
       const wanted = resolve(before)
       if (isRefusal(wanted)) return wanted
-      return mode === 'stage' && wanted.type !== 'stay' ? stage(before, wanted) : changeMembers(before, [wanted])
+      return changeMembers(before, wanted)
     })
   }
 

@@ -8,7 +8,6 @@ import { blockedRisks, type ChangePlan, forceRisks, planOf, type Risk } from '..
 import { durationMsOf } from '../../cluster/topology/move-driver.ts'
 import { movesLeft } from '../../cluster/topology/moves.ts'
 import { isRefusal, type Refusal, type Topology } from '../../cluster/topology/topology.ts'
-import { digestOfStaged } from '../../cluster/topology/topology-codec.ts'
 import { forceRemove, type MemberChange } from '../../cluster/topology/transitions.ts'
 import type { GatheredReports } from '../../replication/repair/reports.ts'
 import { changeDocument } from './cluster-report.ts'
@@ -23,7 +22,7 @@ export type PlanContext = {
 }
 
 /**
- * Returns the document of `/v1/cluster/plan`: the changes, the data that they move, how long that
+ * Returns the document of a preview: the changes, the data that they move, how long that
  * takes, and the risks.
  */
 export function planDocument(
@@ -33,7 +32,6 @@ export function planDocument(
 ): Record<string, unknown> {
   const head = {
     epoch: topology.epoch,
-    plan: digestOfStaged(topology),
     changes: changes.map(changeDocument),
     movesLeft: movesLeft(topology),
     silent: silentOf(topology, reports),

@@ -46,7 +46,7 @@ export function clusterDocument(
     voters: topology.voters,
     ...(barred === undefined ? {} : { barred: { voters: barred.voters, why: barred.why } }),
     members: nodesOf(topology, known),
-    planned: topology.staged.map(changeDocument),
+    waiting: topology.waiting.map(({ acceptor: _, ...node }) => node),
   }
 }
 

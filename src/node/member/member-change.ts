@@ -1,13 +1,8 @@
 /** Converts an operator's request to a change of the current topology. */
 
 import type { MemberIntent } from '../../cluster/admin-requests.ts'
-import { nodesOfChange, type Refusal, refusal, type Topology } from '../../cluster/topology/topology.ts'
+import { type Refusal, refusal, type Topology, type WaitingNode } from '../../cluster/topology/topology.ts'
 import type { MemberChange, NewMember } from '../../cluster/topology/transitions.ts'
-
-/** All requests but a forced removal, which may have to bypass the voters. */
-export type UnforcedIntent =
-  | Exclude<MemberIntent, { readonly type: 'remove' }>
-  | { readonly type: 'remove'; readonly nodeId: string }
 
 export type IntentContext = {
   /** The member entry with which the node that received the request would join. */
@@ -15,49 +10,52 @@ export type IntentContext = {
   readonly isAlive: (nodeId: string) => boolean
 }
 
-export function memberChangeOf(
+/** Returns the changes to make in one epoch. A forced removal does not come here. */
+export function memberChangesOf(
   topology: Topology,
-  intent: UnforcedIntent,
+  intent: MemberIntent,
   { own, isAlive }: IntentContext,
-): MemberChange | Refusal {
+): readonly MemberChange[] | Refusal {
+  const waitingNode = (nodeId: string): WaitingNode | undefined =>
+    topology.waiting.find((node) => node.nodeId === nodeId)
+  const joinOf = ({ replaces: _, ...joiner }: WaitingNode, leaver: string | undefined): MemberChange =>
+    leaver === undefined ? { type: 'join', ...joiner } : { type: 'replace', leaver, isDown: !isAlive(leaver), joiner }
   switch (intent.type) {
-    case 'join':
-      return intent.nodeId === undefined || intent.nodeId === own.nodeId
-        ? { type: 'join', ...own }
-        : (stagedFor(topology, intent.nodeId) ?? unknownJoiner(intent.nodeId))
+    case 'join': {
+      const { nodeIds = [own.nodeId] } = intent
+      const unknown = nodeIds.find((nodeId) => nodeId !== own.nodeId && waitingNode(nodeId) === undefined)
+      if (unknown !== undefined) return unknownJoiner(unknown)
+      return nodeIds.map(waitingNode).map((node) => {
+        if (node === undefined) return { type: 'join', ...own }
+        // The member to replace may have left while the node waited.
+        return joinOf(node, topology.members.find(({ nodeId }) => nodeId === node.replaces)?.nodeId)
+      })
+    }
     case 'leave':
       // A node that is down hands over no data, so the other replicas must be complete.
-      return { type: 'leave', nodeId: intent.nodeId, isDown: !isAlive(intent.nodeId) }
+      return intent.nodeIds.map((nodeId) => ({ type: 'leave', nodeId, isDown: !isAlive(nodeId) }))
     case 'remove':
-      return { type: 'leave', nodeId: intent.nodeId, isDown: true }
+      return intent.nodeIds.map((nodeId) => ({ type: 'leave', nodeId, isDown: true }))
     case 'replace': {
-      const { nodeId: leaver, by } = intent
-      const waiting = stagedFor(topology, by)
-      if (waiting === undefined) return unknownJoiner(by)
-      const joiner = waiting.type === 'join' ? waiting : waiting.joiner
-      return { type: 'replace', leaver, isDown: !isAlive(leaver), joiner }
+      const node = waitingNode(intent.by)
+      return node === undefined ? unknownJoiner(intent.by) : [joinOf(node, intent.nodeId)]
     }
     case 'adjust': {
       const { nodeId, weight, zone } = intent
-      return {
-        type: 'adjust',
-        nodeId,
-        ...(weight === undefined ? {} : { weight }),
-        ...(zone === undefined ? {} : { zone }),
-      }
+      return [
+        {
+          type: 'adjust',
+          nodeId,
+          ...(weight === undefined ? {} : { weight }),
+          ...(zone === undefined ? {} : { zone }),
+        },
+      ]
     }
     case 'stay':
-      return intent
+      return [intent]
   }
 }
 
-/** Returns the planned change with which a waiting node would be admitted. */
-function stagedFor({ staged }: Topology, nodeId: string) {
-  const change = staged.find((each) => nodesOfChange(each).includes(nodeId))
-  return change?.type === 'join' || (change?.type === 'replace' && change.joiner.nodeId === nodeId) ? change : undefined
-}
-
 function unknownJoiner(nodeId: string): Refusal {
-  const why = `Node ${nodeId} is not waiting to join: start it with --join and --staged, then see "sunwise cluster plan"`
-  return refusal('MEMBER_UNKNOWN', why)
+  return refusal('MEMBER_UNKNOWN', `Node ${nodeId} is not waiting to join: start it with --join and --manual-join`)
 }

@@ -10,13 +10,14 @@
  * address in the topology continues, the other one stops. A node replaces that address with its own
  * only if no process with its id responds there.
  */
+
 import { SunwiseError } from '../../base/errors.ts'
 import { isNodeId } from '../../cluster/names.ts'
-import { type StageableChange, stage } from '../../cluster/topology/change-plan.ts'
 import type { TopologyChange } from '../../cluster/topology/proposals.ts'
 import { quorumsMissing } from '../../cluster/topology/replica-sets.ts'
-import { memberNamed, nodesOfChange, type Topology, type TopologyMember } from '../../cluster/topology/topology.ts'
+import { memberNamed, type Topology, type TopologyMember } from '../../cluster/topology/topology.ts'
 import { changeMembers, type MemberChange, type NewMember } from '../../cluster/topology/transitions.ts'
+import { addWaiting, isWaiting, type JoinChange } from '../../cluster/topology/waiting-nodes.ts'
 import type { Clock, Logger } from '../../env.ts'
 import type { Member } from '../../replication/member.ts'
 import { waitsForCluster, waitsForResponse } from './bootstrap-messages.ts'
@@ -36,8 +37,8 @@ export type MemberSettings = {
    * gets 1.
    */
   readonly weight?: number | undefined
-  /** Whether joining waits until an operator commits the plan. */
-  readonly isStaged?: boolean | undefined
+  /** Whether joining waits until an operator adds the node. */
+  readonly isManualJoin?: boolean | undefined
   /**
    * Name or id of the member that this node replaces when it joins. Undefined: it replaces none.
    */
@@ -88,8 +89,8 @@ export class MemberLifecycle {
   readonly #options: MemberLifecycleOptions
   #status: MemberStatus = 'waiting'
   #wasMember: boolean
-  /** This node's join has appeared in the staged changes. */
-  #isPlanned = false
+  /** The topology has listed this node as waiting. */
+  #wasListed = false
   /** When the node first saw itself in the topology. */
   #admittedMs: number | undefined
   /** The latest epoch that the other members reported. */
@@ -170,10 +171,10 @@ export class MemberLifecycle {
     throw new SunwiseError('DIRECTORY_UNUSABLE', `Cannot start as a member: ${cause}. ${advice}`)
   }
 
-  /** Asks the cluster to add this node, or to stage its join. Retries until that succeeds. */
+  /** Asks the cluster to add this node, or to list it as waiting. Retries until that succeeds. */
   #join(member: Member, topology: Topology, nowMs: number): void {
     const { logger, self, wanted } = this.#options
-    const { join, isStaged = false, replaces } = wanted
+    const { join, isManualJoin = false, replaces } = wanted
     const { nodeId } = self()
     // A node may always ask to replace its own name, so that one command fits its first start too.
     const namesOther = replaces !== undefined && !isNodeId(replaces) && replaces !== wanted.name
@@ -181,14 +182,14 @@ export class MemberLifecycle {
       const message = `Cannot replace "${replaces}": the cluster has no member of this name. See "sunwise cluster members"`
       return this.#options.fail(new SunwiseError('BAD_CONFIG', message))
     }
-    if (isStaged && topology.staged.some((change) => nodesOfChange(change).includes(nodeId))) {
-      this.waitsFor = 'waiting for approval to join: see "sunwise cluster plan", then "sunwise cluster commit"'
-      if (!this.#isPlanned) logger.emit('node.waiting', { reason: this.waitsFor })
-      this.#isPlanned = true
+    if (isManualJoin && isWaiting(topology, nodeId)) {
+      this.waitsFor = `waiting for approval to join: run "sunwise cluster add ${wanted.name ?? nodeId}"`
+      if (!this.#wasListed) logger.emit('node.waiting', { reason: this.waitsFor })
+      this.#wasListed = true
       return
     }
-    if (this.#isPlanned) {
-      this.#note(nowMs, 'this node was dropped from the plan; to join anyway, run "sunwise cluster add" at this node')
+    if (this.#wasListed) {
+      this.#note(nowMs, 'this node was removed while it waited; to join anyway, run "sunwise cluster add" at this node')
       return
     }
     const lost = this.#conflictingMember(topology)
@@ -201,7 +202,11 @@ export class MemberLifecycle {
     const { name } = wanted
     const named = name === undefined ? {} : { name }
     const change = this.#joining(member, { ...self(), ...named, acceptor: member.topologyLog.acceptor })
-    this.#change(member, (before) => (isStaged ? stage(before, change) : changeMembers(before, [change])), nowMs)
+    this.#change(
+      member,
+      (before) => (isManualJoin ? addWaiting(before, change) : changeMembers(before, [change])),
+      nowMs,
+    )
   }
 
   /**
@@ -238,7 +243,7 @@ export class MemberLifecycle {
     return members.find(({ nodeId }) => nodeId === replaces) ?? memberNamed(members, replaces)
   }
 
-  #joining(member: Member, joiner: NewMember): StageableChange {
+  #joining(member: Member, joiner: NewMember): JoinChange {
     const leaver = this.#memberToReplace(member.topology!.members)?.nodeId
     if (leaver === undefined) return { type: 'join', ...joiner }
     return { type: 'replace', leaver, isDown: !member.isAlive(leaver), joiner }

@@ -5,17 +5,12 @@
 import { SunwiseError } from '../../base/errors.ts'
 import type { Topology } from '../../cluster/topology/topology.ts'
 
-type Nodes = Pick<Topology, 'members' | 'staged'>
-
-/** Returns the nodes that join when the planned changes are committed. */
-export function waitingNodesOf({ staged }: Pick<Topology, 'staged'>) {
-  return staged.flatMap((each) => (each.type === 'join' ? each : each.type === 'replace' ? each.joiner : []))
-}
+type Nodes = Pick<Topology, 'members' | 'waiting'>
 
 /** Replaces the id of each member or waiting node that has a name. */
-export function withNames(text: string, { members, staged }: Nodes): string {
+export function withNames(text: string, { members, waiting }: Nodes): string {
   return text.replace(/\b[0-9a-f]{16}\b/g, (id) => {
-    return [...members, ...waitingNodesOf({ staged })].find(({ nodeId }) => nodeId === id)?.name ?? id
+    return [...members, ...waiting].find(({ nodeId }) => nodeId === id)?.name ?? id
   })
 }
 

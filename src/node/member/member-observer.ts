@@ -128,7 +128,7 @@ export class MemberObserver implements MemberView {
     if (member === undefined) return alone()
     // The members as of the request: one that joins meanwhile was not asked, and is not down.
     const topology = member.topology!
-    const { members, partitions, epoch, staged } = topology
+    const { members, partitions, epoch, waiting } = topology
     const reports = await gatherAt(member, sinceMs)
     this.#remember(reports)
     const atMs = this.clock.epochMs()
@@ -153,7 +153,7 @@ export class MemberObserver implements MemberView {
       nodes: members.some(({ nodeId }) => nodeId === this.#options.nodeId) ? nodes : [...nodes, ...alone().nodes],
       findings,
       receivers: new Set(moving.flatMap(({ old, new: added }) => added.filter((nodeId) => !old.includes(nodeId)))),
-      planned: staged.length,
+      waiting: waiting.length,
     }
   }
 

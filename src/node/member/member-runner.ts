@@ -479,11 +479,11 @@ export class MemberRunner {
   }
 
   #requestAdmission(admitted: ConstructorParameters<typeof Admission>[0]['admitted']): Admission {
-    const { node, name, zone, weight = 1, isStaged = false } = this.#options
+    const { node, name, zone, weight = 1, isManualJoin = false } = this.#options
     return new Admission({
       clusterId: node.identity.clusterId,
-      // A staged node waits until an operator admits it.
-      placement: isStaged ? undefined : { weight, zone, ...(name === undefined ? {} : { name }) },
+      // With a manual join, the node waits until an operator adds it.
+      placement: isManualJoin ? undefined : { weight, zone, ...(name === undefined ? {} : { name }) },
       seeds: this.#seeds,
       random: new HostRandom(),
       send: (address, bytes) => this.#peers?.send(address, admissionMessage(bytes), 'bulk'),

@@ -38,7 +38,7 @@ function queryRoute(operationId: string, about: ClusterSubject, summary: string)
   return {
     operationId,
     method: 'GET',
-    path: about === 'plan' ? '/v1/cluster/plan' : `/v1/${about}`,
+    path: `/v1/${about}`,
     access: 'monitor',
     summary,
     responses: { 200: jsonResponse('The current view of this node', documents[about]) },
@@ -70,13 +70,13 @@ const explainKey: Route = {
 
 type Fields = {
   readonly nodeId: string
+  readonly nodeIds: readonly string[]
   readonly by: string
   readonly force?: boolean
   readonly weight?: number
   readonly zone?: string
   readonly replicationFactor: number
   readonly mode?: ChangeMode
-  readonly plan?: string
 }
 
 const nodeIdSchema = {
@@ -86,6 +86,13 @@ const nodeIdSchema = {
 }
 const fieldSchemas: Readonly<Record<keyof Fields, Schema>> = {
   nodeId: nodeIdSchema,
+  nodeIds: {
+    type: 'array',
+    items: nodeIdSchema,
+    minItems: 1,
+    maxItems: Limits.clusterMembersMax,
+    description: 'a list of node ids, each of sixteen hexadecimal digits',
+  },
   by: nodeIdSchema,
   force: flag,
   weight: { type: 'number', minimum: 0.01, maximum: 100, description: 'a number from 0.01 to 100' },
@@ -101,7 +108,6 @@ const fieldSchemas: Readonly<Record<keyof Fields, Schema>> = {
     description: `an integer from 1 to ${Limits.replicasMax}`,
   },
   mode: { enum: changeModes, description: changeModes.join(', ') },
-  plan: { type: 'string', pattern: '^[0-9a-f]{16}$', description: 'the "plan" value from /v1/cluster/plan' },
 }
 
 /** Declares `POST /v1/cluster/{name}`. */
@@ -129,11 +135,10 @@ function changeRoute(route: {
   }
 }
 
-/** @throws SunwiseError `UNPROCESSABLE` if the change cannot have this mode */
+/** @throws SunwiseError `UNPROCESSABLE` if several nodes are removed by force */
 function memberChange(intent: MemberIntent, mode: ChangeMode = 'now'): ClusterChange {
-  const isForced = intent.type === 'remove' && intent.force
-  if (mode === 'stage' && (intent.type === 'stay' || isForced))
-    throw new SunwiseError('UNPROCESSABLE', `"${intent.type}"${isForced ? ' with force' : ''} cannot be staged`)
+  if (intent.type === 'remove' && intent.force && intent.nodeIds.length > 1)
+    throw new SunwiseError('UNPROCESSABLE', 'Cannot remove several nodes by force: remove one at a time')
   return { type: 'member', intent, mode }
 }
 
@@ -141,7 +146,6 @@ export const clusterRoutes: readonly Route[] = [
   queryRoute('getCluster', 'cluster', 'Returns the members, and whether data moves'),
   queryRoute('getRing', 'ring', 'Returns the replicas of every partition'),
   explainKey,
-  queryRoute('getClusterPlan', 'plan', 'Returns the staged changes, what they move, and their risks'),
   changeRoute({
     operationId: 'foundCluster',
     name: 'init',
@@ -151,17 +155,17 @@ export const clusterRoutes: readonly Route[] = [
   changeRoute({
     operationId: 'joinCluster',
     name: 'join',
-    summary: 'Adds a waiting node, or the node that gets the request',
-    optional: ['nodeId', 'mode'],
-    changeOf: ({ nodeId, mode }) => memberChange({ type: 'join', nodeId }, mode),
+    summary: 'Adds waiting nodes, or the node that gets the request',
+    optional: ['nodeIds', 'mode'],
+    changeOf: ({ nodeIds, mode }) => memberChange({ type: 'join', nodeIds }, mode),
   }),
   changeRoute({
     operationId: 'leaveCluster',
     name: 'leave',
-    summary: 'Lets a node hand over its data and leave, or cancels its join',
-    required: ['nodeId'],
+    summary: 'Lets nodes hand over their data and leave, or cancels their joins',
+    required: ['nodeIds'],
     optional: ['mode'],
-    changeOf: ({ nodeId, mode }) => memberChange({ type: 'leave', nodeId }, mode),
+    changeOf: ({ nodeIds, mode }) => memberChange({ type: 'leave', nodeIds }, mode),
   }),
   changeRoute({
     operationId: 'stayInCluster',
@@ -190,10 +194,10 @@ export const clusterRoutes: readonly Route[] = [
   changeRoute({
     operationId: 'removeFromCluster',
     name: 'remove',
-    summary: 'Removes a lost node. With `force`, even if it had the only copy of some keys',
-    required: ['nodeId'],
+    summary: 'Removes lost or waiting nodes. With `force` one node, even if it had the only copy of some keys',
+    required: ['nodeIds'],
     optional: ['force', 'mode'],
-    changeOf: ({ nodeId, force = false, mode }) => memberChange({ type: 'remove', nodeId, force }, mode),
+    changeOf: ({ nodeIds, force = false, mode }) => memberChange({ type: 'remove', nodeIds, force }, mode),
   }),
   changeRoute({
     operationId: 'setReplicationFactor',
@@ -208,20 +212,6 @@ export const clusterRoutes: readonly Route[] = [
     name: 'recover',
     summary: 'Gives barred voters their votes back, and keeps all members',
     changeOf: () => ({ type: 'recover' }),
-  }),
-  changeRoute({
-    operationId: 'commitClusterPlan',
-    name: 'commit',
-    summary: 'Commits the staged changes',
-    optional: ['plan'],
-    changeOf: ({ plan }) => ({ type: 'commit', plan }),
-  }),
-  changeRoute({
-    operationId: 'clearClusterPlan',
-    name: 'clear',
-    summary: 'Drops the staged changes, or those of one node',
-    optional: ['nodeId'],
-    changeOf: ({ nodeId }) => ({ type: 'clear', nodeId }),
   }),
   {
     operationId: 'repair',

@@ -37,7 +37,7 @@ const cluster = named(
       voters: { type: 'array', items: text },
       barred: object({ voters: { type: 'array', items: text }, why: text }, ['voters', 'why']),
       members: { type: 'array', items: node },
-      planned: objects,
+      waiting: objects,
     },
     ['clusterId', 'epoch', 'nodeId', 'isAtRest', 'voters', 'members'],
   ),
@@ -72,7 +72,6 @@ const plan = named(
   object(
     {
       epoch: integer,
-      plan: text,
       changes: { type: 'array', items: { type: 'object' } },
       isPossible: { type: 'boolean' },
       isSafe: { type: 'boolean' },
@@ -133,4 +132,4 @@ const status = named('Status', object(statusFields, Object.keys(statusFields)))
 
 const changed = { anyOf: [object({ epoch: integer, clusterId: text, blocked }, ['epoch']), plan] }
 
-export const documents = { cluster, ring, explanation, plan, status, repair, changed }
+export const documents = { cluster, ring, explanation, status, repair, changed }

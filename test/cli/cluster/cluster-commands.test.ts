@@ -30,7 +30,6 @@ const other = {
 const joiner = { nodeId: 'cc00000000000000', name: 'db3', address: '127.0.0.1:7073', weight: 1, zone: 'b' }
 const plan = {
   epoch: 7,
-  plan: '1122334455667788',
   changes: [{ type: 'join', ...joiner }],
   isPossible: true,
   isSafe: true,
@@ -60,7 +59,8 @@ const documents: Documents = {
     isAtRest: true,
     movesLeft: 0,
     members: [member, other],
-    planned: plan.changes,
+    waiting: [joiner],
+    replicationFactor: 3,
   },
   'GET /v1/ring': {
     epoch: 7,
@@ -72,7 +72,6 @@ const documents: Documents = {
     })),
   },
   'GET /v1/explain/default/YS9i': explained,
-  'GET /v1/cluster/plan': plan,
 }
 
 const serving = (replaced: Documents = {}): FakeServer => new FakeServer({ ...documents, ...replaced })
@@ -81,6 +80,7 @@ test('cluster members, ring and explain print the data of the node, with names',
   await using stand = serving()
   const members = await stand.print('cluster', 'members')
   assert.match(members, /^- +00000000000000aa {2}127\.0\.0\.1:7071 {2}- +1 +normal {2}up {2,}yes {4}1024/m)
+  assert.match(members, /^db3 .* waiting +- +no +0/m)
   assert.match(members, /^db2 {3}00000000000000bb .* down {2}no/m)
   assert.match(await stand.print('cluster', 'ring'), /\n2 +00000000000000aa db2 +- +0-1\n1 +db2 +db3 +2\n/)
   assert.deepEqual(JSON.parse(await stand.print('cluster', 'explain', 'a/b', '-o', 'json')), explained)
@@ -97,7 +97,7 @@ test('cluster members, ring and explain print the data of the node, with names',
 
 test('cluster commands print what blocks a change and how to unblock it', async () => {
   const blocked = { partitions: 5, nodes: ['bb'], why: '5 of 9 partitions cannot move while bb is down; start it' }
-  const changes = ['join', 'leave', 'stay', 'replace', 'remove', 'adjust', 'commit', 'clear']
+  const changes = ['join', 'leave', 'stay', 'replace', 'remove', 'adjust', 'replicas']
   const changed = Object.fromEntries(changes.map((name) => [`POST /v1/cluster/${name}`, { epoch: 8, blocked }]))
   await using stand = serving(changed)
   const { nodeId } = member
@@ -108,36 +108,36 @@ test('cluster commands print what blocks a change and how to unblock it', async 
     ['replace', nodeId, 'cc'],
     ['remove', nodeId],
     ['adjust', nodeId, '--weight', '2'],
-    ['commit'],
-    ['clear'],
+    ['replicas', '5'],
   ]) {
     assert.match(await stand.print('cluster', ...words), /^waiting: 5 of 9 partitions cannot .* start it$/m)
   }
 })
 
-test('cluster accepts members by name, id, id prefix or address, and stages with --staged', async () => {
+test('cluster accepts members by name, id, id prefix or address, also several at once', async () => {
   await using stand = serving()
   const { nodeId } = member
   assert.match(await stand.print('cluster', 'leave', nodeId), /epoch 8/)
-  const staged = await stand.print('cluster', 'leave', other.address, '--staged')
-  assert.ok(staged.startsWith('db2 leaves, '), staged)
+  const both = await stand.print('cluster', 'leave', other.address, nodeId)
+  assert.ok(both.startsWith(`db2, ${nodeId} leave, `), both)
   await stand.print('cluster', 'remove', nodeId, '--force')
   await stand.print('cluster', 'replace', nodeId, 'cc')
   await stand.print('cluster', 'stay', 'db2')
   await stand.print('cluster', 'adjust', nodeId, '--weight', '1.5', '--zone', 'b')
   await stand.print('cluster', 'add')
   await stand.print('cluster', 'add', 'db3')
-  await stand.print('cluster', 'clear')
+  await stand.print('cluster', 'replicas', '5')
+  assert.equal(await stand.print('cluster', 'replicas'), '3\n')
   assert.deepEqual(stand.bodies, [
-    `/v1/cluster/leave {"nodeId":"${nodeId}","mode":"now"}`,
-    `/v1/cluster/leave {"nodeId":"${other.nodeId}","mode":"stage"}`,
-    `/v1/cluster/remove {"nodeId":"${nodeId}","force":true,"mode":"now"}`,
+    `/v1/cluster/leave {"nodeIds":["${nodeId}"],"mode":"now"}`,
+    `/v1/cluster/leave {"nodeIds":["${other.nodeId}","${nodeId}"],"mode":"now"}`,
+    `/v1/cluster/remove {"nodeIds":["${nodeId}"],"force":true,"mode":"now"}`,
     `/v1/cluster/replace {"nodeId":"${nodeId}","by":"${joiner.nodeId}","mode":"now"}`,
     `/v1/cluster/stay {"nodeId":"${other.nodeId}","mode":"now"}`,
     `/v1/cluster/adjust {"nodeId":"${nodeId}","weight":1.5,"zone":"b","mode":"now"}`,
     '/v1/cluster/join {"mode":"now"}',
-    `/v1/cluster/join {"nodeId":"${joiner.nodeId}","mode":"now"}`,
-    '/v1/cluster/clear {}',
+    `/v1/cluster/join {"nodeIds":["${joiner.nodeId}"],"mode":"now"}`,
+    '/v1/cluster/replicas {"replicationFactor":5,"mode":"now"}',
   ])
   for (const [word, reason] of [
     ['00', /More than one node matches "00"/],
@@ -159,20 +159,19 @@ test('cluster accepts members by name, id, id prefix or address, and stages with
   assert.match(terminal.errorText, /Did you mean --force\?/)
 })
 
-test('cluster plan prints moves and duration, and commit applies the plan that was shown', async () => {
-  await using stand = serving()
-  const text = await stand.print('cluster', 'plan')
-  assert.match(text, /^db3 joins \(127\.0\.0\.1:7073, weight 1 in zone b\)\n/)
+test('cluster add --dry-run prints moves and duration, and changes nothing', async () => {
+  await using stand = serving({ preview: plan })
+  const text = await stand.print('cluster', 'add', 'db3', '--dry-run')
+  assert.match(text, /^db3 +0 +341 +341 /m)
   assert.match(text, /1,024 partition replicas move, about 3\.0 GiB in about 1m05s\nno risks found\n$/)
-  assert.deepEqual(JSON.parse(await stand.print('cluster', 'plan', '-o', 'json')), plan)
-  await stand.print('cluster', 'commit')
-  assert.deepEqual(stand.bodies, ['/v1/cluster/commit {"plan":"1122334455667788"}'])
+  assert.deepEqual(JSON.parse(await stand.print('cluster', 'add', 'db3', '--dry-run', '-o', 'json')), plan)
+  assert.deepEqual(stand.bodies, [])
 })
 
 test('cluster requires --yes or a typed yes before it makes a risky change', async () => {
-  await using stand = serving({ preview: { isPossible: true, risks }, 'GET /v1/cluster/plan': { ...plan, risks } })
+  await using stand = serving({ preview: { isPossible: true, risks } })
   const leave = ['cluster', 'leave', member.nodeId]
-  for (const words of [leave, ['cluster', 'commit'], ['cluster', 'remove', member.nodeId, '--force']]) {
+  for (const words of [leave, ['cluster', 'replicas', '2'], ['cluster', 'remove', member.nodeId, '--force']]) {
     const { code, terminal } = await stand.run(words)
     assert.equal(code, 2)
     assert.match(terminal.errorText, /risk: 2 of 3 nodes would be left\n.*pass --yes/)

@@ -16,9 +16,9 @@ const nonce = Uint8Array.from({ length: 16 }, (_, index) => 0xf0 + index)
 const random = { fill: (into: Uint8Array): void => into.set(nonce), u32: () => 0 }
 
 const clusterOf = (founder: string): string => Buffer.from(founder).toString('hex').padStart(16, 'c')
-/** The node named "staged" waits to be admitted, so it has no placement. */
+/** The node named "manual" waits to be admitted, so it has no placement. */
 const placementOf = (name: string): FounderPlacement | undefined =>
-  name === 'staged' ? undefined : { name, weight: 2, zone: `zone ${name}` }
+  name === 'manual' ? undefined : { name, weight: 2, zone: `zone ${name}` }
 
 /** Nodes that list each other as seeds. Messages arrive at once, unless the receiver is down. */
 class Waiting {
@@ -99,7 +99,7 @@ test('Admission requires a majority of the listed nodes to found a cluster', () 
 })
 
 test('Admission gives the founder the other initial members with their names, weights and zones', () => {
-  const waiting = new Waiting('a', 'b', 'staged')
+  const waiting = new Waiting('a', 'b', 'manual')
   const found: unknown[] = []
   waiting.nodes.get('a:1')!.claim(0, (error, others) => found.push(error, others))
   assert.deepEqual(found, [undefined, [{ nodeId: 'b', address: 'b:1', name: 'b', weight: 2, zone: 'zone b' }]])

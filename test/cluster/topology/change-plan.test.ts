@@ -1,24 +1,18 @@
-/** Checks that plans predict the outcome, and that only reviewed staged changes are committed. */
+/** Checks that plans predict the outcome. */
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SeededRandom } from '../../../src/base/seeded-random.ts'
 import {
   type ChangePlan,
-  commitStaged,
   forceRisks,
   planOf,
   planOfReplicationFactor,
-  type StageableChange,
-  stage,
-  unstage,
 } from '../../../src/cluster/topology/change-plan.ts'
-import { beginMoves, movesLeft, stageOfMoves } from '../../../src/cluster/topology/moves.ts'
+import { beginMoves, stageOfMoves } from '../../../src/cluster/topology/moves.ts'
 import type { Placement } from '../../../src/cluster/topology/placement.ts'
 import { isRefusal, type Refusal, stages, type Topology } from '../../../src/cluster/topology/topology.ts'
-import { digestOfStaged } from '../../../src/cluster/topology/topology-codec.ts'
-import { changeMembers, forceRemove, type MemberChange } from '../../../src/cluster/topology/transitions.ts'
-import { Limits } from '../../../src/config.ts'
+import { changeMembers, type MemberChange } from '../../../src/cluster/topology/transitions.ts'
 import { putBucket } from './bucket-changes.ts'
 import { movedReplicas } from './moved-replicas.ts'
 import { isAtRest } from './step-invariants.ts'
@@ -35,7 +29,7 @@ import {
   withFactor,
 } from './topology-fixture.ts'
 
-const leave = (node: number): StageableChange => ({ type: 'leave', nodeId: idOf(node) })
+const leave = (node: number): MemberChange => ({ type: 'leave', nodeId: idOf(node) })
 const isUp = (): boolean => true
 
 function planned(topology: Topology, changes: readonly MemberChange[], isAlive: (nodeId: string) => boolean = isUp) {
@@ -73,8 +67,9 @@ test('planOf() counts the replicas that will move', () => {
     plan.nodes.filter(({ receives }) => receives > 0).map(({ nodeId }) => nodeId),
     [idOf(5)],
   )
-  assert.equal(planned(before, []).replicasToMove, 0)
-  assert.equal(planned(after, []).replicasToMove, plan.replicasToMove, 'Moves that are already planned are counted')
+  const readdress = [{ type: 'adjust', nodeId: idOf(0), address: 'other:1' }] as const
+  assert.equal(planned(before, readdress).replicasToMove, 0)
+  assert.equal(planned(after, readdress).replicasToMove, plan.replicasToMove, 'Moves that are already planned count')
   assert.ok(isRefusal(planOf(before, [leave(6)], isUp)))
 })
 
@@ -120,83 +115,7 @@ test('forceRisks() reports which data may be lost with a node', () => {
 })
 
 const codeOf = (outcome: Topology | Refusal): string => (isRefusal(outcome) ? outcome.refused : 'accepted')
-const staged = (topology: Topology, ...changes: readonly StageableChange[]): Topology =>
-  changes.reduce((present, change) => stepped(present, (before) => stage(before, change)), topology)
-const join = (node: number): StageableChange => ({ type: 'join', ...memberOf(node) })
 const idsOf = ({ members }: Topology): readonly string[] => members.map(({ nodeId }) => nodeId)
-
-test('Staging: staged changes move nothing, and are committed together in one step', () => {
-  const before = clusterOf(4, 64)
-  const waiting = staged(before, join(5), leave(1), { type: 'adjust', nodeId: idOf(2), weight: 2 })
-  assert.equal(movesLeft(waiting), 0)
-  assert.deepEqual(idsOf(waiting), idsOf(before))
-  assert.equal(waiting.staged.length, 3)
-  const committed = stepped(waiting, commitStaged)
-  assert.deepEqual(committed.staged, [])
-  const together: readonly MemberChange[] = [joinOf(5), leave(1), { type: 'adjust', nodeId: idOf(2), weight: 2 }]
-  const requested = stepped(before, (topology) => changeMembers(topology, together))
-  assert.deepEqual(
-    committed.partitions.map((partition) => partition.new),
-    requested.partitions.map((partition) => partition.new),
-  )
-  assert.deepEqual(idsOf(settled(committed)), [0, 2, 3, 5].map(idOf))
-})
-
-test('Staging: changes of one node are merged, and changes without effect are dropped', () => {
-  const before = clusterOf(3)
-  const adjust = (part: object): StageableChange => ({ type: 'adjust', nodeId: idOf(1), ...part })
-  const both = staged(before, adjust({ weight: 2 }), leave(2), adjust({ zone: 'b' }))
-  assert.deepEqual(
-    both.staged[0],
-    { type: 'adjust', nodeId: idOf(1), weight: 2, zone: 'b' },
-    'Two adjustments of one node are combined',
-  )
-  const back = staged(both, adjust({ weight: 1, zone: '' }))
-  assert.deepEqual(
-    back.staged.map(({ type }) => type),
-    ['leave'],
-  )
-  assert.equal(codeOf(stage(back, adjust({ weight: 1 }))), 'NO_CHANGE')
-  assert.equal(codeOf(stage(back, leave(2))), 'NO_CHANGE')
-  const replaced = staged(back, join(4), { type: 'replace', leaver: idOf(2), joiner: memberOf(4) })
-  assert.deepEqual(
-    replaced.staged.map(({ type }) => type),
-    ['replace'],
-    'Both nodes had a change of their own before',
-  )
-})
-
-test('Staging: a commit fails if the plan has changed since it was shown', () => {
-  const waiting = staged(clusterOf(3), join(4))
-  const seen = digestOfStaged(waiting)
-  const later = staged(waiting, leave(0))
-  assert.equal(codeOf(commitStaged(later, seen)), 'PLAN_CHANGED')
-  assert.equal(codeOf(commitStaged(later, digestOfStaged(later))), 'accepted')
-  // Other changes of the cluster do not matter.
-  const other = stepped(waiting, (before) =>
-    changeMembers(before, [{ type: 'adjust', nodeId: idOf(1), address: 'b:1' }]),
-  )
-  assert.equal(codeOf(commitStaged(other, seen)), 'accepted')
-})
-
-test('Staging: impossible changes are refused at once, and obsolete ones are dropped', () => {
-  const before = clusterOf(3)
-  assert.equal(codeOf(stage(before, join(1))), 'MEMBER_EXISTS')
-  assert.equal(codeOf(stage(before, leave(5))), 'MEMBER_UNKNOWN')
-  assert.equal(codeOf(stage(staged(before, leave(0), leave(1)), leave(2))), 'LAST_MEMBER')
-  assert.equal(codeOf(commitStaged(before)), 'NOTHING_STAGED')
-  assert.equal(codeOf(unstage(before)), 'NOTHING_STAGED')
-  const waiting = staged(before, leave(0), join(4))
-  assert.equal(codeOf(unstage(waiting, idOf(1))), 'NOTHING_STAGED')
-  assert.equal(stepped(waiting, (topology) => unstage(topology, idOf(0))).staged.length, 1)
-  assert.equal(stepped(waiting, (topology) => unstage(topology)).staged.length, 0)
-  const gone = stepped(waiting, (topology) => forceRemove(topology, idOf(0)))
-  const joined = stepped(gone, (topology) => changeMembers(topology, [joinOf(4)]))
-  assert.deepEqual([gone.staged.length, joined.staged.length], [1, 0])
-  let full = before
-  for (let node = 0; node < Limits.stagedChangesMax; node++) full = staged(full, join(10 + node))
-  assert.equal(codeOf(stage(full, leave(0))), 'TOO_MANY_CHANGES')
-})
 
 test('Taking back: a reverted join or leave restores the members and aborts unread moves', () => {
   const before = clusterOf(4, 64)

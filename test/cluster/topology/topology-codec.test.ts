@@ -17,7 +17,6 @@ import {
   decodeTopology,
   digestOf,
   digestOfBytes,
-  digestOfStaged,
   encodeDelta,
   encodeTopology,
 } from '../../../src/cluster/topology/topology-codec.ts'
@@ -45,7 +44,6 @@ test('Topology codec: the digest does not depend on the order of fields in objec
   const other = reversed(topology)
   assert.notEqual(JSON.stringify(other), JSON.stringify(topology))
   assert.equal(digestOf(other), digestOf(topology))
-  assert.equal(digestOfStaged(other), digestOfStaged(topology))
   assert.deepEqual(deltaOf(reversed(created(2)), other), deltaOf(created(2), topology))
 })
 
@@ -101,8 +99,8 @@ test('Topology codec: the longest lists and texts fit the limits of the codec', 
     const name = index === 0 ? 'default' : String(index).padEnd(Limits.bucketNameBytesMax, 'b')
     return { ...base.buckets[0]!, ...limits, id: index + 1, name }
   })
-  const staged = Array.from({ length: Limits.stagedChangesMax }, (_, node) => {
-    return { type: 'replace', leaver: idOf(node), isDown: true, joiner: nodeOf(members.length + node) } as const
+  const waiting = Array.from({ length: Limits.waitingNodesMax }, (_, node) => {
+    return { ...nodeOf(members.length + node), replaces: idOf(node) }
   })
   const changes = Array(Limits.topologyChangesMax).fill(idOf(0))
   const users = Array.from({ length: Limits.usersMax }, (_, index) => ({
@@ -118,7 +116,7 @@ test('Topology codec: the longest lists and texts fit the limits of the codec', 
     createdAtMs: Number.MAX_SAFE_INTEGER,
     hash: 'h'.repeat(64),
   }))
-  const topology = { ...base, members, buckets, users, tokens, staged, changes, nextBucketId: buckets.length + 1 }
+  const topology = { ...base, members, buckets, users, tokens, waiting, changes, nextBucketId: buckets.length + 1 }
   const bytes = encodeTopology(topology)
   assert.deepEqual(decodeTopology(bytes), topology)
   const largest = bytes.length + Limits.partitionsMax * 32

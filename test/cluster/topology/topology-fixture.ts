@@ -2,7 +2,6 @@
 
 import assert from 'node:assert/strict'
 import type { SeededRandom } from '../../../src/base/seeded-random.ts'
-import { commitStaged, type StageableChange, stage, unstage } from '../../../src/cluster/topology/change-plan.ts'
 import { invariantsOf } from '../../../src/cluster/topology/invariants.ts'
 import { abortMoves, advanceMoves, beginMoves, stageOfMoves } from '../../../src/cluster/topology/moves.ts'
 import { isRefusal, type Refusal, signed, type Topology } from '../../../src/cluster/topology/topology.ts'
@@ -15,6 +14,7 @@ import {
   type MemberChange,
   type NewMember,
 } from '../../../src/cluster/topology/transitions.ts'
+import { addWaiting, dropWaiting, type JoinChange } from '../../../src/cluster/topology/waiting-nodes.ts'
 import { deleteBucket, putBucket } from './bucket-changes.ts'
 import { stepInvariantsOf } from './step-invariants.ts'
 
@@ -83,25 +83,27 @@ export function withFactor(topology: Topology, factor: number): Topology {
   return settled(stepped(topology, (before) => changeReplicationFactor(before, factor)))
 }
 
-/** Two members, one of them joining, one partition of each kind, and staged changes. */
+/** Two members, one of them joining, one partition of each kind, and a waiting node. */
 export function goldenTopology(): Topology {
   const joined = stepped(created(2), (before) =>
     changeMembers(before, [{ type: 'join', ...memberOf(1, 'b'), acceptor: '000000eff0f1f2f3' }]),
   )
   const moving = stepped(signed(joined, '1122334455667788'), (before) => beginMoves(before, 1))
-  const staged = [
-    { type: 'adjust', nodeId: idOf(0), weight: 2, zone: 'c' },
-    { type: 'join', ...memberOf(2), weight: 1, zone: '', acceptor: undefined },
-    { type: 'leave', nodeId: idOf(1), isDown: true },
-  ] as const
+  const waiting = [{ ...memberOf(2), weight: 1, zone: '', acceptor: undefined, replaces: idOf(0) }]
   const members = moving.members.with(0, { ...moving.members[0]!, name: 'db1' })
   const users = [
     { name: 'app', role: 'read', buckets: ['x'], passwordHash: 'p' },
     { name: 'root', role: 'admin', buckets: undefined, passwordHash: 'q' },
   ] as const
   const tokens = [{ id: '0102030405060708', user: 'app', description: 'd', createdAtMs: 5, hash: 't' }]
-  const waiting = { ...moving, members, staged, users, tokens }
-  return given(putBucket(waiting, 'x', { w: 1, conflict: 'lww', durability: 'os', ttlMs: 1000 }))
+  return given(
+    putBucket({ ...moving, members, waiting, users, tokens }, 'x', {
+      w: 1,
+      conflict: 'lww',
+      durability: 'os',
+      ttlMs: 1000,
+    }),
+  )
 }
 
 /** Returns the topology with the acceptor ids of its members. */
@@ -155,16 +157,14 @@ export function drawnChange(topology: Topology, random: SeededRandom, nodes = 7)
       return (before) => changeMembers(before, [{ type: 'stay', nodeId }])
     case 11: {
       const joiner = memberOf(random.below(nodes), zone)
-      const change = random.pick<StageableChange>([
+      const change = random.pick<JoinChange>([
         { type: 'join', ...joiner },
-        { type: 'leave', nodeId, isDown },
         { type: 'replace', leaver: nodeId, joiner },
-        { type: 'adjust', nodeId, weight, zone },
       ])
-      return (before) => stage(before, change)
+      return (before) => addWaiting(before, change)
     }
     case 12:
-      return random.chance(1, 4) ? (before) => unstage(before, nodeId) : (before) => commitStaged(before)
+      return (before) => dropWaiting(before, [nodeId])
     default: {
       const count = random.between(1, 8)
       return nextMove(topology, count) ?? ((before) => changeMembers(before, [joinOf(node, zone)]))

@@ -20,14 +20,17 @@ test('Commands operate a cluster of applications through --data-dir, and show no
   }
   await using one = await open({ ...options, dir: join(root, 'one'), name: 'one', peer: '127.0.0.1:0' })
   const aborted = new AbortController()
-  const joining = { join: [one.peerAddress!], staged: true, signal: aborted.signal }
+  const joining = { join: [one.peerAddress!], manualJoin: true, signal: aborted.signal }
   const opening = open({ ...options, ...joining, dir: join(root, 'two'), name: 'two' })
   await using held = new AsyncDisposableStack()
   held.defer(async () => {
     aborted.abort()
     await (await opening.catch(() => undefined))?.close()
   })
-  await until('the plan names the waiting node', async () => /^two joins/.test(await shown('cluster plan')))
+  await until('the node waits', async () =>
+    /^two .* waiting /m.test((await succeed(`cluster members ${local}`)).output),
+  )
+  assert.match(await shown('cluster add two --dry-run'), /^two +0 +1024 /m)
   assert.match(await shown('cluster add two'), /^two joins/)
   const two = await opening
   assert.match(await shown('status --wait 50s'), /^All is well.*\n\nname .*\none +up .*\ntwo +up /)

@@ -218,7 +218,7 @@ test('Changes that are requested at a member without a majority (slow)', async (
     const isDown = ({ isAlive }: { isAlive: boolean }): boolean => !isAlive
     await until('it is alone', async () => (await cluster()).members.filter(isDown).length === 2)
     const { epoch } = await cluster()
-    const removal = { nodeId: fixture.server('b').nodeId, force: true }
+    const removal = { nodeIds: [fixture.server('b').nodeId], force: true }
     for (const mode of ['preview', 'now']) {
       const line = `POST /v1/cluster/remove ${JSON.stringify({ ...removal, mode })}`
       const { code, detail } = await fixture.call('c', bearer, line)

@@ -35,7 +35,7 @@ function createBuckets({ buckets }: Harness): void {
 const lowestRoles: Readonly<Record<Exclude<Role, 'admin'> | 'public', string>> = {
   public: 'getLiveness getReadiness getConsole getConsoleScript getConsoleStyles getConsoleIcon',
   monitor: `getMetrics getVersion getLimits getOpenApi listBuckets getBucket listTokens getMe
-    getCluster getRing getClusterPlan getStatus`,
+    getCluster getRing getStatus`,
   read: 'getKey headKey listKeys batch transaction explainKey',
   write: 'putKey changeKey deleteKey clearKeys',
 }

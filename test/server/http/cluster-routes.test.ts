@@ -41,12 +41,11 @@ test('Cluster routes query the node, and return 409 on a standalone node', async
   }
 })
 
-test('The plan route queries the node, and POST /v1/repair needs no body', async () => {
+test('POST /v1/repair needs no body', async () => {
   const cluster = new DoorDouble()
   await using harness = await Harness.start({ cluster })
-  await harness.json('GET', '/v1/cluster/plan')
   assert.equal((await harness.call('POST', '/v1/repair')).status, 200)
-  assert.deepEqual(cluster.requested, [{ about: 'plan' }, { type: 'repair' }])
+  assert.deepEqual(cluster.requested, [{ type: 'repair' }])
 })
 
 test('GET /v1/status works without a cluster, and takes only a time as `since`', async () => {
@@ -61,17 +60,17 @@ test('Cluster changes are validated before the node is queried', async () => {
   await using harness = await Harness.start({ cluster })
   const by = 'fedcba9876543210'
   for (const [path, body, reason] of [
-    ['leave', { nodeId: 'short' }, /sixteen hexadecimal digits/],
+    ['leave', { nodeIds: ['short'] }, /sixteen hexadecimal digits/],
     ['leave', {}, /needs nodeId/],
-    ['leave', { nodeId, force: true }, /no field 'force'/],
-    ['leave', { nodeId, mod: 'now' }, /did you mean 'mode'/],
-    ['remove', { nodeId, force: 1 }, /true or false/],
-    ['remove', { nodeId, force: true, mode: 'stage' }, /cannot be staged/],
+    ['leave', { nodeIds: [nodeId], force: true }, /no field 'force'/],
+    ['leave', { nodeIds: [nodeId], mod: 'now' }, /did you mean 'mode'/],
+    ['remove', { nodeIds: [nodeId], force: 1 }, /true or false/],
+    ['remove', { nodeIds: [nodeId, by], force: true }, /one at a time/],
     ['remove', [nodeId], /JSON object/],
     ['replace', { nodeId }, /needs by/],
     ['adjust', { nodeId, weight: 0 }, /from 0.01 to 100/],
     ['adjust', { nodeId, zone: 'a b' }, /up to 64/],
-    ['commit', { plan: 'all' }, /cluster\/plan/],
+    ['replicas', { replicationFactor: 6 }, /from 1 to 5/],
   ] as const) {
     const response = await harness.call('POST', `/v1/cluster/${path}`, post(body))
     assert.equal(response.status, 422, JSON.stringify(body))
@@ -79,24 +78,22 @@ test('Cluster changes are validated before the node is queried', async () => {
   }
   assert.deepEqual(cluster.requested, [])
   const changes = [
-    ['join', {}, { type: 'join', nodeId: undefined }, 'now'],
-    ['leave', { nodeId }, { type: 'leave', nodeId }, 'now'],
+    ['join', {}, { type: 'join', nodeIds: undefined }, 'now'],
+    ['leave', { nodeIds: [nodeId] }, { type: 'leave', nodeIds: [nodeId] }, 'now'],
     ['stay', { nodeId, mode: 'preview' }, { type: 'stay', nodeId }, 'preview'],
-    ['remove', { nodeId, force: true }, { type: 'remove', nodeId, force: true }, 'now'],
-    ['replace', { nodeId, by, mode: 'stage' }, { type: 'replace', nodeId, by }, 'stage'],
+    ['remove', { nodeIds: [nodeId], force: true }, { type: 'remove', nodeIds: [nodeId], force: true }, 'now'],
+    ['replace', { nodeId, by, mode: 'preview' }, { type: 'replace', nodeId, by }, 'preview'],
     ['adjust', { nodeId, weight: 2 }, { type: 'adjust', nodeId, weight: 2, zone: undefined }, 'now'],
   ] as const
   for (const [path, body] of changes)
     assert.equal((await harness.call('POST', `/v1/cluster/${path}`, post(body))).status, 200, path)
-  assert.equal((await harness.call('POST', '/v1/cluster/commit')).status, 200)
-  assert.equal((await harness.call('POST', '/v1/cluster/clear', post({ nodeId }))).status, 200)
+  assert.equal((await harness.call('POST', '/v1/cluster/replicas', post({ replicationFactor: 5 }))).status, 200)
   assert.deepEqual(cluster.requested, [
     ...changes.map(([, , intent, mode]) => ({ type: 'member', intent, mode })),
-    { type: 'commit', plan: undefined },
-    { type: 'clear', nodeId },
+    { type: 'replicas', replicationFactor: 5, mode: 'now' },
   ])
   cluster.error = new SunwiseError('CONFLICT', 'It is no member', { extra: { refused: 'MEMBER_UNKNOWN' } })
-  const refused = await harness.call('POST', '/v1/cluster/leave', post({ nodeId }))
+  const refused = await harness.call('POST', '/v1/cluster/leave', post({ nodeIds: [nodeId] }))
   assert.equal(refused.status, 409)
   assert.equal(JSON.parse(refused.body.toString())['refused'], 'MEMBER_UNKNOWN')
 })

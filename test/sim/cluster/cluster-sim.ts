@@ -1495,7 +1495,7 @@ function topologyOf(names: readonly string[], buckets: readonly Bucket[], zoneOf
     nextBucketId: bucketId + buckets.length,
     users: [],
     tokens: [],
-    staged: [],
+    waiting: [],
     batch: 0,
     isPlanDue: false,
     partitions: Array.from({ length: Limits.partitions }, (_, partition) => {

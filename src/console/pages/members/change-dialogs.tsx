@@ -1,78 +1,25 @@
 /** One dialog for each command of `sunwise cluster` that changes members. */
 
-import type { ComponentChildren } from 'preact'
 import { useState } from 'preact/hooks'
 import { Limits } from '../../../config.ts'
-import { getJson } from '../../api.ts'
 import { Dialog } from '../../components/dialog.tsx'
 import { Field } from '../../components/field.tsx'
-import {
-  type Cluster,
-  changeCluster,
-  describeChange,
-  type Joiner,
-  labelOf,
-  type Member,
-  nameOf,
-  type Plan,
-} from './cluster-api.ts'
-import { PlanDialog } from './plan-dialog.tsx'
+import { type Cluster, type Joiner, labelOf, type Member, nameOf } from './cluster-api.ts'
+import { type DialogProps, PlanDialog } from './plan-dialog.tsx'
 
-export type DialogProps = { onDone(text: string): void; onClose(): void }
 type MemberProps = DialogProps & { member: Member }
 
-type ChangeProps = DialogProps & {
-  title: string
-  submitLabel: string
-  /** The last part of the route. */
-  name: string
-  body: object
-  canStage: boolean
-  children: ComponentChildren
-}
-
-function ChangeDialog({ name, body, canStage, submitLabel, onDone, children, ...dialog }: ChangeProps) {
-  const [wantsStage, setWantsStage] = useState(false)
-  const isStaged = canStage && wantsStage
-  const submit = async (): Promise<void> => {
-    await changeCluster(name, { ...body, mode: isStaged ? 'stage' : 'now' })
-    onDone(isStaged ? 'The change is added to the plan.' : 'The change is committed.')
-  }
+export function JoinDialog({ joiners, ...props }: DialogProps & { joiners: readonly Joiner[] }) {
   return (
     <PlanDialog
-      {...dialog}
-      submitLabel={isStaged ? 'Add to plan' : submitLabel}
-      preview={() => changeCluster(name, { ...body, mode: 'preview' })}
-      inputs={[name, body]}
-      onSubmit={submit}
-    >
-      {() => (
-        <>
-          {children}
-          {canStage && (
-            <label class="check">
-              <input type="checkbox" checked={isStaged} onChange={() => setWantsStage(!isStaged)} />
-              Only add it to the plan, to commit it with other changes
-            </label>
-          )}
-        </>
-      )}
-    </PlanDialog>
-  )
-}
-
-export function JoinDialog({ joiner, ...props }: DialogProps & { joiner: Joiner }) {
-  return (
-    <ChangeDialog
       {...props}
-      title={`Add ${labelOf(joiner)}?`}
-      submitLabel="Add node"
+      title={`Add ${joiners.map(labelOf).join(', ')}?`}
+      submitLabel={joiners.length === 1 ? 'Add node' : 'Add nodes'}
       name="join"
-      body={{ nodeId: joiner.nodeId }}
-      canStage={false}
+      body={{ nodeIds: joiners.map(({ nodeId }) => nodeId) }}
     >
-      <p>It receives its share of the data. The cluster keeps serving meanwhile.</p>
-    </ChangeDialog>
+      <p>Each new node receives its share of the data. The cluster keeps serving meanwhile.</p>
+    </PlanDialog>
   )
 }
 
@@ -81,13 +28,12 @@ export function AdjustDialog({ member, ...props }: MemberProps) {
   const [zone, setZone] = useState(member.zone)
   const body = { nodeId: member.nodeId, weight: Number(weight), zone }
   return (
-    <ChangeDialog
+    <PlanDialog
       {...props}
       title={`Adjust ${nameOf(member.nodeId)}`}
       submitLabel="Adjust node"
       name="adjust"
       body={body}
-      canStage
     >
       <div class="fields">
         <Field label="Weight" hint="Its share of the data, relative to the others.">
@@ -102,7 +48,7 @@ export function AdjustDialog({ member, ...props }: MemberProps) {
           <input value={zone} autocapitalize="off" onInput={({ currentTarget }) => setZone(currentTarget.value)} />
         </Field>
       </div>
-    </ChangeDialog>
+    </PlanDialog>
   )
 }
 
@@ -110,9 +56,11 @@ export function AdjustDialog({ member, ...props }: MemberProps) {
 export function RemoveDialog({ member: { nodeId }, isAlive, ...props }: MemberProps & { isAlive: boolean }) {
   const [force, setForce] = useState(false)
   const name = nameOf(nodeId)
-  const change = isAlive ? { name: 'leave', body: { nodeId } } : { name: 'remove', body: { nodeId, force } }
+  const change = isAlive
+    ? { name: 'leave', body: { nodeIds: [nodeId] } }
+    : { name: 'remove', body: { nodeIds: [nodeId], force } }
   return (
-    <ChangeDialog {...props} {...change} title={`Remove ${name}?`} submitLabel="Remove node" canStage={!force}>
+    <PlanDialog {...props} {...change} title={`Remove ${name}?`} submitLabel="Remove node">
       {isAlive ? (
         <p>{name} hands its data over to the other nodes, and then leaves. Keep it running until it has left.</p>
       ) : (
@@ -124,22 +72,15 @@ export function RemoveDialog({ member: { nodeId }, isAlive, ...props }: MemberPr
           </label>
         </>
       )}
-    </ChangeDialog>
+    </PlanDialog>
   )
 }
 
 export function StayDialog({ member: { nodeId }, ...props }: MemberProps) {
   return (
-    <ChangeDialog
-      {...props}
-      title={`Keep ${nameOf(nodeId)}?`}
-      submitLabel="Keep node"
-      name="stay"
-      body={{ nodeId }}
-      canStage={false}
-    >
+    <PlanDialog {...props} title={`Keep ${nameOf(nodeId)}?`} submitLabel="Keep node" name="stay" body={{ nodeId }}>
       <p>This cancels its removal. A node that was to replace it leaves instead.</p>
-    </ChangeDialog>
+    </PlanDialog>
   )
 }
 
@@ -147,13 +88,12 @@ export function ReplaceDialog({ member, joiners, ...props }: MemberProps & { joi
   const [by, setBy] = useState(joiners[0]!.nodeId)
   const body = { nodeId: member.nodeId, by }
   return (
-    <ChangeDialog
+    <PlanDialog
       {...props}
       title={`Replace ${nameOf(member.nodeId)}?`}
       submitLabel="Replace node"
       name="replace"
       body={body}
-      canStage
     >
       <Field label="Waiting node that takes its place">
         <select value={by} onChange={({ currentTarget }) => setBy(currentTarget.value)}>
@@ -164,20 +104,19 @@ export function ReplaceDialog({ member, joiners, ...props }: MemberProps & { joi
           ))}
         </select>
       </Field>
-    </ChangeDialog>
+    </PlanDialog>
   )
 }
 
 export function ReplicasDialog({ cluster, ...props }: DialogProps & { cluster: Cluster }) {
   const [replicationFactor, setFactor] = useState(cluster.replicationFactor)
   return (
-    <ChangeDialog
+    <PlanDialog
       {...props}
       title="Change the number of replicas"
       submitLabel="Change replicas"
       name="replicas"
       body={{ replicationFactor }}
-      canStage={false}
     >
       <Field label="Replicas of each key" hint="Applies to all buckets. The cluster keeps serving while data moves.">
         <select value={replicationFactor} onChange={({ currentTarget }) => setFactor(Number(currentTarget.value))}>
@@ -186,32 +125,6 @@ export function ReplicasDialog({ cluster, ...props }: DialogProps & { cluster: C
           ))}
         </select>
       </Field>
-    </ChangeDialog>
-  )
-}
-
-export function CommitDialog({ onDone, onClose }: DialogProps) {
-  // The node refuses if the staged changes are no longer those that the dialog shows.
-  const commit = async ({ plan }: Plan): Promise<void> => {
-    await changeCluster('commit', { plan })
-    onDone('The plan is committed.')
-  }
-  return (
-    <PlanDialog
-      title="Commit the plan?"
-      submitLabel="Commit plan"
-      preview={() => getJson('/v1/cluster/plan')}
-      inputs={[]}
-      onSubmit={commit}
-      onClose={onClose}
-    >
-      {(plan) => (
-        <ul class="changes">
-          {plan?.changes?.map(describeChange).map((text) => (
-            <li key={text}>{text}</li>
-          ))}
-        </ul>
-      )}
     </PlanDialog>
   )
 }
@@ -221,8 +134,8 @@ export function AddDialog({ cluster, onClose }: DialogProps & { cluster: Cluster
   return (
     <Dialog isWide title="Add a node" onClose={onClose}>
       <p>Start the new node with the options of the other nodes, such as their certificates, and with these:</p>
-      <pre class="value">{`sunwise start --data-dir DIR --name NAME --peer HOST:PORT \\\n  --join ${peers.join(',')} --staged`}</pre>
-      <p>It then appears on this page as a planned change. No data moves until you have reviewed and committed it.</p>
+      <pre class="value">{`sunwise start --data-dir DIR --name NAME --peer HOST:PORT \\\n  --join ${peers.join(',')} --manual-join`}</pre>
+      <p>It then appears on this page as a waiting node. No data moves until you add it.</p>
     </Dialog>
   )
 }

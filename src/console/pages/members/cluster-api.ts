@@ -8,6 +8,7 @@ export type Joiner = {
   readonly address: string
   readonly weight: number
   readonly zone: string
+  readonly replaces?: string
 }
 
 export type Member = Joiner & {
@@ -16,18 +17,17 @@ export type Member = Joiner & {
   readonly partitions: number
 }
 
-export type StagedChange =
+type PreviewedChange =
   | ({ readonly type: 'join' } & Joiner)
-  | { readonly type: 'leave'; readonly nodeId: string }
+  | { readonly type: 'leave' | 'stay' | 'adjust'; readonly nodeId: string }
   | { readonly type: 'replace'; readonly leaver: string; readonly joiner: Joiner }
-  | { readonly type: 'adjust'; readonly nodeId: string; readonly weight: number; readonly zone: string }
 
 export type Cluster = {
   readonly epoch: number
   readonly partitions: number
   readonly replicationFactor: number
   readonly members: readonly Member[]
-  readonly planned: readonly StagedChange[]
+  readonly waiting: readonly Joiner[]
   readonly barred?: { readonly why: string }
 }
 
@@ -43,9 +43,7 @@ export type Share = {
 export type Plan = {
   readonly isPossible: boolean
   readonly why?: string
-  /** Identifies the staged changes. */
-  readonly plan?: string
-  readonly changes?: readonly StagedChange[]
+  readonly changes?: readonly PreviewedChange[]
   readonly risks?: readonly { readonly why: string }[]
   readonly nodes?: readonly Share[]
   readonly replicasToMove?: number
@@ -57,36 +55,21 @@ export function changeCluster<Result>(name: string, body: object = {}): Promise<
   return sendJson('POST', `/v1/cluster/${name}`, body)
 }
 
-export function joinerOf(change: StagedChange): Joiner | undefined {
+function joinerOf(change: PreviewedChange): Joiner | undefined {
   return change.type === 'join' ? change : change.type === 'replace' ? change.joiner : undefined
 }
 
 export const labelOf = ({ name, address }: Joiner): string => name ?? address
 
 /** Returns the name of a member, or of a node that joins in `changes`. */
-export function nameOf(nodeId: string, changes: readonly StagedChange[] = []): string {
+export function nameOf(nodeId: string, changes: readonly PreviewedChange[] = []): string {
   const member = feed.value.status?.nodes.find((node) => node.nodeId === nodeId)
   const joiner = changes.map(joinerOf).find((each) => each?.nodeId === nodeId)
   return member?.name ?? (joiner ? labelOf(joiner) : nodeId)
 }
 
-export function byName<Node extends { nodeId: string }>(nodes: readonly Node[], changes?: readonly StagedChange[]) {
+export function byName<Node extends { nodeId: string }>(nodes: readonly Node[], changes?: readonly PreviewedChange[]) {
   return nodes.toSorted((a, b) =>
     nameOf(a.nodeId, changes).localeCompare(nameOf(b.nodeId, changes), 'en', { numeric: true }),
   )
-}
-
-export function describeChange(change: StagedChange): string {
-  const place = ({ weight, zone }: Pick<Joiner, 'weight' | 'zone'>): string =>
-    `weight ${weight}${zone === '' ? '' : ` in zone ${zone}`}`
-  switch (change.type) {
-    case 'join':
-      return `${labelOf(change)} joins, with ${place(change)}`
-    case 'leave':
-      return `${nameOf(change.nodeId)} leaves`
-    case 'replace':
-      return `${labelOf(change.joiner)} replaces ${nameOf(change.leaver)}`
-    case 'adjust':
-      return `${nameOf(change.nodeId)} gets ${place(change)}`
-  }
 }

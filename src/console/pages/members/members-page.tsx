@@ -18,16 +18,15 @@ import { useStatus } from '../../state/status.ts'
 import {
   AddDialog,
   AdjustDialog,
-  CommitDialog,
   ConfirmDialog,
-  type DialogProps,
   JoinDialog,
   RemoveDialog,
   ReplaceDialog,
   ReplicasDialog,
   StayDialog,
 } from './change-dialogs.tsx'
-import { byName, type Cluster, changeCluster, describeChange, joinerOf, type Member, nameOf } from './cluster-api.ts'
+import { byName, type Cluster, changeCluster, labelOf, type Member, nameOf } from './cluster-api.ts'
+import type { DialogProps } from './plan-dialog.tsx'
 
 type OpenDialog = (props: DialogProps) => ComponentChildren
 type Props = { cluster: Cluster; status: ClusterStatus; open(dialog: OpenDialog): void }
@@ -159,7 +158,7 @@ function Members(props: Props) {
           )}
         </Notice>
       )}
-      {cluster.planned.length > 0 && <PlannedChanges {...props} />}
+      {cluster.waiting.length > 0 && <WaitingNodes {...props} />}
       <Card isFlush>
         <Table
           label="Members"
@@ -174,7 +173,7 @@ function Members(props: Props) {
 }
 
 function MemberActions({ member, cluster, status, open }: Props & { member: Member }) {
-  const joiners = cluster.planned.flatMap((change) => joinerOf(change) ?? [])
+  const joiners = cluster.waiting
   const action = (text: string, dialog: OpenDialog) => (
     <Button isSmall label={`${text} ${nameOf(member.nodeId)}`} onClick={() => open(dialog)}>
       {text}
@@ -195,45 +194,42 @@ function MemberActions({ member, cluster, status, open }: Props & { member: Memb
   )
 }
 
-function PlannedChanges({ cluster: { planned }, open }: Props) {
-  const clear = useAction((nodeId?: string) => changeCluster('clear', { nodeId }))
-  const actions = may('admin') && (
-    <>
-      <Button isSmall onClick={() => clear.run()}>
-        Drop all
-      </Button>
-      <Button isSmall kind="primary" onClick={() => open((props) => <CommitDialog {...props} />)}>
-        Review and commit
-      </Button>
-    </>
+function WaitingNodes({ cluster: { waiting }, open }: Props) {
+  const remove = useAction((nodeId: string) => changeCluster('remove', { nodeIds: [nodeId] }))
+  const add = (joiners: Cluster['waiting']): void => open((props) => <JoinDialog {...props} joiners={joiners} />)
+  const actions = may('admin') && waiting.length > 1 && (
+    <Button isSmall kind="primary" onClick={() => add(waiting)}>
+      Add all
+    </Button>
   )
   return (
-    <Card title="Planned changes" description="Nothing moves until they are committed." actions={actions}>
-      <ul class="staged">
-        {planned.map((change) => {
-          const nodeId = change.type === 'replace' ? change.leaver : change.nodeId
-          return (
-            <li key={nodeId} class="row">
-              <span>{describeChange(change)}</span>
-              {may('admin') && change.type === 'join' && (
-                <Button isSmall onClick={() => open((props) => <JoinDialog {...props} joiner={change} />)}>
-                  Add only this node
+    <Card title="Waiting nodes" description="No data moves until they are added." actions={actions}>
+      <ul class="waiting-nodes">
+        {waiting.map((node) => (
+          <li key={node.nodeId} class="row">
+            <span>
+              {labelOf(node)}, with weight {node.weight}
+              {node.zone && ` in zone ${node.zone}`}
+              {node.replaces && `, replaces ${nameOf(node.replaces)}`}
+            </span>
+            {may('admin') && (
+              <>
+                <Button isSmall label={`Add ${labelOf(node)}`} onClick={() => add([node])}>
+                  Add
                 </Button>
-              )}
-              {may('admin') && (
                 <Button
                   isSmall
                   kind="quiet"
                   icon="close"
-                  label={`Drop the change of ${nameOf(nodeId, planned)}`}
-                  onClick={() => clear.run(nodeId)}
+                  label={`Remove ${labelOf(node)}`}
+                  onClick={() => remove.run(node.nodeId)}
                 />
-              )}
-            </li>
-          )
-        })}
+              </>
+            )}
+          </li>
+        ))}
       </ul>
-      <ErrorNotice error={clear.error} />
+      <ErrorNotice error={remove.error} />
     </Card>
   )
 }

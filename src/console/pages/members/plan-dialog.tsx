@@ -10,22 +10,25 @@ import { type Column, Table } from '../../components/table.tsx'
 import { formatBytes, formatCount, formatDuration, sentence } from '../../format.ts'
 import { useLoad } from '../../state/requests.ts'
 import { useStatus } from '../../state/status.ts'
-import { byName, nameOf, type Plan, type Share } from './cluster-api.ts'
+import { byName, changeCluster, nameOf, type Plan, type Share } from './cluster-api.ts'
 
-type Props = {
+export type DialogProps = { onDone(text: string): void; onClose(): void }
+
+type Props = DialogProps & {
   title: string
   submitLabel: string
-  /** Returns the plan, and changes nothing. It runs again when `inputs` or the members change. */
-  preview(): Promise<Plan>
-  inputs: unknown
-  onSubmit(plan: Plan): Promise<void>
-  onClose(): void
-  children(plan: Plan | undefined): ComponentChildren
+  /** The last part of the route. */
+  name: string
+  body: object
+  children: ComponentChildren
 }
 
-export function PlanDialog({ preview, inputs, onSubmit, children, ...dialog }: Props) {
+export function PlanDialog({ name, body, onDone, children, ...dialog }: Props) {
   const members = useStatus()?.nodes.map(({ nodeId, state, liveness }) => [nodeId, state, liveness])
-  const { value: plan, error } = useLoad(preview, [inputs, members])
+  const { value: plan, error } = useLoad(
+    () => changeCluster<Plan>(name, { ...body, mode: 'preview' }),
+    [name, body, members],
+  )
   const risks = plan?.risks?.map(({ why }) => why) ?? []
   // The risks that the user has accepted. A risk that appears later needs new consent.
   const [accepted, setAccepted] = useState<string>()
@@ -42,9 +45,9 @@ export function PlanDialog({ preview, inputs, onSubmit, children, ...dialog }: P
       isWide
       isDangerous={risks.length > 0}
       canSubmit={plan?.isPossible === true && isAccepted}
-      onSubmit={() => onSubmit(plan!)}
+      onSubmit={() => changeCluster(name, body).then(() => onDone('The change is committed.'))}
     >
-      {children(plan)}
+      {children}
       <div class="plan stack" aria-live="polite">
         {plan ? <PlanView plan={plan}>{consent}</PlanView> : error ? <ErrorNotice error={error} /> : <Loading />}
       </div>
