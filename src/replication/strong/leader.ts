@@ -26,6 +26,7 @@
  * **A new term** is taken only for a request: if the last term was this node's, or if the sender says
  * that its leader is silent. Any other request is told the term. Safety never depends on this rule.
  */
+import { assert } from '../../base/assert.ts'
 import type { ByteBudget } from '../../base/byte-budget.ts'
 import { isSameBytes, keyText } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
@@ -263,6 +264,7 @@ export class Leader {
     if (leader === undefined || !candidatesOf(routing, partition).includes(self)) return wrongEpoch()
     if (leader !== self && !silent.includes(leader)) return notLeader(partition, promised)
     const number = nextTerm(promised, positionsOf(routing, partition).indexOf(self))
+    assert(number > (this.#terms.get(partition)?.number ?? 0), 'A leader must never take a term twice')
     promises.learn(partition, number)
     const isPatient = this.#terms.get(partition)?.hasHung === true
     this.#terms.set(partition, { number, nextSequence: 1, hasEnded: false, isPatient, hasHung: false })
@@ -403,6 +405,7 @@ export class Leader {
     const { localShards, majorities, clock } = this.#options
     const { queue, term, deadlineMs } = run
     const { bucket, partition } = queue
+    assert(kind === StepKind.claimIntent || queue.openIn === term, 'A term must begin by claiming the intent')
     const step = { kind, term: term.number, firstSequence: term.nextSequence, known, items }
     term.nextSequence += operations + 1
     const key = intentKeyOf(partition)
@@ -508,6 +511,7 @@ export class Leader {
   }
 
   #end(run: Run): void {
+    assert(run.queue.running === run, 'A queue must have one run at a time')
     this.#runs.delete(run)
     run.queue.running = undefined
     this.#leaveWindow(run)

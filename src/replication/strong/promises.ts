@@ -8,6 +8,7 @@
  *
  * Promises that wait at the same time share one commit.
  */
+import { assert } from '../../base/assert.ts'
 import { ByteReader, ByteWriter } from '../../base/bytes.ts'
 import { SunwiseError } from '../../base/errors.ts'
 import { Limits } from '../../config.ts'
@@ -97,11 +98,14 @@ export class Promises implements Acceptor {
   }
 
   #store(): void {
+    assert(!this.#isStoring, 'Promises must be stored one commit at a time, or an older row could win')
     this.#isStoring = true
     this.#options.advance((error) => {
       const waiting = this.#waiting
       this.#waiting = []
       const terms = this.#known.slice()
+      const isMonotonic = terms.every((term, partition) => term >= this.#stored[partition]!)
+      assert(isMonotonic, 'A stored promise must never decrease')
       const end: Done = (failure) => {
         if (failure === undefined) this.#stored = terms
         for (const done of waiting) done(failure)

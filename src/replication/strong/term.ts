@@ -9,6 +9,7 @@
  * So no two nodes take the same term, and every stage of a move begins above all earlier terms.
  * Round 0 has no leader: it is what every replica has promised when a stage begins.
  */
+import { assert } from '../../base/assert.ts'
 
 const stageUnit = 2 ** 30
 const roundUnit = 2 ** 4
@@ -20,6 +21,7 @@ export function firstTerm(epoch: number): number {
 
 /** Returns the term in the round after `term` that the replica at `position` may lead. */
 export function nextTerm(term: number, position: number): number {
+  assert(position >= 0 && position < roundUnit - 1, 'A leader must have a position, or two could share a term')
   return term - positionOf(term) + roundUnit + position
 }
 
